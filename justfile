@@ -43,6 +43,11 @@ presence:
 fuzz cases='1000000':
     PROPTEST_CASES={{cases}} cargo test --workspace --locked panic
 
+# Send hostile inputs to all ports of a cluster on this machine. Needs tests/hostile/requirements.txt.
+hostile inputs='1000000':
+    cargo build --release --locked
+    python3 tests/hostile/run.py target/release/nethical --inputs {{inputs}}
+
 # A three-region cluster on this machine, until Ctrl-C.
 dev *args:
     cargo run --release -- dev {{args}}

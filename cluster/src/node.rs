@@ -35,6 +35,7 @@ use crate::counts::sla::Monitor;
 use crate::node::agent_names::AgentNames;
 use crate::node::bans::Bans;
 use crate::node::control_contact::Contact;
+use crate::node::floods::Floods;
 use crate::node::log_time::Timekeeper;
 use crate::node::machine::Machine;
 use crate::node::options::Options;
@@ -49,6 +50,7 @@ use crate::zone::view::{ControlView, ViewError};
 pub mod agent_names;
 pub mod bans;
 pub mod control_contact;
+pub mod floods;
 pub mod founding;
 pub mod identity;
 pub mod key_file;
@@ -89,6 +91,8 @@ pub struct Shared {
     pub contact: Contact,
     /// Addresses that the doors ignore.
     pub bans: Arc<Bans>,
+    /// Load of each tenant at the doors.
+    pub floods: Arc<Floods>,
     /// Agreement of the shadow policy.
     pub shadow: ShadowCounts,
     /// Accuracy of risk scorers.
@@ -151,6 +155,7 @@ impl Shared {
             timekeeper: Timekeeper::default(),
             machine: Machine::default(),
             contact: Contact::default(),
+            floods: Arc::default(),
             bans: Arc::default(),
             shadow: ShadowCounts::default(),
             scores: ScoreCounts::default(),

@@ -174,6 +174,7 @@ impl Decider {
         observe_forwarded("forward.sent", group, to, &actions);
         let message = ForwardV1 { group: group.0, epoch, deadline_ms: inner.as_millis() as u64, actions };
         let call = self.core.shared.world.wire.call(to, Lane::Decide, KIND_FORWARD, message.to_bytes(), left);
+        let core = self.core.clone();
         async move {
             let all = |problem: Problem| Attempt {
                 answers: ids
@@ -182,7 +183,10 @@ impl Decider {
                     .collect(),
                 leader: None,
             };
-            match call.await {
+            let Some(answer) = core.while_leading(group, to, call).await else {
+                return all(Problem::new(Code::OutcomeUnknown, "the group's leader fell silent"));
+            };
+            match answer {
                 Ok(bytes) => match ForwardedV1::from_bytes(&bytes) {
                     Ok(answer) if answer.answers.len() == ids.len() => {
                         Attempt { answers: answer.answers, leader: answer.leader.map(NodeId) }

@@ -73,7 +73,7 @@ impl Service for NodeService {
                 UsageAskV1, SharesAskV1, WholeAskV1, AskAgentV1, AgentsAskV1, CountAskV1,
                 AskReportV1, AskAlarmsV1, AskDriftsV1, SlaAskV1, ScoresAskV1, AskFsckV1, AskTiersV1, AskErasuresV1,
                 SearchAskV1, AskPublishedV1, AskCoverV1, AskVouchV1, AskOpenV1, AskColdV1, RingAskV1, SeedsAskV1,
-                AskReplicasV1, AskSegmentV1, AskPartV1, PeekAskV1, RefusalsAskV1, BansV1, AskAgentsLeftV1,
+                AskReplicasV1, AskSegmentV1, AskPartV1, PeekAskV1, RefusalsAskV1, BansV1, AskAgentsLeftV1, AskCrowdV1,
             ),
         };
         answer.unwrap_or_else(|| {

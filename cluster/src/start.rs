@@ -292,7 +292,10 @@ impl Starter {
                 // next one. After any crash, no life begins with the log of another.
                 identity.lose(group);
                 identity.save(&self.core.shared.world.disk).await.map_err(io)?;
-                tracing::error!(%group, acknowledged = word.acknowledged, found = ?last, "the replica has lost acknowledged log");
+                // A group that has moved away and returns has lost nothing.
+                if !was_lost || self.core.is_settled_here(group) {
+                    tracing::error!(%group, acknowledged = word.acknowledged, found = ?last, "the replica has lost acknowledged log");
+                }
             }
             None => {}
         }

@@ -6,6 +6,7 @@ pub mod cluster_log;
 pub mod cold_tier;
 pub mod ended_tenants;
 pub mod erase;
+pub mod floods;
 pub mod issuer_keys;
 pub mod rebalance;
 pub mod scrub;

@@ -39,6 +39,7 @@ mod reads;
 mod request;
 mod rule;
 mod slice;
+mod thresholds;
 
 #[cfg(test)]
 pub(crate) mod measured;
@@ -69,6 +70,7 @@ use facts::{Facts, Names};
 use reads::Reads;
 use request::Vocabulary;
 use slice::{Slice, Slices};
+use thresholds::Thresholds;
 
 use crate::command::DetectionV1;
 use crate::outcome::RiskTier;
@@ -177,6 +179,7 @@ pub struct Bundle {
     by_hash: BTreeMap<[u8; 8], usize>,
     slices: Slices,
     reads: Reads,
+    thresholds: Thresholds,
     names: Names,
     vocabulary: Vocabulary,
     memo: Memo<PolicyResult>,
@@ -205,6 +208,7 @@ impl Bundle {
             default_deny: RuleText::default_deny(),
             slices: Slices::new(each()),
             reads: statements.iter().map(|statement| statement.reads).fold(Reads::NOTHING, Reads::or),
+            thresholds: Thresholds::of(statements.iter().map(|statement| &statement.json)),
             names,
             vocabulary: Vocabulary::new(),
             memo: Memo::new(),
@@ -218,7 +222,8 @@ impl Bundle {
 
     /// Like [`Bundle::evaluate`]. Also returns true if the result came from the cache.
     fn recall(&self, input: &PolicyInput<'_>) -> (PolicyResult, bool) {
-        let facts = Facts::of(input, &self.names, self.reads);
+        let mut facts = Facts::of(input, &self.names, self.reads);
+        self.thresholds.round(&mut facts);
         let key = facts.key();
         self.memo.get_or(key.as_deref(), || self.compute(&facts, self.reads, &mut self.slices.of(&facts)))
     }

@@ -18,6 +18,7 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
+use nethical_cli::connect::http::Admin;
 use nethical_cli::output::{self, Exit, stop};
 use nethical_protocol::ids::NodeId;
 
@@ -80,9 +81,22 @@ pub struct NodePlace {
     pub peer: String,
     /// Folder of the node.
     pub dir: PathBuf,
+    /// Authority of the HTTP door's certificate. `None` if the door has no TLS.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub http_ca: Option<PathBuf>,
 }
 
 impl NodePlace {
+    /// Returns the URL of the HTTP door.
+    pub fn url(&self) -> String {
+        format!("{}://{}", if self.http_ca.is_some() { "https" } else { "http" }, self.http)
+    }
+
+    /// Returns a client of the HTTP door.
+    pub fn admin(&self, token: Option<String>) -> anyhow::Result<Admin> {
+        Admin::with_authority(&self.url(), token, self.http_ca.as_deref())
+    }
+
     /// Returns the node as a member of its cluster.
     fn member(&self) -> PeerConfig {
         let Self { id, region, http, quic, peer, .. } = self.clone();
@@ -121,7 +135,9 @@ impl DevOptions {
             let port = port.ok_or_else(|| stop(Exit::Usage, format!("there is no port {base} + {add} for the {what}")));
             port.map(|port| format!("127.0.0.1:{port}"))
         };
+        let has_tls = self.settings.iter().any(|setting| setting == "tls.http=true");
         Ok(NodePlace {
+            http_ca: has_tls.then(|| std::path::absolute(self.data.join("ca/ca.pem"))).transpose()?,
             id,
             region,
             http: address(self.http_base, id, "HTTP door")?,

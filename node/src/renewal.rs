@@ -11,6 +11,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use anyhow::Context;
 use metrics::gauge;
 use quinn::Endpoint;
+use rustls::server::WebPkiClientVerifier;
+use rustls_pki_types::UnixTime;
 use tokio::sync::watch;
 
 use nethical_cli::connect::certificates::load_certificates;
@@ -68,6 +70,20 @@ impl Files {
         identity(self.http.as_ref().unwrap_or(&self.node), self.authorities_of_clients()?)
     }
 
+    /// Fails if other nodes would refuse the node's certificate, or the HTTP door's has ended.
+    fn check(&self) -> anyhow::Result<()> {
+        let (Identity { chain, authorities, .. }, now) = (self.peer()?, UnixTime::now());
+        let mut roots = rustls::RootCertStore::empty();
+        roots.add_parsable_certificates(authorities);
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider).build()?;
+        let (leaf, rest) = chain.split_first().context("the file has no certificate")?;
+        verifier.verify_client_cert(leaf, rest, now).context("other nodes would refuse it")?;
+        let ends_s = Identity { authorities: Vec::new(), ..self.http()? }.ends_s();
+        anyhow::ensure!(ends_s > Some(now.as_secs() as i64), "the certificate of the HTTP door has ended");
+        Ok(())
+    }
+
     fn authorities_of_clients(&self) -> anyhow::Result<Vec<rustls_pki_types::CertificateDer<'static>>> {
         let mut all = load_certificates(&self.authority)?;
         if let Some(clients) = &self.clients {
@@ -105,6 +121,7 @@ pub struct Shown {
 
 impl Shown {
     fn renew(&self, files: &Files) -> anyhow::Result<()> {
+        files.check()?;
         // Make all of them before any is used.
         let (peer, quic) = (files.peer()?, quic::configured(&files.quic()?)?);
         let http = http_tls(files)?;
@@ -172,5 +189,21 @@ impl Told {
             true => tracing::warn!(days = day, "a certificate of this node ends soon: renew it"),
             false => tracing::error!("a certificate of this node has ended: nobody connects to it; renew it"),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::certs::{issue_node, make_ca};
+
+    #[test]
+    fn a_certificate_of_another_authority_is_not_taken_over() {
+        let (own, other) = (make_ca().expect("made"), make_ca().expect("made"));
+        let is_taken = |issuer| {
+            let node = issue_node(issuer, 1, &[]).expect("issued");
+            Files { authority: own.cert_pem.clone(), node, http: None, clients: None }.check().is_ok()
+        };
+        assert_eq!([&own, &other].map(is_taken), [true, false]);
     }
 }

@@ -139,7 +139,7 @@ async fn serve(config: &NodeConfig) -> anyhow::Result<Ended> {
 /// Returns the error of a data folder that cannot be locked.
 fn unlocked(data: &str, error: std::io::Error) -> anyhow::Error {
     let why = match error.kind() {
-        ErrorKind::ResourceBusy => format!("{data} is in use by another node"),
+        ErrorKind::ResourceBusy => return stop(Exit::Refused, format!("{data} is in use by another node")),
         ErrorKind::ReadOnlyFilesystem => format!("the disk of {data} is read-only; `dmesg` may say why"),
         ErrorKind::StorageFull => format!("the disk of {data} is full"),
         _ => format!("{data} cannot be written"),

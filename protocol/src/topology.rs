@@ -317,7 +317,7 @@ impl Topology {
                 Ok(true)
             }
             (Leaving | Lost, Left) => Err(format!("node {node} still holds data")),
-            _ => Err(format!("node {node} is {now:?} and cannot become {state:?}")),
+            _ => Err(format!("the state of node {node} is `{}`, and cannot become `{}`", now.as_str(), state.as_str())),
         }
     }
 

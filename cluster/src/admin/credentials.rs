@@ -24,7 +24,7 @@ pub fn identify(core: &Core, proof: &Proof) -> Result<Caller, Problem> {
     let (view, clock) = (core.shared.view(), &core.shared.world.clock);
     match proof {
         Proof::Key(text) if is_token(text) => {
-            core.shared.contact.check(view.revision(), clock.now())?;
+            core.shared.contact.check_admission(view.revision(), clock.now())?;
             core.shared.tokens.caller(&view, &**clock, text)
         }
         _ => check(core, &view, view.credentials().proven(proof)).map(caller_of),
@@ -36,7 +36,7 @@ pub fn check_caller(core: &Core, caller: &Caller) -> Result<(), Problem> {
     let (view, clock) = (core.shared.view(), &core.shared.world.clock);
     match &caller.token {
         Some(token) => {
-            core.shared.contact.check(view.revision(), clock.now())?;
+            core.shared.contact.check_admission(view.revision(), clock.now())?;
             core.shared.tokens.check(&view, &**clock, caller, token)
         }
         None => check(core, &view, view.credentials().get(&caller.credential)).map(drop),
@@ -47,7 +47,7 @@ pub fn check_caller(core: &Core, caller: &Caller) -> Result<(), Problem> {
 /// revocation therefore counts a silent node as one that knows.
 fn check<'a>(core: &Core, view: &ControlView, found: Option<&'a Credential>) -> Result<&'a Credential, Problem> {
     let clock = &core.shared.world.clock;
-    core.shared.contact.check(view.revision(), clock.now())?;
+    core.shared.contact.check_admission(view.revision(), clock.now())?;
     let refuse = |why: &str| Problem::new(Code::Unauthenticated, why);
     match found {
         Some(held) if held.is_valid(clock.wall_ns()) => Ok(held),

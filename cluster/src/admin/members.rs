@@ -63,12 +63,16 @@ pub async fn order(core: Arc<Core>, by: &str, node: NodeId, spec: MemberSpec) ->
         MemberOrder::Replace { with } => Change::Replaced { node, with },
     };
     let is_new = topology.check(&ordered).map_err(refused)?;
-    topology.check_room(&ordered, &core.shared.machine.short()).map_err(refused)?;
+    topology.check_room(&ordered, &present, &core.shared.machine.short()).map_err(refused)?;
     match spec.order {
-        MemberOrder::Drain if is_new => topology.check_drain(node, &present).map_err(refused)?,
+        MemberOrder::Drain if is_new => {
+            topology.check_drain(node, &present).map_err(refused)?;
+            placements::check_spared(&core, node).await?;
+        }
         MemberOrder::Forget if present.contains(&node) => {
             return Err(refused(format!("node {node} can be reached, so it is not lost: let it leave")));
         }
+        MemberOrder::Forget if is_new => placements::check_spared(&core, node).await?,
         MemberOrder::Replace { with } if !present.contains(&with) => {
             return Err(refused(format!("node {with} cannot be reached")));
         }

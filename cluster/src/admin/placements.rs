@@ -7,6 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join_all;
+
 use nethical_protocol::api::{BehindView, GroupList, GroupOrder, GroupQuery, GroupSpec, GroupView, MoveStep, MoveView};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};
@@ -65,8 +67,8 @@ struct Reports(BTreeMap<NodeId, Vec<ReplicaV1>>);
 
 impl Reports {
     async fn collect(core: &Arc<Core>) -> Self {
-        let said = core.ask_all(&AskReplicasV1 {}, PATIENCE).await;
-        Self(said.into_iter().filter_map(|(node, said)| Some((node, said?.replicas))).collect())
+        let ask = |node| async move { Some((node, core.ask(node, &AskReplicasV1 {}, PATIENCE).await?.replicas)) };
+        Self(join_all(present(core).into_iter().map(ask)).await.into_iter().flatten().collect())
     }
 
     fn of(&self, group: GroupId) -> impl Iterator<Item = (NodeId, &ReplicaV1)> {
@@ -79,6 +81,24 @@ impl Reports {
     /// The leader's report. Of two, the later term counts.
     fn leader(&self, group: GroupId) -> Option<(NodeId, &ReplicaV1)> {
         self.of(group).filter(|(_, replica)| replica.leads).max_by_key(|(_, replica)| replica.term)
+    }
+
+    /// Checks that most of a group's voters work without a node. The wanted nodes do not tell that:
+    /// one may not have its vote yet, or have lost its disk.
+    fn check_spared(&self, placement: &Placement, node: NodeId) -> Result<(), String> {
+        let GroupView { group, voters, wanted, .. } = self.view(placement, &BTreeSet::new());
+        let voters = if voters.is_empty() { wanted } else { voters };
+        let fault = |voter: &NodeId| match self.of(group).find(|(of, _)| of == voter) {
+            Some((_, replica)) if replica.waits.is_empty() => None,
+            Some((_, replica)) => Some(format!("node {voter} {}", replica.waits)),
+            None => Some(format!("node {voter} is away")),
+        };
+        let faults: Vec<String> = voters.iter().filter(|voter| **voter != node).filter_map(fault).collect();
+        if !voters.contains(&node) || (faults.len() + 1) * 2 < voters.len() {
+            return Ok(());
+        }
+        let why = if faults.is_empty() { "too few others vote".to_owned() } else { faults.join(", and ") };
+        Err(format!("without node {node}, group {group} could not decide: {why}"))
     }
 
     fn view(&self, placement: &Placement, present: &BTreeSet<NodeId>) -> GroupView {
@@ -137,7 +157,9 @@ impl Reports {
 
 fn deletion(placement: &Placement, present: &BTreeSet<NodeId>) -> String {
     match placement.former.iter().find(|node| !present.contains(node)) {
-        Some(away) => format!("node {away} cannot be reached, and must delete its data"),
+        Some(away) => {
+            format!("node {away} cannot be reached, and must delete its data; or: nethical node forget {away}")
+        }
         None => "former nodes delete their data".to_owned(),
     }
 }
@@ -149,10 +171,17 @@ pub(super) fn present(core: &Core) -> BTreeSet<NodeId> {
 
 /// Newest topology, as confirmed by the control group.
 pub(super) async fn current(core: &Arc<Core>) -> Result<Arc<Topology>, Problem> {
-    match pump::catch_up(core).await {
+    // Orders often follow the death of a node. Two attempts outlast an election.
+    match pump::catch_up(core).await || pump::catch_up(core).await {
         true => Ok(core.shared.topology.now()),
         false => Err(Problem::new(Code::NoQuorum, "the control group cannot be asked").retry_after_ms(500)),
     }
+}
+
+/// Refuses to do without a node that a group needs for its quorum.
+pub(super) async fn check_spared(core: &Arc<Core>, node: NodeId) -> Result<(), Problem> {
+    let (reports, topology) = (Reports::collect(core).await, core.shared.topology.now());
+    topology.groups.iter().try_for_each(|placement| reports.check_spared(placement, node)).map_err(refused)
 }
 
 /// Problem of an order that the cluster refuses.
@@ -229,7 +258,7 @@ pub async fn order(core: Arc<Core>, by: &str, group: GroupId, spec: GroupSpec) -
         GroupOrder::Release => Change::Unpinned { group },
     };
     let is_new = topology.check(&ordered).map_err(refused)?;
-    topology.check_room(&ordered, &core.shared.machine.short()).map_err(refused)?;
+    topology.check_room(&ordered, &present, &core.shared.machine.short()).map_err(refused)?;
     if spec.dry_run {
         let moving = planned(&core, &topology, &ordered).into_iter().find(|one| one.group == group);
         return Ok(GroupView { moving, ..reports.view(placement, &present) });
@@ -304,6 +333,17 @@ mod tests {
         assert_eq!(reports(vec![]).open_move(&moving, &without_four).waits, "node 4 cannot be reached");
         let told = reports(vec![]).open_move(&placement(&[1, 2, 4], &[3], true), &all);
         assert_eq!((told.step, told.from), (MoveStep::Delete, vec![NodeId(3)]));
+    }
+
+    #[test]
+    fn a_node_is_spared_only_if_the_other_voters_work() {
+        let voter = |node, waits| (node, replica(node == 1, &[1, 2, 3], waits));
+        let spared = |said, node| reports(said).check_spared(&placement(&[1, 2, 4], &[3], false), NodeId(node));
+        assert_eq!(spared(vec![voter(1, ""), voter(3, "")], 2), Ok(()));
+        assert_eq!(spared(vec![voter(1, "")], 4), Ok(()), "it has no vote yet");
+        assert!(spared(vec![voter(1, ""), voter(4, "")], 2).expect_err("3 votes").ends_with("node 3 is away"));
+        assert!(spared(vec![voter(1, ""), voter(3, "is starting")], 2).expect_err("empty").ends_with("is starting"));
+        assert!(spared(vec![], 2).is_err());
     }
 
     #[test]

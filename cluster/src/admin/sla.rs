@@ -52,13 +52,14 @@ pub async fn list(core: Arc<Core>, query: SlaQuery) -> Result<SlaList, Problem> 
     }
     nodes.sort_unstable();
     let (mut sums, more) = merge(&pages);
+    let cursor = sums.keys().next_back().filter(|_| more).cloned();
+    sums.retain(|name, _| core.shared.view().ended().get(name).is_none());
     if let Some(name) = query.tenant.filter(|name| !sums.contains_key(name)) {
         if core.shared.view().tenant(&name).is_none() {
             return Err(core.shared.no_tenant(&name));
         }
         sums.insert(name, Counted::default());
     }
-    let cursor = sums.keys().next_back().filter(|_| more).cloned();
     let tenants = sums.into_iter().map(|(name, counted)| view(&core, name, &counted)).collect();
     Ok(SlaList { tenants, nodes, awaiting, cursor })
 }

@@ -16,7 +16,7 @@ use nethical_audit::keys;
 use nethical_governance::policy::Bundle;
 use nethical_protocol::control::{AckState, ControlAck, EraseSpec};
 use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::ids::{ControlRevision, NodeId};
+use nethical_protocol::ids::{ControlRevision, GroupId, NodeId};
 use nethical_protocol::probe;
 use nethical_protocol::settings::retention::{LegalHoldSpec, LegalScope};
 use nethical_protocol::topology::Topology;
@@ -309,11 +309,7 @@ pub async fn change_by(core: &Arc<Core>, by: &str, change: ChangeRulesV1) -> Res
         let asked = control_leader(core);
         let answer = match asked {
             Some(leader) if leader == core.shared.options.node => change_here(core, ask.clone()).await,
-            Some(leader) => match core.call(leader, &ask, ACK_PATIENCE + CALL_PATIENCE).await {
-                Ok(answer) => answer.unwrap_or(RulesChangedV1::NotLeader(None)),
-                Err(WireError::Lost { why, .. }) => return Err(Problem::new(Code::OutcomeUnknown, why)),
-                Err(_) => RulesChangedV1::NotLeader(None),
-            },
+            Some(leader) => change_at(core, leader, &ask).await?,
             None => RulesChangedV1::NotLeader(None),
         };
         match answer {
@@ -327,6 +323,20 @@ pub async fn change_by(core: &Arc<Core>, by: &str, change: ChangeRulesV1) -> Res
         clock.sleep(Duration::from_millis(50)).await;
     }
     Err(problem)
+}
+
+/// Sends a change to another node. Fails if its outcome is unknown.
+async fn change_at(core: &Core, leader: NodeId, ask: &AskChangeV1) -> Result<RulesChangedV1, Problem> {
+    let asked = core.call(leader, ask, ACK_PATIENCE + CALL_PATIENCE);
+    match core.while_leading(GroupId::CONTROL, leader, asked).await {
+        Some(Ok(Some(answer))) => Ok(answer),
+        Some(Err(WireError::Lost { why, .. })) => Err(Problem::new(Code::OutcomeUnknown, why)),
+        Some(_) => Ok(RulesChangedV1::NotLeader(None)),
+        None => {
+            look_for_control(core, Some(leader), None);
+            Err(Problem::new(Code::OutcomeUnknown, "the control group's leader fell silent"))
+        }
+    }
 }
 
 /// Converts a legal hold to keyed ids, because names must not enter the log.
@@ -346,7 +356,6 @@ pub(crate) fn hold_of(core: &Core, spec: LegalHoldSpec) -> Result<LegalHoldV1, P
 #[cfg(test)]
 mod tests {
     use nethical_governance::policy::default_bundle_text;
-    use nethical_protocol::ids::GroupId;
     use nethical_protocol::ring::RingNode;
     use nethical_protocol::topology::{Change, MemberState};
 

@@ -99,7 +99,8 @@ async fn fetch_once(core: &Arc<Core>) -> Option<bool> {
         clock.sleep(Duration::from_millis(50)).await;
         return Some(true);
     };
-    let Some(answer) = core.ask(leader, &ask, CALL_PATIENCE).await else {
+    let asked = core.ask(leader, &ask, CALL_PATIENCE);
+    let Some(answer) = core.while_leading(GroupId::CONTROL, leader, asked).await.flatten() else {
         look_for_control(core, Some(leader), None);
         return None;
     };
@@ -137,7 +138,10 @@ async fn carry(core: &Core, replica: &Arc<PartitionReplica>) -> bool {
     }
     let facts = view.facts_after(from, FACTS_MAX);
     let to_rev = facts.last().map_or(from, |fact| fact.revision);
-    let bytes = rkyv::to_bytes::<Error>(&FactsV1 { facts: facts.clone() }).expect("encoding into memory cannot fail");
+    let changes = facts.iter().filter_map(|fact| Some((fact.revision, view.change(fact.revision.0)?)));
+    let digests = changes.map(|(revision, (what, by))| Sha256::digest(format!("{revision}\n{by}\n{what}")).into());
+    let told = FactsV2 { facts: facts.clone(), digests: digests.collect() };
+    let bytes = rkyv::to_bytes::<Error>(&told).expect("encoding into memory cannot fail");
     let header = HeaderV1::ApplyControl(ApplyControlV1 { from_rev: from, to_rev, facts });
     let applied = replica.propose(&lead, header, body::plain(&bytes).0, CALL_PATIENCE).await;
     if let Err(problem) = applied {
@@ -146,11 +150,13 @@ async fn carry(core: &Core, replica: &Arc<PartitionReplica>) -> bool {
     true
 }
 
-/// Body of a control leaf. Contains only facts, which consist of keyed ids and numbers.
-#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub struct FactsV1 {
+/// Body of a control leaf. Contains only keyed ids, numbers and digests.
+#[derive(rkyv::Archive, rkyv::Serialize)]
+struct FactsV2 {
     /// Facts with their revisions.
-    pub facts: Vec<RevisedFact>,
+    facts: Vec<RevisedFact>,
+    /// SHA-256 of each change's revision, credential and description, with line feeds between them.
+    digests: Vec<[u8; 32]>,
 }
 
 /// Gives a new zone its first policy, and creates requested tenants. Runs until the node stops.

@@ -24,7 +24,7 @@ impl Audit for NodeGovernor {
     }
 
     fn checkpoint(&self, group: GroupId) -> Answer<'_, String> {
-        entry::checkpoint(self.core.clone(), group).boxed()
+        publish::newest(self.core.clone(), group).boxed()
     }
 
     fn published(&self, group: GroupId, resource: Resource) -> Answer<'_, Bytes> {

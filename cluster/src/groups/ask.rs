@@ -119,7 +119,8 @@ pub async fn ask_leader<Q: Question<Answer: FromLeader>>(
     let mut holders = core.holders(group).into_iter().cycle();
     while clock.now() < until {
         let to = hint.take().or_else(|| core.followed(group)).or_else(|| holders.next()).unwrap_or(own);
-        let answer = core.ask(to, question, until.saturating_sub(clock.now())).await;
+        let asked = core.ask(to, question, until.saturating_sub(clock.now()));
+        let answer = core.while_leading(group, to, asked).await.flatten();
         match answer.map(FromLeader::value) {
             Some(Ok(result)) => return result,
             Some(Err(leader)) => hint = leader.map(NodeId),

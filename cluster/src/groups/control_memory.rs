@@ -13,7 +13,7 @@ use nethical_protocol::ids::{GroupId, LogId, NodeId};
 use nethical_protocol::limits::CLOCK_ERROR_MS_MAX;
 use nethical_trail::checkpoint::{Announced, Public};
 
-use crate::node::control_contact::revocation_bound;
+use crate::node::control_contact::{admission_bound, revocation_bound};
 
 /// Published notes of the partitions, collected by the control group's leader.
 #[derive(Default)]
@@ -84,8 +84,8 @@ impl Told {
     }
 
     /// True if this report leaves a revision open: it is older, and not too old to count.
-    fn is_open(&self, report: Option<&(u64, Duration)>, revision: u64, now: Duration) -> bool {
-        let silent_after = revocation_bound() + Duration::from_millis(CLOCK_ERROR_MS_MAX);
+    fn is_open(&self, report: Option<&(u64, Duration)>, revision: u64, bound: Duration, now: Duration) -> bool {
+        let silent_after = bound + Duration::from_millis(CLOCK_ERROR_MS_MAX);
         match report {
             Some((known, _)) if *known >= revision => false,
             Some((_, heard)) => now.saturating_sub(*heard) < silent_after,
@@ -118,11 +118,11 @@ impl Heard {
     ) -> Vec<u32> {
         let mut held = self.told.lock();
         held.enter(term, now);
-        let open = partitions.filter(|group| held.is_open(held.applied.get(group), revision, now));
+        let open = partitions.filter(|group| held.is_open(held.applied.get(group), revision, revocation_bound(), now));
         open.map(|group| group.0).collect()
     }
 
-    /// Nodes that do not know `revision`, without those that have been silent beyond the revocation
+    /// Nodes that do not know `revision`, without those that have been silent beyond the admission
     /// bound: they admit nobody. `nodes` are all members that the zone ever had. One that has left
     /// may not have heard so, and an earlier leader may have told it the rules just before.
     pub(crate) fn awaiting_nodes(
@@ -135,7 +135,7 @@ impl Heard {
         let mut held = self.told.lock();
         held.enter(term, now);
         let all: BTreeSet<u64> = nodes.map(|node| node.0).chain(held.known.keys().copied()).collect();
-        all.into_iter().filter(|node| held.is_open(held.known.get(node), revision, now)).collect()
+        all.into_iter().filter(|node| held.is_open(held.known.get(node), revision, admission_bound(), now)).collect()
     }
 }
 

@@ -20,7 +20,39 @@ const CONFIRM_PATIENCE: Duration = Duration::from_millis(500);
 /// as none.
 const SILENT_ELECTIONS: u32 = 2;
 
+/// Time that a leader has for its answer before anybody looks whether it still leads.
+const GRACE: Duration = Duration::from_millis(500);
+/// Interval between such looks.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// Silence of a node that means something without a common group. Probes come once a second.
+const SILENT_MIN: Duration = Duration::from_millis(1_500);
+
 impl Core {
+    /// Awaits an answer of a group's leader. `None` once the group has elected another one: a node
+    /// that is frozen or cut off would let the whole time limit pass. The outcome is then unknown.
+    pub async fn while_leading<T>(&self, group: GroupId, leader: NodeId, answer: impl Future<Output = T>) -> Option<T> {
+        let (mut answer, mut wait) = (std::pin::pin!(answer), GRACE);
+        loop {
+            if let Some(answer) = timeout(&*self.shared.world.clock, wait, &mut answer).await {
+                return Some(answer);
+            }
+            if self.is_replaced(group, leader) {
+                return None;
+            }
+            wait = LOOK_EVERY;
+        }
+    }
+
+    /// True if a node is silent, and its group has another leader or has had the time to elect one.
+    fn is_replaced(&self, group: GroupId, leader: NodeId) -> bool {
+        let Some(silent_for) = self.shared.world.directory.silence().remove(&leader) else { return false };
+        let election = Duration::from_millis(self.shared.options.timing.election_max_ms) * SILENT_ELECTIONS;
+        match self.followed(group) {
+            Some(followed) => followed != leader && silent_for >= GRACE,
+            None => silent_for >= election.max(SILENT_MIN),
+        }
+    }
+
     /// True if this node leads a group and a quorum confirms it now.
     pub async fn confirms(&self, group: GroupId) -> bool {
         let leads = |group: &Group| group.leadership().borrow().here;
@@ -111,6 +143,7 @@ pub(crate) fn look_for_control(core: &Core, asked: Option<NodeId>, hint: Option<
     let mut dice = [0; 2];
     core.shared.world.scope.fill(&mut dice);
     let hint = hint.map(NodeId).filter(|node| Some(*node) != asked && *node != core.shared.options.node);
+    let hint = hint.or_else(|| core.followed(GroupId::CONTROL).filter(|node| Some(*node) != asked));
     let others: Vec<NodeId> = candidates(core).filter(|node| Some(*node) != asked).collect();
     let any = others.get(usize::from(dice[1]) % others.len().max(1)).copied();
     *core.control_hint.lock() = hint.filter(|_| dice[0] >= 64).or(any);

@@ -42,6 +42,8 @@ pub struct PartitionReplica {
     shared: Arc<Shared>,
     lead: RwLock<Option<Arc<Lead>>>,
     retired: AtomicBool,
+    /// Time at which the group last had a leader that may decide.
+    led_at: Mutex<Option<Duration>>,
     /// Notes on the cold tier.
     pub cold: ColdState,
     /// Nodes that may still hold ring keys to be destroyed, as last reported to the leader.
@@ -59,12 +61,19 @@ impl PartitionReplica {
     ) -> Arc<Self> {
         let (lead, retired, ring_awaiting) = (RwLock::default(), AtomicBool::new(false), Mutex::default());
         let cold = ColdState::default();
-        Arc::new(Self { group, machine, store, shared, lead, retired, cold, ring_awaiting })
+        Arc::new(Self { group, machine, store, shared, lead, retired, led_at: Mutex::default(), cold, ring_awaiting })
     }
 
     /// Current term of this replica as leader.
     pub fn lead(&self) -> Option<Arc<Lead>> {
         self.lead.read().clone().filter(|lead| !lead.has_ended())
+    }
+
+    /// True if the group has a leader that may decide, or had one a moment ago. A hand-over must
+    /// not take all of the group's nodes out of a load balancer.
+    pub fn is_led(&self) -> bool {
+        let now = self.shared.world.clock.now();
+        self.led_at.lock().is_some_and(|at| now.saturating_sub(at) < 3 * HOUSEKEEPING)
     }
 
     /// Ends the tasks of this replica, before another one replaces it.
@@ -90,6 +99,9 @@ impl PartitionReplica {
                 let wait = if self.give_up_if_off().await { HOUSEKEEPING } else { BEGIN_RETRY };
                 self.shared.world.clock.sleep(wait).await;
                 continue;
+            }
+            if now.leader.is_some() {
+                *self.led_at.lock() = Some(self.shared.world.clock.now());
             }
             if now.here {
                 self.give_up_if_off().await;

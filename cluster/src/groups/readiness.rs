@@ -6,6 +6,7 @@ use std::sync::Arc;
 use nethical_protocol::error::Problem;
 use nethical_protocol::ids::GroupId;
 use nethical_protocol::status::ReadyCheck;
+use nethical_protocol::topology::MemberState;
 
 use crate::groups::Core;
 use crate::groups::partition::PartitionReplica;
@@ -22,22 +23,15 @@ impl Core {
             detail: result.unwrap_or_else(|why| why),
         };
         let refusal = self.refusal.borrow().as_ref().map(Refusal::to_string);
+        let admits = self.shared.contact.check_admission(self.shared.view().revision(), self.shared.world.clock.now());
         let mut checks = vec![
             check("configuration", refusal.map_or_else(|| Ok("fits the zone".to_owned()), Err)),
-            check(
-                "founding",
-                self.founding()
-                    .map(|f| format!("epoch {}", f.zone.epoch))
-                    .ok_or("the zone's founding record is not known yet".to_owned()),
-            ),
+            check("founding", self.check_founding()),
             check("clock", self.check_clock().map(|()| "agrees with the others".to_owned()).map_err(|p| p.detail)),
             check("disk", self.check_disk()),
             check("replicas", self.check_replicas()),
             check("leaders", self.check_leaders()),
-            check(
-                "control",
-                self.shared.check_heard().map(|()| "reached".to_owned()).map_err(|problem| problem.detail),
-            ),
+            check("control", admits.map(|()| "reached".to_owned()).map_err(|problem| problem.detail)),
             check("policy", self.check_policy()),
             check("sealer", self.check_sealer()),
         ];
@@ -46,6 +40,22 @@ impl Core {
         let decides = checks.iter().all(|check| check.ok);
         checks.insert(0, check("certificate", if decides { certificate.or_else(Ok) } else { certificate }));
         checks
+    }
+
+    /// Fails until this node knows its zone, and the zone counts it as a member.
+    pub(crate) fn check_founding(&self) -> Result<String, String> {
+        let state = self.shared.topology.now().member(self.shared.options.node).map(|member| member.state);
+        let (peers, present) = (self.peers(), self.shared.world.directory.present());
+        match self.founding() {
+            Some(_) if matches!(state, None | Some(MemberState::Invited)) => Err("this node is joining".to_owned()),
+            Some(founding) => Ok(format!("epoch {}", founding.zone.epoch)),
+            None if !peers.is_empty() && !peers.iter().any(|peer| present.contains(peer)) => {
+                Err("the zone's founding record is not known yet, and no node in [[peers]] answers. If they have \
+                    left, list the present members there, and set cluster.joined"
+                    .to_owned())
+            }
+            None => Err("the zone's founding record is not known yet".to_owned()),
+        }
     }
 
     fn settled_partitions(&self) -> Vec<Arc<PartitionReplica>> {
@@ -92,11 +102,7 @@ impl Core {
     }
 
     fn check_leaders(&self) -> Result<String, String> {
-        let leaderless = |replica: &Arc<PartitionReplica>| {
-            let seen = *replica.group.leadership().borrow();
-            seen.leader.is_none() || (seen.here && replica.lead().is_none())
-        };
-        match self.settled_partitions().iter().find(|replica| leaderless(replica)) {
+        match self.settled_partitions().iter().find(|replica| !replica.is_led()) {
             Some(replica) => Err(format!("group {} has no leader that may decide", replica.group.id())),
             None => Ok("every group here has one".to_owned()),
         }

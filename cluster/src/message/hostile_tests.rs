@@ -71,7 +71,7 @@ fn read_as_everything(bytes: &[u8]) {
         SearchAskV1, AskPublishedV1, AskCoverV1, AskVouchV1, AskOpenV1, AskColdV1, RingAskV1, SeedsAskV1,
         AskReplicasV1, AskSegmentV1, AskPartV1, PeekAskV1, RefusalsAskV1, BansV1, AskAgentsLeftV1, FoundingV3,
         client::DecideV1, client::DecidedV1, client::ProblemV1, client::SettleV1, client::SettledV1,
-        client::IdentifyV1, client::IdentifiedV1,
+        client::IdentifyV1, client::IdentifiedV1, crate::node::floods::CrowdV1,
     );
     let shared = Bytes::copy_from_slice(bytes);
     let _ = codec::decode_append(&shared);

@@ -20,6 +20,11 @@ message! {
             /// Checkpoint to use, as a note of the same log. `None` uses the newest.
             against: Option<String>,
         },
+        /// A checkpoint of everything that the replica has applied.
+        Newest {
+            /// Group.
+            group: u32,
+        },
     }
 
     /// Answer of a replica.

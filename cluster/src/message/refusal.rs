@@ -1,4 +1,4 @@
-//! Messages about refused calls, and about addresses that the doors ignore.
+//! Messages about refused calls, floods, and addresses that the doors ignore.
 
 use nethical_protocol::api::RefusedCall;
 
@@ -28,6 +28,9 @@ message! {
         /// Time of the last call, nanoseconds since 1970.
         pub last_ns: u64,
     }
+
+    /// Asks which tenants are at a node's doors.
+    struct AskCrowdV1 {}
 
     /// Tells a node the bans of another one. The answer has its own.
     struct BansV1 {

@@ -23,6 +23,8 @@ use nethical_protocol::{probe, sometimes};
 
 /// Maximum number of answers that a group may still have to catch up with.
 const ANSWERS_MAX: usize = 64;
+/// A revocation waits this long for a silent node. With an election before, that is under 10 s.
+const ADMISSION_MAX: Duration = Duration::from_millis(6_500);
 
 /// Last contact to the control group, for this node and for each group that it leads.
 #[derive(Default)]
@@ -83,24 +85,33 @@ impl Contact {
     /// Fails if this node was not up to date within the revocation bound. `known` is the control
     /// revision that it knows.
     pub fn check(&self, known: ControlRevision, now: Duration) -> Result<(), Problem> {
+        within(revocation_bound(), self.up_to_date_at(known), now)
+    }
+
+    /// Fails like [`Contact::check`], but after the shorter [`admission_bound`].
+    pub fn check_admission(&self, known: ControlRevision, now: Duration) -> Result<(), Problem> {
+        within(admission_bound(), self.up_to_date_at(known), now)
+    }
+
+    fn up_to_date_at(&self, known: ControlRevision) -> Option<Duration> {
         if probe::planted("contact-before-rules") {
-            return within_bound(*self.last.lock(), now);
+            return *self.last.lock();
         }
         let mut node = self.node.lock();
         node.catch_up(known);
-        within_bound(node.caught_up, now)
+        node.caught_up
     }
 
     /// Fails if a group led by this node was not up to date within the revocation bound. `applied`
     /// is the control revision that the group has applied.
     pub fn check_group(&self, group: GroupId, applied: ControlRevision, now: Duration) -> Result<(), Problem> {
         if probe::planted("contact-of-the-node-counts") {
-            return within_bound(*self.last.lock(), now);
+            return within(revocation_bound(), *self.last.lock(), now);
         }
         let mut held = self.groups.lock();
         let answers = held.entry(group).or_default();
         answers.catch_up(applied);
-        within_bound(answers.caught_up, now)
+        within(revocation_bound(), answers.caught_up, now)
     }
 }
 
@@ -109,8 +120,12 @@ pub fn revocation_bound() -> Duration {
     Duration::from_millis(probe::knob("control.revocation-ms", REVOCATION_BOUND_MS))
 }
 
-fn within_bound(contact: Option<Duration>, now: Duration) -> Result<(), Problem> {
-    let bound = revocation_bound();
+/// Maximum time for which a node may admit callers after its last valid contact.
+pub fn admission_bound() -> Duration {
+    revocation_bound().min(ADMISSION_MAX)
+}
+
+fn within(bound: Duration, contact: Option<Duration>, now: Duration) -> Result<(), Problem> {
     let stale = |detail: &str| Problem::new(Code::ControlStale, detail);
     match contact {
         Some(sent) if now.saturating_sub(sent) < bound => Ok(()),

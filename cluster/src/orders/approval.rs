@@ -4,6 +4,7 @@
 //! The leaf of the escalated decision has keyed ids, and its sealed body has the action as text.
 //! Only nodes with the tenant's key can show it. Apply checks if a person's decision counts.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use nethical_audit::leaf::{ApprovalLeaf, DecisionLeaf, LeafEvent, LeafV1};
@@ -58,9 +59,7 @@ async fn word_here(
     ask: &WordAskV1,
 ) -> Result<(ApprovalV1, bool), Problem> {
     let escalated = escalated_leaf(core, replica, ask.approval).await?;
-    let view = core.shared.view();
-    let missing = || Problem::new(Code::NotReady, "the tenant has not reached this node yet").retry_after_ms(200);
-    let tenant = view.tenants().find(|tenant| tenant.id == escalated.tenant).cloned().ok_or_else(missing)?;
+    let tenant = core.shared.view().tenant_of(escalated.tenant)?;
     let reach = match ask.approves {
         true => reach_of(core, &tenant, &escalated, ask).await?,
         false => ReachV1::default(),
@@ -195,10 +194,12 @@ async fn approvals_here(core: &Core, ask: ApprovalsAskV1) -> ApprovalsV1 {
         Ok((replica, _)) => replica,
         Err(hint) => return ApprovalsV1::NotLeader(hint),
     };
+    let ended: BTreeSet<_> = core.shared.view().ended().all().map(|ending| ending.event.id).collect();
     let machine = replica.machine.lock();
     let LogId { era, .. } = machine.log();
     let fits = |key: &ApprovalKey, known: &Approval| {
         key.leaf_index > ask.after
+            && !ended.contains(&known.agent.tenant)
             && ask.only.is_none_or(|only| key.leaf_index == only)
             && ask.tenant.is_none_or(|tenant| known.agent.tenant == tenant)
             && ask.state.is_none_or(|state| known.state == state)

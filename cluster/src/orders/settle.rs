@@ -50,8 +50,7 @@ async fn settle_here(
 ) -> Result<Settlement, Problem> {
     let decided = decision_leaf(core, replica, ask.decision).await?;
     let view = core.shared.view();
-    let missing = || Problem::new(Code::NotReady, "the tenant has not reached this node yet").retry_after_ms(200);
-    let tenant = view.tenants().find(|tenant| tenant.id == decided.tenant).cloned().ok_or_else(missing)?;
+    let tenant = view.tenant_of(decided.tenant)?;
     let settle = settle_of(&tenant, &decided, ask)?;
     let (entry, at) = replica.propose(lead, HeaderV1::SettleReservation(settle), Vec::new(), PATIENCE).await?;
     let cluster = &core.shared.options.cluster;

@@ -37,8 +37,10 @@ const NANOS: u64 = 1_000_000_000;
 /// if this node has any.
 ///
 /// # Errors
-/// Fails like [`announced`].
+/// `control-stale` if this node may not have heard that its keys are retired. Otherwise fails like
+/// [`announced`].
 pub async fn shown(core: &Arc<Core>, store: &Arc<AuditStore>, size: u64) -> Result<Announced, Problem> {
+    sign::check_heard(core)?;
     let is_witnessed = store.log().group == GroupId::CONTROL;
     let (now, end) = (core.shared.world.clock.now(), store.trail.end());
     let by = sign::in_force(core);

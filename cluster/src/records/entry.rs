@@ -131,11 +131,6 @@ fn decision_in(
     Some(decision_of(Words { cluster, view, taxonomy }, request_id, leaf, hash, found, wish))
 }
 
-fn replica_here(core: &Core, group: GroupId) -> Result<Arc<PartitionReplica>, Problem> {
-    let missing = || Problem::new(Code::NotFound, format!("group {group} has no partition replica on this node"));
-    core.partition(group).ok_or_else(missing)
-}
-
 fn broken(error: impl std::fmt::Display) -> Problem {
     Problem::new(Code::Internal, error.to_string())
 }
@@ -149,13 +144,12 @@ async fn sealed(core: &Core, replica: &PartitionReplica, leaves: u64) -> Result<
 }
 
 /// Signed checkpoint over everything that this replica has applied. Waits until it is in segments.
-pub async fn checkpoint(core: Arc<Core>, group: GroupId) -> Result<String, Problem> {
-    let replica = replica_here(&core, group)?;
+pub(super) async fn checkpoint(core: &Core, replica: &PartitionReplica) -> Result<String, Problem> {
     let applied = replica.machine.lock().tree().0;
-    sealed(&core, &replica, applied).await?;
+    sealed(core, replica, applied).await?;
     let (size, root) = replica.store.stored();
-    let signers = sign::signers(&core, &replica.store)?;
-    sign::sign_with(&core, &replica.store, &signers, size, root)
+    let signers = sign::signers(core, &replica.store)?;
+    sign::sign_with(core, &replica.store, &signers, size, root)
         .ok_or_else(|| Problem::new(Code::NotReady, "this node has no signing key"))
 }
 

@@ -27,6 +27,7 @@ use crate::groups::{Core, control_leader};
 use crate::message::{AskPublishedV1, PublishedV1};
 use crate::records::checkpoint::{announced, broken, shown};
 use crate::records::cover;
+use crate::records::entry;
 
 /// Time limit for another node to return a resource.
 const ASK_PATIENCE: Duration = Duration::from_secs(5);
@@ -51,6 +52,19 @@ pub async fn published(core: Arc<Core>, group: GroupId, resource: Resource) -> R
         PublishedV1::Found(bytes) => Ok(Bytes::from(bytes)),
         PublishedV1::Problem(problem) => Err(problem),
         _ => Err(Problem::new(Code::NotFound, format!("the log of group {group} has no {}", resource.path()))),
+    }
+}
+
+/// Checkpoint of everything that a replica of a partition has applied, on this node or another one.
+///
+/// # Errors
+/// Fails like [`published`].
+pub async fn newest(core: Arc<Core>, group: GroupId) -> Result<String, Problem> {
+    match anywhere(&core, group, AskPublishedV1::Newest { group: group.0 }).await? {
+        PublishedV1::Found(note) => Ok(String::from_utf8_lossy(&note).into_owned()),
+        PublishedV1::Problem(problem) => Err(problem),
+        _ if group.is_partition() => Err(Problem::new(Code::NotReady, format!("group {group} is starting"))),
+        _ => Err(Problem::new(Code::NotFound, format!("group {group} is no partition"))),
     }
 }
 
@@ -130,6 +144,13 @@ async fn here(core: &Arc<Core>, ask: &AskPublishedV1) -> PublishedV1 {
             (Some(store), Some(resource)) => resource_here(core, &store, resource).await,
             _ => Ok(PublishedV1::Absent),
         },
+        AskPublishedV1::Newest { group } => {
+            let has_started = !core.starting.lock().contains_key(&GroupId(*group));
+            match core.partition(GroupId(*group)).filter(|_| has_started) {
+                Some(replica) => entry::checkpoint(core, &replica).await.map(|note| PublishedV1::Found(note.into())),
+                None => Ok(PublishedV1::Absent),
+            }
+        }
         AskPublishedV1::Receipt { id, against } => match core.partition(id.log.group) {
             Some(replica) => receipt_here(core, &replica.store, *id, against.as_deref()).await,
             None => Ok(PublishedV1::Absent),

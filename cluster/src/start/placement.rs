@@ -66,6 +66,11 @@ impl Starter {
             if now.has_left(core.shared.options.node) {
                 return self.end_membership().await;
             }
+            let (told, known) = (core.shared.region(), now.region(core.shared.options.node));
+            if !known.is_empty() && !told.is_empty() && told != known {
+                let why = format!("node.region is {told} in the configuration, but this node joined in {known}");
+                return drop(core.refusal.send_replace(Some(Refusal::Differs(why))));
+            }
             self.start_placed();
             let is_done = self.leave_settled(&now).await;
             let changed = changes.changed();

@@ -65,7 +65,14 @@ async fn probe_clock(core: &Core, peer: NodeId) -> bool {
 /// meta group writes it. Ends when the record is known or contradicts the configuration.
 pub async fn learn_founding(core: Arc<Core>) {
     let clock = core.shared.world.clock.clone();
+    let mut told_at = clock.now();
     while core.founding().is_none() {
+        if clock.now() > told_at + Duration::from_secs(10)
+            && let Err(why) = core.check_founding()
+        {
+            told_at = clock.now();
+            tracing::warn!("{why}");
+        }
         if let Some(record) = find_founding(&core).await {
             match core.learn(record).await {
                 Ok(()) => return,

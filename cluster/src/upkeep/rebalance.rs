@@ -10,6 +10,7 @@ use std::time::Duration;
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::sometimes;
 use nethical_protocol::topology::{Addresses, Change, MemberState, Topology};
+use nethical_world::timeout;
 
 use crate::control::change::{change, propose_here};
 use crate::groups::{Core, confirmed_leader, control_here};
@@ -38,6 +39,9 @@ impl Invitations {
 /// Runs until the node stops.
 pub async fn run(core: Arc<Core>) {
     let mut invitations = Invitations::default();
+    // A new node is not ready before its report.
+    timeout(&*core.shared.world.clock, ROUND, core.shared.topology.current()).await;
+    report(&core).await;
     loop {
         core.shared.world.clock.sleep(ROUND).await;
         report(&core).await;

@@ -12,6 +12,7 @@ use nethical_governance::policy::Bundle;
 use nethical_protocol::control::{
     ControlFact, EVERY_TENANT, HoldScope, HoldSpec, KeyPart, LimitSpec, Placement, RevisedFact, TenantFact,
 };
+use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, KeyedId, LimitNumber};
 use nethical_protocol::settings::retention::LegalHoldFact;
 use nethical_protocol::topology::Topology;
@@ -237,6 +238,18 @@ impl ControlView {
     /// A tenant by name.
     pub fn tenant(&self, name: &str) -> Option<&Arc<Tenant>> {
         self.tenants.get(name)
+    }
+
+    /// The tenant of a record.
+    ///
+    /// # Errors
+    /// `not-found` if it was deleted. `not-ready` if this node has not heard of it.
+    pub fn tenant_of(&self, id: KeyedId) -> Result<Arc<Tenant>, Problem> {
+        let missing = || match self.ended.all().any(|ending| ending.event.id == id) {
+            true => Problem::new(Code::NotFound, "the tenant of this record was deleted"),
+            false => Problem::new(Code::NotReady, "the tenant has not reached this node yet").retry_after_ms(200),
+        };
+        self.tenants().find(|tenant| tenant.id == id).cloned().ok_or_else(missing)
     }
 
     /// All tenants in order of name.

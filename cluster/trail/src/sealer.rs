@@ -209,6 +209,7 @@ impl AuditStore {
     async fn fill_gap(&self, host: &dyn Host) -> io::Result<()> {
         let has_gap = self.gap().is_some();
         while self.next_index() < self.trail.first() && !self.retired.load(Ordering::SeqCst) {
+            nethical_world::pass(host.clock(), "copy.leaves").await;
             if self.copy_segment(host).await? {
                 continue;
             }

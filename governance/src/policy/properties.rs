@@ -29,7 +29,7 @@ const RESOURCES: [&str; 6] = [
     "resource is Tool",
     "resource == Tool::\"till/Book\"",
 ];
-const CONDITIONS: [&str; 32] = [
+const CONDITIONS: [&str; 38] = [
     "true",
     "context.detect.pii",
     "context.severity.injection >= 500",
@@ -38,6 +38,12 @@ const CONDITIONS: [&str; 32] = [
     "context.agent.epoch > 3",
     "context.action.amount > 100",
     "context.action.bytes < 100",
+    "context.action.amount == 100 || 7 >= context.cost.usd_micros",
+    "context.cost.tokens != 101 && context.action.bytes <= 99",
+    "context.cost.usd_micros == 9223372036854775807",
+    "context.action.amount > context.action.bytes",
+    "[7, 102].contains(context.action.amount)",
+    "(if context.automated then context.cost else context.cost).usd_micros > 100",
     "context.cost.tokens + 9223372036854775800 > 0",
     "context.cohort == \"beta\"",
     "context.region like \"e*\"",
@@ -150,7 +156,7 @@ fn cases() -> impl Strategy<Value = Case> {
         text(&["", "7", "8"]),
     );
     let detection = (0u8..20, 0u16..1001).prop_map(|(detector, severity)| DetectionV1 { detector, severity });
-    let numbers = proptest::array::uniform5(prop_oneof![Just(0u64), Just(7), Just(101), Just(u64::MAX)]);
+    let numbers = proptest::array::uniform5(prop_oneof![Just(0u64), Just(7), 99..103u64, Just(u64::MAX)]);
     let kind = proptest::sample::select(&ActionKind::ALL[..]);
     let bands = proptest::collection::vec(proptest::sample::select(&Band::ALL[..]), 0..5);
     let found = proptest::collection::vec(detection, 0..4);
@@ -223,6 +229,16 @@ proptest! {
             prop_assert!(error.line >= 1 && error.column >= 1 && !error.message.is_empty());
         }
     }
+}
+
+#[test]
+fn amounts_between_two_thresholds_are_evaluated_once() {
+    let bundle = bundle(default_bundle_text());
+    let costing = |usd_micros| bundle.recall(&PolicyInput { usd_micros, ..input() });
+    let found =
+        [5, 99_999_999, 100_000_001, u64::MAX].map(costing).map(|(result, was_known)| (result.verdict, was_known));
+    let (small, large) = (Verdict::Allow, Verdict::Escalate);
+    assert_eq!(found, [(small, false), (small, true), (large, false), (large, true)]);
 }
 
 fn bundle_of_defaults() -> &'static Bundle {

@@ -131,7 +131,8 @@ impl Reads {
         reads.or(json.get("conditions").map_or(Self::NOTHING, Self::of_expression))
     }
 
-    fn of_expression(expression: &Value) -> Reads {
+    /// Facts that a part of a policy reads.
+    pub(super) fn of_expression(expression: &Value) -> Reads {
         if let Some(path) = path_of(expression) {
             return if is_named(&path) { Self::NAMED } else { Self::of_path(&path.join(".")) };
         }

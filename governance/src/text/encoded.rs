@@ -61,7 +61,8 @@ pub fn for_each(text: &[u8], inner: &mut dyn FnMut(Decoded<'_>)) {
 /// Calls `inner` for rows of bytes with signs between them: `67:68`, `\x67\x68`, `&#103;&#104;`.
 fn for_each_spelt(text: &[u8], inner: &mut dyn FnMut(Decoded<'_>)) {
     let mut start = 0;
-    while start < text.len() {
+    while let Some(skipped) = text[start..].iter().position(|byte| matches!(byte, b'\\' | b'&' | b'0'..=b'7')) {
+        start += skipped;
         let row = || std::iter::successors(spelt(&text[start..]), |(_, rest)| spelt(behind_gap(rest)));
         let (count, end) = row().fold((0, start + 1), |(count, _), (_, rest)| (count + 1, text.len() - rest.len()));
         if count >= SPELT_BYTES_MIN && end - start > 2 * count {

@@ -202,12 +202,15 @@ async fn order(
     let (admin, node) = (args.endpoint.connect()?, NodeId(args.id));
     body["dry_run"] = args.dry_run.into();
     let mut found: MemberList = send(&admin, &["v1", "members", &node.to_string(), verb], &body).await?;
+    if let Some(region) = emptied_region(&found, node).filter(|_| verb == "leave") {
+        output::remark(&format!("node {node} is the last one in {region}: no group will have a copy there"));
+    }
     if let Some(wait_s) = wait {
         let doors = Doors::new(admin, &found);
         let until = Instant::now() + Duration::from_secs(wait_s);
         found = match verb {
             "drain" => wait::until_idle(doors, node, until).await.map(|()| found)?,
-            _ => wait::until_left(doors, node, until).await?,
+            _ => wait::until_left(doors, node, found.epoch, until).await?,
         };
     }
     if format == Format::Json {
@@ -217,6 +220,14 @@ async fn order(
     if args.dry_run && !found.moves.is_empty() { print_moves(&found.moves) } else { Ok(()) }
 }
 
+/// Returns the region of a node with replicas, if no other member stays there.
+fn emptied_region(found: &MemberList, node: NodeId) -> Option<&str> {
+    let region = &found.members.iter().find(|view| view.member.node == node && view.replicas > 0)?.member.region;
+    let mut others = found.members.iter().map(|view| &view.member).filter(|member| member.node != node);
+    let stays = |state| matches!(state, MemberState::Up | MemberState::Draining);
+    (!others.any(|member| member.region == *region && stays(member.state))).then_some(region)
+}
+
 /// Returns the sentence about an order that was accepted.
 fn told(found: &MemberList, node: NodeId, verb: &str, dry_run: bool, waited: bool) -> String {
     let state = found.members.iter().find(|view| view.member.node == node).map(|view| view.member.state);
@@ -224,6 +235,10 @@ fn told(found: &MemberList, node: NodeId, verb: &str, dry_run: bool, waited: boo
         (true, _) if found.moves.is_empty() => format!("node {node}: {verb} would be accepted; nothing has changed"),
         (true, _) => format!("node {node}: {verb} would be accepted, and move {} groups:", found.moves.len()),
         (_, Some(MemberState::Draining)) if waited => format!("node {node} leads no group, and can be stopped"),
+        (_, Some(MemberState::Leaving)) if waited => format!(
+            "other nodes have all replicas of node {node}, which cannot be reached and still has its data.\n\
+             If it never returns, destroy its disk and run: nethical node forget {node}"
+        ),
         (_, Some(MemberState::Left)) => format!("node {node} has left"),
         (_, Some(state)) => format!("node {node} is {}", state.as_str()),
         (_, None) => format!("node {node}: {verb} is accepted"),
@@ -231,11 +246,10 @@ fn told(found: &MemberList, node: NodeId, verb: &str, dry_run: bool, waited: boo
 }
 
 /// Waits until a node has left, as a door of another node says. Tells each new reason for waiting.
-pub async fn until_left(door: &str, token: Option<String>, node: NodeId, wait: Duration) -> anyhow::Result<()> {
-    let admin = Admin::new(door, token)?;
+pub async fn until_left(admin: Admin, node: NodeId, wait: Duration) -> anyhow::Result<()> {
     let found: MemberList = admin.get(&["v1", "members"], &[]).await?;
     let doors = Doors::new(admin, &found);
-    wait::until_left(doors, node, Instant::now() + wait).await.map(drop)
+    wait::until_left(doors, node, found.epoch, Instant::now() + wait).await.map(drop)
 }
 
 /// Sends an order or an invitation. Sends it again after a 503, which says that nothing happened:

@@ -171,16 +171,16 @@ fn report(cluster: &DevCluster, format: Format) -> anyhow::Result<()> {
         .places()
         .map(|place| NodeReport { place, pid: cluster.pid(place.id), log: log_of(cluster, place.id) })
         .collect();
-    let endpoint = format!("http://{}", nodes.first().map_or("", |node| node.place.http.as_str()));
+    let endpoint = nodes.first().map(|node| node.place.url()).unwrap_or_default();
     if format == Format::Json {
         let report = Report { data: cluster.data().to_owned(), ca: cluster.ca_path(), endpoint, nodes };
         return output::print_json(&report);
     }
     let mut table = output::table(&["NODE", "REGION", "HTTP", "QUIC", "PID"]);
     for node in &nodes {
-        let NodePlace { id, region, http, quic, .. } = node.place;
+        let NodePlace { id, region, quic, .. } = node.place;
         let pid = node.pid.map_or("-".to_owned(), |pid| pid.to_string());
-        table.add_row([&id.to_string(), region, &format!("http://{http}"), &format!("quic://{quic}"), &pid]);
+        table.add_row([&id.to_string(), region, &node.place.url(), &format!("quic://{quic}"), &pid]);
     }
     output::print_table(&table, "")?;
     output::print_line(&format!(

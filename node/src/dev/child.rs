@@ -11,8 +11,6 @@ use anyhow::Context;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};
 
-use nethical_cli::connect::http::Admin;
-
 use super::NodePlace;
 
 /// Length of the log's end that an error quotes, in bytes.
@@ -128,7 +126,7 @@ pub fn log_tail(place: &NodePlace) -> String {
 
 /// Returns `Ok` if the node would decide an action now, else the reason.
 pub async fn readiness(place: &NodePlace) -> Result<(), String> {
-    let admin = Admin::new(&place.http, None).map_err(|error| error.to_string())?;
+    let admin = place.admin(None).map_err(|error| error.to_string())?;
     let request = admin.request(reqwest::Method::GET, &["readyz"], &[("verbose", String::new())]);
     match request.within(READY_ANSWER_WAIT).raw().await {
         Ok((200, _)) => Ok(()),
@@ -156,7 +154,7 @@ mod tests {
     fn place(dir: &std::path::Path) -> NodePlace {
         let address = "127.0.0.1:1".to_owned();
         let (http, quic, peer) = (address.clone(), address.clone(), address);
-        NodePlace { id: 1, region: "us-east-1".into(), http, quic, peer, dir: dir.to_owned() }
+        NodePlace { id: 1, region: "us-east-1".into(), http, quic, peer, dir: dir.to_owned(), http_ca: None }
     }
 
     fn shell(script: &str) -> Command {

@@ -156,6 +156,7 @@ mod tests {
         let (tcp, udp) =
             (TcpListener::bind("127.0.0.1:0").expect("free"), UdpSocket::bind("127.0.0.1:0").expect("free"));
         let place = NodePlace {
+            http_ca: None,
             id: 4,
             region: "us-west-2".into(),
             http: tcp.local_addr().expect("bound").to_string(),

@@ -27,8 +27,7 @@ impl DevCluster {
     ///
     /// Call this from the program's main thread, as [`DevCluster::start`].
     pub async fn add_node(&mut self, region: Option<String>) -> anyhow::Result<Done> {
-        let admin = self.admin(None)?;
-        let found: MemberList = admin.get(&["v1", "members"], &[]).await?;
+        let (admin, found) = self.door(None).await?;
         let next = found.members.iter().map(|view| view.member.node.0).max().unwrap_or(0) + 1;
         let region = region.unwrap_or_else(|| region_of(next));
         // An id is never used again, so everything is checked first.
@@ -48,7 +47,7 @@ impl DevCluster {
     pub async fn remove_node(&mut self, node: u64) -> anyhow::Result<Done> {
         let known = self.places().find(|place| place.id == node).cloned();
         let place = known.ok_or_else(|| stop(Exit::Refused, format!("there is no node {node} here")))?;
-        let admin = self.admin(Some(node))?;
+        let (admin, _) = self.door(Some(node)).await?;
         let path = ["v1", "members", &node.to_string(), "leave"];
         let _: MemberList = member::send(&admin, &path, &serde_json::json!({})).await?;
         Ok(Done { place, door: admin.address() })
@@ -57,11 +56,8 @@ impl DevCluster {
     /// Forgets a node whose process has ended because it has left. Returns false if it is still a
     /// member.
     pub async fn forget_left(&mut self, node: u64) -> anyhow::Result<bool> {
-        let Ok(admin) = self.admin(Some(node)) else { return Ok(false) };
-        let asked = admin.request(Method::GET, &["v1", "members"], &[]).within(LOOK_WAIT);
-        let Ok(found) = asked.json::<MemberList>().await else { return Ok(false) };
-        let state = found.members.iter().find(|view| view.member.node == NodeId(node)).map(|view| view.member.state);
-        if state != Some(MemberState::Left) {
+        let Ok((_, found)) = self.door(Some(node)).await else { return Ok(false) };
+        if state_of(&found, node) != Some(MemberState::Left) {
             return Ok(false);
         }
         self.nodes.retain(|(place, _)| place.id != node);
@@ -70,14 +66,24 @@ impl DevCluster {
         Ok(true)
     }
 
-    /// Returns the HTTP door of a running node other than `except`.
-    fn admin(&self, except: Option<u64>) -> anyhow::Result<Admin> {
-        let running = self.nodes.iter().filter(|(place, process)| process.is_some() && Some(place.id) != except);
-        let place = running.map(|(place, _)| place).next();
-        let place = place.ok_or_else(|| stop(Exit::Unhealthy, "no other node of this cluster runs"))?;
+    /// Returns the HTTP door of a node other than `except` that answers and stays, and the members.
+    async fn door(&self, except: Option<u64>) -> anyhow::Result<(Admin, MemberList)> {
         let token = self.options.settings.iter().find_map(|setting| setting.strip_prefix(TOKEN));
-        Admin::new(&place.http, token.map(str::to_owned))
+        for place in self.places().filter(|place| Some(place.id) != except) {
+            let admin = place.admin(token.map(str::to_owned))?;
+            let asked = admin.request(Method::GET, &["v1", "members"], &[]).within(LOOK_WAIT);
+            if let Ok(found) = asked.json::<MemberList>().await
+                && matches!(state_of(&found, place.id), Some(MemberState::Up | MemberState::Draining))
+            {
+                return Ok((admin, found));
+            }
+        }
+        Err(stop(Exit::Unhealthy, "no other node of this cluster runs"))
     }
+}
+
+fn state_of(found: &MemberList, node: u64) -> Option<MemberState> {
+    found.members.iter().find(|view| view.member.node == NodeId(node)).map(|view| view.member.state)
 }
 
 fn ports(place: &NodePlace) -> Ports {

@@ -95,10 +95,15 @@ impl Drop for Portion {
 /// it has shown none.
 pub fn holder_of(caller: &Caller, address: Option<IpAddr>) -> Arc<str> {
     match (&caller.tenant, address) {
-        (Some(tenant), _) => format!("tenant {tenant}").into(),
+        (Some(tenant), _) => holder_for(tenant),
         (None, Some(address)) if caller.role == Role::Public => format!("address {}", client_of(address)).into(),
         _ => format!("credential {}", caller.credential).into(),
     }
+}
+
+/// Returns the name under which all callers of a tenant hold room.
+pub fn holder_for(tenant: &str) -> Arc<str> {
+    format!("tenant {tenant}").into()
 }
 
 #[cfg(test)]

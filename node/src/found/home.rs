@@ -21,8 +21,13 @@ const OWN: [&str; 3] = ["cluster.partitions", "cluster.bootstrap", "cluster.join
 /// Advice for somebody whose folder is none of a cluster.
 const HINT: &str = "name the folder that `nethical init` or `nethical dev` has made with --cluster";
 
+/// Folder with the host of each invited node, as `node-ID/host`. Renewed certificates go there too.
+pub const INVITED: &str = "invited";
+
 /// The folder of a cluster.
 pub struct Home {
+    /// The folder.
+    pub dir: PathBuf,
     /// Issues the nodes' certificates.
     pub authority: CaFiles,
     /// The zone's keys, as one node has them.
@@ -57,10 +62,10 @@ impl Home {
             if let Some(zone) = keys::read_keyring(&node)? {
                 let shared = shared(&node.join("config.toml"));
                 anyhow::ensure!(shared.contains_key("cluster.name"), "{} has no usable config.toml", node.display());
-                return Ok(Self { authority, zone, shared });
+                return Ok(Self { dir: dir.to_owned(), authority, zone, shared });
             }
         }
-        Err(lacks("node's folder with a keyring"))
+        Err(lacks("node's folder with a keyring (copy config.toml, keyring and kek of a member to node-ID in it)"))
     }
 }
 

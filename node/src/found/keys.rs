@@ -40,10 +40,15 @@ pub fn authority(dir: &Path) -> anyhow::Result<CaFiles> {
 
 /// Issues a node's certificate, which also names its host. Returns it with its key, both PEM.
 pub fn issue(authority: &CaFiles, node: &PeerConfig) -> anyhow::Result<(String, String)> {
+    certs::issue_node(authority, node.id.0, &hosts(node))
+}
+
+/// Returns the hosts of a node's addresses.
+pub fn hosts(node: &PeerConfig) -> Vec<String> {
     let hosts = [&node.http, &node.quic, &node.peer].into_iter().filter_map(|address| host::split(address));
     let mut names: Vec<String> = hosts.map(|(host, _)| host.to_owned()).collect();
     names.dedup();
-    certs::issue_node(authority, node.id.0, &names)
+    names
 }
 
 /// Issues a node's certificate if its folder has none yet, and copies the authority's.

@@ -1,6 +1,7 @@
 //! Opens the doors of a node for clients, and its port for probes.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::Context;
 use tokio::net::TcpListener;
@@ -8,6 +9,7 @@ use tokio::sync::watch;
 
 use nethical_cluster::api::Governor;
 use nethical_cluster::governor::NodeGovernor;
+use nethical_cluster::upkeep::floods;
 use nethical_host::quic::QuicWire;
 use nethical_world::Scope;
 
@@ -34,6 +36,17 @@ pub fn bans(config: &NodeConfig, governor: &NodeGovernor) -> Arc<Bans> {
     Arc::new(Bans::sparing(spared, &governor.core().shared))
 }
 
+/// Returns the rates that the doors obey, and starts to look for floods.
+fn rates(config: &NodeConfig, scope: &Scope, governor: &NodeGovernor) -> Arc<Rates> {
+    let (core, runtime) = (governor.core(), tokio::runtime::Handle::current().metrics());
+    let busy = move || {
+        let workers = (0..runtime.num_workers()).map(|worker| runtime.worker_total_busy_duration(worker));
+        workers.sum::<Duration>() / runtime.num_workers() as u32
+    };
+    scope.spawn(floods::judge(core.clone(), config.flood_percent, busy));
+    Rates::new(config.actions_per_second, core.shared.floods.clone(), core.shared.world.clock.clone())
+}
+
 /// Opens the doors for clients, and the one for probes if the configuration has one.
 pub async fn open(
     config: &NodeConfig,
@@ -44,7 +57,7 @@ pub async fn open(
     (files, wire): (renewal::Files, Arc<QuicWire>),
 ) -> anyhow::Result<Vec<Door>> {
     let shared: Arc<dyn Governor> = Arc::new(governor.clone());
-    let rates = Rates::new(config.actions_per_second, governor.core().shared.world.clock.clone());
+    let rates = Some(rates(config, scope, governor));
     let options = http::Options {
         rates: rates.clone(),
         body_bytes_max: config.body_bytes_max,

@@ -131,6 +131,7 @@ pub const METRICS: &[(Kind, &str, &str)] = &[
     (Gauge, SHORT, "1 if that disk is nearly full; most nodes of a group like this decide nothing"),
     (Gauge, SECONDS_LEFT, "Time until a certificate of this node ends, by its use"),
     (Gauge, BANNED, "Addresses that the doors ignore at present"),
+    (Gauge, "nethical_door_slowed_tenants", "Tenants whose flood the doors slow at present"),
     (Counter, BAD_TOTAL, "Requests that may lead to a ban of their address, by reason"),
     (Counter, TAKEN_TOTAL, "Connections that were ended because others needed their places, by door"),
     (Histogram, LATENCY_SECONDS, "From a request's decoding to its answer, by door"),

@@ -54,10 +54,11 @@ impl Topology {
         if wanted.iter().filter(is_away).count() * 2 < wanted.len() {
             return Ok(());
         }
-        Err(format!(
-            "without node {node}, group {group} could not decide: it is on nodes {}, of which others are away",
-            listed(wanted)
-        ))
+        let why = match wanted.len() {
+            ..3 => "it has fewer than 3 replicas; add nodes first".to_owned(),
+            _ => format!("it is on nodes {}, of which others are away", listed(wanted)),
+        };
+        Err(format!("without node {node}, group {group} could not decide: {why}"))
     }
 
     /// Nodes of a group after an administrator has moved one of its replicas to `to`. Without
@@ -75,6 +76,7 @@ impl Topology {
     ) -> Result<Vec<NodeId>, String> {
         let placement = self.expect_placement(group)?;
         let wanted = &placement.wanted;
+        from.map(|from| self.expect_member(from)).transpose()?;
         if wanted.contains(&to) && from.is_none_or(|from| !wanted.contains(&from)) {
             return Ok(wanted.clone());
         }
@@ -191,11 +193,16 @@ impl Topology {
         self
     }
 
-    /// Checks that an order needs no room on nodes whose disks are `full`.
+    /// Checks that an order needs only nodes that are `present` and whose disks are not `full`.
     ///
     /// # Errors
     /// Names the nodes, and the first group that would wait for them.
-    pub fn check_room(&self, change: &Change, full: &BTreeSet<NodeId>) -> Result<(), String> {
+    pub fn check_room(
+        &self,
+        change: &Change,
+        present: &BTreeSet<NodeId>,
+        full: &BTreeSet<NodeId>,
+    ) -> Result<(), String> {
         let needs = |placement: &Placement| -> Vec<NodeId> {
             let is_new = |node: &NodeId| !placement.runs_on(*node);
             match change {
@@ -210,7 +217,11 @@ impl Topology {
             }
         };
         let mut choices = self.groups.iter().map(|placement| (placement.group, needs(placement)));
-        match choices.find(|(_, nodes)| !nodes.is_empty() && nodes.iter().all(|node| full.contains(node))) {
+        let is_unfit = |node: &NodeId| full.contains(node) || !present.contains(node);
+        match choices.find(|(_, nodes)| !nodes.is_empty() && nodes.iter().all(is_unfit)) {
+            Some((group, nodes)) if nodes.iter().all(|node| !present.contains(node)) => {
+                Err(format!("group {group} has nowhere to move: node {} cannot be reached", listed(&nodes)))
+            }
             Some((group, nodes)) => {
                 Err(format!("group {group} would move to a nearly full disk: make room on node {}", listed(&nodes)))
             }

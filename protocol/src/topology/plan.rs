@@ -50,17 +50,24 @@ impl Topology {
     /// [`MOVING_MAX`] groups are moving already.
     pub fn next(&self, present: &BTreeSet<NodeId>, full: &BTreeSet<NodeId>) -> Option<Change> {
         let takers = &self.hosts().filter(|node| present.contains(node) && !full.contains(node)).collect();
-        let is_lost = |node: &NodeId| self.member(*node).is_some_and(|member| member.state == MemberState::Lost);
+        let is_lost = |node: &NodeId| match self.member(*node).map(|member| member.state) {
+            Some(MemberState::Leaving) => !present.contains(node),
+            state => state == Some(MemberState::Lost),
+        };
         let mut stuck =
             self.groups.iter().filter(|placement| !placement.is_settled && placement.wanted.iter().any(is_lost));
-        // A move to a destroyed node never ends. It goes elsewhere, however many groups are moving.
+        // A move to a dead node never ends. It goes elsewhere, however many groups are moving.
         if let Some(elsewhere) = stuck.find_map(|placement| self.repaired(placement, takers)) {
             return Some(elsewhere);
         }
         if self.groups.iter().filter(|placement| !placement.is_settled).count() >= MOVING_MAX {
             return None;
         }
-        let reachable = |placement: &&Placement| placement.is_settled && placement.moves < MOVES_MAX;
+        // A group without a quorum would keep its place among the moving ones from all others.
+        let reachable = |placement: &&Placement| {
+            let there = placement.wanted.iter().filter(|node| present.contains(node)).count();
+            placement.is_settled && placement.moves < MOVES_MAX && there * 2 > placement.wanted.len()
+        };
         let repaired =
             self.groups.iter().rev().filter(reachable).find_map(|placement| self.repaired(placement, takers));
         repaired.or_else(|| self.emptied()).or_else(|| {

@@ -374,7 +374,36 @@ fn nothing_moves_to_a_node_that_is_away_or_has_no_room() {
         Change::Pinned { group: GroupId(0), wanted: vec![NodeId(1), NodeId(2), four] },
     ] {
         let why = "group 0 would move to a nearly full disk: make room on node 4";
-        assert_eq!(topology.check_room(&order, &[four].into()), Err(why.to_owned()));
-        assert_eq!(topology.check_room(&order, &old), Ok(()));
+        assert_eq!(topology.check_room(&order, &all(&topology), &[four].into()), Err(why.to_owned()));
+        assert_eq!(topology.check_room(&order, &all(&topology), &old), Ok(()));
     }
+}
+
+#[test]
+fn moves_to_a_dead_node_go_to_the_one_that_replaces_it() {
+    let mut topology = founded(3, 1, 12);
+    let dead = join(&mut topology, "region-0");
+    while let Some(change) = topology.next(&all(&topology), NONE) {
+        make(&mut topology, &change);
+    }
+    let heir = join(&mut topology, "region-0");
+    make(&mut topology, &Change::Replaced { node: dead, with: heir });
+    let present = [1, 2, 3, 5].map(NodeId).into();
+    while let Some(change) = topology.next(&present, NONE) {
+        make(&mut topology, &change);
+    }
+    assert_eq!((topology.load(dead), topology.load(heir)), (0, 2));
+}
+
+#[test]
+fn no_group_begins_to_move_without_a_quorum_or_a_place() {
+    let (mut topology, present) = (founded(5, 1, 12), [3, 4, 5].map(NodeId).into());
+    let leave = Change::Became { node: NodeId(1), state: MemberState::Leaving };
+    make(&mut topology, &leave);
+    for placement in topology.clone().at_rest(&present, NONE).groups {
+        let had_both = [1, 2].iter().all(|node| wanted(&topology, placement.group).contains(&NodeId(*node)));
+        assert_eq!(placement.wanted.contains(&NodeId(1)), had_both, "{placement:?}");
+    }
+    let refused = founded(4, 1, 12).check_room(&leave, &[1, 2, 3].map(NodeId).into(), NONE);
+    assert!(refused.expect_err("the only spare is dead").contains("node 4 cannot be reached"));
 }

@@ -137,7 +137,8 @@ pub fn draw_within(seed: u64, seconds: u64, shape: &Shape) -> Plan {
         Drawing { dice, victim: 0, late: 0, length_ms, regions: fleet.regions.clone(), faults: Vec::new() };
     (drawing.victim, drawing.late) = (drawing.node(), drawing.node());
     drawing.draw(shape.faults_per_10_s.unwrap_or(FAULTS_PER_10_S));
-    let faults = drawing.finish();
+    let mut faults = drawing.finish();
+    members::delay(&mut faults, seed, length_ms);
     let (net, runtime) = (shape.net, shape.runtime);
     people::draw(&mut work, &mut knobs, seed, length_ms);
     members::draw(&mut fleet, &mut work, seed, length_ms);

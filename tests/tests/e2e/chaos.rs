@@ -1,11 +1,14 @@
-//! Tests the suite that operators run before they trust a cluster.
+//! Tests real processes under attack: a plan of the chaos suite, and one tenant's flood.
 
-use std::time::Duration;
+use std::process::Stdio;
+use std::time::{Duration, Instant};
+
+use serde_json::json;
 
 use nethical_chaos::plans;
 use nethical_chaos::run::{Options, run};
 use nethical_chaos::verdict::Verdict;
-use nethical_tests::cluster::binary;
+use nethical_tests::cluster::{Cluster, binary, nethical, pause};
 use nethical_tests::turn::Turn;
 
 #[tokio::test]
@@ -20,4 +23,31 @@ async fn a_leader_is_killed_under_load_and_no_decision_is_lost() {
     assert_eq!(report.verdict, Verdict::Good, "{}: {:?}", report.summary(), report.reasons);
     assert_eq!(report.effects(), 1);
     assert!(report.findings.journal.report["told"].as_u64() > Some(500), "{}", report.findings.journal.report);
+}
+
+/// Repeats `step` until the log of node 1 has these words. Returns false after 30 seconds.
+fn is_logged(cluster: &Cluster, words: &str, step: impl Fn()) -> bool {
+    let end = Instant::now() + Duration::from_secs(30);
+    while !std::fs::read_to_string(cluster.dir(1).join("log")).expect("a log").contains(words) {
+        if Instant::now() > end {
+            return false;
+        }
+        step();
+        pause(Duration::from_millis(100));
+    }
+    true
+}
+
+#[tokio::test]
+async fn a_flood_is_slowed_only_while_another_tenant_asks() {
+    let cluster = Cluster::start().expect("a cluster");
+    let mut load = nethical();
+    load.args(["load", "--rps", "0", "--batch", "16", "--in-flight", "16", "--duration", "70", "--protocol", "http"]);
+    let mut flood = load.args(["--endpoint", &cluster.http(1)]).stdout(Stdio::null()).spawn().expect("it runs");
+    let action = json!({ "tenant": "shop", "agent_id": "a", "kind": "tool_call", "name": "find" }).to_string();
+    let ask = || assert_eq!(cluster.post(2, "/v1/decisions", action.as_bytes()).expect("an answer").0, 200);
+    let seen = (is_logged(&cluster, "a flood is slowed", ask), is_logged(&cluster, "not slowed any more", || {}));
+    flood.kill().expect("killed");
+    flood.wait().expect("ended");
+    assert_eq!(seen, (true, true));
 }

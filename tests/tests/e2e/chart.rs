@@ -54,6 +54,19 @@ fn the_chart_is_sound_and_refuses_what_cannot_work() {
     assert!(all.contains("start: 4\n") && all.contains("replicas: 2\n"), "{all}");
 }
 
+#[test]
+fn the_chart_fits_the_schemas_of_kubernetes() {
+    let Some(chart) = rendered(&[IMAGE]) else { return };
+    let file = tempfile::Builder::new().suffix(".yaml").tempfile().expect("a file");
+    for (text, is_valid) in [(chart.replace("podManagementPolicy", "podPolicy"), false), (chart, true)] {
+        std::fs::write(&file, text).expect("written");
+        let Ok(output) = Command::new("kubernetes-validate").arg("--strict").arg(file.path()).output() else {
+            return eprintln!("skipped: kubernetes-validate is not installed");
+        };
+        assert_eq!(output.status.success(), is_valid, "{}", String::from_utf8_lossy(&output.stdout));
+    }
+}
+
 /// Returns the variables that the chart gives to a node, with paths in `files` instead of the
 /// pod's.
 fn variables(chart: &str, node: &str, files: &Path) -> Vec<(String, String)> {

@@ -111,6 +111,8 @@ fn a_running_development_cluster_grows_moves_groups_and_shrinks() {
     let (code, told) = cluster.cli(1, &["rebalance", "status", "--wait=3m"]).expect("it runs");
     assert_eq!((code, &told["balanced"]), (0, &json!(true)), "{told}");
     assert_eq!(cluster.cli(1, &["node", "list"]).expect("it runs").1["members"][3]["replicas"], 7);
+    let (code, told) = cluster.cli(2, &["audit", "verify"]).expect("it runs");
+    assert_eq!(code, 0, "a node verifies the groups that it does not have: {told}");
 
     let all = groups();
     let without = |group: &&Value| group["wanted"].as_array().is_some_and(|nodes| !nodes.contains(&json!(4)));

@@ -1,7 +1,11 @@
 //! Says in words what a control event has changed, for readers of the audit trail. The words name
 //! no agent, session or person, because those can be erased.
+//!
+//! Control leaves contain digests of these words, so the words of an event must never change.
 
 use nethical_protocol::control::Credential;
+use nethical_protocol::ids::NodeId;
+use nethical_protocol::topology::Change;
 
 use crate::zone::EventV1;
 
@@ -29,7 +33,7 @@ pub(super) fn of(event: &EventV1) -> String {
         EventV1::LegalHold(hold) => format!("legal hold in {} set", hold.tenant),
         EventV1::LegalHoldLifted(lifted) => format!("legal hold {} lifted", lifted.id),
         EventV1::Signing(_) => "signing keys changed".to_owned(),
-        EventV1::Topology(_) => "members or their groups changed".to_owned(),
+        EventV1::Topology(changed) => of_topology(&changed.change),
         EventV1::Credential { credential: Credential { id, role, tenant, .. }, replaces } => {
             let old = replaces.as_ref().map_or(String::new(), |(old, _)| format!(" in place of {old}"));
             format!("credential {id} ({} of {}) created{old}", role.as_str(), or_zone(tenant))
@@ -37,6 +41,21 @@ pub(super) fn of(event: &EventV1) -> String {
         EventV1::CredentialRevoked { id } => format!("credential {id} revoked"),
         EventV1::Issuer(spec) => format!("issuer {} declared", spec.name),
         EventV1::IssuerRemoved { name } => format!("issuer {name} removed"),
+    }
+}
+
+fn of_topology(change: &Change) -> String {
+    let list = |nodes: &[NodeId]| nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(", ");
+    match change {
+        Change::Invited(member) => format!("node {} invited to {}", member.node, member.region),
+        Change::Announced { node, .. } => format!("addresses of node {node} set"),
+        Change::Became { node, state } => format!("state of node {node} set to {}", state.as_str()),
+        Change::Placed { group, wanted } => format!("group {group} placed on nodes {}", list(wanted)),
+        Change::Settled { group, nodes } => format!("group {group} settled on nodes {}", list(nodes)),
+        Change::Wiped { group, node } => format!("group {group} deleted on node {node}"),
+        Change::Pinned { group, wanted } => format!("group {group} pinned to nodes {}", list(wanted)),
+        Change::Unpinned { group } => format!("group {group} unpinned"),
+        Change::Replaced { node, with } => format!("node {node} to be replaced by node {with}"),
     }
 }
 

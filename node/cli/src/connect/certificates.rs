@@ -28,12 +28,16 @@ pub fn of_machine() -> Vec<CertificateDer<'static>> {
 /// in `$NETHICAL_CA`, else this machine's and those of a development cluster.
 pub fn trusted() -> anyhow::Result<Vec<CertificateDer<'static>>> {
     if let Some(path) = std::env::var_os(CA_VARIABLE) {
-        let text = std::fs::read_to_string(&path).with_context(|| format!("reading {}", path.display()))?;
-        return load_certificates(&text);
+        return in_file(path.as_ref());
     }
     let mut trusted = of_machine();
     if let Ok(text) = std::fs::read_to_string(CA_DEFAULT) {
         trusted.extend(load_certificates(&text)?);
     }
     Ok(trusted)
+}
+
+/// Reads the authorities in a PEM file.
+pub(super) fn in_file(path: &std::path::Path) -> anyhow::Result<Vec<CertificateDer<'static>>> {
+    load_certificates(&std::fs::read_to_string(path).with_context(|| format!("reading {}", path.display()))?)
 }

@@ -4,6 +4,7 @@
 //! The client never retries, so that an administrator sees every failure. Actions are submitted
 //! through the SDK instead.
 
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context;
@@ -15,7 +16,7 @@ use nethical_client::tls::trusting;
 use nethical_protocol::control::TenantSpec;
 use nethical_protocol::error::{Class, Code};
 
-use crate::connect::certificates::trusted;
+use crate::connect::certificates::{in_file, trusted};
 use crate::connect::session;
 use crate::output::{Exit, Stop, stop};
 
@@ -39,6 +40,11 @@ pub struct Admin {
 impl Admin {
     /// Creates a client for the door at `endpoint`. Sends nothing yet.
     pub fn new(endpoint: &str, token: Option<String>) -> anyhow::Result<Self> {
+        Self::with_authority(endpoint, token, None)
+    }
+
+    /// Creates a client like [`Admin::new`]. With `ca`, it trusts only the authorities in that file.
+    pub fn with_authority(endpoint: &str, token: Option<String>, ca: Option<&Path>) -> anyhow::Result<Self> {
         let text = if endpoint.contains("://") { endpoint.to_owned() } else { format!("http://{endpoint}") };
         let base: Url = text.parse().map_err(|error| {
             stop(Exit::Usage, format!("{endpoint:?} is no endpoint ({error}); write http://127.0.0.1:8001"))
@@ -46,7 +52,7 @@ impl Admin {
         if !["http", "https"].contains(&base.scheme()) || base.host_str().is_none() {
             return Err(stop(Exit::Usage, format!("{endpoint:?}: write http://host:port or https://host:port")));
         }
-        let authorities = if base.scheme() == "https" { trusted()? } else { Vec::new() };
+        let authorities = if base.scheme() == "https" { ca.map_or_else(trusted, in_file)? } else { Vec::new() };
         let tls = trusting(&authorities, None).map_err(|why| stop(Exit::Usage, why))?;
         let client = reqwest::Client::builder()
             .tls_backend_preconfigured(tls)

@@ -3,6 +3,8 @@
 
 use std::time::Instant;
 
+use nethical_protocol::api::MoveStep;
+
 use super::*;
 
 /// Asks again until `why` finds no reason to wait. Returns the last answer.
@@ -30,9 +32,21 @@ pub async fn until_idle(doors: Doors, node: NodeId, end: Instant) -> anyhow::Res
     until(doors, &["v1", "status"], end, |status| led(status, node)).await.map(drop)
 }
 
-/// Waits until a node has left. Returns the members.
-pub async fn until_left(doors: Doors, node: NodeId, end: Instant) -> anyhow::Result<MemberList> {
-    until(doors, &["v1", "members"], end, |found| held(found, node)).await
+/// Waits until a node has left, or is dead and has no replica any more. Returns the members.
+///
+/// # Errors
+/// Fails with exit code 3 if somebody calls the leave off after the epoch `ordered`.
+pub async fn until_left(doors: Doors, node: NodeId, ordered: u64, end: Instant) -> anyhow::Result<MemberList> {
+    let stays = |found: &MemberList| {
+        found.epoch > ordered
+            && found.members.iter().any(|view| (view.member.node, view.member.state) == (node, MemberState::Up))
+    };
+    let found = until(doors, &["v1", "members"], end, |found| held(found, node).filter(|_| !stays(found))).await?;
+    if stays(&found) {
+        Err(stop(Exit::Refused, format!("node {node} stays: its leave was called off")))
+    } else {
+        Ok(found)
+    }
 }
 
 /// Returns the reason why a node cannot be stopped yet.
@@ -51,7 +65,9 @@ pub fn led(status: &ClusterStatus, node: NodeId) -> Option<String> {
 /// Returns the reason why a node has not left yet.
 pub fn held(found: &MemberList, node: NodeId) -> Option<String> {
     let view = found.members.iter().find(|view| view.member.node == node)?;
-    if view.member.state == MemberState::Left {
+    let is_copied = |one: &MoveView| !one.from.contains(&node) || one.step == MoveStep::Delete;
+    let is_replaced = view.replicas == 0 && !view.leaving.is_empty() && found.moves.iter().all(is_copied);
+    if view.member.state == MemberState::Left || (is_replaced && !view.present) {
         return None;
     }
     let left = view.replicas + view.leaving.len();

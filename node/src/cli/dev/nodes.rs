@@ -75,12 +75,13 @@ pub async fn run(command: DevCommand, format: Format) -> anyhow::Result<()> {
             let done = ask(&of.data, &Order::Add(region)).await?;
             until_ready(&done, Duration::from_secs(of.wait)).await?;
             let place = &done.place;
-            let (id, region, http) = (place.id, &place.region, &place.http);
-            told(&done, format, &format!("node {id} is ready: {region}, http://{http}, log in {}", place.dir.display()))
+            let (id, region, http) = (place.id, &place.region, place.url());
+            told(&done, format, &format!("node {id} is ready: {region}, {http}, log in {}", place.dir.display()))
         }
         DevCommand::RemoveNode(RemoveNodeArgs { id, of }) => {
             let done = ask(&of.data, &Order::Remove(id)).await?;
-            member::until_left(&done.door, of.token, NodeId(id), Duration::from_secs(of.wait)).await?;
+            let admin = done.place.admin(of.token)?.of_other(&done.door);
+            member::until_left(admin, NodeId(id), Duration::from_secs(of.wait)).await?;
             told(&done, format, &format!("node {id} has left"))
         }
     }

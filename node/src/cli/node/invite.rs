@@ -11,8 +11,8 @@ use nethical_cli::output::{self, Exit, Format, stop};
 use nethical_protocol::api::{Invitation, InviteSpec, MemberList};
 use nethical_protocol::topology::MemberState;
 
-use crate::found::files::replace;
-use crate::found::home::Home;
+use crate::found::files::{make, replace};
+use crate::found::home::{Home, INVITED};
 use crate::found::host;
 use crate::found::invitation::{JoinFile, Ports, ports};
 
@@ -44,13 +44,13 @@ pub struct InviteArgs {
     #[arg(long, value_name = "FILE")]
     pub out: Option<PathBuf>,
     /// Port of its HTTP door.
-    #[arg(long, value_name = "PORT")]
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     pub http_port: Option<u16>,
     /// Port of its QUIC door for clients (UDP).
-    #[arg(long, value_name = "PORT")]
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     pub quic_port: Option<u16>,
     /// Port of its endpoint for other nodes (UDP).
-    #[arg(long, value_name = "PORT")]
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     pub peer_port: Option<u16>,
     #[command(flatten)]
     pub endpoint: EndpointArgs,
@@ -77,6 +77,9 @@ pub async fn run(args: InviteArgs, format: Format) -> anyhow::Result<()> {
         return Err(stop(Exit::Refused, format!("{message}; correct --cluster or --endpoint")));
     };
     let host = args.host.map_or_else(|| only_host(&found), Ok)?;
+    refuse_taken(&found, &host, [args.http_port, args.quic_port, args.peer_port])?;
+    let trial = args.out.clone().unwrap_or_else(|| format!("{}.join", std::process::id()).into());
+    replace(&trial, b"").and_then(|()| Ok(std::fs::remove_file(&trial)?))?;
     let spec = InviteSpec { region: args.region };
     let invited: Invitation = member::send(&admin, &["v1", "members"], &spec).await?;
 
@@ -96,7 +99,23 @@ pub async fn run(args: InviteArgs, format: Format) -> anyhow::Result<()> {
     refuse_existing(Some(&path))?;
     let file = JoinFile::new(&home, invited, host, ports)?;
     replace(&path, &serde_json::to_vec_pretty(&file)?)?;
+    let noted = home.dir.join(INVITED).join(format!("node-{}", file.id));
+    if let Err(error) = make(&noted).and_then(|()| replace(&noted.join("host"), file.host.as_bytes())) {
+        output::remark(&format!("`nethical node renew-certificate` will not know this node: {error:#}"));
+    }
     report(&file, path, format)
+}
+
+/// Refuses ports (HTTP, QUIC, peers) that a running member has on this host.
+fn refuse_taken(found: &MemberList, host: &str, ports: [Option<u16>; 3]) -> anyhow::Result<()> {
+    for member in found.members.iter().filter(|view| view.present).map(|view| &view.member) {
+        let mut own = [&member.addresses.http, &member.addresses.quic, &member.addresses.peer].into_iter().zip(ports);
+        if let Some((taken, _)) = own.find(|(own, port)| port.is_some_and(|port| **own == host::with_port(host, port)))
+        {
+            return Err(stop(Exit::Refused, format!("node {} has the address {taken}", member.node)));
+        }
+    }
+    Ok(())
 }
 
 fn refuse_existing(path: Option<&PathBuf>) -> anyhow::Result<()> {

@@ -1,5 +1,6 @@
-//! `nethical node renew-certificate`: issues new certificates for nodes whose folders are here.
+//! `nethical node renew-certificate`: issues new certificates for founders and invited nodes.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -7,9 +8,10 @@ use serde::Serialize;
 
 use nethical_cli::output::{self, Exit, Format, stop};
 
-use crate::config::{Layers, NodeConfig};
+use crate::certs;
+use crate::config::Layers;
 use crate::found::files::replace;
-use crate::found::{home, keys};
+use crate::found::{LEFT, home, keys};
 
 /// See `nethical node renew-certificate --help`.
 #[derive(Debug, Args)]
@@ -51,29 +53,42 @@ pub fn run(args: &RenewArgs, format: Format) -> anyhow::Result<()> {
 fn renew(cluster: &Path, ids: &[u64]) -> anyhow::Result<Vec<Renewed>> {
     let lacks = || stop(Exit::Usage, format!("{} has no authority (ca/ca-key.pem)", cluster.display()));
     let authority = keys::read_authority(&cluster.join("ca")).ok_or_else(lacks)?;
-    let configs: Vec<NodeConfig> = home::nodes(cluster)?.iter().filter_map(|folder| config(folder)).collect();
-    if let Some(id) = ids.iter().find(|id| !configs.iter().any(|config| config.node.0 == **id)) {
-        return Err(stop(Exit::Usage, format!("{} has no folder of node {id}", cluster.display())));
+    let invitations = home::nodes(&cluster.join(home::INVITED)).unwrap_or_default();
+    let known = invitations.iter().filter_map(|folder| invited(folder));
+    let mut known: BTreeMap<u64, Holder> = known.map(|holder| (holder.files.id, holder)).collect();
+    known.extend(
+        home::nodes(cluster)?.iter().filter_map(|folder| member(folder)).map(|holder| (holder.files.id, holder)),
+    );
+    if let Some(id) = ids.iter().find(|id| !known.contains_key(id)) {
+        return Err(stop(Exit::Usage, format!("{} has no folder of node {id}, or it has left", cluster.display())));
     }
-    let wanted = configs.into_iter().filter(|config| ids.is_empty() || ids.contains(&config.node.0));
-    let renewed = wanted.filter_map(|config| {
-        let own = config.peers.iter().find(|member| member.id == config.node)?;
-        let issued = keys::issue(&authority, own).and_then(|(cert, key)| {
-            replace(&config.key_path, key.as_bytes())?;
-            replace(&config.cert_path, cert.as_bytes())
-        });
-        Some(issued.map(|()| Renewed {
-            id: config.node.0,
-            cert: config.cert_path.clone(),
-            key: config.key_path.clone(),
-        }))
-    });
-    renewed.collect()
+    let issue = |Holder { files, hosts }| {
+        let (cert, key) = certs::issue_node(&authority, files.id, &hosts)?;
+        replace(&files.key, key.as_bytes())?;
+        replace(&files.cert, cert.as_bytes()).map(|()| files)
+    };
+    known.into_values().filter(|holder| ids.is_empty() || ids.contains(&holder.files.id)).map(issue).collect()
 }
 
-/// Reads the configuration in a node's folder. `None` if it has none.
-fn config(folder: &Path) -> Option<NodeConfig> {
-    Layers { config: Some(folder.join("config.toml")), ..Layers::default() }.load().config
+/// A node's files, and the hosts that its certificate names.
+struct Holder {
+    files: Renewed,
+    hosts: Vec<String>,
+}
+
+/// Reads a node's own folder. `None` if it has no configuration, or if the node has left.
+fn member(folder: &Path) -> Option<Holder> {
+    let config = Layers { config: Some(folder.join("config.toml")), ..Layers::default() }.load().config;
+    let config = config.filter(|config| !config.data_dir.join(LEFT).exists())?;
+    let hosts = keys::hosts(config.peers.iter().find(|member| member.id == config.node)?);
+    Some(Holder { files: Renewed { id: config.node.0, cert: config.cert_path, key: config.key_path }, hosts })
+}
+
+/// Reads the note that `nethical node invite` has made of a node.
+fn invited(folder: &Path) -> Option<Holder> {
+    let id = folder.file_name()?.to_str()?.strip_prefix("node-")?.parse().ok()?;
+    let hosts = vec![std::fs::read_to_string(folder.join("host")).ok()?.trim().to_owned()];
+    Some(Holder { files: Renewed { id, cert: folder.join("cert.pem"), key: folder.join("key.pem") }, hosts })
 }
 
 #[cfg(test)]
@@ -103,5 +118,9 @@ mod tests {
         assert_eq!(renew(&cluster, &[]).expect("renewed").len(), 2);
         let refused = renew(&cluster, &[3]).map(drop).expect_err("there is none");
         assert_eq!(exit_code(&refused), Exit::Usage as u8);
+        crate::found::files::make(cluster.join("invited/node-3")).expect("made");
+        replace(&cluster.join("invited/node-3/host"), b"n3.example.org").expect("written");
+        replace(&cluster.join("node-1/data").join(LEFT), b"").expect("written");
+        assert_eq!(renew(&cluster, &[]).expect("renewed").iter().map(|node| node.id).collect::<Vec<_>>(), [2, 3]);
     }
 }

@@ -10,6 +10,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, MethodRouter, on};
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use futures::future::OptionFuture;
 
 use nethical_protocol::control::Proof;
 use nethical_protocol::control::caller::{Caller, Verb};
@@ -276,10 +277,12 @@ async fn handle(
     request: Request,
 ) -> Handled {
     let (reads, holder) = (door.reads.clone(), holder_of(&caller, None));
+    let rates = door.options.rates.clone().filter(|_| caller.tenant.is_some());
     let call = Call::read(door, caller, correlation, route, request).await?;
     // A tail has a place of its own, which it keeps for longer.
     let is_read = route.verb == Some(Verb::Read) && route.takes != Takes::Socket;
     let _turn = if is_read { Some(reads.wait(&holder, 1).await) } else { None };
+    let _open = OptionFuture::from(rates.as_ref().filter(|_| is_read).map(|rates| rates.read(&holder))).await;
     (route.handler)(call).await
 }
 

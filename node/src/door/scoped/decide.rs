@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::FutureExt;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, ready};
 
 use nethical_cluster::api::*;
 use nethical_protocol::action::Action;
@@ -15,8 +15,9 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::DecisionId;
 use nethical_protocol::status::ReadyCheck;
 
+use super::rates::{self, refused};
 use super::{Scoped, claims};
-use crate::door::budget::holder_of;
+use crate::door::budget::{holder_for, holder_of};
 use crate::telemetry::traces;
 
 impl Scoped {
@@ -30,11 +31,21 @@ impl Scoped {
         if self.caller.role.may(Verb::Vouch) { Ok(action) } else { claims::own_word(action) }
     }
 
-    /// Waits until the door's rate lets actions through. Returns what is left of their deadline.
-    async fn turn(&self, actions: &[Action], deadline: Duration) -> Result<Duration, Problem> {
-        let Some(rates) = self.place.rates.as_ref().filter(|_| !actions.is_empty()) else { return Ok(deadline) };
-        let left = rates.wait(holder_of(&self.caller, None), actions.len(), deadline).await?;
-        self.present().map(|()| left)
+    /// Passes actions to `ask` at the door's rate. The credential may be revoked while they wait.
+    async fn in_turn<'a, T: rates::Answer + 'a>(
+        &'a self,
+        (actions, deadline): (Vec<Action>, Duration),
+        ask: impl Fn(Vec<Action>, Duration) -> BoxFuture<'a, Vec<T>> + Send + Sync + 'a,
+    ) -> Vec<T> {
+        let Some(first) = actions.first() else { return Vec::new() };
+        let Some(rates) = &self.place.rates else { return ask(actions, deadline).await };
+        let is_mixed = actions.iter().any(|action| action.tenant != first.tenant);
+        let holder = if is_mixed { holder_of(&self.caller, None) } else { holder_for(&first.tenant) };
+        let admitted = move |part, left| match self.present() {
+            Ok(()) => ask(part, left),
+            Err(problem) => ready(refused(part, &problem)).boxed(),
+        };
+        rates.pass(&holder, (actions, deadline), &admitted).await
     }
 
     /// Fails if a record is about an agent for which the caller does not speak.
@@ -61,10 +72,6 @@ impl Scoped {
     }
 }
 
-fn ids(actions: Vec<Action>) -> impl Iterator<Item = String> {
-    actions.into_iter().map(|action| action.request_id)
-}
-
 /// Puts answers into the places that have no problem.
 fn merged<T>(
     places: Vec<Option<(String, Problem)>>,
@@ -84,13 +91,7 @@ impl Decide for Scoped {
         async move {
             let (own, places) = self.sorted(actions);
             let spans = traces::begin(self.place.span.as_ref(), &own);
-            let answers = match self.turn(&own, deadline).await {
-                _ if own.is_empty() => Vec::new(),
-                Ok(left) => self.inner.decide(own, left).await,
-                Err(problem) => {
-                    ids(own).map(|request_id| ItemAnswer { request_id, result: Err(problem.clone()) }).collect()
-                }
-            };
+            let answers = self.in_turn((own, deadline), |part, left| self.inner.decide(part, left)).await;
             spans.end(&answers);
             merged(places, answers, |request_id, problem| ItemAnswer { request_id, result: Err(problem) })
         }
@@ -100,13 +101,7 @@ impl Decide for Scoped {
     fn peek(&self, actions: Vec<Action>, deadline: Duration) -> BoxFuture<'_, Vec<PeekAnswer>> {
         async move {
             let (own, places) = self.sorted(actions);
-            let answers = match self.turn(&own, deadline).await {
-                _ if own.is_empty() => Vec::new(),
-                Ok(left) => self.inner.peek(own, left).await,
-                Err(problem) => {
-                    ids(own).map(|request_id| PeekAnswer { request_id, result: Err(problem.clone()) }).collect()
-                }
-            };
+            let answers = self.in_turn((own, deadline), |part, left| self.inner.peek(part, left)).await;
             merged(places, answers, |request_id, problem| PeekAnswer { request_id, result: Err(problem) })
         }
         .boxed()

@@ -1,28 +1,65 @@
-//! Lets each tenant's actions through the doors of a node at a bounded rate, in order of arrival.
+//! Lets a tenant's actions through the doors of a node at its rate, in order of arrival.
 //!
 //! A limit denies an action after the cluster has worked on it. This rate comes before that work,
-//! so a flood leaves the processors to other tenants.
+//! so a flood leaves the processors to other tenants. Only floods have one, unless the operator
+//! sets one for all.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
+use futures::{FutureExt, StreamExt, stream};
 use parking_lot::Mutex;
+use tokio::task::coop::unconstrained;
 
+use nethical_cluster::node::floods::{Floods, ROUND, weight};
+use nethical_protocol::action::Action;
+use nethical_protocol::decision::ItemAnswer;
+use nethical_protocol::decision::peek::PeekAnswer;
 use nethical_protocol::error::{Code, Problem};
+use nethical_protocol::limits::BATCH_ACTIONS_MAX;
 use nethical_world::{Clock, timeout};
 
-/// Time by which actions may be ahead of the rate. Timers are not finer.
-const AHEAD: Duration = Duration::from_millis(5);
+use crate::door::submit::{Refusal, refuse};
+
+/// Time for which a rate is saved up. Timers are not finer.
+const SLACK: Duration = Duration::from_millis(2);
+/// Shortest wait before a refusal. Quick refusals would let a flood go on at full speed.
+const PATIENCE_MIN: Duration = Duration::from_millis(500);
+/// Number of small actions that a question about records counts as.
+const READ_WEIGHT: u64 = 8;
 /// Number of holders above which idle ones are forgotten.
 const HOLDERS_TIDIED: usize = 1_024;
 
-/// Time of a holder's next request. Its requests wait at the lock in order.
+/// Time of a holder's next action. Its requests wait at the lock in order.
 type Line = Arc<tokio::sync::Mutex<Duration>>;
+
+/// Begins to answer actions within a deadline.
+pub(super) type Ask<'a, T> = dyn Fn(Vec<Action>, Duration) -> BoxFuture<'a, Vec<T>> + Sync + 'a;
+
+/// The answer to one action.
+pub(super) trait Answer: From<Refusal> + Send {
+    /// False for a problem.
+    fn is_verdict(&self) -> bool;
+}
+
+impl Answer for ItemAnswer {
+    fn is_verdict(&self) -> bool {
+        self.result.is_ok()
+    }
+}
+
+impl Answer for PeekAnswer {
+    fn is_verdict(&self) -> bool {
+        self.result.is_ok()
+    }
+}
 
 /// The rates of all callers of a node.
 pub struct Rates {
-    per_second: u32,
+    per_second: Option<u64>,
+    floods: Arc<Floods>,
     clock: Arc<dyn Clock>,
     lines: Mutex<BTreeMap<Arc<str>, Line>>,
 }
@@ -34,37 +71,148 @@ impl std::fmt::Debug for Rates {
 }
 
 impl Rates {
-    /// Gives each holder this many actions a second. `None` for 0, which means no bound.
-    pub fn new(per_second: u32, clock: Arc<dyn Clock>) -> Option<Arc<Self>> {
-        (per_second > 0).then(|| Arc::new(Self { per_second, clock, lines: Mutex::default() }))
+    /// Gives each holder at most `per_second` small actions a second, or any number for 0.
+    pub fn new(per_second: u32, floods: Arc<Floods>, clock: Arc<dyn Clock>) -> Arc<Self> {
+        let per_second = (per_second > 0).then_some(per_second.into());
+        Arc::new(Self { per_second, floods, clock, lines: Mutex::default() })
     }
 
-    /// Waits for the turn of some actions. Returns what is left of their deadline.
-    ///
-    /// # Errors
-    /// `overloaded` after half of the deadline. The actions then do not count.
-    pub(super) async fn wait(&self, holder: Arc<str>, actions: usize, deadline: Duration) -> Result<Duration, Problem> {
-        let (clock, begun) = (&*self.clock, self.clock.now());
-        let line = self.line(holder, begun);
-        let turn = async {
-            let mut next = line.lock().await;
-            if let Some(pause) = next.checked_sub(clock.now() + AHEAD) {
-                clock.sleep(pause).await;
-            }
-            *next = clock.now().max(*next) + Duration::from_secs(actions as u64) / self.per_second;
-            deadline.saturating_sub(clock.now() - begun)
+    /// Passes actions to `ask` as their turns come, and returns all answers in order. Actions whose
+    /// turn does not come within half of the deadline are answered `overloaded`.
+    pub(super) async fn pass<'a, T: Answer + 'a>(
+        &self,
+        holder: &Arc<str>,
+        (actions, deadline): (Vec<Action>, Duration),
+        ask: &Ask<'a, T>,
+    ) -> Vec<T> {
+        let (begun, count) = (self.clock.now(), actions.len().max(1) as u64);
+        let mut open = self.open(holder.clone(), actions.iter().map(weight).sum(), begun);
+        self.floods.stay(holder, begun);
+        let answers = match self.line(holder, begun) {
+            Some(line) => self.in_line((holder, line), (actions, deadline), ask).boxed().await,
+            None => ask(actions, deadline).await,
         };
-        timeout(clock, deadline / 2, turn).await.ok_or_else(|| {
-            let detail = format!("this node takes {} actions a second of each tenant", self.per_second);
-            Problem::new(Code::Overloaded, detail).retry_after_ms(1_000)
-        })
+        open.decided = open.weight * answers.iter().filter(|answer| answer.is_verdict()).count() as u64 / count;
+        answers
     }
 
-    fn line(&self, holder: Arc<str>, now: Duration) -> Line {
-        let mut lines = self.lines.lock();
-        if lines.len() > HOLDERS_TIDIED && !lines.contains_key(&holder) {
+    /// Waits for the turn of a question about records. It counts until the result is dropped. A
+    /// tenant's questions never wait behind its actions.
+    pub async fn read(&self, holder: &str) -> impl Sized + use<'_> {
+        let (holder, now): (Arc<str>, _) = (format!("readers of {holder}").into(), self.clock.now());
+        let mut open = self.open(holder.clone(), READ_WEIGHT, now);
+        if let Some(rate) = self.floods.rate(&holder)
+            && let Some(line) = self.line(&holder, now)
+        {
+            let _turn = line.lock().await;
+            self.clock.sleep(time_of(READ_WEIGHT, rate)).await;
+        }
+        open.decided = open.weight;
+        open
+    }
+
+    fn open(&self, holder: Arc<str>, weight: u64, now: Duration) -> Open<'_> {
+        let weight = if self.floods.open(&holder, weight, now) { weight } else { 0 };
+        Open { rates: self, holder, weight, decided: 0 }
+    }
+
+    async fn in_line<'a, T: Answer + 'a>(
+        &self,
+        (holder, line): (&str, Line),
+        (actions, deadline): (Vec<Action>, Duration),
+        ask: &Ask<'a, T>,
+    ) -> Vec<T> {
+        let begun = self.clock.now();
+        let late = move |actions| {
+            let answers = refused(actions, &self.overloaded(holder));
+            self.clock.sleep(PATIENCE_MIN.saturating_sub(deadline / 2)).map(|()| answers).boxed()
+        };
+        // A task that yields before it has its place could be overtaken.
+        let Some(next) = timeout(&*self.clock, deadline / 2, unconstrained(line.lock_owned())).await else {
+            return late(actions).await;
+        };
+        let parts = stream::unfold(Some((next, VecDeque::from(actions))), move |waiting| async move {
+            let (mut next, mut rest) = waiting?;
+            let Some(part) = self.turn(holder, &mut next, &mut rest, begun + deadline / 2).await else {
+                return Some((late(rest.into()), None));
+            };
+            let answers = ask(part, (begun + deadline).saturating_sub(self.clock.now()));
+            Some((answers, (!rest.is_empty()).then_some((next, rest))))
+        });
+        parts.buffered(BATCH_ACTIONS_MAX).concat().boxed().await
+    }
+
+    /// Waits for the holder's next turn, and takes the actions that fit into it. `None` at `until`.
+    async fn turn(
+        &self,
+        holder: &str,
+        next: &mut Duration,
+        rest: &mut VecDeque<Action>,
+        until: Duration,
+    ) -> Option<Vec<Action>> {
+        while let Some(rate) = self.rate(holder) {
+            let now = Some(self.clock.now()).filter(|now| *now < until)?;
+            if *next > now {
+                self.clock.sleep((until.min(*next) - now).min(ROUND)).await;
+                continue;
+            }
+            *next = now.saturating_sub(SLACK).max(*next);
+            let mut part = Vec::new();
+            while *next <= now
+                && let Some(action) = rest.pop_front()
+            {
+                *next += time_of(weight(&action), rate);
+                part.push(action);
+            }
+            return Some(part);
+        }
+        Some(std::mem::take(rest).into())
+    }
+
+    fn rate(&self, holder: &str) -> Option<u64> {
+        self.floods.rate(holder).into_iter().chain(self.per_second).min()
+    }
+
+    /// The holder's line. `None` if the holder has no rate and none of its requests waits.
+    fn line(&self, holder: &Arc<str>, now: Duration) -> Option<Line> {
+        let (has_rate, mut lines) = (self.rate(holder).is_some(), self.lines.lock());
+        if !has_rate {
+            return lines.get(holder).filter(|line| Arc::strong_count(line) > 1).cloned();
+        }
+        if lines.len() > HOLDERS_TIDIED && !lines.contains_key(holder) {
             lines.retain(|_, line| Arc::strong_count(line) > 1 || line.try_lock().is_ok_and(|next| *next > now));
         }
-        lines.entry(holder).or_default().clone()
+        Some(lines.entry(holder.clone()).or_default().clone())
+    }
+
+    fn overloaded(&self, holder: &str) -> Problem {
+        let detail = match (self.floods.rate(holder), self.per_second) {
+            (None, Some(rate)) => format!("this node takes {rate} actions a second of each tenant"),
+            _ => format!("{holder} sends all it can, and is slowed while other tenants need the cluster"),
+        };
+        Problem::new(Code::Overloaded, detail).retry_after_ms(1_000)
+    }
+}
+
+fn time_of(weight: u64, rate: u64) -> Duration {
+    Duration::from_nanos(weight * 1_000_000_000 / rate)
+}
+
+/// Answers all actions with one problem.
+pub(super) fn refused<T: From<Refusal>>(actions: Vec<Action>, problem: &Problem) -> Vec<T> {
+    actions.into_iter().map(|action| refuse(action.request_id, problem.clone()).into()).collect()
+}
+
+/// Actions that count as open until this is dropped.
+struct Open<'a> {
+    rates: &'a Rates,
+    holder: Arc<str>,
+    weight: u64,
+    decided: u64,
+}
+
+impl Drop for Open<'_> {
+    fn drop(&mut self) {
+        self.rates.floods.close(&self.holder, self.weight, self.decided, self.rates.clock.now());
     }
 }

@@ -120,19 +120,26 @@ async fn a_revoked_credential_is_refused_in_the_middle_of_its_work() {
     assert_eq!(script.signers(), ["gateway.airline"]);
 }
 
-#[tokio::test]
-async fn a_tenant_beyond_the_doors_rate_is_refused_and_another_one_is_not() {
-    let governor: Arc<dyn Governor> = Scripted::deciding((0..61).map(|_| Ok(decision(""))).collect());
-    let place = Place { rates: Rates::new(1, Arc::new(nethical_world::clock::RealClock::new())), ..Place::default() };
-    for (key, count, expected) in
-        [("gateway.airline", 60, None), ("agent.airline", 1, Some(Code::Overloaded)), ("gateway.bank", 1, None)]
-    {
+#[tokio::test(start_paused = true)]
+async fn a_batch_passes_at_the_doors_rate_and_another_tenant_does_not_wait() {
+    let governor: Arc<dyn Governor> = Scripted::deciding((0..12).map(|_| Ok(decision(""))).collect());
+    let rates = Rates::new(10, Arc::default(), Arc::new(nethical_world::clock::RealClock::new()));
+    let place = Place { rates: Some(rates), ..Place::default() };
+    let decided = async |key: &str, count, deadline_ms| {
         let caller = governor.identify(&Proof::Key(key.to_owned())).expect("a scripted key");
         let own = nethical_protocol::action::Action { tenant: caller.tenant.clone().expect("a tenant"), ..action("a") };
         let scoped = Scoped::at(&governor, Arc::new(caller), place.clone());
-        let mut answers = scoped.decide(vec![own; count], Duration::from_millis(200)).await;
-        assert_eq!(code(answers.remove(0).result), expected, "{key}");
-    }
+        let answers = scoped.decide(vec![own; count], Duration::from_millis(deadline_ms)).await;
+        answers.into_iter().map(|answer| code(answer.result)).collect::<Vec<_>>()
+    };
+    let (batch, behind, other) = tokio::join!(
+        decided("gateway.airline", 15, 1_900),
+        decided("agent.airline", 1, 200),
+        decided("gateway.bank", 1, 200)
+    );
+    let late = Some(Code::Overloaded);
+    assert_eq!((&batch[..10], &batch[10..]), (&[None; 10][..], &[late; 5][..]));
+    assert_eq!((behind, other), (vec![late], vec![None]));
 }
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! Lets the fleet of some plans change: spare nodes join, and founding nodes leave, are drained, or
+//! Changes the ring in every plan: spare nodes join, and founding nodes leave, are drained, or
 //! get groups by hand. Agents are erased meanwhile.
 //!
 //! Uses its own random numbers, so that the rest of a seed's plan stays the same.
@@ -11,21 +11,24 @@ use nethical_protocol::ids::GroupId;
 
 use super::FOUNDED_BY_MS;
 use crate::engine::dice;
+use crate::plan::fault::{Entry, Fault};
 use crate::plan::{CALM, FleetSpec, Order, OrderKind, WorkSpec};
 
 /// Number of founding nodes that get an order at nearly the same time.
 const ORDERED: usize = 2;
 /// Time within which these orders come, in milliseconds.
 const TOGETHER_MS: u64 = 3_000;
+/// Steps of a move: the new node copies the audit trail, and the former one deletes its keys.
+const STEPS: [&str; 2] = ["copy.leaves", "leave.lost"];
 
-/// Makes some of the last nodes of half of the larger fleets spare ones that join.
+/// Lets spare nodes join half of the larger fleets, and gives orders to some founders of all.
 pub(super) fn draw(fleet: &mut FleetSpec, work: &mut WorkSpec, seed: u64, length_ms: u64) {
     let mut dice = dice::fork(seed, "members");
     let nodes = fleet.regions.len();
-    if nodes < 4 || fleet.replicas >= nodes || dice.random_bool(0.5) {
-        return;
+    let surplus = nodes.saturating_sub(fleet.replicas);
+    if surplus > 0 && !dice.random_bool(0.5) {
+        fleet.spares = dice.random_range(1..=surplus.min(2));
     }
-    fleet.spares = dice.random_range(1..=(nodes - fleet.replicas).min(2));
     let (first, last) = (FOUNDED_BY_MS + 1_000, length_ms - CALM.as_millis() as u64);
     for _ in 0..fleet.spares {
         work.orders.push(Order { at_ms: dice.random_range(first..last), order: OrderKind::Join });
@@ -35,23 +38,33 @@ pub(super) fn draw(fleet: &mut FleetSpec, work: &mut WorkSpec, seed: u64, length
     let from_ms = dice.random_range(first..last);
     let soon = |dice: &mut ChaCha12Rng| (from_ms + dice.random_range(0..TOGETHER_MS)).min(last);
     for node in founders.into_iter().take(ORDERED) {
-        if let Some(order) = any_order(&mut dice, node, fleet.partitions) {
-            work.orders.push(Order { at_ms: soon(&mut dice), order });
-        }
+        let order = any_order(&mut dice, node, fleet.partitions, surplus > 0);
+        work.orders.push(Order { at_ms: soon(&mut dice), order });
         let erase = OrderKind::Erase { agent: dice.random_range(0..work.spread_agents) };
         work.orders.push(Order { at_ms: soon(&mut dice), order: erase });
     }
     work.orders.sort_by_key(|order| order.at_ms);
 }
 
-fn any_order(dice: &mut ChaCha12Rng, node: u64, partitions: u32) -> Option<OrderKind> {
-    match dice.random_range(0..5) {
-        0 | 1 => Some(OrderKind::Leave { node }),
-        2 => Some(OrderKind::Drain { node, for_ms: dice.random_range(1_000..9_000) }),
-        3 => {
+/// Draws an order. A fleet with a replica of each group on every node can only be drained.
+fn any_order(dice: &mut ChaCha12Rng, node: u64, partitions: u32, may_move: bool) -> OrderKind {
+    match dice.random_range(0..4) {
+        0 | 1 if may_move => OrderKind::Leave { node },
+        3 if may_move => {
             let group = dice.random_range(GroupId::META.0..GroupId::FIRST_PARTITION + partitions);
-            Some(OrderKind::Move { group, to: node })
+            OrderKind::Move { group, to: node }
         }
-        _ => None,
+        _ => OrderKind::Drain { node, for_ms: dice.random_range(1_000..9_000) },
     }
+}
+
+/// Slows down one step of all moves in half of the plans, so that other work overtakes it.
+pub(super) fn delay(faults: &mut Vec<Entry>, seed: u64, length_ms: u64) {
+    let mut dice = dice::fork(seed, "moves");
+    let Some(place) = STEPS.get(dice.random_range(0..2 * STEPS.len())) else { return };
+    let wait_ms = dice.random_range(500..5_000);
+    let fault = Fault::WaitAt { node: 0, place: (*place).to_owned(), permille: 1_000, wait_ms };
+    let (id, for_ms) =
+        (faults.last().map_or(1, |last| last.id + 1), length_ms - CALM.as_millis() as u64 - FOUNDED_BY_MS);
+    faults.insert(0, Entry { id, at_ms: FOUNDED_BY_MS, for_ms, fault });
 }

@@ -3,7 +3,7 @@
 //! seeds.
 
 /// Places in the code at which a machine may be delayed or lose power.
-pub const PLACES: [&str; 28] = [
+pub const PLACES: [&str; 29] = [
     "wal.sync.before",
     "wal.sync.after",
     "vote.before",
@@ -32,6 +32,7 @@ pub const PLACES: [&str; 28] = [
     "leave.deleted",
     "copy.part",
     "copy.placed",
+    "copy.leaves",
 ];
 
 /// Unusual but permitted paths of the code.

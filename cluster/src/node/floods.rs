@@ -1,0 +1,132 @@
+//! Finds the tenants that flood a node's doors, and sets their rates while others need the cluster.
+//!
+//! Tenants have shares of every queue, but processors and disks serve whoever comes. A tenant
+//! *floods* if it keeps many actions open while a node is saturated. A *neighbour* is any other
+//! tenant that asks at that time, at any door. A flood without neighbours runs at full speed.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use nethical_protocol::action::Action;
+
+use load::Load;
+
+mod load;
+#[cfg(test)]
+mod tests;
+
+/// Interval between two judgements.
+pub const ROUND: Duration = Duration::from_millis(125);
+/// Maximum number of tenants that a node watches. It forgets idle ones.
+const WATCHED_MAX: usize = 16_384;
+/// Maximum number of names in each list of a report.
+const NAMES_MAX: usize = 64;
+/// Bytes of arguments and context that cost about as much as one small action.
+const BYTES_OF_AN_ACTION: usize = 2_048;
+
+/// Cost of an action, in small actions.
+pub fn weight(action: &Action) -> u64 {
+    1 + ((action.args_json.len() + action.context_json.len()) / BYTES_OF_AN_ACTION) as u64
+}
+
+/// The tenants at a node's doors.
+#[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub struct CrowdV1 {
+    /// True if the node's threads had hardly a pause in the last round.
+    pub is_saturated: bool,
+    /// Mean weight of the open actions of the heaviest tenant that is not slowed.
+    pub heaviest: u64,
+    /// Tenants that flood.
+    pub floods: Vec<FloodV1>,
+    /// Tenants that have asked lately, and keep few actions open.
+    pub modest: Vec<String>,
+}
+
+/// A tenant that floods a node. The other nodes treat it alike, so it gains nothing by moving.
+#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub struct FloodV1 {
+    /// The tenant.
+    pub tenant: String,
+    /// Weight a second that it reached at full speed.
+    pub rate: u32,
+    /// Time for which it has been slowed, in milliseconds.
+    pub slowed_ms: u32,
+}
+
+/// The load of each tenant at the doors of one node. All times are monotonic.
+#[derive(Debug, Default)]
+pub struct Floods(Mutex<Watched>);
+
+#[derive(Debug, Default)]
+struct Watched {
+    loads: BTreeMap<Arc<str>, Load>,
+    is_saturated: bool,
+}
+
+impl Floods {
+    /// Counts actions that have come. Returns false if too many tenants are watched.
+    pub fn open(&self, tenant: &Arc<str>, weight: u64, now: Duration) -> bool {
+        let loads = &mut self.0.lock().loads;
+        let has_room = loads.len() < WATCHED_MAX || loads.contains_key(tenant);
+        has_room.then(|| loads.entry(tenant.clone()).or_default().open(weight, now)).is_some()
+    }
+
+    /// Counts the answers to actions that [`Floods::open`] has counted. Only the `decided` part of
+    /// their weight tells the tenant's rate, because refusals are cheap.
+    pub fn close(&self, tenant: &str, weight: u64, decided: u64, now: Duration) {
+        if let Some(load) = self.0.lock().loads.get_mut(tenant) {
+            load.close(weight, decided, now);
+        }
+    }
+
+    /// Makes a watched tenant a neighbour for a while.
+    pub fn stay(&self, tenant: &str, now: Duration) {
+        if let Some(load) = self.0.lock().loads.get_mut(tenant) {
+            load.stay(now);
+        }
+    }
+
+    /// Weight a second that the doors take of a tenant. `None` for no bound.
+    pub fn rate(&self, tenant: &str) -> Option<u64> {
+        self.0.lock().loads.get(tenant)?.rate()
+    }
+
+    /// Ends a round that began at `since`. Returns true if a tenant may be flooding.
+    pub fn measure(&self, since: Duration, now: Duration, is_saturated: bool) -> bool {
+        let mut watched = self.0.lock();
+        watched.is_saturated = is_saturated;
+        watched.loads.retain(|_, load| !load.is_forgotten(now));
+        watched.loads.values_mut().for_each(|load| load.measure(since, now));
+        watched.loads.values().any(Load::is_suspect)
+    }
+
+    /// This node's report.
+    pub fn crowd(&self, now: Duration) -> CrowdV1 {
+        let watched = self.0.lock();
+        let floods = watched.loads.iter().filter_map(|(name, load)| load.flood(name, now)).take(NAMES_MAX).collect();
+        let modest = watched.loads.iter().filter(|(_, load)| load.is_modest(now));
+        let modest = modest.take(NAMES_MAX).map(|(name, _)| name.to_string()).collect();
+        let heaviest = watched.loads.values().map(Load::pressure).max().unwrap_or(0);
+        CrowdV1 { is_saturated: watched.is_saturated, heaviest, floods, modest }
+    }
+
+    /// Judges the last round by the reports of all nodes. A flood keeps `percent` of its rate.
+    /// Returns the tenants that are slowed now, with their rates.
+    pub fn judge(&self, crowds: &[CrowdV1], percent: u64, now: Duration) -> BTreeMap<Arc<str>, u64> {
+        let floods = || crowds.iter().flat_map(|crowd| &crowd.floods);
+        let flood = |tenant: &str| floods().filter(|flood| flood.tenant == tenant).max_by_key(|flood| flood.slowed_ms);
+        let modest = crowds.iter().flat_map(|crowd| &crowd.modest);
+        let neighbours: Vec<&String> = modest.filter(|name| flood(name).is_none()).collect();
+        let is_saturated = crowds.iter().any(|crowd| crowd.is_saturated);
+        let heaviest = crowds.iter().map(|crowd| crowd.heaviest).max().unwrap_or(0);
+        let judged = |(tenant, load): (&Arc<str>, &mut Load)| {
+            let has_neighbours = neighbours.iter().any(|name| ***name != **tenant);
+            load.judge(load::Around { is_saturated, flood: flood(tenant), has_neighbours, heaviest }, percent, now);
+            Some((tenant.clone(), load.rate()?))
+        };
+        self.0.lock().loads.iter_mut().filter_map(judged).collect()
+    }
+}

@@ -1,0 +1,33 @@
+"""Issues certificates for the peers' port with the authority of a development cluster."""
+
+from datetime import UTC, datetime, timedelta
+
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec
+
+
+def issue(folder, node, days=1, is_forged=False):
+    """Returns a node's certificate and key. A forged one only has the authority's name."""
+    authority = x509.load_pem_x509_certificate((folder / "ca/ca.pem").read_bytes())
+    signer = serialization.load_pem_private_key((folder / "ca/ca-key.pem").read_bytes(), None)
+    key, name = ec.generate_private_key(ec.SECP256R1()), f"node-{node}.nethical"
+    draft = x509.CertificateBuilder(
+        issuer_name=authority.subject,
+        subject_name=x509.Name.from_rfc4514_string(f"CN={name}"),
+        public_key=key.public_key(),
+        serial_number=x509.random_serial_number(),
+    )
+    draft = draft.not_valid_before(datetime.now(UTC) - timedelta(days=2))
+    draft = draft.not_valid_after(datetime.now(UTC) + timedelta(days=days))
+    draft = draft.add_extension(x509.SubjectAlternativeName([x509.DNSName(name)]), False)
+    return draft.sign(key if is_forged else signer, hashes.SHA256()), key
+
+
+def strangers(folder):
+    return {
+        "no certificate": (None, None),
+        "no member": issue(folder, 999),
+        "lapsed": issue(folder, 2, days=-1),
+        "forged": issue(folder, 2, is_forged=True),
+    }

@@ -1,0 +1,111 @@
+"""Attacks the HTTP door. Each attack yields its inputs as (input, kind of answer, answer)."""
+
+import asyncio
+import re
+from contextlib import asynccontextmanager, suppress
+
+from cluster import HOST, PATIENCE_S
+
+PIPELINED = 50
+TAIL = "/v1/audit/tail"
+# Routes that take next to no input.
+RARE = ("/openapi.json", "/metrics", "/health", "/livez", "/readyz", "/.well-known", "/v1/login")
+FRAMINGS = [
+    b"Transfer-Encoding: chunked",
+    b"Transfer-Encoding: chunked\r\n\r\nffffffffffffffff",
+    b"Content-Length: 18446744073709551613",
+    b"Expect: 100-continue",
+    b"X: y\r\n" * 200 + b"X: y",
+]
+WEBSOCKET = (
+    b"Connection: upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\n"
+    b"Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA=="
+)
+CLOSED = (ConnectionError, asyncio.IncompleteReadError)
+
+
+@asynccontextmanager
+async def connected(cluster, dice):
+    reader, writer = await asyncio.open_connection(HOST, dice.pick(cluster.http_ports))
+    try:
+        yield reader, writer
+    finally:
+        writer.transport.abort()
+
+
+async def read_answer(reader):
+    async with asyncio.timeout(PATIENCE_S):
+        head = await reader.readuntil(b"\r\n\r\n")
+        if b"transfer-encoding: chunked" in head:
+            return head + await reader.readuntil(b"0\r\n\r\n")
+        length = re.search(rb"content-length: (\d+)", head)
+        return head + await reader.readexactly(int(length[1]) if length else 0)
+
+
+def aim(cluster, dice, routes, callers):
+    """Draws a route and a caller. Pairs that were always turned away come less often."""
+    while True:
+        route, key = dice.pick(routes), dice.become(callers)
+        is_promising = (*route[:2], key) in cluster.let_in and not route[1].startswith(RARE)
+        if route[1] != TAIL and (is_promising or dice.one_in(8)):
+            return (*route[:2], key), cluster.routes.request(dice, route, key)
+
+
+async def pipeline(cluster, dice, routes, callers):
+    """Sends requests at once. Those behind the end of the connection do not count."""
+    drawn = [aim(cluster, dice, routes, callers) for _ in range(PIPELINED)]
+    async with connected(cluster, dice) as (reader, writer):
+        writer.write(b"".join(request for _, request in drawn))
+        with suppress(*CLOSED):
+            for pair, request in drawn:
+                answer = await read_answer(reader)
+                if (status := answer[9:12].decode()) not in ("401", "403"):
+                    cluster.let_in.add(pair)
+                cluster.learn(answer)
+                yield request, status, answer
+
+
+def any_route(cluster, dice):
+    return pipeline(cluster, dice, cluster.routes.all, cluster.callers)
+
+
+def as_root(cluster, dice):
+    """Reaches the parsers behind the rights of tenants. It dismisses no node."""
+    routes = [route for route in cluster.routes.all if not route[1].endswith(("leave", "replace"))]
+    return pipeline(cluster, dice, routes, [("vandal", cluster.token)])
+
+
+def with_header(request, header):
+    return request.replace(b"\r\n", b"\r\n" + header + b"\r\n", 1)
+
+
+async def listen(cluster, dice, request):
+    """Sends a request whose answer may never end, and takes what comes soon."""
+    answer = b""
+    async with connected(cluster, dice) as (reader, writer):
+        writer.write(request)
+        with suppress(TimeoutError, *CLOSED):
+            async with asyncio.timeout(0.3):
+                while more := await reader.read(65536):
+                    answer += more
+    return request, answer[9:12].decode() or "none", answer
+
+
+async def broken(cluster, dice):
+    """Requests with wrong framing, each on a connection of its own."""
+    routes = dice.choices(cluster.routes.all, k=10)
+    drawn = [cluster.routes.request(dice, route, dice.become(cluster.callers)) for route in routes]
+    requests = [with_header(request, dice.pick(FRAMINGS)) for request in drawn[:3]]
+    requests += map(dice.damage, drawn[3:])
+    for result in await asyncio.gather(*(listen(cluster, dice, each) for each in requests)):
+        yield result
+
+
+async def tail(cluster, dice):
+    """Follows the trail, by events or WebSocket, while the victim adds to it."""
+    route = next(route for route in cluster.routes.all if route[1] == TAIL)
+    request = cluster.routes.request(dice, route, dice.become(cluster.callers))
+    if dice.one_in(2):
+        request = with_header(request, WEBSOCKET) + dice.maybe_damage(b"\x89\x80mask", 2)
+    heard, _ = await asyncio.gather(listen(cluster, dice, request), cluster.victim.work())
+    yield heard

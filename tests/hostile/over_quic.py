@@ -1,0 +1,97 @@
+"""Attacks the QUIC door and the peers' port: as a client, as a stranger and as a member."""
+
+import asyncio
+import socket
+import time
+
+from cluster import HOST, NODES, PATIENCE_S
+from frames import draw, frame
+from layouts import CLIENT_KINDS, RAFT_KINDS, peer_kinds
+from link import connection, linked
+
+CLIENT, PEER = "nethical/1", "nethical-peer/1"
+DECIDE, SETTLE, IDENTIFY, FOUNDING, HELLO = 1, 4, 6, 59, 0xFFFF
+ANSWERS = {2: "answered", 3: "refused", 5: "settled", 7: "identified", None: "hangs"}
+PEER_KINDS = list(peer_kinds().items())
+# Messages drawn for each connection, and damaged copies of each.
+DRAWN, COPIES = 150, 4
+
+
+def damaged(dice, kind, body):
+    """Copies of a message that get a right checksum. A few claim to be of another kind."""
+    kinds = [dice.pick(range(128)) if dice.one_in(20) else kind for _ in range(COPIES)]
+    return [(claimed, dice.damage(body)) for claimed in kinds]
+
+
+async def client(cluster, dice):
+    calls = []
+    for _ in range(DRAWN):
+        kind = dice.pick([DECIDE] * 6 + [SETTLE, SETTLE, IDENTIFY])
+        fixed = {} if dice.one_in(4) else {"deadline_ms": 0, "issued_at_ms": 0, "era": 1}
+        if kind == IDENTIFY:
+            fixed["key"] = dice.become(cluster.callers)
+        body = draw(dice, CLIENT_KINDS[kind], **fixed)
+        calls += [(kind, body), *damaged(dice, kind, body)]
+    async with linked(dice.pick(cluster.quic_ports), connection(CLIENT)) as link:
+        for sent, kind, answer in await link.ask(calls, PATIENCE_S):
+            yield sent, "malformed" if b"the body is no" in answer else ANSWERS[kind], answer
+        link.send(dice.damage(frame(DECIDE, b"")))
+        await asyncio.sleep(0.02)
+
+
+def hello(cluster, dice):
+    return frame(HELLO, bytes([dice.pick(range(5))]) + cluster.id)
+
+
+async def stranger(cluster, dice):
+    """Says the right hello without being a member. Any answer is a finding."""
+    name, identity = dice.pick(list(cluster.strangers.items()))
+    async with linked(dice.pick(cluster.peer_ports), connection(PEER, identity)) as link:
+        link.send(hello(cluster, dice))
+        [(_, kind, answer)] = await link.ask([(FOUNDING, b"")], 2)
+        yield name.encode(), f"refused {name}" if kind is None else "admitted", answer
+
+
+async def datagrams(cluster, dice):
+    """Damaged first packets of a handshake, and noise."""
+    address = HOST, dice.pick(cluster.quic_ports + cluster.peer_ports)
+    quic = connection(dice.pick([CLIENT, PEER]))
+    quic.connect(address, time.monotonic())
+    first, _ = quic.datagrams_to_send(time.monotonic())[0]
+    with socket.socket(type=socket.SOCK_DGRAM) as udp:
+        for count in range(200):
+            noise = dice.randbytes(dice.pick([0, 1, 21, 60, 1200]))
+            data = dice.pick([noise, first[:6] + noise, dice.damage(first[:40]) + first[40:]])
+            udp.sendto(data, address)
+            yield data, "sent", b""
+            if count % 20 == 0:
+                await asyncio.sleep(0.005)
+
+
+def raft_calls(dice, node):
+    """A replica believes whoever claims a newer term, so only messages of term 0 name one."""
+    kind, name = dice.pick(list(RAFT_KINDS.items()))
+    stale = draw(dice, name, target=node << 16 | dice.pick([0, 1]), term=0)
+    return [(kind, stale), *damaged(dice, kind, draw(dice, name, target=0x5555_5555_5555_5555))]
+
+
+def peer_calls(dice):
+    """Orders name no real node: one that is told to leave does so, and would count as dead."""
+    kind, name = dice.pick(PEER_KINDS)
+    body = draw(dice, name, node=0x5555_5555_5555_5555)
+    return [(kind, body), *damaged(dice, kind, body)]
+
+
+async def member(cluster, dice):
+    """Sends frames of all kinds as a node that was invited."""
+    async with cluster.seat() as (node, identity):
+        calls = []
+        for _ in range(DRAWN):
+            calls += raft_calls(dice, node) if dice.one_in(5) else peer_calls(dice)
+        port = cluster.peer_ports[NODES.index(node)]
+        async with linked(port, connection(PEER, identity)) as link:
+            link.send(hello(cluster, dice))
+            for sent, kind, answer in await link.ask(calls, 1):
+                usual = "answered" if answer else "ignored"
+                result = "panicked" if answer == b"the service panicked" else usual
+                yield sent, "not awaited" if kind is None else result, answer

@@ -1,0 +1,113 @@
+"""Draws HTTP requests for every route that a node's /openapi.json describes."""
+
+import base64
+import json
+from urllib.parse import quote
+
+from dice import NUMBERS, TEXTS
+
+STRANGE = [None, True, -1, 0.5, 1e308, -(2**63), [], {}, [[]] * 1001, "\ud800", *NUMBERS, *TEXTS]
+HEADERS = ["Origin", "Prefer", "Accept", "traceparent", "Idempotency-Key", "X-Forwarded-For"]
+# Schemas that say less than the node expects.
+MEANT = {"input": {"$ref": "#/components/schemas/ActionLine"}}
+
+
+def inherited(item, operation):
+    """An operation with the parameters of its path."""
+    return operation | {"parameters": item.get("parameters", []) + operation.get("parameters", [])}
+
+
+class Routes:
+    def __init__(self, description):
+        self.components = description["components"]
+        self.all = [
+            (method.upper(), path, inherited(item, operation))
+            for path, item in description["paths"].items()
+            for method, operation in item.items()
+            if method != "parameters"
+        ]
+
+    def resolved(self, schema):
+        if "$ref" not in schema:
+            return schema
+        *_, section, name = schema["$ref"].split("/")
+        return self.resolved(self.components[section][name])
+
+    def flat(self, dice, schema):
+        """Chooses among a schema's alternatives, and merges what applies."""
+        schema = self.resolved(schema)
+        chosen = [dice.pick(schema[word]) for word in ("oneOf", "anyOf") if word in schema]
+        for part in schema.get("allOf", []) + chosen:
+            part = self.flat(dice, part)
+            schema = schema | part | {
+                "required": schema.get("required", []) + part.get("required", []),
+                "properties": schema.get("properties", {}) | part.get("properties", {}),
+            }
+        return schema
+
+    def value(self, dice, schema, field):
+        if dice.one_in(30):
+            return dice.pick(STRANGE)
+        schema = self.flat(dice, MEANT.get(field, schema))
+        if "enum" in schema or "const" in schema:
+            return dice.pick(schema.get("enum") or [schema["const"]])
+        kind = schema.get("type", "object")
+        match kind if isinstance(kind, str) else kind[0]:
+            case "string":
+                return dice.text(field)
+            case "integer" | "number":
+                return schema.get("maximum", 0) if dice.one_in(10) else dice.number()
+            case "boolean":
+                return dice.one_in(2)
+            case "array":
+                count = dice.pick(range(4))
+                return [self.value(dice, schema.get("items", {}), field) for _ in range(count)]
+            case "object":
+                return self.record(dice, schema)
+
+    def record(self, dice, schema):
+        if fields := schema.get("properties"):
+            wanted, odds = schema.get("required", []), dice.pick([1.2, 4, 8])
+            names = [name for name in fields if name in wanted or dice.one_in(odds)]
+            return {name: self.value(dice, fields[name], name) for name in names}
+        if isinstance(other := schema.get("additionalProperties"), dict) and other:
+            return {dice.text("unit"): self.value(dice, other, "")}
+        return dice.arguments()
+
+    def parameters(self, dice, operation):
+        found = {"path": {}, "query": {}, "header": {}}
+        for parameter in map(self.resolved, operation["parameters"]):
+            name, odds = parameter["name"], 1 + len(operation["parameters"]) / 3
+            if parameter.get("required") or dice.one_in(odds):
+                value = self.value(dice, parameter["schema"], name)
+                text = value if isinstance(value, str) else json.dumps(value)
+                found[parameter["in"]][name] = quote(text, errors="surrogatepass")
+        return found.values()
+
+    def request(self, dice, route, key):
+        """Returns the bytes of a request whose framing is right."""
+        (method, path, operation), body = route, b""
+        in_path, query, headers = self.parameters(dice, operation)
+        for media, content in operation.get("requestBody", {}).get("content", {}).items():
+            value = self.value(dice, content["schema"], "policy")
+            text = json.dumps(value) if "json" in media else str(value)
+            body = dice.maybe_damage(text.encode(errors="surrogatepass"), 4)
+            headers |= {"Content-Type": media, "Content-Length": len(body)}
+        if key:
+            headers["Authorization"] = f"Bearer {forged(dice, key) if dice.one_in(20) else key}"
+        if dice.one_in(10):
+            headers[dice.pick(HEADERS)] = repr(dice.pick(TEXTS))[1:-1]
+        target = path.format(**in_path) + "?" + "&".join(map("=".join, query.items()))
+        lines = [f"{method} {target.rstrip('?')} HTTP/1.1", "Host: localhost"]
+        lines += [f"{name}: {value}" for name, value in headers.items()]
+        return "\r\n".join([*lines, "", ""]).encode() + body
+
+
+def forged(dice, key):
+    """A damaged key, or a token that no issuer has signed."""
+    if dice.one_in(2):
+        return quote(dice.damage(key.encode()))
+    head = {"alg": dice.pick(["none", "HS256", "RS256", "ES256", "EdDSA"]), "kid": dice.text("")}
+    claims = {name: dice.pick(STRANGE) for name in ("iss", "aud", "sub", "exp")}
+    parts = [json.dumps(head).encode(), json.dumps(claims).encode(), dice.randbytes(64)]
+    return ".".join(base64.urlsafe_b64encode(part).decode().rstrip("=") for part in parts)
