@@ -117,6 +117,13 @@ fn time_per_evaluation_is_printed() {
 const GENERAL: usize = 5;
 /// Number of tools, and number of rules for each.
 const OF_A_TOOL: (usize, usize) = (67, 15);
+/// Rounds of a measurement, and calls in each.
+const ROUNDS: u64 = 50;
+const CALLS: u64 = 200;
+
+fn facts<'a>(bundle: &Bundle, input: &PolicyInput<'a>) -> Facts<'a> {
+    Facts::of(input, &bundle.names, bundle.reads)
+}
 
 /// Builds a bundle of 1,010 rules. Twenty of them are in the slice of one action.
 fn large_bundle() -> String {
@@ -154,7 +161,7 @@ fn times(calls: u64, mut work: impl FnMut(u64)) -> Vec<u128> {
         times.sort_unstable();
         times
     };
-    let rounds = (0..50).map(|number| round(number * calls));
+    let rounds = (0..ROUNDS).map(|number| round(number * calls));
     rounds.min_by_key(|times| late(times)).expect("there are rounds")
 }
 
@@ -181,34 +188,37 @@ fn a_thousand_rules_cost_what_twenty_do_and_remembered_results_cost_little() {
     };
     let base = PolicyInput { resource_type: "order", resource_id: "a/b/c", ..super::tests::called("tool7", 0) };
     let asked = |slice: &Slice| slice.permits.num_of_policies() + slice.forbids.num_of_policies();
-    let facts = |input: &PolicyInput<'static>| Facts::of(input, &bundle.names, bundle.reads);
-    let in_slice: usize = bundle.slices.of(&facts(&base)).map(asked).sum();
+    let in_slice: usize = bundle.slices.of(&facts(&bundle, &base)).map(asked).sum();
     assert!(bundle.policy_count() >= 1_000 && in_slice <= 20, "{in_slice} of {}", bundle.policy_count());
     println!("{} rules, {in_slice} in the slice of the action, opt-level of this build", bundle.policy_count());
 
-    let fresh = |call: u64| PolicyInput { bytes: call, ..base };
+    // Another size would not do: the cache knows all numbers between two thresholds as one.
+    let orders: Vec<String> = (0..ROUNDS * CALLS).map(|call| format!("a/b/c{call}")).collect();
+    let fresh = |call: u64| PolicyInput { resource_id: &orders[call as usize], ..base };
     let sliced = tell(
         "every fact new",
-        &times(200, |call| {
-            std::hint::black_box(bundle.evaluate(&fresh(call)));
-        }),
+        &times(CALLS, |call| assert!(!bundle.recall(&fresh(call)).1, "the cache knew call {call}")),
     );
     let hit = tell(
         "remembered",
-        &times(200, |_| {
+        &times(CALLS, |_| {
             std::hint::black_box(bundle.evaluate(&base));
         }),
     );
     let request = tell(
         "of that, the request",
-        &times(200, |call| {
-            std::hint::black_box(bundle.vocabulary.request(&facts(&fresh(call)), &bundle.names, bundle.reads));
+        &times(CALLS, |call| {
+            std::hint::black_box(bundle.vocabulary.request(&facts(&bundle, &fresh(call)), &bundle.names, bundle.reads));
         }),
     );
     let full = tell(
         "all rules asked",
-        &times(20, |call| {
-            std::hint::black_box(bundle.compute(&facts(&fresh(call)), bundle.reads, &mut std::iter::once(&whole)));
+        &times(CALLS / 10, |call| {
+            std::hint::black_box(bundle.compute(
+                &facts(&bundle, &fresh(call)),
+                bundle.reads,
+                &mut std::iter::once(&whole),
+            ));
         }),
     );
     assert!(sliced * 10 < full, "slicing: {sliced} ns against {full} ns");
