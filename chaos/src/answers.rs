@@ -53,6 +53,8 @@ pub struct Answers {
     pub all: Period,
     /// Requests that no step overlapped.
     pub calm: Period,
+    /// Requests during all steps that moved groups.
+    pub moving: Period,
     /// Requests during each step.
     pub steps: Vec<Period>,
     /// Time of the first answer, in milliseconds since 1970.
@@ -91,7 +93,7 @@ impl Collected {
 ///
 /// A request belongs to the last step that overlapped it, because it may have waited for that step.
 pub fn read(rows: impl Read, steps: &[Done]) -> anyhow::Result<Answers> {
-    let (mut all, mut calm) = (Collected::default(), Collected::default());
+    let [mut all, mut calm, mut moving]: [Collected; 3] = Default::default();
     let mut during: Vec<Collected> = steps.iter().map(|_| Collected::default()).collect();
     let mut points = Vec::new();
     for row in csv::Reader::from_reader(rows).deserialize() {
@@ -100,14 +102,17 @@ pub fn read(rows: impl Read, steps: &[Done]) -> anyhow::Result<Answers> {
         let (answered_ms, is_failed) = (answered.as_millisecond(), status != "success");
         let sent_ms = answered_ms - latency_ms as i64;
         let last = steps.partition_point(|step| step.from_ms <= answered_ms).checked_sub(1);
-        let step = last.filter(|last| sent_ms <= steps[*last].until_ms).and_then(|last| during.get_mut(last));
-        step.unwrap_or(&mut calm).add(latency_ms, is_failed);
+        let step = last.filter(|last| sent_ms <= steps[*last].until_ms);
+        step.map_or(&mut calm, |step| &mut during[step]).add(latency_ms, is_failed);
+        if step.is_some_and(|step| steps[step].deed.moves_groups()) {
+            moving.add(latency_ms, is_failed);
+        }
         all.add(latency_ms, is_failed);
         points.push((answered_ms, latency_ms as f32, is_failed));
     }
     let (from_ms, section_ms, curve) = curve(&points);
     let steps = during.into_iter().map(Collected::finish).collect();
-    Ok(Answers { all: all.finish(), calm: calm.finish(), steps, from_ms, section_ms, curve })
+    Ok(Answers { all: all.finish(), calm: calm.finish(), moving: moving.finish(), steps, from_ms, section_ms, curve })
 }
 
 /// Returns the time of the first answer, the length of a section, and all sections.

@@ -1,5 +1,5 @@
-//! Checks the cluster after the last step: that it recovers, and that its audit trail is whole and
-//! agrees with the client's journal.
+//! Checks the cluster after the last step: that it recovers, that its audit trail is whole and
+//! agrees with the client's journal, and that a limit has counted every allowed action once.
 #![allow(clippy::disallowed_methods, reason = "waits for real processes")]
 
 use std::path::Path;
@@ -10,6 +10,7 @@ use serde_json::Value;
 
 use crate::binary::Answer;
 use crate::fleet::{ASK_WAIT, Fleet};
+use crate::load::TENANT;
 use crate::process::Process;
 use crate::steps::is_settled;
 
@@ -36,6 +37,14 @@ impl Checked {
         match answer {
             Ok(Answer { code, value, why }) => Self { is_good: code == 0, why, report: value },
             Err(error) => Self { why: format!("{error:#}"), ..Self::default() },
+        }
+    }
+
+    /// Lets a report of `limit usage` be good only if it has this count.
+    fn counting(self, allowed: &Value) -> Self {
+        match &self.report[0]["used"] {
+            used if !self.is_good || (used.is_u64() && used == allowed) => self,
+            used => Self { is_good: false, why: format!("{used} are charged, and {allowed} were allowed"), ..self },
         }
     }
 }
@@ -89,6 +98,21 @@ pub async fn journal(fleet: &mut Fleet, journal: &Path) -> Checked {
         Err(error) => return Checked::of(Err(error)),
     };
     Checked::of(fleet.ask(asked, &["audit", "compare", &journal], READ_WAIT).await)
+}
+
+/// Gives the load's tenant a limit that all partitions share, and that no run reaches.
+pub async fn set_quota(fleet: &mut Fleet) -> anyhow::Result<()> {
+    let asked = fleet.other_than(None)?;
+    fleet.ask(asked, &["tenant", "put", TENANT], ASK_WAIT).await?.good()?;
+    let limit = ["limit", "set", TENANT, "all", "--lifetime", "1000000000000", "--key", "tenant"];
+    fleet.ask(asked, &limit, ASK_WAIT).await?.good().map(drop)
+}
+
+/// Compares what that limit has counted with the allowed actions in the audit trail.
+pub async fn quota(fleet: &mut Fleet, journal: &Checked) -> Checked {
+    let asked = fleet.other_than(None);
+    let usage = async { fleet.ask(asked?, &["limit", "usage", TENANT, "anybody"], ASK_WAIT).await };
+    Checked::of(usage.await).counting(&journal.report["allowed"])
 }
 
 /// Verifies the audit trail in the files of every node. The nodes should be stopped, so that all

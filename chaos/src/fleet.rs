@@ -222,12 +222,16 @@ impl Fleet {
         Ok(begun.elapsed().as_secs_f64())
     }
 
-    /// Invites a new node and starts it. Returns its id.
-    pub async fn join(&mut self) -> anyhow::Result<u64> {
+    /// Invites a new node, in the region of `beside` or the next in turn, and starts it. Returns
+    /// its id.
+    pub async fn join(&mut self, beside: Option<u64>) -> anyhow::Result<u64> {
         let ports = [self.ports.free()?, self.ports.free()?, self.ports.free()?];
         let [http, quic, peer] = ports.each_ref().map(|address| address.rsplit(':').next().unwrap_or_default());
         let file = self.folder.join(format!("invitation-{http}"));
-        let region = region_of(self.members.len() as u64 + 1);
+        let region = match beside {
+            Some(id) => self.member(id)?.region.clone(),
+            None => region_of(self.members.len() as u64 + 1),
+        };
         let (home, asked) = (self.home(), self.other_than(None)?);
         let place = ["--region", &region, "--host", "127.0.0.1", "--http-port", http, "--quic-port", quic];
         let files = ["--peer-port", peer, "--cluster", path(&home)?, "--out", path(&file)?];

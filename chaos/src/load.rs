@@ -13,6 +13,8 @@ use tokio::process::Child;
 use crate::fleet::Fleet;
 use crate::plan::Rate;
 
+/// Tenant of all actions.
+pub const TENANT: &str = "load-test";
 /// Time after the end of the load in which its last answers must come.
 const LAST_ANSWERS: Duration = Duration::from_secs(90);
 
@@ -38,7 +40,7 @@ impl Load {
         let (rps, agents, seconds) = (rate.rps.to_string(), rate.agents.to_string(), length.as_secs().to_string());
         let mut command = fleet.binary().client(&fleet.doors());
         command.args(["load", "--rps", &rps, "--agents", &agents, "--duration", &seconds, "-o", "json"]);
-        command.arg("--journal").arg(journal(folder)).arg("--output").arg(rows(folder));
+        command.args(["--tenant", TENANT, "--journal"]).arg(journal(folder)).arg("--output").arg(rows(folder));
         let errors = std::fs::File::create(folder.join("load.log")).context("making the load's log")?;
         let process = command.stdout(Stdio::piped()).stderr(errors).process_group(0).spawn();
         Ok(Self { process: process.context("starting the load")?, length, folder: folder.to_owned() })

@@ -74,6 +74,8 @@ fn facts(report: &Report) -> String {
         ("Recovery after the last step", recovery),
         ("Decisions that clients were told", number(journal, "told")),
         ("Lost, doubled or changed", wrong),
+        ("Actions that were allowed", number(journal, "allowed")),
+        ("Actions that the limit has counted", number(&findings.quota.report[0], "used")),
         ("Entries in the audit trail", number(trail, "entries")),
         ("Copies of logs that were verified", number(trail, "copies")),
     ];

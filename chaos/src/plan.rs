@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 mod step;
 
-pub use step::{Deed, Part, Step};
+pub use step::{Deed, Part, Stage, Step};
 
 /// Maximum number of steps of a plan.
 const STEPS_MAX: usize = 100;
@@ -67,6 +67,8 @@ pub struct Goals {
     pub p95_ms_max: Option<f64>,
     /// 99th percentile of the latency, in milliseconds.
     pub p99_ms_max: Option<f64>,
+    /// 99th percentile while groups move, as a multiple of that in calm times.
+    pub p99_in_moves_times_max: Option<f64>,
     /// Longest time until all is as before a step, in seconds; 30 if absent. It begins when the
     /// nodes that were down are started again.
     pub back_s_max: Option<f64>,
@@ -116,8 +118,9 @@ impl Plan {
             }
             step.check().map_err(|why| format!("{place}: {why}"))?;
         }
-        if self.needs_names() && (self.needs_relays() || self.steps.iter().any(|step| step.deed == Deed::Join)) {
-            return Err("new-addresses goes with neither cut, slow nor join".to_owned());
+        let adds_nodes = self.steps.iter().any(|step| matches!(step.deed, Deed::Join | Deed::Replace));
+        if self.needs_names() && (self.needs_relays() || adds_nodes) {
+            return Err("new-addresses goes with neither cut, slow, replace nor join".to_owned());
         }
         Ok(())
     }
@@ -169,7 +172,8 @@ mod tests {
             ("[[step]]\nat_s = 3\ndo = \"join\"\nnode = 4\n", "the cluster chooses"),
             ("[[step]]\nat_s = 3\ndo = \"cut\"\n", "a way"),
             ("[[step]]\nat_s = 3\ndo = \"slow\"\n", "delay_ms"),
-            ("[[step]]\nat_s = 3\ndo = \"freeze\"\nkill = \"source\"\n", "only a join or a leave"),
+            ("[[step]]\nat_s = 3\ndo = \"freeze\"\nkill = \"source\"\n", "only join, leave and replace"),
+            ("[[step]]\nat_s = 3\ndo = \"join\"\nduring = \"vote\"\n", "add kill"),
             ("[[step]]\nat_s = 3\ndo = \"join\"\n[[step]]\nat_s = 9\ndo = \"new-addresses\"\n", "nor join"),
             ("[[step]]\nat_s = 18\ndo = \"kill\"\n", "after the round"),
             (

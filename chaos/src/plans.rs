@@ -3,7 +3,7 @@
 use crate::plan::Plan;
 
 /// The built-in plans.
-const PLANS: [&str; 14] = [
+const PLANS: [&str; 15] = [
     include_str!("../plans/rolling-restart.toml"),
     include_str!("../plans/join-and-leave.toml"),
     include_str!("../plans/kill-leaders.toml"),
@@ -18,6 +18,7 @@ const PLANS: [&str; 14] = [
     include_str!("../plans/region-lost.toml"),
     include_str!("../plans/new-addresses.toml"),
     include_str!("../plans/kills-in-moves.toml"),
+    include_str!("../plans/replace.toml"),
 ];
 
 /// Returns all built-in plans with their texts.

@@ -59,6 +59,7 @@ async fn disturb(fleet: &mut Fleet, options: &Options, folder: &Path) -> anyhow:
     let Options { plan, length, .. } = options;
     eprintln!("{}: {}", plan.name, plan.about);
     fleet.found(plan).await?;
+    check::set_quota(fleet).await.context("setting a limit")?;
     eprintln!("{} nodes are ready; {} actions a second for {} s", plan.nodes, plan.load.rps, length.as_secs());
     let load = Load::start(fleet, &plan.load, *length, folder)?;
     let (begun, mut steps) = (Instant::now(), Vec::new());
@@ -80,5 +81,6 @@ async fn disturb(fleet: &mut Fleet, options: &Options, folder: &Path) -> anyhow:
     let rows = File::open(load::rows(folder)).context("opening the answers")?;
     let answers = answers::read(BufReader::new(rows), &steps)?;
     let journal = check::journal(fleet, &load::journal(folder)).await;
-    Ok(Findings { steps, recovery, answers, load, journal, trail: Checked::default() })
+    let quota = check::quota(fleet, &journal).await;
+    Ok(Findings { steps, recovery, answers, load, journal, quota, trail: Checked::default() })
 }

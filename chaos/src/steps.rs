@@ -89,7 +89,7 @@ async fn choose(fleet: &mut Fleet, step: &Step) -> anyhow::Result<Option<u64>> {
     match (step.node, step.deed) {
         (_, Deed::Join | Deed::NewAddresses) => Ok(None),
         (Some(node), _) => Ok(Some(node)),
-        (None, Deed::Leave) => Ok(fleet.ids().last().copied()),
+        (None, Deed::Leave | Deed::Replace) => Ok(fleet.ids().last().copied()),
         (None, _) => {
             let asked = fleet.other_than(None)?;
             let status = fleet.ask(asked, &["status"], ASK_WAIT).await?;
@@ -114,10 +114,11 @@ fn busiest(status: &Value) -> Option<u64> {
 /// Does the deed. Returns the proof of its effect.
 async fn act(fleet: &mut Fleet, step: &Step, node: Option<u64>) -> anyhow::Result<Effect> {
     let (id, lasts) = (node.unwrap_or_default(), Duration::from_secs(step.for_s));
-    let strike = step.kill.map(|part| Strike::new(part, lasts));
+    let strike = step.kill.map(|part| Strike::new(part, step.during, lasts));
     match step.deed {
         Deed::Join => members::join(fleet, strike).await,
         Deed::Leave => members::leave(fleet, id, strike).await,
+        Deed::Replace => members::replace(fleet, id, strike).await,
         Deed::Restart => members::restart(fleet, id).await,
         Deed::Kill => faults::kill(fleet, &[id], lasts).await,
         Deed::KillRegion => {

@@ -53,6 +53,8 @@ pub struct Findings {
     pub load: Achieved,
     /// Comparison of the client's journal with the audit trail.
     pub journal: Checked,
+    /// Comparison of a limit's count with the audit trail.
+    pub quota: Checked,
     /// Verification of the audit trail on every node.
     pub trail: Checked,
 }
@@ -70,10 +72,13 @@ pub fn judge(plan: &Plan, findings: &Findings) -> (Verdict, Vec<String>) {
 
 /// Lists the promises that were broken.
 fn broken(goals: &Goals, rps: u64, findings: &Findings) -> Vec<String> {
-    let Findings { recovery, answers: Answers { all, .. }, load, journal, trail, .. } = findings;
+    let Findings { recovery, answers: Answers { all, calm, moving, .. }, load, journal, quota, trail, .. } = findings;
     let mut broken = Vec::new();
     if !journal.is_good {
         broken.push(format!("the client's journal and the audit trail disagree: {}", journal.why));
+    }
+    if !quota.is_good {
+        broken.push(format!("the quota is not exact: {}", quota.why));
     }
     if !trail.is_good {
         broken.push(format!("the audit trail does not verify on every node: {}", trail.why));
@@ -96,11 +101,12 @@ fn broken(goals: &Goals, rps: u64, findings: &Findings) -> Vec<String> {
     let latencies = [
         ("p95", p95_ms, goals.p95_ms_max),
         ("p99", p99_ms, goals.p99_ms_max),
+        ("p99 while groups move", moving.p99_ms, goals.p99_in_moves_times_max.map(|times| times * calm.p99_ms)),
         ("longest wait", worst_ms, goals.worst_ms_max),
     ];
     let slow =
         latencies.into_iter().filter_map(|(name, found, most)| Some((name, found, most.filter(|most| found > *most)?)));
-    broken.extend(slow.map(|(name, found, most)| format!("{name}: {found:.1} ms; at most {most} ms")));
+    broken.extend(slow.map(|(name, found, most)| format!("{name}: {found:.1} ms; at most {most:.1} ms")));
     let (achieved, target) = (load.achieved_rps, rps as f64);
     if goals.rate_off_percent_max.is_some_and(|most| (achieved - target).abs() * 100.0 > target * most) {
         broken.push(format!("{achieved:.1} actions a second were answered instead of {target}"));
@@ -142,6 +148,7 @@ mod tests {
             answers: Answers { all, ..Answers::default() },
             load: Achieved { achieved_rps: 100.0, sent_late: 0 },
             journal: good.clone(),
+            quota: good.clone(),
             trail: good,
         }
     }
@@ -166,9 +173,10 @@ mod tests {
     #[test]
     fn a_broken_promise_counts_even_if_a_step_had_no_effect() {
         type Break = (fn(&mut Findings), &'static str);
-        let breaks: [Break; 6] = [
+        let breaks: [Break; 7] = [
             (|found| found.steps[0].back_s = Some(31.0), "31.0 s after the start"),
             (|found| found.journal.is_good = false, "journal"),
+            (|found| found.quota.is_good = false, "quota"),
             (|found| found.trail.is_good = false, "verify"),
             (|found| found.recovery.seconds = None, "recover"),
             (|found| found.answers.all.failed = 1, "1 of 1000 requests"),

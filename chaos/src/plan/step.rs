@@ -13,8 +13,8 @@ pub struct Step {
     /// The fault or change.
     #[serde(rename = "do")]
     pub deed: Deed,
-    /// Node that it is done to. If absent: for `leave` the newest node, else the one that leads
-    /// most groups.
+    /// Node that it is done to. If absent: for `leave` and `replace` the newest node, else the one
+    /// that leads most groups.
     pub node: Option<u64>,
     /// Length of a fault, in seconds. A join, leave or restart takes as long as it needs.
     #[serde(default = "five")]
@@ -24,9 +24,25 @@ pub struct Step {
     pub way: Option<Direction>,
     /// Additional delay of a slow link in each direction, in milliseconds.
     pub delay_ms: Option<u64>,
-    /// Of a join or a leave: the node that is killed at a random moment of it. It is started again
-    /// after `for_s`.
+    /// Of a join, leave or replacement: the node that is killed in the middle of it. It is started
+    /// again after `for_s`.
     pub kill: Option<Part>,
+    /// The step of a move in which that node is killed. A random moment if absent.
+    pub during: Option<Stage>,
+}
+
+/// A step of a move, as `nethical node list` names it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Stage {
+    /// The new node fetches log, audit trail and keys.
+    Copy,
+    /// The group's leader changes the voters.
+    Vote,
+    /// A quorum of the new voters confirms the change.
+    Confirm,
+    /// The former node deletes its data.
+    Delete,
 }
 
 /// The part of a node in a move of groups.
@@ -53,6 +69,8 @@ pub enum Deed {
     Join,
     /// Let the node leave for ever.
     Leave,
+    /// Let a new node join in the region of the node, and take its place.
+    Replace,
     /// Kill the process (`kill -9`), and start it again afterwards.
     Kill,
     /// The same to all nodes in the region of the node at once.
@@ -80,6 +98,7 @@ impl Deed {
             Deed::Restart => "restart",
             Deed::Join => "join",
             Deed::Leave => "leave",
+            Deed::Replace => "replace",
             Deed::Kill => "kill",
             Deed::KillRegion => "kill-region",
             Deed::NewAddresses => "new-addresses",
@@ -88,6 +107,11 @@ impl Deed {
             Deed::Slow => "slow",
             Deed::FullDisk => "full-disk",
         }
+    }
+
+    /// Returns true if the step moves groups.
+    pub fn moves_groups(self) -> bool {
+        matches!(self, Deed::Join | Deed::Leave | Deed::Replace)
     }
 
     /// Returns true if the step needs a relay in front of the node.
@@ -106,8 +130,9 @@ impl Step {
     pub fn check(&self) -> Result<(), &'static str> {
         match self.deed {
             Deed::Join if self.node.is_some() => Err("the cluster chooses the id of a node that joins"),
-            Deed::Join | Deed::Leave => Ok(()),
-            _ if self.kill.is_some() => Err("only a join or a leave has nodes with parts to kill"),
+            _ if self.during.is_some() && self.kill.is_none() => Err("during says when to kill: add kill"),
+            deed if deed.moves_groups() => Ok(()),
+            _ if self.kill.is_some() => Err("only join, leave and replace have nodes with parts to kill"),
             Deed::Cut if self.way.is_none() => Err("a cut needs a way: to-target or from-target"),
             Deed::Slow if !self.delay_ms.is_some_and(|delay| (1..=10_000).contains(&delay)) => {
                 Err("a slow link needs a delay_ms from 1 to 10000")

@@ -19,12 +19,14 @@ const DRAIN_WAIT: Duration = Duration::from_secs(60);
 const END_WAIT: Duration = Duration::from_secs(30);
 /// Interval between two looks at the cluster.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// The same while a kill waits for a step of a move. Some steps take milliseconds.
+const AIM_EVERY: Duration = Duration::from_millis(2);
 /// Exit code of a node that has left.
 const LEFT: i32 = 3;
 
 /// Lets a new node join, and waits until it has its share of the groups.
 pub async fn join(fleet: &mut Fleet, strike: Option<Strike>) -> anyhow::Result<Effect> {
-    let (begun, id) = (Instant::now(), fleet.join().await?);
+    let (begun, id) = (Instant::now(), fleet.join(None).await?);
     let replicas = |found: &Value| member(found, id)["replicas"].as_u64().unwrap_or(0);
     let is_done = |found: &Value| member(found, id)["state"] == "up" && replicas(found) > 0 && is_settled(found);
     let (found, strike) = follow(fleet, id, strike, is_done).await?;
@@ -54,7 +56,8 @@ async fn follow(
             "node {id}: groups are still on their way after {} s",
             MOVE_WAIT.as_secs()
         );
-        tokio::time::sleep(LOOK_EVERY).await;
+        let is_aiming = strike.as_ref().is_some_and(Strike::is_aiming);
+        tokio::time::sleep(if is_aiming { AIM_EVERY } else { LOOK_EVERY }).await;
     }
 }
 
@@ -78,8 +81,21 @@ pub fn is_settled(found: &Value) -> bool {
 
 /// Lets a node leave for ever.
 pub async fn leave(fleet: &mut Fleet, id: u64, strike: Option<Strike>) -> anyhow::Result<Effect> {
+    remove(fleet, id, &["node", "leave", &id.to_string()], strike).await
+}
+
+/// Lets a new node join in the region of an old one, and take its replicas.
+pub async fn replace(fleet: &mut Fleet, id: u64, strike: Option<Strike>) -> anyhow::Result<Effect> {
+    let new = fleet.join(Some(id)).await?;
+    follow(fleet, new, None, |found| member(found, new)["state"] == "up").await?;
+    let effect = remove(fleet, id, &["node", "replace", &id.to_string(), "--with", &new.to_string()], strike).await?;
+    Ok(Effect { told: format!("node {new} joined; {}", effect.told), ..effect })
+}
+
+/// Gives an order that ends a node's membership, and waits for the end of its process.
+async fn remove(fleet: &mut Fleet, id: u64, order: &[&str], strike: Option<Strike>) -> anyhow::Result<Effect> {
     let (begun, asked) = (Instant::now(), fleet.other_than(Some(id))?);
-    fleet.ask(asked, &["node", "leave", &id.to_string()], ASK_WAIT).await?.good()?;
+    fleet.ask(asked, order, ASK_WAIT).await?.good()?;
     let (_, strike) = follow(fleet, id, strike, |found| member(found, id)["state"] == "left").await?;
     let end = fleet.process(id)?.end(END_WAIT).await;
     let code = end.and_then(|status| status.code());

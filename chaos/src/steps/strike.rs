@@ -1,15 +1,15 @@
-//! Kills a node at a random moment while groups are on their way, and starts it again.
+//! Kills a node while groups are on their way, and starts it again.
 #![allow(clippy::disallowed_methods, reason = "real faults need real time")]
 
 use std::hash::{BuildHasher, RandomState};
 use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::{faults, leader};
 use crate::fleet::{ASK_WAIT, Fleet};
-use crate::plan::Part;
+use crate::plan::{Part, Stage};
 
 /// Latest moment after the first move was seen. One move takes about as long, so each of its steps
 /// can be hit, and a small cluster is not done yet.
@@ -20,6 +20,9 @@ const CONTROL: u64 = 1;
 /// A node that is to be killed, or was.
 pub struct Strike {
     part: Part,
+    during: Option<Stage>,
+    /// Leaders and voters at the first look, and at the last one.
+    statuses: Option<(Value, Value)>,
     lasts: Duration,
     state: State,
 }
@@ -34,24 +37,30 @@ enum State {
 }
 
 impl Strike {
-    /// Creates a strike at the node with this part, which is down for some time.
-    pub fn new(part: Part, lasts: Duration) -> Self {
-        Self { part, lasts, state: State::Waits(None) }
+    /// Creates a strike at the node with this part, which is down for some time. It comes as soon
+    /// as a move is seen in the step `during`, or else at a random moment.
+    pub fn new(part: Part, during: Option<Stage>, lasts: Duration) -> Self {
+        Self { part, during, statuses: None, lasts, state: State::Waits(during.map(|_| Instant::now())) }
     }
 
     /// Does what is due. `found` is the present answer of `node list`.
     pub async fn look(&mut self, fleet: &mut Fleet, asked: u64, found: &Value) -> anyhow::Result<()> {
         let begun = found["moves"].as_array().into_iter().flatten().filter(|one| one["step"] != "planned");
-        let (now, moves) = (Instant::now(), begun.collect::<Vec<_>>());
+        let fitting = begun.filter(|one| self.during.is_none_or(|during| one["step"] == json!(during)));
+        let (now, moves) = (Instant::now(), fitting.collect::<Vec<_>>());
         match self.state {
             State::Waits(None) if !moves.is_empty() => self.state = State::Waits(Some(now + any_below(LATEST))),
             State::Waits(Some(at)) if now >= at && !moves.is_empty() => {
-                let status = fleet.ask(asked, &["status"], ASK_WAIT).await?.value;
-                let Some(id) = moves.iter().find_map(|one| victim(self.part, one, &status)) else { return Ok(()) };
+                // The target is the node that had no vote before.
+                let status =
+                    self.statuses.as_ref().map(|both| if self.part == Part::Target { &both.0 } else { &both.1 });
+                let found = moves.iter().find_map(|one| victim(self.part, one, status?));
+                let Some(id) = found else { return self.survey(fleet, asked).await };
                 fleet.process(id)?.signal(Signal::KILL)?;
                 faults::died(fleet, id).await?;
                 self.state = State::Down(id, now + self.lasts);
             }
+            State::Waits(_) => self.survey(fleet, asked).await?,
             State::Down(id, until) if now >= until => {
                 fleet.start(id)?;
                 self.state = State::Back(id, now);
@@ -59,6 +68,18 @@ impl Strike {
             _ => {}
         }
         Ok(())
+    }
+
+    async fn survey(&mut self, fleet: &Fleet, asked: u64) -> anyhow::Result<()> {
+        let status = fleet.ask(asked, &["status"], ASK_WAIT).await?.value;
+        let first = self.statuses.take().map_or_else(|| status.clone(), |(first, _)| first);
+        self.statuses = Some((first, status));
+        Ok(())
+    }
+
+    /// Returns true while it waits for a step of a move.
+    pub fn is_aiming(&self) -> bool {
+        self.during.is_some() && matches!(self.state, State::Waits(_))
     }
 
     /// Returns true while the node is down.
@@ -96,8 +117,6 @@ fn any_below(limit: Duration) -> Duration {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]

@@ -22,6 +22,8 @@ struct Report {
     sent: usize,
     told: usize,
     recorded: usize,
+    /// Number of recorded actions that may go ahead. Limits count these.
+    allowed: usize,
     /// Number of actions that were decided without the client receiving the answer.
     untold: usize,
     broken: Vec<String>,
@@ -37,8 +39,8 @@ pub async fn run(args: CompareArgs, format: Format) -> anyhow::Result<()> {
     let own: Vec<Recorded> = own.cloned().collect();
     let untold = own.iter().filter(|record| !known.contains(record.request_id.as_str())).count();
     let broken = recorded::told_decisions_are_recorded_once(&told, &own);
-    let report =
-        Report { ok: broken.is_empty(), sent: sent.len(), told: told.len(), recorded: own.len(), untold, broken };
+    let (ok, allowed) = (broken.is_empty(), own.iter().filter(|record| record.verdict.is_allowed()).count());
+    let report = Report { ok, sent: sent.len(), told: told.len(), recorded: own.len(), allowed, untold, broken };
     match format {
         Format::Json => output::print_json(&report)?,
         Format::Table => output::print_line(&format!(
