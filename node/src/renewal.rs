@@ -70,8 +70,9 @@ impl Files {
         identity(self.http.as_ref().unwrap_or(&self.node), self.authorities_of_clients()?)
     }
 
-    /// Fails if other nodes would refuse the node's certificate, or the HTTP door's has ended.
-    fn check(&self) -> anyhow::Result<()> {
+    /// Fails if other nodes would refuse the node's certificate, or a new one of the HTTP door has
+    /// ended. An old one that has ended must not keep the node's own from being renewed.
+    fn check(&self, old: &Self) -> anyhow::Result<()> {
         let (Identity { chain, authorities, .. }, now) = (self.peer()?, UnixTime::now());
         let mut roots = rustls::RootCertStore::empty();
         roots.add_parsable_certificates(authorities);
@@ -80,7 +81,8 @@ impl Files {
         let (leaf, rest) = chain.split_first().context("the file has no certificate")?;
         verifier.verify_client_cert(leaf, rest, now).context("other nodes would refuse it")?;
         let ends_s = Identity { authorities: Vec::new(), ..self.http()? }.ends_s();
-        anyhow::ensure!(ends_s > Some(now.as_secs() as i64), "the certificate of the HTTP door has ended");
+        let is_kept = self.http == old.http;
+        anyhow::ensure!(is_kept || ends_s > Some(now.as_secs() as i64), "the certificate of the HTTP door has ended");
         Ok(())
     }
 
@@ -121,7 +123,6 @@ pub struct Shown {
 
 impl Shown {
     fn renew(&self, files: &Files) -> anyhow::Result<()> {
-        files.check()?;
         // Make all of them before any is used.
         let (peer, quic) = (files.peer()?, quic::configured(&files.quic()?)?);
         let http = http_tls(files)?;
@@ -143,7 +144,7 @@ pub async fn keep(config: NodeConfig, mut files: Files, shown: Shown, report: im
         tokio::time::sleep(LOOK_EVERY).await;
         match Files::read(&config) {
             Ok(new) if new == files => {}
-            Ok(new) => match shown.renew(&new) {
+            Ok(new) => match new.check(&files).and_then(|()| shown.renew(&new)) {
                 Ok(()) => {
                     tracing::info!("new certificates are in use");
                     (files, told) = (new, Told::default());
@@ -202,7 +203,8 @@ mod tests {
         let (own, other) = (make_ca().expect("made"), make_ca().expect("made"));
         let is_taken = |issuer| {
             let node = issue_node(issuer, 1, &[]).expect("issued");
-            Files { authority: own.cert_pem.clone(), node, http: None, clients: None }.check().is_ok()
+            let files = Files { authority: own.cert_pem.clone(), node, http: None, clients: None };
+            files.check(&files).is_ok()
         };
         assert_eq!([&own, &other].map(is_taken), [true, false]);
     }

@@ -165,7 +165,13 @@ fn config(id: GroupId, timing: Timing) -> Arc<Config> {
 
 impl Group {
     /// Starts a replica. It votes and follows from now on.
-    pub async fn start(parts: GroupParts) -> Result<Self, Fault> {
+    ///
+    /// The future is boxed so that Raft is compiled in this crate, and not in each caller.
+    pub fn start(parts: GroupParts) -> BoxFuture<'static, Result<Self, Fault>> {
+        Self::open(parts).boxed()
+    }
+
+    async fn open(parts: GroupParts) -> Result<Self, Fault> {
         let GroupParts { id, replica, timing, world, log, keeper, machine } = parts;
         let adapter = Adapter::open(machine, keeper).await?;
         let network = Network { wire: world.wire.clone(), group: id };

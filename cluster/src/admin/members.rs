@@ -63,7 +63,9 @@ pub async fn order(core: Arc<Core>, by: &str, node: NodeId, spec: MemberSpec) ->
         MemberOrder::Replace { with } => Change::Replaced { node, with },
     };
     let is_new = topology.check(&ordered).map_err(refused)?;
-    topology.check_room(&ordered, &present, &core.shared.machine.short()).map_err(refused)?;
+    if is_new {
+        topology.check_room(&ordered, &present, &core.shared.machine.short()).map_err(refused)?;
+    }
     match spec.order {
         MemberOrder::Drain if is_new => {
             topology.check_drain(node, &present).map_err(refused)?;

@@ -12,7 +12,8 @@ use futures::future::join_all;
 use nethical_protocol::api::{BehindView, GroupList, GroupOrder, GroupQuery, GroupSpec, GroupView, MoveStep, MoveView};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};
-use nethical_protocol::topology::{Change, Placement, Topology};
+use nethical_protocol::probe;
+use nethical_protocol::topology::{Change, Member, MemberState, Placement, Topology};
 use nethical_replicate::group::{Group, Progress};
 
 use crate::control::{change::change_by, pump};
@@ -84,11 +85,12 @@ impl Reports {
     }
 
     /// Checks that most of a group's voters work without a node. The wanted nodes do not tell that:
-    /// one may not have its vote yet, or have lost its disk.
-    fn check_spared(&self, placement: &Placement, node: NodeId) -> Result<(), String> {
+    /// one may not have its vote yet, or have lost its disk. A drained node may stop at any time.
+    fn check_spared(&self, placement: &Placement, node: NodeId, drained: &[NodeId]) -> Result<(), String> {
         let GroupView { group, voters, wanted, .. } = self.view(placement, &BTreeSet::new());
         let voters = if voters.is_empty() { wanted } else { voters };
         let fault = |voter: &NodeId| match self.of(group).find(|(of, _)| of == voter) {
+            Some(_) if drained.contains(voter) => Some(format!("node {voter} is drained")),
             Some((_, replica)) if replica.waits.is_empty() => None,
             Some((_, replica)) => Some(format!("node {voter} {}", replica.waits)),
             None => Some(format!("node {voter} is away")),
@@ -181,7 +183,9 @@ pub(super) async fn current(core: &Arc<Core>) -> Result<Arc<Topology>, Problem> 
 /// Refuses to do without a node that a group needs for its quorum.
 pub(super) async fn check_spared(core: &Arc<Core>, node: NodeId) -> Result<(), Problem> {
     let (reports, topology) = (Reports::collect(core).await, core.shared.topology.now());
-    topology.groups.iter().try_for_each(|placement| reports.check_spared(placement, node)).map_err(refused)
+    let is_drained = |member: &&Member| member.state == MemberState::Draining && !probe::planted("veto-judges-alone");
+    let drained: Vec<NodeId> = topology.active().filter(is_drained).map(|member| member.node).collect();
+    topology.groups.iter().try_for_each(|placement| reports.check_spared(placement, node, &drained)).map_err(refused)
 }
 
 /// Problem of an order that the cluster refuses.
@@ -338,12 +342,15 @@ mod tests {
     #[test]
     fn a_node_is_spared_only_if_the_other_voters_work() {
         let voter = |node, waits| (node, replica(node == 1, &[1, 2, 3], waits));
-        let spared = |said, node| reports(said).check_spared(&placement(&[1, 2, 4], &[3], false), NodeId(node));
+        let moving = placement(&[1, 2, 4], &[3], false);
+        let spared = |said, node| reports(said).check_spared(&moving, NodeId(node), &[]);
         assert_eq!(spared(vec![voter(1, ""), voter(3, "")], 2), Ok(()));
         assert_eq!(spared(vec![voter(1, "")], 4), Ok(()), "it has no vote yet");
         assert!(spared(vec![voter(1, ""), voter(4, "")], 2).expect_err("3 votes").ends_with("node 3 is away"));
         assert!(spared(vec![voter(1, ""), voter(3, "is starting")], 2).expect_err("empty").ends_with("is starting"));
         assert!(spared(vec![], 2).is_err());
+        let second = reports(vec![voter(1, ""), voter(3, "")]).check_spared(&moving, NodeId(2), &[NodeId(3)]);
+        assert!(second.expect_err("3 still votes").ends_with("node 3 is drained"));
     }
 
     #[test]

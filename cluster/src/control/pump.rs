@@ -24,6 +24,9 @@ use crate::zone::{AskV1, ControlMachine};
 /// Interval between fetches without a notification.
 const FETCH_EVERY: Duration = Duration::from_secs(1);
 
+/// Interval after a fetch that failed. A node admits nobody once it has been out of touch for long.
+const FETCH_AGAIN: Duration = Duration::from_millis(200);
+
 /// Maximum bytes of events per fetch.
 const FETCH_BYTES_MAX: u64 = 1024 * 1024;
 
@@ -64,9 +67,9 @@ pub async fn catch_up(core: &Arc<Core>) -> bool {
 /// Keeps this node's view and the partitions that it leads up to date. Runs until the node stops.
 pub async fn pump(core: Arc<Core>) {
     loop {
-        let more = fetch_once(&core).await.unwrap_or(false);
+        let more = fetch_once(&core).await;
         let behind = carry_all(&core).await;
-        if !more && !behind {
+        if more != Some(true) && !behind {
             let wanted = async {
                 tokio::select! {
                     biased;
@@ -74,7 +77,7 @@ pub async fn pump(core: Arc<Core>) {
                     () = core.shared.contact.wanted.notified() => {}
                 }
             };
-            let _ = timeout(&*core.shared.world.clock, FETCH_EVERY, wanted).await;
+            let _ = timeout(&*core.shared.world.clock, more.map_or(FETCH_AGAIN, |_| FETCH_EVERY), wanted).await;
         } else if behind {
             core.shared.world.clock.sleep(Duration::from_millis(10)).await;
         }

@@ -246,10 +246,12 @@ fn told(found: &MemberList, node: NodeId, verb: &str, dry_run: bool, waited: boo
 }
 
 /// Waits until a node has left, as a door of another node says. Tells each new reason for waiting.
-pub async fn until_left(admin: Admin, node: NodeId, wait: Duration) -> anyhow::Result<()> {
+/// Returns a sentence about the end: a dead node has lost its replicas, but still has its data.
+pub async fn until_left(admin: Admin, node: NodeId, wait: Duration) -> anyhow::Result<String> {
     let found: MemberList = admin.get(&["v1", "members"], &[]).await?;
     let doors = Doors::new(admin, &found);
-    wait::until_left(doors, node, found.epoch, Instant::now() + wait).await.map(drop)
+    let found = wait::until_left(doors, node, found.epoch, Instant::now() + wait).await?;
+    Ok(told(&found, node, "leave", false, true))
 }
 
 /// Sends an order or an invitation. Sends it again after a 503, which says that nothing happened:

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
+use nethical_cluster::node::control_contact::admission_bound;
 use nethical_cluster::node::options::Witness;
 use nethical_host::objects::Place;
 use nethical_protocol::ids::NodeId;
@@ -140,6 +141,11 @@ fn contradictions(config: &NodeConfig, effective: &[Setting], problems: &mut Vec
     }
     if config.election_min_ms >= config.election_max_ms {
         complain(Severity::Error, "raft.election_min_ms", "election_min_ms must be below election_max_ms".to_owned());
+    }
+    // An election takes the old leader's lease and a timeout. A heartbeat and a fetch come on top.
+    if u128::from(2 * config.election_max_ms + config.heartbeat_ms + 1_500) > admission_bound().as_millis() {
+        let message = "elections take so long that all nodes may refuse keys and tokens after a leader's death";
+        complain(Severity::Warning, "raft.election_max_ms", message.to_owned());
     }
     if config.heartbeat_ms * 2 > config.election_min_ms {
         let message =

@@ -46,7 +46,10 @@ const TAILS_MAX: usize = 64;
 
 /// Maximum number of questions about records and rules that a node answers at once. Further ones
 /// wait: one caller's questions must not delay the decisions of others.
-const READS_MAX: usize = 16;
+const READS_MAX: usize = 64;
+
+/// Longest wait of a question for its turn.
+const READ_WAIT: Duration = Duration::from_secs(10);
 
 /// The bounds of the door, and their cost.
 #[derive(Debug, Clone)]

@@ -42,7 +42,6 @@ impl Stage {
     /// Invites the next spare node and starts it. It joins by itself.
     async fn join(&self, dice: &mut ChaCha12Rng) -> Result<(), Problem> {
         let regions = self.fleet.spec().regions.clone();
-        let regions_count = regions.len();
         let known = self.administer(dice, |governor| async move { governor.members().await }).await?;
         let Some(region) = regions.get(known.members.len()).cloned() else { return Ok(()) };
         let invited = self.administer(dice, move |governor| {
@@ -51,8 +50,8 @@ impl Stage {
         });
         let invitation = invited.await?;
         sometimes!(true, "a node was invited");
-        // An invitation whose answer was lost may have taken the last machine's number.
-        if invitation.node.0 as usize <= regions_count {
+        // An invitation whose answer was lost may have taken the number that this one was for.
+        if regions.get(invitation.node.0 as usize - 1) == Some(&invitation.region) {
             self.fleet.admit(invitation.node);
         }
         Ok(())

@@ -43,7 +43,7 @@ impl Admin {
         Self::with_authority(endpoint, token, None)
     }
 
-    /// Creates a client like [`Admin::new`]. With `ca`, it trusts only the authorities in that file.
+    /// Creates a client like [`Admin::new`]. With `ca`, it trusts only that file's authorities.
     pub fn with_authority(endpoint: &str, token: Option<String>, ca: Option<&Path>) -> anyhow::Result<Self> {
         let text = if endpoint.contains("://") { endpoint.to_owned() } else { format!("http://{endpoint}") };
         let base: Url = text.parse().map_err(|error| {

@@ -81,8 +81,7 @@ pub async fn run(command: DevCommand, format: Format) -> anyhow::Result<()> {
         DevCommand::RemoveNode(RemoveNodeArgs { id, of }) => {
             let done = ask(&of.data, &Order::Remove(id)).await?;
             let admin = done.place.admin(of.token)?.of_other(&done.door);
-            member::until_left(admin, NodeId(id), Duration::from_secs(of.wait)).await?;
-            told(&done, format, &format!("node {id} has left"))
+            told(&done, format, &member::until_left(admin, NodeId(id), Duration::from_secs(of.wait)).await?)
         }
     }
 }

@@ -22,6 +22,8 @@ const CLUSTER_LOG: &str = "cluster";
 const CHECKPOINT_CACHE: &str = "public, max-age=1";
 /// Cache control of a tile. A tile with its width in the name never changes.
 const TILE_CACHE: &str = "public, max-age=31536000, immutable";
+/// Cache control of entries. They need a credential, so no proxy may give them to others.
+const ENTRIES_CACHE: &str = "private, max-age=31536000, immutable";
 /// Maximum number of leaves of a raw read: a few dozen megabytes with the largest bodies.
 const RAW_LEAVES_MAX: u64 = 1_024;
 const RAW_LEAVES_DEFAULT: u64 = 256;
@@ -233,8 +235,9 @@ pub async fn log_tile(call: Call) -> Handled {
     let path = format!("tile/{}", call.param("path"));
     let none = || Problem::new(Code::NotFound, "tiles are <level>/<index>[.p/<width>] or entries/<index>[.p/<width>]");
     let resource = Resource::parse(&path).ok_or_else(none)?;
+    let cache = if matches!(resource, Resource::Entries { .. }) { ENTRIES_CACHE } else { TILE_CACHE };
     let bytes = call.door.governor.published(log_of(&call)?, resource).await?;
-    Ok(Reply::text("application/octet-stream", bytes).header("cache-control", TILE_CACHE))
+    Ok(Reply::text("application/octet-stream", bytes).header("cache-control", cache))
 }
 
 /// `GET /v1/audit/raw/{group}?from=&count=`

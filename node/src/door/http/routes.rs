@@ -280,9 +280,16 @@ async fn handle(
     let rates = door.options.rates.clone().filter(|_| caller.tenant.is_some());
     let call = Call::read(door, caller, correlation, route, request).await?;
     // A tail has a place of its own, which it keeps for longer.
-    let is_read = route.verb == Some(Verb::Read) && route.takes != Takes::Socket;
-    let _turn = if is_read { Some(reads.wait(&holder, 1).await) } else { None };
-    let _open = OptionFuture::from(rates.as_ref().filter(|_| is_read).map(|rates| rates.read(&holder))).await;
+    if route.verb != Some(Verb::Read) || route.takes == Takes::Socket {
+        return (route.handler)(call).await;
+    }
+    // A reader that is slowed holds no place while it waits.
+    let turn = async {
+        let open = OptionFuture::from(rates.as_ref().map(|rates| rates.read(&holder))).await;
+        (open, reads.wait(&holder, 1).await)
+    };
+    let crowded = |_| Problem::new(Code::Overloaded, "too many questions wait at this node").retry_after_ms(1_000);
+    let _turn = tokio::time::timeout(super::READ_WAIT, turn).await.map_err(crowded)?;
     (route.handler)(call).await
 }
 

@@ -1,9 +1,10 @@
 //! Lets a caller ask for its own agents only.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::FutureExt;
-use futures::future::{BoxFuture, ready};
+use futures::future::{BoxFuture, join_all, ready};
 
 use nethical_cluster::api::*;
 use nethical_protocol::action::Action;
@@ -17,7 +18,7 @@ use nethical_protocol::status::ReadyCheck;
 
 use super::rates::{self, refused};
 use super::{Scoped, claims};
-use crate::door::budget::{holder_for, holder_of};
+use crate::door::budget::holder_for;
 use crate::telemetry::traces;
 
 impl Scoped {
@@ -31,7 +32,8 @@ impl Scoped {
         if self.caller.role.may(Verb::Vouch) { Ok(action) } else { claims::own_word(action) }
     }
 
-    /// Passes actions to `ask` at the door's rate. The credential may be revoked while they wait.
+    /// Passes actions to `ask`, each at the rate of its own tenant. The credential may be revoked
+    /// while they wait.
     async fn in_turn<'a, T: rates::Answer + 'a>(
         &'a self,
         (actions, deadline): (Vec<Action>, Duration),
@@ -39,13 +41,20 @@ impl Scoped {
     ) -> Vec<T> {
         let Some(first) = actions.first() else { return Vec::new() };
         let Some(rates) = &self.place.rates else { return ask(actions, deadline).await };
-        let is_mixed = actions.iter().any(|action| action.tenant != first.tenant);
-        let holder = if is_mixed { holder_of(&self.caller, None) } else { holder_for(&first.tenant) };
         let admitted = move |part, left| match self.present() {
             Ok(()) => ask(part, left),
             Err(problem) => ready(refused(part, &problem)).boxed(),
         };
-        rates.pass(&holder, (actions, deadline), &admitted).await
+        let pass = |holder, own| rates.pass((holder, &self.caller.credential), (own, deadline), &admitted);
+        if actions.iter().all(|action| action.tenant == first.tenant) {
+            return pass(holder_for(&first.tenant), actions).await;
+        }
+        let (tenants, parts) = by_tenant(actions);
+        let (names, passed): (Vec<_>, Vec<_>) =
+            parts.into_iter().map(|(tenant, own)| (tenant.clone(), pass(holder_for(&tenant), own))).unzip();
+        let answers = join_all(passed).await.into_iter().map(Vec::into_iter);
+        let mut answers: BTreeMap<String, _> = names.into_iter().zip(answers).collect();
+        tenants.iter().filter_map(|tenant| answers.get_mut(tenant)?.next()).collect()
     }
 
     /// Fails if a record is about an agent for which the caller does not speak.
@@ -70,6 +79,14 @@ impl Scoped {
         let places = places.collect();
         (own, places)
     }
+}
+
+/// Splits a batch. Returns the tenant of each position, and each tenant's actions in order.
+fn by_tenant(actions: Vec<Action>) -> (Vec<String>, BTreeMap<String, Vec<Action>>) {
+    let tenants = actions.iter().map(|action| action.tenant.clone()).collect();
+    let mut parts: BTreeMap<String, Vec<Action>> = BTreeMap::new();
+    actions.into_iter().for_each(|action| parts.entry(action.tenant.clone()).or_default().push(action));
+    (tenants, parts)
 }
 
 /// Puts answers into the places that have no problem.

@@ -1,4 +1,5 @@
-//! Lets a tenant's actions through the doors of a node at its rate, in order of arrival.
+//! Lets a tenant's actions through the doors of a node at its rate. Its credentials take turns, and
+//! the actions of each keep their order.
 //!
 //! A limit denies an action after the cluster has worked on it. This rate comes before that work,
 //! so a flood leaves the processors to other tenants. Only floods have one, unless the operator
@@ -81,15 +82,18 @@ impl Rates {
     /// turn does not come within half of the deadline are answered `overloaded`.
     pub(super) async fn pass<'a, T: Answer + 'a>(
         &self,
-        holder: &Arc<str>,
+        (holder, credential): (Arc<str>, &str),
         (actions, deadline): (Vec<Action>, Duration),
         ask: &Ask<'a, T>,
     ) -> Vec<T> {
         let (begun, count) = (self.clock.now(), actions.len().max(1) as u64);
         let mut open = self.open(holder.clone(), actions.iter().map(weight).sum(), begun);
-        self.floods.stay(holder, begun);
-        let answers = match self.line(holder, begun) {
-            Some(line) => self.in_line((holder, line), (actions, deadline), ask).boxed().await,
+        self.floods.stay(&holder, begun);
+        let answers = match self.line(&holder, begun) {
+            Some(line) => {
+                let lines = (self.named_line(&format!("{holder}\n{credential}").into(), begun), line);
+                self.in_line(&holder, lines, (actions, deadline), ask).boxed().await
+            }
             None => ask(actions, deadline).await,
         };
         open.decided = open.weight * answers.iter().filter(|answer| answer.is_verdict()).count() as u64 / count;
@@ -118,7 +122,8 @@ impl Rates {
 
     async fn in_line<'a, T: Answer + 'a>(
         &self,
-        (holder, line): (&str, Line),
+        holder: &str,
+        (own, shared): (Line, Line),
         (actions, deadline): (Vec<Action>, Duration),
         ask: &Ask<'a, T>,
     ) -> Vec<T> {
@@ -128,7 +133,11 @@ impl Rates {
             self.clock.sleep(PATIENCE_MIN.saturating_sub(deadline / 2)).map(|()| answers).boxed()
         };
         // A task that yields before it has its place could be overtaken.
-        let Some(next) = timeout(&*self.clock, deadline / 2, unconstrained(line.lock_owned())).await else {
+        let first = unconstrained(async {
+            let _first_of_its_credential = own.lock().await;
+            shared.lock_owned().await
+        });
+        let Some(next) = timeout(&*self.clock, deadline / 2, first).await else {
             return late(actions).await;
         };
         let parts = stream::unfold(Some((next, VecDeque::from(actions))), move |waiting| async move {
@@ -175,14 +184,18 @@ impl Rates {
 
     /// The holder's line. `None` if the holder has no rate and none of its requests waits.
     fn line(&self, holder: &Arc<str>, now: Duration) -> Option<Line> {
-        let (has_rate, mut lines) = (self.rate(holder).is_some(), self.lines.lock());
-        if !has_rate {
-            return lines.get(holder).filter(|line| Arc::strong_count(line) > 1).cloned();
+        match self.rate(holder) {
+            Some(_) => Some(self.named_line(holder, now)),
+            None => self.lines.lock().get(holder).filter(|line| Arc::strong_count(line) > 1).cloned(),
         }
-        if lines.len() > HOLDERS_TIDIED && !lines.contains_key(holder) {
+    }
+
+    fn named_line(&self, name: &Arc<str>, now: Duration) -> Line {
+        let mut lines = self.lines.lock();
+        if lines.len() > HOLDERS_TIDIED && !lines.contains_key(name) {
             lines.retain(|_, line| Arc::strong_count(line) > 1 || line.try_lock().is_ok_and(|next| *next > now));
         }
-        Some(lines.entry(holder.clone()).or_default().clone())
+        lines.entry(name.clone()).or_default().clone()
     }
 
     fn overloaded(&self, holder: &str) -> Problem {

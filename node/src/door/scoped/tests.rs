@@ -142,6 +142,38 @@ async fn a_batch_passes_at_the_doors_rate_and_another_tenant_does_not_wait() {
     assert_eq!((behind, other), (vec![late], vec![None]));
 }
 
+/// Decides one action for each of these tenants. Returns the error codes.
+async fn decided_at(place: &Place, governor: &Arc<dyn Governor>, key: &str, tenants: &[&str]) -> Vec<Option<Code>> {
+    let caller = governor.identify(&Proof::Key(key.to_owned())).expect("a scripted key");
+    let own = |tenant: &&str| nethical_protocol::action::Action { tenant: (*tenant).to_owned(), ..action("a") };
+    let scoped = Scoped::at(governor, Arc::new(caller), place.clone());
+    let answers = scoped.decide(tenants.iter().map(own).collect(), Duration::from_millis(700)).await;
+    answers.into_iter().map(|answer| code(answer.result)).collect()
+}
+
+fn door_of_ten_a_second() -> (Place, Arc<dyn Governor>) {
+    let rates = Rates::new(10, Arc::default(), Arc::new(nethical_world::clock::RealClock::new()));
+    let governor = Scripted::deciding((0..12).map(|_| Ok(decision(""))).collect());
+    (Place { rates: Some(rates), ..Place::default() }, governor)
+}
+
+#[tokio::test(start_paused = true)]
+async fn tenants_in_one_batch_have_their_own_rates() {
+    let (place, governor) = door_of_ten_a_second();
+    let tenants = ["airline", "airline", "airline", "airline", "airline", "bank", "airline"];
+    let late = Some(Code::Overloaded);
+    assert_eq!(decided_at(&place, &governor, "gateway.", &tenants).await, [None, None, None, None, late, None, late]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_credential_does_not_wait_behind_the_whole_flood_of_another_one() {
+    let (place, governor) = door_of_ten_a_second();
+    let one = |key| decided_at(&place, &governor, key, &["airline"]);
+    let flood = futures::future::join_all((0..20).map(|_| one("agent.airline")));
+    let (flood, other) = tokio::join!(flood, one("gateway.airline"));
+    assert_eq!((&flood[19][..], other), (&[Some(Code::Overloaded)][..], vec![None]));
+}
+
 #[tokio::test]
 async fn a_revocation_outlasts_a_lost_leader_and_a_silent_node() {
     use nethical_protocol::control::{AckState, ControlAck};

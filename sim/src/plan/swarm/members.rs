@@ -1,5 +1,5 @@
-//! Changes the ring in every plan: spare nodes join, and founding nodes leave, are drained, or
-//! get groups by hand. Agents are erased meanwhile.
+//! Changes the ring in every plan: spare nodes join, and founding nodes leave, are replaced, are
+//! drained, or get groups by hand. Agents are erased meanwhile.
 //!
 //! Uses its own random numbers, so that the rest of a seed's plan stays the same.
 
@@ -38,7 +38,7 @@ pub(super) fn draw(fleet: &mut FleetSpec, work: &mut WorkSpec, seed: u64, length
     let from_ms = dice.random_range(first..last);
     let soon = |dice: &mut ChaCha12Rng| (from_ms + dice.random_range(0..TOGETHER_MS)).min(last);
     for node in founders.into_iter().take(ORDERED) {
-        let order = any_order(&mut dice, node, fleet.partitions, surplus > 0);
+        let order = any_order(&mut dice, node, fleet, surplus > 0);
         work.orders.push(Order { at_ms: soon(&mut dice), order });
         let erase = OrderKind::Erase { agent: dice.random_range(0..work.spread_agents) };
         work.orders.push(Order { at_ms: soon(&mut dice), order: erase });
@@ -47,11 +47,13 @@ pub(super) fn draw(fleet: &mut FleetSpec, work: &mut WorkSpec, seed: u64, length
 }
 
 /// Draws an order. A fleet with a replica of each group on every node can only be drained.
-fn any_order(dice: &mut ChaCha12Rng, node: u64, partitions: u32, may_move: bool) -> OrderKind {
-    match dice.random_range(0..4) {
+fn any_order(dice: &mut ChaCha12Rng, node: u64, fleet: &FleetSpec, may_move: bool) -> OrderKind {
+    match dice.random_range(0..6) {
         0 | 1 if may_move => OrderKind::Leave { node },
+        4 if may_move => OrderKind::Waver { node, for_ms: dice.random_range(200..5_000) },
+        5 if may_move => OrderKind::Replace { node, with: fleet.regions.len() as u64 },
         3 if may_move => {
-            let group = dice.random_range(GroupId::META.0..GroupId::FIRST_PARTITION + partitions);
+            let group = dice.random_range(GroupId::META.0..GroupId::FIRST_PARTITION + fleet.partitions);
             OrderKind::Move { group, to: node }
         }
         _ => OrderKind::Drain { node, for_ms: dice.random_range(1_000..9_000) },

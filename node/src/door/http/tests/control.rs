@@ -398,7 +398,7 @@ async fn logs_are_published_under_the_names_of_the_specification_and_no_others()
         ("/log/2/checkpoint", "published 2 checkpoint", "text/plain; charset=utf-8", "public, max-age=1"),
         ("/log/cluster/checkpoint", "published 1 checkpoint", "text/plain; charset=utf-8", "public, max-age=1"),
         ("/log/3/tile/0/x001/234.p/7", "published 3 tile/0/x001/234.p/7", "application/octet-stream", "immutable"),
-        ("/log/3/tile/entries/000", "published 3 tile/entries/000", "application/octet-stream", "immutable"),
+        ("/log/3/tile/entries/000", "published 3 tile/entries/000", "application/octet-stream", "private"),
     ] {
         let response = rig.get(path).await;
         assert_eq!((response.status, response.header("content-type")), (200, Some(kind)), "{path}");
