@@ -173,7 +173,7 @@ mod tests {
             ("[[step]]\nat_s = 3\ndo = \"cut\"\n", "a way"),
             ("[[step]]\nat_s = 3\ndo = \"slow\"\n", "delay_ms"),
             ("[[step]]\nat_s = 3\ndo = \"freeze\"\nkill = \"source\"\n", "only join, leave and replace"),
-            ("[[step]]\nat_s = 3\ndo = \"join\"\nduring = \"vote\"\n", "add kill"),
+            ("[[step]]\nat_s = 3\ndo = \"join\"\nduring = \"copy\"\n", "add kill"),
             ("[[step]]\nat_s = 3\ndo = \"join\"\n[[step]]\nat_s = 9\ndo = \"new-addresses\"\n", "nor join"),
             ("[[step]]\nat_s = 18\ndo = \"kill\"\n", "after the round"),
             (

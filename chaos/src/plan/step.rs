@@ -31,14 +31,13 @@ pub struct Step {
     pub during: Option<Stage>,
 }
 
-/// A step of a move, as `nethical node list` names it.
+/// A step of a move, as `nethical node list` names it. The change of voters takes milliseconds, too
+/// few to be aimed at from outside. The simulator cuts the power there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Stage {
     /// The new node fetches log, audit trail and keys.
     Copy,
-    /// The group's leader changes the voters.
-    Vote,
     /// A quorum of the new voters confirms the change.
     Confirm,
     /// The former node deletes its data.

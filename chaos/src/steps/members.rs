@@ -19,8 +19,8 @@ const DRAIN_WAIT: Duration = Duration::from_secs(60);
 const END_WAIT: Duration = Duration::from_secs(30);
 /// Interval between two looks at the cluster.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// The same while a kill waits for a step of a move. Some steps take milliseconds.
-const AIM_EVERY: Duration = Duration::from_millis(2);
+/// The same while a kill waits for a step of a move. Steps are short.
+const AIM_EVERY: Duration = Duration::from_millis(20);
 /// Exit code of a node that has left.
 const LEFT: i32 = 3;
 

@@ -11,7 +11,7 @@ use anyhow::Context;
 use clap::{Args, Subcommand};
 use rustix::process::{Signal, set_parent_process_death_signal};
 
-use nethical_cli::member::{self, MemberCommand};
+use nethical_cli::member::MemberCommand;
 use nethical_cli::output::{Exit, Format, remark, stop};
 
 use super::block_on;
@@ -148,7 +148,7 @@ pub fn run(args: NodeCommandArgs, format: Format) -> anyhow::Result<()> {
         Some(NodeCommand::Join(args)) => join::prepare(&args)?.map_or(Ok(()), run_joined),
         Some(NodeCommand::Invite(args)) => block_on(invite::run(args, format)),
         Some(NodeCommand::RenewCertificate(args)) => renew::run(&args, format),
-        Some(NodeCommand::Member(command)) => block_on(member::run(command, format)),
+        Some(NodeCommand::Member(command)) => nethical_cli::run_member(command, format),
     }
 }
 

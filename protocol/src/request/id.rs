@@ -6,19 +6,18 @@
 pub fn time_in(text: &str) -> Option<u64> {
     match text.len() {
         26 => ulid_ms(text),
-        32 => uuid_v7_ms(text),
+        32 => uuid_v7_ms(text.bytes()),
         36 => {
-            let parts: Vec<&str> = text.split('-').collect();
-            let is_uuid = parts.iter().map(|part| part.len()).eq([8, 4, 4, 4, 12]);
-            is_uuid.then(|| uuid_v7_ms(&parts.concat())).flatten()
+            let is_uuid = text.bytes().enumerate().all(|(at, byte)| (byte == b'-') == matches!(at, 8 | 13 | 18 | 23));
+            uuid_v7_ms(text.bytes().filter(|byte| *byte != b'-')).filter(|_| is_uuid)
         }
         _ => None,
     }
 }
 
-fn uuid_v7_ms(digits: &str) -> Option<u64> {
-    let is_hex = digits.bytes().all(|byte| byte.is_ascii_hexdigit());
-    let value = u128::from_str_radix(digits, 16).ok().filter(|_| is_hex)?;
+fn uuid_v7_ms(mut digits: impl Iterator<Item = u8>) -> Option<u64> {
+    let value =
+        digits.try_fold(0u128, |value, digit| Some(value << 4 | u128::from(char::from(digit).to_digit(16)?)))?;
     (value >> 76 & 0xf == 7).then_some((value >> 80) as u64)
 }
 
