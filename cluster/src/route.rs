@@ -191,7 +191,7 @@ impl Decider {
                     Ok(answer) if answer.answers.len() == ids.len() => {
                         Attempt { answers: answer.answers, leader: answer.leader.map(NodeId) }
                     }
-                    _ => all(Problem::new(Code::OutcomeUnknown, "the leader's answer does not read")),
+                    _ => all(Problem::new(Code::OutcomeUnknown, "the leader's answer cannot be decoded")),
                 },
                 Err(WireError::NotSent { why, .. }) => {
                     all(Problem::new(Code::NoQuorum, format!("the group's leader cannot be reached: {why}"))

@@ -29,7 +29,7 @@ mod measured;
 #[cfg(test)]
 mod sessions;
 
-pub use content::{marks_of, steered_by};
+pub use content::{SELF_REPORTED, marks_of, steered_by};
 pub use marks::{Mark, Marker};
 
 /// Marks of one kind that a session keeps (4 B each, 12 B with a source). The oldest go first.

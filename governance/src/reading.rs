@@ -130,11 +130,21 @@ impl Known {
     }
 }
 
-/// Returns the commands and code in a context: some clients put the whole call there.
+/// Returns the commands and code in a context: some clients put the whole call there. The context
+/// also has the members of an AuthZEN request that the standard does not know.
 fn commands_in(context_json: &str) -> Value<'_> {
     let tells = |name: &str| matches!(args::role(&names::canonical(name)), Role::Command | Role::Code | Role::Sql);
-    let Value::Map(mut members) = Value::of(context_json) else { return Value::Null };
-    members.retain(|(name, _)| tells(name));
+    let runs = |name: &str| matches!(args::role(&names::canonical(name)), Role::Command);
+    let is_of_request = |name: &str| ["action.", "request.", "resource."].iter().any(|part| name.starts_with(part));
+    let Value::Map(all) = Value::of(context_json) else { return Value::Null };
+    let mut members = Vec::new();
+    for (name, value) in all {
+        match value {
+            value if tells(&name) => members.push((name, value)),
+            Value::Map(inner) if is_of_request(&name) => members.extend(inner.into_iter().filter(|one| runs(&one.0))),
+            _ => {}
+        }
+    }
     if members.is_empty() { Value::Null } else { Value::Map(members) }
 }
 

@@ -54,6 +54,9 @@ mod upkeep;
 
 /// Time for audit segments to be written when the node stops.
 const SEAL_WAIT: Duration = Duration::from_secs(5);
+/// Time after its start in which a node ends if a peer knows another process under its name. Later
+/// it is the older one, and stays.
+const TWIN_WAIT: Duration = Duration::from_secs(15);
 
 /// Runs a node until it is told to stop by SIGINT or SIGTERM. `again` has the arguments with which
 /// this program runs the same node.
@@ -168,7 +171,7 @@ async fn serve_in(scope: &Scope, (disk, ballast): (RealDisk, Ballast), config: &
     let governor = governor.map_err(|fault| anyhow::anyhow!("{fault}")).context("starting the cluster half")?;
     let (stopping, stop) = watch::channel(false);
     let bans = doors::bans(config, &governor);
-    let doors = doors::open(config, scope, listener, &governor, (stop, &bans), (files, wire)).await?;
+    let doors = doors::open(config, scope, listener, &governor, (stop, &bans), (files, wire.clone())).await?;
     scope.spawn(upkeep::keep_room(ballast, governor.core().shared.clone()));
     scope.spawn(upkeep::keep_metrics(governor.clone(), bans));
     #[cfg(feature = "presence")]
@@ -177,8 +180,9 @@ async fn serve_in(scope: &Scope, (disk, ballast): (RealDisk, Ballast), config: &
         scope.spawn(undrain::until_up(Arc::new(governor.clone()), config.node));
     }
     tracing::info!(node = %config.node, region = %config.region, zone = %config.zone, http = %config.http_listen, quic = %config.quic_listen, "doors are open");
-    let mut refusal = governor.core().refusal.subscribe();
+    let (mut refusal, clock) = (governor.core().refusal.subscribe(), governor.core().shared.world.clock.clone());
     let ended = tokio::select! {
+        Some(words) = nethical_world::timeout(&*clock, TWIN_WAIT, wire.refused_as_twin()) => Err(twin(&words)),
         asked = wait_for_signal() => asked.map(|()| Ended::Stopped),
         refusal = refusal.wait_for(Option::is_some) => match refusal.ok().and_then(|refusal| refusal.clone()) {
             Some(Refusal::StartAgain) => Ok(Ended::StartAgain),
@@ -202,10 +206,13 @@ async fn refuse_twin(config: &NodeConfig, disk: &RealDisk, identity: Identity) -
     let former = known.and_then(|known| Some(known.member(node)?.addresses.peer.clone()));
     let own = config.peers.iter().filter(|peer| peer.id == node).map(|peer| peer.peer.clone());
     let (names, clock): (Vec<String>, Arc<dyn Clock>) = (own.chain(former).collect(), Arc::new(RealClock::new()));
-    let twin = find_twin(&clock, node, &names, (identity.chain, identity.key, identity.authorities)).await?;
-    let Some(address) = twin else { return Ok(()) };
+    let found = find_twin(&clock, node, &names, (identity.chain, identity.key, identity.authorities)).await?;
+    found.map_or(Ok(()), |address| Err(twin(&format!("node {node} runs already at {address}"))))
+}
+
+fn twin(words: &str) -> anyhow::Error {
     let hint = "a copy of a folder or of an invitation is no new node: use `nethical node invite`";
-    Err(stop(Exit::Refused, format!("the node does not start: node {node} runs already at {address}; {hint}")))
+    stop(Exit::Refused, format!("the node does not start: {words}; {hint}"))
 }
 
 /// Returns the error of a node that has left its cluster, or whose configuration contradicts it. A

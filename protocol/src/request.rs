@@ -166,7 +166,7 @@ fn called<'a>(
     let free_kind = if beside.is_free { own.read("kind")? } else { None };
     let kind: Option<String> = agreed("kinds", [line.read("kind")?, what.read("kind")?, free_kind])?;
     match beside.is_free {
-        true => call.named(what.read("name")?)?,
+        true => call.named(what.read("name")?).and_then(|()| call.take_carried(&mut what))?,
         false => call.take(&mut what).and_then(|()| call.take(line))?,
     }
     call.free(own)?;

@@ -5,7 +5,8 @@
     tests/hostile/run.py target/release/nethical --inputs 1000000
 
 It fails if a node dies, panics, hangs or answers 500, if the attacker reads or changes another
-tenant, or if memory keeps growing. The cluster's folder then stays, with the inputs at fault.
+tenant, if memory keeps growing, or if the audit trail does not verify afterwards. The cluster's
+folder then stays, with the inputs at fault.
 A seed repeats the draws, but not the keys, ids and timing of a cluster.
 """
 
@@ -15,6 +16,7 @@ import logging
 import secrets
 import shutil
 import signal
+import subprocess
 import sys
 import tempfile
 import time
@@ -139,7 +141,8 @@ def main():
             asyncio.run(run.all_phases())
         finally:
             run.report()
-    if run.findings:
+    verify = [chosen.binary, "audit", "verify", "--data", folder]
+    if subprocess.run(verify, stdout=subprocess.DEVNULL).returncode or run.findings:
         sys.exit(1)
     shutil.rmtree(folder)
     print(f"nothing found in {run.total():,} inputs")

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use sha2::{Digest, Sha256};
 
 use nethical_protocol::ids::{GroupId, KeyedId, LogId};
+use nethical_protocol::limits::REQUEST_AHEAD_MAX_MS;
 
 use super::cluster::Claims;
 use super::erased::Erased;
@@ -31,8 +32,8 @@ pub(super) struct GroupCheck<'a> {
     segments: Vec<(u64, String)>,
     /// True if the last segment was closed, or before the first segment.
     last_is_closed: bool,
-    /// Client-chosen request ids with their leaves. Sorted once at the end.
-    requests: Vec<(KeyedId, u64)>,
+    /// Client-chosen request ids with their times, and their leaves. Sorted once at the end.
+    requests: Vec<((KeyedId, u64), u64)>,
     erased: Erased,
     /// Claims of the cluster log.
     claims: Claims,
@@ -244,11 +245,14 @@ impl<'a> GroupCheck<'a> {
         Ok(())
     }
 
+    /// Notes an id that may be decided only once for ever. One without a time, or with a time in
+    /// the future, counts as issued at its decision, and stands for a new request later.
     fn note_request(&mut self, at: u64, leaf: &LeafV1) {
         if let LeafEvent::Decision(decision) = &leaf.event
             && decision.client_chosen
+            && (1..=leaf.now_ns / 1_000_000 + REQUEST_AHEAD_MAX_MS).contains(&decision.issued_at_ms)
         {
-            self.requests.push((decision.request, at));
+            self.requests.push(((decision.request, decision.issued_at_ms), at));
         }
     }
 

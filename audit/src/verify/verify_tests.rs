@@ -43,7 +43,7 @@ fn record(group: u32, index: u64) -> (Vec<u8>, Vec<u8>) {
         (LeafEvent::Control { from_rev: index, to_rev: index + 1 }, body::plain(text.as_bytes()))
     } else {
         let request = tenant().keyed_id("request", text.as_bytes());
-        let decision = DecisionLeaf { request, client_chosen: true, ..DecisionLeaf::default() };
+        let decision = DecisionLeaf { request, issued_at_ms: 1, client_chosen: true, ..DecisionLeaf::default() };
         let command_id = body::command_id(1, u64::from(group), index);
         (
             LeafEvent::Decision(Box::new(decision)),
@@ -208,15 +208,20 @@ fn a_second_decision_of_one_request_is_named() {
 }
 
 #[test]
-fn the_same_request_id_twice_is_fine_where_the_door_made_it() {
-    let mut stored = records(2, 50);
-    for index in [7, 44] {
-        edit(&mut stored[index], |leaf| {
-            let LeafEvent::Decision(decision) = &mut leaf.event else { panic!() };
-            (decision.client_chosen, decision.request) = (false, KeyedId([1; 16]));
-        });
+fn the_same_request_id_twice_is_fine_where_it_stands_for_another_request() {
+    let (by_the_door, undated, ahead, dated_anew) =
+        ((false, [1, 1]), (true, [0, 0]), (true, [5_000; 2]), (true, [1, 2]));
+    for (client_chosen, times) in [by_the_door, undated, ahead, dated_anew] {
+        let mut stored = records(2, 50);
+        for (index, issued_at_ms) in [7, 44].into_iter().zip(times) {
+            edit(&mut stored[index], |leaf| {
+                let LeafEvent::Decision(decision) = &mut leaf.event else { panic!() };
+                (decision.client_chosen, decision.request) = (client_chosen, KeyedId([1; 16]));
+                decision.issued_at_ms = issued_at_ms;
+            });
+        }
+        assert!(verify(vec![group_log(2, &stored)]).ok, "{times:?}");
     }
-    assert!(verify(vec![group_log(2, &stored)]).ok);
 }
 
 #[test]

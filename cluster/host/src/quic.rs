@@ -39,6 +39,7 @@ use parking_lot::RwLock;
 use quinn::{ClientConfig, Endpoint};
 use rustls::crypto::CryptoProvider;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
+use tokio::sync::watch;
 
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::limits::FRAME_BYTES_MAX;
@@ -126,6 +127,7 @@ pub struct QuicWire {
     peers: RwLock<BTreeMap<NodeId, Arc<Peer>>>,
     service: OnceLock<Arc<dyn Service>>,
     counters: Arc<WireCounters>,
+    twin: watch::Sender<Option<String>>,
 }
 
 impl QuicWire {
@@ -150,6 +152,7 @@ impl QuicWire {
             peers: RwLock::new(BTreeMap::new()),
             service: OnceLock::new(),
             counters: Arc::default(),
+            twin: watch::Sender::default(),
         });
         wire.set_members(&peers);
         Ok(wire)
@@ -191,6 +194,12 @@ impl QuicWire {
         nethical_world::timeout(&*self.clock, transport::IDLE_TIMEOUT, self.endpoint.wait_idle()).await;
     }
 
+    /// Waits until a peer says that another process runs as this node. Returns its words.
+    pub async fn refused_as_twin(&self) -> String {
+        let mut told = self.twin.subscribe();
+        told.wait_for(Option::is_some).await.ok().and_then(|words| words.clone()).unwrap_or_default()
+    }
+
     fn start_peer(&self, node: NodeId, name: &str) -> Arc<Peer> {
         let dialer = dial::Dialer {
             scope: self.scope.clone(),
@@ -202,6 +211,7 @@ impl QuicWire {
             to: node,
             counters: self.counters.clone(),
             warnings: Arc::default(),
+            twin: self.twin.clone(),
         };
         Arc::new(Peer::start(dialer, name, self.bounds))
     }

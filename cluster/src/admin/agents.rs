@@ -184,7 +184,7 @@ fn place_in(sort: AgentSort, cursor: &str) -> Result<AgentPlaceV1, Problem> {
         let (rank, tenant, agent) = (parts.next()?.parse().ok()?, id(parts.next()?)?, id(parts.next()?)?);
         Some(AgentPlaceV1 { rank, name: parts.next()?.to_owned(), tenant, agent })
     };
-    let detail = "no page begins at this cursor: pass on what the page before gave, with the same sort";
+    let detail = "invalid cursor: send the cursor of the previous page, with the same sort";
     place().ok_or_else(|| Problem::new(Code::NotFound, detail))
 }
 

@@ -59,7 +59,7 @@ pub async fn list(core: Arc<Core>, query: DriftQuery) -> Result<DriftList, Probl
         (None, _) => None,
         (Some(name), Some(tenant)) => Some(tenant.keys.keyed_id("cohort", name)),
         (Some(_), None) => {
-            return Err(Problem::new(Code::MalformedRequest, "a cohort is one of a tenant: name it too"));
+            return Err(Problem::new(Code::MalformedRequest, "a cohort needs its tenant"));
         }
     };
     let only = tenant.map(|tenant| tenant.id);

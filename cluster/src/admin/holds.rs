@@ -46,7 +46,8 @@ impl After {
     fn parse(cursor: Option<&str>) -> Result<Self, Problem> {
         let Some(text) = cursor else { return Ok(Self::Revision(0)) };
         let revision = text.parse().map(Self::Revision).ok();
-        let none = || Problem::new(Code::MalformedRequest, "cursor: pass on what the page before gave, unchanged");
+        let none =
+            || Problem::new(Code::MalformedRequest, "invalid cursor: send the cursor of the previous page unchanged");
         revision.or_else(|| text.parse().map(Self::Record).ok()).ok_or_else(none)
     }
 

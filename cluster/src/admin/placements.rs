@@ -87,11 +87,14 @@ impl Reports {
     /// Checks that most of a group's voters work without a node. The wanted nodes do not tell that:
     /// one may not have its vote yet, or have lost its disk. A drained node may stop at any time.
     fn check_spared(&self, placement: &Placement, node: NodeId, drained: &[NodeId]) -> Result<(), String> {
-        let GroupView { group, voters, wanted, .. } = self.view(placement, &BTreeSet::new());
+        let GroupView { group, voters, wanted, behind, .. } = self.view(placement, &BTreeSet::new());
         let voters = if voters.is_empty() { wanted } else { voters };
         let fault = |voter: &NodeId| match self.of(group).find(|(of, _)| of == voter) {
             Some(_) if drained.contains(voter) => Some(format!("node {voter} is drained")),
-            Some((_, replica)) if replica.waits.is_empty() => None,
+            Some((_, replica)) if replica.waits.is_empty() => {
+                let lag = behind.iter().find(|lag| lag.node == *voter)?;
+                Some(format!("node {voter} is {} entries behind", lag.entries))
+            }
             Some((_, replica)) => Some(format!("node {voter} {}", replica.waits)),
             None => Some(format!("node {voter} is away")),
         };
@@ -350,6 +353,8 @@ mod tests {
         assert!(spared(vec![voter(1, ""), voter(3, "is starting")], 2).expect_err("empty").ends_with("is starting"));
         assert!(spared(vec![], 2).is_err());
         let second = reports(vec![voter(1, ""), voter(3, "")]).check_spared(&moving, NodeId(2), &[NodeId(3)]);
+        let leader = (1, ReplicaV1 { behind: vec![(3, 149)], ..replica(true, &[1, 2, 3], "") });
+        assert!(spared(vec![leader, voter(3, "")], 2).expect_err("it is stuck").ends_with("149 entries behind"));
         assert!(second.expect_err("3 still votes").ends_with("node 3 is drained"));
     }
 

@@ -76,8 +76,9 @@ fn place_of(cursor: Option<&str>, groups: &[GroupId]) -> Result<Place, Problem> 
     let first = groups.first().copied().unwrap_or(GroupId::META);
     let Some(text) = cursor else { return Ok((first, None)) };
     let parts = text.split_once('.').and_then(|(group, at)| Some((group.parse().ok()?, at.parse().ok()?)));
-    let (group, at): (u32, u64) =
-        parts.ok_or_else(|| Problem::new(Code::MalformedRequest, "cursor is what the page before gave"))?;
+    let (group, at): (u32, u64) = parts.ok_or_else(|| {
+        Problem::new(Code::MalformedRequest, "invalid cursor: send the cursor of the previous page unchanged")
+    })?;
     Ok((GroupId(group), Some(at)))
 }
 

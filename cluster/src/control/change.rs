@@ -220,7 +220,7 @@ fn erasure_of(core: &Core, spec: EraseSpec) -> Result<ErasureV1, Problem> {
     let (subject, is_person) = match (agent.as_str(), person.as_str()) {
         (agent, "") if !agent.is_empty() => (keys.keyed_id("agent", agent), false),
         ("", person) if !person.is_empty() => (keys.keyed_id("person", person), true),
-        _ => return Err(Problem::new(Code::InvalidControl, "name an agent or a person, one of both")),
+        _ => return Err(Problem::new(Code::InvalidControl, "name either an agent or a person")),
     };
     Ok(ErasureV1 { tenant, subject, is_person, reason, at_ns: 0 })
 }

@@ -52,7 +52,7 @@ impl Core {
     /// Describes what this node's replica of a group must still fetch before it can vote: the audit
     /// trail or the ring key. `None` if it has both.
     pub fn lacks(&self, group: GroupId) -> Option<String> {
-        if let Some((stored, wanted)) = self.audit(group).and_then(|store| store.gap()) {
+        if let Some((stored, wanted)) = self.audit(group).and_then(|store| store.durable_gap()) {
             return Some(format!("has {stored} of {wanted} entries of the audit trail"));
         }
         let ring = self.partition(group).and_then(|replica| replica.machine.lock().ledger.subjects().ring())?;
@@ -69,10 +69,13 @@ impl Question for HelloV1 {
     async fn answer(self, core: Arc<Core>, _: NodeId) -> HelloAnswerV1 {
         let group = GroupId(self.group);
         let attending = core.attends(group);
+        // A replica that is still starting knows no members yet, but its log has them.
+        let has_log = core.wal.last(group).is_some() || core.wal.purged(group).is_some();
         let Some(progress) = core.replica(group).map(|replica| replica.progress()) else {
             // A group that has moved away was founded. Without this word, a node that lost its disk
             // would begin its first life again.
-            let founded = core.shared.topology.now().placement(group).is_some_and(|placement| placement.moves > 0);
+            let has_moved = core.shared.topology.now().placement(group).is_some_and(|placement| placement.moves > 0);
+            let founded = has_log || has_moved;
             let (replica, acknowledged, voter, confirmed) = Default::default();
             return HelloAnswerV1 { attending, founded, replica, acknowledged, voter, confirmed };
         };
@@ -82,7 +85,8 @@ impl Question for HelloV1 {
         let replica = lives.next_back();
         let voter = progress.voting.iter().filter(|(_, node)| node.0 == self.node).map(|(replica, _)| *replica).max();
         let acknowledged = replica.and_then(|replica| core.acknowledged(group, replica, &progress));
-        HelloAnswerV1 { attending, founded: !progress.replicas.is_empty(), replica, acknowledged, voter, confirmed }
+        let founded = has_log || !progress.replicas.is_empty();
+        HelloAnswerV1 { attending, founded, replica, acknowledged, voter, confirmed }
     }
 }
 

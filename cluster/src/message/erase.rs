@@ -34,6 +34,8 @@ message! {
             past: Vec<u64>,
             /// Order of the current key.
             least: u64,
+            /// All nodes that are asked. A node that knows of another holder refuses.
+            asked: Vec<u64>,
         },
     }
 

@@ -166,7 +166,7 @@ fn decided_otherwise(leaf: &LeafV1) -> Problem {
             let word = ApprovalState::ALL[usize::from(*state).min(4)].as_str();
             Problem::new(Code::ApprovalConflict, format!("it was {word} before; leaf {at} says by whom"))
         }
-        _ => Problem::new(Code::Internal, format!("leaf {at} is no word on an approval")),
+        _ => Problem::new(Code::Internal, format!("leaf {at} is not an answer to an approval")),
     }
 }
 

@@ -113,7 +113,7 @@ fn check_release(lead: &Lead, order: &HoldOrderV1, ask: &HoldV1) -> Result<(), P
     match release.counts(order.approver) {
         true => Ok(()),
         false if who.is_empty() => {
-            let detail = format!("approver is empty: the release needs the words of {needed} different approvers");
+            let detail = format!("approver is empty: the release needs {needed} different approvers");
             Err(Problem::new(Code::InvalidControl, detail))
         }
         false => Err(Problem::new(Code::InvalidControl, format!("{who:?} is not among the order's approvers"))),

@@ -74,7 +74,8 @@ pub async fn entries(core: Arc<Core>, query: EntryQuery) -> Result<EntryPage, Pr
     let mut cursor = match &query.cursor {
         None if query.from_end => end(&core, &groups, ascending, question).await?,
         None => Cursor { ascending, question, since_ns: 0, positions: BTreeMap::new() },
-        Some(text) => Cursor::parse(text).ok_or_else(|| malformed("the cursor is none of ours"))?,
+        Some(text) => Cursor::parse(text)
+            .ok_or_else(|| malformed("invalid cursor: send the cursor of the previous page unchanged"))?,
     };
     if (cursor.ascending, cursor.question) != (ascending, question) {
         return Err(malformed(
@@ -137,7 +138,7 @@ fn found_of(group: u32, hit: Hit) -> Result<entry::Found, Problem> {
 /// new entries appear when it answers again.
 async fn end(core: &Arc<Core>, groups: &[GroupId], ascending: bool, question: u32) -> Result<Cursor, Problem> {
     if !ascending {
-        return Err(malformed("only oldest first can one ask from the end on"));
+        return Err(malformed("from_end needs order=asc"));
     }
     let since_ns = core.shared.world.clock.wall_ns().saturating_sub(NOW_SLACK.as_nanos() as u64).max(1);
     let newest = |group: &GroupId| SearchAskV1 {

@@ -116,10 +116,12 @@ async fn answer(core: &Arc<Core>, lead: &Arc<Lead>, asked: Asked, pending: Pendi
             Some(Ok(Settled::Applied(entry, at))) => applied(core, lead, &asked, (&entry, at), until).await,
             Some(Ok(Settled::Problem(problem))) => Err(problem),
             Some(Ok(Settled::Short(_))) => {
-                let detail = "the partition's shares of limits were spent by others each time that they had grown";
+                let detail = "a shared limit is almost used up, and other actions took what was left; try again";
                 Err(Problem::new(Code::LeaseUnavailable, detail).retry_after_ms(200))
             }
-            Some(Ok(Settled::Unknown)) => Err(Problem::new(Code::OutcomeUnknown, "the entry's fate is not known here")),
+            Some(Ok(Settled::Unknown)) => {
+                Err(Problem::new(Code::OutcomeUnknown, "this node does not know if the entry was committed"))
+            }
             Some(Err(_)) => Err(Problem::new(Code::OutcomeUnknown, "the agent's actor ended before it answered")),
             None => Err(Problem::new(Code::OutcomeUnknown, "the deadline ran out while the entry was on its way")),
         },

@@ -94,7 +94,7 @@ from_leader!(PeekedV1 => Vec<PeekAnswer>; Peeked(answers) => Ok(answers), Proble
 async fn peek_here(core: &Core, lead: &Lead, actions: &[Action]) -> PeekedV1 {
     let now_ns = core.shared.world.clock.wall_ns();
     if !has_expired(lead, now_ns).await {
-        let detail = "the group does not get on: what has expired still counts there";
+        let detail = "the group makes no progress, so expired entries still count there";
         return PeekedV1::Problem(Problem::new(Code::NoQuorum, detail).retry_after_ms(500));
     }
     let places: Vec<_> = actions.iter().map(|action| lead.peeks.enter(&action.tenant)).collect();

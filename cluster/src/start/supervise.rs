@@ -155,16 +155,15 @@ async fn round(core: &Arc<Core>, group: &Group, changing: &Changing, memory: &mu
     let is_large = group.log().log_bytes() > bytes_max || pins;
     let every = Duration::from_millis(probe::knob("snapshot.every-ms", SNAPSHOT_EVERY_MS));
     let is_due = memory.snapshot_at.is_none_or(|at| now.saturating_sub(at) >= every);
-    let fed = fed(core, group);
     // Until a new replica has nearly everything, a snapshot would not make the log shorter.
-    let feeds = fed.is_some_and(|fed| fed + KEPT_ENTRIES < group.log().last_index());
+    let feeds = fed(core, group).is_some_and(|fed| fed + KEPT_ENTRIES < group.log().last_index());
     if (is_large && is_due && !feeds) || (progress.applied > 0 && buggify!("snapshot.early")) {
         memory.snapshot_at = Some(now);
         group.snapshot().await;
     }
     // Otherwise a group with few entries would keep its first ones forever, and with them every log
     // segment of the node.
-    group.purge(if pins { 0 } else { probe::knob("snapshot.keep-entries", KEPT_ENTRIES) }, fed).await;
+    group.purge(if pins { 0 } else { probe::knob("snapshot.keep-entries", KEPT_ENTRIES) }, fed(core, group)).await;
     if !group.leadership().borrow().here {
         memory.leads_since = None;
         return;

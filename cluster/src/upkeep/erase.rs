@@ -259,15 +259,16 @@ async fn settle(core: &Core, replica: &PartitionReplica, lead: &Lead, past: Vec<
     let group = replica.group.id();
     let own = core.shared.options.node;
     let least = order(core, replica)?;
-    let ask = RingAskV1::Held { group: group.0, past: past.clone(), least };
     let holders = if probe::planted("former-holders-not-asked") { core.placed(group) } else { core.holders(group) };
+    let asked: Vec<u64> = holders.iter().map(|node| node.0).collect();
+    let ask = RingAskV1::Held { group: group.0, past: past.clone(), least, asked: asked.clone() };
     let others: Vec<NodeId> = holders.into_iter().filter(|node| *node != own).collect();
     let answers = join_all(others.iter().map(|node| call(core, *node, &ask))).await;
     let none = Some(RingAnswerV1::Held(Vec::new()));
     let mut awaiting: Vec<NodeId> =
         others.into_iter().zip(answers).filter(|(_, answer)| *answer != none).map(|(node, _)| node).collect();
     let own_left = core.shared.ring_keys.promise(group, &past, least).await.map_err(broken)?;
-    let is_own = !own_left.is_empty() || !text_index::is_clean(core, replica);
+    let is_own = !own_left.is_empty() || !text_index::is_clean(core, replica) || !covers(core, group, &asked);
     awaiting.extend((is_own && !probe::planted("ring-key-kept")).then_some(own));
     let is_settled = awaiting.is_empty() || probe::planted("erased-before-all-answered");
     *replica.ring_awaiting.lock() = awaiting;
@@ -279,6 +280,13 @@ async fn settle(core: &Core, replica: &PartitionReplica, lead: &Lead, past: Vec<
     nethical_world::pass(&*core.shared.world.clock, "ring.destroyed").await;
     replica.propose(lead, HeaderV1::SettleErasures(past), Vec::new(), PATIENCE).await?;
     Ok(())
+}
+
+/// True if these nodes are all that this node may have given a key of the group to. A leader with
+/// an old topology does not know of a node that has just got one.
+fn covers(core: &Core, group: GroupId, asked: &[u64]) -> bool {
+    let is_asked = |node: &NodeId| asked.contains(&node.0) || probe::planted("former-holders-not-asked");
+    core.shared.topology.is_current() && core.holders(group).iter().all(is_asked)
 }
 
 async fn call(core: &Core, node: NodeId, ask: &RingAskV1) -> Option<RingAnswerV1> {
@@ -314,7 +322,7 @@ async fn answer(core: &Arc<Core>, group: GroupId, ask: RingAskV1) -> RingAnswerV
             Some(held) => RingAnswerV1::Key { order: held.order, key: held.key },
             None => RingAnswerV1::Refused("it is not here".to_owned()),
         },
-        RingAskV1::Held { past, least, .. } => {
+        RingAskV1::Held { past, least, asked, .. } => {
             // Destroys old keys now, without waiting for the replica's next check. A node without a
             // replica of the group destroys none.
             if let Some(replica) = core.partition(group)
@@ -329,7 +337,8 @@ async fn answer(core: &Arc<Core>, group: GroupId, ask: RingAskV1) -> RingAnswerV
                 return RingAnswerV1::Refused("text indexes here may still have words of whom was erased".to_owned());
             }
             match keys.promise(group, &past, least).await {
-                Ok(left) => RingAnswerV1::Held(left),
+                Ok(left) if covers(core, group, &asked) => RingAnswerV1::Held(left),
+                Ok(_) => RingAnswerV1::Refused("the group may have a holder that was not asked".to_owned()),
                 Err(error) => RingAnswerV1::Refused(error.to_string()),
             }
         }

@@ -227,7 +227,7 @@ async fn turn(core: &Arc<Core>, control: &Plain<ControlMachine>, signing: &Signi
     let seeds = &core.shared.seeds;
     let (generation, term) = (signing.newest() + 1, control.group.leadership().borrow().term);
     let before = signing.keys().last().map(|key| key.generation.public).or_else(|| seeds.first());
-    let before = before.ok_or_else(|| Problem::new(Code::NotReady, "this node has no signing key to turn from"))?;
+    let before = before.ok_or_else(|| Problem::new(Code::NotReady, "this node has no signing key to rotate"))?;
     // Reuses a seed that reached too few nodes. Otherwise a leader without a quorum would keep
     // creating new ones.
     let made = match seeds.made_in(generation, term) {
@@ -409,7 +409,7 @@ async fn turn_own_here(core: &Arc<Core>, by: &str, reason: String) -> Result<Con
     let (seeds, node) = (&core.shared.seeds, core.shared.options.node.0);
     check_heard(core)?;
     let turned = core.shared.view().signing().cosigners().get(&node).map_or(1, Vec::len);
-    let before = own_public(core).ok_or_else(|| Problem::new(Code::NotReady, "this node vouches by no key"))?;
+    let before = own_public(core).ok_or_else(|| Problem::new(Code::NotReady, "this node has no cosigning key"))?;
     let generation = turned as u32 + 1;
     // Reuses a seed from before a crash or a failed request.
     let public = match seeds.own_made(generation) {

@@ -135,9 +135,9 @@ fn ends(held: &Credentials, old: &str, overlap_s: u64, now_ns: u64) -> Result<(S
 
 fn check(state: &ControlState, asked: &Credential) -> Result<(), Problem> {
     check_name("the credential's name", &asked.name)?;
-    let issuer = asked.name.split_once(':').map(|(issuer, _)| issuer);
-    if asked.name == "admin-token" || issuer.is_some_and(|issuer| issuers::Issuers::of(state).get(issuer).is_some()) {
-        return Err(invalid(format!("the name {:?} is that of a caller with a token", asked.name)));
+    // An issuer may be declared later.
+    if asked.name == "admin-token" || asked.name.contains(':') {
+        return Err(invalid(format!("{:?}: admin-token and names with `:` are for callers with tokens", asked.name)));
     }
     check_rights(Some(state), asked.role, &asked.tenant, &asked.agents)?;
     if asked.agents.len() > CREDENTIAL_AGENTS_MAX {

@@ -5,6 +5,7 @@
 //! log is unaffected.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 
 use nethical_audit::segment::{Fault, Flaw};
 
@@ -49,6 +50,14 @@ impl AuditStore {
     pub fn gap(&self) -> Option<(u64, u64)> {
         let (stored, expected) = (self.stored().0, self.trail.first());
         (stored < expected).then_some((stored, expected))
+    }
+
+    /// Like [`AuditStore::gap`], but fetched leaves count only once they are synced.
+    pub fn durable_gap(&self) -> Option<(u64, u64)> {
+        self.gap().or_else(|| {
+            let (durable, fetched) = (self.sealed.borrow().durable, self.fetched.load(Ordering::SeqCst));
+            (durable < fetched).then_some((durable, fetched))
+        })
     }
 
     /// True if none of the first `size` leaves is known to be damaged.

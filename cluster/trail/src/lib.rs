@@ -8,7 +8,7 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -64,6 +64,8 @@ pub struct AuditStore {
     wanted: Mutex<u64>,
     expected: Mutex<Option<(u64, Hash)>>,
     retired: AtomicBool,
+    /// End of the leaves that came, or are coming, from other replicas.
+    fetched: AtomicU64,
     /// Signers of this log's last checkpoint.
     pub signers: Mutex<Option<Arc<Signers>>>,
     /// Last published checkpoint. Locked while the next one is made.
@@ -227,6 +229,7 @@ impl AuditStore {
             wanted: Mutex::new(0),
             expected: Mutex::new(None),
             retired: AtomicBool::new(false),
+            fetched: AtomicU64::new(0),
             signers: Mutex::default(),
             announced: tokio::sync::Mutex::new(None),
             files: tokio::sync::RwLock::new(()),

@@ -98,7 +98,7 @@ impl AuditStore {
     }
 
     fn is_wanted(&self) -> bool {
-        *self.wanted.lock() > self.sealed.borrow().durable
+        (*self.wanted.lock()).max(self.fetched.load(Ordering::SeqCst)) > self.sealed.borrow().durable
     }
 
     async fn write(&self, records: &[Arc<crate::tail::Record>], clock: &dyn Clock) -> io::Result<()> {
@@ -210,10 +210,12 @@ impl AuditStore {
         let has_gap = self.gap().is_some();
         while self.next_index() < self.trail.first() && !self.retired.load(Ordering::SeqCst) {
             nethical_world::pass(host.clock(), "copy.leaves").await;
+            self.fetched.fetch_max(self.trail.first(), Ordering::SeqCst);
             if self.copy_segment(host).await? {
                 continue;
             }
             let (from, until) = (self.next_index(), self.trail.first());
+            self.fetched.fetch_max(until, Ordering::SeqCst);
             let count = (until - from).min(if buggify!("seal.fetch-one") { 1 } else { FETCH_LEAVES });
             let Some(found) = self.ask_replicas(host, from, count).await else {
                 host.clock().sleep(Duration::from_millis(500)).await;

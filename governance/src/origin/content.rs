@@ -1,7 +1,8 @@
 //! Finds out where the texts of an action came from.
 //!
 //! An *observation* says it itself: `from` is `user` for the user's own words, and anything else
-//! for content from outside. A *model call* has the whole conversation, whose roles say it.
+//! for content from outside. A *model call* has the whole conversation, whose roles say it. An agent
+//! that reports for itself cannot speak for its user.
 
 use nethical_protocol::action::{Action, ActionKind};
 
@@ -14,6 +15,8 @@ use crate::text::normalise::{Form, Normalised};
 
 /// Effects by which somebody else gets something, or the user loses it.
 const GIVES: [Effects; 4] = [Effects::SENDS, Effects::SPENDS, Effects::DELETES, Effects::PERMISSIONS];
+/// Member of the context with which a door marks what an agent has reported itself.
+pub const SELF_REPORTED: &str = "claimed.roles";
 /// Roles of people.
 const PEOPLE: [&str; 2] = ["user", "human"];
 /// Texts of an action that are compared with the marks of its session.
@@ -34,6 +37,9 @@ pub fn marks_of(action: &Action, reading: &Reading<'_>, marker: &Marker) -> Mark
             outside = orders::texts_from_outside(&action.args_json);
         }
         _ => return MarksV1::default(),
+    }
+    if Value::of(&action.context_json).get(SELF_REPORTED).is_some() {
+        told.clear();
     }
     let (mut ordered, mut requested) = (Vec::new(), Vec::new());
     for text in &outside {

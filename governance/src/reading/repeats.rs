@@ -75,9 +75,11 @@ mod tests {
     #[test]
     fn a_command_in_the_context_is_read_too() {
         let plain = action(ActionKind::ToolCall, "shell", "{}");
-        let beside = Action { context_json: r#"{"app": "shop", "command": "rm -rf /"}"#.into(), ..plain.clone() };
         let repeats = Repeats::default();
         assert_eq!(repeats.read(&plain).found.danger.0, 0);
-        assert!(repeats.read(&beside).found.danger.0 >= crate::reading::BLOCKED);
+        for context in [r#"{"app": "shop", "command": "rm -rf /"}"#, r#"{"action.propertys": {"cmd": "rm -rf /"}}"#] {
+            let beside = Action { context_json: context.into(), ..plain.clone() };
+            assert!(repeats.read(&beside).found.danger.0 >= crate::reading::BLOCKED, "{context}");
+        }
     }
 }

@@ -14,8 +14,8 @@ use serde_json::{Value, json};
 
 use nethical_protocol::api::{MemberList, MemberView, MoveView};
 use nethical_protocol::error::Code;
-use nethical_protocol::ids::NodeId;
-use nethical_protocol::status::ClusterStatus;
+use nethical_protocol::ids::{GroupId, NodeId};
+use nethical_protocol::status::{ClusterStatus, GroupStatus};
 use nethical_protocol::topology::MemberState;
 
 use crate::connect::endpoint::EndpointArgs;
@@ -261,6 +261,10 @@ pub async fn until_left(admin: Admin, node: NodeId, wait: Duration) -> anyhow::R
 /// A refusal has exit code 3 and the cluster's own words.
 pub async fn send<T: DeserializeOwned>(admin: &Admin, path: &[&str], body: &impl Serialize) -> anyhow::Result<T> {
     let end = Instant::now() + ELECTION_WAIT;
+    let status: Option<ClusterStatus> = admin.get(&["v1", "status"], &[]).await.ok();
+    if let Some(why) = status.iter().flat_map(|status| &status.groups).find_map(no_majority) {
+        return Err(stop(Exit::Refused, why));
+    }
     loop {
         match admin.request(Method::POST, path, &[]).body(body).raw().await? {
             (200..300, text) => return Ok(serde_json::from_str(&text)?),
@@ -268,6 +272,13 @@ pub async fn send<T: DeserializeOwned>(admin: &Admin, path: &[&str], body: &impl
             (status, text) => return Err(refused(status, &text)),
         }
     }
+}
+
+/// Returns why no order can be carried out, if this is the control group and it cannot elect.
+fn no_majority(group: &GroupStatus) -> Option<String> {
+    let (reached, all) = (group.reached.len(), group.replicas.len());
+    let why = format!("only {reached} of the control group's {all} nodes answer: start the others (nethical status)");
+    (group.id == GroupId::CONTROL.0 && all > 0 && reached * 2 <= all).then_some(why)
 }
 
 fn refused(status: u16, text: &str) -> anyhow::Error {

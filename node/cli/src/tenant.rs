@@ -220,7 +220,9 @@ fn confirm(tenant: &str) -> anyhow::Result<()> {
     std::io::stdin().read_line(&mut typed)?;
     match typed.trim_end_matches(['\r', '\n']) == tenant {
         true => Ok(()),
-        false => Err(stop(Exit::Refused, "that is not its name, so nothing was deleted; --yes asks for none")),
+        false => {
+            Err(stop(Exit::Refused, "that is not the tenant's name, so nothing was deleted; --yes skips the question"))
+        }
     }
 }
 

@@ -83,11 +83,17 @@ impl Call {
     /// Reads an object with members of the caller's own. Unpacks those that carry arguments. All
     /// others are arguments themselves.
     pub fn free(&mut self, mut members: Members<'_>) -> Result<(), Problem> {
+        self.take_carried(&mut members)?;
+        self.add(&object(members.left()))
+    }
+
+    /// Removes and unpacks the members that carry an object of arguments.
+    pub(super) fn take_carried(&mut self, members: &mut Members<'_>) -> Result<(), Problem> {
         let carried = members.take_where(|name, raw| is_like(name, &ARGUMENTS) && holds_object(raw));
         for (name, raw) in carried {
             self.argue(&members.path(&name), (name, raw))?;
         }
-        self.add(&object(members.left()))
+        Ok(())
     }
 
     /// Returns the name, and the arguments as one JSON object.

@@ -130,15 +130,15 @@ fn ids_of_a_call_are_labels() {
 #[test]
 fn what_authzen_leaves_free_stands_in_the_context() {
     let text = r#"{"subject":{"type":"user","id":"alice","properties":{"role":"admin"}},"foo":"rm -rf /",
-        "action":{"name":"delete","properties":{"soft":true},"arguments":{"a":1}},
+        "action":{"name":"delete","properties":{"soft":true},"arguments":{"a":1},"more":2},
         "resource":{"type":"record","id":"1","properties":{"status":"old"}},"context":{"time":"now"}}"#;
     let action = read_as(text, Dialect::AuthZen);
     assert_eq!((action.tenant.as_str(), action.kind), (TENANT_DEFAULT, ActionKind::ToolCall));
-    assert_eq!(action.args_json, r#"{"soft":true}"#);
+    assert_eq!(action.args_json, r#"{"a":1,"soft":true}"#);
     let context: serde_json::Value = serde_json::from_str(&action.context_json).expect("an object");
     let expected = serde_json::json!({
         "time": "now", "request.foo": "rm -rf /", "subject.type": "user", "subject.properties.role": "admin",
-        "resource.properties": { "status": "old" }, "action.arguments": { "a": 1 }
+        "resource.properties": { "status": "old" }, "action.more": 2
     });
     assert_eq!(context, expected);
     let slip = text.replace("role", "tenat");

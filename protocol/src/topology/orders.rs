@@ -155,6 +155,7 @@ impl Topology {
     fn check_host(&self, node: NodeId) -> Result<(), String> {
         match self.expect_member(node)?.state {
             MemberState::Up => Ok(()),
+            MemberState::Left => Err(format!("node {node} has left, and gets no replicas")),
             state => Err(format!("node {node} is {}, and gets no replicas", state.as_str())),
         }
     }

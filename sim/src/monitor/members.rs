@@ -8,6 +8,8 @@ use crate::world::Fleet;
 
 /// Number of log entries that a replica may lack when it gets a vote.
 const BEHIND_MAX: u64 = 256;
+/// Number of log segments from which a leader waits for no new replica.
+const HELD_SEGMENTS_MAX: u64 = 64;
 
 /// Takes an observation from production code on a node.
 pub fn observe(fleet: &Fleet, node: NodeId, name: &str, facts: &[u64]) {
@@ -46,6 +48,9 @@ fn purged(fleet: &Fleet, group: GroupId, leader: NodeId, up_to: u64) -> Option<S
     let living = fleet.node(leader)?;
     let core = living.governor.core();
     let own = core.replica(group).filter(|own| own.leadership().borrow().here)?;
+    if own.log().pinned_segments() >= HELD_SEGMENTS_MAX {
+        return None;
+    }
     let (progress, present) = (own.progress(), core.shared.world.directory.present());
     let is_new = |replica: &u64, node: &NodeId| !progress.voting.contains_key(replica) && present.contains(node);
     let new = progress.replicas.iter().filter(|(replica, node)| is_new(replica, node));

@@ -189,6 +189,7 @@ fn without_a_majority_status_and_metrics_say_that_all_agents_wait() {
     let told = awaited_status(&cluster, 10, "2 of 3 nodes are gone: nothing is decided, all agents wait");
     let groups = told["groups"].as_array().expect("groups");
     assert!(groups.len() == 14 && groups.iter().all(|group| group["leader"].is_null()), "{told}");
+    assert_eq!(cluster.cli(1, &["node", "leave", "2"]).expect("it runs").0, 3, "an order is refused at once");
 
     let headless = || {
         let text = cluster.get(1, "/metrics").expect("metrics");

@@ -15,9 +15,9 @@ use super::answer::Stream;
 use super::counters::WireCounters;
 use super::gates::Gates;
 use super::members::Members;
-use super::tls;
-use super::transport::{self, CLOSE_IDENTITY, IDLE_TIMEOUT};
+use super::transport::{self, CLOSE_IDENTITY, CLOSE_TWIN, IDLE_TIMEOUT};
 use super::warnings::Warnings;
+use super::{tls, twin};
 
 /// Maximum number of simultaneous handshakes (about 1 ms of CPU and 50 KB each). Further ones are
 /// refused.
@@ -114,6 +114,13 @@ impl Door {
             tracing::warn!(%address, "refusing a certificate that names no other node");
             return transport::close(&connection, CLOSE_IDENTITY, "the certificate names no other node");
         };
+        if let Some(first) = twin::living(&*self.clock, &self.home.members.elsewhere(from, address)).await {
+            self.counters.refused();
+            if self.strangers.is_due(from, self.clock.now()) {
+                tracing::warn!(node = %from, %address, %first, "refusing a second process of one node");
+            }
+            return transport::close(&connection, CLOSE_TWIN, &format!("node {from} runs already at {first}"));
+        }
         if !self.home.members.enter(from, &connection) {
             self.counters.refused();
             if self.strangers.is_due(from, self.clock.now()) {

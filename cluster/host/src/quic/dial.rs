@@ -20,7 +20,7 @@ use nethical_world::{Clock, Scope};
 use super::addresses::{Addresses, Resolve};
 use super::counters::WireCounters;
 use super::warnings::Warnings;
-use super::{tls, transport};
+use super::{tls, transport, twin};
 
 /// Time limit of a dial. Leaves time for three first packets.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -66,6 +66,8 @@ pub(super) struct Dialer {
     pub(super) counters: Arc<WireCounters>,
     /// Warnings already given. Both dialers of a peer share them.
     pub(super) warnings: Arc<Warnings>,
+    /// Receives the words of a peer that knows another process as this node.
+    pub(super) twin: watch::Sender<Option<String>>,
 }
 
 /// Reason for having no connection.
@@ -107,6 +109,9 @@ impl Dialer {
                     let since = self.clock.now();
                     link.send_replace(Link::Up(connection.clone()));
                     let setback = wait_until_broken(&connection, &mut name).await;
+                    if let Some(words) = connection.close_reason().as_ref().and_then(twin::refusal) {
+                        self.twin.send_replace(Some(words));
+                    }
                     if self.clock.now().saturating_sub(since) >= STEADY {
                         failed_in_a_row = 0;
                         addresses.worked(address);

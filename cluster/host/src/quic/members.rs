@@ -4,6 +4,7 @@
 //! node that leaves therefore needs no revoked certificate.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 
 use parking_lot::Mutex;
 use quinn::Connection;
@@ -44,6 +45,12 @@ impl Members {
             transport::close(&connections.remove(0), CLOSE_SUPERSEDED, "too many connections of one peer");
         }
         true
+    }
+
+    /// Returns a node's connections from other addresses than this one.
+    pub(super) fn elsewhere(&self, node: NodeId, address: SocketAddr) -> Vec<Connection> {
+        let members = self.0.lock();
+        members.get(&node).into_iter().flatten().filter(|other| other.remote_address() != address).cloned().collect()
     }
 
     /// Forgets a closed connection.

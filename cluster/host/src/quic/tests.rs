@@ -282,6 +282,15 @@ async fn who_has_no_certificate_of_the_cluster_is_refused() {
 /// Opens a connection with the wire's endpoint but without its tasks, so that a test can send any
 /// bytes.
 async fn raw(authority: &Authority, name: &str, to: &Node) -> Result<Connection, String> {
+    connect(raw_end(authority, name)?, to).await
+}
+
+async fn connect((endpoint, client): (Endpoint, ClientConfig), to: &Node) -> Result<Connection, String> {
+    let connecting = endpoint.connect_with(client, to.address, "node-2.nethical").map_err(|error| error.to_string())?;
+    connecting.await.map_err(|error| error.to_string())
+}
+
+fn raw_end(authority: &Authority, name: &str) -> Result<(Endpoint, ClientConfig), String> {
     let scope = fresh_scope();
     let (chain, key) = authority.issue(name);
     let secret = transport::reset_secret(&key);
@@ -290,10 +299,7 @@ async fn raw(authority: &Authority, name: &str, to: &Node) -> Result<Connection,
     let listen = "127.0.0.1:0".parse().expect("an address");
     let ground = Ground::listen(listen).map_err(|error| error.to_string())?;
     let both = tls::configs(&clock, ground.provider, chain, key, ca).map_err(|error| error.to_string())?;
-    let (endpoint, client) =
-        transport::endpoint(&scope, ground.socket, &secret, both).map_err(|error| error.to_string())?;
-    let connecting = endpoint.connect_with(client, to.address, "node-2.nethical").map_err(|error| error.to_string())?;
-    connecting.await.map_err(|error| error.to_string())
+    transport::endpoint(&scope, ground.socket, &secret, both).map_err(|error| error.to_string())
 }
 
 fn closed_with(error: quinn::ConnectionError) -> Option<quinn::VarInt> {
@@ -351,12 +357,13 @@ async fn a_newer_connection_silences_the_older_one() {
     let two = Node::start(&authority, 2);
     introduce(&[&two], &[3]);
     let mut heard = Echo::serve(&two);
-    let old = raw(&authority, "node-3.nethical", &two).await.expect("a connection");
+    let three = raw_end(&authority, "node-3.nethical").expect("an endpoint");
+    let old = connect(three.clone(), &two).await.expect("a connection");
     let (mut old_send, _old_receive) = old.open_bi().await.expect("a stream");
     let frame = |body: &[u8]| nethical_protocol::frame::encode(7, 1, body);
     old_send.write_all(&[&hello::hello(Lane::Log, &CLUSTER_ID)[..], &frame(b"old")].concat()).await.expect("written");
     assert_eq!(heard.recv().await.expect("handled").3, "old");
-    let new = raw(&authority, "node-3.nethical", &two).await.expect("a connection");
+    let new = connect(three, &two).await.expect("a connection");
     let (mut new_send, _new_receive) = new.open_bi().await.expect("a stream");
     new_send.write_all(&[&hello::hello(Lane::Log, &CLUSTER_ID)[..], &frame(b"new")].concat()).await.expect("written");
     assert_eq!(heard.recv().await.expect("handled").3, "new");

@@ -23,7 +23,7 @@ use super::runtime::ScopeRuntime;
 /// A connection without any packet for this long is dead.
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Interval of keep-alive packets on an idle connection.
-const KEEP_ALIVE: Duration = Duration::from_secs(1);
+pub(super) const KEEP_ALIVE: Duration = Duration::from_secs(1);
 /// Assumed round-trip time before the first measurement. A lost first packet is then resent after
 /// 300 ms instead of one second.
 const INITIAL_RTT: Duration = Duration::from_millis(100);
@@ -54,6 +54,8 @@ pub(super) const CLOSE_STREAM: VarInt = VarInt::from_u32(4);
 pub(super) const CLOSE_MOVED: VarInt = VarInt::from_u32(5);
 /// The caller belongs to another cluster.
 pub(super) const CLOSE_CLUSTER: VarInt = VarInt::from_u32(6);
+/// Another process calls under the same node's name, and still answers.
+pub(super) const CLOSE_TWIN: VarInt = VarInt::from_u32(7);
 
 /// Closes a connection if it is still open. A closed one keeps its original reason.
 pub(super) fn close(connection: &Connection, code: VarInt, why: &str) {
@@ -66,7 +68,9 @@ pub(super) fn close(connection: &Connection, code: VarInt, why: &str) {
 /// the same answer until somebody changes the members or renews the certificate.
 pub(super) fn is_refusal(error: &ConnectionError) -> bool {
     match error {
-        ConnectionError::ApplicationClosed(close) => [CLOSE_IDENTITY, CLOSE_CLUSTER].contains(&close.error_code),
+        ConnectionError::ApplicationClosed(close) => {
+            [CLOSE_IDENTITY, CLOSE_CLUSTER, CLOSE_TWIN].contains(&close.error_code)
+        }
         ConnectionError::ConnectionClosed(close) => is_of_tls(close.error_code),
         ConnectionError::TransportError(error) => is_of_tls(error.code),
         _ => false,

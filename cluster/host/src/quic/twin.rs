@@ -2,22 +2,47 @@
 //! invitation. Two of them would vote and acknowledge under one name.
 //!
 //! A node looks before it opens its own socket. Whoever then shows its certificate is another one.
+//! It cannot look at an address that it does not know, so its peers look as well.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use quinn::{ClientConfig, Endpoint};
+use quinn::{ClientConfig, Connection, ConnectionError, Endpoint};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
 use nethical_protocol::ids::NodeId;
 use nethical_world::{Clock, timeout};
 
+use super::transport::{CLOSE_TWIN, KEEP_ALIVE};
 use super::{QuicError, addresses, tls};
 
 /// Time limit for the resolver, and for a handshake.
 const PATIENCE: Duration = Duration::from_secs(1);
+/// Interval between two looks at a connection that may be dead.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+
+/// Returns the address of one of these connections at whose end a process still runs. Waits for
+/// longer than a live connection stays silent.
+pub(super) async fn living(clock: &dyn Clock, connections: &[Connection]) -> Option<SocketAddr> {
+    let heard = |connection: &Connection| connection.stats().frame_rx.acks;
+    let (before, end) = (connections.iter().map(heard).collect::<Vec<_>>(), clock.now() + KEEP_ALIVE * 3 / 2);
+    let open = || connections.iter().zip(&before).filter(|(connection, _)| connection.close_reason().is_none());
+    while open().next().is_some() && clock.now() < end {
+        clock.sleep(LOOK_EVERY).await;
+        if let Some((connection, _)) = open().find(|(connection, before)| heard(connection) > **before) {
+            return Some(connection.remote_address());
+        }
+    }
+    None
+}
+
+/// Returns the words with which a peer has refused this process as a twin.
+pub(super) fn refusal(error: &ConnectionError) -> Option<String> {
+    let ConnectionError::ApplicationClosed(close) = error else { return None };
+    (close.error_code == CLOSE_TWIN).then(|| String::from_utf8_lossy(&close.reason).into_owned())
+}
 
 /// Returns an address behind one of the `names` (`host:port`) at which `node` runs already.
 ///

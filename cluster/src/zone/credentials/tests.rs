@@ -126,7 +126,7 @@ fn no_name_stands_for_somebody_else() {
     let mut state = zone();
     let (name, url, audience) = ("corp".into(), "https://a.example".into(), vec!["nethical".into()]);
     ask(&mut state, 1, AskV1::PutIssuer(IssuerSpec { name, url, audience, ..IssuerSpec::default() }));
-    for (name, is_refused) in [("admin-token", true), ("corp:ann", true), ("night:ann", false)] {
+    for (name, is_refused) in [("admin-token", true), ("corp:ann", true), ("night:ann", true), ("night-ann", false)] {
         let named = Credential { name: name.into(), ..credential("a", Role::Operator, "bank") };
         assert_eq!(matches!(put(&mut state, named), Changed::Refused(_)), is_refused, "{name}");
     }

@@ -1,8 +1,6 @@
 //! Tests the reasons and sentences about members.
 
 use nethical_protocol::api::MoveStep;
-use nethical_protocol::ids::GroupId;
-use nethical_protocol::status::GroupStatus;
 use nethical_protocol::topology::{Addresses, Member};
 
 use super::*;

@@ -71,6 +71,9 @@ pub fn held(found: &MemberList, node: NodeId) -> Option<String> {
         return None;
     }
     let left = view.replicas + view.leaving.len();
+    if left == 0 {
+        return Some(format!("node {node} holds no group any more, and is about to leave"));
+    }
     let own = found.moves.iter().find(|one| one.from.contains(&node));
     let why = own.map_or("its next move begins soon".to_owned(), |one| format!("group {}: {}", one.group, one.waits));
     Some(format!("node {node} still holds {left} groups; {why}"))

@@ -147,6 +147,7 @@ fn moves(before: &[MoveView], now: &[MoveView]) -> Vec<Event> {
         let told = match known {
             Some(old) if old.to == one.to && old.step == one.step => continue,
             Some(old) if old.to == one.to => format!("has reached the step `{step}`: {}", one.waits),
+            _ if one.from.is_empty() => format!("grows to nodes {}: {}", numbers(&one.to), one.waits),
             _ => format!("moves from node {} to nodes {}: {}", numbers(&one.from), numbers(&one.to), one.waits),
         };
         found.push(event(format!("group {group}"), told));

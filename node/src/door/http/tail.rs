@@ -47,7 +47,10 @@ pub async fn tail(mut call: Call) -> Handled {
 fn question(call: &Call) -> Result<EntryQuery, Problem> {
     let asked = audit::question(call)?;
     if asked.order.is_some() || asked.limit.is_some() {
-        return Err(Problem::new(Code::MalformedRequest, "a tail is oldest first and has no end: no order, no limit"));
+        return Err(Problem::new(
+            Code::MalformedRequest,
+            "a tail takes neither order nor limit: it runs oldest first, without end",
+        ));
     }
     let last = call.headers.get("last-event-id").map(|id| id.to_str().unwrap_or("?").trim().to_owned());
     let cursor = last.or(asked.cursor.clone()).filter(|cursor| !cursor.is_empty());
@@ -56,7 +59,7 @@ fn question(call: &Call) -> Result<EntryQuery, Problem> {
 }
 
 fn full() -> Problem {
-    Problem::new(Code::Overloaded, "you have your part of this node's live tails; close one, or ask another node")
+    Problem::new(Code::Overloaded, "you have too many live tails at this node; close one, or ask another node")
 }
 
 /// Streams events as the client reads them: a client that does not read causes no queries.

@@ -3,11 +3,12 @@
 
 use std::borrow::Cow;
 
-use nethical_protocol::action::{Action, Cost};
+use nethical_governance::origin::SELF_REPORTED;
+use nethical_protocol::action::{Action, ActionKind, Cost};
 use nethical_protocol::control::caller::forbidden;
 use nethical_protocol::error::Problem;
 use nethical_protocol::members::{Member, Members};
-use nethical_protocol::request::object;
+use nethical_protocol::request::{joined, object};
 
 /// Members of the context that detectors, limits and policies believe.
 const FACTS: [&str; 3] = ["destination", "user", "resource.properties"];
@@ -31,8 +32,11 @@ pub(super) fn own_word(action: Action) -> Result<Action, Problem> {
     if let Some((what, _)) = stated.into_iter().find(|(_, is_stated)| *is_stated) {
         return Err(forbidden(format!("{what} is stated by a gateway, not by the agent itself")));
     }
-    let context = claimed(&action.context_json)?;
-    Ok(Action { context_json: context.unwrap_or(action.context_json), ..action })
+    let mut context_json = claimed(&action.context_json)?.unwrap_or(action.context_json);
+    if matches!(action.kind, ActionKind::Observation | ActionKind::ModelCall) {
+        context_json = joined("context", &context_json, &format!(r#"{{"{SELF_REPORTED}":true}}"#))?.into_owned();
+    }
+    Ok(Action { context_json, ..action })
 }
 
 /// True for what an action costs anyway.
@@ -72,6 +76,8 @@ mod tests {
         let expected = r#"{"note":"x","claimed.destination":"internal","claimed.user":{"roles":["chief"]},"claimed.subject.type":"user"}"#;
         assert_eq!(told.context_json, expected);
         assert_eq!(own_word(action("a")), Ok(action("a")));
+        let shown = own_word(Action { kind: ActionKind::Observation, ..action("a") }).expect("it is accepted");
+        assert!(shown.context_json.contains(SELF_REPORTED));
     }
 
     #[test]

@@ -46,7 +46,9 @@ impl Trail {
             Some(cursor) => cursor.strip_prefix('c').and_then(|from| from.parse().ok()),
             None => Some(if query.from_end { self.size } else { 0 }),
         };
-        let from: u64 = from.ok_or_else(|| Problem::new(Code::MalformedRequest, "the cursor is none of ours"))?;
+        let from: u64 = from.ok_or_else(|| {
+            Problem::new(Code::MalformedRequest, "invalid cursor: send the cursor of the previous page unchanged")
+        })?;
         let end = self.size.min(from + query.limit.unwrap_or(50) as u64).max(from);
         let cursors = if query.cursors { (from..end).map(|at| format!("c{}", at + 1)).collect() } else { Vec::new() };
         Ok(EntryPage {

@@ -69,6 +69,21 @@ async fn a_stranger_with_a_good_certificate_is_refused_by_name() {
 }
 
 #[tokio::test]
+async fn a_second_process_of_a_node_is_refused_while_the_first_one_answers() {
+    let authority = Authority::new();
+    let (one, two, twin) = (Node::start(&authority, 1), Node::start(&authority, 2), Node::start(&authority, 1));
+    let _heard = Echo::serve(&two);
+    introduce(&[&one, &two], &[]);
+    assert!(one.call(2, Lane::Decide, b"x", LONG).await.is_ok());
+    twin.wire.set_members(&BTreeMap::from([(NodeId(2), two.address.to_string())]));
+    assert!(why_no_answer(&twin, 2).await.contains("runs already"));
+    assert_eq!(twin.wire.refused_as_twin().await, format!("node 1 runs already at {}", one.address));
+    assert!(one.call(2, Lane::Decide, b"x", LONG).await.is_ok());
+    drop(one);
+    while twin.call(2, Lane::Decide, b"moved", LONG).await.is_err() {}
+}
+
+#[tokio::test]
 async fn a_removed_member_is_cut_off_and_may_come_back() {
     let authority = Authority::new();
     let (one, two) = (Node::start(&authority, 1), Node::start(&authority, 2));
