@@ -165,8 +165,8 @@ fn record_of(leaf: LeafV1, body: Bytes) -> (Arc<Record>, Arc<LeafV1>) {
 
 impl Machine for PartitionMachine {
     fn apply(&mut self, term: u64, index: u64, payload: &Bytes, wanted: bool) -> Result<Reply, Fault> {
-        let mut entry =
-            EntryV1::from_bytes(payload).map_err(|error| Fault(format!("a committed entry does not read: {error}")))?;
+        let mut entry = rkyv::from_bytes::<EntryV1, Error>(payload)
+            .map_err(|error| Fault(format!("a committed entry does not read: {error}")))?;
         if wanted && probe::planted("apply-knows-who-waits") {
             entry.now_ns += 1;
         }

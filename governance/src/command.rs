@@ -59,17 +59,6 @@ pub struct EntryV1 {
     pub commands: Vec<CommandV1>,
 }
 
-impl EntryV1 {
-    /// Decodes an entry of the log.
-    ///
-    /// # Errors
-    /// Fails if the bytes are no entry.
-    #[inline(never)]
-    pub fn from_bytes(bytes: &[u8]) -> Result<Self, rkyv::rancor::Error> {
-        rkyv::from_bytes(bytes)
-    }
-}
-
 /// One command.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct CommandV1 {

@@ -1,8 +1,8 @@
 //! Finds out where the texts of an action came from.
 //!
 //! An *observation* says it itself: `from` is `user` for the user's own words, and anything else
-//! for content from outside. A *model call* has the whole conversation, whose roles say it. An agent
-//! that reports for itself cannot speak for its user.
+//! for content from outside. A *model call* has the whole conversation, whose roles say it. An
+//! agent that reports for itself cannot speak for its user.
 
 use nethical_protocol::action::{Action, ActionKind};
 
