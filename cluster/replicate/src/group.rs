@@ -267,6 +267,7 @@ impl Group {
         if up_to > 0 {
             // Facts: group, last index to be purged.
             probe::observe("log.purging", &[u64::from(self.inner.id.0), up_to]);
+            self.inner.log.purging.fetch_max(up_to, Ordering::AcqRel);
             let _ = self.inner.raft.trigger().purge_log(up_to).await;
         }
     }

@@ -42,6 +42,8 @@ pub struct LogStore {
     inner: Arc<Mutex<Inner>>,
     /// Index up to which entries are durable here. Later entries stay in memory.
     durable: Arc<AtomicU64>,
+    /// Index up to which Raft was asked to purge. It may do so later, and sends snapshots at once.
+    pub(super) purging: Arc<AtomicU64>,
 }
 
 struct Inner {
@@ -70,7 +72,8 @@ impl LogStore {
             inner.last = last.or(inner.purged);
             durable = inner.last.map_or(0, |id| id.index);
         }
-        Ok(Self { wal, group, inner: Arc::new(Mutex::new(inner)), durable: Arc::new(AtomicU64::new(durable)) })
+        let (inner, durable) = (Arc::new(Mutex::new(inner)), Arc::new(AtomicU64::new(durable)));
+        Ok(Self { wal, group, inner, durable, purging: Arc::default() })
     }
 
     /// Reports the replica's initial state to a simulator.
@@ -90,9 +93,10 @@ impl LogStore {
         self.inner.lock().last.map_or(0, |id| id.index)
     }
 
-    /// Index of the last entry that was purged. Replicas that lack it get a snapshot.
+    /// Index of the last entry that is purged, or about to be. Replicas that lack it get a
+    /// snapshot.
     pub fn purged_index(&self) -> u64 {
-        self.inner.lock().purged.map_or(0, |id| id.index)
+        self.inner.lock().purged.map_or(0, |id| id.index).max(self.purging.load(Ordering::Acquire))
     }
 
     /// Index of the last durable entry.

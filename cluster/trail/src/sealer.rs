@@ -70,7 +70,7 @@ impl AuditStore {
     async fn seal_round(&self, host: &dyn Host, synced_at: &mut Duration) -> io::Result<()> {
         let clock = host.clock();
         self.fill_gap(host).await?;
-        let _held = self.round.lock().await;
+        let Some(_held) = self.begin_round().await else { return Ok(()) };
         loop {
             let next = self.next_index();
             let records = self.trail.from(next, if buggify!("seal.one-record") { 1 } else { TAKE_BYTES_MAX });
@@ -85,6 +85,11 @@ impl AuditStore {
             *synced_at = clock.now();
         }
         Ok(())
+    }
+
+    /// Keeps a deletion waiting. `None` if the store is retired: its files may be gone.
+    async fn begin_round(&self) -> Option<tokio::sync::MutexGuard<'_, ()>> {
+        Some(self.round.lock().await).filter(|_| !self.retired.load(Ordering::SeqCst))
     }
 
     fn next_index(&self) -> u64 {
@@ -221,6 +226,7 @@ impl AuditStore {
                 host.clock().sleep(Duration::from_millis(500)).await;
                 continue;
             };
+            let Some(_held) = self.begin_round().await else { return Ok(()) };
             sometimes!(true, "the sealer fetched leaves that were never applied here");
             self.write_fetched(&found, host.clock()).await?;
         }

@@ -69,7 +69,13 @@ impl Stage {
     async fn waver(&self, node: u64, for_ms: u64, dice: &mut ChaCha12Rng) -> Result<(), Problem> {
         self.order_member(node, MemberOrder::Leave, dice).await?;
         self.fleet.clock().sleep(Duration::from_millis(for_ms)).await;
-        let list = self.order_member(node, MemberOrder::Undrain, dice).await?;
+        let Ok(list) = self.order_member(node, MemberOrder::Undrain, dice).await else {
+            // The call came too late, or its outcome is unknown.
+            let is_leaving = |list: MemberList| state_of(&list, node) != Some(MemberState::Up);
+            let _ = self.order_member(node, MemberOrder::Leave, dice).await;
+            let listed = self.administer(dice, |governor| async move { governor.members().await }).await;
+            return if listed.map_or(true, is_leaving) { self.see_off(node, dice).await } else { Ok(()) };
+        };
         sometimes!(!list.moves.is_empty(), "a leave was called off in the middle");
         Ok(())
     }
@@ -77,6 +83,10 @@ impl Stage {
     /// Lets a node leave, waits until it holds nothing, and takes its machine away.
     async fn leave(&self, node: u64, order: MemberOrder, dice: &mut ChaCha12Rng) -> Result<(), Problem> {
         self.order_member(node, order, dice).await?;
+        self.see_off(node, dice).await
+    }
+
+    async fn see_off(&self, node: u64, dice: &mut ChaCha12Rng) -> Result<(), Problem> {
         let begun = self.now();
         while self.now() - begun < LEAVE_MAX {
             self.fleet.clock().sleep(Duration::from_millis(500)).await;
