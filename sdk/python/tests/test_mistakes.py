@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import socket
 import threading
 from collections.abc import Callable
@@ -75,7 +76,11 @@ def test_http_for_a_port_with_tls_is_named() -> None:
                     return
                 connection.recv(65_536)
                 connection.sendall(b"\x15\x03\x01\x00\x02\x02\x46")  # TLS alert: protocol version
-                connection.close()
+                # A close with unread bytes of the body would reset the connection.
+                connection.shutdown(socket.SHUT_WR)
+                with connection, contextlib.suppress(OSError):
+                    while connection.recv(65_536):
+                        pass
 
         threading.Thread(target=refuse, daemon=True).start()
         with pytest.raises(NethicalError, match="is it https://"):
