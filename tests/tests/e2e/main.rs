@@ -5,6 +5,7 @@
 
 mod acceptance;
 mod approvals;
+mod authorization;
 mod chaos;
 mod chart;
 mod erasure;

@@ -1,0 +1,198 @@
+//! Calls every operation as every role, of the tenant that it concerns, of another tenant, and of
+//! the whole cluster. `authorization.txt` has the expected answers. `NETHICAL_WRITE=1` writes it.
+//!
+//! The operations are those of the node's own OpenAPI document, so a new one cannot be forgotten.
+
+use std::io::{Read, Write};
+
+use serde_json::{Value, json};
+
+use nethical_tests::cluster::Cluster;
+
+const ADMIN_TOKEN: &str = "0123456789abcdef0123456789abcdef";
+/// The tenant that all requests concern.
+const OWN: &str = "bank";
+const POLICY: &str = "@id(\"p\") permit(principal, action, resource);\n\
+    @id(\"ask\") @verdict(\"escalate\") forbid(principal, action, resource == Tool::\"wire\");\n";
+const TENANT_ROLES: [&str; 5] = ["agent", "gateway", "auditor", "operator", "tenant_admin"];
+const CLUSTER_ROLES: [&str; 4] = ["gateway", "auditor", "operator", "zone_admin"];
+const LEGEND: &str = "\
+# Columns: no credential; agent, gateway, auditor, operator and tenant_admin of the tenant; the same of
+# another tenant; gateway, auditor, operator and zone_admin of the whole cluster.
+# + authorized   U unauthenticated   F forbidden   N told that the record does not exist
+";
+
+struct Api {
+    address: String,
+    /// Id of an escalated decision of the tenant.
+    decision: String,
+}
+
+impl Api {
+    /// Sends a request. Returns the status, and the body unless it is a stream.
+    fn send(&self, key: &str, method: &str, target: &str, body: &Value) -> (u16, String) {
+        let body = body.as_str().map_or_else(|| body.to_string(), str::to_owned);
+        let credential = if key.is_empty() { String::new() } else { format!("authorization: Bearer {key}\r\n") };
+        let mut stream = std::net::TcpStream::connect(&self.address).expect("the node listens");
+        let forwarded = "x-original-uri: /cart\r\nx-original-method: GET\r\n";
+        let head = format!("{method} {target} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n{credential}{forwarded}");
+        write!(stream, "{head}content-length: {}\r\n\r\n{body}", body.len()).expect("the request is sent");
+        let (mut bytes, mut chunk) = (Vec::new(), [0; 4_096]);
+        while let Ok(count @ 1..) = stream.read(&mut chunk) {
+            bytes.extend_from_slice(&chunk[..count]);
+            if String::from_utf8_lossy(&bytes).contains("content-type: text/event-stream") {
+                return (200, String::new());
+            }
+        }
+        let text = String::from_utf8_lossy(&bytes);
+        let (head, body) = text.split_once("\r\n\r\n").unwrap_or_else(|| panic!("{method} {target}: {text:?}"));
+        (head[9..12].parse().expect("a status"), body.to_owned())
+    }
+
+    fn administer(&self, method: &str, target: &str, body: &Value) -> Value {
+        let (status, body) = self.send(ADMIN_TOKEN, method, target, body);
+        assert!((200..300).contains(&status), "{method} {target}: {body}");
+        serde_json::from_str(&body).expect("JSON")
+    }
+
+    fn create_key(&self, role: &str, tenant: &str) -> Value {
+        let mut spec = json!({ "name": "ann", "role": role });
+        if !tenant.is_empty() {
+            spec["tenant"] = tenant.into();
+        }
+        self.administer("POST", "/v1/keys", &spec)
+    }
+
+    /// Fills in a path. Destructive operations get targets that do not exist.
+    fn target(&self, method: &str, path: &str, operation: &Value) -> String {
+        let mut target = path.to_owned();
+        if path.starts_with("/v1/keys/") {
+            target = target.replace("{id}", self.create_key("auditor", OWN)["id"].as_str().expect("an id"));
+        }
+        let tenant = if method == "DELETE" && path == "/v1/tenants/{tenant}" { "nobody" } else { OWN };
+        let rest = if path.starts_with("/log") { "entries/000" } else { "nethical/allow" };
+        let values = [
+            ("{tenant}", tenant),
+            ("{agent}", "clerk"),
+            ("{decision_id}", &self.decision),
+            ("{digest}", &"ab".repeat(32)),
+            ("{node}", "9"),
+            ("{group}", "2"),
+            ("{first}", "0"),
+            ("{id}", "1"),
+            ("{name}", "corp"),
+            ("{path}", rest),
+        ];
+        target = values.iter().fold(target, |target, (name, value)| target.replace(name, value));
+        let parameters = operation["parameters"].as_array().into_iter().flatten();
+        let takes_tenant = parameters.into_iter().any(|one| one["in"] == "query" && one["name"] == "tenant");
+        match path {
+            "/v1/limits/usage" | "/v1/groups" => format!("{target}?tenant={OWN}&agent=clerk"),
+            _ if takes_tenant || path.starts_with("/hooks") => format!("{target}?tenant={OWN}"),
+            _ => target,
+        }
+    }
+
+    /// Returns the letter of the legend for one call.
+    fn outcome(&self, key: &str, method: &str, path: &str, operation: &Value) -> char {
+        let target = self.target(method, path, operation);
+        let (status, answer) = self.send(key, method, &target, &body_of(method, path));
+        let has = |code: &str| answer.contains(&format!(r#""code":"{code}""#)) || answer.contains(&format!("{code}:"));
+        assert!(status != 400, "{method} {target} never reaches the check of its tenant: {answer}");
+        match status {
+            _ if status == 401 || has("unauthenticated") => 'U',
+            _ if has("forbidden") => 'F',
+            404 if ["no record", "no credential", "no task"].iter().any(|text| answer.contains(text)) => 'N',
+            _ => '+',
+        }
+    }
+}
+
+/// Returns a well-formed body for an operation.
+fn body_of(method: &str, path: &str) -> Value {
+    let action = json!({ "tenant": OWN, "agent_id": "bot", "kind": "tool_call", "name": "search" });
+    let evaluation = json!({
+        "subject": { "type": "agent", "id": "bot", "properties": { "tenant": OWN } },
+        "action": { "name": "read" }, "resource": { "type": "page", "id": "7" },
+    });
+    match path {
+        _ if method == "GET" => json!(""),
+        "/v1/decisions" => action,
+        "/v1/decisions:batch" => json!({ "actions": [action] }),
+        "/v1/decisions/{decision_id}/outcome" => json!({ "release": true }),
+        "/v1/observations" => json!({ "tenant": OWN, "agent_id": "bot", "source": "web", "content": "text" }),
+        "/access/v1/requests" => {
+            let mut request = evaluation;
+            request["denial"] = json!({ "evaluation_id": "2.1.0" });
+            request
+        }
+        _ if path.starts_with("/access") => evaluation,
+        "/v1/data/{path}" => json!({ "input": action }),
+        "/v1/batch/data/{path}" => json!({ "inputs": { "a": action } }),
+        "/request" => json!({ "body": { "messages": [{ "role": "user", "content": "hello" }] } }),
+        "/response" => json!({ "body": { "choices": [{ "message": { "role": "assistant", "content": "hello" } }] } }),
+        "/process_action" | "/evaluate" => json!({ "agent_id": "bot", "action": "search", "tenant_id": OWN }),
+        _ if path.starts_with("/hooks") => {
+            json!({ "hook_event_name": "PreToolUse", "session_id": "s", "tool_name": "Read", "tool_input": {} })
+        }
+        "/v1/limits" => json!({ "tenant": OWN, "id": "l", "plan": "premium", "key": ["agent"], "agent": "clerk" }),
+        "/v1/policy" | "/v1/policies" | "/v1/policy/replay" => json!(POLICY),
+        "/v1/policy/shadow" => json!({ "digest": null }),
+        "/v1/holds" => json!({ "scope": "tool", "tenant": OWN, "tool": "unused", "unseen": true }),
+        "/v1/quarantine-rules" => json!({ "tenant": OWN, "rules": [] }),
+        _ if path.starts_with("/v1/approvals") => json!({ "approver": "ann" }),
+        "/v1/aggregates" => json!({ "tenant": OWN, "by": "verdict", "from_ns": 1, "to_ns": 2 }),
+        "/v1/audit/erasures" => json!({ "tenant": OWN, "agent": "gone" }),
+        "/v1/audit/legal-holds" => json!({ "tenant": OWN, "agent": "clerk" }),
+        "/v1/audit/keys/rotate" => json!({ "node": 9 }),
+        "/v1/keys" => json!({ "name": "ben", "role": "auditor", "tenant": OWN }),
+        "/v1/issuers/{name}" if method == "PUT" => json!({ "url": "ftp://corp", "audience": ["nethical"] }),
+        "/v1/members" => json!({ "region": "nowhere" }),
+        "/v1/members/{node}/replace" => json!({ "with": 8 }),
+        "/v1/members/{node}/restart-task" => json!({ "task": "none" }),
+        "/v1/groups/{group}/move" => json!({ "to": 9 }),
+        _ => json!({}),
+    }
+}
+
+#[test]
+fn every_operation_answers_every_role_and_every_foreign_tenant_as_the_table_says() {
+    let settings = |_| ["--set".to_owned(), format!("door.admin_token={ADMIN_TOKEN}")].to_vec();
+    let cluster = Cluster::start_with(settings).expect("a cluster");
+    let mut api = Api { address: cluster.http(1).replace("http://", ""), decision: String::new() };
+    for tenant in [OWN, "shop"] {
+        api.administer("PUT", &format!("/v1/tenants/{tenant}"), &json!({}));
+    }
+    api.administer("PUT", "/v1/policy", &json!(POLICY));
+    let wire = json!({ "tenant": OWN, "agent_id": "clerk", "kind": "tool_call", "name": "wire" });
+    api.decision = api.administer("POST", "/v1/decisions", &wire)["decision_id"].as_str().expect("an id").to_owned();
+    let key = |role: &str, tenant: &str| api.create_key(role, tenant)["key"].as_str().expect("a key").to_owned();
+    let callers = [
+        vec![String::new()],
+        TENANT_ROLES.map(|role| key(role, OWN)).to_vec(),
+        TENANT_ROLES.map(|role| key(role, "shop")).to_vec(),
+        CLUSTER_ROLES.map(|role| key(role, "")).to_vec(),
+    ];
+    let document = api.administer("GET", "/openapi.json", &json!(""));
+    let mut table = LEGEND.to_owned();
+    for (path, operations) in document["paths"].as_object().expect("paths") {
+        for (method, operation) in operations.as_object().expect("operations") {
+            let method = method.to_uppercase();
+            if method != "PARAMETERS" {
+                let outcomes = |keys: &Vec<String>| -> String {
+                    keys.iter().map(|key| api.outcome(key, &method, path, operation)).collect()
+                };
+                table += &format!("{}  {method} {path}\n", callers.each_ref().map(outcomes).join(" "));
+            }
+        }
+    }
+    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/authorization.txt");
+    if std::env::var_os("NETHICAL_WRITE").is_some() {
+        std::fs::write(file, &table).expect("the table is written");
+    }
+    let expected = std::fs::read_to_string(file).expect("the table");
+    let absent = |from: &str, text: &str| -> Vec<String> {
+        text.lines().filter(|line| !from.lines().any(|other| other == *line)).map(str::to_owned).collect()
+    };
+    assert_eq!(absent(&expected, &table), absent(&table, &expected), "answered (left) and expected (right)");
+}
