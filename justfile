@@ -34,11 +34,6 @@ sdk *args:
 packages binary='target/release/nethical':
     sdk/packages {{binary}}
 
-# Test a build in which the keepers of all nodes reach each other (docs/run.md).
-presence:
-    cargo build --locked --features presence --target-dir target/presence
-    NETHICAL_BIN="$PWD/target/presence/debug/nethical" NETHICAL_PRESENCE=1 cargo test --workspace --locked --test e2e keeper
-
 # Give every decoder this many hostile inputs. The tests give each a few hundred.
 fuzz cases='1000000':
     PROPTEST_CASES={{cases}} cargo test --workspace --locked panic

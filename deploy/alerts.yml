@@ -193,5 +193,5 @@ groups:
         labels: { severity: warn }
         annotations:
           summary: "a background task of {{ $labels.instance }} has panicked"
-          action: "`nethical node tasks` at this node names the task and the reason. Report it."
+          action: "`nethical node tasks` names the task and the reason. Report it."
           runbook: docs/runbook.md#nethicaltaskpanics

@@ -51,7 +51,6 @@ pub struct AgentState {
     is_named: Arc<AtomicBool>,
 }
 
-#[cfg(feature = "ractor-cluster")]
 impl ractor::Message for Ask {}
 
 impl Actor for AgentActor {

@@ -1,7 +1,7 @@
 //! The keeper of a node: shows and restarts its background tasks for operators.
 //!
-//! With the feature `presence`, keepers are actors of ractor_cluster, and each answers for all
-//! nodes (ARCHITECTURE 17). Without it, each answers for its own node. No decision needs a keeper.
+//! Keepers are actors of ractor_cluster, and each answers for all nodes (ARCHITECTURE 17). No
+//! decision needs a keeper.
 
 use std::sync::Arc;
 
@@ -13,9 +13,7 @@ use nethical_protocol::api::{TaskList, TaskView};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::NodeId;
 
-#[cfg(feature = "presence")]
 pub mod presence;
-#[cfg(feature = "presence")]
 pub mod tunnel;
 
 /// A request to a keeper.
@@ -56,10 +54,7 @@ impl Keeper {
         match node {
             _ if node == self.0.shared.options.node => self.answer(request),
             _ if !self.0.peers().contains(&node) => Err(format!("node {node} takes no part in this cluster")),
-            #[cfg(feature = "presence")]
             _ => presence::ask(node, &request).await,
-            #[cfg(not(feature = "presence"))]
-            _ => Err(format!("ask node {node} itself about its tasks: this build lacks the feature `presence`")),
         }
     }
 

@@ -163,7 +163,6 @@ async fn serve_in(scope: &Scope, (disk, ballast): (RealDisk, Ballast), config: &
     refuse_twin(config, &disk, files.peer()?).await?;
     let identity = files.peer()?;
     let (world, wire) = world(config, scope, disk, (keyring.cluster_id, Arc::new(file)), identity)?;
-    #[cfg(feature = "presence")]
     let (world, tunnels) = crate::keeper::tunnel::Tunnels::through(world);
     let prepared = Arc::new(prepared(config)?);
     let governor =
@@ -174,7 +173,6 @@ async fn serve_in(scope: &Scope, (disk, ballast): (RealDisk, Ballast), config: &
     let doors = doors::open(config, scope, listener, &governor, (stop, &bans), (files, wire.clone())).await?;
     scope.spawn(upkeep::keep_room(ballast, governor.core().shared.clone()));
     scope.spawn(upkeep::keep_metrics(governor.clone(), bans));
-    #[cfg(feature = "presence")]
     scope.spawn(crate::keeper::presence::run(crate::keeper::Keeper(governor.core().clone()), tunnels));
     if config.undrain {
         scope.spawn(undrain::until_up(Arc::new(governor.clone()), config.node));

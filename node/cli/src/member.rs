@@ -80,7 +80,7 @@ pub enum MemberCommand {
         Examples:\n  nethical node watch\n  nethical node watch -o json")]
     Watch(EndpointArgs),
     /// List the background tasks of nodes, and how often each was started again.
-    #[command(after_help = "A node answers for itself. Built with the feature `presence`, it answers for all.\n\n\
+    #[command(after_help = "Any node answers for all, and names those that it does not reach.\n\n\
         Example:\n  nethical node tasks")]
     Tasks(EndpointArgs),
     /// Start a background task of a node again.

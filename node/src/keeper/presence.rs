@@ -80,7 +80,7 @@ async fn start(keeper: &Keeper) -> anyhow::Result<ActorRef<NodeServerMessage>> {
     // The server always opens a port for plain TCP. Its listener ends before there is a keeper.
     for listener in server.get_children() {
         listener.unlink(server.get_cell());
-        listener.kill();
+        listener.kill_and_wait(None).await.map_err(|error| anyhow::anyhow!("closing the TCP port: {error}"))?;
     }
     let (actor, _) = Actor::spawn_linked(None, keeper.clone(), (), server.get_cell()).await?;
     let ended = server.clone();

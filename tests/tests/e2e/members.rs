@@ -163,7 +163,20 @@ fn a_cluster_is_founded_with_one_node() {
     assert_eq!(found["members"].as_array().map(Vec::len), Some(1));
 }
 
-/// `just presence` runs this with a build whose keepers reach each other.
+/// Returns the TCP ports on which a process listens (proc_net(5)).
+fn tcp_listeners(pid: i32) -> Vec<u16> {
+    const LISTEN: &str = "0A";
+    let files = std::fs::read_dir(format!("/proc/{pid}/fd")).expect("its open files").flatten();
+    let open: BTreeSet<_> = files.filter_map(|file| std::fs::read_link(file.path()).ok()).collect();
+    let tables = ["tcp", "tcp6"].map(|name| std::fs::read_to_string(format!("/proc/{pid}/net/{name}")));
+    let port = |line: &str| {
+        let columns: Vec<&str> = line.split_whitespace().collect();
+        let is_own = open.contains(Path::new(&format!("socket:[{}]", columns.get(9)?)));
+        u16::from_str_radix(columns[1].rsplit(':').next()?, 16).ok().filter(|_| is_own && columns[3] == LISTEN)
+    };
+    tables.iter().flatten().flat_map(|table| table.lines()).filter_map(port).collect()
+}
+
 #[test]
 fn a_keeper_restarts_tasks_and_names_the_nodes_that_it_does_not_reach() {
     let mut cluster = Cluster::start().expect("a cluster");
@@ -175,10 +188,12 @@ fn a_keeper_restarts_tasks_and_names_the_nodes_that_it_does_not_reach() {
     for (node, task) in [("1", "scrub"), ("1", "rebalanse"), ("9", "rebalance")] {
         assert_eq!(restart(&cluster, node, task).0, 3, "{task} of node {node}");
     }
-    if std::env::var_os("NETHICAL_PRESENCE").is_none() {
-        return assert_eq!((missing(&cluster), restart(&cluster, "2", "rebalance").0), (Some(2), 3));
-    }
     until("the presence of all", || missing(&cluster) == Some(0));
+    let (code, listed) = cluster.cli(3, &["node", "tasks"]).expect("it runs");
+    let nodes = listed["tasks"].as_array().expect("tasks").iter().filter_map(|task| task["node"].as_u64());
+    assert_eq!((code, nodes.collect()), (0, BTreeSet::from([1, 2, 3])));
+    let http_port: u16 = cluster.http(1).rsplit(':').next().and_then(|port| port.parse().ok()).expect("a port");
+    assert_eq!(tcp_listeners(cluster.pid(1).expect("it runs")), [http_port], "ractor_cluster has no port");
     cluster.kill(2).expect("it runs");
     until("the absence of node 2", || missing(&cluster) == Some(1));
     cluster.restart(2).expect("it starts");
