@@ -46,11 +46,11 @@ use nethical_protocol::message::{
 
 use crate::error::ClientError;
 
-mod keeper;
+mod reconnect;
 mod stream;
 mod tls;
 
-use keeper::{Keeper, Link};
+use reconnect::{Link, Reconnector};
 use stream::{Reply, Stream};
 
 /// Maximum number of calls in flight. Further ones wait within their deadline.
@@ -121,8 +121,8 @@ impl QuicDoor {
         let mut endpoint = Endpoint::client(local).map_err(|error| ClientError::NotSent(error.to_string()))?;
         endpoint.set_default_client_config(config);
         let (server_name, key) = (server_name.to_owned(), credential.key);
-        let keeper = Keeper { endpoint: endpoint.clone(), address, server_name, key };
-        let door = Self { endpoint, link: keeper.start(), places: Semaphore::new(IN_FLIGHT_MAX) };
+        let reconnector = Reconnector { endpoint: endpoint.clone(), address, server_name, key };
+        let door = Self { endpoint, link: reconnector.start(), places: Semaphore::new(IN_FLIGHT_MAX) };
         door.stream_for(0).await?;
         Ok(door)
     }

@@ -17,13 +17,13 @@ mod demo;
 mod dev;
 mod door;
 mod found;
-mod keeper;
 mod keyring;
 mod openapi;
 #[cfg(test)]
 mod reference;
 mod renewal;
 mod run;
+mod supervisor;
 mod telemetry;
 mod undrain;
 

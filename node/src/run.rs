@@ -46,6 +46,8 @@ use crate::config::{LogFormat, NodeConfig, PeerConfig};
 use crate::found::LEFT;
 use crate::keyring::SealedKeyring;
 use crate::output::{Exit, stop};
+use crate::supervisor::tunnel::Tunnels;
+use crate::supervisor::{TaskSupervisor, remote};
 use crate::{renewal, telemetry, undrain};
 
 mod doors;
@@ -163,7 +165,7 @@ async fn serve_in(scope: &Scope, (disk, ballast): (RealDisk, Ballast), config: &
     refuse_twin(config, &disk, files.peer()?).await?;
     let identity = files.peer()?;
     let (world, wire) = world(config, scope, disk, (keyring.cluster_id, Arc::new(file)), identity)?;
-    let (world, tunnels) = crate::keeper::tunnel::Tunnels::through(world);
+    let (world, tunnels) = Tunnels::through(world);
     let prepared = Arc::new(prepared(config)?);
     let governor =
         scope.enter(nethical_cluster::start::start(world, prepared, options, keyring, Arc::new(end_process))).await;
@@ -173,7 +175,7 @@ async fn serve_in(scope: &Scope, (disk, ballast): (RealDisk, Ballast), config: &
     let doors = doors::open(config, scope, listener, &governor, (stop, &bans), (files, wire.clone())).await?;
     scope.spawn(upkeep::keep_room(ballast, governor.core().shared.clone()));
     scope.spawn(upkeep::keep_metrics(governor.clone(), bans));
-    scope.spawn(crate::keeper::presence::run(crate::keeper::Keeper(governor.core().clone()), tunnels));
+    scope.spawn(remote::run(TaskSupervisor(governor.core().clone()), tunnels));
     if config.undrain {
         scope.spawn(undrain::until_up(Arc::new(governor.clone()), config.node));
     }

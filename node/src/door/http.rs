@@ -90,8 +90,8 @@ impl Default for Options {
 pub struct Door {
     pub(crate) governor: Arc<dyn Governor>,
     pub(crate) options: Arc<Options>,
-    /// Keeper of the node's background tasks; `None` in front of a scripted governor.
-    pub(crate) keeper: Option<crate::keeper::Keeper>,
+    /// Supervisor of the node's background tasks; `None` in front of a scripted governor.
+    pub(crate) supervisor: Option<crate::supervisor::TaskSupervisor>,
     /// Places for live tails.
     pub(crate) tails: Arc<Budget>,
     /// Bytes for bodies.
@@ -109,7 +109,7 @@ impl Door {
         let tails = Budget::new(options.tails_max.min(TAILS_MAX));
         let bytes = Budget::new(BODIES_BYTES_MAX);
         let reads = Budget::new(READS_MAX);
-        Self { governor, options: Arc::new(options), keeper: None, tails, bytes, reads, adapters: Arc::default() }
+        Self { governor, options: Arc::new(options), supervisor: None, tails, bytes, reads, adapters: Arc::default() }
     }
 
     /// Returns a router of all routes. The console merges further ones into it.

@@ -18,8 +18,8 @@ use crate::config::networks::Network;
 use crate::door::bans::Bans;
 use crate::door::scoped::Rates;
 use crate::door::{Stop, http, listen, quic};
-use crate::keeper::Keeper;
 use crate::renewal;
+use crate::supervisor::TaskSupervisor;
 
 /// Maximum number of connections at the port for probes.
 const PROBES_MAX: usize = 64;
@@ -67,7 +67,7 @@ pub async fn open(
         ..Default::default()
     };
     let mut http = http::Door::new(shared.clone(), options);
-    http.keeper = Some(Keeper(governor.core().clone()));
+    http.supervisor = Some(TaskSupervisor(governor.core().clone()));
     let endpoint = quic::bind(config.quic_listen, &files.quic()?)?;
     let tls = if config.has_http_tls { Some(watch::channel(renewal::http_tls(&files)?)) } else { None };
     let (tls, shown_tls) = tls.unzip();

@@ -178,7 +178,7 @@ fn tcp_listeners(pid: i32) -> Vec<u16> {
 }
 
 #[test]
-fn a_keeper_restarts_tasks_and_names_the_nodes_that_it_does_not_reach() {
+fn a_task_supervisor_restarts_tasks_and_names_the_nodes_that_it_does_not_reach() {
     let mut cluster = Cluster::start().expect("a cluster");
     let restart =
         |cluster: &Cluster, node, task| cluster.cli(1, &["node", "restart-task", node, task]).expect("it runs");

@@ -25,7 +25,7 @@ const OUTSIDE: [&str; 11] = [
 
 /// Libraries that only one folder may use: (crate, folder).
 const DOORS: [(&str, &str); 6] = [
-    ("ractor_cluster", "node/src/keeper/"),
+    ("ractor_cluster", "node/src/supervisor/"),
     ("openraft", "cluster/replicate/src"),
     ("cedar_policy", "governance/src/policy"),
     ("axum", "node/src/door"),

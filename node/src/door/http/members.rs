@@ -10,7 +10,7 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::NodeId;
 
 use super::call::{Call, Handled, ok};
-use crate::keeper::Keeper;
+use crate::supervisor::TaskSupervisor;
 
 #[derive(Default, Deserialize)]
 struct OrderBody {
@@ -70,21 +70,21 @@ pub async fn replace(call: Call) -> Handled {
 
 /// `GET /v1/tasks`
 pub async fn tasks(call: Call) -> Handled {
-    ok(Ok(keeper(&call)?.tasks().await))
+    ok(Ok(supervisor(&call)?.tasks().await))
 }
 
 /// `POST /v1/members/{node}/restart-task`
 pub async fn restart_task(call: Call) -> Handled {
     let RestartBody { task } = call.json()?;
-    ok(keeper(&call)?.restart(call.parsed("node")?, task, call.caller.credential.clone()).await)
+    ok(supervisor(&call)?.restart(call.parsed("node")?, task, call.caller.credential.clone()).await)
 }
 
-/// Returns the keeper for a caller of the whole zone.
-fn keeper(call: &Call) -> Result<&Keeper, Problem> {
+/// Returns the task supervisor for a caller of the whole zone.
+fn supervisor(call: &Call) -> Result<&TaskSupervisor, Problem> {
     if call.own_tenant().is_some() {
         return Err(Problem::new(Code::Forbidden, "the tasks of nodes need a credential for all tenants"));
     }
-    call.door.keeper.as_ref().ok_or_else(|| Problem::new(Code::NotReady, "this node has no keeper"))
+    call.door.supervisor.as_ref().ok_or_else(|| Problem::new(Code::NotReady, "this node has no task supervisor"))
 }
 
 async fn order(call: &Call, order: MemberOrder) -> Handled {

@@ -1,7 +1,7 @@
-//! The keeper of a node: shows and restarts its background tasks for operators.
+//! The task supervisor of a node: lists and restarts background tasks for operators.
 //!
-//! Keepers are actors of ractor_cluster, and each answers for all nodes (ARCHITECTURE 17). No
-//! decision needs a keeper.
+//! Task supervisors are actors of ractor_cluster, and each answers for all nodes (ARCHITECTURE 17).
+//! No decision depends on them.
 
 use std::sync::Arc;
 
@@ -13,10 +13,10 @@ use nethical_protocol::api::{TaskList, TaskView};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::NodeId;
 
-pub mod presence;
+pub mod remote;
 pub mod tunnel;
 
-/// A request to a keeper.
+/// A request to a task supervisor.
 #[derive(Serialize, Deserialize)]
 enum Request {
     List,
@@ -26,12 +26,12 @@ enum Request {
 /// The tasks that a request was about, or the reason for refusing it.
 type Reply = Result<Vec<TaskView>, String>;
 
-/// The keeper of this node.
+/// The task supervisor of this node.
 #[derive(Clone)]
-pub struct Keeper(pub Arc<Core>);
+pub struct TaskSupervisor(pub Arc<Core>);
 
-impl Keeper {
-    /// Lists the tasks of all members whose keepers answer, and names the others.
+impl TaskSupervisor {
+    /// Lists the tasks of all members whose task supervisors answer, and names the others.
     pub async fn tasks(&self) -> TaskList {
         let (topology, mut list) = (self.0.shared.topology.now(), TaskList::default());
         for reply in join_all(topology.active().map(|member| self.ask(member.node, Request::List))).await {
@@ -54,7 +54,7 @@ impl Keeper {
         match node {
             _ if node == self.0.shared.options.node => self.answer(request),
             _ if !self.0.peers().contains(&node) => Err(format!("node {node} takes no part in this cluster")),
-            _ => presence::ask(node, &request).await,
+            _ => remote::ask(node, &request).await,
         }
     }
 

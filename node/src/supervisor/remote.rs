@@ -1,7 +1,7 @@
-//! Makes this node's keeper an actor of ractor_cluster, and reaches the keepers of other nodes.
+//! Makes this node's task supervisor an actor of ractor_cluster, and reaches those of other nodes.
 //!
-//! Each keeper is the only member of a process group with its node's name. It is present for others
-//! as long as their tunnel to its node is open.
+//! Each task supervisor is the only member of a process group with its node's name. It is present
+//! for others as long as their tunnel to its node is open.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -15,11 +15,11 @@ use tokio::io::DuplexStream;
 use nethical_protocol::ids::NodeId;
 
 use super::tunnel::Tunnels;
-use super::{Keeper, Reply, Request};
+use super::{Reply, Request, TaskSupervisor};
 
-/// Time limit for another keeper.
-const PATIENCE: Duration = Duration::from_secs(2);
-/// Maximum bytes of a message between keepers.
+/// Time limit for another task supervisor.
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum bytes of a message between task supervisors.
 const MESSAGE_BYTES_MAX: u64 = 64 * 1024;
 
 /// A [`Request`] and the way back for its [`Reply`]. Both are JSON, because the decoders of
@@ -30,7 +30,7 @@ pub enum Message {
     Ask(Vec<u8>, RpcReplyPort<Vec<u8>>),
 }
 
-impl Actor for Keeper {
+impl Actor for TaskSupervisor {
     type Msg = Message;
     type State = ();
     type Arguments = ();
@@ -54,35 +54,35 @@ impl Actor for Keeper {
 }
 
 fn name(node: NodeId) -> String {
-    format!("keeper-{node}")
+    format!("supervisor-{node}")
 }
 
-/// Runs the keeper until the node stops. The node goes on without one that does not start.
-pub async fn run(keeper: Keeper, tunnels: Arc<Tunnels>) {
-    let server = match start(&keeper).await {
+/// Runs the actor until the node stops. The node goes on without one that does not start.
+pub async fn run(supervisor: TaskSupervisor, tunnels: Arc<Tunnels>) {
+    let server = match start(&supervisor).await {
         Ok(server) => server,
-        Err(error) => return tracing::error!(%error, "the keeper answers for this node only"),
+        Err(error) => return tracing::error!(%error, "the task supervisor answers for this node only"),
     };
     let opened = move |stream, is_server| {
         let _ =
             server.cast(NodeServerMessage::ConnectionOpenedExternal { stream: Box::new(Stream(stream)), is_server });
     };
-    tunnels.keep(keeper.0, Box::new(opened)).await;
+    tunnels.keep(supervisor.0, Box::new(opened)).await;
 }
 
-async fn start(keeper: &Keeper) -> anyhow::Result<ActorRef<NodeServerMessage>> {
-    let shared = &keeper.0.shared;
+async fn start(supervisor: &TaskSupervisor) -> anyhow::Result<ActorRef<NodeServerMessage>> {
+    let shared = &supervisor.0.shared;
     // The cookie protects nothing. Certificates and membership guard the tunnels.
     let (cookie, own) = (hex::encode(shared.keyring.cluster_id), name(shared.options.node));
     let server = NodeServer::new(0, cookie, own.clone(), own.clone(), None, None);
     let server = server.with_listen_addr(Ipv4Addr::LOCALHOST.into()).with_max_inbound_frame_size(MESSAGE_BYTES_MAX);
     let (server, _) = Actor::spawn(None, server, ()).await?;
-    // The server always opens a port for plain TCP. Its listener ends before there is a keeper.
+    // The server always opens a port for plain TCP. Its listener ends before our actor starts.
     for listener in server.get_children() {
         listener.unlink(server.get_cell());
         listener.kill_and_wait(None).await.map_err(|error| anyhow::anyhow!("closing the TCP port: {error}"))?;
     }
-    let (actor, _) = Actor::spawn_linked(None, keeper.clone(), (), server.get_cell()).await?;
+    let (actor, _) = Actor::spawn_linked(None, supervisor.clone(), (), server.get_cell()).await?;
     let ended = server.clone();
     shared.world.scope.on_kill(move || {
         pg::leave(own, vec![actor.get_cell()]);
@@ -91,16 +91,17 @@ async fn start(keeper: &Keeper) -> anyhow::Result<ActorRef<NodeServerMessage>> {
     Ok(server)
 }
 
-/// Asks the keeper of another node.
+/// Asks the task supervisor of another node.
 pub(super) async fn ask(node: NodeId, request: &Request) -> Reply {
-    let keeper = pg::get_members(&name(node)).into_iter().max_by_key(|cell| cell.get_id().node());
-    let keeper: ActorRef<Message> = keeper.ok_or_else(|| format!("the keeper of node {node} is not present"))?.into();
+    let supervisor = pg::get_members(&name(node)).into_iter().max_by_key(|cell| cell.get_id().node());
+    let supervisor: ActorRef<Message> =
+        supervisor.ok_or_else(|| format!("the task supervisor of node {node} is not present"))?.into();
     let request = serde_json::to_vec(request).map_err(|error| error.to_string())?;
-    match keeper.call(|back| Message::Ask(request, back), Some(PATIENCE)).await {
+    match supervisor.call(|back| Message::Ask(request, back), Some(CALL_TIMEOUT)).await {
         Ok(CallResult::Success(reply)) => {
             serde_json::from_slice(&reply).map_err(|error| format!("node {node}: {error}"))?
         }
-        _ => Err(format!("the keeper of node {node} has not answered; it may have got the request")),
+        _ => Err(format!("the task supervisor of node {node} has not answered; it may have got the request")),
     }
 }
 

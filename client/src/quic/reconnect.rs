@@ -39,14 +39,14 @@ pub(super) enum Link {
 }
 
 /// The parameters of a connection.
-pub(super) struct Keeper {
+pub(super) struct Reconnector {
     pub(super) endpoint: Endpoint,
     pub(super) address: SocketAddr,
     pub(super) server_name: String,
     pub(super) key: Option<String>,
 }
 
-impl Keeper {
+impl Reconnector {
     /// Keeps a connection up until every receiver is dropped.
     pub(super) fn start(self) -> watch::Receiver<Link> {
         let (sender, receiver) = watch::channel(Link::Down { failing: false, why: "not connected yet".into() });
