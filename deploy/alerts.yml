@@ -188,6 +188,14 @@ groups:
           action: "`nethical sla` names the tenants, over all nodes, and whether it is availability or latency."
           runbook: docs/runbook.md#nethicalslabreached
 
+      - alert: NethicalActorPanics
+        expr: increase(nethical_actor_panics_total[10m]) > 0
+        labels: { severity: warn }
+        annotations:
+          summary: "an agent's actor on {{ $labels.instance }} has panicked"
+          action: "The node's log has the reason. Report it."
+          runbook: docs/runbook.md#nethicalactorpanics
+
       - alert: NethicalTaskPanics
         expr: increase(nethical_task_panics_total[10m]) > 0
         labels: { severity: warn }

@@ -2,7 +2,7 @@
 //! one (detections and policy), seals the body and proposes a command. Only apply changes state.
 //!
 //! An actor exists during one term of leadership. It is a ractor actor without a name or process
-//! group, and its handle stops working when the term ends.
+//! group, linked to the term's [`supervisor`], and its handle stops working when the term ends.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,7 +11,7 @@ use std::time::Duration;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 
 use nethical_audit::leaf::{DecisionLeaf, LeafEvent};
-use nethical_governance::command::ActorKeys;
+use nethical_governance::command::{ActorKeys, CommandV1};
 use nethical_governance::outcome::OutcomeV1;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{DecisionId, Slot};
@@ -19,7 +19,7 @@ use nethical_protocol::limits::STALE_RETRIES_MAX;
 use nethical_protocol::sometimes;
 use nethical_replicate::group::ProposeError;
 
-use crate::actor::ask::{Ask, Settled};
+use crate::actor::ask::{Ask, Envelope, Settled};
 use crate::actor::command::Counted;
 use crate::actor::repeated_denials::Denials;
 use crate::actor::term::Lead;
@@ -36,6 +36,7 @@ pub mod peeks;
 pub mod redact;
 pub mod repeated_denials;
 pub mod seal;
+pub mod supervisor;
 pub mod term;
 pub mod waiting;
 
@@ -51,20 +52,23 @@ pub struct AgentState {
     is_named: Arc<AtomicBool>,
 }
 
-impl ractor::Message for Ask {}
-
 impl Actor for AgentActor {
-    type Msg = Ask;
+    type Msg = Envelope;
     type State = AgentState;
     type Arguments = Arc<Lead>;
 
-    async fn pre_start(&self, _myself: ActorRef<Ask>, lead: Arc<Lead>) -> Result<AgentState, ActorProcessingErr> {
+    async fn pre_start(&self, _myself: ActorRef<Envelope>, lead: Arc<Lead>) -> Result<AgentState, ActorProcessingErr> {
         let (denials, builder, is_named) = Default::default();
         Ok(AgentState { lead, denials, builder, is_named })
     }
 
-    async fn handle(&self, myself: ActorRef<Ask>, ask: Ask, state: &mut AgentState) -> Result<(), ActorProcessingErr> {
-        state.decide(myself, ask);
+    async fn handle(
+        &self,
+        myself: ActorRef<Envelope>,
+        envelope: Envelope,
+        state: &mut AgentState,
+    ) -> Result<(), ActorProcessingErr> {
+        state.decide(myself, envelope);
         Ok(())
     }
 }
@@ -83,20 +87,29 @@ impl AgentState {
         Some(repeated_denials::problem(of, wait))
     }
 
-    fn decide(&mut self, myself: ActorRef<Ask>, ask: Ask) {
+    /// Returns the command of an ask, and the time at which its evaluation began.
+    fn evaluate(&mut self, ask: &Ask) -> Result<(CommandV1, Counted, Duration), Problem> {
         if self.lead.has_ended() {
-            return ask.settle(Settled::Problem(Problem::new(Code::NotLeader, "leadership moved")));
+            return Err(Problem::new(Code::NotLeader, "leadership moved"));
         }
         if self.lead.now() >= ask.deadline {
-            let detail = "the deadline ran out before anything was proposed";
-            return ask.settle(Settled::Problem(Problem::new(Code::DeadlineBeforeProposal, detail)));
+            return Err(Problem::new(
+                Code::DeadlineBeforeProposal,
+                "the deadline ran out before anything was proposed",
+            ));
         }
-        if let Some(problem) = self.repeated(&ask) {
-            return ask.settle(Settled::Problem(problem));
+        if let Some(problem) = self.repeated(ask) {
+            return Err(problem);
         }
         let asked = self.lead.now();
-        let (command, counted) = match self.builder.build(&self.lead, &ask) {
-            Ok(built) => built,
+        let (command, counted) = self.builder.build(&self.lead, ask)?;
+        Ok((command, counted, asked))
+    }
+
+    fn decide(&mut self, myself: ActorRef<Envelope>, envelope: Envelope) {
+        let (ask, evaluated) = envelope.open(|ask| self.evaluate(ask));
+        let (command, counted, asked) = match evaluated {
+            Ok(evaluated) => evaluated,
             Err(problem) => return ask.settle(Settled::Problem(problem)),
         };
         let (lead, denials, is_named) = (self.lead.clone(), self.denials.clone(), self.is_named.clone());
@@ -155,7 +168,7 @@ fn note(lead: &Lead, counted: Counted, fate: &Fate) {
 }
 
 /// Answers an ask after its command was applied, or sends it round again.
-fn land(lead: &Lead, actor: ActorRef<Ask>, mut ask: Ask, fate: Fate) {
+fn land(lead: &Lead, actor: ActorRef<Envelope>, mut ask: Ask, fate: Fate) {
     if let Ok((entry, at)) = &fate
         && let OutcomeV1::LeaseShort(short) = &entry.results[*at].outcome
     {
@@ -169,9 +182,7 @@ fn land(lead: &Lead, actor: ActorRef<Ask>, mut ask: Ask, fate: Fate) {
             ask.stale += 1;
             sometimes!(true, "a stale evaluation was made again");
             metrics::counter!("nethical_stale_evaluations_total").increment(1);
-            if let Err(ractor::MessagingErr::SendErr(ask)) = actor.send_message(ask) {
-                ask.settle(Settled::Problem(Problem::new(Code::NotLeader, "leadership moved")));
-            }
+            Envelope::send(ask, &actor);
         }
         Ok(_) => {
             let detail = "the agent changed while its action was evaluated";

@@ -7,7 +7,7 @@ use ractor::ActorRef;
 use nethical_governance::share::Place;
 use nethical_protocol::ids::KeyedId;
 
-use crate::actor::ask::Ask;
+use crate::actor::ask::Envelope;
 use crate::actor::waiting::Pending;
 
 /// Tenant and name of an agent.
@@ -21,11 +21,11 @@ impl Place<Active> for AgentName {
 
 /// An agent's actor.
 pub(crate) struct Active {
-    pub(crate) actor: ActorRef<Ask>,
+    pub(crate) actor: ActorRef<Envelope>,
     pub(crate) pending: Pending,
     pub(crate) used: Duration,
 }
 
-pub(crate) fn is_alive(actor: &ActorRef<Ask>) -> bool {
+pub(crate) fn is_alive(actor: &ActorRef<Envelope>) -> bool {
     !matches!(actor.get_status(), ractor::ActorStatus::Stopped | ractor::ActorStatus::Stopping)
 }

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ractor::ActorRef;
 use tokio::sync::oneshot;
 
 use nethical_governance::command::LeaseAskV1;
 use nethical_protocol::action::Action;
-use nethical_protocol::error::Problem;
+use nethical_protocol::error::{Code, Problem};
 
 use crate::actor::waiting::{OfAgent, Place};
 use crate::apply::AppliedEntry;
@@ -56,5 +57,41 @@ impl Ask {
         let Self { action, tenant, reply, places, .. } = self;
         drop(places);
         let _ = reply.send(Settled::Short(Box::new((short, tenant, action))));
+    }
+}
+
+/// The message of an agent's actor. It answers its ask if the actor stops or panics before it has
+/// evaluated it. No command of the ask has had an effect then, so the outcome is known.
+pub struct Envelope {
+    ask: Option<Ask>,
+    is_open: bool,
+}
+
+impl ractor::Message for Envelope {}
+
+impl Envelope {
+    /// Puts an ask into an actor's mailbox, or refuses it if the actor has stopped.
+    pub fn send(ask: Ask, actor: &ActorRef<Self>) {
+        // The error holds the envelope, which answers when it is dropped.
+        let _ = actor.send_message(Self { ask: Some(ask), is_open: false });
+    }
+
+    /// Evaluates the ask and returns it. If `evaluate` panics, the ask fails with `internal`.
+    pub fn open<T>(mut self, evaluate: impl FnOnce(&Ask) -> T) -> (Ask, T) {
+        self.is_open = true;
+        let evaluated = self.ask.as_ref().map(evaluate);
+        self.ask.take().zip(evaluated).expect("an envelope has its ask until it is opened")
+    }
+}
+
+impl Drop for Envelope {
+    fn drop(&mut self) {
+        let Some(ask) = self.ask.take() else { return };
+        let problem = match self.is_open {
+            // Not retryable, because the same action would make the next actor panic too.
+            true => Problem::new(Code::Internal, "the agent's actor panicked at this action; nothing was decided"),
+            false => Problem::new(Code::Overloaded, "the agent's actor is starting over").retry_after_ms(50),
+        };
+        ask.settle(Settled::Problem(problem));
     }
 }

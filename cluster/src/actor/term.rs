@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use ractor::ActorRuntime;
+use ractor::{ActorCell, ActorRuntime};
 use tokio::sync::oneshot;
 
 use nethical_governance::share::Room;
@@ -21,13 +21,13 @@ use nethical_protocol::limits::{ACTOR_IDLE_MS, ACTORS_PER_GROUP_MAX};
 use nethical_protocol::{buggify, probe, sometimes};
 use nethical_replicate::group::Group;
 
-use crate::actor::AgentActor;
 use crate::actor::agents::{Active, AgentName, is_alive};
-use crate::actor::ask::{Ask, Settled};
+use crate::actor::ask::{Ask, Envelope, Settled};
 use crate::actor::lease_asks::Fetches;
 use crate::actor::peeks::Peeks;
 use crate::actor::repeated_denials::Repeats;
 use crate::actor::waiting::{Pending, Waiting};
+use crate::actor::{AgentActor, supervisor};
 use crate::apply::PartitionMachine;
 use crate::node::Shared;
 use crate::node::log_time::Stamp;
@@ -43,6 +43,7 @@ pub struct Lead {
     proposer: Proposer,
     shared: Arc<Shared>,
     actors: Mutex<Room<AgentName, Active>>,
+    supervisor: ActorCell,
     /// Places of what waits for tenants.
     pub waiting: Waiting,
     /// Requests for leases.
@@ -66,9 +67,23 @@ impl Lead {
         let base = shared.timekeeper.base_ns(&*clock, shared.size())?;
         let last_ns = machine.lock().ledger.now_ns();
         let stamp = Stamp::begin(last_ns, base, &*clock)?;
+        let supervisor = supervisor::start(group.id())?;
         let proposer = Proposer::start(&shared.world.scope, group.clone(), term, stamp, clock);
         let (actors, waiting, fetches, repeats, peeks, ended) = Default::default();
-        Ok(Arc::new(Self { term, group, machine, proposer, shared, actors, waiting, fetches, repeats, peeks, ended }))
+        Ok(Arc::new(Self {
+            term,
+            group,
+            machine,
+            proposer,
+            shared,
+            actors,
+            supervisor,
+            waiting,
+            fetches,
+            repeats,
+            peeks,
+            ended,
+        }))
     }
 
     /// Ends the term: refuses all further actions and stops every actor.
@@ -76,6 +91,8 @@ impl Lead {
         self.ended.store(true, Ordering::SeqCst);
         let actors = std::mem::take(&mut *self.actors.lock());
         actors.values().for_each(|active| active.actor.kill());
+        // Last, because the supervisor would kill its actors in the order of a hash map.
+        self.supervisor.kill();
     }
 
     /// True after [`Lead::end`].
@@ -170,11 +187,7 @@ impl Lead {
         let places = (self.waiting.enter(tenant.id)?, active.pending.enter()?);
         let (reply, answer) = oneshot::channel();
         let ask = Ask { action, tenant, deadline, has_asked, stale: 0, reply, places };
-        if let Err(ractor::MessagingErr::SendErr(ask)) = active.actor.send_message(ask) {
-            ask.settle(Settled::Problem(
-                Problem::new(Code::Overloaded, "the agent's actor is starting over").retry_after_ms(50),
-            ));
-        }
+        Envelope::send(ask, &active.actor);
         Ok(answer)
     }
 
@@ -187,8 +200,9 @@ impl Lead {
         if !actors.tenants().admits(tenant, ACTORS_PER_GROUP_MAX) {
             make_room(actors, tenant)?;
         }
-        let (actor, _starting) = ActorRuntime::spawn_instant(None, AgentActor, self.clone())
-            .map_err(|error| Problem::new(Code::Internal, format!("an agent's actor does not start: {error}")))?;
+        let (actor, _starting) =
+            ActorRuntime::spawn_linked_instant(None, AgentActor, self.clone(), self.supervisor.clone())
+                .map_err(|error| Problem::new(Code::Internal, format!("an agent's actor does not start: {error}")))?;
         Ok(Active { actor, pending: Pending::default(), used: now })
     }
 

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use Kind::{Counter, Gauge, Histogram};
 use metrics::{counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram};
 
+use nethical_cluster::actor::supervisor::ACTOR_PANICS_TOTAL;
 use nethical_cluster::admin::health::{
     CONTROL_SILENT_SECONDS, MEMBERS, MOVES_OPEN, REPLICAS_BEHIND, UNDER_REPLICATED, WITHOUT_LEADER,
 };
@@ -182,6 +183,7 @@ pub const METRICS: &[(Kind, &str, &str)] = &[
     (Gauge, "nethical_sla_status", "Tenants, by how the promises made to them stand"),
     (Counter, "nethical_sla_uncounted_total", "Answers that were counted for no tenant, for want of room"),
     (Counter, NAMES_DROPPED_TOTAL, "Names of agents that the directory did not take, for want of room in its queue"),
+    (Counter, ACTOR_PANICS_TOTAL, "Panics of agents' actors; each has failed one action"),
     (Counter, PANICS_TOTAL, "Panics of background tasks, which were started again"),
     (Counter, "nethical_peer_messages_ignored_total", "Messages of other nodes that this one did not understand"),
     (Gauge, "nethical_log_live_segments", "Segments of the write-ahead log that are needed"),
@@ -270,6 +272,7 @@ pub fn touch() {
         gauge!(MEMBERS, "state" => state.as_str()).increment(0.0);
     }
     counter!(OVERSHOOT_TOTAL).increment(0);
+    counter!(ACTOR_PANICS_TOTAL).increment(0);
     counter!(PANICS_TOTAL).increment(0);
     gauge!(DAMAGED_LEAVES).increment(0.0);
     counter!(REPAIRED_LEAVES_TOTAL).increment(0);

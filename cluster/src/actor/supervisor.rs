@@ -1,0 +1,153 @@
+//! The supervisor of the agents' actors of one term.
+//!
+//! It counts and logs an actor's panic, which affects no other actor (one-for-one supervision, as
+//! in Erlang/OTP). It starts no replacement: an actor keeps nothing that the log does not have, so
+//! the agent's next action starts a new one. [`Envelope`](super::ask::Envelope) answers the actions
+//! that the failed actor held.
+
+use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, ActorRuntime, SupervisionEvent};
+
+use nethical_protocol::error::{Code, Problem};
+use nethical_protocol::ids::GroupId;
+
+/// Name of the metric that counts panics of agents' actors.
+pub const ACTOR_PANICS_TOTAL: &str = "nethical_actor_panics_total";
+
+/// The message type of actors that take no messages. Unlike `()`, it cannot be serialized, so
+/// ractor_cluster does not announce such actors to other nodes.
+pub enum NoMessage {}
+
+impl ractor::Message for NoMessage {}
+
+struct AgentSupervisor {
+    partition: GroupId,
+}
+
+/// Starts a supervisor, to which actors can be linked at once. Killing it kills them.
+pub(super) fn start(partition: GroupId) -> Result<ActorCell, Problem> {
+    let (supervisor, _starting) = ActorRuntime::spawn_instant(None, AgentSupervisor { partition }, ())
+        .map_err(|error| Problem::new(Code::Internal, format!("the supervisor of actors does not start: {error}")))?;
+    Ok(supervisor.get_cell())
+}
+
+impl Actor for AgentSupervisor {
+    type Msg = NoMessage;
+    type State = ();
+    type Arguments = ();
+
+    async fn pre_start(&self, _: ActorRef<NoMessage>, (): ()) -> Result<(), ActorProcessingErr> {
+        Ok(())
+    }
+
+    async fn handle_supervisor_evt(
+        &self,
+        _: ActorRef<NoMessage>,
+        event: SupervisionEvent,
+        (): &mut (),
+    ) -> Result<(), ActorProcessingErr> {
+        if let SupervisionEvent::ActorFailed(_, error) = event {
+            metrics::counter!(ACTOR_PANICS_TOTAL).increment(1);
+            tracing::error!(partition = %self.partition, %error, "an agent's actor has panicked");
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicU64, Ordering};
+    use std::time::Duration;
+
+    use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
+    use tokio::sync::oneshot;
+
+    use nethical_audit::keys::TenantKeys;
+    use nethical_protocol::action::Action;
+    use nethical_protocol::control::TenantSpec;
+    use nethical_protocol::ids::KeyedId;
+    use nethical_world::{Clock, RealClock};
+
+    use super::*;
+    use crate::actor::ask::{Ask, Envelope, Settled};
+    use crate::actor::waiting::{Pending, Waiting};
+    use crate::zone::view::Tenant;
+
+    /// Panics while it evaluates the action `poison`, and answers all others with `Unknown`.
+    struct FragileActor;
+
+    impl Actor for FragileActor {
+        type Msg = Envelope;
+        type State = ();
+        type Arguments = ();
+
+        async fn pre_start(&self, _: ActorRef<Envelope>, (): ()) -> Result<(), ActorProcessingErr> {
+            Ok(())
+        }
+
+        async fn handle(&self, _: ActorRef<Envelope>, sent: Envelope, (): &mut ()) -> Result<(), ActorProcessingErr> {
+            let (ask, ()) = sent.open(|ask| assert_ne!(ask.action.name, "poison"));
+            ask.settle(Settled::Unknown);
+            Ok(())
+        }
+    }
+
+    /// Records the counter of panics.
+    #[derive(Default)]
+    struct PanicCount(Arc<AtomicU64>);
+
+    impl Recorder for PanicCount {
+        fn describe_counter(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
+        fn describe_gauge(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
+        fn describe_histogram(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
+        fn register_counter(&self, key: &Key, _: &Metadata<'_>) -> Counter {
+            assert_eq!(key.name(), ACTOR_PANICS_TOTAL);
+            Counter::from_arc(self.0.clone())
+        }
+        fn register_gauge(&self, _: &Key, _: &Metadata<'_>) -> Gauge {
+            Gauge::noop()
+        }
+        fn register_histogram(&self, _: &Key, _: &Metadata<'_>) -> Histogram {
+            Histogram::noop()
+        }
+    }
+
+    fn send(actor: &ActorRef<Envelope>, pending: &Pending, name: &str) -> oneshot::Receiver<Settled> {
+        let tenant = Tenant { spec: TenantSpec::named("t"), keys: TenantKeys::new(&[7; 32]), id: KeyedId([1; 16]) };
+        let places = (Waiting::default().enter(tenant.id).expect("capacity"), pending.enter().expect("capacity"));
+        let (action, tenant) = (Action { name: name.into(), ..Action::default() }, Arc::new(tenant));
+        let (reply, answer) = oneshot::channel();
+        Envelope::send(
+            Ask { action, tenant, deadline: Duration::MAX, has_asked: false, stale: 0, reply, places },
+            actor,
+        );
+        answer
+    }
+
+    async fn refusal(answer: oneshot::Receiver<Settled>) -> Option<Code> {
+        match answer.await.expect("every action is answered") {
+            Settled::Problem(problem) => Some(problem.code),
+            _ => None,
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_panic_fails_its_own_action_refuses_the_waiting_ones_and_spares_other_actors() {
+        let panics = PanicCount::default();
+        let _recording = metrics::set_default_local_recorder(&panics);
+        let (supervisor, pending) = (start(GroupId(2)).expect("it starts"), Pending::default());
+        let spawn = || ActorRuntime::spawn_linked_instant(None, FragileActor, (), supervisor.clone());
+        let (failing, other) = (spawn().expect("it starts").0, spawn().expect("it starts").0);
+        let [before, poison, behind] = ["read", "poison", "write"].map(|name| send(&failing, &pending, name));
+        assert_eq!(refusal(before).await, None);
+        assert_eq!(refusal(poison).await, Some(Code::Internal));
+        assert_eq!(refusal(behind).await, Some(Code::Overloaded));
+        RealClock::new().sleep(Duration::from_secs(1)).await;
+        assert_eq!(panics.0.load(Ordering::Relaxed), 1);
+        assert_eq!(refusal(send(&failing, &pending, "late")).await, Some(Code::Overloaded));
+        for actor in [other, spawn().expect("it starts").0] {
+            assert_eq!(refusal(send(&actor, &pending, "write")).await, None);
+        }
+        assert!(!pending.is_busy());
+    }
+}
