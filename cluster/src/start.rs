@@ -64,7 +64,12 @@ const FIRST_ERA: u32 = 1;
 type Start = fn(Arc<Core>) -> BoxFuture<'static, ()>;
 
 /// The supervised background tasks, under the names that operators see.
-const UPKEEP: [(&str, Kind, Start); 12] = [
+const UPKEEP: [(&str, Kind, Start); 17] = [
+    ("control-events", Kind::Writes, |core| pump::pump(core).boxed()),
+    ("new-tenants", Kind::Talks, |core| pump::attend(core).boxed()),
+    ("clock-probes", Kind::Talks, |core| supervise::probe_clocks(core).boxed()),
+    ("bootstrap-record", Kind::Writes, |core| supervise::learn_founding(core).boxed()),
+    ("bootstrap-marker", Kind::Writes, |core| supervise::remember_founding(core).boxed()),
     ("rebalance", Kind::Talks, |core| rebalance::run(core).boxed()),
     ("standing", Kind::Writes, |core| standing::attend(core).boxed()),
     ("bans", Kind::Talks, |core| bans::share(core).boxed()),
@@ -144,21 +149,27 @@ async fn begin(
     });
     starter.start_placed();
     scope.spawn(starter.clone().follow_topology());
-    scope.spawn(pump::pump(core.clone()));
-    scope.spawn(pump::attend(core.clone()));
     for (name, kind, start) in UPKEEP {
-        let (core, task) = (core.clone(), (core.shared.options.node, name, kind));
-        scope.spawn(async move { core.tasks.run(task, &*core.shared.world.clock, || start(core.clone())).await });
+        spawn_task(&core, name, kind, start);
     }
     for seat in core.shared.options.witnesses.clone() {
         scope.spawn(witness::attend(core.clone(), seat));
     }
-    scope.spawn(supervise::probe_clocks(core.clone()));
-    scope.spawn(supervise::learn_founding(core.clone()));
-    scope.spawn(supervise::remember_founding(core.clone()));
     scope.spawn(starter.clone().remind_leaders());
-    scope.spawn(supervise::supervise(core.clone(), starter));
+    spawn_task(&core, "replicas", Kind::Writes, move |core| supervise::supervise(core, starter.clone()).boxed());
     Ok(NodeGovernor::new(core))
+}
+
+/// Runs a background task under supervision.
+fn spawn_task(
+    core: &Arc<Core>,
+    name: &'static str,
+    kind: Kind,
+    start: impl Fn(Arc<Core>) -> BoxFuture<'static, ()> + Send + Sync + 'static,
+) {
+    let (world, own) = (&core.shared.world, core.clone());
+    let (task, runs_in) = ((core.shared.options.node, name, kind), (world.scope.clone(), world.clock.clone()));
+    core.tasks.spawn(task, runs_in, move || start(own.clone()).map(Ok).boxed());
 }
 
 /// Topology with which a node starts: the last one that it knew, or that of the founding.

@@ -113,9 +113,11 @@ enum Ended {
 }
 
 /// Returns the log filter. Two libraries warn again and again about each unreachable peer, which
-/// `/readyz` shows anyway. Only their errors are logged, unless the operator asks for more.
+/// `/readyz` shows anyway. Only their errors are logged, unless the operator asks for more. The
+/// name `ractor` is a prefix: it covers ractor_cluster, and the span that ractor opens for each
+/// actor.
 fn filter(level: &str) -> String {
-    let noisy = ["openraft", "ractor_cluster"].into_iter().filter(|library| !level.contains(library));
+    let noisy = ["openraft", "ractor"].into_iter().filter(|library| !level.contains(library));
     noisy.fold(level.to_owned(), |filter, library| format!("{filter},{library}=error"))
 }
 
@@ -175,7 +177,7 @@ async fn serve_in(scope: &Scope, (disk, ballast): (RealDisk, Ballast), config: &
     let doors = doors::open(config, scope, listener, &governor, (stop, &bans), (files, wire.clone())).await?;
     scope.spawn(upkeep::keep_room(ballast, governor.core().shared.clone()));
     scope.spawn(upkeep::keep_metrics(governor.clone(), bans));
-    scope.spawn(remote::run(TaskSupervisor(governor.core().clone()), tunnels));
+    remote::spawn(TaskSupervisor(governor.core().clone()), tunnels);
     if config.undrain {
         scope.spawn(undrain::until_up(Arc::new(governor.clone()), config.node));
     }

@@ -1,29 +1,36 @@
-//! Supervises the background tasks of a node: starts one again after a panic, or when an operator
+//! Supervises the background tasks of a node: starts one again after a failure, or when an operator
 //! asks.
 //!
-//! A task finds its work in replicated state and on the disk, so a new start loses nothing.
+//! Each task runs in a ractor actor, its worker, which is linked to a supervisor of its own. The
+//! strategy is one-for-one with transient children, as in Erlang/OTP: a task that fails starts
+//! again after an exponential backoff, and one that returns is done. A task finds its work in
+//! replicated state and on the disk, so a new start loses nothing.
 
-use std::any::Any;
 use std::collections::BTreeMap;
-use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, ActorRuntime, SupervisionEvent};
 
 use nethical_protocol::api::TaskView;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::members::unknown;
-use nethical_world::Clock;
+use nethical_world::{Clock, Scope};
 
-/// Name of the metric that counts panics of tasks.
+use crate::actor::supervisor::NoMessage;
+
+/// Name of the metric that counts panics and other failures of tasks.
 pub const PANICS_TOTAL: &str = "nethical_task_panics_total";
-/// Pause after a panic. A task that always fails must not occupy a core.
-const PAUSE: Duration = Duration::from_secs(5);
+/// Delay after the first failure. It doubles with each further one.
+const BACKOFF_MIN: Duration = Duration::from_secs(1);
+/// Longest delay. After a run of this length, earlier failures no longer count.
+const BACKOFF_MAX: Duration = Duration::from_secs(60);
+
+/// One run of a task. An error is treated like a panic.
+pub type TaskFuture = BoxFuture<'static, Result<(), ActorProcessingErr>>;
 
 /// The two kinds of tasks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,36 +44,34 @@ pub enum Kind {
 struct Task {
     kind: Kind,
     view: TaskView,
-    interrupt: Arc<Notify>,
+    /// `None` before the first start, and from an operator's restart to the next start.
+    worker: Option<ActorCell>,
 }
 
-/// The running background tasks of a node, by name.
-#[derive(Default)]
-pub struct Tasks(Mutex<BTreeMap<&'static str, Task>>);
+/// The running background tasks of a node, by name. Clones share them.
+#[derive(Clone, Default)]
+pub struct Tasks(Arc<Mutex<BTreeMap<&'static str, Task>>>);
 
 impl Tasks {
-    /// Runs a task until it returns.
-    pub async fn run(
+    /// Runs a task under supervision, until it returns or its scope is killed.
+    pub fn spawn(
         &self,
         (node, name, kind): (NodeId, &'static str, Kind),
-        clock: &dyn Clock,
-        start: impl Fn() -> BoxFuture<'static, ()>,
+        (scope, clock): (Scope, Arc<dyn Clock>),
+        start: impl Fn() -> TaskFuture + Send + Sync + 'static,
     ) {
-        let (view, interrupt) =
-            (TaskView { node, name: name.to_owned(), restarts: 0, reason: None }, Arc::new(Notify::new()));
-        self.0.lock().insert(name, Task { kind, view, interrupt: interrupt.clone() });
-        loop {
-            let ended = tokio::select! {
-                biased;
-                () = interrupt.notified() => continue,
-                ended = AssertUnwindSafe(start()).catch_unwind() => ended,
-            };
-            let Err(panic) = ended else { break };
-            metrics::counter!(PANICS_TOTAL).increment(1);
-            self.0.lock().entry(name).and_modify(|task| task.note(format!("it panicked: {}", words(&*panic))));
-            clock.sleep(PAUSE).await;
-        }
-        self.0.lock().remove(name);
+        let view = TaskView { node, name: name.to_owned(), restarts: 0, reason: None };
+        self.0.lock().insert(name, Task { kind, view, worker: None });
+        let worker = Worker { scope: scope.clone(), clock, start: Arc::new(start) };
+        let spawned = ActorRuntime::spawn_instant(None, Supervisor { name, tasks: self.clone(), worker }, ());
+        let (supervisor, _starting) = spawned.expect("ractor refuses only actors with names");
+        let tasks = self.clone();
+        // Ractor spawns outside of scopes. The worker is killed here and not by its supervisor, so
+        // that the task is never polled after the end of its scope.
+        scope.on_kill(move || {
+            supervisor.kill();
+            tasks.update(name, |task| task.worker.iter().for_each(ActorCell::kill));
+        });
     }
 
     /// All tasks, ordered by name.
@@ -74,7 +79,7 @@ impl Tasks {
         self.0.lock().values().map(|task| task.view.clone()).collect()
     }
 
-    /// Interrupts a task and starts it again. `by` names the caller.
+    /// Interrupts a task and starts it again without a delay. `by` names the caller.
     ///
     /// # Errors
     /// Refuses an unknown name, and a task that writes files.
@@ -87,8 +92,20 @@ impl Tasks {
             return Err(Problem::new(Code::InvalidControl, why));
         }
         task.note(format!("{by} asked for it"));
-        task.interrupt.notify_one();
+        if let Some(worker) = task.worker.take() {
+            worker.kill();
+        }
         Ok(task.view.clone())
+    }
+
+    fn update(&self, name: &str, change: impl FnOnce(&mut Task)) {
+        if let Some(task) = self.0.lock().get_mut(name) {
+            change(task);
+        }
+    }
+
+    fn is_interrupted(&self, name: &str) -> bool {
+        self.0.lock().get(name).is_some_and(|task| task.worker.is_none())
     }
 }
 
@@ -100,34 +117,166 @@ impl Task {
     }
 }
 
-fn words(panic: &dyn Any) -> &str {
-    let formatted = panic.downcast_ref::<String>().map(String::as_str);
-    formatted.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no message")
+/// The actor that runs a task once, after the delay that is its argument.
+#[derive(Clone)]
+struct Worker {
+    scope: Scope,
+    clock: Arc<dyn Clock>,
+    start: Arc<dyn Fn() -> TaskFuture + Send + Sync>,
+}
+
+impl Actor for Worker {
+    type Msg = NoMessage;
+    type State = Duration;
+    type Arguments = Duration;
+
+    async fn pre_start(&self, _: ActorRef<NoMessage>, delay: Duration) -> Result<Duration, ActorProcessingErr> {
+        Ok(delay)
+    }
+
+    async fn post_start(&self, myself: ActorRef<NoMessage>, delay: &mut Duration) -> Result<(), ActorProcessingErr> {
+        if !delay.is_zero() {
+            self.clock.sleep(*delay).await;
+        }
+        self.scope.enter(async { (self.start)().await }).await?;
+        myself.stop(None);
+        Ok(())
+    }
+}
+
+/// The actor that starts the workers of one task, one at a time.
+struct Supervisor {
+    name: &'static str,
+    tasks: Tasks,
+    worker: Worker,
+}
+
+/// The delay before the current run of a task, and the monotonic time at which it ends.
+struct Backoff {
+    delay: Duration,
+    until: Duration,
+}
+
+impl Backoff {
+    /// Returns the delay after a failure at `now`.
+    fn after_failure(&self, now: Duration) -> Duration {
+        let was_steady = now.saturating_sub(self.until) >= BACKOFF_MAX;
+        if was_steady { BACKOFF_MIN } else { (self.delay * 2).clamp(BACKOFF_MIN, BACKOFF_MAX) }
+    }
+}
+
+impl Supervisor {
+    async fn start_worker(&self, myself: ActorCell, delay: Duration) -> Result<Backoff, ActorProcessingErr> {
+        // Only a linked worker is published, because ractor reports the end of no other.
+        let (worker, _running) = ActorRuntime::spawn_linked(None, self.worker.clone(), delay, myself).await?;
+        self.tasks.update(self.name, |task| task.worker = Some(worker.get_cell()));
+        Ok(Backoff { delay, until: self.worker.clock.now() + delay })
+    }
+}
+
+impl Actor for Supervisor {
+    type Msg = NoMessage;
+    type State = Backoff;
+    type Arguments = ();
+
+    async fn pre_start(&self, myself: ActorRef<NoMessage>, (): ()) -> Result<Backoff, ActorProcessingErr> {
+        self.start_worker(myself.get_cell(), Duration::ZERO).await
+    }
+
+    async fn handle_supervisor_evt(
+        &self,
+        myself: ActorRef<NoMessage>,
+        event: SupervisionEvent,
+        backoff: &mut Backoff,
+    ) -> Result<(), ActorProcessingErr> {
+        let delay = match event {
+            SupervisionEvent::ActorFailed(_, error) => {
+                metrics::counter!(PANICS_TOTAL).increment(1);
+                self.tasks.update(self.name, |task| task.note(format!("it failed: {error}")));
+                backoff.after_failure(self.worker.clock.now())
+            }
+            SupervisionEvent::ActorTerminated(..) if self.tasks.is_interrupted(self.name) => Duration::ZERO,
+            SupervisionEvent::ActorTerminated(..) => {
+                self.tasks.0.lock().remove(self.name);
+                myself.stop(None);
+                return Ok(());
+            }
+            _ => return Ok(()),
+        };
+        *backoff = self.start_worker(myself.get_cell(), delay).await?;
+        Ok(())
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicU32, Ordering};
+    use futures::FutureExt;
 
     use nethical_world::RealClock;
 
     use super::*;
 
+    /// The task `mover`, with the seconds at which its runs began.
+    struct Fixture {
+        tasks: Tasks,
+        scope: Scope,
+        clock: Arc<dyn Clock>,
+        starts: Arc<Mutex<Vec<u64>>>,
+    }
+
+    impl Fixture {
+        /// Spawns the task. `run` gets the number of earlier runs.
+        fn new(run: fn(usize, &dyn Clock) -> TaskFuture) -> Self {
+            let (tasks, scope) = (Tasks::default(), Scope::labelled([0; 32], 7));
+            let (clock, starts): (Arc<dyn Clock>, Arc<Mutex<Vec<u64>>>) = (Arc::new(RealClock::new()), Arc::default());
+            let (own_clock, own_starts) = (clock.clone(), starts.clone());
+            tasks.spawn((NodeId(1), "mover", Kind::Talks), (scope.clone(), clock.clone()), move || {
+                assert_eq!(Scope::current().map(|scope| scope.label()), Some(7));
+                let earlier = own_starts.lock().len();
+                own_starts.lock().push(own_clock.now().as_secs());
+                run(earlier, &*own_clock)
+            });
+            Self { tasks, scope, clock, starts }
+        }
+
+        async fn starts_after(&self, seconds: u64) -> Vec<u64> {
+            self.clock.sleep(Duration::from_secs(seconds)).await;
+            self.starts.lock().clone()
+        }
+    }
+
     #[tokio::test(start_paused = true)]
     async fn a_task_starts_again_after_a_panic_and_when_it_is_told_to() {
-        let (tasks, clock, starts) = (Tasks::default(), RealClock::new(), AtomicU32::new(0));
-        let start = || match starts.fetch_add(1, Ordering::Relaxed) {
-            0 => async { panic!("out of range") }.boxed(),
+        let fixture = Fixture::new(|earlier, _| match earlier {
+            0 => panic!("out of range"),
             1 => std::future::pending().boxed(),
-            _ => async {}.boxed(),
-        };
-        let operator = async {
-            clock.sleep(PAUSE * 2).await;
-            assert_eq!(tasks.list()[0].reason.as_deref(), Some("it panicked: out of range"));
-            assert!(tasks.restart("movr", "ann").expect_err("a typo").detail.contains("`mover`"));
-            assert_eq!(tasks.restart("mover", "ann").expect("it talks").restarts, 2);
-        };
-        tokio::join!(tasks.run((NodeId(1), "mover", Kind::Talks), &clock, start), operator);
-        assert_eq!((starts.into_inner(), tasks.list()), (3, vec![]));
+            _ => std::future::ready(Ok(())).boxed(),
+        });
+        assert_eq!(fixture.starts_after(10).await, [0, 1]);
+        let tasks = &fixture.tasks;
+        assert_eq!(tasks.list()[0].reason.as_deref(), Some("it failed: out of range"));
+        assert!(tasks.restart("movr", "ann").expect_err("a typo").detail.contains("`mover`"));
+        assert_eq!(tasks.restart("mover", "ann").expect("it talks").restarts, 2);
+        assert_eq!(tasks.restart("mover", "bob").expect("it talks").restarts, 3);
+        assert_eq!(fixture.starts_after(100).await, [0, 1, 10]);
+        assert!(tasks.list().is_empty(), "a task that has returned is done");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_backoff_doubles_up_to_its_bound_and_a_steady_run_resets_it() {
+        let fixture = Fixture::new(|earlier, clock| {
+            let run = clock.sleep(Duration::from_secs(if earlier == 8 { 100 } else { 0 }));
+            run.map(|()| Err(ActorProcessingErr::from("no luck"))).boxed()
+        });
+        assert_eq!(fixture.starts_after(288).await, [0, 1, 3, 7, 15, 31, 63, 123, 183, 284, 286]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_task_ends_with_its_scope() {
+        let fixture = Fixture::new(|_, _| panic!("out of range"));
+        assert_eq!(fixture.starts_after(2).await, [0, 1]);
+        fixture.scope.kill();
+        assert_eq!(fixture.starts_after(100).await, [0, 1]);
+        assert_eq!(Arc::strong_count(&fixture.starts), 1, "its actors are gone");
     }
 }

@@ -7,11 +7,13 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use ractor::rpc::CallResult;
-use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort, pg};
+use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, RpcReplyPort, pg};
 use ractor_cluster::{BoxRead, BoxWrite, ClusterBidiStream, NodeServer, NodeServerMessage, RactorClusterMessage};
 use tokio::io::DuplexStream;
 
+use nethical_cluster::groups::tasks::Kind;
 use nethical_protocol::ids::NodeId;
 
 use super::tunnel::Tunnels;
@@ -57,38 +59,48 @@ fn name(node: NodeId) -> String {
     format!("supervisor-{node}")
 }
 
-/// Runs the actor until the node stops. The node goes on without one that does not start.
-pub async fn run(supervisor: TaskSupervisor, tunnels: Arc<Tunnels>) {
-    let server = match start(&supervisor).await {
-        Ok(server) => server,
-        Err(error) => return tracing::error!(%error, "the task supervisor answers for this node only"),
-    };
+/// Runs ractor_cluster as a supervised background task of the node.
+pub fn spawn(supervisor: TaskSupervisor, tunnels: Arc<Tunnels>) {
+    let core = supervisor.0.clone();
+    let (task, world) = ((core.shared.options.node, "ractor-cluster", Kind::Talks), &core.shared.world);
+    let start = move || run(supervisor.clone(), tunnels.clone()).boxed();
+    core.tasks.spawn(task, (world.scope.clone(), world.clock.clone()), start);
+}
+
+/// Kills an actor and its children when it is dropped.
+struct KillOnDrop(ActorCell);
+
+impl Drop for KillOnDrop {
+    fn drop(&mut self) {
+        self.0.kill();
+    }
+}
+
+/// Runs the server of ractor_cluster with this node's actor. Fails when either has stopped.
+async fn run(supervisor: TaskSupervisor, tunnels: Arc<Tunnels>) -> Result<(), ActorProcessingErr> {
+    let core = supervisor.0.clone();
+    // The cookie protects nothing. Certificates and membership guard the tunnels.
+    let (cookie, own) = (hex::encode(core.shared.keyring.cluster_id), name(core.shared.options.node));
+    let server = NodeServer::new(0, cookie, own.clone(), own, None, None);
+    let server = server.with_listen_addr(Ipv4Addr::LOCALHOST.into()).with_max_inbound_frame_size(MESSAGE_BYTES_MAX);
+    let (server, _) = Actor::spawn(None, server, ()).await?;
+    let _server = KillOnDrop(server.get_cell());
+    // The server always opens a port for plain TCP. Its listener ends before our actor starts.
+    for listener in server.get_children() {
+        listener.unlink(server.get_cell());
+        listener.kill_and_wait(None).await.map_err(|error| format!("closing the TCP port: {error}"))?;
+    }
+    // The actor is a child of the server, so it also ends when the server does.
+    let (_, running) = Actor::spawn_linked(None, supervisor, (), server.get_cell()).await?;
     let opened = move |stream, is_server| {
         let _ =
             server.cast(NodeServerMessage::ConnectionOpenedExternal { stream: Box::new(Stream(stream)), is_server });
     };
-    tunnels.keep(supervisor.0, Box::new(opened)).await;
-}
-
-async fn start(supervisor: &TaskSupervisor) -> anyhow::Result<ActorRef<NodeServerMessage>> {
-    let shared = &supervisor.0.shared;
-    // The cookie protects nothing. Certificates and membership guard the tunnels.
-    let (cookie, own) = (hex::encode(shared.keyring.cluster_id), name(shared.options.node));
-    let server = NodeServer::new(0, cookie, own.clone(), own.clone(), None, None);
-    let server = server.with_listen_addr(Ipv4Addr::LOCALHOST.into()).with_max_inbound_frame_size(MESSAGE_BYTES_MAX);
-    let (server, _) = Actor::spawn(None, server, ()).await?;
-    // The server always opens a port for plain TCP. Its listener ends before our actor starts.
-    for listener in server.get_children() {
-        listener.unlink(server.get_cell());
-        listener.kill_and_wait(None).await.map_err(|error| anyhow::anyhow!("closing the TCP port: {error}"))?;
+    tokio::select! {
+        () = tunnels.keep(core, Arc::new(opened)) => {}
+        _ = running => {}
     }
-    let (actor, _) = Actor::spawn_linked(None, supervisor.clone(), (), server.get_cell()).await?;
-    let ended = server.clone();
-    shared.world.scope.on_kill(move || {
-        pg::leave(own, vec![actor.get_cell()]);
-        ended.kill();
-    });
-    Ok(server)
+    Err("an actor of ractor_cluster has stopped".into())
 }
 
 /// Asks the task supervisor of another node.

@@ -5,7 +5,7 @@
 //! (1 byte) and the next bytes. A call that fails ends the tunnel, so a stream never has a gap.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -34,12 +34,12 @@ const PATIENCE: Duration = Duration::from_secs(3);
 
 type Number = [u8; 8];
 /// Takes the stream of a new tunnel. The flag is true if the other node has opened it.
-type Opened = Box<dyn Fn(DuplexStream, bool) + Send + Sync>;
+type Opened = Arc<dyn Fn(DuplexStream, bool) + Send + Sync>;
 
 /// The tunnels of a node.
 #[derive(Default)]
 pub struct Tunnels {
-    user: OnceLock<(Arc<Core>, Opened)>,
+    user: Mutex<Option<(Arc<Core>, Opened)>>,
     open: Mutex<BTreeMap<NodeId, (Number, mpsc::Sender<Bytes>)>>,
 }
 
@@ -50,9 +50,11 @@ impl Tunnels {
         (World { wire: Arc::new(Beside(world.wire, tunnels.clone())), ..world }, tunnels)
     }
 
-    /// Keeps a tunnel open to each member, and to nobody else, until the node stops.
+    /// Keeps a tunnel open to each member, and to nobody else. Never returns. The tunnels of an
+    /// earlier call are closed.
     pub async fn keep(&self, core: Arc<Core>, opened: Opened) {
-        let (core, _) = self.user.get_or_init(|| (core, opened));
+        *self.user.lock() = Some((core.clone(), opened));
+        self.open.lock().clear();
         loop {
             let peers = core.peers();
             self.open.lock().retain(|peer, (_, parts)| peers.contains(peer) && !parts.is_closed());
@@ -68,7 +70,8 @@ impl Tunnels {
 
     /// Starts this end of a tunnel. It replaces an older one to the same member.
     fn begin(&self, peer: NodeId, number: Number, is_called: bool) {
-        let Some((core, opened)) = self.user.get().filter(|(core, _)| core.peers().contains(&peer)) else { return };
+        let user = self.user.lock().clone();
+        let Some((core, opened)) = user.filter(|(core, _)| core.peers().contains(&peer)) else { return };
         let ((ours, theirs), (parts, mut came)) = (tokio::io::duplex(PART_BYTES), mpsc::channel::<Bytes>(PARTS_MAX));
         self.open.lock().insert(peer, (number, parts));
         opened(theirs, is_called);

@@ -184,7 +184,7 @@ pub const METRICS: &[(Kind, &str, &str)] = &[
     (Counter, "nethical_sla_uncounted_total", "Answers that were counted for no tenant, for want of room"),
     (Counter, NAMES_DROPPED_TOTAL, "Names of agents that the directory did not take, for want of room in its queue"),
     (Counter, ACTOR_PANICS_TOTAL, "Panics of agents' actors; each has failed one action"),
-    (Counter, PANICS_TOTAL, "Panics of background tasks, which were started again"),
+    (Counter, PANICS_TOTAL, "Panics and other failures of background tasks, which were started again"),
     (Counter, "nethical_peer_messages_ignored_total", "Messages of other nodes that this one did not understand"),
     (Gauge, "nethical_log_live_segments", "Segments of the write-ahead log that are needed"),
     (Counter, "nethical_log_syncs_total", "Batches of the write-ahead log made durable, one sync each"),
