@@ -107,11 +107,12 @@ impl AgentState {
     }
 
     fn decide(&mut self, myself: ActorRef<Envelope>, envelope: Envelope) {
-        let (ask, evaluated) = envelope.open(|ask| self.evaluate(ask));
+        let (mut ask, evaluated) = envelope.open(|ask| self.evaluate(ask));
         let (command, counted, asked) = match evaluated {
             Ok(evaluated) => evaluated,
             Err(problem) => return ask.settle(Settled::Problem(problem)),
         };
+        ask.span.propose(&ask.action.request_id);
         let (lead, denials, is_named) = (self.lead.clone(), self.denials.clone(), self.is_named.clone());
         // The ask travels with the proposal. If its evaluation was stale, it returns to this actor.
         let done = move |fate: Fate| {
@@ -182,6 +183,7 @@ fn land(lead: &Lead, actor: ActorRef<Envelope>, mut ask: Ask, fate: Fate) {
             ask.stale += 1;
             sometimes!(true, "a stale evaluation was made again");
             metrics::counter!("nethical_stale_evaluations_total").increment(1);
+            ask.span.actor(&ask.action.request_id);
             Envelope::send(ask, &actor);
         }
         Ok(_) => {

@@ -21,6 +21,7 @@ pub mod records;
 pub mod reply;
 pub mod route;
 pub mod service;
+pub mod spans;
 pub mod start;
 pub mod upkeep;
 pub mod zone;

@@ -117,6 +117,16 @@ message! {
         pub deadline_ms: u64,
         /// Actions in order.
         pub actions: Vec<Action>,
+        /// The sender's span, if the request's trace is sampled.
+        pub trace: Option<TraceParentV1>,
+    }
+
+    /// The `traceparent` of a sampled trace (W3C Trace Context, section 3.2).
+    struct TraceParentV1 {
+        /// Id of the trace.
+        pub trace_id: [u8; 16],
+        /// Id of the parent span.
+        pub span_id: [u8; 8],
     }
 
     /// Answers to forwarded actions, in order.

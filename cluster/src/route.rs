@@ -12,6 +12,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
+use tracing::Instrument as _;
 
 use nethical_protocol::action::Action;
 use nethical_protocol::control::Placement;
@@ -25,6 +26,7 @@ use nethical_world::{Lane, WireError};
 use crate::groups::{Core, meta};
 use crate::message::{ForwardV1, ForwardedV1, KIND_FORWARD, Message};
 use crate::route::here::{Attempt, decide_here};
+use crate::spans;
 
 pub mod here;
 mod peek;
@@ -59,13 +61,14 @@ impl Decider {
     /// Decides a batch. The order is kept as described for this module.
     pub fn decide(&self, actions: Vec<Action>, deadline: Duration) -> BoxFuture<'static, Vec<ItemAnswer>> {
         let until = self.core.shared.world.clock.now() + deadline;
+        let span = spans::route();
         let ids: Vec<String> = actions.iter().map(|action| action.request_id.clone()).collect();
         let may_appear = |tenant: &str| self.core.shared.may_appear(tenant);
         let (parts, refused) = self.split(actions, may_appear);
         let started: Vec<_> = parts
             .into_iter()
             .map(|part| {
-                let first = self.attempt(part.group, part.actions.clone(), until);
+                let first = span.in_scope(|| self.attempt(part.group, part.actions.clone(), until));
                 (part, first)
             })
             .collect();
@@ -84,6 +87,7 @@ impl Decider {
             let filled = answers.into_iter().enumerate();
             filled.map(|(place, answer)| answer.unwrap_or_else(|| lost(&ids[place]))).collect()
         }
+        .instrument(span)
         .boxed()
     }
 
@@ -172,7 +176,8 @@ impl Decider {
         let epoch = self.core.founding().map_or(0, |founding| founding.zone.epoch);
         let ids: Vec<String> = actions.iter().map(|action| action.request_id.clone()).collect();
         observe_forwarded("forward.sent", group, to, &actions);
-        let message = ForwardV1 { group: group.0, epoch, deadline_ms: inner.as_millis() as u64, actions };
+        let (span, trace) = spans::forward(to, group);
+        let message = ForwardV1 { group: group.0, epoch, deadline_ms: inner.as_millis() as u64, actions, trace };
         let call = self.core.shared.world.wire.call(to, Lane::Decide, KIND_FORWARD, message.to_bytes(), left);
         let core = self.core.clone();
         async move {
@@ -202,6 +207,7 @@ impl Decider {
                 }
             }
         }
+        .instrument(span)
         .boxed()
     }
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use tracing::Instrument as _;
 
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};
@@ -25,6 +26,7 @@ use crate::groups::ask::Question;
 use crate::message::*;
 use crate::route::here::{Attempt, all, decide_here};
 use crate::route::{Decider, observe_forwarded};
+use crate::spans;
 
 /// Answers the question of a kind. `None` if there is none, or if the message is invalid.
 macro_rules! answered {
@@ -103,8 +105,9 @@ impl NodeService {
         let until = core.shared.world.clock.now() + Duration::from_millis(ask.deadline_ms);
         let replica = core.partition(group);
         observe_forwarded("forward.taken", group, from, &ask.actions);
+        let span = spans::forwarded(ask.trace);
         let attempt = match replica.as_ref().and_then(|replica| replica.lead()) {
-            Some(lead) => decide_here(core, lead, ask.actions, until),
+            Some(lead) => span.in_scope(|| decide_here(core, lead, ask.actions, until)),
             None if probe::planted("forward-loop") => Decider::new(core).attempt(group, ask.actions, until),
             None => {
                 let leader = replica.and_then(|replica| replica.group.leadership().borrow().leader);
@@ -118,7 +121,7 @@ impl NodeService {
         };
         let answer = attempt
             .map(|done| ForwardedV1 { leader: done.leader.map(|node| node.0), answers: done.answers }.to_bytes());
-        Some(answer.boxed())
+        Some(answer.instrument(span).boxed())
     }
 }
 

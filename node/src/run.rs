@@ -67,11 +67,9 @@ pub fn run_node(config: NodeConfig, again: &[OsString]) -> anyhow::Result<()> {
         LogFormat::Text => telemetry::LogFormat::Text,
         LogFormat::Json => telemetry::LogFormat::Json,
     };
-    telemetry::start_logging(format, &filter(&config.log_level))?;
+    let exporter = config.otlp_url.as_ref().map(|url| telemetry::traces::start(url, config.node.0));
+    telemetry::start_logging(format, &filter(&config.log_level), exporter.transpose().context("traces.otlp_url")?)?;
     telemetry::start_metrics()?;
-    if let Some(url) = &config.otlp_url {
-        telemetry::traces::start(url, config.node.0).context("traces.otlp_url")?;
-    }
     telemetry::process::watch_storage(config.data_dir.clone());
     // What a node writes is for its owner alone, whatever writes it.
     rustix::process::umask(Mode::RWXG | Mode::RWXO);

@@ -9,7 +9,9 @@ use std::sync::OnceLock;
 
 use anyhow::Context;
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
-use tracing_subscriber::EnvFilter;
+use tracing_subscriber::layer::SubscriberExt as _;
+use tracing_subscriber::util::SubscriberInitExt as _;
+use tracing_subscriber::{EnvFilter, Layer as _, Registry};
 
 pub mod metrics;
 pub mod process;
@@ -29,15 +31,18 @@ pub enum LogFormat {
 }
 
 /// Starts logging to standard error, in colour if that is a terminal. `filter` has the syntax of
-/// `tracing-subscriber`: `info,nethical_cluster=debug`.
-pub fn start_logging(format: LogFormat, filter: &str) -> anyhow::Result<()> {
+/// `tracing-subscriber`: `info,nethical_cluster=debug`. It does not apply to `exporter`, the layer
+/// of [`traces::start`].
+pub fn start_logging(format: LogFormat, filter: &str, exporter: Option<traces::BoxedLayer>) -> anyhow::Result<()> {
     let filter = EnvFilter::try_new(filter).with_context(|| format!("log filter {filter:?}"))?;
     let has_colours = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|set| set.is_empty());
-    let lines = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).with_ansi(has_colours);
-    let started = match format {
-        LogFormat::Text => lines.try_init(),
-        LogFormat::Json => lines.json().flatten_event(true).try_init(),
-    };
+    let lines = tracing_subscriber::fmt::layer::<Registry>().with_writer(std::io::stderr).with_ansi(has_colours);
+    let mut layers = vec![match format {
+        LogFormat::Text => lines.with_filter(filter).boxed(),
+        LogFormat::Json => lines.json().flatten_event(true).with_filter(filter).boxed(),
+    }];
+    layers.extend(exporter);
+    let started = tracing_subscriber::registry().with(layers).try_init();
     started.map_err(|error| anyhow::anyhow!("logging could not start: {error}"))
 }
 

@@ -12,6 +12,7 @@ use nethical_protocol::error::{Code, Problem};
 
 use crate::actor::waiting::{OfAgent, Place};
 use crate::apply::AppliedEntry;
+use crate::spans::StageSpan;
 use crate::zone::view::Tenant;
 
 /// Result of an ask.
@@ -43,12 +44,14 @@ pub struct Ask {
     pub reply: oneshot::Sender<Settled>,
     /// Its places among the waiting actions of its tenant and of its agent.
     pub places: (Place, OfAgent),
+    /// Span of its current stage.
+    pub span: StageSpan,
 }
 
 impl Ask {
     /// Leaves the ask's places and answers the caller.
     pub fn settle(self, settled: Settled) {
-        drop(self.places);
+        drop((self.places, self.span));
         let _ = self.reply.send(settled);
     }
 

@@ -116,11 +116,9 @@ mod tests {
         let tenant = Tenant { spec: TenantSpec::named("t"), keys: TenantKeys::new(&[7; 32]), id: KeyedId([1; 16]) };
         let places = (Waiting::default().enter(tenant.id).expect("capacity"), pending.enter().expect("capacity"));
         let (action, tenant) = (Action { name: name.into(), ..Action::default() }, Arc::new(tenant));
-        let (reply, answer) = oneshot::channel();
-        Envelope::send(
-            Ask { action, tenant, deadline: Duration::MAX, has_asked: false, stale: 0, reply, places },
-            actor,
-        );
+        let ((reply, answer), span) = (oneshot::channel(), Default::default());
+        let ask = Ask { action, tenant, deadline: Duration::MAX, has_asked: false, stale: 0, reply, places, span };
+        Envelope::send(ask, actor);
         answer
     }
 

@@ -32,6 +32,7 @@ use crate::apply::PartitionMachine;
 use crate::node::Shared;
 use crate::node::log_time::Stamp;
 use crate::propose::Proposer;
+use crate::spans::StageSpan;
 use crate::zone::view::Tenant;
 
 /// One term of leadership.
@@ -186,7 +187,8 @@ impl Lead {
         active.used = now;
         let places = (self.waiting.enter(tenant.id)?, active.pending.enter()?);
         let (reply, answer) = oneshot::channel();
-        let ask = Ask { action, tenant, deadline, has_asked, stale: 0, reply, places };
+        let span = StageSpan::begin(&action.request_id);
+        let ask = Ask { action, tenant, deadline, has_asked, stale: 0, reply, places, span };
         Envelope::send(ask, &active.actor);
         Ok(answer)
     }

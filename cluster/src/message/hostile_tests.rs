@@ -40,11 +40,12 @@ fn action() -> Action {
 fn samples() -> Vec<Vec<u8>> {
     let actions = vec![action(), action()];
     let answers = vec![ItemAnswer { request_id: "r".into(), result: Err(Problem::new(Code::NotLeader, "no")) }];
+    let trace = Some(TraceParentV1 { trace_id: [1; 16], span_id: [2; 8] });
     let tenant = EventV1::Tenant { spec: TenantSpec::named("t"), wrapped_key: vec![1; 60] };
     let events = vec![RevisedEventV1 { revision: ControlRevision(1), by: "a1".into(), event: tenant }];
     let hold = ChangeRulesV1::PlaceHold(HoldSpec::new(HoldScope::Tenant { tenant: "t".into() }));
     let own = [
-        ForwardV1 { group: 2, epoch: 1, deadline_ms: 9, actions: actions.clone() }.to_bytes(),
+        ForwardV1 { group: 2, epoch: 1, deadline_ms: 9, actions: actions.clone(), trace }.to_bytes(),
         ForwardedV1 { leader: Some(1), answers }.to_bytes(),
         FetchV1 { node: 1, after: 2, applied: vec![(2, 3), (4, 5)] }.to_bytes(),
         FetchedV1::Events { events, latest: 1 }.to_bytes(),

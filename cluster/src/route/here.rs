@@ -28,6 +28,7 @@ use crate::groups::Core;
 use crate::orders::lease;
 use crate::records::{publish, sign};
 use crate::reply::{Wish, Words, decision_of};
+use crate::spans;
 use crate::zone::view::Tenant;
 
 /// Maximum number of rounds in which larger shares are requested for one action. Each round
@@ -113,7 +114,10 @@ async fn answer(core: &Arc<Core>, lead: &Arc<Lead>, asked: Asked, pending: Pendi
     let result = match see_through(core, lead, pending, until).await {
         Err(problem) => Err(problem),
         Ok(settled) => match settled {
-            Some(Ok(Settled::Applied(entry, at))) => applied(core, lead, &asked, (&entry, at), until).await,
+            Some(Ok(Settled::Applied(entry, at))) => {
+                let _span = spans::reply(&asked.request_id);
+                applied(core, lead, &asked, (&entry, at), until).await
+            }
             Some(Ok(Settled::Problem(problem))) => Err(problem),
             Some(Ok(Settled::Short(_))) => {
                 let detail = "a shared limit is almost used up, and other actions took what was left; try again";

@@ -1,9 +1,13 @@
 //! Traces for a collector of OpenTelemetry, by its protocol: OTLP over HTTP.
 //!
-//! Each decision about a tool is an `execute_tool` span with the decision's id, below the caller's
-//! own span, which W3C's `traceparent` names. It has no arguments, and no names of tenants and
-//! agents. The exporter has a thread and a bounded queue of its own: if the collector is slow or
-//! dead, spans are dropped, and no decision waits.
+//! The spans are those of `tracing`, exported through tracing-opentelemetry. A request for
+//! decisions is a `decide` span, below the caller's own span, which W3C's `traceparent` names.
+//! Below it are an `execute_tool` span for each decision, and the stages of
+//! [`nethical_cluster::spans`]. No span has arguments, or names of tenants and agents, and log
+//! events are not exported.
+//!
+//! The exporter has a thread and a bounded queue of its own: if the collector is slow or dead,
+//! spans are dropped, and no decision waits.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,20 +15,23 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use opentelemetry::propagation::TextMapPropagator as _;
-use opentelemetry::trace::{
-    Span as _, SpanContext, SpanKind, Status, TraceContextExt as _, Tracer as _, TracerProvider as _,
-};
+use opentelemetry::trace::{SpanContext, TraceContextExt as _, TracerProvider as _};
 use opentelemetry::{Context, KeyValue};
 use opentelemetry_http::{Bytes, HeaderExtractor, HttpClient, HttpError, Request, Response};
 use opentelemetry_otlp::{SpanExporter, WithExportConfig as _, WithHttpConfig as _};
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::propagation::TraceContextPropagator;
-use opentelemetry_sdk::trace::{SdkTracer, SdkTracerProvider, Span};
+use opentelemetry_sdk::trace::SdkTracerProvider;
 use reqwest::header::HeaderMap;
 use tokio::runtime::Runtime;
+use tracing::field::Empty;
+use tracing::{Level, Span, debug_span};
+use tracing_subscriber::filter::filter_fn;
+use tracing_subscriber::{Layer, Registry};
 
 use nethical_cli::connect::certificates::of_machine;
 use nethical_client::tls::trusting;
+use nethical_cluster::spans::{self, TARGET};
 use nethical_protocol::action::{Action, ActionKind};
 use nethical_protocol::decision::ItemAnswer;
 
@@ -35,23 +42,26 @@ const LAST_WAIT: Duration = Duration::from_secs(1);
 
 static TRACES: OnceLock<Traces> = OnceLock::new();
 
+/// A layer of the process's subscriber.
+pub type BoxedLayer = Box<dyn Layer<Registry> + Send + Sync>;
+
 /// A way to one collector.
 #[derive(Debug)]
 pub struct Traces {
     provider: SdkTracerProvider,
-    tracer: SdkTracer,
 }
 
-/// Spans of actions that are being decided.
-#[derive(Debug, Default)]
-pub struct Spans(Vec<Span>);
+/// The spans of a request and of its actions. All are disabled unless the request is sampled.
+#[derive(Debug)]
+pub struct Spans {
+    request: Span,
+    actions: Vec<Span>,
+}
 
-/// Sends traces to a collector from now on. Further calls have no effect.
-pub fn start(url: &str, node: u64) -> anyhow::Result<()> {
-    if TRACES.get().is_none() {
-        let _ = TRACES.set(Traces::to(url, node)?);
-    }
-    Ok(())
+/// Starts the exporter, and returns the layer that feeds it. A process has one exporter.
+pub fn start(url: &str, node: u64) -> anyhow::Result<BoxedLayer> {
+    let traces = Traces::to(url, node)?;
+    Ok(TRACES.get_or_init(|| traces).layer())
 }
 
 /// Sends the last spans, if the collector takes them at once.
@@ -66,9 +76,9 @@ pub fn parent_in(headers: &HeaderMap) -> Option<SpanContext> {
     TRACES.get().and_then(|_| read_parent(headers))
 }
 
-/// Begins the spans of actions; none without a collector.
+/// Begins the spans of a request for decisions; none without a collector.
 pub fn begin(parent: Option<&SpanContext>, actions: &[Action]) -> Spans {
-    TRACES.get().map(|traces| traces.begin(parent, actions)).unwrap_or_default()
+    if TRACES.get().is_some() { Spans::begin(parent, actions) } else { Spans::none() }
 }
 
 fn read_parent(headers: &HeaderMap) -> Option<SpanContext> {
@@ -84,49 +94,90 @@ impl Traces {
         let instance = KeyValue::new("service.instance.id", node.to_string());
         let resource = Resource::builder().with_service_name("nethical").with_attribute(instance).build();
         let provider = SdkTracerProvider::builder().with_batch_exporter(exporter).with_resource(resource).build();
-        Ok(Self { tracer: provider.tracer("nethical"), provider })
+        Ok(Self { provider })
     }
 
-    fn begin(&self, parent: Option<&SpanContext>, actions: &[Action]) -> Spans {
-        let context = Context::new();
-        let context = parent.map_or(context.clone(), |parent| context.with_remote_span_context(parent.clone()));
-        Spans(actions.iter().map(|action| self.span(action, &context)).collect())
-    }
-
-    /// Begins a span, named as the conventions for generative AI want it.
-    fn span(&self, action: &Action, context: &Context) -> Span {
-        let (operation, name) = match action.kind {
-            ActionKind::ModelCall => ("chat", "gen_ai.request.model"),
-            ActionKind::Delegation => ("invoke_agent", "gen_ai.tool.name"),
-            _ => ("execute_tool", "gen_ai.tool.name"),
-        };
-        let attributes = [
-            KeyValue::new("gen_ai.operation.name", operation),
-            KeyValue::new(name, action.name.clone()),
-            KeyValue::new("gen_ai.tool.call.id", action.request_id.clone()),
-        ];
-        let span = self.tracer.span_builder(format!("{operation} {}", action.name)).with_kind(SpanKind::Internal);
-        span.with_attributes(attributes).start_with_context(&self.tracer, context)
+    /// Returns the layer that exports the spans of decisions, whatever the log's level is.
+    fn layer(&self) -> BoxedLayer {
+        let wanted = filter_fn(|metadata| metadata.is_span() && metadata.target() == TARGET);
+        tracing_opentelemetry::layer::<Registry>()
+            .with_tracer(self.provider.tracer("nethical"))
+            .with_context_activation(false)
+            .with_tracked_inactivity(false)
+            .with_location(false)
+            .with_threads(false)
+            .with_target(false)
+            .with_filter(wanted.with_max_level_hint(Level::DEBUG))
+            .boxed()
     }
 }
 
 impl Spans {
+    fn none() -> Self {
+        Self { request: Span::none(), actions: Vec::new() }
+    }
+
+    fn begin(parent: Option<&SpanContext>, actions: &[Action]) -> Self {
+        if parent.is_some_and(|parent| !parent.is_sampled()) {
+            return Self::none();
+        }
+        let request = debug_span!(target: TARGET, parent: None, "decide", otel.kind = "server");
+        let request = spans::root(request, parent.cloned());
+        if request.is_disabled() {
+            return Self::none();
+        }
+        let actions = actions.iter().map(|action| action_span(&request, action)).collect();
+        Self { request, actions }
+    }
+
+    /// Returns the span of the request. The future that decides must be instrumented with it.
+    pub fn request(&self) -> Span {
+        self.request.clone()
+    }
+
     /// Ends the spans with the answers to their actions, in the same order.
     pub fn end(self, answers: &[ItemAnswer]) {
-        for (mut span, answer) in self.0.into_iter().zip(answers) {
+        for (span, answer) in self.actions.into_iter().zip(answers) {
             match &answer.result {
                 Ok(decision) => {
-                    span.set_attribute(KeyValue::new("nethical.decision.id", decision.decision_id.to_string()));
-                    span.set_attribute(KeyValue::new("nethical.decision.verdict", decision.verdict.as_str()));
+                    span.record("nethical.decision.id", decision.decision_id.to_string().as_str());
+                    span.record("nethical.decision.verdict", decision.verdict.as_str());
                 }
                 Err(problem) => {
-                    span.set_attribute(KeyValue::new("error.type", problem.code.as_str()));
-                    span.set_status(Status::error("not decided"));
+                    span.record("error.type", problem.code.as_str());
+                    span.record("otel.status_description", "not decided");
                 }
             }
-            span.end();
         }
+        // An exported span ends when it was last left, and this one must outlast its children.
+        drop(self.request.enter());
     }
+}
+
+/// Begins the span of an action, named as the conventions for generative AI want it.
+fn action_span(request: &Span, action: &Action) -> Span {
+    let (operation, attribute) = match action.kind {
+        ActionKind::ModelCall => ("chat", "gen_ai.request.model"),
+        ActionKind::Delegation => ("invoke_agent", "gen_ai.tool.name"),
+        _ => ("execute_tool", "gen_ai.tool.name"),
+    };
+    let name = format!("{operation} {}", action.name);
+    let span = debug_span!(
+        target: TARGET,
+        parent: request,
+        "action",
+        otel.name = name.as_str(),
+        otel.status_description = Empty,
+        gen_ai.operation.name = operation,
+        gen_ai.request.model = Empty,
+        gen_ai.tool.name = Empty,
+        gen_ai.tool.call.id = action.request_id.as_str(),
+        nethical.decision.id = Empty,
+        nethical.decision.verdict = Empty,
+        "error.type" = Empty
+    );
+    span.record(attribute, action.name.as_str());
+    span
 }
 
 /// Sends requests to the collector, from the exporter's thread.

@@ -21,5 +21,6 @@ mod retention;
 mod sla;
 mod tail;
 mod text;
+mod traces;
 mod usage;
 mod witness;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all, ready};
+use tracing::Instrument as _;
 
 use nethical_cluster::api::*;
 use nethical_protocol::action::Action;
@@ -108,7 +109,8 @@ impl Decide for Scoped {
         async move {
             let (own, places) = self.sorted(actions);
             let spans = traces::begin(self.place.span.as_ref(), &own);
-            let answers = self.in_turn((own, deadline), |part, left| self.inner.decide(part, left)).await;
+            let deciding = self.in_turn((own, deadline), |part, left| self.inner.decide(part, left));
+            let answers = deciding.instrument(spans.request()).await;
             spans.end(&answers);
             merged(places, answers, |request_id, problem| ItemAnswer { request_id, result: Err(problem) })
         }

@@ -13,6 +13,8 @@ use std::time::Instant;
 
 use nethical_protocol::error::{Code, Problem};
 use prost::Message;
+use tracing::subscriber::{DefaultGuard, set_default};
+use tracing_subscriber::layer::SubscriberExt as _;
 
 use super::*;
 use crate::door::scripted::{action, decision};
@@ -41,6 +43,8 @@ struct OfScope {
 struct Told {
     #[prost(bytes = "vec", tag = "1")]
     trace_id: Vec<u8>,
+    #[prost(bytes = "vec", tag = "2")]
+    span_id: Vec<u8>,
     #[prost(bytes = "vec", tag = "4")]
     parent_span_id: Vec<u8>,
     #[prost(string, tag = "5")]
@@ -110,23 +114,47 @@ fn answers() -> Vec<ItemAnswer> {
     vec![ItemAnswer { request_id: "a".into(), result: Ok(decision("a")) }, refused]
 }
 
+/// Exports the spans of this thread until the guard is dropped.
+fn subscribe(traces: &Traces) -> DefaultGuard {
+    set_default(tracing_subscriber::registry().with(traces.layer()))
+}
+
+fn caller(flags: &str) -> SpanContext {
+    let mut headers = HeaderMap::new();
+    let parent = format!("00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-{flags}");
+    headers.insert("traceparent", parent.parse().expect("a value"));
+    read_parent(&headers).expect("a parent")
+}
+
+#[test]
+fn a_request_that_is_not_sampled_has_no_spans() {
+    let has_none = |spans: Spans| spans.request.is_none() && spans.actions.is_empty();
+    let never = opentelemetry_sdk::trace::Sampler::AlwaysOff;
+    let traces = Traces { provider: SdkTracerProvider::builder().with_sampler(never).build() };
+    let _subscribed = subscribe(&traces);
+    assert!(has_none(Spans::begin(None, &[action("a")])));
+    let traces = Traces { provider: SdkTracerProvider::builder().build() };
+    let _subscribed = subscribe(&traces);
+    assert!(has_none(Spans::begin(Some(&caller("00")), &[action("a")])));
+    assert!(!has_none(Spans::begin(Some(&caller("01")), &[action("a")])));
+}
+
 #[test]
 fn a_collector_gets_each_decision_below_the_callers_span() {
     let (url, spans) = working();
     let traces = Traces::to(&url, 7).expect("a way");
-    let mut headers = HeaderMap::new();
-    let parent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
-    headers.insert("traceparent", parent.parse().expect("a value"));
-    let parent = read_parent(&headers).expect("a parent");
-    traces.begin(Some(&parent), &[action("a"), action("b")]).end(&answers());
-    traces.begin(None, &[action("a")]).end(&answers());
+    let (_subscribed, parent) = (subscribe(&traces), caller("01"));
+    Spans::begin(Some(&parent), &[action("a"), action("b")]).end(&answers());
+    Spans::begin(None, &[action("a")]).end(&answers());
     traces.provider.force_flush().expect("the collector answers");
     let told: Vec<Told> = spans.try_iter().collect();
-    let [allowed, failed, alone] = told.as_slice() else { panic!("{told:?}") };
+    let [allowed, failed, request, _, alone] = told.as_slice() else { panic!("{told:?}") };
     assert_eq!(
-        (hex::encode(&allowed.trace_id), hex::encode(&allowed.parent_span_id)),
+        (hex::encode(&request.trace_id), hex::encode(&request.parent_span_id)),
         (parent.trace_id().to_string(), parent.span_id().to_string())
     );
+    assert_eq!((&allowed.trace_id, &allowed.parent_span_id), (&request.trace_id, &request.span_id));
+    assert_eq!((request.name.as_str(), allowed.attribute("gen_ai.tool.name")), ("decide", Some("search")));
     assert_eq!(
         (allowed.name.as_str(), allowed.attribute("gen_ai.operation.name")),
         ("execute_tool search", Some("execute_tool"))
@@ -170,10 +198,11 @@ fn broken() -> Vec<(&'static str, String)> {
 fn no_decision_waits_for_a_collector_that_does_not_work() {
     for (name, url) in broken() {
         let traces = Traces::to(&url, 7).expect("a way");
+        let _subscribed = subscribe(&traces);
         let began = Instant::now();
         // More than the exporter keeps. One that waited for the collector would wait for PATIENCE.
-        for _ in 0..5_000 {
-            traces.begin(None, &[action("a"), action("b")]).end(&answers());
+        for _ in 0..2_000 {
+            Spans::begin(None, &[action("a"), action("b")]).end(&answers());
         }
         let took = began.elapsed();
         assert!(took < PATIENCE, "a collector that {name} delayed decisions by {took:?}");

@@ -1,0 +1,103 @@
+//! Tests that a collector of OpenTelemetry gets the whole path of a decision, across two nodes.
+
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::sync::mpsc::{Receiver, channel};
+use std::time::{Duration, Instant};
+
+use prost::Message;
+
+use nethical_tests::cluster::{Cluster, pause};
+
+/// `ExportTraceServiceRequest` of OTLP and its parts, as far as this test reads them.
+#[derive(Clone, PartialEq, Message)]
+struct Export {
+    #[prost(message, repeated, tag = "1")]
+    resources: Vec<ResourceSpans>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct ResourceSpans {
+    #[prost(message, repeated, tag = "2")]
+    scopes: Vec<ScopeSpans>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct ScopeSpans {
+    #[prost(message, repeated, tag = "2")]
+    spans: Vec<Span>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct Span {
+    #[prost(bytes = "vec", tag = "1")]
+    trace_id: Vec<u8>,
+    #[prost(bytes = "vec", tag = "2")]
+    id: Vec<u8>,
+    #[prost(bytes = "vec", tag = "4")]
+    parent_id: Vec<u8>,
+    #[prost(string, tag = "5")]
+    name: String,
+}
+
+/// Answers one request of an exporter. `None` if it broke off.
+fn receive(mut stream: TcpStream) -> Option<Export> {
+    let mut reader = BufReader::new(&stream);
+    let head: Vec<String> = (&mut reader).lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
+    let length = head.iter().find_map(|line| line.strip_prefix("content-length: ")?.parse::<usize>().ok())?;
+    let mut body = vec![0; length];
+    reader.read_exact(&mut body).ok()?;
+    stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\nconnection: close\r\n\r\n").ok()?;
+    Export::decode(body.as_slice()).ok()
+}
+
+/// Starts a collector. Returns its URL, and the spans that it gets.
+fn collector() -> (String, Receiver<Span>) {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let url = format!("http://{}/v1/traces", listener.local_addr().expect("it is bound"));
+    let (sender, spans) = channel();
+    std::thread::spawn(move || {
+        let resources = listener.incoming().flatten().filter_map(receive).flat_map(|export| export.resources);
+        for span in resources.flat_map(|resource| resource.scopes).flat_map(|scope| scope.spans) {
+            let _ = sender.send(span);
+        }
+    });
+    (url, spans)
+}
+
+/// Returns the names from the root of a span's trace down to the span.
+fn path(spans: &[Span], span: &Span) -> String {
+    match spans.iter().find(|other| other.trace_id == span.trace_id && other.id == span.parent_id) {
+        Some(parent) => format!("{}/{}", path(spans, parent), span.name),
+        None => span.name.clone(),
+    }
+}
+
+#[test]
+fn a_trace_follows_a_decision_from_the_listener_to_the_leader_and_back() {
+    let (url, arriving) = collector();
+    let mut cluster = Cluster::start().expect("a cluster");
+    for node in 1..=3 {
+        let file = cluster.dir(node).join("config.toml");
+        let settings = std::fs::read_to_string(&file).expect("its settings");
+        std::fs::write(&file, format!("{settings}\n[traces]\notlp_url = \"{url}\"\n")).expect("they are written");
+        cluster.kill(node).expect("it runs");
+        cluster.restart(node).expect("it starts");
+    }
+    let mut missing = vec!["decide/execute_tool search".to_owned()];
+    for leader in ["decide/route", "decide/route/forward/forwarded"] {
+        missing.extend(["actor", "propose", "reply"].map(|stage| format!("{leader}/{stage}")));
+    }
+    let action = br#"{"tenant":"shop","agent_id":"clerk","kind":"tool_call","name":"search"}"#;
+    let (begun, mut spans) = (Instant::now(), Vec::new());
+    while !missing.is_empty() {
+        assert!(begun.elapsed() < Duration::from_secs(60), "the collector lacks {missing:?}");
+        // One of the nodes leads the agent's partition, and the others forward to it.
+        for node in 1..=3 {
+            cluster.post(node, "/v1/decisions", action).expect("an answer");
+        }
+        pause(Duration::from_millis(500));
+        spans.extend(arriving.try_iter());
+        missing.retain(|wanted| spans.iter().all(|span| path(&spans, span) != *wanted));
+    }
+}
