@@ -64,12 +64,10 @@ pub const LATENCY_SECONDS: &str = "nethical_latency_seconds";
 pub const ERRORS_TOTAL: &str = "nethical_errors_total";
 /// CPU usage of the process since the last scrape; 100 is one core.
 pub const CPU_USAGE_PERCENT: &str = "nethical_cpu_usage_percent";
-/// Resident memory of the process.
-pub const RESIDENT_BYTES: &str = "nethical_resident_memory_bytes";
 
 /// Metrics that `/metrics` always lists.
 #[cfg(test)]
-pub const PROMISED: [&str; 38] = [
+pub const PROMISED: [&str; 40] = [
     FREE_BYTES,
     SHORT,
     BANNED,
@@ -81,7 +79,9 @@ pub const PROMISED: [&str; 38] = [
     LATENCY_SECONDS,
     ERRORS_TOTAL,
     CPU_USAGE_PERCENT,
-    RESIDENT_BYTES,
+    "process_cpu_seconds_total",
+    "process_resident_memory_bytes",
+    "process_open_fds",
     OVERSHOOT_TOTAL,
     SCORES_TOTAL,
     DAMAGED_LEAVES,
@@ -138,7 +138,6 @@ pub const METRICS: &[(Kind, &str, &str)] = &[
     (Histogram, LATENCY_SECONDS, "From a request's decoding to its answer, by door"),
     (Counter, ERRORS_TOTAL, "Problems answered, by code"),
     (Gauge, CPU_USAGE_PERCENT, "CPU used by the process since the last scrape; 100 is one core"),
-    (Gauge, RESIDENT_BYTES, "Resident memory of the process"),
     (Gauge, WITHOUT_LEADER, "Groups with a replica on this node that have no leader: their agents wait"),
     (Gauge, UNDER_REPLICATED, "Groups led by this node with too few copies on nodes that can be reached"),
     (Gauge, REPLICAS_BEHIND, "Entries that the slowest replica has lacked for seconds, of groups led by this node"),
@@ -264,7 +263,6 @@ pub fn touch() {
     gauge!(ACTIVE_AGENTS).increment(0.0);
     gauge!(STORAGE_BYTES).increment(0.0);
     gauge!(CPU_USAGE_PERCENT).increment(0.0);
-    gauge!(RESIDENT_BYTES).increment(0.0);
     for name in [WITHOUT_LEADER, UNDER_REPLICATED, REPLICAS_BEHIND, MOVES_OPEN, CONTROL_SILENT_SECONDS] {
         gauge!(name).increment(0.0);
     }
@@ -314,6 +312,7 @@ pub fn describe() {
         for (name, meaning) in WireCounts::METRICS {
             describe_counter!(*name, meaning.trim());
         }
+        metrics_process::Collector::default().describe();
         touch();
     });
 }
