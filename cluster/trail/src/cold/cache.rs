@@ -8,11 +8,13 @@
 //! Writing does not wait for a sync; files are synced at the next round, when most are already on
 //! disk.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::io;
+use std::num::NonZeroUsize;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use lru::LruCache;
 use parking_lot::Mutex;
 
 use nethical_protocol::sometimes;
@@ -29,7 +31,7 @@ pub const BYTES: &str = "nethical_audit_promoted_bytes";
 /// Folder of the cache.
 const DIR: &str = "promoted";
 /// Maximum number of remembered fetches.
-const ASKED_MAX: usize = 4_096;
+const ASKED_MAX: NonZeroUsize = NonZeroUsize::new(4_096).expect("not zero");
 
 /// An object and the number of its part.
 pub type PartKey = ([u8; 32], usize);
@@ -52,16 +54,14 @@ pub struct Promoted {
     writing: tokio::sync::Mutex<()>,
 }
 
-#[derive(Default)]
 struct Inner {
-    /// Size of each part in bytes, and its last use.
-    kept: BTreeMap<PartKey, (u64, u64)>,
+    /// Size of each part in bytes. Bounded by `bytes`, not by the number of parts.
+    kept: LruCache<PartKey, u64>,
     bytes: u64,
-    uses: u64,
     /// Parts that are not synced yet.
     fresh: BTreeSet<PartKey>,
-    /// Parts fetched from the store but not kept, newest first.
-    asked: VecDeque<PartKey>,
+    /// Parts fetched from the store but not kept.
+    asked: LruCache<PartKey, ()>,
 }
 
 impl Promoted {
@@ -72,7 +72,9 @@ impl Promoted {
     /// Fails if the folder cannot be created.
     pub async fn open(disk: Arc<dyn Disk>, bytes_max: u64) -> io::Result<Self> {
         disk.create_dir(DIR).await?;
-        let promoted = Self { disk, bytes_max, inner: Mutex::default(), writing: tokio::sync::Mutex::default() };
+        let (kept, asked) = (LruCache::unbounded(), LruCache::new(ASKED_MAX));
+        let inner = Mutex::new(Inner { kept, bytes: 0, fresh: BTreeSet::new(), asked });
+        let promoted = Self { disk, bytes_max, inner, writing: tokio::sync::Mutex::default() };
         for name in promoted.disk.list(DIR).await? {
             if let Err(error) = promoted.take_in(&name).await {
                 tracing::warn!(name, %error, "a part of a cold file that was kept here is passed over");
@@ -98,7 +100,7 @@ impl Promoted {
 
     /// Reads a stored part. It may be damaged.
     pub async fn get(&self, key: PartKey) -> Option<Fetched> {
-        if !self.inner.lock().touch(key) {
+        if !self.inner.lock().kept.promote(&key) {
             return None;
         }
         let read = nethical_world::read_all(&*self.disk, &path_of(key)).await;
@@ -117,7 +119,7 @@ impl Promoted {
             return;
         }
         let _alone = self.writing.lock().await;
-        if self.inner.lock().kept.contains_key(&key) {
+        if self.inner.lock().kept.contains(&key) {
             return;
         }
         match self.write(key, bytes).await {
@@ -152,7 +154,7 @@ impl Promoted {
     pub async fn tend(&self, objects: &BTreeSet<[u8; 32]>) {
         let _alone = self.writing.lock().await;
         let gone: Vec<PartKey> =
-            self.inner.lock().kept.keys().filter(|(object, _)| !objects.contains(object)).copied().collect();
+            self.inner.lock().kept.iter().map(|(key, _)| *key).filter(|key| !objects.contains(&key.0)).collect();
         for key in gone {
             self.remove(key).await;
         }
@@ -192,37 +194,27 @@ impl Promoted {
 impl Inner {
     fn note(&mut self, key: PartKey, bytes: u64) {
         self.drop_out(key);
-        self.uses += 1;
         self.bytes += bytes;
-        self.kept.insert(key, (bytes, self.uses));
-    }
-
-    fn touch(&mut self, key: PartKey) -> bool {
-        self.uses += 1;
-        let uses = self.uses;
-        self.kept.get_mut(&key).map(|(_, used)| *used = uses).is_some()
+        self.kept.put(key, bytes);
     }
 
     fn drop_out(&mut self, key: PartKey) {
         self.fresh.remove(&key);
-        self.bytes -= self.kept.remove(&key).map_or(0, |(bytes, _)| bytes);
+        self.bytes -= self.kept.pop(&key).unwrap_or(0);
     }
 
     /// Least recently used part, if the cache is too large.
     fn beyond(&self, bytes_max: u64) -> Option<PartKey> {
-        let oldest = || self.kept.iter().min_by_key(|(_, (_, used))| *used).map(|(key, _)| *key);
-        if self.bytes > bytes_max { oldest() } else { None }
+        self.kept.peek_lru().map(|(key, _)| *key).filter(|_| self.bytes > bytes_max)
     }
 
     /// True if the part was fetched before. Otherwise remembers this fetch.
     fn is_again(&mut self, key: PartKey) -> bool {
-        if let Some(at) = self.asked.iter().position(|asked| *asked == key) {
-            self.asked.remove(at);
-            return true;
+        let is_again = self.asked.pop(&key).is_some();
+        if !is_again {
+            self.asked.put(key, ());
         }
-        self.asked.push_front(key);
-        self.asked.truncate(ASKED_MAX);
-        false
+        is_again
     }
 }
 

@@ -3,9 +3,9 @@
 //!
 //! The least recently used parts are removed first. Everything here is also on disk.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use lru::LruCache;
 use parking_lot::Mutex;
 
 use nethical_audit::segment::search::{Part, Postings, Zone};
@@ -30,16 +30,12 @@ const ENTRY_BYTES: usize = 160;
 /// Cached parts of search indexes.
 pub struct IndexCache {
     bytes_max: usize,
-    inner: Mutex<Held>,
+    inner: Mutex<Entries>,
 }
 
-#[derive(Default)]
-struct Held {
-    /// Parts with their last use.
-    parts: BTreeMap<PartKey, (u64, Loaded)>,
-    /// Parts by last use.
-    uses: BTreeMap<u64, PartKey>,
-    clock: u64,
+struct Entries {
+    /// Bounded by `bytes`, not by the number of parts.
+    parts: LruCache<PartKey, Loaded>,
     bytes: usize,
 }
 
@@ -56,7 +52,7 @@ impl Loaded {
 impl IndexCache {
     /// Creates an empty cache with this limit.
     pub fn new(bytes_max: usize) -> Self {
-        Self { bytes_max, inner: Mutex::default() }
+        Self { bytes_max, inner: Mutex::new(Entries { parts: LruCache::unbounded(), bytes: 0 }) }
     }
 
     /// Approximate bytes in use.
@@ -65,41 +61,22 @@ impl IndexCache {
     }
 
     pub(super) fn get(&self, key: PartKey) -> Option<Loaded> {
-        self.inner.lock().touch(key)
+        self.inner.lock().parts.get(&key).cloned()
     }
 
     pub(super) fn put(&self, key: PartKey, loaded: Loaded) {
         if loaded.bytes() > self.bytes_max {
             return;
         }
-        let mut held = self.inner.lock();
-        held.remove(&key);
-        held.bytes += loaded.bytes();
-        held.clock += 1;
-        let now = held.clock;
-        held.uses.insert(now, key);
-        held.parts.insert(key, (now, loaded));
-        while held.bytes > self.bytes_max {
-            let Some(oldest) = held.uses.first_key_value().map(|(_, key)| *key) else { return };
-            held.remove(&oldest);
+        let mut entries = self.inner.lock();
+        entries.bytes += loaded.bytes();
+        if let Some(replaced) = entries.parts.put(key, loaded) {
+            entries.bytes -= replaced.bytes();
         }
-    }
-}
-
-impl Held {
-    fn touch(&mut self, key: PartKey) -> Option<Loaded> {
-        let (used, loaded) = self.parts.get_mut(&key)?;
-        self.clock += 1;
-        self.uses.remove(used);
-        self.uses.insert(self.clock, key);
-        *used = self.clock;
-        Some(loaded.clone())
-    }
-
-    fn remove(&mut self, key: &PartKey) {
-        if let Some((used, loaded)) = self.parts.remove(key) {
-            self.uses.remove(&used);
-            self.bytes -= loaded.bytes();
+        while entries.bytes > self.bytes_max
+            && let Some((_, evicted)) = entries.parts.pop_lru()
+        {
+            entries.bytes -= evicted.bytes();
         }
     }
 }
