@@ -4,22 +4,25 @@
 //! so that none is missing and none is printed twice. It does not repeat a request that a node
 //! refuses permanently.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use anyhow::Context;
 use clap::Args;
+use futures::StreamExt as _;
 use reqwest::Method;
+use sse_stream::Sse;
 
 use super::EndpointArgs;
 use super::query::FilterArgs;
 use crate::connect::http::{self, Admin, Stream, Unopened};
-use crate::output::{self, Format};
+use crate::output::{self, Exit, Format, stop};
 
 mod line;
 mod sse;
 
 use line::Printer;
-use sse::{Message, Parser};
+use sse::ReadError;
 
 /// The text below `nethical audit tail --help`.
 pub const EXAMPLES: &str = "Starts now. --from starts earlier, --cursor where another tail ended. Ctrl-C ends it and prints \
@@ -114,29 +117,33 @@ impl Tail {
         .await
     }
 
-    async fn read(&mut self, mut stream: Stream) -> anyhow::Result<Ended> {
-        let mut parser = Parser::default();
+    async fn read(&mut self, stream: Stream) -> anyhow::Result<Ended> {
+        let body = futures::stream::try_unfold(stream, |mut stream: Stream| async move {
+            let chunk = stream.next().await;
+            chunk.map(|chunk| chunk.map(|bytes| (bytes, stream)))
+        });
+        let mut events = pin!(sse::events(body));
         loop {
-            let bytes = match tokio::time::timeout(QUIET_MAX, stream.next()).await {
-                Ok(Ok(Some(bytes))) => bytes,
-                Ok(Ok(None)) => return Ok(Ended::Lost("the node has ended the tail".to_owned())),
-                Ok(Err(error)) => return Ok(Ended::Lost(format!("the connection is lost ({error})"))),
+            let message = match tokio::time::timeout(QUIET_MAX, events.next()).await {
+                Ok(Some(Ok(message))) => message,
+                Ok(Some(Err(error @ ReadError::Lost(_)))) => return Ok(Ended::Lost(error.to_string())),
+                Ok(Some(Err(error))) => return Err(stop(Exit::Failed, error.to_string())),
+                Ok(None) => return Ok(Ended::Lost("the node has ended the tail".to_owned())),
                 Err(_) => return Ok(Ended::Lost(format!("nothing was heard for {} s", QUIET_MAX.as_secs()))),
             };
-            for message in parser.feed(&bytes)? {
-                if let Some(ended) = self.take(message)? {
-                    return Ok(ended);
-                }
+            if let Some(ended) = self.take(message)? {
+                return Ok(ended);
             }
         }
     }
 
     /// Prints an event and moves the cursor after it.
-    fn take(&mut self, message: Message) -> anyhow::Result<Option<Ended>> {
-        match message.event.as_str() {
-            "entry" if !self.printer.print(&message.data)? => return Ok(Some(Ended::Unread)),
-            "incomplete" => output::remark(&incomplete(&message.data)),
-            "problem" => return problem(&message.data).map(Some),
+    fn take(&mut self, message: Sse) -> anyhow::Result<Option<Ended>> {
+        let data = message.data.unwrap_or_default();
+        match message.event.as_deref().unwrap_or_default() {
+            "entry" if !self.printer.print(&data)? => return Ok(Some(Ended::Unread)),
+            "incomplete" => output::remark(&incomplete(&data)),
+            "problem" => return problem(&data).map(Some),
             // Ignore positions, and events of later releases.
             _ => {}
         }
