@@ -155,16 +155,17 @@ pub trait Admit: Send + Sync + 'static {
     fn create_key(&self, spec: KeySpec) -> Answer<'_, NewKey>;
     /// Creates a key in place of another one, with the same rights.
     fn rotate_key(&self, id: String, spec: RotateKeySpec) -> Answer<'_, NewKey>;
-    /// Revokes a credential. After an acknowledged answer no node admits it.
-    fn revoke_key(&self, id: String) -> Answer<'_, ControlAck>;
+    /// Revokes a credential with its descendants. After an acknowledged answer no node admits them.
+    fn revoke_key(&self, id: String, spec: RevokeSpec) -> Answer<'_, Revocation>;
     /// Issuers of tokens, with the state of their keys on this node.
     fn issuers(&self) -> Answer<'_, IssuerList>;
     /// Issuers at which people can log in. Everybody may know them.
     fn login_offers(&self) -> LoginOffers;
     /// Declares an issuer of tokens, or replaces its declaration.
     fn put_issuer(&self, spec: IssuerSpec) -> Answer<'_, ControlAck>;
-    /// Removes an issuer. After an acknowledged answer no node admits its tokens.
-    fn remove_issuer(&self, name: String) -> Answer<'_, ControlAck>;
+    /// Removes an issuer, and revokes what its tokens created. After an acknowledged answer no node
+    /// admits any of them.
+    fn remove_issuer(&self, name: String, spec: RevokeSpec) -> Answer<'_, Revocation>;
 }
 
 /// Shows how the cluster and its agents are doing.

@@ -147,6 +147,9 @@ pub enum EventV1 {
     CredentialRevoked {
         /// Id of the credential.
         id: String,
+        /// The revocation that took it along: the id of a credential, or the
+        /// [`credentials::cascade::issuer_prefix`] of an issuer.
+        cause: Option<String>,
     },
     /// An issuer of tokens was declared, or its declaration replaced.
     Issuer(IssuerSpec),
@@ -239,6 +242,10 @@ impl ControlState {
     /// Applies a change at a position of the group's log. Gives the same result on every replica.
     pub fn apply(&mut self, entry: &ChangeV1, place: Place) -> Changed {
         self.now_ns = self.now_ns.max(entry.now_ns);
+        let cascade = match credentials::cascade::events(self, entry) {
+            Ok(events) => events,
+            Err(problem) => return Changed::Refused(problem),
+        };
         let event = match check::event_of(self, &entry.change, place) {
             Ok(Some(event)) => event,
             Ok(None) => return Changed::Unchanged(self.revision()),
@@ -250,7 +257,7 @@ impl ControlState {
         self.make_room(event.text().len(), &entry.by);
         let left = match &event {
             EventV1::TenantEnded(ended) => check::ending::left_behind(self, &ended.tenant),
-            _ => Vec::new(),
+            _ => cascade,
         };
         self.push(event, &entry.by);
         left.into_iter().for_each(|event| self.push(event, &entry.by));

@@ -5,9 +5,9 @@
 
 use std::sync::Arc;
 
-use nethical_protocol::api::{KeyList, KeySpec, KeyView, NewKey, RotateKeySpec};
+use nethical_protocol::api::{KeyList, KeySpec, KeyView, NewKey, Revocation, RotateKeySpec};
 use nethical_protocol::control::caller::Caller;
-use nethical_protocol::control::{Credential, KEY_PREFIX, Mark, Proof};
+use nethical_protocol::control::{ControlAck, Credential, KEY_PREFIX, Lineage, Mark, Proof};
 use nethical_protocol::error::{Code, Problem};
 
 use crate::control::change::change_by;
@@ -76,8 +76,9 @@ pub async fn create(core: Arc<Core>, by: &str, spec: KeySpec) -> Result<NewKey, 
         Some(name) => (Mark::Certificate(name), None),
         None => (mark_of(&key), Some(key)),
     };
-    let by_text = by.to_owned();
-    let credential = Credential { id, name, role, tenant, agents, mark, until_ns: 0, since_ns: 0, by: by_text };
+    let (by_text, lineage) = (by.to_owned(), Lineage::default());
+    let credential =
+        Credential { id, name, role, tenant, agents, mark, until_ns: 0, since_ns: 0, by: by_text, lineage };
     put(&core, by, (credential, key), ttl_s, None).await
 }
 
@@ -96,6 +97,15 @@ pub async fn rotate(core: Arc<Core>, by: &str, old: String, spec: RotateKeySpec)
     let (id, key) = fresh(&core);
     let credential = Credential { id, mark: mark_of(&key), by: by.to_owned(), ..held };
     put(&core, by, (credential, Some(key)), ttl_s, Some((old, spec.overlap_s))).await
+}
+
+/// Returns the answer to a revocation that this node has seen. `cause` is as in
+/// [`crate::zone::EventV1::CredentialRevoked`].
+pub fn revocation(core: &Core, cause: &str, ack: ControlAck) -> Revocation {
+    let (view, now_ns) = (core.shared.view(), core.shared.world.clock.wall_ns());
+    let taken = view.credentials().revoked_with(cause).iter().filter(|held| held.is_valid(now_ns));
+    let revoked = taken.cloned().map(KeyView::from).collect();
+    Revocation { ack, revoked }
 }
 
 async fn put(

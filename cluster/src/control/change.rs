@@ -179,9 +179,9 @@ fn complete(core: &Core, control: &Plain<ControlMachine>, ask: ChangeRulesV1) ->
         ChangeRulesV1::PutCredential { credential, ttl_s, replaces } => {
             AskV1::PutCredential { credential, ttl_s, replaces }
         }
-        ChangeRulesV1::RevokeCredential(id) => AskV1::RevokeCredential { id },
+        ChangeRulesV1::RevokeCredential { id, keep_children } => AskV1::RevokeCredential { id, keep_children },
         ChangeRulesV1::PutIssuer(spec) => AskV1::PutIssuer(spec),
-        ChangeRulesV1::RemoveIssuer(name) => AskV1::RemoveIssuer { name },
+        ChangeRulesV1::RemoveIssuer { name, keep_children } => AskV1::RemoveIssuer { name, keep_children },
         ChangeRulesV1::EndTenant { tenant, reason } => {
             let view = core.shared.view();
             let known = view.tenant(&tenant).map(|known| known.id);

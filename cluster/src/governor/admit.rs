@@ -6,7 +6,9 @@ use futures::FutureExt;
 
 use nethical_audit::leaf::LeafV1;
 use nethical_protocol::action::Action;
-use nethical_protocol::api::{IssuerList, KeyList, KeySpec, LoginOffers, NewKey, RotateKeySpec};
+use nethical_protocol::api::{
+    IssuerList, KeyList, KeySpec, LoginOffers, NewKey, Revocation, RevokeSpec, RotateKeySpec,
+};
 use nethical_protocol::control::caller::Caller;
 use nethical_protocol::control::{ControlAck, IssuerSpec, Proof};
 use nethical_protocol::error::{Code, Problem};
@@ -18,6 +20,7 @@ use crate::admin::credentials::{self, issuers};
 use crate::api::*;
 use crate::message::ChangeRulesV1;
 use crate::records::entry::recorded;
+use crate::zone::credentials::cascade::issuer_prefix;
 
 impl Admit for NodeGovernor {
     fn identify(&self, proof: &Proof) -> Result<Caller, Problem> {
@@ -76,8 +79,13 @@ impl Admit for NodeGovernor {
         .boxed()
     }
 
-    fn revoke_key(&self, id: String) -> Answer<'_, ControlAck> {
-        self.change(ChangeRulesV1::RevokeCredential(id)).boxed()
+    fn revoke_key(&self, id: String, spec: RevokeSpec) -> Answer<'_, Revocation> {
+        async move {
+            let change = ChangeRulesV1::RevokeCredential { id: id.clone(), keep_children: spec.keep_children };
+            let ack = self.change(change).await?;
+            Ok(credentials::revocation(&self.core, &id, ack))
+        }
+        .boxed()
     }
 
     fn issuers(&self) -> Answer<'_, IssuerList> {
@@ -96,8 +104,13 @@ impl Admit for NodeGovernor {
         .boxed()
     }
 
-    fn remove_issuer(&self, name: String) -> Answer<'_, ControlAck> {
-        self.change(ChangeRulesV1::RemoveIssuer(name)).boxed()
+    fn remove_issuer(&self, name: String, spec: RevokeSpec) -> Answer<'_, Revocation> {
+        async move {
+            let cause = issuer_prefix(&name);
+            let ack = self.change(ChangeRulesV1::RemoveIssuer { name, keep_children: spec.keep_children }).await?;
+            Ok(credentials::revocation(&self.core, &cause, ack))
+        }
+        .boxed()
     }
 }
 

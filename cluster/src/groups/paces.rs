@@ -103,6 +103,7 @@ mod tests {
         assert!(of("admin-token", None, rule()).is_none() && of("a1", Some(""), rule()).is_none());
         let hold = ChangeRulesV1::PlaceHold(HoldSpec::new(HoldScope::Tenant { tenant: "bank".into() }));
         assert_ne!(of("a1", Some("bank"), hold), of("a1", Some("bank"), rule()));
-        assert_eq!(of("a1", Some("bank"), ChangeRulesV1::RevokeCredential("a2".into())), None);
+        let revoke = ChangeRulesV1::RevokeCredential { id: "a2".into(), keep_children: false };
+        assert_eq!(of("a1", Some("bank"), revoke), None);
     }
 }

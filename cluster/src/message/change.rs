@@ -76,12 +76,22 @@ message! {
             /// Credential that it replaces, with the seconds for which that one stays valid.
             replaces: Option<(String, u64)>,
         },
-        /// Revoke the credential with this id.
-        RevokeCredential(String),
+        /// Revoke a credential.
+        RevokeCredential {
+            /// Id of the credential.
+            id: String,
+            /// True to keep the credentials that it created.
+            keep_children: bool,
+        },
         /// Declare an issuer of tokens.
         PutIssuer(IssuerSpec),
-        /// Remove the issuer with this name.
-        RemoveIssuer(String),
+        /// Remove an issuer of tokens.
+        RemoveIssuer {
+            /// Name of the issuer.
+            name: String,
+            /// True to keep the credentials that bearers of its tokens created.
+            keep_children: bool,
+        },
         /// End a tenant.
         EndTenant {
             /// Name of the tenant.

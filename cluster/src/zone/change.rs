@@ -140,6 +140,8 @@ pub enum AskV1 {
     RevokeCredential {
         /// Id of the credential.
         id: String,
+        /// True to keep the credentials that it created.
+        keep_children: bool,
     },
     /// Declare an issuer of tokens.
     PutIssuer(IssuerSpec),
@@ -147,6 +149,8 @@ pub enum AskV1 {
     RemoveIssuer {
         /// Name of the issuer.
         name: String,
+        /// True to keep the credentials that bearers of its tokens created.
+        keep_children: bool,
     },
     /// End a tenant.
     EndTenant(ended::TenantEndedV1),

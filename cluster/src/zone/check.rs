@@ -47,9 +47,9 @@ pub(super) fn event_of(state: &ControlState, ask: &AskV1, place: Place) -> Resul
         AskV1::PutCredential { credential, ttl_s, replaces } => {
             credentials::put(state, credential, *ttl_s, replaces.as_ref())
         }
-        AskV1::RevokeCredential { id } => credentials::revoke(state, id),
+        AskV1::RevokeCredential { id, .. } => credentials::revoke(state, id),
         AskV1::PutIssuer(spec) => issuers::put(state, spec),
-        AskV1::RemoveIssuer { name } => issuers::remove(state, name),
+        AskV1::RemoveIssuer { name, .. } => issuers::remove(state, name),
         AskV1::EndTenant(ask) => ending::end(state, ask),
         AskV1::EraseTenant(part) => ending::erase(state, part),
     }

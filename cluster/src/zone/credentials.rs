@@ -3,20 +3,23 @@
 //! The control group and every node's view build this state from the same events. A door asks its
 //! node's view, so nothing is fetched while a caller waits.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use sha2::{Digest, Sha256};
 
-use nethical_protocol::control::caller::{Caller, Role, Verb};
-use nethical_protocol::control::{Credential, KEY_PREFIX, Mark, Proof};
+use nethical_protocol::control::caller::{Caller, Role, Verb, forbidden};
+use nethical_protocol::control::{Credential, KEY_PREFIX, Lineage, Mark, Proof};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::limits::{CREDENTIAL_AGENTS_MAX, CREDENTIALS_PER_TENANT_MAX, KEY_OVERLAP_S_MAX, NAME_BYTES_MAX};
 
 use super::{ControlState, EventV1, check_name, invalid, tenants};
 
+pub mod cascade;
 pub mod issuers;
 
 const SECOND_NS: u64 = 1_000_000_000;
+/// Number of recent revocations whose cascades are remembered, for their answers and repeats.
+const CASCADES_MAX: usize = 64;
 
 /// Credentials that were created and not revoked. Some may have ended since.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -24,6 +27,8 @@ pub struct Credentials {
     held: BTreeMap<String, Credential>,
     /// Ids by name in a client certificate.
     certificates: BTreeMap<String, String>,
+    /// Credentials that recent revocations took along, by cause, the newest last.
+    cascades: VecDeque<(String, Vec<Credential>)>,
 }
 
 impl Credentials {
@@ -47,12 +52,38 @@ impl Credentials {
                 }
                 self.held.insert(credential.id.clone(), credential.clone());
             }
-            EventV1::CredentialRevoked { id } => {
-                self.held.remove(id);
-                self.certificates.retain(|_, held| held != id);
+            EventV1::CredentialRevoked { id, cause } => self.remove(id, cause.as_deref()),
+            // An issuer of this name may have been removed before.
+            EventV1::IssuerRemoved { name } => {
+                let prefix = cascade::issuer_prefix(name);
+                self.cascades.retain(|(cause, _)| *cause != prefix);
             }
             _ => {}
         }
+    }
+
+    /// Removes a credential. Its parent adopts its children, so that they stay below every other
+    /// ancestor.
+    fn remove(&mut self, id: &str, cause: Option<&str>) {
+        let Some(removed) = self.held.remove(id) else { return };
+        self.certificates.retain(|_, held| held.as_str() != id);
+        for child in self.held.values_mut().filter(|held| held.lineage.parent == id) {
+            child.lineage.parent.clone_from(&removed.lineage.parent);
+        }
+        let Some(cause) = cause else { return };
+        match self.cascades.back_mut() {
+            Some((last, taken)) if last.as_str() == cause => taken.push(removed),
+            _ => self.cascades.push_back((cause.to_owned(), vec![removed])),
+        }
+        if self.cascades.len() > CASCADES_MAX {
+            self.cascades.pop_front();
+        }
+    }
+
+    /// Credentials that a recent revocation took along.
+    pub fn revoked_with(&self, cause: &str) -> &[Credential] {
+        let found = self.cascades.iter().find(|(known, _)| known.as_str() == cause);
+        found.map(|(_, taken)| taken.as_slice()).unwrap_or_default()
     }
 
     /// The credential that a caller proves to have. It may have ended.
@@ -106,6 +137,7 @@ pub(super) fn put(
     if held.get(&asked.id).is_some() {
         return Ok(None);
     }
+    check_creator(state, &asked.by)?;
     let of_tenant = held.all().filter(|other| other.tenant == asked.tenant && other.is_valid(now_ns));
     if of_tenant.count() >= CREDENTIALS_PER_TENANT_MAX {
         return Err(invalid(format!("{CREDENTIALS_PER_TENANT_MAX} credentials are in force; revoke one first")));
@@ -118,8 +150,19 @@ pub(super) fn put(
     }
     let replaces = replaces.map(|(old, overlap_s)| ends(&held, old, *overlap_s, now_ns)).transpose()?;
     let until_ns = if ttl_s == 0 { 0 } else { now_ns.saturating_add(ttl_s.saturating_mul(SECOND_NS)) };
-    let credential = Credential { until_ns, since_ns: now_ns, ..asked.clone() };
+    let lineage = Lineage { parent: asked.by.clone(), replaces: replaces.as_ref().map(|(old, _)| old.clone()) };
+    let credential = Credential { until_ns, since_ns: now_ns, lineage, ..asked.clone() };
     Ok(Some(EventV1::Credential { credential, replaces }))
+}
+
+/// Refuses a request that was admitted before its sender was revoked. The new credential would
+/// escape that revocation.
+fn check_creator(state: &ControlState, by: &str) -> Result<(), Problem> {
+    let is_revoked = match by.split_once(':') {
+        Some((issuer, _)) => issuers::Issuers::of(state).get(issuer).is_none(),
+        None => was_revoked(state, by),
+    };
+    if is_revoked { Err(forbidden(format!("credential {by} has been revoked"))) } else { Ok(()) }
 }
 
 /// Time at which a replaced credential ends.
@@ -175,13 +218,14 @@ fn check_rights(state: Option<&ControlState>, role: Role, tenant: &str, agents: 
 /// Event for a revocation.
 pub(super) fn revoke(state: &ControlState, id: &str) -> Result<Option<EventV1>, Problem> {
     if Credentials::of(state).get(id).is_some() {
-        return Ok(Some(EventV1::CredentialRevoked { id: id.to_owned() }));
+        return Ok(Some(EventV1::CredentialRevoked { id: id.to_owned(), cause: None }));
     }
-    let was = |event: &EventV1| matches!(event, EventV1::CredentialRevoked { id: revoked } if revoked == id);
-    match state.events().iter().any(|event| was(&event.event)) {
-        true => Ok(None),
-        false => Err(none(id)),
-    }
+    if was_revoked(state, id) { Ok(None) } else { Err(none(id)) }
+}
+
+fn was_revoked(state: &ControlState, id: &str) -> bool {
+    let was = |event: &EventV1| matches!(event, EventV1::CredentialRevoked { id: revoked, .. } if revoked == id);
+    state.events().iter().any(|event| was(&event.event))
 }
 
 fn none(id: &str) -> Problem {

@@ -168,13 +168,19 @@ impl ControlView {
             event @ (EventV1::Credential { .. } | EventV1::CredentialRevoked { .. }) => {
                 Arc::make_mut(&mut self.credentials).fold(event);
             }
-            EventV1::Issuer(_) | EventV1::IssuerRemoved { .. } => Arc::make_mut(&mut self.issuers).fold(event),
+            EventV1::Issuer(_) | EventV1::IssuerRemoved { .. } => self.fold_issuer(event),
         }
         self.revision = event.revision;
         let fact = self.fact_of(event);
         Arc::make_mut(&mut self.facts).push(fact);
         Arc::make_mut(&mut self.words).push(words::of(&event.event).into());
         Ok(())
+    }
+
+    /// Applies an event about an issuer.
+    fn fold_issuer(&mut self, event: &RevisedEventV1) {
+        Arc::make_mut(&mut self.issuers).fold(event);
+        Arc::make_mut(&mut self.credentials).fold(&event.event);
     }
 
     /// Applies an event about a hold-order.

@@ -34,6 +34,36 @@ pub struct RotateKeySpec {
     pub overlap_s: u64,
 }
 
+/// Options for revoking a credential or removing an issuer.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RevokeSpec {
+    /// True to keep the credentials that it created. By default they are revoked with it.
+    pub keep_children: bool,
+}
+
+/// Result of revoking a credential or removing an issuer.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Revocation {
+    /// The change.
+    #[serde(flatten)]
+    pub ack: ControlAck,
+    /// Other credentials that were in force and were revoked with it.
+    pub revoked: Vec<KeyView>,
+}
+
+impl AsRef<ControlAck> for Revocation {
+    fn as_ref(&self) -> &ControlAck {
+        &self.ack
+    }
+}
+
+impl AsRef<ControlAck> for ControlAck {
+    fn as_ref(&self) -> &ControlAck {
+        self
+    }
+}
+
 /// A credential, without its key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyView {

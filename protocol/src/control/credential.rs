@@ -49,6 +49,20 @@ pub struct Credential {
     pub since_ns: u64,
     /// Id of the credential that created it.
     pub by: String,
+    /// Its place among the other credentials. The control group fills it in.
+    pub lineage: Lineage,
+}
+
+/// Relations of a credential to others, which say what is revoked together.
+#[derive(
+    Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
+pub struct Lineage {
+    /// Id of the credential with which it is revoked. This is its creator at first. If the parent
+    /// is revoked and its children are kept, the grandparent takes its place.
+    pub parent: String,
+    /// Id of the key that it replaced in a rotation.
+    pub replaces: Option<String>,
 }
 
 impl Credential {

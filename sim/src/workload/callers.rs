@@ -11,8 +11,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use rand_chacha::ChaCha12Rng;
 
-use nethical_cluster::api::Admit;
-use nethical_protocol::api::{KeySpec, NewKey};
+use nethical_cluster::api::Service;
+use nethical_protocol::api::*;
 use nethical_protocol::control::Proof;
 use nethical_protocol::control::caller::Role;
 use nethical_protocol::error::{Code, Problem};
@@ -20,6 +20,7 @@ use nethical_protocol::sometimes;
 use nethical_world::Clock;
 
 use super::{Stage, in_force};
+use crate::administrator::Execute;
 use crate::plan::tenants::SPREAD;
 use crate::trace::Field;
 use crate::world::Fleet;
@@ -73,7 +74,7 @@ impl Stage {
     /// Gives a program a key, and revokes it later.
     pub async fn lend_key(self, for_ms: u64, dice: &mut ChaCha12Rng) {
         let made = self.administer(dice, |governor| async move {
-            let made = governor.create_key(spec()).await?;
+            let made = governor.execute(CreateKey { body: spec() }).await?;
             in_force(made.ack.clone()).map(|()| made)
         });
         let made = made.await;
@@ -86,7 +87,12 @@ impl Stage {
         let revoked = id.clone();
         let revoked = self.administer(dice, move |governor| {
             let id = revoked.clone();
-            async move { governor.revoke_key(id).await.and_then(in_force) }
+            async move {
+                governor
+                    .execute(RevokeKey { id, query: RevokeSpec::default() })
+                    .await
+                    .and_then(|answer| in_force(answer.ack))
+            }
         });
         let revoked = revoked.await;
         self.note_key("revocation", revoked.as_ref().map(|()| id.as_str()));

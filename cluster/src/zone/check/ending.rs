@@ -57,7 +57,8 @@ pub(in crate::zone) fn left_behind(state: &ControlState, tenant: &str) -> Vec<Ev
     let holds = holds.map(|(id, _)| EventV1::HoldLifted { id, approver: String::new() });
     let credentials = Credentials::of(state);
     let credentials = credentials.all().filter(|credential| credential.tenant == tenant);
-    let credentials = credentials.map(|credential| EventV1::CredentialRevoked { id: credential.id.clone() });
+    let credentials =
+        credentials.map(|credential| EventV1::CredentialRevoked { id: credential.id.clone(), cause: None });
     let rules = EventV1::Quarantine(QuarantineSpec { tenant: tenant.to_owned(), rules: Vec::new() });
     limits.chain(holds).chain(credentials).chain([rules]).collect()
 }

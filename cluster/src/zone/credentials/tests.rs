@@ -20,6 +20,7 @@ fn credential(id: &str, role: Role, tenant: &str) -> Credential {
         until_ns: 0,
         since_ns: 0,
         by: "admin-token".into(),
+        lineage: Lineage::default(),
     }
 }
 
@@ -48,7 +49,9 @@ fn a_key_proves_its_credential_until_it_is_revoked() {
     for wrong in ["nth_a1_00fe", "nth_a2_00ff", "nth_a1", "", "a1", "nth__", "nth_a1_"] {
         assert_eq!(held.proven(&Proof::Key(wrong.into())), None, "{wrong}");
     }
-    let revoke = |state: &mut ControlState, id: &str| ask(state, 2, AskV1::RevokeCredential { id: id.into() });
+    let revoke = |state: &mut ControlState, id: &str| {
+        ask(state, 2, AskV1::RevokeCredential { id: id.into(), keep_children: false })
+    };
     assert_eq!(revoke(&mut state, "a1"), Changed::Revision(ControlRevision(3)));
     assert_eq!(revoke(&mut state, "a1"), Changed::Unchanged(ControlRevision(3)), "a repeat is no failure");
     assert!(matches!(revoke(&mut state, "a9"), Changed::Refused(problem) if problem.code == Code::NotFound));
@@ -132,4 +135,101 @@ fn no_name_stands_for_somebody_else() {
     }
     let all = AskV1::PutTenant { spec: TenantSpec::named("*"), wrapped_key: vec![] };
     assert!(matches!(ask(&mut state, 1, all), Changed::Refused(_)), "its administrator would limit all tenants");
+}
+
+/// Has the credential `by` create a key, in place of `old` if that is given.
+fn create(state: &mut ControlState, by: &str, id: &str, old: Option<&str>) -> Changed {
+    let credential = Credential { by: by.into(), ..credential(id, Role::TenantAdmin, "bank") };
+    ask(state, 1, AskV1::PutCredential { credential, ttl_s: 0, replaces: old.map(|old| (old.to_owned(), 60)) })
+}
+
+/// A zone with the issuer `corp` and these keys, each after its creator.
+fn family(keys: &[(&str, &str)]) -> ControlState {
+    let mut state = zone();
+    let (name, url, audience) = ("corp".into(), "https://a.example".into(), vec!["nethical".into()]);
+    ask(&mut state, 1, AskV1::PutIssuer(IssuerSpec { name, url, audience, ..IssuerSpec::default() }));
+    for (by, id) in keys {
+        assert!(matches!(create(&mut state, by, id, None), Changed::Revision(_)), "{id}");
+    }
+    state
+}
+
+fn is_accepted(state: &mut ControlState, by: &str, change: AskV1) -> bool {
+    let changed = state.apply(&ChangeV1 { now_ns: SECOND_NS, by: by.into(), change }, Place::default());
+    !matches!(changed, Changed::Refused(_))
+}
+
+fn revocation(id: &str, keep_children: bool) -> AskV1 {
+    AskV1::RevokeCredential { id: id.into(), keep_children }
+}
+
+fn ids(state: &ControlState) -> Vec<String> {
+    Credentials::of(state).all().map(|held| held.id.clone()).collect()
+}
+
+fn revoked_with(state: &ControlState, cause: &str) -> Vec<String> {
+    Credentials::of(state).revoked_with(cause).iter().map(|held| held.id.clone()).collect()
+}
+
+#[test]
+fn a_revocation_takes_all_descendants_and_names_them_also_when_it_is_repeated() {
+    let mut state = family(&[("admin-token", "a"), ("a", "b"), ("b", "c"), ("admin-token", "z")]);
+    for _ in 0..2 {
+        assert!(is_accepted(&mut state, "z", revocation("a", false)));
+        assert_eq!(ids(&state), ["z"]);
+        assert_eq!(revoked_with(&state, "a"), ["b", "c"]);
+    }
+    assert!(matches!(create(&mut state, "c", "late", None), Changed::Refused(_)), "it was under way meanwhile");
+}
+
+#[test]
+fn an_issuer_takes_the_keys_that_its_tokens_created() {
+    let keys = [("corp:1f", "a"), ("a", "b"), ("admin-token", "z")];
+    let removal = |keep_children| AskV1::RemoveIssuer { name: "corp".into(), keep_children };
+    let mut state = family(&keys);
+    assert!(is_accepted(&mut state, "corp:2e", removal(false)));
+    assert_eq!(ids(&state), ["z"]);
+    assert_eq!(revoked_with(&state, "corp:"), ["a", "b"]);
+    assert!(matches!(create(&mut state, "corp:1f", "late", None), Changed::Refused(_)));
+    let mut state = family(&keys);
+    assert!(!is_accepted(&mut state, "corp:2e", removal(true)) && !is_accepted(&mut state, "b", removal(true)));
+    assert!(is_accepted(&mut state, "z", removal(true)));
+    assert_eq!(ids(&state), ["a", "b", "z"]);
+}
+
+#[test]
+fn children_that_are_kept_stay_below_their_other_ancestors() {
+    let mut state = family(&[("admin-token", "a"), ("a", "b"), ("a", "c"), ("b", "d")]);
+    for thief in ["a", "c", "d"] {
+        assert!(!is_accepted(&mut state, thief, revocation("a", true)), "{thief}");
+    }
+    assert!(is_accepted(&mut state, "c", revocation("b", true)));
+    assert_eq!(ids(&state), ["a", "c", "d"]);
+    assert!(is_accepted(&mut state, "admin-token", revocation("a", false)));
+    assert!(ids(&state).is_empty());
+}
+
+#[test]
+fn no_rotation_escapes_a_revocation() {
+    let rotated = |by: &str| {
+        let mut state = family(&[("admin-token", "a"), ("a", "b"), ("admin-token", "z")]);
+        assert!(matches!(create(&mut state, by, "a2", Some("a")), Changed::Revision(_)));
+        state
+    };
+    for (by, revoked, left) in [
+        ("a", "a", vec!["z"]),
+        ("a", "a2", vec!["z"]),
+        ("z", "a2", vec!["z"]),
+        ("z", "a", vec!["a2", "z"]),
+        ("z", "z", vec!["a", "b"]),
+    ] {
+        let mut state = rotated(by);
+        assert!(is_accepted(&mut state, "admin-token", revocation(revoked, false)));
+        assert_eq!(ids(&state), left, "{by} rotated, and {revoked} was revoked");
+    }
+    let mut state = rotated("a");
+    assert!(!is_accepted(&mut state, "a2", revocation("a", false)), "its holder would lock itself out");
+    create(&mut state, "a", "a3", Some("a"));
+    assert!(is_accepted(&mut state, "a3", revocation("a2", false)));
+    assert_eq!(ids(&state), ["a", "a3", "b", "z"], "a spare successor goes alone");
 }

@@ -38,7 +38,7 @@ pub(super) fn of(event: &EventV1) -> String {
             let old = replaces.as_ref().map_or(String::new(), |(old, _)| format!(" in place of {old}"));
             format!("credential {id} ({} of {}) created{old}", role.as_str(), or_zone(tenant))
         }
-        EventV1::CredentialRevoked { id } => format!("credential {id} revoked"),
+        EventV1::CredentialRevoked { id, .. } => format!("credential {id} revoked"),
         EventV1::Issuer(spec) => format!("issuer {} declared", spec.name),
         EventV1::IssuerRemoved { name } => format!("issuer {name} removed"),
     }

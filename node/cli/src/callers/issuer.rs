@@ -12,6 +12,7 @@ use nethical_protocol::api::{IssuerList, IssuerView, WhoAmI};
 use nethical_protocol::control::caller::Role;
 use nethical_protocol::control::{ControlAck, Grant, IssuerSpec};
 
+use super::key::revoke;
 use crate::connect::endpoint::EndpointArgs;
 use crate::output::{self, Format, print_line, report};
 use crate::when;
@@ -37,7 +38,8 @@ pub enum IssuerCommand {
     #[command(after_help = "Example:\n  nethical issuer list")]
     List(EndpointArgs),
     /// Remove an issuer. Once this is acknowledged, no node admits its tokens.
-    #[command(after_help = "Exits with 4 while some node may still admit them.\n\n\
+    #[command(after_help = "Keys that bearers of its tokens created are revoked with it, and theirs in turn. The \
+        command lists them. Exits with 4 while some node may still admit one.\n\n\
         Example:\n  nethical issuer remove corp")]
     Remove(RemoveArgs),
 }
@@ -75,6 +77,9 @@ pub struct PutArgs {
 pub struct RemoveArgs {
     /// Short name of the issuer.
     pub name: String,
+    /// Keep the credentials that bearers of its tokens created.
+    #[arg(long)]
+    pub keep_children: bool,
     #[command(flatten)]
     pub endpoint: EndpointArgs,
 }
@@ -90,10 +95,9 @@ pub async fn run(command: IssuerCommand, format: Format) -> anyhow::Result<()> {
     match command {
         IssuerCommand::Put(args) => put(args, format).await,
         IssuerCommand::List(endpoint) => list(&endpoint, format).await,
-        IssuerCommand::Remove(RemoveArgs { name, endpoint }) => {
+        IssuerCommand::Remove(RemoveArgs { name, keep_children, endpoint }) => {
             let path = ["v1", "issuers", &name];
-            let ack: ControlAck = endpoint.connect()?.request(Method::DELETE, &path, &[]).json().await?;
-            report(&ack, &format!("issuer {name} removed"), format)
+            revoke(&endpoint, &path, keep_children, &format!("issuer {name} removed"), format).await
         }
     }
 }

@@ -3,8 +3,7 @@
 use clap::{Args, Subcommand, ValueEnum};
 use reqwest::Method;
 
-use nethical_protocol::api::{KeyList, KeySpec, KeyView, NewKey, RotateKeySpec};
-use nethical_protocol::control::ControlAck;
+use nethical_protocol::api::{KeyList, KeySpec, KeyView, NewKey, Revocation, RotateKeySpec};
 use nethical_protocol::control::caller::Role;
 
 use crate::connect::endpoint::EndpointArgs;
@@ -34,9 +33,11 @@ pub enum KeyCommand {
     #[command(after_help = "Both keys are valid for the overlap. Without one, the old key ends at once.\n\n\
         Example:\n  nethical key rotate 4f1c9a27d0e3 --overlap 1h")]
     Rotate(RotateArgs),
-    /// Revoke a credential. Once this is acknowledged, no node admits it.
-    #[command(after_help = "Exits with 4 while some node may still admit it.\n\n\
-        Example:\n  nethical key revoke 4f1c9a27d0e3")]
+    /// Revoke a credential and all that descend from it. Once this is acknowledged, no node admits
+    /// them.
+    #[command(after_help = "Keys that it created or rotated are revoked with it, and theirs in turn. The command \
+        lists them. Exits with 4 while some node may still admit one.\n\n\
+        Examples:\n  nethical key revoke 4f1c9a27d0e3\n  nethical key revoke 4f1c9a27d0e3 --keep-children")]
     Revoke(RevokeArgs),
 }
 
@@ -110,6 +111,9 @@ pub struct RotateArgs {
 pub struct RevokeArgs {
     /// Id of the credential.
     pub id: String,
+    /// Keep the credentials that it created.
+    #[arg(long)]
+    pub keep_children: bool,
     #[command(flatten)]
     pub endpoint: EndpointArgs,
 }
@@ -126,10 +130,30 @@ pub async fn run(command: KeyCommand, format: Format) -> anyhow::Result<()> {
         }
         KeyCommand::Revoke(args) => {
             let path = ["v1", "keys", &args.id];
-            let ack: ControlAck = args.endpoint.connect()?.request(Method::DELETE, &path, &[]).json().await?;
-            report(&ack, &format!("credential {} revoked", args.id), format)
+            revoke(&args.endpoint, &path, args.keep_children, &format!("credential {} revoked", args.id), format).await
         }
     }
+}
+
+/// Revokes the credential or removes the issuer at `path`, and lists what was revoked with it.
+pub(super) async fn revoke(
+    endpoint: &EndpointArgs,
+    path: &[&str],
+    keep_children: bool,
+    what: &str,
+    format: Format,
+) -> anyhow::Result<()> {
+    let query = [("keep_children", keep_children.to_string())];
+    let answer: Revocation = endpoint.connect()?.request(Method::DELETE, path, &query).json().await?;
+    if format == Format::Json {
+        output::print_json(&answer)?;
+        return require_acknowledged(&answer.ack);
+    }
+    for key in &answer.revoked {
+        let of = key.tenant.as_deref().unwrap_or("all tenants");
+        print_line(&format!("also revoked: credential {} of {}, {} of {of}", key.id, key.name, key.role.as_str()))?;
+    }
+    report(&answer.ack, what, format)
 }
 
 async fn create(args: CreateArgs, format: Format) -> anyhow::Result<()> {

@@ -3,11 +3,11 @@
 use axum::http::StatusCode;
 use serde::Deserialize;
 
-use nethical_protocol::api::{KeySpec, NewKey, RotateKeySpec, WhoAmI};
+use nethical_protocol::api::{KeySpec, NewKey, RevokeSpec, RotateKeySpec, WhoAmI};
 use nethical_protocol::control::{AckState, IssuerSpec};
 use nethical_protocol::error::{Code, Problem};
 
-use super::admin::acknowledged;
+use super::admin::{acknowledged, with_ack_status};
 use super::call::{Call, Handled, Reply, ok};
 
 #[derive(Deserialize)]
@@ -33,9 +33,11 @@ pub async fn rotate(call: Call) -> Handled {
     made(call.door.governor.rotate_key(call.param("id").to_owned(), spec).await)
 }
 
-/// `DELETE /v1/keys/{id}`
+/// `DELETE /v1/keys/{id}?keep_children=`
 pub async fn revoke(call: Call) -> Handled {
-    acknowledged(call.door.governor.revoke_key(call.param("id").to_owned()).await)
+    let spec: RevokeSpec = call.query()?;
+    let revocation = call.door.governor.revoke_key(call.param("id").to_owned(), spec).await?;
+    with_ack_status(&revocation, &revocation.ack)
 }
 
 /// `GET /v1/whoami`
@@ -62,9 +64,11 @@ pub async fn put_issuer(call: Call) -> Handled {
     acknowledged(call.door.governor.put_issuer(IssuerSpec { name, ..spec }).await)
 }
 
-/// `DELETE /v1/issuers/{name}`
+/// `DELETE /v1/issuers/{name}?keep_children=`
 pub async fn remove_issuer(call: Call) -> Handled {
-    acknowledged(call.door.governor.remove_issuer(call.param("name").to_owned()).await)
+    let spec: RevokeSpec = call.query()?;
+    let revocation = call.door.governor.remove_issuer(call.param("name").to_owned(), spec).await?;
+    with_ack_status(&revocation, &revocation.ack)
 }
 
 /// Replies with a new key: 202 if some node does not know it yet. No cache may keep it.

@@ -6,7 +6,9 @@ use futures::FutureExt;
 
 use nethical_cluster::api::*;
 use nethical_protocol::action::Action;
-use nethical_protocol::api::{IssuerList, KeyList, KeySpec, KeyView, LoginOffers, NewKey, RotateKeySpec};
+use nethical_protocol::api::{
+    IssuerList, KeyList, KeySpec, KeyView, LoginOffers, NewKey, Revocation, RevokeSpec, RotateKeySpec,
+};
 use nethical_protocol::control::caller::{Caller, Role, Verb, forbidden};
 use nethical_protocol::control::{AckState, ControlAck, IssuerSpec, Proof};
 use nethical_protocol::error::{Code, Problem};
@@ -20,11 +22,11 @@ const ATTEMPTS: usize = 7;
 
 /// Repeats such a change until it is acknowledged. A tenant's administrator could not: it no longer
 /// finds the credential.
-pub(super) async fn in_force<'a>(change: impl Fn() -> Answer<'a, ControlAck>) -> Result<ControlAck, Problem> {
+pub(super) async fn in_force<'a, T: AsRef<ControlAck>>(change: impl Fn() -> Answer<'a, T>) -> Result<T, Problem> {
     let mut last = change().await;
     for _ in 1..ATTEMPTS {
         match &last {
-            Ok(ack) if ack.state == AckState::Pending => {}
+            Ok(answer) if answer.as_ref().state == AckState::Pending => {}
             Err(problem) if problem.code == Code::OutcomeUnknown => {}
             _ => break,
         }
@@ -110,7 +112,7 @@ impl Admit for Scoped {
         .boxed()
     }
 
-    fn revoke_key(&self, id: String) -> Answer<'_, ControlAck> {
+    fn revoke_key(&self, id: String, spec: RevokeSpec) -> Answer<'_, Revocation> {
         async move {
             self.check(Verb::Manage, self.caller.tenant.as_deref())?;
             // A repeat finds nothing in the list. Only a caller of the zone may ask on.
@@ -119,7 +121,7 @@ impl Admit for Scoped {
                 Err(problem) if self.caller.tenant.is_some() => return Err(problem),
                 Err(_) => {}
             }
-            in_force(|| self.inner.revoke_key(id.clone())).await
+            in_force(|| self.inner.revoke_key(id.clone(), spec)).await
         }
         .boxed()
     }
@@ -144,10 +146,10 @@ impl Admit for Scoped {
         .boxed()
     }
 
-    fn remove_issuer(&self, name: String) -> Answer<'_, ControlAck> {
+    fn remove_issuer(&self, name: String, spec: RevokeSpec) -> Answer<'_, Revocation> {
         async move {
             self.check(Verb::Operate, None)?;
-            in_force(|| self.inner.remove_issuer(name.clone())).await
+            in_force(|| self.inner.remove_issuer(name.clone(), spec)).await
         }
         .boxed()
     }

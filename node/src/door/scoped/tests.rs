@@ -183,6 +183,8 @@ async fn a_revocation_outlasts_a_lost_leader_and_a_silent_node() {
     let answers =
         [failed(Code::OutcomeUnknown), failed(Code::NoQuorum), ack(AckState::Pending), ack(AckState::Acknowledged)];
     let answers = parking_lot::Mutex::new(answers.into_iter());
-    let told = admit::in_force(|| Box::pin(std::future::ready(answers.lock().next().expect("an answer")))).await;
+    let told =
+        admit::in_force(|| futures::FutureExt::boxed(std::future::ready(answers.lock().next().expect("an answer"))))
+            .await;
     assert_eq!(told, ack(AckState::Acknowledged));
 }

@@ -7,7 +7,9 @@ use futures::FutureExt;
 
 use nethical_cluster::api::*;
 use nethical_protocol::action::Action;
-use nethical_protocol::api::{IssuerList, KeyList, KeySpec, KeyView, LoginOffers, NewKey, RotateKeySpec};
+use nethical_protocol::api::{
+    IssuerList, KeyList, KeySpec, KeyView, LoginOffers, NewKey, Revocation, RevokeSpec, RotateKeySpec,
+};
 use nethical_protocol::control::caller::{Caller, Role};
 use nethical_protocol::control::{ControlAck, IssuerSpec, Proof};
 use nethical_protocol::error::{Code, Problem};
@@ -86,8 +88,9 @@ impl Admit for Scripted {
         self.answer(format!("rotate_key {id} {}", spec.overlap_s), NewKey { key, credential, ack: self.ack() })
     }
 
-    fn revoke_key(&self, id: String) -> Answer<'_, ControlAck> {
-        self.answer(format!("revoke_key {id}"), self.ack())
+    fn revoke_key(&self, id: String, spec: RevokeSpec) -> Answer<'_, Revocation> {
+        let revoked = vec![view("k4".into(), some(Role::Gateway, "airline"))];
+        self.answer(format!("revoke_key {id} {spec:?}"), Revocation { ack: self.ack(), revoked })
     }
 
     fn issuers(&self) -> Answer<'_, IssuerList> {
@@ -102,7 +105,7 @@ impl Admit for Scripted {
         self.answer(format!("put_issuer {} {}", spec.name, spec.url), self.ack())
     }
 
-    fn remove_issuer(&self, name: String) -> Answer<'_, ControlAck> {
-        self.answer(format!("remove_issuer {name}"), self.ack())
+    fn remove_issuer(&self, name: String, spec: RevokeSpec) -> Answer<'_, Revocation> {
+        self.answer(format!("remove_issuer {name} {spec:?}"), Revocation { ack: self.ack(), revoked: vec![] })
     }
 }

@@ -24,8 +24,9 @@ fn zone() -> ControlState {
         ask(&mut state, AskV1::PlaceHold(HoldSpec::new(scope)));
         let (name, agents, by) = ("ann".to_owned(), Vec::new(), String::new());
         let (id, role, mark) = (tenant.to_owned(), Role::Operator, Mark::Key([tenant.len() as u8; 32]));
-        let (until_ns, since_ns) = (0, 0);
-        let credential = Credential { id, name, role, tenant: tenant.into(), agents, mark, until_ns, since_ns, by };
+        let (until_ns, since_ns, lineage) = Default::default();
+        let credential =
+            Credential { id, name, role, tenant: tenant.into(), agents, mark, until_ns, since_ns, by, lineage };
         ask(&mut state, AskV1::PutCredential { credential, ttl_s: 0, replaces: None });
     }
     state

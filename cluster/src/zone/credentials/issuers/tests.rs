@@ -40,7 +40,9 @@ fn an_issuer_is_declared_changed_and_removed() {
     );
     assert_eq!(put(&mut state, spec("corp", "https://b.example")), Changed::Revision(ControlRevision(3)));
     assert!(Issuers::of(&state).of_url("https://a.example").is_none());
-    let remove = |state: &mut ControlState, name: &str| ask(state, AskV1::RemoveIssuer { name: name.into() });
+    let remove = |state: &mut ControlState, name: &str| {
+        ask(state, AskV1::RemoveIssuer { name: name.into(), keep_children: false })
+    };
     assert_eq!(remove(&mut state, "corp"), Changed::Revision(ControlRevision(4)));
     assert_eq!(remove(&mut state, "corp"), Changed::Unchanged(ControlRevision(4)), "a repeat is no failure");
     assert!(matches!(remove(&mut state, "none"), Changed::Refused(problem) if problem.code == Code::NotFound));

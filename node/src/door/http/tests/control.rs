@@ -101,6 +101,24 @@ async fn every_route_of_issuers_makes_its_call() {
 }
 
 #[tokio::test]
+async fn a_revocation_keeps_children_only_if_asked_and_names_what_it_took() {
+    let rig = rig(Scripted::deciding(vec![])).await;
+    let cases = [
+        ("DELETE", "/v1/keys/k1", Value::Null, "revoke_key k1 RevokeSpec { keep_children: false }"),
+        ("DELETE", "/v1/keys/k1?keep_children=true", Value::Null, "revoke_key k1 RevokeSpec { keep_children: true }"),
+        (
+            "DELETE",
+            "/v1/issuers/c?keep_children=true",
+            Value::Null,
+            "remove_issuer c RevokeSpec { keep_children: true }",
+        ),
+    ];
+    expect_calls(&rig, &cases).await;
+    let answer = rig.send("DELETE", "/v1/keys/k1", &[], b"").await.json();
+    assert_eq!((&answer["state"], &answer["revoked"][0]["id"]), (&json!("acknowledged"), &json!("k4")));
+}
+
+#[tokio::test]
 async fn every_route_of_legal_holds_makes_its_call_and_one_that_is_not_in_force_is_202() {
     let rig = rig(Scripted::deciding(vec![])).await;
     let cases = [
