@@ -5,6 +5,7 @@
 
 use nethical_protocol::action::ActionKind;
 use nethical_protocol::control::RevisedFact;
+use nethical_protocol::control::caller::Authority;
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::ids::{ControlRevision, KeyedId, LimitNumber, Slot};
 use nethical_protocol::limits::REQUEST_AHEAD_MAX_MS;
@@ -382,13 +383,18 @@ pub struct HoldOrderV1 {
     pub ttl_ns: u64,
     /// SHA-256(salt ‖ plaintext body). The body contains the reason.
     pub body_commitment: [u8; 32],
-    /// Number of different approvers needed for the release. With 0 or 1, anybody can release
-    /// alone. Ignored when lifting.
+    /// Number of different approvers needed for the release. 0 means the same as 1. Ignored when
+    /// lifting.
     pub approvers: u8,
     /// Permitted approvers; empty for anybody. Ignored when lifting.
     pub names: Vec<KeyedId>,
     /// Person who asks for the release, or none. Ignored when placing.
     pub approver: KeyedId,
+    /// Authority of the caller who places or lifts it.
+    pub authority: Authority,
+    /// Newest control revision that the leader knew. Keys that the tenant creates later do not
+    /// count for `names`. Ignored when lifting.
+    pub control_rev: ControlRevision,
     /// The agent's key that sealed the body; none for an unsealed body.
     pub sealing: Option<KeyUseV1>,
 }

@@ -139,7 +139,7 @@ pub struct Ledger {
     pub(crate) orders: Dedup,
     pub(crate) reservations: Reservations,
     pub(crate) approvals: Approvals,
-    /// Releases that need several approvers.
+    /// Conditions of releases.
     pub(crate) releases: BTreeMap<AgentKey, Release>,
     pub(crate) subjects: Subjects,
     pub(crate) retention: Retention,
@@ -309,7 +309,7 @@ impl Ledger {
         self.origins.of(&(AgentKey::from(*actor), session)).cloned().unwrap_or_default()
     }
 
-    /// State of an agent's release, if it needs several approvers.
+    /// State of an agent's release, if it has conditions.
     pub fn release_of(&self, actor: &ActorKeys) -> Option<&Release> {
         self.releases.get(&AgentKey::from(*actor))
     }

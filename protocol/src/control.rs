@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::control::caller::Authority;
 use crate::error::{Code, Problem};
 use crate::ids::{ControlRevision, KeyedId, LimitNumber};
 use crate::limits::{HOLD_APPROVER_NAMES_MAX, HOLD_APPROVERS_MAX, NAME_BYTES_MAX};
@@ -208,11 +209,11 @@ pub struct HoldSpec {
     /// Seconds of log time until the order lapses; 0 for never.
     #[serde(default)]
     pub ttl_s: u64,
-    /// Number of different approvers needed for the release. With 0 or 1, anybody can release it
-    /// alone.
+    /// Number of different approvers needed for the release. 0 means the same as 1.
     #[serde(default, skip_serializing_if = "HoldSpec::is_zero")]
     pub approvers: u8,
-    /// Names of the people who may approve the release. Empty for anybody.
+    /// Names of the people who may approve the release. Empty for anybody. A key that the tenant
+    /// created counts only if the tenant placed the order, and the key is older than the order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub approver_names: Vec<String>,
     /// Name of the person who asks for the release.
@@ -224,18 +225,22 @@ pub struct HoldSpec {
     /// Places the order even if it matches nobody yet.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unseen: bool,
+    /// Authority of the caller who places or lifts it. It comes from the credential, never from the
+    /// request. Of an order that a cluster-wide caller placed, a tenant can lift or weaken nothing.
+    #[serde(skip)]
+    pub authority: Authority,
 }
 
 impl HoldSpec {
     /// A blocking order on this scope without an end.
     pub fn new(scope: HoldScope) -> Self {
-        let (effect, reason, ttl_s, approvers, approver_names, approver, by, unseen) = Default::default();
-        Self { scope, effect, reason, ttl_s, approvers, approver_names, approver, by, unseen }
+        let (effect, reason, ttl_s, approvers, approver_names, approver, by, unseen, authority) = Default::default();
+        Self { scope, effect, reason, ttl_s, approvers, approver_names, approver, by, unseen, authority }
     }
 
-    /// True if the release needs more than one approver.
+    /// True if the release needs a named approver, or more than one.
     pub fn is_guarded(&self) -> bool {
-        self.approvers > 1
+        self.approvers > 1 || !self.approver_names.is_empty()
     }
 
     /// Refuses an order that nobody could release, or that exceeds the bounds on names.

@@ -266,7 +266,7 @@ pub async fn lift_all(core: &Arc<Core>, by: &str, spec: &HoldSpec) -> Result<Con
             Err(problem) if problem.code == Code::NotHeld => break,
             // A remaining order of the scope cannot be lifted with this request. The returned count
             // shows that it is still active.
-            Err(problem) if problem.code == Code::InvalidControl => break,
+            Err(problem) if matches!(problem.code, Code::InvalidControl | Code::Forbidden) => break,
             Err(problem) => return Err(problem),
         }
     }

@@ -4,9 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nethical_audit::leaf::{LeafEvent, LeafV1};
+use nethical_governance::agent::release::Release;
 use nethical_governance::command::{HeaderV1, HoldOrderV1, RequestKey};
 use nethical_governance::outcome::OutcomeV1;
 use nethical_protocol::control::HoldScope;
+use nethical_protocol::control::caller::forbidden;
 use nethical_protocol::decision::AgentStatus;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{DecisionId, NodeId};
@@ -86,38 +88,60 @@ async fn hold_here(core: &Core, ask: HoldV1) -> HeldV1 {
         approvers: ask.spec.approvers,
         names: ask.spec.approver_names.iter().map(|name| tenant.keys.keyed_id("approver", name)).collect(),
         approver: tenant.keys.keyed_id("approver", &ask.spec.approver),
+        authority: ask.spec.authority,
+        control_rev: view.revision(),
     };
-    if let Err(problem) = check_release(&lead, &order, &ask) {
+    if let Err(problem) = check_release(&lead, &order, &ask, core.shared.world.clock.wall_ns()) {
         return HeldV1::Problem(problem);
     }
     let header = if ask.lift { HeaderV1::LiftHoldOrder(order) } else { HeaderV1::PlaceHoldOrder(order) };
     held(core, &replica, &lead, header, sealed.bytes).await
 }
 
-/// Refuses orders that nobody could lift, releases of agents that are not held, and persons whose
-/// decision apply would not count.
-fn check_release(lead: &Lead, order: &HoldOrderV1, ask: &HoldV1) -> Result<(), Problem> {
+/// Refuses orders that nobody could lift or whose approvers apply would ignore, releases of agents
+/// that are not held, and persons whose decision apply would not count.
+fn check_release(lead: &Lead, order: &HoldOrderV1, ask: &HoldV1, now_ns: u64) -> Result<(), Problem> {
     ask.spec.check_release()?;
-    if !ask.lift {
+    let machine = lead.machine().lock();
+    // A repeat of an order whose first answer was lost must still return its record.
+    if machine.ledger.has_taken(order) {
         return Ok(());
     }
-    let machine = lead.machine().lock();
-    let agent = machine.ledger.agent_view(&order.actor);
-    // A repeat of an order whose first answer was lost must still return its record.
-    let is_free = agent.hold.is_none() && agent.status != AgentStatus::Terminated;
-    if is_free && !machine.ledger.has_taken(order) {
+    let (agent, release) = (machine.ledger.agent_view(&order.actor), machine.ledger.release_of(&order.actor));
+    if !ask.lift {
+        // A hold that has lapsed stays in the ledger until the next entry.
+        let has_lapsed = agent.hold.is_some_and(|hold| hold.until_ns != 0 && hold.until_ns <= now_ns);
+        return release.filter(|_| !has_lapsed).map_or(Ok(()), |old| check_adopted(old, order));
+    }
+    if agent.hold.is_none() && agent.status != AgentStatus::Terminated {
         return Err(Problem::new(Code::NotHeld, format!("{} is not held", ask.spec.scope)));
     }
-    let Some(release) = machine.ledger.release_of(&order.actor) else { return Ok(()) };
-    let (needed, who) = (release.needed, &ask.spec.approver);
-    match release.counts(order.approver) {
-        true => Ok(()),
-        false if who.is_empty() => {
-            let detail = format!("approver is empty: the release needs {needed} different approvers");
-            Err(Problem::new(Code::InvalidControl, detail))
-        }
-        false => Err(Problem::new(Code::InvalidControl, format!("{who:?} is not among the order's approvers"))),
+    release.map_or(Ok(()), |release| check_approver(release, order, &ask.spec.approver))
+}
+
+fn check_adopted(old: &Release, order: &HoldOrderV1) -> Result<(), Problem> {
+    if Release::new(order).is_none_or(|new| old.can_adopt(&new)) {
+        return Ok(());
     }
+    let detail = "the agent's hold has other conditions for its release, which stay: place this one without approvers";
+    Err(Problem::new(Code::InvalidControl, detail))
+}
+
+fn check_approver(release: &Release, order: &HoldOrderV1, who: &str) -> Result<(), Problem> {
+    if release.counts(order.approver, order.authority) {
+        return Ok(());
+    }
+    if release.names.contains(&order.approver) {
+        return Err(forbidden(format!("the tenant created this key, so it is not the {who:?} that the hold names")));
+    }
+    if release.names.is_empty() && release.is_cluster_wide && !order.authority.is_cluster_wide {
+        return Err(forbidden("a cluster-wide credential placed this hold, and only such a one lifts it"));
+    }
+    let detail = match who.is_empty() {
+        true => format!("approver is empty: the release needs {} different approvers", release.needed),
+        false => format!("{who:?} is not among the order's approvers"),
+    };
+    Err(Problem::new(Code::InvalidControl, detail))
 }
 
 async fn held(core: &Core, replica: &PartitionReplica, lead: &Lead, header: HeaderV1, sealed: Vec<u8>) -> HeldV1 {

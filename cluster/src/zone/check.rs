@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use nethical_governance::detect;
 use nethical_governance::policy::is_zone;
 use nethical_governance::reading::names::with_server;
+use nethical_protocol::control::caller::forbidden;
 use nethical_protocol::control::{HoldScope, HoldSpec, TenantSpec};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::ControlRevision;
@@ -238,7 +239,9 @@ fn place_hold(state: &ControlState, spec: &HoldSpec) -> Result<Option<EventV1>, 
         return Ok(None);
     }
     // Whoever holds little always finds a place, as in the rooms of a partition.
-    let own = in_force.values().filter(|held| held.spec.scope.tenant() == spec.scope.tenant()).count();
+    // A tenant's own orders do not use up the places for cluster-wide orders on it.
+    let own = in_force.values().filter(|held| held.spec.scope.tenant() == spec.scope.tenant());
+    let own = own.filter(|held| held.spec.authority.is_cluster_wide == spec.authority.is_cluster_wide).count();
     if own >= HOLDS_MAX.saturating_sub(in_force.len()) {
         return Err(invalid(format!("{own} hold-orders like this one are in force; lift some of them first")));
     }
@@ -259,7 +262,7 @@ fn lift_hold(state: &ControlState, spec: &HoldSpec) -> Result<Option<EventV1>, P
         return Err(Problem::new(Code::NotHeld, format!("{} is not held", spec.scope)));
     }
     for (id, held) in in_force {
-        match voice(id, &held, &spec.approver) {
+        match voice(id, &held, spec) {
             Ok(None) => {}
             Ok(event) => return Ok(event),
             Err(problem) => refused = Some(problem),
@@ -269,15 +272,25 @@ fn lift_hold(state: &ControlState, spec: &HoldSpec) -> Result<Option<EventV1>, P
 }
 
 /// Event for a person's request to release an order. `None` if the same person requested it before.
-fn voice(id: ControlRevision, held: &Held<'_>, approver: &str) -> Result<Option<EventV1>, Problem> {
+fn voice(id: ControlRevision, held: &Held<'_>, request: &HoldSpec) -> Result<Option<EventV1>, Problem> {
+    let (approver, names) = (request.approver.as_str(), &held.spec.approver_names);
+    let is_cluster_wide = held.spec.authority.is_cluster_wide;
+    if names.is_empty() && is_cluster_wide && !request.authority.is_cluster_wide {
+        return Err(forbidden(format!("a cluster-wide credential placed hold {id}, and only such a one lifts it")));
+    }
     let lifted = || Ok(Some(EventV1::HoldLifted { id, approver: approver.to_owned() }));
     if !held.spec.is_guarded() {
         return lifted();
     }
     check_name("approver", approver)?;
-    let names = &held.spec.approver_names;
     if !names.is_empty() && !names.iter().any(|name| name == approver) {
         return Err(invalid(format!("{approver:?} is not among the approvers of hold-order {id}")));
+    }
+    let keys_until = if is_cluster_wide { ControlRevision(0) } else { id };
+    if !names.is_empty() && request.authority.minted_at > keys_until {
+        return Err(forbidden(format!(
+            "the tenant created this key, so it is not the {approver:?} that hold {id} names"
+        )));
     }
     match held.voices.contains(approver) {
         true => Ok(None),
@@ -288,7 +301,8 @@ fn voice(id: ControlRevision, held: &Held<'_>, approver: &str) -> Result<Option<
 
 /// True if both orders have the same effect, the same duration and the same conditions for release.
 fn is_same(held: &HoldSpec, spec: &HoldSpec) -> bool {
-    let release = |spec: &HoldSpec| (spec.approvers.max(1), spec.approver_names.clone());
+    let release =
+        |spec: &HoldSpec| (spec.approvers.max(1), spec.approver_names.clone(), spec.authority.is_cluster_wide);
     let lasts = held.ttl_s == 0 && spec.ttl_s == 0;
     lasts && held.scope == spec.scope && held.effect == spec.effect && release(held) == release(spec)
 }

@@ -1,6 +1,7 @@
 //! Tests changes of the zone's rules: accepted ones, repeats without effect, and refusals with
 //! their codes.
 
+use nethical_protocol::control::caller::Authority;
 use nethical_protocol::control::{CalendarWindow, KeyPart, LimitKind, LimitSpec, Placement, Redaction, ZoneOffset};
 use nethical_protocol::decision::LimitMode;
 use nethical_protocol::limits::LIMIT_NAMES_MAX;
@@ -204,6 +205,52 @@ fn a_guarded_order_needs_different_words_of_those_it_names_and_each_is_a_revisio
     assert!(matches!(lift(&mut state, "ben"), Changed::Refused(_)), "nothing is held any more");
     let never = HoldSpec { approvers: 4, ..order.clone() };
     assert!(matches!(change(&mut state, AskV1::PlaceHold(never)), Changed::Refused(_)), "three names, four words");
+}
+
+const CLUSTER: Authority = Authority { is_cluster_wide: true, minted_at: ControlRevision(0) };
+
+/// A caller of the tenant, whose key the tenant created at this revision. 0 is for other ones.
+fn of_tenant(minted_at: u64) -> Authority {
+    Authority { is_cluster_wide: false, minted_at: ControlRevision(minted_at) }
+}
+
+/// A hold on the tenant `t`.
+fn hold(authority: Authority, names: &[&str], approver: &str) -> HoldSpec {
+    let (approver_names, approver) = (names.iter().map(|name| (*name).to_owned()).collect(), approver.to_owned());
+    HoldSpec { authority, approver_names, approver, ..HoldSpec::new(HoldScope::Tenant { tenant: "t".into() }) }
+}
+
+#[test]
+fn a_hold_is_lifted_only_by_those_whom_its_placer_trusts() {
+    for (placer, names, lifter, name, is_lifted) in [
+        (of_tenant(0), vec![], of_tenant(9), "eve", true),
+        (CLUSTER, vec![], of_tenant(0), "eve", false),
+        (CLUSTER, vec![], CLUSTER, "zak", true),
+        (CLUSTER, vec!["zoe"], CLUSTER, "zak", false),
+        (CLUSTER, vec!["zoe"], of_tenant(1), "zoe", false),
+        (CLUSTER, vec!["zoe"], of_tenant(0), "zoe", true),
+        (of_tenant(0), vec!["ann"], of_tenant(0), "eve", false),
+        (of_tenant(0), vec!["ann"], of_tenant(3), "ann", false),
+        (of_tenant(0), vec!["ann"], of_tenant(1), "ann", true),
+    ] {
+        let mut state = ControlState::default();
+        change(&mut state, tenant("t", Placement::Single));
+        change(&mut state, AskV1::PlaceHold(hold(placer, &names, "")));
+        change(&mut state, AskV1::LiftHold(hold(lifter, &[], name)));
+        assert_eq!(holds(&state).is_empty(), is_lifted, "{placer:?} {names:?} {lifter:?} {name}");
+    }
+}
+
+#[test]
+fn a_tenants_own_hold_does_not_stand_in_for_a_cluster_wide_one() {
+    let mut state = ControlState::default();
+    change(&mut state, tenant("t", Placement::Single));
+    for authority in [of_tenant(0), CLUSTER] {
+        change(&mut state, AskV1::PlaceHold(hold(authority, &[], "")));
+    }
+    let mut lift = || change(&mut state, AskV1::LiftHold(hold(of_tenant(0), &[], "eve")));
+    assert!(matches!(lift(), Changed::Revision(_)));
+    assert!(matches!(lift(), Changed::Refused(problem) if problem.code == Code::Forbidden));
 }
 
 #[test]

@@ -10,6 +10,7 @@ use sha2::{Digest, Sha256};
 use nethical_protocol::control::caller::{Caller, Role, Verb, forbidden};
 use nethical_protocol::control::{Credential, KEY_PREFIX, Lineage, Mark, Proof};
 use nethical_protocol::error::{Code, Problem};
+use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::limits::{CREDENTIAL_AGENTS_MAX, CREDENTIALS_PER_TENANT_MAX, KEY_OVERLAP_S_MAX, NAME_BYTES_MAX};
 
 use super::{ControlState, EventV1, check_name, invalid, tenants};
@@ -122,7 +123,7 @@ pub fn mark_of(key: &str) -> Mark {
 pub fn caller_of(credential: &Credential) -> Caller {
     let Credential { id, name, role, tenant, agents, .. } = credential.clone();
     let tenant = Some(tenant).filter(|tenant| !tenant.is_empty());
-    Caller { credential: id, name, role, tenant, agents, token: None }
+    Caller { credential: id, name, role, tenant, agents, token: None, minted_at: credential.lineage.minted_at }
 }
 
 /// Event for a new credential. `None` if it exists already, as after a repeated request.
@@ -150,9 +151,23 @@ pub(super) fn put(
     }
     let replaces = replaces.map(|(old, overlap_s)| ends(&held, old, *overlap_s, now_ns)).transpose()?;
     let until_ns = if ttl_s == 0 { 0 } else { now_ns.saturating_add(ttl_s.saturating_mul(SECOND_NS)) };
-    let lineage = Lineage { parent: asked.by.clone(), replaces: replaces.as_ref().map(|(old, _)| old.clone()) };
+    let old = replaces.as_ref().map(|(old, _)| old.clone());
+    let minted_at = minted_at(&held, asked, old.as_deref(), ControlRevision(state.revision().0 + 1));
+    let lineage = Lineage { parent: asked.by.clone(), replaces: old, minted_at };
     let credential = Credential { until_ns, since_ns: now_ns, lineage, ..asked.clone() };
     Ok(Some(EventV1::Credential { credential, replaces }))
+}
+
+/// Returns the revision at which a tenant chose the name of a new key, or 0 if none did.
+fn minted_at(held: &Credentials, asked: &Credential, old: Option<&str>, revision: ControlRevision) -> ControlRevision {
+    let by_tenant = match held.get(&asked.by) {
+        // Whoever rotates their own key stays the same person.
+        Some(creator) if old == Some(creator.id.as_str()) => return creator.lineage.minted_at,
+        Some(creator) => !creator.tenant.is_empty(),
+        // The id of a token does not say whether its bearer is bound to the tenant.
+        None => asked.by.contains(':') && !asked.tenant.is_empty(),
+    };
+    if by_tenant { revision } else { ControlRevision(0) }
 }
 
 /// Refuses a request that was admitted before its sender was revoked. The new credential would

@@ -1,50 +1,100 @@
-//! Release of an agent that needs several approvers: M different people, from a list or anybody.
+//! Conditions for the release of an agent: M different people, from a list or anybody, and the
+//! authority that they need.
 //!
-//! This state exists while an order that asks for them is in force, and while an agent is
+//! This state exists while an order with such conditions is in force, and while an agent is
 //! terminated: [`TERMINATED_APPROVERS`] people can bring it back. `ledger::orders` does it.
 
-use nethical_protocol::ids::KeyedId;
+use nethical_protocol::control::caller::Authority;
+use nethical_protocol::ids::{ControlRevision, KeyedId};
 use nethical_protocol::limits::{HOLD_APPROVER_NAMES_MAX, HOLD_APPROVERS_MAX, TERMINATED_APPROVERS};
+
+use crate::command::HoldOrderV1;
 
 /// Required approvers and the approvals so far.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Release {
-    /// Number of different approvers required.
+    /// Number of different approvers required. 0 if one caller is enough, and needs no name.
     pub needed: u8,
-    /// Permitted approvers, sorted; empty for anybody.
+    /// Permitted approvers, sorted; empty for anybody. If they are fewer than `needed`, as after a
+    /// termination, all of them must approve, and others make up the number.
     pub names: Vec<KeyedId>,
     /// Approvers so far, sorted.
     pub voices: Vec<KeyedId>,
+    /// True if a cluster-wide caller set the conditions. Approvers who are not named must then be
+    /// cluster-wide too.
+    pub is_cluster_wide: bool,
+    /// Keys that the tenant created after this revision do not count for `names`.
+    pub keys_until: ControlRevision,
 }
 
 impl Release {
-    /// Creates the state for an order. Cuts the list to its bound. `None` if one approver is
-    /// enough.
-    pub fn new(needed: u8, names: &[KeyedId]) -> Option<Self> {
-        let mut names = names.to_vec();
+    /// Creates the state for an order. Cuts the list to its bound. `None` if anybody can release
+    /// the agent alone.
+    pub fn new(order: &HoldOrderV1) -> Option<Self> {
+        let mut names = order.names.clone();
         names.sort_unstable();
         names.dedup();
         names.truncate(HOLD_APPROVER_NAMES_MAX);
-        let needed = needed.min(HOLD_APPROVERS_MAX as u8);
-        (needed > 1).then_some(Self { needed, names, voices: Vec::new() })
+        let is_guarded = order.approvers > 1 || !names.is_empty();
+        let needed = if is_guarded { order.approvers.clamp(1, HOLD_APPROVERS_MAX as u8) } else { 0 };
+        let is_cluster_wide = order.authority.is_cluster_wide;
+        let keys_until = if is_cluster_wide { ControlRevision(0) } else { order.control_rev };
+        (is_guarded || is_cluster_wide).then_some(Self {
+            needed,
+            names,
+            voices: Vec::new(),
+            is_cluster_wide,
+            keys_until,
+        })
     }
 
     /// Creates the state for an agent that is terminated while its release needs `before`. It needs
     /// no fewer approvers than before, and earlier approvals no longer count.
     pub fn of_terminated(before: Option<Self>) -> Self {
-        let Self { needed, names, .. } = before.unwrap_or_default();
-        Self { needed: needed.max(TERMINATED_APPROVERS), names, voices: Vec::new() }
+        let before = before.unwrap_or_default();
+        Self { needed: before.needed.max(TERMINATED_APPROVERS), voices: Vec::new(), ..before }
+    }
+
+    /// True if a caller cannot release the agent at will, and so may not weaken its hold either.
+    pub fn binds(&self, authority: Authority) -> bool {
+        self.needed > 0 || (self.is_cluster_wide && !authority.is_cluster_wide)
+    }
+
+    /// Returns the conditions after a later order. Earlier approvals no longer count. The number of
+    /// approvers never falls, names yield only to a higher authority, and a tenant changes nothing
+    /// that a cluster-wide caller has set.
+    pub fn merged(self, later: Option<Self>) -> Self {
+        let old = Self { voices: Vec::new(), ..self };
+        let Some(later) = later.filter(|later| later.is_cluster_wide || !old.is_cluster_wide) else { return old };
+        let needed = old.needed.max(later.needed);
+        let keeps_names = !old.names.is_empty() && old.is_cluster_wide == later.is_cluster_wide;
+        let kept = if keeps_names { old } else { later };
+        Self { needed, ..kept }
+    }
+
+    /// True if the approvers that a later order asks for would be required afterwards.
+    pub fn can_adopt(&self, later: &Self) -> bool {
+        let merged = self.clone().merged(Some(later.clone()));
+        merged.needed >= later.needed && (later.names.is_empty() || merged.names == later.names)
     }
 
     /// True if this approver is permitted.
-    pub fn counts(&self, approver: KeyedId) -> bool {
-        !approver.is_none() && (self.names.is_empty() || self.names.contains(&approver))
+    pub fn counts(&self, approver: KeyedId, authority: Authority) -> bool {
+        if self.names.contains(&approver) {
+            return authority.minted_at <= self.keys_until;
+        }
+        let others = self.voices.iter().filter(|voice| **voice != approver && !self.names.contains(voice)).count();
+        let is_wanted = !approver.is_none() && self.names.len() + others < usize::from(self.needed);
+        (authority.is_cluster_wide || !self.is_cluster_wide) && (is_wanted || self.needed == 0)
     }
 
-    /// Records an approval. Returns the number still missing. A second approval by the same person
-    /// has no effect.
-    pub fn say(&mut self, approver: KeyedId) -> u8 {
-        if self.counts(approver)
+    /// Records an approval. Returns the number still missing, which is never 0 after an approver
+    /// who is not permitted. A second approval by the same person has no effect.
+    pub fn say(&mut self, approver: KeyedId, authority: Authority) -> u8 {
+        if !self.counts(approver, authority) {
+            return self.missing().max(1);
+        }
+        if self.missing() > 0
             && let Err(at) = self.voices.binary_search(&approver)
         {
             self.voices.insert(at, approver);
@@ -66,14 +116,31 @@ mod tests {
         KeyedId([byte; 16])
     }
 
+    fn release(needed: u8, names: &[u8]) -> Release {
+        Release { needed, names: names.iter().copied().map(id).collect(), ..Release::default() }
+    }
+
     #[test]
     fn different_words_count_and_only_of_those_who_are_named() {
-        let mut any = Release::new(2, &[]).expect("two are needed");
-        assert_eq!([id(1), id(1), KeyedId::NONE, id(9)].map(|who| any.say(who)), [1, 1, 1, 0]);
-        let mut named = Release::new(2, &[id(2), id(1), id(2)]).expect("two are needed");
-        assert_eq!([id(9), id(2), id(2), id(1)].map(|who| named.say(who)), [2, 1, 1, 0]);
-        assert_eq!((Release::new(0, &[]), Release::new(1, &[id(1)])), (None, None));
-        let ended = Release::of_terminated(Release::new(3, &[id(1), id(2), id(3)]));
+        let (mut any, mut named, tenant) = (release(2, &[]), release(2, &[1, 2]), Authority::default());
+        assert_eq!([id(1), id(1), KeyedId::NONE, id(9)].map(|who| any.say(who, tenant)), [1, 1, 1, 0]);
+        assert_eq!([id(9), id(2), id(2), id(1)].map(|who| named.say(who, tenant)), [2, 1, 1, 0]);
+        let ended = Release::of_terminated(Some(release(3, &[1, 2, 3])));
         assert_eq!((ended.needed, ended.names.len(), Release::of_terminated(None).needed), (3, 3, 2));
+    }
+
+    #[test]
+    fn a_terminated_agent_needs_its_only_named_approver_and_somebody_else() {
+        let mut ended = Release::of_terminated(Some(release(1, &[1])));
+        assert_eq!([8, 9, 1].map(|who| ended.say(id(who), Authority::default())), [1, 1, 0]);
+    }
+
+    #[test]
+    fn conditions_that_would_be_ignored_are_not_adopted() {
+        let of_cluster = |release: Release| Release { is_cluster_wide: true, ..release };
+        assert!(release(2, &[]).can_adopt(&release(1, &[1])) && release(1, &[1]).can_adopt(&release(2, &[])));
+        assert!(!release(1, &[1]).can_adopt(&release(2, &[2, 3])));
+        assert!(release(1, &[1]).can_adopt(&of_cluster(release(1, &[2]))));
+        assert!(!of_cluster(release(0, &[])).can_adopt(&release(2, &[])));
     }
 }

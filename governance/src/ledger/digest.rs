@@ -403,8 +403,9 @@ impl Canonical {
     }
 
     fn release(&mut self, key: &AgentKey, release: &Release) {
-        let Release { needed, names, voices } = release;
+        let Release { needed, names, voices, is_cluster_wide, keys_until } = release;
         self.agent_key(key).byte(*needed).ids(names).ids(voices);
+        self.byte(u8::from(*is_cluster_wide)).u64(keys_until.0);
     }
 
     fn memory(&mut self, tenant: KeyedId, memory: &Memory) {

@@ -3,6 +3,7 @@
 
 use std::cmp::Reverse;
 
+use nethical_protocol::control::caller::Authority;
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::ids::KeyedId;
 use nethical_protocol::limits::{AGENTS_PER_GROUP_MAX, AGENTS_STOPPED_MAX, REASONS_MAX};
@@ -224,7 +225,9 @@ impl Ledger {
             agent.behaviour.learn(now_ns, &seen_of(decide));
         }
         if let Some(tripped) = tripped {
-            agent.place(self.automatic_hold(now_ns, tripped));
+            // A tenant writes such rules, so their holds have a tenant's authority.
+            let (key, new) = (AgentKey::from(decide.actor), self.automatic_hold(now_ns, tripped));
+            agent.place(self.hold_after(&key, agent.hold, new, Authority::default()));
         }
         if verdict == Verdict::Terminate {
             agent.terminate();

@@ -1,8 +1,8 @@
 //! Hold-orders on single agents, placed and released by operators.
 //!
 //! Every order gets a leaf, even if it changes nothing. A later order replaces an earlier one,
-//! weaker or stronger. Exception: if the earlier one needs several approvers for its release, a
-//! later order can only strengthen it. Otherwise a new order could bypass the approvers. An order
+//! weaker or stronger. Exception: whoever cannot lift the earlier one at will can only strengthen
+//! it. Otherwise a new order could bypass its approvers, or a tenant a cluster-wide hold. An order
 //! on an unknown agent creates its entry, so that the agent is stopped before its first action. The
 //! release of a terminated agent always needs several approvers.
 //!
@@ -11,6 +11,7 @@
 
 use std::ops::Bound;
 
+use nethical_protocol::control::caller::Authority;
 use nethical_protocol::decision::AgentStatus;
 use nethical_protocol::settings::quarantine::HoldEffect;
 
@@ -38,9 +39,14 @@ impl Ledger {
         self.take_key(subject, order.sealing.as_ref());
         let key = AgentKey::from(order.actor);
         let mut agent = self.agents.get(&key).copied().unwrap_or_default();
+        let until_ns = if order.ttl_ns == 0 { 0 } else { self.now_ns.saturating_add(order.ttl_ns) };
+        let new = AgentHold { effect: order.effect, until_ns, leaf_index: self.next_leaf, rule: None };
+        let hold = self.hold_after(&key, agent.hold, new, order.authority);
+        let release = Release::new(order);
+        if agent.status != AgentStatus::Terminated || release.is_some() {
+            self.guard(&key, release, order.authority);
+        }
         if agent.status != AgentStatus::Terminated {
-            let hold = self.hold_of(order, &key, agent.hold);
-            self.guard(order, &key);
             if let Some(old) = agent.hold {
                 self.disarm(old.until_ns, Timer::Agent(key));
             }
@@ -52,12 +58,17 @@ impl Ledger {
         self.changed(&key, &agent)
     }
 
-    /// The resulting hold: the new one. If the old hold needs several approvers: the stricter and
-    /// longer combination of both.
-    fn hold_of(&self, order: &HoldOrderV1, key: &AgentKey, old: Option<AgentHold>) -> AgentHold {
-        let until_ns = if order.ttl_ns == 0 { 0 } else { self.now_ns.saturating_add(order.ttl_ns) };
-        let new = AgentHold { effect: order.effect, until_ns, leaf_index: self.next_leaf, rule: None };
-        let Some(old) = old.filter(|_| self.releases.contains_key(key)) else { return new };
+    /// The resulting hold: the new one. If whoever places it could not lift the old one: the
+    /// stricter and longer combination of both.
+    pub(super) fn hold_after(
+        &self,
+        key: &AgentKey,
+        old: Option<AgentHold>,
+        new: AgentHold,
+        by: Authority,
+    ) -> AgentHold {
+        let is_bound = self.releases.get(key).is_some_and(|release| release.binds(by));
+        let Some(old) = old.filter(|_| is_bound) else { return new };
         let blocks = new.effect == HoldEffect::Block || old.effect == HoldEffect::Block;
         let is_endless = new.until_ns == 0 || old.until_ns == 0;
         AgentHold {
@@ -67,13 +78,13 @@ impl Ledger {
         }
     }
 
-    /// Sets the approvers that the release needs: those of the new or the old order, whichever
-    /// needs more. Earlier approvals no longer count.
-    fn guard(&mut self, order: &HoldOrderV1, key: &AgentKey) {
-        let old = self.releases.remove(key).map(|old| Release { voices: Vec::new(), ..old });
-        let new = Release::new(order.approvers, &order.names);
-        let needed = |release: &Option<Release>| release.as_ref().map_or(0, |release| release.needed);
-        let guard = if needed(&new) > needed(&old) { new } else { old };
+    /// Sets the conditions of the release: those of the new order, merged with old ones that bind
+    /// whoever places it.
+    fn guard(&mut self, key: &AgentKey, new: Option<Release>, by: Authority) {
+        let guard = match self.releases.remove(key).filter(|old| old.binds(by)) {
+            Some(old) => Some(old.merged(new)),
+            None => new,
+        };
         if let Some(guard) = guard {
             self.releases.insert(*key, guard);
         }
@@ -91,11 +102,10 @@ impl Ledger {
         self.take_key(subject, order.sealing.as_ref());
         let key = AgentKey::from(order.actor);
         let now_ns = self.now_ns;
-        let missing = self.releases.get_mut(&key).map_or(0, |release| release.say(order.approver));
+        let missing = self.releases.get_mut(&key).map_or(0, |release| release.say(order.approver, order.authority));
         let Some(agent) = self.agents.get_mut(&key) else { return self.changed(&key, &AgentEntry::default()) };
         if missing > 0 {
-            let agent = *agent;
-            return self.changed(&key, &agent);
+            return OutcomeV1::HoldChanged { status: agent.status, epoch: agent.epoch, missing };
         }
         let lifted = agent.release();
         let is_back = agent.bring_back();

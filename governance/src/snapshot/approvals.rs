@@ -25,8 +25,8 @@ pub(super) struct ApprovalV1 {
     end_leaf: u64,
 }
 
-/// (agent, required approvers, permitted approvers, approvers so far).
-pub(super) type ReleaseV1 = (AgentKeyV1, u8, Vec<KeyedId>, Vec<KeyedId>);
+/// (agent, required approvers, permitted approvers, approvers so far, cluster-wide, keys until).
+pub(super) type ReleaseV1 = (AgentKeyV1, u8, Vec<KeyedId>, Vec<KeyedId>, bool, ControlRevision);
 
 pub(super) fn approval_record((key, known): (&ApprovalKey, &Approval)) -> ApprovalV1 {
     let Approval { agent, digest, policy_rev, at_ns, until_ns, state, uses_left, common, word_leaf, end_leaf } = *known;
@@ -60,10 +60,12 @@ pub(super) fn approval_of(record: ApprovalV1) -> Result<(ApprovalKey, Approval),
 }
 
 pub(super) fn release_record((key, release): (&AgentKey, &Release)) -> ReleaseV1 {
-    (agent_key_record(*key), release.needed, release.names.clone(), release.voices.clone())
+    let Release { needed, names, voices, is_cluster_wide, keys_until } = release.clone();
+    (agent_key_record(*key), needed, names, voices, is_cluster_wide, keys_until)
 }
 
-pub(super) fn release_of((key, needed, names, voices): ReleaseV1) -> Result<(AgentKey, Release), SnapshotError> {
+pub(super) fn release_of(record: ReleaseV1) -> Result<(AgentKey, Release), SnapshotError> {
+    let (key, needed, names, voices, is_cluster_wide, keys_until) = record;
     let most = usize::from(needed).min(HOLD_APPROVERS_MAX);
     let rises = |ids: &[KeyedId]| ids.windows(2).all(|pair| pair[0] < pair[1]);
     if usize::from(needed) > most || voices.len() > most || names.len() > HOLD_APPROVER_NAMES_MAX {
@@ -72,5 +74,5 @@ pub(super) fn release_of((key, needed, names, voices): ReleaseV1) -> Result<(Age
     if !rises(&names) || !rises(&voices) {
         return Err(contents("the approvers of a release are out of order"));
     }
-    Ok((agent_key_of(key), Release { needed, names, voices }))
+    Ok((agent_key_of(key), Release { needed, names, voices, is_cluster_wide, keys_until }))
 }

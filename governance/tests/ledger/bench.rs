@@ -138,6 +138,8 @@ impl Bench {
             approvers: 0,
             names: vec![],
             approver: KeyedId::NONE,
+            authority: Default::default(),
+            control_rev: self.ledger.control_revision(),
             sealing: None,
         }
     }

@@ -315,6 +315,8 @@ impl Script {
         order.approvers = words.key("approvers").unwrap_or("0").parse()?;
         order.names = words.key("names").map_or_else(Vec::new, ids);
         order.approver = id(words.key("by").unwrap_or(""));
+        order.authority.is_cluster_wide = words.key("cluster").unwrap_or("false").parse()?;
+        order.authority.minted_at = words.key("minted").unwrap_or("0").parse()?;
         Ok(self.apply(header(order)))
     }
 

@@ -148,7 +148,7 @@ pub struct WhoAmI {
 
 impl From<&Caller> for WhoAmI {
     fn from(caller: &Caller) -> Self {
-        let Caller { credential, name, role, tenant, agents, token } = caller.clone();
+        let Caller { credential, name, role, tenant, agents, token, .. } = caller.clone();
         let may = Verb::ALL.into_iter().filter(|verb| role.may(*verb)).collect();
         let (issuer, until_ns) = token.map(|token| (token.issuer, token.until_ns)).unzip();
         Self { credential, name, role, tenant, agents, may, issuer, until_ns }

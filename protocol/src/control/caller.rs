@@ -8,6 +8,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Code, Problem};
+use crate::ids::ControlRevision;
 
 word_enum! {
     /// Role of a caller. [`Role::may`] says what it may do.
@@ -97,6 +98,19 @@ pub struct Caller {
     /// The token that it has shown; absent for a key or a certificate.
     #[serde(skip)]
     pub token: Option<Token>,
+    /// See [`Authority::minted_at`].
+    #[serde(skip)]
+    pub minted_at: ControlRevision,
+}
+
+/// The facts about a caller, beside its name, that say which holds it may weaken or lift.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub struct Authority {
+    /// True if its credential is not bound to one tenant.
+    pub is_cluster_wide: bool,
+    /// Revision at which its tenant created its key, and so chose its name. 0 for an identity that
+    /// no tenant can create: a token, or a key that a cluster-wide key created.
+    pub minted_at: ControlRevision,
 }
 
 /// A token by which a caller was recognised.
@@ -122,7 +136,13 @@ impl Caller {
     /// A caller that may do everything. `name` says why: `admin-token` or `developer`.
     pub fn root(name: &str) -> Self {
         let (credential, name) = (name.to_owned(), name.to_owned());
-        Self { credential, name, role: Role::Root, tenant: None, agents: Vec::new(), token: None }
+        let minted_at = ControlRevision(0);
+        Self { credential, name, role: Role::Root, tenant: None, agents: Vec::new(), token: None, minted_at }
+    }
+
+    /// Returns its authority over holds.
+    pub fn authority(&self) -> Authority {
+        Authority { is_cluster_wide: self.tenant.is_none(), minted_at: self.minted_at }
     }
 
     /// Somebody without a credential.

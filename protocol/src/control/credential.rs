@@ -4,6 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::control::caller::Role;
+use crate::ids::ControlRevision;
 
 /// Proof by which a caller is recognised.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -53,7 +54,7 @@ pub struct Credential {
     pub lineage: Lineage,
 }
 
-/// Relations of a credential to others, which say what is revoked together.
+/// Relations of a credential to others: what is revoked with it, and who chose its name.
 #[derive(
     Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
 )]
@@ -63,6 +64,8 @@ pub struct Lineage {
     pub parent: String,
     /// Id of the key that it replaced in a rotation.
     pub replaces: Option<String>,
+    /// See [`crate::control::caller::Authority::minted_at`].
+    pub minted_at: ControlRevision,
 }
 
 impl Credential {

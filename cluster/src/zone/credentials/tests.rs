@@ -233,3 +233,13 @@ fn no_rotation_escapes_a_revocation() {
     assert!(is_accepted(&mut state, "a3", revocation("a2", false)));
     assert_eq!(ids(&state), ["a", "a3", "b", "z"], "a spare successor goes alone");
 }
+
+#[test]
+fn a_caller_tells_when_its_tenant_chose_its_name() {
+    let mut state = family(&[("admin-token", "a"), ("a", "b"), ("corp:1f", "c"), ("admin-token", "z")]);
+    create(&mut state, "a", "a2", Some("a"));
+    create(&mut state, "a", "z2", Some("z"));
+    let held = Credentials::of(&state);
+    let minted_at = |id: &str| caller_of(held.get(id).expect("a key")).authority().minted_at.0;
+    assert_eq!(["a", "b", "c", "z", "a2", "z2"].map(minted_at), [0, 4, 5, 0, 0, 8]);
+}

@@ -292,7 +292,7 @@ fn agent_hold(call: &Call) -> Result<HoldSpec, Problem> {
     let (tenant, agent) = agent_of(call)?;
     let HoldBody { reason, ttl_s, effect, approvers, approver_names, approver, by, unseen } = call.json_or_default()?;
     let scope = HoldScope::Agent { tenant, agent };
-    Ok(HoldSpec { scope, effect, reason, ttl_s, approvers, approver_names, approver, by, unseen })
+    Ok(HoldSpec { effect, reason, ttl_s, approvers, approver_names, approver, by, unseen, ..HoldSpec::new(scope) })
 }
 
 fn check_hold(spec: &HoldSpec) -> Result<(), Problem> {

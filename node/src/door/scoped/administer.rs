@@ -26,10 +26,10 @@ macro_rules! checked {
 pub(super) use checked;
 
 impl Scoped {
-    /// Returns an order with the caller's name in place of typed ones.
+    /// Returns an order with the caller's authority, and its name in place of typed ones.
     fn named(&self, spec: HoldSpec) -> Result<HoldSpec, Problem> {
         let (by, approver) = (self.person("by", spec.by)?, self.person("approver", spec.approver)?);
-        Ok(HoldSpec { by, approver, ..spec })
+        Ok(HoldSpec { by, approver, authority: self.caller.authority(), ..spec })
     }
 }
 

@@ -87,6 +87,20 @@ async fn a_persons_word_counts_under_the_name_of_the_credential() {
 }
 
 #[tokio::test]
+async fn a_hold_has_the_authority_of_the_credential_and_none_that_the_request_claims() {
+    let script = Scripted::deciding(vec![]);
+    for (key, is_cluster_wide) in [("operator.airline", false), ("zone_admin.", true)] {
+        let mut hold = HoldSpec::new(HoldScope::Tenant { tenant: "airline".into() });
+        hold.authority.is_cluster_wide = !is_cluster_wide;
+        let caller = as_caller(&script, key);
+        let expected = format!("is_cluster_wide: {is_cluster_wide}");
+        let is_passed_on = || script.calls().last().is_some_and(|call| call.contains(&expected));
+        assert!(caller.place_hold(hold.clone()).await.is_ok() && is_passed_on(), "{key}");
+        assert!(caller.lift_hold(hold).await.is_ok() && is_passed_on(), "{key}");
+    }
+}
+
+#[tokio::test]
 async fn nobody_creates_a_credential_that_may_do_more_than_its_own() {
     let script = Scripted::deciding(vec![]);
     let spec = |role, tenant: &str| KeySpec {

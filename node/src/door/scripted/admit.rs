@@ -40,7 +40,7 @@ impl Admit for Scripted {
         let role = Role::from_word(role).ok_or_else(refuse)?;
         let tenant = Some(tenant.to_owned()).filter(|tenant| !tenant.is_empty());
         let agents = vec!["agent-*".into()];
-        Ok(Caller { credential: key.clone(), name: "ann".into(), role, tenant, agents, token: None })
+        Ok(Caller { name: "ann".into(), role, tenant, agents, ..Caller::root(&key) })
     }
 
     fn identify_soon<'a>(&'a self, proof: &'a Proof) -> Answer<'a, Caller> {

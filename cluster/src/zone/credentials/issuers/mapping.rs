@@ -5,6 +5,7 @@ use sha2::{Digest, Sha256};
 
 use nethical_protocol::control::caller::{Caller, fits};
 use nethical_protocol::control::{Grant, IssuerSpec, claim_of};
+use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::limits::NAME_BYTES_MAX;
 
 use crate::zone::check_name;
@@ -37,7 +38,7 @@ pub fn caller_of(issuer: &IssuerSpec, claims: &Claims) -> Result<Caller, String>
     });
     let agents = agents.collect::<Result<Vec<_>, _>>()?;
     let (credential, name) = (id_of(issuer, &subject), name_of(issuer, claims)?);
-    Ok(Caller { credential, name, role, tenant, agents, token: None })
+    Ok(Caller { credential, name, role, tenant, agents, token: None, minted_at: ControlRevision(0) })
 }
 
 /// Returns the id under which changes are recorded. The record is kept for ever and replicated in

@@ -47,13 +47,13 @@ async fn every_control_route_makes_its_call() {
             "POST",
             "/v1/agents/t/a/quarantine",
             json!({ "reason": "odd", "ttl_s": 5, "effect": "restrict", "approvers": 2, "by": "ben", "unseen": true }),
-            "place_hold HoldSpec { scope: Agent { tenant: \"t\", agent: \"a\" }, effect: Restrict, reason: \"odd\", ttl_s: 5, approvers: 2, approver_names: [], approver: \"\", by: \"ben\", unseen: true }",
+            "place_hold HoldSpec { scope: Agent { tenant: \"t\", agent: \"a\" }, effect: Restrict, reason: \"odd\", ttl_s: 5, approvers: 2, approver_names: [], approver: \"\", by: \"ben\", unseen: true,",
         ),
         (
             "POST",
             "/v1/agents/t/a/release",
             json!({ "approver": "ann" }),
-            "lift_hold HoldSpec { scope: Agent { tenant: \"t\", agent: \"a\" }, effect: Block, reason: \"\", ttl_s: 0, approvers: 0, approver_names: [], approver: \"ann\", by: \"\", unseen: false }",
+            "lift_hold HoldSpec { scope: Agent { tenant: \"t\", agent: \"a\" }, effect: Block, reason: \"\", ttl_s: 0, approvers: 0, approver_names: [], approver: \"ann\", by: \"\", unseen: false,",
         ),
         (
             "GET",
