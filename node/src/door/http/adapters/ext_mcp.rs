@@ -19,7 +19,7 @@ use super::super::decide::DOOR;
 use super::envoy::messages::Struct;
 use super::grpc::{GrpcCall, method};
 use super::held::{Line, UNNAMED};
-use super::mcp::Call;
+use super::mcp::{CALL, Call};
 use crate::door::adapt::{Asked, Can, Ruled, Ruling, ask_until_approved};
 
 /// Codes of a refusal.
@@ -93,6 +93,10 @@ async fn request(call: GrpcCall, passing: Passing) -> Result<Outcome, Problem> {
     };
     let ruled = judge(&call, asked.on(passing.line())).await;
     outcome(ruled, |args| {
+        // Of any other method, all parameters were judged as the arguments.
+        if passing.method != CALL {
+            return Some(args.to_owned());
+        }
         let mut members = Members::of("params", params.map_or("{}", RawValue::get)).ok()?;
         members.take("arguments");
         let args: &RawValue = serde_json::from_str(args).ok()?;

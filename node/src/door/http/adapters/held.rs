@@ -10,7 +10,7 @@ use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
 
 use nethical_client::request::{decode_for, id};
-use nethical_client::ruling::{Can, Ruling};
+use nethical_client::ruling::{Can, Ruling, fulfils};
 use nethical_protocol::decision::ItemAnswer;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::request::{Dialect, TENANT_DEFAULT};
@@ -73,7 +73,7 @@ impl Held<'_> {
         let plain = self.item(own);
         let answer = submit::peek(governor, vec![plain.clone()], deadline, DOOR).await.remove(0);
         match answer.result {
-            Ok(peek) if peek.would_allow => decide(tool.item(own)).await,
+            Ok(peek) if peek.would_allow && fulfils(&peek.obligations, &Can::default()) => decide(tool.item(own)).await,
             Ok(_) => {
                 let ruled = decide(plain).await;
                 if ruled.ruling.goes() { decide(tool.item(own)).await } else { ruled }

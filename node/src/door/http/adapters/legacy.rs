@@ -13,6 +13,7 @@ use serde_json::value::RawValue;
 
 use nethical_client::request::json::malformed;
 use nethical_client::request::{Decoded, id, id_in, refused};
+use nethical_client::ruling::{Can, fulfils};
 use nethical_protocol::action::{Action, ActionKind};
 use nethical_protocol::decision::{AgentStatus, Decision, Reason};
 use nethical_protocol::error::{Code, Problem};
@@ -234,8 +235,10 @@ fn older(decision: &Decision, [tenant, agent, region]: &[String; 3], latency_ms:
     let risk_score = f64::from(decision.risk.score) / 1_000.0;
     let risk_tier = decision.risk.tier.as_str();
     let audit = &decision.audit;
+    // Clients of the older system know no obligations, and take ALLOW as it stands.
+    let is_conditional = decision.allowed && !fulfils(&decision.obligations, &Can::default());
     let older = Older {
-        decision: &decision.decision,
+        decision: if is_conditional { "RESTRICT" } else { decision.decision.as_str() },
         decision_id: decision.decision_id.to_string(),
         request_id: &decision.request_id,
         tenant,
@@ -348,6 +351,15 @@ mod tests {
         for text in [r#"{"agent_id":"a"}"#, r#"{"action":"x"}"#, r#"{"agent_id":"a","action":5}"#, "{"] {
             let problem = decode(text, None).item.expect_err(text).problem;
             assert_eq!(problem.code, Code::MalformedRequest, "{text}");
+        }
+    }
+
+    #[test]
+    fn the_older_answer_never_allows_what_has_an_obligation() {
+        for (id, word) in [("sandbox", "RESTRICT"), ("redact", "RESTRICT"), ("notify", "ALLOW")] {
+            let obligations = vec![nethical_protocol::decision::Obligation { id: id.into() }];
+            let value = older(&Decision { obligations, ..decision("r") }, &Default::default(), 1.0);
+            assert_eq!(value["decision"], word, "{id}");
         }
     }
 

@@ -24,7 +24,7 @@ const PLUMBING: [&str; 9] = [
     "roots/list",
 ];
 /// Method that calls a tool.
-const CALL: &str = "tools/call";
+pub const CALL: &str = "tools/call";
 /// Begins the names of messages that expect no answer.
 const NOTIFICATION: &str = "notifications/";
 /// JSON-RPC code of a refusal, from AuthZEN's binding for MCP.

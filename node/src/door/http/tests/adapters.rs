@@ -86,7 +86,9 @@ async fn authzen_gets_obligations_approvals_and_its_own_id_back() {
     let rig = rig(Scripted::deciding(vec![Ok(boxed.clone()), Ok(boxed), Ok(asks), ALLOW()])).await;
 
     let long = "x".repeat(100);
-    let body = evaluation("ann", "run", "7").to_string();
+    let mut able = evaluation("ann", "run", "7");
+    able["context"] = json!({ "supported_obligations": ["custom"] });
+    let body = able.to_string();
     let headers = [("x-request-id", long.as_str()), ("content-type", "application/json")];
     let response = rig.send("POST", "/access/v1/evaluation", &headers, body.as_bytes()).await;
     assert_eq!(response.header("x-request-id"), Some(long.as_str()));

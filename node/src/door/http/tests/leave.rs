@@ -49,6 +49,8 @@ fn askers() -> Vec<Asker> {
     });
     let mut simple = evaluation.clone();
     simple["context"] = json!({ "supported_obligations": [] });
+    let mut able = evaluation.clone();
+    able["context"] = json!({ "supported_obligations": ["custom"] });
     let mut many = evaluation.clone();
     many["evaluations"] = json!([{}]);
     let input = json!({ "input": { "agent": "ann", "amount": 5 } });
@@ -72,9 +74,10 @@ fn askers() -> Vec<Asker> {
         Asker::new("/hooks/gemini", tool("BeforeTool"), [false, true], |answer| {
             answer.status == 200 && answer.json()["decision"] != "deny"
         }),
-        Asker::new("/access/v1/evaluation", evaluation, [true, true], |answer| answer.json()["decision"] == true),
+        Asker::new("/access/v1/evaluation", evaluation, [false, false], |answer| answer.json()["decision"] == true),
+        Asker::new("/access/v1/evaluation", able, [true, true], |answer| answer.json()["decision"] == true),
         Asker::new("/access/v1/evaluation", simple, [false, false], |answer| answer.json()["decision"] == true),
-        Asker::new("/access/v1/evaluations", many, [true, true], |answer| {
+        Asker::new("/access/v1/evaluations", many, [false, false], |answer| {
             answer.json()["evaluations"][0]["decision"] == true
         }),
         Asker::new("/v1/data/shop/allow", input.clone(), [false, false], |answer| answer.json()["result"] == true),
@@ -176,4 +179,63 @@ async fn nothing_is_leave_over_grpc_either() {
         let gone = goes_over_grpc(Err(Problem::new(*code, "nobody knows"))).await;
         assert_eq!(gone, [false; 4], "{code}");
     }
+}
+
+/// A decision with one obligation, under rules that are still known.
+fn obliged(verdict: Verdict, id: &str) -> Decision {
+    let mut found = Decision { obligations: vec![Obligation { id: id.into() }], ..with_verdict(verdict) };
+    found.revision.bundle = "ab".into();
+    found
+}
+
+#[tokio::test]
+async fn authzen_peeks_and_searches_permit_only_what_the_client_can_fulfil() {
+    for (id, supported, is_permitted) in [
+        ("sandbox", Value::Null, false),
+        ("redact", Value::Null, false),
+        ("notify", Value::Null, true),
+        ("sandbox", json!(["custom"]), true),
+    ] {
+        let rig = rig(Scripted::deciding(vec![Ok(obliged(Verdict::Restrict, id)); 2])).await;
+        let mut body = json!({
+            "subject": { "type": "user", "id": "ann" }, "action": { "name": "pay" },
+            "resource": { "type": "bill", "id": "7" }, "context": { "supported_obligations": supported }
+        });
+        assert_eq!(rig.post("/access/v1/evaluation?mode=peek", &body).await.json()["decision"], is_permitted, "{id}");
+        body["candidates"] = json!(["7"]);
+        let found = rig.post("/access/v1/search/resource", &body).await.json();
+        assert_eq!(found["page"]["count"], u8::from(is_permitted), "{id}: {found}");
+    }
+}
+
+#[tokio::test]
+async fn a_request_does_not_shed_its_obligations_by_naming_a_tool() {
+    let boxed = || Ok(obliged(Verdict::Restrict, "sandbox"));
+    let rig = rig(Scripted::deciding(vec![boxed(), boxed(), Ok(decision(""))])).await;
+    let headers =
+        [("x-forwarded-uri", "/run"), ("x-forwarded-method", "POST"), ("mcp-method", "tools/call"), ("mcp-name", "ls")];
+    assert_eq!(rig.send("GET", "/auth", &headers, b"").await.status, 403);
+    assert!(rig.script.actions().iter().all(|action| action.name == "POST"), "the tool is never asked about");
+}
+
+#[tokio::test]
+async fn redacted_parameters_of_other_mcp_methods_replace_the_original_ones() {
+    let value = r#"{"uri":"card://***"}"#;
+    let transform = Some(Transform { path: "args".into(), value: value.into(), spans: vec![], spans_omitted: 0 });
+    let rig = rig(Scripted::deciding(vec![Ok(Decision { transform, ..obliged(Verdict::Restrict, "redact") })])).await;
+    let (services, method) = (vec!["shop".to_owned()], "resources/read".to_owned());
+    let content = Some(br#"{"uri":"card://4539148803436467"}"#.to_vec());
+    let passing = Passing { services, method, content, ..Passing::default() };
+    let outcome = call::<Outcome>(&rig, "agentgateway.dev.ext_mcp.ExtMcp/CheckRequest", &passing).await;
+    assert_eq!(outcome.ok().and_then(|outcome| outcome.mutated), Some(value.as_bytes().to_vec()));
+}
+
+#[tokio::test]
+async fn claude_code_does_not_ask_at_the_terminal_about_a_call_that_must_be_redacted() {
+    let mut waits = obliged(Verdict::Escalate, "redact");
+    waits.approval = Some(ApprovalRef { id: waits.decision_id, state: "pending".into(), expires_at_ns: None });
+    let rig = rig(Scripted::deciding(vec![Ok(waits)])).await;
+    let event = json!({ "hook_event_name": "PreToolUse", "tool_name": "Bash", "tool_input": { "command": "ls" } });
+    let answer = rig.post("/hooks/claude-code", &event).await.json();
+    assert_eq!(answer["hookSpecificOutput"]["permissionDecision"], "deny");
 }

@@ -6,8 +6,8 @@
 use serde::Serialize;
 use serde_json::value::RawValue;
 
-use nethical_client::ruling::{Can, FULFILLED, rule};
-use nethical_protocol::decision::peek::PeekAnswer;
+use nethical_client::ruling::{Can, FULFILLED, fulfils, rule};
+use nethical_protocol::decision::peek::{Peek, PeekAnswer};
 use nethical_protocol::decision::{ApprovalRef, Decision, ItemAnswer, Obligation, Reason, Verdict};
 use nethical_protocol::error::Problem;
 use nethical_protocol::ids::DecisionId;
@@ -88,11 +88,11 @@ struct Failure<'a> {
 impl Evaluation {
     /// Writes a decision. `base` is the address under which the client knows this node.
     pub fn decided(question: &Question, answer: &ItemAnswer, base: &str) -> Self {
-        let (ruling, text) = rule(answer, &abilities(question, answer));
         let decision = match &answer.result {
             Ok(decision) => decision,
             Err(problem) => return Self::failed(problem),
         };
+        let (ruling, text) = rule(answer, &abilities(question, &decision.obligations));
         let agent = &question.action.agent;
         let is_over = decision.verdict == Verdict::Terminate;
         let stop = is_over.then_some(Duty { id: "stop", kind: STOP, properties: Properties::Subject(agent) });
@@ -125,7 +125,7 @@ impl Evaluation {
             obligations: Some(custom(&peek.obligations).collect()),
             ..Beside::default()
         };
-        Self { decision: peek.would_allow, context: with(&beside, peek) }
+        Self { decision: would_permit(question, peek), context: with(&beside, peek) }
     }
 
     /// Denies an evaluation that failed.
@@ -138,12 +138,16 @@ impl Evaluation {
     }
 }
 
-/// Returns what the client can do: everything, unless it lists the types that it knows. Then it
-/// gets no leave that needs others.
-fn abilities(question: &Question, answer: &ItemAnswer) -> Can {
-    let knows = question.supported.as_ref().is_none_or(|types| types.iter().any(|kind| kind == CUSTOM));
-    let duties = answer.result.iter().flat_map(|decision| &decision.obligations);
-    let obligations = if knows { duties.map(|duty| duty.id.clone()).collect() } else { Vec::new() };
+/// True if the client would be permitted to act, with the obligations that it has taken on.
+pub fn would_permit(question: &Question, peek: &Peek) -> bool {
+    peek.would_allow && fulfils(&peek.obligations, &abilities(question, &peek.obligations))
+}
+
+/// Returns what the client can do. A stock client reads `decision` alone, so it fulfils obligations
+/// only if it lists their type in `supported_obligations`.
+fn abilities(question: &Question, duties: &[Obligation]) -> Can {
+    let knows = question.supported.iter().flatten().any(|kind| kind == CUSTOM);
+    let obligations = if knows { duties.iter().map(|duty| duty.id.clone()).collect() } else { Vec::new() };
     Can { obligations, transform: knows, wait: true }
 }
 

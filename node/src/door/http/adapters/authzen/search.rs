@@ -16,7 +16,7 @@ use nethical_protocol::members::{Member, Members, malformed, whole};
 use nethical_protocol::request::{TENANT_DEFAULT, object};
 
 use super::super::super::call::{Call, Handled, Reply};
-use super::evaluation::{Duty, custom};
+use super::evaluation::{Duty, custom, would_permit};
 use super::known::Names;
 use super::question::{Entity, Part, Parts, Question, parts_of};
 use super::{echo, peek};
@@ -85,12 +85,12 @@ async fn search(call: &Call, sought: Part) -> Handled {
     let parts = completed(parts, &names);
     let read = |one: &Entity| Question::read(&evaluation(&members, &parts, sought, one), call.own_tenant());
     let questions = candidates.iter().map(read).collect::<Result<Vec<Question>, Problem>>()?;
-    let answers = peek(call, &questions.into_iter().map(Ok).collect::<Vec<_>>()).await;
+    let answers = peek(call, &questions.iter().cloned().map(Ok).collect::<Vec<_>>()).await;
     let bare: Vec<Entity> = candidates.into_iter().map(|one| Entity { properties: None, ..one }).collect();
     let mut found = Vec::new();
-    for (name, answer) in bare.iter().zip(&answers) {
+    for ((name, question), answer) in bare.iter().zip(&questions).zip(&answers) {
         match &answer.result {
-            Ok(peek) if peek.would_allow => {
+            Ok(peek) if would_permit(question, peek) => {
                 found.push(Found { name, obligations: custom(&peek.obligations).collect() })
             }
             // The caller may not ask about this one.

@@ -9,6 +9,7 @@
 use serde::Serialize;
 use serde_json::Value;
 
+use nethical_client::ruling::{Can, fulfils};
 use nethical_protocol::json::Json;
 
 use super::event::Event;
@@ -68,10 +69,17 @@ fn before(ruled: &Ruled, setup: &Setup) -> Json {
             answer
         }
         Ruling::Wait(_) if setup.is_headless() => says("defer"),
+        // After a yes at the terminal, the tool would run with its own arguments.
+        Ruling::Wait(_) if needs_redaction(ruled, setup) => says("deny"),
         Ruling::Wait(_) => says("ask"),
         Ruling::Stop => Answer { r#continue: Some(false), stop_reason: Some(&ruled.text), ..says("deny") },
         Ruling::No { .. } | Ruling::Fault(_) => says("deny"),
     })
+}
+
+fn needs_redaction(ruled: &Ruled, setup: &Setup) -> bool {
+    let can = Can { obligations: setup.obligations(), ..Can::default() };
+    ruled.answer.result.as_ref().is_ok_and(|decision| !fulfils(&decision.obligations, &can))
 }
 
 fn is_approved(ruled: &Ruled) -> bool {
