@@ -128,16 +128,21 @@ fn deadline(read: &[Read]) -> std::time::Duration {
     submit::deadline(read.iter().flatten().filter_map(|question| question.deadline_ms).min())
 }
 
-/// Remembers subjects, actions and resources of evaluations that were answered, for searches. What
-/// an agent says about itself is not remembered.
+/// Remembers subjects, actions and resources of evaluations that were answered, for searches.
 fn remember(call: &Call, read: &[Read], answered: impl Iterator<Item = bool>) {
-    if !call.caller.role.may(Verb::Vouch) {
+    if !shares_names(call) {
         return;
     }
     for (question, _) in read.iter().zip(answered).filter(|(_, is_answered)| *is_answered) {
         let Ok(question) = question else { continue };
         call.door.adapters.known.see(&question.action.tenant, &question.parts);
     }
+}
+
+/// True if the caller asks for all agents of a tenant. Only such callers read and write the memory
+/// of names, which holds what any of those agents has touched.
+fn shares_names(call: &Call) -> bool {
+    call.caller.role.may(Verb::Vouch) && call.caller.agents.is_empty()
 }
 
 /// Returns the client's X-Request-ID as it is, because the standard wants the same text back.

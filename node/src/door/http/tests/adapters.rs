@@ -144,6 +144,29 @@ async fn searches_ask_about_known_names_and_about_nobody_else() {
 }
 
 #[tokio::test]
+async fn a_caller_for_some_agents_learns_no_names_or_properties_of_others() {
+    let rig = rig(Scripted::deciding((0..9).map(|_| ALLOW()).collect())).await;
+    let mut named = evaluation("agent-1", "pay", "7");
+    named["subject"]["properties"] = json!({ "tenant": "airline" });
+    named["resource"]["properties"] = json!({ "owner": "secret" });
+    rig.post("/access/v1/evaluation", &named).await;
+    named["resource"] = json!({ "type": "bill" });
+    assert_eq!(rig.post("/access/v1/search/resource", &named).await.json()["page"]["count"], 1);
+    let before = rig.script.actions().len();
+    for key in ["Bearer agent.airline", "Bearer gateway.airline"] {
+        let headers = [("authorization", key), ("content-type", "application/json")];
+        let body = evaluation("agent-1", "pay", "").to_string();
+        let found = rig.send("POST", "/access/v1/search/resource", &headers, body.as_bytes()).await.json();
+        assert_eq!(found["results"], json!([]), "{key}");
+        let mut listed = evaluation("agent-1", "", "7");
+        listed["candidates"] = json!(["pay"]);
+        let found = rig.send("POST", "/access/v1/search/action", &headers, listed.to_string().as_bytes()).await.json();
+        assert_eq!(found["page"]["count"], 1, "{key}: {found}");
+    }
+    assert!(rig.script.actions().iter().skip(before).all(|action| !action.context_json.contains("secret")));
+}
+
+#[tokio::test]
 async fn opa_gets_a_boolean_or_an_object() {
     let rig =
         rig(Scripted::deciding(vec![ALLOW(), BLOCK(), BLOCK(), Err(overloaded()), ALLOW(), Err(overloaded())])).await;

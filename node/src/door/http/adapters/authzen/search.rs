@@ -19,7 +19,7 @@ use super::super::super::call::{Call, Handled, Reply};
 use super::evaluation::{Duty, custom, would_permit};
 use super::known::Names;
 use super::question::{Entity, Part, Parts, Question, parts_of};
-use super::{echo, peek};
+use super::{echo, peek, shares_names};
 
 /// Members of a search that no evaluation has.
 const OWN: [&str; 5] = ["subject", "action", "resource", "page", "candidates"];
@@ -70,7 +70,8 @@ async fn search(call: &Call, sought: Part) -> Handled {
     let Asked { page, candidates } = serde_json::from_str(&call.body).map_err(|error| malformed("", &error))?;
     members.take_where(|name, _| OWN.contains(&name));
 
-    let names = call.door.adapters.known.names(&tenant_of(call, &parts[0])?);
+    let tenant = tenant_of(call, &parts[0])?;
+    let names = if shares_names(call) { call.door.adapters.known.names(&tenant) } else { Names::default() };
     let mut candidates = match candidates {
         Some(listed) => listed.iter().map(|one| candidate(one, sought, &parts)).collect::<Result<_, Problem>>()?,
         None => known(&names, &parts, sought),
