@@ -17,10 +17,11 @@ use crate::door::submit::deadline;
 
 /// Header in which a proxy names the agent, unless the address that it calls says another one.
 const AGENT: &str = "x-agent-id";
-/// Headers with the request's method, path with query, and host, by proxy.
+/// Headers with the request's method and its path with query, by proxy.
 const METHOD: [&str; 2] = ["x-original-method", "x-forwarded-method"];
 const TARGET: [&str; 3] = ["x-original-uri", "x-forwarded-uri", "x-original-url"];
-const HOST: [&str; 2] = ["x-forwarded-host", "host"];
+/// Header with the host, which Caddy and Traefik overwrite and nginx passes on from the visitor.
+const FORWARDED_HOST: &str = "x-forwarded-host";
 
 /// Settings in the address that the proxy calls.
 #[derive(Deserialize)]
@@ -37,7 +38,7 @@ pub async fn auth(call: Call) -> Handled {
     let Query { agent, agent_header, tenant } = call.query()?;
     let header = |names: &[&str]| names.iter().find_map(|name| text(call.headers.get(*name)?));
     let (target, method) = (agreed(&call.headers, &TARGET)?, agreed(&call.headers, &METHOD)?);
-    let host = header(&HOST).unwrap_or_default();
+    let host = host_of(&call.headers, target)?.to_ascii_lowercase();
     let from = Line {
         tenant: tenant.as_deref().unwrap_or_default(),
         agent_id: header(&[agent_header.as_deref().unwrap_or(AGENT)]).or(agent.as_deref()).unwrap_or(UNNAMED),
@@ -51,7 +52,7 @@ pub async fn auth(call: Call) -> Handled {
     let id = format!("{host}/{}", tool.unwrap_or_default());
     let (kind, resource_type, resource_id) = ("tool_call", "mcp_tool", id.as_str());
     let tool = tool.map(|name| Line { kind, name, resource_type, resource_id, ..from });
-    let held = Held { method, host, target, from };
+    let held = Held { method, host: &host, target, from };
     let ruled = held.judge(&call.door, tool, call.own_tenant(), deadline(None)).await;
     let is_nginx = call.headers.contains_key(TARGET[0]);
     let (status, wait_ms) = match ruled.ruling {
@@ -72,6 +73,21 @@ pub async fn auth(call: Call) -> Handled {
 
 fn text(value: &HeaderValue) -> Option<&str> {
     std::str::from_utf8(value.as_bytes()).ok().filter(|text| !text.is_empty())
+}
+
+/// Returns the host from the one place that the asking proxy sets itself.
+fn host_of<'a>(headers: &'a HeaderMap, target: &'a str) -> Result<&'a str, Problem> {
+    let [original_uri, forwarded_uri, original_url] = TARGET.map(|name| headers.contains_key(name));
+    if forwarded_uri && headers.contains_key(FORWARDED_HOST) {
+        if original_uri || original_url {
+            let detail = "headers of two kinds of proxy are mixed, so the host is not certain: remove the others";
+            return Err(Problem::new(Code::MalformedRequest, detail));
+        }
+        return agreed(headers, &[FORWARDED_HOST]);
+    }
+    let absolute = target.split_once("://").filter(|_| original_url && !target.starts_with('/'));
+    let in_url = absolute.and_then(|(_, rest)| rest.split(['/', '?']).next());
+    Ok(in_url.or_else(|| headers.get("host").and_then(text)).unwrap_or_default())
 }
 
 /// Returns the one value of these headers. A proxy sets its own, and passes those of other proxies

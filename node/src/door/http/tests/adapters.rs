@@ -208,3 +208,23 @@ async fn proxies_get_statuses_that_they_understand() {
     let names: Vec<String> = rig.script.actions().iter().skip(3).map(|action| action.name.clone()).collect();
     assert_eq!(names, ["POST", "pay"], "it must pass as a request, and then as a call");
 }
+
+#[tokio::test]
+async fn a_visitor_does_not_choose_the_host_that_a_proxy_asks_about() {
+    let (nginx, caddy) = (("x-original-uri", "/"), ("x-forwarded-uri", "/"));
+    let (chosen, own) = (("x-forwarded-host", "chosen.example"), ("x-forwarded-host", "Shop.example"));
+    for (mut headers, host) in [
+        (vec![nginx, chosen], Some("localhost")),
+        (vec![("x-original-url", "https://shop.example/"), chosen], Some("shop.example")),
+        (vec![caddy, own], Some("shop.example")),
+        (vec![nginx, caddy, chosen], None),
+        (vec![caddy, chosen, own], None),
+    ] {
+        let rig = rig(Scripted::deciding(vec![ALLOW()])).await;
+        headers.push(("x-original-method", "GET"));
+        let status = rig.send("GET", "/auth", &headers, b"").await.status;
+        let args = rig.script.actions().pop().map(|action| action.args_json);
+        let expected = host.map(|host| json!({ "host": host }).to_string());
+        assert_eq!((status, args), (if host.is_some() { 200 } else { 400 }, expected), "{headers:?}");
+    }
+}
