@@ -14,7 +14,7 @@ use sha2::{Digest, Sha256};
 use tokio::sync::{Notify, watch};
 
 use nethical_protocol::control::IssuerSpec;
-use nethical_protocol::control::caller::{Caller, Token};
+use nethical_protocol::control::caller::{Caller, Token, fits};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::ControlRevision;
 use nethical_world::Clock;
@@ -37,6 +37,8 @@ pub const ASK_AGAIN: Duration = Duration::from_secs(10);
 const KEPT_MAX: Duration = Duration::from_secs(24 * 3_600);
 /// Maximum time by which an issuer's clock may be ahead.
 const AHEAD_S: u64 = 60;
+/// Longest lifetime of a token, unless its issuer's declaration says another one.
+const LIFETIME_S_DEFAULT: u64 = 24 * 3_600;
 const SECOND_NS: u64 = 1_000_000_000;
 
 /// Keys of issuers, and the tokens that were checked with them.
@@ -149,7 +151,8 @@ impl Tokens {
         let issuer = view.issuers().of_url(&claimed.issuer).ok_or_else(none)?;
         let (key, keys) = self.key_of(issuer, &claimed, clock.now())?;
         let claims = jwt::check(text, &key, &issuer.spec).map_err(refused)?;
-        let until_ns = times(&claims, clock.wall_ns())?;
+        let until_ns = times(&claims, clock.wall_ns(), issuer.spec.lifetime_s_max.unwrap_or(LIFETIME_S_DEFAULT))?;
+        check_bearer(&claims, &issuer.spec)?;
         let caller = mapping::caller_of(&issuer.spec, &claims).map_err(refused)?;
         if let Some(tenant) = caller.tenant.as_ref().filter(|tenant| view.tenant(tenant).is_none()) {
             return Err(refused(format!("the token is for tenant {tenant:?}, which does not exist")));
@@ -280,7 +283,7 @@ impl Tokens {
 }
 
 /// Returns the time at which a token ends, in nanoseconds since 1970.
-fn times(claims: &Claims, now_ns: u64) -> Result<u64, Problem> {
+fn times(claims: &Claims, now_ns: u64, lifetime_s_max: u64) -> Result<u64, Problem> {
     let seconds = |name: &str| {
         let value = claims.get(name)?;
         value.as_u64().or_else(|| value.as_f64().filter(|seconds| *seconds >= 0.0).map(|seconds| seconds as u64))
@@ -297,7 +300,28 @@ fn times(claims: &Claims, now_ns: u64) -> Result<u64, Problem> {
             return Err(refused("the token is not valid yet"));
         }
     }
+    // Without `iat`, only the remaining lifetime is known.
+    let issued_s = seconds("iat").unwrap_or(now_ns / SECOND_NS + AHEAD_S);
+    if (until_ns / SECOND_NS).saturating_sub(issued_s) > lifetime_s_max {
+        return Err(refused(format!("the token's lifetime is longer than the {lifetime_s_max} s that are accepted")));
+    }
     Ok(until_ns)
+}
+
+/// Refuses a token that is not meant for whoever bears it here: one that is bound to a key (`cnf`,
+/// RFC 7800), and one that was issued to an unknown client (`azp`, OpenID Connect Core 1.0, 2).
+fn check_bearer(claims: &Claims, issuer: &IssuerSpec) -> Result<(), Problem> {
+    if claims.contains_key("cnf") {
+        return Err(refused("the token is bound to a key by `cnf`, and no proof of possession is checked here"));
+    }
+    let Some(party) = claims.get("azp") else { return Ok(()) };
+    let party = party.as_str().filter(|party| !party.is_empty());
+    let party = party.ok_or_else(|| refused("the token's `azp` names no client"))?;
+    let is_own = issuer.client_id == party || issuer.audience.iter().any(|audience| audience == party);
+    match is_own || issuer.authorized_parties.iter().any(|pattern| fits(pattern, party)) {
+        true => Ok(()),
+        false => Err(refused(format!("the token's `azp` {:?} is no authorized party of its issuer", short(party)))),
+    }
 }
 
 fn refused(why: impl Into<String>) -> Problem {

@@ -31,6 +31,13 @@ pub struct IssuerSpec {
     /// audiences are. Empty if nobody can log in.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub client_id: String,
+    /// Other clients whose tokens count, as `azp` names them. `*` stands for any text. A token with
+    /// an `azp` that is neither one of these, nor `client_id`, nor an audience, is refused.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub authorized_parties: Vec<String>,
+    /// Longest lifetime of a token that counts, in seconds. Absent for a day.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lifetime_s_max: Option<u64>,
     /// Address of its keys. Empty to learn it from the issuer.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub jwks_url: String,

@@ -103,7 +103,8 @@ fn issuer(jwks: String) -> IssuerSpec {
         grant(("/org/unit", "bots"), Some(Role::Agent), "{team}", &["{sub}"]),
     ];
     let (name, url, audience) = ("corp".to_owned(), URL.to_owned(), vec!["nethical".to_owned()]);
-    IssuerSpec { name, url, audience, grants, jwks, ..IssuerSpec::default() }
+    // `RSA_TOKEN` lasts for decades.
+    IssuerSpec { name, url, audience, grants, jwks, lifetime_s_max: Some(u64::MAX), ..IssuerSpec::default() }
 }
 
 /// A zone with the tenant `bank` and these issuers, declared one after the other.
@@ -173,6 +174,27 @@ fn what_is_signed_wrongly_or_for_others_or_at_another_time_is_refused() {
     ] {
         let reason_told = told(&maker.token(&other));
         assert!(reason_told.contains(reason), "{other}: {reason_told}");
+    }
+}
+
+#[test]
+fn tokens_that_last_too_long_or_belong_to_another_client_or_key_are_refused() {
+    let (maker, tokens) = (Maker::new(), Tokens::default());
+    let (client_id, authorized_parties) = ("cli".to_owned(), vec!["deploy-*".to_owned()]);
+    let view = zone(&[IssuerSpec { client_id, authorized_parties, lifetime_s_max: None, ..issuer(maker.jwks()) }]);
+    for (other, reason) in [
+        (json!({ "exp": NOW_S + 2 * LIFETIME_S_DEFAULT }), "lifetime"),
+        (json!({ "iat": NOW_S - LIFETIME_S_DEFAULT }), "lifetime"),
+        (json!({ "azp": "wiki" }), "azp"),
+        (json!({ "azp": ["cli"] }), "azp"),
+        (json!({ "cnf": { "jkt": "0ZcOCORZNYy" } }), "cnf"),
+    ] {
+        let refusal = why(tokens.caller(&view, &at(0), &maker.token(&other)));
+        assert!(refusal.contains(reason), "{other}: {refusal}");
+    }
+    let day = json!({ "iat": NOW_S, "exp": NOW_S + LIFETIME_S_DEFAULT });
+    for other in [day, json!({ "azp": "cli" }), json!({ "azp": "nethical" }), json!({ "azp": "deploy-7" })] {
+        assert!(tokens.caller(&view, &at(0), &maker.token(&other)).is_ok(), "{other}");
     }
 }
 

@@ -19,7 +19,7 @@ pub mod mapping;
 
 /// Maximum length of an issuer's short name.
 const NAME_MAX: usize = 32;
-/// Maximum number of audiences and of conditions in one grant.
+/// Maximum number of audiences, of authorized parties, and of conditions in one grant.
 const PARTS_MAX: usize = 16;
 
 /// A declared issuer.
@@ -119,6 +119,13 @@ fn check(state: &ControlState, spec: &IssuerSpec) -> Result<(), Problem> {
         if !text.is_empty() {
             check_name(what, text)?;
         }
+    }
+    if spec.authorized_parties.len() > PARTS_MAX {
+        return Err(invalid(format!("authorized_parties: at most {PARTS_MAX}")));
+    }
+    spec.authorized_parties.iter().try_for_each(|party| check_name("an authorized party", party))?;
+    if spec.lifetime_s_max == Some(0) {
+        return Err(invalid("lifetime_s_max: with 0, no token would count"));
     }
     check_keys(spec)?;
     if spec.grants.len() > ISSUER_GRANTS_MAX {

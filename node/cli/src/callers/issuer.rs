@@ -63,6 +63,12 @@ pub struct PutArgs {
     /// Client under which people log in with `nethical login`.
     #[arg(long, value_name = "ID")]
     pub client_id: Option<String>,
+    /// Other client whose tokens count, as `azp` names it; `*` for any text. May be repeated.
+    #[arg(long = "authorized-party", value_name = "ID")]
+    pub authorized_parties: Vec<String>,
+    /// Longest lifetime of a token that counts, such as 1h. Default: 1d.
+    #[arg(long, value_parser = when::seconds, value_name = "TIME")]
+    pub max_lifetime: Option<u64>,
     /// Address of its keys, if the issuer does not tell it.
     #[arg(long, value_name = "URL")]
     pub jwks_url: Option<String>,
@@ -103,7 +109,7 @@ pub async fn run(command: IssuerCommand, format: Format) -> anyhow::Result<()> {
 }
 
 async fn put(args: PutArgs, format: Format) -> anyhow::Result<()> {
-    let PutArgs { name, url, audience, grants, name_claim, client_id, jwks_url, jwks, endpoint } = args;
+    let PutArgs { name, url, audience, grants, name_claim, client_id, jwks_url, jwks, endpoint, .. } = args;
     let read = |path: &PathBuf| std::fs::read_to_string(path).with_context(|| format!("reading {}", path.display()));
     let spec = IssuerSpec {
         name: name.clone(),
@@ -112,6 +118,8 @@ async fn put(args: PutArgs, format: Format) -> anyhow::Result<()> {
         grants,
         name_claim: if name_claim == "sub" { String::new() } else { name_claim },
         client_id: client_id.unwrap_or_default(),
+        authorized_parties: args.authorized_parties,
+        lifetime_s_max: args.max_lifetime,
         jwks_url: jwks_url.unwrap_or_default(),
         jwks: jwks.as_ref().map(read).transpose()?.unwrap_or_default(),
     };

@@ -62,6 +62,7 @@ fn declarations_that_would_admit_the_wrong_ones_are_refused() {
         spec("corp", "a.example"),
         IssuerSpec { audience: vec![], ..spec("corp", "https://a.example") },
         IssuerSpec { jwks_url: "http://a.example/keys".into(), ..spec("corp", "https://a.example") },
+        IssuerSpec { lifetime_s_max: Some(0), ..spec("corp", "https://a.example") },
         jwks("{}"),
         jwks(r#"{"keys": []}"#),
         jwks(r#"{"keys": [{"kty": "OKP", "crv": "Ed25519", "x": "AA", "d": "AA"}]}"#),
