@@ -19,6 +19,9 @@ use serde::Serialize;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 
+use nethical_protocol::api::WhoAmI;
+use nethical_protocol::control::caller::Role;
+
 use crate::connect::sender::{Decider, TargetArgs};
 use crate::load::actions::{Generator, stamp};
 use crate::output::{self, Exit, Format, stop};
@@ -74,9 +77,10 @@ pub struct LoadArgs {
     /// [default: 1024, or 256 with --rps 0].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=65_536))]
     pub in_flight: Option<u64>,
-    /// Tenant of the actions; created if it does not exist.
-    #[arg(long, default_value = "load-test")]
-    pub tenant: String,
+    /// Tenant of the actions. An administrator creates it if it does not exist [default: the key's
+    /// tenant, or load-test].
+    #[arg(long)]
+    pub tenant: Option<String>,
     /// Seed of the generator: the same seed gives the same actions.
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
@@ -316,13 +320,13 @@ pub async fn run(args: LoadArgs, format: Format) -> anyhow::Result<()> {
         journal: args.journal.as_deref().map(Journal::create).transpose()?,
         rows: args.output.as_deref().map(Rows::create).transpose()?,
     };
-    args.target.create_tenants(&BTreeMap::from([(args.tenant.as_str(), 1)]), true).await?;
+    let tenant = prepare_tenant(&args).await?;
     let in_flight = args.in_flight.unwrap_or(if args.rps > 0.0 { IN_FLIGHT_OPEN } else { IN_FLIGHT_CLOSED });
     allow_connections()?;
     let decider = args.target.connect_for(in_flight as usize).await?;
     let plan = Plan {
         generator: Generator::new(args.seed, args.agents),
-        tenant: args.tenant.clone(),
+        tenant,
         rps: args.rps,
         batch: args.target.batch,
         in_flight: in_flight as usize,
@@ -344,6 +348,21 @@ pub async fn run(args: LoadArgs, format: Format) -> anyhow::Result<()> {
         output::remark(&hint);
     }
     if report.pass { Ok(()) } else { Err(stop(Exit::Failed, format!("FAIL: {}", report.missed.join("; ")))) }
+}
+
+/// Returns the tenant of the actions. Creates it unless the caller is a gateway or an agent, which
+/// may only have actions decided.
+async fn prepare_tenant(args: &LoadArgs) -> anyhow::Result<String> {
+    let caller: Option<WhoAmI> = match args.target.admin()? {
+        Some(admin) => Some(admin.get(&["v1", "whoami"], &[]).await?),
+        None => None,
+    };
+    let own = caller.as_ref().and_then(|caller| caller.tenant.clone());
+    let tenant = args.tenant.clone().or(own).unwrap_or_else(|| "load-test".to_owned());
+    if !caller.is_some_and(|caller| matches!(caller.role, Role::Gateway | Role::Agent)) {
+        args.target.create_tenants(&BTreeMap::from([(tenant.as_str(), 1)]), true).await?;
+    }
+    Ok(tenant)
 }
 
 /// Raises the limit of open files: over HTTP every request in flight has a connection.

@@ -6,6 +6,7 @@
 mod acceptance;
 mod approvals;
 mod authorization;
+mod callers;
 mod chaos;
 mod chart;
 mod erasure;

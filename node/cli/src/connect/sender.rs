@@ -109,7 +109,9 @@ impl TargetArgs {
         let Some(admin) = self.admin()? else { return Ok(()) };
         let there: Vec<TenantSpec> = match admin.get(&["v1", "tenants"], &[]).await {
             // Callers without a token may still submit: the nodes check the tenants themselves.
-            Err(error) if !all && self.token.is_none() && is_unauthenticated(&error) => return Ok(()),
+            Err(error) if !all && self.token.is_none() && has_code(&error, Code::Unauthenticated) => return Ok(()),
+            // Neither gateways nor agents may list tenants.
+            Err(error) if !all && has_code(&error, Code::Forbidden) => return Ok(()),
             there => there?,
         };
         let there: BTreeSet<&str> = there.iter().map(|spec| spec.tenant.as_str()).collect();
@@ -198,8 +200,8 @@ impl TargetArgs {
     }
 }
 
-fn is_unauthenticated(error: &anyhow::Error) -> bool {
-    error.downcast_ref::<Stop>().is_some_and(|stop| stop.code.as_deref() == Some(Code::Unauthenticated.as_str()))
+fn has_code(error: &anyhow::Error, code: Code) -> bool {
+    error.downcast_ref::<Stop>().is_some_and(|stop| stop.code.as_deref() == Some(code.as_str()))
 }
 
 /// Returns the reason not to create a missing tenant: its name is close to that of an existing
