@@ -1,8 +1,8 @@
 //! Reads an open or closed segment from the start and finds the end of its valid part.
 //!
 //! To recover after a crash: scan, truncate the file to [`SegmentScan::valid_bytes`], and continue
-//! with [`SegmentScan::into_writer`]. The scan cannot distinguish a torn tail from damaged storage.
-//! The caller can, because it knows the last synced leaf.
+//! with [`SegmentScan::into_writer`]. [`SegmentScan::is_damaged_inside`] tells damage in the middle
+//! from a torn tail. Damage in the last record looks like a torn tail.
 
 use super::state::State;
 use super::{
@@ -91,6 +91,14 @@ impl<'a> SegmentScan<'a> {
             Some(ScanEnd::Closed) => self.bytes.len() as u64,
             _ => self.state.bytes,
         }
+    }
+
+    /// True if the scan ended at invalid bytes that an intact record follows. A write that was cut
+    /// short leaves none, so either storage changed these bytes or it lost sectors out of order.
+    pub fn is_damaged_inside(&self) -> bool {
+        let Some(ScanEnd::Damaged { damage, .. }) = self.end else { return false };
+        let rest = self.rest();
+        !matches!(damage, Damage::Index | Damage::Footer) && (1..rest.len()).any(|at| read_record(&rest[at..]).is_ok())
     }
 
     /// Builds the search index of the leaves so far. It can replace a damaged one.

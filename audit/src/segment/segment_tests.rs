@@ -203,3 +203,19 @@ proptest! {
         let _ = SegmentScan::new(&bytes);
     }
 }
+
+#[test]
+fn a_wrong_bit_before_intact_records_is_no_torn_tail() {
+    let (file, _) = write(meta(0, SMALL), 20, |_| false);
+    let is_damaged_inside = |bytes: &[u8]| {
+        let mut scan = SegmentScan::new(bytes).expect("own header");
+        scan.finish();
+        scan.is_damaged_inside()
+    };
+    for at in HEADER_BYTES..file.len() / 2 {
+        let mut changed = file.clone();
+        changed[at] ^= 4;
+        assert!(is_damaged_inside(&changed), "a wrong bit at {at}");
+        assert!(!is_damaged_inside(&file[..at]), "the end at {at}");
+    }
+}

@@ -22,6 +22,20 @@ const WARM_ENDING: &str = ".warm";
 /// Ending of a file that is being copied from another replica. Its name begins with its first leaf.
 pub(super) const PART_ENDING: &str = ".part";
 
+/// Logs why `cut` bytes at the end of the open segment are dropped.
+fn report_cut(name: &str, scan: &SegmentScan<'_>, cut: u64) {
+    match scan.end() {
+        Some(ScanEnd::Damaged { offset, leaf_index, damage }) if scan.is_damaged_inside() => {
+            let advice = "check this disk, and run `nethical audit fsck`";
+            tracing::error!(name, offset, leaf_index, cut, %damage, advice, "a segment is damaged in its middle and is cut there");
+        }
+        Some(ScanEnd::Damaged { damage: damage @ (Bad::Index | Bad::Footer), .. }) => {
+            tracing::warn!(name, cut, %damage, "the ending of a segment is cut; its records are intact");
+        }
+        _ => tracing::warn!(name, cut, "the torn tail of a segment is cut"),
+    }
+}
+
 /// Reads a log's folder.
 pub(super) async fn recover(disk: &dyn Disk, cluster: &str, log: LogId) -> io::Result<Inner> {
     let dir = dir_of(log);
@@ -310,7 +324,7 @@ impl Start<'_> {
         let valid = scan.valid_bytes();
         if valid < bytes.len() as u64 {
             sometimes!(true, "an audit segment's torn tail was cut");
-            tracing::warn!(name, cut = bytes.len() as u64 - valid, "the torn tail of a segment is cut");
+            report_cut(name, &scan, bytes.len() as u64 - valid);
         }
         let Some(writer) = scan.into_writer() else {
             // The segment is complete, but does not fit the files after it.

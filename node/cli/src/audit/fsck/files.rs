@@ -192,7 +192,10 @@ fn check_unsealed(folder: &Path, first: u64, bytes: &[u8], report: &mut Report) 
         }
     };
     if let ScanEnd::Damaged { leaf_index, damage, .. } = scan.finish() {
-        let why = format!("{damage}; a torn tail of the segment that was written to is cut when the node starts");
+        let why = match scan.is_damaged_inside() {
+            true => format!("{damage}, and intact records follow: this is no torn tail"),
+            false => format!("{damage}; a torn tail of the segment that was written to is cut when the node starts"),
+        };
         report.damage.push(Found { segment: name(first), ..found(folder, None, leaf_index, None, &why) });
     }
     scan.next_index()
