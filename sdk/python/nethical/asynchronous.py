@@ -83,6 +83,10 @@ class AsyncNethical:
         """Have a tool's result judged before the agent reads it. Raises `Withheld`."""
         await self.run(self.sync.check_result, tool, result, session)
 
+    async def filter_result(self, tool: str, result: Any, session: str | None = None) -> Any:
+        """Return what the agent may read of a tool's result. Raises `Withheld`."""
+        return await self.run(self.sync.filter_result, tool, result, session)
+
     async def settle(self, decision: Decision, used: Mapping[str, float] | None = None) -> None:
         """Say what an action with reserved costs has used."""
         await self.run(self.sync.settle, decision, used)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import os
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -11,7 +12,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, overload
 from . import tracing
 from .cluster import Cluster
 from .decision import Decision, Unreadable, read, repeated
-from .errors import Misconfigured, NethicalError, Refused, Withheld
+from .errors import Denied, Misconfigured, NethicalError, Refused, Withheld
 from .node import Reply
 from .permit import Permit
 from .request import Options, action, new_id, parts, plain
@@ -91,7 +92,7 @@ class Nethical:
         return self.agent
 
     def decide(self, name: str, args: Mapping[str, Any] | None = None, **options: Unpack[Options]) -> Decision:
-        """Ask if an action may run. The decision is false if it may not.
+        """Ask if an action may run. The decision is false if it may not, or only with other `args`.
 
         Raises `Unavailable` if nobody decides, and `Refused` if the request is wrong.
         """
@@ -163,9 +164,30 @@ class Nethical:
         return decision
 
     def check_result(self, tool: str, result: Any, session: str | None = None) -> None:
-        """Have a tool's result judged before the agent reads it. Raises `Withheld`."""
+        """Have a tool's result judged before the agent reads it.
+
+        Raises `Withheld` unless the agent may read it unchanged.
+        """
+        self._screened(tool, result, session, can_replace=False)
+
+    def filter_result(self, tool: str, result: Any, session: str | None = None) -> Any:
+        """Return what the agent may read of a tool's result: the result, or a redacted copy.
+
+        Raises `Withheld` if it may read nothing, or if a result that is not plain JSON data or is
+        too long for one observation would have to be redacted.
+        """
+        return self._screened(tool, result, session, can_replace=True)
+
+    def _screened(self, tool: str, result: Any, session: str | None, can_replace: bool) -> Any:
         try:
-            self.observe(tool, result, session=session).check()
+            decision = self.observe(tool, result, session=session).check()
+            if decision:
+                return result
+            # An object or a part of a long text differs from what was sent.
+            if can_replace and "content" in decision.args and decision.request["content"] == result:
+                return decision.args["content"]
+            text = f"Denied: it must be redacted, and cannot be replaced here (decision {decision.decision_id})."
+            raise Denied(dataclasses.replace(decision, allowed=False, text=text))
         except NethicalError as error:
             raise Withheld(error) from error
 
@@ -190,7 +212,8 @@ class Nethical:
         """Decorate a function, sync or async, so that it runs only if each call is allowed.
 
         `unseen` names arguments that hold no data, such as connections. `observe` has what the
-        function returns judged as well, before the agent reads it.
+        function returns judged as well, and redacted if the policy says so, before the agent reads
+        it.
         """
         wrap = partial(governed, self, name=name, unseen=frozenset(unseen), observe=observe, options=options)
         return wrap if function is None else wrap(function)

@@ -23,7 +23,11 @@ class Unreadable(Exception):
 
 @dataclass(frozen=True)
 class Decision:
-    """A decision of the cluster about one action. It is true if the action may run."""
+    """A decision of the cluster about one action. It is true if the action may run as asked.
+
+    If the policy redacts, the decision is false although `allowed` is true: the action may run only
+    with `args`.
+    """
 
     request_id: str
     #: Names the record in the audit trail.
@@ -48,7 +52,7 @@ class Decision:
     request: Mapping[str, Any] = field(default_factory=dict, repr=False)
 
     def __bool__(self) -> bool:
-        return self.allowed
+        return self.allowed and self.answer.get("transform") is None
 
     def check(self) -> Decision:
         """Return the decision if it allows the action; raise `Denied` otherwise."""

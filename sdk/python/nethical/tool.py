@@ -32,7 +32,7 @@ def governed(
             async with client.action(own_name, call.shown, **options) as permit:
                 result = await function(*call.bound_with(permit.args).args, **call.bound.kwargs)
             if observe:
-                await client.aio.check_result(own_name, result, options.get("session"))
+                return await client.aio.filter_result(own_name, result, options.get("session"))
             return result
 
     else:
@@ -43,7 +43,7 @@ def governed(
             with client.action(own_name, call.shown, **options) as permit:
                 result = function(*call.bound_with(permit.args).args, **call.bound.kwargs)
             if observe:
-                client.check_result(own_name, result, options.get("session"))
+                return client.filter_result(own_name, result, options.get("session"))
             return result
 
     return wrapper  # type: ignore[no-any-return]

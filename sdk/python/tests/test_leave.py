@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
 import itertools
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pytest
-from fake import CUT, FakeNode, decision, problem
+from fake import CUT, FakeNode, allows, answers, decision, problem
 
-from nethical import NethicalError
+from nethical import NethicalError, Withheld
 from nethical.decision import Unreadable, read
 
 REQUEST = {"request_id": "r", "args": {"to": "ann"}}
@@ -39,8 +40,9 @@ def test_no_answer_is_leave_to_act_unless_it_says_so_in_full() -> None:
         except Unreadable:
             assert not all(may_run.values())
             continue
-        assert bool(decided) == all(may_run.values()), answer
-        if decided:
+        assert decided.allowed == all(may_run.values()), answer
+        assert bool(decided) == (decided.allowed and "transform" not in answer), answer
+        if decided.allowed:
             allowed += 1
             assert decided.args == answer.get("transform", {"value": REQUEST["args"]})["value"]
     assert allowed == 2 * 3 * 2 * 3 + 3 * 2 * 3 * 2
@@ -69,3 +71,27 @@ def test_no_fault_is_leave_to_act() -> None:
     with ThreadPoolExecutor(len(FAULTS)) as threads:
         assert all(threads.map(is_closed, FAULTS))
     assert not ran
+
+
+CARD = "My card is 4539 1488 0343 6467"
+redacts = answers(
+    verdict="restrict",
+    obligations=[{"id": "redact"}],
+    transform={"path": "args", "value": {"from": "outside", "content": "My card is ***"}},
+)
+
+
+def test_a_result_that_the_policy_redacts_never_reaches_the_model_as_it_was() -> None:
+    async def read_later() -> str:
+        return CARD
+
+    with FakeNode(allows, redacts, allows, redacts) as node:
+        guard = node.guard()
+        assert guard.tool(observe=True)(lambda: CARD)() == "My card is ***"
+        assert asyncio.run(guard.tool(observe=True)(read_later)()) == "My card is ***"
+        assert not guard.observe("page", CARD)
+        with pytest.raises(Withheld, match="must be redacted"):
+            guard.check_result("read", CARD)
+        for irreplaceable in (CARD.encode(), CARD + "x" * 200_000):
+            with pytest.raises(Withheld, match="must be redacted"):
+                guard.filter_result("read", irreplaceable)

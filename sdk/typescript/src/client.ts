@@ -2,8 +2,8 @@
 
 import { Cluster, sleep } from "./cluster.js";
 import { checked, read, repeated, Unreadable, type Decision, type Json } from "./decision.js";
-import { Misconfigured, NethicalError, Refused, Withheld } from "./errors.js";
-import { action, checkName, newId, parts, plain, replaced, type Options } from "./request.js";
+import { Denied, Misconfigured, NethicalError, Refused, Withheld } from "./errors.js";
+import { action, checkName, isData, newId, parts, plain, replaced, type Options } from "./request.js";
 
 declare const process: { env: Record<string, string | undefined> };
 
@@ -168,28 +168,55 @@ export class Nethical {
   ): (args: A) => Promise<R> {
     return async (args) => {
       const result = await this.run(name, args, options, (permit) => code(permit.args));
-      if (observe) await this.checkResult(name, result, options.session);
-      return result;
+      return observe ? this.filterResult(name, result, options.session) : result;
     };
   }
 
-  /** Tells what the agent is about to read. Throws `Denied` if it must be kept from the model. */
+  /** Tells what the agent is about to read. Throws `Denied` unless it may read it unchanged. */
   async observe(
     source: string,
     content: unknown,
     { user = false, session = this.session }: { user?: boolean; session?: string | undefined } = {},
   ): Promise<void> {
-    const about = { tenant: this.#tenant, agent_id: this.name(), source, from: user ? "user" : "outside" };
-    for (const part of parts(plain(content, "content"))) {
-      const request = { ...about, session: session ?? "", request_id: newId(), content: part };
-      checked(await this.#decided("/v1/observations", request));
-    }
+    await this.#observed(source, content, { user, session, canReplace: false });
   }
 
-  /** Has a tool's result judged before the agent reads it. Throws `Withheld`. */
+  /** Returns the content, or its redacted copy if the caller can use one. Throws `Denied`. */
+  async #observed(
+    source: string,
+    content: unknown,
+    { user, session, canReplace }: { user: boolean; session: string | undefined; canReplace: boolean },
+  ): Promise<unknown> {
+    const about = { tenant: this.#tenant, agent_id: this.name(), source, from: user ? "user" : "outside" };
+    const all = parts(plain(content, "content"));
+    for (const part of all) {
+      const request = { ...about, session: session ?? "", request_id: newId(), content: part };
+      const decision = checked(await this.#decided("/v1/observations", request));
+      if (decision.answer.transform === undefined) continue;
+      if (canReplace && all.length === 1 && isData(content) && "content" in decision.args) return decision.args.content;
+      const text = `Denied: it must be redacted, and cannot be replaced here (decision ${decision.decisionId}).`;
+      throw new Denied({ ...decision, allowed: false, text });
+    }
+    return content;
+  }
+
+  /** Has a tool's result judged. Throws `Withheld` unless the agent may read it unchanged. */
   async checkResult(tool: string, result: unknown, session?: string): Promise<void> {
     try {
       await this.observe(tool, result, { session: session ?? this.session });
+    } catch (error) {
+      throw error instanceof NethicalError ? new Withheld(error) : error;
+    }
+  }
+
+  /**
+   * Returns what the agent may read of a tool's result: the result, or a redacted copy. Throws
+   * `Withheld` if it may read nothing, or if a result that is not plain JSON data or is too long
+   * for one observation would have to be redacted.
+   */
+  async filterResult<R>(tool: string, result: R, session: string | undefined = this.session): Promise<R> {
+    try {
+      return (await this.#observed(tool, result, { user: false, session, canReplace: true })) as R;
     } catch (error) {
       throw error instanceof NethicalError ? new Withheld(error) : error;
     }

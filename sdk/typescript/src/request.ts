@@ -122,7 +122,7 @@ export function replaced<A extends object>(own: A, asked: unknown, allowed: Json
 }
 
 /** True for values that are JSON as they are. */
-function isData(value: unknown): boolean {
+export function isData(value: unknown): boolean {
   if (Array.isArray(value)) return value.every(isData);
   if (isObject(value)) return isRecord(value) && Object.values(value).every(isData);
   return value === null || ["string", "number", "boolean"].includes(typeof value);

@@ -2,9 +2,9 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { NethicalError } from "../dist/index.js";
+import { Denied, NethicalError, Withheld } from "../dist/index.js";
 import { read, Unreadable } from "../dist/decision.js";
-import { CUT, decision, fakeNode, problem } from "./fake.js";
+import { allows, answers, CUT, decision, fakeNode, problem } from "./fake.js";
 
 /** Values of each member: those that may stand in leave to act, and those that may not. */
 const MEMBERS = {
@@ -72,4 +72,17 @@ test("no fault is leave to act", async (t) => {
     assert.ok(node.requests.length > 0);
   };
   await Promise.all(faults.map(isClosed));
+});
+
+test("a result that the policy redacts never reaches the model as it was", async (t) => {
+  const card = "My card is 4539 1488 0343 6467";
+  const transform = { path: "args", value: { from: "outside", content: "My card is ***" } };
+  const node = await fakeNode(t, allows, answers({ verdict: "restrict", obligations: [{ id: "redact" }], transform }));
+  const guard = node.guard();
+  assert.equal(await guard.tool("read", () => card, { observe: true })({}), "My card is ***");
+  await assert.rejects(guard.observe("page", card), Denied);
+  await assert.rejects(guard.checkResult("read", card), Withheld);
+  for (const irreplaceable of [{ card, at: new Date() }, card + "x".repeat(200_000)]) {
+    await assert.rejects(guard.filterResult("read", irreplaceable), Withheld);
+  }
 });
