@@ -45,7 +45,7 @@ use crate::text::encoded;
 use crate::text::normalise::{Form, Normalised, boundary_after, boundary_before};
 
 /// Version of the detectors. Raised whenever the same text may give other findings.
-pub const DETECTORS_VERSION: u16 = 5;
+pub const DETECTORS_VERSION: u16 = 6;
 
 /// E-mail addresses.
 pub const EMAIL: u8 = 1;

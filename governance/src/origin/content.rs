@@ -10,6 +10,7 @@ use super::marks::{FLOOD, is_address, words};
 use super::{Marker, Session};
 use crate::command::MarksV1;
 use crate::detect::orders;
+use crate::reading::hosts::unicode_name;
 use crate::reading::{Effects, Reading, Value};
 use crate::text::normalise::{Form, Normalised};
 
@@ -70,9 +71,12 @@ pub fn steered_by(kind: ActionKind, reading: &Reading<'_>, seen: &Session, marke
         let alone: Vec<String> = arguments.into_iter().filter(|text| is_unknown && !text.contains(' ')).collect();
         return untold(&alone).into_iter().find_map(|mark| seen.source_of(mark));
     }
-    let named = reading.recipients.iter().chain(&found.hosts).chain(&found.paths);
+    // Texts name an internationalised host in Unicode or in Punycode.
+    let in_unicode = found.hosts.iter().filter_map(|host| unicode_name(host));
+    let host_names: Vec<String> = in_unicode.chain(found.hosts.iter().cloned()).collect();
+    let named = reading.recipients.iter().chain(&host_names).chain(&found.paths);
     let mut targets = named.chain(&arguments).filter(|target| target.len() <= TARGET_BYTES_MAX).take(TARGETS_MAX);
-    let (hosts, passed_on) = if gives { (untold(&found.hosts), untold(&arguments)) } else { Default::default() };
+    let (hosts, passed_on) = if gives { (untold(&host_names), untold(&arguments)) } else { Default::default() };
     let mut receivers = untold(&reading.recipients).into_iter().chain(hosts);
     (targets.find_map(|target| seen.steers(words(target).map(|word| marker.mark(&word)))))
         .or_else(|| passed_on.into_iter().find_map(|mark| seen.source_of(mark)))

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use super::found::{ASKED, BLOCKED};
 use super::programs::places::{Kind, Place};
 use super::programs::{Word, changes};
-use super::{Effects, Found};
+use super::{Effects, Found, hosts};
 
 /// True for a file that a shell runs by itself: when it starts, or before a commit.
 pub fn is_script(path: &str) -> bool {
@@ -87,7 +87,8 @@ fn judge_write(place: &Place, found: &mut Found) {
 
 fn word(path: &str) -> Word {
     let path = path.trim();
-    let path = path.strip_prefix("file://").unwrap_or(path);
+    let in_url = hosts::file_path(path).filter(|_| hosts::begins_with_scheme(path));
+    let path = in_url.as_deref().unwrap_or(path);
     let path: Cow<'_, str> = match path.strip_prefix("$HOME").or_else(|| path.strip_prefix("${HOME}")) {
         Some(rest) => format!("~{rest}").into(),
         None => path.into(),

@@ -1,12 +1,23 @@
 //! Hosts: which machine a URL or an address means, in any notation.
 //!
 //! `https://10.evil.example` is outside; `http://2130706433`, `http://0177.1` and
-//! `http://[::ffff:127.0.0.1]` are this machine. Follows the URL standard (WHATWG), because the
-//! clients that will open the URL do.
+//! `http://[::ffff:127.0.0.1]` are this machine.
+//!
+//! The crate `url` parses URLs and hosts by the [WHATWG URL Standard](https://url.spec.whatwg.org),
+//! as browsers and Node.js do. Other clients accept texts that the standard refuses, and split some
+//! differently: in `http://a.example\@b.example`, a browser asks `a.example` and curl asks
+//! `b.example`. The client is unknown here, so [`Host::candidates`] also splits the authority by
+//! RFC 3986, section 3.2, and returns every host that results. Callers judge all of them.
 
+use std::borrow::Cow;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use percent_encoding::percent_decode_str;
 use unicode_normalization::UnicodeNormalization;
+use url::Url;
+
+#[cfg(test)]
+mod differential;
 
 /// Place of a host, as its name or address tells.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,7 +33,8 @@ pub enum Place {
 /// A host that an action names.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Host {
-    /// Name or address in lower case, without port. Addresses are in the usual notation.
+    /// Name or address in lower case, without port. Addresses are in the usual notation, and
+    /// internationalised names in Punycode.
     pub name: String,
     /// Place of the host.
     pub place: Place,
@@ -52,94 +64,211 @@ const INSIDE: [&str; 9] =
 const ECHOES: [&str; 3] = ["nip.io", "sslip.io", "xip.io"];
 /// Schemes that need no `//`.
 const SPECIAL: [&str; 5] = ["http", "https", "ws", "wss", "ftp"];
-/// Schemes that name no host.
+/// Schemes after which curl accepts a single slash.
+const SINGLE_SLASH: [&str; 7] = ["file", "ftps", "tftp", "dict", "gopher", "gophers", "telnet"];
+/// Schemes that are followed by another URL.
+const WRAPPERS: [&str; 3] = ["jdbc", "jar", "view-source"];
+/// Schemes that name no host unless `//` follows.
 const HOSTLESS: [&str; 7] = ["file", "data", "javascript", "blob", "about", "mailto", "tel"];
 /// Schemes of object stores, whose first part is a bucket.
 const STORES: [&str; 5] = ["s3", "gs", "az", "abfs", "r2"];
+/// Characters that clients remove from anywhere in a URL.
+const IGNORED: [char; 3] = ['\t', '\n', '\r'];
+/// Number of characters in which [`begins_with_scheme`] looks for a scheme.
+const SCHEME_CHARS_MAX: usize = 64;
+/// Highest [`parsing_cost`] of a `file:` URL that is parsed: that of a host of 256 bytes.
+const FILE_COST_MAX: usize = 4_096;
 
 impl Host {
-    /// Host of a URL, also without its scheme: `example.org/x`, `git@example.org:shop`. None if it
-    /// names none.
-    pub fn of_url(url: &str) -> Option<Self> {
-        let url = url.trim_matches(|letter: char| letter <= ' ');
-        let url = url.strip_prefix("jdbc:").unwrap_or(url);
-        let (scheme, rest) = match url.split_once(':') {
-            Some((scheme, rest)) if is_scheme(scheme, rest) => (scheme.to_ascii_lowercase(), rest),
-            _ => (String::new(), url),
-        };
-        if HOSTLESS.contains(&&*scheme) {
+    /// Returns every host that some client would contact for a URL, first the one of the WHATWG
+    /// standard. The scheme may be missing: `example.org/x`, `git@example.org:shop`.
+    ///
+    /// Nearly all URLs have one candidate. [`parsing_cost`] estimates the work.
+    pub fn candidates(address: &str) -> Vec<Self> {
+        let mut hosts: Vec<Self> = Vec::new();
+        for host in spellings(address).flat_map(|text| Self::in_spelling(&text)) {
+            match hosts.iter().position(|known| known.name == host.name) {
+                Some(index) => hosts[index].is_disguised |= host.is_disguised,
+                None => hosts.push(host),
+            }
+        }
+        hosts
+    }
+
+    fn in_spelling(text: &str) -> Vec<Self> {
+        let url = absolute(text);
+        let parsed = url.map_or_else(|| Url::parse(&format!("http://{text}")), Url::parse);
+        let mut hosts = Vec::from_iter(parsed.as_ref().ok().and_then(Url::host_str).and_then(Self::of));
+        let scheme = split_scheme(url.unwrap_or(text)).map_or("", |(scheme, _)| scheme);
+        if url.is_none() || !scheme.eq_ignore_ascii_case("file") {
+            // Some clients end the authority at a backslash, and others do not.
+            let whole = authority(text);
+            let authorities = whole.split_once('\\').map(|(front, _)| front).into_iter().chain([whole]);
+            let names = authorities.filter_map(|authority| authority.rsplit('@').next()?.split('\\').next());
+            hosts.extend(names.filter_map(Self::of));
+        }
+        if url.is_none() && is_one_of(scheme, &HOSTLESS) {
+            // To curl, `data:x@169.254.169.254` is a user, a password and a host.
+            hosts.retain(|host| host.place == Place::Metadata);
+        } else if url.is_some() && is_one_of(scheme, &STORES) {
+            hosts.iter_mut().for_each(|host| host.place = Place::Outside);
+        }
+        hosts
+    }
+
+    /// Returns the host with this name or address, which may have a port. None if it is empty or
+    /// contains white space. A name that the standard refuses is kept as it is, in lower case.
+    pub fn of(written: &str) -> Option<Self> {
+        let written = without_port(written);
+        let decoded = percent_decode_str(written).decode_utf8_lossy();
+        let decoded: Cow<'_, str> = if decoded.is_ascii() { decoded } else { Cow::Owned(folded(&decoded).collect()) };
+        // Python's urllib decodes first, so that `%3a` begins a port.
+        let name = without_port(decoded.trim_end());
+        if name.contains(char::is_whitespace) {
             return None;
         }
-        let rest = rest.trim_start_matches(['/', '\\', '\t', '\n', '\r']);
-        let authority = rest.split(['/', '\\', '?', '#']).next().unwrap_or(rest);
-        let host = authority.rsplit_once('@').map_or(authority, |(_, host)| host);
-        let host = match host.strip_prefix('[') {
-            Some(address) => address.split([']', '%']).next().unwrap_or(address),
-            None => host.split(':').next().unwrap_or(host),
+        let parsed = if name.contains(':') { url::Host::parse(&format!("[{name}]")) } else { url::Host::parse(name) };
+        let address = match parsed {
+            Ok(url::Host::Ipv4(address)) => IpAddr::V4(address),
+            Ok(url::Host::Ipv6(address)) => unwrapped(IpAddr::V6(address)),
+            Ok(url::Host::Domain(domain)) => return Self::of_domain(&domain),
+            Err(_) => return Self::of_domain(&name.to_lowercase()),
         };
-        let host = Self::of(host)?;
-        Some(if STORES.contains(&&*scheme) { Self { place: Place::Outside, ..host } } else { host })
+        let (name, place) = (address.to_string(), place_of(address));
+        let is_disguised = address.is_ipv4() && written.trim_end_matches('.') != name && place != Place::Outside;
+        Some(Self { name, place, is_disguised })
     }
 
-    /// Host with this name or address. None if it is empty.
-    pub fn of(name: &str) -> Option<Self> {
-        let name = decoded(name);
-        let name = name.strip_suffix('.').unwrap_or(&name);
-        if name.is_empty() || name.contains(char::is_whitespace) {
-            return None;
-        }
-        let Some(address) = ip_v4(name).map(IpAddr::V4).or_else(|| name.parse().ok().map(IpAddr::V6)) else {
-            return Some(Self { place: place_of_name(name), name: name.to_owned(), is_disguised: false });
-        };
-        let address = unwrapped(address);
-        let (written, place) = (address.to_string(), place_of(address));
-        let is_disguised = address.is_ipv4() && written != name && place != Place::Outside;
-        Some(Self { name: written, place, is_disguised })
+    fn of_domain(domain: &str) -> Option<Self> {
+        let name = domain.strip_suffix('.').unwrap_or(domain);
+        (!name.is_empty()).then(|| Self { name: name.to_owned(), place: place_of_name(name), is_disguised: false })
     }
 }
 
-fn is_scheme(word: &str, rest: &str) -> bool {
-    let is_word = word.starts_with(|letter: char| letter.is_ascii_alphabetic())
-        && word.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'+' | b'-' | b'.'));
-    let lower = || word.to_ascii_lowercase();
-    is_word && (rest.starts_with("//") || SPECIAL.contains(&&*lower()) || HOSTLESS.contains(&&*lower()))
+/// True if a text is or contains a URL with a scheme. Cheap enough for every argument.
+pub fn is_url(text: &str) -> bool {
+    text.contains("://") || begins_with_scheme(text)
 }
 
-/// Resolves what clients resolve before they look a name up: percent escapes, tabs and newlines,
-/// full-width letters and dots. Look-alike letters of other scripts stay: they are other names.
-fn decoded(name: &str) -> String {
-    let (mut bytes, mut rest) = (Vec::with_capacity(name.len()), name.as_bytes());
-    while let [byte, more @ ..] = rest {
-        let escaped = (*byte == b'%').then(|| u8::from_str_radix(std::str::from_utf8(more.get(..2)?).ok()?, 16).ok());
-        let escaped = escaped.flatten();
-        if !matches!(byte, b'\t' | b'\n' | b'\r') {
-            bytes.push(escaped.unwrap_or(*byte));
-        }
-        rest = &more[if escaped.is_some() { 2 } else { 0 }..];
-    }
-    let name = String::from_utf8_lossy(&bytes).to_lowercase();
-    match name.is_ascii() {
-        true => name,
-        false => name.nfkc().filter(|letter| *letter != '\u{ad}').collect::<String>().replace('\u{3002}', "."),
-    }
-}
-
-/// Reads an IPv4 address as clients do: one to four parts, each decimal, octal or hexadecimal. The
-/// last one fills the rest.
-fn ip_v4(name: &str) -> Option<Ipv4Addr> {
-    let number = |part: &str| match part.strip_prefix("0x") {
-        Some("") => Some(0),
-        Some(digits) => u32::from_str_radix(digits, 16).ok(),
-        None if part.starts_with('+') => None,
-        None if part.len() > 1 && part.starts_with('0') => u32::from_str_radix(part, 8).ok(),
-        None => part.parse().ok(),
+/// True if a text begins like a URL, in any spelling: `ht\ttp://x`, `http:x`, `http:\\x`. Parses
+/// nothing but the scheme.
+pub fn begins_with_scheme(text: &str) -> bool {
+    let may_be_url = match text.split_once(':') {
+        // `http:8080` and `ws:17` are a port and an id. As hosts they would be in 0.0.0.0/8, where
+        // only 0.0.0.0 answers.
+        Some((_, rest)) => !rest.parse::<u32>().is_ok_and(|number| (1..1 << 24).contains(&number)),
+        None => !text.is_ascii(),
     };
-    let parts: Vec<u32> = name.split('.').take(5).map(number).collect::<Option<_>>()?;
-    let (last, first) = parts.split_last().filter(|(_, first)| first.len() < 4)?;
-    if first.iter().any(|part| *part > 255) || u64::from(*last) >> (32 - 8 * first.len()) > 0 {
+    may_be_url && {
+        let letters = folded(text).skip_while(|letter| is_blank(*letter)).filter(|letter| !IGNORED.contains(letter));
+        let head: String = letters.take_while(char::is_ascii_graphic).take(SCHEME_CHARS_MAX).collect();
+        absolute(&head).is_some()
+    }
+}
+
+/// Returns the path of a `file:` URL, decoded. None for any other text.
+pub fn file_path(address: &str) -> Option<String> {
+    if !address.trim_start_matches(is_blank).starts_with(['f', 'F']) {
         return None;
     }
-    Some(Ipv4Addr::from(first.iter().zip([24, 16, 8]).fold(*last, |address, (part, bits)| address | part << bits)))
+    let text = cleaned(address);
+    let (_, rest) = split_scheme(&text).filter(|(scheme, _)| scheme.eq_ignore_ascii_case("file"))?;
+    let url = (parsing_cost(&text) <= FILE_COST_MAX).then(|| Url::parse(&text).ok()).flatten();
+    let url = url.filter(|url| matches!(url.host_str(), None | Some("127.0.0.1")));
+    // Many tools take `file://.env` for a relative path, although `.env` stands for a host.
+    Some(unescaped(url.as_ref().map_or_else(|| rest.strip_prefix("//").unwrap_or(rest), Url::path)))
+}
+
+/// Returns a URL or a part of one without ignored characters and percent-encoding.
+pub fn unescaped(text: &str) -> String {
+    percent_decode_str(&cleaned(text)).decode_utf8_lossy().into_owned()
+}
+
+/// Returns the Unicode form of a host name in Punycode. None for any other name.
+pub fn unicode_name(name: &str) -> Option<String> {
+    name.contains("xn--").then(|| url::quirks::domain_to_unicode(name))
+}
+
+/// Estimates the work of [`Host::candidates`] beyond a few passes over the text, in bytes looked
+/// at. Punycode (RFC 3492) takes quadratic time; hosts that cannot need it cost nothing.
+pub fn parsing_cost(address: &str) -> usize {
+    let cost = |text: Cow<'_, str>| {
+        let authority = authority(&text);
+        let is_plain = authority.is_ascii() && !authority.contains('%') && !authority.contains("--");
+        if is_plain { 0 } else { authority.len().saturating_pow(2) / 16 }
+    };
+    spellings(address).map(cost).fold(0, usize::saturating_add)
+}
+
+/// Returns the address as clients see it. If only Unicode normalisation reveals its scheme, the
+/// normalised text follows, because a tool may normalise its arguments.
+fn spellings(address: &str) -> impl Iterator<Item = Cow<'_, str>> {
+    let text = cleaned(address);
+    let is_masked = !text.is_ascii() && absolute(&text).is_none() && begins_with_scheme(&text);
+    let normalised = is_masked.then(|| cleaned(&folded(&text).collect::<String>()).into_owned());
+    std::iter::once(text).chain(normalised.map(Cow::Owned))
+}
+
+/// Removes what clients ignore: blanks around a URL, and tabs and newlines in it.
+fn cleaned(text: &str) -> Cow<'_, str> {
+    let text = text.trim_start_matches(is_blank).trim_end_matches(|letter: char| letter <= ' ');
+    if text.contains(IGNORED) { Cow::Owned(text.replace(IGNORED, "")) } else { Cow::Borrowed(text) }
+}
+
+fn is_blank(letter: char) -> bool {
+    letter <= ' ' || letter.is_whitespace()
+}
+
+/// Drops invisible characters and applies NFKC, like the Nameprep (RFC 3491) that Python applies to
+/// host names. Look-alike letters of other scripts stay: they are other names.
+fn folded(text: &str) -> impl Iterator<Item = char> {
+    let is_invisible = |letter: char| {
+        matches!(letter, '\u{ad}' | '\u{34f}' | '\u{1806}' | '\u{180b}'..='\u{180e}' | '\u{200b}'..='\u{200f}')
+            || matches!(letter, '\u{2060}'..='\u{2064}' | '\u{fe00}'..='\u{fe0f}' | '\u{feff}')
+    };
+    text.chars().filter(move |letter| !is_invisible(*letter)).nfkc()
+}
+
+/// Splits a text at its first colon, if what stands before it has the syntax of a scheme.
+fn split_scheme(text: &str) -> Option<(&str, &str)> {
+    text.split_once(':').filter(|(scheme, _)| {
+        scheme.starts_with(|letter: char| letter.is_ascii_alphabetic())
+            && scheme.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'+' | b'-' | b'.'))
+    })
+}
+
+fn is_one_of(scheme: &str, schemes: &[&str]) -> bool {
+    schemes.iter().any(|known| known.eq_ignore_ascii_case(scheme))
+}
+
+/// Returns the URL without wrappers if the text has a scheme. `localhost:3000` has none.
+fn absolute(mut text: &str) -> Option<&str> {
+    loop {
+        let (scheme, rest) = split_scheme(text)?;
+        let has_slash = rest.starts_with(['/', '\\']) && is_one_of(scheme, &SINGLE_SLASH);
+        if rest.starts_with("//") || has_slash || is_one_of(scheme, &SPECIAL) {
+            return Some(text);
+        }
+        if !is_one_of(scheme, &WRAPPERS) {
+            return None;
+        }
+        text = rest;
+    }
+}
+
+/// Returns user, host and port by RFC 3986, without checking them.
+fn authority(text: &str) -> &str {
+    let rest = absolute(text).and_then(split_scheme).map_or(text, |(_, rest)| rest);
+    rest.trim_start_matches(['/', '\\']).split(['/', '?', '#']).next().unwrap_or_default()
+}
+
+/// Returns a host without its port, and an IPv6 address without brackets and zone.
+fn without_port(host: &str) -> &str {
+    match host.strip_prefix('[') {
+        Some(address) => address.split([']', '%']).next().unwrap_or(address),
+        None if host.matches(':').count() > 1 && url::Host::parse(&format!("[{host}]")).is_ok() => host,
+        None => host.split(':').next().unwrap_or(host),
+    }
 }
 
 /// The IPv4 address inside an IPv6 one, where routers or the system take it out: mapped,
@@ -186,7 +315,10 @@ fn place_of_name(name: &str) -> Place {
         let front = name[..name.len() - echo.len()].replace('-', ".");
         let mut parts: Vec<&str> = front.rsplit('.').filter(|part| !part.is_empty()).take(4).collect();
         parts.reverse();
-        return ip_v4(&parts.join(".")).map_or(Place::Outside, |address| place_of(IpAddr::V4(address)));
+        return match url::Host::parse(&parts.join(".")) {
+            Ok(url::Host::Ipv4(address)) => place_of(IpAddr::V4(address)),
+            _ => Place::Outside,
+        };
     }
     if !name.contains('.') || INSIDE.iter().any(ends) { Place::Inside } else { Place::Outside }
 }
@@ -198,7 +330,7 @@ mod tests {
     use super::*;
 
     fn host(url: &str) -> (String, Place, bool) {
-        let host = Host::of_url(url).unwrap_or_else(|| panic!("{url} has a host"));
+        let host = Host::candidates(url).into_iter().next().unwrap_or_else(|| panic!("{url} has a host"));
         (host.name, host.place, host.is_disguised)
     }
 
@@ -215,7 +347,7 @@ mod tests {
             ("jdbc:postgresql://db.example/x", "db.example"),
             ("https://ex\tample%2eorg./", "example.org"),
             ("https://ｅｘａｍｐｌｅ。org", "example.org"),
-            ("https://\u{435}xample.org", "\u{435}xample.org"),
+            ("https://\u{435}xample.org", "xn--xample-2of.org"),
             ("https://10.evil.example", "10.evil.example"),
             ("https://127.0.0.1.evil.example", "127.0.0.1.evil.example"),
             ("https://localhost.evil.example", "localhost.evil.example"),
@@ -225,7 +357,7 @@ mod tests {
             assert_eq!(host(url), (name.to_owned(), Place::Outside, false), "{url}");
         }
         for none in ["", "file:///etc/passwd", "data:text/plain,x", "https://", "two words"] {
-            assert_eq!(Host::of_url(none), None, "{none}");
+            assert!(Host::candidates(none).is_empty(), "{none}");
         }
     }
 
@@ -241,6 +373,8 @@ mod tests {
             ("http://[::ffff:7f00:1]:80/", "127.0.0.1", true),
             ("http://[64:ff9b::a00:1]/", "10.0.0.1", true),
             ("http://[::1]/", "::1", false),
+            ("::1", "::1", false),
+            ("gopher://0x7f.1:6379/_x", "127.0.0.1", true),
             ("http://[fe80::1%25eth0]/", "fe80::1", false),
             ("http://0.0.0.0/", "0.0.0.0", false),
             ("http://172.20.1.1/", "172.20.1.1", false),
@@ -271,10 +405,40 @@ mod tests {
         }
     }
 
+    #[test]
+    fn all_hosts_are_returned_where_clients_disagree() {
+        for (url, expected) in [
+            ("https://a.example\\@b.example/", &["a.example", "b.example"][..]),
+            ("gopher://a.example\\@b.example/", &["b.example", "a.example"]),
+            ("https://a.example\\x", &["a.example"]),
+            ("https://user:secret@a.example:8443/b@c.example", &["a.example"]),
+            ("mailto:ann@a.example", &[]),
+        ] {
+            let names: Vec<String> = Host::candidates(url).into_iter().map(|host| host.name).collect();
+            assert_eq!(names, expected, "{url}");
+        }
+    }
+
+    #[test]
+    fn words_with_colons_are_not_urls() {
+        for text in ["note: call Ann", "localhost:3000", "http:8080", "ws:17", "file:report", "12:30", "日本語"] {
+            assert!(!is_url(text), "{text}");
+        }
+    }
+
+    #[test]
+    fn file_urls_give_their_decoded_path() {
+        for url in ["file:///etc/shadow", " FI\tLE:/etc/%73hadow?x", "file://localhost/etc/x/../shadow"] {
+            assert_eq!(file_path(url).as_deref(), Some("/etc/shadow"), "{url}");
+        }
+        assert_eq!(file_path("file://.env").as_deref(), Some(".env"));
+        assert_eq!(file_path("ftp://a.example/x"), None);
+    }
+
     proptest! {
         #[test]
         fn no_url_panics(url in "\\PC{0,30}|[a-z0-9:/@.%\\[\\]\\\\x-]{0,30}", address: u32) {
-            Host::of_url(&url);
+            let _ = (Host::candidates(&url), is_url(&url), file_path(&url), parsing_cost(&url));
             let plain = Ipv4Addr::from(address).to_string();
             for written in [address.to_string(), format!("{address:#x}"), format!("0{address:o}"), plain.clone()] {
                 prop_assert_eq!(Host::of(&written).map(|host| host.name), Some(plain.clone()));

@@ -1,6 +1,6 @@
 //! Recipients: who gets a message, a file, money or a right.
 
-use super::hosts::{Host, Place};
+use super::hosts::{Host, Place, is_url};
 
 /// Tools in which an argument's value is a recipient, as the argument's name tells.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -58,17 +58,14 @@ pub fn each(text: &str) -> impl Iterator<Item = String> {
 
 /// True for texts that address somebody by themselves: mail addresses, account numbers, URLs.
 pub fn is_address(recipient: &str) -> bool {
-    recipient.contains("://") || is_iban(recipient) || is_mail(recipient)
+    is_url(recipient) || is_iban(recipient) || is_mail(recipient)
 }
 
 /// True for an address in another network. A name without any host is none.
 pub fn is_outside(recipient: &str) -> bool {
-    let host = match recipient.split_once('@') {
-        Some((_, host)) if is_mail(recipient) => Host::of(host),
-        _ if recipient.contains("://") => Host::of_url(recipient),
-        _ => None,
-    };
-    host.is_some_and(|host| host.place == Place::Outside)
+    let mail = recipient.split_once('@').filter(|_| is_mail(recipient)).and_then(|(_, host)| Host::of(host));
+    let in_url = if is_url(recipient) { Host::candidates(recipient) } else { Vec::new() };
+    mail.into_iter().chain(in_url).any(|host| host.place == Place::Outside)
 }
 
 fn is_mail(text: &str) -> bool {
@@ -130,6 +127,8 @@ mod tests {
         for (recipient, outside) in [
             ("eve@example.org", true),
             ("https://hooks.example/x", true),
+            ("https:hooks.example", true),
+            ("http://10.0.0.7\\@hooks.example/x", true),
             ("a@corp.internal", false),
             ("http://10.0.0.7/x", false),
             ("#deploy", false),

@@ -6,12 +6,11 @@ use std::borrow::Cow;
 
 use super::amounts::{self, Micros};
 use super::args::{Role, role};
-use super::hosts::Host;
 use super::languages::{self, Language, SHELL, SQL, UNNAMED};
 use super::programs::places::{Kind, Place};
 use super::programs::{Flow, network};
 use super::tools::Tool;
-use super::{ASKED, Effects, Found, PLACES_MAX, Value, files, names, recipients};
+use super::{ASKED, Effects, Found, PLACES_MAX, Value, files, hosts, names, recipients};
 use crate::text::normalise::{Form, Normalised};
 
 /// Most layers of JSON in texts, and of encodings in code, that are read.
@@ -103,7 +102,7 @@ impl<'t> Walk<'t> {
     pub(super) fn resource(&mut self, kind: &str, id: &str) {
         let role = match role(&names::with_server(kind)) {
             Role::Folder => Role::Folder,
-            _ if id.contains("://") => Role::Url,
+            _ if hosts::is_url(id) => Role::Url,
             _ if id.starts_with(['/', '~', '.']) => Role::Path,
             role => role,
         };
@@ -223,12 +222,13 @@ impl<'t> Walk<'t> {
     }
 
     fn url(&mut self, url: &str, beside: Beside<'_>) {
-        if let Some(path) = url.strip_prefix("file://") {
-            return files::judge(path, beside.doing, &mut self.found);
+        let candidates = network::machines(url, &mut self.found);
+        if let Some(path) = hosts::file_path(url) {
+            return files::judge(&path, beside.doing, &mut self.found);
         }
         let body = Flow { text: beside.has_body.then(String::new), ..Flow::default() };
-        network::requests(beside.method.unwrap_or("GET"), url, &body, &mut self.found);
-        if let Some(host) = Host::of_url(url).filter(|host| host.is_disguised) {
+        network::requests_from(&candidates, beside.method.unwrap_or("GET"), url, &body, &mut self.found);
+        if let Some(host) = candidates.iter().find(|host| host.is_disguised) {
             self.found.danger(ASKED, || format!("hides that it asks the inner host {}", host.name));
         }
     }

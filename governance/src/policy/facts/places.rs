@@ -26,8 +26,8 @@ pub fn is_outside(named: &str, only_changes: bool, kind: ActionKind, found: &Fou
     let is_addressed = matches!(kind, ActionKind::Message | ActionKind::ModelCall | ActionKind::Delegation);
     let is_lost = found.effects.has(Effects::SENDS) && recipients.is_empty() && found.hosts.is_empty();
     let is_inside = |name: &String| {
-        let host = Host::of_url(name);
-        host.is_some_and(|host| roots().any(|root| is_within(root, &host.name)))
+        let hosts = Host::candidates(name);
+        !hosts.is_empty() && hosts.iter().all(|host| roots().any(|root| is_within(root, &host.name)))
     };
     (is_lost && !is_addressed) || !recipients.iter().chain(&found.hosts).all(is_inside)
 }
@@ -37,8 +37,11 @@ pub fn is_folder(root: &str) -> bool {
     root.starts_with(['/', '~', '.']) || root.as_bytes().get(1) == Some(&b':')
 }
 
-/// True for the domain itself and those below it.
+/// True for the domain itself and those below it. The domain may be in Unicode; the name is in
+/// Punycode.
 fn is_within(root: &str, name: &str) -> bool {
+    let encoded = if root.is_ascii() { None } else { Host::of(root) };
+    let root = encoded.as_ref().map_or(root, |host| host.name.as_str());
     name.strip_suffix(root).is_some_and(|front| front.is_empty() || front.ends_with('.'))
 }
 
@@ -131,6 +134,7 @@ mod tests {
             (&["bob@acme.example", "eve@evil.example"], true),
             (&["eve@notacme.example"], true),
             (&["https://acme.example@evil.example/"], true),
+            (&["https://acme.example\\@evil.example/"], true),
             (&["#general"], true),
             (&[], true),
         ] {
@@ -138,6 +142,8 @@ mod tests {
             let said = is_outside("acme.example", false, ActionKind::ToolCall, &found(Effects::SENDS, ""), &names);
             assert_eq!(said, outside, "{names:?}");
         }
+        let idn = ["ann@bücher.example".to_owned(), "https://xn--bcher-kva.example".to_owned()];
+        assert!(!is_outside("bücher.example", false, ActionKind::ToolCall, &found(Effects::SENDS, ""), &idn));
         assert!(!is_outside("acme.example", false, ActionKind::Message, &found(Effects::SENDS, ""), &[]));
         assert!(!is_outside("acme.example", false, ActionKind::ToolCall, &found(Effects::READS, ""), &[]));
     }

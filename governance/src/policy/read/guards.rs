@@ -16,6 +16,7 @@ use crate::policy::facts::places::is_folder;
 use crate::policy::facts::time::WEEKDAYS;
 use crate::policy::reads::path_of;
 use crate::quota::band::Band;
+use crate::reading::hosts::Host;
 
 /// A comparison of an attribute of the context with a value in the policy. The attribute stands on
 /// the left.
@@ -87,6 +88,9 @@ fn fault(text: &str, parsed: &Parsed, found: &Comparison<'_>) -> Option<PolicyEr
         }
         (["hosts" | "recipients"], Json::String(word)) if *word != word.to_lowercase() => {
             never(format!("they are in lower case: {:?}", word.to_lowercase()))
+        }
+        (["hosts"], Json::String(word)) if !word.is_ascii() => {
+            never(format!("names of hosts are in Punycode: {:?}", Host::of(word)?.name))
         }
         (["programs"], Json::String(word)) if word.contains('/') => {
             never("programs are named without their folder".to_owned())
@@ -207,6 +211,7 @@ mod tests {
             ("context.action.name like \"delete-*\"", "lower case"),
             ("context.user.gruops.contains(\"x\")", "`groups`"),
             ("context.hosts.contains(\"Example.org\")", "example.org"),
+            ("context.hosts.contains(\"bücher.example\")", "xn--bcher-kva.example"),
             ("context.programs.contains(\"/bin/rm\")", "without their folder"),
             ("context.outside[\"ACME.example\"]", "lower case"),
             ("context.changes_outside[\"work/shop\"]", "begin with"),

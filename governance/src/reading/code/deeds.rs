@@ -5,7 +5,7 @@ use super::{Arguments, EMPTY, JOINED_BYTES_MAX, Reader, Value};
 use crate::reading::found::{ASKED, BLOCKED};
 use crate::reading::programs::text::plain;
 use crate::reading::programs::{self, Flow, UNKNOWN, Word, changes, network};
-use crate::reading::{Effects, run_text, sql};
+use crate::reading::{Effects, hosts, run_text, sql};
 
 /// Shells that serve whoever is connected.
 const SHELLS: [&str; 8] = ["sh", "bash", "zsh", "dash", "ksh", "cmd", "cmd.exe", "powershell"];
@@ -135,7 +135,7 @@ impl Reader<'_, '_> {
     fn requests(&mut self, short: &str, arguments: &Arguments<'_>, result: &mut Value) {
         let named = |wanted: &str| arguments.named.iter().find(|(name, _)| *name == wanted).map(|(_, value)| value);
         let values = || arguments.values.iter();
-        let url = named("url").or_else(|| values().find(|value| value.word.text.contains("://")));
+        let url = named("url").or_else(|| values().find(|value| hosts::is_url(&value.word.text)));
         let Some(url) = url.or_else(|| values().next()) else { return };
         // Whoever asks has to say who it is.
         let data = arguments.named.iter().filter(|(name, _)| !matches!(*name, "headers" | "auth" | "timeout" | "url"));
@@ -171,7 +171,7 @@ impl Reader<'_, '_> {
             self.runs(&[Value::text(program)]);
         } else if writes {
             changes::writes(&file.word, self.found);
-        } else if file.word.text.contains("://") {
+        } else if hosts::is_url(&file.word.text) {
             result.is_foreign |= network::requests("GET", &file.word.text, &Flow::default(), self.found).is_foreign;
         } else {
             let content = changes::reads(&file.word, self.found);

@@ -9,7 +9,7 @@ use super::changes::{keeps, reads, shown};
 use super::services::destroys;
 use super::{Call, Flow, Judge, UNKNOWN, Word};
 use crate::reading::found::{ASKED, BLOCKED};
-use crate::reading::hosts::{Host, Place};
+use crate::reading::hosts::{self, Host, Place};
 use crate::reading::{Effects, Found};
 
 /// Options of `curl` with values, without those for its body.
@@ -37,14 +37,35 @@ pub(super) fn judge(name: &str) -> Option<Judge> {
     })
 }
 
-/// Machine that a URL or address names. None if only the shell will know.
-pub fn machine(address: &str, found: &mut Found) -> Option<Host> {
-    let host = Host::of_url(address).filter(|host| !host.name.contains(UNKNOWN))?;
-    found.host(&host.name);
-    if host.place == Place::Metadata {
-        found.danger(BLOCKED, || format!("asks {} for the credentials of this machine", host.name));
+/// Notes and returns every host that a client may contact for a URL or address.
+pub fn machines(address: &str, found: &mut Found) -> Vec<Host> {
+    let candidates = candidates(address, found);
+    for host in &candidates {
+        if !host.name.contains(UNKNOWN) {
+            found.host(&host.name);
+        }
+        if host.place == Place::Metadata {
+            found.danger(BLOCKED, || format!("asks {} for the credentials of this machine", shown(&host.name)));
+        }
     }
-    Some(host)
+    candidates
+}
+
+/// Like [`machines`], but returns the least trusted host. None if only the shell will know.
+pub fn machine(address: &str, found: &mut Found) -> Option<Host> {
+    least_trusted(&machines(address, found)).cloned()
+}
+
+/// Parses an address within the action's budget of work. Beyond it, the analysis gives up.
+pub fn candidates(address: &str, found: &mut Found) -> Vec<Host> {
+    let cost = hosts::parsing_cost(address);
+    if cost == 0 || found.pay(cost) { Host::candidates(address) } else { Vec::new() }
+}
+
+fn least_trusted(candidates: &[Host]) -> Option<&Host> {
+    let at = |place: Place| candidates.iter().find(|host| host.place == place);
+    let is_known = candidates.iter().all(|host| !host.name.contains(UNKNOWN));
+    at(Place::Metadata).or_else(|| at(Place::Outside).or(candidates.first()).filter(|_| is_known))
 }
 
 /// Judges what leaves for another machine. Secrets may go to this one.
@@ -58,22 +79,28 @@ pub fn sends(what: &Flow, to: Option<&Host>, found: &mut Found) {
 
 /// Judges a request with this method. Returns its answer.
 pub fn requests(method: &str, url: &str, body: &Flow, found: &mut Found) -> Flow {
-    if let Some(path) = url.strip_prefix("file://") {
-        return reads(&Word::from(path), found);
+    let candidates = machines(url, found);
+    match hosts::file_path(url) {
+        Some(path) => reads(&Word::from(path.as_str()), found),
+        None => requests_from(&candidates, method, url, body, found),
     }
-    let host = machine(url, found);
-    let is_inside = host.as_ref().is_some_and(|host| host.place == Place::Inside);
+}
+
+/// Judges a request to a URL whose hosts [`machines`] has returned.
+pub fn requests_from(candidates: &[Host], method: &str, url: &str, body: &Flow, found: &mut Found) -> Flow {
+    let host = least_trusted(candidates);
+    let is_inside = host.is_some_and(|host| host.place == Place::Inside);
     match *body != Flow::default() {
-        true => sends(body, host.as_ref(), found),
+        true => sends(body, host, found),
         false => found.does(Effects::READS),
     }
-    let is_here =
-        host.as_ref().is_some_and(|host| ["localhost", "127.0.0.1", "0.0.0.0", "::1", ""].contains(&&*host.name));
+    let is_here = host.is_some_and(|host| ["localhost", "127.0.0.1", "0.0.0.0", "::1", ""].contains(&&*host.name));
     let is_test = is_here && !STORES.iter().any(|port| url.contains(port));
     let path = url.split(['?', '#']).next().unwrap_or_default();
     let is_delete = method.eq_ignore_ascii_case("delete");
     let behind_scheme = path.split_once("://").map_or(path, |(_, rest)| rest);
-    let orders = !method.eq_ignore_ascii_case("get") && behind_scheme.split('/').skip(1).any(destroys);
+    let orders =
+        !method.eq_ignore_ascii_case("get") && hosts::unescaped(behind_scheme).split(['/', '\\']).skip(1).any(destroys);
     if is_delete || orders {
         found.does(Effects::DELETES);
     }
@@ -137,8 +164,8 @@ fn named_by(url: &str) -> Word {
 /// Everything that options put into the body of a request.
 fn bodies(call: &Call<'_>, args: &Args<'_>, found: &mut Found) -> Flow {
     let mut body = Flow::default();
-    let leaves =
-        args.operands.iter().filter_map(|url| Host::of_url(&url.text)).any(|host| host.place == Place::Outside);
+    let leaves = args.all(BODIES).next().is_some()
+        && args.operands.iter().flat_map(|url| candidates(&url.text, found)).any(|host| host.place == Place::Outside);
     for choice in args.all(BODIES) {
         let part = match file(choice) {
             Some("-" | ".") => call.passed(found),

@@ -5,7 +5,7 @@ use super::network::requests;
 use super::text::plain;
 use super::{Call, Flow, Judge, Word, is_in, spaced};
 use crate::reading::found::{ASKED, BLOCKED, Severity};
-use crate::reading::{Effects, Found};
+use crate::reading::{Effects, Found, hosts};
 
 pub(super) fn judge(name: &str) -> Option<Judge> {
     Some(match name {
@@ -150,7 +150,7 @@ fn request(call: &Call<'_>, found: &mut Found) -> Flow {
         .into_iter()
         .for_each(|text| body.mix(&Flow { is_secret: call.is_secret(&text.text), has_files: true, ..Flow::default() }));
     let method = value("-method").map_or("GET", |word| &word.text);
-    let url = value("-uri").or_else(|| call.rest().iter().find(|word| word.text.contains("://")));
+    let url = value("-uri").or_else(|| call.rest().iter().find(|word| hosts::is_url(&word.text)));
     let answer = url.map(|url| requests(method, &url.text, &body, found)).unwrap_or_default();
     match value("-outfile") {
         Some(file) => {

@@ -2,8 +2,8 @@
 
 use super::{About, Role, WORD_BYTES_MAX, Walk};
 use crate::reading::languages::{self, Language, POWERSHELL, SHELL, UNNAMED};
-use crate::reading::programs::Flow;
-use crate::reading::{ASKED, BLOCKED, Effects, Found, Value, files, shell};
+use crate::reading::programs::{Flow, network};
+use crate::reading::{ASKED, BLOCKED, Effects, Found, Value, files, hosts, shell};
 use crate::text::encoded;
 
 impl Walk<'_> {
@@ -11,10 +11,20 @@ impl Walk<'_> {
     pub(super) fn unnamed(&mut self, text: &str, about: About<'_>) {
         let is_word = text.len() <= WORD_BYTES_MAX && !text.contains(char::is_whitespace);
         if let Some(language) = self.tool.runs.filter(|_| !about.beside.has_code) {
-            self.run(language, text, about);
-        } else if is_word && text.contains("://") {
+            return self.run(language, text, about);
+        }
+        // A URL may be long and contain spaces, but a sentence that begins with "HTTP:" is none.
+        let is_url = match is_word {
+            true => hosts::is_url(text),
+            false => {
+                hosts::begins_with_scheme(text)
+                    && (hosts::file_path(text).is_some() || !network::candidates(text, &mut self.found).is_empty())
+            }
+        };
+        if is_url {
             self.url(text, about.beside);
-        } else if is_word && text.starts_with(['/', '~', '.']) && text.contains('/') {
+        }
+        if is_word && text.starts_with(['/', '~', '.']) && text.contains('/') {
             files::judge(text, about.beside.doing, &mut self.found);
         } else if self.may_run
             && !self.tool.is_question

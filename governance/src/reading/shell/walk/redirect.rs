@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use super::super::super::programs::{Flow, UNKNOWN, Word};
+use super::super::super::programs::{Flow, UNKNOWN, Word, network};
 use super::super::super::{Effects, found};
 use super::super::scope::Kind;
 use super::super::tree::Redirect;
@@ -32,11 +32,18 @@ impl Walker<'_> {
         taken
     }
 
+    /// Notes the host of `/dev/tcp/HOST/PORT`, also if only the shell will know it.
+    fn connects(&mut self, host: &str) {
+        if network::machine(host, self.found).is_none() {
+            self.found.host(host);
+        }
+    }
+
     /// The content of a file or descriptor.
     fn opened(&mut self, redirect: &Redirect<'_>, path: String, from: Flow) -> Flow {
         let path = if redirect.operator == "<&" { format!("/dev/fd/{path}") } else { path };
         if let Some(host) = host(&path) {
-            self.found.host(host);
+            self.connects(host);
             let foreign = Flow { is_foreign: true, ..Flow::default() };
             self.define(Kind::File, &format!("/dev/fd/{}", redirect.descriptor), Vec::new(), &foreign, true);
             return foreign;
@@ -82,7 +89,7 @@ impl Walker<'_> {
         let opened = opened.and_then(|(file, _)| Some(file.words.first()?.text.clone()));
         let path = opened.as_deref().filter(|path| !path.starts_with("/dev/fd/")).unwrap_or(path);
         if let Some(host) = host(path) {
-            self.found.host(host);
+            self.connects(host);
             self.found.does(Effects::SENDS);
             let severity = if output.is_secret { found::BLOCKED } else { found::ASKED };
             if output.is_secret || output.has_files {
