@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde_json::Value;
+use url::{Host, Url};
 
 use nethical_protocol::control::caller::Role;
 use nethical_protocol::control::{Grant, IssuerSpec, claim_of};
@@ -140,22 +141,24 @@ fn check(state: &ControlState, spec: &IssuerSpec) -> Result<(), Problem> {
 /// Refuses addresses that anybody on the way could answer for.
 fn check_address(what: &str, url: &str) -> Result<(), Problem> {
     check_name(what, url)?;
-    let has_host = |rest: &str| !rest.is_empty() && !rest.starts_with('/');
-    match url.split_once("://") {
-        Some(("https", rest)) if has_host(rest) && !url.contains(['?', '#', '@']) => Ok(()),
-        Some(("http", rest)) if is_loopback(rest) && !url.contains(['?', '#', '@']) => Ok(()),
+    // Tokens are matched against the text, so it must be the plain spelling of what is fetched.
+    let is_plain = url.split_once("://").is_some_and(|(_, rest)| !rest.starts_with('/'))
+        && !url.contains(|letter: char| letter.is_whitespace() || "?#@\\".contains(letter));
+    let parsed = Url::parse(url).ok().filter(|_| is_plain);
+    match parsed.as_ref().and_then(Url::host) {
+        Some(_) if url.starts_with("https://") => Ok(()),
+        Some(host) if url.starts_with("http://") && is_loopback(&host) => Ok(()),
         _ => Err(invalid(format!("{what}: write https://HOST/…; http:// is for issuers on this machine alone"))),
     }
 }
 
-/// True if an address without its scheme leads to the same machine.
-fn is_loopback(rest: &str) -> bool {
-    let authority = rest.split('/').next().unwrap_or_default();
-    let host = match authority.strip_prefix('[').and_then(|inner| inner.split_once(']')) {
-        Some((host, _)) => host,
-        None => authority.split(':').next().unwrap_or_default(),
-    };
-    host == "localhost" || host.parse::<std::net::IpAddr>().is_ok_and(|address| address.is_loopback())
+/// True if a host is the same machine.
+fn is_loopback(host: &Host<&str>) -> bool {
+    match host {
+        Host::Domain(name) => *name == "localhost",
+        Host::Ipv4(address) => address.is_loopback(),
+        Host::Ipv6(address) => address.is_loopback(),
+    }
 }
 
 /// Refuses key sets that are none, and those with secrets: everything in the control group is read
