@@ -12,6 +12,7 @@
 use std::borrow::Cow;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use ipnet::Ipv4Net;
 use percent_encoding::percent_decode_str;
 use unicode_normalization::UnicodeNormalization;
 use url::Url;
@@ -54,6 +55,10 @@ const METADATA: [IpAddr; 9] = [
     IpAddr::V6(Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x23)),
     IpAddr::V6(Ipv6Addr::new(0xfd20, 0xce, 0, 0, 0, 0, 0, 0x254)),
 ];
+/// Inner networks that the standard library does not name: "this network" (RFC 1122) and the shared
+/// address space (RFC 6598).
+const RESERVED: [Ipv4Net; 2] =
+    [Ipv4Net::new_assert(Ipv4Addr::UNSPECIFIED, 8), Ipv4Net::new_assert(Ipv4Addr::new(100, 64, 0, 0), 10)];
 /// Names of metadata services.
 const METADATA_NAMES: [&str; 5] =
     ["metadata.google.internal", "metadata.goog", "metadata", "instance-data", "instance-data.ec2.internal"];
@@ -290,13 +295,11 @@ fn unwrapped(address: IpAddr) -> IpAddr {
 fn place_of(address: IpAddr) -> Place {
     let is_inside = match address {
         IpAddr::V4(short) => {
-            let [first, second, ..] = short.octets();
-            let is_shared = first == 100 && second & 0xc0 == 64;
-            short.is_private() || short.is_loopback() || short.is_link_local() || first == 0 || is_shared
+            let is_reserved = RESERVED.iter().any(|network| network.contains(&short));
+            short.is_private() || short.is_loopback() || short.is_link_local() || is_reserved
         }
         IpAddr::V6(long) => {
-            let first = long.segments()[0];
-            long.is_loopback() || long.is_unspecified() || first & 0xfe00 == 0xfc00 || first & 0xffc0 == 0xfe80
+            long.is_loopback() || long.is_unspecified() || long.is_unique_local() || long.is_unicast_link_local()
         }
     };
     match METADATA.contains(&address) {
@@ -377,6 +380,8 @@ mod tests {
             ("gopher://0x7f.1:6379/_x", "127.0.0.1", true),
             ("http://[fe80::1%25eth0]/", "fe80::1", false),
             ("http://0.0.0.0/", "0.0.0.0", false),
+            ("http://100.127.0.1/", "100.127.0.1", false),
+            ("http://[fd12::1]/", "fd12::1", false),
             ("http://172.20.1.1/", "172.20.1.1", false),
             ("http://localhost:3000", "localhost", false),
             ("localhost:3000", "localhost", false),

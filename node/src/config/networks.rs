@@ -1,14 +1,13 @@
 //! Networks of IP addresses, written as `10.0.0.7` or `10.0.0.0/8`.
 
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::IpAddr;
 use std::str::FromStr;
 
-/// Addresses that begin with the same bits.
+use ipnet::{IpNet, Ipv6Net};
+
+/// An IP network in CIDR notation (RFC 4632), or a single address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Network {
-    first: u128,
-    mask: u128,
-}
+pub struct Network(IpNet);
 
 impl Network {
     /// Parses networks that are separated by commas.
@@ -19,9 +18,14 @@ impl Network {
         text.split(',').map(str::trim).filter(|one| !one.is_empty()).map(str::parse).collect()
     }
 
-    /// True if the address is in the network.
+    /// True if the address is in the network. An IPv4 address and its IPv4-mapped form
+    /// `::ffff:10.0.0.7` (RFC 4291) are the same.
     pub fn contains(&self, address: IpAddr) -> bool {
-        bits(address) & self.mask == self.first
+        match (self.0, address) {
+            (IpNet::V6(network), IpAddr::V4(address)) => network.contains(&address.to_ipv6_mapped()),
+            (IpNet::V6(_), _) => self.0.contains(&address),
+            (IpNet::V4(_), _) => self.0.contains(&address.to_canonical()),
+        }
     }
 }
 
@@ -29,24 +33,9 @@ impl FromStr for Network {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = || format!("{text:?} is no network; write 10.0.0.7 or 10.0.0.0/8");
-        let (address, length) = text.split_once('/').map_or((text, None), |(address, length)| (address, Some(length)));
-        let address: IpAddr = address.parse().map_err(|_| wrong())?;
-        let width = if address.is_ipv4() { 32 } else { 128 };
-        let length: u32 = length.map_or(Ok(width), str::parse).map_err(|_| wrong())?;
-        if length > width {
-            return Err(wrong());
-        }
-        let mask = u128::MAX.checked_shl(width - length).unwrap_or(0);
-        Ok(Self { first: bits(address) & mask, mask })
-    }
-}
-
-/// Returns an address as a number. IPv4 addresses have the form `::ffff:10.0.0.7` (RFC 4291).
-fn bits(address: IpAddr) -> u128 {
-    match address {
-        IpAddr::V4(address) => address.to_ipv6_mapped().to_bits(),
-        IpAddr::V6(address) => address.to_bits(),
+        let network = text.parse::<IpNet>().or_else(|_| text.parse::<IpAddr>().map(IpNet::from));
+        let network = network.map_err(|_| format!("{text:?} is not a network; write 10.0.0.7 or 10.0.0.0/8"))?;
+        Ok(Self(network.trunc()))
     }
 }
 
@@ -54,7 +43,7 @@ fn bits(address: IpAddr) -> u128 {
 /// only the first half of its address is kept.
 pub fn client_of(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
-        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
+        IpAddr::V6(address) => Ipv6Net::new_assert(address, 64).network().into(),
         address => address,
     }
 }
@@ -68,6 +57,7 @@ mod tests {
         for (network, address, is_in) in [
             ("10.0.0.7", "10.0.0.7", true),
             ("10.0.0.7", "::ffff:10.0.0.7", true),
+            ("::ffff:10.0.0.0/104", "10.0.0.7", true),
             ("10.0.0.7", "10.0.0.8", false),
             ("10.1.2.3/8", "10.200.0.1", true),
             ("10.0.0.0/8", "11.0.0.0", false),
