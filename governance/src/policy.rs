@@ -179,6 +179,8 @@ pub struct Bundle {
     by_hash: BTreeMap<[u8; 8], usize>,
     slices: Slices,
     reads: Reads,
+    /// Facts that the rules for each kind of action read. Only these are in the key of the memo.
+    reads_by_kind: [Reads; ActionKind::ALL.len()],
     thresholds: Thresholds,
     names: Names,
     vocabulary: Vocabulary,
@@ -208,6 +210,10 @@ impl Bundle {
             default_deny: RuleText::default_deny(),
             slices: Slices::new(each()),
             reads: statements.iter().map(|statement| statement.reads).fold(Reads::NOTHING, Reads::or),
+            reads_by_kind: ActionKind::ALL.map(|kind| {
+                let applies = statements.iter().filter(|one| slice::applies(&one.policy.action_constraint(), kind));
+                applies.map(|statement| statement.reads).fold(Reads::NOTHING, Reads::or)
+            }),
             thresholds: Thresholds::of(statements.iter().map(|statement| &statement.json)),
             names,
             vocabulary: Vocabulary::new(),
@@ -222,10 +228,11 @@ impl Bundle {
 
     /// Like [`Bundle::evaluate`]. Also returns true if the result came from the cache.
     fn recall(&self, input: &PolicyInput<'_>) -> (PolicyResult, bool) {
-        let mut facts = Facts::of(input, &self.names, self.reads);
+        let reads = self.reads_by_kind[input.kind as usize];
+        let mut facts = Facts::of(input, &self.names, reads);
         self.thresholds.round(&mut facts);
         let key = facts.key();
-        self.memo.get_or(key.as_deref(), || self.compute(&facts, self.reads, &mut self.slices.of(&facts)))
+        self.memo.get_or(key.as_deref(), || self.compute(&facts, reads, &mut self.slices.of(&facts)))
     }
 
     /// True if the rules that decided an action block each call of its tool by its agent. False if

@@ -102,7 +102,8 @@ fn without_resource(policy: &Policy) -> Policy {
     bare.unwrap_or_else(|| policy.clone())
 }
 
-fn applies(constraint: &ActionConstraint, kind: ActionKind) -> bool {
+/// True if a policy with this constraint applies to actions of this kind.
+pub(super) fn applies(constraint: &ActionConstraint, kind: ActionKind) -> bool {
     let is_kind = |action: &EntityUid| action.id().unescaped() == kind.as_str();
     match constraint {
         ActionConstraint::Any => true,

@@ -276,6 +276,22 @@ fn hierarchies_reach_tenants_cohorts_and_resources() {
 }
 
 #[test]
+fn facts_that_only_rules_for_other_kinds_read_do_not_split_the_memo() {
+    let bundle = bundle(
+        r#"@id("a") permit(principal, action, resource);
+        @id("b") forbid(principal, action == Action::"message", resource) when { context.resource.id == "2" };"#,
+    );
+    let ask = |kind, resource_id| {
+        let (result, is_remembered) = bundle.recall(&PolicyInput { kind, resource_id, ..input() });
+        (result.verdict, is_remembered)
+    };
+    assert_eq!(ask(ActionKind::ToolCall, "1"), (Verdict::Allow, false));
+    assert_eq!(ask(ActionKind::ToolCall, "2"), (Verdict::Allow, true));
+    assert_eq!(ask(ActionKind::Message, "1"), (Verdict::Allow, false));
+    assert_eq!(ask(ActionKind::Message, "2"), (Verdict::Block, false));
+}
+
+#[test]
 fn the_default_bundle_has_words_for_every_rule() {
     let bundle = bundle(default_bundle_text());
     assert!(bundle.policy_count() >= 10);
