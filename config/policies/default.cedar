@@ -22,7 +22,15 @@ permit (principal, action == Action::"observation", resource);
 @verdict("restrict")
 @obligation("sandbox, log-full")
 @reason("code runs only in a sandbox, with its output kept")
-permit (principal, action == Action::"code_execution", resource);
+permit (principal, action == Action::"code_execution", resource)
+unless { context.resource.type == "cwd" && !context.automated };
+
+// The hooks of coding agents (`nethical hook install`) name the working directory as the resource. Their commands run on
+// their user's machine, where there may be no sandbox. The rules below and the agent's own permissions still apply.
+@id("permit-commands-of-coding-agents")
+@reason("a coding agent runs commands in its user's working directory")
+permit (principal, action == Action::"code_execution", resource)
+when { context.resource.type == "cwd" && !context.automated };
 
 @id("permit-lifecycle-with-notice")
 @verdict("restrict")

@@ -12,6 +12,7 @@ mod chart;
 mod erasure;
 mod export;
 mod holds;
+mod hooks;
 mod login;
 mod members;
 mod operate;
