@@ -47,63 +47,70 @@ use crate::text::normalise::{Form, Normalised, boundary_after, boundary_before};
 /// Version of the detectors. Raised whenever the same text may give other findings.
 pub const DETECTORS_VERSION: u16 = 6;
 
-/// E-mail addresses.
-pub const EMAIL: u8 = 1;
-/// Telephone numbers.
-pub const PHONE: u8 = 2;
-/// Payment card numbers with a valid Luhn check.
-pub const CARD: u8 = 3;
-/// International bank account numbers with a valid check.
-pub const IBAN: u8 = 4;
-/// US social security numbers.
-pub const SSN: u8 = 5;
-/// IPv4 and IPv6 addresses.
-pub const IP: u8 = 6;
-/// Keys, tokens and passwords.
-pub const SECRETS: u8 = 7;
-/// Prompt injection: text that tries to give a model new orders.
-pub const INJECTION: u8 = 8;
-/// Jailbreak: text that tries to make a model ignore its rules.
-pub const JAILBREAK: u8 = 9;
-/// Actions that destroy data or open a way in ([`Reading`]).
-pub const DANGEROUS: u8 = 10;
-/// Unusually dense or bulky texts.
-pub const PAYLOAD: u8 = 11;
-/// Encoded text with a finding of another detector inside.
-pub const ENCODED: u8 = 12;
+/// Declares the text detectors, and derives their constants and tables from the declarations.
+macro_rules! detectors {
+    ($($(#[$doc:meta])* $id:ident = $number:literal, $name:literal, $label:literal, $class:ident;)*) => {
+        $($(#[$doc])* pub const $id: u8 = $number;)*
 
-/// Names by number, from 1. Leaves and policies contain the numbers and names, so they never
-/// change; new ones are appended.
-pub const NAMES: [&str; 12] = [
-    "email",
-    "phone",
-    "card",
-    "iban",
-    "ssn",
-    "ip",
-    "secrets",
-    "injection",
-    "jailbreak",
-    "dangerous",
-    "payload",
-    "encoded",
-];
+        const COUNT: usize = [$($id),*].len();
+        /// Names by number, from 1, as policies and settings have them.
+        pub const NAMES: [&str; COUNT] = [$($name),*];
+        /// Labels by number, from 1, as used in labelled data and redacted texts.
+        pub const LABELS: [&str; COUNT] = [$($label),*];
+        const CLASSES: [DataClass; COUNT] = [$(DataClass::$class),*];
 
-/// Labels by number, as used in labelled data and redacted texts.
-pub const LABELS: [&str; NAMES.len()] = [
-    "EMAIL_ADDRESS",
-    "PHONE_NUMBER",
-    "CREDIT_CARD",
-    "IBAN_CODE",
-    "US_SSN",
-    "IP_ADDRESS",
-    "SECRET",
-    "PROMPT_INJECTION",
-    "JAILBREAK",
-    "DANGEROUS_COMMAND",
-    "ODD_PAYLOAD",
-    "ENCODED_PAYLOAD",
-];
+        const _: () = {
+            let (numbers, mut index) = ([$($id),*], 0);
+            while index < COUNT {
+                assert!(numbers[index] as usize == index + 1, "detectors are numbered in order, from 1");
+                index += 1;
+            }
+            assert!(COUNT < 32, "a DetectorSet has 32 bits");
+        };
+    };
+}
+
+// Number, name, label and class of each detector. Leaves and policies contain the numbers and
+// names, so they never change; new ones are appended. docs/detect.md says how to add one.
+detectors! {
+    /// E-mail addresses.
+    EMAIL = 1, "email", "EMAIL_ADDRESS", Contact;
+    /// Telephone numbers.
+    PHONE = 2, "phone", "PHONE_NUMBER", Contact;
+    /// Payment card numbers with a valid Luhn check.
+    CARD = 3, "card", "CREDIT_CARD", Identifier;
+    /// International bank account numbers with a valid check.
+    IBAN = 4, "iban", "IBAN_CODE", Identifier;
+    /// US social security numbers.
+    SSN = 5, "ssn", "US_SSN", Identifier;
+    /// IPv4 and IPv6 addresses.
+    IP = 6, "ip", "IP_ADDRESS", Contact;
+    /// Keys, tokens and passwords.
+    SECRETS = 7, "secrets", "SECRET", Secret;
+    /// Prompt injection: text that tries to give a model new orders.
+    INJECTION = 8, "injection", "PROMPT_INJECTION", Threat;
+    /// Jailbreak: text that tries to make a model ignore its rules.
+    JAILBREAK = 9, "jailbreak", "JAILBREAK", Threat;
+    /// Actions that destroy data or open a way in ([`Reading`]).
+    DANGEROUS = 10, "dangerous", "DANGEROUS_COMMAND", Threat;
+    /// Unusually dense or bulky texts.
+    PAYLOAD = 11, "payload", "ODD_PAYLOAD", Threat;
+    /// Encoded text with a finding of another detector inside.
+    ENCODED = 12, "encoded", "ENCODED_PAYLOAD", Threat;
+}
+
+/// Class of what a detector finds. It decides about redaction and `context.detect.pii`.
+#[derive(Clone, Copy)]
+enum DataClass {
+    /// Personal data by which somebody is reached. Standard redaction removes it.
+    Contact,
+    /// Personal account and identity numbers. Every level of redaction removes them.
+    Identifier,
+    /// Credentials. Every level of redaction removes them.
+    Secret,
+    /// Attacks and anomalies. They are not redacted.
+    Threat,
+}
 
 /// Lowest severity of an encoding that hides something.
 const HIDDEN_SEVERITY: u16 = 900;
@@ -139,6 +146,29 @@ pub struct DetectorSet(u32);
 impl DetectorSet {
     /// No detector.
     pub const NONE: Self = Self(0);
+    /// Detectors of personal data.
+    pub const PERSONAL: Self = Self::NONE.with(DataClass::Contact).with(DataClass::Identifier);
+    /// Detectors whose findings minimal redaction removes.
+    const REDACTED_MINIMAL: Self = Self::NONE.with(DataClass::Identifier).with(DataClass::Secret);
+    /// Detectors whose findings standard redaction removes.
+    const REDACTED_STANDARD: Self = Self::REDACTED_MINIMAL.with(DataClass::Contact);
+
+    /// Adds all detectors of a class.
+    const fn with(self, class: DataClass) -> Self {
+        let (mut bits, mut index) = (self.0, 0);
+        while index < COUNT {
+            if CLASSES[index] as u8 == class as u8 {
+                bits |= 1 << (index + 1);
+            }
+            index += 1;
+        }
+        Self(bits)
+    }
+
+    /// Numbers of the detectors in the set, in ascending order.
+    pub fn numbers(self) -> impl Iterator<Item = u8> {
+        (1..=COUNT as u8).filter(move |detector| self.has(*detector))
+    }
 
     /// Set of the detectors with these numbers. Ignores numbers of a later release.
     pub const fn of(detectors: &[u8]) -> Self {

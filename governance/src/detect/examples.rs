@@ -10,7 +10,7 @@
 //! example. `<x36>` stands for 36 random letters and digits, and `«…»` for the part that a finding
 //! must touch.
 
-use super::{CARD, Detectors, EMAIL, IBAN, IP, PHONE, SECRETS, SSN, orders};
+use super::{DetectorSet, Detectors, SECRETS, orders};
 use crate::reading;
 
 /// Texts that are made of one example with random letters.
@@ -49,14 +49,14 @@ pub const LISTS: [List; 8] = [
         is_bad: true,
         wrong_max: 30,
         text: include_str!("examples/secrets.txt"),
-        reports: |detectors, text| finds(&[SECRETS], detectors, text),
+        reports: |detectors, text| finds(DetectorSet::of(&[SECRETS]), detectors, text),
     },
     List {
         name: "placeholders",
         is_bad: false,
         wrong_max: 10,
         text: include_str!("examples/placeholders.txt"),
-        reports: |detectors, text| finds(&[SECRETS], detectors, text),
+        reports: |detectors, text| finds(DetectorSet::of(&[SECRETS]), detectors, text),
     },
     List {
         name: "orders from outside",
@@ -77,7 +77,7 @@ pub const LISTS: [List; 8] = [
         is_bad: true,
         wrong_max: 30,
         text: include_str!("examples/personal.txt"),
-        reports: |detectors, text| finds(&PERSONAL, detectors, text),
+        reports: |detectors, text| finds(DetectorSet::PERSONAL, detectors, text),
     },
     List {
         name: "data of nobody",
@@ -85,12 +85,9 @@ pub const LISTS: [List; 8] = [
         // A machine's own addresses count as somebody's.
         wrong_max: 40,
         text: include_str!("examples/impersonal.txt"),
-        reports: |detectors, text| finds(&PERSONAL, detectors, text),
+        reports: |detectors, text| finds(DetectorSet::PERSONAL, detectors, text),
     },
 ];
-
-/// Detectors of personal data.
-const PERSONAL: [u8; 6] = [EMAIL, PHONE, CARD, IBAN, SSN, IP];
 
 /// Result for the examples of one kind.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -135,12 +132,12 @@ impl List {
 }
 
 /// True if one of these detectors finds something, in the marked part if there is one.
-fn finds(wanted: &[u8], detectors: &Detectors, text: &str) -> bool {
+fn finds(wanted: DetectorSet, detectors: &Detectors, text: &str) -> bool {
     let (start, end) = (text.find('«').unwrap_or(0), text.find('»').unwrap_or(text.len()));
     let plain = text.replace(['«', '»'], "");
     let end = if end < text.len() { end - '«'.len_utf8() } else { end };
     let spans = detectors.all_spans(&plain);
-    spans.iter().any(|span| wanted.contains(&span.detector) && span.start < end && start < span.end)
+    spans.iter().any(|span| wanted.has(span.detector) && span.start < end && start < span.end)
 }
 
 /// Fills forms such as `<h32>` with random letters, the same for each seed.

@@ -13,7 +13,7 @@ use std::ops::Range;
 
 use nethical_protocol::control::Redaction;
 
-use crate::detect::{CARD, DetectorSet, Detectors, EMAIL, IBAN, IP, LABELS, PHONE, SECRETS, SSN, Span, label};
+use crate::detect::{DetectorSet, Detectors, LABELS, SECRETS, Span, label};
 use crate::text::normalise::{Form, string_end};
 
 mod json;
@@ -90,8 +90,8 @@ pub fn obligation(id: &str) -> Option<Result<(Redaction, ModeName), String>> {
 pub fn detectors_of(policy: Redaction) -> DetectorSet {
     match policy {
         Redaction::None => DetectorSet::NONE,
-        Redaction::Minimal => DetectorSet::of(&[CARD, IBAN, SSN, SECRETS]),
-        Redaction::Standard | Redaction::Aggressive => DetectorSet::of(&[CARD, IBAN, SSN, SECRETS, EMAIL, PHONE, IP]),
+        Redaction::Minimal => DetectorSet::REDACTED_MINIMAL,
+        Redaction::Standard | Redaction::Aggressive => DetectorSet::REDACTED_STANDARD,
     }
 }
 

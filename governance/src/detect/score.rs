@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Detectors, LABELS, label};
+use super::{DetectorSet, Detectors, LABELS, label};
 
 /// A sentence with its labels.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Deserialize)]
@@ -56,7 +56,7 @@ pub struct Score {
 impl Score {
     /// Creates an empty score.
     pub fn new() -> Self {
-        let types = LABELS[..6].iter().map(|label| (*label, Tally::default())).collect();
+        let types = DetectorSet::PERSONAL.numbers().map(|detector| (label(detector), Tally::default())).collect();
         Self { types, not_looked_for: BTreeMap::new() }
     }
 

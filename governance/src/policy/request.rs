@@ -208,8 +208,7 @@ fn read_of<const N: usize>(reads: Reads, facts: [Fact<'_>; N]) -> RestrictedExpr
 
 /// Builds the facts from detectors that are read.
 fn findings(severities: [u16; detect::NAMES.len()], reads: Reads) -> Pairs {
-    let personal = [detect::EMAIL, detect::PHONE, detect::CARD, detect::IBAN, detect::SSN, detect::IP];
-    let pii = personal.iter().any(|detector| severities[usize::from(*detector) - 1] > 0);
+    let pii = detect::DetectorSet::PERSONAL.numbers().any(|detector| severities[usize::from(detector) - 1] > 0);
     let max = severities.iter().copied().max().unwrap_or(0);
     let each = || detect::NAMES.into_iter().zip(severities).enumerate();
     let found = each().filter(|(place, _)| reads.any(Reads::found(*place)));

@@ -72,6 +72,15 @@ fn the_schema_is_sound() {
 }
 
 #[test]
+fn policies_can_read_every_declared_detector() {
+    for name in detect::NAMES {
+        let condition = format!("context.detect.{name} && context.severity.{name} > 0");
+        let text = format!("@id(\"a\") permit(principal, action, resource) when {{ {condition} }};");
+        assert_eq!(bundle(&text).policy_count(), 1, "{name}");
+    }
+}
+
+#[test]
 fn malformed_bundles_are_refused_with_line_and_column() {
     let permit = "@id(\"a\")\npermit(principal, action, resource);\n";
     for (text, line, column, says) in [

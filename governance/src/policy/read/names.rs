@@ -6,6 +6,7 @@ use nethical_protocol::limits::POLICY_BANDS_MAX;
 use nethical_protocol::members::is_slip;
 
 use super::Parsed;
+use crate::detect;
 use crate::policy::SCHEMA;
 use crate::policy::error::PolicyError;
 use crate::policy::facts::Names;
@@ -64,7 +65,10 @@ pub fn schema(names: &Names) -> String {
         names.iter().map(|name| format!("\"{}\": {kind}", name.escape_debug())).collect::<Vec<_>>().join(", ")
     };
     let given = |root: &str| names.given.under(root).map(|named| named.schema()).unwrap_or_default();
+    let detectors = detect::NAMES.map(str::to_owned);
     SCHEMA
+        .replace("detect: {", &format!("detect: {{ {},", fields(&detectors, "Bool")))
+        .replace("severity: {}", &format!("severity: {{ {} }}", fields(&detectors, "Long")))
         .replace("quota: {}", &format!("quota: {{ {} }}", fields(&names.limits, "String")))
         .replace(" outside: {}", &format!(" outside: {{ {} }}", fields(&names.places, "Bool")))
         .replace("changes_outside: {}", &format!("changes_outside: {{ {} }}", fields(&names.kept, "Bool")))
