@@ -29,6 +29,8 @@ pub struct CaFiles {
     pub cert_pem: String,
     /// The private key. Whoever holds it can issue certificates for nodes.
     pub key_pem: String,
+    /// Names that the certificates of all nodes have, such as that of a load balancer.
+    pub aliases: Vec<String>,
 }
 
 /// A certificate with its key, as a TLS server shows it.
@@ -60,19 +62,19 @@ pub fn make_ca() -> anyhow::Result<CaFiles> {
     params.distinguished_name = common_name("nethical authority");
     set_validity(&mut params);
     let certificate = params.self_signed(&key).context("signing the authority's certificate")?;
-    Ok(CaFiles { cert_pem: certificate.pem(), key_pem: key.serialize_pem() })
+    Ok(CaFiles { cert_pem: certificate.pem(), key_pem: key.serialize_pem(), aliases: Vec::new() })
 }
 
 /// Issues a certificate for a node, and returns it with its key, both PEM. It names the node,
-/// `localhost`, 127.0.0.1 and `extra_names` (DNS names or addresses under which clients reach the
-/// node).
+/// `localhost`, 127.0.0.1, the authority's aliases and `extra_names` (DNS names or addresses under
+/// which clients reach the node).
 pub fn issue_node(ca: &CaFiles, node_id: u64, extra_names: &[String]) -> anyhow::Result<(String, String)> {
     let own = format!("node-{node_id}.nethical");
     let taken = |name: &&String| name.starts_with("node-") && name.ends_with(".nethical");
-    let clash = extra_names.iter().find(taken).filter(|name| **name != own);
+    let clash = extra_names.iter().chain(&ca.aliases).filter(taken).find(|name| **name != own);
     ensure!(clash.is_none(), "{clash:?} would make the certificate one of two nodes");
     let mut names = vec![own.clone(), "localhost".to_owned(), "127.0.0.1".to_owned()];
-    for name in extra_names {
+    for name in extra_names.iter().chain(&ca.aliases) {
         if !names.contains(name) {
             names.push(name.clone());
         }
@@ -176,6 +178,15 @@ mod tests {
         let leaf = load_certificates(&cert).expect("own PEM").remove(0);
         assert_eq!(node_of_certificate(&leaf), Some(NodeId(3)));
         assert!(issue_node(&ca, 3, &["node-4.nethical".to_owned()]).is_err(), "one certificate, one node");
+    }
+
+    #[test]
+    fn the_aliases_of_an_authority_are_in_every_nodes_certificate() {
+        let ca = CaFiles { aliases: vec!["zoo.default.svc".to_owned()], ..make_ca().expect("an authority") };
+        let (cert, _key) = issue_node(&ca, 2, &[]).expect("issued");
+        assert_eq!(verify_server(&ca, &cert, "zoo.default.svc"), Ok(()));
+        let ca = CaFiles { aliases: vec!["node-1.nethical".to_owned()], ..ca };
+        assert!(issue_node(&ca, 2, &[]).is_err(), "one certificate, one node");
     }
 
     #[test]

@@ -5,6 +5,7 @@
 //!
 //! ```text
 //! DIR/ca/{ca.pem,ca-key.pem}    the authority; its key never has to be on a node's machine
+//! DIR/ca/aliases                names that the certificates of all nodes have, if any
 //! DIR/node-<k>/                 everything that node k needs, to be copied to its machine
 //! DIR/node-<k>/config.toml, ca.pem, cert.pem, key.pem, keyring, kek, data/
 //! ```

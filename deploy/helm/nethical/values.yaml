@@ -16,6 +16,9 @@ nodes: 3
 # founded anew without notice.
 bootstrap: false
 
+# True if the nodes serve HTTP with TLS. False only behind a service mesh that encrypts the traffic.
+tls: true
+
 # Secret with the files of all nodes; the release's name if empty.
 secret: ""
 

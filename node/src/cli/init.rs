@@ -10,6 +10,7 @@ use serde::Serialize;
 use nethical_cli::output::{self, Format};
 
 use crate::config::PeerConfig;
+use crate::config::check::token_weakness;
 use crate::config::region::{POLICIES, REGIONS};
 use crate::found::files::random;
 use crate::found::host;
@@ -26,6 +27,7 @@ const GENERATED: &str = "generated";
     One node is enough to begin. Each group has three replicas as soon as there are three nodes.\n\n\
     Hosts and regions are used in turns. The first node on a host has the ports 8000 (HTTP), 9000 \
     and 9100 (UDP).\n\n\
+    HTTP has TLS unless all hosts are loopback. Clients must trust DIR/ca/ca.pem.\n\n\
     Examples:\n  nethical init zoo --name zoo --region eu-west-1 --host n1.example.org\n  \
     nethical init zoo --name zoo --residency EU_GDPR --region eu-west-1,eu-central-1 --host 10.0.0.1,10.0.0.2,10.0.0.3"
 )]
@@ -57,6 +59,14 @@ pub struct InitArgs {
     /// Bearer token of administrators.
     #[arg(long, value_name = "TOKEN", default_value = GENERATED)]
     pub admin_token: String,
+    /// Further names by which clients reach any node, such as that of a load balancer, separated by
+    /// commas. Every node's certificate gets them.
+    #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = host::parse)]
+    pub alias: Vec<String>,
+    /// Serve HTTP in clear text beyond loopback, for a proxy or service mesh that encrypts it. QUIC
+    /// always has TLS.
+    #[arg(long)]
+    pub no_tls: bool,
 }
 
 /// Accepts names that are valid in the origin of a log.
@@ -72,6 +82,10 @@ fn name(text: &str) -> Result<String, String> {
 struct Report {
     dir: PathBuf,
     admin_token: PathBuf,
+    /// Certificate of the authority that clients must trust.
+    ca: PathBuf,
+    /// True if the HTTP listeners have TLS.
+    tls: bool,
     nodes: Vec<NodeReport>,
 }
 
@@ -99,10 +113,17 @@ pub fn run(args: InitArgs, format: Format) -> anyhow::Result<()> {
         partitions: args.partitions,
         residency: args.residency,
         admin_token,
+        aliases: args.alias,
+        refuses_tls: args.no_tls,
     };
     let (dir, members) = plan.found(&args.dir)?;
+    if let Some(weakness) = token_weakness(&plan.admin_token) {
+        output::remark(&format!("warning: {weakness}"));
+    }
     let report = Report {
         admin_token: dir.join(TOKEN),
+        ca: dir.join("ca").join("ca.pem"),
+        tls: plan.has_http_tls(),
         nodes: members.iter().map(|member| reported(&dir, member)).collect(),
         dir,
     };
@@ -121,11 +142,15 @@ fn print(report: &Report) -> anyhow::Result<()> {
     }
     output::print_table(&table, "")?;
     let http = report.nodes.first().map_or("", |node| node.http.as_str());
+    let endpoint = match report.tls {
+        true => format!("https://{http} NETHICAL_CA={}", report.ca.display()),
+        false => format!("http://{http}"),
+    };
     output::print_line(&format!(
         "\nCopy each folder to its node's machine, and start every node there:\n  \
          nethical node --config FOLDER/config.toml\n\
          Then ask the cluster how it is:\n  \
-         export NETHICAL_ENDPOINT=http://{http} NETHICAL_TOKEN=$(cat {})\n  nethical status\n\
+         export NETHICAL_ENDPOINT={endpoint} NETHICAL_TOKEN=$(cat {})\n  nethical status\n\
          Keep {} in a safe place. `nethical node invite` needs it to add nodes.",
         report.admin_token.display(),
         report.dir.display()

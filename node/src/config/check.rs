@@ -14,6 +14,11 @@ use super::keys::{self, KEYS, Kind};
 use super::networks::Network;
 use super::{ConfigProblem, LogFormat, NodeConfig, Origin, PeerConfig, Severity, region};
 
+/// Length below which an admin token is weak. Random hex digits of this length have 96 bits.
+const TOKEN_CHARS_MIN: usize = 24;
+/// Number of different characters below which an admin token is weak.
+const TOKEN_DISTINCT_MIN: usize = 6;
+
 /// Returns the configuration if all required settings are present and valid. Appends the problems
 /// found.
 pub fn build(effective: &[Setting], raw: &[RawPeer], problems: &mut Vec<ConfigProblem>) -> Option<NodeConfig> {
@@ -166,6 +171,28 @@ fn contradictions(config: &NodeConfig, effective: &[Setting], problems: &mut Vec
     if let Some((path, message)) = open_door(config) {
         complain(Severity::Warning, path, message);
     }
+    for (path, message) in exposed_credentials(config) {
+        complain(Severity::Warning, path, message);
+    }
+}
+
+/// Finds settings that let others read or guess credentials. Returns each with the reason.
+fn exposed_credentials(config: &NodeConfig) -> impl Iterator<Item = (&'static str, String)> {
+    let address = config.http_listen;
+    let clear_text = (!config.has_http_tls && !address.ip().is_loopback()).then(|| {
+        let advice = "set tls.http = true, unless a proxy or service mesh encrypts this traffic";
+        ("listen.http", format!("listen.http is {address}, so credentials cross the network in clear text: {advice}"))
+    });
+    let weak = config.admin_token.as_deref().and_then(token_weakness).map(|message| ("door.admin_token", message));
+    clear_text.into_iter().chain(weak)
+}
+
+/// Returns a warning if an admin token is too short or too repetitive to be random.
+pub fn token_weakness(token: &str) -> Option<String> {
+    let distinct: BTreeSet<char> = token.chars().collect();
+    (token.chars().count() < TOKEN_CHARS_MIN || distinct.len() < TOKEN_DISTINCT_MIN).then(|| {
+        format!("the admin token is easy to guess: use at least {TOKEN_CHARS_MIN} random characters, as from `openssl rand -hex 32`")
+    })
 }
 
 /// True if the HTTP door's own certificate has no key, or the key no certificate.

@@ -82,7 +82,9 @@ mod tests {
             nodes: 2,
             partitions: 24,
             residency: "EU_GDPR".into(),
-            admin_token: "s3cret".into(),
+            admin_token: "0123456789abcdef0123456789abcdef".into(),
+            aliases: vec!["zoo.example.org".into()],
+            refuses_tls: false,
         };
         let founders = plan.found(&dir.path().join("zoo")).expect("founded").1;
         let home = Home::open(&dir.path().join("zoo")).expect("a whole folder");
@@ -99,9 +101,13 @@ mod tests {
         let config = loaded.config.expect("sound");
         assert!(config.joined && !config.bootstrap && config.partitions_left_out);
         assert_eq!((config.node, config.cluster.as_str(), config.replicas), (NodeId(3), "zoo", 3));
-        assert_eq!((config.residency.name, config.admin_token.as_deref()), ("EU_GDPR", Some("s3cret")));
+        assert_eq!(
+            (config.residency.name, config.admin_token.as_deref()),
+            ("EU_GDPR", Some(plan.admin_token.as_str()))
+        );
         assert_eq!(config.peers.iter().map(|peer| peer.id.0).collect::<Vec<_>>(), [1, 2, 3]);
         assert_eq!(config.http_listen.to_string(), "0.0.0.0:8000");
+        assert!(config.has_http_tls && home.authority.aliases == plan.aliases, "as the first nodes");
         let own = keys::read_keyring(&folder).expect("it opens").expect("there");
         assert!(own.ring_keys == home.zone.ring_keys && own.cosigning_seed != home.zone.cosigning_seed);
 

@@ -19,11 +19,14 @@ use crate::config::PeerConfig;
 
 /// The id of the first ring key.
 const RING_KEY_FIRST: u32 = 1;
+/// File beside the authority with the names that all nodes' certificates have, one a line.
+pub const ALIASES: &str = "aliases";
 
 /// Reads the authority in a folder. `None` if there is none.
 pub fn read_authority(dir: &Path) -> Option<CaFiles> {
     let read = |name: &str| std::fs::read_to_string(dir.join(name)).ok();
-    Some(CaFiles { cert_pem: read("ca.pem")?, key_pem: read("ca-key.pem")? })
+    let aliases = read(ALIASES).unwrap_or_default().split_whitespace().map(str::to_owned).collect();
+    Some(CaFiles { cert_pem: read("ca.pem")?, key_pem: read("ca-key.pem")?, aliases })
 }
 
 /// Returns the authority in a folder, and makes it if there is none.

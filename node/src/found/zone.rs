@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use nethical_cli::output::{Exit, stop};
 use nethical_protocol::ids::NodeId;
 
-use super::files::{replace, take_empty};
+use super::files::{make, replace, take_empty};
 use super::settings::{Settings, settings};
-use super::{REPLICAS, host, provision};
+use super::{REPLICAS, host, keys, provision};
 use crate::config::{PeerConfig, region};
 
 /// The ports of the first node on a host: HTTP, QUIC, peers.
@@ -36,6 +36,10 @@ pub struct Plan {
     pub residency: String,
     /// Token of administrators.
     pub admin_token: String,
+    /// Further names by which clients reach any node.
+    pub aliases: Vec<String>,
+    /// True if the HTTP listeners have no TLS even beyond loopback.
+    pub refuses_tls: bool,
 }
 
 impl Plan {
@@ -48,9 +52,19 @@ impl Plan {
         self.check_regions()?;
         let dir = take_empty(dir, "name a new folder, or add a node to a cluster with `nethical node invite`")?;
         let members = self.members();
+        if !self.aliases.is_empty() {
+            make(dir.join("ca"))?;
+            replace(&dir.join("ca").join(keys::ALIASES), (self.aliases.join("\n") + "\n").as_bytes())?;
+        }
         provision(&dir, HEAD, &self.shared(), &members)?;
         replace(&dir.join(TOKEN), self.admin_token.as_bytes())?;
         Ok((dir, members))
+    }
+
+    /// True if the HTTP listeners get TLS, because other machines reach one of them. It holds for
+    /// all nodes, since clients use one scheme for the whole cluster.
+    pub fn has_http_tls(&self) -> bool {
+        !self.refuses_tls && !self.hosts.iter().all(|name| host::is_loopback(name))
     }
 
     fn check_regions(&self) -> anyhow::Result<()> {
@@ -86,6 +100,7 @@ impl Plan {
             ("cluster.replicas", REPLICAS.to_string()),
             ("cluster.bootstrap", true.to_string()),
             ("door.admin_token", self.admin_token.clone()),
+            ("tls.http", self.has_http_tls().to_string()),
         ])
     }
 }
@@ -105,7 +120,9 @@ mod tests {
             nodes,
             partitions: 12,
             residency: "EU_STRICT".into(),
-            admin_token: "s3cret".into(),
+            admin_token: "0123456789abcdef0123456789abcdef".into(),
+            aliases: Vec::new(),
+            refuses_tls: false,
         }
     }
 
@@ -130,6 +147,33 @@ mod tests {
                 assert!(config.bootstrap && !config.joined && config.replicas == REPLICAS);
                 assert!(config.ca_path.exists() && config.keyring_path.exists());
             }
+        }
+    }
+
+    /// Returns if the first node's HTTP listener has TLS, and the warnings about its configuration.
+    fn checked(plan: &Plan) -> (bool, Vec<String>) {
+        let dir = tempfile::tempdir().expect("temporary folder");
+        let (cluster, _) = plan.found(&dir.path().join("zoo")).expect("made");
+        let loaded = Layers { config: Some(cluster.join("node-1/config.toml")), ..Layers::default() }.load();
+        let warnings = loaded.problems.iter().map(ToString::to_string).collect();
+        (loaded.config.expect("sound").has_http_tls, warnings)
+    }
+
+    #[test]
+    fn http_beyond_loopback_has_tls_or_a_warning() {
+        assert_eq!(checked(&plan(&["n1.example.org"], 1)), (true, Vec::new()));
+        assert_eq!(checked(&plan(&["127.0.0.1", "10.0.0.2"], 2)), (true, Vec::new()));
+        assert_eq!(checked(&plan(&["localhost", "::1"], 2)), (false, Vec::new()));
+        let (has_tls, warnings) = checked(&Plan { refuses_tls: true, ..plan(&["10.0.0.1"], 1) });
+        assert!(!has_tls && warnings.len() == 1 && warnings[0].contains("clear text"), "{warnings:?}");
+    }
+
+    #[test]
+    fn a_weak_admin_token_gets_a_warning_that_does_not_show_it() {
+        for token in ["hunter2".to_owned(), "ab".repeat(32)] {
+            let (_, warnings) = checked(&Plan { admin_token: token.clone(), ..plan(&["127.0.0.1"], 1) });
+            assert!(warnings.len() == 1 && warnings[0].contains("easy to guess"), "{warnings:?}");
+            assert!(!warnings[0].contains(&token));
         }
     }
 

@@ -178,6 +178,33 @@ fn tcp_listeners(pid: i32) -> Vec<u16> {
 }
 
 #[test]
+fn a_cluster_beyond_loopback_is_reached_over_tls_as_init_prints_it() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let dir = folder.path().join("zoo");
+    let init = ["init", text(&dir), "--name", "zoo", "--region", "eu-west-1", "--host", "192.0.2.1"];
+    let printed = String::from_utf8(nethical().args(init).output().expect("it runs").stdout).expect("text");
+    let ca = dir.canonicalize().expect("the cluster's folder").join("ca/ca.pem");
+    let variables = format!("NETHICAL_ENDPOINT=https://192.0.2.1:8000 NETHICAL_CA={} ", text(&ca));
+    assert!(printed.contains(&variables), "{printed}");
+
+    // This machine does not have that address. The certificate also names 127.0.0.1.
+    let address = || {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
+        listener.local_addr().expect("bound").to_string()
+    };
+    let (http, quic, peer, config) = (address(), address(), address(), dir.join("node-1/config.toml"));
+    let _node = Node::start(&["node", "--config", text(&config), "--http", &http, "--quic", &quic, "--peer", &peer]);
+    let token = std::fs::read_to_string(dir.join("admin-token")).expect("a token");
+    let answers = |scheme: &str| {
+        let mut status = nethical();
+        status.arg("status").env("NETHICAL_ENDPOINT", format!("{scheme}://{http}"));
+        status.env("NETHICAL_CA", &ca).env("NETHICAL_TOKEN", &token).output().expect("it runs").status.success()
+    };
+    until("an answer over TLS", || answers("https"));
+    assert!(!answers("http"));
+}
+
+#[test]
 fn a_task_supervisor_restarts_tasks_and_names_the_nodes_that_it_does_not_reach() {
     let mut cluster = Cluster::start().expect("a cluster");
     let restart =

@@ -17,6 +17,11 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{ .Values.secret | default .Release.Name }}
 {{- end }}
 
+{{/* Scheme of the nodes' HTTP listeners. */}}
+{{- define "nethical.scheme" -}}
+{{ ternary "https" "http" .Values.tls }}
+{{- end }}
+
 {{/* A setting as text. Helm reads numbers as floats, and would write large ones as 1e+09. */}}
 {{- define "nethical.text" -}}
 {{ kindIs "float64" . | ternary (int64 .) . | toString | quote }}

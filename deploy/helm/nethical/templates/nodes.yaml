@@ -99,6 +99,7 @@ spec:
             # Probes never wait behind clients.
             - { name: NETHICAL_LISTEN_HEALTH, value: "0.0.0.0:8080" }
             - { name: NETHICAL_CLUSTER_BOOTSTRAP, value: {{ .Values.bootstrap | quote }} }
+            - { name: NETHICAL_TLS_HTTP, value: {{ .Values.tls | quote }} }
             - { name: NETHICAL_TLS_CA, value: /etc/nethical/node-$(ID).ca.pem }
             - { name: NETHICAL_TLS_CERT, value: /etc/nethical/node-$(ID).cert.pem }
             - { name: NETHICAL_TLS_KEY, value: /etc/nethical/node-$(ID).key.pem }
@@ -108,7 +109,8 @@ spec:
             - { name: NETHICAL_{{ $path | replace "." "_" | upper }}, value: {{ include "nethical.text" $value }} }
             {{- end }}
             # For commands in the container, such as the one before a stop.
-            - { name: NETHICAL_ENDPOINT, value: "http://127.0.0.1:8000" }
+            - { name: NETHICAL_ENDPOINT, value: "{{ include "nethical.scheme" . }}://127.0.0.1:8000" }
+            - { name: NETHICAL_CA, value: /etc/nethical/node-$(ID).ca.pem }
             - name: NETHICAL_TOKEN
               valueFrom:
                 secretKeyRef: { name: {{ $secret }}, key: admin-token }

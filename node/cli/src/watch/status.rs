@@ -45,8 +45,13 @@ struct Told<'a> {
 /// Runs the command.
 pub async fn run(args: StatusArgs, format: Format) -> anyhow::Result<()> {
     let first = ask(&args.endpoint).await?;
-    let status = widest(first, &args.endpoint.connect()?).await;
-    let verdict = verdict::of(&status);
+    let client = args.endpoint.connect()?;
+    let status = widest(first, &client).await;
+    let mut verdict = verdict::of(&status);
+    // Nodes report their addresses without a scheme. All have TLS if one has.
+    if client.origin().starts_with("https://") {
+        verdict.next = verdict.next.map(|next| next.replace("curl 'http://", "curl --cacert CA_FILE 'https://"));
+    }
     match format {
         Format::Json => output::print_json(&Told { verdict: &verdict, status: &status })?,
         Format::Table => print(&verdict, &status)?,

@@ -109,6 +109,8 @@ mod tests {
             partitions: 12,
             residency: "EU_GDPR".into(),
             admin_token: "s3cret".into(),
+            aliases: Vec::new(),
+            refuses_tls: false,
         };
         let cluster = plan.found(&dir.path().join("zoo")).expect("founded").0;
         let read = |id: u64| std::fs::read_to_string(cluster.join(format!("node-{id}/cert.pem"))).expect("there");
