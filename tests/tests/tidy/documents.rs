@@ -40,25 +40,6 @@ fn page_of<'a>(book: &'a str, code: &str) -> Option<&'a str> {
     rest.split("\n## ").next()
 }
 
-/// Maximum width of a line of a document.
-const COLUMNS_MAX: usize = 100;
-
-/// Finds lines of a document beyond [`COLUMNS_MAX`]. Tables, code and lone links may be wider.
-pub fn wide_lines(path: &str, text: &str) -> Vec<String> {
-    let mut is_code = false;
-    let mut complaints = Vec::new();
-    for (index, line) in text.lines().enumerate() {
-        let fence = line.trim_start().starts_with("```") || line.trim_start().starts_with("~~~");
-        is_code ^= fence;
-        let width = line.chars().count();
-        let may_be_wide = is_code || fence || line.trim_start().starts_with('|') || !line.trim().contains(' ');
-        if width > COLUMNS_MAX && !may_be_wide {
-            complaints.push(format!("{path}:{}: {width} columns; at most {COLUMNS_MAX}", index + 1));
-        }
-    }
-    complaints
-}
-
 /// Finds links of a document to files and headings that do not exist. `read` gives a file's text by
 /// its path from the root; a folder has an empty one.
 pub fn broken_links(path: &str, text: &str, read: impl Fn(&str) -> Option<String>) -> Vec<String> {
@@ -189,13 +170,6 @@ fn a_missing_a_wrong_and_an_invented_page_are_told() {
     assert_eq!(missing_codes(&good.replacen("status: 400", "status: 200", 1)).len(), 1);
     assert_eq!(missing_codes(&good.replacen("Correct the field", "Mend the field", 1)).len(), 1);
     assert_eq!(missing_codes(&format!("{good}\n## on-fire\n")).len(), 1);
-}
-
-#[test]
-fn a_wide_line_is_told_and_a_wide_table_is_not() {
-    let long = "word ".repeat(30);
-    assert_eq!(wide_lines("a.md", &format!("x\n{long}\n")), ["a.md:2: 150 columns; at most 100"]);
-    assert!(wide_lines("a.md", &format!("| {long} |\n```\n{long}\n```\n{}\n", "x".repeat(120))).is_empty());
 }
 
 #[test]

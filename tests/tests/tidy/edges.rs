@@ -34,7 +34,7 @@ pub fn differences(architecture: &str, manifests: &[(String, String)]) -> Vec<St
         };
         let unwritten = real
             .difference(written)
-            .map(|used| format!("{name}/Cargo.toml: uses {used}; ARCHITECTURE.md does not allow it"));
+            .map(|used| format!("the crate {name} uses {used}; ARCHITECTURE.md does not allow it"));
         let unused = written.difference(real).map(|used| format!("ARCHITECTURE.md: {name} → {used} is in no manifest"));
         complaints.extend(unwritten.chain(unused));
     }
@@ -58,6 +58,13 @@ fn written_edges(architecture: &str) -> Edges {
     edges
 }
 
+/// Returns the name of a manifest's package.
+pub fn package_name(manifest: &str) -> String {
+    let manifest: toml::Table = manifest.parse().expect("a manifest");
+    manifest["package"]["name"].as_str().expect("a name").to_owned()
+}
+
+/// Packages are listed without their prefix. The package `nethical` is listed as `node`.
 fn real_edges(manifests: &[(String, String)]) -> Edges {
     let of = |text: &str| {
         let manifest: toml::Table = text.parse().expect("a manifest");
@@ -65,8 +72,8 @@ fn real_edges(manifests: &[(String, String)]) -> Edges {
         let names = tables.into_iter().flatten().filter_map(|table| table.as_table()).flat_map(|table| table.keys());
         names.filter_map(|name| name.strip_prefix("nethical-")).map(str::to_owned).collect()
     };
-    let name = |folder: &str| folder.rsplit('/').next().unwrap_or(folder).to_owned();
-    manifests.iter().map(|(folder, text)| (name(folder), of(text))).collect()
+    let name = |text: &str| package_name(text).strip_prefix("nethical-").unwrap_or("node").to_owned();
+    manifests.iter().map(|(_, text)| (name(text), of(text))).collect()
 }
 
 /// Finds workspace dependencies without a comment above them or above their block.
@@ -93,25 +100,25 @@ const WELL_KNOWN: [&str; 5] = ["serde", "serde_json", "toml", "thiserror", "anyh
 
 #[test]
 fn an_edge_that_only_one_side_knows_is_told() {
-    let manifest = |uses: &[&str]| {
+    let manifest = |package: &str, uses: &[&str]| {
         let lines: String = uses.iter().map(|name| format!("{name}.workspace = true\n")).collect();
-        format!("[package]\nname = \"x\"\n[dependencies]\n{lines}")
+        format!("[package]\nname = \"{package}\"\n[dependencies]\n{lines}")
     };
     let book = "# A\n\n## Who may use whom\n```\nprotocol → nobody\naudit, node → protocol\nnode → audit\n```\n## Next\nx → y\n";
     let good = [
-        ("protocol".to_owned(), manifest(&["serde"])),
-        ("audit".to_owned(), manifest(&["nethical-protocol"])),
-        ("node".to_owned(), manifest(&["nethical-protocol", "nethical-audit"])),
+        ("protocol".to_owned(), manifest("nethical-protocol", &["serde"])),
+        ("any/folder".to_owned(), manifest("nethical-audit", &["nethical-protocol"])),
+        ("node".to_owned(), manifest("nethical", &["nethical-protocol", "nethical-audit"])),
     ];
     assert_eq!(differences(book, &good), Vec::<String>::new());
     let mut upward = good.clone();
-    upward[1].1 = manifest(&["nethical-protocol", "nethical-node"]);
+    upward[1].1 = manifest("nethical-audit", &["nethical-protocol", "nethical-node"]);
     assert_eq!(differences(book, &upward).len(), 1);
     let mut hidden = good.clone();
     hidden[0].1.push_str("[dev-dependencies]\nnethical-audit.workspace = true\n");
     assert_eq!(differences(book, &hidden).len(), 1, "tests reach no further than the code");
     let mut unused = good.clone();
-    unused[2].1 = manifest(&["nethical-protocol"]);
+    unused[2].1 = manifest("nethical", &["nethical-protocol"]);
     assert_eq!(differences(book, &unused).len(), 1);
     assert_eq!(differences(book, &good[..2]).len(), 1, "a crate that is gone");
     assert!(!differences("", &good).is_empty());

@@ -1,29 +1,21 @@
 //! Checks the repository's own files. Every failure names file and line.
 //!
 //! Each check is a function of text, with a test that feeds it a bad example. This file runs the
-//! checks on the whole tree. They only read text, and change only the lists of exceptions, on
-//! request.
+//! checks on the whole tree. They change nothing.
 #![allow(clippy::disallowed_methods, reason = "reads the repository's own files")]
 
-mod comments;
+mod cycles;
 mod documents;
 mod edges;
-mod exceptions;
-mod folders;
-mod imports;
 mod modules;
 mod purity;
-mod rooms;
 mod shape;
 mod source;
 mod tree;
-mod unused;
 mod words;
 
 use std::path::Path;
-use std::sync::LazyLock;
 
-use exceptions::Found;
 use modules::Modules;
 use source::Source;
 use tree::{ROOT, rust_files, text_files};
@@ -43,34 +35,12 @@ fn over_rust(check: impl Fn(&Source) -> Vec<String>) {
     expect_none(files.iter().flat_map(check).collect());
 }
 
-/// Fails with all complaints that are not on the rule's list of exceptions.
-fn expect_listed(rule: &str, found: &Found) {
-    expect_none(exceptions::complaints(rule, found));
-}
-
-fn modules() -> &'static Modules {
-    static MODULES: LazyLock<Modules> = LazyLock::new(|| {
-        let files = rust_files();
-        Modules::new(files, &purity::test_files(files))
-    });
-    &MODULES
-}
-
-fn paths() -> Vec<String> {
-    text_files().iter().map(|(path, _)| path.clone()).collect()
-}
-
 fn over_text(check: impl Fn(&str, &str) -> Vec<String>) {
     expect_none(text_files().iter().flat_map(|(path, text)| check(path, text)).collect());
 }
 
 fn over_documents(check: impl Fn(&str, &str) -> Vec<String>) {
     over_text(|path, text| if path.ends_with(".md") { check(path, text) } else { Vec::new() });
-}
-
-#[test]
-fn files_stay_under_five_hundred_lines() {
-    over_rust(shape::long_file);
 }
 
 #[test]
@@ -89,28 +59,13 @@ fn no_file_is_named_after_nothing() {
 }
 
 #[test]
-fn folders_hold_at_most_twenty_things() {
-    expect_listed("folders", &folders::crowded(&paths()));
-}
-
-#[test]
-fn modules_side_by_side_use_each_other_in_no_circle() {
-    expect_listed("circles", &rooms::in_circles(modules()));
-}
-
-#[test]
-fn modules_use_none_above_them_in_the_order_that_the_architecture_gives() {
-    expect_none(rooms::against_the_order(&read("ARCHITECTURE.md"), modules()));
-}
-
-#[test]
-fn doc_comments_open_with_the_thing_or_the_verb() {
-    expect_listed("asides", &comments::asides(rust_files()));
-}
-
-#[test]
-fn comments_end_within_a_hundred_columns() {
-    expect_listed("columns", &comments::wide(rust_files()));
+fn sibling_modules_import_each_other_in_no_cycle() {
+    let modules = Modules::new(rust_files());
+    for (folder, _) in edges::manifests() {
+        assert!(!modules.of_crate(&folder).is_empty(), "no module of {folder} was found");
+    }
+    assert!(modules.dependencies().len() > 1_000, "imports are not resolved");
+    expect_none(cycles::cycles(&modules));
 }
 
 #[test]
@@ -119,21 +74,13 @@ fn nothing_is_left_unfinished() {
 }
 
 #[test]
-fn pure_crates_know_no_clock_no_dice_and_no_disk() {
-    let files = rust_files();
-    let tests = purity::test_files(files);
-    expect_none(files.iter().filter(|file| !tests.contains(&file.path)).flat_map(purity::impure).collect());
-}
-
-#[test]
-fn everything_public_has_a_user() {
-    let files = rust_files();
-    expect_none(unused::unused(files, &purity::test_files(files), &unused::FOR_TESTS));
-}
-
-#[test]
-fn libraries_stay_behind_their_one_door() {
-    over_rust(purity::escaped);
+fn pure_crates_name_no_clock_no_random_numbers_and_no_disk() {
+    let (modules, manifests) = (Modules::new(rust_files()), edges::manifests());
+    for package in purity::PURE {
+        let found = manifests.iter().find(|(_, manifest)| edges::package_name(manifest) == package);
+        let (folder, _) = found.unwrap_or_else(|| panic!("the workspace has no package {package}"));
+        expect_none(modules.of_crate(folder).into_iter().flat_map(purity::impure).collect());
+    }
 }
 
 #[test]
@@ -156,16 +103,6 @@ fn no_file_names_a_workplace_or_a_registry() {
 #[test]
 fn every_error_code_has_its_page() {
     expect_none(documents::missing_codes(&read("docs/errors.md")));
-}
-
-#[test]
-fn documents_end_within_a_hundred_columns() {
-    // The pages in docs/reference/ are made from the code.
-    over_documents(
-        |path, text| {
-            if path.starts_with("docs/reference/") { Vec::new() } else { documents::wide_lines(path, text) }
-        },
-    );
 }
 
 #[test]

@@ -1,72 +1,60 @@
-//! Finds the modules of the repository's crates, and the modules that their paths lead to.
+//! Finds the modules of the repository's crates, and resolves the paths that they name.
 //!
 //! `x.rs` and `x/` are one module, named by its path without `.rs`. The root of a crate has the
 //! name of its folder.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::imports::{Import, imports};
-use crate::source::Source;
+use crate::source::{Reference, Source};
 
 /// Maximum number of re-exports that are followed.
 const STEPS_MAX: usize = 8;
 
-/// Keywords before a name in its definition.
-const KINDS: [&str; 7] = ["struct", "enum", "trait", "fn", "const", "static", "type"];
+/// Modules by path, without those that are only compiled for tests.
+pub struct Modules<'a>(BTreeMap<String, &'a Source>);
 
-struct Module {
-    file: String,
-    code: String,
-    imports: Vec<Import>,
-}
-
-/// Modules by path, without those of tests.
-pub struct Modules(BTreeMap<String, Module>);
-
-/// A module's use of another one.
-pub struct Use {
-    /// The module that uses.
+/// A module's use of another one in the same crate.
+pub struct Dependency {
     pub from: String,
-    /// The module that is used.
     pub to: String,
     /// File and line.
-    pub place: String,
+    pub location: String,
 }
 
-impl Modules {
-    /// Reads the modules of files. `tests` holds the paths of files that are only compiled for
-    /// tests.
-    pub fn new(files: &[Source], tests: &BTreeSet<String>) -> Self {
-        let tests: BTreeSet<String> = tests.iter().map(|path| module_of(path)).collect();
-        let is_test = |module: &str| module.ends_with("tests") || above(module).any(|above| tests.contains(above));
+impl<'a> Modules<'a> {
+    /// Collects the modules of files that are sorted by path.
+    pub fn new(files: &'a [Source]) -> Self {
+        let mut tests = BTreeSet::new();
+        for file in files {
+            tests.extend(file.outline.test_modules.iter().map(|name| format!("{}/{name}", module_of(&file.path))));
+        }
+        let is_test = |module: &str| module.ends_with("tests") || ancestors(module).any(|path| tests.contains(path));
         // Go backwards: if a crate has both, its root is `lib.rs` and not `main.rs`.
-        let real = files.iter().rev().filter(|file| !is_test(&module_of(&file.path)));
-        let module = |file: &Source| {
-            let code = file.code_outside_tests();
-            (module_of(&file.path), Module { file: file.path.clone(), imports: imports(&code), code })
-        };
-        Self(real.map(module).collect())
+        let modules = files.iter().rev().map(|file| (module_of(&file.path), file));
+        Self(modules.filter(|(module, _)| !is_test(module)).collect())
     }
 
-    /// Returns the path of every module.
-    pub fn names(&self) -> impl Iterator<Item = &String> {
-        self.0.keys()
+    /// Returns the files in the `src` folder of a crate.
+    pub fn of_crate(&self, folder: &str) -> Vec<&'a Source> {
+        let prefix = format!("{folder}/src/");
+        self.0.values().copied().filter(|file| file.path.starts_with(&prefix)).collect()
     }
 
-    /// Returns all uses within a crate.
-    pub fn uses(&self) -> impl Iterator<Item = Use> {
-        let uses = |(from, module): (&String, &Module)| {
-            let target = |import: &Import| {
-                let to = self.target(from, &import.path, STEPS_MAX)?;
-                Some(Use { from: from.clone(), to, place: format!("{}:{}", module.file, import.line) })
-            };
-            module.imports.iter().filter_map(target).collect::<Vec<_>>()
-        };
-        self.0.iter().flat_map(uses)
+    /// Returns all dependencies between modules.
+    pub fn dependencies(&self) -> Vec<Dependency> {
+        let mut found = Vec::new();
+        for (from, file) in &self.0 {
+            for reference in file.outline.references.iter().filter(|reference| may_name_a_module(reference)) {
+                let location = format!("{}:{}", file.path, reference.line);
+                let to = self.resolve(from, &reference.segments, STEPS_MAX);
+                found.extend(to.map(|to| Dependency { from: from.clone(), to, location }));
+            }
+        }
+        found
     }
 
     /// Returns the module in which a path of `module` ends; `None` if the path leaves the crate.
-    fn target(&self, module: &str, path: &[String], steps_left: usize) -> Option<String> {
+    fn resolve(&self, module: &str, path: &[String], steps_left: usize) -> Option<String> {
         let (mut here, mut rest) = match path.first()?.as_str() {
             "crate" => (self.root(module), &path[1..]),
             "self" => (module.to_owned(), &path[1..]),
@@ -79,7 +67,7 @@ impl Modules {
         while let Some(name) = rest.first() {
             let child = format!("{here}/{name}");
             if !self.0.contains_key(&child) {
-                return Some(self.lent(&here, name, steps_left).unwrap_or(here));
+                return Some(self.origin(&here, name, steps_left).unwrap_or(here));
             }
             (here, rest) = (child, &rest[1..]);
         }
@@ -87,35 +75,36 @@ impl Modules {
     }
 
     /// Returns the module that defines a name which `module` imports.
-    fn lent(&self, module: &str, name: &str, steps_left: usize) -> Option<String> {
+    fn origin(&self, module: &str, name: &str, steps_left: usize) -> Option<String> {
         let steps_left = steps_left.checked_sub(1)?;
-        let known = &self.0.get(module)?.imports;
-        if let Some(import) = known.iter().find(|import| import.name.as_deref() == Some(name)) {
-            return self.target(module, &import.path, steps_left);
+        let references = &self.0.get(module)?.outline.references;
+        if let Some(import) = references.iter().find(|import| import.imported_as.as_deref() == Some(name)) {
+            return self.resolve(module, &import.segments, steps_left);
         }
-        let whole = known.iter().filter(|import| import.name.as_deref() == Some("*"));
-        let mut lenders = whole.filter_map(|import| self.target(module, &import.path, steps_left));
-        lenders.find(|lender| lender != module && self.defines(lender, name))
-    }
-
-    fn defines(&self, module: &str, name: &str) -> bool {
-        let code = self.0.get(module).map_or("", |module| &module.code);
-        let words = code.split(|c: char| !(c.is_alphanumeric() || c == '_')).filter(|word| !word.is_empty());
-        words.clone().zip(words.skip(1)).any(|(kind, word)| word == name && KINDS.contains(&kind))
+        let defines = |other: &str| self.0.get(other).is_some_and(|file| file.outline.definitions.contains(name));
+        let globs = references.iter().filter(|import| import.imported_as.as_deref() == Some("*"));
+        let mut sources = globs.filter_map(|import| self.resolve(module, &import.segments, steps_left));
+        sources.find(|other| other != module && defines(other))
     }
 
     /// Returns the crate of a module.
     fn root(&self, module: &str) -> String {
         let is_root = |path: &&str| {
-            let file = self.0.get(*path).map_or("", |module| &module.file);
-            file.ends_with("/lib.rs") || file.ends_with("/main.rs")
+            self.0.get(*path).is_some_and(|file| file.path.ends_with("/lib.rs") || file.path.ends_with("/main.rs"))
         };
-        above(module).find(is_root).unwrap_or(module).to_owned()
+        ancestors(module).find(is_root).unwrap_or(module).to_owned()
     }
 }
 
+/// True for imports and for paths from `crate`, `super` or `self`. Other paths begin with an
+/// imported name, whose import counts already.
+fn may_name_a_module(reference: &Reference) -> bool {
+    let is_anchored = ["crate", "super", "self"].contains(&reference.segments[0].as_str());
+    reference.imported_as.is_some() || (is_anchored && reference.segments.len() > 1)
+}
+
 /// Returns a path with all of its parent folders.
-fn above(path: &str) -> impl Iterator<Item = &str> {
+fn ancestors(path: &str) -> impl Iterator<Item = &str> {
     std::iter::successors(Some(path), |path| path.rsplit_once('/').map(|(folder, _)| folder))
 }
 

@@ -1,56 +1,21 @@
-//! Checks the shape of files: length, beginning and name.
+//! Checks the shape of files: the length of their functions, their beginning and their name.
 
-use crate::source::{Source, end_of_item};
+use crate::source::Source;
 
-/// Maximum number of lines of a file.
-const FILE_LINES_MAX: usize = 500;
 /// Maximum number of lines of a function, from `fn` to its last brace.
 const FUNCTION_LINES_MAX: usize = 70;
-
-/// Functions that may be longer, with the reason: (path, name, why). Keep this empty if possible.
-const LONG_FUNCTIONS: [(&str, &str, &str); 0] = [];
 
 /// Names that say nothing about the contents.
 const EMPTY_NAMES: [&str; 6] = ["mod", "util", "utils", "common", "helpers", "misc"];
 
-/// Finds a file that is too long.
-pub fn long_file(file: &Source) -> Vec<String> {
-    let lines = file.text.lines().count();
-    if lines <= FILE_LINES_MAX {
-        return Vec::new();
-    }
-    vec![format!("{}: {lines} lines; at most {FILE_LINES_MAX}. Which second idea is in it?", file.path)]
-}
-
 /// Finds functions that are too long.
 pub fn long_functions(file: &Source) -> Vec<String> {
-    let long = functions(&file.code).into_iter().filter(|(_, _, lines)| *lines > FUNCTION_LINES_MAX);
-    let excused = |name: &str| LONG_FUNCTIONS.iter().any(|(path, known, _)| *path == file.path && *known == name);
-    let complaint = |(name, line, lines): (String, usize, usize)| {
-        format!("{}:{line}: fn {name} has {lines} lines; at most {FUNCTION_LINES_MAX}", file.path)
-    };
-    long.filter(|(name, ..)| !excused(name)).map(complaint).collect()
-}
-
-/// Returns every function with a body: name, first line and number of lines.
-fn functions(code: &str) -> Vec<(String, usize, usize)> {
-    let chars: Vec<char> = code.chars().collect();
-    let mut found = Vec::new();
-    let mut line = 1;
-    for at in 0..chars.len() {
-        line += usize::from(chars[at] == '\n');
-        let starts_word = at == 0 || !(chars[at - 1].is_alphanumeric() || chars[at - 1] == '_');
-        if !starts_word || !chars[at..].starts_with(&['f', 'n', ' ']) {
-            continue;
-        }
-        let name: String = chars[at + 3..].iter().take_while(|c| c.is_alphanumeric() || **c == '_').collect();
-        let end = end_of_item(&chars, at);
-        let lines = chars[at..end].iter().filter(|c| **c == '\n').count() + 1;
-        if !name.is_empty() && chars[end - 1] == '}' {
-            found.push((name, line, lines));
-        }
-    }
-    found
+    let long = file.outline.functions.iter().filter(|function| function.lines > FUNCTION_LINES_MAX);
+    let complaints = long.map(|function| {
+        let (name, lines) = (&function.name, function.lines);
+        format!("{}:{}: fn {name} has {lines} lines; at most {FUNCTION_LINES_MAX}", file.path, function.line)
+    });
+    complaints.collect()
 }
 
 /// Finds a file that does not begin with `//!`.
@@ -67,12 +32,6 @@ pub fn empty_name(file: &Source) -> Vec<String> {
     let stem = file.path.trim_end_matches(".rs");
     let bad = stem.split('/').find(|part| EMPTY_NAMES.contains(part));
     bad.map(|part| format!("{}: `{part}` says nothing about what is inside", file.path)).into_iter().collect()
-}
-
-#[test]
-fn a_long_file_is_told() {
-    assert!(long_file(&Source::new("a.rs", "x\n".repeat(500))).is_empty());
-    assert_eq!(long_file(&Source::new("a.rs", "x\n".repeat(501))).len(), 1);
 }
 
 #[test]

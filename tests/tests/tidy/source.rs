@@ -1,165 +1,225 @@
-//! A Rust file for the checks: its text, and a copy with comments and literals blanked out.
-//!
-//! A small lexer suffices to count braces and to find words in code. Blanking keeps all line
-//! numbers.
+//! Parses a Rust file with `syn` into an outline: its functions, and the paths that it names.
 
-/// A source file.
+use std::collections::BTreeSet;
+
+use proc_macro2::{Ident, TokenStream, TokenTree};
+use syn::visit::{self, Visit};
+use syn::{Attribute, Block, ImplItemFn, Item, ItemFn, ItemMod, ItemUse, Signature, TraitItemFn, UseTree};
+
+/// A Rust file.
 pub struct Source {
     /// Path from the repository's root.
     pub path: String,
-    /// The original text.
+    /// The file's text.
     pub text: String,
-    /// The text without comments and the contents of literals.
-    pub code: String,
+    /// The facts that the checks need.
+    pub outline: Outline,
 }
 
 impl Source {
-    /// Creates a source file from its text.
+    /// Parses a file. Panics if it is not Rust.
     pub fn new(path: impl Into<String>, text: impl Into<String>) -> Self {
-        let text = text.into();
-        let code = blank(&text);
-        Self { path: path.into(), text, code }
+        let (path, text): (String, String) = (path.into(), text.into());
+        let file = syn::parse_file(&text).unwrap_or_else(|error| panic!("{path}: {error}"));
+        let mut visitor = Visitor::default();
+        visitor.visit_file(&file);
+        Self { path, text, outline: visitor.outline }
+    }
+}
+
+/// The facts about a file.
+#[derive(Default)]
+pub struct Outline {
+    /// All functions with a body, including those of tests.
+    pub functions: Vec<Function>,
+    /// All paths outside of tests, including those inside macro calls.
+    pub references: Vec<Reference>,
+    /// Names of the types, traits, functions and constants outside of tests.
+    pub definitions: BTreeSet<String>,
+    /// Names of the modules that are declared as `#[cfg(test)] mod name;`.
+    pub test_modules: Vec<String>,
+}
+
+/// A function with a body.
+pub struct Function {
+    pub name: String,
+    /// Line of `fn`, from 1.
+    pub line: usize,
+    /// Number of lines from `fn` to the closing brace.
+    pub lines: usize,
+}
+
+/// A path that a file names. It is relative to the file's module, also inside an inline module.
+pub struct Reference {
+    pub line: usize,
+    pub segments: Vec<String>,
+    /// The name that a `use` gives it, or `*`. `None` if the path is not part of a `use`.
+    pub imported_as: Option<String>,
+}
+
+#[derive(Default)]
+struct Visitor {
+    outline: Outline,
+    is_in_test: bool,
+    /// Number of inline modules around the current position.
+    depth: usize,
+}
+
+impl Visitor {
+    fn function(&mut self, signature: &Signature, body: &Block) {
+        let (line, last) = (signature.fn_token.span.start().line, body.brace_token.span.close().end().line);
+        self.outline.functions.push(Function { name: signature.ident.to_string(), line, lines: last - line + 1 });
     }
 
-    /// Returns the code without blocks that are only compiled for tests. Keeps all line numbers.
-    pub fn code_outside_tests(&self) -> String {
-        let mut code: Vec<char> = self.code.chars().collect();
-        let marker: Vec<char> = "#[cfg(test)]".chars().collect();
-        let mut at = 0;
-        while let Some(found) = find(&code, &marker, at) {
-            at = end_of_item(&code, found + marker.len());
-            code[found..at].iter_mut().filter(|c| **c != '\n').for_each(|c| *c = ' ');
+    fn reference(&mut self, path: &[&Ident], imported_as: Option<String>) {
+        let Some(last) = path.last().filter(|_| !self.is_in_test) else { return };
+        let mut segments: Vec<String> = path.iter().map(|ident| ident.to_string()).collect();
+        let inner = segments.iter().take_while(|segment| *segment == "super").count().min(self.depth);
+        if inner > 0 {
+            segments.drain(..inner - 1);
+            segments[0] = "self".to_owned();
         }
-        code.into_iter().collect()
+        self.outline.references.push(Reference { line: last.span().start().line, segments, imported_as });
     }
-}
 
-fn find(code: &[char], what: &[char], from: usize) -> Option<usize> {
-    code[from..].windows(what.len()).position(|window| window == what).map(|place| from + place)
-}
-
-/// Returns the end of the item that begins at `from`: after its closing brace, or after its
-/// semicolon if it has no body.
-pub fn end_of_item(code: &[char], from: usize) -> usize {
-    let mut depth = 0usize;
-    for (at, c) in code.iter().enumerate().skip(from) {
-        match c {
-            '(' | '[' | '{' => depth += 1,
-            ')' | ']' | '}' => {
-                depth = depth.saturating_sub(1);
-                if depth == 0 && *c == '}' {
-                    return at + 1;
-                }
-            }
-            ';' if depth == 0 => return at + 1,
-            _ => {}
-        }
-    }
-    code.len()
-}
-
-fn blank(text: &str) -> String {
-    let chars: Vec<char> = text.chars().collect();
-    let mut code = String::with_capacity(text.len());
-    let mut at = 0;
-    while at < chars.len() {
-        let end = match literal_or_comment(&chars, at) {
-            Some(end) => end.min(chars.len()),
-            None => {
-                code.push(chars[at]);
-                at += 1;
-                continue;
-            }
+    fn import(&mut self, prefix: &[&Ident], tree: &UseTree) {
+        let (ident, alias) = match tree {
+            UseTree::Path(path) => return self.import(&[prefix, &[&path.ident][..]].concat(), &path.tree),
+            UseTree::Group(group) => return group.items.iter().for_each(|tree| self.import(prefix, tree)),
+            UseTree::Glob(_) => return self.reference(prefix, Some("*".to_owned())),
+            UseTree::Name(name) => (&name.ident, None),
+            UseTree::Rename(rename) => (&rename.ident, Some(&rename.rename)),
         };
-        code.extend(chars[at..end].iter().map(|c| if *c == '\n' { '\n' } else { ' ' }));
-        at = end;
-    }
-    code
-}
-
-/// Returns the end of the literal or comment that begins at `at`, if there is one.
-fn literal_or_comment(chars: &[char], at: usize) -> Option<usize> {
-    let next = chars.get(at + 1).copied();
-    match chars[at] {
-        '/' if next == Some('/') => Some((at..chars.len()).find(|i| chars[*i] == '\n').unwrap_or(chars.len())),
-        '/' if next == Some('*') => Some(end_of_block_comment(chars, at)),
-        '"' => Some(end_of_string(chars, at + 1)),
-        'r' if !is_word(chars, at.wrapping_sub(1)) || is_prefix(chars, at) => end_of_raw_string(chars, at),
-        '\'' if next == Some('\\') => {
-            Some((at + 3..chars.len()).find(|i| chars[*i] == '\'').map_or(chars.len(), |i| i + 1))
+        let mut path = prefix.to_vec();
+        if ident != "self" {
+            path.push(ident);
         }
-        '\'' if chars.get(at + 2) == Some(&'\'') => Some(at + 3),
-        _ => None,
+        self.reference(&path, alias.or(path.last().copied()).map(|name| name.to_string()));
     }
-}
 
-fn is_word(chars: &[char], at: usize) -> bool {
-    chars.get(at).is_some_and(|c| c.is_alphanumeric() || *c == '_')
-}
-
-/// Returns true for the `r` of `br"…"` and `cr"…"`.
-fn is_prefix(chars: &[char], at: usize) -> bool {
-    matches!(chars.get(at.wrapping_sub(1)), Some('b' | 'c')) && !is_word(chars, at.wrapping_sub(2))
-}
-
-fn end_of_block_comment(chars: &[char], from: usize) -> usize {
-    let (mut depth, mut at) = (0, from);
-    while at + 1 < chars.len() {
-        match (chars[at], chars[at + 1]) {
-            ('/', '*') => (depth, at) = (depth + 1, at + 2),
-            ('*', '/') if depth == 1 => return at + 2,
-            ('*', '/') => (depth, at) = (depth - 1, at + 2),
-            _ => at += 1,
+    /// Finds paths among the arguments of a macro, which `syn` leaves as tokens.
+    fn tokens(&mut self, stream: TokenStream) {
+        let tokens: Vec<TokenTree> = stream.into_iter().collect();
+        let is_punct = |at: usize, c: char| matches!(tokens.get(at), Some(TokenTree::Punct(p)) if p.as_char() == c);
+        let mut path: Vec<&Ident> = Vec::new();
+        for (at, token) in tokens.iter().enumerate() {
+            match token {
+                TokenTree::Group(group) => self.tokens(group.stream()),
+                TokenTree::Ident(ident) if is_punct(at + 1, ':') && is_punct(at + 2, ':') => path.push(ident),
+                TokenTree::Ident(ident) if !path.is_empty() || is_punct(at + 1, '!') => {
+                    path.push(ident);
+                    self.reference(&std::mem::take(&mut path), None);
+                }
+                TokenTree::Punct(punct) if punct.as_char() == ':' => {}
+                _ => self.reference(&std::mem::take(&mut path), None),
+            }
         }
+        self.reference(&path, None);
     }
-    chars.len()
+
+    /// Runs `walk` over an item with these attributes.
+    fn within(&mut self, attributes: &[Attribute], walk: impl FnOnce(&mut Self)) {
+        let is_cfg_test = |attribute: &Attribute| {
+            attribute.path().is_ident("cfg") && attribute.parse_args::<Ident>().is_ok_and(|name| name == "test")
+        };
+        let outer = self.is_in_test;
+        self.is_in_test |= attributes.iter().any(is_cfg_test);
+        walk(self);
+        self.is_in_test = outer;
+    }
 }
 
-fn end_of_string(chars: &[char], from: usize) -> usize {
-    let mut at = from;
-    while at < chars.len() {
-        match chars[at] {
-            '\\' => at += 2,
-            '"' => return at + 1,
-            _ => at += 1,
+/// Returns the attributes of an item, and the name that it defines.
+fn header(item: &Item) -> (&[Attribute], Option<&Ident>) {
+    match item {
+        Item::Const(item) => (item.attrs.as_slice(), Some(&item.ident)),
+        Item::Enum(item) => (item.attrs.as_slice(), Some(&item.ident)),
+        Item::Fn(item) => (item.attrs.as_slice(), Some(&item.sig.ident)),
+        Item::Static(item) => (item.attrs.as_slice(), Some(&item.ident)),
+        Item::Struct(item) => (item.attrs.as_slice(), Some(&item.ident)),
+        Item::Trait(item) => (item.attrs.as_slice(), Some(&item.ident)),
+        Item::Type(item) => (item.attrs.as_slice(), Some(&item.ident)),
+        Item::Impl(item) => (item.attrs.as_slice(), None),
+        Item::Macro(item) => (item.attrs.as_slice(), None),
+        Item::Mod(item) => (item.attrs.as_slice(), None),
+        Item::Use(item) => (item.attrs.as_slice(), None),
+        _ => (Default::default(), None),
+    }
+}
+
+impl<'ast> Visit<'ast> for Visitor {
+    fn visit_item(&mut self, item: &'ast Item) {
+        let (attributes, name) = header(item);
+        self.within(attributes, |visitor| {
+            if let Some(name) = name.filter(|_| !visitor.is_in_test) {
+                visitor.outline.definitions.insert(name.to_string());
+            }
+            visit::visit_item(visitor, item);
+        });
+    }
+
+    fn visit_item_mod(&mut self, module: &'ast ItemMod) {
+        if self.is_in_test && self.depth == 0 && module.content.is_none() {
+            self.outline.test_modules.push(module.ident.to_string());
         }
+        self.depth += 1;
+        visit::visit_item_mod(self, module);
+        self.depth -= 1;
     }
-    chars.len()
-}
 
-fn end_of_raw_string(chars: &[char], at: usize) -> Option<usize> {
-    let hashes = chars[at + 1..].iter().take_while(|c| **c == '#').count();
-    let open = at + 1 + hashes;
-    if chars.get(open) != Some(&'"') {
-        return None;
+    fn visit_item_fn(&mut self, function: &'ast ItemFn) {
+        self.function(&function.sig, &function.block);
+        visit::visit_item_fn(self, function);
     }
-    let closes =
-        |i: &usize| chars[*i] == '"' && chars[i + 1..].iter().take(hashes).filter(|c| **c == '#').count() == hashes;
-    Some((open + 1..chars.len()).find(closes).map_or(chars.len(), |i| i + 1 + hashes))
+
+    fn visit_impl_item_fn(&mut self, function: &'ast ImplItemFn) {
+        self.function(&function.sig, &function.block);
+        self.within(&function.attrs, |visitor| visit::visit_impl_item_fn(visitor, function));
+    }
+
+    fn visit_trait_item_fn(&mut self, function: &'ast TraitItemFn) {
+        if let Some(body) = &function.default {
+            self.function(&function.sig, body);
+        }
+        visit::visit_trait_item_fn(self, function);
+    }
+
+    fn visit_item_use(&mut self, item: &'ast ItemUse) {
+        self.import(&[], &item.tree);
+    }
+
+    fn visit_path(&mut self, path: &'ast syn::Path) {
+        let segments: Vec<&Ident> = path.segments.iter().map(|segment| &segment.ident).collect();
+        self.reference(&segments, None);
+        visit::visit_path(self, path);
+    }
+
+    fn visit_token_stream(&mut self, stream: &'ast TokenStream) {
+        self.tokens(stream.clone());
+    }
 }
 
 #[test]
-fn comments_and_literals_are_blanked_and_code_is_not() {
-    let source = Source::new(
-        "a.rs",
-        "let a = \"{ \\\" //\"; // }\nlet b = r#\"\"{\"#; /* { /* } */ */ let c = ('{', '\\'', 'x');\nfn f<'a>(x: &'a str) { br\"}\"; var\"}\" }",
-    );
-    let code: Vec<&str> = source.code.lines().map(str::trim_end).collect();
-    assert_eq!(code.len(), 3, "lines stay lines");
-    assert!(!code[0].contains('{') && !code[0].contains('}') && code[0].contains("let a ="));
-    assert!(!code[1].contains('{') && !code[1].contains('}') && code[1].contains("let c = ("), "{}", code[1]);
-    assert_eq!(code[2].matches(['{', '}']).count(), 2, "{}", code[2]);
-    assert!(code[2].contains("<'a>"), "a lifetime is no literal");
-}
-
-#[test]
-fn what_is_compiled_for_tests_is_cut_out() {
-    let source = Source::new(
-        "a.rs",
-        "use a;\n#[cfg(test)]\nmod x;\nfn f() { [0; 2] }\n#[cfg(test)]\n#[path = \"t.rs\"]\nmod tests {\n  fn g() { clock() }\n}\nfn h() {}",
-    );
-    let code = source.code_outside_tests();
-    assert!(code.contains("fn f()") && code.contains("fn h()"));
-    assert!(!code.contains("mod x") && !code.contains("clock"));
-    assert_eq!(code.lines().count(), 10);
+fn every_path_outside_of_tests_is_found_with_its_line_and_its_name() {
+    let text = "use crate::a::{self, b::{C, D as E}};\npub use super::x::*;\nfn f(_: crate::g::H) {\n\
+                m!(\"crate::no\", (crate::i::j()));\n}\nmod inner {\n use super::K;\n fn l() { super::super::m() }\n}\n\
+                #[cfg(test)]\nmod tests { use crate::n; }\n#[cfg(test)]\npub(crate) mod fixtures;\n";
+    let outline = Source::new("a.rs", text).outline;
+    let shown = |reference: &Reference| {
+        let name = reference.imported_as.as_deref().unwrap_or("-");
+        format!("{} {} {name}", reference.line, reference.segments.join("::"))
+    };
+    let expected = [
+        "1 crate::a a",
+        "1 crate::a::b::C C",
+        "1 crate::a::b::D E",
+        "2 super::x *",
+        "3 crate::g::H -",
+        "4 m -",
+        "4 crate::i::j -",
+        "7 self::K K",
+        "8 self::super::m -",
+    ];
+    assert_eq!(outline.references.iter().map(shown).collect::<Vec<_>>(), expected);
+    assert_eq!(outline.test_modules, ["fixtures"]);
 }
