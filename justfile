@@ -53,9 +53,11 @@ demo *args:
 
 # Measure what the README states, with its conditions; about five minutes (bench 20 for a short run). `bench audit [RECORDS]`
 # measures the audit trail on a million records, `bench audit-10m` on ten million; they say how much of the disk they want.
+# `bench evaluation` measures detectors, policy and the ledger without a cluster.
 bench what='' *args:
     case '{{what}}' in \
       audit) cargo bench --locked -p nethical-cluster --bench audit -- {{ if args == '' { '1000000' } else { args } }} ;; \
+      evaluation) cargo bench --locked -p nethical-governance --bench evaluation -- {{args}} ;; \
       audit-10m) cargo bench --locked -p nethical-cluster --bench audit -- 10000000 ;; \
       *) cargo run --release --quiet -p nethical-tests --bin bench -- {{what}} {{args}} ;; \
     esac

@@ -102,37 +102,6 @@ mod tests {
         assert!(entropy_of(&hidden) > Some(80));
     }
 
-    #[test]
-    #[allow(clippy::disallowed_methods, reason = "a test measures; it asserts no time")]
-    fn time_is_printed() {
-        let mut texts = vec![
-            ("4 KiB, one letter", "a".repeat(4_096)),
-            ("64 KiB of JSON", r#"{"user_id": "mia_li_3668", "date": "2024-05-20"} "#.repeat(1_337)),
-        ];
-        let lines = crate::detect::measured::data_lines("airline-agent-actions.jsonl").unwrap_or_default();
-        let real = lines.iter().map(|line| {
-            let value: serde_json::Value = serde_json::from_str(line).expect("an action");
-            ("real", value["args"].to_string())
-        });
-        texts.extend(real);
-        let mut times: Vec<(&str, u128)> = Vec::new();
-        for (name, text) in &texts {
-            let least = (0..200).map(|_| {
-                let start = std::time::Instant::now();
-                std::hint::black_box(entropy_of(std::hint::black_box(text)));
-                start.elapsed().as_nanos()
-            });
-            times.push((name, least.min().unwrap_or_default()));
-        }
-        times[..2].iter().for_each(|(name, least)| println!("entropy of {name}: {least} ns"));
-        let mut real: Vec<u128> = times[2..].iter().map(|(_, least)| *least).collect();
-        real.sort_unstable();
-        if let (Some(most), count) = (real.last(), real.len()) {
-            let (mean, p99) = (real.iter().sum::<u128>() / count as u128, real[count * 99 / 100]);
-            println!("entropy of {count} real actions: mean {mean} ns, p99 {p99} ns, most {most} ns");
-        }
-    }
-
     proptest! {
         #[test]
         fn it_is_right_to_a_unit_for_whole_texts(text in "\\PC{0,1000}") {

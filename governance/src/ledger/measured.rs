@@ -1,5 +1,5 @@
 //! Measures whole evaluations, from detectors to ledger, with actions of a real agent and generated
-//! ones: risk, findings, time, and memory of an idle agent. Skips real actions if the data is
+//! ones: risk, findings, and memory of an idle agent. Skips real actions if the data is
 //! absent.
 
 use sha2::{Digest, Sha256};
@@ -161,42 +161,6 @@ fn generated_agents_stay_low_over_10_000_actions_each_and_are_rarely_odd() {
             odd += usize::from(!decided.findings.is_empty());
         }
         assert!(odd <= 100, "sort {sort}: {odd} of 10,000 were odd");
-    }
-}
-
-#[test]
-#[allow(clippy::disallowed_methods, reason = "a test measures; it asserts no time")]
-fn time_of_whole_evaluations_is_printed() {
-    let Some(actions) = recorded() else { return };
-    let mut whole = Whole::new();
-    let (mut facts, mut apply) = (Vec::new(), Vec::new());
-    for (now_ns, action) in work(&actions, 3 * actions.len()) {
-        whole.now_ns = now_ns;
-        let start = std::time::Instant::now();
-        let decide = whole.command(&action);
-        facts.push(start.elapsed().as_nanos());
-        let start = std::time::Instant::now();
-        std::hint::black_box(whole.apply(decide));
-        apply.push(start.elapsed().as_nanos());
-    }
-    let both = facts.iter().zip(&apply).map(|(facts, apply)| facts + apply).collect();
-    let (mut profile, mut behaviour) = (crate::agent::behaviour::Behaviour::default(), Vec::new());
-    for (now_ns, action) in work(&actions, actions.len()) {
-        let seen = super::judge::seen_of(&whole.command(&action));
-        let start = std::time::Instant::now();
-        std::hint::black_box(profile.judge(now_ns, &seen));
-        profile.learn(now_ns, &seen);
-        behaviour.push(start.elapsed().as_nanos());
-    }
-    for (name, mut times) in [
-        ("behaviour alone", behaviour),
-        ("detectors, policy, ids", facts),
-        ("apply with risk and behaviour", apply),
-        ("both", both),
-    ] {
-        times.sort_unstable();
-        let (mean, count) = (times.iter().sum::<u128>() / times.len() as u128, times.len());
-        println!("{name}: mean {mean} ns, p50 {} ns, p99 {} ns", times[count / 2], times[count * 99 / 100]);
     }
 }
 

@@ -9,7 +9,6 @@ use nethical_protocol::request::{Dialect, read};
 use super::Reading;
 use crate::detect::measured::data_lines;
 use crate::detect::{Detectors, orders};
-use crate::policy::measured::recorded;
 use crate::policy::{AgentFacts, Bundle, default_bundle_text, evaluate_action};
 
 /// Beginnings of the kinds of cases that depend on the reading.
@@ -67,33 +66,5 @@ fn labelled_examples_of_others_are_told_apart() {
         let of = counts.iter().filter(|((is_bad, _), _)| *is_bad == bad).map(|(_, count)| count);
         let (reported, all) = of.fold((0, 0), |sum, count| (sum.0 + count.0, sum.1 + count.1));
         println!("bad {bad}: reported {reported} of {all}, {:.1} %", reported as f64 * 100.0 / all.max(1) as f64);
-    }
-}
-
-/// Prints the time for each item. The shortest of several rounds is its cost; the rest is other
-/// load on the machine.
-#[allow(clippy::disallowed_methods, reason = "a test measures; it asserts no time")]
-fn print_times<T>(what: &str, items: &[T], read: impl Fn(&T)) {
-    let mut times = vec![u128::MAX; items.len()];
-    for _ in 0..15 {
-        for (item, least) in items.iter().zip(&mut times) {
-            let start = std::time::Instant::now();
-            read(item);
-            *least = start.elapsed().as_nanos().min(*least);
-        }
-    }
-    times.sort_unstable();
-    let (mean, at) = (times.iter().sum::<u128>() / times.len() as u128, |of: usize| times[times.len() * of / 1_000]);
-    println!("{} {what}: mean {mean} ns, p50 {} ns, p99 {} ns", times.len(), at(500), at(990));
-}
-
-#[test]
-fn time_per_action_is_printed() {
-    let texts = [include_str!("../detect/examples/dangerous.txt"), include_str!("../detect/examples/harmless.txt")];
-    let commands: Vec<String> =
-        texts.iter().flat_map(|text| text.lines()).map(|line| line.replace('⏎', "\n")).collect();
-    print_times("shell commands", &commands, |command| drop(std::hint::black_box(super::why_stopped(command))));
-    if let Some(actions) = recorded() {
-        print_times("real actions", &actions, |action| drop(std::hint::black_box(Reading::of(action))));
     }
 }
