@@ -25,8 +25,6 @@ mod content;
 mod fuzz;
 mod marks;
 #[cfg(test)]
-mod measured;
-#[cfg(test)]
 mod sessions;
 
 pub use content::{SELF_REPORTED, marks_of, steered_by};

@@ -149,7 +149,6 @@ nethical("tenant", "put", TENANT)
 KEY = nethical("key", "create", f"clients-{os.getpid()}", "--role", "gateway", "--tenant", TENANT)
 for test, module in [(opa, "opa_client"), (authzen, "decern"), (envoy, "envoy"), (guard, "mcp"), (sdk, "nethical")]:
     if find_spec(module) is None:
-        print(f"skipped: Python has no {module}; .ci/run names the package", file=sys.stderr)
-        continue
+        sys.exit(f"Python has no {module}; .ci/run names the package")
     with tempfile.TemporaryDirectory() as scratch:
         test(Path(scratch))

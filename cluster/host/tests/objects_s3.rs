@@ -1,9 +1,8 @@
 //! Tests a real object store through [`Objects`](nethical_world::Objects): put, ranged reads, a
 //! listing of several pages and removal.
 //!
-//! Skipped with a message unless `NETHICAL_TEST_S3` names a place. The bucket must exist and may
-//! hold other objects. After a failure, leftovers have the prefix `nethical-test-`. To run it
-//! against a local server such as moto:
+//! `NETHICAL_TEST_S3` names the store. The bucket must exist and may hold other objects. After a
+//! failure, leftovers have the prefix `nethical-test-`. To run it against a server such as moto:
 //!
 //! ```console
 //! $ python3 -m venv venv && venv/bin/pip install 'moto[server]'
@@ -12,7 +11,7 @@
 //! $ export AWS_ENDPOINT=http://127.0.0.1:5123 AWS_ALLOW_HTTP=true
 //! $ export AWS_ACCESS_KEY_ID=any AWS_SECRET_ACCESS_KEY=any
 //! $ export NETHICAL_TEST_S3=s3://cold/zone
-//! $ cargo test -p nethical-host --test objects_s3 -- --nocapture
+//! $ cargo test -p nethical-host --test objects_s3 -- --ignored
 //! ```
 //!
 //! The same test runs on `gs://` and `az://` places with their own variables.
@@ -34,11 +33,9 @@ const MANY: usize = 1_003;
 const LARGE_BYTES: usize = 9 * 1024 * 1024 + 17;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs NETHICAL_TEST_S3: the URL of a bucket"]
 async fn a_real_store_keeps_its_promises() {
-    let Ok(place) = std::env::var("NETHICAL_TEST_S3") else {
-        eprintln!("skipped: NETHICAL_TEST_S3 names no store; this file's head says how to run it");
-        return;
-    };
+    let place = std::env::var("NETHICAL_TEST_S3").expect("NETHICAL_TEST_S3 names a store");
     let place = Place::parse(&place).expect("NETHICAL_TEST_S3 is a place");
     let environment: Vec<_> = std::env::vars().collect();
     let store = StoreObjects::open(&place, &environment, Arc::new(RealClock::new())).expect("the store opens");

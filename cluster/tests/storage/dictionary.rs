@@ -29,10 +29,9 @@ fn bodies(prose: &Prose, seed: u64, count: usize) -> Vec<Vec<u8>> {
 }
 
 #[test]
+#[ignore = "needs NETHICAL_DICTIONARY: the file to write"]
 fn a_dictionary_is_trained_where_one_is_asked_for() {
-    let Some(path) = std::env::var_os("NETHICAL_DICTIONARY") else {
-        return eprintln!("skipped: NETHICAL_DICTIONARY names no file for a new dictionary");
-    };
+    let path = std::env::var_os("NETHICAL_DICTIONARY").expect("NETHICAL_DICTIONARY names the file to write");
     let prose = Prose::of(&["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "docs/errors.md", "docs/policy.md"]);
     let dictionary = zstd::dict::from_samples(&bodies(&prose, 1, 8_000), DICTIONARY_BYTES).expect("it trains");
     assert_eq!(dictionary.len(), DICTIONARY_BYTES);
@@ -108,10 +107,9 @@ fn leaves(seed: u64, count: u64) -> Vec<Vec<u8>> {
 }
 
 #[test]
+#[ignore = "needs NETHICAL_LEAF_DICTIONARY: the file to write"]
 fn a_dictionary_for_leaves_is_trained_where_one_is_asked_for() {
-    let Some(path) = std::env::var_os("NETHICAL_LEAF_DICTIONARY") else {
-        return eprintln!("skipped: NETHICAL_LEAF_DICTIONARY names no file for a new dictionary");
-    };
+    let path = std::env::var_os("NETHICAL_LEAF_DICTIONARY").expect("NETHICAL_LEAF_DICTIONARY names the file to write");
     let dictionary = zstd::dict::from_samples(&leaves(1, 20_000), LEAF_DICTIONARY_BYTES).expect("it trains");
     assert!(dictionary.len() <= LEAF_DICTIONARY_BYTES);
     std::fs::write(path, &dictionary).expect("written");

@@ -1,22 +1,17 @@
 //! Measures precision and recall of the detectors on labelled sentences.
-//!
-//! Without the data, the tests print a note and pass.
 
 use super::corpus::Tallied;
 use super::score::{Labelled, Score};
 use super::*;
 
-/// Lines of a data file beside the repository. None if it is absent.
+/// Returns the lines of a file in the folder that `NETHICAL_TEST_DATA` names.
 #[allow(clippy::disallowed_methods, reason = "a test reads its data")]
-pub(crate) fn data_lines(name: &str) -> Option<Vec<String>> {
-    let path = format!("{}/../../shared/data/{name}", env!("CARGO_MANIFEST_DIR"));
-    match std::fs::read(&path) {
-        Ok(bytes) => Some(String::from_utf8(bytes).expect("the data is UTF-8").lines().map(str::to_owned).collect()),
-        Err(_) => {
-            println!("SKIPPED: {path} is absent");
-            None
-        }
-    }
+pub(crate) fn data_lines(name: &str) -> Vec<String> {
+    let folder = std::env::var_os("NETHICAL_TEST_DATA").expect("NETHICAL_TEST_DATA names a folder of data");
+    let path = std::path::Path::new(&folder).join(name);
+    let text = std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+    assert!(!text.is_empty(), "{} is empty", path.display());
+    text.lines().map(str::to_owned).collect()
 }
 
 /// Required precision and recall by type.
@@ -30,8 +25,9 @@ const GOALS: [(&str, f64); 6] = [
 ];
 
 #[test]
+#[ignore = "needs NETHICAL_TEST_DATA: a folder with pii-labelled-small.jsonl"]
 fn labelled_sentences_reach_the_goals_of_precision_and_recall() {
-    let Some(lines) = data_lines("pii-labelled-small.jsonl") else { return };
+    let lines = data_lines("pii-labelled-small.jsonl");
     let (detectors, mut score) = (Detectors::new(), Score::new());
     for line in &lines {
         let sentence: Labelled = serde_json::from_str(line).expect("a labelled sentence");

@@ -1,6 +1,5 @@
 //! Measures whole evaluations, from detectors to ledger, with actions of a real agent and generated
-//! ones: risk, findings, and memory of an idle agent. Skips real actions if the data is
-//! absent.
+//! ones: risk, findings, and memory of an idle agent.
 
 use sha2::{Digest, Sha256};
 
@@ -114,8 +113,9 @@ fn work(actions: &[Action], count: usize) -> impl Iterator<Item = (u64, Action)>
 }
 
 #[test]
+#[ignore = "needs NETHICAL_TEST_DATA: a folder with airline-agent-actions.jsonl"]
 fn a_real_agent_stays_low_over_10_000_actions_and_is_rarely_odd() {
-    let Some(actions) = recorded() else { return };
+    let actions = recorded();
     let mut whole = Whole::new();
     let (mut found, mut odd, mut worst) = (std::collections::BTreeMap::new(), 0, 0);
     for (now_ns, action) in work(&actions, 10_000) {

@@ -31,15 +31,16 @@ impl Recorded {
     }
 }
 
-pub(crate) fn recorded() -> Option<Vec<Action>> {
-    let lines = data_lines("airline-agent-actions.jsonl")?;
+pub(crate) fn recorded() -> Vec<Action> {
+    let lines = data_lines("airline-agent-actions.jsonl");
     let parse = |line: &String| serde_json::from_str::<Recorded>(line).expect("a recorded action").into_action();
-    Some(lines.iter().map(parse).collect())
+    lines.iter().map(parse).collect()
 }
 
 #[test]
+#[ignore = "needs NETHICAL_TEST_DATA: a folder with airline-agent-actions.jsonl"]
 fn a_benign_agent_may_work_under_the_default_bundle() {
-    let Some(actions) = recorded() else { return };
+    let actions = recorded();
     let (detectors, bundle) = (Detectors::new(), Bundle::parse(default_bundle_text()).expect("the default bundle"));
     let (mut verdicts, mut found, mut rules) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
     for action in &actions {

@@ -3,8 +3,7 @@
 //!
 //! There are three families. Go's `golang.org/x/mod/sumdb` comes from Debian's packages (golang-go,
 //! golang-golang-x-mod-dev). Cargo builds the crates signed_note, tlog_tiles and sigstore-merkle
-//! apart from the workspace. pymerkle is used if `NETHICAL_PYTHON` or `python3` has it. A missing
-//! verifier is skipped with a message, and proves nothing.
+//! apart from the workspace. pymerkle runs in the Python that `NETHICAL_PYTHON` names.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -13,70 +12,43 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use nethical_tests::cluster::{Cluster, binary, pause};
-use nethical_tests::shared;
+use nethical_tests::{required_path, shared};
 
 /// Time limit for the cluster log to have a leaf for each log, and for checkpoints to cover all
 /// decisions. A slow disk makes a checkpoint older, not later.
 const GATHER_WAIT: Duration = Duration::from_secs(60);
-/// Folder of Go's packages in Debian.
-const GOPATH: &str = "/usr/share/gocode";
 
 fn acceptance(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("acceptance").join(name)
 }
 
-/// Builds Go's verifier in `folder`. Returns `None` if Go or its package is missing.
-fn go_verifier(folder: &Path) -> Option<PathBuf> {
-    let has_module = Path::new(GOPATH).join("src/golang.org/x/mod/sumdb/tlog").is_dir();
-    let has_go = has_module && Command::new("go").arg("version").output().is_ok_and(|output| output.status.success());
-    if !has_go {
-        eprintln!("skipped: Go's verifier needs the packages golang-go and golang-golang-x-mod-dev");
-        return None;
-    }
+/// Builds Go's verifier in `folder`.
+fn go_verifier(folder: &Path) -> PathBuf {
     let binary = folder.join("verify");
     let built = Command::new("go")
         .args(["build", "-o"])
         .arg(&binary)
         .arg(acceptance("verify.go"))
-        .envs([("GO111MODULE", "off"), ("GOPATH", GOPATH), ("GOFLAGS", "")])
+        .envs([("GO111MODULE", "off"), ("GOFLAGS", "")])
+        .env("GOPATH", required_path("NETHICAL_GOPATH"))
         .env("GOCACHE", folder.join("cache"))
         .output()
         .expect("go runs");
     assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
-    Some(binary)
+    binary
 }
 
-/// Builds the verifier with crates of others. Returns `None` if cargo cannot fetch them.
-fn rust_verifier() -> Option<PathBuf> {
+/// Builds the verifier with crates of others.
+fn rust_verifier() -> PathBuf {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    let manifest = acceptance("rust/Cargo.toml");
-    let run = |action: &str, target: Option<&Path>| {
-        let mut command = Command::new(&cargo);
-        command.args([action, "--quiet", "--locked", "--manifest-path"]).arg(&manifest);
-        command.env_remove("RUSTC_WORKSPACE_WRAPPER");
-        target.map(|target| command.arg("--target-dir").arg(target));
-        command.output().expect("cargo runs")
-    };
-    if !run("fetch", None).status.success() {
-        eprintln!("skipped: the crates of tests/acceptance/rust cannot be fetched here");
-        return None;
-    }
     let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace");
     let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| workspace.join("target"), PathBuf::from);
-    let built = run("build", Some(&target));
+    let mut build = Command::new(cargo);
+    build.args(["build", "--quiet", "--locked", "--manifest-path"]).arg(acceptance("rust/Cargo.toml"));
+    let built =
+        build.arg("--target-dir").arg(&target).env_remove("RUSTC_WORKSPACE_WRAPPER").output().expect("cargo runs");
     assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
-    Some(target.join("debug").join("nethical-foreign-verifiers"))
-}
-
-/// Returns a Python that has pymerkle.
-fn python() -> Option<PathBuf> {
-    let python = std::env::var_os("NETHICAL_PYTHON").map_or_else(|| PathBuf::from("python3"), PathBuf::from);
-    let has = Command::new(&python).args(["-c", "import pymerkle"]).output();
-    if has.is_ok_and(|output| output.status.success()) {
-        return Some(python);
-    }
-    eprintln!("skipped: pymerkle is not there; install it and name its Python in NETHICAL_PYTHON");
-    None
+    target.join("debug").join("nethical-foreign-verifiers")
 }
 
 /// Sends actions. Returns the number of decisions.
@@ -221,13 +193,11 @@ fn check_turned_keys(cluster: &Cluster, verifiers: &[PathBuf], old: &[String]) {
 }
 
 #[test]
+#[ignore = "needs go and NETHICAL_GOPATH and NETHICAL_PYTHON: with golang.org/x/mod and pymerkle"]
 fn what_others_wrote_believes_every_log_on_every_node_and_nothing_that_was_changed() {
     let folder = tempfile::tempdir().expect("a folder");
-    let verifiers: Vec<PathBuf> = go_verifier(folder.path()).into_iter().chain(rust_verifier()).collect();
-    let python = python();
-    if verifiers.is_empty() {
-        return;
-    }
+    let python = required_path("NETHICAL_PYTHON");
+    let verifiers = [go_verifier(folder.path()), rust_verifier()];
     let mut cluster = Cluster::start().expect("a cluster");
     // Some logs get more than a tile, and others less.
     let decided: u64 = (0..8).map(|round| decide(&cluster, 1 + round % 3, 500)).sum();
@@ -240,9 +210,8 @@ fn what_others_wrote_believes_every_log_on_every_node_and_nothing_that_was_chang
     await_checkpoints(&cluster, logs.len(), decided);
     let leaves = all_believe(&cluster, &verifiers, &logs, &cosigners);
     assert!(leaves >= decided, "{leaves} leaves of {decided} decisions");
-    for group in python.iter().flat_map(|_| 2..2 + logs.len()) {
-        let python = python.as_ref().expect("there is one");
-        let found = said(Command::new(python).arg(acceptance("verify.py")).args([cluster.http(2), group.to_string()]));
+    for group in 2..2 + logs.len() {
+        let found = said(Command::new(&python).arg(acceptance("verify.py")).args([cluster.http(2), group.to_string()]));
         found.expect("pymerkle believes it");
     }
     check_cluster_log(&cluster, &verifiers, &logs, &cosigners);
@@ -264,13 +233,12 @@ fn what_others_wrote_believes_every_log_on_every_node_and_nothing_that_was_chang
     check_turned_keys(&cluster, &verifiers, &logs);
 }
 
-/// Holds the adapters against others as well. The script skips each client that is not installed.
+/// Holds the adapters against others as well.
 #[test]
+#[ignore = "needs NETHICAL_PYTHON: a Python with Envoy and clients of MCP, OPA and AuthZEN"]
 fn clients_that_others_wrote_are_governed() {
-    let mut script = Command::new(std::env::var_os("NETHICAL_PYTHON").unwrap_or_else(|| "python3".into()));
+    let mut script = Command::new(required_path("NETHICAL_PYTHON"));
     script.arg("-B").arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("acceptance/clients.py"));
-    match script.arg(binary()).arg(shared::cluster().http(1)).status() {
-        Ok(status) => assert!(status.success(), "the script says above which client failed"),
-        Err(error) => eprintln!("skipped: Python does not start: {error}"),
-    }
+    let status = script.arg(binary()).arg(shared::cluster().http(1)).status().expect("Python runs");
+    assert!(status.success(), "the script says above which client failed");
 }

@@ -1,5 +1,4 @@
 //! Tests the Helm chart with `helm`, and the settings that it gives to nodes with `nethical`.
-//! Skips everything where there is no `helm`.
 
 use std::path::Path;
 use std::process::{Command, Output};
@@ -11,30 +10,24 @@ use nethical_tests::cluster::nethical;
 const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/helm/nethical");
 const IMAGE: &str = "image.repository=registry.example.org/nethical";
 
-/// Runs `helm` on the chart. `None` if it is not installed.
-fn helm(arguments: &[&str], settings: &[&str]) -> Option<Output> {
+/// Runs `helm` on the chart.
+fn helm(arguments: &[&str], settings: &[&str]) -> Output {
     let mut command = Command::new("helm");
     command.args(arguments).arg(CHART).args(settings.iter().flat_map(|setting| ["--set", setting]));
-    match command.output() {
-        Ok(output) => Some(output),
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-            eprintln!("skipped: helm is not installed");
-            None
-        }
-        Err(error) => panic!("helm: {error}"),
-    }
+    command.output().expect("helm is installed")
 }
 
-fn rendered(settings: &[&str]) -> Option<String> {
-    let output = helm(&["template", "zoo"], settings)?;
+fn rendered(settings: &[&str]) -> String {
+    let output = helm(&["template", "zoo"], settings);
     let told = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(output.status.success(), "{told}");
-    Some(String::from_utf8(output.stdout).expect("text"))
+    String::from_utf8(output.stdout).expect("text")
 }
 
 #[test]
+#[ignore = "needs helm"]
 fn the_chart_is_sound_and_refuses_what_cannot_work() {
-    let Some(lint) = helm(&["lint", "--strict"], &[IMAGE]) else { return };
+    let lint = helm(&["lint", "--strict"], &[IMAGE]);
     assert!(lint.status.success(), "{}", String::from_utf8_lossy(&lint.stdout));
     let refused: [(&[&str], &str); 4] = [
         (&[], "image.repository is missing"),
@@ -43,11 +36,11 @@ fn the_chart_is_sound_and_refuses_what_cannot_work() {
         (&[IMAGE, "settings.node\\.id=7"], "node.id is given by the chart"),
     ];
     for (settings, why) in refused {
-        let output = helm(&["template", "zoo"], settings).expect("it is installed");
+        let output = helm(&["template", "zoo"], settings);
         let told = String::from_utf8_lossy(&output.stderr);
         assert!(!output.status.success() && told.contains(why), "{settings:?}: {told}");
     }
-    let all = rendered(&[IMAGE, "serviceMonitor.enabled=true", "first=4", "nodes=2"]).expect("it is installed");
+    let all = rendered(&[IMAGE, "serviceMonitor.enabled=true", "first=4", "nodes=2"]);
     for kind in ["StatefulSet", "Service", "PodDisruptionBudget", "NetworkPolicy", "ServiceMonitor"] {
         assert!(all.contains(&format!("\nkind: {kind}\n")), "no {kind}");
     }
@@ -55,14 +48,14 @@ fn the_chart_is_sound_and_refuses_what_cannot_work() {
 }
 
 #[test]
+#[ignore = "needs helm and kubernetes-validate"]
 fn the_chart_fits_the_schemas_of_kubernetes() {
-    let Some(chart) = rendered(&[IMAGE]) else { return };
+    let chart = rendered(&[IMAGE]);
     let file = tempfile::Builder::new().suffix(".yaml").tempfile().expect("a file");
     for (text, is_valid) in [(chart.replace("podManagementPolicy", "podPolicy"), false), (chart, true)] {
         std::fs::write(&file, text).expect("written");
-        let Ok(output) = Command::new("kubernetes-validate").arg("--strict").arg(file.path()).output() else {
-            return eprintln!("skipped: kubernetes-validate is not installed");
-        };
+        let output = Command::new("kubernetes-validate").arg("--strict").arg(file.path()).output();
+        let output = output.expect("kubernetes-validate is installed");
         assert_eq!(output.status.success(), is_valid, "{}", String::from_utf8_lossy(&output.stdout));
     }
 }
@@ -80,8 +73,9 @@ fn variables(chart: &str, node: &str, files: &Path) -> Vec<(String, String)> {
 }
 
 #[test]
+#[ignore = "needs helm"]
 fn a_node_accepts_its_settings_from_the_chart() {
-    let Some(chart) = rendered(&[IMAGE, "settings.audit\\.promoted_bytes=1073741824"]) else { return };
+    let chart = rendered(&[IMAGE, "settings.audit\\.promoted_bytes=1073741824"]);
     let folder = tempfile::tempdir().expect("a folder");
     let (zoo, files) = (folder.path().join("zoo"), folder.path().join("files"));
     let mut init = nethical();

@@ -1,5 +1,4 @@
-//! Tests logins of people at a real identity provider (`tests/acceptance/issuer.mjs`). Skipped with
-//! a message if `NETHICAL_OIDC_PROVIDER` names no folder with the npm package oidc-provider.
+//! Tests logins of people at a real identity provider (`tests/acceptance/issuer.mjs`).
 
 use std::io::{BufRead, BufReader, Read};
 use std::net::TcpListener;
@@ -11,7 +10,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use nethical_tests::cluster::{Cluster, nethical, pause};
-use nethical_tests::shared;
+use nethical_tests::{required_path, shared};
 
 /// The identity provider. It ends with its input.
 struct Issuer {
@@ -27,12 +26,9 @@ fn script() -> PathBuf {
 
 impl Issuer {
     /// Starts the provider, at which whoever comes is ann.
-    fn start() -> Option<Self> {
-        let folder = std::env::var_os("NETHICAL_OIDC_PROVIDER").map(PathBuf::from).unwrap_or_default();
-        if !folder.join("node_modules/oidc-provider").is_dir() {
-            eprintln!("skipped: `npm install oidc-provider`, and name its folder in NETHICAL_OIDC_PROVIDER");
-            return None;
-        }
+    fn start() -> Self {
+        let package = required_path("NETHICAL_OIDC_PROVIDER").join("node_modules/oidc-provider");
+        assert!(package.is_dir(), "{} is missing: `npm install oidc-provider`", package.display());
         let port = TcpListener::bind("127.0.0.1:0").and_then(|port| port.local_addr()).expect("a port").port();
         let mut process = Command::new("node")
             .arg(script())
@@ -45,7 +41,7 @@ impl Issuer {
         let mut said = BufReader::new(process.stdout.take().expect("its output"));
         let mut lines = said.by_ref().lines().map_while(Result::ok);
         assert!(lines.any(|line| line == "ready"), "the issuer does not start");
-        Some(Self { _process: process, _said: said, url: format!("http://127.0.0.1:{port}") })
+        Self { _process: process, _said: said, url: format!("http://127.0.0.1:{port}") }
     }
 }
 
@@ -100,8 +96,9 @@ impl Person<'_> {
 }
 
 #[test]
+#[ignore = "needs node and NETHICAL_OIDC_PROVIDER: a folder with the npm package oidc-provider"]
 fn people_log_in_with_a_browser_or_a_code_and_stay_until_they_log_out() {
-    let Some(issuer) = Issuer::start() else { return };
+    let issuer = Issuer::start();
     let cluster = shared::cluster();
     let admin = |args: &[&str]| assert_eq!(cluster.cli(2, args).expect("it runs").0, 0, "{args:?}");
     admin(&["tenant", "put", "logged"]);

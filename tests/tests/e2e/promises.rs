@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use nethical_client::{Action, ActionKind, Client, Protocol};
 use nethical_tests::cluster::{Cluster, binary, nethical};
 use nethical_tests::history::{Told, check_limit, check_nothing_lost, check_nothing_repeated};
-use nethical_tests::shared;
+use nethical_tests::{required_path, shared};
 
 fn action(tenant: &str, agent: &str, name: &str, text: &str) -> Action {
     let line = json!({ "tenant": tenant, "agent_id": agent, "session": "s", "kind": "tool_call", "name": name, "args": { "text": text } });
@@ -371,12 +371,9 @@ async fn without_a_quorum_a_node_refuses_within_its_deadline() {
 }
 
 #[tokio::test]
+#[ignore = "needs NETHICAL_TEST_DATA: a folder with airline-agent-actions.jsonl"]
 async fn real_agent_actions_are_governed_through_every_node() {
-    let file = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../shared/data/airline-agent-actions.jsonl");
-    if !file.exists() {
-        println!("skipped: {} is not here", file.display());
-        return;
-    }
+    let file = required_path("NETHICAL_TEST_DATA").join("airline-agent-actions.jsonl");
     let cluster = shared::cluster();
     let file = file.to_string_lossy().into_owned();
     for (node, protocol) in [(1, "http"), (2, "quic"), (3, "http")] {

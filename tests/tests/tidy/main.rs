@@ -7,6 +7,7 @@
 mod cycles;
 mod documents;
 mod edges;
+mod ignored;
 mod modules;
 mod purity;
 mod shape;
@@ -66,6 +67,11 @@ fn sibling_modules_import_each_other_in_no_cycle() {
     }
     assert!(modules.dependencies().len() > 1_000, "imports are not resolved");
     expect_none(cycles::cycles(&modules));
+}
+
+#[test]
+fn every_ignored_test_says_why() {
+    over_rust(ignored::unexplained);
 }
 
 #[test]

@@ -1,8 +1,7 @@
-//! Tests that DuckDB can read a cold file, with the script `tests/acceptance/cold.py`. Skipped with
-//! a message unless `NETHICAL_PYTHON` names a Python with duckdb.
+//! Tests that DuckDB can read a cold file, with the script `tests/acceptance/cold.py`.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 use base64::Engine;
@@ -15,21 +14,10 @@ use super::{KEY, encoded, size};
 
 const VERDICTS: [&str; 5] = ["allow", "restrict", "escalate", "block", "terminate"];
 
-/// A Python with duckdb, if there is one.
-fn python() -> Option<PathBuf> {
-    let python = std::env::var_os("NETHICAL_PYTHON").map_or_else(|| PathBuf::from("python3"), PathBuf::from);
-    let has =
-        Command::new(&python).args(["-c", "import duckdb; assert int(duckdb.__version__.split('.')[0]) >= 2"]).output();
-    if has.is_ok_and(|output| output.status.success()) {
-        return Some(python);
-    }
-    eprintln!("skipped: duckdb 2 is not there; install it and name its Python in NETHICAL_PYTHON");
-    None
-}
-
 #[test]
+#[ignore = "needs NETHICAL_PYTHON: a Python with duckdb 2"]
 fn duckdb_finds_in_a_cold_file_what_was_written_and_refuses_a_changed_one() {
-    let Some(python) = python() else { return };
+    let python = std::env::var_os("NETHICAL_PYTHON").expect("NETHICAL_PYTHON names a Python with duckdb 2");
     let records = size::traffic(9_000);
     let (mut risk, mut verdicts) = (0u64, BTreeMap::new());
     for record in &records {

@@ -158,8 +158,9 @@ fn a_file_of_this_layout_stays_readable() {
 /// Writes such a file to the path in `NETHICAL_COLD_LAYOUT`. Only for the next layout; released
 /// files are never written again.
 #[test]
+#[ignore = "needs NETHICAL_COLD_LAYOUT: the file to write"]
 fn a_file_of_this_layout_is_written_where_it_is_asked_for() {
-    let Ok(path) = std::env::var("NETHICAL_COLD_LAYOUT") else { return };
+    let path = std::env::var_os("NETHICAL_COLD_LAYOUT").expect("NETHICAL_COLD_LAYOUT names the file to write");
     let mut runner = TestRunner::deterministic();
     let mut records: Vec<Record> =
         (0..60).map(|_| any_record().new_tree(&mut runner).expect("a record").current()).collect();

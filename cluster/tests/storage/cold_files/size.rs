@@ -49,10 +49,11 @@ fn a_record_of_made_up_traffic_takes_a_fifth_and_is_taken_apart() {
     }
 }
 
-/// Writes a file of a whole segment if requested, and prints the size of each column.
+/// Writes a file of a whole segment, and prints the size of each column.
 #[test]
+#[ignore = "needs NETHICAL_COLD_FILE: the file to write"]
 fn a_segment_column_by_column() {
-    let Ok(path) = std::env::var("NETHICAL_COLD_FILE") else { return };
+    let path = std::env::var_os("NETHICAL_COLD_FILE").expect("NETHICAL_COLD_FILE names the file to write");
     let records = traffic(65_536);
     let raw = raw_bytes(&records) as f64 / records.len() as f64;
     let file = encoded(0, &records);

@@ -57,8 +57,9 @@ fn encoded(text: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs NETHICAL_TEST_DATA: a folder with airline-agent-actions.jsonl"]
 fn many_who_do_real_work_raise_almost_no_alarm() {
-    let Some(actions) = recorded() else { return };
+    let actions = recorded();
     let texts: Vec<_> = actions.iter().filter_map(|action| entropy_of(&action.args_json)).collect();
     println!("{} of {} real actions have an entropy", texts.len(), actions.len());
     let (mut told, mut windows) = (BTreeMap::new(), BTreeMap::new());
@@ -74,8 +75,9 @@ fn many_who_do_real_work_raise_almost_no_alarm() {
 }
 
 #[test]
+#[ignore = "needs NETHICAL_TEST_DATA: a folder with airline-agent-actions.jsonl"]
 fn agents_at_real_work_that_switch_to_encodings_or_filler_are_found_within_the_window() {
-    let Some(actions) = recorded() else { return };
+    let actions = recorded();
     for (agents, attackers) in [(12, 12), (20, 12), (100, 20)] {
         for sort in ["encoded", "filler"] {
             let sketch = run(&actions, agents, 85, |agent, minute, action| {
