@@ -12,8 +12,8 @@ Each call of `refund` now runs only if the cluster allows it, and raises `Denied
 
 from .asynchronous import AsyncNethical
 from .client import Nethical
-from .decision import Decision
-from .errors import Denied, Misconfigured, NeedsApproval, NethicalError, Refused, Stopped, Unavailable, Withheld
+from .decision import Decision, Denied, NeedsApproval, Stopped
+from .errors import Misconfigured, NethicalError, Refused, Unavailable, Withheld
 from .permit import Permit
 from .request import Options, reserve
 

@@ -14,8 +14,9 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from .client import Nethical, pauses
+from .backoff import pauses
 from .decision import Decision
+from .interface import Client
 from .permit import Permit
 from .request import Options
 
@@ -41,7 +42,7 @@ def _executor() -> ThreadPoolExecutor:
 class AsyncNethical:
     """A client for `async` code: `Nethical(…).aio`. It shares everything with `sync`."""
 
-    def __init__(self, sync: Nethical) -> None:
+    def __init__(self, sync: Client) -> None:
         self.sync = sync
 
     async def run(self, call: Callable[P, T], *args: P.args, **named: P.kwargs) -> T:
@@ -64,7 +65,7 @@ class AsyncNethical:
 
     def action(self, name: str, args: Mapping[str, Any] | None = None, **options: Unpack[Options]) -> Permit:
         """Guard a block: `async with guard.action("refund", {"cents": 500}) as permit: …`."""
-        return self.sync.action(name, args, **options)
+        return Permit(self.sync, name, args, options)
 
     async def wait_for_approval(self, decision: Decision, timeout: float = 3600.0) -> Decision:
         """Wait until a person has approved an action. Keeps no thread busy."""

@@ -5,11 +5,13 @@ from __future__ import annotations
 import dataclasses
 import os
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from . import tracing
+from .asynchronous import AsyncNethical
+from .backoff import pauses
 from .cluster import Cluster
 from .decision import Decision, Unreadable, read, repeated
 from .errors import Denied, Misconfigured, NethicalError, Refused, Withheld
@@ -21,12 +23,7 @@ from .tool import governed
 if TYPE_CHECKING:
     from typing_extensions import Unpack
 
-    from .asynchronous import AsyncNethical
-
 F = TypeVar("F", bound=Callable[..., Any])
-
-#: Seconds between two questions whether a person has answered.
-_POLL, _POLL_MAX = 1.0, 15.0
 
 
 class Nethical:
@@ -81,8 +78,6 @@ class Nethical:
     @property
     def aio(self) -> AsyncNethical:
         """This client for `async` code."""
-        from .asynchronous import AsyncNethical
-
         return AsyncNethical(self)
 
     def name(self) -> str:
@@ -246,14 +241,6 @@ class Nethical:
         decision = self._cluster.ask(path, request, str(request["request_id"]), judged)
         tracing.note(decision)
         return decision
-
-
-def pauses(timeout: float) -> Iterator[float]:
-    """Yield growing pauses until the time is up."""
-    until, pause = time.monotonic() + timeout, _POLL
-    while (left := until - time.monotonic()) > 0:
-        yield min(pause, left)
-        pause = min(pause * 1.5, _POLL_MAX)
 
 
 def _settled(reply: Reply) -> None:

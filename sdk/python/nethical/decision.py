@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from .errors import Denied, NeedsApproval, Stopped
+from .errors import NethicalError
 
 #: Obligations that the cluster meets itself, by its record.
 _MET_BY_CLUSTER = frozenset({"log-full", "notify", "redact-logs"})
@@ -62,6 +62,24 @@ class Decision:
             raise NeedsApproval(self)
         is_over = self.verdict == "terminate" or _state(self.answer) == "terminated"
         raise (Stopped if is_over else Denied)(self)
+
+
+class Denied(NethicalError):
+    """The cluster has denied the action. The text says why, for a model or a person."""
+
+    def __init__(self, decision: Decision) -> None:
+        self.decision = decision
+        super().__init__(decision.text)
+
+
+class NeedsApproval(Denied):
+    """A person must approve the action first. `decision.approval` is the approval's id."""
+
+
+class Stopped(Denied):
+    """The agent itself is stopped. None of its actions will be allowed again."""
+
+    ends_run = True
 
 
 def read(answer: Mapping[str, Any], request: Mapping[str, Any], meets: frozenset[str]) -> Decision:

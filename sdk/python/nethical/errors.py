@@ -1,11 +1,9 @@
-"""Errors. An action whose decision raises any of them must not run."""
+"""Errors. An action whose decision raises any of them must not run.
+
+`Denied` and its subclasses carry a decision, and are defined beside it.
+"""
 
 from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from .decision import Decision
 
 
 class NethicalError(Exception):
@@ -44,27 +42,9 @@ class Unavailable(NethicalError):
         super().__init__(f"Not allowed, because no node has decided{unclear}: {why} (request {request_id})")
 
 
-class Denied(NethicalError):
-    """The cluster has denied the action. The text says why, for a model or a person."""
-
-    def __init__(self, decision: Decision) -> None:
-        self.decision = decision
-        super().__init__(decision.text)
-
-
 class Withheld(NethicalError):
     """The action has run, and its result must be kept from the model. Do not run it again."""
 
     def __init__(self, why: NethicalError) -> None:
         self.ends_run = why.ends_run
         super().__init__(f"This has run, and must not run again. Its result is withheld. {why}")
-
-
-class NeedsApproval(Denied):
-    """A person must approve the action first. `decision.approval` is the approval's id."""
-
-
-class Stopped(Denied):
-    """The agent itself is stopped. None of its actions will be allowed again."""
-
-    ends_run = True

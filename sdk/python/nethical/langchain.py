@@ -10,14 +10,13 @@ from langchain_core.messages import ToolMessage
 
 from .decision import Decision
 from .errors import NethicalError
+from .interface import Client
 
 if TYPE_CHECKING:
     from langgraph.prebuilt.tool_node import ToolCallRequest
 
-    from .client import Nethical
 
-
-def middleware(client: Nethical, observe: bool) -> Governed:
+def middleware(client: Client, observe: bool) -> Governed:
     """Return the middleware. `ToolNode(tools, wrap_tool_call=….wrap_tool_call)` takes it too."""
     client.name()
     return Governed(client, observe)
@@ -26,7 +25,7 @@ def middleware(client: Nethical, observe: bool) -> Governed:
 class Governed(AgentMiddleware[Any, Any]):
     """Tells the model why a call is denied. What a model cannot mend ends the run."""
 
-    def __init__(self, client: Nethical, observe: bool) -> None:
+    def __init__(self, client: Client, observe: bool) -> None:
         super().__init__()
         self.client, self.observe = client, observe
 
@@ -54,7 +53,7 @@ class Governed(AgentMiddleware[Any, Any]):
         except NethicalError as error:
             return _told(request, error)
 
-    def _client(self, request: ToolCallRequest) -> Nethical:
+    def _client(self, request: ToolCallRequest) -> Client:
         """Return the client for this conversation: LangGraph's thread is the session."""
         config = getattr(request.runtime, "config", None) or {}
         thread = config.get("configurable", {}).get("thread_id")

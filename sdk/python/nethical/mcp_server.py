@@ -3,20 +3,18 @@
 from __future__ import annotations
 
 import logging
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from mcp.server.extension import Extension
 from mcp.types import CallToolRequestParams, CallToolResult, TextContent
 
 from .errors import NethicalError
-
-if TYPE_CHECKING:
-    from .client import Nethical
+from .interface import Client
 
 _LOG = logging.getLogger("nethical")
 
 
-def extension(client: Nethical, server: str, observe: bool) -> Governed:
+def extension(client: Client, server: str, observe: bool) -> Governed:
     """Return the extension for a server of this name."""
     client.name()
     return Governed(client, server, observe)
@@ -27,7 +25,7 @@ class Governed(Extension):
 
     identifier = "dev.nethical/governed"
 
-    def __init__(self, client: Nethical, server: str, observe: bool) -> None:
+    def __init__(self, client: Client, server: str, observe: bool) -> None:
         self.client, self.server, self.observe = client, server, observe
 
     async def intercept_tool_call(self, params: CallToolRequestParams, ctx: Any, call_next: Any) -> Any:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from agents import (
     Agent,
@@ -16,15 +16,13 @@ from agents import (
 )
 
 from .errors import Misconfigured, NethicalError
+from .interface import Client
 from .request import plain
-
-if TYPE_CHECKING:
-    from .client import Nethical
 
 _NAME = "nethical"
 
 
-def govern(client: Nethical, agent: Any, observe: bool, ungoverned: frozenset[str]) -> None:
+def govern(client: Client, agent: Any, observe: bool, ungoverned: frozenset[str]) -> None:
     """Put guardrails on all tools and MCP servers of an agent and of those that it hands over to.
 
     Refuses tools that run where no guardrail sees them, unless `ungoverned` names them.
@@ -71,7 +69,7 @@ def _target(handoff: Any) -> Any:
     return target
 
 
-async def _before(client: Nethical, data: ToolInputGuardrailData) -> ToolGuardrailFunctionOutput:
+async def _before(client: Client, data: ToolInputGuardrailData) -> ToolGuardrailFunctionOutput:
     call = data.context
     try:
         args = json.loads(call.tool_arguments or "{}")
@@ -89,7 +87,7 @@ async def _before(client: Nethical, data: ToolInputGuardrailData) -> ToolGuardra
     return ToolGuardrailFunctionOutput.allow(decision.decision_id)
 
 
-async def _after(client: Nethical, data: ToolOutputGuardrailData) -> ToolGuardrailFunctionOutput:
+async def _after(client: Client, data: ToolOutputGuardrailData) -> ToolGuardrailFunctionOutput:
     try:
         content = plain(data.output, "output")
     except Misconfigured:
@@ -108,7 +106,7 @@ def _told(error: NethicalError) -> ToolGuardrailFunctionOutput:
     return ToolGuardrailFunctionOutput.reject_content(str(error))
 
 
-def _client(client: Nethical, data: ToolInputGuardrailData) -> Nethical:
+def _client(client: Client, data: ToolInputGuardrailData) -> Client:
     """Return the client for the agent that acts. The run's `group_id` is the session."""
     session = getattr(data.context.run_config, "group_id", None)
     return client.for_agent(client.agent or data.agent.name, session)

@@ -5,14 +5,12 @@ from __future__ import annotations
 import logging
 from collections.abc import Mapping
 from types import TracebackType
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from .decision import Decision
 from .errors import NethicalError
+from .interface import Client
 from .request import Options
-
-if TYPE_CHECKING:
-    from .client import Nethical
 
 _LOG = logging.getLogger("nethical")
 
@@ -20,7 +18,7 @@ _LOG = logging.getLogger("nethical")
 class Permit:
     """Leave to run one block, for `with` and `async with`."""
 
-    def __init__(self, client: Nethical, name: str, args: Mapping[str, Any] | None, options: Options) -> None:
+    def __init__(self, client: Client, name: str, args: Mapping[str, Any] | None, options: Options) -> None:
         self._client, self._name, self._args, self._options = client, name, args, options
         self._used: Mapping[str, float] | None = {}
         self.decision: Decision

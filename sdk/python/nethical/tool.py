@@ -5,19 +5,18 @@ from __future__ import annotations
 import functools
 import inspect
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, TypeVar
 
 from .errors import Misconfigured
+from .interface import Client
+from .permit import Permit
 from .request import Options, check_names, plain
-
-if TYPE_CHECKING:
-    from .client import Nethical
 
 F = TypeVar("F", bound=Callable[..., Any])
 
 
 def governed(
-    client: Nethical, function: F, *, name: str | None, unseen: frozenset[str], observe: bool, options: Options
+    client: Client, function: F, *, name: str | None, unseen: frozenset[str], observe: bool, options: Options
 ) -> F:
     """Wrap a function. Every call is decided first."""
     check_names("option", options, Options.__annotations__)
@@ -29,7 +28,7 @@ def governed(
         @functools.wraps(function)
         async def wrapper(*args: Any, **named: Any) -> Any:
             call = shape.call(args, named)
-            async with client.action(own_name, call.shown, **options) as permit:
+            async with Permit(client, own_name, call.shown, options) as permit:
                 result = await function(*call.bound_with(permit.args).args, **call.bound.kwargs)
             if observe:
                 return await client.aio.filter_result(own_name, result, options.get("session"))
@@ -40,7 +39,7 @@ def governed(
         @functools.wraps(function)
         def wrapper(*args: Any, **named: Any) -> Any:
             call = shape.call(args, named)
-            with client.action(own_name, call.shown, **options) as permit:
+            with Permit(client, own_name, call.shown, options) as permit:
                 result = function(*call.bound_with(permit.args).args, **call.bound.kwargs)
             if observe:
                 return client.filter_result(own_name, result, options.get("session"))

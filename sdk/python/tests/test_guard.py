@@ -68,7 +68,7 @@ def test_reserved_costs_are_settled_whatever_happens() -> None:
 
 
 def test_an_approved_action_is_asked_again_with_its_approval(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("nethical.client._POLL", 0.001)
+    monkeypatch.setattr("nethical.backoff._POLL", 0.001)
     with FakeNode(escalates, waits, allows) as node:
         assert node.guard(approval_wait=5).tool(lambda cents: cents)(7) == 7
     asked, *again = node.requests

@@ -5,7 +5,7 @@
  * leave.
  */
 
-import { Denied, NeedsApproval, Stopped } from "./errors.js";
+import { NethicalError } from "./errors.js";
 
 /** A JSON object. */
 export type Json = Record<string, unknown>;
@@ -33,6 +33,26 @@ export interface Decision {
   readonly answer: Json;
   /** The request that was decided. */
   readonly request: Json;
+}
+
+/** The cluster has denied the action. The message says why, for a model or a person. */
+export class Denied extends NethicalError {
+  constructor(
+    readonly decision: Decision,
+    endsRun = false,
+  ) {
+    super(decision.text, endsRun);
+  }
+}
+
+/** A person must approve the action first. `decision.approval` is the approval's id. */
+export class NeedsApproval extends Denied {}
+
+/** The agent itself is stopped. None of its actions will be allowed again. */
+export class Stopped extends Denied {
+  constructor(decision: Decision) {
+    super(decision, true);
+  }
 }
 
 /** An answer that is no decision about the request. */

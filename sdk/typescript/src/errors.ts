@@ -1,6 +1,4 @@
-/** Errors. An action whose decision throws any of them must not run. */
-
-import type { Decision } from "./decision.js";
+/** Errors. An action whose decision throws any of them must not run. `Denied` is in decision.ts. */
 
 /** Any reason why an action may not run. */
 export class NethicalError extends Error {
@@ -46,30 +44,10 @@ export class Unavailable extends NethicalError {
   }
 }
 
-/** The cluster has denied the action. The message says why, for a model or a person. */
-export class Denied extends NethicalError {
-  constructor(
-    readonly decision: Decision,
-    endsRun = false,
-  ) {
-    super(decision.text, endsRun);
-  }
-}
-
 /** The action has run, and its result must be kept from the model. Do not run it again. */
 export class Withheld extends NethicalError {
   constructor(why: NethicalError) {
     super(`This has run, and must not run again. Its result is withheld. ${why.message}`, why.endsRun);
     this.cause = why;
-  }
-}
-
-/** A person must approve the action first. `decision.approval` is the approval's id. */
-export class NeedsApproval extends Denied {}
-
-/** The agent itself is stopped. None of its actions will be allowed again. */
-export class Stopped extends Denied {
-  constructor(decision: Decision) {
-    super(decision, true);
   }
 }

@@ -2,17 +2,8 @@
 
 export { governTools } from "./ai.js";
 export { Nethical, type Permit, type Settings } from "./client.js";
-export type { Decision } from "./decision.js";
-export {
-  Denied,
-  Misconfigured,
-  NeedsApproval,
-  NethicalError,
-  Refused,
-  Stopped,
-  Unavailable,
-  Withheld,
-} from "./errors.js";
+export { Denied, NeedsApproval, Stopped, type Decision } from "./decision.js";
+export { Misconfigured, NethicalError, Refused, Unavailable, Withheld } from "./errors.js";
 export { langchainMiddleware } from "./langchain.js";
 export { governServer } from "./mcp.js";
 export { governAgent } from "./openai.js";

@@ -1,0 +1,57 @@
+"""What permits, decorators and adapters need of a client.
+
+`Nethical` imports all of them to offer them as methods. They depend on these protocols instead, so
+that no imports form a cycle.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+
+from .decision import Decision
+from .request import Options
+
+if TYPE_CHECKING:
+    from typing_extensions import ParamSpec, Unpack
+
+    P = ParamSpec("P")
+T = TypeVar("T")
+
+
+class AsyncClient(Protocol):
+    """Implemented by `AsyncNethical`, which describes the methods."""
+
+    async def run(self, call: Callable[P, T], *args: P.args, **named: P.kwargs) -> T: ...
+
+    async def allowed(
+        self, name: str, args: Mapping[str, Any] | None = None, **options: Unpack[Options]
+    ) -> Decision: ...
+
+    async def check_result(self, tool: str, result: Any, session: str | None = None) -> None: ...
+
+
+class Client(Protocol):
+    """Implemented by `Nethical`, which describes the methods."""
+
+    agent: str | None
+    approval_wait: float
+
+    @property
+    def aio(self) -> AsyncClient: ...
+
+    def name(self) -> str: ...
+
+    def for_agent(self, agent: str, session: str | None = None) -> Client: ...
+
+    def decide(self, name: str, args: Mapping[str, Any] | None = None, **options: Unpack[Options]) -> Decision: ...
+
+    def allowed(self, name: str, args: Mapping[str, Any] | None = None, **options: Unpack[Options]) -> Decision: ...
+
+    def ask_again(self, decision: Decision) -> Decision: ...
+
+    def observe(self, source: str, content: Any, *, user: bool = False, session: str | None = None) -> Decision: ...
+
+    def check_result(self, tool: str, result: Any, session: str | None = None) -> None: ...
+
+    def settle(self, decision: Decision, used: Mapping[str, float] | None = None) -> None: ...
