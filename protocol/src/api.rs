@@ -1,5 +1,9 @@
-//! Requests and answers of the administration API, as plain data. The HTTP API sends them as JSON.
-//! The command line reads them without the cluster crate.
+//! The operations of the administration API, with their requests and responses as plain data.
+//!
+//! Each file has the operations of one feature. `operation.rs` says how they are declared.
+
+#[macro_use]
+mod operation;
 
 mod agent;
 mod alarm;
@@ -11,12 +15,15 @@ mod group;
 mod hold;
 mod key;
 mod legal_hold;
+mod limit;
 mod member;
+pub mod openapi;
 mod policy;
 mod refusal;
 mod score;
 mod segment;
 mod status;
+mod tenant;
 
 pub use agent::*;
 pub use alarm::*;
@@ -28,9 +35,34 @@ pub use group::*;
 pub use hold::*;
 pub use key::*;
 pub use legal_hold::*;
+pub use limit::*;
 pub use member::*;
+pub use operation::*;
 pub use policy::*;
 pub use refusal::*;
 pub use score::*;
 pub use segment::*;
 pub use status::*;
+pub use tenant::*;
+
+/// Shows every operation to a visitor, in the order of the reference page.
+pub fn visit_operations(visitor: &mut impl Visitor) {
+    tenant::visit(visitor);
+    limit::visit(visitor);
+    policy::visit(visitor);
+    approval::visit(visitor);
+    hold::visit(visitor);
+    agent::visit(visitor);
+    alarm::visit(visitor);
+    score::visit(visitor);
+    refusal::visit(visitor);
+    entry::visit(visitor);
+    erasure::visit(visitor);
+    legal_hold::visit(visitor);
+    key::visit(visitor);
+    segment::visit(visitor);
+    credential::visit(visitor);
+    member::visit(visitor);
+    group::visit(visitor);
+    status::visit(visitor);
+}

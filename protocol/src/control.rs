@@ -67,7 +67,8 @@ word_enum! {
     Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
 )]
 pub struct TenantSpec {
-    /// Its name.
+    /// Its name. A request may leave it to the path.
+    #[serde(default)]
     pub tenant: String,
     /// Placement of its agents. Fixed at creation.
     #[serde(default)]
@@ -415,6 +416,13 @@ pub struct ControlAck {
     /// wait for nodes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<u64>,
+}
+
+impl ControlAck {
+    /// True if some partition or node has not confirmed the change yet.
+    pub fn is_pending(&self) -> bool {
+        self.state == AckState::Pending
+    }
 }
 
 word_enum! {

@@ -24,4 +24,5 @@ pub mod ring;
 pub mod settings;
 pub mod slot;
 pub mod status;
+pub mod time;
 pub mod topology;

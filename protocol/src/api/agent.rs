@@ -7,6 +7,16 @@ use serde::{Deserialize, Serialize};
 use crate::control::LimitSpec;
 use crate::decision::AgentStatus;
 
+operations! {
+    "administration";
+
+    /// Agents of all partitions; risk and counts move, so an agent may be on two pages or on none.
+    ListAgents: GET "/v1/agents" query: AgentQuery, -> AgentList, Read in (query.tenant);
+
+    /// Show an agent's state.
+    GetAgent: GET "/v1/agents/{tenant}/{agent}" (tenant: String, agent: String) -> AgentView, Read in (tenant);
+}
+
 /// Names the agent whose limits are shown.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UsageQuery {

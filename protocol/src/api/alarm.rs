@@ -2,6 +2,17 @@
 
 use serde::{Deserialize, Serialize};
 
+operations! {
+    "administration";
+
+    /// List alarms about unusual behaviour of many agents together, oldest first. Alarms change no
+    /// verdict.
+    ListAlarms: GET "/v1/alarms" query: AlarmQuery, -> AlarmList, Read in (query.tenant);
+
+    /// Compare the risk scores of each cohort with its baseline, as the nodes see it.
+    ListDrift: GET "/v1/drift" query: DriftQuery, -> DriftList, Read in (query.tenant);
+}
+
 /// Filter for alarms.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]

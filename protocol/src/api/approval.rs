@@ -7,6 +7,47 @@ use crate::error::{Code, Problem};
 use crate::ids::DecisionId;
 use crate::limits::{APPROVAL_ANY_MAX, APPROVAL_TTL_S_MAX, APPROVAL_USES_MAX, NAME_BYTES_MAX};
 
+operations! {
+    "administration";
+
+    /// List approvals of every partition, in order of their ids.
+    ListApprovals: GET "/v1/approvals" query: ApprovalQuery, -> ApprovalList, Read in (query.tenant);
+
+    /// Show an approval with its exact action.
+    GetApproval: GET "/v1/approvals/{decision_id}" (decision_id: DecisionId) -> ApprovalView, Read in [decision_id];
+
+    /// Approve an action. The first answer counts.
+    ApproveAction: POST "/v1/approvals/{decision_id}/approve" (decision_id: DecisionId)
+        body: Json ApproveRequest, -> ApprovalView, Approve in [decision_id];
+
+    /// Deny an action. The first answer counts.
+    DenyAction: POST "/v1/approvals/{decision_id}/deny" (decision_id: DecisionId)
+        body: Json DenyRequest, -> ApprovalView, Approve in [decision_id];
+}
+
+/// A person's approval of an action.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ApproveRequest {
+    /// The person's name. It must be that of the credential.
+    pub approver: String,
+    /// Reason, for the audit trail.
+    #[serde(default)]
+    pub reason: String,
+    /// What the approval covers.
+    #[serde(flatten)]
+    pub reach: Reach,
+}
+
+/// A person's denial of an action.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DenyRequest {
+    /// The person's name. It must be that of the credential.
+    pub approver: String,
+    /// Reason, for the audit trail.
+    #[serde(default)]
+    pub reason: String,
+}
+
 /// Filter for approvals.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

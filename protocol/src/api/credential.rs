@@ -2,8 +2,68 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::{TenantQuery, TenantScope};
 use crate::control::caller::{Caller, Role, Verb};
 use crate::control::{ControlAck, Credential, IssuerSpec, Mark};
+use crate::error::Problem;
+
+operations! {
+    "administration";
+
+    /// List the credentials in force, without their keys.
+    ListKeys: GET "/v1/keys" query: TenantQuery, -> KeyList, Manage in (query.tenant);
+
+    /// Create a credential.
+    ///
+    /// The answer has its key, which nobody can see again.
+    CreateKey: POST "/v1/keys" body: Json KeySpec, -> NewKey,
+        Manage in (body), status 201, pending if |key| key.ack.is_pending();
+
+    /// Create a key in place of another one, with the same rights.
+    RotateKey: POST "/v1/keys/{id}/rotate" (id: String) body: OptionalJson RotateKeySpec, -> NewKey,
+        Manage in any, status 201, pending if |key| key.ack.is_pending();
+
+    /// Revoke a credential.
+    ///
+    /// After an acknowledged answer no node admits it.
+    RevokeKey: DELETE "/v1/keys/{id}" (id: String) query: RevokeSpec, -> Revocation,
+        Manage in any, pending if |revocation| revocation.ack.is_pending();
+
+    /// Show who the caller is for this node, and what it may do.
+    ///
+    /// Without a credential, the role is `public`.
+    GetCaller: GET "/v1/whoami" -> WhoAmI, Open in any;
+
+    /// List the issuers at which people can log in.
+    ///
+    /// `nethical login` asks for them.
+    ListLogins: GET "/v1/login" -> LoginOffers, Open in any;
+
+    /// List the issuers whose tokens count, with the state of their keys on this node.
+    ListIssuers: GET "/v1/issuers" -> IssuerList, Operate in cluster;
+
+    /// Declare an issuer of OpenID Connect tokens, or replace its declaration.
+    ///
+    /// Nodes fetch its keys beside their other work. [Callers and their keys](../callers.md#tokens-
+    /// of-your-identity-provider) explains the grants.
+    PutIssuer: PUT "/v1/issuers/{name}" (name: String) body: Json IssuerSpec, -> ControlAck,
+        Operate in cluster, pending if ControlAck::is_pending;
+
+    /// Remove an issuer.
+    ///
+    /// After an acknowledged answer no node admits its tokens.
+    RemoveIssuer: DELETE "/v1/issuers/{name}" (name: String) query: RevokeSpec, -> Revocation,
+        Operate in cluster, pending if |revocation| revocation.ack.is_pending();
+}
+
+/// A key without a tenant belongs to the caller's own.
+impl TenantScope for KeySpec {
+    fn authorize(&mut self, caller: &Caller, verb: Verb) -> Result<(), Problem> {
+        let named = Some(self.tenant.clone()).filter(|tenant| !tenant.is_empty());
+        self.tenant = caller.narrowed(verb, named)?.unwrap_or_default();
+        Ok(())
+    }
+}
 
 /// Asks for a new credential.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,7 +4,32 @@ use serde::{Deserialize, Serialize};
 
 use crate::decision::Decision;
 use crate::ids::DecisionId;
+use crate::ids::GroupId;
 use crate::json::Json;
+
+operations! {
+    "audit";
+
+    /// Find audit entries of all groups, newest first by default.
+    ListEntries: GET "/v1/audit/entries" query: EntryQuery, -> EntryPage, Read in (query.tenant);
+
+    /// Prove a decision against a published checkpoint, with a signature of every replica that
+    /// holds it.
+    GetReceipt: GET "/v1/audit/receipts/{decision_id}" (decision_id: DecisionId) -> ReceiptView, Read in [decision_id];
+
+    /// Get leaves and sealed bodies as stored, from an index on.
+    GetRawLeaves: GET "/v1/audit/raw/{group}" (group: GroupId) query: RawLeavesQuery, -> RawLeaves, Read in cluster;
+}
+
+/// Selects consecutive leaves of one log.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RawLeavesQuery {
+    /// Index of the first leaf.
+    pub from: u64,
+    /// Number of leaves: 256 by default, and at most 1,024.
+    pub count: Option<u64>,
+}
 
 /// Filter for audit entries. An entry must match every field that is given. Agents, sessions and
 /// tools can be named only together with their tenant.
@@ -21,9 +46,11 @@ pub struct EntryQuery {
     pub session: Option<String>,
     /// One action name of that tenant.
     pub tool: Option<String>,
-    /// First log time, nanoseconds since 1970.
+    /// First log time, included: a date, RFC 3339, or nanoseconds since 1970.
+    #[serde(rename = "from", deserialize_with = "crate::time::deserialize")]
     pub from_ns: Option<u64>,
-    /// End of the log time, excluded.
+    /// Last log time, included: a date, RFC 3339, or nanoseconds since 1970.
+    #[serde(rename = "to", deserialize_with = "crate::time::deserialize")]
     pub to_ns: Option<u64>,
     /// One verdict word.
     pub verdict: Option<String>,
@@ -47,8 +74,10 @@ pub struct EntryQuery {
     /// Page size, 1..=1000. Default: 50.
     pub limit: Option<usize>,
     /// Skips all existing entries and returns only new ones. Needs `asc` and no cursor.
+    #[serde(skip)]
     pub from_end: bool,
     /// Returns a cursor after each entry, for callers that pass entries on one by one.
+    #[serde(skip)]
     pub cursors: bool,
 }
 

@@ -2,6 +2,21 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::control::EraseSpec;
+
+operations! {
+    "audit";
+
+    /// Erase the records of an agent or a person, by destroying every key of them.
+    EraseSubject: POST "/v1/audit/erasures" body: Json EraseSpec, -> ErasureView, Operate in cluster;
+
+    /// List the last 1,000 erasures, newest first.
+    ListErasures: GET "/v1/audit/erasures" -> Vec<ErasureView>, Read in cluster;
+
+    /// Show the progress of an erasure.
+    GetErasure: GET "/v1/audit/erasures/{id}" (id: u64) -> ErasureView, Read in cluster;
+}
+
 /// Progress of an erasure.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ErasureView {

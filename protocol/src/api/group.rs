@@ -2,8 +2,50 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::DryRun;
 use super::MoveView;
 use crate::ids::{GroupId, NodeId};
+
+operations! {
+    "administration";
+
+    /// List the groups with their replicas and moves.
+    ///
+    /// With `tenant` and `agent`, only the group of this agent.
+    ListGroups: GET "/v1/groups" query: GroupQuery, -> GroupList, Read in cluster;
+
+    /// Move a replica of a group to another member.
+    ///
+    /// Balancing then leaves the group there, until one of its nodes leaves. Refused if the group
+    /// could not decide meanwhile, would be in fewer regions, or is moving already.
+    MoveGroup: POST "/v1/groups/{group}/move" (group: GroupId) body: Json MoveRequest, -> GroupView,
+        Operate in cluster;
+
+    /// End a move that is not complete.
+    ///
+    /// The group stays on the nodes whose replicas vote now, and balancing leaves it there. Refused
+    /// once the voters have changed.
+    CancelMove: POST "/v1/groups/{group}/cancel" (group: GroupId) body: OptionalJson DryRun, -> GroupView,
+        Operate in cluster;
+
+    /// Let balancing move a group again that was moved by hand.
+    ///
+    /// The replicas may then move to other members.
+    ReleaseGroup: POST "/v1/groups/{group}/release" (group: GroupId) body: OptionalJson DryRun, -> GroupView,
+        Operate in cluster;
+}
+
+/// A request to move a replica.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MoveRequest {
+    /// The node that gets a replica.
+    pub to: NodeId,
+    /// The node that gives its replica up. Default: the cluster chooses.
+    pub from: Option<NodeId>,
+    /// True to check the change and show its result without making it.
+    #[serde(default)]
+    pub dry_run: bool,
+}
 
 /// A group with its replicas.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,10 +88,12 @@ pub struct GroupList {
 }
 
 /// Selection of groups.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupQuery {
-    /// Only the group of this agent, given by tenant and name.
-    pub agent: Option<(String, String)>,
+    /// The tenant of `agent`.
+    pub tenant: Option<String>,
+    /// Only the group of this agent.
+    pub agent: Option<String>,
 }
 
 /// An order to a group.

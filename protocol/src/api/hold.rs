@@ -2,9 +2,82 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::TenantScope;
+use crate::control::caller::{Caller, Verb};
 use crate::control::{ControlAck, HoldScope, HoldSpec};
+use crate::error::Problem;
 use crate::ids::DecisionId;
 use crate::settings::quarantine::HoldEffect;
+use crate::settings::quarantine::QuarantineSpec;
+
+operations! {
+    "administration";
+
+    /// List the hold-orders in force, including automatic ones and those on single agents.
+    ListHolds: GET "/v1/holds" query: HoldQuery, -> HoldList, Read in (query.tenant);
+
+    /// Place a hold-order. If nobody has ever acted in its scope, it is refused with 404 `hold-
+    /// matches-nobody`, unless `unseen` is true.
+    PlaceHold: POST "/v1/holds" body: Json HoldSpec, -> HoldView,
+        Hold in (body.scope), pending if |view| view.ack.is_pending();
+
+    /// Lift the hold-order on a scope. If there is none, the answer is 409 `not-held`.
+    LiftHold: DELETE "/v1/holds" body: Json HoldSpec, -> HoldView,
+        Hold in (body.scope), pending if HoldView::awaits_release;
+
+    /// Quarantine an agent. If it has never acted, this is refused with 404 `hold-matches-nobody`,
+    /// unless `unseen` is true.
+    QuarantineAgent: POST "/v1/agents/{tenant}/{agent}/quarantine" (tenant: String, agent: String)
+        body: OptionalJson AgentHoldRequest, -> HoldView, Hold in (tenant), pending if |view| view.ack.is_pending();
+
+    /// Release an agent. If it is not held, the answer is 409 `not-held`.
+    ReleaseAgent: POST "/v1/agents/{tenant}/{agent}/release" (tenant: String, agent: String)
+        body: OptionalJson AgentHoldRequest, -> HoldView, Hold in (tenant), pending if HoldView::awaits_release;
+
+    /// List the rules for automatic quarantine, the zone's first.
+    ListQuarantineRules: GET "/v1/quarantine-rules" -> Vec<QuarantineSpec>, Read in any;
+
+    /// Replace the rules for automatic quarantine of a tenant or the zone. An empty list ends them.
+    PutQuarantineRules: PUT "/v1/quarantine-rules" body: Json QuarantineSpec, -> ControlAck,
+        Manage in (body.tenant), pending if ControlAck::is_pending;
+}
+
+impl TenantScope for HoldScope {
+    fn authorize(&mut self, caller: &Caller, verb: Verb) -> Result<(), Problem> {
+        caller.check_in(verb, self.tenant())
+    }
+}
+
+/// A hold on the agent that the path names. The fields are those of [`HoldSpec`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct AgentHoldRequest {
+    /// Reason, for the audit trail.
+    pub reason: String,
+    /// Seconds after which the hold lapses; 0 for never.
+    pub ttl_s: u64,
+    /// Block or restrict.
+    pub effect: HoldEffect,
+    /// Number of persons who must agree to the release.
+    pub approvers: u8,
+    /// The persons who may release it. Default: anybody with the permission.
+    pub approver_names: Vec<String>,
+    /// The person who agrees to the release.
+    pub approver: String,
+    /// The person who places the hold.
+    pub by: String,
+    /// True to hold an agent that has never acted.
+    pub unseen: bool,
+}
+
+impl AgentHoldRequest {
+    /// Returns the hold on this agent.
+    pub fn on(self, tenant: String, agent: String) -> HoldSpec {
+        let Self { reason, ttl_s, effect, approvers, approver_names, approver, by, unseen } = self;
+        let scope = HoldScope::Agent { tenant, agent };
+        HoldSpec { scope, effect, reason, ttl_s, approvers, approver_names, approver, by, unseen }
+    }
+}
 
 /// A hold-order's state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,6 +100,11 @@ pub struct HoldView {
 }
 
 impl HoldView {
+    /// True if a release is not in force yet, or needs further approvers.
+    pub fn awaits_release(&self) -> bool {
+        self.missing > 0 || self.ack.is_pending()
+    }
+
     fn is_zero(count: &u8) -> bool {
         *count == 0
     }

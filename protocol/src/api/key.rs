@@ -4,6 +4,17 @@ use serde::{Deserialize, Serialize};
 
 use crate::limits::OVERLAP_S_DEFAULT;
 
+operations! {
+    "audit";
+
+    /// List the keys that verify checkpoints.
+    GetVerifierKeys: GET "/v1/audit/keys" -> VerifierKeys, Read in any;
+
+    /// Rotate the signing key of the zone's logs, or of one node. The rotation continues in the
+    /// background.
+    RotateKeys: POST "/v1/audit/keys/rotate" body: Json RotateSpec, -> VerifierKeys, Operate in cluster;
+}
+
 /// Keys that verify checkpoints.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VerifierKeys {

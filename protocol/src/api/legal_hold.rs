@@ -3,7 +3,66 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::TenantQuery;
 use crate::settings::retention::RetentionAges;
+
+operations! {
+    "audit";
+
+    /// Set a legal hold. Records under it neither expire nor are erased.
+    SetLegalHold: POST "/v1/audit/legal-holds" body: Json LegalHoldRequest, -> LegalHoldView,
+        Operate in (body.tenant), pending if |view| !view.awaiting.is_empty();
+
+    /// List the last 1,000 legal holds, newest first.
+    ListLegalHolds: GET "/v1/audit/legal-holds" query: TenantQuery, -> Vec<LegalHoldView>, Read in (query.tenant);
+
+    /// Show a legal hold.
+    GetLegalHold: GET "/v1/audit/legal-holds/{id}" (id: u64) -> LegalHoldView, Read in any;
+
+    /// Lift a legal hold. Records past their age expire at once.
+    LiftLegalHold: DELETE "/v1/audit/legal-holds/{id}" (id: u64)
+        body: OptionalJson LiftLegalHoldRequest, -> LegalHoldView,
+        Operate in cluster, pending if |view| !view.awaiting.is_empty();
+
+    /// Show how long a tenant's bodies are kept, and its legal holds.
+    GetRetention: GET "/v1/audit/retention" query: RetentionQuery, -> RetentionView, Read in (query.tenant);
+}
+
+/// A request for a legal hold.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LegalHoldRequest {
+    /// The tenant.
+    pub tenant: String,
+    /// Only the records of this agent.
+    pub agent: Option<String>,
+    /// Only the records about this person.
+    pub person: Option<String>,
+    /// First time covered: a date, RFC 3339, or nanoseconds since 1970.
+    pub from: Option<String>,
+    /// Last time covered, in the same formats.
+    pub to: Option<String>,
+    /// Reason, such as the number of a case.
+    #[serde(default)]
+    pub reason: String,
+    /// The person who asks.
+    #[serde(default)]
+    pub by: String,
+}
+
+/// A request to lift a legal hold.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LiftLegalHoldRequest {
+    /// The person who asks.
+    pub by: String,
+}
+
+/// Selects a tenant's retention periods.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RetentionQuery {
+    /// The tenant.
+    pub tenant: String,
+}
 
 /// A legal hold.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

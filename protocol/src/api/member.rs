@@ -5,6 +5,87 @@ use serde::{Deserialize, Serialize};
 use crate::ids::{GroupId, NodeId};
 use crate::topology::Member;
 
+operations! {
+    "administration";
+
+    /// List the members of the cluster, and all moves of groups between them.
+    ListMembers: GET "/v1/members" -> MemberList, Read in cluster;
+
+    /// Reserve an id for a new node, and let it join.
+    ///
+    /// The node also needs a certificate and a keyring: `nethical node invite` makes them.
+    InviteMember: POST "/v1/members" body: Json InviteSpec, -> Invitation, Operate in cluster;
+
+    /// Let a member lead no group, so that it can be stopped.
+    ///
+    /// Its data stays. Refused if a group could not decide without it.
+    DrainMember: POST "/v1/members/{node}/drain" (node: NodeId) body: OptionalJson DryRun, -> MemberList,
+        Operate in cluster;
+
+    /// Let a member lead groups again.
+    ///
+    /// This also ends a leave that is not complete.
+    UndrainMember: POST "/v1/members/{node}/undrain" (node: NodeId) body: OptionalJson DryRun, -> MemberList,
+        Operate in cluster;
+
+    /// Move all replicas of a member to others, then end its membership for ever.
+    ///
+    /// Refused if the other members could not hold all replicas. An invitation that nobody used
+    /// ends at once.
+    RemoveMember: POST "/v1/members/{node}/leave" (node: NodeId) body: OptionalJson DryRun, -> MemberList,
+        Operate in cluster;
+
+    /// Remove a dead member whose disk is destroyed.
+    ///
+    /// Its replicas are made anew on other members. Nobody waits until it has deleted its data, and
+    /// it is refused if it returns. Refused if it can be reached.
+    ForgetMember: POST "/v1/members/{node}/forget" (node: NodeId) body: OptionalJson DryRun, -> MemberList,
+        Operate in cluster;
+
+    /// Let a member leave, and give its replicas to another one.
+    ///
+    /// The other one must have joined. Refused if a group would then be in fewer regions.
+    ReplaceMember: POST "/v1/members/{node}/replace" (node: NodeId) body: Json ReplaceRequest, -> MemberList,
+        Operate in cluster;
+
+    /// List the background tasks of nodes.
+    ///
+    /// A node answers for itself. Built with the feature `presence`, it answers for all.
+    ListTasks: GET "/v1/tasks" -> TaskList, Read in cluster;
+
+    /// Start a background task of a member again.
+    ///
+    /// Refused if the task writes files. Only a build with the feature `presence` reaches the tasks
+    /// of other nodes.
+    RestartTask: POST "/v1/members/{node}/restart-task" (node: NodeId) body: Json RestartTaskRequest, -> TaskView,
+        Operate in cluster;
+}
+
+/// Says whether a change is made, or only checked.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DryRun {
+    /// True to check the change and show its result without making it.
+    pub dry_run: bool,
+}
+
+/// A request to replace a member.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplaceRequest {
+    /// The node that takes over its replicas.
+    pub with: NodeId,
+    /// True to check the change and show its result without making it.
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+/// A request to restart a background task.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestartTaskRequest {
+    /// Name of the task.
+    pub task: String,
+}
+
 /// A member with its share of the groups.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberView {

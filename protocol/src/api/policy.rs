@@ -7,6 +7,66 @@ use crate::decision::{Decision, Verdict};
 use crate::ids::DecisionId;
 use crate::json::Json;
 
+operations! {
+    "administration";
+
+    /// Show the policy bundle in force.
+    GetPolicy: GET "/v1/policy" -> PolicyView, Read in cluster;
+
+    /// Validate a Cedar bundle and activate it.
+    PutPolicy: PUT "/v1/policy" body: Text String, -> ControlAck,
+        Operate in cluster, pending if ControlAck::is_pending;
+
+    /// End the canary. If there is none, activate the previous bundle again.
+    RollbackPolicy: POST "/v1/policy/rollback" -> ControlAck, Operate in cluster, pending if ControlAck::is_pending;
+
+    /// Evaluate a stored bundle beside the one in force, or end this. It never changes an answer.
+    ShadowPolicy: PUT "/v1/policy/shadow" body: Json ShadowRequest, -> ControlAck,
+        Operate in cluster, pending if ControlAck::is_pending;
+
+    /// Judge recorded decisions again by a candidate bundle, a page at a time. Changes nothing.
+    ReplayPolicy: POST "/v1/policy/replay" query: ReplayQuery, body: Text String, -> ReplayPage, Read in cluster;
+
+    /// Explain a recorded decision: the rules behind policy's verdict, and the facts that they
+    /// read.
+    ExplainDecision: GET "/v1/policy/explain/{decision_id}" (decision_id: DecisionId) -> Explanation,
+        Read in [decision_id];
+
+    /// List the bundles that the zone stores.
+    ListPolicies: GET "/v1/policies" -> PolicyList, Read in cluster;
+
+    /// Validate a Cedar bundle and store it, without activating it.
+    StorePolicy: POST "/v1/policies" body: Text String, -> StoredPolicy,
+        Operate in cluster, pending if |stored| stored.ack.is_pending();
+
+    /// Show a stored bundle.
+    GetStoredPolicy: GET "/v1/policies/{digest}" (digest: String) -> PolicyView, Read in cluster;
+
+    /// Remove a stored bundle. Refused for the one in force, the one before it, the canary and the
+    /// shadow.
+    RemovePolicy: DELETE "/v1/policies/{digest}" (digest: String) -> ControlAck,
+        Operate in cluster, pending if ControlAck::is_pending;
+
+    /// Activate a stored bundle, for all agents or as a canary for a share of them.
+    ActivatePolicy: POST "/v1/policies/{digest}/activate" (digest: String) query: ActivateQuery, -> ControlAck,
+        Operate in cluster, pending if ControlAck::is_pending;
+}
+
+/// The bundle to evaluate in the shadow.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ShadowRequest {
+    /// Its digest; null for none. The field is required, so that a typing error cannot end a shadow.
+    #[serde(deserialize_with = "Option::deserialize")]
+    pub digest: Option<String>,
+}
+
+/// The agents for which to activate a bundle.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ActivateQuery {
+    /// Start a canary: the bundle decides for this percentage of agents. Default: for all.
+    pub canary_percent: Option<u8>,
+}
+
 /// The policy in force.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PolicyView {
@@ -129,9 +189,11 @@ pub struct KeptPolicy {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ReplayQuery {
-    /// First log time, nanoseconds since 1970.
+    /// First log time, included: a date, RFC 3339, or nanoseconds since 1970.
+    #[serde(rename = "from", deserialize_with = "crate::time::deserialize")]
     pub from_ns: u64,
-    /// Last log time, included.
+    /// Last log time, included: a date, RFC 3339, or nanoseconds since 1970.
+    #[serde(rename = "to", deserialize_with = "crate::time::deserialize")]
     pub to_ns: u64,
     /// Cursor from the previous page.
     pub cursor: Option<String>,

@@ -4,6 +4,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{Code, Problem};
 
+operations! {
+    "audit";
+
+    /// List calls that doors refused before anything was decided, the newest first.
+    ///
+    /// Each node remembers the newest ones until it restarts. They have no content.
+    ListRefusals: GET "/v1/refusals" query: RefusalQuery, -> RefusalList, Read in (query.tenant);
+}
+
 /// Characters of an agent's name that are kept of a refused call.
 const AGENT_CHARS_MAX: usize = 32;
 

@@ -4,6 +4,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::settings::model::ModelBlending;
 
+operations! {
+    "administration";
+
+    /// Compare other risk scorers with the rules, as counted by all nodes. These scores take no
+    /// part in decisions.
+    GetScores: GET "/v1/risk/shadow" query: ScoreQuery, -> ScoreReport, Read in (query.tenant);
+}
+
 /// Filter for the score report.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]

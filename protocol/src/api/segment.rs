@@ -2,6 +2,29 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::ids::GroupId;
+
+operations! {
+    "audit";
+
+    /// Show the tiers and sizes of all nodes' audit segments, and what was dropped from them.
+    GetTiers: GET "/v1/audit/tiers" -> TierList, Read in cluster;
+
+    /// List the files of the cold tier, by group and in order of their entries.
+    ListColdFiles: GET "/v1/audit/cold" query: ColdQuery, -> ColdList, Read in cluster;
+
+    /// Get the key that opens one file. It opens every body in the file. Refused while the file
+    /// holds bodies that must go.
+    GiveColdKey: POST "/v1/audit/cold/{group}/{first}/key" (group: GroupId, first: u64) -> ColdKeyView,
+        Operate in cluster;
+
+    /// Show the damage in all nodes' audit segments.
+    GetFsck: GET "/v1/audit/fsck" -> FsckList, Read in cluster;
+
+    /// Have all nodes read their closed audit segments again, and repair what is damaged.
+    BeginFsck: POST "/v1/audit/fsck" -> FsckList, Operate in cluster;
+}
+
 /// Integrity of the audit segments on all nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FsckList {

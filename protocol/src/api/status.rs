@@ -2,6 +2,19 @@
 
 use std::time::Duration;
 
+use crate::settings::sla::{SlaList, SlaQuery};
+use crate::status::ClusterStatus;
+
+operations! {
+    "health";
+
+    /// Show the state of all nodes and groups.
+    GetStatus: GET "/v1/status" -> ClusterStatus, Read in cluster;
+
+    /// Compare availability and latency with each tenant's service level, a page of 100 at a time.
+    GetSla: GET "/v1/sla" query: SlaQuery, -> SlaList, Read in (query.tenant);
+}
+
 /// Answers to a tenant in one request. Refusals and redirects are the caller's fault and do not
 /// count.
 #[derive(Debug, Clone, PartialEq, Eq)]

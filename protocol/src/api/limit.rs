@@ -1,0 +1,95 @@
+//! Limits in the administration API.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+use super::operation::with_integers;
+use super::{LimitUsage, TenantQuery, TenantScope, UsageQuery, check_bytes, check_name};
+use crate::action::money;
+use crate::control::caller::{Caller, Verb};
+use crate::control::{ControlAck, LimitSpec, PLANS};
+use crate::error::{Code, Problem};
+use crate::limits::NAME_BYTES_MAX;
+
+operations! {
+    "administration";
+
+    /// List all limits, or those of a tenant.
+    ListLimits: GET "/v1/limits" query: TenantQuery, -> Vec<LimitSpec>, Read in (query.tenant);
+
+    /// Set a limit.
+    PutLimit: PUT "/v1/limits" body: Json LimitRequest, -> ControlAck,
+        Manage in (body), pending if ControlAck::is_pending;
+
+    /// Remove a limit.
+    RemoveLimit: DELETE "/v1/limits/{tenant}/{id}" (tenant: String, id: String) -> ControlAck,
+        Manage in (tenant), pending if ControlAck::is_pending;
+
+    /// Show what a tenant's limits have left for one agent.
+    GetLimitUsage: GET "/v1/limits/usage" query: UsageQuery, -> Vec<LimitUsage>, Read in (query.tenant);
+}
+
+/// A limit as callers write it: it may name a plan instead of its kind, and amounts of money may
+/// have a fraction.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct LimitRequest(BTreeMap<String, Box<RawValue>>);
+
+impl From<&LimitSpec> for LimitRequest {
+    fn from(spec: &LimitSpec) -> Self {
+        serde_json::to_string(spec).and_then(|json| serde_json::from_str(&json)).expect("a limit is an object")
+    }
+}
+
+impl TenantScope for LimitRequest {
+    fn authorize(&mut self, caller: &Caller, verb: Verb) -> Result<(), Problem> {
+        self.spec()?.tenant.authorize(caller, verb)
+    }
+}
+
+impl LimitRequest {
+    /// Returns the limit, without the offsets of its time zone.
+    ///
+    /// # Errors
+    /// `malformed-request` or `too-large`.
+    pub fn spec(&self) -> Result<LimitSpec, Problem> {
+        let malformed = |detail: String| Problem::new(Code::MalformedRequest, detail);
+        let unit =
+            self.0.get("unit").and_then(|raw| serde_json::from_str::<String>(raw.get()).ok()).unwrap_or_default();
+        let mut body = serde_json::Map::new();
+        for (name, raw) in &self.0 {
+            let value = match name.as_str() {
+                "amount" | "burst" | "cap" | "reserve" => money::amount(&unit, raw.get().trim_matches('"'))?.into(),
+                "unit" if !unit.is_empty() => money::counted(&unit).into(),
+                _ => with_integers(serde_json::from_str(raw.get()).map_err(|error| malformed(error.to_string()))?),
+            };
+            body.insert(name.clone(), value);
+        }
+        if let Some(plan) = body.remove("plan") {
+            let known = PLANS.iter().find(|(name, _)| plan == *name);
+            let (_, kind) =
+                known.ok_or_else(|| malformed(format!("plan is {plan}; it is standard or premium, or give a kind")))?;
+            let serde_json::Value::Object(kind) = serde_json::to_value(kind).expect("numbers serialise") else {
+                return Err(malformed("a kind is an object".to_owned()));
+            };
+            if kind.keys().any(|name| body.contains_key(name)) {
+                return Err(malformed("a limit has a plan or amounts of its own, not both".to_owned()));
+            }
+            body.extend(kind);
+        }
+        // A budget per day, week or month of people is a budget too.
+        if body.get("kind").is_some_and(|kind| kind == "budget") && body.contains_key("window") {
+            body.insert("kind".to_owned(), "calendar".into());
+        }
+        let spec: LimitSpec = serde_json::from_value(body.into()).map_err(|error| malformed(error.to_string()))?;
+        for (what, name) in [("id", &spec.id), ("tenant", &spec.tenant), ("unit", &spec.unit)] {
+            check_name(what, name)?;
+        }
+        for (what, name) in [("agent", &spec.agent), ("tool", &spec.tool), ("cohort", &spec.cohort)] {
+            check_bytes(what, name, NAME_BYTES_MAX)?;
+        }
+        Ok(spec)
+    }
+}
