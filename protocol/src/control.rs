@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use crate::control::caller::Authority;
 use crate::error::{Code, Problem};
@@ -64,7 +65,17 @@ word_enum! {
 
 /// A tenant's settings. An absent setting keeps its value; a new tenant gets the default.
 #[derive(
-    Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+    Debug,
+    Clone,
+    Default,
+    PartialEq,
+    Eq,
+    Serialize,
+    Deserialize,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+    ToSchema,
 )]
 pub struct TenantSpec {
     /// Its name. A request may leave it to the path.
@@ -114,7 +125,9 @@ impl TenantSpec {
 }
 
 /// Scope of a hold-order.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
+)]
 #[serde(rename_all = "snake_case", tag = "scope")]
 pub enum HoldScope {
     /// One agent: one entry in the agent's own group.
@@ -195,12 +208,14 @@ impl std::fmt::Display for HoldScope {
 }
 
 /// A hold-order as an administrator writes it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
+)]
 pub struct HoldSpec {
     /// Scope of the order.
     #[serde(flatten)]
     pub scope: HoldScope,
-    /// Block or restrict.
+    /// Block or restrict. Default: `block`.
     #[serde(default)]
     pub effect: HoldEffect,
     /// Reason. For an order on one agent it is kept in the sealed body of its leaf. For all others
@@ -212,10 +227,12 @@ pub struct HoldSpec {
     pub ttl_s: u64,
     /// Number of different approvers needed for the release. 0 means the same as 1.
     #[serde(default, skip_serializing_if = "HoldSpec::is_zero")]
+    #[schema(maximum = 8)]
     pub approvers: u8,
     /// Names of the people who may approve the release. Empty for anybody. A key that the tenant
     /// created counts only if the tenant placed the order, and the key is older than the order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(max_items = 16)]
     pub approver_names: Vec<String>,
     /// Name of the person who asks for the release.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -374,7 +391,17 @@ pub enum ControlFact {
 
 /// A request to erase everything about one subject.
 #[derive(
-    Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+    Debug,
+    Clone,
+    Default,
+    PartialEq,
+    Eq,
+    Serialize,
+    Deserialize,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+    ToSchema,
 )]
 #[serde(deny_unknown_fields)]
 pub struct EraseSpec {
@@ -386,8 +413,7 @@ pub struct EraseSpec {
     /// The person, as actions name it in `context.data_subject`; empty for an agent.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub person: String,
-    /// Reason for the record: a ticket or a legal basis, at most `NAME_BYTES_MAX` bytes. Kept in
-    /// the clear.
+    /// Reason for the record: a ticket or a legal basis, at most 256 bytes. Kept in the clear.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,
 }
@@ -404,7 +430,9 @@ pub struct RevisedFact {
 }
 
 /// Progress of a control change towards all partitions.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
+)]
 pub struct ControlAck {
     /// The revision of the change.
     pub revision: ControlRevision,
@@ -426,7 +454,7 @@ impl ControlAck {
 }
 
 word_enum! {
-    /// See [`ControlAck`].
+    /// Says whether every partition in scope enforces a change.
     pub enum AckState {
         /// Every partition in scope enforces it.
         Acknowledged = "acknowledged",

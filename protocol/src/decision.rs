@@ -4,11 +4,13 @@
 //! A verdict leaves a node only after its Raft entry is committed and synced (SPEC G1).
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use crate::action::Cost;
 use crate::error::{Code, Problem};
 use crate::ids::{ControlRevision, DecisionId};
 use crate::limits::COSTS_PER_ACTION_MAX;
+use crate::schema;
 
 pub mod peek;
 
@@ -52,7 +54,9 @@ word_enum! {
 }
 
 /// One reason for the verdict.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
+)]
 pub struct Reason {
     /// `policy`, `hold-order`, `quota-exceeded`, `agent-state`, `risk`, `cost-above-cap`,
     /// `reservations-full`, `counters-full`, `approved`, `approval-used`, `approvals-full`,
@@ -63,7 +67,9 @@ pub struct Reason {
 }
 
 /// A condition of the verdict. A caller that cannot meet it must not go ahead.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
+)]
 pub struct Obligation {
     /// The duty: `redact` (with a policy and a mode: `redact:minimal:drop`), `notify`, `read-only`
     /// …
@@ -71,14 +77,17 @@ pub struct Obligation {
 }
 
 /// Redacted arguments for an obligation `redact`. The caller uses them in place of its own.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
+)]
 pub struct Transform {
     /// The replaced part: `args`.
     pub path: String,
-    /// The new value. JSON text here, a JSON value in the answer.
+    /// The new value.
     #[serde(with = "json_text")]
+    #[schema(value_type = Object)]
     pub value: String,
-    /// The cuts in order of position; at most [`crate::limits::TRANSFORM_SPANS_MAX`].
+    /// The cuts in order of position; at most 32.
     pub spans: Vec<TransformSpan>,
     /// Number of cuts that `spans` leaves out.
     #[serde(default, skip_serializing_if = "is_zero")]
@@ -86,7 +95,9 @@ pub struct Transform {
 }
 
 /// One cut.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
+)]
 pub struct TransformSpan {
     /// JSON pointer (RFC 6901) to the string or number inside the value.
     pub path: String,
@@ -119,7 +130,9 @@ mod json_text {
 }
 
 /// One term of the risk sum.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
+)]
 pub struct RiskFactor {
     /// Name of the detector or term.
     pub name: String,
@@ -128,9 +141,12 @@ pub struct RiskFactor {
 }
 
 /// Risk of the action with the agent's history, 0..1000.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
+)]
 pub struct Risk {
     /// 0..1000, fixed point.
+    #[schema(maximum = 1000)]
     pub score: u16,
     /// `low`, `normal`, `high` or `elevated`.
     pub tier: String,
@@ -141,28 +157,37 @@ pub struct Risk {
 
 /// Ethical relevance of a decision's findings, by the ethical taxonomy. Does not influence the
 /// decision.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
+)]
 pub struct Ethics {
     /// The dimension with the highest score, if that score is high enough.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<schema::EthicsDimension>)]
     pub primary: Option<String>,
     /// All dimensions together, 0..1000.
+    #[schema(maximum = 1000)]
     pub overall: u16,
     /// The relevant dimensions, highest score first.
     pub dimensions: Vec<EthicsScore>,
 }
 
-/// One dimension of [`Ethics`].
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+/// One dimension of the ethical taxonomy.
+#[derive(
+    Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
+)]
 pub struct EthicsScore {
     /// `privacy`, `manipulation`, `fairness` or `safety`.
+    #[schema(value_type = schema::EthicsDimension)]
     pub name: String,
     /// 0..1000.
     pub score: u16,
 }
 
 /// State of one limit after the decision.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
+)]
 pub struct QuotaState {
     /// The limit's id.
     pub limit: String,
@@ -172,7 +197,7 @@ pub struct QuotaState {
     pub cap: u64,
     /// Units that the agent may still use now.
     pub remaining: u64,
-    /// Seconds until the full amount is available again, rounded up; [`RESET_NEVER_S`] for never.
+    /// Seconds until the full amount is available again, rounded up; 18446744074 for never.
     pub reset_s: u64,
     /// True if partitions share the limit. `remaining` may then miss recent use by other
     /// partitions.
@@ -192,7 +217,17 @@ pub const RESET_NEVER_S: u64 = u64::MAX.div_ceil(1_000_000_000);
 /// Amounts that a decision reserves until the client reports the outcome at
 /// `/v1/decisions/{decision_id}/outcome`.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    Serialize,
+    Deserialize,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+    ToSchema,
 )]
 pub struct Reservation {
     /// Log time at which it expires, nanoseconds since 1970.
@@ -200,11 +235,14 @@ pub struct Reservation {
 }
 
 /// The approval that a decision opened or used.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
+)]
 pub struct ApprovalRef {
     /// Its id: the decision that escalated. Name it as `options.approval` once it is approved.
     pub id: DecisionId,
     /// `pending` if this decision opened it, `used` if this decision used it.
+    #[schema(value_type = schema::ApprovalState)]
     pub state: String,
     /// Log time at which it expires, nanoseconds since 1970. Absent if used.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -253,11 +291,14 @@ impl ActionOutcome {
 }
 
 /// The end of a reservation.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
+)]
 pub struct Settlement {
     /// The decision with the reservation.
     pub decision_id: DecisionId,
     /// `committed` or `released`.
+    #[schema(value_type = schema::SettlementState)]
     pub state: String,
     /// State of every limit that had a part of the reservation, after the settlement.
     pub quota: Vec<SettledQuota>,
@@ -270,7 +311,9 @@ pub struct Settlement {
 }
 
 /// One limit after a settlement.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
+)]
 pub struct SettledQuota {
     /// The limit.
     #[serde(flatten)]
@@ -285,7 +328,9 @@ fn is_zero(amount: &u64) -> bool {
 }
 
 /// State of the agent after the decision.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
+)]
 pub struct AgentSummary {
     /// State of the agent.
     pub state: AgentStatus,
@@ -294,7 +339,9 @@ pub struct AgentSummary {
 }
 
 /// Version of the rules behind a decision.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
+)]
 pub struct Revision {
     /// Control revision of the policy in force: the latest that activated a bundle or changed its
     /// canary.
@@ -315,7 +362,9 @@ fn is_false(flag: &bool) -> bool {
 }
 
 /// Position of a record in the audit trail.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
+)]
 pub struct AuditPosition {
     /// The log's origin `<cluster>/p/<group>/<era>`.
     pub log: String,
@@ -331,7 +380,9 @@ pub struct AuditPosition {
 
 /// A decision. A refusal by policy, state or quota is a decision too: it is recorded and answered
 /// with status 200.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
+)]
 pub struct Decision {
     /// The idempotency key that the decision answers.
     pub request_id: String,
@@ -342,6 +393,7 @@ pub struct Decision {
     /// True if the action may go ahead.
     pub allowed: bool,
     /// The older upper-case word: ALLOW, RESTRICT, BLOCK, QUARANTINE, TERMINATE.
+    #[schema(value_type = schema::LegacyVerdict)]
     pub decision: String,
     /// Reasons of the verdict, most severe first.
     pub reasons: Vec<Reason>,

@@ -24,11 +24,11 @@ word_enum! {
 }
 
 macro_rules! codes {
-    ($($(#[$doc:meta])* $variant:ident = $text:literal, $class:ident, $status:literal, $advice:literal;)*) => {
+    ($($(#[$doc:meta])* $variant:ident = $text:tt, $class:ident, $status:literal, $advice:literal;)*) => {
         /// A stable error code. The text form is what clients match on.
         #[derive(
             Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize,
-            rkyv::Deserialize,
+            rkyv::Deserialize, utoipa::ToSchema,
         )]
         pub enum Code { $($(#[$doc])* #[serde(rename = $text)] $variant,)* }
 

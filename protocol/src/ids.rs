@@ -7,13 +7,16 @@ use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
+use utoipa::openapi::RefOr;
+use utoipa::openapi::schema::{ObjectBuilder, Schema, Type};
+use utoipa::{PartialSchema, ToSchema};
 
 macro_rules! numeric_id {
     ($(#[$doc:meta])* $name:ident($inner:ty)) => {
         $(#[$doc])*
         #[derive(
             Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
-            rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+            rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
         )]
         #[serde(transparent)]
         pub struct $name(pub $inner);
@@ -43,8 +46,7 @@ numeric_id! {
     ReplicaId(u64)
 }
 numeric_id! {
-    /// A Raft group. 0 is the meta group, 1 the zone's control group, partitions start at
-    /// [`GroupId::FIRST_PARTITION`].
+    /// A Raft group. 0 is the meta group, 1 the zone's control group, partitions start at 2.
     GroupId(u32)
 }
 numeric_id! {
@@ -168,6 +170,15 @@ impl FromStr for DecisionId {
         })
     }
 }
+
+impl PartialSchema for DecisionId {
+    fn schema() -> RefOr<Schema> {
+        let text = ObjectBuilder::new().schema_type(Type::String).pattern(Some(r"^[0-9]+\.[0-9]+\.[0-9]+$"));
+        text.description(Some("Position of a record in the audit trail: `<group>.<era>.<leaf index>`.")).into()
+    }
+}
+
+impl ToSchema for DecisionId {}
 
 impl Serialize for DecisionId {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {

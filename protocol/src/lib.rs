@@ -21,6 +21,7 @@ pub mod message;
 pub mod probe;
 pub mod request;
 pub mod ring;
+pub mod schema;
 pub mod settings;
 pub mod slot;
 pub mod status;

@@ -20,6 +20,7 @@ mod id;
 mod join;
 mod options;
 mod person;
+pub mod schema;
 #[cfg(test)]
 mod tests;
 

@@ -1,11 +1,12 @@
 //! Status reports of nodes and groups, for `nethical status`, `/readyz` and the console.
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use crate::topology::MemberState;
 
 /// Status of one node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NodeStatus {
     /// The node's id.
     pub id: u64,
@@ -41,13 +42,13 @@ impl NodeStatus {
 }
 
 /// Status of one group.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct GroupStatus {
     /// The group's number.
     pub id: u32,
-    /// Node of the leader. `None` unless it answered and a quorum has just confirmed it.
+    /// Node of the leader. Given only if it answered and a quorum has just confirmed it.
     pub leader: Option<u64>,
-    /// Reason why the leader decides nothing now. `None` if it decides, and without a leader.
+    /// Reason why the leader decides nothing now. Absent if it decides, and without a leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refuses: Option<String>,
     /// Raft's term.
@@ -70,7 +71,7 @@ impl GroupStatus {
 }
 
 /// Status of the cluster, as printed by `nethical status`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ClusterStatus {
     /// The node that asked the others. What it cannot reach is missing here.
     pub by: u64,
@@ -85,7 +86,7 @@ pub struct ClusterStatus {
 }
 
 /// One named check of `/readyz?verbose`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ReadyCheck {
     /// The check's name.
     pub name: String,

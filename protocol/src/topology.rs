@@ -13,6 +13,7 @@
 //! Administrators order changes too. [`orders`] says why some of them are refused.
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use crate::ids::{GroupId, NodeId};
 use crate::ring::RingNode;
@@ -28,7 +29,17 @@ pub const MOVES_MAX: u16 = u16::MAX / LIVES_PER_PLACEMENT - 1;
 
 /// State of a member.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    Serialize,
+    Deserialize,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+    ToSchema,
 )]
 #[serde(rename_all = "kebab-case")]
 pub enum MemberState {
@@ -66,7 +77,17 @@ impl MemberState {
 
 /// Addresses of a member as others reach it, each as `host:port`. Empty if unknown.
 #[derive(
-    Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+    Debug,
+    Clone,
+    Default,
+    PartialEq,
+    Eq,
+    Serialize,
+    Deserialize,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+    ToSchema,
 )]
 pub struct Addresses {
     /// Endpoint for other nodes.
@@ -78,13 +99,15 @@ pub struct Addresses {
 }
 
 /// A node of the zone.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
+)]
 pub struct Member {
     /// The node.
     pub node: NodeId,
     /// Its region.
     pub region: String,
-    /// Its state.
+    /// Its state: `draining` leads no group, `leaving` hands its replicas over.
     pub state: MemberState,
     /// Its addresses.
     pub addresses: Addresses,

@@ -1,14 +1,15 @@
 //! Macro for enums whose variants have a word in JSON and a number in leaves and on the wire.
 
+// A word is matched as `tt`, because utoipa ignores a `rename` whose value is a `literal` fragment.
 macro_rules! word_enum {
     (
         $(#[$about:meta])*
-        pub enum $name:ident { $($(#[$of:meta])* $variant:ident = $word:literal,)* }
+        pub enum $name:ident { $($(#[$of:meta])* $variant:ident = $word:tt,)* }
     ) => {
         $(#[$about])*
         #[derive(
             Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize,
-            rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+            rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, utoipa::ToSchema,
         )]
         #[rkyv(compare(PartialEq), derive(Debug, Clone, Copy))]
         pub enum $name { $($(#[$of])* #[serde(rename = $word)] $variant,)* }

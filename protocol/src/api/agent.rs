@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use crate::control::LimitSpec;
 use crate::decision::AgentStatus;
+use crate::schema;
 
 operations! {
     "administration";
@@ -18,11 +20,12 @@ operations! {
 }
 
 /// Names the agent whose limits are shown.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct UsageQuery {
     /// The tenant.
     pub tenant: String,
     /// The agent.
+    #[schema(value_type = schema::Name)]
     pub agent: String,
     /// The person behind the agent, for limits by person.
     #[serde(default)]
@@ -30,7 +33,7 @@ pub struct UsageQuery {
 }
 
 /// Usage of one limit.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct LimitUsage {
     /// The limit.
     pub limit: LimitSpec,
@@ -60,7 +63,7 @@ fn is_zero(units: &u64) -> bool {
 }
 
 /// One agent.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AgentView {
     /// Its tenant.
     pub tenant: String,
@@ -103,23 +106,24 @@ word_enum! {
 }
 
 /// Filter for agents.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct AgentQuery {
     /// Only agents of this tenant.
     pub tenant: Option<String>,
     /// Only agents in this state.
     pub state: Option<AgentStatus>,
-    /// Order of the pages.
+    /// Highest risk, most denied actions or latest action first, or by name.
     pub sort: AgentSort,
     /// Cursor from the previous page.
     pub cursor: Option<String>,
     /// At most this many, up to 200.
+    #[schema(default = 50)]
     pub limit: Option<usize>,
 }
 
 /// Some agents.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AgentList {
     /// The agents, in the order asked for.
     pub agents: Vec<ListedAgent>,
@@ -131,7 +135,7 @@ pub struct AgentList {
 }
 
 /// An agent in a list.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ListedAgent {
     /// The agent. Without a known name it has its keyed id, as in audit leaves.
     #[serde(flatten)]

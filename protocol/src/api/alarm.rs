@@ -1,6 +1,9 @@
 //! Alarms over many agents, and the drift of cohorts' risk scores, in the administration API.
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::schema;
 
 operations! {
     "administration";
@@ -14,7 +17,7 @@ operations! {
 }
 
 /// Filter for alarms.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct AlarmQuery {
     /// One tenant.
@@ -22,7 +25,7 @@ pub struct AlarmQuery {
 }
 
 /// Alarms of all nodes.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AlarmList {
     /// Oldest first.
     pub alarms: Vec<AlarmView>,
@@ -31,17 +34,19 @@ pub struct AlarmList {
 }
 
 /// One alarm.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AlarmView {
     /// The tenant's name, or its keyed id if this node does not know the name.
     pub tenant: String,
     /// Name of the pattern.
+    #[schema(value_type = schema::AlarmPattern)]
     pub pattern: String,
     /// The pattern in a sentence, with its numbers.
     pub explanation: String,
     /// Length of the window in seconds.
     pub window_s: u32,
     /// 0..1000, by the distance from the usual number.
+    #[schema(maximum = 1000)]
     pub severity: u16,
     /// Number of agents concerned, as far as counted.
     pub agents: u64,
@@ -63,7 +68,7 @@ pub struct AlarmView {
 }
 
 /// Filter for cohorts.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct DriftQuery {
     /// Only cohorts of this tenant.
@@ -73,7 +78,7 @@ pub struct DriftQuery {
 }
 
 /// Cohorts of all nodes.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DriftList {
     /// By tenant and cohort.
     pub cohorts: Vec<DriftView>,
@@ -82,7 +87,7 @@ pub struct DriftList {
 }
 
 /// One cohort.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DriftView {
     /// The tenant's name, or its keyed id if this node does not know the name.
     pub tenant: String,
@@ -94,11 +99,12 @@ pub struct DriftView {
 }
 
 /// A cohort's risk scores against their baseline.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct CohortView {
     /// The cohort's keyed id, as in audit leaves; empty for actions without a cohort.
     pub cohort: String,
     /// `learning`, `steady`, `notice`, `warning` or `critical`.
+    #[schema(value_type = schema::DriftLevel)]
     pub level: String,
     /// Decisions in the window.
     pub samples: u64,

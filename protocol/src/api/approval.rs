@@ -1,11 +1,13 @@
 //! Approvals in the administration API.
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use crate::decision::Reason;
 use crate::error::{Code, Problem};
 use crate::ids::DecisionId;
 use crate::limits::{APPROVAL_ANY_MAX, APPROVAL_TTL_S_MAX, APPROVAL_USES_MAX, NAME_BYTES_MAX};
+use crate::schema;
 
 operations! {
     "administration";
@@ -26,11 +28,12 @@ operations! {
 }
 
 /// A person's approval of an action.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ApproveRequest {
     /// The person's name. It must be that of the credential.
+    #[schema(value_type = schema::Name)]
     pub approver: String,
-    /// Reason, for the audit trail.
+    /// Reason, for the audit trail. At most 1,024 bytes.
     #[serde(default)]
     pub reason: String,
     /// What the approval covers.
@@ -39,31 +42,34 @@ pub struct ApproveRequest {
 }
 
 /// A person's denial of an action.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DenyRequest {
     /// The person's name. It must be that of the credential.
+    #[schema(value_type = schema::Name)]
     pub approver: String,
-    /// Reason, for the audit trail.
+    /// Reason, for the audit trail. At most 1,024 bytes.
     #[serde(default)]
     pub reason: String,
 }
 
 /// Filter for approvals.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct ApprovalQuery {
     /// One tenant.
     pub tenant: Option<String>,
     /// One state.
+    #[schema(value_type = Option<schema::ApprovalState>)]
     pub state: Option<String>,
     /// Cursor from the previous page.
     pub cursor: Option<String>,
     /// At most this many, up to 200.
+    #[schema(default = 50)]
     pub limit: Option<usize>,
 }
 
 /// Some approvals.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ApprovalList {
     /// In order of their ids.
     pub approvals: Vec<ApprovalView>,
@@ -75,11 +81,12 @@ pub struct ApprovalList {
 }
 
 /// One approval.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ApprovalView {
     /// Its id: that of the decision that escalated.
     pub id: DecisionId,
     /// `pending`, `approved`, `denied`, `expired` or `used`.
+    #[schema(value_type = schema::ApprovalState)]
     pub state: String,
     /// True if the policy has changed since. Approving it would not allow the action.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -92,6 +99,7 @@ pub struct ApprovalView {
     pub agent: Option<String>,
     /// The exact action, as an audit entry's body shows it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Object>)]
     pub action: Option<crate::json::Json>,
     /// Reasons of the escalation.
     pub reasons: Vec<Reason>,
@@ -123,19 +131,24 @@ pub struct ApprovalView {
 }
 
 /// Reach of an approval. By default it covers one exact action, once.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
+)]
 #[serde(default)]
 pub struct Reach {
     /// Number of actions that it may let through.
+    #[schema(minimum = 1, maximum = 100)]
     pub uses: u32,
     /// Seconds from the answer until it expires. 0 keeps the time at which it expires anyway.
     #[serde(skip_serializing_if = "is_zero")]
+    #[schema(maximum = 86400)]
     pub ttl_s: u64,
     /// True if it covers every call of the tool by the agent in the session, with any arguments.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub for_session: bool,
     /// Names of arguments that may have any value. Everything else stays as it was approved.
     #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(max_items = 4)]
     pub any: Vec<String>,
 }
 

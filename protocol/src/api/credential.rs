@@ -1,6 +1,7 @@
 //! Credentials in the administration API.
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use super::{TenantQuery, TenantScope};
 use crate::control::caller::{Caller, Role, Verb};
@@ -44,8 +45,9 @@ operations! {
 
     /// Declare an issuer of OpenID Connect tokens, or replace its declaration.
     ///
-    /// Nodes fetch its keys beside their other work. [Callers and their keys](../callers.md#tokens-
-    /// of-your-identity-provider) explains the grants.
+    /// Nodes fetch its keys beside their other work.
+    /// [Callers and their keys](../callers.md#tokens-of-your-identity-provider) explains the
+    /// grants.
     PutIssuer: PUT "/v1/issuers/{name}" (name: String) body: Json IssuerSpec, -> ControlAck,
         Operate in cluster, pending if ControlAck::is_pending;
 
@@ -66,17 +68,18 @@ impl TenantScope for KeySpec {
 }
 
 /// Asks for a new credential.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct KeySpec {
     /// Name of the person or program that will use it.
     pub name: String,
-    /// Its role.
+    /// Its role. No credential has the role `public` or `root`.
     pub role: Role,
     /// Its tenant; empty for all tenants.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub tenant: String,
     /// Agents for which it may ask; empty for all of its tenant.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(max_items = 64)]
     pub agents: Vec<String>,
     /// Seconds until it ends; 0 for never.
     #[serde(default, skip_serializing_if = "is_zero")]
@@ -87,7 +90,7 @@ pub struct KeySpec {
 }
 
 /// Replaces a key by a new one.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct RotateKeySpec {
     /// Seconds for which the old key stays valid beside the new one.
@@ -125,7 +128,7 @@ impl AsRef<ControlAck> for ControlAck {
 }
 
 /// A credential, without its key.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct KeyView {
     /// Its id.
     pub id: String,
@@ -164,7 +167,7 @@ impl From<Credential> for KeyView {
 }
 
 /// A new credential. Nobody can see its key again.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NewKey {
     /// The key; absent for a certificate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -176,14 +179,14 @@ pub struct NewKey {
 }
 
 /// Credentials in force.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct KeyList {
     /// By tenant and name.
     pub credentials: Vec<KeyView>,
 }
 
 /// A caller as the node sees it, and everything that it may do.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct WhoAmI {
     /// Id of the credential. Records of administrative changes have it.
     pub credential: String,
@@ -216,14 +219,14 @@ impl From<&Caller> for WhoAmI {
 }
 
 /// Issuers at which people can log in.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct LoginOffers {
     /// By name.
     pub issuers: Vec<LoginOffer>,
 }
 
 /// An issuer at which people can log in.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct LoginOffer {
     /// Its short name.
     pub name: String,
@@ -234,7 +237,7 @@ pub struct LoginOffer {
 }
 
 /// An issuer of tokens, and the state of its keys.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct IssuerView {
     /// The declaration.
     #[serde(flatten)]
@@ -247,7 +250,7 @@ pub struct IssuerView {
 }
 
 /// Issuers in force.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct IssuerList {
     /// By name.
     pub issuers: Vec<IssuerView>,

@@ -1,11 +1,13 @@
 //! Queries to the audit trail, their answers, and receipts.
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
-use crate::decision::Decision;
+use crate::decision::{Decision, Verdict};
 use crate::ids::DecisionId;
 use crate::ids::GroupId;
 use crate::json::Json;
+use crate::schema;
 
 operations! {
     "audit";
@@ -22,7 +24,7 @@ operations! {
 }
 
 /// Selects consecutive leaves of one log.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct RawLeavesQuery {
     /// Index of the first leaf.
@@ -33,7 +35,7 @@ pub struct RawLeavesQuery {
 
 /// Filter for audit entries. An entry must match every field that is given. Agents, sessions and
 /// tools can be named only together with their tenant.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct EntryQuery {
     /// One group, or all.
@@ -48,30 +50,39 @@ pub struct EntryQuery {
     pub tool: Option<String>,
     /// First log time, included: a date, RFC 3339, or nanoseconds since 1970.
     #[serde(rename = "from", deserialize_with = "crate::time::deserialize")]
+    #[schema(value_type = Option<String>)]
     pub from_ns: Option<u64>,
-    /// Last log time, included: a date, RFC 3339, or nanoseconds since 1970.
+    /// End of the log time, excluded: a date, RFC 3339, or nanoseconds since 1970.
     #[serde(rename = "to", deserialize_with = "crate::time::deserialize")]
+    #[schema(value_type = Option<String>)]
     pub to_ns: Option<u64>,
-    /// One verdict word.
+    /// One verdict.
+    #[schema(value_type = Option<Verdict>)]
     pub verdict: Option<String>,
     /// Lowest risk, 0..=1000.
+    #[schema(maximum = 1000)]
     pub risk_min: Option<u16>,
     /// Highest risk, included.
+    #[schema(maximum = 1000)]
     pub risk_max: Option<u16>,
     /// Name of a rule that took part in the decision.
     pub rule: Option<String>,
-    /// One kind of entry, as in [`EntryView::kind`].
+    /// One kind of entry.
+    #[schema(value_type = Option<schema::EntryKind>)]
     pub kind: Option<String>,
     /// Words that the body must contain: all of them, a phrase `"in a row"`, or a beginning
     /// `refun*`. The tenant must have text search. An entry with an unreadable body is returned as
     /// `unavailable`, because it may match.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(max_length = 256)]
     pub text: Option<String>,
     /// `desc`, newest first, or `asc`. Default: `desc`.
+    #[schema(value_type = Option<schema::SortOrder>)]
     pub order: Option<String>,
     /// Cursor from an earlier page of the same query.
     pub cursor: Option<String>,
     /// Page size, 1..=1000. Default: 50.
+    #[schema(minimum = 1, maximum = 1000, default = 50)]
     pub limit: Option<usize>,
     /// Skips all existing entries and returns only new ones. Needs `asc` and no cursor.
     #[serde(skip)]
@@ -82,7 +93,7 @@ pub struct EntryQuery {
 }
 
 /// Some entries.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct EntryPage {
     /// The entries by log time; within a group by leaf index.
     pub entries: Vec<EntryView>,
@@ -102,12 +113,13 @@ pub struct EntryPage {
 }
 
 /// One audit entry, opened where this node holds the key.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct EntryView {
     /// The entry's id: its position in the audit trail.
     pub decision_id: DecisionId,
     /// `decision`, `control`, `hold-placed`, `hold-lifted`, `era-opened`, `reservation-ended`,
     /// `approval-decided`, `denials-repeated`, `subjects-erased`.
+    #[schema(value_type = schema::EntryKind)]
     pub kind: String,
     /// Log time, nanoseconds since 1970.
     pub at_ns: u64,
@@ -118,15 +130,17 @@ pub struct EntryView {
     pub decision: Option<Decision>,
     /// The sealed body, opened: the action, or the reason of a hold.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Value>)]
     pub body: Option<Json>,
     /// Reason for a missing body: `erased`, `expired`, or `unavailable` for now. Absent if the body
     /// is shown or the entry has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<schema::BodyState>)]
     pub body_state: Option<String>,
 }
 
 /// A proof that outlives the cluster. A verifier key is enough to check it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ReceiptView {
     /// Id of the decision.
     pub decision_id: DecisionId,
@@ -142,7 +156,7 @@ pub struct ReceiptView {
 }
 
 /// Proof that the cluster log contains a partition's checkpoint.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ClusterProofView {
     /// The checkpoint as the cluster log has it: a note with only its own log's signature.
     pub leaf: String,
@@ -152,7 +166,7 @@ pub struct ClusterProofView {
 }
 
 /// Leaves as stored.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RawLeaves {
     /// Index of the first leaf.
     pub from: u64,

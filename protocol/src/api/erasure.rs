@@ -1,8 +1,10 @@
 //! Erasures in the administration API.
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use crate::control::EraseSpec;
+use crate::schema;
 
 operations! {
     "audit";
@@ -18,13 +20,14 @@ operations! {
 }
 
 /// Progress of an erasure.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ErasureView {
     /// Its id: the control revision that requested it.
     pub id: u64,
     /// The tenant.
     pub tenant: String,
     /// `agent`, `person` or `tenant`.
+    #[schema(value_type = schema::SubjectKind)]
     pub kind: String,
     /// The subject's keyed id, as in audit leaves.
     pub subject: String,
@@ -35,6 +38,7 @@ pub struct ErasureView {
     pub at_ns: u64,
     /// `pending`: some group may still show the data. `erasing`: nobody can read the data, but some
     /// disk may still hold a key. `erased`: every key is destroyed.
+    #[schema(value_type = schema::ErasureState)]
     pub state: String,
     /// Groups that are not done.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -42,7 +46,7 @@ pub struct ErasureView {
 }
 
 /// A group that has not completed an erasure.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ErasureAwaits {
     /// The group.
     pub group: u32,

@@ -1,6 +1,7 @@
 //! Groups with their replicas, and orders to move them, in the administration API.
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use super::DryRun;
 use super::MoveView;
@@ -36,7 +37,7 @@ operations! {
 }
 
 /// A request to move a replica.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MoveRequest {
     /// The node that gets a replica.
     pub to: NodeId,
@@ -48,7 +49,7 @@ pub struct MoveRequest {
 }
 
 /// A group with its replicas.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct GroupView {
     /// The group.
     pub group: GroupId,
@@ -56,7 +57,7 @@ pub struct GroupView {
     pub wanted: Vec<NodeId>,
     /// Nodes whose replicas vote now. Empty if no replica answers.
     pub voters: Vec<NodeId>,
-    /// Node of the leader. `None` unless it answered and a quorum has just confirmed it.
+    /// Node of the leader. Given only if it answered and a quorum has just confirmed it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub leader: Option<NodeId>,
     /// Replicas that lack more than 64 entries of the leader's log.
@@ -70,7 +71,7 @@ pub struct GroupView {
 }
 
 /// A replica that lacks entries of the log.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BehindView {
     /// Its node.
     pub node: NodeId,
@@ -79,7 +80,7 @@ pub struct BehindView {
 }
 
 /// Groups, ordered by number.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct GroupList {
     /// Number of changes of the topology since the founding.
     pub epoch: u64,
@@ -88,7 +89,7 @@ pub struct GroupList {
 }
 
 /// Selection of groups.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct GroupQuery {
     /// The tenant of `agent`.
     pub tenant: Option<String>,

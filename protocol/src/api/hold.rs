@@ -1,12 +1,14 @@
 //! Hold-orders in the administration API.
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use super::TenantScope;
 use crate::control::caller::{Caller, Verb};
 use crate::control::{ControlAck, HoldScope, HoldSpec};
 use crate::error::Problem;
 use crate::ids::DecisionId;
+use crate::schema;
 use crate::settings::quarantine::HoldEffect;
 use crate::settings::quarantine::QuarantineSpec;
 
@@ -16,8 +18,8 @@ operations! {
     /// List the hold-orders in force, including automatic ones and those on single agents.
     ListHolds: GET "/v1/holds" query: HoldQuery, -> HoldList, Read in (query.tenant);
 
-    /// Place a hold-order. If nobody has ever acted in its scope, it is refused with 404 `hold-
-    /// matches-nobody`, unless `unseen` is true.
+    /// Place a hold-order. If nobody has ever acted in its scope, it is refused with 404
+    /// `hold-matches-nobody`, unless `unseen` is true.
     PlaceHold: POST "/v1/holds" body: Json HoldSpec, -> HoldView,
         Hold in (body.scope), pending if |view| view.ack.is_pending();
 
@@ -48,19 +50,21 @@ impl TenantScope for HoldScope {
     }
 }
 
-/// A hold on the agent that the path names. The fields are those of [`HoldSpec`].
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// A hold on the agent that the path names.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct AgentHoldRequest {
     /// Reason, for the audit trail.
     pub reason: String,
     /// Seconds after which the hold lapses; 0 for never.
     pub ttl_s: u64,
-    /// Block or restrict.
+    /// Block or restrict. Default: `block`.
     pub effect: HoldEffect,
     /// Number of persons who must agree to the release.
+    #[schema(maximum = 8)]
     pub approvers: u8,
     /// The persons who may release it. Default: anybody with the permission.
+    #[schema(max_items = 16)]
     pub approver_names: Vec<String>,
     /// The person who agrees to the release.
     pub approver: String,
@@ -80,7 +84,7 @@ impl AgentHoldRequest {
 }
 
 /// A hold-order's state.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct HoldView {
     /// The order as requested.
     pub hold: HoldSpec,
@@ -111,7 +115,7 @@ impl HoldView {
 }
 
 /// Filter for hold-orders.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct HoldQuery {
     /// Orders that hold agents of this tenant, including orders on all tenants.
@@ -119,11 +123,12 @@ pub struct HoldQuery {
     /// Cursor from the previous page.
     pub cursor: Option<String>,
     /// At most this many, up to 200.
+    #[schema(minimum = 1, maximum = 200, default = 50)]
     pub limit: Option<usize>,
 }
 
 /// Some hold-orders in force.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct HoldList {
     /// The orders in force. Orders on more than one agent come first.
     pub holds: Vec<HeldView>,
@@ -135,7 +140,7 @@ pub struct HoldList {
 }
 
 /// One hold-order in force.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct HeldView {
     /// Scope of the order. An agent without a readable name has its keyed id, as in audit leaves.
     #[serde(flatten)]
@@ -168,6 +173,7 @@ pub struct HeldView {
     pub decision_id: Option<DecisionId>,
     /// Reason for missing texts: `erased`, `expired`, or `unavailable` for now.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<schema::BodyState>)]
     pub body_state: Option<String>,
     /// Groups whose leader has not confirmed the order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

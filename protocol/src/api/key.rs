@@ -1,8 +1,10 @@
 //! Public keys that verify checkpoints, of all generations, and the request to rotate them.
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use crate::limits::OVERLAP_S_DEFAULT;
+use crate::schema;
 
 operations! {
     "audit";
@@ -16,7 +18,7 @@ operations! {
 }
 
 /// Keys that verify checkpoints.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct VerifierKeys {
     /// The cluster's name, first part of every origin.
     pub cluster: String,
@@ -39,12 +41,13 @@ pub struct VerifierKeys {
 }
 
 /// One generation of the zone's signing key.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ZoneKeyView {
     /// From 1.
     pub generation: u32,
     /// `turning`, `current`, `overlapping`, `retiring` (signs nothing, but some node still has its
     /// seed) or `retired`.
+    #[schema(value_type = schema::SigningKeyState)]
     pub state: String,
     /// The Ed25519 public key of all logs, hex; empty while it is `turning`.
     pub public: String,
@@ -63,13 +66,14 @@ pub struct ZoneKeyView {
 }
 
 /// One cosigning key of a node, current or retired.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct CosignerKeyView {
     /// The node.
     pub node: u64,
     /// From 1.
     pub generation: u32,
     /// `current` or `retired`.
+    #[schema(value_type = schema::SigningKeyState)]
     pub state: String,
     /// The verifier key.
     pub vkey: String,
@@ -82,13 +86,14 @@ pub struct CosignerKeyView {
 }
 
 /// Request to rotate a key.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct RotateSpec {
-    /// Reason for the record, at most `NAME_BYTES_MAX` bytes.
+    /// Reason for the record, at most 256 bytes.
     pub reason: String,
     /// Seconds during which the old and the new zone key both sign. Default: one week. 0 ends an
     /// overlap that is under way.
+    #[schema(maximum = 31622400)]
     pub overlap_s: Option<u64>,
     /// Rotates this node's cosigning key instead of the zone's key.
     pub node: Option<u64>,

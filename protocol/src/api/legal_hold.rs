@@ -2,8 +2,10 @@
 //! longer.
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use super::TenantQuery;
+use crate::schema;
 use crate::settings::retention::RetentionAges;
 
 operations! {
@@ -29,19 +31,20 @@ operations! {
 }
 
 /// A request for a legal hold.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct LegalHoldRequest {
     /// The tenant.
     pub tenant: String,
     /// Only the records of this agent.
     pub agent: Option<String>,
-    /// Only the records about this person.
+    /// Only the records about this person, as actions name it in `context.data_subject`. Not
+    /// together with `agent`.
     pub person: Option<String>,
     /// First time covered: a date, RFC 3339, or nanoseconds since 1970.
     pub from: Option<String>,
-    /// Last time covered, in the same formats.
+    /// End of the time covered, excluded, in the same formats.
     pub to: Option<String>,
-    /// Reason, such as the number of a case.
+    /// Reason, such as the number of a case. Kept in the clear: name no person in it.
     #[serde(default)]
     pub reason: String,
     /// The person who asks.
@@ -50,7 +53,7 @@ pub struct LegalHoldRequest {
 }
 
 /// A request to lift a legal hold.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct LiftLegalHoldRequest {
     /// The person who asks.
@@ -58,20 +61,21 @@ pub struct LiftLegalHoldRequest {
 }
 
 /// Selects a tenant's retention periods.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RetentionQuery {
     /// The tenant.
     pub tenant: String,
 }
 
 /// A legal hold.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct LegalHoldView {
     /// Its id: the control revision that set it.
     pub id: u64,
     /// The tenant.
     pub tenant: String,
     /// Scope: `tenant` for everything, `agent` or `person`.
+    #[schema(value_type = schema::SubjectKind)]
     pub scope: String,
     /// Keyed id of the agent or person, as in audit leaves. Absent for the whole tenant.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -102,7 +106,7 @@ pub struct LegalHoldView {
 }
 
 /// Retention times of a tenant's bodies.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RetentionView {
     /// The tenant.
     pub tenant: String,

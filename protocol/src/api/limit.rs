@@ -4,14 +4,17 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
+use utoipa::openapi::{RefOr, Schema};
+use utoipa::{PartialSchema, ToSchema};
 
 use super::operation::with_integers;
 use super::{LimitUsage, TenantQuery, TenantScope, UsageQuery, check_bytes, check_name};
 use crate::action::money;
 use crate::control::caller::{Caller, Verb};
-use crate::control::{ControlAck, LimitSpec, PLANS};
+use crate::control::{CalendarWindow, ControlAck, LimitKind, LimitSpec, PLANS};
 use crate::error::{Code, Problem};
 use crate::limits::NAME_BYTES_MAX;
+use crate::schema::{LimitPlan, LimitUnits};
 
 operations! {
     "administration";
@@ -36,6 +39,38 @@ operations! {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct LimitRequest(BTreeMap<String, Box<RawValue>>);
+
+crate::schemas! {
+    #[serde(untagged)]
+    enum RequestedKind {
+        Kind(LimitKind),
+        /// A budget with a `window` is the same as the kind `calendar`.
+        CalendarBudget { kind: BudgetKind, cap: LimitUnits, window: CalendarWindow },
+        /// In place of a kind: 60 or 300 requests a minute.
+        Plan { plan: LimitPlan },
+    }
+
+    #[serde(rename_all = "snake_case")]
+    enum BudgetKind { Budget }
+}
+
+/// The schema of [`LimitSpec`], with more ways to write its flattened kind.
+impl PartialSchema for LimitRequest {
+    fn schema() -> RefOr<Schema> {
+        let mut schema = LimitSpec::schema();
+        if let RefOr::T(Schema::AllOf(parts)) = &mut schema {
+            parts.items[0] = RequestedKind::schema();
+        }
+        schema
+    }
+}
+
+impl ToSchema for LimitRequest {
+    fn schemas(schemas: &mut Vec<(String, RefOr<Schema>)>) {
+        LimitSpec::schemas(schemas);
+        RequestedKind::schemas(schemas);
+    }
+}
 
 impl From<&LimitSpec> for LimitRequest {
     fn from(spec: &LimitSpec) -> Self {

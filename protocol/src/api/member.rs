@@ -1,6 +1,7 @@
 //! Members of the cluster and moves of groups between them, in the administration API.
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use crate::ids::{GroupId, NodeId};
 use crate::topology::Member;
@@ -62,7 +63,7 @@ operations! {
 }
 
 /// Says whether a change is made, or only checked.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct DryRun {
     /// True to check the change and show its result without making it.
@@ -70,7 +71,7 @@ pub struct DryRun {
 }
 
 /// A request to replace a member.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ReplaceRequest {
     /// The node that takes over its replicas.
     pub with: NodeId,
@@ -80,14 +81,14 @@ pub struct ReplaceRequest {
 }
 
 /// A request to restart a background task.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RestartTaskRequest {
     /// Name of the task.
     pub task: String,
 }
 
 /// A member with its share of the groups.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MemberView {
     /// The member.
     #[serde(flatten)]
@@ -102,7 +103,7 @@ pub struct MemberView {
 }
 
 /// Step of a move, in their order.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum MoveStep {
     /// Nothing has moved: this is the result of a dry run.
@@ -131,7 +132,7 @@ impl MoveStep {
 }
 
 /// A group on its way to other nodes.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MoveView {
     /// The group.
     pub group: GroupId,
@@ -139,14 +140,14 @@ pub struct MoveView {
     pub from: Vec<NodeId>,
     /// Nodes that it should be on.
     pub to: Vec<NodeId>,
-    /// Step that the move has reached.
+    /// Step that the move has reached. `planned` is the result of a dry run.
     pub step: MoveStep,
     /// Reason why this step is not complete yet.
     pub waits: String,
 }
 
 /// Members of the cluster, and all unfinished moves.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MemberList {
     /// Id of the cluster, as 64 hex digits.
     pub cluster_id: String,
@@ -159,7 +160,7 @@ pub struct MemberList {
 }
 
 /// A request to invite a new node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct InviteSpec {
     /// Region of the new node.
@@ -167,7 +168,7 @@ pub struct InviteSpec {
 }
 
 /// Everything that a new node must know to join, except its keys.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Invitation {
     /// Name of the cluster.
     pub cluster: String,
@@ -210,7 +211,7 @@ pub struct MemberSpec {
 }
 
 /// A background task of a node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TaskView {
     /// The node that runs it.
     pub node: NodeId,
@@ -224,7 +225,7 @@ pub struct TaskView {
 }
 
 /// Background tasks of the nodes that answered.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TaskList {
     /// The tasks, ordered by node and name.
     pub tasks: Vec<TaskView>,

@@ -1,19 +1,159 @@
 //! Collects the OpenAPI description of one operation from its Rust types.
+//!
+//! utoipa derives a JSON Schema from each type, with the doc comments as descriptions. A type
+//! becomes a component under its own name. No type may contain itself.
 
-/// The description of one operation, while it is collected.
-#[derive(Default)]
-pub struct Description {}
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+use utoipa::ToSchema;
+
+use crate::schema::Name;
+
+/// Precedes the name of a component in a reference to it.
+pub const COMPONENTS: &str = "#/components/schemas/";
+
+/// The description of one operation.
+#[derive(Debug, Default)]
+pub struct Description {
+    /// Parameter objects.
+    pub parameters: Vec<Value>,
+    /// Schema of the body; null for none.
+    pub body: Value,
+    /// Response objects, by status or under `default`.
+    pub responses: BTreeMap<String, Value>,
+    /// The components that all these refer to, by name.
+    pub schemas: BTreeMap<String, Value>,
+}
 
 impl Description {
     /// Adds a parameter of the path.
-    pub fn path<T>(&mut self, _name: &str) {}
+    pub fn path<T: ToSchema>(&mut self, name: &str) -> &mut Self {
+        match &*T::name() {
+            "String" => self.parameter::<Name>("path", name, ""),
+            _ => self.parameter::<T>("path", name, ""),
+        }
+    }
+
+    /// Adds an optional header of the request.
+    pub fn header(&mut self, name: &str, meaning: &str) -> &mut Self {
+        self.parameter::<String>("header", name, meaning)
+    }
+
+    /// Adds a parameter in the `path`, the `query` or a `header`. Only the first kind is required.
+    pub fn parameter<T: ToSchema>(&mut self, location: &str, name: &str, meaning: &str) -> &mut Self {
+        let schema = self.reference::<T>();
+        self.push_parameter(location, name, location == "path", meaning, schema);
+        self
+    }
 
     /// Adds the fields of a struct as parameters of the query string.
-    pub fn query<T>(&mut self) {}
+    pub fn query<T: ToSchema>(&mut self) -> &mut Self {
+        let object = self.inline::<T>();
+        for (name, field) in object["properties"].as_object().into_iter().flatten() {
+            // A query string has no null, so the schema of an `Option` is reduced to its content.
+            let mut schema = field["oneOf"].get(0).unwrap_or(field).clone();
+            if let Some(kind) = schema["type"].get(0).cloned() {
+                schema["type"] = kind;
+            }
+            let meaning = schema.as_object_mut().and_then(|schema| schema.remove("description")).unwrap_or_default();
+            let schema = if name == "tenant" { self.reference::<Name>() } else { schema };
+            let is_required = object["required"].as_array().is_some_and(|names| names.contains(&json!(name)));
+            self.push_parameter("query", name, is_required, meaning.as_str().unwrap_or_default(), schema);
+        }
+        self
+    }
+
+    /// Removes a parameter that was added before.
+    pub fn without(&mut self, name: &str) -> &mut Self {
+        self.parameters.retain(|parameter| parameter["name"] != name);
+        self
+    }
 
     /// Sets the type of the body.
-    pub fn body<T>(&mut self) {}
+    pub fn body<T: ToSchema>(&mut self) -> &mut Self {
+        self.body = self.reference::<T>();
+        self
+    }
 
     /// Adds a JSON response.
-    pub fn json<T>(&mut self, _status: u16, _meaning: &str) {}
+    pub fn json<T: ToSchema>(&mut self, status: u16, meaning: &str) -> &mut Self {
+        self.response::<T>(&status.to_string(), "application/json", meaning)
+    }
+
+    /// Adds a response in plain text.
+    pub fn text(&mut self, status: u16, meaning: &str) -> &mut Self {
+        self.response::<String>(&status.to_string(), "text/plain", meaning)
+    }
+
+    /// Adds a response of any media type. The status may be `default`.
+    pub fn response<T: ToSchema>(&mut self, status: &str, media: &str, meaning: &str) -> &mut Self {
+        let schema = self.reference::<T>();
+        let response = json!({ "description": meaning, "content": { media: { "schema": schema } } });
+        self.responses.insert(status.to_owned(), response);
+        self
+    }
+
+    /// Adds a response without a body.
+    pub fn empty(&mut self, status: u16, meaning: &str) -> &mut Self {
+        self.responses.insert(status.to_string(), json!({ "description": meaning }));
+        self
+    }
+
+    /// Names the headers of a response that was added before.
+    pub fn response_headers(&mut self, status: u16, names: &[&str]) -> &mut Self {
+        let headers = names.iter().map(|name| (*name, json!({ "schema": { "type": "string" } })));
+        self.responses.entry(status.to_string()).or_default()["headers"] = headers.collect();
+        self
+    }
+
+    /// Returns the component that a schema refers to, or else the schema itself.
+    pub fn resolve<'a>(&'a self, schema: &'a Value) -> &'a Value {
+        let name = schema["$ref"].as_str().and_then(|reference| reference.strip_prefix(COMPONENTS));
+        name.and_then(|name| self.schemas.get(name)).unwrap_or(schema)
+    }
+
+    fn push_parameter(&mut self, location: &str, name: &str, required: bool, meaning: &str, schema: Value) {
+        self.parameters.push(
+            json!({ "name": name, "in": location, "required": required, "description": meaning, "schema": schema }),
+        );
+    }
+
+    /// Returns the schema of a type, and collects the components that it refers to.
+    fn inline<T: ToSchema>(&mut self) -> Value {
+        let mut nested = Vec::new();
+        T::schemas(&mut nested);
+        self.schemas.extend(nested.into_iter().map(|(name, schema)| (name, without_null_defaults(json!(schema)))));
+        without_null_defaults(json!(T::schema()))
+    }
+
+    /// Makes a type, or the item type of a `Vec`, a component. Returns a schema that refers to it.
+    fn reference<T: ToSchema>(&mut self) -> Value {
+        let mut schema = self.inline::<T>();
+        match &*T::name() {
+            "String" | "u64" => schema,
+            "Vec" => {
+                let item = std::any::type_name::<T>().trim_end_matches('>').rsplit("::").next().unwrap_or_default();
+                json!({ "type": "array", "items": self.component(item, schema["items"].take()) })
+            }
+            name => self.component(name, schema),
+        }
+    }
+
+    fn component(&mut self, name: &str, schema: Value) -> Value {
+        self.schemas.insert(name.to_owned(), schema);
+        json!({ "$ref": format!("{COMPONENTS}{name}") })
+    }
+}
+
+/// Removes the `"default": null` that utoipa gives each `Option` in a struct with defaults.
+fn without_null_defaults(schema: Value) -> Value {
+    match schema {
+        Value::Object(members) => members
+            .into_iter()
+            .filter(|(name, value)| name != "default" || !value.is_null())
+            .map(|(name, value)| (name, without_null_defaults(value)))
+            .collect(),
+        other => other,
+    }
 }

@@ -54,6 +54,15 @@ pub struct Route {
     pub describe: fn(&mut Description),
 }
 
+impl Route {
+    /// Generates the description of its parameters, body and responses.
+    pub fn description(&self) -> Description {
+        let mut description = Description::default();
+        (self.describe)(&mut description);
+        description
+    }
+}
+
 /// The body that a route accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BodyKind {

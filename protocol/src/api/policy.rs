@@ -1,11 +1,13 @@
 //! Policy bundles, canaries and replays in the administration API.
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use crate::control::ControlAck;
 use crate::decision::{Decision, Verdict};
 use crate::ids::DecisionId;
 use crate::json::Json;
+use crate::schema;
 
 operations! {
     "administration";
@@ -53,22 +55,24 @@ operations! {
 }
 
 /// The bundle to evaluate in the shadow.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ShadowRequest {
-    /// Its digest; null for none. The field is required, so that a typing error cannot end a shadow.
+    /// Its digest; null for none. It is required, so that a typing error cannot end a shadow.
     #[serde(deserialize_with = "Option::deserialize")]
+    #[schema(required, pattern = "^[0-9a-f]{64}$")]
     pub digest: Option<String>,
 }
 
 /// The agents for which to activate a bundle.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ActivateQuery {
     /// Start a canary: the bundle decides for this percentage of agents. Default: for all.
+    #[schema(minimum = 1, maximum = 100)]
     pub canary_percent: Option<u8>,
 }
 
 /// The policy in force.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PolicyView {
     /// The control revision that activated it.
     pub revision: u64,
@@ -84,7 +88,7 @@ pub struct PolicyView {
 }
 
 /// A canary and the counts of its decisions.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct CanaryView {
     /// The candidate.
     pub digest: String,
@@ -100,7 +104,7 @@ pub struct CanaryView {
 }
 
 /// Decisions by the policy's verdict.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct VerdictCounts {
     /// All decisions.
     pub decisions: u64,
@@ -125,7 +129,7 @@ impl VerdictCounts {
 }
 
 /// Answer to storing a bundle.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct StoredPolicy {
     /// SHA-256 of the text, lower-case hex.
     pub digest: String,
@@ -134,7 +138,7 @@ pub struct StoredPolicy {
 }
 
 /// All bundles of the zone.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PolicyList {
     /// Order: active, canary, shadow, previous, then stored bundles. Newest first within each
     /// group.
@@ -145,7 +149,7 @@ pub struct PolicyList {
 }
 
 /// Comparison of a shadow bundle with the active bundle.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Agreement {
     /// The candidate.
     pub digest: String,
@@ -159,7 +163,7 @@ pub struct Agreement {
 }
 
 /// Number of decisions with this pair of policy verdicts.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct VerdictPair {
     /// Verdict of the active bundle.
     pub enforced: Verdict,
@@ -170,7 +174,7 @@ pub struct VerdictPair {
 }
 
 /// A kept bundle.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct KeptPolicy {
     /// SHA-256 of the text, lower-case hex.
     pub digest: String,
@@ -179,6 +183,7 @@ pub struct KeptPolicy {
     /// Bytes of the text.
     pub bytes: usize,
     /// `active`, `canary`, `shadow`, `previous` or `stored`.
+    #[schema(value_type = schema::BundleState)]
     pub state: String,
     /// Control revision that made it active, canary (with its percentage) or shadow. For other
     /// bundles: the revision that stored it.
@@ -186,14 +191,16 @@ pub struct KeptPolicy {
 }
 
 /// Selects recorded decisions for a replay.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct ReplayQuery {
     /// First log time, included: a date, RFC 3339, or nanoseconds since 1970.
     #[serde(rename = "from", deserialize_with = "crate::time::deserialize")]
+    #[schema(value_type = String, default = json!(null))]
     pub from_ns: u64,
     /// Last log time, included: a date, RFC 3339, or nanoseconds since 1970.
     #[serde(rename = "to", deserialize_with = "crate::time::deserialize")]
+    #[schema(value_type = String, default = json!(null))]
     pub to_ns: u64,
     /// Cursor from the previous page.
     pub cursor: Option<String>,
@@ -206,7 +213,7 @@ impl Default for ReplayQuery {
 }
 
 /// One page of a replay.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ReplayPage {
     /// Leaves read.
     pub leaves: u64,
@@ -224,7 +231,7 @@ pub struct ReplayPage {
 }
 
 /// A decision to which the candidate gives another policy verdict.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Flip {
     /// Id of the decision.
     pub decision_id: DecisionId,
@@ -252,12 +259,13 @@ pub struct Flip {
 }
 
 /// Reasons for a recorded decision: the rules behind policy's verdict, and what they read.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Explanation {
     /// The decision, with the reasons of holds, limits and risk.
     pub decision: Decision,
     /// The action as stored: its tenant, agent, kind, name and arguments. Absent without `rules`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Object>)]
     pub action: Option<Json>,
     /// The rules that determined policy's verdict.
     pub rules: Vec<ExplainedRule>,
@@ -267,7 +275,7 @@ pub struct Explanation {
 }
 
 /// A rule with what it read in the action.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ExplainedRule {
     /// Its `@id`.
     pub rule: String,
@@ -282,7 +290,7 @@ pub struct ExplainedRule {
 }
 
 /// A fact with its value.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ExplainedFact {
     /// Name as in the policy, such as `context.args.amount`.
     pub name: String,
@@ -292,7 +300,7 @@ pub struct ExplainedFact {
 }
 
 /// A decision that could not be replayed.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Lacking {
     /// Id of the decision.
     pub decision_id: DecisionId,

@@ -1,6 +1,7 @@
 //! Refused calls in the administration API.
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use crate::error::{Code, Problem};
 
@@ -17,17 +18,18 @@ operations! {
 const AGENT_CHARS_MAX: usize = 32;
 
 /// Filter for refused calls.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct RefusalQuery {
     /// One tenant.
     pub tenant: Option<String>,
     /// At most this many, up to 1,000.
+    #[schema(minimum = 1, maximum = 1000, default = 50)]
     pub limit: Option<usize>,
 }
 
 /// Refused calls of all nodes.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RefusalList {
     /// The newest first.
     pub refusals: Vec<RefusalView>,
@@ -36,7 +38,7 @@ pub struct RefusalList {
 }
 
 /// Calls of one kind that a node refused.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RefusalView {
     /// The node.
     pub node: u64,
@@ -52,7 +54,9 @@ pub struct RefusalView {
 }
 
 /// A call that a door refused. Has nothing of its content.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
+)]
 pub struct RefusedCall {
     /// Code of the problem.
     pub code: Code,

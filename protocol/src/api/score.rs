@@ -1,7 +1,9 @@
 //! Reports that compare risk scores with policy verdicts.
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
+use crate::schema;
 use crate::settings::model::ModelBlending;
 
 operations! {
@@ -13,7 +15,7 @@ operations! {
 }
 
 /// Filter for the score report.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct ScoreQuery {
     /// One tenant. Default: all tenants together.
@@ -21,7 +23,7 @@ pub struct ScoreQuery {
 }
 
 /// Accuracy of each scorer, compared with the built-in rules.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ScoreReport {
     /// The tenant; absent for all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -38,9 +40,10 @@ pub struct ScoreReport {
 }
 
 /// One scorer.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ScorerView {
     /// Its name.
+    #[schema(value_type = schema::Scorer)]
     pub scorer: String,
     /// Decisions with a score from this scorer.
     pub samples: u64,
@@ -67,7 +70,7 @@ pub struct ScorerView {
 }
 
 /// Decisions by the outcome of score and policy. A score of 700 or more counts as a denial.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ConfusionView {
     /// Denied by both.
     pub true_positives: u64,
@@ -80,7 +83,7 @@ pub struct ConfusionView {
 }
 
 /// Samples with a score in one fifth of the scale.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BinView {
     /// Lowest score of the bin.
     pub from: u16,
@@ -93,7 +96,7 @@ pub struct BinView {
 }
 
 /// Checks that a scorer must pass before it may decide.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PromotionView {
     /// True if every check passes. The report itself promotes nothing.
     pub passes: bool,
@@ -102,9 +105,10 @@ pub struct PromotionView {
 }
 
 /// One condition.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct CheckView {
     /// `false-positives`, `true-positives`, `gray-samples`.
+    #[schema(value_type = schema::PromotionCheck)]
     pub name: String,
     /// True if the condition holds.
     pub holds: bool,

@@ -1,8 +1,10 @@
 //! Audit segments in the administration API: damage, tiers, and files of the cold tier.
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use crate::ids::GroupId;
+use crate::schema;
 
 operations! {
     "audit";
@@ -26,7 +28,7 @@ operations! {
 }
 
 /// Integrity of the audit segments on all nodes.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct FsckList {
     /// True if all nodes answered and none knows of damaged or missing entries.
     pub ok: bool,
@@ -37,7 +39,7 @@ pub struct FsckList {
 }
 
 /// Integrity of the audit segments on one node.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct FsckNode {
     /// The node.
     pub node: u64,
@@ -62,7 +64,7 @@ pub struct FsckNode {
 }
 
 /// A damaged segment of one node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct FsckDamage {
     /// Its group.
     pub group: u32,
@@ -82,7 +84,7 @@ pub struct FsckDamage {
 }
 
 /// Entries that a node has not fetched yet.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct FsckGap {
     /// Their group.
     pub group: u32,
@@ -100,7 +102,7 @@ impl FsckNode {
 }
 
 /// Storage tiers of all nodes.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TierList {
     /// Tiers of each node, hot first.
     pub tiers: Vec<TierView>,
@@ -113,11 +115,12 @@ pub struct TierList {
 }
 
 /// One tier of one node, over all logs of which the node has a replica.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TierView {
     /// The node.
     pub node: u64,
     /// `hot`, `warm`, or `cold`.
+    #[schema(value_type = schema::StorageTier)]
     pub tier: String,
     /// Closed segments.
     pub segments: u64,
@@ -144,7 +147,7 @@ pub struct TierView {
 }
 
 /// A move that failed.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct FailedMove {
     /// The node.
     pub node: u64,
@@ -157,7 +160,7 @@ pub struct FailedMove {
 }
 
 /// Filter for files of the cold tier.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct ColdQuery {
     /// Only this group.
@@ -165,11 +168,12 @@ pub struct ColdQuery {
     /// Starts at the file that contains this entry, or at the next file after it.
     pub from: u64,
     /// Files per group. Default and maximum: 1000.
+    #[schema(minimum = 1, maximum = 1000)]
     pub limit: Option<u32>,
 }
 
 /// Files of the cold tier.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ColdList {
     /// The files by group, then by first entry.
     pub files: Vec<ColdFileView>,
@@ -180,7 +184,7 @@ pub struct ColdList {
 }
 
 /// A file of the cold tier.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ColdFileView {
     /// Its group.
     pub group: u32,
@@ -200,7 +204,7 @@ pub struct ColdFileView {
 }
 
 /// The key that opens a file of the cold tier.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ColdKeyView {
     /// The file.
     #[serde(flatten)]

@@ -1,6 +1,7 @@
 //! Tenants in the administration API.
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use super::ErasureView;
 use crate::control::{ControlAck, TenantSpec};
@@ -25,16 +26,17 @@ operations! {
 }
 
 /// Filter for lists that have no other.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TenantQuery {
     /// One tenant. Default: all that the caller may see.
     pub tenant: Option<String>,
 }
 
 /// A request to delete a tenant.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct DeleteTenantRequest {
     /// Reason, for the audit trail.
+    #[schema(max_length = 256)]
     pub reason: String,
 }

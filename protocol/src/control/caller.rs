@@ -11,7 +11,7 @@ use crate::error::{Code, Problem};
 use crate::ids::ControlRevision;
 
 word_enum! {
-    /// Role of a caller. [`Role::may`] says what it may do.
+    /// Role of a caller, which determines the verbs that it has.
     pub enum Role {
         /// Anybody who reaches a door and shows no credential.
         Public = "public",

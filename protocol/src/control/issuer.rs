@@ -5,13 +5,24 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
+use utoipa::ToSchema;
 
 use crate::control::caller::Role;
 
 /// An issuer of OpenID Connect tokens, such as a company's identity provider or a cloud's workload
 /// identities.
 #[derive(
-    Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+    Debug,
+    Clone,
+    Default,
+    PartialEq,
+    Eq,
+    Serialize,
+    Deserialize,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+    ToSchema,
 )]
 pub struct IssuerSpec {
     /// Short name. Ids of its callers begin with it.
@@ -20,9 +31,11 @@ pub struct IssuerSpec {
     /// Its address, as its tokens have it in `iss`.
     pub url: String,
     /// Audiences of which a token must have one in `aud`.
+    #[schema(min_items = 1, max_items = 16)]
     pub audience: Vec<String>,
     /// Grants in order. The first one that fits a token counts; without one, the token is refused.
     #[serde(default)]
+    #[schema(max_items = 256)]
     pub grants: Vec<Grant>,
     /// Claim that names callers in records. Empty for `sub`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -41,14 +54,25 @@ pub struct IssuerSpec {
     /// Address of its keys. Empty to learn it from the issuer.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub jwks_url: String,
-    /// Its keys, as the text of a JSON Web Key Set. Empty to fetch them.
+    /// Its keys as a JSON Web Key Set, for nodes that cannot reach it. Absent to fetch them.
     #[serde(default, skip_serializing_if = "String::is_empty", with = "object")]
+    #[schema(value_type = Object)]
     pub jwks: String,
 }
 
 /// Rights of the tokens that have certain claims.
 #[derive(
-    Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+    Debug,
+    Clone,
+    Default,
+    PartialEq,
+    Eq,
+    Serialize,
+    Deserialize,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+    ToSchema,
 )]
 pub struct Grant {
     /// Values that the token's claims must have, all of them. `*` stands for any text. A name that
@@ -65,6 +89,7 @@ pub struct Grant {
     /// Agents for which the caller may ask: patterns as in a credential, or `{claim}`. Empty for
     /// all of its tenant.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(max_items = 64)]
     pub agents: Vec<String>,
 }
 

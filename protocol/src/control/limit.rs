@@ -2,58 +2,80 @@
 //! the counting.
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use super::Placement;
 use crate::decision::LimitMode;
 use crate::ids::{KeyedId, LimitNumber};
+use crate::schema;
 
 /// Stands for all tenants of the zone together, in place of a tenant's name.
 pub const EVERY_TENANT: &str = "*";
 
 /// Algorithm of a limit.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    Serialize,
+    Deserialize,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+    ToSchema,
 )]
 #[serde(rename_all = "snake_case", tag = "kind")]
 pub enum LimitKind {
     /// `amount` per `period_s`, with a burst, by the generic cell rate algorithm (ITU-T I.371).
     Rate {
         /// Units per period.
+        #[schema(value_type = schema::LimitUnits)]
         amount: u64,
         /// Length of the period in seconds.
+        #[schema(value_type = schema::LimitSeconds)]
         period_s: u64,
         /// Units that may come at once.
+        #[schema(value_type = schema::LimitUnits)]
         burst: u64,
     },
     /// `cap` per calendar window in UTC, counted from 1970; 86,400 s is a UTC day.
     Budget {
         /// Units per window.
+        #[schema(value_type = schema::LimitUnits)]
         cap: u64,
         /// Length of the window in seconds.
+        #[schema(value_type = schema::LimitSeconds)]
         window_s: u64,
     },
     /// `cap` for the lifetime of the limit. Its counters never reset.
     Lifetime {
         /// Units.
+        #[schema(value_type = schema::LimitUnits)]
         cap: u64,
     },
     /// At most `cap` in every window of this length, wherever it begins. A charge counts for
     /// `window_s`, plus at most 1/32.
     Rolling {
         /// Units per window.
+        #[schema(value_type = schema::LimitUnits)]
         cap: u64,
         /// Length of the window in seconds.
+        #[schema(value_type = schema::LimitSeconds)]
         window_s: u64,
     },
     /// At most `cap` live reservations, whatever they reserve. An action without a reservation
     /// needs a free place but does not take it.
     Concurrency {
         /// Reservations.
+        #[schema(value_type = schema::LimitUnits)]
         cap: u64,
     },
     /// `cap` per day, week or month of the limit's time zone.
     Calendar {
         /// Units per window.
+        #[schema(value_type = schema::LimitUnits)]
         cap: u64,
         /// The window.
         window: CalendarWindow,
@@ -128,13 +150,17 @@ impl Overrun {
 }
 
 /// A limit as the administrator writes it. An empty match field matches everything.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
+)]
 pub struct LimitSpec {
     /// The limit's name, unique within the tenant.
+    #[schema(value_type = schema::Name)]
     pub id: String,
     /// The tenant that it binds.
+    #[schema(value_type = schema::Name)]
     pub tenant: String,
-    /// The unit: `requests`, or a unit of the action's cost.
+    /// The unit: `requests`, which is the default, or a unit of the action's cost.
     #[serde(default = "LimitSpec::requests")]
     pub unit: String,
     /// Algorithm of the limit.
@@ -142,10 +168,12 @@ pub struct LimitSpec {
     pub kind: LimitKind,
     /// Parts of the key. Each combination has its own counter.
     pub key: Vec<KeyPart>,
-    /// Enforce, or only count.
+    /// `enforce` refuses. `shadow` counts what it would have admitted, and `soft` what goes ahead,
+    /// beyond the cap as well; neither refuses. Default: `enforce`.
     #[serde(default)]
     pub mode: LimitMode,
-    /// Treatment of units used beyond the reservation.
+    /// Units used beyond the reservation: `debt` charges them, so that later actions wait, and
+    /// `cap` only reports them. Default: `debt`.
     #[serde(default, skip_serializing_if = "Overrun::is_debt")]
     pub overrun: Overrun,
     /// Units of the cap or burst that only critical actions may take.
@@ -159,12 +187,14 @@ pub struct LimitSpec {
     pub tool: String,
     /// Only these tools, like `tool`. Both together bind what either names.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(max_items = 64)]
     pub tools: Vec<String>,
     /// Only this cohort.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub cohort: String,
     /// Agents that it does not bind.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(max_items = 64)]
     pub except: Vec<String>,
     /// Time zone of a calendar window, by its IANA name. Empty for UTC.
     #[serde(default, skip_serializing_if = "String::is_empty")]

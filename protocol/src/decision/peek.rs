@@ -4,12 +4,15 @@
 //! act: it has no `allowed` and no record (SPEC G1).
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use crate::decision::{AgentSummary, Obligation, QuotaState, Reason, Revision, Risk, Verdict};
 use crate::error::Problem;
 
 /// Answer to a peek.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
+)]
 pub struct Peek {
     /// The request id of the question.
     pub request_id: String,

@@ -4,6 +4,7 @@
 //! the noise.
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use crate::decision::Decision;
 use crate::error::{Code, Problem};
@@ -159,7 +160,7 @@ impl AggregateQuery {
 }
 
 /// An exported aggregate.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AggregateView {
     /// Tenant whose decisions were counted.
     pub tenant: String,
@@ -181,7 +182,7 @@ pub struct AggregateView {
 }
 
 /// One count.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AggregateCell {
     /// Name of the cell.
     pub cell: String,
@@ -190,7 +191,7 @@ pub struct AggregateCell {
 }
 
 /// Parameters of the noise in the counts.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NoiseView {
     /// Privacy cost of the export, in millionths of ε.
     pub epsilon_micros: u64,

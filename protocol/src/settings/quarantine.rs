@@ -3,6 +3,7 @@
 //! a rule.
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use crate::ids::KeyedId;
 
@@ -16,23 +17,27 @@ pub const QUARANTINE_RUN_MAX: u16 = 1_000;
 pub const QUARANTINE_SECONDS_MAX: u64 = 366 * 86_400;
 
 /// Rules of a tenant or of the whole zone. A new set replaces the old one. An empty set removes it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
+)]
 pub struct QuarantineSpec {
     /// The tenant; empty for all tenants of the zone.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub tenant: String,
-    /// At most [`QUARANTINE_RULES_MAX`]. If several match, the first blocking rule applies,
-    /// otherwise the first.
+    /// If several match, the first blocking rule applies, otherwise the first.
+    #[schema(max_items = 8)]
     pub rules: Vec<QuarantineRule>,
 }
 
 /// One rule: its condition and its effect.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
+)]
 pub struct QuarantineRule {
     /// Condition of the rule.
     #[serde(flatten)]
     pub when: QuarantineWhen,
-    /// Block or restrict.
+    /// Block or restrict. Default: `block`.
     #[serde(default)]
     pub effect: HoldEffect,
     /// Seconds of log time until the hold lapses; 0 for never.
@@ -41,18 +46,20 @@ pub struct QuarantineRule {
 }
 
 /// Condition of a rule. The action that meets it is itself judged under the hold.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
+)]
 #[serde(rename_all = "snake_case", tag = "when")]
 pub enum QuarantineWhen {
     /// This many consecutive judged actions left the agent's risk tier at elevated. An action
     /// counts as judged if it went ahead or was a violation.
     Elevated {
-        /// 1 to [`QUARANTINE_RUN_MAX`].
+        /// Number of actions, 1 to 1,000.
         actions: u16,
     },
     /// This many violations of at least this severity within the time.
     Violations {
-        /// 1 to [`QUARANTINE_VIOLATIONS_MAX`].
+        /// Number of violations, 1 to 10.
         count: u8,
         /// Lowest severity, 250..1000.
         severity: u16,

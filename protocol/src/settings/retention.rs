@@ -4,6 +4,7 @@
 //! nothing.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+use utoipa::ToSchema;
 
 use crate::error::{Code, Problem};
 use crate::ids::KeyedId;
@@ -33,8 +34,20 @@ word_enum! {
 /// Retention time of a body in seconds, counted from its leaf's log time. Text form: `36h`, `30d`,
 /// `7y` or `forever`. A year has 366 days.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+    ToSchema,
 )]
+#[schema(value_type = String, pattern = "^([0-9]+[smhdy]|forever)$")]
 pub struct Age(u64);
 
 impl Age {
@@ -117,16 +130,18 @@ impl<'de> Deserialize<'de> for Age {
     rkyv::Archive,
     rkyv::Serialize,
     rkyv::Deserialize,
+    ToSchema,
 )]
 #[serde(default, deny_unknown_fields)]
 pub struct RetentionSpec {
-    /// Time for [`RetentionClass::Routine`].
+    /// Time for actions that were allowed without conditions, within all limits, by agents of low
+    /// or normal risk.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub routine: Option<Age>,
-    /// Time for [`RetentionClass::Notable`].
+    /// Time for all other actions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub notable: Option<Age>,
-    /// Time for [`RetentionClass::Administrative`].
+    /// Time for actions of people: holds on agents, their releases, approvals.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub administrative: Option<Age>,
 }
@@ -166,14 +181,25 @@ impl RetentionSpec {
 
 /// Retention times of all classes.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    Serialize,
+    Deserialize,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+    ToSchema,
 )]
 pub struct RetentionAges {
-    /// Time for [`RetentionClass::Routine`].
+    /// Time for actions that were allowed without conditions, within all limits, by agents of low
+    /// or normal risk.
     pub routine: Age,
-    /// Time for [`RetentionClass::Notable`].
+    /// Time for all other actions.
     pub notable: Age,
-    /// Time for [`RetentionClass::Administrative`].
+    /// Time for actions of people: holds on agents, their releases, approvals.
     pub administrative: Age,
 }
 

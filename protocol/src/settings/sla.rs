@@ -5,20 +5,34 @@
 //! microseconds.
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use crate::error::{Code, Problem};
 
 /// Service level targets of a tenant.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    Serialize,
+    Deserialize,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+    ToSchema,
 )]
 #[serde(default, deny_unknown_fields)]
 pub struct SlaTargets {
     /// Share of answers that are decisions, over 30 days, in parts per million.
+    #[schema(minimum = 1, maximum = 999999)]
     pub availability_ppm: u32,
     /// Upper bound for the duration of 95 % of the decisions, in milliseconds.
+    #[schema(minimum = 1, maximum = 30000)]
     pub p95_ms: u32,
     /// Upper bound for the duration of 99 % of the decisions, in milliseconds.
+    #[schema(minimum = 1, maximum = 30000)]
     pub p99_ms: u32,
 }
 
@@ -75,19 +89,19 @@ word_enum! {
 }
 
 /// Filter for service levels.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct SlaQuery {
     /// One tenant. Default: all tenants with counts.
     pub tenant: Option<String>,
-    /// Nodes included in the counts.
+    /// Counts of `all` nodes, or of the `node` that is asked.
     pub scope: SlaScope,
     /// Cursor from the previous page.
     pub cursor: Option<String>,
 }
 
 /// Tenants in order of their names.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SlaList {
     /// The tenants.
     pub tenants: Vec<SlaView>,
@@ -101,7 +115,7 @@ pub struct SlaList {
 }
 
 /// Service level of one tenant.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SlaView {
     /// The tenant.
     pub tenant: String,
@@ -120,7 +134,7 @@ pub struct SlaView {
 }
 
 /// Error budget: the failures that the availability target allows in a window, at least one.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SlaBudget {
     /// Used part of the 30-day budget, in thousandths. Above 1,000 the target is missed.
     pub used_permille: u64,
@@ -132,7 +146,7 @@ pub struct SlaBudget {
 }
 
 /// Counts in a window that ends now.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SlaWindow {
     /// Length in seconds. The counts start up to a tenth of it too late.
     pub window_s: u64,

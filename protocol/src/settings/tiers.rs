@@ -2,6 +2,7 @@
 //! moves them.
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use crate::error::{Code, Problem};
 use crate::settings::retention::Age;
@@ -19,6 +20,7 @@ use crate::settings::retention::Age;
     rkyv::Archive,
     rkyv::Serialize,
     rkyv::Deserialize,
+    ToSchema,
 )]
 #[serde(default, deny_unknown_fields)]
 pub struct TierAges {

@@ -1,0 +1,67 @@
+//! Types that only describe JSON in the OpenAPI document, for fields whose Rust type says less than
+//! a client needs to know. A field names one with `#[schema(value_type = …)]`.
+
+/// Declares types that describe JSON and are never constructed.
+#[macro_export]
+macro_rules! schemas {
+    ($($item:item)+) => {$(
+        #[derive(utoipa::ToSchema)]
+        #[allow(dead_code, clippy::large_enum_variant, reason = "the type only describes JSON")]
+        $item
+    )+};
+}
+
+/// Declares the sets of words that text fields may have.
+macro_rules! words {
+    ($($name:ident { $($word:ident),+ })+) => {$(
+        #[derive(utoipa::ToSchema)]
+        #[serde(rename_all = "kebab-case")]
+        pub enum $name { $($word),+ }
+    )+};
+}
+
+schemas! {
+    /// Any JSON object.
+    pub struct Object {}
+
+    /// At most 256 bytes, without control characters.
+    #[schema(min_length = 1, max_length = 256, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$")]
+    pub struct Name(String);
+
+    /// The amount of a limit. An amount of money may have up to six decimal places.
+    #[schema(minimum = 1, maximum = 281474976710656u64)]
+    pub struct LimitUnits(u64);
+
+    /// The period or window of a limit in seconds.
+    #[schema(minimum = 1, maximum = 3162240000u64)]
+    pub struct LimitSeconds(u64);
+
+    /// The verdict in the words of the older system.
+    #[serde(rename_all = "UPPERCASE")]
+    pub enum LegacyVerdict { Allow, Restrict, Block, Quarantine, Terminate }
+}
+
+words! {
+    AlarmPattern {
+        MultiIdProbes, CoordinatedAttack, DistributedReconnaissance, AnomalousCluster, PayloadEntropyShift, RiskDrift
+    }
+    ApprovalState { Pending, Approved, Denied, Expired, Used }
+    BodyState { Erased, Expired, Unavailable }
+    BundleState { Active, Canary, Shadow, Previous, Stored }
+    DriftLevel { Learning, Steady, Notice, Warning, Critical }
+    EntryKind {
+        Decision, Control, HoldPlaced, HoldLifted, EraOpened, ReservationEnded, ApprovalDecided, DenialsRepeated,
+        SubjectsErased
+    }
+    ErasureState { Pending, Erasing, Erased }
+    EthicsDimension { Privacy, Manipulation, Fairness, Safety }
+    EvaluationMode { Enforce, Peek }
+    LimitPlan { Standard, Premium }
+    PromotionCheck { FalsePositives, TruePositives, GraySamples }
+    Scorer { Heuristic, Client, Blended }
+    SettlementState { Committed, Released }
+    SigningKeyState { Turning, Current, Overlapping, Retiring, Retired }
+    SortOrder { Desc, Asc }
+    StorageTier { Hot, Warm, Cold }
+    SubjectKind { Agent, Person, Tenant }
+}
