@@ -18,7 +18,6 @@ mod dev;
 mod door;
 mod found;
 mod keyring;
-mod openapi;
 #[cfg(test)]
 mod reference;
 mod renewal;

@@ -12,19 +12,13 @@ HEADERS = ["Origin", "Prefer", "Accept", "traceparent", "Idempotency-Key", "X-Fo
 MEANT = {"input": {"$ref": "#/components/schemas/ActionLine"}}
 
 
-def inherited(item, operation):
-    """An operation with the parameters of its path."""
-    return operation | {"parameters": item.get("parameters", []) + operation.get("parameters", [])}
-
-
 class Routes:
     def __init__(self, description):
         self.components = description["components"]
         self.all = [
-            (method.upper(), path, inherited(item, operation))
+            (method.upper(), path, operation)
             for path, item in description["paths"].items()
             for method, operation in item.items()
-            if method != "parameters"
         ]
 
     def resolved(self, schema):
@@ -36,8 +30,9 @@ class Routes:
     def flat(self, dice, schema):
         """Chooses among a schema's alternatives, and merges what applies."""
         schema = self.resolved(schema)
-        chosen = [dice.pick(schema[word]) for word in ("oneOf", "anyOf") if word in schema]
-        for part in schema.get("allOf", []) + chosen:
+        # Null is among the strange values already.
+        forms = [form for form in schema.get("oneOf", []) if form.get("type") != "null"]
+        for part in schema.get("allOf", []) + ([dice.pick(forms)] if forms else []):
             part = self.flat(dice, part)
             schema = schema | part | {
                 "required": schema.get("required", []) + part.get("required", []),
@@ -49,8 +44,8 @@ class Routes:
         if dice.one_in(30):
             return dice.pick(STRANGE)
         schema = self.flat(dice, MEANT.get(field, schema))
-        if "enum" in schema or "const" in schema:
-            return dice.pick(schema.get("enum") or [schema["const"]])
+        if "enum" in schema:
+            return dice.pick(schema["enum"])
         kind = schema.get("type", "object")
         match kind if isinstance(kind, str) else kind[0]:
             case "string":
@@ -76,7 +71,7 @@ class Routes:
 
     def parameters(self, dice, operation):
         found = {"path": {}, "query": {}, "header": {}}
-        for parameter in map(self.resolved, operation["parameters"]):
+        for parameter in operation["parameters"]:
             name, odds = parameter["name"], 1 + len(operation["parameters"]) / 3
             if parameter.get("required") or dice.one_in(odds):
                 value = self.value(dice, parameter["schema"], name)

@@ -30,6 +30,7 @@ mod groups;
 mod health;
 mod keys;
 mod members;
+pub mod openapi;
 mod policy;
 mod problem;
 mod read;

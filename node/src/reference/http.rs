@@ -1,19 +1,19 @@
-//! Writes `docs/reference/http.md` from the table of routes and `openapi.json`.
+//! Writes `docs/reference/http.md` and `openapi.json` from the declarations of routes.
 
 use std::collections::BTreeSet;
 
 use serde_json::Value;
 
+use nethical_protocol::api::Route;
 use nethical_protocol::control::caller::{Role, Verb};
 
 use super::{compare, sentence, table};
-use crate::door::http::routes::{Route, TABLE};
-use crate::openapi::DOCUMENT;
+use crate::door::http::{openapi, routes};
 
 const HEAD: &str = "# HTTP reference
 
 This page is made from the code: `NETHICAL_WRITE=1 cargo test -p nethical reference` writes it. Each
-node serves the same as OpenAPI 3.1 at `/openapi.json`.
+node serves the same as OpenAPI 3.1 at `/openapi.json`; [openapi.json](openapi.json) is a copy.
 
 - A route's **access** is the verb that a caller's role must have; [Callers](#callers) lists them.
   Send the key as `Authorization: Bearer nth_…`. A development cluster needs none on its own machine.
@@ -23,23 +23,31 @@ node serves the same as OpenAPI 3.1 at `/openapi.json`.
 ";
 
 /// Titles of the groups of routes, by their tag in the document.
-const TITLES: [(&str, &str); 7] = [
+const TITLES: [(&str, &str); 6] = [
     ("decisions", "Decisions"),
     ("adapters", "Routes for clients of other systems"),
     ("administration", "Administration"),
-    ("audit", "Audit trail"),
-    ("log", "Published logs"),
+    ("audit", "Audit trail and published logs"),
     ("health", "Health and metrics"),
     ("older", "Routes of the older system"),
 ];
 
+fn document() -> Value {
+    serde_json::from_str(&openapi::document(&routes::all())).expect("the document is JSON")
+}
+
+#[test]
+fn the_committed_openapi_document_is_the_one_that_nodes_serve() {
+    compare("openapi.json", &format!("{:#}\n", document()));
+}
+
 #[test]
 fn the_page_of_routes_says_what_the_door_does() {
-    let document: Value = serde_json::from_str(DOCUMENT).expect("openapi.json is JSON");
+    let (document, routes) = (document(), routes::all());
     let of = |tag: &'static str| -> Vec<Described<'_>> {
-        TABLE.iter().map(|route| Described::of(route, &document)).filter(|one| one.says["tags"][0] == tag).collect()
+        routes.iter().filter(|route| route.tag == tag).map(|route| Described::of(route, &document)).collect()
     };
-    assert_eq!(TITLES.iter().map(|(tag, _)| of(tag).len()).sum::<usize>(), TABLE.len(), "a tag has no title");
+    assert_eq!(TITLES.iter().map(|(tag, _)| of(tag).len()).sum::<usize>(), routes.len(), "a tag has no title");
 
     let list: Vec<Vec<String>> = TITLES.iter().flat_map(|(tag, _)| of(tag)).map(|one| one.in_list()).collect();
     let mut page = format!("{HEAD}\n{}", table(&["Route", "Access", "What it does"], &list));
@@ -69,15 +77,12 @@ fn callers() -> String {
 /// A route with its description in the document.
 struct Described<'a> {
     route: &'a Route,
-    document: &'a Value,
     says: &'a Value,
 }
 
 impl<'a> Described<'a> {
     fn of(route: &'a Route, document: &'a Value) -> Self {
-        // Only the router marks a parameter that takes the rest of the path with a star.
-        let path = &document["paths"][route.path.replace("{*", "{")];
-        Self { route, document, says: &path[route.method.as_str().to_ascii_lowercase()] }
+        Self { route, says: &document["paths"][openapi::path(route)][route.method.to_ascii_lowercase()] }
     }
 
     fn title(&self) -> String {
@@ -114,17 +119,11 @@ impl<'a> Described<'a> {
     }
 
     fn parameters(&self) -> Vec<Vec<String>> {
-        let path = &self.document["paths"][self.route.path.replace("{*", "{")]["parameters"];
-        let all = [path, &self.says["parameters"]].into_iter().filter_map(Value::as_array).flatten();
-        let all = all.map(|one| match one["$ref"].as_str().and_then(|reference| reference.strip_prefix('#')) {
-            Some(pointer) => self.document.pointer(pointer).expect("references lead somewhere, as a test holds"),
-            None => one,
-        });
         let row = |one: &Value| {
             let word = |key: &str| one[key].as_str().unwrap_or_default().to_owned();
             vec![format!("`{}`", word("name")), word("in"), kind(&one["schema"]), text(one, "description")]
         };
-        all.map(row).collect()
+        self.says["parameters"].as_array().into_iter().flatten().map(row).collect()
     }
 }
 
@@ -141,7 +140,9 @@ fn answer((status, says): (&str, &Value)) -> Vec<String> {
 fn object(name: &str, schema: &Value) -> String {
     let about = text(schema, "description");
     let rows = members(schema);
-    let kind = if rows.is_empty() { format!("Type: {}.\n\n", kind(schema)) } else { String::new() };
+    // The members of a flattened or alternative component are listed in its own section.
+    let kind = kind(schema);
+    let kind = if kind == "object" && !rows.is_empty() { String::new() } else { format!("Type: {kind}.\n\n") };
     let about = if about.is_empty() { about } else { format!("{about}\n\n") };
     format!("### {name}\n\n{about}{kind}{}", table(&["Member", "Type", "Meaning"], &rows))
 }
@@ -160,7 +161,9 @@ fn collect(place: &str, schema: &Value, rows: &mut Vec<Vec<String>>) {
         let is_required = is_required(&schema["required"], name);
         let (star, kind) = if is_required { ("*", kind(member)) } else { ("", without_nothing(&kind(member))) };
         let path = format!("{place}{name}");
-        rows.push(vec![format!("`{path}`{star}"), kind, text(member, "description")]);
+        // An `Option` of a component has its description beside the reference.
+        let described = if member["description"].is_null() { &member["oneOf"][0] } else { member };
+        rows.push(vec![format!("`{path}`{star}"), kind, text(described, "description")]);
         collect(&format!("{path}."), member, rows);
         collect(&format!("{path}[]."), &member["items"], rows);
     }
@@ -169,9 +172,9 @@ fn collect(place: &str, schema: &Value, rows: &mut Vec<Vec<String>>) {
     }
 }
 
-/// Leaves the ways of saying nothing out. A member that may be absent needs none.
+/// Leaves null out. A member that may be absent does not need it.
 fn without_nothing(kind: &str) -> String {
-    [" or null", ", `null`", " or ``"].iter().fold(kind.to_owned(), |kind, nothing| kind.replace(nothing, ""))
+    kind.replace(" or null", "")
 }
 
 /// Returns what a value may be, in words.
@@ -188,15 +191,11 @@ fn kind(schema: &Value) -> String {
     let literal = |value: &Value| format!("`{}`", value.as_str().map_or_else(|| value.to_string(), str::to_owned));
     let base = if let Some(values) = schema["enum"].as_array() {
         values.iter().map(literal).collect::<Vec<_>>().join(", ")
-    } else if !schema["const"].is_null() {
-        literal(&schema["const"])
     } else if schema["items"].is_object() {
         format!("list of {}", kind(&schema["items"]))
     } else if schema["additionalProperties"].is_object() && schema["properties"].is_null() {
         format!("map to {}", kind(&schema["additionalProperties"]))
     } else if let (None, Some(forms)) = (schema["properties"].as_object(), joined("oneOf", " or ")) {
-        forms
-    } else if let (None, Some(forms)) = (schema["properties"].as_object(), joined("anyOf", " or ")) {
         forms
     } else if let (None, Some(forms)) = (schema["properties"].as_object(), joined("allOf", " with ")) {
         forms
@@ -210,10 +209,11 @@ fn kind(schema: &Value) -> String {
     };
     // The largest number of a machine tells readers nothing.
     let limit = |key: &str| schema[key].as_u64().filter(|bound| *bound < 1 << 53);
-    let bound = |key: &str, word: &str| limit(key).map(|bound| format!(", {word} {bound}"));
+    let bound = |key: &str, word: &str| limit(key).filter(|bound| *bound > 0).map(|bound| format!(", {word} {bound}"));
     let bounds =
         [bound("minimum", "from"), bound("maximum", "to"), bound("maxLength", "at most"), bound("maxItems", "at most")];
-    let default = (!schema["default"].is_null()).then(|| format!("; {} if omitted", literal(&schema["default"])));
+    let default = (!schema["default"].is_null() && schema["default"] != "")
+        .then(|| format!("; {} if omitted", literal(&schema["default"])));
     format!("{base}{}{}", bounds.into_iter().flatten().collect::<String>(), default.unwrap_or_default())
 }
 

@@ -6,6 +6,7 @@
 
 use axum::http::StatusCode;
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use nethical_protocol::decision::peek::{Peek, PeekAnswer};
 use nethical_protocol::decision::{
@@ -16,6 +17,8 @@ use nethical_protocol::error::{Class, Code, Problem};
 use super::call::{Handled, Reply};
 use super::problem::{self, Document};
 
+/// Describes the header `Prefer` in the OpenAPI document.
+pub const PREFER_STRICT: &str = "`status=strict` maps verdicts onto 200/200/202/403/403 and quota denials onto 429.";
 /// Largest integer of a structured field (RFC 9651).
 const FIELD_INTEGER_MAX: u64 = 999_999_999_999_999;
 
@@ -52,8 +55,16 @@ pub enum Answer {
     Peeked(PeekAnswer),
 }
 
+/// The reply to a batch.
+#[derive(Serialize, ToSchema)]
+#[schema(as = BatchAnswer)]
+pub struct Batch<'a> {
+    /// One for each action, in the order of the request.
+    answers: Vec<BatchItem<'a>>,
+}
+
 /// One item of a batch's reply.
-#[derive(Serialize)]
+#[derive(Serialize, ToSchema)]
 struct BatchItem<'a> {
     request_id: &'a str,
     status: u16,
@@ -153,10 +164,6 @@ fn document<const N: usize>(body: &impl Serialize, of_document: [(&'static str, 
 
 /// Replies to a batch, in the order of the request.
 pub fn batch(answers: &[Answer], strict: bool) -> Handled {
-    #[derive(Serialize)]
-    struct Batch<'a> {
-        answers: Vec<BatchItem<'a>>,
-    }
     let reply = Reply::json(&Batch { answers: answers.iter().map(|answer| item(answer, strict)).collect() })?;
     Ok(if strict { reply.header("preference-applied", "status=strict") } else { reply })
 }

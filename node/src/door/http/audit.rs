@@ -15,7 +15,32 @@ use nethical_protocol::settings::retention::LegalHoldSpec;
 
 use super::admin::{check_bytes, check_name};
 use super::call::{Call, Handled, Reply, ok};
+use super::routes::endpoints;
 
+endpoints! {
+    "audit";
+
+    /// Get a group's checkpoint, a C2SP signed note.
+    GetCheckpoint: GET "/v1/audit/checkpoint/{group}" None, Read => checkpoint,
+        |description| { description.path::<GroupId>("group").text(200, "The note."); };
+
+    /// Get a log's published checkpoint with cosignatures (c2sp.org/tlog-tiles).
+    GetLogCheckpoint: GET "/log/{group}/checkpoint" None, Open => log_checkpoint,
+        |description| { description.parameter::<String>("path", "group", LOG_NAME).text(200, "The note."); };
+
+    /// Get a tile of hashes or a bundle of leaves (c2sp.org/tlog-tiles).
+    ///
+    /// The path is `<level>/<index>[.p/<width>]` or `entries/<index>[.p/<width>]`. Its slashes are
+    /// not escaped.
+    GetLogTile: GET "/log/{group}/tile/{*path}" None, Open => log_tile,
+        |description| {
+            description.parameter::<String>("path", "group", LOG_NAME).path::<String>("path");
+            description.response::<String>("200", "application/octet-stream", "Its bytes.");
+        };
+}
+
+/// Describes the parameter that names a log.
+const LOG_NAME: &str = "A partition's number, or `cluster` for the cluster log.";
 /// Name of the cluster log in paths.
 const CLUSTER_LOG: &str = "cluster";
 /// Cache control of a checkpoint, which is renewed at most once a second.

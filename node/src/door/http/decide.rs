@@ -9,19 +9,61 @@ use serde_json::value::RawValue;
 
 use nethical_client::request::{Decoded, decode_any, decode_for, id_in, refused, split_batch};
 use nethical_protocol::action::money;
-use nethical_protocol::decision::peek::PeekAnswer;
-use nethical_protocol::decision::{ActionOutcome, ItemAnswer};
+use nethical_protocol::decision::peek::{Peek, PeekAnswer};
+use nethical_protocol::decision::{ActionOutcome, Decision, ItemAnswer, Settlement};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::DecisionId;
 use nethical_protocol::members::{Members, malformed, unknown};
+use nethical_protocol::request::schema::{BatchRequest, DecisionRequest, Observation};
 use nethical_protocol::request::{self, Dialect, Mode, missing, object};
 
-use super::answer::{self, Answer};
+use super::answer::{self, Answer, PREFER_STRICT};
 use super::call::{Call, Handled, ok};
+use super::routes::endpoints;
 use crate::door::submit::{self, submit};
 
 /// Name of this door in metrics.
 pub const DOOR: &str = "http";
+
+endpoints! {
+    "decisions";
+
+    /// Decide one action.
+    Decide: POST "/v1/decisions" Json, Decide => one,
+        |description| {
+            description.header("Prefer", PREFER_STRICT).body::<DecisionRequest>();
+            description.json::<DecisionOrPeek>(200, "A decision, or the answer to a peek. Denials are 200 too.");
+            description.response_headers(200, &["RateLimit", "RateLimit-Policy", "Retry-After", "X-Request-ID"]);
+        };
+
+    /// Decide up to 1,000 actions. Each gets its own answer, in order.
+    DecideBatch: POST "/v1/decisions:batch" Json, Decide => batch,
+        |description| {
+            description.header("Prefer", PREFER_STRICT).body::<BatchRequest>();
+            description.json::<answer::Batch<'static>>(200, "One answer for each action.");
+        };
+
+    /// Settle the reserved costs of an action, or report what it returned.
+    SettleReservation: POST "/v1/decisions/{decision_id}/outcome" Json, Vouch => outcome,
+        |description| {
+            description.path::<DecisionId>("decision_id").body::<request::schema::Outcome>();
+            description.json::<OutcomeAnswer>(200, "Settled, now or before in the same way.");
+        };
+
+    /// Report what an agent is shown, and from where. A denied observation should not reach the
+    /// model.
+    Observe: POST "/v1/observations" Json, Decide => observation,
+        |description| { description.body::<Observation>().json::<Decision>(200, "The decision."); };
+}
+
+nethical_protocol::schemas! {
+    #[serde(untagged)]
+    enum DecisionOrPeek { Decided(Decision), Peeked(Peek) }
+
+    /// A settlement, or the decision about `content`.
+    #[serde(untagged)]
+    enum OutcomeAnswer { Settled(Settlement), Observed(Decision) }
+}
 
 /// Decides one action, or only judges it if `options.mode` is `peek`.
 pub async fn one(call: Call) -> Handled {

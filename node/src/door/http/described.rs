@@ -1,105 +1,143 @@
-//! Checks query parameters and body members against `openapi.json`, and refuses unknown ones.
+//! Checks query parameters and body members against a route's OpenAPI description, and refuses
+//! unknown ones.
 //!
-//! The document is the only list of these names, so everything accepted is documented. Handlers
+//! The description is the only list of these names, so everything accepted is documented. Handlers
 //! check the values. `protocol::request` reads requests for decisions, whose members have several
 //! names.
 
 use std::collections::BTreeMap;
-use std::sync::LazyLock;
 
-use axum::extract::Query;
-use axum::http::Uri;
-use serde_json::{Map, Value};
+use serde_json::Value;
+use serde_json::value::RawValue;
 
-use nethical_protocol::control::caller::Verb;
-use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::members::unknown;
+use nethical_protocol::api::openapi::Description;
+use nethical_protocol::api::{BodyKind, Route, check_bytes, check_name, decode_query};
+use nethical_protocol::error::Problem;
+use nethical_protocol::limits::NAME_BYTES_MAX;
+use nethical_protocol::members::{Member, Members, check_unique, malformed, unknown};
 
-use super::routes::Route;
-use crate::openapi;
+/// The names of the query parameters and body members that a route accepts.
+pub struct Fields {
+    description: Description,
+    has_json_body: bool,
+}
 
-static DOCUMENT: LazyLock<Value> =
-    LazyLock::new(|| serde_json::from_str(openapi::DOCUMENT).expect("openapi.json is JSON, as a test holds"));
-
-/// Refuses unknown query parameters.
-pub fn check_query(route: &Route, uri: &Uri) -> Result<(), Problem> {
-    let Some(query) = uri.query().filter(|query| !query.is_empty()) else { return Ok(()) };
-    let given = Query::<Vec<(String, String)>>::try_from_uri(uri);
-    let Query(given) = given.map_err(|_| Problem::new(Code::MalformedRequest, format!("{query:?} is no query")))?;
-    // A variable that is not set must not lead to the rules of the default tenant.
-    if route.verb == Some(Verb::Decide) && given.iter().any(|(name, value)| name == "tenant" && value.is_empty()) {
-        return Err(Problem::new(Code::MalformedRequest, "tenant is empty: name one, or leave the parameter out"));
+impl Fields {
+    /// Collects the names of a route. Build it once: this generates the route's schemas.
+    pub fn of(route: &Route) -> Self {
+        let has_json_body = matches!(route.body, BodyKind::Json | BodyKind::OptionalJson);
+        Self { description: route.description(), has_json_body }
     }
-    let described = operation(route)["parameters"].as_array().into_iter().flatten().map(resolved);
-    let known: Vec<&str> =
-        described.filter(|one| one["in"] == "query").filter_map(|one| one["name"].as_str()).collect();
-    match given.iter().find(|(name, _)| !known.contains(&name.as_str())) {
-        Some((name, _)) => Err(unknown("query parameter", name, "", &known)),
-        None => Ok(()),
-    }
-}
 
-/// Refuses unknown members of a body, at any depth.
-pub fn check_body(route: &Route, body: &Value) -> Result<(), Problem> {
-    check(&operation(route)["requestBody"]["content"]["application/json"]["schema"], body, "")
-}
-
-fn operation(route: &Route) -> &'static Value {
-    // Only the router marks a parameter that takes the rest of the path with a star.
-    &DOCUMENT["paths"][route.path.replace("{*", "{")][route.method.as_str().to_ascii_lowercase()]
-}
-
-fn resolved(schema: &'static Value) -> &'static Value {
-    let reference = schema["$ref"].as_str().and_then(|reference| reference.strip_prefix('#'));
-    reference.and_then(|pointer| DOCUMENT.pointer(pointer)).unwrap_or(schema)
-}
-
-fn check(schema: &'static Value, given: &Value, place: &str) -> Result<(), Problem> {
-    match given {
-        Value::Array(items) => items.iter().try_for_each(|item| check(&resolved(schema)["items"], item, place)),
-        Value::Object(members) => {
-            let mut known = BTreeMap::new();
-            describe(schema, members, &mut known);
-            let others = &resolved(schema)["additionalProperties"];
-            members.iter().try_for_each(|(name, value)| match known.get(name.as_str()) {
-                Some(schema) => check(schema, value, name),
-                // An object without a list of members may have any.
-                None if known.is_empty() || others.is_object() => Ok(()),
-                None => Err(unknown("member", name, place, &known.keys().copied().collect::<Vec<_>>())),
-            })
+    /// Refuses unknown query parameters, an empty `tenant`, and names that are too long.
+    pub fn check_query(&self, query: &str) -> Result<(), Problem> {
+        if query.is_empty() {
+            return Ok(());
         }
-        _ => Ok(()),
+        let described = self.description.parameters.iter().filter(|parameter| parameter["in"] == "query");
+        let known: Vec<&str> = described.filter_map(|parameter| parameter["name"].as_str()).collect();
+        decode_query::<Vec<(String, String)>>(query)?.iter().try_for_each(|(name, value)| match name.as_str() {
+            name if !known.contains(&name) => Err(unknown("query parameter", name, "", &known)),
+            // An unset variable in a script must not stand for the default tenant, or for all.
+            "tenant" => check_name(name, value),
+            "agent" | "cohort" => check_bytes(name, value, NAME_BYTES_MAX),
+            _ => Ok(()),
+        })
     }
-}
 
-/// Lists the members that an object may have, given those that it has: a limit by rate, for
-/// example, has no window.
-fn describe(schema: &'static Value, given: &Map<String, Value>, known: &mut BTreeMap<&'static str, &'static Value>) {
-    let schema = resolved(schema);
-    known.extend(schema["properties"].as_object().into_iter().flatten().map(|(name, of)| (name.as_str(), of)));
-    let forms: Vec<&Value> = schema["oneOf"].as_array().into_iter().flatten().collect();
-    let fitting: Vec<&Value> = forms.iter().copied().filter(|form| fits(form, given)).collect();
-    // If no form fits, the handler reports the wrong value.
-    for form in if fitting.is_empty() { forms } else { fitting } {
-        describe(form, given, known);
+    /// Refuses unknown and duplicate members of a JSON body, at any depth. Accepts an empty body,
+    /// and any body of a route that takes no JSON.
+    pub fn check_body(&self, body: &str) -> Result<(), Problem> {
+        let body = body.trim();
+        if !self.has_json_body || body.is_empty() {
+            return Ok(());
+        }
+        check_unique(body).map_err(|error| malformed("", &error))?;
+        self.check(&self.description.body, body, "")
     }
-}
 
-fn fits(form: &'static Value, given: &Map<String, Value>) -> bool {
-    let mut words = resolved(form)["properties"].as_object().into_iter().flatten();
-    words.all(|(name, of)| of.get("const").is_none_or(|word| given.get(name).is_none_or(|value| value == word)))
+    /// Checks a JSON text. It descends no deeper than the schema does.
+    fn check(&self, schema: &Value, given: &str, place: &str) -> Result<(), Problem> {
+        let schema = self.description.resolve(schema);
+        if given.starts_with('[') && schema["items"].is_object() {
+            let items: Vec<&RawValue> = serde_json::from_str(given).map_err(|error| malformed(place, &error))?;
+            return items.iter().try_for_each(|item| self.check(&schema["items"], item.get(), place));
+        }
+        if !given.starts_with('{') {
+            return Ok(());
+        }
+        let (members, mut known) = (Members::of(place, given)?, BTreeMap::new());
+        self.collect(schema, members.left(), &mut known);
+        members.left().iter().try_for_each(|(name, value)| match known.get(&**name) {
+            Some(schema) => self.check(schema, value.get(), name),
+            // An object without a list of members may have any.
+            None if known.is_empty() => Ok(()),
+            None => Err(unknown("member", name, place, &known.keys().copied().collect::<Vec<_>>())),
+        })
+    }
+
+    /// Lists the members that an object may have, given those that it has: a limit by rate, for
+    /// example, has no window.
+    fn collect<'a>(&'a self, schema: &'a Value, given: &[Member<'_>], known: &mut BTreeMap<&'a str, &'a Value>) {
+        let schema = self.description.resolve(schema);
+        known.extend(schema["properties"].as_object().into_iter().flatten().map(|(name, of)| (name.as_str(), of)));
+        let forms = schema["oneOf"].as_array().into_iter().flatten();
+        // If no form fits, the handler reports the wrong value.
+        let none_fits = !forms.clone().any(|form| self.fits(form, given));
+        let fitting = forms.filter(|form| none_fits || self.fits(form, given));
+        for part in schema["allOf"].as_array().into_iter().flatten().chain(fitting) {
+            self.collect(part, given, known);
+        }
+    }
+
+    /// True unless the object contradicts a tag of the form. A tag is an enum with a single value.
+    fn fits(&self, form: &Value, given: &[Member<'_>]) -> bool {
+        let properties = &self.description.resolve(form)["properties"];
+        given.iter().all(|(name, value)| {
+            match self.description.resolve(&properties[&**name])["enum"].as_array().map(Vec::as_slice) {
+                Some([tag]) => serde_json::from_str::<String>(value.get()).is_ok_and(|word| *tag == word),
+                _ => true,
+            }
+        })
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use serde_json::json;
 
-    use super::super::routes::TABLE;
+    use nethical_protocol::error::Code;
+
+    use super::super::routes;
     use super::*;
 
+    fn fields(method: &str, path: &str) -> Fields {
+        Fields::of(routes::all().iter().find(|route| route.method == method && route.path == path).expect("a route"))
+    }
+
     fn refused(method: &str, path: &str, body: &Value) -> Option<String> {
-        let route = TABLE.iter().find(|route| route.method == method && route.path == path).expect("a route");
-        check_body(route, body).err().map(|problem| problem.detail)
+        fields(method, path).check_body(&body.to_string()).err().map(|problem| problem.detail)
+    }
+
+    #[test]
+    fn an_empty_tenant_and_long_names_are_refused_in_a_query() {
+        let code = |path: &str, query: &str| fields("GET", path).check_query(query).err().map(|problem| problem.code);
+        let long = "x".repeat(NAME_BYTES_MAX + 1);
+        assert_eq!(code("/v1/audit/entries", "tenant=t&agent=a"), None);
+        assert_eq!(code("/v1/audit/entries", "tenant="), Some(Code::MalformedRequest));
+        assert_eq!(code("/v1/limits", &format!("tenant={long}")), Some(Code::TooLarge));
+        assert_eq!(code("/auth", &format!("agent={long}")), Some(Code::TooLarge));
+        assert_eq!(code("/v1/drift", &format!("cohort={long}")), Some(Code::TooLarge));
+        assert_eq!(code("/v1/audit/tail", "limit=5"), Some(Code::MalformedRequest));
+    }
+
+    #[test]
+    fn a_limit_may_name_a_plan_or_a_calendar_window_and_nothing_twice() {
+        let limit = |body: &str| fields("PUT", "/v1/limits").check_body(body).err().map(|problem| problem.detail);
+        assert_eq!(limit(r#" {"id":"l","tenant":"t","key":[],"plan":"standard"}"#), None);
+        assert_eq!(limit(r#"{"kind":"budget","cap":1.5,"window":"day","timezone":"Asia/Tokyo"}"#), None);
+        assert!(limit(r#"{"kind":"rate","window":"day"}"#).is_some());
+        assert!(limit(r#"{"key":[{"a":1,"a":2}]}"#).is_some_and(|detail| detail.contains("`a` comes twice")));
     }
 
     #[test]

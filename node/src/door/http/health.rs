@@ -1,41 +1,83 @@
-//! Routes for liveness, readiness, health, status, service levels, metrics and the OpenAPI
-//! document.
+//! Routes for liveness, readiness, health, status, service levels and metrics.
 //!
 //! Health means progress, not role (ARCHITECTURE 19): a node is healthy if it can decide now, as
 //! leader or not.
 
 use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
+use nethical_protocol::api::openapi::Description;
 use nethical_protocol::settings::sla::SlaQuery;
 use nethical_protocol::status::ReadyCheck;
 
 use super::admin::check_name;
 use super::call::{Call, Handled, Reply, ok};
-use crate::{openapi, telemetry};
+use super::routes::endpoints;
+use crate::telemetry;
 
-#[derive(Deserialize)]
+endpoints! {
+    "health";
+
+    /// Check that the process runs.
+    Live: GET "/livez" None, Open => live,
+        |description| { description.json::<Live>(200, "Alive."); };
+
+    /// Check that the node would decide now. `?verbose` names each check.
+    Ready: GET "/readyz" None, Open => ready,
+        |description| { describe_readiness(description); };
+
+    /// Check both, for load balancers.
+    Health: GET "/health" None, Open => health,
+        |description| { description.json::<Health>(200, "Healthy.").json::<Health>(503, "Unhealthy."); };
+
+    /// The same as `/livez`.
+    HealthLive: GET "/health/live" None, Open => live,
+        |description| { description.json::<Live>(200, "Alive."); };
+
+    /// The same as `/readyz`.
+    HealthReady: GET "/health/ready" None, Open => ready,
+        |description| { describe_readiness(description); };
+
+    /// The same as `/readyz`.
+    HealthStartup: GET "/health/startup" None, Open => ready,
+        |description| { describe_readiness(description); };
+
+    /// Get metrics in Prometheus' text format.
+    Metrics: GET "/metrics" None, Open => metrics,
+        |description| { description.text(200, "The metrics."); };
+}
+
+fn describe_readiness(description: &mut Description) {
+    description.query::<ReadyQuery>().json::<Readiness>(200, "Ready.");
+    description.json::<Readiness>(503, "Not ready; the failing checks are named.");
+}
+
+#[derive(Deserialize, ToSchema)]
 struct ReadyQuery {
+    /// Lists all checks, not only the failing ones.
     verbose: Option<String>,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, ToSchema)]
 struct Readiness {
+    /// `ready` or `not-ready`.
     status: &'static str,
     ready: bool,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     checks: Vec<ReadyCheck>,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, ToSchema)]
 struct Health {
+    /// `healthy` or `unhealthy`.
     status: &'static str,
     ready: bool,
     version: &'static str,
     failing: Vec<ReadyCheck>,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, ToSchema)]
 struct Live {
     status: &'static str,
 }
@@ -83,11 +125,6 @@ pub async fn sla(call: Call) -> Handled {
 /// `GET /metrics`
 pub async fn metrics(_call: Call) -> Handled {
     Ok(Reply::text("text/plain; version=0.0.4; charset=utf-8", telemetry::render()))
-}
-
-/// `GET /openapi.json`
-pub async fn openapi(_call: Call) -> Handled {
-    Ok(Reply::text("application/json", openapi::DOCUMENT))
 }
 
 fn status_code(ready: bool) -> StatusCode {

@@ -3,6 +3,7 @@
 
 use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use nethical_protocol::error::{Class, Code, Problem};
 use nethical_protocol::ids::DecisionId;
@@ -48,7 +49,8 @@ pub fn abnormal_members(rule: &str) -> [(&'static str, serde_json::Value); 4] {
 
 /// A problem document. `code`, `class`, `request_id`, `advice` and `retry_after_ms` extend RFC
 /// 9457.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[schema(as = Problem)]
 pub struct Document {
     /// `urn:nethical:problem:<code>`, or a registered type.
     #[serde(rename = "type")]
@@ -61,7 +63,8 @@ pub struct Document {
     pub detail: String,
     /// Stable error code.
     pub code: Code,
-    /// Class of the error, which tells whether the action may have been decided.
+    /// `refused` and `redirect`: it did not happen. `retry`: it did not happen, try again.
+    /// `unknown`: it may have happened, ask again under the same id.
     pub class: Class,
     /// Request id to retry with, or to report.
     pub request_id: String,

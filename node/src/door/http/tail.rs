@@ -17,6 +17,7 @@ use nethical_protocol::api::EntryQuery;
 use nethical_protocol::error::{Code, Problem};
 
 use super::call::{Call, Handled, Reply};
+use super::routes::endpoints;
 use super::{Running, audit};
 
 mod event;
@@ -27,6 +28,22 @@ use follow::{Follow, Pace};
 
 /// Number of entries of a page. A tail holds one page in memory.
 const PAGE: usize = 100;
+
+endpoints! {
+    "audit";
+
+    /// Follow new audit entries of all groups, oldest first, from now on by default.
+    ///
+    /// The events are `entry`, `incomplete` and `problem`, and their ids are cursors. An id without
+    /// data comes every 15 seconds.
+    TailEntries: GET "/v1/audit/tail" None, Read => tail,
+        |description| {
+            description.query::<EntryQuery>().without("order").without("limit");
+            description.header("Last-Event-ID", "The same as `cursor`, which it overrides.");
+            description.response::<String>("200", "text/event-stream", "Server-sent events.");
+            description.empty(101, "With `Upgrade: websocket`: the same events as text frames, `{event, id, data}`.");
+        };
+}
 
 /// `GET /v1/audit/tail`
 pub async fn tail(mut call: Call) -> Handled {

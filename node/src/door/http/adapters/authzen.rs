@@ -10,10 +10,13 @@ use nethical_protocol::control::caller::Verb;
 use nethical_protocol::decision::ItemAnswer;
 use nethical_protocol::decision::peek::PeekAnswer;
 use nethical_protocol::error::{Code, Problem};
+use nethical_protocol::ids::DecisionId;
+use nethical_protocol::schema::{EvaluationMode, Object};
 
-use super::super::answer;
+use super::super::answer::{self, PREFER_STRICT};
 use super::super::call::{Call, Handled, Reply};
 use super::super::decide::DOOR;
+use super::super::routes::endpoints;
 use crate::door::submit::{self, Item, refuse, submit};
 
 pub mod discovery;
@@ -23,9 +26,81 @@ pub mod search;
 
 mod evaluation;
 mod question;
+mod schema;
 
 use evaluation::Evaluation;
 use question::{Mode, Question, Request, Semantic};
+use schema::*;
+
+endpoints! {
+    "adapters";
+
+    /// Decide one action in the form of OpenID AuthZEN.
+    ///
+    /// Unknown members are accepted, as AuthZEN 1.0 demands, and become part of the action's
+    /// context. Without `subject.properties.tenant`, the tenant is the caller's, or `default`; the
+    /// answer says so.
+    EvaluateAuthZen: POST "/access/v1/evaluation" Json, Decide => evaluation,
+        |description| {
+            description.parameter::<EvaluationMode>("query", "mode", MODE_IN_QUERY).header("Prefer", PREFER_STRICT);
+            description.body::<AuthZenEvaluation>().json::<AuthZenDecision>(200, "The evaluation.");
+        };
+
+    /// Decide several actions in the form of OpenID AuthZEN.
+    ///
+    /// Members beside `evaluations` complete those that lack them.
+    EvaluateManyAuthZen: POST "/access/v1/evaluations" Json, Decide => evaluations,
+        |description| {
+            description.parameter::<EvaluationMode>("query", "mode", MODE_IN_QUERY).body::<AuthZenEvaluations>();
+            description.json::<AuthZenDecisions>(200, "The evaluations in order, or one if the request lists none.");
+        };
+
+    /// Find the subjects that would be allowed now.
+    ///
+    /// It charges, records and opens nothing. Without `candidates`, it looks among what clients of
+    /// this node have named since it started.
+    SearchSubjects: POST "/access/v1/search/subject" Json, Decide => search::subject,
+        |description| { description.body::<AuthZenSearch>().json::<AuthZenResults>(200, "A page of results."); };
+
+    /// Find the resources that would be allowed now.
+    ///
+    /// It charges, records and opens nothing. Without `candidates`, it looks among what clients of
+    /// this node have named since it started.
+    SearchResources: POST "/access/v1/search/resource" Json, Decide => search::resource,
+        |description| { description.body::<AuthZenSearch>().json::<AuthZenResults>(200, "A page of results."); };
+
+    /// Find the actions that would be allowed now.
+    ///
+    /// It charges, records and opens nothing. Without `candidates`, it looks among what clients of
+    /// this node have named since it started.
+    SearchActions: POST "/access/v1/search/action" Json, Decide => search::action,
+        |description| { description.body::<AuthZenSearch>().json::<AuthZenResults>(200, "A page of results."); };
+
+    /// Follow the approval that a denied evaluation waits for.
+    ///
+    /// The denial has opened the approval. People decide about the action as it was sent, and see
+    /// nothing of this request.
+    RequestAccess: POST "/access/v1/requests" Json, Decide => requests::create,
+        |description| {
+            description.body::<AccessRequest>().json::<AccessTask>(201, "A person has already answered.");
+            description.json::<AccessTask>(202, "The task; its id is that of the approval.");
+            description.response::<AccessProblem>("default", "application/problem+json", "A problem.");
+        };
+
+    /// Show if a person has approved.
+    AccessStatus: GET "/access/v1/requests/{decision_id}" None, Decide => requests::status,
+        |description| {
+            description.path::<DecisionId>("decision_id").json::<AccessTask>(200, "The task.");
+            description.response::<AccessProblem>("default", "application/problem+json", "A problem.");
+        };
+
+    /// List the endpoints for OpenID AuthZEN.
+    AuthZenConfiguration: GET "/.well-known/authzen-configuration" None, Open => discovery::configuration,
+        |description| { description.json::<Object>(200, "Addresses under the name that the client used."); };
+}
+
+/// Describes the query parameter `mode`.
+const MODE_IN_QUERY: &str = "The same as `options.mode`, for clients that cannot change the body.";
 
 /// An evaluation that could be read, or the reason why not.
 type Read = Result<Question, Problem>;

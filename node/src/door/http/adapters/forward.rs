@@ -6,11 +6,13 @@
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde::Deserialize;
+use utoipa::ToSchema;
 
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::request::missing;
 
 use super::super::call::{Call, Handled, Reply};
+use super::super::routes::endpoints;
 use super::held::{Held, Line, UNNAMED};
 use crate::door::adapt::Ruling;
 use crate::door::submit::deadline;
@@ -23,12 +25,33 @@ const TARGET: [&str; 3] = ["x-original-uri", "x-forwarded-uri", "x-original-url"
 /// Header with the host, which Caddy and Traefik overwrite and nginx passes on from the visitor.
 const FORWARDED_HOST: &str = "x-forwarded-host";
 
+endpoints! {
+    "adapters";
+
+    /// Decide a request that nginx, Caddy or Traefik holds back.
+    ///
+    /// The method is the action and the path is the resource. A tool that `mcp-name` names is
+    /// decided by its own name.
+    AuthorizeForward: GET "/auth" None, Decide => auth,
+        |description| {
+            description.query::<Query>().header("X-Agent-Id", "The agent.");
+            description.header("X-Original-URI", "Path and query, from nginx.");
+            description.header("X-Original-Method", "Method, from nginx.");
+            description.header("X-Forwarded-Uri", "Path and query, from Caddy and Traefik.");
+            description.header("X-Forwarded-Method", "Method, from Caddy and Traefik.");
+            description.text(200, "It may pass.").text(403, "It may not.");
+            description.text(429, "A limit is full. nginx gets 403.");
+        };
+}
+
 /// Settings in the address that the proxy calls.
-#[derive(Deserialize)]
+#[derive(Deserialize, ToSchema)]
 struct Query {
-    /// Agent of requests that name none.
+    /// Agent of requests that name none. Default: `unnamed`.
     agent: Option<String>,
+    /// Header that names the agent, in place of `X-Agent-Id`.
     agent_header: Option<String>,
+    /// The tenant, if the caller's key has none.
     tenant: Option<String>,
 }
 

@@ -6,14 +6,48 @@
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
+use nethical_protocol::api::openapi::Description;
 use nethical_protocol::members::Members;
 use nethical_protocol::request::missing;
+use nethical_protocol::schema::{Name, Object};
 
 use super::super::call::{Call, Handled, Reply};
 use super::super::decide::DOOR;
+use super::super::routes::endpoints;
 use super::held::{Line, UNNAMED};
 use crate::door::adapt::{Asked, Can, Ruling, ask};
 use crate::door::submit::deadline;
+
+endpoints! {
+    "adapters";
+
+    /// Judge a prompt for agentgateway's guardrail webhook.
+    GuardPrompt: POST "/request" Json, Decide => request,
+        |description| { describe(description); };
+
+    /// Judge a model's answer for agentgateway's guardrail webhook.
+    GuardAnswer: POST "/response" Json, Decide => response,
+        |description| { describe(description); };
+}
+
+nethical_protocol::schemas! {
+    struct GuardrailRequest {
+        /// The messages or choices, as the gateway has them.
+        body: Object,
+    }
+
+    struct GuardrailAnswer {
+        /// Has a `reason`. To mask, it also has the `body` to use in place of the original. To
+        /// reject, it has a `status_code`, and the `body` for the client.
+        action: Object,
+    }
+}
+
+fn describe(description: &mut Description) {
+    description.parameter::<Name>("query", "agent", "Agent of requests that name none. Default: `unnamed`.");
+    description.parameter::<Name>("query", "tenant", "The tenant, if the caller's key has none.");
+    description.body::<GuardrailRequest>().json::<GuardrailAnswer>(200, "Pass, mask or reject.");
+}
 
 /// `POST /request`: a prompt, before the model sees it.
 pub async fn request(call: Call) -> Handled {

@@ -9,18 +9,22 @@ use std::time::Duration;
 use axum::http::StatusCode;
 use serde::Deserialize;
 use serde_json::value::RawValue;
+use utoipa::ToSchema;
 
 use nethical_client::request::refuse;
 use nethical_client::ruling::shown::{reports, rule_report};
 use nethical_protocol::action::Action;
+use nethical_protocol::api::openapi::Description;
 use nethical_protocol::decision::ItemAnswer;
 use nethical_protocol::error::Problem;
 use nethical_protocol::json::Json;
 use nethical_protocol::request::TENANT_DEFAULT;
+use nethical_protocol::schema::Object;
 
 use crate::door::adapt::{Asked, Can, Ruled, Ruling, ask_until_approved, rule};
 use crate::door::http::call::{Call, Handled, Reply};
 use crate::door::http::decide::DOOR;
+use crate::door::http::routes::endpoints;
 use crate::door::submit::submit;
 
 mod claude_code;
@@ -36,6 +40,45 @@ use event::{Event, Moment};
 const DEADLINE: Duration = Duration::from_secs(4);
 /// Header that says how Claude Code was started: `sdk-cli` with `-p`, and `cli` for a person.
 const ENTRYPOINT: &str = "x-claude-entrypoint";
+
+endpoints! {
+    "decisions";
+
+    /// Decide a tool call of Claude Code before it runs, or take its report of what the model is
+    /// shown.
+    ///
+    /// Every answer has the status 200, because Claude Code goes on after all others unless its
+    /// settings say `"onFailure": "block"`.
+    HookClaudeCode: POST "/hooks/claude-code" Json, Decide => claude_code,
+        |description| { describe(description); };
+
+    /// Decide a tool call of Codex before it runs, or take its report of what the model is shown.
+    ///
+    /// The answer is `{}` or has exactly three members, because Codex goes on if it does not know
+    /// one.
+    HookCodex: POST "/hooks/codex" Json, Decide => codex,
+        |description| { describe(description).without("headless"); };
+
+    /// Decide a tool call of GitHub Copilot before it runs, or take its report of what the model is
+    /// shown.
+    ///
+    /// Every answer has the status 200, because Copilot goes on after failed hooks.
+    HookCopilot: POST "/hooks/copilot" Json, Decide => copilot,
+        |description| { describe(description).without("headless"); };
+
+    /// Decide a tool call of Gemini CLI before it runs, or take its report of what the model is
+    /// shown.
+    ///
+    /// After an error status, let the hook's command exit with 2.
+    HookGemini: POST "/hooks/gemini" Json, Decide => gemini,
+        |description| { describe(description).without("headless"); };
+}
+
+fn describe(description: &mut Description) -> &mut Description {
+    description.query::<Setup>().body::<Event<'static>>();
+    description.json::<Object>(200, "The answer in the agent's own form; `{}` lets the tool run.");
+    description.response::<Object>("default", "application/json", "Nothing was decided. The answer stops the tool.")
+}
 
 /// The protocol of one coding agent.
 struct Protocol {
@@ -58,13 +101,16 @@ struct Protocol {
 const PROTOCOLS: [&Protocol; 4] = [&claude_code::PROTOCOL, &codex::PROTOCOL, &copilot::PROTOCOL, &gemini::PROTOCOL];
 
 /// The query of a hook's URL, as its user has set it up.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, Deserialize, ToSchema)]
 struct Setup {
+    /// The agent; by default the coding agent's name. A credential for a single agent names it
+    /// instead.
     agent: Option<String>,
+    /// The tenant; by default `default`. A credential for a single tenant names it instead.
     tenant: Option<String>,
-    /// Anything but `0` if nobody sits in front of the agent.
+    /// `1` for `claude -p`: a run that needs a person stops, and can be resumed.
     headless: Option<String>,
-    /// Obligations that the agent's surroundings fulfil, separated by commas.
+    /// Obligations that the agent's surroundings fulfil, separated by commas: `sandbox`.
     can: Option<String>,
 }
 

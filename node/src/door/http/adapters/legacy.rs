@@ -10,19 +10,23 @@ use std::time::Instant;
 use serde::Serialize;
 use serde_json::Value;
 use serde_json::value::RawValue;
+use utoipa::ToSchema;
 
 use nethical_client::request::json::malformed;
 use nethical_client::request::{Decoded, id, id_in, refused};
 use nethical_client::ruling::{Can, fulfils};
 use nethical_protocol::action::{Action, ActionKind};
+use nethical_protocol::api::openapi::Description;
 use nethical_protocol::decision::{AgentStatus, Decision, Reason};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::members::{Member, Members};
 use nethical_protocol::request::{self, TENANT_DEFAULT, joined, kind_from, missing, object};
+use nethical_protocol::schema::{LegacyVerdict, Name, Object};
 
-use crate::door::http::answer;
+use crate::door::http::answer::{self, PREFER_STRICT};
 use crate::door::http::call::{Call, Handled};
 use crate::door::http::decide::{echo_of, submit_one};
+use crate::door::http::routes::endpoints;
 
 /// Members of the older request that are copied into the context, so that policies can read them.
 const CONTEXT_MEMBERS: [&str; 13] = [
@@ -40,6 +44,55 @@ const CONTEXT_MEMBERS: [&str; 13] = [
     "detector_invocations",
     "require_explanation",
 ];
+
+endpoints! {
+    "older";
+
+    /// Decide one action in the older form.
+    ProcessAction: POST "/process_action" Json, Decide => process_action,
+        |description| { describe(description); };
+
+    /// The same as `/process_action`.
+    Evaluate: POST "/evaluate" Json, Decide => process_action,
+        |description| { describe(description); };
+}
+
+nethical_protocol::schemas! {
+    /// A request in the older format. These members are accepted too, and are copied into the
+    /// context: `action_id`, `violation_detected`, `violation_type`, `violation_severity`,
+    /// `features`, `rule_risk_score`, `rule_classification`, `compliance_requirements`,
+    /// `stated_intent`, `priority`, `detector_invocations` and `require_explanation`.
+    struct OlderRequest {
+        agent_id: Name,
+        /// A text, or an object with the call.
+        action: Value,
+        /// Default: `query`.
+        action_type: Option<OlderActionType>,
+        /// As in other requests for decisions.
+        context: Option<Object>,
+        /// Default: the caller's, or `default`. The answer names it.
+        tenant: Option<Name>,
+        session: Option<String>,
+        cohort: Option<String>,
+        region_id: Option<String>,
+        /// As in other requests for decisions.
+        request_id: Option<String>,
+        issued_at_ms: Option<u64>,
+        /// Milliseconds that the caller waits: 1 to 30,000.
+        deadline_ms: Option<u64>,
+    }
+
+    #[serde(rename_all = "snake_case")]
+    enum OlderActionType {
+        Query, Response, FunctionCall, DataAccess, ModelUpdate, SystemCommand, ExternalApi, CodeGeneration, Command,
+        ToolCall, UserInput, GeneratedContent, Message, ModelCall, CodeExecution, Delegation, Lifecycle,
+    }
+}
+
+fn describe(description: &mut Description) {
+    description.header("Prefer", PREFER_STRICT).body::<OlderRequest>();
+    description.json::<Older<'static>>(200, "The decision in the older format.");
+}
 
 /// Handles a request of the older kind.
 pub async fn process_action(call: Call) -> Handled {
@@ -149,11 +202,14 @@ fn context_of(given: Option<&RawValue>, beside: &[Member<'_>]) -> Result<String,
 }
 
 /// The answer in the older format.
-#[derive(Serialize)]
+#[derive(Serialize, ToSchema)]
+#[schema(as = OlderAnswer)]
 struct Older<'a> {
+    #[schema(value_type = LegacyVerdict)]
     decision: &'a str,
     decision_id: String,
     request_id: &'a str,
+    /// The tenant by whose rules it was decided.
     tenant: &'a str,
     agent_id: &'a str,
     timestamp: String,
@@ -161,15 +217,21 @@ struct Older<'a> {
     region_id: &'a str,
     reason: String,
     reasons: &'a [Reason],
+    /// From 0 to 1.
     risk_score: f64,
     risk_tier: &'a str,
     quota_allowed: bool,
     blocked_by_quota: bool,
+    #[schema(value_type = Object)]
     quota_enforcement: QuotaEnforcement<'a>,
+    #[schema(value_type = Object)]
     pii_detection: PiiDetection<'a>,
+    #[schema(value_type = Object)]
     phase3: Phase3<'a>,
+    #[schema(value_type = Object)]
     phase4: Phase4<'a>,
     audit_id: String,
+    #[schema(value_type = Object)]
     audit: OlderAudit<'a>,
     latency_ms: f64,
     details: &'a Decision,

@@ -13,15 +13,18 @@ use serde_json::value::RawValue;
 use nethical_client::request::id;
 use nethical_client::ruling::{Can, Ruling, rule};
 use nethical_governance::reading::names::with_server;
+use nethical_protocol::api::openapi::Description;
 use nethical_protocol::decision::{Decision, ItemAnswer};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::DecisionId;
 use nethical_protocol::limits::BATCH_ACTIONS_MAX;
 use nethical_protocol::members::{Members, malformed};
 use nethical_protocol::request::missing;
+use nethical_protocol::schema::{Name, Object};
 
 use super::super::call::{Call, Handled, Reply};
 use super::super::decide::DOOR;
+use super::super::routes::endpoints;
 use super::held::{Line, UNNAMED};
 use crate::door::submit::{self, Item, refuse, submit};
 
@@ -31,6 +34,54 @@ const ALLOW: &str = "allow";
 const YES: [&str; 9] = [ALLOW, "allowed", "authorized", "authorised", "can", "granted", "may", "permit", "permitted"];
 /// Words in the names of rules that say the opposite.
 const NO: [&str; 7] = ["blocked", "denied", "deny", "forbidden", "not", "violation", "violations"];
+
+endpoints! {
+    "adapters";
+
+    /// Decide one action in the form of OPA's Data API.
+    ///
+    /// The input's `agent` (or `user`, `subject`), `action`, `resource` and `tenant` are texts, or
+    /// objects with an `id` or `name`. Without `action`, the path names it. The whole input is the
+    /// action's arguments.
+    EvaluateOpa: POST "/v1/data/{*path}" Json, Decide => evaluate,
+        |description| { describe_parameters(description).body::<OpaRequest>().json::<OpaResult>(200, "The result."); };
+
+    /// Decide several actions in the form of OPA's Data API.
+    EvaluateManyOpa: POST "/v1/batch/data/{*path}" Json, Decide => evaluate_many,
+        |description| {
+            describe_parameters(description).body::<OpaBatch>().json::<OpaResults>(200, "A result for each input.");
+            description.json::<OpaResults>(207, "Some failed; each has a status of its own.");
+        };
+}
+
+nethical_protocol::schemas! {
+    /// A request of [OPA's Data API](https://www.openpolicyagent.org/docs/rest-api#data-api).
+    struct OpaRequest { input: Object }
+
+    struct OpaBatch {
+        /// Inputs under names that the client chooses.
+        inputs: BTreeMap<String, Object>,
+    }
+
+    struct OpaResult {
+        /// True or false for a path that ends with `allow`. Otherwise an object with `allow`,
+        /// `reason` and `decision`.
+        result: serde_json::Value,
+        decision_id: Option<DecisionId>,
+    }
+
+    struct OpaResults {
+        /// For each input its [result](#oparesult), or `http_status_code`, `code` and `message`.
+        responses: BTreeMap<String, Object>,
+    }
+}
+
+fn describe_parameters(description: &mut Description) -> &mut Description {
+    for name in ["pretty", "explain", "metrics", "instrument", "provenance", "strict-builtin-errors"] {
+        description.parameter::<String>("query", name, "Accepted, and without effect.");
+    }
+    description.parameter::<Name>("path", "path", "Package and rule, such as `nethical/allow`.")
+}
 
 /// `POST /v1/data/{path}`
 pub async fn evaluate(call: Call) -> Handled {

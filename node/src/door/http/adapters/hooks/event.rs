@@ -2,6 +2,7 @@
 
 use serde::Deserialize;
 use serde_json::value::RawValue;
+use utoipa::ToSchema;
 
 use nethical_client::request::id;
 use nethical_client::request::json::malformed;
@@ -17,9 +18,11 @@ use super::tools;
 const UNIQUE_BYTES_MIN: usize = 16;
 
 /// A hook's request. Unknown members are ignored, because each version of the agents adds some.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(default)]
+#[schema(as = HookEvent)]
 pub struct Event<'a> {
+    /// `PreToolUse`, `PostToolUse`, `UserPromptSubmit`, or the agent's own words for them.
     #[serde(alias = "hookEventName")]
     pub hook_event_name: Option<String>,
     #[serde(alias = "sessionId")]
@@ -27,20 +30,27 @@ pub struct Event<'a> {
     cwd: Option<String>,
     #[serde(alias = "toolName")]
     tool_name: Option<String>,
+    /// The tool's arguments.
     #[serde(borrow, alias = "toolArgs")]
+    #[schema(value_type = Option<Value>)]
     tool_input: Option<&'a RawValue>,
+    /// The same id stands for the same call.
     #[serde(alias = "toolUseId")]
     tool_use_id: Option<String>,
     /// The tool's result.
     #[serde(borrow, alias = "tool_result", alias = "toolResult")]
+    #[schema(value_type = Option<Value>)]
     pub tool_response: Option<&'a RawValue>,
     /// The failure of a tool that has no result.
     #[serde(borrow)]
+    #[schema(value_type = Option<Value>)]
     error: Option<&'a RawValue>,
     /// The user's words.
     #[serde(borrow)]
+    #[schema(value_type = Option<Value>)]
     prompt: Option<&'a RawValue>,
     /// Server and name of an MCP tool, where the tool's name does not tell them.
+    #[schema(value_type = Option<Object>)]
     mcp_context: Option<Mcp>,
 }
 

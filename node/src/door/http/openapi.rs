@@ -1,0 +1,142 @@
+//! Builds the OpenAPI 3.1 document from the declarations of routes.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+
+use nethical_protocol::api::openapi::Description;
+use nethical_protocol::api::{BodyKind, Route};
+use nethical_protocol::limits::POLICY_BYTES_MAX;
+
+use super::problem::Document;
+
+const ABOUT: &str = "Decisions on what AI agents want to do. A denied action is 200; 4xx and 5xx are for the call \
+    itself, as problems with a stable code. Members and query parameters that are not described here are refused by \
+    name, and so is a member that comes twice in one object.";
+
+/// Returns the document that `/openapi.json` serves.
+pub fn document(routes: &[Route]) -> String {
+    let (mut paths, mut schemas) = (Value::Null, BTreeMap::new());
+    for route in routes {
+        let mut description = route.description();
+        if !description.responses.contains_key("default") {
+            description.response::<Document>("default", "application/problem+json", "A problem as in RFC 9457.");
+        }
+        paths[path(route)][route.method.to_ascii_lowercase()] = operation(route, &description);
+        schemas.append(&mut description.schemas);
+    }
+    let license = json!({ "name": "Apache-2.0", "identifier": "Apache-2.0" });
+    let document = json!({
+        "openapi": "3.1.0",
+        "info": { "title": "Nethical", "version": "1", "license": license, "description": ABOUT },
+        "paths": paths,
+        "components": { "securitySchemes": { "key": { "type": "http", "scheme": "bearer" } }, "schemas": schemas },
+    });
+    document.to_string()
+}
+
+/// Returns a route's path in the document. Only the router marks a parameter that takes the rest of
+/// the path with a star.
+pub fn path(route: &Route) -> String {
+    route.path.replace("{*", "{")
+}
+
+fn operation(route: &Route, description: &Description) -> Value {
+    let unwrapped = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ");
+    let (summary, details) = route.doc.split_once("\n\n").unwrap_or((route.doc, ""));
+    let (initial, rest) = route.name.split_at(1);
+    let security = if route.verb.is_some() { json!([{ "key": [] }]) } else { json!([]) };
+    let mut operation = json!({
+        "operationId": initial.to_ascii_lowercase() + rest,
+        "tags": [route.tag],
+        "summary": unwrapped(summary),
+        "description": unwrapped(details),
+        "security": security,
+        "parameters": description.parameters,
+        "responses": description.responses,
+    });
+    let content = match route.body {
+        BodyKind::None | BodyKind::Grpc => return operation,
+        BodyKind::Text => json!({ "text/plain": { "schema": { "type": "string", "maxLength": POLICY_BYTES_MAX } } }),
+        BodyKind::Json | BodyKind::OptionalJson => json!({ "application/json": { "schema": description.body } }),
+    };
+    operation["requestBody"] = json!({ "required": route.body != BodyKind::OptionalJson, "content": content });
+    operation
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use nethical_protocol::decision::Verdict;
+    use nethical_protocol::error::Code;
+
+    use super::super::routes;
+    use super::*;
+
+    fn parsed() -> Value {
+        serde_json::from_str(&document(&routes::all())).expect("the document is JSON")
+    }
+
+    #[test]
+    fn every_reference_leads_somewhere_and_every_operation_is_named_once() {
+        let document = parsed();
+        let mut ids = BTreeSet::new();
+        visit(&document, &mut |object| {
+            if let Some(reference) = object.get("$ref").and_then(Value::as_str) {
+                let pointer = reference.strip_prefix('#').expect("references stay inside");
+                assert!(document.pointer(pointer).is_some(), "{reference} leads nowhere");
+            }
+            if let Some(id) = object.get("operationId").and_then(Value::as_str) {
+                assert!(ids.insert(id.to_owned()), "{id} twice");
+            }
+        });
+        assert_eq!(ids.len(), routes::all().len());
+    }
+
+    #[test]
+    fn no_two_types_share_the_name_of_a_component() {
+        let mut schemas = BTreeMap::new();
+        for (name, schema) in routes::all().iter().flat_map(|route| route.description().schemas) {
+            assert_eq!(*schemas.entry(name.clone()).or_insert_with(|| schema.clone()), schema, "{name}");
+        }
+    }
+
+    #[test]
+    fn every_route_describes_its_path_its_body_and_a_success() {
+        for route in routes::all() {
+            let (description, path) = (route.description(), path(&route));
+            let in_path: Vec<&str> =
+                path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}')).collect();
+            let described = description.parameters.iter().filter(|parameter| parameter["in"] == "path");
+            let described: Vec<&str> = described.filter_map(|parameter| parameter["name"].as_str()).collect();
+            assert_eq!(described, in_path, "{}", route.name);
+            assert_eq!(description.body.is_null(), route.body == BodyKind::None, "{}", route.name);
+            assert!(description.responses.keys().any(|status| status.starts_with('2')), "{}", route.name);
+        }
+    }
+
+    #[test]
+    fn enums_have_the_words_of_the_protocol() {
+        let schemas = parsed()["components"]["schemas"].take();
+        assert_eq!(schemas["Code"]["enum"], json!(Code::ALL));
+        assert_eq!(schemas["Verdict"]["enum"], json!(Verdict::ALL));
+    }
+
+    #[test]
+    fn no_description_has_a_link_to_rust_code() {
+        let document = document(&routes::all());
+        assert_eq!(document.split_once("[`").map(|(_, rest)| rest.chars().take(60).collect::<String>()), None);
+    }
+
+    fn visit(value: &Value, see: &mut impl FnMut(&serde_json::Map<String, Value>)) {
+        match value {
+            Value::Object(object) => {
+                see(object);
+                object.values().for_each(|value| visit(value, see));
+            }
+            Value::Array(values) => values.iter().for_each(|value| visit(value, see)),
+            _ => {}
+        }
+    }
+}
