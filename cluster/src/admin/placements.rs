@@ -241,7 +241,11 @@ pub(super) async fn moves(core: &Arc<Core>) -> Vec<MoveView> {
 
 /// All groups, or the one of an agent.
 pub async fn list(core: Arc<Core>, query: GroupQuery) -> Result<GroupList, Problem> {
-    let only = query.agent.map(|(tenant, agent)| group_of_agent(&core, &tenant, &agent)).transpose()?;
+    let only = match query {
+        GroupQuery { tenant: None, agent: None } => None,
+        GroupQuery { tenant: Some(tenant), agent: Some(agent) } => Some(group_of_agent(&core, &tenant, &agent)?),
+        _ => return Err(Problem::new(Code::MalformedRequest, "an agent is named by `tenant` and `agent` together")),
+    };
     let (reports, topology, present) = (Reports::collect(&core).await, core.shared.topology.now(), present(&core));
     let wanted = topology.groups.iter().filter(|placement| only.is_none_or(|only| placement.group == only));
     let groups = wanted.map(|placement| reports.view(placement, &present)).collect();

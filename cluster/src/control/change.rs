@@ -14,6 +14,7 @@ use sha2::{Digest, Sha256};
 
 use nethical_audit::keys;
 use nethical_governance::policy::Bundle;
+use nethical_protocol::control::caller::Caller;
 use nethical_protocol::control::{AckState, ControlAck, EraseSpec};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, GroupId, NodeId};
@@ -23,6 +24,7 @@ use nethical_protocol::topology::Topology;
 use nethical_world::{Lane, WireError, timeout};
 
 use crate::groups::ask::Question;
+use crate::groups::ask::REQUEST_TIMEOUT;
 use crate::groups::paces::account_of;
 use crate::groups::{CALL_PATIENCE, Core, Plain, confirmed_leader, control_leader, look_for_control};
 use crate::message::*;
@@ -351,6 +353,20 @@ pub(crate) fn hold_of(core: &Core, spec: LegalHoldSpec) -> Result<LegalHoldV1, P
         (_, person) => LegalScope::Person(keys.keyed_id("person", person)),
     };
     Ok(LegalHoldV1 { tenant, scope, from_ns, to_ns, reason, by, at_ns: 0 })
+}
+
+/// Changes the rules in a caller's name. Afterwards this node's own view has the change too, unless
+/// that takes too long.
+pub async fn commit(core: Arc<Core>, caller: Arc<Caller>, change: ChangeRulesV1) -> Result<ControlAck, Problem> {
+    let ack = change_by(&core, &caller.credential, change).await?;
+    await_revision(&core, ack.revision).await;
+    Ok(ack)
+}
+
+/// Waits briefly until this node's own view has reached a revision.
+pub async fn await_revision(core: &Core, revision: ControlRevision) {
+    let mut known = core.shared.revision();
+    let _ = timeout(&*core.shared.world.clock, REQUEST_TIMEOUT, known.wait_for(|known| *known >= revision)).await;
 }
 
 #[cfg(test)]

@@ -1,53 +1,37 @@
 //! Status of the cluster, combined from the reports of all nodes. A node that does not answer is
 //! shown as missing.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use nethical_protocol::api::VerifierKeys;
-use nethical_protocol::error::Problem;
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::status::{ClusterStatus, GroupStatus, NodeStatus};
 use nethical_protocol::topology::Member;
 
-use super::NodeGovernor;
+use crate::groups::Core;
 use crate::message::{AskReportV1, GroupReportV1, NodeReportV1};
-use crate::records::entry;
-use crate::upkeep::signing_keys;
 
 /// Time limit for a node's report.
 const REPORT_PATIENCE: Duration = Duration::from_secs(1);
 
-impl NodeGovernor {
-    /// Collects the reports of all nodes that answer.
-    pub(super) async fn reports(&self) -> Vec<NodeReportV1> {
-        let answers = self.core.ask_all(&AskReportV1 {}, REPORT_PATIENCE).await;
-        answers.into_iter().filter_map(|(_, report)| report).collect()
-    }
+/// Collects the reports of all nodes that answer.
+pub async fn reports(core: &Arc<Core>) -> Vec<NodeReportV1> {
+    core.ask_all(&AskReportV1 {}, REPORT_PATIENCE).await.into_iter().filter_map(|(_, report)| report).collect()
+}
 
-    /// All verifier keys, including those with which running nodes vouch.
-    pub(super) async fn all_keys(&self) -> Result<VerifierKeys, Problem> {
-        let awaits = signing_keys::awaited(&self.core).await;
-        let mut keys = entry::verifier_keys(&self.core, &awaits)?;
-        let cosigners = self.reports().await.into_iter().map(|report| report.cosigner);
-        keys.cosigners = cosigners.filter(|vkey| !vkey.is_empty()).collect();
-        keys.cosigners.sort();
-        Ok(keys)
-    }
-
-    /// Status of nodes and groups, according to all nodes that answer.
-    pub(super) async fn cluster_status(&self) -> ClusterStatus {
-        let reports = self.reports().await;
-        let topology = self.core.shared.topology.now();
-        let now_ms = self.core.shared.world.clock.wall_ns() / 1_000_000;
-        let groups: Vec<GroupStatus> =
-            self.core.groups().map(|group| group_status(group, &self.core.placed(group), &reports)).collect();
-        ClusterStatus {
-            by: self.core.shared.options.node.0,
-            copies: topology.replicas,
-            moves: topology.groups.iter().filter(|placement| placement.is_moving()).count() as u32,
-            nodes: topology.active().map(|member| node_status(member, &groups, &reports, now_ms)).collect(),
-            groups,
-        }
+/// Status of nodes and groups, according to all nodes that answer.
+pub async fn cluster_status(core: &Arc<Core>) -> ClusterStatus {
+    let reports = reports(core).await;
+    let topology = core.shared.topology.now();
+    let now_ms = core.shared.world.clock.wall_ns() / 1_000_000;
+    let groups: Vec<GroupStatus> =
+        core.groups().map(|group| group_status(group, &core.placed(group), &reports)).collect();
+    ClusterStatus {
+        by: core.shared.options.node.0,
+        copies: topology.replicas,
+        moves: topology.groups.iter().filter(|placement| placement.is_moving()).count() as u32,
+        nodes: topology.active().map(|member| node_status(member, &groups, &reports, now_ms)).collect(),
+        groups,
     }
 }
 

@@ -16,6 +16,8 @@ use nethical_world::{Lane, WireError};
 use crate::groups::Core;
 use crate::message::Message;
 
+/// Time limit for an RPC on behalf of a caller.
+pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(50);
 

@@ -4,7 +4,7 @@
 //! *floods* if it keeps many actions open while a node is saturated. A *neighbour* is any other
 //! tenant that asks at that time, at any door. A flood without neighbours runs at full speed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,6 +20,8 @@ mod tests;
 
 /// Interval between two judgements.
 pub const ROUND: Duration = Duration::from_millis(125);
+/// Time for which a question about neighbours keeps the reports of other nodes coming.
+const REPORTS_KEPT: Duration = Duration::from_secs(2);
 /// Maximum number of tenants that a node watches. It forgets idle ones.
 const WATCHED_MAX: usize = 16_384;
 /// Maximum number of names in each list of a report.
@@ -64,6 +66,10 @@ pub struct Floods(Mutex<Watched>);
 struct Watched {
     loads: BTreeMap<Arc<str>, Load>,
     is_saturated: bool,
+    /// Two of the modest tenants in the last reports of all nodes: one of them is not the asker.
+    neighbours: Vec<String>,
+    /// Time until which those reports are wanted.
+    reports_until: Duration,
 }
 
 impl Floods {
@@ -94,13 +100,22 @@ impl Floods {
         self.0.lock().loads.get(tenant)?.rate()
     }
 
+    /// True if another tenant has asked lately at any node. Reports of other nodes are collected for
+    /// a while after this call.
+    pub fn has_neighbours(&self, tenant: &str, now: Duration) -> bool {
+        let mut watched = self.0.lock();
+        watched.reports_until = now + REPORTS_KEPT;
+        let local = watched.loads.iter().filter(|(_, load)| load.is_modest(now)).map(|(name, _)| &**name);
+        watched.neighbours.iter().map(String::as_str).chain(local).any(|name| name != tenant)
+    }
+
     /// Ends a round that began at `since`. Returns true if a tenant may be flooding.
     pub fn measure(&self, since: Duration, now: Duration, is_saturated: bool) -> bool {
         let mut watched = self.0.lock();
         watched.is_saturated = is_saturated;
         watched.loads.retain(|_, load| !load.is_forgotten(now));
         watched.loads.values_mut().for_each(|load| load.measure(since, now));
-        watched.loads.values().any(Load::is_suspect)
+        now < watched.reports_until || watched.loads.values().any(Load::is_suspect)
     }
 
     /// This node's report.
@@ -127,6 +142,9 @@ impl Floods {
             load.judge(load::Around { is_saturated, flood: flood(tenant), has_neighbours, heaviest }, percent, now);
             Some((tenant.clone(), load.rate()?))
         };
-        self.0.lock().loads.iter_mut().filter_map(judged).collect()
+        let mut watched = self.0.lock();
+        let distinct: BTreeSet<&String> = neighbours.iter().copied().collect();
+        watched.neighbours = distinct.into_iter().take(2).cloned().collect();
+        watched.loads.iter_mut().filter_map(judged).collect()
     }
 }

@@ -36,6 +36,8 @@ pub struct Options {
     pub bootstrap: bool,
     /// True if naming an unknown tenant creates it, as in development clusters.
     pub open_tenants: bool,
+    /// Regions in which members may be; `None` for any.
+    pub allowed_regions: Option<&'static [&'static str]>,
     /// Age in seconds of a segment's newest leaf at which the segment moves to the warm tier. 0
     /// means never.
     pub warm_after_s: u64,

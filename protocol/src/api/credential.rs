@@ -98,7 +98,7 @@ pub struct RotateKeySpec {
 }
 
 /// Options for revoking a credential or removing an issuer.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct RevokeSpec {
     /// True to keep the credentials that it created. By default they are revoked with it.
@@ -106,25 +106,13 @@ pub struct RevokeSpec {
 }
 
 /// Result of revoking a credential or removing an issuer.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Revocation {
     /// The change.
     #[serde(flatten)]
     pub ack: ControlAck,
     /// Other credentials that were in force and were revoked with it.
     pub revoked: Vec<KeyView>,
-}
-
-impl AsRef<ControlAck> for Revocation {
-    fn as_ref(&self) -> &ControlAck {
-        &self.ack
-    }
-}
-
-impl AsRef<ControlAck> for ControlAck {
-    fn as_ref(&self) -> &ControlAck {
-        self
-    }
 }
 
 /// A credential, without its key.

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::decision::{Decision, Verdict};
+use crate::error::{Code, Problem};
 use crate::ids::DecisionId;
 use crate::ids::GroupId;
 use crate::json::Json;
@@ -90,6 +91,23 @@ pub struct EntryQuery {
     /// Returns a cursor after each entry, for callers that pass entries on one by one.
     #[serde(skip)]
     pub cursors: bool,
+}
+
+impl EntryQuery {
+    /// Refuses names that mean nothing without their tenant.
+    ///
+    /// # Errors
+    /// `malformed-request`.
+    pub fn check(&self) -> Result<(), Problem> {
+        match self.tenant.is_none()
+            && [&self.agent, &self.session, &self.tool, &self.text].iter().any(|one| one.is_some())
+        {
+            true => {
+                Err(Problem::new(Code::MalformedRequest, "agent, session, tool and text need their tenant beside them"))
+            }
+            false => Ok(()),
+        }
+    }
 }
 
 /// Some entries.

@@ -79,7 +79,7 @@ impl AgentHoldRequest {
     pub fn on(self, tenant: String, agent: String) -> HoldSpec {
         let Self { reason, ttl_s, effect, approvers, approver_names, approver, by, unseen } = self;
         let scope = HoldScope::Agent { tenant, agent };
-        HoldSpec { scope, effect, reason, ttl_s, approvers, approver_names, approver, by, unseen }
+        HoldSpec { effect, reason, ttl_s, approvers, approver_names, approver, by, unseen, ..HoldSpec::new(scope) }
     }
 }
 

@@ -188,7 +188,11 @@ pub fn decode_query<T: DeserializeOwned>(query: &str) -> Result<T, Problem> {
     serde_path_to_error::deserialize(parser).map_err(refuse)
 }
 
-pub(super) fn decode_body<T: DeserializeOwned>(kind: BodyKind, body: String) -> Result<T, Problem> {
+/// Parses a body.
+///
+/// # Errors
+/// `malformed-request`.
+pub fn decode_body<T: DeserializeOwned>(kind: BodyKind, body: String) -> Result<T, Problem> {
     let decoded = match kind {
         BodyKind::Text => serde_json::from_value(body.into()),
         BodyKind::OptionalJson if body.trim().is_empty() => serde_json::from_str("{}"),

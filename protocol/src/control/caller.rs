@@ -82,6 +82,9 @@ impl Role {
     }
 }
 
+/// Name of the caller on a development cluster, who types whatever name is wanted.
+pub const DEVELOPER: &str = "developer";
+
 /// Somebody who has proved who they are.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Caller {
@@ -190,6 +193,24 @@ impl Caller {
     pub fn narrowed(&self, verb: Verb, asked: Option<String>) -> Result<Option<String>, Problem> {
         let tenant = asked.or_else(|| self.tenant.clone());
         self.check_in(verb, tenant.as_deref()).map(|()| tenant)
+    }
+
+    /// True if the caller belongs to this tenant, or to all.
+    pub fn sees(&self, tenant: &str) -> bool {
+        self.tenant.as_ref().is_none_or(|own| own == tenant)
+    }
+
+    /// Returns the name under which a person's decision is recorded: the caller's own. Only the
+    /// developer of a development cluster types names.
+    ///
+    /// # Errors
+    /// `forbidden` if the field `what` names somebody else.
+    pub fn person(&self, what: &str, typed: String) -> Result<String, Problem> {
+        match () {
+            () if self.credential == DEVELOPER => Ok(typed),
+            () if typed.is_empty() || typed == self.name => Ok(self.name.clone()),
+            () => Err(forbidden(format!("{what} is who asks, {:?}, and nobody else", self.name))),
+        }
     }
 
     /// True if the caller may ask for this agent of its tenant.

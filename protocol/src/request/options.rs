@@ -9,7 +9,7 @@ use crate::error::Problem;
 use crate::members::{Members, unknown, whole};
 
 /// Purpose of a request.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Mode {
     /// Decide the action.
     #[default]

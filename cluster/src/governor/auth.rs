@@ -1,0 +1,124 @@
+//! Handles the operations on credentials and issuers. Nobody gets a credential that may do more
+//! than their own.
+
+use std::sync::Arc;
+
+use nethical_protocol::api::*;
+use nethical_protocol::control::caller::{Caller, Role, Verb, forbidden};
+use nethical_protocol::control::{ControlAck, IssuerSpec};
+use nethical_protocol::error::{Code, Problem};
+
+use crate::admin::credentials::{self, issuers};
+use crate::api::Handlers;
+use crate::control::change::{await_revision, commit};
+use crate::groups::Core;
+use crate::message::ChangeRulesV1;
+use crate::zone::credentials::cascade::issuer_prefix;
+
+/// Attempts at a change that shuts callers out. Each waits for some seconds. Together they outlast
+/// an election and the silence after which a node admits nobody.
+const ATTEMPTS: usize = 7;
+
+/// Registers the handlers.
+pub fn register(core: &Arc<Core>, handlers: &mut Handlers) {
+    handlers
+        .of(core)
+        .on(async |core, _, ListKeys { query }| Ok(credentials::list(&core, query.tenant.as_deref())))
+        .on(async |core, caller, CreateKey { body }| {
+            check_role(&caller, body.role)?;
+            // All tenants share the authorities. One of them could claim another one's workload.
+            if body.certificate.is_some() && caller.tenant.is_some() {
+                return Err(forbidden("only a zone_admin says to which tenant a certificate belongs"));
+            }
+            let key = credentials::create(core.clone(), &caller.credential, body).await?;
+            await_revision(&core, key.ack.revision).await;
+            Ok(key)
+        })
+        .on(async |core, caller, RotateKey { id, body }| {
+            check_role(&caller, role_of(&core, &caller, &id)?)?;
+            let key = credentials::rotate(core.clone(), &caller.credential, id, body).await?;
+            await_revision(&core, key.ack.revision).await;
+            Ok(key)
+        })
+        .on(async |core, caller, RevokeKey { id, query: RevokeSpec { keep_children } }| {
+            // A repeat finds nothing in the list. Only a caller of the zone may ask on.
+            match role_of(&core, &caller, &id) {
+                Ok(role) => check_role(&caller, role)?,
+                Err(problem) if caller.tenant.is_some() => return Err(problem),
+                Err(_) => {}
+            }
+            let ack =
+                enforce(&core, &caller, ChangeRulesV1::RevokeCredential { id: id.clone(), keep_children }).await?;
+            Ok(credentials::revocation(&core, &id, ack))
+        })
+        .on(async |_, caller, GetCaller {}| Ok(WhoAmI::from(&*caller)))
+        .on(async |core, _, ListLogins {}| Ok(issuers::offers(&core)))
+        .on(async |core, _, ListIssuers {}| Ok(issuers::list(&core)))
+        .on(async |core, caller, PutIssuer { name, body }| {
+            if !body.name.is_empty() && body.name != name {
+                return Err(Problem::new(Code::InvalidControl, "the body names another issuer than the path"));
+            }
+            let spec = IssuerSpec { name, ..body };
+            issuers::check(&spec)?;
+            enforce(&core, &caller, ChangeRulesV1::PutIssuer(spec)).await
+        })
+        .on(async |core, caller, RemoveIssuer { name, query: RevokeSpec { keep_children } }| {
+            let cause = issuer_prefix(&name);
+            let ack = enforce(&core, &caller, ChangeRulesV1::RemoveIssuer { name, keep_children }).await?;
+            Ok(credentials::revocation(&core, &cause, ack))
+        });
+}
+
+/// Returns the role of a credential of the caller's tenant. Others are told that it does not exist.
+fn role_of(core: &Core, caller: &Caller, id: &str) -> Result<Role, Problem> {
+    let key = credentials::list(core, caller.tenant.as_deref()).credentials.into_iter().find(|key| key.id == id);
+    key.map(|key| key.role).ok_or_else(|| Problem::new(Code::NotFound, format!("there is no credential {id:?}")))
+}
+
+/// Fails if a credential could do what the caller may not do itself.
+fn check_role(caller: &Caller, role: Role) -> Result<(), Problem> {
+    match role == Role::ZoneAdmin && !caller.role.may(Verb::Operate) {
+        true => Err(forbidden("only a zone_admin creates, renews or revokes a zone_admin")),
+        false => Ok(()),
+    }
+}
+
+/// Repeats a change that shuts callers out until it is acknowledged. A tenant's administrator could
+/// not: it no longer finds the credential.
+async fn enforce(core: &Arc<Core>, caller: &Arc<Caller>, change: ChangeRulesV1) -> Result<ControlAck, Problem> {
+    until_acknowledged(|| commit(core.clone(), caller.clone(), change.clone())).await
+}
+
+async fn until_acknowledged<F>(attempt: impl Fn() -> F) -> Result<ControlAck, Problem>
+where
+    F: Future<Output = Result<ControlAck, Problem>>,
+{
+    let mut last = attempt().await;
+    for _ in 1..ATTEMPTS {
+        if !last.as_ref().map_or_else(|problem| problem.code == Code::OutcomeUnknown, ControlAck::is_pending) {
+            break;
+        }
+        // A later refusal does not undo an earlier attempt.
+        last = attempt().await.or(last);
+    }
+    last
+}
+
+#[cfg(test)]
+mod tests {
+    use nethical_protocol::control::AckState;
+    use nethical_protocol::ids::ControlRevision;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_revocation_outlasts_a_lost_leader_and_a_silent_node() {
+        let ack = |state| Ok(ControlAck { revision: ControlRevision(1), state, awaiting: vec![], nodes: vec![] });
+        let failed = |code| Err(Problem::new(code, "no answer"));
+        let answers =
+            [failed(Code::OutcomeUnknown), failed(Code::NoQuorum), ack(AckState::Pending), ack(AckState::Acknowledged)];
+        let answers = parking_lot::Mutex::new(answers.into_iter());
+        let last = until_acknowledged(|| std::future::ready(answers.lock().next().expect("an answer"))).await;
+        assert_eq!(last, ack(AckState::Acknowledged));
+    }
+}

@@ -1,0 +1,57 @@
+//! The clocks of time zones, for limits by people's calendar.
+//!
+//! The node that gets a limit computes them once. Every replica then uses the same ones,
+//! whatever its own machine knows about time zones.
+
+use jiff::civil::date;
+use jiff::tz::TimeZone;
+use jiff::{SignedDuration, Timestamp};
+
+use nethical_protocol::control::ZoneOffset;
+use nethical_protocol::error::{Code, Problem};
+
+/// Time for which the clocks are computed. Later, the last offset stays.
+const AHEAD: SignedDuration = SignedDuration::from_hours(20 * 366 * 24);
+
+/// Clocks of a time zone from before last year on, oldest first. None for UTC. The same within a
+/// calendar year, so that an equal limit stays equal.
+///
+/// # Errors
+/// `invalid-limit` if there is no such time zone.
+pub fn clocks_of(name: &str, now_ns: u64) -> Result<Vec<ZoneOffset>, Problem> {
+    if name.is_empty() {
+        return Ok(Vec::new());
+    }
+    let refuse = |error: jiff::Error| Problem::new(Code::InvalidLimit, format!("timezone: {error}"));
+    let zone = TimeZone::get(name).map_err(refuse)?;
+    let now = Timestamp::from_nanosecond(i128::from(now_ns)).map_err(refuse)?;
+    let year = now.to_zoned(TimeZone::UTC).year();
+    let from = date(year - 1, 1, 1).to_zoned(TimeZone::UTC).map_err(refuse)?.timestamp();
+    let first = ZoneOffset { from_s: i64::MIN, ahead_s: zone.to_offset(from).seconds() };
+    let changes = zone.following(from).take_while(|change| change.timestamp() < from + AHEAD);
+    let changes =
+        changes.map(|change| ZoneOffset { from_s: change.timestamp().as_second(), ahead_s: change.offset().seconds() });
+    Ok([first].into_iter().chain(changes).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// 2026-12-23T00:00:00Z
+    const NOW_NS: u64 = 1_797_984_000_000_000_000;
+
+    #[test]
+    fn clocks_are_those_of_the_place_for_twenty_years() {
+        let tokyo = clocks_of("Asia/Tokyo", NOW_NS).expect("it exists");
+        assert_eq!(tokyo, [ZoneOffset { from_s: i64::MIN, ahead_s: 9 * 3_600 }]);
+        let berlin = clocks_of("Europe/Berlin", NOW_NS).expect("it exists");
+        assert_eq!((berlin.len(), berlin[0].ahead_s, berlin[1].ahead_s), (41, 3_600, 7_200));
+        // 2025-03-30T01:00:00Z
+        assert_eq!(berlin[1].from_s, 1_743_296_400);
+        assert_eq!(clocks_of("Europe/Berlin", NOW_NS - 1), Ok(berlin));
+        assert_eq!(clocks_of("", NOW_NS), Ok(vec![]));
+        let problem = clocks_of("Asia/Tokio", NOW_NS).expect_err("it does not exist");
+        assert!(problem.code == Code::InvalidLimit && problem.detail.contains("Asia/Tokio"), "{problem}");
+    }
+}
