@@ -72,6 +72,8 @@ pub struct NodeConfig {
     pub body_bytes_max: usize,
     /// Actions a second that the doors take of each tenant; 0 for no bound.
     pub actions_per_second: u32,
+    /// Requests a second that this node takes from each address; 0 for no limit.
+    pub requests_per_second: u32,
     /// Percentage of its rate that a flood keeps while other tenants ask.
     pub flood_percent: u64,
     /// The cluster's certificate authority, PEM.

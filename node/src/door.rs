@@ -1,10 +1,11 @@
 //! The doors of a node: they decode and bound requests, pass actions on and return the answers.
 //! HTTP and QUIC differ only in encoding; [`submit`] is common to both.
 //!
-//! A door only knows [`nethical_cluster::api::Governor`]. It decides nothing, never panics on
+//! A door only knows [`nethical_cluster::api::Service`]. It decides nothing, never panics on
 //! input, and keeps only counters and the ids of approvals between two requests.
 
 pub mod adapt;
+pub mod admission;
 pub mod bans;
 pub mod budget;
 pub mod http;
@@ -14,7 +15,6 @@ pub mod quic;
 pub mod scoped;
 mod steady;
 pub mod submit;
-mod timezone;
 pub mod tls;
 pub mod token;
 

@@ -301,6 +301,7 @@ fn options(config: &NodeConfig) -> Options {
         },
         bootstrap: config.bootstrap,
         open_tenants: config.admin_token.is_none(),
+        allowed_regions: Some(config.residency.regions),
         warm_after_s: config.warm_after_s,
         cold_after_s: config.cold_after_s,
         promoted_bytes: config.promoted_bytes,

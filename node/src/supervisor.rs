@@ -8,8 +8,9 @@ use std::sync::Arc;
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 
+use nethical_cluster::api::Handlers;
 use nethical_cluster::groups::Core;
-use nethical_protocol::api::{TaskList, TaskView};
+use nethical_protocol::api::{ListTasks, RestartTask, TaskList, TaskView};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::NodeId;
 
@@ -31,6 +32,15 @@ type Reply = Result<Vec<TaskView>, String>;
 pub struct TaskSupervisor(pub Arc<Core>);
 
 impl TaskSupervisor {
+    /// Registers the handlers of the operations on tasks.
+    pub fn register(self: &Arc<Self>, handlers: &mut Handlers) {
+        handlers.of(self).on(async |own, _, ListTasks {}| Ok(own.tasks().await)).on(
+            async |own, caller, RestartTask { node, body }| {
+                own.restart(node, body.task, caller.credential.clone()).await
+            },
+        );
+    }
+
     /// Lists the tasks of all members whose task supervisors answer, and names the others.
     pub async fn tasks(&self) -> TaskList {
         let (topology, mut list) = (self.0.shared.topology.now(), TaskList::default());

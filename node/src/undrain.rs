@@ -7,8 +7,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nethical_cluster::api::Governor;
-use nethical_protocol::api::{MemberList, MemberOrder, MemberSpec};
+use nethical_cluster::api::Service;
+use nethical_protocol::api::{DryRun, MemberList, UndrainMember};
+use nethical_protocol::control::caller::Caller;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::topology::MemberState;
@@ -18,8 +19,9 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// Waits until the cluster can be asked, and ends the node's drain. A node that leaves goes on
 /// leaving.
-pub async fn until_up(governor: Arc<dyn Governor>, node: NodeId) {
-    let order = |dry_run| governor.order_member(node, MemberSpec { order: MemberOrder::Undrain, dry_run });
+pub async fn until_up(service: Arc<dyn Service>, node: NodeId) {
+    let cluster = Arc::new(Caller::root(""));
+    let order = |dry_run| service.call(&cluster, UndrainMember { node, body: DryRun { dry_run } });
     loop {
         // The control group confirms the members for a dry run. A mere list could be old.
         match is_drained(order(true).await, node) {

@@ -256,6 +256,7 @@ impl Values<'_> {
             election_max_ms: self.parse("raft.election_max_ms")?,
             body_bytes_max: self.parse("door.body_bytes_max")?,
             actions_per_second: self.parse("door.actions_per_second")?,
+            requests_per_second: self.parse("door.requests_per_second")?,
             flood_percent: self.parse("door.flood_percent")?,
             ca_path: self.path("tls.ca")?,
             cert_path: self.path("tls.cert")?,

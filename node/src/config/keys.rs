@@ -115,6 +115,7 @@ pub const KEYS: &[Key] = &[
     ),
     set("door.body_bytes_max", Kind::Integer(1_024, 2_097_152), "1048576", "The largest HTTP body accepted."),
     set("door.actions_per_second", Kind::Integer(0, 10_000_000), "0", "Rate of each tenant at this node; 0 for any."),
+    set("door.requests_per_second", Kind::Integer(0, 10_000_000), "0", "Rate of each address at this node; 0 for any."),
     set("door.flood_percent", Kind::Integer(1, 100), "5", "Part of its rate that a flood keeps beside others."),
     Key {
         secret: true,

@@ -1,17 +1,14 @@
 //! Lets other systems' protocols ask for decisions. An adapter decodes a request to an [`Asked`]
-//! and encodes the [`Ruled`]. It judges nothing itself, and knows nothing below [`submit`].
-//!
-//! [`submit`]: super::submit
+//! and encodes the [`Ruled`]. It judges nothing itself, and knows nothing below [`Authorized`].
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use nethical_cluster::api::Governor;
 use nethical_protocol::decision::ItemAnswer;
 
 pub use nethical_client::ruling::{Can, Ruling, Waiting, rule};
 
-use super::submit::{Item, submit};
+use super::scoped::Authorized;
+use super::submit::Item;
 
 /// A request of another protocol.
 #[derive(Debug, Clone)]
@@ -35,9 +32,9 @@ pub struct Ruled {
     pub text: String,
 }
 
-/// Has an action decided. `door` is the door's name in metrics.
-pub async fn ask(governor: &Arc<dyn Governor>, asked: Asked, door: &'static str) -> Ruled {
-    let answers = submit(governor, vec![asked.item], asked.deadline, door).await;
+/// Has an action decided.
+pub async fn ask(api: &Authorized, asked: Asked) -> Ruled {
+    let answers = api.decide(vec![asked.item], asked.deadline).await;
     let answer = answers.into_iter().next().expect("submit answers every item");
     let (ruling, text) = rule(&answer, &asked.can);
     Ruled { answer, ruling, text }
@@ -45,14 +42,9 @@ pub async fn ask(governor: &Arc<dyn Governor>, asked: Asked, door: &'static str)
 
 /// As [`ask`], for agents that try the same action again once a person has approved it, but do not
 /// name the approval.
-pub async fn ask_until_approved(
-    governor: &Arc<dyn Governor>,
-    waiting: &Waiting,
-    asked: Asked,
-    door: &'static str,
-) -> Ruled {
+pub async fn ask_until_approved(api: &Authorized, waiting: &Waiting, asked: Asked) -> Ruled {
     let Asked { item, deadline, can } = asked;
-    let one = |item: Item| ask(governor, Asked { item, deadline, can: can.clone() }, door);
+    let one = |item: Item| ask(api, Asked { item, deadline, can: can.clone() });
     let action = match item {
         Ok(action) => waiting.named(action),
         refused => return one(refused).await,

@@ -11,7 +11,6 @@ use metrics::{counter, gauge};
 
 use nethical_cluster::node::Shared;
 use nethical_cluster::node::bans::{BAD_MAX, Bans as Table};
-use nethical_protocol::control::caller::{Caller, Role};
 use nethical_protocol::error::Code;
 use nethical_world::Clock;
 use nethical_world::clock::RealClock;
@@ -39,13 +38,6 @@ impl Bad {
             Self::Protocol => "protocol",
         }
     }
-}
-
-/// True if a caller is served at a banned address. Otherwise, one agent could shut out everybody
-/// behind its address, and its operator too. The admin token is not: it may be short enough to
-/// guess.
-pub fn passes(caller: &Caller) -> bool {
-    !matches!(caller.role, Role::Public | Role::Root)
 }
 
 /// The bans as the doors of this node use them.
@@ -114,7 +106,8 @@ impl Bans {
         gauge!(BANNED).set(self.table.tidy(self.clock.now()) as f64);
     }
 
-    fn spares(&self, address: IpAddr) -> bool {
+    /// True for an address that is never banned, such as a proxy's.
+    pub fn spares(&self, address: IpAddr) -> bool {
         self.spared.iter().any(|network| network.contains(address))
     }
 }

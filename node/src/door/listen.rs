@@ -4,33 +4,45 @@
 //! connection may rest, begin or not read. [`Places`] says who has to go when all places are taken.
 
 use std::error::Error;
+use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::Router;
+use axum::body::{Body, HttpBody};
 use axum::http::Request;
-use axum::{Extension, Router};
-use hyper::body::Incoming;
+use axum::http::header::CONTENT_LENGTH;
+use axum::response::Response;
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::{BoxFuture, ready};
+use http_body_util::BodyExt;
+use hyper::body::{Frame, Incoming};
 use hyper::rt::Executor;
 use hyper::service::Service;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
-use hyper_util::service::TowerToHyperService;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
+use tower::ServiceExt;
 
 use nethical_world::Scope;
 
 use super::bans::{Bad, Bans};
-use super::places::{Place, Places};
+use super::places::{Buffered, Place, Places};
 use super::steady::Steady;
 use super::tls::names_in;
 use super::{Stop, stopped};
 
 /// Protocols of the door under TLS (ALPN), the preferred one first.
 pub const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
+/// Default maximum number of open connections.
+pub const CONNECTIONS_MAX: usize = 6_144;
+/// Memory of a request in progress, beside its body: headers, stream state and its task.
+const REQUEST_BYTES: usize = 8 * 1024;
 /// Maximum number of streams of an HTTP/2 connection; each may hold one body.
 const STREAMS_PER_CONNECTION_MAX: u32 = 128;
 /// Maximum size of a request's header, which each connection may buffer.
@@ -69,7 +81,7 @@ impl Default for Options {
     fn default() -> Self {
         Self {
             name: "http",
-            connections_max: 4_096,
+            connections_max: CONNECTIONS_MAX,
             header_wait: Duration::from_secs(10),
             write_wait: Duration::from_secs(15),
             idle_wait: Duration::from_secs(60),
@@ -80,33 +92,23 @@ impl Default for Options {
     }
 }
 
-/// The running node, as the listener knows it.
-#[derive(Clone)]
-pub struct Running {
-    /// Scope of the node's tasks.
-    pub scope: Scope,
-    /// Turns true when the node stops.
-    pub stop: Stop,
-    /// True if this door speaks TLS.
-    pub has_tls: bool,
-}
-
-/// The other end of a connection.
-#[derive(Debug, Clone, Copy)]
-pub struct Peer {
-    /// Its address.
-    pub address: SocketAddr,
-}
-
 /// The connection of a request.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct Link {
+    /// Address of the client.
+    pub address: SocketAddr,
     /// Its place at the door.
     pub place: Arc<Place>,
     /// Names in the client's certificate; empty if it has shown none.
     pub names: Arc<[String]>,
     /// True if its address is banned at the time of the request.
     pub is_banned: bool,
+    /// True if the listener speaks TLS.
+    pub has_tls: bool,
+    /// Scope of the node's tasks.
+    pub scope: Scope,
+    /// Turns true when the node stops.
+    pub stop: Stop,
 }
 
 /// Serves until `stop` turns true, then finishes running requests. Connections run in `scope`.
@@ -118,9 +120,7 @@ pub async fn serve(
     mut stop: Stop,
 ) -> std::io::Result<()> {
     let places = Places::new(options.name, options.connections_max);
-    let router =
-        router.layer(Extension(Running { scope: scope.clone(), stop: stop.clone(), has_tls: options.tls.is_some() }));
-    let host = Host { router: TowerToHyperService::new(router), options, scope, stop: stop.clone() };
+    let host = Host { router, options, scope, stop: stop.clone() };
     loop {
         let accepted = tokio::select! {
             biased;
@@ -134,7 +134,7 @@ pub async fn serve(
                     () = stopped(&mut stop) => break,
                     place = places.wait(address.ip()) => place,
                 };
-                host.scope.spawn(host.clone().connection(stream, Peer { address }, place));
+                host.scope.spawn(host.clone().connection(stream, address, place));
             }
             Err(error) => pause_after(error).await,
         }
@@ -156,7 +156,7 @@ async fn pause_after(error: std::io::Error) {
 /// Everything that a connection needs.
 #[derive(Clone)]
 struct Host {
-    router: TowerToHyperService<Router>,
+    router: Router,
     options: Options,
     scope: Scope,
     stop: Stop,
@@ -164,7 +164,7 @@ struct Host {
 
 impl Host {
     /// Serves one client until it leaves, breaks a bound or loses its place to somebody else.
-    async fn connection(self, stream: TcpStream, peer: Peer, place: Arc<Place>) {
+    async fn connection(self, stream: TcpStream, peer: SocketAddr, place: Arc<Place>) {
         let (bans, mut stop) = (self.options.bans.clone(), self.stop.clone());
         let begun = tokio::select! {
             begun = tokio::time::timeout(self.options.header_wait, self.begin(stream)) => begun,
@@ -189,7 +189,7 @@ impl Host {
         if let Err(error) = served {
             tracing::debug!(error, "http connection ended early");
             if error.downcast_ref::<hyper::Error>().is_some_and(hyper::Error::is_parse) {
-                bans.count(peer.address.ip(), Bad::Protocol);
+                bans.count(peer.ip(), Bad::Protocol);
             }
         }
     }
@@ -223,12 +223,14 @@ impl Host {
         self,
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
         builder: auto::Builder<InScope>,
-        peer: Peer,
+        peer: SocketAddr,
         (place, names): (&Arc<Place>, Vec<String>),
     ) -> Result<(), Box<dyn Error + Send + Sync>> {
-        let Self { router, options, mut stop, .. } = self;
-        let link = Link { place: place.clone(), names: names.into(), is_banned: false };
-        let service = Known { router, peer, link, bans: options.bans.clone() };
+        let Self { router, options, mut stop, scope } = self;
+        let (names, has_tls) = (names.into(), options.tls.is_some());
+        let link =
+            Link { address: peer, place: place.clone(), names, is_banned: false, has_tls, scope, stop: stop.clone() };
+        let service = Known { router, link, bans: options.bans.clone() };
         let builder = bounded(builder, options.header_wait);
         let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
         tokio::pin!(connection);
@@ -314,25 +316,58 @@ where
     }
 }
 
-/// A router that knows the other end of its connection.
+/// A router that knows its connection, and counts what the connection buffers.
 struct Known {
-    router: TowerToHyperService<Router>,
-    peer: Peer,
+    router: Router,
     link: Link,
     bans: Arc<Bans>,
 }
 
 impl Service<Request<Incoming>> for Known {
-    type Response = <TowerToHyperService<Router> as Service<Request<Incoming>>>::Response;
-    type Error = <TowerToHyperService<Router> as Service<Request<Incoming>>>::Error;
-    type Future = <TowerToHyperService<Router> as Service<Request<Incoming>>>::Future;
+    type Response = Response;
+    type Error = std::io::Error;
+    type Future = BoxFuture<'static, std::io::Result<Response>>;
 
     fn call(&self, mut request: Request<Incoming>) -> Self::Future {
+        let place = self.link.place.clone();
+        let Some(in_progress) = place.buffer(REQUEST_BYTES) else {
+            return ready(Err(ErrorKind::OutOfMemory.into())).boxed();
+        };
         // Whoever asks has not rested, even if nobody says that the answer is work.
-        drop(self.link.place.work());
-        let is_banned = self.bans.is_banned(self.peer.address.ip());
-        request.extensions_mut().insert(self.peer);
-        request.extensions_mut().insert(Link { is_banned, ..self.link.clone() });
-        self.router.call(request)
+        drop(place.work());
+        request
+            .extensions_mut()
+            .insert(Link { is_banned: self.bans.is_banned(self.link.address.ip()), ..self.link.clone() });
+        let responded = self.router.clone().oneshot(request);
+        responded.map(move |Ok(response)| counted(response, &place, in_progress)).boxed()
     }
+}
+
+/// Counts a whole response as buffered until its last byte is written. A stream is produced only as
+/// fast as its client reads.
+fn counted(response: Response, place: &Arc<Place>, request: Buffered) -> std::io::Result<Response> {
+    struct Unread {
+        bytes: Bytes,
+        _counted: Arc<[Buffered; 2]>,
+    }
+    impl AsRef<[u8]> for Unread {
+        fn as_ref(&self) -> &[u8] {
+            &self.bytes
+        }
+    }
+    if response.body().is_end_stream() {
+        return Ok(response);
+    }
+    let size = response.body().size_hint();
+    let response_bytes = place.buffer(size.lower() as usize).ok_or(ErrorKind::OutOfMemory)?;
+    let counted = Arc::new([request, response_bytes]);
+    let count = move |frame: Frame<Bytes>| {
+        frame.map_data(|bytes| Bytes::from_owner(Unread { bytes, _counted: counted.clone() }))
+    };
+    let mut response = response.map(|body| Body::new(body.map_frame(count)));
+    // The wrapper hides the length from hyper.
+    if let Some(length) = size.exact() {
+        response.headers_mut().entry(CONTENT_LENGTH).or_insert(length.into());
+    }
+    Ok(response)
 }

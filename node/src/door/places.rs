@@ -4,6 +4,9 @@
 //! has most. A client that opens thousands of connections therefore ends its own, and nobody else
 //! waits. A connection works while it is owed an answer, and rests otherwise. Callers with a
 //! credential keep their places longer than others.
+//!
+//! Requests in progress and responses that wait to be read count against one bound for all
+//! connections. Beyond it, the connection that buffers most ends, of whoever buffers most.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -13,8 +16,14 @@ use metrics::counter;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use nethical_protocol::control::caller::{Caller, Role};
+
+use super::budget::holder_of;
 use crate::config::networks::client_of;
 use crate::telemetry::metrics::TAKEN_TOTAL;
+
+/// Maximum bytes of requests in progress and unread responses, of all connections together.
+const BUFFERED_BYTES_MAX: usize = 48 * 1024 * 1024;
 
 /// Somebody who has places.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -22,7 +31,7 @@ enum Holder {
     /// Everybody at an address who has shown no credential.
     Address(IpAddr),
     /// The credentials of a tenant, or one of the zone, from whatever address.
-    Credential(String),
+    Credential(Arc<str>),
 }
 
 /// The places of one door.
@@ -41,6 +50,8 @@ struct Table {
     turn: u64,
     connections: BTreeMap<u64, Connection>,
     holders: BTreeMap<Holder, Held>,
+    /// Bytes that all connections buffer.
+    buffered: usize,
 }
 
 #[derive(Debug)]
@@ -50,12 +61,14 @@ struct Connection {
     since: u64,
     /// Number of answers that it is owed.
     owed: usize,
+    buffered: usize,
     taken: Arc<Notify>,
 }
 
 #[derive(Debug, Default)]
 struct Held {
     places: usize,
+    buffered: usize,
     /// Connections that rest, by the turn since which they do.
     resting: BTreeMap<u64, u64>,
 }
@@ -75,12 +88,17 @@ impl Places {
             let victim = table
                 .longest_rested(self.places_max / 8)
                 .or_else(|| table.greediest(&newcomer, self.places_max / 2))?;
-            let ended = table.leave(victim)?;
-            ended.taken.notify_one();
-            counter!(TAKEN_TOTAL, "door" => self.door).increment(1);
+            self.evict(&mut table, victim);
         }
         let (id, taken) = table.enter(newcomer);
         Some(Arc::new(Place { places: self.clone(), id, taken }))
+    }
+
+    fn evict(&self, table: &mut Table, id: u64) {
+        if let Some(ended) = table.leave(id) {
+            ended.taken.notify_one();
+            counter!(TAKEN_TOTAL, "door" => self.door).increment(1);
+        }
     }
 
     /// Waits for a place.
@@ -122,14 +140,16 @@ impl Table {
         let held = self.holders.entry(holder.clone()).or_default();
         held.places += 1;
         held.resting.insert(id, id);
-        self.connections.insert(id, Connection { holder, since: id, owed: 0, taken: taken.clone() });
+        self.connections.insert(id, Connection { holder, since: id, owed: 0, buffered: 0, taken: taken.clone() });
         (id, taken)
     }
 
     /// Removes a connection. `None` if somebody else already has its place.
     fn leave(&mut self, id: u64) -> Option<Connection> {
         let connection = self.connections.remove(&id)?;
+        self.buffered -= connection.buffered;
         if let Some(held) = self.holders.get_mut(&connection.holder) {
+            held.buffered -= connection.buffered;
             held.places -= 1;
             held.resting.remove(&connection.since);
             if held.places == 0 {
@@ -160,6 +180,8 @@ impl Table {
         let Some(connection) = self.leave(id) else { return };
         let held = self.holders.entry(holder.clone()).or_default();
         held.places += 1;
+        held.buffered += connection.buffered;
+        self.buffered += connection.buffered;
         if connection.owed == 0 {
             held.resting.insert(connection.since, id);
         }
@@ -176,6 +198,26 @@ impl Table {
         let resting = self.holders.iter().filter(|(_, held)| !held.resting.is_empty());
         let (_, held) = resting.max_by_key(|(holder, held)| (are_many && is_stranger(holder), held.places))?;
         held.resting.values().next().copied()
+    }
+
+    /// Changes the bytes that a connection buffers.
+    fn buffer(&mut self, id: u64, change: impl Fn(usize) -> usize) {
+        let Some(connection) = self.connections.get_mut(&id) else { return };
+        let holder = self.holders.get_mut(&connection.holder).map(|held| &mut held.buffered);
+        holder.into_iter().chain([&mut connection.buffered, &mut self.buffered]).for_each(|sum| *sum = change(*sum));
+    }
+
+    /// The connection that buffers most, of the holder that buffers most. Callers without a
+    /// credential come first if together they buffer more than an eighth of the bound.
+    fn fullest(&self) -> Option<u64> {
+        let is_stranger = |holder: &Holder| matches!(holder, Holder::Address(_));
+        let strangers = self.holders.iter().filter(|(holder, _)| is_stranger(holder));
+        let are_many = strangers.map(|(_, held)| held.buffered).sum::<usize>() > BUFFERED_BYTES_MAX / 8;
+        let (greedy, _) =
+            self.holders.iter().max_by_key(|(holder, held)| (are_many && is_stranger(holder), held.buffered))?;
+        let own =
+            self.connections.iter().filter(|(_, connection)| connection.buffered > 0 && connection.holder == *greedy);
+        own.max_by_key(|(_, connection)| connection.buffered).map(|(id, _)| *id)
     }
 
     /// The first connection of somebody else who has more than a number of places.
@@ -206,9 +248,24 @@ impl Place {
         self.taken.notified().await;
     }
 
-    /// Counts the connection for a caller from now on, named by [`super::budget::holder_of`].
-    pub fn belongs_to(&self, holder: &str) {
-        self.places.table.lock().hand_over(self.id, Holder::Credential(holder.to_owned()));
+    /// Counts the connection for a caller from now on, if it has shown a credential.
+    pub fn belongs_to(&self, caller: &Caller) {
+        if caller.role != Role::Public {
+            self.places.table.lock().hand_over(self.id, Holder::Credential(holder_of(caller, None)));
+        }
+    }
+
+    /// Counts bytes as buffered for this connection until the returned value is dropped. `None` if
+    /// the connection must end.
+    pub fn buffer(self: &Arc<Self>, bytes: usize) -> Option<Buffered> {
+        let mut table = self.places.table.lock();
+        table.buffer(self.id, |sum| sum + bytes);
+        while table.buffered > BUFFERED_BYTES_MAX
+            && let Some(victim) = table.fullest()
+        {
+            self.places.evict(&mut table, victim);
+        }
+        table.connections.contains_key(&self.id).then(|| Buffered { place: self.clone(), bytes })
     }
 
     /// Lets the connection work until the returned value is dropped.
@@ -228,6 +285,19 @@ impl Drop for Place {
     fn drop(&mut self) {
         self.places.table.lock().leave(self.id);
         self.places.freed.notify_waiters();
+    }
+}
+
+/// Bytes that a connection buffers.
+#[derive(Debug)]
+pub struct Buffered {
+    place: Arc<Place>,
+    bytes: usize,
+}
+
+impl Drop for Buffered {
+    fn drop(&mut self) {
+        self.place.places.table.lock().buffer(self.place.id, |sum| sum - self.bytes);
     }
 }
 
@@ -276,7 +346,7 @@ mod tests {
     fn callers_with_a_credential_keep_their_places_longer() {
         let places = Places::new("test", 3);
         let known: Vec<_> = (0..2).map(|_| take(&places, GREEDY).expect("free")).collect();
-        known.iter().for_each(|place| place.belongs_to("key"));
+        known.iter().for_each(|place| place.belongs_to(&Caller::root("key")));
         let stranger = take(&places, MODEST).expect("free");
         let _newcomer = take(&places, MODEST).expect("a place");
         assert!(is_taken(&stranger) && !known.iter().any(|place| is_taken(place)));
@@ -293,6 +363,21 @@ mod tests {
         let _more = newcomer.work();
         assert!(is_taken(&greedy[0]) && !is_taken(&modest));
         assert!(take(&places, "10.0.0.3").is_none(), "nobody has more than half any more");
+    }
+
+    #[test]
+    fn unread_responses_end_the_greediest_connection_and_strangers_go_first() {
+        let places = Places::new("test", 8);
+        let [known, small, large] = [MODEST, GREEDY, GREEDY].map(|address| take(&places, address).expect("free"));
+        known.belongs_to(&Caller::root("key"));
+        let eighth = BUFFERED_BYTES_MAX / 8;
+        let unread = [known.buffer(5 * eighth), small.buffer(eighth), large.buffer(2 * eighth)];
+        assert!(unread.iter().all(Option::is_some) && !is_taken(&large), "everything fits");
+        assert!(small.buffer(1).is_some());
+        assert_eq!([&known, &small, &large].map(|place| is_taken(place)), [false, false, true]);
+        assert!(large.buffer(1).is_none(), "it buffers nothing more while it ends");
+        drop(unread);
+        assert_eq!(places.table.lock().buffered, 0);
     }
 
     #[tokio::test]
@@ -317,7 +402,7 @@ mod tests {
     fn a_caller_that_fills_the_door_leaves_newcomers_time_to_show_their_credentials() {
         let places = Places::new("test", 16);
         let greedy: Vec<_> = (0..15).map(|_| take(&places, GREEDY).expect("free")).collect();
-        greedy.iter().for_each(|place| place.belongs_to("key"));
+        greedy.iter().for_each(|place| place.belongs_to(&Caller::root("key")));
         let newcomer = take(&places, MODEST).expect("free");
         let _more = take(&places, GREEDY).expect("a place");
         assert!(is_taken(&greedy[0]) && !is_taken(&newcomer));

@@ -18,17 +18,19 @@ use quinn::crypto::rustls::QuicServerConfig;
 use quinn::{Connection, ConnectionError, Endpoint, Incoming, VarInt};
 use rustls_pki_types::CertificateDer;
 
-use nethical_cluster::api::Governor;
+use nethical_cluster::api::Service;
 use nethical_protocol::control::Proof;
 use nethical_protocol::control::caller::{Caller, Role};
 use nethical_protocol::error::{Class, Problem};
 use nethical_protocol::message::ALPN_CLIENT;
 use nethical_world::Scope;
 
-use super::bans::{Bad, Bans, passes};
+use super::admission::Admission;
+use super::bans::{Bad, Bans};
 use super::budget::{Budget, holder_of};
+use super::listen::CONNECTIONS_MAX;
 use super::places::{Place, Places};
-use super::scoped::Rates;
+use super::scoped::{Authorized, Origin};
 use super::{Stop, stopped, tls, token};
 use crate::certs::Identity;
 
@@ -65,53 +67,37 @@ const CLOSED_FOR_OTHERS: VarInt = VarInt::from_u32(2);
 pub struct Options {
     /// Maximum number of open connections (about 20 KB each when idle).
     pub connections_max: usize,
-    /// Maximum total size of unanswered frames of all clients. Beyond it, the door stops reading.
-    pub bytes_in_flight_max: usize,
     /// Time for unanswered frames to be answered when the node stops.
     pub drain_wait: Duration,
-    /// Token that may do everything; `None` in a development cluster, whose callers on this machine
-    /// need none.
-    pub admin_token: Option<String>,
-    /// Addresses that are ignored.
-    pub bans: Arc<Bans>,
-    /// Rates of callers; `None` for no bound.
-    pub rates: Option<Arc<Rates>>,
 }
 
 impl Default for Options {
     fn default() -> Self {
-        Self {
-            connections_max: 1_024,
-            bytes_in_flight_max: 256 * 1024 * 1024,
-            drain_wait: Duration::from_secs(10),
-            admin_token: None,
-            bans: Arc::default(),
-            rates: None,
-        }
+        Self { connections_max: CONNECTIONS_MAX, drain_wait: Duration::from_secs(10) }
     }
 }
 
 /// The state that all streams share.
 #[derive(Clone)]
 struct Door {
-    governor: Arc<dyn Governor>,
-    admin_token: Option<Arc<str>>,
+    service: Arc<dyn Service>,
+    admission: Arc<Admission>,
     /// The caller before a stream has shown a key.
     first: Arc<Caller>,
-    bytes: Arc<Budget>,
-    /// The same for clients without a credential.
+    /// Bytes of the unanswered frames of clients without a credential.
     strangers_bytes: Arc<Budget>,
-    bans: Arc<Bans>,
-    rates: Option<Arc<Rates>>,
     scope: Scope,
     stop: Stop,
 }
 
 impl Door {
-    /// Returns the room that a caller's frames take, and the name of its holder.
-    fn room_of(&self, caller: &Caller, connection: &Connection) -> (Arc<Budget>, Arc<str>) {
-        let budget = if caller.role == Role::Public { &self.strangers_bytes } else { &self.bytes };
-        (budget.clone(), holder_of(caller, Some(connection.remote_address().ip())))
+    /// Returns what a stream of a caller uses.
+    fn user(&self, caller: Arc<Caller>, connection: &Connection) -> frames::User {
+        let address = connection.remote_address().ip();
+        let budget = if caller.role == Role::Public { &self.strangers_bytes } else { &self.admission.request_bytes };
+        let (budget, holder) = (budget.clone(), holder_of(&caller, Some(address)));
+        let origin = Origin { listener: "quic", route: ("", ""), address };
+        frames::User { api: Authorized::new(&self.service, &self.admission, caller, origin), budget, holder }
     }
 }
 
@@ -125,10 +111,10 @@ struct Client {
 
 impl Client {
     /// Gives the connection the standing of a caller.
-    fn belongs_to(&self, caller: &Caller) {
-        self.passes.store(passes(caller), Ordering::Relaxed);
+    fn belongs_to(&self, caller: &Caller, admission: &Admission) {
+        self.passes.store(admission.passes_bans(caller), Ordering::Relaxed);
         if caller.role != Role::Public {
-            self.place.belongs_to(&holder_of(caller, None));
+            self.place.belongs_to(caller);
             self.connection.set_receive_window(CALLERS_WINDOW);
         }
     }
@@ -182,27 +168,13 @@ fn transport() -> anyhow::Result<quinn::TransportConfig> {
 pub async fn serve(
     endpoint: Endpoint,
     options: Options,
-    governor: Arc<dyn Governor>,
+    (service, admission): (Arc<dyn Service>, Arc<Admission>),
     scope: Scope,
     mut stop: Stop,
 ) -> anyhow::Result<()> {
     let places = Places::new("quic", options.connections_max);
-    let bytes = Budget::new(options.bytes_in_flight_max.max(frames::BYTES_IN_FLIGHT_MIN));
-    let strangers_bytes = Budget::new(STRANGERS_BYTES_MAX);
-    let admin_token = options.admin_token.map(Arc::from);
-    let first = Arc::new(Caller::public());
-    let bans = options.bans.clone();
-    let door = Door {
-        governor,
-        admin_token,
-        first,
-        bytes,
-        strangers_bytes,
-        bans,
-        rates: options.rates,
-        scope: scope.clone(),
-        stop: stop.clone(),
-    };
+    let (first, strangers_bytes) = (Arc::new(Caller::public()), Budget::new(STRANGERS_BYTES_MAX));
+    let door = Door { service, admission, first, strangers_bytes, scope: scope.clone(), stop: stop.clone() };
     loop {
         let incoming = tokio::select! {
             biased;
@@ -239,7 +211,7 @@ fn admit(incoming: Incoming, places: &Arc<Places>) -> Option<(Incoming, Arc<Plac
 }
 
 async fn handshake(door: Door, incoming: Incoming, place: Arc<Place>) {
-    let (address, bans) = (incoming.remote_address().ip(), door.bans.clone());
+    let (address, bans) = (incoming.remote_address().ip(), door.admission.bans.clone());
     let connected = async { incoming.accept()?.await };
     let connection = match tokio::time::timeout(HANDSHAKE_WAIT, connected).await {
         Ok(Ok(connection)) => connection,
@@ -251,7 +223,7 @@ async fn handshake(door: Door, incoming: Incoming, place: Arc<Place>) {
         Err(problem) => return connection.close(CLOSED_ORDERLY, problem.code.as_str().as_bytes()),
     };
     let client = Arc::new(Client { connection: connection.clone(), place: place.clone(), passes: false.into() });
-    client.belongs_to(&first);
+    client.belongs_to(&first, &door.admission);
     let (door, stop) = (Door { first, ..door.clone() }, door.stop);
     tokio::select! {
         () = run(door, &client) => {}
@@ -272,9 +244,12 @@ async fn handshake(door: Door, incoming: Incoming, place: Arc<Place>) {
 fn first_caller(door: &Door, connection: &Connection) -> Result<Caller, Problem> {
     let names = certificate_names(connection);
     if names.is_empty() {
-        return Ok(token::without_token(door.admin_token.as_deref(), Some(connection.remote_address().ip())));
+        return Ok(token::without_token(
+            door.admission.settings.admin_token.as_deref(),
+            Some(connection.remote_address().ip()),
+        ));
     }
-    match door.governor.identify(&Proof::Certificate(names)) {
+    match door.service.identify(&Proof::Certificate(names)) {
         Err(problem) if problem.code.class() != Class::Retry => Ok(Caller::public()),
         known => known,
     }

@@ -1,106 +1,174 @@
-//! The governor as one caller may use it. Every door hands requests to a [`Scoped`], so a caller's
-//! role, tenant and agents bind in all protocols alike.
-//!
-//! Each method says its verb and its tenant. A new method of the governor does not compile until it
-//! does.
+//! The service as one authenticated caller may use it. Every listener goes through an
+//! [`Authorized`], so a caller's role, tenant and agents bind in all protocols alike, and every
+//! request passes the same admission control.
 
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
 
-use opentelemetry::trace::SpanContext;
-
-use nethical_cluster::api::Governor;
-use nethical_protocol::control::caller::{Caller, Role, Verb, forbidden};
-use nethical_protocol::error::{Code, Problem};
+use nethical_cluster::api::Service;
+use nethical_protocol::action::Action;
+use nethical_protocol::api::{ApprovalView, GetApproval, Operation, RefusedCall};
+use nethical_protocol::control::caller::{Caller, Role, Verb};
+use nethical_protocol::decision::{ActionOutcome, Settlement};
+use nethical_protocol::error::{Class, Code, Problem};
 use nethical_protocol::ids::DecisionId;
 
-mod administer;
-mod admit;
-mod audit;
+use super::admission::Admission;
+use super::admission::cpu::{self, Account};
+
 mod claims;
 mod decide;
-mod observe;
-mod rates;
 
-pub use rates::Rates;
-
-/// Name of the caller on a development cluster, who types whatever name is wanted.
-pub const DEVELOPER: &str = "developer";
-
-/// A governor in a caller's name.
-pub struct Scoped {
-    inner: Arc<dyn Governor>,
-    caller: Arc<Caller>,
-    place: Place,
-}
-
-/// Origin and route of a call.
-#[derive(Debug, Clone, Default)]
-pub struct Place {
-    /// Method and path of the route, or the name of a door without routes.
+/// The way by which a request came.
+#[derive(Debug, Clone, Copy)]
+pub struct Origin {
+    /// Name of the listener in metrics.
+    pub listener: &'static str,
+    /// Method and path of the route. Both are empty for a listener without routes.
     pub route: (&'static str, &'static str),
-    /// Address of the client, if known.
-    pub address: Option<IpAddr>,
-    /// The caller's span, if it names one and traces are exported.
-    pub span: Option<SpanContext>,
-    /// Rates of the door, if it has any.
-    pub rates: Option<Arc<Rates>>,
+    /// Address of the client.
+    pub address: IpAddr,
 }
 
-impl Scoped {
-    /// Wraps a governor for a caller at a place. Changes are recorded under its credential.
-    pub fn at(governor: &Arc<dyn Governor>, caller: Arc<Caller>, place: Place) -> Arc<dyn Governor> {
-        Arc::new(Self { inner: governor.signed(&caller.credential), caller, place })
+/// The service in a caller's name, for one request. Clones belong to the same request.
+#[derive(Clone)]
+pub struct Authorized {
+    /// The service itself, which authorizes nothing.
+    pub service: Arc<dyn Service>,
+    /// The caller.
+    pub caller: Arc<Caller>,
+    admission: Arc<Admission>,
+    origin: Origin,
+    account: Account,
+    /// Weight of the actions that this request has passed to the cluster.
+    weight: Arc<AtomicU32>,
+}
+
+/// Charges a request's CPU time when it is dropped, so that a client gains nothing by leaving early.
+struct CpuMeter<'a> {
+    request: &'a Authorized,
+    used: Duration,
+    is_refused: bool,
+}
+
+impl Drop for CpuMeter<'_> {
+    fn drop(&mut self) {
+        let Authorized { admission, account, weight, caller, .. } = self.request;
+        let is_waste = |excess| self.is_refused || (caller.role.may(Verb::Decide) && cpu::is_padded(excess));
+        admission.cpu.charge(account, self.used, weight.load(Ordering::Relaxed), is_waste);
+    }
+}
+
+impl Authorized {
+    /// Binds the service to a caller.
+    pub fn new(service: &Arc<dyn Service>, admission: &Arc<Admission>, caller: Arc<Caller>, origin: Origin) -> Self {
+        let (service, admission, account) = (service.clone(), admission.clone(), Account::of(&caller, origin.address));
+        Self { service, caller, admission, origin, account, weight: Arc::default() }
+    }
+
+    /// Returns the same caller's handle for another request.
+    pub fn next_request(&self) -> Self {
+        Self { weight: Arc::default(), ..self.clone() }
+    }
+
+    /// Waits until the caller has CPU time left.
+    ///
+    /// # Errors
+    /// `overloaded`.
+    pub async fn throttle(&self) -> Result<(), Problem> {
+        self.admission.cpu.admit(&self.account).await
+    }
+
+    /// Runs a request, and charges its CPU time to the caller. If it is refused, leaves a trace of
+    /// that under `request_id`.
+    pub async fn run<T>(&self, request_id: &str, work: impl Future<Output = Result<T, Problem>>) -> Result<T, Problem> {
+        let mut meter = CpuMeter { request: self, used: Duration::ZERO, is_refused: false };
+        let outcome = cpu::measure(&mut meter.used, work).await;
+        if let Err(problem) = &outcome {
+            meter.is_refused = problem.code.class() == Class::Refused && problem.code != Code::DenialRepeated;
+            self.trace(problem, request_id, ("", ""));
+        }
+        outcome
+    }
+
+    /// Leaves a trace of a refusal, with the tenant and agent that the request names.
+    pub fn trace(&self, problem: &Problem, request_id: &str, (tenant, agent): (&str, &str)) {
+        let Some(call) = RefusedCall::of(problem, request_id) else { return };
+        // A caller without a credential could fill anybody's list.
+        let (tenant, credential) = match &*self.caller {
+            Caller { role: Role::Public, .. } => ("", String::new()),
+            caller => (caller.tenant.as_deref().unwrap_or(tenant), caller.credential.clone()),
+        };
+        let route = match self.origin.route {
+            ("", _) => self.origin.listener.to_owned(),
+            (method, path) => format!("{method} {path}"),
+        };
+        let address = self.origin.address.to_canonical().to_string();
+        self.service.refused(&RefusedCall { route, address, credential, ..call }.about(tenant, agent));
+    }
+
+    /// Authorizes and executes an operation.
+    ///
+    /// # Errors
+    /// Those of the service's `call`.
+    pub async fn call<O: Operation>(&self, operation: O) -> Result<O::Response, Problem> {
+        self.service.call(&self.caller, operation).await
     }
 
     /// Fails if the caller may not do this in a tenant, or is not admitted any more. `None` stands
-    /// for the whole zone.
-    fn check(&self, verb: Verb, tenant: Option<&str>) -> Result<(), Problem> {
-        self.present()?;
+    /// for all tenants.
+    ///
+    /// # Errors
+    /// `unauthenticated` or `forbidden`.
+    pub fn check(&self, verb: Verb, tenant: Option<&str>) -> Result<(), Problem> {
+        self.service.check_admitted(&self.caller)?;
         self.caller.check_in(verb, tenant)
     }
 
-    /// Returns the tenant that a question concerns.
-    fn narrowed(&self, verb: Verb, asked: Option<String>) -> Result<Option<String>, Problem> {
-        self.present()?;
-        self.caller.narrowed(verb, asked)
-    }
-
-    /// Fails if the caller's credential has been revoked since it was shown. Streams and tails live
-    /// longer than that.
-    fn present(&self) -> Result<(), Problem> {
-        if matches!(self.caller.role, Role::Root | Role::Public) {
-            Ok(())
-        } else {
-            self.inner.check_caller(&self.caller)
-        }
-    }
-
-    /// Fails if a record is not of the caller's tenant. Others are told that it does not exist.
     async fn check_record(&self, verb: Verb, id: DecisionId) -> Result<(), Problem> {
-        self.present()?;
-        self.caller.check(verb)?;
-        let Some(own) = &self.caller.tenant else { return Ok(()) };
-        match self.inner.tenant_of(id).await? == *own {
-            true => Ok(()),
-            false => Err(Problem::new(Code::NotFound, format!("there is no record {id}"))),
+        self.check(verb, self.caller.tenant.as_deref())?;
+        self.service.check_record(&self.caller, id).await
+    }
+
+    /// Returns an approval of an agent for which the caller asks.
+    ///
+    /// # Errors
+    /// `not-found` for the approvals of other agents.
+    pub async fn approval(&self, id: DecisionId) -> Result<ApprovalView, Problem> {
+        self.check_record(Verb::Decide, id).await?;
+        let approval = self.service.handlers().execute(&self.caller, GetApproval { decision_id: id }).await?;
+        match self.caller.role.may(Verb::Read) || approval.agent.as_ref().is_some_and(|it| self.caller.speaks_for(it)) {
+            true => Ok(approval),
+            false => Err(Problem::new(Code::NotFound, format!("there is no approval {id}"))),
         }
     }
 
-    /// Returns the name under which a person's word counts: the caller's own. Only the developer of
-    /// a development cluster types names.
-    fn person(&self, what: &str, typed: String) -> Result<String, Problem> {
-        let own = &self.caller.name;
-        if self.caller.credential == DEVELOPER {
-            return Ok(typed);
+    /// Returns the action of a decision about an agent for which the caller vouches.
+    ///
+    /// # Errors
+    /// `not-found` for other records, and if the body is gone.
+    pub async fn action_of(&self, id: DecisionId) -> Result<Action, Problem> {
+        self.check_record(Verb::Vouch, id).await?;
+        let action = self.service.action_of(id).await?.filter(|action| self.caller.speaks_for(&action.agent));
+        action
+            .ok_or_else(|| Problem::new(Code::NotFound, format!("there is no record {id} of this credential's agents")))
+    }
+
+    /// Settles a reservation of an agent for which the caller vouches.
+    ///
+    /// # Errors
+    /// `not-found` for the reservations of others, or the problem of the settlement.
+    pub async fn settle(&self, id: DecisionId, outcome: ActionOutcome) -> Result<Settlement, Problem> {
+        match self.caller.agents.is_empty() {
+            true => self.check_record(Verb::Vouch, id).await?,
+            false => drop(self.action_of(id).await?),
         }
-        match typed.is_empty() || typed == *own {
-            true => Ok(own.clone()),
-            false => Err(forbidden(format!("{what} is who asks, {own:?}, and nobody else"))),
-        }
+        self.weight.fetch_add(1, Ordering::Relaxed);
+        self.service.settle(id, outcome).await
     }
 }
 
 #[cfg(test)]
-#[path = "scoped/tests.rs"]
 mod tests;

@@ -4,23 +4,21 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use nethical_cluster::api::Governor;
+use nethical_cluster::api::Service;
 use nethical_protocol::control::Proof;
-use nethical_protocol::control::caller::Caller;
+use nethical_protocol::control::caller::{Caller, DEVELOPER};
 use nethical_protocol::error::Problem;
-
-use super::scoped::DEVELOPER;
 
 /// Returns the caller that a token stands for.
 ///
 /// # Errors
 /// `unauthenticated` for an unknown one.
-pub fn caller_of(governor: &Arc<dyn Governor>, admin_token: Option<&str>, token: &str) -> Result<Caller, Problem> {
+pub fn caller_of(service: &Arc<dyn Service>, admin_token: Option<&str>, token: &str) -> Result<Caller, Problem> {
     match admin_token {
         Some(expected) if equal_in_constant_time(token.as_bytes(), expected.as_bytes()) => {
             Ok(Caller::root("admin-token"))
         }
-        _ => governor.identify(&Proof::Key(token.to_owned())),
+        _ => service.identify(&Proof::Key(token.to_owned())),
     }
 }
 

@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-use nethical_cluster::api::Governor;
+use nethical_cluster::api::Service;
 use nethical_cluster::governor::NodeGovernor;
 use nethical_cluster::upkeep::floods;
 use nethical_host::quic::QuicWire;
@@ -15,14 +16,17 @@ use nethical_world::Scope;
 
 use crate::config::NodeConfig;
 use crate::config::networks::Network;
+use crate::door::admission::{Admission, Settings};
 use crate::door::bans::Bans;
-use crate::door::scoped::Rates;
+use crate::door::http::routes;
 use crate::door::{Stop, http, listen, quic};
 use crate::renewal;
 use crate::supervisor::TaskSupervisor;
 
 /// Maximum number of connections at the port for probes.
 const PROBES_MAX: usize = 64;
+/// Open files that are kept for logs, segments and other nodes.
+const FILES_RESERVED: usize = 2_048;
 
 /// The task of a door.
 pub type Door = tokio::task::JoinHandle<()>;
@@ -36,15 +40,33 @@ pub fn bans(config: &NodeConfig, governor: &NodeGovernor) -> Arc<Bans> {
     Arc::new(Bans::sparing(spared, &governor.core().shared))
 }
 
-/// Returns the rates that the doors obey, and starts to look for floods.
-fn rates(config: &NodeConfig, scope: &Scope, governor: &NodeGovernor) -> Arc<Rates> {
+/// Returns the node's admission control, and starts to look for floods.
+fn admission(config: &NodeConfig, scope: &Scope, governor: &NodeGovernor, bans: Arc<Bans>) -> Arc<Admission> {
     let (core, runtime) = (governor.core(), tokio::runtime::Handle::current().metrics());
     let busy = move || {
         let workers = (0..runtime.num_workers()).map(|worker| runtime.worker_total_busy_duration(worker));
         workers.sum::<Duration>() / runtime.num_workers() as u32
     };
     scope.spawn(floods::judge(core.clone(), config.flood_percent, busy));
-    Rates::new(config.actions_per_second, core.shared.floods.clone(), core.shared.world.clock.clone())
+    let settings = Settings {
+        admin_token: config.admin_token.clone(),
+        actions_per_second: config.actions_per_second,
+        requests_per_second: config.requests_per_second,
+    };
+    Admission::new(settings, bans, core.shared.floods.clone(), core.shared.world.clock.clone())
+}
+
+/// Raises this process's limit of open files, which is often 1,024, as far as the system allows.
+/// Returns the number of connections that fit.
+fn allow_connections() -> usize {
+    let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
+    let files = getrlimit(Resource::Nofile).current.map_or(usize::MAX, |files| files as usize);
+    let fit = files.saturating_sub(FILES_RESERVED).max(files / 2).min(listen::CONNECTIONS_MAX);
+    if fit < listen::CONNECTIONS_MAX {
+        tracing::warn!(files, connections_max = fit, "the limit of open files bounds connections; raise `ulimit -Hn`");
+    }
+    fit
 }
 
 /// Opens the doors for clients, and the one for probes if the configuration has one.
@@ -56,39 +78,38 @@ pub async fn open(
     (stop, bans): (Stop, &Arc<Bans>),
     (files, wire): (renewal::Files, Arc<QuicWire>),
 ) -> anyhow::Result<Vec<Door>> {
-    let shared: Arc<dyn Governor> = Arc::new(governor.clone());
-    let rates = Some(rates(config, scope, governor));
-    let options = http::Options {
-        rates: rates.clone(),
-        body_bytes_max: config.body_bytes_max,
-        admin_token: config.admin_token.clone(),
-        regions: config.residency.regions,
-        bans: bans.clone(),
-        ..Default::default()
-    };
-    let mut http = http::Door::new(shared.clone(), options);
-    http.supervisor = Some(TaskSupervisor(governor.core().clone()));
+    let supervisor = Arc::new(TaskSupervisor(governor.core().clone()));
+    let service: Arc<dyn Service> = Arc::new(governor.clone().with_handlers(|handlers| supervisor.register(handlers)));
+    let admission = admission(config, scope, governor, bans.clone());
+    let options = http::Options { body_bytes_max: config.body_bytes_max, ..Default::default() };
+    let http = http::Door::new(service.clone(), admission.clone(), options);
     let endpoint = quic::bind(config.quic_listen, &files.quic()?)?;
     let tls = if config.has_http_tls { Some(watch::channel(renewal::http_tls(&files)?)) } else { None };
     let (tls, shown_tls) = tls.unzip();
-    let listening = listen::Options { tls: shown_tls, bans: bans.clone(), ..Default::default() };
-    let serving = listen::serve(listener, http.router(), listening, scope.clone(), stop.clone());
+    let listening = listen::Options {
+        tls: shown_tls,
+        connections_max: allow_connections(),
+        bans: bans.clone(),
+        ..Default::default()
+    };
+    let serving = listen::serve(listener, routes::router(&http, |_| true), listening, scope.clone(), stop.clone());
     let mut doors = vec![scope.spawn(served("http", serving))];
     if let Some(address) = config.health_listen {
         let listener = TcpListener::bind(address).await.with_context(|| format!("port for probes on {address}"))?;
         let options = listen::Options { name: "health", connections_max: PROBES_MAX, ..Default::default() };
-        let serving = listen::serve(listener, http.health_router(), options, scope.clone(), stop.clone());
+        let serving =
+            listen::serve(listener, routes::router(&http, routes::is_monitoring), options, scope.clone(), stop.clone());
         doors.push(scope.spawn(served("health", serving)));
     }
     let shown = renewal::Shown { wire, quic: endpoint.clone(), http: tls };
     let core = governor.core().clone();
     let note = move |ends_s| core.shared.machine.note_certificate(ends_s);
     scope.spawn(renewal::keep(config.clone(), files, shown, note));
-    let admin_token = config.admin_token.clone();
-    let options = quic::Options { admin_token, rates, bans: bans.clone(), ..Default::default() };
     let work_scope = scope.clone();
     doors.push(scope.spawn(async move {
-        if let Err(error) = quic::serve(endpoint, options, shared, work_scope, stop).await {
+        if let Err(error) =
+            quic::serve(endpoint, quic::Options::default(), (service, admission), work_scope, stop).await
+        {
             tracing::error!(%error, "the QUIC door has closed");
         }
     }));

@@ -27,9 +27,9 @@ use nethical_cluster::upkeep::warm_tier::{TIER_BYTES, TIER_SEGMENTS};
 use nethical_cluster::upkeep::witness::{CONFLICTS_TOTAL, COSIGNED_TOTAL};
 use nethical_governance::correlate::Pattern;
 use nethical_host::quic::WireCounts;
-use nethical_protocol::decision::peek::PeekAnswer;
-use nethical_protocol::decision::{ItemAnswer, Verdict};
+use nethical_protocol::decision::Verdict;
 use nethical_protocol::error::Code;
+use nethical_protocol::request::Mode;
 use nethical_protocol::topology::MemberState;
 use nethical_trail::cold::cache::{BYTES as PROMOTED_BYTES, HITS_TOTAL, PROMOTED_TOTAL};
 use nethical_trail::cold::state::FAILED_TOTAL;
@@ -48,6 +48,8 @@ pub const SECONDS_LEFT: &str = "nethical_certificate_seconds_left";
 pub const BANNED: &str = "nethical_door_banned_addresses";
 /// Requests that may lead to a ban, by reason.
 pub const BAD_TOTAL: &str = "nethical_door_bad_requests_total";
+/// Requests that were refused because their callers had used up their CPU time.
+pub const THROTTLED_TOTAL: &str = "nethical_door_throttled_total";
 /// Connections that were ended because others needed their places, by door.
 pub const TAKEN_TOTAL: &str = "nethical_door_places_taken_total";
 /// Actions decided, by verdict and door.
@@ -133,6 +135,7 @@ pub const METRICS: &[(Kind, &str, &str)] = &[
     (Gauge, SECONDS_LEFT, "Time until a certificate of this node ends, by its use"),
     (Gauge, BANNED, "Addresses that the doors ignore at present"),
     (Gauge, "nethical_door_slowed_tenants", "Tenants whose flood the doors slow at present"),
+    (Counter, THROTTLED_TOTAL, "Requests refused because their callers had used up their CPU time"),
     (Counter, BAD_TOTAL, "Requests that may lead to a ban of their address, by reason"),
     (Counter, TAKEN_TOTAL, "Connections that were ended because others needed their places, by door"),
     (Histogram, LATENCY_SECONDS, "From a request's decoding to its answer, by door"),
@@ -206,34 +209,32 @@ impl Batch {
         Self { door, started: now() }
     }
 
-    /// Counts the answers, and returns the request's duration.
-    pub fn finish(self, answers: &[ItemAnswer]) -> Duration {
-        let mut verdicts = [0u64; Verdict::ALL.len()];
-        let mut codes: BTreeMap<&'static str, u64> = BTreeMap::new();
-        for answer in answers {
-            match &answer.result {
-                Ok(decision) => verdicts[decision.verdict as usize] += 1,
-                Err(problem) => *codes.entry(problem.code.as_str()).or_default() += 1,
+    /// Returns the time since the start.
+    pub fn elapsed(&self) -> Duration {
+        now().duration_since(self.started)
+    }
+
+    /// Counts the answers to a request's decisions, and to its peeks. Only decisions have a latency.
+    pub fn finish(self, outcomes: impl Iterator<Item = (Mode, Result<Verdict, Code>)>) {
+        let (mut verdicts, mut codes) = ([[0; Verdict::ALL.len()]; 2], BTreeMap::<&'static str, u64>::new());
+        let mut decides = false;
+        for (mode, outcome) in outcomes {
+            decides |= mode == Mode::Enforce;
+            match outcome {
+                Ok(verdict) => verdicts[usize::from(mode == Mode::Peek)][verdict as usize] += 1,
+                Err(code) => *codes.entry(code.as_str()).or_default() += 1,
             }
         }
-        for (verdict, count) in Verdict::ALL.into_iter().zip(verdicts).filter(|(_, count)| *count > 0) {
-            counter!(ACTIONS_TOTAL, "verdict" => verdict.as_str(), "door" => self.door).increment(count);
+        for (name, counts) in [ACTIONS_TOTAL, PEEKS_TOTAL].into_iter().zip(verdicts) {
+            for (verdict, count) in Verdict::ALL.into_iter().zip(counts).filter(|(_, count)| *count > 0) {
+                counter!(name, "verdict" => verdict.as_str(), "door" => self.door).increment(count);
+            }
         }
         for (code, count) in codes {
             counter!(ERRORS_TOTAL, "code" => code).increment(count);
         }
-        let took = now().duration_since(self.started);
-        histogram!(LATENCY_SECONDS, "door" => self.door).record(took.as_secs_f64());
-        took
-    }
-}
-
-/// Counts the answers to peeks.
-pub fn count_peeks(door: &'static str, answers: &[PeekAnswer]) {
-    for answer in answers {
-        match &answer.result {
-            Ok(peek) => counter!(PEEKS_TOTAL, "verdict" => peek.verdict.as_str(), "door" => door).increment(1),
-            Err(problem) => count_problem(problem.code),
+        if decides {
+            histogram!(LATENCY_SECONDS, "door" => self.door).record(self.elapsed().as_secs_f64());
         }
     }
 }

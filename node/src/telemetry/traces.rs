@@ -53,10 +53,7 @@ pub struct Traces {
 
 /// The spans of a request and of its actions. All are disabled unless the request is sampled.
 #[derive(Debug)]
-pub struct Spans {
-    request: Span,
-    actions: Vec<Span>,
-}
+pub struct Spans(Vec<Span>);
 
 /// Starts the exporter, and returns the layer that feeds it. A process has one exporter.
 pub fn start(url: &str, node: u64) -> anyhow::Result<BoxedLayer> {
@@ -71,14 +68,17 @@ pub fn stop() {
     }
 }
 
-/// Returns the caller's span, if it names one and there is a collector.
-pub fn parent_in(headers: &HeaderMap) -> Option<SpanContext> {
-    TRACES.get().and_then(|_| read_parent(headers))
+/// Returns the span of a request for decisions, below the caller's own span if the headers name one.
+/// It is disabled without a collector.
+pub fn request(headers: &HeaderMap) -> Span {
+    if TRACES.get().is_some() { request_span(read_parent(headers)) } else { Span::none() }
 }
 
-/// Begins the spans of a request for decisions; none without a collector.
-pub fn begin(parent: Option<&SpanContext>, actions: &[Action]) -> Spans {
-    if TRACES.get().is_some() { Spans::begin(parent, actions) } else { Spans::none() }
+fn request_span(parent: Option<SpanContext>) -> Span {
+    if parent.as_ref().is_some_and(|parent| !parent.is_sampled()) {
+        return Span::none();
+    }
+    spans::root(debug_span!(target: TARGET, parent: None, "decide", otel.kind = "server"), parent)
 }
 
 fn read_parent(headers: &HeaderMap) -> Option<SpanContext> {
@@ -113,31 +113,15 @@ impl Traces {
 }
 
 impl Spans {
-    fn none() -> Self {
-        Self { request: Span::none(), actions: Vec::new() }
-    }
-
-    fn begin(parent: Option<&SpanContext>, actions: &[Action]) -> Self {
-        if parent.is_some_and(|parent| !parent.is_sampled()) {
-            return Self::none();
-        }
-        let request = debug_span!(target: TARGET, parent: None, "decide", otel.kind = "server");
-        let request = spans::root(request, parent.cloned());
-        if request.is_disabled() {
-            return Self::none();
-        }
-        let actions = actions.iter().map(|action| action_span(&request, action)).collect();
-        Self { request, actions }
-    }
-
-    /// Returns the span of the request. The future that decides must be instrumented with it.
-    pub fn request(&self) -> Span {
-        self.request.clone()
+    /// Begins the spans of actions below the current one, if that is enabled.
+    pub fn begin(actions: &[Action]) -> Self {
+        let request = Span::current();
+        Self(actions.iter().filter(|_| !request.is_disabled()).map(|action| action_span(&request, action)).collect())
     }
 
     /// Ends the spans with the answers to their actions, in the same order.
     pub fn end(self, answers: &[ItemAnswer]) {
-        for (span, answer) in self.actions.into_iter().zip(answers) {
+        for (span, answer) in self.0.into_iter().zip(answers) {
             match &answer.result {
                 Ok(decision) => {
                     span.record("nethical.decision.id", decision.decision_id.to_string().as_str());
@@ -149,8 +133,6 @@ impl Spans {
                 }
             }
         }
-        // An exported span ends when it was last left, and this one must outlast its children.
-        drop(self.request.enter());
     }
 }
 

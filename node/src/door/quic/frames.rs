@@ -14,10 +14,16 @@ use nethical_protocol::limits::FRAME_BYTES_MAX;
 use nethical_protocol::message::KIND_IDENTIFY;
 
 use crate::door::budget::{Budget, Portion};
+use crate::door::scoped::Authorized;
 
-/// Room for a stream's next frames, and the name of its holder. Both change once the client has
-/// shown a key.
-pub(super) type Room = Arc<Mutex<(Arc<Budget>, Arc<str>)>>;
+/// The caller of a stream's next frames. It changes once the client has shown a key.
+#[derive(Clone)]
+pub(super) struct User {
+    pub(super) api: Authorized,
+    /// The memory that its frames take, and its name there.
+    pub(super) budget: Arc<Budget>,
+    pub(super) holder: Arc<str>,
+}
 
 /// Smallest budget that suffices for the largest frame.
 pub(super) const BYTES_IN_FLIGHT_MIN: usize = FRAME_BYTES_MAX;
@@ -38,18 +44,18 @@ pub(super) struct Frame {
 
 /// Streams the frames of a QUIC stream. Ends after the first problem, when the client ends, or when
 /// the connection breaks.
-pub(super) fn frames(receive: RecvStream, room: Room) -> impl Stream<Item = Result<Frame, Problem>> {
-    futures::stream::unfold(Some((receive, room)), |state| async {
-        let (mut receive, room) = state?;
-        match read(&mut receive, &room).await {
-            Ok(Some(frame)) => Some((Ok(frame), Some((receive, room)))),
+pub(super) fn frames(receive: RecvStream, user: Arc<Mutex<User>>) -> impl Stream<Item = Result<Frame, Problem>> {
+    futures::stream::unfold(Some((receive, user)), |state| async {
+        let (mut receive, user) = state?;
+        match read(&mut receive, &user).await {
+            Ok(Some(frame)) => Some((Ok(frame), Some((receive, user)))),
             Ok(None) => None,
             Err(problem) => Some((Err(problem), None)),
         }
     })
 }
 
-async fn read(receive: &mut RecvStream, room: &Room) -> Result<Option<Frame>, Problem> {
+async fn read(receive: &mut RecvStream, user: &Mutex<User>) -> Result<Option<Frame>, Problem> {
     let mut head = [0; HEADER_BYTES];
     match receive.read_exact(&mut head).await {
         Ok(()) => {}
@@ -60,7 +66,9 @@ async fn read(receive: &mut RecvStream, room: &Room) -> Result<Option<Frame>, Pr
         }
     }
     let header = decode_header(&head).map_err(problem_of)?;
-    let (budget, holder) = room.lock().clone();
+    let User { api, budget, holder } = user.lock().clone();
+    // Backpressure: a caller without CPU time is not read from, which keeps its frames in order.
+    while api.throttle().await.is_err() {}
     let shows_credential = header.kind == KIND_IDENTIFY && header.length <= IDENTIFY_BYTES_MAX;
     let bytes = if shows_credential { None } else { Some(budget.wait(&holder, header.length).await) };
     let mut body = vec![0; header.length];

@@ -11,9 +11,9 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use parking_lot::Mutex;
 use quinn::{RecvStream, SendStream, VarInt};
+use tracing::{Instrument, Span};
 
 use nethical_client::request::id;
-use nethical_cluster::api::Governor;
 use nethical_protocol::action::Action;
 use nethical_protocol::control::caller::Caller;
 use nethical_protocol::error::{Code, Problem};
@@ -24,15 +24,13 @@ use nethical_protocol::message::{
     KIND_PROBLEM, KIND_SETTLE, KIND_SETTLED, ProblemV1, SettleV1, SettledV1,
 };
 
-use super::frames::{Frame, Room, frames};
+use super::frames::{Frame, User, frames};
 use super::{Client, Door};
-use crate::door::scoped::{Place, Scoped};
-use crate::door::submit::{self, submit};
-use crate::door::{bans, stopped, token};
-use crate::telemetry::metrics;
+use crate::door::scoped::Authorized;
+use crate::door::submit;
+use crate::door::{stopped, token};
+use crate::telemetry::{metrics, traces};
 
-/// Name of this door in metrics.
-const DOOR: &str = "quic";
 /// Maximum number of unanswered frames of a stream.
 const FRAMES_IN_FLIGHT_MAX: usize = 64;
 /// Maximum size of a write that combines several answers.
@@ -47,17 +45,10 @@ const CLOSED_FOR_FRAMING: VarInt = VarInt::from_u32(1);
 /// Serves a stream to its end.
 pub(super) async fn run(door: Door, client: Arc<Client>, send: SendStream, receive: RecvStream) {
     let (connection, mut stop) = (&client.connection, door.stop.clone());
-    let room: Room = Arc::new(Mutex::new(door.room_of(&door.first, connection)));
-    let frames = frames(receive, room.clone());
+    let user = Arc::new(Mutex::new(door.user(door.first.clone(), connection)));
+    let frames = frames(receive, user.clone());
     tokio::pin!(frames);
     let mut writer = Writer { send };
-    let place = Place {
-        route: (DOOR, ""),
-        address: Some(connection.remote_address().ip()),
-        span: None,
-        rates: door.rates.clone(),
-    };
-    let mut governor = Scoped::at(&door.governor, door.first.clone(), place.clone());
     let mut in_flight = FuturesUnordered::new();
     let mut broken: Option<Problem> = None;
     loop {
@@ -71,8 +62,10 @@ pub(super) async fn run(door: Door, client: Arc<Client>, send: SendStream, recei
             }
             frame = frames.next(), if in_flight.len() < FRAMES_IN_FLIGHT_MAX => match frame {
                 Some(Ok(frame)) => {
-                    let identified = identify((&door, &client), &frame, place.clone(), (&mut governor, &room));
-                    in_flight.push(answer(governor.clone(), frame, identified));
+                    let api = user.lock().api.next_request();
+                    let identified = (frame.kind == KIND_IDENTIFY).then(|| identify(&door, &client, &frame, &user));
+                    let admitted = door.admission.admit_address(connection.remote_address().ip());
+                    in_flight.push(answer(api, frame, identified.or(admitted.err().map(Err))));
                     true
                 }
                 Some(Err(problem)) => {
@@ -88,7 +81,7 @@ pub(super) async fn run(door: Door, client: Arc<Client>, send: SendStream, recei
         }
     }
     if let Some(problem) = &broken {
-        submit::trace(&governor, DOOR, problem, "");
+        user.lock().api.trace(problem, "", ("", ""));
         writer.write(&problem_frame(0, problem)).await;
     }
     while let Some(answer) = in_flight.next().await {
@@ -120,73 +113,61 @@ impl Writer {
     }
 }
 
-/// Reads the client's key, if the frame has one. Later frames of the stream ask in its name. After
-/// a refused key, the stream has the rights that it had.
-fn identify(
-    (door, client): (&Door, &Client),
-    frame: &Frame,
-    place: Place,
-    (governor, room): (&mut Arc<dyn Governor>, &Room),
-) -> Option<Result<Vec<u8>, Problem>> {
-    let caller = || {
-        let IdentifyV1 { key } = IdentifyV1::from_bytes(&frame.body)
-            .map_err(|error| Problem::new(Code::MalformedFrame, format!("the body is no IdentifyV1: {error}")))?;
-        token::caller_of(&door.governor, door.admin_token.as_deref(), &key)
-    };
-    let mut answered = (frame.kind == KIND_IDENTIFY).then(caller)?;
-    if let Some(address) = place.address {
-        if door.bans.is_banned(address) && !answered.as_ref().is_ok_and(bans::passes) {
-            let detail = "this address is banned for a while; only a valid key, token or certificate counts";
-            answered = Err(Problem::new(Code::Unauthenticated, detail));
-        }
-        door.bans.judge(address, true, answered.as_ref().map(|_| ()).map_err(|problem| problem.code));
+/// Reads the client's key. Later frames of the stream ask in its name. After a refused key, the
+/// stream has the rights that it had.
+fn identify(door: &Door, client: &Client, frame: &Frame, user: &Mutex<User>) -> Result<Vec<u8>, Problem> {
+    let (admission, address) = (&door.admission, client.connection.remote_address().ip());
+    let key = IdentifyV1::from_bytes(&frame.body)
+        .map_err(|error| Problem::new(Code::MalformedFrame, format!("the body is no IdentifyV1: {error}")));
+    let admin_token = admission.settings.admin_token.as_deref();
+    let mut caller = key.and_then(|IdentifyV1 { key }| token::caller_of(&door.service, admin_token, &key));
+    if admission.bans.is_banned(address) && !caller.as_ref().is_ok_and(|caller| admission.passes_bans(caller)) {
+        let detail = "this address is banned for a while; only a valid key, token or certificate counts";
+        caller = Err(Problem::new(Code::Unauthenticated, detail));
     }
-    client.belongs_to(answered.as_ref().unwrap_or(&Caller::public()));
-    Some(answered.map(|caller| {
-        let body = IdentifiedV1 { name: caller.name.clone() }.to_bytes();
-        *room.lock() = door.room_of(&caller, &client.connection);
-        *governor = Scoped::at(&door.governor, Arc::new(caller), place);
-        body
-    }))
+    admission.bans.judge(address, true, caller.as_ref().map(drop).map_err(|problem| problem.code));
+    client.belongs_to(caller.as_ref().unwrap_or(&Caller::public()), admission);
+    let caller = Arc::new(caller?);
+    *user.lock() = door.user(caller.clone(), &client.connection);
+    Ok(IdentifiedV1 { name: caller.name.clone() }.to_bytes())
 }
 
-/// Returns the answer to a frame. `identified` is the answer to a key.
-async fn answer(governor: Arc<dyn Governor>, frame: Frame, identified: Option<Result<Vec<u8>, Problem>>) -> Vec<u8> {
-    let number = frame.number;
-    let answered = match (identified, frame.kind) {
-        (Some(answered), _) => answered.map(|body| (KIND_IDENTIFIED, body)),
-        (None, KIND_DECIDE) => decide(&governor, &frame).await.map(|body| (KIND_DECIDED, body)),
-        (None, KIND_SETTLE) => settle(&governor, &frame).await.map(|body| (KIND_SETTLED, body)),
-        (None, kind) => {
-            Err(Problem::new(Code::MalformedFrame, format!("a client does not send frames of kind {kind}")))
+/// Returns the answer to a frame. `early` is the answer to a key, or a refusal by admission control.
+async fn answer(api: Authorized, frame: Frame, early: Option<Result<Vec<u8>, Problem>>) -> Vec<u8> {
+    let work = async {
+        match (early, frame.kind) {
+            (Some(answered), _) => answered.map(|body| (KIND_IDENTIFIED, body)),
+            (None, KIND_DECIDE) => decide(&api, &frame).await.map(|body| (KIND_DECIDED, body)),
+            (None, KIND_SETTLE) => settle(&api, &frame).await.map(|body| (KIND_SETTLED, body)),
+            (None, kind) => {
+                Err(Problem::new(Code::MalformedFrame, format!("a client does not send frames of kind {kind}")))
+            }
         }
     };
-    match answered {
+    let span = if frame.kind == KIND_DECIDE { traces::request(&Default::default()) } else { Span::none() };
+    match api.run("", work).instrument(span).await {
         Ok((kind, body)) => {
             let mut out = Vec::new();
-            encode_into(&mut out, kind, number, &body);
+            encode_into(&mut out, kind, frame.number, &body);
             out
         }
-        Err(problem) => {
-            submit::trace(&governor, DOOR, &problem, "");
-            problem_frame(number, &problem)
-        }
+        Err(problem) => problem_frame(frame.number, &problem),
     }
 }
 
 /// Settles the outcome of a reservation. A governor that exceeds the client's deadline may still
 /// have done it.
-async fn settle(governor: &Arc<dyn Governor>, frame: &Frame) -> Result<Vec<u8>, Problem> {
+async fn settle(api: &Authorized, frame: &Frame) -> Result<Vec<u8>, Problem> {
     let SettleV1 { deadline_ms, decision, outcome } = SettleV1::from_bytes(&frame.body)
         .map_err(|error| Problem::new(Code::MalformedFrame, format!("the body is no SettleV1: {error}")))?;
     let deadline = submit::deadline(Some(deadline_ms).filter(|ms| *ms > 0));
-    let settled = tokio::time::timeout(deadline, governor.settle(decision, outcome.checked()?)).await;
+    let settled = tokio::time::timeout(deadline, api.settle(decision, outcome.checked()?)).await;
     let late =
         |_| Problem::new(Code::OutcomeUnknown, "no answer came inside the deadline; settle it again the same way");
     Ok(SettledV1 { settlement: settled.map_err(late)?? }.to_bytes())
 }
 
-async fn decide(governor: &Arc<dyn Governor>, frame: &Frame) -> Result<Vec<u8>, Problem> {
+async fn decide(api: &Authorized, frame: &Frame) -> Result<Vec<u8>, Problem> {
     let DecideV1 { deadline_ms, actions } = DecideV1::from_bytes(&frame.body)
         .map_err(|error| Problem::new(Code::MalformedFrame, format!("the body is no DecideV1: {error}")))?;
     if actions.len() > BATCH_ACTIONS_MAX {
@@ -195,7 +176,7 @@ async fn decide(governor: &Arc<dyn Governor>, frame: &Frame) -> Result<Vec<u8>, 
     }
     let items = actions.into_iter().map(|action| Ok(identified(action))).collect();
     let deadline = submit::deadline(Some(deadline_ms).filter(|ms| *ms > 0));
-    let answers = submit(governor, items, deadline, DOOR).await;
+    let answers = api.decide(items, deadline).await;
     let body = DecidedV1 { answers }.to_bytes();
     if body.len() > FRAME_BYTES_MAX {
         let detail = "the answers do not fit one frame; ask again in smaller batches under the same ids";

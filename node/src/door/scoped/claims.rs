@@ -17,12 +17,12 @@ const SUBJECT: &str = "subject.";
 /// Begins the names under which the context keeps what an agent claims. Policies can read them.
 const CLAIMED: &str = "claimed.";
 
-/// Returns an agent's action without the facts that it may not state.
+/// Turns the facts that an agent may not state into claims.
 ///
 /// # Errors
 /// `forbidden` for a priority, region, cohort or cost. It would be wrong to leave them out in
 /// silence. A cost decides about others too: it uses up what the whole tenant shares.
-pub(super) fn own_word(action: Action) -> Result<Action, Problem> {
+pub(super) fn demote(action: &mut Action) -> Result<(), Problem> {
     let stated = [
         ("options.priority", action.is_critical),
         ("region", !action.region.is_empty()),
@@ -32,11 +32,14 @@ pub(super) fn own_word(action: Action) -> Result<Action, Problem> {
     if let Some((what, _)) = stated.into_iter().find(|(_, is_stated)| *is_stated) {
         return Err(forbidden(format!("{what} is stated by a gateway, not by the agent itself")));
     }
-    let mut context_json = claimed(&action.context_json)?.unwrap_or(action.context_json);
-    if matches!(action.kind, ActionKind::Observation | ActionKind::ModelCall) {
-        context_json = joined("context", &context_json, &format!(r#"{{"{SELF_REPORTED}":true}}"#))?.into_owned();
+    if let Some(renamed) = claimed(&action.context_json)? {
+        action.context_json = renamed;
     }
-    Ok(Action { context_json, ..action })
+    if matches!(action.kind, ActionKind::Observation | ActionKind::ModelCall) {
+        let mark = format!(r#"{{"{SELF_REPORTED}":true}}"#);
+        action.context_json = joined("context", &action.context_json, &mark)?.into_owned();
+    }
+    Ok(())
 }
 
 /// True for what an action costs anyway.
@@ -68,6 +71,10 @@ fn renamed<'a>((name, raw): &Member<'a>) -> Member<'a> {
 mod tests {
     use super::*;
     use crate::door::scripted::action;
+
+    fn own_word(mut action: Action) -> Result<Action, Problem> {
+        demote(&mut action).map(|()| action)
+    }
 
     #[test]
     fn facts_in_the_context_become_claims() {

@@ -1,169 +1,157 @@
-//! Lets a caller ask for its own agents only.
+//! Passes a caller's actions to the cluster, and returns one answer for each, in order.
+//!
+//! A batch has one result slot for each item, which is filled in place. One pass checks bounds and
+//! permissions, and splits the batch by tenant and mode. Refused items never reach the cluster. If
+//! the cluster exceeds its own deadline, the answer is `outcome-unknown`, because the actions may
+//! have been proposed.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all, ready};
-use tracing::Instrument as _;
 
-use nethical_cluster::api::*;
-use nethical_protocol::action::Action;
-use nethical_protocol::api::{Answered, RefusedCall};
-use nethical_protocol::control::caller::{Caller, Role, Verb, forbidden};
+use nethical_cluster::node::floods::weight;
+use nethical_protocol::action::{Action, Cost};
+use nethical_protocol::api::Answered;
+use nethical_protocol::control::caller::{Verb, forbidden};
+use nethical_protocol::decision::ItemAnswer;
 use nethical_protocol::decision::peek::PeekAnswer;
-use nethical_protocol::decision::{ActionOutcome, ItemAnswer, Settlement};
-use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::ids::DecisionId;
-use nethical_protocol::status::ReadyCheck;
+use nethical_protocol::error::{Class, Code, Problem};
+use nethical_protocol::request::Mode;
 
-use super::rates::{self, refused};
-use super::{Scoped, claims};
+use super::{Authorized, claims};
+use crate::door::admission::rates::failed;
 use crate::door::budget::holder_for;
-use crate::telemetry::traces;
+use crate::door::submit::{Answer, Item, Refusal, check, id, refuse};
+use crate::telemetry::metrics::Batch;
+use crate::telemetry::traces::Spans;
 
-impl Scoped {
-    /// Returns an action that the caller may ask for, without facts that it may not state.
-    fn own(&self, action: Action) -> Result<Action, Problem> {
+/// Time after the deadline at which the listener answers instead of the cluster.
+const DEADLINE_GRACE: Duration = Duration::from_secs(1);
+
+/// The items of a batch that have one tenant and one mode.
+#[derive(Default)]
+struct SubBatch {
+    actions: Vec<Action>,
+    /// Each action's position in the batch, its request id and its agent.
+    slots: Vec<(usize, String, String)>,
+}
+
+impl Authorized {
+    /// Has items decided.
+    pub async fn decide(&self, items: Vec<Item>, deadline: Duration) -> Vec<ItemAnswer> {
+        let answers = self.submit(items.into_iter().map(|item| (item, Mode::Enforce)).collect(), deadline).await;
+        answers
+            .into_iter()
+            .filter_map(|answer| if let Answer::Decided(it) = answer { Some(it) } else { None })
+            .collect()
+    }
+
+    /// Has items judged without deciding them.
+    pub async fn peek(&self, items: Vec<Item>, deadline: Duration) -> Vec<PeekAnswer> {
+        let answers = self.submit(items.into_iter().map(|item| (item, Mode::Peek)).collect(), deadline).await;
+        answers.into_iter().filter_map(|answer| if let Answer::Peeked(it) = answer { Some(it) } else { None }).collect()
+    }
+
+    /// Has each item decided or judged, as its mode says.
+    pub async fn submit(&self, items: Vec<(Item, Mode)>, deadline: Duration) -> Vec<Answer> {
+        let batch = Batch::start(self.origin.listener);
+        let mut answers: Vec<Option<Answer>> = Vec::with_capacity(items.len());
+        let mut split: BTreeMap<(String, Mode), SubBatch> = BTreeMap::new();
+        for (position, (item, mode)) in items.into_iter().enumerate() {
+            answers.push(match item.and_then(|action| self.admissible(action)) {
+                Ok(action) => {
+                    self.weight.fetch_add(weight(&action) as u32, Ordering::Relaxed);
+                    let own = split.entry((action.tenant.clone(), mode)).or_default();
+                    own.slots.push((position, action.request_id.clone(), action.agent.clone()));
+                    own.actions.push(action);
+                    None
+                }
+                Err(Refusal { request_id, problem, tenant, agent }) => {
+                    self.trace(&problem, &request_id, (&tenant, &agent));
+                    Some(Answer::failed(mode, request_id, problem))
+                }
+            });
+        }
+        let passed = split.iter_mut().map(|((tenant, mode), own)| self.pass(tenant, *mode, own, deadline));
+        let passed = join_all(passed.collect::<Vec<_>>()).await;
+        for (((tenant, mode), own), passed) in split.into_iter().zip(passed) {
+            let mut count = Answered { tenant, decided: 0, failed: 0, took: batch.elapsed() };
+            for ((position, _, agent), answer) in own.slots.into_iter().zip(passed) {
+                match answer.outcome() {
+                    (_, None) => count.decided += 1,
+                    (request_id, Some(problem)) => {
+                        // Refusals and redirects are the caller's doing, and count for no service level.
+                        count.failed += u64::from(!matches!(problem.code.class(), Class::Refused | Class::Redirect));
+                        self.trace(problem, request_id, (&count.tenant, &agent));
+                    }
+                }
+                answers[position] = Some(answer);
+            }
+            if mode == Mode::Enforce && count.decided + count.failed > 0 {
+                self.service.answered(&count);
+            }
+        }
+        let answers: Vec<Answer> = answers.into_iter().flatten().collect();
+        batch.finish(answers.iter().map(Answer::verdict));
+        answers
+    }
+
+    /// Returns an action that is within its bounds and that the caller may ask for, without facts
+    /// that the caller may not state.
+    fn admissible(&self, mut action: Action) -> Item {
+        match self.check_action(&mut action) {
+            Ok(()) => Ok(action),
+            Err(problem) => {
+                let Action { request_id, tenant, agent, .. } = action;
+                Err(Refusal { tenant, agent, ..refuse(id::shortened(&request_id), problem) })
+            }
+        }
+    }
+
+    fn check_action(&self, action: &mut Action) -> Result<(), Problem> {
+        action.cost = std::mem::take(&mut action.cost).into_iter().map(Cost::counted).collect::<Result<_, _>>()?;
+        check(action)?;
         self.check(Verb::Decide, Some(&action.tenant))?;
         if !self.caller.speaks_for(&action.agent) {
             let agents = self.caller.agents.join(", ");
             return Err(forbidden(format!("this credential asks for {agents}, not for {:?}", action.agent)));
         }
-        if self.caller.role.may(Verb::Vouch) { Ok(action) } else { claims::own_word(action) }
+        if self.caller.role.may(Verb::Vouch) { Ok(()) } else { claims::demote(action) }
     }
 
-    /// Passes actions to `ask`, each at the rate of its own tenant. The credential may be revoked
-    /// while they wait.
-    async fn in_turn<'a, T: rates::Answer + 'a>(
-        &'a self,
-        (actions, deadline): (Vec<Action>, Duration),
-        ask: impl Fn(Vec<Action>, Duration) -> BoxFuture<'a, Vec<T>> + Send + Sync + 'a,
-    ) -> Vec<T> {
-        let Some(first) = actions.first() else { return Vec::new() };
-        let Some(rates) = &self.place.rates else { return ask(actions, deadline).await };
-        let admitted = move |part, left| match self.present() {
-            Ok(()) => ask(part, left),
-            Err(problem) => ready(refused(part, &problem)).boxed(),
+    /// Passes actions to the cluster at their tenant's rate. Returns one answer for each, even if the
+    /// cluster fails.
+    async fn pass(&self, tenant: &str, mode: Mode, own: &mut SubBatch, deadline: Duration) -> Vec<Answer> {
+        let ask = |actions, left| self.ask(mode, actions, left);
+        let actions = (std::mem::take(&mut own.actions), mode, deadline);
+        let passed = self.admission.rates.pass((holder_for(tenant), &self.caller.credential), actions, &ask);
+        let detail = match tokio::time::timeout(deadline + DEADLINE_GRACE, passed).await {
+            Ok(answers) if answers.len() == own.slots.len() => return answers,
+            Ok(_) => "answers are missing in the batch",
+            Err(_) => "no answer came inside the deadline",
         };
-        let pass = |holder, own| rates.pass((holder, &self.caller.credential), (own, deadline), &admitted);
-        if actions.iter().all(|action| action.tenant == first.tenant) {
-            return pass(holder_for(&first.tenant), actions).await;
-        }
-        let (tenants, parts) = by_tenant(actions);
-        let (names, passed): (Vec<_>, Vec<_>) =
-            parts.into_iter().map(|(tenant, own)| (tenant.clone(), pass(holder_for(&tenant), own))).unzip();
-        let answers = join_all(passed).await.into_iter().map(Vec::into_iter);
-        let mut answers: BTreeMap<String, _> = names.into_iter().zip(answers).collect();
-        tenants.iter().filter_map(|tenant| answers.get_mut(tenant)?.next()).collect()
+        let problem = Problem::new(if mode == Mode::Peek { Code::NoQuorum } else { Code::OutcomeUnknown }, detail);
+        tracing::error!(%problem, actions = own.slots.len(), "the cluster failed to answer");
+        own.slots.iter().map(|(_, request_id, _)| Answer::failed(mode, request_id.clone(), problem.clone())).collect()
     }
 
-    /// Fails if a record is about an agent for which the caller does not speak.
-    async fn check_agent_of(&self, id: DecisionId) -> Result<(), Problem> {
-        if self.caller.agents.is_empty() {
-            return Ok(());
+    /// Asks the cluster, unless the credential was revoked while the actions waited.
+    fn ask(&self, mode: Mode, actions: Vec<Action>, deadline: Duration) -> BoxFuture<'_, Vec<Answer>> {
+        match (self.service.check_admitted(&self.caller), mode) {
+            (Err(problem), _) => ready(failed(actions, mode, &problem)).boxed(),
+            (Ok(()), Mode::Enforce) => {
+                let spans = Spans::begin(&actions);
+                let decided = self.service.decide(actions, deadline).inspect(|answers| spans.end(answers));
+                decided.map(|answers| answers.into_iter().map(Answer::Decided).collect()).boxed()
+            }
+            (Ok(()), Mode::Peek) => self
+                .service
+                .peek(actions, deadline)
+                .map(|answers| answers.into_iter().map(Answer::Peeked).collect())
+                .boxed(),
         }
-        match self.inner.action_of(id).await? {
-            Some(action) if self.caller.speaks_for(&action.agent) => Ok(()),
-            _ => Err(Problem::new(Code::NotFound, format!("there is no record {id} of this credential's agents"))),
-        }
-    }
-
-    /// Separates the actions that the caller may ask for. The others have their problems, in their
-    /// places.
-    fn sorted(&self, actions: Vec<Action>) -> (Vec<Action>, Vec<Option<(String, Problem)>>) {
-        let mut own = Vec::with_capacity(actions.len());
-        let places = actions.into_iter().map(|action| {
-            let id = action.request_id.clone();
-            self.own(action).map(|action| own.push(action)).err().map(|problem| (id, problem))
-        });
-        let places = places.collect();
-        (own, places)
-    }
-}
-
-/// Splits a batch. Returns the tenant of each position, and each tenant's actions in order.
-fn by_tenant(actions: Vec<Action>) -> (Vec<String>, BTreeMap<String, Vec<Action>>) {
-    let tenants = actions.iter().map(|action| action.tenant.clone()).collect();
-    let mut parts: BTreeMap<String, Vec<Action>> = BTreeMap::new();
-    actions.into_iter().for_each(|action| parts.entry(action.tenant.clone()).or_default().push(action));
-    (tenants, parts)
-}
-
-/// Puts answers into the places that have no problem.
-fn merged<T>(
-    places: Vec<Option<(String, Problem)>>,
-    answers: Vec<T>,
-    refused: impl Fn(String, Problem) -> T,
-) -> Vec<T> {
-    let mut answers = answers.into_iter();
-    let all = places.into_iter().map(|place| match place {
-        Some((id, problem)) => Some(refused(id, problem)),
-        None => answers.next(),
-    });
-    all.flatten().collect()
-}
-
-impl Decide for Scoped {
-    fn decide(&self, actions: Vec<Action>, deadline: Duration) -> BoxFuture<'_, Vec<ItemAnswer>> {
-        async move {
-            let (own, places) = self.sorted(actions);
-            let spans = traces::begin(self.place.span.as_ref(), &own);
-            let deciding = self.in_turn((own, deadline), |part, left| self.inner.decide(part, left));
-            let answers = deciding.instrument(spans.request()).await;
-            spans.end(&answers);
-            merged(places, answers, |request_id, problem| ItemAnswer { request_id, result: Err(problem) })
-        }
-        .boxed()
-    }
-
-    fn peek(&self, actions: Vec<Action>, deadline: Duration) -> BoxFuture<'_, Vec<PeekAnswer>> {
-        async move {
-            let (own, places) = self.sorted(actions);
-            let answers = self.in_turn((own, deadline), |part, left| self.inner.peek(part, left)).await;
-            merged(places, answers, |request_id, problem| PeekAnswer { request_id, result: Err(problem) })
-        }
-        .boxed()
-    }
-
-    fn settle(&self, decision: DecisionId, outcome: ActionOutcome) -> Answer<'_, Settlement> {
-        async move {
-            self.check_record(Verb::Vouch, decision).await?;
-            self.check_agent_of(decision).await?;
-            self.inner.settle(decision, outcome).await
-        }
-        .boxed()
-    }
-
-    fn answered(&self, answered: &Answered) {
-        if self.caller.check_in(Verb::Decide, Some(&answered.tenant)).is_ok() {
-            self.inner.answered(answered);
-        }
-    }
-
-    fn refused(&self, call: &RefusedCall) {
-        let Caller { credential, role, tenant, .. } = &*self.caller;
-        let (method, path) = self.place.route;
-        let mut call = call.clone();
-        if !path.is_empty() || !method.is_empty() {
-            call.route = format!("{method} {path}").trim().to_owned();
-        }
-        if let Some(address) = self.place.address {
-            call.address = address.to_canonical().to_string();
-        }
-        // Who shows no credential could fill anybody's places.
-        match (role, tenant) {
-            (Role::Public, _) => call.tenant.clear(),
-            (_, Some(own)) => call.tenant.clone_from(own),
-            (_, None) => {}
-        }
-        if *role != Role::Public {
-            call.credential.clone_from(credential);
-        }
-        self.inner.refused(&call);
-    }
-
-    fn ready(&self) -> Vec<ReadyCheck> {
-        self.inner.ready()
     }
 }

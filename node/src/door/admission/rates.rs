@@ -16,13 +16,12 @@ use tokio::task::coop::unconstrained;
 
 use nethical_cluster::node::floods::{Floods, ROUND, weight};
 use nethical_protocol::action::Action;
-use nethical_protocol::decision::ItemAnswer;
-use nethical_protocol::decision::peek::PeekAnswer;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::limits::BATCH_ACTIONS_MAX;
+use nethical_protocol::request::Mode;
 use nethical_world::{Clock, timeout};
 
-use crate::door::submit::{Refusal, refuse};
+use crate::door::submit::Answer;
 
 /// Time for which a rate is saved up. Timers are not finer.
 const SLACK: Duration = Duration::from_millis(2);
@@ -37,25 +36,7 @@ const HOLDERS_TIDIED: usize = 1_024;
 type Line = Arc<tokio::sync::Mutex<Duration>>;
 
 /// Begins to answer actions within a deadline.
-pub(super) type Ask<'a, T> = dyn Fn(Vec<Action>, Duration) -> BoxFuture<'a, Vec<T>> + Sync + 'a;
-
-/// The answer to one action.
-pub(super) trait Answer: From<Refusal> + Send {
-    /// False for a problem.
-    fn is_verdict(&self) -> bool;
-}
-
-impl Answer for ItemAnswer {
-    fn is_verdict(&self) -> bool {
-        self.result.is_ok()
-    }
-}
-
-impl Answer for PeekAnswer {
-    fn is_verdict(&self) -> bool {
-        self.result.is_ok()
-    }
-}
+pub type Ask<'a> = dyn Fn(Vec<Action>, Duration) -> BoxFuture<'a, Vec<Answer>> + Sync + 'a;
 
 /// The rates of all callers of a node.
 pub struct Rates {
@@ -65,38 +46,33 @@ pub struct Rates {
     lines: Mutex<BTreeMap<Arc<str>, Line>>,
 }
 
-impl std::fmt::Debug for Rates {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.debug_struct("Rates").field("per_second", &self.per_second).finish_non_exhaustive()
-    }
-}
-
 impl Rates {
     /// Gives each holder at most `per_second` small actions a second, or any number for 0.
-    pub fn new(per_second: u32, floods: Arc<Floods>, clock: Arc<dyn Clock>) -> Arc<Self> {
+    pub fn new(per_second: u32, floods: Arc<Floods>, clock: Arc<dyn Clock>) -> Self {
         let per_second = (per_second > 0).then_some(per_second.into());
-        Arc::new(Self { per_second, floods, clock, lines: Mutex::default() })
+        Self { per_second, floods, clock, lines: Mutex::default() }
     }
 
     /// Passes actions to `ask` as their turns come, and returns all answers in order. Actions whose
     /// turn does not come within half of the deadline are answered `overloaded`.
-    pub(super) async fn pass<'a, T: Answer + 'a>(
+    pub async fn pass<'a>(
         &self,
         (holder, credential): (Arc<str>, &str),
-        (actions, deadline): (Vec<Action>, Duration),
-        ask: &Ask<'a, T>,
-    ) -> Vec<T> {
+        (actions, mode, deadline): (Vec<Action>, Mode, Duration),
+        ask: &Ask<'a>,
+    ) -> Vec<Answer> {
         let (begun, count) = (self.clock.now(), actions.len().max(1) as u64);
         let mut open = self.open(holder.clone(), actions.iter().map(weight).sum(), begun);
         self.floods.stay(&holder, begun);
         let answers = match self.line(&holder, begun) {
             Some(line) => {
                 let lines = (self.named_line(&format!("{holder}\n{credential}").into(), begun), line);
-                self.in_line(&holder, lines, (actions, deadline), ask).boxed().await
+                self.in_line(&holder, lines, (actions, mode, deadline), ask).boxed().await
             }
             None => ask(actions, deadline).await,
         };
-        open.decided = open.weight * answers.iter().filter(|answer| answer.is_verdict()).count() as u64 / count;
+        open.decided =
+            open.weight * answers.iter().filter(|answer| answer.outcome().1.is_none()).count() as u64 / count;
         answers
     }
 
@@ -120,16 +96,16 @@ impl Rates {
         Open { rates: self, holder, weight, decided: 0 }
     }
 
-    async fn in_line<'a, T: Answer + 'a>(
+    async fn in_line<'a>(
         &self,
         holder: &str,
         (own, shared): (Line, Line),
-        (actions, deadline): (Vec<Action>, Duration),
-        ask: &Ask<'a, T>,
-    ) -> Vec<T> {
+        (actions, mode, deadline): (Vec<Action>, Mode, Duration),
+        ask: &Ask<'a>,
+    ) -> Vec<Answer> {
         let begun = self.clock.now();
         let late = move |actions| {
-            let answers = refused(actions, &self.overloaded(holder));
+            let answers = failed(actions, mode, &self.overloaded(holder));
             self.clock.sleep(PATIENCE_MIN.saturating_sub(deadline / 2)).map(|()| answers).boxed()
         };
         // A task that yields before it has its place could be overtaken.
@@ -212,8 +188,8 @@ fn time_of(weight: u64, rate: u64) -> Duration {
 }
 
 /// Answers all actions with one problem.
-pub(super) fn refused<T: From<Refusal>>(actions: Vec<Action>, problem: &Problem) -> Vec<T> {
-    actions.into_iter().map(|action| refuse(action.request_id, problem.clone()).into()).collect()
+pub fn failed(actions: Vec<Action>, mode: Mode, problem: &Problem) -> Vec<Answer> {
+    actions.into_iter().map(|action| Answer::failed(mode, action.request_id, problem.clone())).collect()
 }
 
 /// Actions that count as open until this is dropped.

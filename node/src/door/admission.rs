@@ -1,0 +1,148 @@
+//! Admission control, which HTTP, gRPC and QUIC share. It bounds what a request causes, so that no
+//! caller can take a node from the others.
+//!
+//! | Resource | Bound | Where |
+//! |---|---|---|
+//! | requests of an address | bans, and an optional rate limit | [`super::bans`], [`Admission::admit_address`] |
+//! | connections, and responses that wait to be read | the greediest client is disconnected | [`super::places`] |
+//! | bytes of requests; bulk reads | a fair share for each tenant | [`super::budget`] |
+//! | CPU time beside decisions | a rate limit for each credential and tenant | [`cpu`] |
+//! | actions | load shedding for tenants that flood | [`rates`] |
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use nethical_cluster::node::floods::Floods;
+use nethical_protocol::control::caller::{Caller, Role};
+use nethical_protocol::error::{Code, Problem};
+use nethical_protocol::limits::BODIES_BYTES_MAX;
+use nethical_world::Clock;
+
+use super::bans::Bans;
+use super::budget::{Budget, holder_of};
+use crate::config::networks::client_of;
+
+pub mod cpu;
+mod gcra;
+pub mod rates;
+
+use cpu::CpuLimiter;
+use gcra::Gcra;
+use rates::Rates;
+
+/// Maximum number of bulk reads that a node answers at once. Further ones wait: one caller's queries
+/// must not delay the decisions of others.
+const READS_MAX: usize = 64;
+/// Longest wait of a bulk read for its turn.
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
+/// Length of an admin token that nobody guesses: 128 bits as hex digits.
+const STRONG_TOKEN_BYTES: usize = 32;
+
+/// The operator's settings for admission control.
+#[derive(Debug, Clone, Default)]
+pub struct Settings {
+    /// Token that may do everything; `None` in a development cluster, whose callers on this machine
+    /// need none.
+    pub admin_token: Option<String>,
+    /// Actions a second of each tenant; 0 for no limit.
+    pub actions_per_second: u32,
+    /// Requests a second of each address; 0 for no limit.
+    pub requests_per_second: u32,
+}
+
+/// The state of admission control on one node.
+pub struct Admission {
+    /// The settings.
+    pub settings: Settings,
+    /// Addresses whose callers misbehave.
+    pub bans: Arc<Bans>,
+    /// Rates of tenants' actions.
+    pub rates: Rates,
+    /// CPU time of callers.
+    pub cpu: CpuLimiter,
+    /// Bytes of the requests that are being answered.
+    pub request_bytes: Arc<Budget>,
+    reads: Arc<Budget>,
+    addresses: Gcra<IpAddr>,
+    clock: Arc<dyn Clock>,
+}
+
+impl Admission {
+    /// Creates the admission control of a node.
+    pub fn new(settings: Settings, bans: Arc<Bans>, floods: Arc<Floods>, clock: Arc<dyn Clock>) -> Arc<Self> {
+        Arc::new(Self {
+            rates: Rates::new(settings.actions_per_second, floods.clone(), clock.clone()),
+            cpu: CpuLimiter::new(floods, clock.clone()),
+            request_bytes: Budget::new(BODIES_BYTES_MAX),
+            reads: Budget::new(READS_MAX),
+            addresses: Gcra::new(Duration::from_secs(1)),
+            settings,
+            bans,
+            clock,
+        })
+    }
+
+    /// Creates admission control that shares nothing with other nodes.
+    #[cfg(test)]
+    pub fn standalone(settings: Settings) -> Arc<Self> {
+        Self::new(settings, Arc::default(), Arc::default(), Arc::new(nethical_world::clock::RealClock::new()))
+    }
+
+    /// Counts a request against the rate limit of its address, which allows a burst of one second.
+    /// Proxies have no limit.
+    ///
+    /// # Errors
+    /// `overloaded`, with the time until the next request fits.
+    pub fn admit_address(&self, address: IpAddr) -> Result<(), Problem> {
+        let rate = self.settings.requests_per_second;
+        if rate == 0 || self.bans.spares(address) {
+            return Ok(());
+        }
+        let (client, now) = (client_of(address), self.clock.now());
+        if let Some(delay) = self.addresses.delay(&client, now) {
+            let detail = format!("this node takes {rate} requests a second from each address");
+            return Err(Problem::new(Code::Overloaded, detail).retry_after_ms(delay.as_millis() as u64 + 1));
+        }
+        self.addresses.charge(client, Duration::from_secs(1) / rate, now);
+        Ok(())
+    }
+
+    /// True if a caller is served at a banned address. Otherwise, one agent could shut out everybody
+    /// behind its address, and its operator too. An admin token that is short enough to guess does
+    /// not pass, because the ban is what stops the guessing.
+    pub fn passes_bans(&self, caller: &Caller) -> bool {
+        match caller.role {
+            Role::Public => false,
+            Role::Root => self.settings.admin_token.as_ref().is_some_and(|token| token.len() >= STRONG_TOKEN_BYTES),
+            _ => true,
+        }
+    }
+
+    /// Waits for a caller's turn at a bulk read. The turn lasts until the result is dropped.
+    ///
+    /// # Errors
+    /// `overloaded` if the turn does not come in time.
+    pub async fn admit_read(&self, caller: &Caller) -> Result<impl Sized + use<'_>, Problem> {
+        let holder = holder_of(caller, None);
+        let turn = async {
+            // A reader that is slowed holds no permit while it waits.
+            let open = if caller.tenant.is_some() { Some(self.rates.read(&holder).await) } else { None };
+            (open, self.reads.wait(&holder, 1).await)
+        };
+        let crowded = |_| Problem::new(Code::Overloaded, "too many queries wait at this node").retry_after_ms(1_000);
+        tokio::time::timeout(READ_TIMEOUT, turn).await.map_err(crowded)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_has_a_burst_of_one_second_and_others_are_not_affected() {
+        let admission = Admission::standalone(Settings { requests_per_second: 2, ..Settings::default() });
+        let admits = |last: u8| admission.admit_address(IpAddr::from([10, 0, 0, last])).is_ok();
+        assert_eq!([1, 1, 1, 1, 2].map(admits), [true, true, true, false, true]);
+    }
+}
