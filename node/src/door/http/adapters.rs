@@ -3,12 +3,10 @@
 //! An adapter decodes a request and encodes the answer. It judges nothing: whether an action may
 //! pass is said by `nethical_client::ruling` alone.
 
-use axum::Router;
-
 use nethical_client::ruling::Waiting;
+use nethical_protocol::api::{BodyKind, Route};
 use nethical_protocol::error::Problem;
 
-use super::Door;
 use super::call::Reply;
 
 pub mod authzen;
@@ -35,13 +33,11 @@ pub struct Memory {
     pub blocks: envoy::blocks::Blocks,
 }
 
-/// Returns the routes of all gRPC services.
-pub fn router(door: &Door) -> Router {
-    envoy::router(door.clone()).merge(ext_mcp::router(door.clone()))
-}
-
 /// Returns the reply to a request that failed, for clients that would go on after a problem
 /// document. `None` for all others.
-pub fn refusal(path: &str, problem: &Problem, request_id: &str) -> Option<Reply> {
-    hooks::refusal(path, problem, request_id)
+pub fn refusal(route: &Route, problem: &Problem, request_id: &str) -> Option<Reply> {
+    if route.body == BodyKind::Grpc {
+        return Some(grpc::refusal(problem));
+    }
+    hooks::refusal(route.path, problem, request_id)
 }

@@ -6,16 +6,17 @@ use serde::Deserialize;
 use utoipa::ToSchema;
 
 use nethical_client::request::id;
+use nethical_protocol::api::{check_bytes, check_name};
+use nethical_protocol::control::caller::Verb;
 use nethical_protocol::decision::Decision;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::DecisionId;
 use nethical_protocol::limits::REQUEST_ID_BYTES_MAX;
 use nethical_protocol::settings::privacy::{AggregateAnswer, AggregateBy, AggregateQuery, AggregateView};
 
-use super::admin::{check_bytes, check_name};
 use super::answer;
 use super::call::{Call, Handled, Reply};
-use super::routes::endpoints;
+use super::endpoint::endpoints;
 
 endpoints! {
     "audit";
@@ -90,7 +91,8 @@ pub async fn export(call: Call) -> Handled {
         approval: body.approval,
     };
     query.check()?;
-    match call.door.governor.aggregate(query).await? {
+    call.api.check(Verb::Read, Some(&query.tenant))?;
+    match call.api.service.aggregate(query).await? {
         AggregateAnswer::Exported(view) => Ok(Reply::json(&view)?.header("x-request-id", &id.text)),
         AggregateAnswer::Denied(decision) => answer::denied(&decision, &id.text),
     }

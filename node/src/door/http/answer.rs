@@ -16,6 +16,7 @@ use nethical_protocol::error::{Class, Code, Problem};
 
 use super::call::{Handled, Reply};
 use super::problem::{self, Document};
+use crate::door::submit::Answer;
 
 /// Describes the header `Prefer` in the OpenAPI document.
 pub const PREFER_STRICT: &str = "`status=strict` maps verdicts onto 200/200/202/403/403 and quota denials onto 429.";
@@ -44,15 +45,6 @@ impl<'a> From<&'a Peek> for Said<'a> {
         let Peek { verdict, reasons, agent, quota, retry_after_ms, .. } = peek;
         Self { verdict: *verdict, reasons, state: agent.state, quota, retry_after_ms: *retry_after_ms }
     }
-}
-
-/// The answer to one item of a batch.
-#[allow(clippy::large_enum_variant, reason = "a batch has few of them, and each is written out at once")]
-pub enum Answer {
-    /// The action was decided, or refused.
-    Decided(ItemAnswer),
-    /// The action was only judged.
-    Peeked(PeekAnswer),
 }
 
 /// The reply to a batch.

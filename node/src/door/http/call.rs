@@ -1,73 +1,102 @@
 //! An HTTP request as handlers receive it, and a reply as they return it.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use axum::body::Body;
-use axum::extract::Query;
 use axum::extract::ws::WebSocketUpgrade;
-use axum::http::header::CONTENT_TYPE;
+use axum::extract::{FromRequest, FromRequestParts, RawPathParams, Request};
+use axum::http::header::{CONTENT_TYPE, UPGRADE};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_json::Value;
 
 use nethical_client::request::id;
-use nethical_client::request::json::malformed;
+use nethical_client::request::json::check_depth;
+use nethical_protocol::api::{BodyKind, Route, decode_body, decode_parameter, decode_query};
 use nethical_protocol::control::caller::Caller;
 use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::limits::REQUEST_ID_BYTES_MAX;
-use nethical_protocol::members::check_unique;
+use nethical_protocol::limits::{JSON_DEPTH_MAX, REQUEST_ID_BYTES_MAX};
 
-use super::{Door, Running};
-use crate::door::budget::{Portion, holder_of};
-use crate::door::places::Work;
+use super::described::Fields;
+use super::state::Door;
+use crate::door::listen::Link;
+use crate::door::scoped::Authorized;
 
-pub mod body;
-pub mod lost;
+/// Maximum nesting around arguments and context: the batch, the item, `action`, `properties` and so
+/// on.
+const ENVELOPE_DEPTH_MAX: usize = 8;
+/// Number of values that a small body may have if it is parsed into a tree: 1 MB at 80 bytes each.
+/// An object counts as eight, for the node of its map.
+const VALUES_MAX: usize = 12_288;
 
-/// The body that a route accepts.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Takes {
-    /// No body. One that is sent is ignored unread.
-    Nothing,
-    /// No body. The connection becomes a WebSocket if the client asks for it.
-    Socket,
-    /// JSON up to the door's bound.
-    Json,
-    /// The same from a client of AuthZEN, which knows one status for all bad requests.
-    AuthZen,
-    /// Text up to this number of bytes.
-    Text(usize),
+/// A route of a server.
+pub struct Routed {
+    /// The server's state.
+    pub door: Arc<Door>,
+    /// The route.
+    pub route: &'static Route,
+    fields: OnceLock<Fields>,
 }
 
-/// Checks the members of a JSON body.
-pub(super) type Check = Box<dyn Fn(&Value) -> Result<(), Problem> + Send + Sync>;
+impl Routed {
+    /// Binds a route to a server.
+    pub fn new(door: Arc<Door>, route: &'static Route) -> Arc<Self> {
+        Arc::new(Self { door, route, fields: OnceLock::new() })
+    }
 
-/// A request.
+    fn fields(&self) -> &Fields {
+        self.fields.get_or_init(|| Fields::of(self.route))
+    }
+}
+
+/// What the middleware attaches to a request that it has admitted.
+#[derive(Clone)]
+pub struct Admitted {
+    /// The request's route.
+    pub routed: Arc<Routed>,
+    /// The service in the caller's name.
+    pub api: Authorized,
+    /// The client's X-Request-ID, or a new one.
+    pub correlation: String,
+    /// The whole body, decompressed.
+    pub body: Vec<u8>,
+}
+
+/// An admitted request. It is an axum extractor.
 pub struct Call {
-    /// The door that received the request, with the governor as the caller may use it.
-    pub door: Door,
+    /// The server that received the request.
+    pub door: Arc<Door>,
+    /// The service in the caller's name.
+    pub api: Authorized,
     /// The caller.
     pub caller: Arc<Caller>,
     /// The client's X-Request-ID, or a new one. Every response repeats it.
     pub correlation: String,
     /// The request's headers.
     pub headers: HeaderMap,
+    /// The request's target.
+    pub uri: Uri,
+    /// The parameters of the path, in order.
+    pub params: Vec<(String, String)>,
     /// The body as text; empty if the route accepts none.
     pub body: String,
-    /// The WebSocket upgrade, if the client asks for one and the route allows it.
-    pub socket: Option<WebSocketUpgrade>,
-    /// The node behind the door; `None` without a listener.
-    pub running: Option<Running>,
-    /// Keeps the client's place at the door; `None` without a listener.
-    pub work: Option<Work>,
-    /// Refuses members of a JSON body that the route does not have.
-    pub(super) check: Check,
-    pub(super) uri: Uri,
-    pub(super) params: Vec<(String, String)>,
-    /// The part of the door's memory that the body takes.
-    pub(super) _room: Option<Portion>,
+    /// The body of a gRPC call.
+    pub message: Vec<u8>,
+    /// The WebSocket upgrade, if the client asks for one.
+    pub socket: Option<Result<WebSocketUpgrade, Problem>>,
+    /// The connection.
+    pub link: Link,
+    routed: Arc<Routed>,
+}
+
+impl<S: Sync> FromRequest<S> for Call {
+    type Rejection = axum::Extension<Problem>;
+
+    async fn from_request(request: Request, _: &S) -> Result<Self, Self::Rejection> {
+        Self::extract(request).await.map_err(axum::Extension)
+    }
 }
 
 /// The result of a handler.
@@ -78,7 +107,7 @@ pub struct Reply {
     status: StatusCode,
     headers: Vec<(HeaderName, HeaderValue)>,
     content_type: &'static str,
-    body: Vec<u8>,
+    body: Bytes,
     live: Option<Response>,
 }
 
@@ -86,17 +115,23 @@ impl Reply {
     /// Creates a JSON reply with status 200.
     pub fn json<T: Serialize>(value: &T) -> Handled {
         let body = serde_json::to_vec(value).map_err(|error| Problem::new(Code::Internal, error.to_string()))?;
-        Ok(Self { status: StatusCode::OK, headers: Vec::new(), content_type: "application/json", body, live: None })
+        Ok(Self {
+            status: StatusCode::OK,
+            headers: Vec::new(),
+            content_type: "application/json",
+            body: body.into(),
+            live: None,
+        })
     }
 
     /// Creates a text reply with status 200.
-    pub fn text(content_type: &'static str, text: impl Into<Vec<u8>>) -> Self {
+    pub fn text(content_type: &'static str, text: impl Into<Bytes>) -> Self {
         Self { status: StatusCode::OK, headers: Vec::new(), content_type, body: text.into(), live: None }
     }
 
     /// Creates a reply from a streaming response. Headers can be added.
     pub fn live(response: Response) -> Self {
-        Self { status: response.status(), live: Some(response), ..Self::text("", Vec::new()) }
+        Self { status: response.status(), live: Some(response), ..Self::text("", "") }
     }
 
     /// Returns the reply's body.
@@ -137,9 +172,37 @@ impl IntoResponse for Reply {
 }
 
 impl Call {
-    /// Returns the name under which the caller holds room at the door.
-    pub fn holder(&self) -> Arc<str> {
-        holder_of(&self.caller, None)
+    async fn extract(request: Request) -> Result<Self, Problem> {
+        let refuse = |detail| Problem::new(Code::MalformedRequest, detail);
+        let (mut parts, _) = request.into_parts();
+        let attached = parts.extensions.remove().zip(parts.extensions.remove::<Link>());
+        let (Admitted { routed, api, correlation, body }, link) = attached.expect("every route is behind the layers");
+        let route = routed.route;
+        if let Some(query) = parts.uri.query().filter(|query| !query.is_empty() && !route.path.is_empty()) {
+            routed.fields().check_query(query)?;
+        }
+        let mut params = Vec::new();
+        if route.path.contains('{') {
+            let raw = RawPathParams::from_request_parts(&mut parts, &()).await;
+            let raw = raw.map_err(|error| refuse(error.body_text()))?;
+            params.extend(raw.iter().map(|(name, value)| (name.to_owned(), value.to_owned())));
+        }
+        let mut socket = None;
+        if parts.headers.get(UPGRADE).is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"websocket")) {
+            let upgrade = WebSocketUpgrade::from_request_parts(&mut parts, &()).await;
+            socket = Some(upgrade.map_err(|error| refuse(error.body_text())));
+        }
+        let (body, message) = if route.body == BodyKind::Grpc { (Vec::new(), body) } else { (body, Vec::new()) };
+        let body = String::from_utf8(body).map_err(|error| {
+            let at = error.utf8_error().valid_up_to();
+            refuse(format!("the body is not UTF-8: byte {at} is not part of a character"))
+        })?;
+        if route.body != BodyKind::Text && !body.is_empty() {
+            check_json_type(&parts.headers, route)?;
+            check_depth("the body", &body, JSON_DEPTH_MAX + ENVELOPE_DEPTH_MAX)?;
+        }
+        let (door, caller, headers, uri) = (routed.door.clone(), api.caller.clone(), parts.headers, parts.uri);
+        Ok(Self { door, api, caller, correlation, headers, uri, params, body, message, socket, link, routed })
     }
 
     /// Returns the tenant that a request means if it names none.
@@ -154,29 +217,32 @@ impl Call {
 
     /// Parses a path parameter.
     pub fn parsed<T: std::str::FromStr<Err: std::fmt::Display>>(&self, name: &str) -> Result<T, Problem> {
-        let read = self.param(name).parse::<T>();
-        read.map_err(|error| Problem::new(Code::MalformedRequest, format!("{name} in the path: {error}")))
+        decode_parameter(name, self.param(name))
     }
 
     /// Parses the query parameters.
     pub fn query<T: DeserializeOwned>(&self) -> Result<T, Problem> {
-        Query::<T>::try_from_uri(&self.uri)
-            .map(|Query(query)| query)
-            .map_err(|error| Problem::new(Code::MalformedRequest, error.body_text()))
+        decode_query(self.uri.query().unwrap_or_default())
     }
 
-    /// Parses the body as JSON. Refuses duplicate members, and those that the route does not have.
+    /// Refuses a body with duplicate fields, or with fields that the route does not have.
+    pub fn check_fields(&self) -> Result<(), Problem> {
+        self.routed.fields().check_body(&self.body)
+    }
+
+    /// Refuses a body whose tree of values would take far more memory than its text.
+    pub fn check_size(&self) -> Result<(), Problem> {
+        let cost = |byte| usize::from(matches!(byte, b',' | b':' | b'[')) + 8 * usize::from(byte == b'{');
+        match self.body.bytes().map(cost).sum::<usize>() > VALUES_MAX + self.body.len() / 8 {
+            true => Err(Problem::new(Code::TooLarge, "the body has too many values")),
+            false => Ok(()),
+        }
+    }
+
+    /// Parses the body as JSON, after [`Call::check_size`] and [`Call::check_fields`].
     pub fn json<T: DeserializeOwned>(&self) -> Result<T, Problem> {
-        let names = check_unique(&self.body).and_then(|()| serde_json::from_str(&self.body));
-        let names = names.map_err(|error| malformed(&error))?;
-        (self.check)(&names)?;
-        let read = serde_json::from_str(&self.body);
-        read.or_else(|error| serde_json::from_value(with_whole_numbers(names)).map_err(|_| malformed(&error)))
-    }
-
-    /// Parses the body as JSON, or returns the default if there is no body.
-    pub fn json_or_default<T: DeserializeOwned + Default>(&self) -> Result<T, Problem> {
-        if self.body.trim().is_empty() { Ok(T::default()) } else { self.json() }
+        self.check_size().and_then(|()| self.check_fields())?;
+        decode_body(BodyKind::Json, self.body.clone())
     }
 
     /// Returns true if the client wants the verdict as a status (`Prefer: status=strict`, RFC
@@ -190,22 +256,16 @@ impl Call {
     }
 }
 
-/// Writes numbers such as `60.0` as whole ones, which they are by JSON Schema.
-pub fn with_whole_numbers(value: Value) -> Value {
-    match value {
-        Value::Number(number) => {
-            let digits = number.to_string();
-            digits
-                .strip_suffix(".0")
-                .and_then(|digits| digits.parse::<u64>().ok())
-                .map_or(Value::Number(number), Value::from)
-        }
-        Value::Array(items) => items.into_iter().map(with_whole_numbers).collect(),
-        Value::Object(members) => {
-            Value::Object(members.into_iter().map(|(name, value)| (name, with_whole_numbers(value))).collect())
-        }
-        other => other,
+/// Checks that the content type is JSON, or has the suffix `+json`. A missing header is accepted.
+fn check_json_type(headers: &HeaderMap, route: &Route) -> Result<(), Problem> {
+    let Some(value) = headers.get(CONTENT_TYPE) else { return Ok(()) };
+    let essence = value.to_str().unwrap_or_default().split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
+    if essence == "application/json" || (essence.starts_with("application/") && essence.ends_with("+json")) {
+        return Ok(());
     }
+    // AuthZEN knows one status for all bad requests.
+    let code = if route.path.starts_with("/access/") { Code::MalformedRequest } else { Code::UnsupportedMediaType };
+    Err(Problem::new(code, format!("the content type is {essence:?}")))
 }
 
 /// Returns the client's X-Request-ID if it is short and printable, else a new UUIDv7.
@@ -215,9 +275,4 @@ pub fn correlation_of(headers: &HeaderMap) -> String {
         Some(id) => id.to_owned(),
         None => id::mint(),
     }
-}
-
-/// Replies with a value as JSON.
-pub fn ok<T: serde::Serialize>(value: Result<T, Problem>) -> Handled {
-    Reply::json(&value?)
 }

@@ -2,14 +2,13 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use nethical_client::request::{Decoded, decode_any, decode_for, id_in, refused, split_batch};
 use nethical_protocol::action::money;
-use nethical_protocol::decision::peek::{Peek, PeekAnswer};
+use nethical_protocol::decision::peek::Peek;
 use nethical_protocol::decision::{ActionOutcome, Decision, ItemAnswer, Settlement};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::DecisionId;
@@ -17,13 +16,10 @@ use nethical_protocol::members::{Members, malformed, unknown};
 use nethical_protocol::request::schema::{BatchRequest, DecisionRequest, Observation};
 use nethical_protocol::request::{self, Dialect, Mode, missing, object};
 
-use super::answer::{self, Answer, PREFER_STRICT};
-use super::call::{Call, Handled, ok};
-use super::routes::endpoints;
-use crate::door::submit::{self, submit};
-
-/// Name of this door in metrics.
-pub const DOOR: &str = "http";
+use super::answer::{self, PREFER_STRICT};
+use super::call::{Call, Handled, Reply};
+use super::endpoint::endpoints;
+use crate::door::submit;
 
 endpoints! {
     "decisions";
@@ -70,7 +66,7 @@ pub async fn one(call: Call) -> Handled {
     let (decoded, mode) = decode_any(&call.body, Dialect::Native, call.own_tenant());
     let echo = echo_of(&call, &decoded);
     if mode == Mode::Peek {
-        let answer = peek_one(&call, decoded).await;
+        let answer = call.api.peek(vec![decoded.item], submit::deadline(decoded.deadline_ms)).await.remove(0);
         return answer::peeked(&answer, call.wants_strict_status(), &echo);
     }
     let answer = submit_one(&call, decoded).await;
@@ -84,24 +80,9 @@ pub async fn batch(call: Call) -> Handled {
     let decoded: Vec<(Decoded, Mode)> = texts.iter().map(|text| decode_any(text.get(), Dialect::Native, own)).collect();
     // A batch without its own deadline uses the shortest one of its items.
     let deadline_ms = own_deadline_ms.or_else(|| decoded.iter().filter_map(|(item, _)| item.deadline_ms).min());
-    let answers = answer_all(&call, decoded, submit::deadline(deadline_ms)).await;
+    let items = decoded.into_iter().map(|(decoded, mode)| (decoded.item, mode)).collect();
+    let answers = call.api.submit(items, submit::deadline(deadline_ms)).await;
     answer::batch(&answers, call.wants_strict_status())
-}
-
-/// Answers the items of a batch in their order. Peeks are judged while the others are decided.
-async fn answer_all(call: &Call, decoded: Vec<(Decoded, Mode)>, deadline: Duration) -> Vec<Answer> {
-    let modes: Vec<Mode> = decoded.iter().map(|(_, mode)| *mode).collect();
-    let (peeks, others): (Vec<_>, Vec<_>) = decoded.into_iter().partition(|(_, mode)| *mode == Mode::Peek);
-    let items = |of: Vec<(Decoded, Mode)>| of.into_iter().map(|(decoded, _)| decoded.item).collect();
-    let governor = &call.door.governor;
-    let peeked = submit::peek(governor, items(peeks), deadline, DOOR);
-    let (peeked, decided) = tokio::join!(peeked, submit(governor, items(others), deadline, DOOR));
-    let (mut peeked, mut decided) = (peeked.into_iter(), decided.into_iter());
-    let next = |mode| match mode {
-        Mode::Peek => peeked.next().map(Answer::Peeked),
-        Mode::Enforce => decided.next().map(Answer::Decided),
-    };
-    modes.into_iter().filter_map(next).collect()
 }
 
 /// `POST /v1/observations`: tells what an agent is shown, and from where. The answer is a decision:
@@ -122,8 +103,7 @@ async fn observe(call: &Call, body: &str) -> Handled {
 
 /// Observes the result of a decided action, in that action's session.
 async fn observe_result(call: &Call, decision: DecisionId, content: &RawValue) -> Handled {
-    let gone = || Problem::new(Code::NotFound, format!("the record {decision} has no action that this caller may see"));
-    let action = call.door.governor.action_of(decision).await?.ok_or_else(gone)?;
+    let action = call.api.action_of(decision).await?;
     let names =
         [("tenant", action.tenant), ("agent_id", action.agent), ("session", action.session), ("source", action.name)];
     let given = names.into_iter().filter(|(_, text)| !text.is_empty());
@@ -168,7 +148,8 @@ pub async fn outcome(call: Call) -> Handled {
         content: Option<Box<RawValue>>,
     }
     let decision: DecisionId = call.parsed("decision_id")?;
-    let outcome = match call.json()? {
+    call.check_fields()?;
+    let outcome = match serde_json::from_str(&call.body).map_err(|error| malformed("", &error))? {
         Outcome { used: None, release: false, content: Some(content) } => {
             return observe_result(&call, decision, &content).await;
         }
@@ -182,23 +163,12 @@ pub async fn outcome(call: Call) -> Handled {
         }
         _ => return Err(Problem::new(Code::MalformedRequest, "send exactly one of `used`, `release` and `content`")),
     };
-    ok(call.door.governor.settle(decision, outcome).await)
+    Reply::json(&call.api.settle(decision, outcome).await?)
 }
 
 /// Submits one decoded request.
 pub async fn submit_one(call: &Call, decoded: Decoded) -> ItemAnswer {
-    let Decoded { item, request_id, deadline_ms } = decoded;
-    let answers = submit(&call.door.governor, vec![item], submit::deadline(deadline_ms), DOOR).await;
-    let missing = || Problem::new(Code::Internal, "the item was not answered");
-    answers.into_iter().next().unwrap_or_else(|| submit::refuse(request_id, missing()).into())
-}
-
-/// Judges one decoded request.
-async fn peek_one(call: &Call, decoded: Decoded) -> PeekAnswer {
-    let Decoded { item, request_id, deadline_ms } = decoded;
-    let answers = submit::peek(&call.door.governor, vec![item], submit::deadline(deadline_ms), DOOR).await;
-    let missing = || Problem::new(Code::Internal, "the item was not answered");
-    answers.into_iter().next().unwrap_or_else(|| submit::refuse(request_id, missing()).into())
+    call.api.decide(vec![decoded.item], submit::deadline(decoded.deadline_ms)).await.remove(0)
 }
 
 /// Returns the reply's X-Request-ID: the client's, or else the id of the decided action.

@@ -1,4 +1,4 @@
-//! Routes for liveness, readiness, health, status, service levels and metrics.
+//! Routes for liveness, readiness, health and metrics.
 //!
 //! Health means progress, not role (ARCHITECTURE 19): a node is healthy if it can decide now, as
 //! leader or not.
@@ -7,13 +7,12 @@ use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use nethical_protocol::api::Route;
 use nethical_protocol::api::openapi::Description;
-use nethical_protocol::settings::sla::SlaQuery;
 use nethical_protocol::status::ReadyCheck;
 
-use super::admin::check_name;
-use super::call::{Call, Handled, Reply, ok};
-use super::routes::endpoints;
+use super::call::{Call, Handled, Reply};
+use super::endpoint::endpoints;
 use crate::telemetry;
 
 endpoints! {
@@ -91,7 +90,7 @@ pub async fn live(_call: Call) -> Handled {
 /// `?verbose` lists all checks.
 pub async fn ready(call: Call) -> Handled {
     let query: ReadyQuery = call.query()?;
-    let checks = call.door.governor.ready();
+    let checks = call.api.service.ready();
     let ready = checks.iter().all(|check| check.ok);
     let verbose = query.verbose.is_some_and(|value| value != "false" && value != "0");
     let checks = checks.into_iter().filter(|check| verbose || !check.ok).collect();
@@ -101,30 +100,22 @@ pub async fn ready(call: Call) -> Handled {
 
 /// `GET /health`: for load balancers and people.
 pub async fn health(call: Call) -> Handled {
-    let failing: Vec<ReadyCheck> = call.door.governor.ready().into_iter().filter(|check| !check.ok).collect();
+    let failing: Vec<ReadyCheck> = call.api.service.ready().into_iter().filter(|check| !check.ok).collect();
     let ready = failing.is_empty();
     let status = if ready { "healthy" } else { "unhealthy" };
     let body = Health { status, ready, version: env!("CARGO_PKG_VERSION"), failing };
     Ok(Reply::json(&body)?.status(status_code(ready)))
 }
 
-/// `GET /v1/status`
-pub async fn status(call: Call) -> Handled {
-    ok(call.door.governor.status().await)
-}
-
-/// `GET /v1/sla?tenant=&scope=&cursor=`
-pub async fn sla(call: Call) -> Handled {
-    let query: SlaQuery = call.query()?;
-    for (what, name) in [("tenant", &query.tenant), ("cursor", &query.cursor)] {
-        name.as_ref().map_or(Ok(()), |name| check_name(what, name))?;
-    }
-    ok(call.door.governor.sla(query).await)
-}
-
 /// `GET /metrics`
 pub async fn metrics(_call: Call) -> Handled {
     Ok(Reply::text("text/plain; version=0.0.4; charset=utf-8", telemetry::render()))
+}
+
+/// True for the routes that orchestrators and load balancers ask. No ban or rate limit stops
+/// them, because a failed probe would take the node out of service.
+pub fn is_probe(route: &Route) -> bool {
+    ["/livez", "/readyz", "/health"].iter().any(|path| route.path.starts_with(path))
 }
 
 fn status_code(ready: bool) -> StatusCode {

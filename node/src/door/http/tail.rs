@@ -17,8 +17,9 @@ use nethical_protocol::api::EntryQuery;
 use nethical_protocol::error::{Code, Problem};
 
 use super::call::{Call, Handled, Reply};
-use super::routes::endpoints;
-use super::{Running, audit};
+use super::endpoint::endpoints;
+use crate::door::budget::holder_of;
+use crate::door::listen::Link;
 
 mod event;
 mod follow;
@@ -46,15 +47,14 @@ endpoints! {
 }
 
 /// `GET /v1/audit/tail`
-pub async fn tail(mut call: Call) -> Handled {
+pub async fn tail(call: Call) -> Handled {
     let query = question(&call)?;
-    let running = call.running.clone().ok_or_else(|| Problem::new(Code::Internal, "nothing listens here"))?;
-    let place = call.door.tails.take(&call.holder(), 1).ok_or_else(full)?;
-    let (socket, place) = (call.socket.take(), (place, call.work.take()));
-    let (governor, stop) = (call.door.governor.clone(), running.stop.clone());
-    let follow = Follow::begin(governor, query, call.correlation, Pace::default(), stop, place).await?;
+    let permit = call.door.tails.take(&holder_of(&call.caller, None), 1).ok_or_else(full)?;
+    let (socket, place) = (call.socket.transpose()?, (permit, call.link.place.work()));
+    let follow =
+        Follow::begin(call.api, query, call.correlation, Pace::default(), call.link.stop.clone(), place).await?;
     Ok(Reply::live(match socket {
-        Some(upgrade) => over_socket(upgrade, follow, running),
+        Some(upgrade) => over_socket(upgrade, follow, call.link),
         None => events(follow),
     }))
 }
@@ -62,7 +62,7 @@ pub async fn tail(mut call: Call) -> Handled {
 /// Parses the query like `GET /v1/audit/entries`, oldest entry first. The last event's id overrides
 /// the cursor in the address, because browsers repeat the original address when they reconnect.
 fn question(call: &Call) -> Result<EntryQuery, Problem> {
-    let asked = audit::question(call)?;
+    let asked: EntryQuery = call.query()?;
     if asked.order.is_some() || asked.limit.is_some() {
         return Err(Problem::new(
             Code::MalformedRequest,
@@ -96,11 +96,11 @@ fn events(follow: Follow) -> Response {
 
 /// Runs the tail in the node's scope. axum waits for the upgrade in a task of its own, which only
 /// hands the socket over.
-fn over_socket(upgrade: WebSocketUpgrade, follow: Follow, running: Running) -> Response {
+fn over_socket(upgrade: WebSocketUpgrade, follow: Follow, link: Link) -> Response {
     let (hand, taken) = tokio::sync::oneshot::channel();
-    running.scope.spawn(async move {
+    link.scope.clone().spawn(async move {
         if let Ok(open) = taken.await {
-            socket::serve(open, follow, running.stop).await;
+            socket::serve(open, follow, link.stop).await;
         }
     });
     socket::bounded(upgrade).on_upgrade(|open| async move {

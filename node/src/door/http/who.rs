@@ -7,64 +7,63 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use axum::extract::Request;
 use axum::http::Version;
 use axum::http::header::{AUTHORIZATION, HOST, ORIGIN};
+use axum::http::request::Parts;
 
 use nethical_protocol::control::caller::{Caller, Role, Verb, forbidden};
 use nethical_protocol::control::{KEY_PREFIX, Proof};
 use nethical_protocol::error::{Code, Problem};
 
-use super::{Door, Link, Peer};
-use crate::door::budget::holder_of;
-use crate::door::{bans, token};
+use super::state::Door;
+use crate::door::listen::Link;
+use crate::door::token;
 
 /// Headers that only proxies send. A browser does not send them for a foreign page, because no door
 /// permits it.
 const PROXIED: [&str; 2] = ["x-original-uri", "x-forwarded-uri"];
 
-/// Returns the caller of a request that needs this verb, or none.
-///
-/// # Errors
-/// `unauthenticated` for a wrong credential, `forbidden` for another page's request, and for a role
-/// that does not have the verb.
-pub fn admit(door: &Door, request: &Request, verb: Option<Verb>) -> Result<Arc<Caller>, Problem> {
-    let caller = caller(door, request)?;
-    if let Some(verb) = verb {
-        if caller.role == Role::Public && door.options.admin_token.is_none() && !names_this_machine(request) {
-            return Err(forbidden("without a credential, `Host` must be localhost or a loopback address"));
+/// Returns the caller like [`caller`], but waits a moment for the keys of a token's issuer, which may
+/// be new or may just have changed them.
+pub async fn identify(door: &Door, request: &Parts) -> Result<Arc<Caller>, Problem> {
+    match caller(door, request) {
+        Err(problem) if problem.code == Code::NotReady => {
+            let shown = shown(request)?.unwrap_or_default().to_owned();
+            let _ = door.service.identify_soon(&Proof::Key(shown)).await;
+            caller(door, request)
         }
-        caller.check(verb)?;
+        known => known,
     }
-    if let Some(link) = request.extensions().get::<Link>().filter(|_| caller.role != Role::Public) {
-        link.place.belongs_to(&holder_of(&caller, None));
-    }
-    Ok(Arc::new(caller))
+    .map(Arc::new)
 }
 
-/// Ends the connection of a request from a banned address, unless its caller passes. Returns true
-/// if the request gets no answer.
-pub fn shuns(door: &Door, request: &Request) -> bool {
-    let banned = request.extensions().get::<Link>().filter(|link| link.is_banned);
-    let shunned = banned.filter(|_| !caller(door, request).is_ok_and(|caller| bans::passes(&caller)));
-    shunned.inspect(|link| link.place.end()).is_some()
+/// Fails unless a caller has the verb of a route.
+///
+/// # Errors
+/// `unauthenticated` without a credential, else `forbidden`.
+pub fn check_verb(door: &Door, request: &Parts, caller: &Caller, verb: Option<Verb>) -> Result<(), Problem> {
+    let Some(verb) = verb else { return Ok(()) };
+    if caller.role == Role::Public && door.admission.settings.admin_token.is_none() && !names_this_machine(request) {
+        return Err(forbidden("without a credential, `Host` must be localhost or a loopback address"));
+    }
+    caller.check(verb)
 }
 
 /// Returns the caller; [`Caller::public`] if there is no credential.
 ///
 /// # Errors
 /// `unauthenticated` for a wrong credential, `forbidden` for another page's request.
-pub fn caller(door: &Door, request: &Request) -> Result<Caller, Problem> {
+fn caller(door: &Door, request: &Parts) -> Result<Caller, Problem> {
     check_origin(request)?;
-    let admin_token = door.options.admin_token.as_deref();
+    let admin_token = door.admission.settings.admin_token.as_deref();
     let Some(given) = shown(request)? else {
-        let names = request.extensions().get::<Link>().map_or(&[][..], |link| &link.names[..]);
+        let names = request.extensions.get::<Link>().map_or(&[][..], |link| &link.names[..]);
         if !names.is_empty() {
-            return door.governor.identify(&Proof::Certificate(names.to_vec()));
+            return door.service.identify(&Proof::Certificate(names.to_vec()));
         }
         return Ok(by_place(admin_token, request));
     };
-    match token::caller_of(&door.governor, admin_token, given) {
+    match token::caller_of(&door.service, admin_token, given) {
         // Some clients always send a text. On a development cluster, one that is no key is none.
         Err(_) if admin_token.is_none() && !given.is_empty() && !is_meant(door, given) => {
             Ok(by_place(admin_token, request))
@@ -75,14 +74,14 @@ pub fn caller(door: &Door, request: &Request) -> Result<Caller, Problem> {
 
 /// True if a text is a credential of this cluster, right or wrong.
 fn is_meant(door: &Door, given: &str) -> bool {
-    given.starts_with(KEY_PREFIX) || door.governor.judges(given)
+    given.starts_with(KEY_PREFIX) || door.service.judges(given)
 }
 
 /// Returns the text that a request shows as its credential, if there is one.
 ///
 /// # Errors
 /// `unauthenticated` if it is not sent as a bearer token.
-pub fn shown(request: &Request) -> Result<Option<&str>, Problem> {
+fn shown(request: &Parts) -> Result<Option<&str>, Problem> {
     let Some(given) = header(request, AUTHORIZATION.as_str()) else { return Ok(None) };
     let bearer = given.split_once(' ').filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
     let refuse = || Problem::new(Code::Unauthenticated, "send the credential as `Authorization: Bearer KEY`");
@@ -90,26 +89,26 @@ pub fn shown(request: &Request) -> Result<Option<&str>, Problem> {
 }
 
 /// Returns the caller of a request without a credential.
-fn by_place(admin_token: Option<&str>, request: &Request) -> Caller {
-    let address = request.extensions().get::<Peer>().map(|peer| peer.address.ip());
+fn by_place(admin_token: Option<&str>, request: &Parts) -> Caller {
+    let address = request.extensions.get::<Link>().map(|link| link.address.ip());
     if names_this_machine(request) { token::without_token(admin_token, address) } else { Caller::public() }
 }
 
-fn header<'a>(request: &'a Request, name: &str) -> Option<&'a str> {
-    request.headers().get(name).map(|value| value.to_str().unwrap_or("?"))
+fn header<'a>(request: &'a Parts, name: &str) -> Option<&'a str> {
+    request.headers.get(name).map(|value| value.to_str().unwrap_or("?"))
 }
 
 /// Returns the name under which the client reached this node, with its port.
-fn host(request: &Request) -> Option<&str> {
+fn host(request: &Parts) -> Option<&str> {
     // HTTP/2 has the name in the address.
-    header(request, HOST.as_str()).or_else(|| request.uri().authority().map(|authority| authority.as_str()))
+    header(request, HOST.as_str()).or_else(|| request.uri.authority().map(|authority| authority.as_str()))
 }
 
 /// Refuses requests that a browser sends for a page of another origin.
-fn check_origin(request: &Request) -> Result<(), Problem> {
+fn check_origin(request: &Parts) -> Result<(), Problem> {
     let Some(origin) = header(request, ORIGIN.as_str()) else { return Ok(()) };
     // A proxy asks about a visitor's request and repeats its headers.
-    if PROXIED.iter().any(|name| request.headers().contains_key(*name)) {
+    if PROXIED.iter().any(|name| request.headers.contains_key(*name)) {
         return Ok(());
     }
     let authority = origin.split_once("://").map(|(_, authority)| authority);
@@ -121,8 +120,8 @@ fn check_origin(request: &Request) -> Result<(), Problem> {
 
 /// True if the request names this machine, or nothing. Over HTTP/2 without TLS, which no browser
 /// speaks, the name does not matter: proxies send their own name for this node.
-fn names_this_machine(request: &Request) -> bool {
-    let is_plain = request.version() == Version::HTTP_2 && request.uri().scheme_str() != Some("https");
+fn names_this_machine(request: &Parts) -> bool {
+    let is_plain = request.version == Version::HTTP_2 && request.uri.scheme_str() != Some("https");
     is_plain || host(request).is_none_or(names_loopback)
 }
 

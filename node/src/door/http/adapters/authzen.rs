@@ -15,9 +15,8 @@ use nethical_protocol::schema::{EvaluationMode, Object};
 
 use super::super::answer::{self, PREFER_STRICT};
 use super::super::call::{Call, Handled, Reply};
-use super::super::decide::DOOR;
-use super::super::routes::endpoints;
-use crate::door::submit::{self, Item, refuse, submit};
+use super::super::endpoint::endpoints;
+use crate::door::submit::{self, Item, refuse};
 
 pub mod discovery;
 pub mod known;
@@ -179,14 +178,14 @@ async fn judge(call: &Call, mode: Mode, read: &[Read]) -> Vec<Evaluation> {
 
 /// Has actions decided.
 async fn decide(call: &Call, read: &[Read]) -> Vec<ItemAnswer> {
-    let answers = submit(&call.door.governor, items(read), deadline(read), DOOR).await;
+    let answers = call.api.decide(items(read), deadline(read)).await;
     remember(call, read, answers.iter().map(|answer| answer.result.is_ok()));
     answers
 }
 
 /// Asks what would be decided. Charges, records and opens nothing.
 async fn peek(call: &Call, read: &[Read]) -> Vec<PeekAnswer> {
-    let answers = submit::peek(&call.door.governor, items(read), deadline(read), DOOR).await;
+    let answers = call.api.peek(items(read), deadline(read)).await;
     remember(call, read, answers.iter().map(|answer| answer.result.is_ok()));
     answers
 }

@@ -1,10 +1,8 @@
 //! Envoy's services for external authorization and rate limits, version 3, by gRPC. Many gateways
 //! speak them as well.
 
-use axum::Router;
-
-use super::super::Door;
-use super::grpc::method;
+use super::super::endpoint::endpoints;
+use super::grpc::unary;
 
 pub mod blocks;
 pub mod messages;
@@ -12,9 +10,14 @@ pub mod messages;
 mod check;
 mod limit;
 
-/// Returns the routes of both services.
-pub fn router(door: Door) -> Router {
-    Router::new()
-        .route("/envoy.service.auth.v3.Authorization/Check", method(door.clone(), check::check))
-        .route("/envoy.service.ratelimit.v3.RateLimitService/ShouldRateLimit", method(door, limit::should_rate_limit))
+endpoints! {
+    "adapters";
+
+    /// Decide a request that Envoy holds back.
+    EnvoyCheck: POST "/envoy.service.auth.v3.Authorization/Check" Grpc, Decide
+        => |call| unary(call, check::check), |_| ();
+
+    /// Count a request against limits.
+    EnvoyRateLimit: POST "/envoy.service.ratelimit.v3.RateLimitService/ShouldRateLimit" Grpc, Decide
+        => |call| unary(call, limit::should_rate_limit), |_| ();
 }

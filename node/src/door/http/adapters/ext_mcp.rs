@@ -5,7 +5,6 @@
 
 use std::borrow::Cow;
 
-use axum::Router;
 use prost::Message;
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
@@ -14,10 +13,10 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::members::{Member, Members};
 use nethical_protocol::request::object;
 
-use super::super::Door;
-use super::super::decide::DOOR;
+use super::super::call::Call as GrpcCall;
+use super::super::endpoint::endpoints;
 use super::envoy::messages::Struct;
-use super::grpc::{GrpcCall, method};
+use super::grpc::{timeout, unary};
 use super::held::{Line, UNNAMED};
 use super::mcp::{CALL, Call};
 use crate::door::adapt::{Asked, Can, Ruled, Ruling, ask_until_approved};
@@ -77,11 +76,16 @@ pub struct Refusal {
     pub reason: String,
 }
 
-/// Returns the routes of the service.
-pub fn router(door: Door) -> Router {
-    Router::new()
-        .route("/agentgateway.dev.ext_mcp.ExtMcp/CheckRequest", method(door.clone(), request))
-        .route("/agentgateway.dev.ext_mcp.ExtMcp/CheckResponse", method(door, response))
+endpoints! {
+    "adapters";
+
+    /// Judge a call of the Model Context Protocol.
+    McpCheckRequest: POST "/agentgateway.dev.ext_mcp.ExtMcp/CheckRequest" Grpc, Decide
+        => |call| unary(call, request), |_| ();
+
+    /// Judge a server's answer.
+    McpCheckResponse: POST "/agentgateway.dev.ext_mcp.ExtMcp/CheckResponse" Grpc, Decide
+        => |call| unary(call, response), |_| ();
 }
 
 /// Judges a call.
@@ -144,13 +148,8 @@ impl Passing {
 async fn judge(call: &GrpcCall, line: Line<'_>) -> Ruled {
     let item = line.item(call.caller.tenant.as_deref());
     let can = Can { transform: true, ..Can::default() };
-    ask_until_approved(
-        &call.door.governor,
-        &call.door.adapters.waiting,
-        Asked { item, deadline: call.patience, can },
-        DOOR,
-    )
-    .await
+    ask_until_approved(&call.api, &call.door.adapters.waiting, Asked { item, deadline: timeout(&call.headers), can })
+        .await
 }
 
 /// Writes a ruling. `replace` puts redacted arguments back into their place.

@@ -12,7 +12,7 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::request::missing;
 
 use super::super::call::{Call, Handled, Reply};
-use super::super::routes::endpoints;
+use super::super::endpoint::endpoints;
 use super::held::{Held, Line, UNNAMED};
 use crate::door::adapt::Ruling;
 use crate::door::submit::deadline;
@@ -76,7 +76,7 @@ pub async fn auth(call: Call) -> Handled {
     let (kind, resource_type, resource_id) = ("tool_call", "mcp_tool", id.as_str());
     let tool = tool.map(|name| Line { kind, name, resource_type, resource_id, ..from });
     let held = Held { method, host: &host, target, from };
-    let ruled = held.judge(&call.door, tool, call.own_tenant(), deadline(None)).await;
+    let ruled = held.judge(&call, tool, call.own_tenant(), deadline(None)).await;
     let is_nginx = call.headers.contains_key(TARGET[0]);
     let (status, wait_ms) = match ruled.ruling {
         Ruling::Fault(problem) => return Err(problem),

@@ -12,8 +12,7 @@ use nethical_protocol::request::missing;
 use nethical_protocol::schema::{Name, Object};
 
 use super::super::call::{Call, Handled, Reply};
-use super::super::decide::DOOR;
-use super::super::routes::endpoints;
+use super::super::endpoint::endpoints;
 use super::held::{Line, UNNAMED};
 use crate::door::adapt::{Asked, Can, Ruling, ask};
 use crate::door::submit::deadline;
@@ -97,7 +96,7 @@ async fn judge(call: &Call, kind: &str, name: &str) -> Handled {
         deadline: deadline(None),
         can: Can { transform: true, ..Can::default() },
     };
-    let ruled = ask(&call.door.governor, asked, DOOR).await;
+    let ruled = ask(&call.api, asked).await;
     let reason = ruled.text.as_str();
     let action = match &ruled.ruling {
         Ruling::Fault(problem) => return Err(problem.clone()),

@@ -15,8 +15,7 @@ use nethical_protocol::decision::ItemAnswer;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::request::{Dialect, TENANT_DEFAULT};
 
-use super::super::Door;
-use super::super::decide::DOOR;
+use super::super::call::Call;
 use crate::door::adapt::{Asked, Ruled, ask_until_approved};
 use crate::door::submit::{self, Item};
 
@@ -66,12 +65,12 @@ pub struct Held<'a> {
 impl Held<'_> {
     /// Has the request decided, by the tool that it calls if there is one. Once a person has
     /// approved it, the same request passes.
-    pub async fn judge(&self, door: &Door, tool: Option<Line<'_>>, own: Option<&str>, deadline: Duration) -> Ruled {
-        let (governor, waiting) = (&door.governor, &door.adapters.waiting);
-        let decide = |item| ask_until_approved(governor, waiting, Asked { item, deadline, can: Can::default() }, DOOR);
+    pub async fn judge(&self, call: &Call, tool: Option<Line<'_>>, own: Option<&str>, deadline: Duration) -> Ruled {
+        let (api, waiting) = (&call.api, &call.door.adapters.waiting);
+        let decide = |item| ask_until_approved(api, waiting, Asked { item, deadline, can: Can::default() });
         let Some(tool) = tool else { return decide(self.item(own)).await };
         let plain = self.item(own);
-        let answer = submit::peek(governor, vec![plain.clone()], deadline, DOOR).await.remove(0);
+        let answer = call.api.peek(vec![plain.clone()], deadline).await.remove(0);
         match answer.result {
             Ok(peek) if peek.would_allow && fulfils(&peek.obligations, &Can::default()) => decide(tool.item(own)).await,
             Ok(_) => {

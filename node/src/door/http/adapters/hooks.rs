@@ -23,9 +23,7 @@ use nethical_protocol::schema::Object;
 
 use crate::door::adapt::{Asked, Can, Ruled, Ruling, ask_until_approved, rule};
 use crate::door::http::call::{Call, Handled, Reply};
-use crate::door::http::decide::DOOR;
-use crate::door::http::routes::endpoints;
-use crate::door::submit::submit;
+use crate::door::http::endpoint::endpoints;
 
 mod claude_code;
 mod codex;
@@ -165,13 +163,13 @@ async fn answer(protocol: &Protocol, call: Call) -> Handled {
         Moment::Before => {
             let can = Can { obligations: setup.obligations(), transform: event.has_arguments(), wait: protocol.waits };
             let asked = Asked { item: Ok(event.action(who)), deadline: DEADLINE, can };
-            let ruled = ask_until_approved(&call.door.governor, &call.door.adapters.waiting, asked, DOOR).await;
+            let ruled = ask_until_approved(&call.api, &call.door.adapters.waiting, asked).await;
             protocol.reply(&ruled, &setup)
         }
         Moment::Shown(from) => {
             let reports = reports(&event.source(who), from, event.content().map_or("null", RawValue::get));
             let items = reports.into_iter().map(Ok).collect();
-            let answers = submit(&call.door.governor, items, DEADLINE, DOOR).await;
+            let answers = call.api.decide(items, DEADLINE).await;
             let (ruling, text) = rule_report(&answers, protocol.changes && event.tool_response.is_some());
             Reply::json(&(protocol.after)(&event, &ruling, &text))
         }

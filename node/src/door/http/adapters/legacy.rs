@@ -26,7 +26,7 @@ use nethical_protocol::schema::{LegacyVerdict, Name, Object};
 use crate::door::http::answer::{self, PREFER_STRICT};
 use crate::door::http::call::{Call, Handled};
 use crate::door::http::decide::{echo_of, submit_one};
-use crate::door::http::routes::endpoints;
+use crate::door::http::endpoint::endpoints;
 
 /// Members of the older request that are copied into the context, so that policies can read them.
 const CONTEXT_MEMBERS: [&str; 13] = [

@@ -23,10 +23,9 @@ use nethical_protocol::request::missing;
 use nethical_protocol::schema::{Name, Object};
 
 use super::super::call::{Call, Handled, Reply};
-use super::super::decide::DOOR;
-use super::super::routes::endpoints;
+use super::super::endpoint::endpoints;
 use super::held::{Line, UNNAMED};
-use crate::door::submit::{self, Item, refuse, submit};
+use crate::door::submit::{self, Item, refuse};
 
 /// The rule whose result is a boolean.
 const ALLOW: &str = "allow";
@@ -123,7 +122,7 @@ async fn judge(call: &Call, inputs: &[&RawValue]) -> Vec<ItemAnswer> {
         Ok(item) => item,
         Err(problem) => Err(refuse(id::mint(), problem)),
     };
-    submit(&call.door.governor, inputs.iter().map(read).collect(), submit::deadline(None), DOOR).await
+    call.api.decide(inputs.iter().map(read).collect(), submit::deadline(None)).await
 }
 
 /// Reads an input. Without an `action`, the rule's path is the action's name.

@@ -6,21 +6,20 @@
 //! page is requested once the last one is sent.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::time::Interval;
 
-use nethical_cluster::api::Governor;
-use nethical_protocol::api::{EntryPage, EntryQuery};
+use nethical_protocol::api::{EntryPage, EntryQuery, ListEntries};
 use nethical_protocol::error::{Code, Problem};
 
 use super::event::Event;
 use crate::door::budget::Portion;
 use crate::door::http::problem::Document;
 use crate::door::places::Work;
+use crate::door::scoped::Authorized;
 use crate::door::{Stop, stopped};
 
 /// The intervals of a tail.
@@ -40,13 +39,13 @@ impl Default for Pace {
 }
 
 /// One of the node's few tails, and the client's place at the door.
-type Place = (Portion, Option<Work>);
+type Place = (Portion, Work);
 
 type Asking = BoxFuture<'static, Result<EntryPage, Problem>>;
 
 /// A tail in progress. [`Follow::next`] can be cancelled at any await without loss.
 pub struct Follow {
-    governor: Arc<dyn Governor>,
+    api: Authorized,
     /// The query, with the cursor after all pages requested so far.
     query: EntryQuery,
     /// The request's id, for problems.
@@ -71,18 +70,18 @@ impl Follow {
     /// # Errors
     /// Errors of the query.
     pub async fn begin(
-        governor: Arc<dyn Governor>,
+        api: Authorized,
         query: EntryQuery,
         correlation: String,
         pace: Pace,
         stop: Stop,
         place: Place,
     ) -> Result<Self, Problem> {
-        let page = governor.entries(query.clone()).await?;
+        let page = api.call(ListEntries { query: query.clone() }).await?;
         let mut beat = tokio::time::interval(pace.beat);
         beat.reset();
         let mut follow = Self {
-            governor,
+            api,
             query,
             correlation,
             ready: VecDeque::new(),
@@ -147,12 +146,12 @@ impl Follow {
 
     #[allow(clippy::disallowed_methods, reason = "the node's outermost layer waits for more to come")]
     fn ask(&self, wait: Duration) -> Asking {
-        let (governor, query) = (self.governor.clone(), self.query.clone());
+        let (api, query) = (self.api.clone(), self.query.clone());
         async move {
             if !wait.is_zero() {
                 tokio::time::sleep(wait).await;
             }
-            governor.entries(query).await
+            api.call(ListEntries { query }).await
         }
         .boxed()
     }

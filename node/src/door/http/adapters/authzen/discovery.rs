@@ -40,7 +40,7 @@ pub async fn configuration(call: Call) -> Handled {
 /// so in `X-Forwarded-Proto`.
 pub fn base(call: &Call) -> String {
     let header = |name: &str| call.headers.get(name).and_then(|value| value.to_str().ok());
-    let has_tls = call.running.as_ref().is_some_and(|running| running.has_tls);
+    let has_tls = call.link.has_tls;
     let scheme = if has_tls || header("x-forwarded-proto") == Some("https") { "https" } else { "http" };
     // HTTP/2 has the name in the address.
     let host = header(HOST.as_str()).or_else(|| call.uri.authority().map(|authority| authority.as_str()));

@@ -16,6 +16,8 @@ use nethical_protocol::request::{Dialect, missing, object};
 
 use super::super::super::call::Call;
 
+/// Bytes by which the copies of what evaluations share may exceed their request.
+const EXPANSION_BYTES_MAX: usize = 384 * 1024;
 /// Options of `/v1/decisions` that an evaluation may have as well. Others are ignored.
 const OPTIONS: [&str; 5] = ["deadline_ms", "explain", "approval", "priority", "receipt"];
 /// Members of a context that serve AuthZEN's profiles, or tell the time. An approved action may
@@ -202,10 +204,23 @@ impl Request {
             let detail = format!("{} evaluations; at most {BATCH_ACTIONS_MAX} are accepted", many.len());
             return Err(Problem::new(Code::TooLarge, detail));
         }
+        check_expansion(call, many.len(), members.left())?;
         let texts: Vec<String> = many.iter().map(|one| with_defaults(one.get(), members.left())).collect();
         let is_many = !texts.is_empty();
         Ok(Self { mode, semantic, is_many, texts: if is_many { texts } else { vec![call.body.clone()] } })
     }
+}
+
+/// Refuses a request whose `count` evaluations share so much that their copies would be far larger
+/// than the request.
+pub fn check_expansion(call: &Call, count: usize, shared: &[Member<'_>]) -> Result<(), Problem> {
+    let shared_bytes: usize = shared.iter().map(|(name, raw)| name.len() + raw.get().len()).sum();
+    let fit = (call.body.len() + EXPANSION_BYTES_MAX) / shared_bytes.max(1);
+    if count <= fit {
+        return Ok(());
+    }
+    let detail = format!("{count} evaluations share {shared_bytes} bytes; send at most {fit} of them in one request");
+    Err(Problem::new(Code::TooLarge, detail))
 }
 
 /// Adds the members that an evaluation lacks. Leaves one that is no object; it fails by itself.

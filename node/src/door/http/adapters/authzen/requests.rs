@@ -37,7 +37,7 @@ pub async fn create(call: Call) -> Handled {
         return Ok(refused("invalid_denial_binding", StatusCode::BAD_REQUEST, "denial is missing"));
     };
     let approval = match evaluation_id.parse::<DecisionId>() {
-        Ok(id) => call.door.governor.approval(id).await,
+        Ok(id) => call.api.approval(id).await,
         Err(_) => Err(Problem::new(Code::NotFound, "no evaluation has this id")),
     };
     let approval = match approval {
@@ -60,7 +60,7 @@ pub async fn create(call: Call) -> Handled {
 pub async fn status(call: Call) -> Handled {
     let unknown = |detail: &str| Ok(refused("unknown_task", StatusCode::NOT_FOUND, detail));
     let Ok(id) = call.param("decision_id").parse::<DecisionId>() else { return unknown("no task has this id") };
-    match call.door.governor.approval(id).await {
+    match call.api.approval(id).await {
         Ok(approval) => Reply::json(&Answer::of(&approval, &endpoint(&call, id))),
         Err(problem) if problem.code == Code::NotFound => unknown(&problem.detail),
         Err(problem) => Err(problem),

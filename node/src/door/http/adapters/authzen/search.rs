@@ -18,7 +18,7 @@ use nethical_protocol::request::{TENANT_DEFAULT, object};
 use super::super::super::call::{Call, Handled, Reply};
 use super::evaluation::{Duty, custom, would_permit};
 use super::known::Names;
-use super::question::{Entity, Part, Parts, Question, parts_of};
+use super::question::{Entity, Part, Parts, Question, check_expansion, parts_of};
 use super::{echo, peek, shares_names};
 
 /// Members of a search that no evaluation has.
@@ -83,6 +83,7 @@ async fn search(call: &Call, sought: Part) -> Handled {
     candidates.sort_by(|one, other| key(one).cmp(key(other)));
     candidates.dedup_by(|one, other| one.is(other));
 
+    check_expansion(call, candidates.len(), members.left())?;
     let parts = completed(parts, &names);
     let read = |one: &Entity| Question::read(&evaluation(&members, &parts, sought, one), call.own_tenant());
     let questions = candidates.iter().map(read).collect::<Result<Vec<Question>, Problem>>()?;

@@ -5,7 +5,8 @@
 
 use nethical_protocol::error::{Class, Code, Problem};
 
-use super::super::grpc::GrpcCall;
+use super::super::super::call::Call;
+use super::super::grpc::timeout;
 use super::super::held::{Held, Line, UNNAMED};
 use super::super::mcp;
 use super::messages::*;
@@ -27,7 +28,7 @@ const RESOURCE_EXHAUSTED: i32 = 8;
 const UNAVAILABLE: i32 = 14;
 
 /// Decides a request.
-pub async fn check(call: GrpcCall, request: CheckRequest) -> Result<CheckResponse, Problem> {
+pub async fn check(call: Call, request: CheckRequest) -> Result<CheckResponse, Problem> {
     let attributes = request.attributes.unwrap_or_default();
     let Some(http) = attributes.request.as_ref().and_then(|request| request.http.as_ref()) else {
         return Err(Problem::new(Code::MalformedRequest, "attributes.request.http is missing"));
@@ -54,9 +55,9 @@ pub async fn check(call: GrpcCall, request: CheckRequest) -> Result<CheckRespons
         ..Line::default()
     };
     let held = Held { method: &http.method, host: &http.host, target: &http.path, from };
-    let deadline = call.patience.mul_f64(SHARE_USED);
+    let deadline = timeout(&call.headers).mul_f64(SHARE_USED);
     let line = tool.as_ref().map(|tool| tool.on(from));
-    let ruled = held.judge(&call.door, line, call.caller.tenant.as_deref(), deadline).await;
+    let ruled = held.judge(&call, line, call.caller.tenant.as_deref(), deadline).await;
     Ok(answer(&ruled, tool.as_ref()))
 }
 

@@ -13,8 +13,7 @@ use nethical_protocol::action::{Action, Cost};
 use nethical_protocol::decision::{ItemAnswer, QuotaState, RESET_NEVER_S};
 use nethical_protocol::error::{Code, Problem};
 
-use super::super::super::decide::DOOR;
-use super::super::grpc::GrpcCall;
+use super::super::super::call::Call;
 use super::super::held::Line;
 use super::blocks::{Counter, Taken};
 use super::messages::*;
@@ -31,7 +30,7 @@ const OK: i32 = 1;
 const OVER_LIMIT: i32 = 2;
 
 /// Counts a request under each of its descriptors.
-pub async fn should_rate_limit(call: GrpcCall, request: RateLimitRequest) -> Result<RateLimitResponse, Problem> {
+pub async fn should_rate_limit(call: Call, request: RateLimitRequest) -> Result<RateLimitResponse, Problem> {
     if request.descriptors.len() > DESCRIPTORS_MAX {
         return Err(Problem::new(Code::TooLarge, format!("at most {DESCRIPTORS_MAX} descriptors are accepted")));
     }
@@ -100,7 +99,7 @@ impl Counted {
 }
 
 /// Takes hits from memory, or else from the cluster. Fetches the next block before it is needed.
-async fn take(call: &Arc<GrpcCall>, counted: Counted, hits: u64) -> Result<Taken, Problem> {
+async fn take(call: &Arc<Call>, counted: Counted, hits: u64) -> Result<Taken, Problem> {
     let own = call.caller.tenant.as_ref().unwrap_or(&counted.tenant);
     let key = [&call.caller.credential, own, &counted.domain, &counted.agent, &counted.descriptor].map(Clone::clone);
     let counter = call.door.adapters.blocks.counter(key, now());
@@ -116,19 +115,19 @@ async fn take(call: &Arc<GrpcCall>, counted: Counted, hits: u64) -> Result<Taken
 
 /// Begins to fetch a block; `None` if too many are under way. A proxy may give up sooner than the
 /// cluster answers. The block is then there for its next request.
-fn begin(call: &Arc<GrpcCall>, counted: Counted, counter: Arc<Counter>, hits: u64) -> Option<JoinHandle<Fetched>> {
+fn begin(call: &Arc<Call>, counted: Counted, counter: Arc<Counter>, hits: u64) -> Option<JoinHandle<Fetched>> {
     let place = call.door.adapters.blocks.asks.take(&holder_of(&call.caller, None), 1)?;
     let work = fetch(call.clone(), counted, counter, hits);
     let work = async move {
         let _place = place;
         work.await
     };
-    Some(call.running.as_ref()?.scope.spawn(work))
+    Some(call.link.scope.spawn(work))
 }
 
 /// Asks the cluster for a block, of which these hits pass. If there is no room for a block, asks
 /// for the hits alone.
-async fn fetch(call: Arc<GrpcCall>, counted: Counted, counter: Arc<Counter>, hits: u64) -> Fetched {
+async fn fetch(call: Arc<Call>, counted: Counted, counter: Arc<Counter>, hits: u64) -> Fetched {
     let _turn = counter.turn.lock().await;
     if let Some(taken) = counter.take(hits, now()).filter(|_| hits > 0) {
         return Ok(taken);
@@ -151,11 +150,11 @@ async fn fetch(call: Arc<GrpcCall>, counted: Counted, counter: Arc<Counter>, hit
 }
 
 /// Has hits charged. Returns the ruling and the tightest limit.
-async fn charge(call: &GrpcCall, counted: &Counted, hits: u64) -> (Ruling, Option<QuotaState>) {
+async fn charge(call: &Call, counted: &Counted, hits: u64) -> (Ruling, Option<QuotaState>) {
     let own = call.caller.tenant.as_deref().or(Some(&counted.domain));
     let cost = UNITS.map(|unit| Cost::charged(unit, hits)).to_vec();
     let item = counted.line().item(own).map(|action| Action { cost, ..action });
-    let ruled = ask(&call.door.governor, Asked { item, deadline: deadline(None), can: Can::default() }, DOOR).await;
+    let ruled = ask(&call.api, Asked { item, deadline: deadline(None), can: Can::default() }).await;
     (ruled.ruling, tightest(&ruled.answer))
 }
 

@@ -1,11 +1,26 @@
 //! Answers requests for paths and methods that do not exist, and names those that were probably
 //! meant.
 
+use nethical_protocol::api::{BodyKind, Route};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::members::{nearest, shown};
 
+/// The route under which such requests are admitted.
+pub const ROUTE: Route =
+    Route { name: "", tag: "", doc: "", method: "", path: "", verb: None, body: BodyKind::None, describe: |_| () };
+/// Length beyond which a path is no misspelling of a known one.
+const PATH_BYTES_MAX: usize = 256;
+
+/// Returns the problem of a request that none of the known routes takes.
+pub fn problem(given: &str, known: &[Route]) -> Problem {
+    match known.iter().any(|route| leads_to(route.path, given)) {
+        true => method(given, known.iter().map(|route| (route.method, route.path))),
+        false => path(given, known.iter().map(|route| route.path).filter(|_| given.len() <= PATH_BYTES_MAX)),
+    }
+}
+
 /// Returns the problem of an unknown path. `known` are the paths that there are.
-pub fn path<'p>(given: &str, known: impl Iterator<Item = &'p str>) -> Problem {
+fn path<'p>(given: &str, known: impl Iterator<Item = &'p str>) -> Problem {
     let hint = match nearest(given.trim_end_matches('/'), known) {
         Some(near) => format!("did you mean {near}?"),
         None => "GET /openapi.json describes all paths".to_owned(),
@@ -15,7 +30,7 @@ pub fn path<'p>(given: &str, known: impl Iterator<Item = &'p str>) -> Problem {
 
 /// Returns the problem of a path that takes other methods. `known` are all methods with their
 /// paths.
-pub fn method<'p>(given: &str, known: impl Iterator<Item = (&'p str, &'p str)>) -> Problem {
+fn method<'p>(given: &str, known: impl Iterator<Item = (&'p str, &'p str)>) -> Problem {
     let taken: Vec<&str> = known.filter(|(_, path)| leads_to(path, given)).map(|(method, _)| method).collect();
     Problem::new(Code::MethodNotAllowed, format!("{} takes {}", shown(given), taken.join(" and ")))
 }
@@ -24,7 +39,7 @@ pub fn method<'p>(given: &str, known: impl Iterator<Item = (&'p str, &'p str)>) 
 fn leads_to(route: &str, path: &str) -> bool {
     let mut given = path.split('/');
     let fits = route.split('/').all(|part| match given.next() {
-        Some(given) => part.starts_with('{') || part == given,
+        Some(given) => (part.starts_with('{') && !given.is_empty()) || part == given,
         None => false,
     });
     fits && (given.next().is_none() || route.contains("{*"))
