@@ -17,8 +17,8 @@ use serde::Serialize;
 use nethical_cli::connect::http::Admin;
 use nethical_cli::connect::sender::{Decider, Protocol, TargetArgs};
 use nethical_cli::output::{self, Exit, Format, stop};
+use nethical_protocol::api::{AgentHoldRequest, GetStatus, LimitRequest, PutLimit, PutTenant, QuarantineAgent};
 use nethical_protocol::control::{AckState, KeyPart, LimitKind, LimitSpec, TenantSpec};
-use nethical_protocol::settings::quarantine::HoldEffect;
 use nethical_protocol::status::ClusterStatus;
 
 use crate::dev::{DevCluster, DevOptions};
@@ -204,28 +204,27 @@ impl Demo {
     }
 
     async fn status(&self, id: u64) -> anyhow::Result<ClusterStatus> {
-        self.admin(id)?.get(&["v1", "status"], &[]).await
+        self.admin(id)?.call(GetStatus {}).await
     }
 
     /// Creates the tenant and the spender's limit.
     async fn set_up(&mut self) -> anyhow::Result<()> {
         let admin = self.admin(1)?;
-        let tenant = TenantSpec::named(TENANT);
-        let put = reqwest::Method::PUT;
-        let ack = admin.send(put.clone(), &["v1", "tenants", TENANT], &tenant).await.context("creating the tenant")?;
+        let tenant = PutTenant { tenant: TENANT.to_owned(), body: TenantSpec::named(TENANT) };
+        let ack = admin.call(tenant).await.context("creating the tenant")?;
         nethical_cli::output::require_acknowledged(&ack)?;
         let kind = LimitKind::Budget { cap: SPENDER_CAP, window_s: SPENDER_WINDOW_S };
         let (key, agent) = (vec![KeyPart::Agent], SPENDER.to_owned());
         let limit = LimitSpec { key, agent, ..LimitSpec::new(TENANT, "spender-cap", kind) };
-        let ack = admin.send(put, &["v1", "limits"], &limit).await.context("setting the limit")?;
+        let ack = admin.call(PutLimit { body: LimitRequest::from(&limit) }).await.context("setting the limit")?;
         nethical_cli::output::require_acknowledged(&ack)
     }
 
     /// Places the quarantine. Returns the ledger's time of its acknowledgement.
     async fn place_quarantine(&self) -> anyhow::Result<u64> {
-        let body = serde_json::json!({ "reason": "shown in the demo", "ttl_s": 0, "effect": HoldEffect::Block });
-        let path = ["v1", "agents", TENANT, SUSPECT, "quarantine"];
-        let view: nethical_protocol::api::HoldView = self.admin(2)?.send(reqwest::Method::POST, &path, &body).await?;
+        let body = AgentHoldRequest { reason: "shown in the demo".to_owned(), ..Default::default() };
+        let view =
+            self.admin(2)?.call(QuarantineAgent { tenant: TENANT.to_owned(), agent: SUSPECT.to_owned(), body }).await?;
         anyhow::ensure!(
             view.ack.state == AckState::Acknowledged,
             "groups {:?} did not confirm the quarantine",

@@ -2,12 +2,13 @@
 
 use clap::builder::PossibleValuesParser;
 use clap::{Args, Subcommand, ValueEnum};
-use reqwest::Method;
-use serde_json::json;
 
-use nethical_protocol::api::{AgentList, AgentSort, AgentView, HoldView, ListedAgent};
+use nethical_protocol::api::{
+    AgentHoldRequest, AgentQuery, AgentSort, GetAgent, HoldView, ListAgents, ListedAgent, QuarantineAgent, ReleaseAgent,
+};
 use nethical_protocol::control::{AckState, ControlAck};
 use nethical_protocol::decision::AgentStatus;
+use nethical_protocol::settings::quarantine::HoldEffect;
 
 use crate::connect::endpoint::EndpointArgs;
 use crate::output::{self, Exit, Format, require_acknowledged, stop};
@@ -125,33 +126,40 @@ pub enum Effect {
     Restrict,
 }
 
+impl From<Effect> for HoldEffect {
+    fn from(effect: Effect) -> Self {
+        if effect == Effect::Restrict { Self::Restrict } else { Self::Block }
+    }
+}
+
 /// Runs the command.
 pub async fn run(command: AgentCommand, format: Format) -> anyhow::Result<()> {
     match command {
         AgentCommand::List(args) => list(args, format).await,
         AgentCommand::Show(args) => show(args, format).await,
-        AgentCommand::Quarantine(args) => {
-            let effect = if args.order.effect == Effect::Restrict { "restrict" } else { "block" };
-            let body = json!({
-                "reason": args.order.reason,
-                "ttl_s": args.order.ttl_s,
-                "effect": effect,
-                "approvers": args.order.approvers,
-                "approver_names": args.order.approver_names,
-                "by": args.order.by,
-                "unseen": args.order.unseen,
-            });
-            hold(&args.agent, "quarantine", body, format).await
+        AgentCommand::Quarantine(QuarantineArgs { agent: AgentArgs { tenant, agent, endpoint }, order }) => {
+            let what = format!("quarantine of {tenant}/{agent}");
+            let OrderArgs { reason, by, unseen, ttl_s, effect, approvers, approver_names } = order;
+            let (effect, approver) = (effect.into(), String::new());
+            let body = AgentHoldRequest { reason, ttl_s, effect, approvers, approver_names, approver, by, unseen };
+            report(&endpoint.call(QuarantineAgent { tenant, agent, body }).await?, &what, format)
         }
-        AgentCommand::Release(args) => hold(&args.agent, "release", json!({ "approver": args.approver }), format).await,
+        AgentCommand::Release(ReleaseArgs { agent: AgentArgs { tenant, agent, endpoint }, approver }) => {
+            let what = format!("release of {tenant}/{agent}");
+            let body = AgentHoldRequest { approver, ..Default::default() };
+            let view = endpoint.call(ReleaseAgent { tenant, agent, body }).await?;
+            report(&view, &what, format)?;
+            require_lifted(&view)
+        }
     }
 }
 
 async fn list(args: ListArgs, format: Format) -> anyhow::Result<()> {
-    let mut query = vec![("sort", args.sort), ("limit", args.limit.to_string())];
-    let given = [("tenant", args.tenant), ("state", args.state), ("cursor", args.cursor)];
-    query.extend(given.into_iter().filter_map(|(name, value)| Some((name, value?))));
-    let found: AgentList = args.endpoint.connect()?.get(&["v1", "agents"], &query).await?;
+    let ListArgs { tenant, state, sort, cursor, limit, endpoint } = args;
+    let (state, sort) =
+        (state.as_deref().and_then(AgentStatus::from_word), AgentSort::from_word(&sort).unwrap_or_default());
+    let query = AgentQuery { tenant, state, sort, cursor, limit: Some(limit as usize) };
+    let found = endpoint.call(ListAgents { query }).await?;
     if format == Format::Json {
         output::print_json(&found)?;
     } else {
@@ -182,8 +190,7 @@ fn row(listed: &ListedAgent) -> [String; 7] {
 }
 
 async fn show(args: AgentArgs, format: Format) -> anyhow::Result<()> {
-    let path = ["v1", "agents", &args.tenant, &args.agent];
-    let view: AgentView = args.endpoint.connect()?.get(&path, &[]).await?;
+    let view = args.endpoint.call(GetAgent { tenant: args.tenant, agent: args.agent }).await?;
     if format == Format::Json {
         return output::print_json(&view);
     }
@@ -204,19 +211,14 @@ async fn show(args: AgentArgs, format: Format) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn hold(args: &AgentArgs, verb: &str, body: serde_json::Value, format: Format) -> anyhow::Result<()> {
-    let path = ["v1", "agents", &args.tenant, &args.agent, verb];
-    let view: HoldView = args.endpoint.connect()?.send(Method::POST, &path, &body).await?;
+fn report(view: &HoldView, what: &str, format: Format) -> anyhow::Result<()> {
+    let record = view.decision_id.map_or(String::new(), |id| format!(", recorded as {id}"));
     match format {
-        Format::Json => output::print_json(&view)?,
-        Format::Table => {
-            let record = view.decision_id.map_or(String::new(), |id| format!(", recorded as {id}"));
-            output::print_line(&format!("{verb} of {}/{}: {}{record}", args.tenant, args.agent, state_of(&view.ack)))?;
-        }
+        Format::Json => output::print_json(view)?,
+        Format::Table => output::print_line(&format!("{what}: {}{record}", state_of(&view.ack)))?,
     }
-    tell_remark(&view);
-    require_acknowledged(&view.ack)?;
-    if verb == "release" { require_lifted(&view) } else { Ok(()) }
+    tell_remark(view);
+    require_acknowledged(&view.ack)
 }
 
 /// Names the state of a control change: in force everywhere, or pending.

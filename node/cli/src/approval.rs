@@ -1,15 +1,17 @@
 //! `nethical approval`: lists, approves and denies escalated actions.
 
 use clap::{Args, Subcommand, ValueEnum};
-use reqwest::Method;
-use serde_json::{Value, json};
 
-use nethical_protocol::api::{ApprovalList, ApprovalView, Reach};
+use nethical_protocol::api::{
+    ApprovalQuery, ApprovalView, ApproveAction, ApproveRequest, DenyAction, DenyRequest, GetApproval, ListApprovals,
+    Reach,
+};
+use nethical_protocol::ids::DecisionId;
 use nethical_protocol::limits::{APPROVAL_TTL_S_MAX, APPROVAL_USES_MAX};
 
 use crate::connect::endpoint::EndpointArgs;
 use crate::output::{self, Exit, Format, stop};
-use crate::when;
+use crate::when::{self, time};
 
 /// List, approve and deny actions that policy escalated.
 #[derive(Debug, Subcommand)]
@@ -67,7 +69,7 @@ pub enum StateArg {
 #[derive(Debug, Args)]
 pub struct ShowArgs {
     /// Id of the approval, which is the id of the decision that escalated.
-    pub id: String,
+    pub id: DecisionId,
     #[command(flatten)]
     pub endpoint: EndpointArgs,
 }
@@ -75,7 +77,7 @@ pub struct ShowArgs {
 #[derive(Debug, Args)]
 pub struct WordArgs {
     /// Id of the approval, which is the id of the decision that escalated.
-    pub id: String,
+    pub id: DecisionId,
     /// Name of the person who decides; stored encrypted in the audit trail.
     #[arg(long, env = "NETHICAL_APPROVER", value_name = "NAME")]
     pub approver: String,
@@ -109,33 +111,23 @@ pub struct ApproveArgs {
 pub async fn run(command: ApprovalCommand, format: Format) -> anyhow::Result<()> {
     match command {
         ApprovalCommand::List(args) => list(args, format).await,
-        ApprovalCommand::Show(args) => {
-            let path = ["v1", "approvals", &args.id];
-            let view: ApprovalView = args.endpoint.connect()?.get(&path, &[]).await?;
-            show(&view, format)
-        }
+        ApprovalCommand::Show(args) => show(&args.endpoint.call(GetApproval { decision_id: args.id }).await?, format),
         ApprovalCommand::Approve(ApproveArgs { word: args, uses, ttl, for_session, any }) => {
             let reach = Reach { uses, ttl_s: ttl.unwrap_or(0), for_session, any };
-            word(args, "approve", &json!(reach), format).await
+            let body = ApproveRequest { approver: args.approver, reason: args.reason, reach };
+            report(&args.endpoint.call(ApproveAction { decision_id: args.id, body }).await?, "approved", format)
         }
-        ApprovalCommand::Deny(args) => word(args, "deny", &json!({}), format).await,
+        ApprovalCommand::Deny(args) => {
+            let body = DenyRequest { approver: args.approver, reason: args.reason };
+            report(&args.endpoint.call(DenyAction { decision_id: args.id, body }).await?, "denied", format)
+        }
     }
 }
 
 async fn list(args: ListArgs, format: Format) -> anyhow::Result<()> {
-    let state = match args.state {
-        StateArg::Pending => Some("pending"),
-        StateArg::Approved => Some("approved"),
-        StateArg::Denied => Some("denied"),
-        StateArg::Expired => Some("expired"),
-        StateArg::Used => Some("used"),
-        StateArg::Any => None,
-    };
-    let mut query = vec![("limit", args.limit.to_string())];
-    query.extend(state.map(|state| ("state", state.to_owned())));
-    query.extend(args.tenant.map(|tenant| ("tenant", tenant)));
-    query.extend(args.cursor.map(|cursor| ("cursor", cursor)));
-    let found: ApprovalList = args.endpoint.connect()?.get(&["v1", "approvals"], &query).await?;
+    let state = (args.state != StateArg::Any).then(|| format!("{:?}", args.state).to_lowercase());
+    let query = ApprovalQuery { tenant: args.tenant, state, cursor: args.cursor, limit: Some(args.limit as usize) };
+    let found = args.endpoint.call(ListApprovals { query }).await?;
     if format == Format::Json {
         output::print_json(&found)?;
     } else {
@@ -185,11 +177,6 @@ fn reach_in_words(reach: &Reach) -> String {
     format!("{} {what}", reach.uses)
 }
 
-fn time(at_ns: u64) -> String {
-    let at = jiff::Timestamp::from_nanosecond(i128::from(at_ns)).unwrap_or_default();
-    at.strftime("%Y-%m-%dT%H:%M:%SZ").to_string()
-}
-
 fn show(view: &ApprovalView, format: Format) -> anyhow::Result<()> {
     if format == Format::Json {
         return output::print_json(view);
@@ -223,18 +210,14 @@ fn show(view: &ApprovalView, format: Format) -> anyhow::Result<()> {
     output::print_table(&table, "")
 }
 
-async fn word(args: WordArgs, verb: &str, more: &Value, format: Format) -> anyhow::Result<()> {
-    let mut body = json!({ "approver": args.approver, "reason": args.reason });
-    more.as_object().into_iter().flatten().for_each(|(name, value)| body[name] = value.clone());
-    let path = ["v1", "approvals", &args.id, verb];
-    let view: ApprovalView = args.endpoint.connect()?.send(Method::POST, &path, &body).await?;
+/// Prints an approver's answer. `past` is `approved` or `denied`.
+fn report(view: &ApprovalView, past: &str, format: Format) -> anyhow::Result<()> {
     if format == Format::Json {
-        return output::print_json(&view);
+        return output::print_json(view);
     }
     let record = view.decided_in.map_or(String::new(), |id| format!(", recorded as {id}"));
     let before = if view.replayed { " before" } else { "" };
     let by = view.approver.as_deref().map_or(String::new(), |name| format!(" by {name}"));
-    let past = if verb == "approve" { "approved" } else { "denied" };
     output::print_line(&format!("{}: {past}{before}{by}{record}", view.id))?;
     if let Some(reach) = &view.reach {
         output::remark(&format!("it covers {}", reach_in_words(reach)));

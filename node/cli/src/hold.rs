@@ -2,13 +2,11 @@
 //! agent.
 
 use clap::{Args, Subcommand};
-use reqwest::Method;
 
-use nethical_protocol::api::{HeldView, HoldList, HoldView};
+use nethical_protocol::api::{HeldView, HoldQuery, HoldView, LiftHold, ListHolds, PlaceHold};
 use nethical_protocol::control::{HoldScope, HoldSpec};
-use nethical_protocol::settings::quarantine::HoldEffect;
 
-use super::agent::{Effect, OrderArgs, require_lifted, state_of, tell_remark};
+use super::agent::{OrderArgs, require_lifted, state_of, tell_remark};
 use crate::connect::endpoint::EndpointArgs;
 use crate::output::{self, Exit, Format, require_acknowledged, stop};
 use crate::when::time;
@@ -101,8 +99,8 @@ pub struct ListArgs {
 pub async fn run(command: HoldCommand, format: Format) -> anyhow::Result<()> {
     match command {
         HoldCommand::Place(args) => {
-            let spec = HoldSpec {
-                effect: if args.order.effect == Effect::Restrict { HoldEffect::Restrict } else { HoldEffect::Block },
+            let body = HoldSpec {
+                effect: args.order.effect.into(),
                 reason: args.order.reason,
                 ttl_s: args.order.ttl_s,
                 approvers: args.order.approvers,
@@ -111,13 +109,15 @@ pub async fn run(command: HoldCommand, format: Format) -> anyhow::Result<()> {
                 unseen: args.order.unseen,
                 ..HoldSpec::new(scope_of(args.scope)?)
             };
-            let view = send(&args.endpoint, Method::POST, &spec, "placed", format).await?;
+            let view = args.endpoint.call(PlaceHold { body }).await?;
+            print(&view, "placed", format)?;
             tell_remark(&view);
             require_acknowledged(&view.ack)
         }
         HoldCommand::Lift(args) => {
-            let spec = HoldSpec { approver: args.approver, ..HoldSpec::new(scope_of(args.scope)?) };
-            let view = send(&args.endpoint, Method::DELETE, &spec, "release", format).await?;
+            let body = HoldSpec { approver: args.approver, ..HoldSpec::new(scope_of(args.scope)?) };
+            let view = args.endpoint.call(LiftHold { body }).await?;
+            print(&view, "release", format)?;
             require_acknowledged(&view.ack)?;
             require_lifted(&view)
         }
@@ -126,10 +126,8 @@ pub async fn run(command: HoldCommand, format: Format) -> anyhow::Result<()> {
 }
 
 async fn list(args: ListArgs, format: Format) -> anyhow::Result<()> {
-    let mut query = vec![("limit", args.limit.to_string())];
-    query.extend(args.tenant.map(|tenant| ("tenant", tenant)));
-    query.extend(args.cursor.map(|cursor| ("cursor", cursor)));
-    let found: HoldList = args.endpoint.connect()?.get(&["v1", "holds"], &query).await?;
+    let query = HoldQuery { tenant: args.tenant, cursor: args.cursor, limit: Some(args.limit as usize) };
+    let found = args.endpoint.call(ListHolds { query }).await?;
     if format == Format::Json {
         output::print_json(&found)?;
     } else {
@@ -157,7 +155,7 @@ fn row(held: &HeldView) -> [String; 7] {
     };
     [
         held.scope.to_string(),
-        if held.effect == HoldEffect::Restrict { "restrict" } else { "block" }.to_owned(),
+        held.effect.as_str().to_owned(),
         held.since_ns.map_or_else(unknown, time),
         held.until_ns.map_or_else(|| "released".to_owned(), time),
         if held.automatic { "a rule".to_owned() } else { held.by.clone() },
@@ -184,20 +182,10 @@ fn scope_of(args: ScopeArgs) -> anyhow::Result<HoldScope> {
     })
 }
 
-async fn send(
-    endpoint: &EndpointArgs,
-    method: Method,
-    spec: &HoldSpec,
-    what: &str,
-    format: Format,
-) -> anyhow::Result<HoldView> {
-    let view: HoldView = endpoint.connect()?.send(method, &["v1", "holds"], spec).await?;
+fn print(view: &HoldView, what: &str, format: Format) -> anyhow::Result<()> {
+    let (state, revision) = (state_of(&view.ack), view.ack.revision);
     match format {
-        Format::Json => output::print_json(&view)?,
-        Format::Table => {
-            let state = state_of(&view.ack);
-            output::print_line(&format!("{what}: {state} (control revision {})", view.ack.revision))?;
-        }
+        Format::Json => output::print_json(view),
+        Format::Table => output::print_line(&format!("{what}: {state} (control revision {revision})")),
     }
-    Ok(view)
 }

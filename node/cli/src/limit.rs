@@ -1,11 +1,12 @@
 //! `nethical limit`: sets, lists and removes limits, and shows what is left of them.
 
 use clap::{Args, Subcommand, ValueEnum};
-use reqwest::Method;
 
 use nethical_protocol::action::money;
-use nethical_protocol::api::LimitUsage;
-use nethical_protocol::control::{CalendarWindow, ControlAck, KeyPart, LimitKind, LimitSpec, Overrun, PLANS};
+use nethical_protocol::api::{
+    GetLimitUsage, LimitRequest, LimitUsage, ListLimits, PutLimit, RemoveLimit, TenantQuery, UsageQuery,
+};
+use nethical_protocol::control::{CalendarWindow, KeyPart, LimitKind, LimitSpec, Overrun, PLANS};
 use nethical_protocol::decision::{LimitMode, RESET_NEVER_S};
 
 use crate::connect::endpoint::EndpointArgs;
@@ -287,27 +288,23 @@ impl KeyArg {
 pub async fn run(command: LimitCommand, format: Format) -> anyhow::Result<()> {
     match command {
         LimitCommand::Set(args) => {
-            let ack: ControlAck = args.endpoint.connect()?.send(Method::PUT, &["v1", "limits"], &args.spec()?).await?;
+            let ack = args.endpoint.call(PutLimit { body: LimitRequest::from(&args.spec()?) }).await?;
             report(&ack, &format!("limit {}/{}", args.tenant, args.id), format)
         }
-        LimitCommand::Remove(args) => {
-            let admin = args.endpoint.connect()?;
-            let request = admin.request(Method::DELETE, &["v1", "limits", &args.tenant, &args.id], &[]);
-            let ack: ControlAck = request.json().await?;
-            report(&ack, &format!("removal of limit {}/{}", args.tenant, args.id), format)
+        LimitCommand::Remove(RemoveArgs { tenant, id, endpoint }) => {
+            let what = format!("removal of limit {tenant}/{id}");
+            report(&endpoint.call(RemoveLimit { tenant, id }).await?, &what, format)
         }
         LimitCommand::List(args) => {
-            let query: Vec<_> = args.tenant.iter().map(|tenant| ("tenant", tenant.clone())).collect();
             let admin = args.endpoint.connect()?;
-            let limits: Vec<LimitSpec> = admin.get(&["v1", "limits"], &query).await?;
+            let limits = admin.call(ListLimits { query: TenantQuery { tenant: args.tenant.clone() } }).await?;
             if limits.is_empty() {
                 admin.require_tenant(args.tenant.as_deref()).await?;
             }
             print_limits(&limits, format)
         }
-        LimitCommand::Usage(args) => {
-            let query = [("tenant", args.tenant), ("agent", args.agent), ("user", args.user)];
-            let usage: Vec<LimitUsage> = args.endpoint.connect()?.get(&["v1", "limits", "usage"], &query).await?;
+        LimitCommand::Usage(UsageArgs { tenant, agent, user, endpoint }) => {
+            let usage = endpoint.call(GetLimitUsage { query: UsageQuery { tenant, agent, user } }).await?;
             print_usage(&usage, format)?;
             require_all(&usage)
         }

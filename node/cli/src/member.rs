@@ -7,12 +7,13 @@
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
-use reqwest::Method;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
+
 use serde_json::{Value, json};
 
-use nethical_protocol::api::{MemberList, MemberView, MoveView};
+use nethical_protocol::api::{
+    DrainMember, DryRun, ForgetMember, GetStatus, ListMembers, MemberList, MemberView, MoveView, Operation,
+    RemoveMember, ReplaceMember, ReplaceRequest, UndrainMember,
+};
 use nethical_protocol::error::Code;
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::status::{ClusterStatus, GroupStatus};
@@ -123,16 +124,24 @@ pub struct MemberArgs {
 
 /// Runs the command.
 pub async fn run(command: MemberCommand, format: Format) -> anyhow::Result<()> {
-    let none = json!({});
     match command {
         MemberCommand::List(endpoint) => list(&endpoint, format).await,
-        MemberCommand::Drain(args) => order(&args.member, "drain", none, args.wait, format).await,
-        MemberCommand::Undrain(args) => order(&args, "undrain", none, None, format).await,
-        MemberCommand::Leave(args) => order(&args.member, "leave", none, args.wait, format).await,
-        MemberCommand::Replace(ReplaceArgs { order: args, with }) => {
-            order(&args.member, "replace", json!({ "with": with }), args.wait, format).await
+        MemberCommand::Drain(OrderArgs { member, wait }) => {
+            order(&member, "drain", |node, body| DrainMember { node, body }, wait, format).await
         }
-        MemberCommand::Forget(args) => order(&args.member, "forget", none, args.wait, format).await,
+        MemberCommand::Undrain(member) => {
+            order(&member, "undrain", |node, body| UndrainMember { node, body }, None, format).await
+        }
+        MemberCommand::Leave(OrderArgs { member, wait }) => {
+            order(&member, "leave", |node, body| RemoveMember { node, body }, wait, format).await
+        }
+        MemberCommand::Replace(ReplaceArgs { order: OrderArgs { member, wait }, with }) => {
+            let body = ReplaceRequest { with: NodeId(with), dry_run: member.dry_run };
+            order(&member, "replace", |node, _| ReplaceMember { node, body }, wait, format).await
+        }
+        MemberCommand::Forget(OrderArgs { member, wait }) => {
+            order(&member, "forget", |node, body| ForgetMember { node, body }, wait, format).await
+        }
         MemberCommand::Watch(endpoint) => watch::run(&endpoint, format).await,
         MemberCommand::Tasks(endpoint) => tasks::list(&endpoint, format).await,
         MemberCommand::RestartTask(args) => tasks::restart(&args, format).await,
@@ -140,7 +149,7 @@ pub async fn run(command: MemberCommand, format: Format) -> anyhow::Result<()> {
 }
 
 async fn list(endpoint: &EndpointArgs, format: Format) -> anyhow::Result<()> {
-    let found: MemberList = endpoint.connect()?.get(&["v1", "members"], &[]).await?;
+    let found = endpoint.call(ListMembers {}).await?;
     match format {
         Format::Json => output::print_json(&found)?,
         Format::Table => print(&found)?,
@@ -192,16 +201,15 @@ fn numbers(nodes: &[NodeId]) -> String {
 }
 
 /// Sends an order with further members of its body. Waits until it is done if asked to.
-async fn order(
+async fn order<O: Operation<Response = MemberList>>(
     args: &MemberArgs,
     verb: &str,
-    mut body: Value,
+    operation: impl FnOnce(NodeId, DryRun) -> O,
     wait: Option<u64>,
     format: Format,
 ) -> anyhow::Result<()> {
     let (admin, node) = (args.endpoint.connect()?, NodeId(args.id));
-    body["dry_run"] = args.dry_run.into();
-    let mut found: MemberList = send(&admin, &["v1", "members", &node.to_string(), verb], &body).await?;
+    let mut found = send(&admin, operation(node, DryRun { dry_run: args.dry_run })).await?;
     if let Some(region) = emptied_region(&found, node).filter(|_| verb == "leave") {
         output::remark(&format!("node {node} is the last one in {region}: no group will have a copy there"));
     }
@@ -248,7 +256,7 @@ fn told(found: &MemberList, node: NodeId, verb: &str, dry_run: bool, waited: boo
 /// Waits until a node has left, as a door of another node says. Tells each new reason for waiting.
 /// Returns a sentence about the end: a dead node has lost its replicas, but still has its data.
 pub async fn until_left(admin: Admin, node: NodeId, wait: Duration) -> anyhow::Result<String> {
-    let found: MemberList = admin.get(&["v1", "members"], &[]).await?;
+    let found = admin.call(ListMembers {}).await?;
     let doors = Doors::new(admin, &found);
     let found = wait::until_left(doors, node, found.epoch, Instant::now() + wait).await?;
     Ok(told(&found, node, "leave", false, true))
@@ -259,14 +267,14 @@ pub async fn until_left(admin: Admin, node: NodeId, wait: Duration) -> anyhow::R
 ///
 /// # Errors
 /// A refusal has exit code 3 and the cluster's own words.
-pub async fn send<T: DeserializeOwned>(admin: &Admin, path: &[&str], body: &impl Serialize) -> anyhow::Result<T> {
+pub async fn send<O: Operation>(admin: &Admin, operation: O) -> anyhow::Result<O::Response> {
     let end = Instant::now() + ELECTION_WAIT;
-    let status: Option<ClusterStatus> = admin.get(&["v1", "status"], &[]).await.ok();
+    let status = admin.call(GetStatus {}).await.ok();
     if let Some(why) = status.iter().flat_map(|status| &status.groups).find_map(no_majority) {
         return Err(stop(Exit::Refused, why));
     }
     loop {
-        match admin.request(Method::POST, path, &[]).body(body).raw().await? {
+        match admin.prepare(&operation).raw().await? {
             (200..300, text) => return Ok(serde_json::from_str(&text)?),
             (503, _) if Instant::now() < end => tokio::time::sleep(LOOK_EVERY).await,
             (status, text) => return Err(refused(status, &text)),

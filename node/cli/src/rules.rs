@@ -4,9 +4,8 @@
 use std::str::FromStr;
 
 use clap::Args;
-use reqwest::Method;
 
-use nethical_protocol::control::ControlAck;
+use nethical_protocol::api::{ListQuarantineRules, PutQuarantineRules};
 use nethical_protocol::settings::quarantine::{HoldEffect, QuarantineRule, QuarantineSpec, QuarantineWhen};
 
 use super::agent::Effect;
@@ -83,8 +82,7 @@ pub async fn put(args: PutRulesArgs, format: Format) -> anyhow::Result<()> {
     let spec = spec_of(&args);
     let whose = if args.zone { "all tenants".to_owned() } else { format!("tenant {}", spec.tenant) };
     let what = format!("{} rules of {whose}", spec.rules.len());
-    let ack: ControlAck = args.endpoint.connect()?.send(Method::PUT, &["v1", "quarantine-rules"], &spec).await?;
-    report(&ack, &what, format)
+    report(&args.endpoint.call(PutQuarantineRules { body: spec }).await?, &what, format)
 }
 
 fn spec_of(args: &PutRulesArgs) -> QuarantineSpec {
@@ -98,7 +96,7 @@ fn spec_of(args: &PutRulesArgs) -> QuarantineSpec {
         .finding
         .iter()
         .map(|Finding(name, severity)| QuarantineWhen::Finding { finding: name.clone(), severity: *severity });
-    let effect = if args.effect == Effect::Restrict { HoldEffect::Restrict } else { HoldEffect::Block };
+    let effect = HoldEffect::from(args.effect);
     let rule = |when| QuarantineRule { when, effect, ttl_s: args.ttl_s };
     let rules = finding.chain(violations).chain(elevated).map(rule).collect();
     QuarantineSpec { tenant: args.tenant.clone().unwrap_or_default(), rules }
@@ -106,7 +104,7 @@ fn spec_of(args: &PutRulesArgs) -> QuarantineSpec {
 
 /// Lists the rules of all tenants and of the zone.
 pub async fn list(endpoint: EndpointArgs, format: Format) -> anyhow::Result<()> {
-    let sets: Vec<QuarantineSpec> = endpoint.connect()?.get(&["v1", "quarantine-rules"], &[]).await?;
+    let sets = endpoint.call(ListQuarantineRules {}).await?;
     if format == Format::Json {
         return output::print_json(&sets);
     }
@@ -114,7 +112,7 @@ pub async fn list(endpoint: EndpointArgs, format: Format) -> anyhow::Result<()> 
     for set in &sets {
         let tenant = if set.tenant.is_empty() { "(all)" } else { &set.tenant };
         for (place, rule) in (1..).zip(&set.rules) {
-            let effect = if rule.effect == HoldEffect::Block { "block" } else { "restrict" };
+            let effect = rule.effect.as_str();
             let ttl = if rule.ttl_s == 0 { "never".to_owned() } else { format!("{} s", rule.ttl_s) };
             table.add_row([tenant.to_owned(), place.to_string(), words(&rule.when), effect.to_owned(), ttl]);
         }

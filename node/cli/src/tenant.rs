@@ -2,10 +2,9 @@
 //! automatic quarantine.
 
 use clap::{Args, Subcommand, ValueEnum};
-use reqwest::Method;
 
-use nethical_protocol::api::ErasureView;
-use nethical_protocol::control::{ControlAck, Placement, Redaction, TenantSpec};
+use nethical_protocol::api::{DeleteTenant, DeleteTenantRequest, ListTenants, PutTenant};
+use nethical_protocol::control::{Placement, Redaction, TenantSpec};
 use nethical_protocol::settings::model::ModelBlending;
 use nethical_protocol::settings::privacy::PrivacyMode;
 use nethical_protocol::settings::retention::{Age, RetentionClass, RetentionSpec};
@@ -181,7 +180,7 @@ async fn put(args: PutArgs, format: Format) -> anyhow::Result<()> {
     };
     let names =
         |list: &String| list.split(',').map(str::trim).filter(|name| !name.is_empty()).map(str::to_owned).collect();
-    let spec = TenantSpec {
+    let body = TenantSpec {
         tenant: args.tenant.clone(),
         placement,
         storage_redaction: args.storage_redaction.map(|policy| Redaction::ALL[policy as usize]),
@@ -198,7 +197,7 @@ async fn put(args: PutArgs, format: Format) -> anyhow::Result<()> {
         time_zone: args.time_zone,
         tool_aliases: args.tool_aliases.map(|pairs| pairs.into_iter().collect()),
     };
-    let ack: ControlAck = args.endpoint.connect()?.send(Method::PUT, &["v1", "tenants", &args.tenant], &spec).await?;
+    let ack = args.endpoint.call(PutTenant { tenant: args.tenant.clone(), body }).await?;
     report(&ack, &format!("tenant {}", args.tenant), format)
 }
 
@@ -208,8 +207,7 @@ async fn delete(args: DeleteArgs, format: Format) -> anyhow::Result<()> {
     if !yes {
         confirm(&tenant)?;
     }
-    let asked = serde_json::json!({ "reason": reason });
-    let view: ErasureView = client.send(Method::DELETE, &["v1", "tenants", &tenant], &asked).await?;
+    let view = client.call(DeleteTenant { tenant, body: DeleteTenantRequest { reason } }).await?;
     erase::follow(&client, view, wait, format).await
 }
 
@@ -227,7 +225,7 @@ fn confirm(tenant: &str) -> anyhow::Result<()> {
 }
 
 async fn list(endpoint: EndpointArgs, format: Format) -> anyhow::Result<()> {
-    let tenants: Vec<TenantSpec> = endpoint.connect()?.get(&["v1", "tenants"], &[]).await?;
+    let tenants = endpoint.call(ListTenants {}).await?;
     if format == Format::Json {
         return output::print_json(&tenants);
     }

@@ -1,16 +1,13 @@
-//! Parses times and durations as people type them, for flags of commands and queries of the HTTP
-//! door.
+//! Parses times and durations as people type them, for flags of commands.
 //!
 //! A date or time without a zone is UTC, as in all output of Nethical.
 
 use std::str::FromStr;
 
-use jiff::civil::DateTime;
-use jiff::tz::TimeZone;
 use jiff::{Span, SpanRelativeTo, Timestamp};
 
-/// The formats of a time at the HTTP door.
-pub const ABSOLUTE: &str = "a date (2026-12-11), RFC 3339 (2026-12-11T10:00:00Z) or nanoseconds since 1970";
+use nethical_protocol::time::absolute;
+
 const MOMENTS: &str =
     "write 7d or 90m (ago), 2026-12-11, 2026-12-11T10:00, 2026-12-11T10:00:00Z, now, today or yesterday";
 const LENGTHS: &str = "write 90s, 30m, 12h, 7d, 2w or 1y; a number alone is seconds";
@@ -60,22 +57,6 @@ impl FromStr for Moment {
             }
         }
     }
-}
-
-/// Parses a time that does not depend on now ([`ABSOLUTE`]) into nanoseconds since 1970.
-pub fn absolute(text: &str) -> Option<u64> {
-    if let Ok(at_ns) = text.parse() {
-        return Some(at_ns);
-    }
-    let in_utc = || text.parse::<DateTime>().ok()?.to_zoned(TimeZone::UTC).ok().map(|time| time.timestamp());
-    // Reject a named zone without an offset, which would be read as UTC.
-    let time = text.parse::<Timestamp>().ok().or_else(|| if text.contains('[') { None } else { in_utc() })?;
-    u64::try_from(time.as_nanosecond()).ok()
-}
-
-/// Formats a time in RFC 3339.
-pub fn told(at_ns: u64) -> String {
-    Timestamp::from_nanosecond(i128::from(at_ns)).map_or_else(|_| at_ns.to_string(), |time| time.to_string())
 }
 
 /// Parses a duration in whole seconds, for flags.

@@ -2,12 +2,10 @@
 
 use std::time::Duration;
 
-use reqwest::Method;
-
 use nethical_cli::connect::http::Admin;
 use nethical_cli::member;
 use nethical_cli::output::{Exit, stop};
-use nethical_protocol::api::{Invitation, InviteSpec, MemberList};
+use nethical_protocol::api::{DryRun, InviteMember, InviteSpec, ListMembers, MemberList, RemoveMember};
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::topology::MemberState;
 
@@ -32,7 +30,7 @@ impl DevCluster {
         let region = region.unwrap_or_else(|| region_of(next));
         // An id is never used again, so everything is checked first.
         folder::refuse_busy_ports(&[self.options.place(next, region.clone())?])?;
-        let invited: Invitation = member::send(&admin, &["v1", "members"], &InviteSpec { region }).await?;
+        let invited = member::send(&admin, InviteMember { body: InviteSpec { region } }).await?;
         let place = self.options.place(invited.node.0, invited.region.clone())?;
         let file = JoinFile::new(&Home::open(self.folder.dir())?, invited, "127.0.0.1".to_owned(), ports(&place))?;
         join::write(&place.dir, &file)?;
@@ -48,8 +46,7 @@ impl DevCluster {
         let known = self.places().find(|place| place.id == node).cloned();
         let place = known.ok_or_else(|| stop(Exit::Refused, format!("there is no node {node} here")))?;
         let (admin, _) = self.door(Some(node)).await?;
-        let path = ["v1", "members", &node.to_string(), "leave"];
-        let _: MemberList = member::send(&admin, &path, &serde_json::json!({})).await?;
+        member::send(&admin, RemoveMember { node: NodeId(node), body: DryRun::default() }).await?;
         Ok(Done { place, door: admin.address() })
     }
 
@@ -71,7 +68,7 @@ impl DevCluster {
         let token = self.options.settings.iter().find_map(|setting| setting.strip_prefix(TOKEN));
         for place in self.places().filter(|place| Some(place.id) != except) {
             let admin = place.admin(token.map(str::to_owned))?;
-            let asked = admin.request(Method::GET, &["v1", "members"], &[]).within(LOOK_WAIT);
+            let asked = admin.prepare(&ListMembers {}).within(LOOK_WAIT);
             if let Ok(found) = asked.json::<MemberList>().await
                 && matches!(state_of(&found, place.id), Some(MemberState::Up | MemberState::Draining))
             {

@@ -4,10 +4,9 @@
 //! The command never reads the object store. It prints the answers of the groups' leaders.
 
 use clap::{Args, Subcommand};
-use reqwest::Method;
-use serde_json::json;
 
-use nethical_protocol::api::{ColdFileView, ColdKeyView, ColdList};
+use nethical_protocol::api::{ColdFileView, ColdList, ColdQuery, GiveColdKey, ListColdFiles};
+use nethical_protocol::ids::GroupId;
 
 use super::EndpointArgs;
 use super::tiers::bytes;
@@ -62,9 +61,8 @@ pub async fn run(command: ColdCommand, format: Format) -> anyhow::Result<()> {
 }
 
 async fn list(args: ListArgs, format: Format) -> anyhow::Result<()> {
-    let group = args.group.map(|group| ("group", group.to_string()));
-    let query: Vec<_> = group.into_iter().chain([("from", args.from.to_string())]).collect();
-    let found: ColdList = args.endpoint.connect()?.get(&["v1", "audit", "cold"], &query).await?;
+    let query = ColdQuery { group: args.group, from: args.from, limit: None };
+    let found = args.endpoint.call(ListColdFiles { query }).await?;
     match format {
         Format::Json => output::print_json(&found)?,
         Format::Table => print(&found)?,
@@ -105,9 +103,7 @@ fn row_of(file: &ColdFileView) -> [String; 6] {
 }
 
 async fn key(args: KeyArgs, format: Format) -> anyhow::Result<()> {
-    let (group, first) = (args.group.to_string(), args.first.to_string());
-    let path = ["v1", "audit", "cold", &group, &first, "key"];
-    let found: ColdKeyView = args.endpoint.connect()?.send(Method::POST, &path, &json!({})).await?;
+    let found = args.endpoint.call(GiveColdKey { group: GroupId(args.group), first: args.first }).await?;
     match format {
         Format::Json => output::print_json(&found),
         Format::Table => {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::Serialize;
 
-use nethical_protocol::api::EntryPage;
+use nethical_protocol::api::{EntryQuery, ListEntries};
 
 use super::CompareArgs;
 use super::query::complete;
@@ -74,9 +74,8 @@ fn split(records: &[Record]) -> (BTreeSet<&str>, Vec<Told>) {
 pub async fn recorded(admin: &Admin) -> anyhow::Result<Vec<Recorded>> {
     let (mut records, mut cursor) = (Vec::new(), None);
     for _ in 0..PAGES_MAX {
-        let mut query = vec![("limit", "1000".to_owned()), ("order", "asc".to_owned())];
-        query.extend(cursor.map(|cursor| ("cursor", cursor)));
-        let page: EntryPage = admin.get(&["v1", "audit", "entries"], &query).await?;
+        let query = EntryQuery { limit: Some(1_000), order: Some("asc".to_owned()), cursor, ..Default::default() };
+        let page = admin.call(ListEntries { query }).await?;
         complete(&page)?;
         records.extend(page.entries.into_iter().filter_map(|entry| {
             let decision = entry.decision?;

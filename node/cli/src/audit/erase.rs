@@ -6,9 +6,8 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
-use reqwest::Method;
 
-use nethical_protocol::api::ErasureView;
+use nethical_protocol::api::{EraseSubject, ErasureView, GetErasure, ListErasures};
 use nethical_protocol::control::EraseSpec;
 
 use super::{EndpointArgs, time};
@@ -54,9 +53,9 @@ pub struct ErasuresArgs {
 /// Runs `audit erase`.
 pub async fn run(args: EraseArgs, format: Format) -> anyhow::Result<()> {
     let (agent, person) = (args.agent.unwrap_or_default(), args.person.unwrap_or_default());
-    let spec = EraseSpec { tenant: args.tenant, agent, person, reason: args.reason };
+    let body = EraseSpec { tenant: args.tenant, agent, person, reason: args.reason };
     let client = args.endpoint.connect()?;
-    let view: ErasureView = client.send(Method::POST, &["v1", "audit", "erasures"], &spec).await?;
+    let view = client.call(EraseSubject { body }).await?;
     follow(&client, view, args.wait, format).await
 }
 
@@ -68,7 +67,7 @@ pub async fn follow(client: &Admin, mut view: ErasureView, wait_s: u64, format: 
         bar.set_message(progress(&view));
         bar.tick();
         tokio::time::sleep(LOOK_EVERY).await;
-        view = client.get(&["v1", "audit", "erasures", &view.id.to_string()], &[]).await?;
+        view = client.call(GetErasure { id: view.id }).await?;
     }
     bar.finish_and_clear();
     match format {
@@ -92,8 +91,8 @@ pub async fn follow(client: &Admin, mut view: ErasureView, wait_s: u64, format: 
 pub async fn list(args: ErasuresArgs, format: Format) -> anyhow::Result<()> {
     let client = args.endpoint.connect()?;
     let found: Vec<ErasureView> = match args.id {
-        Some(id) => vec![client.get(&["v1", "audit", "erasures", &id.to_string()], &[]).await?],
-        None => client.get(&["v1", "audit", "erasures"], &[]).await?,
+        Some(id) => vec![client.call(GetErasure { id }).await?],
+        None => client.call(ListErasures {}).await?,
     };
     match format {
         Format::Json => output::print_json(&found),

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use clap::{Args, ValueEnum};
 use serde::{Deserialize, Serialize};
 
-use nethical_protocol::api::{EntryPage, VerifierKeys};
+use nethical_protocol::api::{EntryPage, GetVerifierKeys};
 
 use super::EndpointArgs;
 use super::query::{FilterArgs, Pages, complete};
@@ -93,7 +93,7 @@ enum Sink {
 /// Runs the command. Exports the oldest entries first, so that later ones are appended.
 pub async fn run(mut args: ExportArgs, format: Format) -> anyhow::Result<()> {
     let admin = args.endpoint.connect()?;
-    let cluster = admin.get::<VerifierKeys>(&["v1", "audit", "keys"], &[]).await?.cluster;
+    let cluster = admin.call(GetVerifierKeys {}).await?.cluster;
     let mut sink = Sink::open(&args, cluster)?;
     take_times(&mut args.filter, &sink.place().question);
     let (before, cursor) = (sink.entries(), sink.place().cursor.clone());
@@ -140,8 +140,8 @@ fn tell(place: &Place, before: u64, format: Format) -> anyhow::Result<()> {
 
 fn question_of(args: &ExportArgs) -> Question {
     let form = args.lines.to_possible_value().expect("no form is hidden").get_name().to_owned();
-    let asked = args.filter.query().into_iter().chain([("lines", form)]);
-    let mut question: Question = asked.map(|(name, value)| (name.to_owned(), value)).collect();
+    let asked = args.filter.query().into_iter().chain([("lines".to_owned(), form)]);
+    let mut question: Question = asked.collect();
     for (name, time) in args.filter.clone().times() {
         question.retain(|(key, _)| key != name);
         question.push((name.to_owned(), time.text.clone()));

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use clap::Args;
 
-use nethical_protocol::api::{FsckList, FsckNode};
+use nethical_protocol::api::{BeginFsck, FsckList, FsckNode, GetFsck};
 
 use crate::connect::endpoint::EndpointArgs;
 use crate::connect::http::Admin;
@@ -64,7 +64,7 @@ pub async fn run(args: FsckArgs, format: Format) -> anyhow::Result<()> {
     }
     let admin = args.endpoint.connect()?;
     let found = match args.status {
-        true => admin.get(&["v1", "audit", "fsck"], &[]).await?,
+        true => admin.call(GetFsck {}).await?,
         false => passed(&admin, Duration::from_secs(args.wait)).await?,
     };
     match format {
@@ -82,12 +82,12 @@ pub async fn run(args: FsckArgs, format: Format) -> anyhow::Result<()> {
 
 /// Asks all nodes for a pass, and waits until it ends on those that answered.
 async fn passed(admin: &Admin, wait: Duration) -> anyhow::Result<FsckList> {
-    let asked: FsckList = admin.request(reqwest::Method::POST, &["v1", "audit", "fsck"], &[]).json().await?;
+    let asked = admin.call(BeginFsck {}).await?;
     let wanted: BTreeMap<u64, u64> = asked.nodes.iter().map(|node| (node.node, node.wanted)).collect();
     let segments = asked.nodes.iter().map(|node| node.segments).sum();
     let bar = output::bar(segments, "reading segments");
     for _ in 0..wait.as_millis() / LOOK_EVERY.as_millis() {
-        let found: FsckList = admin.get(&["v1", "audit", "fsck"], &[]).await?;
+        let found = admin.call(GetFsck {}).await?;
         let has_ended = |node: &FsckNode| wanted.get(&node.node).is_none_or(|pass| node.done >= *pass);
         // A node that restarted has forgotten the request. Its answer holds its present results.
         let is_new = |node: &FsckNode| wanted.get(&node.node).is_some_and(|pass| node.wanted < *pass);

@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use nethical_audit::note::{KeyKind, VerifierKey};
 use nethical_audit::signing_keys::generation_of;
-use nethical_protocol::api::{VerifierKeys, ZoneKeyView};
+use nethical_protocol::api::{GetVerifierKeys, VerifierKeys, ZoneKeyView};
 use nethical_protocol::ids::NodeId;
 
 use super::{EndpointArgs, keys_of, time};
@@ -120,7 +120,7 @@ fn is_cluster_log(keys: &VerifierKeys, name: &str) -> bool {
 }
 
 async fn fetch(endpoint: &EndpointArgs) -> anyhow::Result<VerifierKeys> {
-    endpoint.connect()?.get(&["v1", "audit", "keys"], &[]).await
+    endpoint.call(GetVerifierKeys {}).await
 }
 
 /// Lists all keys: those of each log, then those of each node, newest first, then those of

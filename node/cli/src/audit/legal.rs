@@ -2,15 +2,17 @@
 //! retention times.
 
 use clap::{Args, Subcommand};
-use reqwest::Method;
-use serde_json::json;
 
-use nethical_protocol::api::{LegalHoldView, RetentionView};
+use nethical_protocol::api::{
+    GetLegalHold, GetRetention, LegalHoldRequest, LegalHoldView, LiftLegalHold, LiftLegalHoldRequest, ListLegalHolds,
+    RetentionQuery, SetLegalHold, TenantQuery,
+};
 use nethical_protocol::settings::retention::RetentionClass;
+use nethical_protocol::time::rfc3339;
 
 use super::{EndpointArgs, time};
 use crate::output::{self, Exit, Format, stop};
-use crate::when::{self, Moment};
+use crate::when::Moment;
 
 /// Keep records under a legal hold regardless of their age, and lift such holds.
 #[derive(Debug, Subcommand)]
@@ -95,9 +97,8 @@ pub async fn run(command: LegalHoldCommand, format: Format) -> anyhow::Result<()
     match command {
         LegalHoldCommand::Set(args) => set(args, format).await,
         LegalHoldCommand::Lift(args) => {
-            let path = ["v1", "audit", "legal-holds", &args.id.to_string()];
-            let view = args.endpoint.connect()?.send(Method::DELETE, &path, &json!({ "by": args.by })).await?;
-            report(&view, format)
+            let body = LiftLegalHoldRequest { by: args.by };
+            report(&args.endpoint.call(LiftLegalHold { id: args.id, body }).await?, format)
         }
         LegalHoldCommand::List(args) => list(args, format).await,
     }
@@ -105,20 +106,16 @@ pub async fn run(command: LegalHoldCommand, format: Format) -> anyhow::Result<()
 
 async fn set(args: SetArgs, format: Format) -> anyhow::Result<()> {
     let SetArgs { tenant, agent, person, from, to, reason, by, endpoint } = args;
-    let [from, to] = [from, to].map(|time| time.map(|time| when::told(time.at_ns)));
-    let body = json!({
-        "tenant": tenant, "agent": agent, "person": person, "from": from, "to": to, "reason": reason, "by": by,
-    });
-    let view = endpoint.connect()?.send(Method::POST, &["v1", "audit", "legal-holds"], &body).await?;
-    report(&view, format)
+    let [from, to] = [from, to].map(|time| time.map(|time| rfc3339(time.at_ns)));
+    let body = LegalHoldRequest { tenant, agent, person, from, to, reason, by };
+    report(&endpoint.call(SetLegalHold { body }).await?, format)
 }
 
 async fn list(args: ListArgs, format: Format) -> anyhow::Result<()> {
     let client = args.endpoint.connect()?;
-    let query: Vec<(&str, String)> = args.tenant.iter().map(|tenant| ("tenant", tenant.clone())).collect();
-    let found: Vec<LegalHoldView> = match args.id {
-        Some(id) => vec![client.get(&["v1", "audit", "legal-holds", &id.to_string()], &[]).await?],
-        None => client.get(&["v1", "audit", "legal-holds"], &query).await?,
+    let found = match args.id {
+        Some(id) => vec![client.call(GetLegalHold { id }).await?],
+        None => client.call(ListLegalHolds { query: TenantQuery { tenant: args.tenant.clone() } }).await?,
     };
     if found.is_empty() {
         client.require_tenant(args.tenant.as_deref()).await?;
@@ -131,8 +128,7 @@ async fn list(args: ListArgs, format: Format) -> anyhow::Result<()> {
 
 /// Runs `audit retention`.
 pub async fn retention(args: RetentionArgs, format: Format) -> anyhow::Result<()> {
-    let query = [("tenant", args.tenant)];
-    let view: RetentionView = args.endpoint.connect()?.get(&["v1", "audit", "retention"], &query).await?;
+    let view = args.endpoint.call(GetRetention { query: RetentionQuery { tenant: args.tenant } }).await?;
     if format == Format::Json {
         return output::print_json(&view);
     }

@@ -13,7 +13,7 @@ use nethical_audit::cluster::ClusterLeaf;
 use nethical_audit::note::{Note, VerifierKey};
 use nethical_audit::proof::Proof;
 use nethical_audit::tree::leaf_hash;
-use nethical_protocol::api::{ClusterProofView, ReceiptView, VerifierKeys};
+use nethical_protocol::api::{ClusterProofView, GetReceipt, GetVerifierKeys, ReceiptView, VerifierKeys};
 use nethical_protocol::ids::{DecisionId, GroupId, LogId};
 
 use super::{EndpointArgs, LogKeys, keys_of, time};
@@ -38,8 +38,8 @@ pub struct ProveArgs {
 pub async fn run(args: ProveArgs, format: Format) -> anyhow::Result<()> {
     let admin = args.endpoint.connect()?;
     let id = args.decision_id.to_string();
-    let view: ReceiptView = admin.get(&["v1", "audit", "receipts", &id], &[]).await?;
-    let keys: VerifierKeys = admin.get(&["v1", "audit", "keys"], &[]).await?;
+    let view = admin.call(GetReceipt { decision_id: args.decision_id }).await?;
+    let keys = admin.call(GetVerifierKeys {}).await?;
     let proven = check_receipt(&view, args.decision_id, &keys)?;
     if let Some(path) = &args.save {
         save(path, &view.receipt)?;

@@ -3,12 +3,13 @@
 use clap::Args;
 use indicatif::ProgressBar;
 
-use nethical_protocol::api::{EntryPage, EntryView};
+use nethical_protocol::api::{EntryPage, EntryQuery, EntryView, ListEntries};
+use nethical_protocol::time::rfc3339;
 
 use super::{EndpointArgs, time};
 use crate::connect::http::Admin;
 use crate::output::{self, Exit, Format, stop};
-use crate::when::{self, Moment};
+use crate::when::Moment;
 
 /// Maximum number of entries that `--all` holds in memory; `audit export` streams any number.
 const ALL_MAX: usize = 100_000;
@@ -83,24 +84,34 @@ pub struct QueryArgs {
 
 impl FilterArgs {
     /// Returns the filters as query parameters of the HTTP door.
-    pub fn query(&self) -> Vec<(&'static str, String)> {
-        let number = |risk: Option<u16>| risk.map(|risk| risk.to_string());
-        let named = [
-            ("group", self.group.map(|group| group.to_string())),
-            ("tenant", self.tenant.clone()),
-            ("agent", self.agent.clone()),
-            ("session", self.session.clone()),
-            ("tool", self.tool.clone()),
-            ("from", self.from.as_ref().map(|from| from.at_ns.to_string())),
-            ("to", self.to.as_ref().map(|to| to.at_ns.to_string())),
-            ("verdict", self.verdict.clone()),
-            ("risk_min", number(self.risk_min)),
-            ("risk_max", number(self.risk_max)),
-            ("rule", self.rule.clone()),
-            ("kind", self.kind.clone()),
-            ("text", self.text.clone()),
-        ];
-        named.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
+    pub fn query(&self) -> Vec<(String, String)> {
+        let fields = serde_json::json!(self.entry_query());
+        let given = fields.as_object().into_iter().flatten().filter(|(_, value)| !value.is_null());
+        given
+            .map(|(name, value)| (name.clone(), value.as_str().map_or_else(|| value.to_string(), str::to_owned)))
+            .collect()
+    }
+
+    fn entry_query(&self) -> EntryQuery {
+        let Self { group, tenant, agent, session, tool, from, to, verdict, risk_min, risk_max, rule, kind, text } =
+            self.clone();
+        let [from_ns, to_ns] = [from, to].map(|time| time.map(|time| time.at_ns));
+        EntryQuery {
+            group,
+            tenant,
+            agent,
+            session,
+            tool,
+            from_ns,
+            to_ns,
+            verdict,
+            risk_min,
+            risk_max,
+            rule,
+            kind,
+            text,
+            ..Default::default()
+        }
     }
 
     /// Lists the times that were given, by the name of their flag.
@@ -113,7 +124,7 @@ impl FilterArgs {
     /// absolute ones, because the cursor is bound to them.
     pub fn going_on(mut self, cursor: &str) -> String {
         let moving = self.times().filter(|(_, time)| time.moves);
-        let times: String = moving.map(|(name, time)| format!("--{name} {} ", when::told(time.at_ns))).collect();
+        let times: String = moving.map(|(name, time)| format!("--{name} {} ", rfc3339(time.at_ns))).collect();
         format!("{times}--cursor {cursor}")
     }
 }
@@ -121,7 +132,7 @@ impl FilterArgs {
 /// The pages of one query, in order.
 pub struct Pages {
     admin: Admin,
-    query: Vec<(&'static str, String)>,
+    query: EntryQuery,
     limit: u64,
     /// The cursor after the last page read.
     pub cursor: Option<String>,
@@ -130,8 +141,7 @@ pub struct Pages {
 impl Pages {
     /// Starts after a cursor, or at the first page.
     pub fn new(admin: Admin, filter: &FilterArgs, order: &str, limit: u64, cursor: Option<String>) -> Self {
-        let mut query = filter.query();
-        query.push(("order", order.to_owned()));
+        let query = EntryQuery { order: Some(order.to_owned()), ..filter.entry_query() };
         Self { admin, query, limit, cursor }
     }
 
@@ -142,10 +152,8 @@ impl Pages {
 
     /// Fetches the next page.
     pub async fn next(&mut self) -> anyhow::Result<EntryPage> {
-        let mut query = self.query.clone();
-        query.push(("limit", self.limit.to_string()));
-        query.extend(self.cursor.clone().map(|cursor| ("cursor", cursor)));
-        let page: EntryPage = self.admin.get(&["v1", "audit", "entries"], &query).await?;
+        let query = EntryQuery { limit: Some(self.limit as usize), cursor: self.cursor.clone(), ..self.query.clone() };
+        let page = self.admin.call(ListEntries { query }).await?;
         self.cursor = Some(page.cursor.clone());
         Ok(page)
     }

@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-use nethical_protocol::api::{RefusalList, RefusalView};
+use nethical_protocol::api::{ListRefusals, RefusalQuery, RefusalView};
 use nethical_protocol::limits::REFUSALS_PAGE_MAX;
 
 use crate::connect::endpoint::EndpointArgs;
@@ -29,9 +29,8 @@ pub struct RefusalsArgs {
 
 /// Runs the command.
 pub async fn run(args: RefusalsArgs, format: Format) -> anyhow::Result<()> {
-    let mut query = vec![("limit", args.limit.to_string())];
-    query.extend(args.tenant.map(|tenant| ("tenant", tenant)));
-    let found: RefusalList = args.endpoint.connect()?.get(&["v1", "refusals"], &query).await?;
+    let query = RefusalQuery { tenant: args.tenant, limit: Some(args.limit as usize) };
+    let found = args.endpoint.call(ListRefusals { query }).await?;
     if format == Format::Json {
         output::print_json(&found)?;
     } else {

@@ -55,7 +55,7 @@ pub struct TailArgs {
 /// A tail in progress.
 struct Tail {
     admin: Admin,
-    query: Vec<(&'static str, String)>,
+    query: Vec<(String, String)>,
     /// The cursor after the last printed entry.
     cursor: Option<String>,
     printer: Printer,
@@ -108,7 +108,8 @@ impl Tail {
     }
 
     async fn open(&self) -> Result<Stream, Unopened> {
-        let request = self.admin.request(Method::GET, &["v1", "audit", "tail"], &self.query);
+        let query: Vec<_> = self.query.iter().map(|(name, value)| (name.as_str(), value.clone())).collect();
+        let request = self.admin.request(Method::GET, &["v1", "audit", "tail"], &query);
         match &self.cursor {
             Some(cursor) => request.header("last-event-id", cursor),
             None => request,

@@ -3,7 +3,7 @@
 
 use clap::Args;
 
-use nethical_protocol::api::{TierList, TierView};
+use nethical_protocol::api::{GetTiers, TierList, TierView};
 
 use crate::connect::endpoint::EndpointArgs;
 use crate::output::{self, Exit, Format, stop};
@@ -26,7 +26,7 @@ pub struct TiersArgs {
 
 /// Runs the command.
 pub async fn run(args: TiersArgs, format: Format) -> anyhow::Result<()> {
-    let found: TierList = args.endpoint.connect()?.get(&["v1", "audit", "tiers"], &[]).await?;
+    let found = args.endpoint.call(GetTiers {}).await?;
     match format {
         Format::Json => output::print_json(&found)?,
         Format::Table => print(&found)?,

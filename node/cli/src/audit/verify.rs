@@ -14,9 +14,8 @@ use nethical_audit::tree::{self, Frontier};
 use nethical_audit::verify::BadEntry;
 use nethical_audit::verify::cluster::{Claim, Claims};
 use nethical_audit::verify::erased::Erased;
-use nethical_protocol::api::{RawLeaves, VerifierKeys};
+use nethical_protocol::api::{GetRawLeaves, GetStatus, GetVerifierKeys, RawLeavesQuery};
 use nethical_protocol::ids::{GroupId, LogId};
-use nethical_protocol::status::ClusterStatus;
 
 use super::{LogKeys, LogReport, VerifyReport, cluster_log};
 use crate::connect::http::Admin;
@@ -29,7 +28,7 @@ const PAGE_LEAVES: u64 = 1_000;
 
 /// Verifies the logs of all partition groups, or of the groups in `only`.
 pub async fn verify(admin: &Admin, only: &[u32]) -> anyhow::Result<VerifyReport> {
-    let keys: VerifierKeys = admin.get(&["v1", "audit", "keys"], &[]).await?;
+    let keys = admin.call(GetVerifierKeys {}).await?;
     let cluster = keys.cluster.clone();
     let log_keys = LogKeys::of(&keys)?;
     let groups = if only.is_empty() { logs(&super::keys_of(&keys.vkeys)?, admin).await? } else { only.to_vec() };
@@ -72,7 +71,7 @@ async fn logs(keys: &[VerifierKey], admin: &Admin) -> anyhow::Result<Vec<u32>> {
     if !named.is_empty() {
         return Ok(named.into_keys().collect());
     }
-    let status: ClusterStatus = admin.get(&["v1", "status"], &[]).await?;
+    let status = admin.call(GetStatus {}).await?;
     Ok(status.groups.iter().map(|group| group.id).filter(|id| *id >= 2).collect())
 }
 
@@ -99,8 +98,8 @@ async fn verify_log(admin: &Admin, log: &mut Log, keys: &[VerifierKey]) -> anyho
     let mut most = PAGE_LEAVES;
     while log.entries < checkpoint.size {
         let count = most.min(checkpoint.size - log.entries);
-        let query = [("from", log.entries.to_string()), ("count", count.to_string())];
-        let page: RawLeaves = match admin.get(&["v1", "audit", "raw", &name], &query).await {
+        let query = RawLeavesQuery { from: log.entries, count: Some(count) };
+        let page = match admin.call(GetRawLeaves { group: GroupId(log.group), query }).await {
             Ok(page) => page,
             // Ask for smaller pages, to get closer to an entry that no replica can read any more.
             Err(error) if exit_code(&error) == Exit::Unhealthy as u8 => match count {

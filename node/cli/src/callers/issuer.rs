@@ -6,13 +6,12 @@ use std::path::PathBuf;
 
 use anyhow::Context;
 use clap::{Args, Subcommand};
-use reqwest::Method;
 
-use nethical_protocol::api::{IssuerList, IssuerView, WhoAmI};
+use nethical_protocol::api::{GetCaller, IssuerView, ListIssuers, PutIssuer, RemoveIssuer, RevokeSpec, WhoAmI};
 use nethical_protocol::control::caller::Role;
-use nethical_protocol::control::{ControlAck, Grant, IssuerSpec};
+use nethical_protocol::control::{Grant, IssuerSpec};
 
-use super::key::revoke;
+use super::key::report_revocation;
 use crate::connect::endpoint::EndpointArgs;
 use crate::output::{self, Format, print_line, report};
 use crate::when;
@@ -102,8 +101,9 @@ pub async fn run(command: IssuerCommand, format: Format) -> anyhow::Result<()> {
         IssuerCommand::Put(args) => put(args, format).await,
         IssuerCommand::List(endpoint) => list(&endpoint, format).await,
         IssuerCommand::Remove(RemoveArgs { name, keep_children, endpoint }) => {
-            let path = ["v1", "issuers", &name];
-            revoke(&endpoint, &path, keep_children, &format!("issuer {name} removed"), format).await
+            let revocation =
+                endpoint.call(RemoveIssuer { name: name.clone(), query: RevokeSpec { keep_children } }).await?;
+            report_revocation(&revocation, &format!("issuer {name} removed"), format)
         }
     }
 }
@@ -111,7 +111,8 @@ pub async fn run(command: IssuerCommand, format: Format) -> anyhow::Result<()> {
 async fn put(args: PutArgs, format: Format) -> anyhow::Result<()> {
     let PutArgs { name, url, audience, grants, name_claim, client_id, jwks_url, jwks, endpoint, .. } = args;
     let read = |path: &PathBuf| std::fs::read_to_string(path).with_context(|| format!("reading {}", path.display()));
-    let spec = IssuerSpec {
+    let has_grants = !grants.is_empty();
+    let body = IssuerSpec {
         name: name.clone(),
         url,
         audience,
@@ -123,15 +124,15 @@ async fn put(args: PutArgs, format: Format) -> anyhow::Result<()> {
         jwks_url: jwks_url.unwrap_or_default(),
         jwks: jwks.as_ref().map(read).transpose()?.unwrap_or_default(),
     };
-    let ack: ControlAck = endpoint.connect()?.send(Method::PUT, &["v1", "issuers", &name], &spec).await?;
-    if spec.grants.is_empty() {
+    let ack = endpoint.call(PutIssuer { name: name.clone(), body }).await?;
+    if !has_grants {
         output::remark("it has no --grant, so its tokens admit nobody yet");
     }
     report(&ack, &format!("issuer {name}"), format)
 }
 
 async fn list(endpoint: &EndpointArgs, format: Format) -> anyhow::Result<()> {
-    let found: IssuerList = endpoint.connect()?.get(&["v1", "issuers"], &[]).await?;
+    let found = endpoint.call(ListIssuers {}).await?;
     if format == Format::Json {
         return output::print_json(&found);
     }
@@ -146,7 +147,7 @@ async fn list(endpoint: &EndpointArgs, format: Format) -> anyhow::Result<()> {
 
 /// Shows who the caller is for the cluster.
 pub async fn whoami(args: WhoAmIArgs, format: Format) -> anyhow::Result<()> {
-    let me: WhoAmI = args.endpoint.connect()?.get(&["v1", "whoami"], &[]).await?;
+    let me = args.endpoint.call(GetCaller {}).await?;
     if format == Format::Json {
         return output::print_json(&me);
     }

@@ -1,9 +1,11 @@
 //! `nethical key`: creates, lists, renews and revokes credentials of callers.
 
 use clap::{Args, Subcommand, ValueEnum};
-use reqwest::Method;
 
-use nethical_protocol::api::{KeyList, KeySpec, KeyView, NewKey, Revocation, RotateKeySpec};
+use nethical_protocol::api::{
+    CreateKey, KeySpec, KeyView, ListKeys, NewKey, Revocation, RevokeKey, RevokeSpec, RotateKey, RotateKeySpec,
+    TenantQuery,
+};
 use nethical_protocol::control::caller::Role;
 
 use crate::connect::endpoint::EndpointArgs;
@@ -124,27 +126,19 @@ pub async fn run(command: KeyCommand, format: Format) -> anyhow::Result<()> {
         KeyCommand::Create(args) => create(args, format).await,
         KeyCommand::List(args) => list(args, format).await,
         KeyCommand::Rotate(args) => {
-            let spec = RotateKeySpec { overlap_s: args.overlap.unwrap_or(0) };
-            let path = ["v1", "keys", &args.id, "rotate"];
-            show(&args.endpoint.connect()?.send(Method::POST, &path, &spec).await?, format)
+            let body = RotateKeySpec { overlap_s: args.overlap.unwrap_or(0) };
+            show(&args.endpoint.call(RotateKey { id: args.id, body }).await?, format)
         }
         KeyCommand::Revoke(args) => {
-            let path = ["v1", "keys", &args.id];
-            revoke(&args.endpoint, &path, args.keep_children, &format!("credential {} revoked", args.id), format).await
+            let query = RevokeSpec { keep_children: args.keep_children };
+            let revocation = args.endpoint.call(RevokeKey { id: args.id.clone(), query }).await?;
+            report_revocation(&revocation, &format!("credential {} revoked", args.id), format)
         }
     }
 }
 
-/// Revokes the credential or removes the issuer at `path`, and lists what was revoked with it.
-pub(super) async fn revoke(
-    endpoint: &EndpointArgs,
-    path: &[&str],
-    keep_children: bool,
-    what: &str,
-    format: Format,
-) -> anyhow::Result<()> {
-    let query = [("keep_children", keep_children.to_string())];
-    let answer: Revocation = endpoint.connect()?.request(Method::DELETE, path, &query).json().await?;
+/// Reports a revocation, and lists the credentials that were revoked with it.
+pub(super) fn report_revocation(answer: &Revocation, what: &str, format: Format) -> anyhow::Result<()> {
     if format == Format::Json {
         output::print_json(&answer)?;
         return require_acknowledged(&answer.ack);
@@ -159,8 +153,8 @@ pub(super) async fn revoke(
 async fn create(args: CreateArgs, format: Format) -> anyhow::Result<()> {
     let CreateArgs { name, role, tenant, agents, ttl, certificate, endpoint } = args;
     let (role, tenant, ttl_s) = (role.role(), tenant.unwrap_or_default(), ttl.unwrap_or(0));
-    let spec = KeySpec { name, role, tenant, agents, ttl_s, certificate };
-    show(&endpoint.connect()?.send(Method::POST, &["v1", "keys"], &spec).await?, format)
+    let body = KeySpec { name, role, tenant, agents, ttl_s, certificate };
+    show(&endpoint.call(CreateKey { body }).await?, format)
 }
 
 /// Prints a new credential. Only the key goes to the standard output, so that it can be stored.
@@ -182,8 +176,7 @@ fn show(made: &NewKey, format: Format) -> anyhow::Result<()> {
 
 async fn list(args: ListArgs, format: Format) -> anyhow::Result<()> {
     let (admin, tenant) = (args.endpoint.connect()?, args.tenant);
-    let query: Vec<(&str, String)> = tenant.iter().map(|tenant| ("tenant", tenant.clone())).collect();
-    let found: KeyList = admin.get(&["v1", "keys"], &query).await?;
+    let found = admin.call(ListKeys { query: TenantQuery { tenant: tenant.clone() } }).await?;
     if found.credentials.is_empty() {
         admin.require_tenant(tenant.as_deref()).await?;
     }

@@ -2,8 +2,7 @@
 
 use clap::Args;
 
-use nethical_protocol::api::{LoginOffer, LoginOffers, WhoAmI};
-use nethical_protocol::status::ClusterStatus;
+use nethical_protocol::api::{GetCaller, GetStatus, ListLogins, LoginOffer};
 
 use super::issuer::shown;
 use crate::connect::endpoint::EndpointArgs;
@@ -42,7 +41,7 @@ pub struct LogoutArgs {
 /// Logs in at an issuer that the cluster trusts, and keeps the token.
 pub async fn login(args: LoginArgs, format: Format) -> anyhow::Result<()> {
     let admin = args.endpoint.connect()?;
-    let offers: LoginOffers = admin.clone().anonymous().get(&["v1", "login"], &[]).await?;
+    let offers = admin.clone().anonymous().call(ListLogins {}).await?;
     let LoginOffer { url, client_id, .. } = chosen(offers.issuers, args.issuer.as_deref())?;
     let provider = Provider::discover(&url, &client_id).await?;
     let tokens = match args.device || !browser::is_here() {
@@ -52,7 +51,7 @@ pub async fn login(args: LoginArgs, format: Format) -> anyhow::Result<()> {
     let login = Login::of(vec![admin.origin()], (&url, &client_id), &tokens)?;
     let known = admin.with_token(&login.token);
     // A token that the cluster refuses is not kept.
-    let me: WhoAmI = known.get(&["v1", "whoami"], &[]).await?;
+    let me = known.call(GetCaller {}).await?;
     let kept = session::keep(Login { doors: doors(&known).await, ..login })?;
     remark(&format!("logged in; the token is in {}", kept.display()));
     if format == Format::Json { output::print_json(&me) } else { print_line(&shown(&me)) }
@@ -74,7 +73,7 @@ fn chosen(offers: Vec<LoginOffer>, name: Option<&str>) -> anyhow::Result<LoginOf
 
 /// Returns the addresses of all nodes of the cluster, as far as the caller may know them.
 async fn doors(admin: &Admin) -> Vec<String> {
-    let status: Option<ClusterStatus> = admin.get(&["v1", "status"], &[]).await.ok();
+    let status = admin.call(GetStatus {}).await.ok();
     let nodes = status.map(|status| status.nodes).unwrap_or_default();
     let others = nodes.iter().filter(|node| !node.http.is_empty());
     let others = others.map(|node| admin.of_other(node.http.trim_start_matches("http://")).origin());

@@ -2,6 +2,8 @@
 
 use clap::Args;
 
+use nethical_protocol::api::Operation;
+
 use crate::connect::http;
 
 /// Environment variable for the endpoints, if no flag names them; several are separated by commas.
@@ -21,6 +23,11 @@ pub struct EndpointArgs {
 }
 
 impl EndpointArgs {
+    /// Connects and calls one operation.
+    pub async fn call<O: Operation>(&self, operation: O) -> anyhow::Result<O::Response> {
+        self.connect()?.call(operation).await
+    }
+
     /// Connects to the HTTP door. If several doors are listed, as `submit` allows, the first one
     /// that speaks HTTP is used.
     pub fn connect(&self) -> anyhow::Result<http::Admin> {

@@ -13,7 +13,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use nethical_client::tls::trusting;
-use nethical_protocol::control::TenantSpec;
+
+use nethical_protocol::api::{BodyKind, ListTenants, Operation, RequestParts, Route};
 use nethical_protocol::error::{Class, Code};
 
 use crate::connect::certificates::{in_file, trusted};
@@ -91,15 +92,56 @@ impl Admin {
         format!("{}:{port}", self.base.host_str().unwrap_or("127.0.0.1"))
     }
 
-    /// Starts a request. `segments` make up the path, each of them escaped.
+    /// Calls an operation. A problem becomes an error with its exit code.
+    pub async fn call<O: Operation>(&self, operation: O) -> anyhow::Result<O::Response> {
+        let request = self.prepare(&operation);
+        request.json().await
+    }
+
+    /// Builds the request of an operation, for a caller that needs another timeout or the status.
+    pub fn prepare<O: Operation>(&self, operation: &O) -> Request {
+        self.route_request(&O::ROUTE, operation.encode())
+    }
+
+    /// The part of [`Admin::prepare`] that is compiled only once.
+    fn route_request(&self, route: &Route, parts: RequestParts) -> Request {
+        let mut parameters = parts.path.iter().map(String::as_str);
+        let segments: Vec<&str> = route
+            .path
+            .split('/')
+            .skip(1)
+            .map(|segment| if segment.starts_with('{') { parameters.next().unwrap_or_default() } else { segment })
+            .collect();
+        let mut url = self.url(&segments);
+        url.set_query(Some(parts.query.as_str()).filter(|query| !query.is_empty()));
+        let request = self.start(route.method.parse().expect("a route's method is an identifier"), url);
+        let content_type = match route.body {
+            BodyKind::Json | BodyKind::OptionalJson => "application/json",
+            BodyKind::Text => "text/plain; charset=utf-8",
+            BodyKind::None | BodyKind::Grpc => return request,
+        };
+        Request { builder: request.builder.header("content-type", content_type).body(parts.body), ..request }
+    }
+
+    /// Starts a request to a route that is no [`Operation`]. `segments` make up the path.
     pub fn request(&self, method: Method, segments: &[&str], query: &[(&str, String)]) -> Request {
+        let mut url = self.url(segments);
+        if !query.is_empty() {
+            url.query_pairs_mut().extend_pairs(query.iter().map(|(name, value)| (*name, value.as_str())));
+        }
+        self.start(method, url)
+    }
+
+    /// Returns the URL of a path, with each segment escaped.
+    fn url(&self, segments: &[&str]) -> Url {
         let mut url = self.base.clone();
         if let Ok(mut path) = url.path_segments_mut() {
             path.clear().extend(segments);
         }
-        if !query.is_empty() {
-            url.query_pairs_mut().extend_pairs(query.iter().map(|(name, value)| (*name, value.as_str())));
-        }
+        url
+    }
+
+    fn start(&self, method: Method, url: Url) -> Request {
         let mut builder = self.client.request(method, url);
         if let Some(token) = &self.token {
             builder = builder.bearer_auth(token.trim());
@@ -108,32 +150,17 @@ impl Admin {
         Request { builder, address: self.address(), door: is_open.then(|| self.origin()) }
     }
 
-    /// Sends a GET and parses the JSON answer.
-    pub async fn get<T: DeserializeOwned>(&self, segments: &[&str], query: &[(&str, String)]) -> anyhow::Result<T> {
-        self.request(Method::GET, segments, query).json().await
-    }
-
     /// Fails if the tenant does not exist. Commands call this after an empty result, so that a
     /// misspelt name is noticed.
     pub async fn require_tenant(&self, tenant: Option<&str>) -> anyhow::Result<()> {
         let Some(tenant) = tenant else { return Ok(()) };
-        let there: Vec<TenantSpec> = self.get(&["v1", "tenants"], &[]).await?;
+        let there = self.call(ListTenants {}).await?;
         match there.iter().any(|spec| spec.tenant == tenant) {
             true => Ok(()),
             false => {
                 Err(stop(Exit::Failed, format!("there is no tenant {tenant:?}; `nethical tenant list` names them")))
             }
         }
-    }
-
-    /// Sends a JSON body and parses the JSON answer.
-    pub async fn send<T: DeserializeOwned>(
-        &self,
-        method: Method,
-        segments: &[&str],
-        body: &impl Serialize,
-    ) -> anyhow::Result<T> {
-        self.request(method, segments, &[]).body(body).json().await
     }
 }
 
@@ -172,11 +199,6 @@ impl Request {
     /// Sets a JSON body.
     pub fn body(self, body: &impl Serialize) -> Self {
         Self { builder: self.builder.json(body), ..self }
-    }
-
-    /// Sets a plain text body.
-    pub fn text_body(self, text: String) -> Self {
-        Self { builder: self.builder.header("content-type", "text/plain; charset=utf-8").body(text), ..self }
     }
 
     /// Adds a header.
@@ -378,6 +400,24 @@ mod tests {
         let request = admin.request(Method::GET, &["v1", "agents", "a/b", "c d?"], &[("x", "1&2".to_owned())]);
         let url = request.builder.build().expect("a request").url().to_string();
         assert_eq!(url, "http://127.0.0.1:1/v1/agents/a%2Fb/c%20d%3F?x=1%262");
+    }
+
+    #[test]
+    fn an_operation_gives_the_method_path_query_and_body() {
+        use nethical_protocol::api::{RemoveLimit, ReplayPolicy, ReplayQuery};
+
+        let admin = Admin::new("127.0.0.1:1", None).expect("an address");
+        let remove = RemoveLimit { tenant: "a/b".into(), id: "{c} d?".into() };
+        let request = admin.prepare(&remove).builder.build().expect("a request");
+        assert_eq!(request.method().as_str(), "DELETE");
+        assert_eq!(request.url().as_str(), "http://127.0.0.1:1/v1/limits/a%2Fb/%7Bc%7D%20d%3F");
+        assert!(request.body().is_none());
+
+        let query = ReplayQuery { from_ns: 1, to_ns: 2, cursor: Some("3&4".into()) };
+        let request = admin.prepare(&ReplayPolicy { query, body: "\"x\"".into() }).builder.build().expect("a request");
+        assert_eq!(request.url().as_str(), "http://127.0.0.1:1/v1/policy/replay?from=1&to=2&cursor=3%264");
+        assert_eq!(request.headers()["content-type"], "text/plain; charset=utf-8");
+        assert_eq!(request.body().and_then(reqwest::Body::as_bytes), Some(b"\"x\"".as_slice()));
     }
 
     #[test]

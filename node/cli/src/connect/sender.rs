@@ -16,6 +16,7 @@ use futures::future::BoxFuture;
 
 use nethical_client::Client;
 use nethical_protocol::action::Action;
+use nethical_protocol::api::{GetStatus, ListTenants, PutTenant};
 use nethical_protocol::control::TenantSpec;
 use nethical_protocol::decision::ItemAnswer;
 use nethical_protocol::error::Code;
@@ -107,7 +108,7 @@ impl TargetArgs {
     /// endpoint; without one the tenants must exist.
     pub async fn create_tenants(&self, tenants: &Actions<'_>, all: bool) -> anyhow::Result<()> {
         let Some(admin) = self.admin()? else { return Ok(()) };
-        let there: Vec<TenantSpec> = match admin.get(&["v1", "tenants"], &[]).await {
+        let there = match admin.call(ListTenants {}).await {
             // Callers without a token may still submit: the nodes check the tenants themselves.
             Err(error) if !all && self.token.is_none() && has_code(&error, Code::Unauthenticated) => return Ok(()),
             // Neither gateways nor agents may list tenants.
@@ -124,9 +125,7 @@ impl TargetArgs {
         }
         for tenant in missing {
             output::remark(&format!("creating tenant {tenant}"));
-            let spec = TenantSpec::named(tenant);
-            let ack: nethical_protocol::control::ControlAck =
-                admin.send(reqwest::Method::PUT, &["v1", "tenants", tenant], &spec).await?;
+            let ack = admin.call(PutTenant { tenant: tenant.to_string(), body: TenantSpec::named(tenant) }).await?;
             crate::output::require_acknowledged(&ack).with_context(|| format!("creating tenant {tenant}"))?;
             remark(&format!("there was no tenant {tenant}: created"));
         }
@@ -191,7 +190,7 @@ impl TargetArgs {
                 continue;
             }
             let admin = Admin::new(endpoint, self.token.clone())?;
-            let status: ClusterStatus = admin.get(&["v1", "status"], &[]).await?;
+            let status = admin.call(GetStatus {}).await?;
             let door = quic_door_of(&admin.address(), &status);
             let hint = || format!("{endpoint} does not say where its QUIC door is; name it as quic://host:port");
             doors.push(resolve(&door.with_context(hint)?).await?);

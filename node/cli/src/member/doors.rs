@@ -1,8 +1,6 @@
 //! HTTP doors of all members, for a question that outlives the node that was asked first.
 
-use serde::de::DeserializeOwned;
-
-use nethical_protocol::api::MemberList;
+use nethical_protocol::api::{MemberList, Operation};
 
 use crate::connect::http::Admin;
 
@@ -22,8 +20,8 @@ impl Doors {
     }
 
     /// Sends a GET to the door in use. After a failure, the next question goes to the next door.
-    pub async fn get<T: DeserializeOwned>(&mut self, path: &[&str]) -> anyhow::Result<T> {
-        let answer = self.all[self.now].get(path, &[]).await;
+    pub async fn call<O: Operation>(&mut self, operation: O) -> anyhow::Result<O::Response> {
+        let answer = self.all[self.now].call(operation).await;
         if answer.is_err() {
             self.now = (self.now + 1) % self.all.len();
         }

@@ -1,7 +1,7 @@
 //! `nethical rebalance status`: says if all nodes have their shares of replicas and leaders.
 #![allow(clippy::disallowed_methods, reason = "waits for nodes elsewhere; there is none in this process")]
 
-use nethical_protocol::api::{GroupList, GroupView, MoveStep};
+use nethical_protocol::api::{GroupList, GroupQuery, GroupView, ListGroups, ListMembers, MoveStep};
 
 use super::*;
 
@@ -24,13 +24,14 @@ pub enum RebalanceCommand {
 /// Runs the command.
 pub async fn run(RebalanceCommand::Status { wait, endpoint }: RebalanceCommand, format: Format) -> anyhow::Result<()> {
     let admin = endpoint.connect()?;
-    let mut found: MemberList = admin.get(&["v1", "members"], &[]).await?;
+    let mut found = admin.call(ListMembers {}).await?;
+    let list_groups = ListGroups { query: GroupQuery::default() };
     let groups = match wait.map(|wait_s| Instant::now() + Duration::from_secs(wait_s)) {
-        None => admin.get(&["v1", "groups"], &[]).await?,
+        None => admin.call(list_groups).await?,
         Some(end) => {
-            found = wait::until(Doors::new(admin, &found), &["v1", "members"], end, unmoved).await?;
+            found = wait::until(Doors::new(admin, &found), ListMembers {}, end, unmoved).await?;
             let doors = Doors::new(endpoint.connect()?, &found);
-            wait::until(doors, &["v1", "groups"], end, |groups| unled(groups, &found)).await?
+            wait::until(doors, list_groups, end, |groups| unled(groups, &found)).await?
         }
     };
     let why = unmoved(&found).or_else(|| unled(&groups, &found));

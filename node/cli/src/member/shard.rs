@@ -1,6 +1,9 @@
 //! `nethical shard`: shows groups with their replicas, and moves replicas between nodes.
 
-use nethical_protocol::api::{GroupList, GroupView, MoveStep};
+use nethical_protocol::api::{
+    CancelMove, DryRun, GroupList, GroupQuery, GroupView, ListGroups, ListMembers, MoveGroup, MoveRequest, MoveStep,
+    Operation, ReleaseGroup,
+};
 use nethical_protocol::ids::GroupId;
 
 use super::*;
@@ -80,20 +83,21 @@ pub struct MoveArgs {
 /// Runs the command.
 pub async fn run(command: ShardCommand, format: Format) -> anyhow::Result<()> {
     match command {
-        ShardCommand::List(endpoint) => list(&endpoint, &[], format).await,
+        ShardCommand::List(endpoint) => list(&endpoint, GroupQuery::default(), format).await,
         ShardCommand::Where(WhereArgs { tenant, agent, endpoint }) => {
-            list(&endpoint, &[("tenant", tenant), ("agent", agent)], format).await
+            list(&endpoint, GroupQuery { tenant: Some(tenant), agent: Some(agent) }, format).await
         }
         ShardCommand::Move(MoveArgs { group, to, from, wait }) => {
-            order(&group, "move", json!({ "to": to, "from": from }), wait, format).await
+            let body = MoveRequest { to: NodeId(to), from: from.map(NodeId), dry_run: group.dry_run };
+            order(&group, |group, _| MoveGroup { group, body }, wait, format).await
         }
-        ShardCommand::Cancel(args) => order(&args, "cancel", json!({}), None, format).await,
-        ShardCommand::Release(args) => order(&args, "release", json!({}), None, format).await,
+        ShardCommand::Cancel(args) => order(&args, |group, body| CancelMove { group, body }, None, format).await,
+        ShardCommand::Release(args) => order(&args, |group, body| ReleaseGroup { group, body }, None, format).await,
     }
 }
 
-async fn list(endpoint: &EndpointArgs, query: &[(&str, String)], format: Format) -> anyhow::Result<()> {
-    let found: GroupList = endpoint.connect()?.get(&["v1", "groups"], query).await?;
+async fn list(endpoint: &EndpointArgs, query: GroupQuery, format: Format) -> anyhow::Result<()> {
+    let found = endpoint.call(ListGroups { query }).await?;
     if format == Format::Json {
         return output::print_json(&found);
     }
@@ -114,15 +118,20 @@ async fn list(endpoint: &EndpointArgs, query: &[(&str, String)], format: Format)
     output::print_table(&table, "no groups")
 }
 
-async fn order(args: &GroupArgs, verb: &str, mut body: Value, wait: Option<u64>, format: Format) -> anyhow::Result<()> {
+async fn order<O: Operation<Response = GroupView>>(
+    args: &GroupArgs,
+    operation: impl FnOnce(GroupId, DryRun) -> O,
+    wait: Option<u64>,
+    format: Format,
+) -> anyhow::Result<()> {
     let (admin, group) = (args.endpoint.connect()?, GroupId(args.group));
-    body["dry_run"] = args.dry_run.into();
-    let mut view: GroupView = send(&admin, &["v1", "groups", &group.to_string(), verb], &body).await?;
+    let mut view = send(&admin, operation(group, DryRun { dry_run: args.dry_run })).await?;
     if let Some(wait_s) = wait {
-        let members: MemberList = admin.get(&["v1", "members"], &[]).await?;
+        let members = admin.call(ListMembers {}).await?;
         let doors = Doors::new(admin, &members);
         let until = Instant::now() + Duration::from_secs(wait_s);
-        let found: GroupList = wait::until(doors, &["v1", "groups"], until, |found| moves(found, group)).await?;
+        let list_groups = ListGroups { query: GroupQuery::default() };
+        let found = wait::until(doors, list_groups, until, |found| moves(found, group)).await?;
         view = found.groups.into_iter().find(|one| one.group == group).unwrap_or(view);
     }
     match format {

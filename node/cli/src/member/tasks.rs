@@ -1,6 +1,6 @@
 //! `nethical node tasks` and `restart-task`: shows and restarts the background tasks of nodes.
 
-use nethical_protocol::api::{TaskList, TaskView};
+use nethical_protocol::api::{ListTasks, RestartTask, RestartTaskRequest, TaskView};
 
 use super::*;
 
@@ -17,7 +17,7 @@ pub struct RestartArgs {
 
 /// Prints the tasks of all nodes that the asked one reaches.
 pub async fn list(endpoint: &EndpointArgs, format: Format) -> anyhow::Result<()> {
-    let found: TaskList = endpoint.connect()?.get(&["v1", "tasks"], &[]).await?;
+    let found = endpoint.call(ListTasks {}).await?;
     if format == Format::Json {
         return output::print_json(&found);
     }
@@ -32,8 +32,8 @@ pub async fn list(endpoint: &EndpointArgs, format: Format) -> anyhow::Result<()>
 
 /// Starts a task again.
 pub async fn restart(args: &RestartArgs, format: Format) -> anyhow::Result<()> {
-    let path = ["v1", "members", &args.id.to_string(), "restart-task"];
-    let task: TaskView = send(&args.endpoint.connect()?, &path, &json!({ "task": args.task })).await?;
+    let body = RestartTaskRequest { task: args.task.clone() };
+    let task = send(&args.endpoint.connect()?, RestartTask { node: NodeId(args.id), body }).await?;
     match format {
         Format::Json => output::print_json(&task),
         Format::Table => output::print_line(&format!("node {} starts `{}` again", task.node, task.name)),

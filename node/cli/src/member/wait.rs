@@ -3,20 +3,20 @@
 
 use std::time::Instant;
 
-use nethical_protocol::api::MoveStep;
+use nethical_protocol::api::{GetStatus, ListMembers, MoveStep, Operation};
 
 use super::*;
 
 /// Asks again until `why` finds no reason to wait. Returns the last answer.
-pub async fn until<T: DeserializeOwned>(
+pub async fn until<O: Operation + Clone>(
     mut doors: Doors,
-    path: &[&str],
+    operation: O,
     until: Instant,
-    why: impl Fn(&T) -> Option<String>,
-) -> anyhow::Result<T> {
+    why: impl Fn(&O::Response) -> Option<String>,
+) -> anyhow::Result<O::Response> {
     let mut told = Told::default();
     loop {
-        let why = match doors.get::<T>(path).await {
+        let why = match doors.call(operation.clone()).await {
             Ok(found) => match why(&found) {
                 Some(why) => why,
                 None => return Ok(found),
@@ -29,7 +29,7 @@ pub async fn until<T: DeserializeOwned>(
 
 /// Waits until a node leads no group, and every group has another leader.
 pub async fn until_idle(doors: Doors, node: NodeId, end: Instant) -> anyhow::Result<()> {
-    until(doors, &["v1", "status"], end, |status| led(status, node)).await.map(drop)
+    until(doors, GetStatus {}, end, |status| led(status, node)).await.map(drop)
 }
 
 /// Waits until a node has left, or is dead and has no replica any more. Returns the members.
@@ -41,7 +41,7 @@ pub async fn until_left(doors: Doors, node: NodeId, ordered: u64, end: Instant) 
         found.epoch > ordered
             && found.members.iter().any(|view| (view.member.node, view.member.state) == (node, MemberState::Up))
     };
-    let found = until(doors, &["v1", "members"], end, |found| held(found, node).filter(|_| !stays(found))).await?;
+    let found = until(doors, ListMembers {}, end, |found| held(found, node).filter(|_| !stays(found))).await?;
     if stays(&found) {
         Err(stop(Exit::Refused, format!("node {node} stays: its leave was called off")))
     } else {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use nethical_protocol::api::{MoveStep, TaskList, TaskView};
+use nethical_protocol::api::{GetStatus, ListMembers, ListTasks, MoveStep, TaskList, TaskView};
 use nethical_protocol::status::NodeStatus;
 
 use super::*;
@@ -40,7 +40,7 @@ struct Told<'e> {
 /// Runs until the output is closed.
 pub async fn run(endpoint: &EndpointArgs, format: Format) -> anyhow::Result<()> {
     let first = endpoint.connect()?;
-    let members: MemberList = first.get(&["v1", "members"], &[]).await?;
+    let members = first.call(ListMembers {}).await?;
     let mut doors = Doors::new(first, &members);
     output::remark(&format!("watching {} members; Ctrl-C ends this", members.members.len()));
     let (mut before, mut silence) = (None, String::new());
@@ -74,9 +74,9 @@ pub async fn run(endpoint: &EndpointArgs, format: Format) -> anyhow::Result<()> 
 
 async fn look(doors: &mut Doors) -> anyhow::Result<Seen> {
     Ok(Seen {
-        members: doors.get(&["v1", "members"]).await?,
-        status: doors.get(&["v1", "status"]).await?,
-        tasks: doors.get(&["v1", "tasks"]).await?,
+        members: doors.call(ListMembers {}).await?,
+        status: doors.call(GetStatus {}).await?,
+        tasks: doors.call(ListTasks {}).await?,
     })
 }
 

@@ -4,10 +4,12 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use reqwest::Method;
 
-use nethical_protocol::api::{Agreement, CanaryView, KeptPolicy, PolicyList, PolicyView, StoredPolicy, VerdictCounts};
-use nethical_protocol::control::ControlAck;
+use nethical_protocol::api::{
+    ActivatePolicy, ActivateQuery, Agreement, CanaryView, GetPolicy, GetStoredPolicy, KeptPolicy, ListPolicies,
+    PolicyList, PolicyView, PutPolicy, RemovePolicy, RollbackPolicy, ShadowPolicy, ShadowRequest, StorePolicy,
+    VerdictCounts,
+};
 use nethical_protocol::decision::Verdict;
 
 use crate::connect::endpoint::EndpointArgs;
@@ -72,10 +74,9 @@ pub struct ShadowArgs {
 pub async fn put(args: PutArgs, format: Format) -> anyhow::Result<()> {
     let (admin, text) = (args.endpoint.connect()?, super::read(&args.file)?);
     if args.activate {
-        let ack: ControlAck = admin.request(Method::PUT, &["v1", "policy"], &[]).text_body(text).json().await?;
-        return report(&ack, "policy", format);
+        return report(&admin.call(PutPolicy { body: text }).await?, "policy", format);
     }
-    let stored: StoredPolicy = admin.request(Method::POST, &["v1", "policies"], &[]).text_body(text).json().await?;
+    let stored = admin.call(StorePolicy { body: text }).await?;
     if format == Format::Json {
         return output::print_json(&stored);
     }
@@ -88,24 +89,20 @@ pub async fn put(args: PutArgs, format: Format) -> anyhow::Result<()> {
 pub async fn activate(args: ActivateArgs, format: Format) -> anyhow::Result<()> {
     let admin = args.which.endpoint.connect()?;
     let digest = full(&admin, &args.which.digest).await?;
-    let segments = ["v1", "policies", &digest, "activate"];
-    let query: Vec<(&str, String)> =
-        args.canary.iter().map(|percent| ("canary_percent", percent.to_string())).collect();
-    let ack: ControlAck = admin.request(Method::POST, &segments, &query).json().await?;
+    let query = ActivateQuery { canary_percent: args.canary };
+    let ack = admin.call(ActivatePolicy { digest: digest.clone(), query }).await?;
     let share = args.canary.map_or_else(String::new, |percent| format!(" for {percent} % of agents"));
     report(&ack, &format!("policy {}{share}", short(&digest)), format)
 }
 
 pub async fn rollback(endpoint: EndpointArgs, format: Format) -> anyhow::Result<()> {
-    let admin = endpoint.connect()?;
-    let ack: ControlAck = admin.request(Method::POST, &["v1", "policy", "rollback"], &[]).json().await?;
-    report(&ack, "the policy as it was", format)
+    report(&endpoint.call(RollbackPolicy {}).await?, "the policy as it was", format)
 }
 
 pub async fn remove(args: DigestArgs, format: Format) -> anyhow::Result<()> {
     let admin = args.endpoint.connect()?;
     let digest = full(&admin, &args.digest).await?;
-    let ack: ControlAck = admin.request(Method::DELETE, &["v1", "policies", &digest], &[]).json().await?;
+    let ack = admin.call(RemovePolicy { digest: digest.clone() }).await?;
     match format {
         Format::Json => output::print_json(&ack),
         Format::Table => output::print_line(&format!("bundle {}: removed", short(&digest))),
@@ -118,14 +115,13 @@ pub async fn shadow(args: ShadowArgs, format: Format) -> anyhow::Result<()> {
         "off" => None,
         digest => Some(full(&admin, digest).await?),
     };
-    let body = serde_json::json!({ "digest": digest });
-    let ack: ControlAck = admin.send(Method::PUT, &["v1", "policy", "shadow"], &body).await?;
+    let ack = admin.call(ShadowPolicy { body: ShadowRequest { digest: digest.clone() } }).await?;
     let what = digest.map_or_else(|| "no shadow".to_owned(), |digest| format!("shadow {}", short(&digest)));
     report(&ack, &what, format)
 }
 
 pub async fn list(endpoint: EndpointArgs, format: Format) -> anyhow::Result<()> {
-    let list = fetch(&endpoint.connect()?).await?;
+    let list = endpoint.call(ListPolicies {}).await?;
     if format == Format::Json {
         return output::print_json(&list);
     }
@@ -150,7 +146,7 @@ fn print_agreement(found: &Agreement) -> anyhow::Result<()> {
 pub async fn show(args: ShowArgs, format: Format) -> anyhow::Result<()> {
     let admin = args.endpoint.connect()?;
     let view: PolicyView = match &args.digest {
-        None => admin.get(&["v1", "policy"], &[]).await?,
+        None => admin.call(GetPolicy {}).await?,
         Some(digest) => kept(&admin, digest).await?,
     };
     if format == Format::Json {
@@ -187,11 +183,7 @@ fn mix(counts: &VerdictCounts) -> String {
 /// Fetches a stored bundle by its digest or the first digits of it.
 pub async fn kept(admin: &Admin, digest: &str) -> anyhow::Result<PolicyView> {
     let digest = full(admin, digest).await?;
-    admin.get(&["v1", "policies", &digest], &[]).await
-}
-
-async fn fetch(admin: &Admin) -> anyhow::Result<PolicyList> {
-    admin.get(&["v1", "policies"], &[]).await
+    admin.call(GetStoredPolicy { digest }).await
 }
 
 /// Completes a digest from its first digits. One of 64 digits is not looked up.
@@ -204,7 +196,7 @@ pub async fn full(admin: &Admin, given: &str) -> anyhow::Result<String> {
     if given.len() == 64 {
         return Ok(given);
     }
-    one_of(&fetch(admin).await?, &given)
+    one_of(&admin.call(ListPolicies {}).await?, &given)
 }
 
 fn one_of(list: &PolicyList, given: &str) -> anyhow::Result<String> {

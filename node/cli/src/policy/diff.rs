@@ -4,7 +4,7 @@ use clap::Args;
 use serde::Serialize;
 
 use nethical_governance::policy::{BundleDiff, DiffError, RuleView, diff, digest_of};
-use nethical_protocol::api::PolicyView;
+use nethical_protocol::api::GetPolicy;
 
 use super::{bundles, validate};
 use crate::connect::endpoint::EndpointArgs;
@@ -57,7 +57,7 @@ pub async fn text_of(named: &str, endpoint: &EndpointArgs) -> anyhow::Result<Str
     let path = std::path::Path::new(named);
     match named {
         "active" if !path.exists() => {
-            let view: PolicyView = endpoint.connect()?.get(&["v1", "policy"], &[]).await?;
+            let view = endpoint.call(GetPolicy {}).await?;
             Ok(view.text)
         }
         _ if !path.exists() && bundles::is_digest(named) => Ok(bundles::kept(&endpoint.connect()?, named).await?.text),

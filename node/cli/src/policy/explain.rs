@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-use nethical_protocol::api::{ExplainedRule, Explanation};
+use nethical_protocol::api::{ExplainDecision, ExplainedRule, Explanation};
 use nethical_protocol::ids::DecisionId;
 
 use crate::connect::endpoint::EndpointArgs;
@@ -19,8 +19,7 @@ pub struct ExplainArgs {
 
 /// Asks the cluster for the reasons, and prints them.
 pub async fn run(args: ExplainArgs, format: Format) -> anyhow::Result<()> {
-    let id = args.id.to_string();
-    let found: Explanation = args.endpoint.connect()?.get(&["v1", "policy", "explain", &id], &[]).await?;
+    let found = args.endpoint.call(ExplainDecision { decision_id: args.id }).await?;
     match format {
         Format::Json => output::print_json(&found),
         Format::Table => output::print_line(&told(&found)),

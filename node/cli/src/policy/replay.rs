@@ -6,12 +6,10 @@ use std::path::PathBuf;
 
 use clap::Args;
 use indicatif::ProgressBar;
-use reqwest::Method;
 use serde::Serialize;
 
 use nethical_governance::policy::Bundle;
-use nethical_protocol::api::{Flip, Lacking, ReplayPage};
-use nethical_protocol::status::ClusterStatus;
+use nethical_protocol::api::{Flip, GetStatus, Lacking, ReplayPage, ReplayPolicy, ReplayQuery};
 
 use super::validate;
 use crate::connect::endpoint::EndpointArgs;
@@ -72,10 +70,8 @@ pub async fn run(args: ReplayArgs, format: Format) -> anyhow::Result<()> {
     let bar = output::bar(leaves.values().sum(), "replaying");
     let (mut summary, mut cursor) = (Summary::default(), None::<String>);
     loop {
-        let mut query = vec![("from", from.to_string()), ("to", to.to_string())];
-        query.extend(cursor.take().map(|cursor| ("cursor", cursor)));
-        let request = admin.request(Method::POST, &["v1", "policy", "replay"], &query).text_body(text.clone());
-        let page: ReplayPage = request.json().await?;
+        let query = ReplayQuery { from_ns: from, to_ns: to, cursor: cursor.take() };
+        let page = admin.call(ReplayPolicy { query, body: text.clone() }).await?;
         take(&page, &mut summary, &bar, format)?;
         match page.cursor {
             Some(next) => {
@@ -90,7 +86,7 @@ pub async fn run(args: ReplayArgs, format: Format) -> anyhow::Result<()> {
 }
 
 async fn leaves_by_group(admin: &Admin) -> anyhow::Result<BTreeMap<u32, u64>> {
-    let status: ClusterStatus = admin.get(&["v1", "status"], &[]).await?;
+    let status = admin.call(GetStatus {}).await?;
     Ok(status.groups.iter().map(|group| (group.id, group.leaves)).collect())
 }
 

@@ -7,12 +7,11 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use reqwest::Method;
 use serde::Serialize;
 
 use nethical_governance::policy::tools::{Arg, Imported, Is, Tools, import};
 use nethical_governance::policy::{Bundle, PolicyError};
-use nethical_protocol::api::{PolicyView, StoredPolicy};
+use nethical_protocol::api::{GetPolicy, StorePolicy};
 
 use crate::connect::endpoint::EndpointArgs;
 use crate::output::{self, Exit, Format, stop};
@@ -128,7 +127,7 @@ fn schemas(path: &Path) -> anyhow::Result<Imported> {
 async fn text(file: Option<&Path>, endpoint: &EndpointArgs) -> anyhow::Result<String> {
     match file {
         Some(path) => super::read(path),
-        None => Ok(endpoint.connect()?.get::<PolicyView>(&["v1", "policy"], &[]).await?.text),
+        None => Ok(endpoint.call(GetPolicy {}).await?.text),
     }
 }
 
@@ -151,8 +150,7 @@ async fn store(file: Option<&Path>, endpoint: &EndpointArgs, text: String) -> an
         std::fs::write(path, text).map_err(|error| output::unreadable(path, &error))?;
         return Ok(path.display().to_string());
     }
-    let request = endpoint.connect()?.request(Method::POST, &["v1", "policies"], &[]);
-    Ok(request.text_body(text).json::<StoredPolicy>().await?.digest)
+    Ok(endpoint.call(StorePolicy { body: text }).await?.digest)
 }
 
 fn print(report: &Report, is_file: bool, format: Format) -> anyhow::Result<()> {

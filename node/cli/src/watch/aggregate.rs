@@ -9,10 +9,11 @@ use uuid::Uuid;
 use nethical_protocol::decision::{Decision, Verdict};
 use nethical_protocol::limits::AGGREGATE_CLOSED_AFTER_MS;
 use nethical_protocol::settings::privacy::{AggregateBy, AggregateView, EPSILON_UNIT};
+use nethical_protocol::time::rfc3339;
 
 use crate::connect::endpoint::EndpointArgs;
 use crate::output::{self, Exit, Format, exit_code, stop};
-use crate::when::{Moment, now_ns, told};
+use crate::when::{Moment, now_ns};
 
 /// Assumed difference between this machine's clock and a node's.
 const CLOCKS_APART_MS: u64 = 1_000;
@@ -116,7 +117,7 @@ pub async fn run(args: AggregateArgs, format: Format) -> anyhow::Result<()> {
 
 /// Returns the flags that select the same window again.
 fn window(since: u64, until: u64) -> String {
-    format!("--since {} --until {}", told(since), told(until))
+    format!("--since {} --until {}", rfc3339(since), rfc3339(until))
 }
 
 fn denial(denied: &Decision, window: &str) -> anyhow::Error {

@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 
-use nethical_protocol::api::{AlarmList, AlarmView};
+use nethical_protocol::api::{AlarmQuery, AlarmView, ListAlarms};
 
 use crate::connect::endpoint::EndpointArgs;
 use crate::output::{self, Exit, Format, stop};
@@ -31,8 +31,7 @@ pub struct ListArgs {
 /// Runs the command.
 pub async fn run(command: AlarmCommand, format: Format) -> anyhow::Result<()> {
     let AlarmCommand::List(args) = command;
-    let query: Vec<_> = args.tenant.map(|tenant| ("tenant", tenant)).into_iter().collect();
-    let found: AlarmList = args.endpoint.connect()?.get(&["v1", "alarms"], &query).await?;
+    let found = args.endpoint.call(ListAlarms { query: AlarmQuery { tenant: args.tenant } }).await?;
     if format == Format::Json {
         output::print_json(&found)?;
     } else {

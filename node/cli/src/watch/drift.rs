@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-use nethical_protocol::api::{DriftList, DriftView};
+use nethical_protocol::api::{DriftQuery, DriftView, ListDrift};
 
 use crate::connect::endpoint::EndpointArgs;
 use crate::output::{self, Exit, Format, stop};
@@ -28,9 +28,8 @@ pub struct DriftArgs {
 
 /// Runs the command.
 pub async fn run(args: DriftArgs, format: Format) -> anyhow::Result<()> {
-    let asked = [("tenant", args.tenant), ("cohort", args.cohort)];
-    let query: Vec<_> = asked.into_iter().filter_map(|(key, value)| Some((key, value?))).collect();
-    let found: DriftList = args.endpoint.connect()?.get(&["v1", "drift"], &query).await?;
+    let query = DriftQuery { tenant: args.tenant, cohort: args.cohort };
+    let found = args.endpoint.call(ListDrift { query }).await?;
     if format == Format::Json {
         output::print_json(&found)?;
     } else {

@@ -3,7 +3,7 @@
 
 use clap::{Args, Subcommand};
 
-use nethical_protocol::api::{ConfusionView, ScoreReport, ScorerView};
+use nethical_protocol::api::{ConfusionView, GetScores, ScoreQuery, ScoreReport, ScorerView};
 
 use crate::connect::endpoint::EndpointArgs;
 use crate::output::{self, Exit, Format, stop};
@@ -35,8 +35,7 @@ pub struct ShadowArgs {
 /// Runs the command.
 pub async fn run(command: RiskCommand, format: Format) -> anyhow::Result<()> {
     let RiskCommand::Shadow(args) = command;
-    let query: Vec<_> = args.tenant.map(|tenant| ("tenant", tenant)).into_iter().collect();
-    let found: ScoreReport = args.endpoint.connect()?.get(&["v1", "risk", "shadow"], &query).await?;
+    let found = args.endpoint.call(GetScores { query: ScoreQuery { tenant: args.tenant } }).await?;
     match format {
         Format::Json => output::print_json(&found)?,
         Format::Table => print(&found)?,

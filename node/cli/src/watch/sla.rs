@@ -3,7 +3,8 @@
 
 use clap::Args;
 
-use nethical_protocol::settings::sla::{SlaList, SlaStatus, SlaTargets, SlaView};
+use nethical_protocol::api::GetSla;
+use nethical_protocol::settings::sla::{SlaList, SlaQuery, SlaScope, SlaStatus, SlaTargets, SlaView};
 
 use crate::connect::endpoint::EndpointArgs;
 use crate::output::{self, Exit, Format, stop};
@@ -53,14 +54,12 @@ fn name(view: &SlaView) -> &str {
 /// Fetches all pages and joins them.
 async fn all(args: &SlaArgs) -> anyhow::Result<SlaList> {
     let admin = args.endpoint.connect()?;
-    let scope = if args.here { "node" } else { "all" };
+    let scope = if args.here { SlaScope::Node } else { SlaScope::All };
     let mut list = SlaList::default();
     let mut cursor: Option<String> = None;
     loop {
-        let mut query = vec![("scope", scope.to_owned())];
-        query.extend(args.tenant.clone().map(|tenant| ("tenant", tenant)));
-        query.extend(cursor.take().map(|cursor| ("cursor", cursor)));
-        let page: SlaList = admin.get(&["v1", "sla"], &query).await?;
+        let query = SlaQuery { tenant: args.tenant.clone(), scope, cursor: cursor.take() };
+        let page = admin.call(GetSla { query }).await?;
         list.tenants.extend(page.tenants);
         list.nodes = page.nodes;
         list.awaiting.extend(page.awaiting);

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use clap::Args;
 use futures::future::join_all;
-use reqwest::Method;
 use serde::Serialize;
 
+use nethical_protocol::api::GetStatus;
 use nethical_protocol::status::ClusterStatus;
 
 use crate::connect::endpoint::EndpointArgs;
@@ -78,7 +78,7 @@ async fn ask(endpoint: &EndpointArgs) -> anyhow::Result<ClusterStatus> {
 }
 
 async fn look(door: &Admin) -> Result<(u16, String), String> {
-    door.request(Method::GET, &["v1", "status"], &[]).within(PATIENCE).answer().await
+    door.prepare(&GetStatus {}).within(PATIENCE).answer().await
 }
 
 /// Asks the nodes that the first one cannot reach, if groups seem to stand still. The first node

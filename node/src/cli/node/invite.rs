@@ -8,7 +8,7 @@ use serde::Serialize;
 use nethical_cli::connect::endpoint::EndpointArgs;
 use nethical_cli::member;
 use nethical_cli::output::{self, Exit, Format, stop};
-use nethical_protocol::api::{Invitation, InviteSpec, MemberList};
+use nethical_protocol::api::{InviteMember, InviteSpec, ListMembers, MemberList};
 use nethical_protocol::topology::MemberState;
 
 use crate::found::files::{make, replace};
@@ -71,7 +71,7 @@ pub async fn run(args: InviteArgs, format: Format) -> anyhow::Result<()> {
     refuse_existing(args.out.as_ref())?;
     let admin = args.endpoint.connect()?;
     // Check everything first: an id is never used again.
-    let found: MemberList = admin.get(&["v1", "members"], &[]).await?;
+    let found = admin.call(ListMembers {}).await?;
     let Some(mut home) = homes.into_iter().find(|home| hex::encode(home.zone.cluster_id) == found.cluster_id) else {
         let message = format!("the folder is of another cluster than the node at {}", admin.address());
         return Err(stop(Exit::Refused, format!("{message}; correct --cluster or --endpoint")));
@@ -80,8 +80,7 @@ pub async fn run(args: InviteArgs, format: Format) -> anyhow::Result<()> {
     refuse_taken(&found, &host, [args.http_port, args.quic_port, args.peer_port])?;
     let trial = args.out.clone().unwrap_or_else(|| format!("{}.join", std::process::id()).into());
     replace(&trial, b"").and_then(|()| Ok(std::fs::remove_file(&trial)?))?;
-    let spec = InviteSpec { region: args.region };
-    let invited: Invitation = member::send(&admin, &["v1", "members"], &spec).await?;
+    let invited = member::send(&admin, InviteMember { body: InviteSpec { region: args.region } }).await?;
 
     let derived = || ports(invited.node, &host, &invited.members);
     let ports = match (args.http_port, args.quic_port, args.peer_port) {

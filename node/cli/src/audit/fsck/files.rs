@@ -19,7 +19,7 @@ use nethical_audit::segment::warm::check_warm;
 use nethical_audit::segment::{
     ScanEnd, SegmentScan, SegmentSeal, SegmentWriter, WarmFooter, WarmHeader, WarmSeal, check_file,
 };
-use nethical_protocol::api::RawLeaves;
+use nethical_protocol::api::{GetRawLeaves, RawLeavesQuery};
 
 use crate::audit::verify::files::{DEPTH_MAX, search};
 use crate::connect::http::Admin;
@@ -259,11 +259,11 @@ async fn mend(
 /// Rebuilds a segment from the leaves and bodies that a node serves; `None` if some are missing.
 async fn rebuilt(seal: &SegmentSeal, node: &Admin) -> anyhow::Result<Option<Vec<u8>>> {
     let (mut writer, header) = SegmentWriter::create(seal.meta);
-    let (mut bytes, group) = (header.to_vec(), seal.meta.log.group.to_string());
+    let (mut bytes, group) = (header.to_vec(), seal.meta.log.group);
     while !writer.is_full() {
         let from = writer.next_index();
-        let query = [("from", from.to_string()), ("count", PAGE_LEAVES.to_string())];
-        let page: RawLeaves = node.get(&["v1", "audit", "raw", &group], &query).await?;
+        let query = RawLeavesQuery { from, count: Some(PAGE_LEAVES) };
+        let page = node.call(GetRawLeaves { group, query }).await?;
         if page.leaves.is_empty() || page.leaves.len() != page.bodies.len() || page.from != from {
             return Ok(None);
         }

@@ -6,9 +6,8 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
-use reqwest::Method;
 
-use nethical_protocol::api::{RotateSpec, VerifierKeys, ZoneKeyView};
+use nethical_protocol::api::{GetVerifierKeys, RotateKeys, RotateSpec, VerifierKeys, ZoneKeyView};
 
 use super::super::EndpointArgs;
 use crate::output::{Exit, Format, stop};
@@ -56,9 +55,9 @@ pub struct RotateArgs {
 /// Runs the command.
 pub async fn run(args: RotateArgs, format: Format) -> anyhow::Result<()> {
     let overlap_s = if args.now { Some(0) } else { args.overlap };
-    let spec = RotateSpec { reason: args.reason, overlap_s, node: args.node };
+    let body = RotateSpec { reason: args.reason, overlap_s, node: args.node };
     let client = args.endpoint.connect()?;
-    let asked = client.request(Method::POST, &["v1", "audit", "keys", "rotate"], &[]).body(&spec);
+    let asked = client.prepare(&RotateKeys { body });
     let mut keys: VerifierKeys = asked.within(ASK_PATIENCE).json().await?;
     let bar = ProgressBar::new_spinner().with_style(ProgressStyle::with_template("{spinner} {msg}")?);
     let until = Instant::now() + Duration::from_secs(args.wait);
@@ -66,7 +65,7 @@ pub async fn run(args: RotateArgs, format: Format) -> anyhow::Result<()> {
         bar.set_message(super::pending(open).unwrap_or_default());
         bar.tick();
         tokio::time::sleep(LOOK_EVERY).await;
-        keys = client.get(&["v1", "audit", "keys"], &[]).await?;
+        keys = client.call(GetVerifierKeys {}).await?;
     }
     bar.finish_and_clear();
     super::list(&keys, format)?;

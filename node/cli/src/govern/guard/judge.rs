@@ -13,6 +13,7 @@ use nethical_client::request::id;
 use nethical_client::ruling::shown::{Source, reports, rule_report};
 use nethical_client::ruling::{Can, Ruling, Waiting, rule};
 use nethical_client::{Action, Client};
+use nethical_protocol::api::GetCaller;
 use nethical_protocol::request::TENANT_DEFAULT;
 
 use super::GuardArgs;
@@ -84,7 +85,7 @@ impl Judge {
         if self.bound.initialized() || self.doors.is_empty() {
             return;
         }
-        let ask = |door: &Admin| door.request(Method::GET, &["v1", "whoami"], &[]).within(ATTEMPT);
+        let ask = |door: &Admin| door.prepare(&GetCaller {}).within(ATTEMPT);
         let first = select_ok(self.doors.iter().map(|door| Box::pin(ask(door).json::<Bound>())));
         if let Ok((bound, _)) = first.await {
             let _ = self.bound.set(bound);
