@@ -10,7 +10,7 @@ use nethical_protocol::control::{AckState, ControlAck};
 use nethical_protocol::decision::AgentStatus;
 use nethical_protocol::settings::quarantine::HoldEffect;
 
-use crate::connect::endpoint::EndpointArgs;
+use crate::connect::endpoint::{EndpointArgs, PageArgs};
 use crate::output::{self, Exit, Format, require_acknowledged, stop};
 use crate::when;
 use crate::when::time;
@@ -47,23 +47,14 @@ pub enum AgentCommand {
 
 #[derive(Debug, Args)]
 pub struct ListArgs {
-    /// List only the agents of this tenant.
-    #[arg(long)]
-    pub tenant: Option<String>,
     /// List only the agents in this state.
     #[arg(long, value_parser = PossibleValuesParser::new(AgentStatus::ALL.map(AgentStatus::as_str)))]
     pub state: Option<String>,
     /// Order: highest risk, most denied actions or latest action first, or by name.
     #[arg(long, default_value = "risk", value_parser = PossibleValuesParser::new(AgentSort::ALL.map(AgentSort::as_str)))]
     pub sort: String,
-    /// Go on after the page that gave this cursor.
-    #[arg(long)]
-    pub cursor: Option<String>,
-    /// Maximum number of agents to list.
-    #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u64).range(1..=200))]
-    pub limit: u64,
     #[command(flatten)]
-    pub endpoint: EndpointArgs,
+    pub page: PageArgs,
 }
 
 #[derive(Debug, Args)]
@@ -155,37 +146,27 @@ pub async fn run(command: AgentCommand, format: Format) -> anyhow::Result<()> {
 }
 
 async fn list(args: ListArgs, format: Format) -> anyhow::Result<()> {
-    let ListArgs { tenant, state, sort, cursor, limit, endpoint } = args;
+    let ListArgs { state, sort, page: PageArgs { tenant, cursor, limit, endpoint } } = args;
     let (state, sort) =
         (state.as_deref().and_then(AgentStatus::from_word), AgentSort::from_word(&sort).unwrap_or_default());
     let query = AgentQuery { tenant, state, sort, cursor, limit: Some(limit as usize) };
     let found = endpoint.call(ListAgents { query }).await?;
-    if format == Format::Json {
-        output::print_json(&found)?;
-    } else {
-        let mut table = output::table(&["TENANT", "AGENT", "STATE", "RISK", "ACTIONS", "DENIED", "LAST"]);
-        table.add_rows(found.agents.iter().map(row));
-        output::print_table(&table, "no agents")?;
-        if let Some(cursor) = &found.cursor {
-            output::remark(&format!("there are more: --cursor '{cursor}'"));
-        }
-    }
-    match found.awaiting.as_slice() {
-        [] => Ok(()),
-        groups => Err(stop(Exit::Unhealthy, format!("groups {groups:?} did not answer: their agents are missing"))),
-    }
+    let header = ["TENANT", "AGENT", "STATE", "RISK", "ACTIONS", "DENIED", "LAST"];
+    format.list(&found, &header, found.agents.iter().map(row), "no agents")?;
+    output::remark_cursor(found.cursor.as_ref().map(|cursor| format!("'{cursor}'")).as_deref(), format);
+    output::require_answers("groups", &found.awaiting, "their agents are missing")
 }
 
 fn row(listed: &ListedAgent) -> [String; 7] {
     let view = &listed.agent;
-    [
-        view.tenant.clone(),
-        view.agent.clone(),
-        view.state.as_str().to_owned(),
+    row![
+        view.tenant,
+        view.agent,
+        view.state.as_str(),
         format!("{} {}", view.risk, view.tier),
-        view.actions.to_string(),
-        view.denied.to_string(),
-        time(listed.last_ns),
+        view.actions,
+        view.denied,
+        time(listed.last_ns)
     ]
 }
 
@@ -195,14 +176,14 @@ async fn show(args: AgentArgs, format: Format) -> anyhow::Result<()> {
         return output::print_json(&view);
     }
     let mut table = output::table(&["TENANT", "AGENT", "STATE", "RISK", "ACTIONS", "DENIED", "VIOLATIONS"]);
-    table.add_row([
+    table.add_row(row![
         view.tenant,
         view.agent,
-        view.state.as_str().to_owned(),
+        view.state.as_str(),
         format!("{} {}", view.risk, view.tier),
-        view.actions.to_string(),
-        view.denied.to_string(),
-        view.violations.to_string(),
+        view.actions,
+        view.denied,
+        view.violations
     ]);
     output::print_table(&table, "")?;
     if !view.known {
@@ -213,10 +194,7 @@ async fn show(args: AgentArgs, format: Format) -> anyhow::Result<()> {
 
 fn report(view: &HoldView, what: &str, format: Format) -> anyhow::Result<()> {
     let record = view.decision_id.map_or(String::new(), |id| format!(", recorded as {id}"));
-    match format {
-        Format::Json => output::print_json(view)?,
-        Format::Table => output::print_line(&format!("{what}: {}{record}", state_of(&view.ack)))?,
-    }
+    format.line(view, &format!("{what}: {}{record}", state_of(&view.ack)))?;
     tell_remark(view);
     require_acknowledged(&view.ack)
 }

@@ -9,8 +9,8 @@ use nethical_protocol::api::{
 use nethical_protocol::ids::DecisionId;
 use nethical_protocol::limits::{APPROVAL_TTL_S_MAX, APPROVAL_USES_MAX};
 
-use crate::connect::endpoint::EndpointArgs;
-use crate::output::{self, Exit, Format, stop};
+use crate::connect::endpoint::{EndpointArgs, PageArgs};
+use crate::output::{self, Format};
 use crate::when::{self, time};
 
 /// List, approve and deny actions that policy escalated.
@@ -40,20 +40,11 @@ pub enum ApprovalCommand {
 
 #[derive(Debug, Args)]
 pub struct ListArgs {
-    /// Only approvals of this tenant.
-    #[arg(long)]
-    pub tenant: Option<String>,
     /// Only approvals in this state.
     #[arg(long, value_enum, default_value_t = StateArg::Pending)]
     pub state: StateArg,
-    /// Continue after this cursor, which the previous page printed.
-    #[arg(long, value_name = "ID")]
-    pub cursor: Option<String>,
-    /// Maximum number of approvals to list.
-    #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u64).range(1..=200))]
-    pub limit: u64,
     #[command(flatten)]
-    pub endpoint: EndpointArgs,
+    pub page: PageArgs,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -126,22 +117,13 @@ pub async fn run(command: ApprovalCommand, format: Format) -> anyhow::Result<()>
 
 async fn list(args: ListArgs, format: Format) -> anyhow::Result<()> {
     let state = (args.state != StateArg::Any).then(|| format!("{:?}", args.state).to_lowercase());
-    let query = ApprovalQuery { tenant: args.tenant, state, cursor: args.cursor, limit: Some(args.limit as usize) };
-    let found = args.endpoint.call(ListApprovals { query }).await?;
-    if format == Format::Json {
-        output::print_json(&found)?;
-    } else {
-        let mut table = output::table(&["ID", "STATE", "TENANT", "AGENT", "ACTION", "EXPIRES", "WHY"]);
-        table.add_rows(found.approvals.iter().map(row));
-        output::print_table(&table, "nothing waits")?;
-        if let Some(cursor) = &found.cursor {
-            output::remark(&format!("there are more: --cursor {cursor}"));
-        }
-    }
-    match found.awaiting.as_slice() {
-        [] => Ok(()),
-        groups => Err(stop(Exit::Unhealthy, format!("groups {groups:?} did not answer: what waits there is missing"))),
-    }
+    let PageArgs { tenant, cursor, limit, endpoint } = args.page;
+    let query = ApprovalQuery { tenant, state, cursor, limit: Some(limit as usize) };
+    let found = endpoint.call(ListApprovals { query }).await?;
+    let header = ["ID", "STATE", "TENANT", "AGENT", "ACTION", "EXPIRES", "WHY"];
+    format.list(&found, &header, found.approvals.iter().map(row), "nothing waits")?;
+    output::remark_cursor(found.cursor.as_deref(), format);
+    output::require_answers("groups", &found.awaiting, "what waits there is missing")
 }
 
 /// Returns the state, with what a widened approval may still let through.
@@ -157,14 +139,14 @@ fn row(view: &ApprovalView) -> [String; 7] {
     let sealed = || "(sealed)".to_owned();
     let named = |part: &str| view.action.as_ref().and_then(|action| action[part].as_str()).map(str::to_owned);
     let why: Vec<&str> = view.reasons.iter().map(|reason| reason.detail.as_str()).collect();
-    [
-        view.id.to_string(),
+    row![
+        view.id,
         state_of(view),
         view.tenant.clone().unwrap_or_else(sealed),
         view.agent.clone().unwrap_or_else(sealed),
         named("name").unwrap_or_else(sealed),
         time(view.expires_at_ns),
-        why.join("; "),
+        why.join("; ")
     ]
 }
 
@@ -184,27 +166,27 @@ fn show(view: &ApprovalView, format: Format) -> anyhow::Result<()> {
     let [id, state, tenant, agent, _, expires, why] = row(view);
     let mut table = output::table(&["", ""]);
     for (name, value) in [("id", id), ("state", state), ("tenant", tenant), ("agent", agent), ("why", why)] {
-        table.add_row([name.to_owned(), value]);
+        table.add_row(row![name, value]);
     }
-    table.add_row(["opened".to_owned(), time(view.opened_at_ns)]);
-    table.add_row(["expires".to_owned(), expires]);
+    table.add_row(row!["opened", time(view.opened_at_ns)]);
+    table.add_row(row!["expires", expires]);
     for (name, value) in [("approver", &view.approver), ("reason", &view.reason)] {
         if let Some(value) = value {
-            table.add_row([name.to_owned(), value.clone()]);
+            table.add_row(row![name, value]);
         }
     }
     if let Some(reach) = &view.reach {
-        table.add_row(["covers".to_owned(), reach_in_words(reach)]);
+        table.add_row(row!["covers", reach_in_words(reach)]);
     }
     for (name, id) in [("decided in", view.decided_in), ("ended in", view.ended_in)] {
         if let Some(id) = id {
-            table.add_row([name.to_owned(), id.to_string()]);
+            table.add_row(row![name, id]);
         }
     }
     if let Some(action) = &view.action {
         for part in ["kind", "name", "args", "resource", "session", "cohort", "region", "context", "cost"] {
             let value = &action[part];
-            table.add_row([part.to_owned(), value.as_str().map_or_else(|| value.to_string(), str::to_owned)]);
+            table.add_row(row![part, value.as_str().map_or_else(|| value.to_string(), str::to_owned)]);
         }
     }
     output::print_table(&table, "")

@@ -49,7 +49,7 @@ pub enum AuditCommand {
     Fsck(fsck::FsckArgs),
     /// Show the size and tier of all segments, and the bodies dropped from them.
     #[command(after_help = tiers::EXAMPLES)]
-    Tiers(tiers::TiersArgs),
+    Tiers(EndpointArgs),
     /// List the files of the cold tier, and print the key of one for other programs.
     #[command(subcommand)]
     Cold(cold::ColdCommand),
@@ -243,10 +243,7 @@ async fn verify(args: VerifyArgs, format: Format) -> anyhow::Result<()> {
             verify::verify(&endpoint.connect()?, &args.group).await?
         }
     };
-    match format {
-        Format::Json => output::print_json(&report)?,
-        Format::Table => print(&report)?,
-    }
+    format.print(&report, || print(&report))?;
     match &report.first_bad {
         None if report.ok => Ok(()),
         None => Err(stop(Exit::Failed, "the audit trail does not verify")),
@@ -262,12 +259,12 @@ async fn verify(args: VerifyArgs, format: Format) -> anyhow::Result<()> {
 }
 
 fn print(report: &VerifyReport) -> anyhow::Result<()> {
-    let mut table = output::table(&["GROUP", "ERA", "ENTRIES", "ROOT", "VERIFIES"]);
-    for log in &report.logs {
+    let header = ["GROUP", "ERA", "ENTRIES", "ROOT", "VERIFIES"];
+    let rows = report.logs.iter().map(|log| {
         let ok = if log.ok { "yes" } else { "NO" };
-        table.add_row([&log.group.to_string(), &log.era.to_string(), &log.entries.to_string(), &log.root, ok]);
-    }
-    output::print_table(&table, "no logs found")?;
+        row![log.group, log.era, log.entries, log.root, ok]
+    });
+    output::print_rows(&header, rows, "no logs found")?;
     let verdict = if report.ok { "all verify" } else { "NOT ALL VERIFY" };
     if report.covered + report.beyond > 0 {
         let beyond = match report.beyond {

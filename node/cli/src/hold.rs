@@ -7,7 +7,7 @@ use nethical_protocol::api::{HeldView, HoldQuery, HoldView, LiftHold, ListHolds,
 use nethical_protocol::control::{HoldScope, HoldSpec};
 
 use super::agent::{OrderArgs, require_lifted, state_of, tell_remark};
-use crate::connect::endpoint::EndpointArgs;
+use crate::connect::endpoint::{EndpointArgs, PageArgs};
 use crate::output::{self, Exit, Format, require_acknowledged, stop};
 use crate::when::time;
 
@@ -33,7 +33,7 @@ pub enum HoldCommand {
     #[command(after_help = "Asks every partition. Exits with 10 if one did not answer. Holds on its agents are \
         missing.\n\n\
         Examples:\n  nethical hold list\n  nethical hold list --tenant airline -o json")]
-    List(ListArgs),
+    List(PageArgs),
 }
 
 /// The scope of a hold-order.
@@ -80,21 +80,6 @@ pub struct LiftArgs {
     pub endpoint: EndpointArgs,
 }
 
-#[derive(Debug, Args)]
-pub struct ListArgs {
-    /// List only orders that hold agents of this tenant, including those on all tenants.
-    #[arg(long)]
-    pub tenant: Option<String>,
-    /// Continue after this cursor, which the previous page printed.
-    #[arg(long)]
-    pub cursor: Option<String>,
-    /// Maximum number of orders to list.
-    #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u64).range(1..=200))]
-    pub limit: u64,
-    #[command(flatten)]
-    pub endpoint: EndpointArgs,
-}
-
 /// Runs the command.
 pub async fn run(command: HoldCommand, format: Format) -> anyhow::Result<()> {
     match command {
@@ -125,26 +110,13 @@ pub async fn run(command: HoldCommand, format: Format) -> anyhow::Result<()> {
     }
 }
 
-async fn list(args: ListArgs, format: Format) -> anyhow::Result<()> {
+async fn list(args: PageArgs, format: Format) -> anyhow::Result<()> {
     let query = HoldQuery { tenant: args.tenant, cursor: args.cursor, limit: Some(args.limit as usize) };
     let found = args.endpoint.call(ListHolds { query }).await?;
-    if format == Format::Json {
-        output::print_json(&found)?;
-    } else {
-        let mut table = output::table(&["HELD", "EFFECT", "SINCE", "UNTIL", "BY", "WHY", "ENFORCED"]);
-        table.add_rows(found.holds.iter().map(row));
-        output::print_table(&table, "nothing is held")?;
-        if let Some(cursor) = &found.cursor {
-            output::remark(&format!("there are more: --cursor {cursor}"));
-        }
-    }
-    match found.awaiting.as_slice() {
-        [] => Ok(()),
-        groups => Err(stop(
-            Exit::Unhealthy,
-            format!("groups {groups:?} did not answer: the agents that they hold are missing"),
-        )),
-    }
+    let header = ["HELD", "EFFECT", "SINCE", "UNTIL", "BY", "WHY", "ENFORCED"];
+    format.list(&found, &header, found.holds.iter().map(row), "nothing is held")?;
+    output::remark_cursor(found.cursor.as_deref(), format);
+    output::require_answers("groups", &found.awaiting, "the agents that they hold are missing")
 }
 
 fn row(held: &HeldView) -> [String; 7] {
@@ -153,14 +125,14 @@ fn row(held: &HeldView) -> [String; 7] {
         [] => "everywhere".to_owned(),
         groups => format!("not yet by groups {groups:?}"),
     };
-    [
-        held.scope.to_string(),
-        held.effect.as_str().to_owned(),
+    row![
+        held.scope,
+        held.effect.as_str(),
         held.since_ns.map_or_else(unknown, time),
         held.until_ns.map_or_else(|| "released".to_owned(), time),
         if held.automatic { "a rule".to_owned() } else { held.by.clone() },
         held.body_state.as_ref().map_or_else(|| held.reason.clone(), |state| format!("({state}) {}", held.reason)),
-        enforced,
+        enforced
     ]
 }
 
@@ -184,8 +156,5 @@ fn scope_of(args: ScopeArgs) -> anyhow::Result<HoldScope> {
 
 fn print(view: &HoldView, what: &str, format: Format) -> anyhow::Result<()> {
     let (state, revision) = (state_of(&view.ack), view.ack.revision);
-    match format {
-        Format::Json => output::print_json(view),
-        Format::Table => output::print_line(&format!("{what}: {state} (control revision {revision})")),
-    }
+    format.line(view, &format!("{what}: {state} (control revision {revision})"))
 }

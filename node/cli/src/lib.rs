@@ -9,6 +9,9 @@ use member::{MemberCommand, rebalance, shard};
 use output::Format;
 use watch::{aggregate, alarm, drift, risk, sla, status};
 
+#[macro_use]
+pub mod output;
+
 pub mod agent;
 pub mod approval;
 pub mod audit;
@@ -20,7 +23,7 @@ pub mod hold;
 pub mod limit;
 pub mod load;
 pub mod member;
-pub mod output;
+
 pub mod policy;
 pub mod rules;
 pub mod settle;
@@ -87,7 +90,7 @@ pub enum Command {
     Logout(login::LogoutArgs),
     /// Show who the caller is for the cluster, and what its credential grants.
     #[command(name = "whoami", after_help = "Example:\n  nethical whoami")]
-    WhoAmI(issuer::WhoAmIArgs),
+    WhoAmI(connect::endpoint::EndpointArgs),
     /// Set, list and remove limits, and show what is left of them.
     #[command(subcommand)]
     Limit(limit::LimitCommand),

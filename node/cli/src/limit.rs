@@ -9,7 +9,7 @@ use nethical_protocol::api::{
 use nethical_protocol::control::{CalendarWindow, KeyPart, LimitKind, LimitSpec, Overrun, PLANS};
 use nethical_protocol::decision::{LimitMode, RESET_NEVER_S};
 
-use crate::connect::endpoint::EndpointArgs;
+use crate::connect::endpoint::{EndpointArgs, TenantArgs};
 use crate::output::{self, Exit, Format, report, stop};
 use crate::when;
 
@@ -37,7 +37,7 @@ pub enum LimitCommand {
     Set(Box<SetArgs>),
     /// List the limits of all tenants or of one.
     #[command(after_help = "Examples:\n  nethical limit list\n  nethical limit list --tenant airline -o json")]
-    List(ListArgs),
+    List(TenantArgs),
     /// Show what is left of a tenant's limits for one agent.
     #[command(after_help = "Asks every partition that shares a limit. For limits by cohort, session, tool or region, \
         it shows those of the agent's last action.\n\n\
@@ -175,15 +175,6 @@ pub enum ModeArg {
 pub enum OverrunArg {
     Debt,
     Cap,
-}
-
-#[derive(Debug, Args)]
-pub struct ListArgs {
-    /// List only the limits of this tenant.
-    #[arg(long)]
-    pub tenant: Option<String>,
-    #[command(flatten)]
-    pub endpoint: EndpointArgs,
 }
 
 #[derive(Debug, Args)]
@@ -355,16 +346,16 @@ fn print_usage(usage: &[LimitUsage], format: Format) -> anyhow::Result<()> {
     let mut table = output::table(&["LIMIT", "UNIT", "AMOUNT", "USED", "LEFT", "WHOLE AGAIN IN"]);
     for entry in usage {
         let counted: Vec<String> = entry.counted.iter().map(|(part, name)| format!(" {part}={name}")).collect();
-        table.add_row([
+        table.add_row(row![
             format!("{}{}", entry.limit.id, counted.concat()),
-            money::written(&entry.limit.unit, 0).1.to_owned(),
+            money::written(&entry.limit.unit, 0).1,
             describe(&entry.limit),
             money::written(&entry.limit.unit, entry.used).0,
             money::written(&entry.limit.unit, entry.remaining).0,
             match entry.reset_s {
                 RESET_NEVER_S => "never".to_owned(),
                 reset_s => format!("{reset_s} s"),
-            },
+            }
         ]);
     }
     output::print_table(&table, "no limit binds this tenant")

@@ -21,7 +21,7 @@ use nethical_protocol::topology::MemberState;
 
 use crate::connect::endpoint::EndpointArgs;
 use crate::connect::http::{Admin, refusal};
-use crate::output::{self, Exit, Format, Stop, stop};
+use crate::output::{self, Exit, Format, Stop, numbers, stop};
 use crate::when;
 
 mod doors;
@@ -150,10 +150,7 @@ pub async fn run(command: MemberCommand, format: Format) -> anyhow::Result<()> {
 
 async fn list(endpoint: &EndpointArgs, format: Format) -> anyhow::Result<()> {
     let found = endpoint.call(ListMembers {}).await?;
-    match format {
-        Format::Json => output::print_json(&found)?,
-        Format::Table => print(&found)?,
-    }
+    format.print(&found, || print(&found))?;
     match missing(&found) {
         missing if missing.is_empty() => Ok(()),
         missing => Err(stop(Exit::Unhealthy, format!("cannot be reached: {}", missing.join(", ")))),
@@ -191,13 +188,9 @@ fn print(found: &MemberList) -> anyhow::Result<()> {
 fn print_moves(moves: &[MoveView]) -> anyhow::Result<()> {
     let mut table = output::table(&["GROUP", "FROM", "TO", "STEP", "WAITS FOR"]);
     for MoveView { group, from, to, step, waits } in moves {
-        table.add_row([&group.to_string(), &numbers(from), &numbers(to), step.as_str(), waits]);
+        table.add_row(row![group, numbers(from), numbers(to), step.as_str(), waits]);
     }
     output::print_table(&table, "no group moves")
-}
-
-fn numbers(nodes: &[NodeId]) -> String {
-    if nodes.is_empty() { "-".to_owned() } else { nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(" ") }
 }
 
 /// Sends an order with further members of its body. Waits until it is done if asked to.

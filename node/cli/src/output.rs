@@ -24,6 +24,40 @@ pub enum Format {
     Json,
 }
 
+impl Format {
+    /// Prints `value` as JSON, or calls `print` to show it to people.
+    pub fn print(
+        self,
+        value: &impl serde::Serialize,
+        print: impl FnOnce() -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        if self == Self::Json { print_json(value) } else { print() }
+    }
+
+    /// Prints `value` as JSON, or `text` for people.
+    pub fn line(self, value: &impl serde::Serialize, text: &str) -> anyhow::Result<()> {
+        self.print(value, || print_line(text))
+    }
+
+    /// Prints `value` as JSON, or a table like [`print_rows`].
+    pub fn list(
+        self,
+        value: &impl serde::Serialize,
+        header: &[&str],
+        rows: impl IntoIterator<Item = impl Into<Row>>,
+        when_empty: &str,
+    ) -> anyhow::Result<()> {
+        self.print(value, || print_rows(header, rows, when_empty))
+    }
+}
+
+/// Makes a row of a table from values of any types that implement `Display`.
+macro_rules! row {
+    ($($cell:expr),+ $(,)?) => {
+        [$(ToString::to_string(&$cell)),+]
+    };
+}
+
 /// Exit codes of every command. Scripts may rely on them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
@@ -135,11 +169,25 @@ pub fn remark(text: &str) {
     let _ = writeln!(std::io::stderr().lock(), "{}", harmless_lines(text));
 }
 
+/// Formats ids for a cell of a table: separated by spaces, or a dash for none.
+pub fn numbers(ids: &[impl ToString]) -> String {
+    if ids.is_empty() { "-".to_owned() } else { ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ") }
+}
+
 /// Returns an empty table with a header.
 pub fn table(header: &[&str]) -> Table {
     let mut table = Table::new();
     table.load_style(presets::NOTHING).set_header(header.to_vec());
     table
+}
+
+/// Prints rows under a header, or `when_empty` if there are none.
+pub fn print_rows(
+    header: &[&str],
+    rows: impl IntoIterator<Item = impl Into<Row>>,
+    when_empty: &str,
+) -> anyhow::Result<()> {
+    print_table(table(header).add_rows(rows), when_empty)
 }
 
 /// Prints a table, or `when_empty` if it has no rows.
@@ -251,6 +299,23 @@ pub fn bar(length: u64, text: impl Into<Cow<'static, str>>) -> ProgressBar {
         .expect("the template is constant and well formed")
         .progress_chars("=> ");
     ProgressBar::new(length).with_style(style).with_message(text)
+}
+
+/// Fails if some nodes or partitions, as `kind` calls them, did not answer. `effect` says what the
+/// output therefore lacks.
+pub fn require_answers(kind: &str, awaiting: &[impl std::fmt::Debug], effect: &str) -> anyhow::Result<()> {
+    if awaiting.is_empty() {
+        return Ok(());
+    }
+    let colon = if effect.is_empty() { "" } else { ": " };
+    Err(stop(Exit::Unhealthy, format!("{kind} {awaiting:?} did not answer{colon}{effect}")))
+}
+
+/// Tells people how to get the next page, if there is one.
+pub fn remark_cursor(cursor: Option<&str>, format: Format) {
+    if let (Some(cursor), Format::Table) = (cursor, format) {
+        remark(&format!("there are more: --cursor {cursor}"));
+    }
 }
 
 /// Fails if the change is pending: it may not be in force yet, so the caller must not rely on it.

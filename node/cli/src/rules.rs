@@ -114,7 +114,7 @@ pub async fn list(endpoint: EndpointArgs, format: Format) -> anyhow::Result<()> 
         for (place, rule) in (1..).zip(&set.rules) {
             let effect = rule.effect.as_str();
             let ttl = if rule.ttl_s == 0 { "never".to_owned() } else { format!("{} s", rule.ttl_s) };
-            table.add_row([tenant.to_owned(), place.to_string(), words(&rule.when), effect.to_owned(), ttl]);
+            table.add_row(row![tenant, place, words(&rule.when), effect, ttl]);
         }
     }
     output::print_table(&table, "no rules; agents are quarantined by operators only")

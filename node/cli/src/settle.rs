@@ -45,10 +45,7 @@ pub async fn run(args: SettleArgs, format: Format) -> anyhow::Result<()> {
     let clients = args.target.clients().await?;
     let client = clients.first().ok_or_else(|| stop(Exit::Usage, "name an endpoint"))?;
     let settlement = client.settle(args.decision, outcome).await.map_err(|problem| failure(&problem))?;
-    match format {
-        Format::Json => output::print_json(&settlement),
-        Format::Table => print(&settlement),
-    }
+    format.print(&settlement, || print(&settlement))
 }
 
 fn failure(problem: &Problem) -> anyhow::Error {
@@ -69,18 +66,12 @@ fn print(settlement: &Settlement) -> anyhow::Result<()> {
     if settlement.quota.is_empty() {
         return Ok(());
     }
-    let mut table = output::table(&["LIMIT", "UNIT", "LEFT", "OF", "UNCHARGED"]);
-    for settled in &settlement.quota {
+    let header = ["LIMIT", "UNIT", "LEFT", "OF", "UNCHARGED"];
+    let rows = settlement.quota.iter().map(|settled| {
         let quota = &settled.quota;
-        table.add_row([
-            quota.limit.clone(),
-            quota.unit.clone(),
-            quota.remaining.to_string(),
-            quota.cap.to_string(),
-            settled.uncharged.to_string(),
-        ]);
-    }
-    output::print_table(&table, "")
+        row![quota.limit, quota.unit, quota.remaining, quota.cap, settled.uncharged]
+    });
+    output::print_rows(&header, rows, "")
 }
 
 /// Parses an amount such as `tokens.output=812`.

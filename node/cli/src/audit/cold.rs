@@ -63,13 +63,8 @@ pub async fn run(command: ColdCommand, format: Format) -> anyhow::Result<()> {
 async fn list(args: ListArgs, format: Format) -> anyhow::Result<()> {
     let query = ColdQuery { group: args.group, from: args.from, limit: None };
     let found = args.endpoint.call(ListColdFiles { query }).await?;
-    match format {
-        Format::Json => output::print_json(&found)?,
-        Format::Table => print(&found)?,
-    }
-    if !found.awaiting.is_empty() {
-        return Err(stop(Exit::Unhealthy, format!("groups {:?} did not answer", found.awaiting)));
-    }
+    format.print(&found, || print(&found))?;
+    output::require_answers("groups", &found.awaiting, "")?;
     match found.files.iter().filter(|file| !file.flaw.is_empty()).count() {
         0 => Ok(()),
         flawed => Err(stop(Exit::Unhealthy, format!("something is wrong with {flawed} files"))),
@@ -77,11 +72,9 @@ async fn list(args: ListArgs, format: Format) -> anyhow::Result<()> {
 }
 
 fn print(found: &ColdList) -> anyhow::Result<()> {
-    let mut table = output::table(&["GROUP", "ENTRIES", "BODIES", "SIZE", "OBJECT", "FLAW"]);
-    for file in &found.files {
-        table.add_row(row_of(file));
-    }
-    output::print_table(&table, "no segment is in the object store")?;
+    let header = ["GROUP", "ENTRIES", "BODIES", "SIZE", "OBJECT", "FLAW"];
+    let rows = found.files.iter().map(row_of);
+    output::print_rows(&header, rows, "no segment is in the object store")?;
     for group in &found.more {
         let behind = found.files.iter().filter(|file| file.group == *group).map(|file| file.last + 1).max();
         let from = behind.unwrap_or_default();
@@ -92,14 +85,7 @@ fn print(found: &ColdList) -> anyhow::Result<()> {
 
 fn row_of(file: &ColdFileView) -> [String; 6] {
     let flaw = if file.flaw.is_empty() { "-" } else { &file.flaw };
-    [
-        file.group.to_string(),
-        format!("{}..{}", file.first, file.last),
-        file.bodies.to_string(),
-        bytes(file.bytes),
-        file.object.clone(),
-        flaw.to_owned(),
-    ]
+    row![file.group, format!("{}..{}", file.first, file.last), file.bodies, bytes(file.bytes), file.object, flaw]
 }
 
 async fn key(args: KeyArgs, format: Format) -> anyhow::Result<()> {

@@ -70,10 +70,7 @@ pub async fn follow(client: &Admin, mut view: ErasureView, wait_s: u64, format: 
         view = client.call(GetErasure { id: view.id }).await?;
     }
     bar.finish_and_clear();
-    match format {
-        Format::Json => output::print_json(&view)?,
-        Format::Table => print(std::slice::from_ref(&view))?,
-    }
+    format.print(&view, || print(std::slice::from_ref(&view)))?;
     match view.state.as_str() {
         "pending" => {
             let detail = format!("{}; look again: nethical audit erasures {}", progress(&view), view.id);
@@ -94,10 +91,7 @@ pub async fn list(args: ErasuresArgs, format: Format) -> anyhow::Result<()> {
         Some(id) => vec![client.call(GetErasure { id }).await?],
         None => client.call(ListErasures {}).await?,
     };
-    match format {
-        Format::Json => output::print_json(&found),
-        Format::Table => print(&found),
-    }
+    format.print(&found, || print(&found))
 }
 
 fn print(found: &[ErasureView]) -> anyhow::Result<()> {

@@ -67,17 +67,12 @@ pub async fn run(args: FsckArgs, format: Format) -> anyhow::Result<()> {
         true => admin.call(GetFsck {}).await?,
         false => passed(&admin, Duration::from_secs(args.wait)).await?,
     };
-    match format {
-        Format::Json => output::print_json(&found)?,
-        Format::Table => print(&found)?,
+    format.print(&found, || print(&found))?;
+    if found.ok {
+        return Ok(());
     }
-    match found {
-        FsckList { ok: true, .. } => Ok(()),
-        FsckList { awaiting, .. } if !awaiting.is_empty() => {
-            Err(stop(Exit::Unhealthy, format!("nodes {awaiting:?} did not answer")))
-        }
-        _ => Err(stop(Exit::Unhealthy, "the audit trail has damaged or missing copies")),
-    }
+    output::require_answers("nodes", &found.awaiting, "")?;
+    Err(stop(Exit::Unhealthy, "the audit trail has damaged or missing copies"))
 }
 
 /// Asks all nodes for a pass, and waits until it ends on those that answered.

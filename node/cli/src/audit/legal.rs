@@ -120,10 +120,7 @@ async fn list(args: ListArgs, format: Format) -> anyhow::Result<()> {
     if found.is_empty() {
         client.require_tenant(args.tenant.as_deref()).await?;
     }
-    match format {
-        Format::Json => output::print_json(&found),
-        Format::Table => print(&found),
-    }
+    format.print(&found, || print(&found))
 }
 
 /// Runs `audit retention`.
@@ -135,7 +132,7 @@ pub async fn retention(args: RetentionArgs, format: Format) -> anyhow::Result<()
     let mut table = output::table(&["CLASS", "KEPT", "OF"]);
     for (class, of) in RetentionClass::ALL.into_iter().zip(["allowed actions", "all other actions", "what people did"])
     {
-        table.add_row([class.as_str().to_owned(), view.ages.of(class).to_string(), of.to_owned()]);
+        table.add_row(row![class.as_str(), view.ages.of(class), of]);
     }
     output::print_table(&table, "")?;
     match view.legal_holds.as_slice() {
@@ -145,10 +142,7 @@ pub async fn retention(args: RetentionArgs, format: Format) -> anyhow::Result<()
 }
 
 fn report(view: &LegalHoldView, format: Format) -> anyhow::Result<()> {
-    match format {
-        Format::Json => output::print_json(view)?,
-        Format::Table => print(std::slice::from_ref(view))?,
-    }
+    format.print(view, || print(std::slice::from_ref(view)))?;
     if view.awaiting.is_empty() {
         return Ok(());
     }

@@ -185,10 +185,7 @@ pub async fn run(args: QueryArgs, format: Format) -> anyhow::Result<()> {
         let hint = "narrow the question, or use `nethical audit export`";
         return Err(stop(Exit::Refused, format!("more than {ALL_MAX} entries match; {hint}")));
     }
-    match format {
-        Format::Json => output::print_json(&page)?,
-        Format::Table => print(&page, args.filter)?,
-    }
+    format.print(&page, || print(&page, args.filter))?;
     complete(&page)
 }
 
@@ -221,15 +218,15 @@ pub fn cells(entry: &EntryView) -> [String; 8] {
     let decision = entry.decision.as_ref();
     let dash = || "-".to_owned();
     let why = decision.iter().flat_map(|decision| &decision.reasons).map(|reason| reason.detail.clone());
-    [
+    row![
         time(entry.at_ns),
-        entry.decision_id.to_string(),
+        entry.decision_id,
         word(entry, "tenant"),
         word(entry, "agent"),
         if entry.kind == "decision" { word(entry, "name") } else { format!("({})", entry.kind) },
         decision.map_or_else(dash, |decision| decision.risk.score.to_string()),
         decision.map_or_else(dash, |decision| decision.verdict.as_str().to_owned()),
-        why.chain(changes(entry)).collect::<Vec<_>>().join("; "),
+        why.chain(changes(entry)).collect::<Vec<_>>().join("; ")
     ]
 }
 

@@ -6,7 +6,7 @@ use nethical_protocol::api::{ListRefusals, RefusalQuery, RefusalView};
 use nethical_protocol::limits::REFUSALS_PAGE_MAX;
 
 use crate::connect::endpoint::EndpointArgs;
-use crate::output::{self, Exit, Format, stop};
+use crate::output::{self, Format};
 use crate::when::time;
 
 /// Help with examples.
@@ -31,32 +31,23 @@ pub struct RefusalsArgs {
 pub async fn run(args: RefusalsArgs, format: Format) -> anyhow::Result<()> {
     let query = RefusalQuery { tenant: args.tenant, limit: Some(args.limit as usize) };
     let found = args.endpoint.call(ListRefusals { query }).await?;
-    if format == Format::Json {
-        output::print_json(&found)?;
-    } else {
-        let mut table =
-            output::table(&["LAST", "COUNT", "CODE", "ROUTE", "TENANT", "AGENT", "CALLER", "REQUEST", "NODE"]);
-        table.add_rows(found.refusals.iter().map(row));
-        output::print_table(&table, "no refused calls")?;
-    }
-    match found.awaiting.as_slice() {
-        [] => Ok(()),
-        nodes => Err(stop(Exit::Unhealthy, format!("nodes {nodes:?} did not answer: what they refused is missing"))),
-    }
+    let header = ["LAST", "COUNT", "CODE", "ROUTE", "TENANT", "AGENT", "CALLER", "REQUEST", "NODE"];
+    format.list(&found, &header, found.refusals.iter().map(row), "no refused calls")?;
+    output::require_answers("nodes", &found.awaiting, "what they refused is missing")
 }
 
 fn row(view: &RefusalView) -> [String; 9] {
     let call = &view.call;
     let caller = if call.credential.is_empty() { &call.address } else { &call.credential };
-    [
+    row![
         time(view.last_ns),
-        view.count.to_string(),
-        call.code.to_string(),
-        call.route.clone(),
-        call.tenant.clone(),
-        call.agent.clone(),
-        caller.clone(),
-        call.request_id.clone(),
-        view.node.to_string(),
+        view.count,
+        call.code,
+        call.route,
+        call.tenant,
+        call.agent,
+        caller,
+        call.request_id,
+        view.node
     ]
 }

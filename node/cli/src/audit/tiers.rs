@@ -1,8 +1,6 @@
 //! `nethical audit tiers`: shows the size and tier of the audit trail's segments, and the bodies
 //! dropped from them.
 
-use clap::Args;
-
 use nethical_protocol::api::{GetTiers, TierList, TierView};
 
 use crate::connect::endpoint::EndpointArgs;
@@ -17,23 +15,11 @@ pub const EXAMPLES: &str = "Nodes move segments to the warm tier at the age audi
     Exits with 10 if a move failed or a node does not answer.\n\n\
     Examples:\n  nethical audit tiers\n  nethical audit tiers -o json --endpoint http://127.0.0.1:8002";
 
-/// See `nethical audit tiers --help`.
-#[derive(Debug, Args)]
-pub struct TiersArgs {
-    #[command(flatten)]
-    pub endpoint: EndpointArgs,
-}
-
 /// Runs the command.
-pub async fn run(args: TiersArgs, format: Format) -> anyhow::Result<()> {
-    let found = args.endpoint.call(GetTiers {}).await?;
-    match format {
-        Format::Json => output::print_json(&found)?,
-        Format::Table => print(&found)?,
-    }
-    if !found.awaiting.is_empty() {
-        return Err(stop(Exit::Unhealthy, format!("nodes {:?} did not answer", found.awaiting)));
-    }
+pub async fn run(endpoint: EndpointArgs, format: Format) -> anyhow::Result<()> {
+    let found = endpoint.call(GetTiers {}).await?;
+    format.print(&found, || print(&found))?;
+    output::require_answers("nodes", &found.awaiting, "")?;
     if !found.failed.is_empty() {
         let message = format!("{} moves failed; they are tried again by themselves", found.failed.len());
         return Err(stop(Exit::Unhealthy, message));
@@ -42,13 +28,9 @@ pub async fn run(args: TiersArgs, format: Format) -> anyhow::Result<()> {
 }
 
 fn print(found: &TierList) -> anyhow::Result<()> {
-    let mut table = output::table(&[
-        "NODE", "TIER", "SEGMENTS", "ENTRIES", "ON DISK", "OBJECTS", "RATIO", "PACKED", "DROPPED", "FREED",
-    ]);
-    for tier in &found.tiers {
-        table.add_row(row_of(tier));
-    }
-    output::print_table(&table, "no nodes")?;
+    let header = ["NODE", "TIER", "SEGMENTS", "ENTRIES", "ON DISK", "OBJECTS", "RATIO", "PACKED", "DROPPED", "FREED"];
+    let rows = found.tiers.iter().map(row_of);
+    output::print_rows(&header, rows, "no nodes")?;
     if found.under_way > 0 {
         output::print_line(&format!("{} segments are being moved", found.under_way))?;
     }
@@ -67,17 +49,17 @@ fn print(found: &TierList) -> anyhow::Result<()> {
 
 fn row_of(tier: &TierView) -> [String; 10] {
     let dropped = tier.erased + tier.expired;
-    [
-        tier.node.to_string(),
-        tier.tier.clone(),
-        tier.segments.to_string(),
-        tier.leaves.to_string(),
+    row![
+        tier.node,
+        tier.tier,
+        tier.segments,
+        tier.leaves,
         bytes(tier.file_bytes),
         if tier.object_bytes == 0 { "-".to_owned() } else { bytes(tier.object_bytes) },
         ratio(tier.raw_bytes, tier.file_bytes + tier.object_bytes),
         ratio(tier.leaf_bytes, tier.packed_bytes),
-        dropped.to_string(),
-        bytes(tier.freed_bytes),
+        dropped,
+        bytes(tier.freed_bytes)
     ]
 }
 

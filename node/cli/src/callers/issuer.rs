@@ -13,7 +13,7 @@ use nethical_protocol::control::{Grant, IssuerSpec};
 
 use super::key::report_revocation;
 use crate::connect::endpoint::EndpointArgs;
-use crate::output::{self, Format, print_line, report};
+use crate::output::{self, Format, report};
 use crate::when;
 
 mod grant;
@@ -89,12 +89,6 @@ pub struct RemoveArgs {
     pub endpoint: EndpointArgs,
 }
 
-#[derive(Debug, Args)]
-pub struct WhoAmIArgs {
-    #[command(flatten)]
-    pub endpoint: EndpointArgs,
-}
-
 /// Runs the command.
 pub async fn run(command: IssuerCommand, format: Format) -> anyhow::Result<()> {
     match command {
@@ -146,12 +140,9 @@ async fn list(endpoint: &EndpointArgs, format: Format) -> anyhow::Result<()> {
 }
 
 /// Shows who the caller is for the cluster.
-pub async fn whoami(args: WhoAmIArgs, format: Format) -> anyhow::Result<()> {
-    let me = args.endpoint.call(GetCaller {}).await?;
-    if format == Format::Json {
-        return output::print_json(&me);
-    }
-    print_line(&shown(&me))
+pub async fn whoami(endpoint: EndpointArgs, format: Format) -> anyhow::Result<()> {
+    let me = endpoint.call(GetCaller {}).await?;
+    format.line(&me, &shown(&me))
 }
 
 /// Returns a caller in words.

@@ -8,7 +8,7 @@ use nethical_protocol::api::{
 };
 use nethical_protocol::control::caller::Role;
 
-use crate::connect::endpoint::EndpointArgs;
+use crate::connect::endpoint::{EndpointArgs, TenantArgs};
 use crate::output::{self, Format, print_line, report, require_acknowledged};
 use crate::when;
 
@@ -30,7 +30,7 @@ pub enum KeyCommand {
     Create(CreateArgs),
     /// List credentials in force, without their keys.
     #[command(after_help = "Example:\n  nethical key list --tenant airline")]
-    List(ListArgs),
+    List(TenantArgs),
     /// Create a key in place of another one, with the same rights.
     #[command(after_help = "Both keys are valid for the overlap. Without one, the old key ends at once.\n\n\
         Example:\n  nethical key rotate 4f1c9a27d0e3 --overlap 1h")]
@@ -87,15 +87,6 @@ impl RoleArg {
             Self::ZoneAdmin => Role::ZoneAdmin,
         }
     }
-}
-
-#[derive(Debug, Args)]
-pub struct ListArgs {
-    /// Only credentials of this tenant.
-    #[arg(long)]
-    pub tenant: Option<String>,
-    #[command(flatten)]
-    pub endpoint: EndpointArgs,
 }
 
 #[derive(Debug, Args)]
@@ -174,20 +165,15 @@ fn show(made: &NewKey, format: Format) -> anyhow::Result<()> {
     require_acknowledged(ack)
 }
 
-async fn list(args: ListArgs, format: Format) -> anyhow::Result<()> {
+async fn list(args: TenantArgs, format: Format) -> anyhow::Result<()> {
     let (admin, tenant) = (args.endpoint.connect()?, args.tenant);
     let found = admin.call(ListKeys { query: TenantQuery { tenant: tenant.clone() } }).await?;
     if found.credentials.is_empty() {
         admin.require_tenant(tenant.as_deref()).await?;
     }
-    if format == Format::Json {
-        return output::print_json(&found);
-    }
-    let mut table = output::table(&["ID", "NAME", "ROLE", "TENANT", "AGENTS", "CREATED BY", "ENDS"]);
-    for one in &found.credentials {
-        table.add_row(row(one));
-    }
-    output::print_table(&table, "no credentials yet; create one with `nethical key create NAME --role ROLE`")
+    let header = ["ID", "NAME", "ROLE", "TENANT", "AGENTS", "CREATED BY", "ENDS"];
+    let rows = found.credentials.iter().map(row);
+    format.list(&found, &header, rows, "no credentials yet; create one with `nethical key create NAME --role ROLE`")
 }
 
 fn row(one: &KeyView) -> [String; 7] {

@@ -9,7 +9,7 @@ use crate::connect::endpoint::EndpointArgs;
 use crate::connect::http::Admin;
 use crate::connect::provider::Provider;
 use crate::connect::session::{self, Login};
-use crate::output::{self, Exit, Format, print_line, remark, stop};
+use crate::output::{Exit, Format, remark, stop};
 
 mod browser;
 mod flow;
@@ -54,7 +54,7 @@ pub async fn login(args: LoginArgs, format: Format) -> anyhow::Result<()> {
     let me = known.call(GetCaller {}).await?;
     let kept = session::keep(Login { doors: doors(&known).await, ..login })?;
     remark(&format!("logged in; the token is in {}", kept.display()));
-    if format == Format::Json { output::print_json(&me) } else { print_line(&shown(&me)) }
+    format.line(&me, &shown(&me))
 }
 
 /// Chooses among the issuers at which people can log in.
@@ -97,8 +97,5 @@ pub async fn logout(args: LogoutArgs, format: Format) -> anyhow::Result<()> {
             Err(error) => remark(&format!("the issuer still has the login: {error:#}")),
         }
     }
-    if format == Format::Json {
-        return output::print_json(&serde_json::json!({ "logged_out": login.doors }));
-    }
-    print_line(&format!("logged out of {}", login.doors.join(", ")))
+    format.line(&serde_json::json!({ "logged_out": login.doors }), &format!("logged out of {}", login.doors.join(", ")))
 }

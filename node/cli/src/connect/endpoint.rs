@@ -22,6 +22,32 @@ pub struct EndpointArgs {
     pub token: Option<String>,
 }
 
+/// The flags of a command that lists something for one tenant or for all.
+#[derive(Debug, Args)]
+pub struct TenantArgs {
+    /// Only this tenant.
+    #[arg(long)]
+    pub tenant: Option<String>,
+    #[command(flatten)]
+    pub endpoint: EndpointArgs,
+}
+
+/// The flags of a command that lists one page.
+#[derive(Debug, Args)]
+pub struct PageArgs {
+    /// Only this tenant.
+    #[arg(long)]
+    pub tenant: Option<String>,
+    /// Continue after this cursor, which the previous page printed.
+    #[arg(long)]
+    pub cursor: Option<String>,
+    /// Maximum number of rows to list.
+    #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u64).range(1..=200))]
+    pub limit: u64,
+    #[command(flatten)]
+    pub endpoint: EndpointArgs,
+}
+
 impl EndpointArgs {
     /// Connects and calls one operation.
     pub async fn call<O: Operation>(&self, operation: O) -> anyhow::Result<O::Response> {

@@ -13,7 +13,6 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use nethical_client::tls::trusting;
-
 use nethical_protocol::api::{BodyKind, ListTenants, Operation, RequestParts, Route};
 use nethical_protocol::error::{Class, Code};
 

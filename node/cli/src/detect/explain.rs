@@ -56,10 +56,7 @@ struct Taken {
 pub fn run(args: &ExplainArgs, format: Format) -> anyhow::Result<()> {
     let text = if args.text == "-" { read_input()? } else { args.text.clone() };
     let report = report_of(&text);
-    match format {
-        Format::Json => output::print_json(&report),
-        Format::Table => print(&report),
-    }
+    format.print(&report, || print(&report))
 }
 
 fn read_input() -> anyhow::Result<String> {
@@ -104,12 +101,12 @@ fn report_of(text: &str) -> Report {
 }
 
 fn print(report: &Report) -> anyhow::Result<()> {
-    let mut table = output::table(&["TYPE", "SEVERITY", "CHARACTERS", "TEXT"]);
-    for found in &report.spans {
+    let header = ["TYPE", "SEVERITY", "CHARACTERS", "TEXT"];
+    let rows = report.spans.iter().map(|found| {
         let range = format!("{}..{}", found.start, found.end);
-        table.add_row([found.kind.to_owned(), found.severity.to_string(), range, cut(&found.text)]);
-    }
-    output::print_table(&table, "nothing was found")?;
+        row![found.kind, found.severity, range, cut(&found.text)]
+    });
+    output::print_rows(&header, rows, "nothing was found")?;
     if let Some(text) = &report.normalised.text {
         let invisible = report.normalised.invisible;
         output::remark(&format!("{invisible} invisible characters; looked at as: {}", cut(text)));

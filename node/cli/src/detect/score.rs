@@ -93,10 +93,7 @@ pub fn run(args: &ScoreArgs, format: Format) -> anyhow::Result<()> {
         }
         None => built_in(),
     };
-    match format {
-        Format::Json => output::print_json(&report),
-        Format::Table => print(&report),
-    }
+    format.print(&report, || print(&report))
 }
 
 fn built_in() -> Report {
@@ -173,7 +170,7 @@ fn print_examples(examples: &[Examples]) -> anyhow::Result<()> {
     let mut add = |list: &str, kind: &str, bad: bool, (reported, all): (usize, usize)| {
         let share = format!("{:.1} %", reported as f64 * 100.0 / all.max(1) as f64);
         let wanted = if bad { "all" } else { "none" };
-        table.add_row([list, kind, &reported.to_string(), &all.to_string(), &share, wanted]);
+        table.add_row(row![list, kind, reported, all, share, wanted]);
     };
     for list in examples.chunk_by(|one, other| (&one.list, one.bad) == (&other.list, other.bad)) {
         list.iter().for_each(|row| add(&row.list, &row.kind, row.bad, (row.reported, row.all)));
@@ -186,20 +183,20 @@ fn print_examples(examples: &[Examples]) -> anyhow::Result<()> {
 }
 
 fn print_types(report: &Report) -> anyhow::Result<()> {
-    let mut table = output::table(&["TYPE", "PRECISION", "RECALL", "HITS", "FALSE ALARMS", "MISSES"]);
-    for (kind, ratios) in &report.types {
+    let header = ["TYPE", "PRECISION", "RECALL", "HITS", "FALSE ALARMS", "MISSES"];
+    let rows = report.types.iter().map(|(kind, ratios)| {
         let count = |number: u64| number.to_string();
         let ratio = |ratio: f64| format!("{ratio:.3}");
-        table.add_row([
-            (*kind).to_owned(),
+        row![
+            kind,
             ratio(ratios.precision),
             ratio(ratios.recall),
             count(ratios.tp),
             count(ratios.fp),
-            count(ratios.misses),
-        ]);
-    }
-    output::print_table(&table, "nothing was scored")?;
+            count(ratios.misses)
+        ]
+    });
+    output::print_rows(&header, rows, "nothing was scored")?;
     output::remark(&format!("{} sentences, detectors version {}", report.sentences, report.detectors_version));
     if !report.not_looked_for.is_empty() {
         let labels = report.not_looked_for.iter().map(|(kind, count)| format!("{kind} {count}"));

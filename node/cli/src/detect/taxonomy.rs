@@ -58,10 +58,7 @@ pub fn run(command: TaxonomyCommand, format: Format) -> anyhow::Result<()> {
     let TaxonomyCommand::Report(args) = command;
     let taxonomy = args.file.as_deref().map_or_else(|| Ok(Taxonomy::default()), read)?;
     let report = report_of(&taxonomy);
-    match format {
-        Format::Json => output::print_json(&report)?,
-        Format::Table => print(&report)?,
-    }
+    format.print(&report, || print(&report))?;
     if report.coverage < report.coverage_alert {
         let message = format!("{} of {} violation types are mapped", report.types_mapped, report.types_known);
         return Err(stop(Exit::Failed, message));
@@ -102,15 +99,14 @@ fn report_of(taxonomy: &Taxonomy) -> Report {
 }
 
 fn print(report: &Report) -> anyhow::Result<()> {
-    let mut table =
-        output::table(&["VIOLATION", "PRIMARY", "PRIVACY", "MANIPULATION", "FAIRNESS", "SAFETY", "OVERALL"]);
-    for row in &report.types {
+    let header = ["VIOLATION", "PRIMARY", "PRIVACY", "MANIPULATION", "FAIRNESS", "SAFETY", "OVERALL"];
+    let rows = report.types.iter().map(|row| {
         let primary = if row.mapped { row.primary.unwrap_or("-") } else { "(not mapped)" };
         let scores =
             [row.privacy, row.manipulation, row.fairness, row.safety, row.overall].map(|score| score.to_string());
-        table.add_row([row.violation.to_owned(), primary.to_owned()].into_iter().chain(scores));
-    }
-    output::print_table(&table, "")?;
+        row![row.violation, primary].into_iter().chain(scores)
+    });
+    output::print_rows(&header, rows, "")?;
     let Report { types_mapped, types_known, coverage, coverage_target, .. } = report;
     let percent = |thousandths: u16| format!("{}.{} %", thousandths / 10, thousandths % 10);
     let (covered, target) = (percent(*coverage), percent(*coverage_target));

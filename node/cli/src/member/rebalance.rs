@@ -35,10 +35,9 @@ pub async fn run(RebalanceCommand::Status { wait, endpoint }: RebalanceCommand, 
         }
     };
     let why = unmoved(&found).or_else(|| unled(&groups, &found));
-    match format {
-        Format::Json => output::print_json(&json!({ "balanced": why.is_none(), "waits": why, "moves": found.moves }))?,
-        Format::Table => print_shares(&found, &groups)?,
-    }
+    format.print(&json!({ "balanced": why.is_none(), "waits": why, "moves": found.moves }), || {
+        print_shares(&found, &groups)
+    })?;
     match why {
         Some(why) => Err(stop(Exit::Unhealthy, format!("not balanced yet: {why}"))),
         None if format == Format::Table => output::print_line("The cluster is balanced."),
@@ -52,7 +51,7 @@ fn print_shares(found: &MemberList, groups: &GroupList) -> anyhow::Result<()> {
         found.members.iter().filter(|view| view.member.state != MemberState::Left)
     {
         let leads = groups.groups.iter().filter(|group| group.leader == Some(member.node)).count().to_string();
-        table.add_row([&member.node.to_string(), &member.region, member.state.as_str(), &replicas.to_string(), &leads]);
+        table.add_row(row![member.node, member.region, member.state.as_str(), replicas, leads]);
     }
     output::print_table(&table, "no members")?;
     output::print_line("")?;

@@ -98,24 +98,21 @@ pub async fn run(command: ShardCommand, format: Format) -> anyhow::Result<()> {
 
 async fn list(endpoint: &EndpointArgs, query: GroupQuery, format: Format) -> anyhow::Result<()> {
     let found = endpoint.call(ListGroups { query }).await?;
-    if format == Format::Json {
-        return output::print_json(&found);
-    }
-    let mut table = output::table(&["GROUP", "NODES", "VOTERS", "LEADER", "BEHIND", "MOVE"]);
-    for view in &found.groups {
+    let header = ["GROUP", "NODES", "VOTERS", "LEADER", "BEHIND", "MOVE"];
+    let rows = found.groups.iter().map(|view| {
         let by_hand = if view.pinned { " (by hand)" } else { "" };
         let behind: Vec<String> = view.behind.iter().map(|one| format!("{}:{}", one.node, one.entries)).collect();
         let moving = view.moving.as_ref().map(|one| format!("{}: {}", one.step.as_str(), one.waits));
-        table.add_row([
-            view.group.to_string(),
+        row![
+            view.group,
             format!("{}{by_hand}", numbers(&view.wanted)),
             numbers(&view.voters),
             view.leader.map_or("none".to_owned(), |leader| leader.to_string()),
             if behind.is_empty() { "-".to_owned() } else { behind.join(" ") },
-            moving.unwrap_or_else(|| "-".to_owned()),
-        ]);
-    }
-    output::print_table(&table, "no groups")
+            moving.unwrap_or_else(|| "-".to_owned())
+        ]
+    });
+    format.list(&found, &header, rows, "no groups")
 }
 
 async fn order<O: Operation<Response = GroupView>>(
@@ -134,10 +131,7 @@ async fn order<O: Operation<Response = GroupView>>(
         let found = wait::until(doors, list_groups, until, |found| moves(found, group)).await?;
         view = found.groups.into_iter().find(|one| one.group == group).unwrap_or(view);
     }
-    match format {
-        Format::Json => output::print_json(&view),
-        Format::Table => output::print_line(&told(&view)),
-    }
+    format.line(&view, &told(&view))
 }
 
 /// Returns the reason why a group has not moved yet.

@@ -103,10 +103,7 @@ pub async fn remove(args: DigestArgs, format: Format) -> anyhow::Result<()> {
     let admin = args.endpoint.connect()?;
     let digest = full(&admin, &args.digest).await?;
     let ack = admin.call(RemovePolicy { digest: digest.clone() }).await?;
-    match format {
-        Format::Json => output::print_json(&ack),
-        Format::Table => output::print_line(&format!("bundle {}: removed", short(&digest))),
-    }
+    format.line(&ack, &format!("bundle {}: removed", short(&digest)))
 }
 
 pub async fn shadow(args: ShadowArgs, format: Format) -> anyhow::Result<()> {
@@ -127,7 +124,7 @@ pub async fn list(endpoint: EndpointArgs, format: Format) -> anyhow::Result<()> 
     }
     let mut table = output::table(&["DIGEST", "STATE", "SINCE REVISION", "RULES", "BYTES"]);
     for KeptPolicy { digest, rules, bytes, state, since } in &list.bundles {
-        table.add_row([short(digest), state, &since.to_string(), &rules.to_string(), &bytes.to_string()]);
+        table.add_row(row![short(digest), state, since, rules, bytes]);
     }
     output::print_table(&table, "no bundles yet; keep one with `nethical policy put FILE`")?;
     list.agreement.as_ref().map_or(Ok(()), print_agreement)
@@ -138,7 +135,7 @@ fn print_agreement(found: &Agreement) -> anyhow::Result<()> {
     output::print_line(&format!("\nshadow {}: agrees in {agreed} of {decisions} decisions", short(digest)))?;
     let mut table = output::table(&["IN FORCE", "SHADOW", "DECISIONS"]);
     for pair in pairs {
-        table.add_row([pair.enforced.as_str(), pair.shadow.as_str(), &pair.count.to_string()]);
+        table.add_row(row![pair.enforced.as_str(), pair.shadow.as_str(), pair.count]);
     }
     output::print_table(&table, "nothing was decided yet since it was set")
 }

@@ -79,7 +79,7 @@ fn print(found: &BundleDiff) -> anyhow::Result<()> {
     for change in &found.changed {
         let (before, after) = (change.before.verdict.as_str(), change.after.verdict.as_str());
         let verdict = if before == after { after.to_owned() } else { format!("{before} -> {after}") };
-        table.add_row(["changed".to_owned(), change.rule.clone(), verdict, change.what.join(", ")]);
+        table.add_row(row!["changed", change.rule, verdict, change.what.join(", ")]);
     }
     output::print_table(&table, "no rule differs")?;
     let (added, removed, changed) = (found.added.len(), found.removed.len(), found.changed.len());

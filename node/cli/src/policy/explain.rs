@@ -20,10 +20,7 @@ pub struct ExplainArgs {
 /// Asks the cluster for the reasons, and prints them.
 pub async fn run(args: ExplainArgs, format: Format) -> anyhow::Result<()> {
     let found = args.endpoint.call(ExplainDecision { decision_id: args.id }).await?;
-    match format {
-        Format::Json => output::print_json(&found),
-        Format::Table => output::print_line(&told(&found)),
-    }
+    format.line(&found, &told(&found))
 }
 
 /// The explanation as lines of text.

@@ -33,10 +33,7 @@ struct Report {
 /// Validates a bundle. Prints all problems; the error holds their number.
 pub fn run(args: &ValidateArgs, format: Format) -> anyhow::Result<()> {
     let report = report_of(&args.file, &super::read(&args.file)?);
-    match format {
-        Format::Json => output::print_json(&report)?,
-        Format::Table => print(&report)?,
-    }
+    format.print(&report, || print(&report))?;
     match report.problems.len() {
         0 => Ok(()),
         count => Err(stop(Exit::Failed, format!("{}: {count} problems; nothing was sent to a cluster", report.file))),

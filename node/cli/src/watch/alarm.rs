@@ -1,11 +1,11 @@
 //! `nethical alarm`: shows unusual behaviour across many of a tenant's agents.
 
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 
 use nethical_protocol::api::{AlarmQuery, AlarmView, ListAlarms};
 
-use crate::connect::endpoint::EndpointArgs;
-use crate::output::{self, Exit, Format, stop};
+use crate::connect::endpoint::TenantArgs;
+use crate::output::{self, Format};
 use crate::when::time;
 
 /// Show alarms about unusual behaviour across many of a tenant's agents.
@@ -16,55 +16,28 @@ pub enum AlarmCommand {
         restart.\n\n\
         Exits with 10 if a node did not answer. Alarms that only it raised are missing.\n\n\
         Examples:\n  nethical alarm list\n  nethical alarm list --tenant airline -o json")]
-    List(ListArgs),
-}
-
-#[derive(Debug, Args)]
-pub struct ListArgs {
-    /// List only the alarms of this tenant.
-    #[arg(long)]
-    pub tenant: Option<String>,
-    #[command(flatten)]
-    pub endpoint: EndpointArgs,
+    List(TenantArgs),
 }
 
 /// Runs the command.
 pub async fn run(command: AlarmCommand, format: Format) -> anyhow::Result<()> {
     let AlarmCommand::List(args) = command;
     let found = args.endpoint.call(ListAlarms { query: AlarmQuery { tenant: args.tenant } }).await?;
-    if format == Format::Json {
-        output::print_json(&found)?;
-    } else {
-        let mut table = output::table(&[
-            "TENANT",
-            "PATTERN",
-            "SEVERITY",
-            "AGENTS",
-            "USUAL",
-            "FIRST",
-            "LAST",
-            "SOME OF THEM",
-            "WHY",
-        ]);
-        table.add_rows(found.alarms.iter().map(row));
-        output::print_table(&table, "no alarms")?;
-    }
-    match found.awaiting.as_slice() {
-        [] => Ok(()),
-        nodes => Err(stop(Exit::Unhealthy, format!("nodes {nodes:?} did not answer: what they noticed is missing"))),
-    }
+    let header = ["TENANT", "PATTERN", "SEVERITY", "AGENTS", "USUAL", "FIRST", "LAST", "SOME OF THEM", "WHY"];
+    format.list(&found, &header, found.alarms.iter().map(row), "no alarms")?;
+    output::require_answers("nodes", &found.awaiting, "what they noticed is missing")
 }
 
 fn row(view: &AlarmView) -> [String; 9] {
-    [
-        view.tenant.clone(),
-        view.pattern.clone(),
-        view.severity.to_string(),
-        view.agents.to_string(),
-        view.usual.to_string(),
+    row![
+        view.tenant,
+        view.pattern,
+        view.severity,
+        view.agents,
+        view.usual,
         time(view.first_ns),
         time(view.last_ns),
         view.sample.join("\n"),
-        view.explanation.clone(),
+        view.explanation
     ]
 }

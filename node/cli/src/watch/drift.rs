@@ -5,7 +5,7 @@ use clap::Args;
 use nethical_protocol::api::{DriftQuery, DriftView, ListDrift};
 
 use crate::connect::endpoint::EndpointArgs;
-use crate::output::{self, Exit, Format, stop};
+use crate::output::{self, Format};
 use crate::when::time;
 
 /// See `nethical drift --help`.
@@ -30,32 +30,23 @@ pub struct DriftArgs {
 pub async fn run(args: DriftArgs, format: Format) -> anyhow::Result<()> {
     let query = DriftQuery { tenant: args.tenant, cohort: args.cohort };
     let found = args.endpoint.call(ListDrift { query }).await?;
-    if format == Format::Json {
-        output::print_json(&found)?;
-    } else {
-        let mut table =
-            output::table(&["TENANT", "COHORT", "LEVEL", "SAMPLES", "BASELINE", "PSI", "KL", "JS", "SINCE"]);
-        table.add_rows(found.cohorts.iter().map(row));
-        output::print_table(&table, "no decisions seen")?;
-    }
-    match found.awaiting.as_slice() {
-        [] => Ok(()),
-        nodes => Err(stop(Exit::Unhealthy, format!("nodes {nodes:?} did not answer: what they have seen is missing"))),
-    }
+    let header = ["TENANT", "COHORT", "LEVEL", "SAMPLES", "BASELINE", "PSI", "KL", "JS", "SINCE"];
+    format.list(&found, &header, found.cohorts.iter().map(row), "no decisions seen")?;
+    output::require_answers("nodes", &found.awaiting, "what they have seen is missing")
 }
 
 fn row(view: &DriftView) -> [String; 9] {
     let DriftView { tenant, drift, .. } = view;
     let thousandths = |of: u32| format!("{}.{:03}", of / 1_000, of % 1_000);
-    [
-        tenant.clone(),
+    row![
+        tenant,
         if drift.cohort.is_empty() { "(none)".to_owned() } else { drift.cohort.clone() },
-        drift.level.clone(),
-        drift.samples.to_string(),
-        drift.baseline.to_string(),
+        drift.level,
+        drift.samples,
+        drift.baseline,
         thousandths(drift.psi),
         thousandths(drift.kl),
         thousandths(drift.js),
-        time(drift.since_ns),
+        time(drift.since_ns)
     ]
 }

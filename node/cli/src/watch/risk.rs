@@ -1,12 +1,12 @@
 //! `nethical risk shadow`: compares alternative risk scorers with the rules, by the counts of all
 //! nodes.
 
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 
 use nethical_protocol::api::{ConfusionView, GetScores, ScoreQuery, ScoreReport, ScorerView};
 
-use crate::connect::endpoint::EndpointArgs;
-use crate::output::{self, Exit, Format, stop};
+use crate::connect::endpoint::TenantArgs;
+use crate::output::{self, Format};
 
 /// Compare alternative risk scorers with the rules in force.
 #[derive(Debug, Subcommand)]
@@ -20,30 +20,15 @@ pub enum RiskCommand {
         decisions.\n\n\
         Exits with 10 if a node did not answer. What it counted is missing.\n\n\
         Examples:\n  nethical risk shadow\n  nethical risk shadow --tenant airline -o json")]
-    Shadow(ShadowArgs),
-}
-
-#[derive(Debug, Args)]
-pub struct ShadowArgs {
-    /// Count only the decisions of this tenant.
-    #[arg(long)]
-    pub tenant: Option<String>,
-    #[command(flatten)]
-    pub endpoint: EndpointArgs,
+    Shadow(TenantArgs),
 }
 
 /// Runs the command.
 pub async fn run(command: RiskCommand, format: Format) -> anyhow::Result<()> {
     let RiskCommand::Shadow(args) = command;
     let found = args.endpoint.call(GetScores { query: ScoreQuery { tenant: args.tenant } }).await?;
-    match format {
-        Format::Json => output::print_json(&found)?,
-        Format::Table => print(&found)?,
-    }
-    match found.awaiting.as_slice() {
-        [] => Ok(()),
-        nodes => Err(stop(Exit::Unhealthy, format!("nodes {nodes:?} did not answer: what they counted is missing"))),
-    }
+    format.print(&found, || print(&found))?;
+    output::require_answers("nodes", &found.awaiting, "what they counted is missing")
 }
 
 fn print(report: &ScoreReport) -> anyhow::Result<()> {
@@ -68,15 +53,15 @@ fn print_scorer(of: &ScorerView) -> anyhow::Result<()> {
 
 fn row(of: &ScorerView) -> [String; 8] {
     let some = |permille: u64| if of.samples == 0 { "-".to_owned() } else { percent(permille) };
-    [
-        of.scorer.clone(),
-        of.samples.to_string(),
+    row![
+        of.scorer,
+        of.samples,
         some(of.agreement_permille),
-        of.gray_samples.to_string(),
+        of.gray_samples,
         four(&of.confusion),
         four(&of.baseline),
         some(of.calibration_error_permille),
-        if of.promotion.passes { "pass" } else { "FAIL" }.to_owned(),
+        if of.promotion.passes { "pass" } else { "FAIL" }
     ]
 }
 

@@ -74,50 +74,40 @@ async fn all(args: &SlaArgs) -> anyhow::Result<SlaList> {
 }
 
 fn print(list: &SlaList) -> anyhow::Result<()> {
-    let mut table = output::table(&[
-        "TENANT",
-        "STATUS",
-        "AVAILABLE",
-        "PROMISED",
-        "BUDGET USED",
-        "BURN 1H",
-        "BURN 5M",
-        "P95",
-        "P99",
-    ]);
-    for view in &list.tenants {
+    let header = ["TENANT", "STATUS", "AVAILABLE", "PROMISED", "BUDGET USED", "BURN 1H", "BURN 5M", "P95", "P99"];
+    let rows = list.tenants.iter().map(|view| {
         let (hour, month) = (view.windows.get(1), view.windows.get(2));
-        table.add_row([
-            view.tenant.clone(),
-            view.status.as_str().to_owned(),
+        row![
+            view.tenant,
+            view.status.as_str(),
             month.and_then(|window| window.availability_ppm).map_or("-".to_owned(), percent),
             percent(view.targets.availability_ppm),
             format!("{}.{} %", view.budget.used_permille / 10, view.budget.used_permille % 10),
             times(view.budget.burn_1h_permille),
             times(view.budget.burn_5m_permille),
             of(hour.and_then(|window| window.p95_us), view.targets.p95_ms),
-            of(hour.and_then(|window| window.p99_us), view.targets.p99_ms),
-        ]);
-    }
-    output::print_table(&table, "no tenant was answered yet")
+            of(hour.and_then(|window| window.p99_us), view.targets.p99_ms)
+        ]
+    });
+    output::print_rows(&header, rows, "no tenant was answered yet")
 }
 
 fn print_windows(view: &SlaView) -> anyhow::Result<()> {
     output::print_line("")?;
-    let mut table = output::table(&["WINDOW", "COUNTED", "ANSWERED", "FAILED", "AVAILABLE", "P50", "P95", "P99"]);
-    for window in &view.windows {
-        table.add_row([
+    let header = ["WINDOW", "COUNTED", "ANSWERED", "FAILED", "AVAILABLE", "P50", "P95", "P99"];
+    let rows = view.windows.iter().map(|window| {
+        row![
             seconds(window.window_s),
             seconds(window.counted_s),
-            window.answered.to_string(),
-            window.failed.to_string(),
+            window.answered,
+            window.failed,
             window.availability_ppm.map_or("-".to_owned(), percent),
             millis(window.p50_us),
             millis(window.p95_us),
-            millis(window.p99_us),
-        ]);
-    }
-    output::print_table(&table, "")
+            millis(window.p99_us)
+        ]
+    });
+    output::print_rows(&header, rows, "")
 }
 
 /// Formats parts per million: 999_500 → `99.9500 %`.

@@ -12,7 +12,7 @@ use nethical_protocol::status::ClusterStatus;
 
 use crate::connect::endpoint::EndpointArgs;
 use crate::connect::http::{self, Admin};
-use crate::output::{self, Exit, Format, stop};
+use crate::output::{self, Exit, Format, numbers, stop};
 
 mod verdict;
 
@@ -52,10 +52,7 @@ pub async fn run(args: StatusArgs, format: Format) -> anyhow::Result<()> {
     if client.origin().starts_with("https://") {
         verdict.next = verdict.next.map(|next| next.replace("curl 'http://", "curl --cacert CA_FILE 'https://"));
     }
-    match format {
-        Format::Json => output::print_json(&Told { verdict: &verdict, status: &status })?,
-        Format::Table => print(&verdict, &status)?,
-    }
+    format.print(&Told { verdict: &verdict, status: &status }, || print(&verdict, &status))?;
     match verdict.exit {
         0 => Ok(()),
         _ => Err(stop(Exit::Unhealthy, verdict.sentence)),
@@ -116,20 +113,19 @@ fn print(verdict: &Verdict, status: &ClusterStatus) -> anyhow::Result<()> {
 fn nodes_table(status: &ClusterStatus) -> comfy_table::Table {
     let mut table = output::table(&["NODE", "REGION", "STATE", "HTTP", "QUIC", "PID", "READY", "LEADS"]);
     for node in &status.nodes {
-        table.add_row([
-            node.id.to_string(),
-            node.region.clone(),
-            node.state.as_str().to_owned(),
-            node.http.clone(),
-            node.quic.clone(),
+        table.add_row(row![
+            node.id,
+            node.region,
+            node.state.as_str(),
+            node.http,
+            node.quic,
             node.pid.map_or("-".to_owned(), |pid| pid.to_string()),
             match (node.answers(), node.ready) {
                 (false, _) => "GONE",
                 (true, false) => "NO",
                 (true, true) => "yes",
-            }
-            .to_owned(),
-            numbers(&node.leader_of),
+            },
+            numbers(&node.leader_of)
         ]);
     }
     table
@@ -138,22 +134,15 @@ fn nodes_table(status: &ClusterStatus) -> comfy_table::Table {
 fn groups_table(status: &ClusterStatus) -> comfy_table::Table {
     let mut table = output::table(&["GROUP", "LEADER", "TERM", "APPLIED", "LEAVES", "REPLICAS", "REACHED"]);
     for group in &status.groups {
-        table.add_row([
-            group.id.to_string(),
+        table.add_row(row![
+            group.id,
             group.leader.map_or("none".to_owned(), |leader| leader.to_string()),
-            group.term.to_string(),
-            group.applied.to_string(),
-            group.leaves.to_string(),
+            group.term,
+            group.applied,
+            group.leaves,
             numbers(&group.replicas),
-            format!("{} of {}", group.reached.len(), group.replicas.len()),
+            format!("{} of {}", group.reached.len(), group.replicas.len())
         ]);
     }
     table
-}
-
-fn numbers(ids: &[impl ToString]) -> String {
-    if ids.is_empty() {
-        return "-".to_owned();
-    }
-    ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")
 }

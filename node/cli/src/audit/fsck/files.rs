@@ -68,10 +68,7 @@ pub struct Found {
 /// Runs the command.
 pub async fn run(dir: &Path, from: &[PathBuf], node: Option<&Admin>, format: Format) -> anyhow::Result<()> {
     let report = check(dir, from, node).await?;
-    match format {
-        Format::Json => output::print_json(&report)?,
-        Format::Table => print(&report)?,
-    }
+    format.print(&report, || print(&report))?;
     let left = report.damage.iter().filter(|found| !found.repaired).count();
     if report.ok { Ok(()) } else { Err(stop(Exit::Failed, format!("{left} segments are damaged"))) }
 }
