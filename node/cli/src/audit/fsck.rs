@@ -25,14 +25,12 @@ const LOOK_EVERY: Duration = Duration::from_millis(300);
 /// The text below `nethical audit fsck --help`.
 pub const EXAMPLES: &str = "Asks all nodes to read their closed segments and cold files now, and waits for the end. Nodes \
     also do this by themselves every six hours. They repair damage from other replicas.\n\n\
-    With --data, reads the files of stopped nodes. It changes them only if --from or --repair-from \
-    names a source, and only back to exactly what was sealed.\n\n\
+    With --data, reads the files of stopped nodes and changes nothing. A node starts with damaged \
+    segments, and repairs them.\n\n\
     Exits with 10 if a running cluster has damage left or a node does not answer, and with 1 if \
     files have damage left.\n\n\
     Examples:\n  nethical audit fsck --endpoint http://127.0.0.1:8002\n  nethical audit fsck --status -o json\n  \
-    nethical audit fsck --data nethical-data/node-1\n  \
-    nethical audit fsck --data nethical-data/node-1 --from nethical-data/node-2\n  \
-    nethical audit fsck --data nethical-data/node-1 --repair-from http://127.0.0.1:8002";
+    nethical audit fsck --data nethical-data/node-1";
 
 /// See `nethical audit fsck --help`.
 #[derive(Debug, Args)]
@@ -40,12 +38,6 @@ pub struct FsckArgs {
     /// Check the files below this folder instead of asking a node.
     #[arg(long, value_name = "DIR")]
     pub data: Option<PathBuf>,
-    /// Repair with the files of another replica below this folder (repeatable).
-    #[arg(long, value_name = "DIR", requires = "data")]
-    pub from: Vec<PathBuf>,
-    /// Repair with data from this running node.
-    #[arg(long, value_name = "URL", requires = "data")]
-    pub repair_from: Option<String>,
     /// Show the last results without starting a new pass.
     #[arg(long, conflicts_with = "data")]
     pub status: bool,
@@ -59,8 +51,7 @@ pub struct FsckArgs {
 /// Runs the command.
 pub async fn run(args: FsckArgs, format: Format) -> anyhow::Result<()> {
     if let Some(dir) = &args.data {
-        let source = args.repair_from.as_ref().map(|url| Admin::new(url, args.endpoint.token.clone())).transpose()?;
-        return files::run(dir, &args.from, source.as_ref(), format).await;
+        return files::run(dir, format);
     }
     let admin = args.endpoint.connect()?;
     let found = match args.status {

@@ -1,37 +1,27 @@
-//! Checks the segments of stopped nodes against the seals in the log's manifest. Restores a damaged
-//! file from another replica's folder or from a running node.
+//! Checks the segments of stopped nodes against the seals in the log's manifest.
 //!
-//! A seal fixes every byte of a segment, so no source needs to be trusted. Segments without a seal
-//! (the open segment, or a log without a manifest) are only checked for consistency, and never
-//! changed.
+//! Segments without a seal (the open segment, or a log without a manifest) are only checked for
+//! consistency. Nothing is changed: a node starts with damaged segments and repairs them itself.
 #![allow(clippy::disallowed_methods, reason = "works on a copy of a node's files; there is no node in this process")]
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Write;
+
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
+
 use serde::Serialize;
 
 use nethical_audit::segment::warm::check_warm;
-use nethical_audit::segment::{
-    ScanEnd, SegmentScan, SegmentSeal, SegmentWriter, WarmFooter, WarmHeader, WarmSeal, check_file,
-};
-use nethical_protocol::api::{GetRawLeaves, RawLeavesQuery};
+use nethical_audit::segment::{ScanEnd, SegmentScan, SegmentSeal, WarmFooter, WarmHeader, check_file};
 
 use crate::audit::verify::files::{DEPTH_MAX, search};
-use crate::connect::http::Admin;
 use crate::output::{self, Exit, Format, stop};
-
-/// Number of leaves requested from a node at once.
-const PAGE_LEAVES: u64 = 256;
 
 /// The output of `audit fsck --data -o json`.
 #[derive(Debug, Default, Serialize)]
 pub struct Report {
-    /// True if nothing is damaged, or all damage was repaired.
+    /// True if nothing is damaged.
     pub ok: bool,
     /// Number of replicas' copies of logs.
     pub copies: u64,
@@ -61,26 +51,21 @@ pub struct Found {
     pub last: Option<u64>,
     /// Description of the damage.
     pub why: String,
-    /// True if the file matches its seal again.
-    pub repaired: bool,
 }
 
 /// Runs the command.
-pub async fn run(dir: &Path, from: &[PathBuf], node: Option<&Admin>, format: Format) -> anyhow::Result<()> {
-    let report = check(dir, from, node).await?;
+pub fn run(dir: &Path, format: Format) -> anyhow::Result<()> {
+    let report = check(dir)?;
     format.print(&report, || print(&report))?;
-    let left = report.damage.iter().filter(|found| !found.repaired).count();
-    if report.ok { Ok(()) } else { Err(stop(Exit::Failed, format!("{left} segments are damaged"))) }
+    if report.ok { Ok(()) } else { Err(stop(Exit::Failed, format!("{} segments are damaged", report.damage.len()))) }
 }
 
-/// Checks everything below `dir`, and repairs it if a source allows.
-pub async fn check(dir: &Path, from: &[PathBuf], node: Option<&Admin>) -> anyhow::Result<Report> {
-    let (mut folders, mut sources) = (BTreeSet::new(), BTreeSet::new());
+/// Checks everything below `dir`.
+pub fn check(dir: &Path) -> anyhow::Result<Report> {
+    let mut folders = BTreeSet::new();
     search(dir, DEPTH_MAX, &mut folders)?;
     manifests(dir, DEPTH_MAX, &mut folders)?;
-    for other in from {
-        search(other, DEPTH_MAX, &mut sources)?;
-    }
+
     if folders.is_empty() {
         let message = format!("there are no audit segments below {}; name a node's or cluster's folder", dir.display());
         return Err(stop(Exit::Usage, message));
@@ -88,11 +73,11 @@ pub async fn check(dir: &Path, from: &[PathBuf], node: Option<&Admin>) -> anyhow
     let bar = output::bar(folders.len() as u64, "reading logs");
     let mut report = Report { copies: folders.len() as u64, ..Report::default() };
     for folder in &folders {
-        check_folder(folder, &sources, node, &mut report).await?;
+        check_folder(folder, &mut report)?;
         bar.inc(1);
     }
     bar.finish_and_clear();
-    report.ok = report.damage.iter().all(|found| found.repaired);
+    report.ok = report.damage.is_empty();
     Ok(report)
 }
 
@@ -109,12 +94,7 @@ fn manifests(dir: &Path, depth: usize, found: &mut BTreeSet<PathBuf>) -> anyhow:
     Ok(())
 }
 
-async fn check_folder(
-    folder: &Path,
-    sources: &BTreeSet<PathBuf>,
-    node: Option<&Admin>,
-    report: &mut Report,
-) -> anyhow::Result<()> {
+fn check_folder(folder: &Path, report: &mut Report) -> anyhow::Result<()> {
     let seals = SegmentSeal::decode_all(&std::fs::read(folder.join("manifest")).unwrap_or_default());
     let mut seals: BTreeMap<u64, SegmentSeal> = seals.into_iter().map(|seal| (seal.meta.first_index, seal)).collect();
     take_warm(folder, &mut seals)?;
@@ -141,13 +121,9 @@ async fn check_folder(
                     Err(error) => Some((first, end - 1, format!("the file does not read: {error}"))),
                 };
                 if let Some((from, last, why)) = fault {
-                    let repaired = match is_warm {
-                        true => mend_warm(seal, &path, sources)?,
-                        false => mend(seal, &path, sources, node).await?,
-                    };
                     let segment = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
                     let found = found(folder, Some(seal), from, Some(last), &why);
-                    report.damage.push(Found { repaired, segment, ..found });
+                    report.damage.push(Found { segment, ..found });
                 }
             }
             None => end = check_unsealed(folder, first, &bytes.unwrap_or_default(), report),
@@ -163,20 +139,6 @@ fn hold(seal: &SegmentSeal, bytes: &[u8], is_warm: bool) -> Result<(), (u64, u64
         false => check_file(seal, bytes),
     };
     found.map_err(|it| (it.first, it.last, it.flaw.to_string()))
-}
-
-/// Restores a warm file from another replica, if the copy is identical to the byte. Only a running
-/// node knows which bodies may be dropped.
-fn mend_warm(seal: &SegmentSeal, path: &Path, sources: &BTreeSet<PathBuf>) -> anyhow::Result<bool> {
-    for source in sources {
-        let other = std::fs::read(source.join(seal.meta.warm_file_name())).unwrap_or_default();
-        let is_same = WarmFooter::decode_end(&other).is_ok_and(|footer| Some(WarmSeal::of(&footer)) == seal.warm);
-        if is_same && check_warm(seal, &other, |_, _, _| {}).is_ok() {
-            put(path, &other)?;
-            return Ok(true);
-        }
-    }
-    Ok(false)
 }
 
 /// Checks a segment for consistency. Returns the index after its last intact record.
@@ -229,76 +191,15 @@ fn found(folder: &Path, seal: Option<&SegmentSeal>, first: u64, last: Option<u64
     let (group, era) = seal.map_or((0, 0), |seal| (seal.meta.log.group.0, seal.meta.log.era));
     let segment = seal.map_or_else(|| name(first), |seal| seal.meta.file_name());
     let (folder, why) = (folder.display().to_string(), why.to_owned());
-    Found { folder, group, era, segment, first, last, why, repaired: false }
-}
-
-/// Restores the sealed file from a source that has it.
-async fn mend(
-    seal: &SegmentSeal,
-    path: &Path,
-    sources: &BTreeSet<PathBuf>,
-    node: Option<&Admin>,
-) -> anyhow::Result<bool> {
-    for source in sources {
-        let other = std::fs::read(source.join(seal.meta.file_name())).unwrap_or_default();
-        if check_file(seal, &other).is_ok() {
-            put(path, &other)?;
-            return Ok(true);
-        }
-    }
-    let Some(node) = node else { return Ok(false) };
-    match rebuilt(seal, node).await? {
-        Some(bytes) if check_file(seal, &bytes).is_ok() => put(path, &bytes).map(|()| true),
-        _ => Ok(false),
-    }
-}
-
-/// Rebuilds a segment from the leaves and bodies that a node serves; `None` if some are missing.
-async fn rebuilt(seal: &SegmentSeal, node: &Admin) -> anyhow::Result<Option<Vec<u8>>> {
-    let (mut writer, header) = SegmentWriter::create(seal.meta);
-    let (mut bytes, group) = (header.to_vec(), seal.meta.log.group);
-    while !writer.is_full() {
-        let from = writer.next_index();
-        let query = RawLeavesQuery { from, count: Some(PAGE_LEAVES) };
-        let page = node.call(GetRawLeaves { group, query }).await?;
-        if page.leaves.is_empty() || page.leaves.len() != page.bodies.len() || page.from != from {
-            return Ok(None);
-        }
-        for (leaf, body) in page.leaves.iter().zip(&page.bodies) {
-            let (leaf, body) = (STANDARD.decode(leaf)?, STANDARD.decode(body)?);
-            let fits = (1..=1_024).contains(&leaf.len()) && body.len() <= nethical_audit::segment::BODY_BYTES_MAX;
-            if writer.is_full() || !fits {
-                break;
-            }
-            bytes.extend(writer.push(&leaf, &body).unwrap_or_default());
-        }
-        if writer.next_index() == from {
-            return Ok(None);
-        }
-    }
-    bytes.extend(writer.close().0);
-    Ok(Some(bytes))
-}
-
-/// Replaces a file atomically.
-fn put(path: &Path, bytes: &[u8]) -> anyhow::Result<()> {
-    let aside = PathBuf::from(format!("{}.tmp", path.display()));
-    let mut file = std::fs::File::create(&aside).with_context(|| format!("writing {}", aside.display()))?;
-    file.write_all(bytes)?;
-    file.sync_all()?;
-    std::fs::rename(&aside, path).with_context(|| format!("replacing {}", path.display()))?;
-    std::fs::File::open(path.parent().unwrap_or(path))?.sync_all()?;
-    Ok(())
+    Found { folder, group, era, segment, first, last, why }
 }
 
 fn print(report: &Report) -> anyhow::Result<()> {
-    let mut table = output::table(&["FOLDER", "SEGMENT", "ENTRIES", "WHAT", "MENDED"]);
-    for found in &report.damage {
+    let rows = report.damage.iter().map(|found| {
         let entries = format!("{}..{}", found.first, found.last.map_or(String::new(), |last| last.to_string()));
-        let mended = if found.repaired { "yes" } else { "NO" };
-        table.add_row([&found.folder, &found.segment, &entries, &found.why, mended]);
-    }
-    output::print_table(&table, "no damage found")?;
+        row![found.folder, found.segment, entries, found.why]
+    });
+    output::print_rows(&["FOLDER", "SEGMENT", "ENTRIES", "WHAT"], rows, "no damage found")?;
     let Report { copies, segments, sealed, .. } = report;
     output::print_line(&format!(
         "{segments} segments of {copies} copies were read, {sealed} of them held against their seals"
