@@ -185,7 +185,7 @@ groups:
         labels: { severity: warn }
         annotations:
           summary: "{{ $labels.instance }} breaks what tenants are promised"
-          action: "`nethical sla` names the tenants, over all nodes, and whether it is availability or latency."
+          action: "`nethical monitor sla` names the tenants, over all nodes, and whether it is availability or latency."
           runbook: docs/runbook.md#nethicalslabreached
 
       - alert: NethicalActorPanics

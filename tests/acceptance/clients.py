@@ -76,7 +76,7 @@ def guard(folder):
     assert passed == "reached" and RULE in denied, (passed, denied)
     bundle = folder / "desk.cedar"
     bundle.write_text('@id("all") permit (principal, action, resource);\n')
-    assert "types of 1 tools" in nethical("tool", "import", str(tools), "--bundle", str(bundle))
+    assert "types of 1 tools" in nethical("policy", "tool", "import", str(tools), "--bundle", str(bundle))
 
 
 def envoy(folder):

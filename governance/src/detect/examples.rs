@@ -2,9 +2,9 @@
 //! like them.
 //!
 //! They say on any machine how well detectors and reading do, kind by kind. Tests hold each list to
-//! its floor, and `nethical detect score` prints the figures. All were made up for this purpose, so
-//! they guard against regressions and prove nothing about texts that their authors did not think
-//! of.
+//! its floor, and `nethical policy detect score` prints the figures. All were made up for this
+//! purpose, so they guard against regressions and prove nothing about texts that their authors did
+//! not think of.
 //!
 //! A file has one example on each line. `== ` begins a kind, and `⏎` a new line inside of an
 //! example. `<x36>` stands for 36 random letters and digits, and `«…»` for the part that a finding

@@ -1,5 +1,5 @@
-//! `nethical detect`: runs the detectors on one text, or measures them on labelled texts. Needs no
-//! cluster.
+//! `nethical policy detect`: runs the detectors on one text, or measures them on labelled texts.
+//! Needs no cluster.
 //!
 //! The detectors are those of the governance crate, which also run in the cluster. The texts stay
 //! on this machine.
@@ -29,11 +29,12 @@ pub enum DetectCommand {
         Types that no detector knows are named and not scored. `bad` says if the command should be stopped, or if \
         the text has orders for an agent.\n\n\
         If a line has an error, nothing is scored, and the command exits with 2.\n\n\
-        Examples:\n  nethical detect score\n  nethical detect score labelled.jsonl -o json")]
+        Examples:\n  nethical policy detect score\n  nethical policy detect score labelled.jsonl -o json")]
     Score(ScoreArgs),
     /// Show the findings in a text, and the disguises that were removed first.
     #[command(after_help = "Offsets count characters of the text as given. The command prints the text itself.\n\n\
-        Examples:\n  nethical detect explain 'call me at 041 123 45 67'\n  nethical detect explain - -o json < letter.txt")]
+        Examples:\n  nethical policy detect explain 'call me at 041 123 45 67'\n  \
+        nethical policy detect explain - -o json < letter.txt")]
     Explain(ExplainArgs),
 }
 

@@ -3,7 +3,7 @@
 use clap::Subcommand;
 
 use callers::{issuer, key, login};
-use detect::taxonomy;
+
 use govern::{guard, hook};
 use member::{MemberCommand, rebalance, shard};
 use output::Format;
@@ -35,12 +35,6 @@ pub mod when;
 /// All commands that need no node in this process.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Show groups of agents with their replicas, and move replicas between nodes.
-    #[command(subcommand, visible_alias = "group")]
-    Shard(shard::ShardCommand),
-    /// Follow the moves by which all nodes get equal shares.
-    #[command(subcommand)]
-    Rebalance(rebalance::RebalanceCommand),
     /// Submit the actions in a file.
     Submit(submit::SubmitArgs),
     /// Let a coding agent, such as Claude Code or Codex, ask before it runs a tool.
@@ -48,30 +42,16 @@ pub enum Command {
     Hook(hook::HookCommand),
     /// Let an MCP client ask before it calls a tool: run its server behind a guard.
     Guard(guard::GuardArgs),
-    /// Report the actual usage of an action that reserved costs.
-    Settle(settle::SettleArgs),
     /// Put load on a cluster and measure its latency.
     Load(load::LoadArgs),
     /// Show the health of nodes and groups.
     Status(status::StatusArgs),
-    /// Show availability and latency against each tenant's service level.
-    Sla(sla::SlaArgs),
-    /// Count a tenant's decisions, exactly or with differential privacy.
-    Aggregate(aggregate::AggregateArgs),
     /// Show, quarantine and release agents.
     #[command(subcommand)]
     Agent(agent::AgentCommand),
     /// Stop tenants, sessions, regions or the whole zone, and release them.
     #[command(subcommand)]
     Hold(hold::HoldCommand),
-    /// Show alarms about unusual behaviour across many of a tenant's agents.
-    #[command(subcommand)]
-    Alarm(alarm::AlarmCommand),
-    /// Compare alternative risk scorers with the rules in force.
-    #[command(subcommand)]
-    Risk(risk::RiskCommand),
-    /// Show drift in the risk scores of each cohort.
-    Drift(drift::DriftArgs),
     /// List, approve and deny actions that policy escalated.
     #[command(subcommand)]
     Approval(approval::ApprovalCommand),
@@ -81,34 +61,69 @@ pub enum Command {
     /// Create, list, renew and revoke credentials of callers.
     #[command(subcommand)]
     Key(key::KeyCommand),
-    /// Declare, list and remove identity providers whose tokens count as credentials.
-    #[command(subcommand)]
-    Issuer(issuer::IssuerCommand),
     /// Log in at the cluster's identity provider. All commands then use your token.
     Login(login::LoginArgs),
-    /// Forget the token of `nethical login`, and give it back to its issuer.
-    Logout(login::LogoutArgs),
-    /// Show who the caller is for the cluster, and what its credential grants.
-    #[command(name = "whoami", after_help = "Example:\n  nethical whoami")]
-    WhoAmI(connect::endpoint::EndpointArgs),
-    /// Set, list and remove limits, and show what is left of them.
+    /// Set and list limits, show their usage, and settle reservations.
     #[command(subcommand)]
     Limit(limit::LimitCommand),
-    /// Validate, compare, test and activate policy bundles.
+    /// Test and activate policies; inspect tools and detectors.
     #[command(subcommand)]
     Policy(policy::PolicyCommand),
-    /// Make the types of tools' arguments known to policies.
-    #[command(subcommand)]
-    Tool(policy::tool::ToolCommand),
-    /// Show the ethical taxonomy that explains decisions.
-    #[command(subcommand)]
-    Taxonomy(taxonomy::TaxonomyCommand),
     /// Read, prove and verify the audit trail.
     #[command(subcommand)]
     Audit(audit::AuditCommand),
-    /// Measure the detectors on labelled texts, or run them on one text.
+    /// Show and move partitions, and follow rebalancing.
     #[command(subcommand)]
-    Detect(detect::DetectCommand),
+    Cluster(ClusterCommand),
+    /// Show service levels, alarms, risk, drift and aggregates.
+    #[command(subcommand)]
+    Monitor(MonitorCommand),
+    /// Manage identity providers, show who you are, and log out.
+    #[command(subcommand)]
+    Auth(AuthCommand),
+}
+
+/// The commands of `nethical cluster`.
+#[derive(Debug, Subcommand)]
+pub enum ClusterCommand {
+    /// Show partitions with their replicas, and move replicas between nodes.
+    #[command(subcommand)]
+    Partition(shard::ShardCommand),
+    /// Follow the moves by which all nodes get equal shares.
+    #[command(subcommand)]
+    Rebalance(rebalance::RebalanceCommand),
+}
+
+/// The commands of `nethical monitor`.
+#[allow(clippy::large_enum_variant, reason = "parsed once a process")]
+#[derive(Debug, Subcommand)]
+pub enum MonitorCommand {
+    /// Show availability and latency against each tenant's service level.
+    Sla(sla::SlaArgs),
+    /// Show alarms about unusual behaviour across many of a tenant's agents.
+    #[command(subcommand)]
+    Alarm(alarm::AlarmCommand),
+    /// Compare alternative risk scorers with the rules in force.
+    #[command(subcommand)]
+    Risk(risk::RiskCommand),
+    /// Show drift in the risk scores of each cohort.
+    Drift(drift::DriftArgs),
+    /// Count a tenant's decisions, exactly or with differential privacy.
+    Aggregate(aggregate::AggregateArgs),
+}
+
+/// The commands of `nethical auth`.
+#[allow(clippy::large_enum_variant, reason = "parsed once a process")]
+#[derive(Debug, Subcommand)]
+pub enum AuthCommand {
+    /// Declare, list and remove identity providers whose tokens count as credentials.
+    #[command(subcommand)]
+    Issuer(issuer::IssuerCommand),
+    /// Show who the caller is for the cluster, and what its credential grants.
+    #[command(name = "whoami", after_help = "Example:\n  nethical auth whoami")]
+    WhoAmI(connect::endpoint::EndpointArgs),
+    /// Forget the token of `nethical login`, and give it back to its issuer.
+    Logout(login::LogoutArgs),
 }
 
 impl Command {
@@ -118,33 +133,29 @@ impl Command {
     /// node's crate is optimised at a higher cost.
     pub fn run(self, format: Format) -> anyhow::Result<()> {
         match self {
-            Self::Detect(command) => detect::run(command, format),
-            Self::Taxonomy(command) => taxonomy::run(command, format),
             Self::Submit(args) => block_on(submit::run(args, format)),
             Self::Hook(command) => block_on(hook::run(command, format)),
             Self::Guard(args) => guard::run(args),
-            Self::Settle(args) => block_on(settle::run(args, format)),
             Self::Load(args) => block_on(load::run(args, format)),
             Self::Status(args) => block_on(status::run(args, format)),
-            Self::Sla(args) => block_on(sla::run(args, format)),
-            Self::Aggregate(args) => block_on(aggregate::run(args, format)),
             Self::Agent(command) => block_on(agent::run(command, format)),
             Self::Hold(command) => block_on(hold::run(command, format)),
-            Self::Alarm(command) => block_on(alarm::run(command, format)),
-            Self::Risk(command) => block_on(risk::run(command, format)),
-            Self::Drift(args) => block_on(drift::run(args, format)),
             Self::Approval(command) => block_on(approval::run(command, format)),
             Self::Tenant(command) => block_on(tenant::run(command, format)),
             Self::Key(command) => block_on(key::run(command, format)),
-            Self::Issuer(command) => block_on(issuer::run(command, format)),
             Self::Login(args) => block_on(login::login(args, format)),
-            Self::Logout(args) => block_on(login::logout(args, format)),
-            Self::WhoAmI(args) => block_on(issuer::whoami(args, format)),
             Self::Limit(command) => block_on(limit::run(command, format)),
             Self::Policy(command) => block_on(policy::run(command, format)),
-            Self::Tool(command) => block_on(policy::tool::run(command, format)),
-            Self::Shard(command) => block_on(shard::run(command, format)),
-            Self::Rebalance(command) => block_on(rebalance::run(command, format)),
+            Self::Cluster(ClusterCommand::Partition(command)) => block_on(shard::run(command, format)),
+            Self::Cluster(ClusterCommand::Rebalance(command)) => block_on(rebalance::run(command, format)),
+            Self::Monitor(MonitorCommand::Sla(args)) => block_on(sla::run(args, format)),
+            Self::Monitor(MonitorCommand::Alarm(command)) => block_on(alarm::run(command, format)),
+            Self::Monitor(MonitorCommand::Risk(command)) => block_on(risk::run(command, format)),
+            Self::Monitor(MonitorCommand::Drift(args)) => block_on(drift::run(args, format)),
+            Self::Monitor(MonitorCommand::Aggregate(args)) => block_on(aggregate::run(args, format)),
+            Self::Auth(AuthCommand::Issuer(command)) => block_on(issuer::run(command, format)),
+            Self::Auth(AuthCommand::WhoAmI(args)) => block_on(issuer::whoami(args, format)),
+            Self::Auth(AuthCommand::Logout(args)) => block_on(login::logout(args, format)),
             Self::Audit(command) => block_on(audit::run(command, format)),
         }
     }

@@ -11,7 +11,7 @@ use nethical_protocol::decision::{LimitMode, RESET_NEVER_S};
 
 use crate::connect::endpoint::{EndpointArgs, TenantArgs};
 use crate::output::{self, Exit, Format, report, stop};
-use crate::when;
+use crate::{settle, when};
 
 /// Set, list and remove limits, and show what is left of them.
 #[derive(Debug, Subcommand)]
@@ -47,6 +47,8 @@ pub enum LimitCommand {
     /// Remove a limit and its counters.
     #[command(after_help = "Example:\n  nethical limit remove airline per-agent")]
     Remove(RemoveArgs),
+    /// Report the actual usage of an action that reserved costs.
+    Settle(Box<settle::SettleArgs>),
 }
 
 #[derive(Debug, Args)]
@@ -286,6 +288,7 @@ pub async fn run(command: LimitCommand, format: Format) -> anyhow::Result<()> {
             let what = format!("removal of limit {tenant}/{id}");
             report(&endpoint.call(RemoveLimit { tenant, id }).await?, &what, format)
         }
+        LimitCommand::Settle(args) => Box::pin(settle::run(*args, format)).await,
         LimitCommand::List(args) => {
             let admin = args.endpoint.connect()?;
             let limits = admin.call(ListLimits { query: TenantQuery { tenant: args.tenant.clone() } }).await?;

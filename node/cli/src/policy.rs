@@ -10,6 +10,7 @@ use clap::Subcommand;
 use nethical_protocol::limits::POLICY_BYTES_MAX;
 
 use crate::connect::endpoint::EndpointArgs;
+use crate::detect::{self, taxonomy};
 use crate::output::{Exit, Format, stop, unreadable};
 
 pub mod bundles;
@@ -78,6 +79,15 @@ pub enum PolicyCommand {
         after_help = "Examples:\n  nethical policy show > current.cedar\n  nethical policy show 3fa9c1d2 -o json"
     )]
     Show(bundles::ShowArgs),
+    /// Make the types of tools' arguments known to policies.
+    #[command(subcommand)]
+    Tool(tool::ToolCommand),
+    /// Show the ethical taxonomy that explains decisions.
+    #[command(subcommand)]
+    Taxonomy(taxonomy::TaxonomyCommand),
+    /// Measure the detectors on labelled texts, or run them on one text.
+    #[command(subcommand)]
+    Detect(detect::DetectCommand),
 }
 
 /// Reads a bundle's file, up to the size limit of bundles.
@@ -110,5 +120,8 @@ pub async fn run(command: PolicyCommand, format: Format) -> anyhow::Result<()> {
         PolicyCommand::Explain(args) => explain::run(args, format).await,
         PolicyCommand::Remove(args) => bundles::remove(args, format).await,
         PolicyCommand::Show(args) => bundles::show(args, format).await,
+        PolicyCommand::Tool(command) => tool::run(command, format).await,
+        PolicyCommand::Taxonomy(command) => taxonomy::run(command, format),
+        PolicyCommand::Detect(command) => detect::run(command, format),
     }
 }

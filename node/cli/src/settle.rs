@@ -1,5 +1,5 @@
-//! `nethical settle`: reports the actual usage of an action that reserved costs. The SDK retries if
-//! necessary.
+//! `nethical limit settle`: reports the actual usage of an action that reserved costs. The SDK
+//! retries if necessary.
 
 use clap::{ArgGroup, Args};
 
@@ -11,7 +11,7 @@ use nethical_protocol::ids::DecisionId;
 use crate::connect::sender::TargetArgs;
 use crate::output::{self, Exit, Format, stop};
 
-/// See `nethical settle --help`.
+/// See `nethical limit settle --help`.
 #[derive(Debug, Args)]
 #[command(
     group = ArgGroup::new("outcome").required(true).args(["commit", "release"]),
@@ -19,8 +19,9 @@ use crate::output::{self, Exit, Format, stop};
         same settlement again returns its record; a different one is refused. A reservation that \
         nobody settles expires.\n\n\
         Exits with 4 if the outcome is unknown. Run the same command again then.\n\n\
-        Examples:\n  nethical settle 2.1.42 --commit tokens.output=812\n  nethical settle 2.1.42 --commit\n  \
-        nethical settle 2.1.42 --release --protocol quic -o json"
+        Examples:\n  nethical limit settle 2.1.42 --commit tokens.output=812\n  \
+        nethical limit settle 2.1.42 --commit\n  \
+        nethical limit settle 2.1.42 --release --protocol quic -o json"
 )]
 pub struct SettleArgs {
     /// Id of the decision that reserved the costs.

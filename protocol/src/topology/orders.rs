@@ -114,7 +114,9 @@ impl Topology {
         if wanted.iter().any(|node| !placement.runs_on(*node)) {
             let moving = self.groups.iter().filter(|one| !one.is_settled).count();
             if !placement.is_settled {
-                return Err(format!("group {group} is moving already: `nethical shard cancel {group}` ends that"));
+                return Err(format!(
+                    "group {group} is moving already: `nethical cluster partition cancel {group}` ends that"
+                ));
             }
             if moving >= MOVING_MAX {
                 return Err(format!("{moving} groups are moving, which is the most at a time: wait for one of them"));

@@ -272,7 +272,7 @@ fn a_move_by_hand_is_refused_in_words() {
 
     make(&mut topology, &Change::Pinned { group, wanted: moved.clone() });
     let again = refused(&topology, None, other, &present);
-    assert!(again.contains("nethical shard cancel 3"), "{again}");
+    assert!(again.contains("nethical cluster partition cancel 3"), "{again}");
     make(&mut topology, &Change::Pinned { group, wanted: nodes.clone() });
     assert_eq!(wanted(&topology, group), nodes, "a move can be taken back at any time");
     make(&mut topology, &Change::Became { node: free, state: MemberState::Draining });

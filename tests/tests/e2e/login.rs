@@ -103,7 +103,7 @@ fn people_log_in_with_a_browser_or_a_code_and_stay_until_they_log_out() {
     let admin = |args: &[&str]| assert_eq!(cluster.cli(2, args).expect("it runs").0, 0, "{args:?}");
     admin(&["tenant", "put", "logged"]);
     let grant = "operator of logged if groups=ops";
-    let put = ["issuer", "put", "people", "--url", &issuer.url, "--audience", "elsewhere", "--grant", grant];
+    let put = ["auth", "issuer", "put", "people", "--url", &issuer.url, "--audience", "elsewhere", "--grant", grant];
     admin(&[&put[..], &["--client-id", "nethical-cli"]].concat());
 
     let person = Person { cluster, home: tempfile::tempdir().expect("a home") };
@@ -112,20 +112,20 @@ fn people_log_in_with_a_browser_or_a_code_and_stay_until_they_log_out() {
     let ann = (json!("people:ann"), json!("operator"), json!("logged"));
     assert_eq!((code, who(&me)), (0, ann.clone()), "{me}");
     let first = person.token();
-    assert_eq!(who(&person.run(&["whoami"]).1), ann);
+    assert_eq!(who(&person.run(&["auth", "whoami"]).1), ann);
     assert_eq!(person.run(&["tenant", "put", "other"]).0, 3, "an operator creates no tenant");
 
     // The token lasts for a second longer than the time before its end from which it is renewed.
     pause(Duration::from_millis(1_500));
-    assert_eq!(who(&person.run(&["whoami"]).1), ann);
+    assert_eq!(who(&person.run(&["auth", "whoami"]).1), ann);
     assert_ne!(person.token(), first, "it was renewed");
 
-    assert_eq!(person.run(&["logout"]).0, 0);
-    assert_eq!(person.run(&["whoami"]).1["name"], "developer");
+    assert_eq!(person.run(&["auth", "logout"]).0, 0);
+    assert_eq!(person.run(&["auth", "whoami"]).1["name"], "developer");
     assert_eq!(who(&person.log_in_elsewhere()), ann);
 
     // Once the issuer is gone, the token is worth nothing.
-    admin(&["issuer", "remove", "people"]);
-    assert_eq!(person.run(&["logout"]).0, 0);
-    assert_eq!(person.run(&["logout"]).0, 5, "nobody is logged in");
+    admin(&["auth", "issuer", "remove", "people"]);
+    assert_eq!(person.run(&["auth", "logout"]).0, 0);
+    assert_eq!(person.run(&["auth", "logout"]).0, 5, "nobody is logged in");
 }

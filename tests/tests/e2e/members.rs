@@ -106,9 +106,9 @@ fn a_running_development_cluster_grows_moves_groups_and_shrinks() {
     };
     let (code, told) = dev(&["add-node", "--region", "eu-west-1"]);
     assert_eq!((code, &told["id"], &told["region"]), (Some(0), &json!(4), &json!("eu-west-1")), "{told}");
-    let groups = || cluster.cli(1, &["shard", "list"]).expect("it runs").1["groups"].clone();
+    let groups = || cluster.cli(1, &["cluster", "partition", "list"]).expect("it runs").1["groups"].clone();
     // Nodes 2 and 4 are in one region, and share its replicas of 14 groups.
-    let (code, told) = cluster.cli(1, &["rebalance", "status", "--wait=3m"]).expect("it runs");
+    let (code, told) = cluster.cli(1, &["cluster", "rebalance", "status", "--wait=3m"]).expect("it runs");
     assert_eq!((code, &told["balanced"]), (0, &json!(true)), "{told}");
     assert_eq!(cluster.cli(1, &["node", "list"]).expect("it runs").1["members"][3]["replicas"], 7);
     let (code, told) = cluster.cli(2, &["audit", "verify"]).expect("it runs");
@@ -118,10 +118,11 @@ fn a_running_development_cluster_grows_moves_groups_and_shrinks() {
     let without = |group: &&Value| group["wanted"].as_array().is_some_and(|nodes| !nodes.contains(&json!(4)));
     let free = all.as_array().and_then(|all| all.iter().find(without)).expect("a group that node 4 does not have");
     let number = free["group"].to_string();
-    let (code, told) = cluster.cli(2, &["shard", "move", &number, "--to", "4", "--wait=3m"]).expect("it runs");
+    let (code, told) =
+        cluster.cli(2, &["cluster", "partition", "move", &number, "--to", "4", "--wait=3m"]).expect("it runs");
     let nodes = told["wanted"].as_array().cloned().unwrap_or_default();
     assert_eq!((code, nodes.contains(&json!(4)), &told["pinned"]), (0, true, &json!(true)), "{told}");
-    let (code, _) = cluster.cli(2, &["shard", "move", &number, "--to", "9"]).expect("it runs");
+    let (code, _) = cluster.cli(2, &["cluster", "partition", "move", &number, "--to", "9"]).expect("it runs");
     assert_eq!(code, 3, "there is no such node");
 
     let (code, planned) = cluster.cli(1, &["node", "leave", "4", "--dry-run"]).expect("it runs");

@@ -46,7 +46,7 @@ fn count(view: &Value, cell: &str) -> i64 {
 }
 
 fn exact_counts(cluster: &Cluster, to_ns: u64) {
-    let view = ran(cluster, &["aggregate", "--tenant", "p", "--by", "verdict", "--since", "1h"]);
+    let view = ran(cluster, &["monitor", "aggregate", "--tenant", "p", "--by", "verdict", "--since", "1h"]);
     assert_eq!((&view["mode"], count(&view, "allow"), count(&view, "block")), (&json!("standard"), 60, 0), "{view}");
     assert_eq!(view["noise"], Value::Null);
     let (status, view) =
@@ -109,7 +109,8 @@ async fn noise_is_charged_before_it_is_drawn_and_a_retry_gets_the_same_answer() 
     let (status, denied) = export(cluster, 3, &body(4));
     let kind = "https://iana.org/assignments/http-problem-types#quota-exceeded";
     assert_eq!((status, &denied["type"], &denied["cells"]), (429, &json!(kind), &Value::Null), "{denied}");
-    let (code, _) = cluster.cli(1, &["aggregate", "--tenant", "p", "--by", "risk", "--since", "1h"]).expect("it runs");
+    let (code, _) =
+        cluster.cli(1, &["monitor", "aggregate", "--tenant", "p", "--by", "risk", "--since", "1h"]).expect("it runs");
     assert_eq!(code, 3, "0.2 is left and 0.5 was asked for");
 
     let thief = json!({ "tenant": "p", "agent_id": "nethical:export", "kind": "data_access", "name": "x", "args": {} });
@@ -149,10 +150,10 @@ async fn a_reservation_is_settled_over_either_protocol_and_from_the_command_line
         assert_eq!(strange.map_err(|problem| problem.code), Err(Code::MalformedRequest));
     }
     let id = reserve(cluster).to_string();
-    let settled = ran(cluster, &["settle", &id, "--release", "--protocol", "quic"]);
+    let settled = ran(cluster, &["limit", "settle", &id, "--release", "--protocol", "quic"]);
     assert_eq!((&settled["state"], &settled["quota"][0]["remaining"]), (&json!("released"), &json!(940)), "{settled}");
-    let (code, _) = cluster.cli(3, &["settle", &id, "--commit", "tokens=1"]).expect("it runs");
+    let (code, _) = cluster.cli(3, &["limit", "settle", &id, "--commit", "tokens=1"]).expect("it runs");
     assert_eq!(code, 1, "the first settlement stands");
-    let (code, _) = cluster.cli(3, &["settle", &id]).expect("it runs");
+    let (code, _) = cluster.cli(3, &["limit", "settle", &id]).expect("it runs");
     assert_eq!(code, 2, "say what became of it");
 }

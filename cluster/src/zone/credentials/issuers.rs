@@ -97,7 +97,7 @@ pub(in crate::zone) fn remove(state: &ControlState, name: &str) -> Result<Option
         true => Ok(None),
         false => {
             let shown: String = name.chars().take(NAME_MAX).collect();
-            let detail = format!("there is no issuer {shown:?}; `nethical issuer list` shows them");
+            let detail = format!("there is no issuer {shown:?}; `nethical auth issuer list` shows them");
             Err(Problem::new(Code::NotFound, detail))
         }
     }

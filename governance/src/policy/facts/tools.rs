@@ -1,6 +1,6 @@
 //! Types of tools' arguments, as a bundle declares them.
 //!
-//! `nethical tool import` writes them from a tool's own schema into comments of the bundle:
+//! `nethical policy tool import` writes them from a tool's own schema into comments of the bundle:
 //! `//@tool {"name": "pay_invoice", "args": {"amount": {"is": "number"}}}`. They are therefore
 //! stored, activated, replayed and taken back with the policies that rely on them, and Cedar's own
 //! programs ignore them.
@@ -100,7 +100,7 @@ impl Tools {
                     }
                     Ok(tool) => tools.put(tool),
                     Err(error) => {
-                        let help = "`nethical tool import` writes these lines; import the tool again";
+                        let help = "`nethical policy tool import` writes these lines; import the tool again";
                         problems.push(PolicyError::at(text, at, format!("no type of a tool: {error}")).with_help(help));
                     }
                 }

@@ -1,5 +1,5 @@
-//! `nethical issuer` declares whose tokens count and what they grant; `nethical whoami` shows what
-//! the caller's own credential grants.
+//! `nethical auth issuer` declares whose tokens count and what they grant; `nethical auth whoami`
+//! shows what the caller's own credential grants.
 #![allow(clippy::disallowed_methods, reason = "the command line reads key sets from files")]
 
 use std::path::PathBuf;
@@ -26,20 +26,20 @@ pub enum IssuerCommand {
         ROLE [of TENANT] [for AGENT,...] if CLAIM=VALUE [and CLAIM=VALUE]...\n\n\
         ROLE is one of `nethical key create`, or nobody. * stands for any text. {claim} takes a tenant \
         or agent from the token. /a/b names claim b inside of a.\n\n\
-        Examples:\n  nethical issuer put corp --url https://login.example.org --audience nethical \\\n    \
+        Examples:\n  nethical auth issuer put corp --url https://login.example.org --audience nethical \\\n    \
         --grant 'zone-admin if groups=platform' --grant 'operator of airline if groups=airline-ops'\n  \
-        nethical issuer put ci --url https://token.actions.githubusercontent.com --audience nethical \\\n    \
+        nethical auth issuer put ci --url https://token.actions.githubusercontent.com --audience nethical \\\n    \
         --grant 'gateway of airline for deploy-* if repository=example/airline'\n  \
-        nethical issuer put k8s --url https://kubernetes.default.svc --audience nethical --jwks keys.json \\\n    \
+        nethical auth issuer put k8s --url https://kubernetes.default.svc --audience nethical --jwks keys.json \\\n    \
         --grant 'agent of {/kubernetes.io/namespace} for {sub} if sub=system:serviceaccount:*'")]
     Put(PutArgs),
     /// List the issuers with their grants, and the state of their keys.
-    #[command(after_help = "Example:\n  nethical issuer list")]
+    #[command(after_help = "Example:\n  nethical auth issuer list")]
     List(EndpointArgs),
     /// Remove an issuer. Once this is acknowledged, no node admits its tokens.
     #[command(after_help = "Keys that bearers of its tokens created are revoked with it, and theirs in turn. The \
         command lists them. Exits with 4 while some node may still admit one.\n\n\
-        Example:\n  nethical issuer remove corp")]
+        Example:\n  nethical auth issuer remove corp")]
     Remove(RemoveArgs),
 }
 
@@ -136,7 +136,7 @@ async fn list(endpoint: &EndpointArgs, format: Format) -> anyhow::Result<()> {
         let grants: Vec<String> = spec.grants.iter().map(grant::shown).collect();
         table.add_row([&spec.name, &spec.url, &spec.audience.join(", "), &keys, &grants.join("\n")]);
     }
-    output::print_table(&table, "no issuers yet; declare one with `nethical issuer put NAME --url URL`")
+    output::print_table(&table, "no issuers yet; declare one with `nethical auth issuer put NAME --url URL`")
 }
 
 /// Shows who the caller is for the cluster.

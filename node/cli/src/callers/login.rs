@@ -1,4 +1,4 @@
-//! `nethical login` and `nethical logout`: a person's own token for all commands.
+//! `nethical login` and `nethical auth logout`: a person's own token for all commands.
 
 use clap::Args;
 
@@ -32,7 +32,7 @@ pub struct LoginArgs {
 }
 
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  nethical logout")]
+#[command(after_help = "Example:\n  nethical auth logout")]
 pub struct LogoutArgs {
     #[command(flatten)]
     pub endpoint: EndpointArgs,
@@ -64,7 +64,7 @@ fn chosen(offers: Vec<LoginOffer>, name: Option<&str>) -> anyhow::Result<LoginOf
     match (fitting.next(), fitting.next()) {
         (Some(offer), None) => Ok(offer),
         _ if names.is_empty() => {
-            let hint = "declare one with `nethical issuer put NAME … --client-id ID`, or use a key with --token";
+            let hint = "declare one with `nethical auth issuer put NAME … --client-id ID`, or use a key with --token";
             Err(stop(Exit::Refused, format!("nobody can log in at this cluster: {hint}")))
         }
         _ => Err(stop(Exit::Usage, format!("choose an issuer with --issuer: {}", names.join(", ")))),

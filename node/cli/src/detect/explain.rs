@@ -1,5 +1,5 @@
-//! `nethical detect explain`: shows the findings in one text with their position and severity, and
-//! the disguises that were removed first.
+//! `nethical policy detect explain`: shows the findings in one text with their position and
+//! severity, and the disguises that were removed first.
 
 use std::io::Read;
 

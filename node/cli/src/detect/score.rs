@@ -1,5 +1,5 @@
-//! `nethical detect score`: measures detectors and reading on labelled texts and commands, or on
-//! the built-in examples.
+//! `nethical policy detect score`: measures detectors and reading on labelled texts and commands,
+//! or on the built-in examples.
 
 use std::collections::BTreeMap;
 

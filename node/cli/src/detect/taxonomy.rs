@@ -1,5 +1,5 @@
-//! `nethical taxonomy`: shows the ethical dimensions of every violation type, and the types that
-//! the taxonomy lacks.
+//! `nethical policy taxonomy`: shows the ethical dimensions of every violation type, and the types
+//! that the taxonomy lacks.
 #![allow(clippy::disallowed_methods, reason = "the command line reads the file that its user names")]
 
 use std::path::{Path, PathBuf};
@@ -18,7 +18,7 @@ pub enum TaxonomyCommand {
     /// cluster.
     #[command(after_help = "Scores are weighted, in thousandths, for a finding of full severity.\n\n\
         Exits with 1 if the file has errors, or covers less than its alert threshold.\n\n\
-        Examples:\n  nethical taxonomy report\n  nethical taxonomy report --file taxonomy.json -o json")]
+        Examples:\n  nethical policy taxonomy report\n  nethical policy taxonomy report --file taxonomy.json -o json")]
     Report(ReportArgs),
 }
 

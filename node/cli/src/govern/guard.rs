@@ -61,7 +61,7 @@ pub struct GuardArgs {
     /// Obligation that the server's surroundings fulfil, such as sandbox. May be repeated.
     #[arg(long = "can", value_name = "OBLIGATION")]
     pub obligations: Vec<String>,
-    /// Write the tools that the server lists into this file, for `nethical tool import`.
+    /// Write the tools that the server lists into this file, for `nethical policy tool import`.
     #[arg(long, value_name = "FILE")]
     pub save_tools: Option<PathBuf>,
     /// HTTP doors to ask, in order of preference. May be repeated.

@@ -1,4 +1,5 @@
-//! `nethical rebalance status`: says if all nodes have their shares of replicas and leaders.
+//! `nethical cluster rebalance status`: says if all nodes have their shares of replicas and
+//! leaders.
 #![allow(clippy::disallowed_methods, reason = "waits for nodes elsewhere; there is none in this process")]
 
 use nethical_protocol::api::{GroupList, GroupQuery, GroupView, ListGroups, ListMembers, MoveStep};
@@ -10,7 +11,7 @@ use super::*;
 pub enum RebalanceCommand {
     /// Say if the cluster is balanced, and list the moves that remain.
     #[command(after_help = "The cluster balances itself. Exits with 10 while it is not balanced.\n\n\
-        Examples:\n  nethical rebalance status\n  nethical rebalance status --wait=10m")]
+        Examples:\n  nethical cluster rebalance status\n  nethical cluster rebalance status --wait=10m")]
     Status {
         /// Wait until it is balanced, for at most an hour or for --wait=TIME.
         #[arg(long, value_name = "TIME", num_args = 0..=1, require_equals = true, default_missing_value = "1h",

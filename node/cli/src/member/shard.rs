@@ -1,4 +1,5 @@
-//! `nethical shard`: shows groups with their replicas, and moves replicas between nodes.
+//! `nethical cluster partition`: shows groups with their replicas, and moves replicas between
+//! nodes.
 
 use nethical_protocol::api::{
     CancelMove, DryRun, GroupList, GroupQuery, GroupView, ListGroups, ListMembers, MoveGroup, MoveRequest, MoveStep,
@@ -15,29 +16,30 @@ pub enum ShardCommand {
     #[command(
         after_help = "BEHIND lists replicas that lack more than 64 entries of the leader's log, as NODE:ENTRIES. Group 0 is \
         the meta group, group 1 the control group. The others host agents.\n\n\
-        Examples:\n  nethical shard list\n  nethical shard list -o json"
+        Examples:\n  nethical cluster partition list\n  nethical cluster partition list -o json"
     )]
     List(EndpointArgs),
     /// Show the group that decides about an agent.
-    #[command(after_help = "Example:\n  nethical shard where airline booking-bot")]
+    #[command(after_help = "Example:\n  nethical cluster partition where airline booking-bot")]
     Where(WhereArgs),
     /// Move a replica of a group to another node.
     #[command(
         after_help = "The new node first gets all data, then the vote. Nobody waits meanwhile. Balancing leaves the \
-        group there, until one of its nodes leaves or `nethical shard release`.\n\n\
+        group there, until one of its nodes leaves or `nethical cluster partition release`.\n\n\
         Exits with 3 if the group could not decide meanwhile, would be in fewer regions, or is moving \
         already.\n\n\
-        Examples:\n  nethical shard move 7 --to 4 --dry-run\n  nethical shard move 7 --to 4 --from 2 --wait"
+        Examples:\n  nethical cluster partition move 7 --to 4 --dry-run\n  \
+        nethical cluster partition move 7 --to 4 --from 2 --wait"
     )]
     Move(MoveArgs),
     /// End a move that is not complete. The group stays where it votes now.
     #[command(after_help = "Balancing would begin some moves again, so it leaves the group alone until \
-        `nethical shard release`.\n\n\
+        `nethical cluster partition release`.\n\n\
         Exits with 3 if the group is not moving, or has changed its voters already.\n\n\
-        Example:\n  nethical shard cancel 7")]
+        Example:\n  nethical cluster partition cancel 7")]
     Cancel(GroupArgs),
     /// Let balancing move a group again that was moved by hand.
-    #[command(after_help = "Example:\n  nethical shard release 7")]
+    #[command(after_help = "Example:\n  nethical cluster partition release 7")]
     Release(GroupArgs),
 }
 

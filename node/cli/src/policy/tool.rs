@@ -1,4 +1,4 @@
-//! `nethical tool`: makes the types of tools' arguments known to policies, and lists them.
+//! `nethical policy tool`: makes the types of tools' arguments known to policies, and lists them.
 //!
 //! Types are part of a policy bundle (`governance/src/policy/tools.rs`), in a file or in a cluster.
 #![allow(clippy::disallowed_methods, reason = "the command line reads and writes the files that its user names")]
@@ -29,12 +29,13 @@ pub enum ToolCommand {
         The types become a part of the policy bundle. With --bundle, they are written into that file. Otherwise the \
         cluster stores the active bundle with them, and you activate it.\n\n\
         Tells each tool and argument that cannot have a type. Exits with 1 if a tool was left out.\n\n\
-        Examples:\n  nethical tool import tools.json --bundle shop.cedar\n  \
-        nethical tool import openapi.yaml --server books --tenant shop"
+        Examples:\n  nethical policy tool import tools.json --bundle shop.cedar\n  \
+        nethical policy tool import openapi.yaml --server books --tenant shop"
     )]
     Import(ImportArgs),
     /// List the tools whose types policies know.
-    #[command(after_help = "Examples:\n  nethical tool list\n  nethical tool list --bundle shop.cedar -o json")]
+    #[command(after_help = "Examples:\n  nethical policy tool list\n  \
+    nethical policy tool list --bundle shop.cedar -o json")]
     List(ListArgs),
 }
 
@@ -198,7 +199,7 @@ async fn list(args: ListArgs, format: Format) -> anyhow::Result<()> {
         let tenant = if tool.tenant.is_empty() { "all" } else { &tool.tenant };
         table.add_row([tenant, &tool.name, &args.join(", ")]);
     }
-    output::print_table(&table, "no types yet; import them with `nethical tool import FILE`")
+    output::print_table(&table, "no types yet; import them with `nethical policy tool import FILE`")
 }
 
 /// An argument in a table: `amount: number`, `visibility: text = "public"`.

@@ -1,5 +1,5 @@
-//! `nethical aggregate`: counts a tenant's decisions, exactly or with noise. Each export is decided
-//! and charged like an action.
+//! `nethical monitor aggregate`: counts a tenant's decisions, exactly or with noise. Each export is
+//! decided and charged like an action.
 
 use clap::{Args, ValueEnum};
 use reqwest::Method;
@@ -18,7 +18,7 @@ use crate::when::{Moment, now_ns};
 /// Assumed difference between this machine's clock and a node's.
 const CLOCKS_APART_MS: u64 = 1_000;
 
-/// See `nethical aggregate --help`.
+/// See `nethical monitor aggregate --help`.
 #[derive(Debug, Args)]
 #[command(after_help = "Counts decisions of the tenant's agents, not exports. If the tenant is in mode differential, \
     every count has noise. The cluster charges its cost to the tenant's limits in the unit \
@@ -26,9 +26,10 @@ const CLOCKS_APART_MS: u64 = 1_000;
     The same --request-id, --since and --until give the same numbers again, and cost nothing \
     more.\n\n\
     Exits with 3 if the export was denied.\n\n\
-    Examples:\n  nethical aggregate --tenant airline --by verdict --since 1h\n  \
-    nethical aggregate --tenant airline --by tool --cell search_flights --cell refund --since 7d --epsilon 0.5\n  \
-    nethical aggregate --tenant airline --by risk --since 2026-11-01 --until 2026-11-02 -o json")]
+    Examples:\n  nethical monitor aggregate --tenant airline --by verdict --since 1h\n  \
+    nethical monitor aggregate --tenant airline --by tool --cell search_flights --cell refund \
+    --since 7d --epsilon 0.5\n  \
+    nethical monitor aggregate --tenant airline --by risk --since 2026-11-01 --until 2026-11-02 -o json")]
 pub struct AggregateArgs {
     /// Tenant whose decisions are counted.
     #[arg(long)]

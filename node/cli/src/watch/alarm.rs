@@ -1,4 +1,4 @@
-//! `nethical alarm`: shows unusual behaviour across many of a tenant's agents.
+//! `nethical monitor alarm`: shows unusual behaviour across many of a tenant's agents.
 
 use clap::Subcommand;
 
@@ -15,7 +15,7 @@ pub enum AlarmCommand {
     #[command(after_help = "Asks every node. Alarms advise, and change no verdict. Nodes remember them until they \
         restart.\n\n\
         Exits with 10 if a node did not answer. Alarms that only it raised are missing.\n\n\
-        Examples:\n  nethical alarm list\n  nethical alarm list --tenant airline -o json")]
+        Examples:\n  nethical monitor alarm list\n  nethical monitor alarm list --tenant airline -o json")]
     List(TenantArgs),
 }
 

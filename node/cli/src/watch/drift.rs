@@ -1,4 +1,4 @@
-//! `nethical drift`: shows drift in the risk scores of each cohort.
+//! `nethical monitor drift`: shows drift in the risk scores of each cohort.
 
 use clap::Args;
 
@@ -8,14 +8,15 @@ use crate::connect::endpoint::EndpointArgs;
 use crate::output::{self, Format};
 use crate::when::time;
 
-/// See `nethical drift --help`.
+/// See `nethical monitor drift --help`.
 #[derive(Debug, Args)]
 #[command(after_help = "Asks every node and changes nothing. The levels are learning, steady, notice, warning and \
-    critical. From notice on, there is also an alarm (`nethical alarm list`).\n\n\
+    critical. From notice on, there is also an alarm (`nethical monitor alarm list`).\n\n\
     A cohort's baseline forms in its first hour or so, and follows slow changes. A node forgets \
     it when it restarts.\n\n\
     Exits with 10 if a node did not answer. What only that node has seen is missing.\n\n\
-    Examples:\n  nethical drift\n  nethical drift airline\n  nethical drift airline --cohort beta -o json")]
+    Examples:\n  nethical monitor drift\n  nethical monitor drift airline\n  \
+    nethical monitor drift airline --cohort beta -o json")]
 pub struct DriftArgs {
     /// Show only the cohorts of this tenant.
     pub tenant: Option<String>,

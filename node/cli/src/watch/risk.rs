@@ -1,5 +1,5 @@
-//! `nethical risk shadow`: compares alternative risk scorers with the rules, by the counts of all
-//! nodes.
+//! `nethical monitor risk shadow`: compares alternative risk scorers with the rules, by the counts
+//! of all nodes.
 
 use clap::Subcommand;
 
@@ -19,7 +19,7 @@ pub enum RiskCommand {
         truth. Each node counts since its process started. These scores take no part in \
         decisions.\n\n\
         Exits with 10 if a node did not answer. What it counted is missing.\n\n\
-        Examples:\n  nethical risk shadow\n  nethical risk shadow --tenant airline -o json")]
+        Examples:\n  nethical monitor risk shadow\n  nethical monitor risk shadow --tenant airline -o json")]
     Shadow(TenantArgs),
 }
 

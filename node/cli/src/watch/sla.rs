@@ -1,5 +1,5 @@
-//! `nethical sla`: compares availability and latency with each tenant's service level, by the
-//! answers of all nodes.
+//! `nethical monitor sla`: compares availability and latency with each tenant's service level, by
+//! the answers of all nodes.
 
 use clap::Args;
 
@@ -9,13 +9,13 @@ use nethical_protocol::settings::sla::{SlaList, SlaQuery, SlaScope, SlaStatus, S
 use crate::connect::endpoint::EndpointArgs;
 use crate::output::{self, Exit, Format, stop};
 
-/// See `nethical sla --help`.
+/// See `nethical monitor sla --help`.
 #[derive(Debug, Args)]
 #[command(after_help = "Compares availability over 30 days, and latency over the last hour, with what the tenant was \
     promised. `nethical tenant put --sla` sets the promise. Each node counts since its process \
     started.\n\n\
     Exits with 10 if a promise is broken.\n\n\
-    Examples:\n  nethical sla\n  nethical sla airline\n  nethical sla airline --here -o json")]
+    Examples:\n  nethical monitor sla\n  nethical monitor sla airline\n  nethical monitor sla airline --here -o json")]
 pub struct SlaArgs {
     /// Show only this tenant, with its windows; all tenants if omitted.
     pub tenant: Option<String>,

@@ -5,11 +5,9 @@
 #![allow(clippy::disallowed_methods, reason = "works on a copy of a node's files; there is no node in this process")]
 
 use std::collections::{BTreeMap, BTreeSet};
-
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-
 use serde::Serialize;
 
 use nethical_audit::segment::warm::check_warm;
