@@ -3,7 +3,7 @@
 //! Exit codes: 0 ok, 1 failed, 2 usage, 3 refused by a safety check, 4 outcome unknown, 5 order
 //! matches nobody, 10 unhealthy.
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, Parser, Subcommand};
 
 use nethical_cli::block_on;
 use nethical_cli::output::Format;
@@ -14,6 +14,16 @@ pub mod config;
 pub mod dev;
 pub mod init;
 pub mod node;
+
+/// The headings of `nethical --help`, each with its commands.
+const HELP_GROUPS: [(&str, &[&str]); 6] = [
+    ("Get started", &["demo", "dev", "status"]),
+    ("Connect agents", &["hook", "guard", "submit"]),
+    ("Govern", &["policy", "limit", "approval", "agent", "hold"]),
+    ("Audit and monitor", &["audit", "monitor"]),
+    ("Manage access", &["tenant", "key", "login", "auth"]),
+    ("Operate", &["init", "node", "cluster", "config", "load"]),
+];
 
 /// Govern AI agents: decide on each action before it happens, charge it to its limits and record it
 /// in the audit trail.
@@ -41,17 +51,33 @@ pub struct Cli {
 enum Command {
     /// Run one node, or list, add, drain and remove nodes of a cluster.
     Node(node::NodeCommandArgs),
-    /// Found a cluster for real use: make keys, certificates and a folder for each node.
+    /// Create keys, certificates and node folders for a real cluster.
     Init(init::InitArgs),
     /// Run a cluster of several nodes on this machine.
     Dev(dev::DevCommandArgs),
-    /// Run a demonstration: quarantine, quotas, a killed leader and a verified audit trail.
+    /// Demonstrate quarantine, quotas, failover and a verified audit trail.
     Demo(demo::DemoArgs),
     #[command(flatten)]
     Client(nethical_cli::Command),
     /// Check and print configuration.
     #[command(subcommand)]
     Config(config::ConfigCommand),
+}
+
+/// Returns the definition of the command line, with a help text that groups commands by task. Clap
+/// itself has headings only for options.
+pub fn definition() -> clap::Command {
+    let root = Cli::command();
+    let (header, literal) = (*root.get_styles().get_header(), *root.get_styles().get_literal());
+    let mut template = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
+    for (heading, names) in HELP_GROUPS {
+        template += &format!("\n{header}{heading}:{header:#}\n");
+        for command in names.iter().filter_map(|name| root.find_subcommand(*name)) {
+            let about = command.get_about().map(ToString::to_string).unwrap_or_default();
+            template += &format!("  {literal}{:<8}{literal:#}  {about}\n", command.get_name());
+        }
+    }
+    root.help_template(format!("{template}\n{header}Options:{header:#}\n{{options}}{{after-help}}"))
 }
 
 impl Cli {
@@ -72,7 +98,22 @@ impl Cli {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use clap::CommandFactory;
+
+    #[test]
+    fn every_command_is_in_exactly_one_group_of_the_help() {
+        let root = Cli::command();
+        let mut commands: Vec<&str> = root.get_subcommands().map(clap::Command::get_name).collect();
+        let mut grouped: Vec<&str> = HELP_GROUPS.iter().flat_map(|(_, names)| names.iter().copied()).collect();
+        commands.sort_unstable();
+        grouped.sort_unstable();
+        assert_eq!(grouped, commands);
+
+        let help = definition().render_help().to_string();
+        assert!(help.contains("\nGet started:\n  demo  ") && help.contains("--format"), "{help}");
+        // Clap does not wrap the text of a template.
+        let is_command = |line: &&str| commands.iter().any(|name| line.starts_with(&format!("  {name} ")));
+        assert_eq!(help.lines().filter(is_command).filter(|line| line.len() <= 80).count(), commands.len(), "{help}");
+    }
 
     #[test]
     fn the_command_line_is_well_formed() {

@@ -5,7 +5,7 @@
 
 use std::process::ExitCode;
 
-use clap::Parser;
+use clap::FromArgMatches;
 
 use nethical_cli::output;
 
@@ -33,7 +33,7 @@ const _: () = assert!(
 
 /// Runs the program.
 pub fn main() -> ExitCode {
-    let cli = cli::Cli::parse();
+    let cli = cli::Cli::from_arg_matches(&cli::definition().get_matches()).unwrap_or_else(|error| error.exit());
     let format = cli.format;
     match cli.run() {
         Ok(()) => ExitCode::SUCCESS,

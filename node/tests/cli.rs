@@ -14,8 +14,10 @@ fn help(path: &[&str]) -> (String, Vec<String>) {
     let output = nethical(&[path, &["--help"]].concat());
     assert_eq!(output.status.code(), Some(0), "{path:?}");
     let text = String::from_utf8(output.stdout).expect("text");
-    let below = text.split_once("\nCommands:\n").map_or("", |(_, rest)| rest);
-    let lines = below.lines().take_while(|line| !line.is_empty());
+    // The top level lists its commands under several headings.
+    let heading = if path.is_empty() { "\nGet started:\n" } else { "\nCommands:\n" };
+    let below = text.split_once(heading).map_or("", |(_, rest)| rest);
+    let lines = below.lines().take_while(|line| if path.is_empty() { *line != "Options:" } else { !line.is_empty() });
     // A command is indented by two blanks, and the next line of its text by more.
     let names = lines.filter(|line| line.starts_with("  ") && !line.starts_with("   "));
     let names = names.filter_map(|line| line.split_whitespace().next()).filter(|name| *name != "help");

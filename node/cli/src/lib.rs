@@ -37,10 +37,10 @@ pub mod when;
 pub enum Command {
     /// Submit the actions in a file.
     Submit(submit::SubmitArgs),
-    /// Let a coding agent, such as Claude Code or Codex, ask before it runs a tool.
+    /// Let a coding agent, such as Claude Code, ask before it runs a tool.
     #[command(subcommand)]
     Hook(hook::HookCommand),
-    /// Let an MCP client ask before it calls a tool: run its server behind a guard.
+    /// Run an MCP server behind a guard that asks before each tool call.
     Guard(guard::GuardArgs),
     /// Put load on a cluster and measure its latency.
     Load(load::LoadArgs),
@@ -55,13 +55,13 @@ pub enum Command {
     /// List, approve and deny actions that policy escalated.
     #[command(subcommand)]
     Approval(approval::ApprovalCommand),
-    /// Create, list and delete tenants, and set their rules for automatic quarantine.
+    /// Create, list and delete tenants, and set their quarantine rules.
     #[command(subcommand)]
     Tenant(tenant::TenantCommand),
     /// Create, list, renew and revoke credentials of callers.
     #[command(subcommand)]
     Key(key::KeyCommand),
-    /// Log in at the cluster's identity provider. All commands then use your token.
+    /// Log in at the identity provider. All commands then use your token.
     Login(login::LoginArgs),
     /// Set and list limits, show their usage, and settle reservations.
     #[command(subcommand)]
