@@ -59,7 +59,7 @@ enum Command {
     Demo(demo::DemoArgs),
     #[command(flatten)]
     Client(nethical_cli::Command),
-    /// Check and print configuration.
+    /// Check and print configuration; generate completions and man pages.
     #[command(subcommand)]
     Config(config::ConfigCommand),
 }

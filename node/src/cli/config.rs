@@ -1,8 +1,9 @@
 //! `nethical config`: reports all problems of a file at once, and prints the effective settings
-//! with their sources.
+//! with their sources. It also generates shell completions and man pages.
 
 use std::path::{Path, PathBuf};
 
+use anyhow::Context;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
@@ -21,6 +22,22 @@ pub enum ConfigCommand {
     #[command(after_help = "Takes the options of `nethical node`, and starts nothing.\n\n\
         Examples:\n  nethical config print --config /etc/nethical/node.toml\n  nethical config print --config node.toml -o json")]
     Print(NodeArgs),
+    /// Print the script with which a shell completes commands and flags.
+    #[command(after_help = "Examples:\n  \
+        nethical config completions bash > ~/.local/share/bash-completion/completions/nethical\n  \
+        nethical config completions fish > ~/.config/fish/completions/nethical.fish")]
+    Completions {
+        /// The shell.
+        #[arg(value_enum)]
+        shell: clap_complete::Shell,
+    },
+    /// Write a man page for every command.
+    #[command(after_help = "Example:\n  nethical config man ~/.local/share/man/man1")]
+    Man {
+        /// Folder for the pages. It is created if it does not exist.
+        #[arg(value_name = "DIR")]
+        dir: PathBuf,
+    },
 }
 
 /// See `nethical config check --help`.
@@ -48,7 +65,22 @@ pub fn run(command: ConfigCommand, format: Format) -> anyhow::Result<()> {
     match command {
         ConfigCommand::Check(args) => check(&args, format),
         ConfigCommand::Print(args) => print(&args, format),
+        ConfigCommand::Completions { shell } => {
+            // The generator panics if it cannot write, as to a closed pipe.
+            let mut script = Vec::new();
+            clap_complete::generate(shell, &mut super::definition(), "nethical", &mut script);
+            output::print_line(String::from_utf8_lossy(&script).trim_end())
+        }
+        ConfigCommand::Man { dir } => write_man_pages(&dir, format),
     }
+}
+
+#[allow(clippy::disallowed_methods, reason = "the command line writes to the folder that its user names")]
+fn write_man_pages(dir: &Path, format: Format) -> anyhow::Result<()> {
+    let name = dir.display().to_string();
+    let written = std::fs::create_dir_all(dir).and_then(|()| clap_mangen::generate_to(super::definition(), dir));
+    written.with_context(|| format!("writing man pages to {name}"))?;
+    format.line(&serde_json::json!({ "dir": name }), &format!("wrote man pages to {name}"))
 }
 
 /// Returns all problems of one file. Ignores the process environment.
