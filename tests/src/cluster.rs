@@ -118,7 +118,7 @@ impl Cluster {
             .stderr(std::fs::File::create(&said)?)
             .spawn()?;
         self.dev = Some(child);
-        for node in 1..=3 {
+        for node in 1..=self.nodes() {
             self.wait_ready(node)?;
         }
         // `nethical dev` prints the endpoints once the nodes are ready. If a node dies earlier, it
@@ -130,6 +130,11 @@ impl Cluster {
             pause(Duration::from_millis(50));
         }
         Ok(())
+    }
+
+    /// Returns the number of nodes that `nethical dev` starts: three, unless `--nodes=N` was given.
+    fn nodes(&self) -> u16 {
+        self.more.iter().find_map(|argument| argument.strip_prefix("--nodes=")?.parse().ok()).unwrap_or(3)
     }
 
     /// Waits until a node is ready.
@@ -275,7 +280,7 @@ impl Cluster {
 
     /// Kills all nodes at once, and the process that started them.
     pub fn kill_all(&mut self) -> anyhow::Result<()> {
-        for node in 1..=3 {
+        for node in 1..=self.nodes() {
             self.kill(node)?;
         }
         self.reap();

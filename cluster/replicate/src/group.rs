@@ -164,7 +164,8 @@ fn config(id: GroupId, timing: Timing) -> Arc<Config> {
 }
 
 impl Group {
-    /// Starts a replica. It votes and follows from now on.
+    /// Starts a replica. It votes and follows from now on, and [`Group::progress`] shows the state
+    /// that it has recovered.
     ///
     /// The future is boxed so that Raft is compiled in this crate, and not in each caller.
     pub fn start(parts: GroupParts) -> BoxFuture<'static, Result<Self, Fault>> {
@@ -178,6 +179,9 @@ impl Group {
         let raft = Raft::new(replica.0, config(id, timing), network, log.clone(), adapter)
             .await
             .map_err(|error| Fault(format!("group {id} does not start: {error}")))?;
+        // The metrics are empty until the core's task has run once. The core publishes them before
+        // it answers its first request, so afterwards they show the recovered membership.
+        raft.is_initialized().await.map_err(|error| Fault(format!("group {id} does not start: {error}")))?;
         let ended = Arc::new(AtomicBool::new(false));
         let leadership = follow_leadership(&world.scope, &raft, id, ended.clone());
         Ok(Self {

@@ -19,6 +19,7 @@ mod operate;
 mod policy;
 mod privacy;
 mod promises;
+mod restart;
 mod retention;
 mod sla;
 mod tail;
