@@ -228,7 +228,7 @@ pub const REVOCATION_BOUND_MS: u64 = 10_000;
 pub const WAL_SEGMENT_BYTES: u64 = 16 * 1024 * 1024;
 /// Segments that one idle group may pin before it is snapshotted.
 pub const WAL_PINNED_SEGMENTS_MAX: u64 = 4;
-/// Log bytes of one group after which its state is snapshotted.
+/// Log bytes that one group has written since its last snapshot, after which it makes the next.
 pub const SNAPSHOT_LOG_BYTES: u64 = 16 * 1024 * 1024;
 /// One chunk of a snapshot on the wire.
 pub const SNAPSHOT_CHUNK_BYTES: usize = 1024 * 1024;

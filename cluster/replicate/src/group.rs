@@ -80,6 +80,8 @@ pub struct Progress {
     pub term: u64,
     /// Last applied index.
     pub applied: u64,
+    /// Last index that the newest snapshot covers. 0 if there is none.
+    pub snapshot: u64,
     /// Nodes of the voters.
     pub voters: Vec<NodeId>,
     /// Nodes of voters and learners, by replica id.
@@ -329,6 +331,7 @@ impl Group {
         Progress {
             term: metrics.current_term,
             applied: metrics.last_applied.map_or(0, |id| id.index),
+            snapshot: metrics.snapshot.as_ref().map_or(0, |id| id.index),
             voters: voters.iter().filter_map(|replica| sites.get(replica).copied()).collect(),
             voting: voters.iter().filter_map(|replica| Some((*replica, *sites.get(replica)?))).collect(),
             replicas: sites,

@@ -104,9 +104,9 @@ impl LogStore {
         self.durable.load(Ordering::Acquire)
     }
 
-    /// Bytes of this group's entries in the log, without purged ones.
-    pub fn log_bytes(&self) -> u64 {
-        self.wal.log_bytes(self.group)
+    /// Bytes of this group's entries after an index, without purged ones.
+    pub fn bytes_after(&self, index: u64) -> u64 {
+        self.wal.log_bytes(self.group, Some(index))
     }
 
     /// Number of segments that cannot be recycled only because of this group.

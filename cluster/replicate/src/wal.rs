@@ -325,9 +325,10 @@ impl Wal {
         state.index.oldest_epoch_of(group).map_or(0, |epoch| state.files.range(epoch..).count() as u64)
     }
 
-    /// Bytes of a group's entries in the log.
-    pub fn log_bytes(&self, group: GroupId) -> u64 {
-        self.shared.state.lock().index.bytes(group)
+    /// Bytes of a group's entries in the log. With `after`, only of those with a higher index.
+    pub fn log_bytes(&self, group: GroupId, after: Option<u64>) -> u64 {
+        let state = self.shared.state.lock();
+        state.index.bytes(group) - after.map_or(0, |last| state.index.bytes_through(group, last))
     }
 
     /// Index and term of a group's last entry, durable or not. `None` if it has no entries.

@@ -149,15 +149,14 @@ async fn round(core: &Arc<Core>, group: &Group, changing: &Changing, memory: &mu
     let now = core.shared.world.clock.now();
     let progress = group.progress();
     core.note_acknowledged(group.id(), &progress);
-    let bytes_max = probe::knob("snapshot.log-bytes", SNAPSHOT_LOG_BYTES);
     let pinned_max = probe::knob("snapshot.pinned-segments", WAL_PINNED_SEGMENTS_MAX);
     let pins = group.log().pinned_segments() > pinned_max;
-    let is_large = group.log().log_bytes() > bytes_max || pins;
+    let is_wanted = needs_snapshot(&progress, group.log().bytes_after(progress.snapshot), pins);
     let every = Duration::from_millis(probe::knob("snapshot.every-ms", SNAPSHOT_EVERY_MS));
     let is_due = memory.snapshot_at.is_none_or(|at| now.saturating_sub(at) >= every);
     // Until a new replica has nearly everything, a snapshot would not make the log shorter.
     let feeds = fed(core, group).is_some_and(|fed| fed + KEPT_ENTRIES < group.log().last_index());
-    if (is_large && is_due && !feeds) || (progress.applied > 0 && buggify!("snapshot.early")) {
+    if (is_wanted && is_due && !feeds) || (progress.applied > 0 && buggify!("snapshot.early")) {
         memory.snapshot_at = Some(now);
         group.snapshot().await;
     }
@@ -187,6 +186,13 @@ async fn round(core: &Arc<Core>, group: &Group, changing: &Changing, memory: &mu
         *handed_over = true;
         memory.leads_since = Some(now);
     }
+}
+
+/// True if a new snapshot would shorten the log. `new_bytes` are those of the entries after the
+/// last snapshot. Entries that are kept before its end do not count: a new snapshot keeps as many.
+fn needs_snapshot(progress: &Progress, new_bytes: u64, pins: bool) -> bool {
+    let is_large = new_bytes > probe::knob("snapshot.log-bytes", SNAPSHOT_LOG_BYTES);
+    progress.applied > progress.snapshot && (is_large || pins)
 }
 
 /// Last entry that all new replicas have which this leader reaches. Without the entries after it, a
@@ -257,5 +263,19 @@ async fn restart_stopped(core: &Arc<Core>, starter: &Arc<Starter>) {
         core.end_replica(id).await;
         let (log, life) = (group.log().clone(), group.replica());
         core.shared.world.scope.spawn(starter.clone().run(id, life, log));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_group_that_has_applied_nothing_since_its_snapshot_needs_no_other() {
+        let at = |applied| Progress { applied, snapshot: 300, ..Progress::default() };
+        assert!(!needs_snapshot(&at(300), 2 * SNAPSHOT_LOG_BYTES, true));
+        assert!(!needs_snapshot(&at(301), 100, false));
+        assert!(needs_snapshot(&at(301), 100, true));
+        assert!(needs_snapshot(&at(301), SNAPSHOT_LOG_BYTES + 1, false));
     }
 }

@@ -208,6 +208,12 @@ impl Index {
         self.groups.get(&group)?.purged
     }
 
+    /// Bytes of a group's entries up to and including an index.
+    pub(super) fn bytes_through(&self, group: GroupId, last: u64) -> u64 {
+        let Some(entries) = self.groups.get(&group) else { return 0 };
+        (entries.first..=last).zip(&entries.slots).map(|(_, slot)| slot.bytes()).sum()
+    }
+
     /// Bytes of a group's entries in the log.
     pub(super) fn bytes(&self, group: GroupId) -> u64 {
         self.groups.get(&group).map_or(0, |entries| entries.bytes)
@@ -254,6 +260,12 @@ mod tests {
             index.push(GROUP, number, 1, written(number / 4)).unwrap();
         }
         index
+    }
+
+    #[test]
+    fn bytes_are_counted_up_to_any_index() {
+        let index = filled(5..8);
+        assert_eq!([0, 4, 5, 7, u64::MAX].map(|last| index.bytes_through(GROUP, last)), [0, 0, 100, 300, 300]);
     }
 
     #[test]

@@ -62,7 +62,7 @@ async fn entries_can_be_read_before_they_are_durable_and_after_a_restart() {
     assert_eq!(found.vote, Some(Bytes::from_static(b"vote")));
     assert_eq!((found.first_index, found.last_index, found.last_term), (Some(1), Some(2), Some(1)));
     assert_eq!(wal.read(A, 0..9).await.unwrap(), both);
-    assert_eq!(wal.log_bytes(A), 2 * 35);
+    assert_eq!(wal.log_bytes(A, None), 2 * 35);
 }
 
 #[tokio::test]
