@@ -48,7 +48,7 @@ pub const AGENT_PENDING_MAX: usize = 64;
 /// Peeks of one tenant that one group's leader works on at once: two full batches.
 pub const PEEKS_PER_TENANT_MAX: usize = 2 * BATCH_ACTIONS_MAX;
 /// Agents that one group's leader keeps in memory (10–13 KB each). A tenant may have as many as it
-/// leaves free; beyond it, a new one evicts its least recently used idle one.
+/// leaves free; beyond it, a new one evicts the least recently used of its idle ones.
 pub const ACTORS_PER_GROUP_MAX: usize = 4_096;
 /// Idle time after which the leader drops an agent from memory.
 pub const ACTOR_IDLE_MS: u64 = 60_000;

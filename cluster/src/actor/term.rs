@@ -224,20 +224,52 @@ impl Lead {
     }
 }
 
-/// Stops an idle actor for a new one of a tenant: the tenant's least recently used one, or else one
-/// of the tenant that has most.
+/// Stops idle actors for a new one of a tenant: the tenant's least recently used ones, or else
+/// those of the tenant that has most.
 fn make_room(actors: &mut Room<AgentName, Active>, tenant: KeyedId) -> Result<(), Problem> {
     let idle_of = |tenant: KeyedId| {
         let own = actors.range((tenant, String::new())..).take_while(|((of, _), _)| *of == tenant);
-        own.filter(|(_, active)| !active.pending.is_busy())
-            .min_by_key(|(_, active)| active.used)
-            .map(|(name, _)| name.clone())
+        let idle = own.filter(|(_, active)| !active.pending.is_busy());
+        eviction_batch(idle.map(|(name, active)| (active.used, name)).collect())
     };
-    let oldest = idle_of(tenant).or_else(|| idle_of(actors.tenants().giver(tenant)));
-    let Some(active) = oldest.and_then(|name| actors.remove(&name)) else {
+    let mut evicted = idle_of(tenant);
+    if evicted.is_empty() {
+        evicted = idle_of(actors.tenants().giver(tenant));
+    }
+    if evicted.is_empty() {
         let detail = "too many agents of this tenant are active at once";
         return Err(Problem::new(Code::Overloaded, detail).retry_after_ms(200));
-    };
-    active.actor.stop(None);
+    }
+    evicted.iter().filter_map(|name| actors.remove(name)).for_each(|active| active.actor.stop(None));
     Ok(())
+}
+
+/// The least recently used sixteenth of idle actors, each given with the time of its last use.
+///
+/// Evicting a fixed fraction amortises the scan: a new actor costs constant time on average.
+fn eviction_batch(mut idle: Vec<(Duration, &AgentName)>) -> Vec<AgentName> {
+    let count = idle.len().div_ceil(16);
+    if count < idle.len() {
+        idle.select_nth_unstable(count);
+    }
+    idle.into_iter().take(count).map(|(_, name)| name.clone()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_scan_evicts_the_least_recently_used_sixteenth() {
+        let names: Vec<AgentName> = (0..64).map(|number| (KeyedId([1; 16]), format!("{number:02}"))).collect();
+        let evicted = |count: usize| {
+            let idle = names[..count].iter().zip(0..).map(|(name, age)| (Duration::from_secs(100 - age), name));
+            let mut evicted: Vec<String> = eviction_batch(idle.collect()).into_iter().map(|(_, name)| name).collect();
+            evicted.sort();
+            evicted
+        };
+        assert_eq!(evicted(64), ["60", "61", "62", "63"]);
+        assert_eq!(evicted(1), ["00"]);
+        assert!(evicted(0).is_empty());
+    }
 }
