@@ -19,6 +19,7 @@ use tokio::sync::mpsc;
 
 use nethical_governance::command::{APPLY_VERSION, CommandV1, EntryV1};
 use nethical_protocol::limits::{ENTRIES_IN_FLIGHT_MAX, ENTRY_BYTES_MAX, ENTRY_COMMANDS_MAX, WAITING_PER_GROUP_MAX};
+use nethical_protocol::size::encoded_bytes;
 use nethical_protocol::{buggify, probe, sometimes};
 use nethical_replicate::group::{Group, ProposeError};
 use nethical_replicate::types::Reply;
@@ -34,8 +35,6 @@ mod queue;
 /// While an entry is under way, the next one waits until that entry is done or until it has this
 /// many commands itself.
 const FILL_COMMANDS: u64 = 64;
-/// Estimated bytes of a command without its body.
-const HEADER_BYTES: usize = 640;
 /// Waiting commands of administrators and of the group itself.
 const ORDERS_WAITING_MAX: usize = 1_024;
 
@@ -178,7 +177,7 @@ impl Batch {
 
     /// Adds a command. Returns it if the entry would become too large.
     fn push(&mut self, proposal: Proposal) -> Option<Proposal> {
-        let bytes = HEADER_BYTES + proposal.command.body.len();
+        let bytes = encoded_bytes(&proposal.command);
         if !self.commands.is_empty() && self.bytes + bytes > entry_bytes_max() {
             return Some(proposal);
         }
@@ -186,5 +185,28 @@ impl Batch {
         self.commands.push(proposal.command);
         self.dones.push(proposal.done);
         None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use nethical_governance::command::{ApplyControlV1, HeaderV1};
+    use nethical_protocol::control::{ControlFact, RevisedFact};
+    use nethical_protocol::ids::{ControlRevision, KeyedId};
+
+    use super::*;
+
+    #[test]
+    fn large_headers_count_towards_the_size_of_an_entry() {
+        let proposal = || {
+            let fact = ControlFact::TenantErased { tenant: KeyedId::NONE, agents: vec![KeyedId::NONE; 20_000] };
+            let facts = vec![RevisedFact { revision: ControlRevision(1), by: String::new(), fact }];
+            let control = ApplyControlV1 { from_rev: ControlRevision(0), to_rev: ControlRevision(1), facts };
+            let command = CommandV1 { header: HeaderV1::ApplyControl(control), body: Vec::new() };
+            Proposal { command, done: Box::new(|_| {}) }
+        };
+        let mut batch = Batch::default();
+        assert_eq!((0..9).filter(|_| batch.push(proposal()).is_none()).count(), 3);
+        assert!(encoded_bytes(&batch.commands) <= ENTRY_BYTES_MAX);
     }
 }

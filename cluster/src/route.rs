@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
@@ -19,6 +20,8 @@ use nethical_protocol::control::Placement;
 use nethical_protocol::decision::ItemAnswer;
 use nethical_protocol::error::{Class, Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};
+use nethical_protocol::limits::{FRAME_BYTES_MAX, MESSAGE_PAGE_BYTES_MAX};
+use nethical_protocol::size::page_len;
 use nethical_protocol::slot::slot_of;
 use nethical_protocol::{buggify, probe, sometimes};
 use nethical_world::{Lane, WireError};
@@ -134,7 +137,7 @@ impl Decider {
             return decide_here(self.core.clone(), lead, actions, until);
         }
         match self.leader_of(group) {
-            Some(leader) => self.forward(leader, group, actions, until),
+            Some(leader) => self.forward_page(leader, group, actions, until),
             None => {
                 let problem = Problem::new(Code::NoQuorum, format!("group {group} has no leader that is known here"))
                     .retry_after_ms(500);
@@ -168,6 +171,19 @@ impl Decider {
         if let Some(next) = named.or_else(|| holders.get(place % holders.len().max(1)).copied()) {
             self.hints.lock().insert(group, next);
         }
+    }
+
+    /// Forwards as many actions as fit a message. The others are refused for now, so the next
+    /// attempt sends them, still in order.
+    fn forward_page(&self, to: NodeId, group: GroupId, mut actions: Vec<Action>, until: Duration) -> AttemptFuture {
+        let deferred = defer_excess(&mut actions);
+        let forwarded = self.forward(to, group, actions, until);
+        async move {
+            let mut attempt = forwarded.await;
+            attempt.answers.extend(deferred);
+            attempt
+        }
+        .boxed()
     }
 
     fn forward(&self, to: NodeId, group: GroupId, actions: Vec<Action>, until: Duration) -> AttemptFuture {
@@ -251,6 +267,31 @@ impl Decider {
     }
 }
 
+/// Removes the actions that do not fit one message, and returns a retryable refusal for each.
+fn defer_excess(actions: &mut Vec<Action>) -> Vec<ItemAnswer> {
+    let fitting = page_len(actions.as_slice(), MESSAGE_PAGE_BYTES_MAX);
+    if fitting == actions.len() {
+        return Vec::new();
+    }
+    let problem = Problem::new(Code::Overloaded, "earlier actions of the batch filled the message to the leader");
+    here::all(&actions.split_off(fitting), problem.retry_after_ms(100))
+}
+
+/// Encodes a leader's answers to forwarded actions. Those that do not fit the frame are reported
+/// as unknown. The sender then repeats the actions, and gets their decisions from the records.
+pub(crate) fn encode_answers(attempt: Attempt) -> Bytes {
+    let mut message = ForwardedV1 { leader: attempt.leader.map(|node| node.0), answers: attempt.answers };
+    let bytes = message.to_bytes();
+    if bytes.len() <= FRAME_BYTES_MAX {
+        return bytes;
+    }
+    let fitting = page_len(&message.answers, MESSAGE_PAGE_BYTES_MAX);
+    for answer in &mut message.answers[fitting..] {
+        answer.result = Err(Problem::new(Code::OutcomeUnknown, "earlier answers filled the leader's message"));
+    }
+    message.to_bytes()
+}
+
 /// Reports each forwarded action to a simulator. Facts: group, the other node, crc32c of the id.
 pub fn observe_forwarded(what: &'static str, group: GroupId, other: NodeId, actions: &[Action]) {
     for action in actions.iter().filter(|_| probe::ENABLED) {
@@ -295,4 +336,40 @@ fn settle(answer: Option<ItemAnswer>, id: &str, was_unknown: bool) -> ItemAnswer
 fn lost(id: &str) -> ItemAnswer {
     let problem = Problem::new(Code::OutcomeUnknown, "no answer came back");
     ItemAnswer { request_id: id.to_owned(), result: Err(problem) }
+}
+
+#[cfg(test)]
+mod tests {
+    use nethical_protocol::limits::{ACTION_BYTES_MAX, BATCH_ACTIONS_MAX};
+
+    use super::*;
+
+    fn actions(count: usize, bytes: usize) -> Vec<Action> {
+        let action =
+            |at: usize| Action { request_id: at.to_string(), args_json: "x".repeat(bytes), ..Action::default() };
+        (0..count).map(action).collect()
+    }
+
+    fn class(answer: &ItemAnswer) -> Option<Class> {
+        answer.result.as_ref().err().map(|problem| problem.code.class())
+    }
+
+    #[test]
+    fn actions_that_do_not_fit_a_message_wait_for_the_next_attempt() {
+        let mut sent = actions(20, ACTION_BYTES_MAX);
+        let deferred = defer_excess(&mut sent);
+        assert_eq!((sent.len(), deferred.len(), deferred[0].request_id.as_str()), (5, 15, "5"));
+        assert!(deferred.iter().all(|answer| class(answer) == Some(Class::Retry) && !is_final(answer)));
+        assert!(defer_excess(&mut sent).is_empty());
+    }
+
+    #[test]
+    fn answers_that_do_not_fit_a_frame_are_asked_for_again() {
+        let answers = here::all(&actions(BATCH_ACTIONS_MAX, 0), Problem::new(Code::TooLarge, "x".repeat(9_000)));
+        let bytes = encode_answers(Attempt { answers: answers.clone(), leader: None });
+        assert!(bytes.len() <= FRAME_BYTES_MAX);
+        let read = ForwardedV1::from_bytes(&bytes).expect("it decodes").answers;
+        assert_eq!((read.len(), &read[..200]), (answers.len(), &answers[..200]));
+        assert_eq!(read.last().and_then(class), Some(Class::Unknown));
+    }
 }

@@ -25,7 +25,7 @@ use crate::groups::Core;
 use crate::groups::ask::Question;
 use crate::message::*;
 use crate::route::here::{Attempt, all, decide_here};
-use crate::route::{Decider, observe_forwarded};
+use crate::route::{Decider, encode_answers, observe_forwarded};
 use crate::spans;
 
 /// Answers the question of a kind. `None` if there is none, or if the message is invalid.
@@ -119,9 +119,7 @@ impl NodeService {
                 async move { Attempt { answers, leader } }.boxed()
             }
         };
-        let answer = attempt
-            .map(|done| ForwardedV1 { leader: done.leader.map(|node| node.0), answers: done.answers }.to_bytes());
-        Some(answer.instrument(span).boxed())
+        Some(attempt.map(encode_answers).instrument(span).boxed())
     }
 }
 

@@ -23,6 +23,7 @@ pub mod request;
 pub mod ring;
 pub mod schema;
 pub mod settings;
+pub mod size;
 pub mod slot;
 pub mod status;
 pub mod time;

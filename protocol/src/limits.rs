@@ -34,6 +34,8 @@ pub const JSON_DEPTH_MAX: usize = 64;
 
 /// One frame between nodes, or between a client and a node.
 pub const FRAME_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// Encoded items of a list in one message between nodes. A longer list takes several messages.
+pub const MESSAGE_PAGE_BYTES_MAX: usize = FRAME_BYTES_MAX / 2;
 /// One Raft entry, so that a batch never fills a frame.
 pub const ENTRY_BYTES_MAX: usize = 1024 * 1024;
 /// Commands in one Raft entry.

@@ -168,11 +168,9 @@ fn report(what: &'static str, group: GroupId, entries: &[WalEntry]) {
     }
 }
 
+/// Bytes of an entry in an append: its encoded payload, and room for its id, kind and length.
 fn entry_bytes(entry: &Entry) -> usize {
-    64 + match &entry.payload {
-        openraft::EntryPayload::Normal(payload) => payload.0.len(),
-        _ => 128,
-    }
+    64 + encode_payload(&entry.payload).1.len()
 }
 
 fn wal_entry(entry: &Entry) -> WalEntry {

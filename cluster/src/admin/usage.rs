@@ -21,6 +21,8 @@ use nethical_protocol::api::{LimitUsage, UsageQuery};
 use nethical_protocol::control::{KeyPart, LimitSpec};
 use nethical_protocol::error::Problem;
 use nethical_protocol::ids::{DecisionId, GroupId, NodeId};
+use nethical_protocol::limits::MESSAGE_PAGE_BYTES_MAX;
+use nethical_protocol::size::page_len;
 use nethical_trail::body::BodyV1;
 use nethical_trail::search::{Order, Search};
 use nethical_world::timeout;
@@ -148,9 +150,16 @@ async fn wholes(core: &Arc<Core>, leases: &[LeaseKey]) -> (BTreeMap<LeaseKey, Wh
     (found, silent)
 }
 
-async fn whole(core: &Arc<Core>, ask: WholeAskV1) -> Option<Vec<(LeaseKey, WholeV1)>> {
-    let wholes = ask_leader(core, GroupId(ask.group), &ask, ASK_PATIENCE).await.ok()?;
-    Some(ask.told.iter().zip(wholes).filter_map(|((lease, _), whole)| Some((*lease, whole?))).collect())
+/// Asks one parent, in as many messages as the counters of all partitions need.
+async fn whole(core: &Arc<Core>, mut ask: WholeAskV1) -> Option<Vec<(LeaseKey, WholeV1)>> {
+    let mut found = Vec::new();
+    while !ask.told.is_empty() {
+        let rest = ask.told.split_off(page_len(&ask.told, MESSAGE_PAGE_BYTES_MAX));
+        let wholes = ask_leader(core, GroupId(ask.group), &ask, ASK_PATIENCE).await.ok()?;
+        found.extend(ask.told.iter().zip(wholes).filter_map(|((lease, _), whole)| Some((*lease, whole?))));
+        ask.told = rest;
+    }
+    Some(found)
 }
 
 impl Question for UsageAskV1 {

@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 use parking_lot::Mutex;
 
 use nethical_protocol::api::RefusedCall;
-use nethical_protocol::limits::{REFUSALS_PER_TENANT_MAX, REFUSALS_TENANTS_MAX};
+use nethical_protocol::limits::{MESSAGE_PAGE_BYTES_MAX, REFUSALS_PER_TENANT_MAX, REFUSALS_TENANTS_MAX};
+use nethical_protocol::size::page_len;
 
 use crate::message::RefusalV1;
 
@@ -40,6 +41,7 @@ impl Refusals {
         let mut found: Vec<RefusalV1> = tenants.values().flatten().filter(fits).cloned().collect();
         found.sort_by_key(|held| std::cmp::Reverse(held.last_ns));
         found.truncate(count);
+        found.truncate(page_len(&found, MESSAGE_PAGE_BYTES_MAX));
         found
     }
 }

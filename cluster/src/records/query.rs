@@ -277,7 +277,7 @@ async fn here(core: &Core, ask: &SearchAskV1) -> Option<Found> {
     let replica = core.partition(GroupId(ask.group))?;
     let order = if ask.ascending { Order::Ascending } else { Order::Descending };
     let limit = (ask.limit as usize).clamp(1, SEARCH_PAGE_MAX);
-    let bytes_max = ask.bytes_max as usize;
+    let bytes_max = (ask.bytes_max as usize).min(SEARCH_BYTES_MAX);
     let search = Search { filter: ask.filter, order, from: ask.from, limit, bytes_max };
     let text = ask.words.as_deref().and_then(|words| TextQuery::parse(words).ok());
     let look = text.as_ref().zip(search.filter.tenant);

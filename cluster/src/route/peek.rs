@@ -14,7 +14,8 @@ use nethical_protocol::action::Action;
 use nethical_protocol::decision::peek::{Peek, PeekAnswer};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};
-use nethical_protocol::limits::STALE_RETRIES_MAX;
+use nethical_protocol::limits::{MESSAGE_PAGE_BYTES_MAX, STALE_RETRIES_MAX};
+use nethical_protocol::size::page_len;
 use nethical_world::{Lane, timeout};
 
 use super::here::{agents_full, danger_of, tell_danger};
@@ -58,14 +59,21 @@ impl Decider {
     }
 }
 
-/// Asks the leader of one group.
+/// Asks the leader of one group, in as many messages as the actions and their answers need.
 async fn ask(core: &Arc<Core>, part: Part, patience: Duration) -> (Vec<usize>, Vec<Result<Peek, Problem>>) {
     let Part { group, places, actions } = part;
-    let question = PeekAskV1 { group: group.0, deadline_ms: patience.as_millis() as u64, actions };
-    let results = match ask_leader(core, group, &question, patience).await {
-        Ok(answers) => answers.into_iter().map(|answer| answer.result).collect(),
-        Err(problem) => places.iter().map(|_| Err(problem.clone())).collect(),
-    };
+    let until = core.shared.world.clock.now() + patience;
+    let mut results: Vec<Result<Peek, Problem>> = Vec::with_capacity(actions.len());
+    while results.len() < actions.len() {
+        let (open, left) = (&actions[results.len()..], until.saturating_sub(core.shared.world.clock.now()));
+        let page = open[..page_len(open, MESSAGE_PAGE_BYTES_MAX)].to_vec();
+        let question = PeekAskV1 { group: group.0, deadline_ms: left.as_millis() as u64, actions: page };
+        match ask_leader(core, group, &question, left).await {
+            Ok(answers) if answers.is_empty() => break,
+            Ok(answers) => results.extend(answers.into_iter().map(|answer| answer.result)),
+            Err(problem) => results.resize(actions.len(), Err(problem)),
+        }
+    }
     (places, results)
 }
 
@@ -98,13 +106,15 @@ async fn peek_here(core: &Core, lead: &Lead, actions: &[Action]) -> PeekedV1 {
         return PeekedV1::Problem(Problem::new(Code::NoQuorum, detail).retry_after_ms(500));
     }
     let places: Vec<_> = actions.iter().map(|action| lead.peeks.enter(&action.tenant)).collect();
-    let mut answers = Vec::with_capacity(actions.len());
+    let mut answers: Vec<PeekAnswer> = Vec::with_capacity(actions.len());
     for (action, place) in actions.iter().zip(&places) {
         let result = place.as_ref().map_err(Clone::clone).and_then(|_| judge(core, lead, action, now_ns));
         answers.push(PeekAnswer { request_id: action.request_id.clone(), result });
         // Decisions on this node need not wait for a whole batch.
         tokio::task::yield_now().await;
     }
+    // The asking node asks again for the answers that do not fit.
+    answers.truncate(page_len(&answers, MESSAGE_PAGE_BYTES_MAX));
     PeekedV1::Peeked(answers)
 }
 

@@ -10,6 +10,8 @@ use std::time::Duration;
 
 use nethical_protocol::api::{FsckDamage, FsckGap, FsckList, FsckNode};
 use nethical_protocol::ids::{GroupId, NodeId};
+use nethical_protocol::limits::MESSAGE_PAGE_BYTES_MAX;
+use nethical_protocol::size::page_len;
 use nethical_protocol::{buggify, probe};
 use nethical_trail::AuditStore;
 use nethical_trail::damage::DAMAGED_LEAVES;
@@ -148,8 +150,9 @@ pub fn report(core: &Core) -> FsckV1 {
     for replica in core.partitions() {
         damage.extend(cold_tier::flaws(core, &replica).into_iter().map(of_object));
     }
-    let more = damage.len().saturating_sub(DAMAGE_MAX) as u64;
-    damage.truncate(DAMAGE_MAX);
+    let shown = page_len::<DamageV1>(&damage, MESSAGE_PAGE_BYTES_MAX).min(DAMAGE_MAX);
+    let more = (damage.len() - shown) as u64;
+    damage.truncate(shown);
     let (begun, done) = (fsck.begun.load(Ordering::SeqCst), fsck.done.load(Ordering::SeqCst));
     let read = if begun == done { segments } else { fsck.read.load(Ordering::SeqCst).min(segments) };
     let (wanted, repaired) = (fsck.wanted.load(Ordering::SeqCst), fsck.repaired.load(Ordering::SeqCst));

@@ -11,7 +11,9 @@ use std::time::Duration;
 
 use nethical_protocol::api::{FailedMove, TierList, TierView};
 use nethical_protocol::ids::NodeId;
+use nethical_protocol::limits::MESSAGE_PAGE_BYTES_MAX;
 use nethical_protocol::probe;
+use nethical_protocol::size::page_len;
 use nethical_trail::AuditStore;
 use nethical_trail::scrub::Pace;
 use nethical_trail::warm::{MOVES_FAILED_TOTAL, TierSums};
@@ -152,7 +154,7 @@ fn report(core: &Core) -> TiersV1 {
         let group = replica.group.id().0;
         failed.extend(replica.cold.failed().into_iter().map(|(first, why)| FailedMoveV1 { group, first, why }));
     }
-    failed.truncate(FAILED_MAX);
+    failed.truncate(page_len::<FailedMoveV1>(&failed, MESSAGE_PAGE_BYTES_MAX).min(FAILED_MAX));
     let object_bytes = object_bytes(core);
     let promoted_bytes = core.shared.promoted.sums().1;
     TiersV1 { hot: told(&hot), warm: told(&warm), cold: told(&cold), object_bytes, promoted_bytes, under_way, failed }

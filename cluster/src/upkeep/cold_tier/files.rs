@@ -16,6 +16,8 @@ use nethical_governance::subject::ColdFile;
 use nethical_protocol::api::{ColdFileView, ColdKeyView, ColdList, ColdQuery};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};
+use nethical_protocol::limits::MESSAGE_PAGE_BYTES_MAX;
+use nethical_protocol::size::page_len;
 
 use crate::actor::seal;
 use crate::groups::ask::{Question, ask_leader, from_leader};
@@ -125,7 +127,10 @@ fn files_here(core: &Core, replica: &PartitionReplica, ask: &AskColdV1) -> ColdF
     files.truncate(limit);
     let read = crate::upkeep::cold_tier::flaws(core, replica).into_iter().map(|flaw| (flaw.first, flaw.why));
     let flaws: Vec<(u64, String)> = read.chain(replica.cold.failed()).collect();
-    ColdFilesV1::Files(files.iter().map(|file| told(core, replica, file, &flaws)).collect(), has_more)
+    let mut page: Vec<ColdFileV1> = files.iter().map(|file| told(core, replica, file, &flaws)).collect();
+    page.truncate(page_len(&page, MESSAGE_PAGE_BYTES_MAX));
+    let has_more = has_more || page.len() < files.len();
+    ColdFilesV1::Files(page, has_more)
 }
 
 fn told(core: &Core, replica: &PartitionReplica, file: &ColdFile, flaws: &[(u64, String)]) -> ColdFileV1 {
