@@ -1,4 +1,5 @@
 //! Distributes administrators' changes to every partition.
 
 pub mod change;
+pub mod compact;
 pub mod pump;

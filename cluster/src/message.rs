@@ -11,7 +11,7 @@ use nethical_protocol::decision::{ActionOutcome, AgentStatus, ItemAnswer, Settle
 use nethical_protocol::error::Problem;
 use nethical_protocol::ids::DecisionId;
 
-use crate::zone::RevisedEventV1;
+use crate::zone::RulesPageV1;
 
 /// Door → leader: decide these actions ([`ForwardV1`] → [`ForwardedV1`]).
 pub const KIND_FORWARD: u16 = 48;
@@ -137,25 +137,22 @@ message! {
         pub answers: Vec<ItemAnswer>,
     }
 
-    /// Asks for all events after a revision.
+    /// Asks for the next page of the zone's rules.
     struct FetchV1 {
         /// The asking node.
         pub node: u64,
-        /// Newest revision known to the asking node.
+        /// Revision after which the page begins.
         pub after: u64,
+        /// Revision of the rules that the asking node uses.
+        pub known: u64,
         /// Applied revision of each group that the asking node leads.
         pub applied: Vec<(u32, u64)>,
     }
 
     /// Answer of a replica of the control group.
     enum FetchedV1 {
-        /// Events, confirmed by a quorum.
-        Events {
-            /// Events in order.
-            events: Vec<RevisedEventV1>,
-            /// Newest revision.
-            latest: u64,
-        },
+        /// The page, from a leader that a quorum has confirmed.
+        Page(RulesPageV1),
         /// Not the leader. Names the node to ask, if known.
         NotLeader(Option<u64>),
     }

@@ -43,7 +43,7 @@ use crate::node::ring_keys::RingKeys;
 use crate::node::signing_seeds::SigningSeeds;
 use crate::node::tokens::Tokens;
 use crate::node::topology::Known;
-use crate::zone::RevisedEventV1;
+use crate::zone::RulesPageV1;
 use crate::zone::compiled::Prepared;
 use crate::zone::view::{ControlView, ViewError};
 
@@ -124,6 +124,8 @@ pub struct Shared {
     process_random: u64,
     sealed_bodies: AtomicU64,
     view: RwLock<Arc<ControlView>>,
+    /// The next view, while it loads a snapshot of the rules. Locked while a page is applied.
+    loading: Mutex<Option<ControlView>>,
     revision: watch::Sender<ControlRevision>,
 }
 
@@ -170,6 +172,7 @@ impl Shared {
             refusals: Refusals::default(),
             tokens: Tokens::default(),
             view: RwLock::new(Arc::new(ControlView::default())),
+            loading: Mutex::default(),
             revision: watch::channel(ControlRevision(0)).0,
         })
     }
@@ -179,16 +182,27 @@ impl Shared {
         self.view.read().clone()
     }
 
-    /// Applies events to the view. Events out of order change nothing.
-    pub fn take_in(&self, events: &[RevisedEventV1]) -> Result<ControlRevision, ViewError> {
-        let mut held = self.view.write();
-        let mut view = ControlView::clone(&held);
-        for event in events {
-            view.fold(event, &self.keyring, &self.prepared)?;
+    /// Revision after which this node needs the next page of the rules.
+    pub fn fetched_revision(&self) -> ControlRevision {
+        let loading = self.loading.lock().as_ref().map(ControlView::revision);
+        loading.unwrap_or_else(|| self.view().revision())
+    }
+
+    /// Applies a page of the rules, and returns the revision of the view in use. A snapshot of
+    /// several pages replaces that view only once it is complete.
+    pub fn take_in(&self, page: &RulesPageV1) -> Result<ControlRevision, ViewError> {
+        let mut loading = self.loading.lock();
+        let current = self.view();
+        if page.latest > current.revision() {
+            let mut next = loading.take().unwrap_or_else(|| ControlView::clone(&current));
+            next.apply_page(page, &self.keyring, &self.prepared)?;
+            if next.is_complete() && next.revision() >= current.revision() {
+                *self.view.write() = Arc::new(next);
+            } else {
+                *loading = Some(next);
+            }
         }
-        let revision = view.revision();
-        *held = Arc::new(view);
-        drop(held);
+        let revision = self.view().revision();
         self.revision.send_replace(revision);
         Ok(revision)
     }

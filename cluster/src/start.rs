@@ -27,7 +27,7 @@ use nethical_trail::text::file::Texts;
 use nethical_world::{Fault, Objects, World};
 
 use crate::apply::PartitionMachine;
-use crate::control::pump;
+use crate::control::{compact, pump};
 use crate::governor::NodeGovernor;
 use crate::groups::meta::MetaMachine;
 use crate::groups::partition::PartitionReplica;
@@ -64,8 +64,9 @@ const FIRST_ERA: u32 = 1;
 type Start = fn(Arc<Core>) -> BoxFuture<'static, ()>;
 
 /// The supervised background tasks, under the names that operators see.
-const UPKEEP: [(&str, Kind, Start); 17] = [
+const UPKEEP: [(&str, Kind, Start); 18] = [
     ("control-events", Kind::Writes, |core| pump::pump(core).boxed()),
+    ("control-compaction", Kind::Talks, |core| compact::run(core).boxed()),
     ("new-tenants", Kind::Talks, |core| pump::attend(core).boxed()),
     ("clock-probes", Kind::Talks, |core| supervise::probe_clocks(core).boxed()),
     ("bootstrap-record", Kind::Writes, |core| supervise::learn_founding(core).boxed()),

@@ -3,15 +3,17 @@
 //!
 //! Each revision is one event. Partitions never read this state: a pump writes the *facts* of each
 //! event into their own logs (ARCHITECTURE 2). Nodes build a [`view::ControlView`] with all names
-//! from the same events. Actions are not decided here.
+//! from the same events. Superseded events are dropped ([`compaction`]). Actions are not decided
+//! here.
 
 use std::collections::BTreeMap;
 
 use nethical_protocol::control::{Credential, HoldSpec, IssuerSpec, LimitSpec, Placement, TenantSpec};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, KeyedId, LimitNumber};
-use nethical_protocol::limits::NAME_BYTES_MAX;
+use nethical_protocol::limits::{NAME_BYTES_MAX, RULES_BYTES_MAX};
 use nethical_protocol::settings::quarantine::QuarantineSpec;
+use nethical_protocol::size::encoded_bytes;
 
 use crate::zone::signing_keys::{Place, SigningEventV1};
 use crate::zone::topology::TopologyChangeV1;
@@ -19,6 +21,7 @@ use crate::zone::topology::TopologyChangeV1;
 mod change;
 pub mod check;
 pub mod cluster_log;
+pub mod compaction;
 pub mod compiled;
 pub mod credentials;
 pub mod ended;
@@ -162,6 +165,13 @@ pub enum EventV1 {
     TenantEnded(ended::TenantEndedV1),
     /// Keys of an ended tenant's agents were given up.
     TenantErased(ended::TenantErasedV1),
+    /// A credential was replaced by one that is gone. Only compaction makes this event.
+    CredentialExpiry {
+        /// Id of the replaced credential.
+        id: String,
+        /// Time at which it ends.
+        until_ns: u64,
+    },
 }
 
 impl EventV1 {
@@ -173,13 +183,13 @@ impl EventV1 {
         }
     }
 
-    /// Approximate bytes of the event's long texts.
-    fn bulk(&self) -> usize {
+    /// True for events that may wait until the zone has room for more rules. Whatever stops
+    /// somebody, removes a rule or keeps the cluster running must not.
+    fn adds_rule(&self) -> bool {
         match self {
-            Self::Hold { spec, .. } => spec.reason.len(),
-            Self::Issuer(spec) => spec.jwks.len() + spec.grants.len() * 256,
-            Self::TenantErased(part) => part.agents.len() * 16,
-            _ => self.text().len(),
+            Self::Tenant { .. } | Self::Limit { .. } | Self::Credential { .. } | Self::Issuer(_) => true,
+            Self::Quarantine(spec) => !spec.rules.is_empty(),
+            _ => false,
         }
     }
 }
@@ -210,10 +220,57 @@ pub struct RevisedEventV1 {
     pub event: EventV1,
 }
 
-/// State of the control group: its history of events, from which everything else is derived.
+impl RevisedEventV1 {
+    /// Encoded bytes that count towards [`RULES_BYTES_MAX`]. Bundles have a bound of their own.
+    fn counted_bytes(&self) -> u64 {
+        encoded_bytes(self).saturating_sub(self.event.text().len()) as u64
+    }
+}
+
+/// A revision as readers of the audit trail see it. It outlives an event that is superseded.
+#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub struct ChangeSummaryV1 {
+    /// The revision.
+    pub revision: ControlRevision,
+    /// Id of the credential that asked for the change. Empty for the cluster itself.
+    pub by: String,
+    /// Description of the change.
+    pub what: String,
+}
+
+/// All that the control group keeps of a range of revisions.
+#[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub struct RulesPageV1 {
+    /// Revision before the range.
+    pub after: ControlRevision,
+    /// Last revision of the range.
+    pub through: ControlRevision,
+    /// Newest revision of the control group.
+    pub latest: ControlRevision,
+    /// Revision up to which superseded events are missing.
+    pub compacted: ControlRevision,
+    /// Revision up to which removals and summaries are missing too.
+    pub horizon: ControlRevision,
+    /// Events in order.
+    pub events: Vec<RevisedEventV1>,
+    /// Summaries of superseded events, in order.
+    pub summaries: Vec<ChangeSummaryV1>,
+}
+
+/// State of the control group: its compacted history of events, from which everything else is
+/// derived.
 #[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct ControlState {
     events: Vec<RevisedEventV1>,
+    /// Summaries of the superseded events after the horizon, in order.
+    summaries: Vec<ChangeSummaryV1>,
+    revision: ControlRevision,
+    compacted: ControlRevision,
+    horizon: ControlRevision,
+    /// Counted bytes of the events.
+    bytes: u64,
+    /// Counted bytes of the events right after the last compaction.
+    bytes_compacted: u64,
     limits_numbered: u32,
     now_ns: u64,
 }
@@ -221,22 +278,7 @@ pub struct ControlState {
 impl ControlState {
     /// Newest revision.
     pub fn revision(&self) -> ControlRevision {
-        self.events.last().map_or(ControlRevision(0), |event| event.revision)
-    }
-
-    /// Events after a revision, up to `bytes_max`. Returns at least one if there is any.
-    pub fn events_after(&self, after: ControlRevision, bytes_max: usize) -> Vec<RevisedEventV1> {
-        let start = (after.0 as usize).min(self.events.len());
-        let mut bytes = 0;
-        let fits = |event: &&RevisedEventV1| {
-            bytes += 512 + event.event.bulk();
-            bytes <= bytes_max
-        };
-        let taken: Vec<_> = self.events[start..].iter().take_while(fits).cloned().collect();
-        match taken.is_empty() {
-            true => self.events[start..].iter().take(1).cloned().collect(),
-            false => taken,
-        }
+        self.revision
     }
 
     /// Applies a change at a position of the group's log. Gives the same result on every replica.
@@ -251,12 +293,17 @@ impl ControlState {
             Ok(None) => return Changed::Unchanged(self.revision()),
             Err(problem) => return Changed::Refused(problem),
         };
+        if event.adds_rule() && self.bytes >= RULES_BYTES_MAX {
+            let next = "remove limits, keys or issuers, and check that every partition has a leader";
+            return Changed::Refused(invalid(format!("the zone's rules fill their {RULES_BYTES_MAX} bytes; {next}")));
+        }
         if let EventV1::Limit { number, .. } = &event {
             self.limits_numbered = self.limits_numbered.max(number.0);
         }
         self.make_room(event.text().len(), &entry.by);
         let left = match &event {
             EventV1::TenantEnded(ended) => check::ending::left_behind(self, &ended.tenant),
+            EventV1::Credential { credential, .. } => credentials::evictions(self, &credential.tenant),
             _ => cascade,
         };
         self.push(event, &entry.by);
@@ -287,8 +334,10 @@ impl ControlState {
             self.forget_key(tenant);
         }
         self.forget_words(&event);
-        let revision = ControlRevision(self.revision().0 + 1);
-        self.events.push(RevisedEventV1 { revision, by: by.to_owned(), event });
+        self.revision = ControlRevision(self.revision.0 + 1);
+        let revised = RevisedEventV1 { revision: self.revision, by: by.to_owned(), event };
+        self.bytes += revised.counted_bytes();
+        self.events.push(revised);
     }
 
     /// Clears the key of a tenant whose records are given up, so that nobody can relate its keyed
@@ -322,7 +371,7 @@ impl ControlState {
         self.events.iter().any(|event| matches!(event.event, EventV1::Policy { .. } | EventV1::PolicyActivated { .. }))
     }
 
-    /// All events in order.
+    /// All events that compaction has kept, in order.
     pub fn events(&self) -> &[RevisedEventV1] {
         &self.events
     }
@@ -334,6 +383,12 @@ impl ControlState {
     pub(crate) fn now_ns(&self) -> u64 {
         self.now_ns
     }
+}
+
+/// True if a hold-order that ends at `until_ns` can be forgotten. That is an hour later, because it
+/// ends by the log time of each partition, which may lag.
+fn is_long_expired(until_ns: u64, now_ns: u64) -> bool {
+    until_ns != 0 && now_ns.saturating_sub(until_ns) >= 3_600_000_000_000
 }
 
 /// Problem for an invalid change.

@@ -178,6 +178,12 @@ pub const ISSUER_GRANTS_MAX: usize = 256;
 pub const JWKS_BYTES_MAX: usize = 64 * 1024;
 /// Longest overlap of an old key with the new one, in seconds: 90 days.
 pub const KEY_OVERLAP_S_MAX: u64 = 90 * 86_400;
+/// Encoded bytes of all control events that a zone keeps, without the texts of policy bundles.
+/// Every node loads them at its start. Beyond it, changes that add rules are refused.
+pub const RULES_BYTES_MAX: u64 = 256 * 1024 * 1024;
+/// Control revisions whose descriptions and removals outlive compaction (up to 700 B each on every
+/// node).
+pub const CONTROL_REVISIONS_RETAINED: u64 = 100_000;
 /// Tenants per zone in this release.
 pub const TENANTS_MAX: usize = 10_000;
 /// Tenants in an open zone up to which the first action of an unknown tenant creates it. Beyond it,
@@ -320,6 +326,7 @@ const _: () = {
     assert!(SLA_PAGE_MAX * 13 * 1024 < FRAME_BYTES_MAX);
     assert!(SEGMENT_LEAVES_MAX.is_power_of_two());
     assert!(SEARCH_BYTES_MAX + ENTRY_BYTES_MAX + SEARCH_PAGE_MAX * 64 < FRAME_BYTES_MAX);
+    assert!(RULES_BYTES_MAX * 2 < SNAPSHOT_BYTES_MAX as u64);
     assert!(SNAPSHOT_CHUNK_BYTES < FRAME_BYTES_MAX);
     assert!(LEGAL_HOLDS_STANDING_MAX <= LEGAL_HOLDS_MAX);
     assert!(RETENTION_S_MIN <= RETENTION_S_MAX && RETENTION_S_MAX < u64::MAX / 1_000_000_000);

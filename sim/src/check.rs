@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use nethical_audit::leaf::{DecisionLeaf, LeafEvent, LeafV1};
+use nethical_protocol::control::RevisedFact;
 use nethical_protocol::ids::{DecisionId, GroupId, NodeId};
 
 use self::trail::{cluster_log, log_time, proofs, replicas, search, segments, signing, text, tiers};
@@ -49,6 +50,8 @@ pub struct Entry {
 pub struct Log {
     /// The leaves as stored.
     pub leaves: Vec<LeafV1>,
+    /// The facts in the bodies of its control leaves, in order.
+    pub facts: Vec<RevisedFact>,
     /// The leaf hashes, recomputed.
     pub hashes: Vec<[u8; 32]>,
     /// The root in the node's state.

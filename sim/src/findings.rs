@@ -9,13 +9,15 @@ use rand_chacha::ChaCha12Rng;
 
 use nethical_audit::leaf::{LeafEvent, LeafV1};
 use nethical_audit::tree::{Frontier, leaf_hash};
-use nethical_cluster::api::{Audit, Governor};
+use nethical_cluster::api::Service;
+use nethical_cluster::control::pump::FactsV2;
 use nethical_cluster::groups::Core;
-use nethical_protocol::api::{EntryQuery, EntryView};
+use nethical_protocol::api::*;
 use nethical_protocol::control::RevisedFact;
-use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId, KeyedId, NodeId};
+use nethical_protocol::ids::{DecisionId, GroupId, KeyedId, NodeId};
 use nethical_world::Clock;
 
+use crate::administrator::Execute;
 use crate::check::retention::Kept;
 use crate::check::trail::proofs::Given;
 use crate::check::{Entry, Findings, Log};
@@ -75,7 +77,6 @@ pub async fn gather<'a>(plan: &'a Plan, stage: &Stage, dice: &mut ChaCha12Rng) -
             log_keys.insert(group, keys::of_log(&governor, group).await);
         }
     }
-    kept.facts = facts(fleet);
     let operations = stage.history.operations();
     let told: Vec<Told> = operations.values().filter_map(|operation| operation.told.clone()).sample(dice, PROOFS);
     let mut proofs = Vec::new();
@@ -115,13 +116,6 @@ fn log_time(fleet: &Fleet, group: GroupId) -> u64 {
     fleet.living().iter().filter_map(|(_, living)| of(living)).max().unwrap_or(0)
 }
 
-/// Returns all facts that partitions received, from the node that knows most.
-fn facts(fleet: &Fleet) -> Vec<RevisedFact> {
-    let views = fleet.living().into_iter().map(|(_, living)| living.governor.core().shared.view());
-    let newest = views.max_by_key(|view| view.revision());
-    newest.map_or_else(Vec::new, |view| view.facts_after(ControlRevision(0), usize::MAX))
-}
-
 /// Returns the nodes whose audit log of a group has a gap, because a snapshot skipped leaves that
 /// they still have to fetch.
 pub fn lacking(fleet: &Fleet, group: GroupId) -> Vec<NodeId> {
@@ -146,7 +140,7 @@ async fn ask_proof(fleet: &Fleet, told: Told) -> Option<Given> {
     let (group, id) = (told.id.log.group, told.id);
     let holds = |living: &Living| living.governor.core().partition(group).is_some();
     let (node, living) = fleet.living().into_iter().find(|(_, living)| holds(living))?;
-    let answer = living.governor.receipt(id).await;
+    let answer = living.governor.execute(GetReceipt { decision_id: id }).await;
     let answer = answer.map(|view| (view.leaf, view.receipt)).map_err(|error| error.to_string());
     Some(Given { id, told: told.leaf_hash, node, answer })
 }
@@ -160,20 +154,30 @@ async fn read_log(core: &Core, group: GroupId) -> Result<Option<Log>, String> {
         (size, root, (*machine.position().borrow(), machine.ledger.digest()))
     };
     let (mut leaves, mut hashes, frontier) = (Vec::new(), Vec::new(), &mut Frontier::default());
+    let mut facts: Vec<RevisedFact> = Vec::new();
     while (leaves.len() as u64) < size {
         let at = leaves.len() as u64;
         let found = replica.store.read(at, size - at).await.map_err(|error| format!("leaf {at} of {size}: {error}"))?;
         if found.is_empty() {
             return Err(format!("leaf {at} of {size} is not there"));
         }
-        for (bytes, _) in &found {
-            leaves.push(LeafV1::decode(bytes).map_err(|error| format!("leaf {} of {size}: {error}", leaves.len()))?);
+        for (bytes, body) in &found {
+            let leaf = LeafV1::decode(bytes).map_err(|error| format!("leaf {} of {size}: {error}", leaves.len()))?;
+            if let LeafEvent::Control { to_rev, .. } = leaf.event {
+                let known = facts.len() as u64;
+                let recorded = FactsV2::from_stored(body).map(|body| body.facts).unwrap_or_default();
+                facts.extend(recorded.into_iter().filter(|fact| fact.revision.0 > known));
+                if facts.len() as u64 != to_rev {
+                    return Err(format!("leaf {} lacks control facts up to revision {to_rev}", leaves.len()));
+                }
+            }
+            leaves.push(leaf);
             let hash = leaf_hash(bytes);
             frontier.append(hash);
             hashes.push(hash);
         }
     }
-    Ok(Some(Log { leaves, hashes, root, recomputed: frontier.root(), ledger }))
+    Ok(Some(Log { leaves, facts, hashes, root, recomputed: frontier.root(), ledger }))
 }
 
 /// Reads the cluster log of each node that keeps it.
@@ -190,7 +194,7 @@ async fn read_cluster_logs(fleet: &Fleet) -> BTreeMap<NodeId, Vec<Vec<u8>>> {
 }
 
 /// Reads all entries of a group through one node's API.
-async fn read_entries(governor: &dyn Governor, group: GroupId) -> Vec<Entry> {
+async fn read_entries(governor: &dyn Service, group: GroupId) -> Vec<Entry> {
     let (mut entries, mut cursor) = (Vec::new(), None);
     loop {
         let query = EntryQuery {
@@ -200,7 +204,7 @@ async fn read_entries(governor: &dyn Governor, group: GroupId) -> Vec<Entry> {
             cursor,
             ..EntryQuery::default()
         };
-        let Ok(page) = governor.entries(query).await else { return entries };
+        let Ok(page) = governor.execute(ListEntries { query }).await else { return entries };
         entries.extend(page.entries.into_iter().map(entry_of));
         if !page.more || !page.incomplete.is_empty() {
             return entries;
@@ -253,7 +257,7 @@ async fn unfinished(fleet: &Fleet) -> Vec<String> {
     let Some((_, reader)) = living.first().filter(|_| living.len() == fleet.nodes().len()) else { return Vec::new() };
     let mut left = Vec::new();
     for _ in 0..ERASURE_PATIENCE_S {
-        let views = reader.governor.erasures(None).await.unwrap_or_default();
+        let views = reader.governor.execute(ListErasures {}).await.unwrap_or_default();
         left = views.into_iter().filter(|view| view.state != "erased").collect();
         if left.is_empty() {
             break;

@@ -18,8 +18,10 @@ use nethical_protocol::control::caller::Caller;
 use nethical_protocol::control::{AckState, ControlAck, EraseSpec};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, GroupId, NodeId};
+use nethical_protocol::limits::ENTRY_BYTES_MAX;
 use nethical_protocol::probe;
 use nethical_protocol::settings::retention::{LegalHoldSpec, LegalScope};
+use nethical_protocol::size::encoded_bytes;
 use nethical_protocol::topology::Topology;
 use nethical_world::{Lane, WireError, timeout};
 
@@ -38,6 +40,9 @@ use crate::zone::{AskV1, ChangeV1, Changed, ControlEntryV1, ControlMachine, Eras
 
 /// Maximum wait for the acknowledgement. After it, the change is reported as pending.
 const ACK_PATIENCE: Duration = Duration::from_secs(3);
+
+/// Maximum encoded bytes of a change. The rest of an entry is for what the leader adds to it.
+const CHANGE_BYTES_MAX: usize = ENTRY_BYTES_MAX - 4_096;
 
 impl Question for AskChangeV1 {
     const KIND: u16 = 51;
@@ -303,6 +308,7 @@ pub async fn change(core: &Arc<Core>, change: ChangeRulesV1) -> Result<ControlAc
 /// Sends a change to the leader of the control group. `by` is the id of the credential that asks.
 pub async fn change_by(core: &Arc<Core>, by: &str, change: ChangeRulesV1) -> Result<ControlAck, Problem> {
     let ask = AskChangeV1 { by: by.to_owned(), change };
+    check_size(&ask)?;
     let clock = core.shared.world.clock.clone();
     let until = clock.now() + ACK_PATIENCE + CALL_PATIENCE;
     let mut problem =
@@ -325,6 +331,15 @@ pub async fn change_by(core: &Arc<Core>, by: &str, change: ChangeRulesV1) -> Res
         clock.sleep(Duration::from_millis(50)).await;
     }
     Err(problem)
+}
+
+/// Refuses a change that would not fit an entry of the control group's log, or a page of its rules.
+fn check_size(ask: &AskChangeV1) -> Result<(), Problem> {
+    let bytes = encoded_bytes(ask);
+    if bytes <= CHANGE_BYTES_MAX {
+        return Ok(());
+    }
+    Err(Problem::new(Code::TooLarge, format!("the change has {bytes} bytes; at most {CHANGE_BYTES_MAX} are accepted")))
 }
 
 /// Sends a change to another node. Fails if its outcome is unknown.
@@ -390,6 +405,13 @@ mod tests {
         heard.note(7, (2, 5), &[], at(100));
         assert_eq!(awaiting(at(101)), [3]);
         assert!(awaiting(at(111)).is_empty(), "it has been silent for longer than the bound");
+    }
+
+    #[test]
+    fn a_change_that_would_not_fit_an_entry_is_refused() {
+        let ask = |bytes: usize| AskChangeV1 { by: String::new(), change: ChangeRulesV1::PutPolicy("x".repeat(bytes)) };
+        assert_eq!(check_size(&ask(nethical_protocol::limits::POLICY_BYTES_MAX)), Ok(()));
+        assert_eq!(check_size(&ask(ENTRY_BYTES_MAX)).map_err(|problem| problem.code), Err(Code::TooLarge));
     }
 
     #[test]

@@ -11,7 +11,9 @@ use nethical_audit::body;
 use nethical_governance::command::{ApplyControlV1, HeaderV1};
 use nethical_protocol::control::{RevisedFact, TenantSpec};
 use nethical_protocol::ids::{ControlRevision, GroupId, NodeId};
+use nethical_protocol::limits::{ENTRY_BYTES_MAX, FRAME_BYTES_MAX};
 use nethical_protocol::probe;
+use nethical_protocol::size::page_len;
 use nethical_world::timeout;
 
 use crate::control::change::{change, propose_here};
@@ -27,11 +29,14 @@ const FETCH_EVERY: Duration = Duration::from_secs(1);
 /// Interval after a fetch that failed. A node admits nobody once it has been out of touch for long.
 const FETCH_AGAIN: Duration = Duration::from_millis(200);
 
-/// Maximum bytes of events per fetch.
+/// Maximum encoded bytes of events per fetch, and as many of summaries.
 const FETCH_BYTES_MAX: u64 = 1024 * 1024;
+const _: () = assert!(2 * FETCH_BYTES_MAX as usize + ENTRY_BYTES_MAX < FRAME_BYTES_MAX);
 
 /// Maximum number of facts per `ApplyControl` command.
 const FACTS_MAX: usize = 256;
+/// Maximum encoded bytes of these facts. The command has them twice: in its header and its body.
+const FACTS_BYTES_MAX: usize = ENTRY_BYTES_MAX / 4;
 
 impl Question for FetchV1 {
     const KIND: u16 = 49;
@@ -45,11 +50,10 @@ impl Question for FetchV1 {
             Err(hint) => return FetchedV1::NotLeader(hint),
         };
         let term = control.group.leadership().borrow().term;
-        core.heard.note(term, (self.node, self.after), &self.applied, core.shared.world.clock.now());
+        core.heard.note(term, (self.node, self.known), &self.applied, core.shared.world.clock.now());
         let machine = control.machine.lock();
         let bytes_max = probe::knob("control.fetch-bytes", FETCH_BYTES_MAX) as usize;
-        let events = machine.state.events_after(ControlRevision(self.after), bytes_max);
-        FetchedV1::Events { events, latest: machine.state.revision().0 }
+        FetchedV1::Page(machine.state.page_after(ControlRevision(self.after), bytes_max))
     }
 }
 
@@ -93,10 +97,10 @@ fn applied_here(core: &Core) -> Vec<(u32, u64)> {
 /// revisions. Returns true if there is more to fetch, and `None` after a failure.
 async fn fetch_once(core: &Arc<Core>) -> Option<bool> {
     let clock = &core.shared.world.clock;
-    let after = core.shared.view().revision();
+    let (after, known) = (core.shared.fetched_revision(), core.shared.view().revision());
     let applied = applied_here(core);
     let led: Vec<GroupId> = applied.iter().map(|(group, _)| GroupId(*group)).collect();
-    let ask = FetchV1 { node: core.shared.options.node.0, after: after.0, applied };
+    let ask = FetchV1 { node: core.shared.options.node.0, after: after.0, known: known.0, applied };
     let sent = clock.now();
     let Some(leader) = control_leader(core) else {
         clock.sleep(Duration::from_millis(50)).await;
@@ -108,13 +112,13 @@ async fn fetch_once(core: &Arc<Core>) -> Option<bool> {
         return None;
     };
     match answer {
-        FetchedV1::Events { events, latest } => {
-            core.shared.contact.confirmed(sent, ControlRevision(latest), led.into_iter());
-            let taken = core.shared.take_in(&events).map_err(|error| tracing::error!(%error, "control events")).ok()?;
-            if taken.0 >= latest {
+        FetchedV1::Page(page) => {
+            core.shared.contact.confirmed(sent, page.latest, led.into_iter());
+            let taken = core.shared.take_in(&page).map_err(|error| tracing::error!(%error, "control events")).ok()?;
+            if taken >= page.latest {
                 core.shared.topology.hear(core.shared.view().topology());
             }
-            Some(taken.0 < latest)
+            Some(taken < page.latest)
         }
         FetchedV1::NotLeader(hint) => {
             look_for_control(core, Some(leader), hint);
@@ -139,11 +143,18 @@ async fn carry(core: &Core, replica: &Arc<PartitionReplica>) -> bool {
     if from >= view.revision() {
         return false;
     }
-    let facts = view.facts_after(from, FACTS_MAX);
+    let mut facts = view.facts_after(from, FACTS_MAX);
+    facts.truncate(page_len(&facts, FACTS_BYTES_MAX));
     let to_rev = facts.last().map_or(from, |fact| fact.revision);
-    let changes = facts.iter().filter_map(|fact| Some((fact.revision, view.change(fact.revision.0)?)));
-    let digests = changes.map(|(revision, (what, by))| Sha256::digest(format!("{revision}\n{by}\n{what}")).into());
-    let told = FactsV2 { facts: facts.clone(), digests: digests.collect() };
+    let changes = facts.iter().filter_map(|fact| view.change(fact.revision.0));
+    let lines = changes.map(|change| format!("{}\n{}\n{}", change.revision, change.by, change.what));
+    let digests: Vec<[u8; 32]> = lines.map(|line| Sha256::digest(line).into()).collect();
+    if digests.is_empty() || digests.len() as u64 != to_rev.0 - from.0 {
+        // Compaction waits for every partition, so another leader has applied what is missing.
+        tracing::warn!(group = %lead.group(), %from, "this leader is behind the compacted control history");
+        return false;
+    }
+    let told = FactsV2 { facts: facts.clone(), digests };
     let bytes = rkyv::to_bytes::<Error>(&told).expect("encoding into memory cannot fail");
     let header = HeaderV1::ApplyControl(ApplyControlV1 { from_rev: from, to_rev, facts });
     let applied = replica.propose(&lead, header, body::plain(&bytes).0, CALL_PATIENCE).await;
@@ -154,12 +165,20 @@ async fn carry(core: &Core, replica: &Arc<PartitionReplica>) -> bool {
 }
 
 /// Body of a control leaf. Contains only keyed ids, numbers and digests.
-#[derive(rkyv::Archive, rkyv::Serialize)]
-struct FactsV2 {
+#[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub struct FactsV2 {
     /// Facts with their revisions.
-    facts: Vec<RevisedFact>,
+    pub facts: Vec<RevisedFact>,
     /// SHA-256 of each change's revision, credential and description, with line feeds between them.
-    digests: Vec<[u8; 32]>,
+    pub digests: Vec<[u8; 32]>,
+}
+
+impl FactsV2 {
+    /// Decodes the stored body of a control leaf. `None` if it is none.
+    pub fn from_stored(stored: &[u8]) -> Option<Self> {
+        let (bytes, _) = body::open_plain(stored).ok()?;
+        rkyv::from_bytes::<Self, Error>(&bytes).ok()
+    }
 }
 
 /// Gives a new zone its first policy, and creates requested tenants. Runs until the node stops.

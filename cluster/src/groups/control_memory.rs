@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use nethical_audit::note::Note;
-use nethical_protocol::ids::{GroupId, LogId, NodeId};
+use nethical_protocol::ids::{ControlRevision, GroupId, LogId, NodeId};
 use nethical_protocol::limits::CLOCK_ERROR_MS_MAX;
 use nethical_trail::checkpoint::{Announced, Public};
 
@@ -105,6 +105,14 @@ impl Heard {
         held.known.insert(node, (known, now));
         drop(held);
         self.changed.notify_waiters();
+    }
+
+    /// Highest revision that all these partitions have reported as applied. A silent partition
+    /// holds it back. Reports of any term count, because what was applied stays committed.
+    pub(crate) fn applied_by_all(&self, partitions: impl Iterator<Item = GroupId>) -> ControlRevision {
+        let held = self.told.lock();
+        let applied = partitions.map(|group| held.applied.get(&group).map_or(0, |(revision, _)| *revision));
+        ControlRevision(applied.min().unwrap_or(0))
     }
 
     /// Partitions that have not applied `revision`, without those that have been silent beyond the
@@ -204,6 +212,17 @@ impl Witnessed {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_partition_that_lags_or_is_silent_holds_compaction_back() {
+        let heard = Heard::default();
+        let through = || heard.applied_by_all([GroupId(2), GroupId(3)].into_iter()).0;
+        heard.note(1, (1, 90), &[(2, 90)], Duration::ZERO);
+        assert_eq!(through(), 0);
+        heard.note(1, (2, 90), &[(3, 40)], Duration::ZERO);
+        heard.note(1, (1, 99), &[(2, 99)], Duration::from_secs(3_600));
+        assert_eq!(through(), 40);
+    }
 
     #[test]
     fn the_checkpoint_with_most_witnesses_is_shown_for_a_minute_and_the_newest_for_ever() {

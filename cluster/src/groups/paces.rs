@@ -1,8 +1,8 @@
 //! Bounds how fast a tenant's own administrators change its rules.
 //!
-//! All nodes keep every change for ever, and the control group serves all tenants. Nobody may
-//! therefore fill it with changes that go back and forth. Keys of the whole zone are trusted with
-//! it.
+//! Every change makes a leaf in each partition, and the control group serves all tenants. Nobody
+//! may therefore fill them with changes that go back and forth. Keys of the whole zone are trusted
+//! with it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

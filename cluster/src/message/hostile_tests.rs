@@ -10,7 +10,7 @@ use nethical_protocol::message as client;
 
 use super::*;
 use crate::node::founding::FoundingV3;
-use crate::zone::{EventV1, RevisedEventV1};
+use crate::zone::{EventV1, RevisedEventV1, RulesPageV1};
 
 fn action() -> Action {
     Action {
@@ -47,8 +47,8 @@ fn samples() -> Vec<Vec<u8>> {
     let own = [
         ForwardV1 { group: 2, epoch: 1, deadline_ms: 9, actions: actions.clone(), trace }.to_bytes(),
         ForwardedV1 { leader: Some(1), answers }.to_bytes(),
-        FetchV1 { node: 1, after: 2, applied: vec![(2, 3), (4, 5)] }.to_bytes(),
-        FetchedV1::Events { events, latest: 1 }.to_bytes(),
+        FetchV1 { node: 1, after: 2, known: 2, applied: vec![(2, 3), (4, 5)] }.to_bytes(),
+        FetchedV1::Page(RulesPageV1 { events, ..RulesPageV1::default() }).to_bytes(),
         AskChangeV1 { by: "a1".into(), change: hold }.to_bytes(),
         BansV1 { bans: vec![BanV1 { address: 1, number: 2, left_ms: 3 }] }.to_bytes(),
     ];

@@ -106,8 +106,9 @@ pub fn entry_view(core: &Core, view: &ControlView, found: &Found, opened: Opened
 fn changes_in(view: &ControlView, leaf: &LeafV1) -> Option<Json> {
     let LeafEvent::Control { from_rev, to_rev } = leaf.event else { return None };
     let changes = (from_rev..=to_rev).skip(1).map(|revision| match view.change(revision) {
-        Some((what, "")) => json!({ "revision": revision, "what": what }),
-        Some((what, by)) => json!({ "revision": revision, "what": what, "by": by }),
+        Some(change) if change.by.is_empty() => json!({ "revision": revision, "what": change.what }),
+        Some(change) => json!({ "revision": revision, "what": change.what, "by": change.by }),
+        None if revision <= view.revision().0 => json!({ "revision": revision, "what": "no longer described" }),
         None => json!({ "revision": revision, "what": "not known to this node yet" }),
     });
     Some(Json::of(&json!({ "changes": changes.collect::<Vec<_>>() })))

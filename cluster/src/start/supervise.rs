@@ -27,6 +27,9 @@ const ROUND: Duration = Duration::from_millis(500);
 const SNAPSHOT_EVERY_MS: u64 = 5_000;
 /// Number of entries kept in the log before a snapshot's end.
 const KEPT_ENTRIES: u64 = 256;
+/// Entries after which the control group makes a snapshot, however small they are. Each is checked
+/// against all rules, so replaying many would delay a restart.
+const CONTROL_REPLAY_ENTRIES: u64 = 256;
 /// Log segments that a group may pin for a new replica: 1 GiB.
 const HELD_SEGMENTS_MAX: u64 = 64;
 /// Minimum time for which a leader keeps a group before moving it to the preferred node.
@@ -151,7 +154,7 @@ async fn round(core: &Arc<Core>, group: &Group, changing: &Changing, memory: &mu
     core.note_acknowledged(group.id(), &progress);
     let pinned_max = probe::knob("snapshot.pinned-segments", WAL_PINNED_SEGMENTS_MAX);
     let pins = group.log().pinned_segments() > pinned_max;
-    let is_wanted = needs_snapshot(&progress, group.log().bytes_after(progress.snapshot), pins);
+    let is_wanted = needs_snapshot(group.id(), &progress, group.log().bytes_after(progress.snapshot), pins);
     let every = Duration::from_millis(probe::knob("snapshot.every-ms", SNAPSHOT_EVERY_MS));
     let is_due = memory.snapshot_at.is_none_or(|at| now.saturating_sub(at) >= every);
     // Until a new replica has nearly everything, a snapshot would not make the log shorter.
@@ -190,9 +193,10 @@ async fn round(core: &Arc<Core>, group: &Group, changing: &Changing, memory: &mu
 
 /// True if a new snapshot would shorten the log. `new_bytes` are those of the entries after the
 /// last snapshot. Entries that are kept before its end do not count: a new snapshot keeps as many.
-fn needs_snapshot(progress: &Progress, new_bytes: u64, pins: bool) -> bool {
+fn needs_snapshot(group: GroupId, progress: &Progress, new_bytes: u64, pins: bool) -> bool {
     let is_large = new_bytes > probe::knob("snapshot.log-bytes", SNAPSHOT_LOG_BYTES);
-    progress.applied > progress.snapshot && (is_large || pins)
+    let is_long = group == GroupId::CONTROL && progress.applied > progress.snapshot + CONTROL_REPLAY_ENTRIES;
+    progress.applied > progress.snapshot && (is_large || is_long || pins)
 }
 
 /// Last entry that all new replicas have which this leader reaches. Without the entries after it, a
@@ -273,9 +277,10 @@ mod tests {
     #[test]
     fn a_group_that_has_applied_nothing_since_its_snapshot_needs_no_other() {
         let at = |applied| Progress { applied, snapshot: 300, ..Progress::default() };
-        assert!(!needs_snapshot(&at(300), 2 * SNAPSHOT_LOG_BYTES, true));
-        assert!(!needs_snapshot(&at(301), 100, false));
-        assert!(needs_snapshot(&at(301), 100, true));
-        assert!(needs_snapshot(&at(301), SNAPSHOT_LOG_BYTES + 1, false));
+        assert!(!needs_snapshot(GroupId(2), &at(300), 2 * SNAPSHOT_LOG_BYTES, true));
+        assert!(!needs_snapshot(GroupId(2), &at(301), 100, false));
+        assert!(needs_snapshot(GroupId(2), &at(301), 100, true));
+        assert!(needs_snapshot(GroupId(2), &at(301), SNAPSHOT_LOG_BYTES + 1, false));
+        assert!(needs_snapshot(GroupId::CONTROL, &at(900), 100, false));
     }
 }

@@ -21,6 +21,13 @@ pub enum ControlEntryV1 {
     /// Checkpoints of partitions' logs for the cluster log, as notes with only their own log's
     /// signature.
     Checkpoints(Vec<String>),
+    /// Drops superseded events from the history.
+    Compact {
+        /// A revision that every partition has applied.
+        through: ControlRevision,
+        /// Number of revisions before it whose removals and summaries stay.
+        retained: u64,
+    },
 }
 
 impl ControlEntryV1 {

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use sha2::{Digest, Sha256};
 
 use nethical_protocol::control::caller::{Caller, Role, Verb, forbidden};
-use nethical_protocol::control::{Credential, KEY_PREFIX, Lineage, Mark, Proof};
+use nethical_protocol::control::{Credential, KEY_PREFIX, Lineage, Mark, Placement, Proof};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::limits::{CREDENTIAL_AGENTS_MAX, CREDENTIALS_PER_TENANT_MAX, KEY_OVERLAP_S_MAX, NAME_BYTES_MAX};
@@ -58,6 +58,11 @@ impl Credentials {
             EventV1::IssuerRemoved { name } => {
                 let prefix = cascade::issuer_prefix(name);
                 self.cascades.retain(|(cause, _)| *cause != prefix);
+            }
+            EventV1::CredentialExpiry { id, until_ns } => {
+                if let Some(held) = self.held.get_mut(id) {
+                    held.until_ns = *until_ns;
+                }
             }
             _ => {}
         }
@@ -180,6 +185,19 @@ fn check_creator(state: &ControlState, by: &str) -> Result<(), Problem> {
     if is_revoked { Err(forbidden(format!("credential {by} has been revoked"))) } else { Ok(()) }
 }
 
+/// Revocations that make room for a new credential of a tenant. Expired credentials stay listed
+/// until the tenant is at its bound; then the one that expired first goes.
+pub(super) fn evictions(state: &ControlState, tenant: &str) -> Vec<EventV1> {
+    let held = Credentials::of(state);
+    let own: Vec<&Credential> = held.all().filter(|credential| credential.tenant == tenant).collect();
+    if own.len() < CREDENTIALS_PER_TENANT_MAX {
+        return Vec::new();
+    }
+    let expired = own.into_iter().filter(|credential| !credential.is_valid(state.now_ns()));
+    let first = expired.min_by_key(|credential| credential.until_ns);
+    first.map(|credential| EventV1::CredentialRevoked { id: credential.id.clone(), cause: None }).into_iter().collect()
+}
+
 /// Time at which a replaced credential ends.
 fn ends(held: &Credentials, old: &str, overlap_s: u64, now_ns: u64) -> Result<(String, u64), Problem> {
     let found = held.get(old).ok_or_else(|| none(old))?;
@@ -197,7 +215,7 @@ fn check(state: &ControlState, asked: &Credential) -> Result<(), Problem> {
     if asked.name == "admin-token" || asked.name.contains(':') {
         return Err(invalid(format!("{:?}: admin-token and names with `:` are for callers with tokens", asked.name)));
     }
-    check_rights(Some(state), asked.role, &asked.tenant, &asked.agents)?;
+    check_rights(Some(&tenants(state)), asked.role, &asked.tenant, &asked.agents)?;
     if asked.agents.len() > CREDENTIAL_AGENTS_MAX {
         return Err(invalid(format!("a credential names at most {CREDENTIAL_AGENTS_MAX} agents or patterns")));
     }
@@ -207,9 +225,14 @@ fn check(state: &ControlState, asked: &Credential) -> Result<(), Problem> {
     asked.agents.iter().try_for_each(|agent| check_name("an agent's name", agent))
 }
 
-/// Refuses a role for callers that cannot have it. An empty tenant stands for all. Without a state,
-/// the tenant is not looked up.
-fn check_rights(state: Option<&ControlState>, role: Role, tenant: &str, agents: &[String]) -> Result<(), Problem> {
+/// Refuses a role for callers that cannot have it. An empty tenant stands for all. Without the
+/// `known` tenants, the tenant is not looked up.
+fn check_rights(
+    known: Option<&BTreeMap<&str, Placement>>,
+    role: Role,
+    tenant: &str,
+    agents: &[String],
+) -> Result<(), Problem> {
     let word = role.as_str();
     match tenant {
         _ if matches!(role, Role::Root | Role::Public) => Err(invalid(format!("no credential has the role {word}"))),
@@ -217,7 +240,7 @@ fn check_rights(state: Option<&ControlState>, role: Role, tenant: &str, agents: 
         tenant if role == Role::ZoneAdmin && !tenant.is_empty() => {
             Err(invalid(format!("a zone_admin is of all tenants, not of {tenant:?}; use tenant_admin")))
         }
-        tenant if !tenant.is_empty() && state.is_some_and(|state| !tenants(state).contains_key(tenant)) => {
+        tenant if !tenant.is_empty() && known.is_some_and(|known| !known.contains_key(tenant)) => {
             Err(Problem::new(Code::UnknownTenant, format!("there is no tenant {tenant:?}")))
         }
         _ if role == Role::Agent && agents.is_empty() => {

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use rkyv::rancor::Error;
 
+use nethical_protocol::sometimes;
 use nethical_replicate::machine::Machine;
 use nethical_replicate::types::Reply;
 use nethical_world::Fault;
@@ -45,6 +46,11 @@ impl Machine for ControlMachine {
             ControlEntryV1::Checkpoints(notes) => {
                 let generations = Signing::of(self.state.events()).generations();
                 self.log.apply(&notes, &generations).map(Reply::of)
+            }
+            ControlEntryV1::Compact { through, retained } => {
+                sometimes!(true, "control events were compacted");
+                self.state.compact(through, retained);
+                Ok(Reply::default())
             }
         }
     }

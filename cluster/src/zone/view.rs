@@ -7,6 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use parking_lot::RwLock;
+
 use nethical_audit::keys::{self, Keyring, TenantKeys};
 use nethical_governance::policy::Bundle;
 use nethical_protocol::control::{
@@ -17,7 +19,10 @@ use nethical_protocol::ids::{ControlRevision, KeyedId, LimitNumber};
 use nethical_protocol::settings::retention::LegalHoldFact;
 use nethical_protocol::topology::Topology;
 
-use super::{ErasureV1, EventV1, RevisedEventV1, facts, quarantine, tools, topology};
+use super::{
+    ChangeSummaryV1, ErasureV1, EventV1, RevisedEventV1, RulesPageV1, facts, is_long_expired, quarantine, tools,
+    topology,
+};
 use crate::zone::compiled::Prepared;
 use crate::zone::credentials::Credentials;
 use crate::zone::credentials::issuers::Issuers;
@@ -28,7 +33,7 @@ use crate::zone::signing_keys::Signing;
 use crate::zone::tools::{Patterns, Tool};
 
 mod tenant;
-mod words;
+pub(super) mod words;
 
 pub use tenant::Tenant;
 
@@ -42,6 +47,11 @@ pub type LegalHolds = BTreeMap<ControlRevision, (LegalHoldV1, Option<(ControlRev
 #[derive(Clone, Default)]
 pub struct ControlView {
     revision: ControlRevision,
+    /// Lowest compacted revision of all applied pages. This view has no rule that was removed by
+    /// then, so it needs no tombstones from before.
+    base: ControlRevision,
+    /// Highest compacted revision of all applied pages.
+    compacted: ControlRevision,
     tenants: BTreeMap<String, Arc<Tenant>>,
     ended: Arc<Ended>,
     limits: BTreeMap<LimitNumber, Arc<LimitSpec>>,
@@ -55,6 +65,9 @@ pub struct ControlView {
     /// Formerly and currently active bundles, by the revision that activated them.
     bundles: BTreeMap<ControlRevision, InForce>,
     store: Bundles,
+    /// Stored bundles that were parsed, by digest. Each is parsed once, however often it is
+    /// activated.
+    parsed_bundles: BTreeMap<[u8; 32], Arc<Bundle>>,
     shadow: Option<Arc<Bundle>>,
     erasures: Arc<BTreeMap<ControlRevision, ErasureV1>>,
     legal_holds: Arc<LegalHolds>,
@@ -62,9 +75,10 @@ pub struct ControlView {
     credentials: Arc<Credentials>,
     issuers: Arc<Issuers>,
     topology: Option<Topology>,
+    /// Facts after the compacted revision, which partitions may still need.
     facts: Arc<Vec<RevisedFact>>,
-    /// Description of each revision.
-    words: Arc<Vec<Arc<str>>>,
+    /// Summary of each revision after the horizon. Summaries never change, so clones share them.
+    summaries: Arc<RwLock<BTreeMap<u64, Arc<ChangeSummaryV1>>>>,
 }
 
 /// A hold-order on more than one agent.
@@ -105,9 +119,42 @@ pub struct ViewError {
 }
 
 impl ControlView {
-    /// Applies the next event. Ignores events out of order.
+    /// Applies a page of the control group's history. Ignores a page that does not continue this
+    /// view. A view that may have missed removals starts again at revision 0.
+    ///
+    /// # Errors
+    /// An event cannot be applied. The view must then be discarded.
+    pub fn apply_page(&mut self, page: &RulesPageV1, ring: &Keyring, prepared: &Prepared) -> Result<(), ViewError> {
+        if self.revision.max(self.base) < page.horizon {
+            *self = Self::default();
+        }
+        if page.after > self.revision || page.through <= self.revision {
+            return Ok(());
+        }
+        self.base = if self.revision.0 == 0 { page.compacted } else { self.base.min(page.compacted) };
+        self.compacted = self.compacted.max(page.compacted);
+        let summaries = page.summaries.iter().map(|summary| (summary.revision.0, Arc::new(summary.clone())));
+        self.summaries.write().extend(summaries);
+        for event in &page.events {
+            self.fold(event, ring, prepared)?;
+        }
+        self.revision = page.through;
+        let compacted = self.compacted;
+        Arc::make_mut(&mut self.facts).retain(|fact| fact.revision > compacted);
+        let mut summaries = self.summaries.write();
+        *summaries = summaries.split_off(&page.horizon.0.saturating_add(1));
+        Ok(())
+    }
+
+    /// True if this view has exactly the rules of its revision. Before the compacted revision it
+    /// lacks those that were superseded later, and nobody may use it.
+    pub fn is_complete(&self) -> bool {
+        self.revision >= self.compacted
+    }
+
+    /// Applies an event, unless this view has passed its revision.
     pub fn fold(&mut self, event: &RevisedEventV1, ring: &Keyring, prepared: &Prepared) -> Result<(), ViewError> {
-        if event.revision.0 != self.revision.0 + 1 {
+        if event.revision <= self.revision {
             return Ok(());
         }
         let refuse = |why: String| ViewError { revision: event.revision, why };
@@ -119,19 +166,7 @@ impl ControlView {
                 let id = keys.keyed_id("tenant", &spec.tenant);
                 self.tenants.insert(spec.tenant.clone(), Arc::new(Tenant { spec: spec.clone(), keys, id }));
             }
-            EventV1::Limit { number, spec } => {
-                self.names.insert(*number, spec.id.clone());
-                self.numbers.entry(spec.tenant.clone()).or_default().insert(spec.id.clone(), *number);
-                self.limits.insert(*number, Arc::new(spec.clone()));
-                self.collect_patterns(&spec.tenant);
-            }
-            EventV1::LimitRemoved { number, tenant, id } => {
-                self.limits.remove(number);
-                self.numbers.get_mut(tenant).and_then(|of_tenant| of_tenant.remove(id));
-                if self.patterns.has(tenant) {
-                    self.collect_patterns(tenant);
-                }
-            }
+            EventV1::Limit { .. } | EventV1::LimitRemoved { .. } => self.fold_limit(&event.event),
             EventV1::Policy { digest, .. } | EventV1::PolicyActivated { digest } => {
                 self.store.fold(event);
                 self.put_in_force(event.revision, digest, prepared).map_err(refuse)?;
@@ -141,7 +176,11 @@ impl ControlView {
                 let active = self.store.active().unwrap_or_default();
                 self.put_in_force(event.revision, &active, prepared).map_err(refuse)?;
             }
-            EventV1::BundleStored { .. } | EventV1::BundleRemoved { .. } => self.store.fold(event),
+            EventV1::BundleStored { .. } => self.store.fold(event),
+            EventV1::BundleRemoved { digest } => {
+                self.store.fold(event);
+                self.parsed_bundles.remove(digest);
+            }
             EventV1::PolicyShadowed { .. } => {
                 self.store.fold(event);
                 self.cast_shadow(prepared);
@@ -165,7 +204,9 @@ impl ControlView {
                 Arc::make_mut(&mut self.ended).fold(event);
                 self.tenants.retain(|name, _| self.ended.get(name).is_none());
             }
-            event @ (EventV1::Credential { .. } | EventV1::CredentialRevoked { .. }) => {
+            event @ (EventV1::Credential { .. }
+            | EventV1::CredentialExpiry { .. }
+            | EventV1::CredentialRevoked { .. }) => {
                 Arc::make_mut(&mut self.credentials).fold(event);
             }
             EventV1::Issuer(_) | EventV1::IssuerRemoved { .. } => self.fold_issuer(event),
@@ -173,7 +214,7 @@ impl ControlView {
         self.revision = event.revision;
         let fact = self.fact_of(event);
         Arc::make_mut(&mut self.facts).push(fact);
-        Arc::make_mut(&mut self.words).push(words::of(&event.event).into());
+        self.summaries.write().entry(event.revision.0).or_insert_with(|| Arc::new(words::summary(event)));
         Ok(())
     }
 
@@ -183,12 +224,35 @@ impl ControlView {
         Arc::make_mut(&mut self.credentials).fold(&event.event);
     }
 
+    /// Applies an event about a limit.
+    fn fold_limit(&mut self, event: &EventV1) {
+        match event {
+            EventV1::Limit { number, spec } => {
+                self.names.insert(*number, spec.id.clone());
+                self.numbers.entry(spec.tenant.clone()).or_default().insert(spec.id.clone(), *number);
+                self.limits.insert(*number, Arc::new(spec.clone()));
+                self.collect_patterns(&spec.tenant);
+            }
+            EventV1::LimitRemoved { number, tenant, id } => {
+                // Compaction may have dropped the event that set the limit.
+                self.names.insert(*number, id.clone());
+                self.limits.remove(number);
+                self.numbers.get_mut(tenant).and_then(|of_tenant| of_tenant.remove(id));
+                if self.patterns.has(tenant) {
+                    self.collect_patterns(tenant);
+                }
+            }
+            _ => {}
+        }
+    }
+
     /// Applies an event about a hold-order.
     fn fold_hold(&mut self, event: &RevisedEventV1) {
         match &event.event {
             EventV1::Hold { spec, at_ns, until_ns } => {
                 let (spec, at_ns, until_ns, voices) = (spec.clone(), *at_ns, *until_ns, BTreeSet::new());
                 let pattern_of = tools::pattern_of(&spec).and(spec.scope.tenant()).map(str::to_owned);
+                self.holds.retain(|_, held| !is_long_expired(held.until_ns, at_ns));
                 self.holds.insert(event.revision, HeldScope { spec, at_ns, until_ns, voices });
                 pattern_of.iter().for_each(|tenant| self.collect_patterns(tenant));
             }
@@ -231,9 +295,14 @@ impl ControlView {
         self.shadow = digest.and_then(|digest| self.parsed(&digest, prepared).ok().flatten());
     }
 
-    fn parsed(&self, digest: &[u8; 32], prepared: &Prepared) -> Result<Option<Arc<Bundle>>, String> {
-        let text = self.store.get(digest).map(|kept| &kept.text).filter(|text| !text.is_empty());
-        text.map(|text| prepared.bundle(text).map_err(|error| error.to_string())).transpose()
+    fn parsed(&mut self, digest: &[u8; 32], prepared: &Prepared) -> Result<Option<Arc<Bundle>>, String> {
+        if let Some(bundle) = self.parsed_bundles.get(digest) {
+            return Ok(Some(bundle.clone()));
+        }
+        let Some(kept) = self.store.get(digest).filter(|kept| !kept.text.is_empty()) else { return Ok(None) };
+        let bundle = prepared.bundle(&kept.text).map_err(|error| error.to_string())?;
+        self.parsed_bundles.insert(*digest, bundle.clone());
+        Ok(Some(bundle))
     }
 
     /// Newest applied revision.
@@ -294,7 +363,7 @@ impl ControlView {
         self.numbers.get(tenant)?.get(id).copied()
     }
 
-    /// Id of a limit. Also works for removed limits.
+    /// Id of a limit. Also works for limits that were removed after the horizon.
     pub fn limit_name(&self, number: LimitNumber) -> String {
         self.names.get(&number).cloned().unwrap_or_else(|| format!("#{number}"))
     }
@@ -373,15 +442,16 @@ impl ControlView {
         self.topology.as_ref()
     }
 
-    /// Description of a revision, and the credential that asked for it.
-    pub fn change(&self, revision: u64) -> Option<(&str, &str)> {
-        let at = revision.checked_sub(1)? as usize;
-        Some((self.words.get(at)?, &self.facts.get(at)?.by))
+    /// Summary of a revision. `None` if it is not known yet, or lies before the horizon.
+    pub fn change(&self, revision: u64) -> Option<Arc<ChangeSummaryV1>> {
+        self.summaries.read().get(&revision).cloned()
     }
 
-    /// At most `count` facts for partitions after a revision.
+    /// At most `count` facts for partitions after a revision. Those up to the compacted revision
+    /// are gone.
     pub fn facts_after(&self, revision: ControlRevision, count: usize) -> Vec<RevisedFact> {
-        self.facts.iter().skip(revision.0 as usize).take(count).cloned().collect()
+        let start = self.facts.partition_point(|fact| fact.revision <= revision);
+        self.facts[start..].iter().take(count).cloned().collect()
     }
 
     /// Everything that limits and hold-orders of a tenant call a tool.
@@ -435,7 +505,9 @@ impl ControlView {
             }
             EventV1::HoldLifted { id, .. } => ControlFact::HoldLifted(*id),
             EventV1::HoldVoiced { .. } | EventV1::Signing(_) | EventV1::Topology(_) => ControlFact::Nothing,
-            EventV1::Credential { .. } | EventV1::CredentialRevoked { .. } => ControlFact::Nothing,
+            EventV1::Credential { .. } | EventV1::CredentialExpiry { .. } | EventV1::CredentialRevoked { .. } => {
+                ControlFact::Nothing
+            }
             EventV1::Issuer(_) | EventV1::IssuerRemoved { .. } => ControlFact::Nothing,
             EventV1::SubjectErased(erasure) => match self.tenant(&erasure.tenant) {
                 Some(tenant) => ControlFact::Erase { tenant: tenant.id, subject: erasure.subject },

@@ -7,17 +7,15 @@ use std::collections::BTreeMap;
 use nethical_audit::leaf::{LeafEvent, LeafV1};
 use nethical_audit::retention::class_of;
 use nethical_governance::retention::grace_ns;
-use nethical_protocol::control::{ControlFact, RevisedFact};
+use nethical_protocol::control::ControlFact;
 use nethical_protocol::ids::{DecisionId, GroupId, KeyedId};
 use nethical_protocol::settings::retention::{LegalHoldFact, LegalScope, RetentionAges, RetentionClass};
 
 use super::{Findings, Log};
 
-/// The retention rules, and the times at which entries were read.
+/// The times at which entries were read.
 #[derive(Debug, Clone, Default)]
 pub struct Kept {
-    /// All facts that partitions received, in order.
-    pub facts: Vec<RevisedFact>,
     /// Log time of each group before and after its entries were read.
     pub read_at: BTreeMap<GroupId, (u64, u64)>,
 }
@@ -27,7 +25,7 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
     let longest = findings.longest();
     let mut times: BTreeMap<GroupId, Times> = BTreeMap::new();
     for (group, log) in &longest {
-        times.insert(*group, Times::of(log, &findings.kept.facts));
+        times.insert(*group, Times::of(log));
     }
     let judged = findings.entries.iter().filter_map(|entry| {
         let group = entry.id.log.group;
@@ -68,12 +66,12 @@ struct Times {
 }
 
 impl Times {
-    fn of(log: &Log, facts: &[RevisedFact]) -> Self {
+    fn of(log: &Log) -> Self {
         let (mut ages, mut holds) = (Vec::new(), BTreeMap::new());
         for leaf in &log.leaves {
             let LeafEvent::Control { from_rev, to_rev } = leaf.event else { continue };
             let at_ns = leaf.now_ns;
-            for revised in facts.iter().filter(|revised| (from_rev + 1..=to_rev).contains(&revised.revision.0)) {
+            for revised in log.facts.iter().filter(|revised| (from_rev + 1..=to_rev).contains(&revised.revision.0)) {
                 match &revised.fact {
                     ControlFact::TenantRetention { tenant, ages: new } => ages.push((at_ns, tenant.tenant, *new)),
                     ControlFact::LegalHold(fact) => drop(holds.insert(revised.revision, (at_ns, u64::MAX, *fact))),

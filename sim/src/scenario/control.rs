@@ -99,6 +99,22 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
+        name: "rules-are-compacted-while-nodes-are-away",
+        what: "Limits change and keys are revoked while one node is cut off and another is down; both catch up from \
+            a compacted history, and no revoked key is admitted.",
+        expected: Expected::Good,
+        seen: &["control events were compacted", "a key was revoked"],
+        bounds: Bounds { healed_ms_max: 3_000, ..USUAL },
+        build: |seed| {
+            let draft = Draft::three(seed).knob("control.compact-revisions", 1).knob("control.fetch-bytes", 1_024);
+            let draft = (0..9).fold(draft.knob("control.retained-revisions", 2), |draft, turn: u64| {
+                let pace = if turn.is_multiple_of(2) { PACE } else { OrderKind::Pace { rate: 3, burst: 6 } };
+                draft.order(7_000 + turn * 1_500, OrderKind::Key { for_ms: 1_300 }).order(7_500 + turn * 1_500, pace)
+            });
+            draft.alone(8_000, 6_000, &[1]).at(17_000, 4_000, Fault::Power { nodes: vec![2] }).done()
+        },
+    },
+    Scenario {
         name: "policy-changes-during-a-split",
         what: "A stricter policy comes into force and goes again while one node after another is cut off.",
         expected: Expected::Good,

@@ -1,11 +1,11 @@
 //! Tests that clusters become ready again after all their nodes were stopped, and the snapshots
 //! from which they start.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use serde_json::json;
+use serde_json::{Value, json};
 
-use nethical_tests::cluster::{Cluster, pause};
+use nethical_tests::cluster::{Cluster, nethical, pause};
 
 fn assert_decides(cluster: &Cluster, node: u16) {
     let action = json!({ "tenant": "shop", "agent_id": "a", "kind": "tool_call", "name": "search" }).to_string();
@@ -52,4 +52,61 @@ fn an_idle_group_does_not_write_its_snapshot_again() {
     };
     let first = written();
     assert_eq!(written(), first);
+}
+
+/// Sets a limit, a tenant's aliases, an issuer, a key and a hold-order, each with long names, and
+/// removes the last two again.
+fn change_rules(cluster: &Cluster, turn: usize) {
+    let change = |method: &str, path: &str, body: Value| {
+        let body = if body.is_null() { String::new() } else { body.to_string() };
+        let (status, answer) = cluster.send(method, 1, path, body.as_bytes()).expect("an answer");
+        assert!((200..300).contains(&status), "{method} {path}: {status}: {answer}");
+        answer
+    };
+    let names = |prefix: &str, count: usize| -> Vec<String> {
+        (0..count).map(|at| format!("{:a<256}", format!("{prefix}{turn}x{at}x"))).collect()
+    };
+    let aliases: serde_json::Map<String, Value> =
+        names("alias", 256).into_iter().zip(names("tool", 256).into_iter().map(Value::from)).collect();
+    change("PUT", "/v1/tenants/bank", json!({ "tool_aliases": aliases }));
+    let limit = json!({
+        "tenant": "bank", "id": "one", "kind": "lifetime", "cap": turn + 1, "key": ["agent"],
+        "tools": names("t", 64), "except": names("e", 64),
+    });
+    change("PUT", "/v1/limits", limit);
+    let grant = json!({ "if": { "sub": "*" }, "role": "gateway", "tenant": "bank", "agents": names("g", 64) });
+    let issuer = json!({ "url": "http://127.0.0.1:1", "audience": ["nethical"], "grants": vec![grant; 8] });
+    change("PUT", "/v1/issuers/corp", issuer);
+    let key = json!({ "name": "gate", "role": "gateway", "tenant": "bank", "agents": names("k", 64) });
+    let made = change("POST", "/v1/keys", key);
+    change("DELETE", &format!("/v1/keys/{}", made["credential"]["id"].as_str().expect("an id")), Value::Null);
+    let hold = json!({ "scope": "tenant", "tenant": "bank", "reason": "r".repeat(2_048), "unseen": true });
+    change("POST", "/v1/holds", hold.clone());
+    change("DELETE", "/v1/holds", hold);
+}
+
+/// `NETHICAL_TEST_ROUNDS=3000` runs this at length.
+#[test]
+fn nodes_restart_and_join_after_many_large_changes_of_the_rules() {
+    let rounds: usize = std::env::var("NETHICAL_TEST_ROUNDS").map_or(150, |text| text.parse().expect("a number"));
+    let mut cluster = Cluster::start_with(|_| vec!["--partitions=3".to_owned()]).expect("a cluster");
+    (0..rounds).for_each(|turn| change_rules(&cluster, turn));
+    let limits = cluster.get(1, "/v1/limits").expect("the limits");
+
+    cluster.kill_all().expect("it ends");
+    let begun = Instant::now();
+    cluster.run_dev().expect("it is ready again");
+    assert!(begun.elapsed() < Duration::from_secs(30), "{:?}", begun.elapsed());
+    let mut join = nethical();
+    join.args(["dev", "add-node", "--region", "eu-west-1", "--wait", "3m", "--data"]).arg(cluster.data());
+    let joined = join.output().expect("it runs");
+    assert!(joined.status.success(), "{joined:?}");
+    cluster.wait_ready(4).expect("the new node is ready");
+    for node in 1..=4 {
+        assert_eq!(cluster.get(node, "/v1/limits").expect("the limits"), limits, "node {node}");
+    }
+    (1..=4).for_each(|node| assert_decides(&cluster, node));
+    let oldest = cluster.get(4, "/v1/audit/entries?kind=control&order=asc&limit=60").expect("a page").to_string();
+    assert!(oldest.contains("limit one of bank set") && !oldest.contains("no longer described"), "{oldest}");
+    assert_eq!(cluster.cli(2, &["audit", "verify"]).expect("it runs").0, 0);
 }

@@ -8,13 +8,13 @@ use serde_json::Value;
 use url::{Host, Url};
 
 use nethical_protocol::control::caller::Role;
-use nethical_protocol::control::{Grant, IssuerSpec, claim_of};
+use nethical_protocol::control::{Grant, IssuerSpec, Placement, claim_of};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::limits::{CREDENTIAL_AGENTS_MAX, ISSUER_GRANTS_MAX, ISSUERS_MAX, JWKS_BYTES_MAX};
 
 use super::check_rights;
-use crate::zone::{ControlState, EventV1, RevisedEventV1, check_name, invalid};
+use crate::zone::{ControlState, EventV1, RevisedEventV1, check_name, invalid, tenants};
 
 pub mod mapping;
 
@@ -132,8 +132,9 @@ fn check(state: &ControlState, spec: &IssuerSpec) -> Result<(), Problem> {
     if spec.grants.len() > ISSUER_GRANTS_MAX {
         return Err(invalid(format!("an issuer has at most {ISSUER_GRANTS_MAX} grants")));
     }
+    let known = tenants(state);
     let numbered = spec.grants.iter().zip(1..);
-    numbered.map(|(grant, number)| (check_grant(state, grant), number)).try_for_each(|(checked, number)| {
+    numbered.map(|(grant, number)| (check_grant(&known, grant), number)).try_for_each(|(checked, number)| {
         checked.map_err(|problem| Problem { detail: format!("grant {number}: {}", problem.detail), ..problem })
     })
 }
@@ -182,7 +183,7 @@ fn check_keys(spec: &IssuerSpec) -> Result<(), Problem> {
     }
 }
 
-fn check_grant(state: &ControlState, grant: &Grant) -> Result<(), Problem> {
+fn check_grant(known: &BTreeMap<&str, Placement>, grant: &Grant) -> Result<(), Problem> {
     if grant.claims.is_empty() || grant.claims.len() > PARTS_MAX {
         return Err(invalid(format!("`if` needs 1 to {PARTS_MAX} claims; {{\"sub\": \"*\"}} is everybody")));
     }
@@ -206,7 +207,7 @@ fn check_grant(state: &ControlState, grant: &Grant) -> Result<(), Problem> {
             check_name("a claim's name", claim)?;
             check_rights(None, role, "{claim}", &grant.agents)
         }
-        None => check_rights(Some(state), role, &grant.tenant, &grant.agents),
+        None => check_rights(Some(known), role, &grant.tenant, &grant.agents),
     }
 }
 

@@ -7,10 +7,15 @@ use nethical_protocol::control::Credential;
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::topology::Change;
 
-use crate::zone::EventV1;
+use crate::zone::{ChangeSummaryV1, EventV1, RevisedEventV1};
+
+/// Summarises a revision.
+pub(in crate::zone) fn summary(revised: &RevisedEventV1) -> ChangeSummaryV1 {
+    ChangeSummaryV1 { revision: revised.revision, by: revised.by.clone(), what: of(&revised.event) }
+}
 
 /// Describes an event.
-pub(super) fn of(event: &EventV1) -> String {
+fn of(event: &EventV1) -> String {
     let policy = |digest: &[u8; 32]| format!("policy {}", hex::encode(&digest[..6]));
     match event {
         EventV1::Tenant { spec, .. } => format!("tenant {} set", spec.tenant),
@@ -38,6 +43,7 @@ pub(super) fn of(event: &EventV1) -> String {
             let old = replaces.as_ref().map_or(String::new(), |(old, _)| format!(" in place of {old}"));
             format!("credential {id} ({} of {}) created{old}", role.as_str(), or_zone(tenant))
         }
+        EventV1::CredentialExpiry { id, .. } => format!("credential {id} replaced"),
         EventV1::CredentialRevoked { id, .. } => format!("credential {id} revoked"),
         EventV1::Issuer(spec) => format!("issuer {} declared", spec.name),
         EventV1::IssuerRemoved { name } => format!("issuer {name} removed"),

@@ -11,7 +11,7 @@ use crate::engine::dice;
 use crate::plan::{CALM, Order, OrderKind, WorkSpec};
 
 /// Adds keys to two thirds of all runs. In half of all runs, a node that returns fetches the rules
-/// in small parts.
+/// in small parts. In half of all runs, their history is compacted after every change.
 pub(super) fn draw(work: &mut WorkSpec, knobs: &mut BTreeMap<String, u64>, seed: u64, length_ms: u64) {
     let mut dice = dice::fork(seed, "callers");
     let last_ms = length_ms - CALM.as_millis() as u64;
@@ -21,5 +21,9 @@ pub(super) fn draw(work: &mut WorkSpec, knobs: &mut BTreeMap<String, u64>, seed:
     }
     if dice.random_bool(0.5) {
         knobs.insert("control.fetch-bytes".to_owned(), 4_096);
+    }
+    if dice.random_bool(0.5) {
+        knobs.insert("control.compact-revisions".to_owned(), 1);
+        knobs.insert("control.retained-revisions".to_owned(), if dice.random_bool(0.5) { 0 } else { 1_000 });
     }
 }

@@ -1,0 +1,40 @@
+//! Proposes to compact the history of control events ([`crate::zone::compaction`]), as far as every
+//! partition has applied it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use nethical_protocol::limits::CONTROL_REVISIONS_RETAINED;
+use nethical_protocol::probe;
+use nethical_world::timeout;
+
+use crate::groups::{CALL_PATIENCE, Core, control_here};
+use crate::zone::ControlEntryV1;
+
+/// Interval between two checks of the history.
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+/// Number of revisions that make a compaction worth its entry.
+const COMPACT_REVISIONS: u64 = 256;
+
+/// Compacts the history while this node leads the control group. Runs until the node stops.
+pub async fn run(core: Arc<Core>) {
+    let clock = core.shared.world.clock.clone();
+    loop {
+        clock.sleep(CHECK_EVERY).await;
+        // The number of partitions is certain only with the founding record.
+        let Some(control) = control_here(&core).filter(|_| core.founding().is_some()) else { continue };
+        let leads = control.group.leadership().borrow().here;
+        let through = core.heard.applied_by_all(core.groups().filter(|group| group.is_partition()));
+        let revisions_min = probe::knob("control.compact-revisions", COMPACT_REVISIONS);
+        let is_due = leads && control.machine.lock().state.is_compaction_due(through, revisions_min);
+        if !is_due {
+            continue;
+        }
+        let retained = probe::knob("control.retained-revisions", CONTROL_REVISIONS_RETAINED);
+        let entry = ControlEntryV1::Compact { through, retained }.to_bytes();
+        // A proposal that fails is made again after the next check.
+        if let Ok(reply) = control.group.propose(entry).await {
+            let _ = timeout(&*clock, CALL_PATIENCE, reply).await;
+        }
+    }
+}

@@ -1,0 +1,175 @@
+//! Compacts the history of control events, and reads it in pages.
+//!
+//! This is key-based log compaction, as in Apache Kafka. An event is *superseded* if a later one
+//! sets or removes the same rule. Up to the *compacted* revision, superseded events are dropped, so
+//! what remains there is a snapshot of the rules in force. After it, the history is complete.
+//!
+//! ```text
+//! revision  1 ............. horizon ................... compacted ................ latest
+//! kept      rules in force  | also removals, summaries  | every event
+//! ```
+//!
+//! - Every partition has applied the compacted revision. None needs the fact of a dropped event.
+//! - A node that lags reads on from its own revision. It learns of removed rules from the events
+//!   that removed them (tombstones), and of dropped events from their summaries.
+//! - Tombstones and summaries are dropped at the *horizon*. A node that lags behind it loads the
+//!   snapshot from its beginning ([`super::view::ControlView::apply_page`]).
+//!
+//! Only rules that are replaced as a whole are compacted. Events about policies, members, signing
+//! keys, erasures and legal holds stay: they are small, and only operators of the zone cause them.
+
+use std::collections::BTreeSet;
+
+use nethical_protocol::ids::{ControlRevision, LimitNumber};
+use nethical_protocol::limits::RULES_BYTES_MAX;
+use nethical_protocol::size::page_len;
+
+use super::view::words;
+use super::{ControlState, EventV1, RevisedEventV1, RulesPageV1, is_long_expired};
+
+/// Growth of the history, in encoded bytes, after which it is compacted.
+const COMPACT_AFTER_BYTES: u64 = 4 * 1024 * 1024;
+
+/// The rule that an event sets or removes.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum RuleKey<'a> {
+    Tenant(&'a str),
+    Limit(LimitNumber),
+    Hold(ControlRevision),
+    Quarantine(&'a str),
+    Credential(&'a str),
+    /// The expiry that a credential got when another one replaced it.
+    CredentialExpiry(&'a str),
+    Issuer(&'a str),
+}
+
+/// What compaction does with an event.
+enum Disposition {
+    Keep,
+    Discard,
+    /// The event created a credential that is gone. The expiry that it gave another one must stay.
+    KeepExpiry {
+        id: String,
+        until_ns: u64,
+    },
+}
+
+impl ControlState {
+    /// True if compacting through this revision is worth an entry: it covers `revisions_min`
+    /// further revisions, or the history has grown much, or it is at its bound.
+    pub fn is_compaction_due(&self, through: ControlRevision, revisions_min: u64) -> bool {
+        let revisions = through.0.saturating_sub(self.compacted.0);
+        let has_grown = self.bytes >= (self.bytes_compacted + COMPACT_AFTER_BYTES).min(RULES_BYTES_MAX);
+        revisions > 0 && (revisions >= revisions_min || has_grown)
+    }
+
+    /// Drops the events that are superseded at a revision, which every partition must have applied.
+    /// Tombstones and summaries stay for `retained` revisions before it.
+    pub fn compact(&mut self, through: ControlRevision, retained: u64) {
+        self.compacted = self.compacted.max(through.min(self.revision));
+        self.horizon = self.horizon.max(ControlRevision(self.compacted.0.saturating_sub(retained)));
+        let (compacted, horizon) = (self.compacted, self.horizon);
+        let covered = self.events.partition_point(|event| event.revision <= compacted);
+        let mut planned = dispositions(&self.events[..covered], horizon, self.now_ns);
+        for mut event in std::mem::take(&mut self.events) {
+            match planned.pop().unwrap_or(Disposition::Keep) {
+                Disposition::Keep => self.events.push(event),
+                Disposition::Discard => self.summaries.push(words::summary(&event)),
+                Disposition::KeepExpiry { id, until_ns } => {
+                    self.summaries.push(words::summary(&event));
+                    event.event = EventV1::CredentialExpiry { id, until_ns };
+                    self.events.push(event);
+                }
+            }
+        }
+        // The sort is stable, so a rewritten event keeps the summary of its original.
+        self.summaries.sort_by_key(|summary| summary.revision);
+        self.summaries.dedup_by_key(|summary| summary.revision);
+        self.summaries.retain(|summary| summary.revision > horizon);
+        self.bytes = self.events.iter().map(RevisedEventV1::counted_bytes).sum();
+        self.bytes_compacted = self.bytes;
+    }
+
+    /// The history after a revision. Events and summaries each take at most `bytes_max` when
+    /// encoded, unless the first one alone is larger.
+    pub fn page_after(&self, after: ControlRevision, bytes_max: usize) -> RulesPageV1 {
+        let events = &self.events[self.events.partition_point(|event| event.revision <= after)..];
+        let summaries = &self.summaries[self.summaries.partition_point(|summary| summary.revision <= after)..];
+        let next_event = events.get(page_len(events, bytes_max)).map(|event| event.revision);
+        let next_summary = summaries.get(page_len(summaries, bytes_max)).map(|summary| summary.revision);
+        let next = next_event.into_iter().chain(next_summary).min();
+        let through = next.map_or(self.revision, |next| ControlRevision(next.0 - 1));
+        RulesPageV1 {
+            after,
+            through,
+            latest: self.revision,
+            compacted: self.compacted,
+            horizon: self.horizon,
+            events: events.iter().take_while(|event| event.revision <= through).cloned().collect(),
+            summaries: summaries.iter().take_while(|summary| summary.revision <= through).cloned().collect(),
+        }
+    }
+}
+
+/// Dispositions of events, that of the newest one first.
+fn dispositions(events: &[RevisedEventV1], horizon: ControlRevision, now_ns: u64) -> Vec<Disposition> {
+    let mut later = BTreeSet::new();
+    for event in events {
+        if matches!(&event.event, EventV1::Hold { until_ns, .. } if is_long_expired(*until_ns, now_ns)) {
+            later.insert(RuleKey::Hold(event.revision));
+        }
+    }
+    let mut planned = Vec::with_capacity(events.len());
+    for event in events.iter().rev() {
+        planned.push(disposition(event, &mut later, horizon));
+    }
+    planned
+}
+
+/// Disposition of one event. `later` has the rules of all later events, and gets those of this one.
+fn disposition<'a>(
+    revised: &'a RevisedEventV1,
+    later: &mut BTreeSet<RuleKey<'a>>,
+    horizon: ControlRevision,
+) -> Disposition {
+    let is_recent = revised.revision > horizon;
+    let is_needed = match &revised.event {
+        EventV1::Tenant { spec, .. } => later.insert(RuleKey::Tenant(&spec.tenant)),
+        EventV1::TenantEnded(ended) => {
+            later.insert(RuleKey::Tenant(&ended.tenant));
+            true
+        }
+        EventV1::Limit { number, .. } => later.insert(RuleKey::Limit(*number)),
+        EventV1::LimitRemoved { number, .. } => later.insert(RuleKey::Limit(*number)) && is_recent,
+        EventV1::Hold { .. } => !later.contains(&RuleKey::Hold(revised.revision)),
+        EventV1::HoldVoiced { id, .. } => !later.contains(&RuleKey::Hold(*id)),
+        EventV1::HoldLifted { id, .. } => {
+            later.insert(RuleKey::Hold(*id));
+            is_recent
+        }
+        EventV1::Quarantine(spec) => later.insert(RuleKey::Quarantine(&spec.tenant)),
+        EventV1::Credential { credential, replaces } => {
+            let is_current = later.insert(RuleKey::Credential(&credential.id));
+            if let Some((old, until_ns)) = replaces
+                && later.insert(RuleKey::CredentialExpiry(old))
+                && !is_current
+            {
+                return Disposition::KeepExpiry { id: old.clone(), until_ns: *until_ns };
+            }
+            is_current
+        }
+        EventV1::CredentialExpiry { id, .. } => later.insert(RuleKey::CredentialExpiry(id)),
+        EventV1::CredentialRevoked { id, .. } => {
+            later.insert(RuleKey::CredentialExpiry(id));
+            later.insert(RuleKey::Credential(id)) && is_recent
+        }
+        EventV1::Issuer(spec) => later.insert(RuleKey::Issuer(&spec.name)),
+        EventV1::IssuerRemoved { name } => later.insert(RuleKey::Issuer(name)) && is_recent,
+        _ => true,
+    };
+    if is_needed { Disposition::Keep } else { Disposition::Discard }
+}
+
+#[cfg(test)]
+#[path = "compaction_tests.rs"]
+mod tests;

@@ -1,0 +1,178 @@
+//! Tests compaction against a history that is never compacted, and the bounds of pages and rules.
+
+use proptest::prelude::*;
+
+use nethical_audit::keys::{Keyring, wrap};
+use nethical_protocol::control::caller::Role;
+use nethical_protocol::control::{
+    Credential, HoldScope, HoldSpec, IssuerSpec, KeyPart, LimitKind, LimitSpec, Mark, TenantSpec,
+};
+use nethical_protocol::ids::KeyedId;
+use nethical_protocol::limits::{CREDENTIALS_PER_TENANT_MAX, LIMIT_NAMES_MAX, NAME_BYTES_MAX};
+use nethical_protocol::settings::quarantine::{QuarantineRule, QuarantineSpec, QuarantineWhen};
+use nethical_protocol::size::encoded_bytes;
+
+use super::*;
+use crate::zone::compiled::Prepared;
+use crate::zone::credentials::Credentials;
+use crate::zone::ended::TenantEndedV1;
+use crate::zone::signing_keys::Place;
+use crate::zone::view::ControlView;
+use crate::zone::{AskV1, ChangeV1, Changed};
+
+const SECOND_NS: u64 = 1_000_000_000;
+
+fn ask(state: &mut ControlState, now_s: u64, change: AskV1) -> Changed {
+    state.apply(&ChangeV1 { now_ns: now_s * SECOND_NS, by: "a1".into(), change }, Place::default())
+}
+
+fn tenant(name: &str, text_search: bool) -> AskV1 {
+    let spec = TenantSpec { text_search: Some(text_search), ..TenantSpec::named(name) };
+    AskV1::PutTenant { spec, wrapped_key: wrap(&[7; 32], 1, [0; 12], &[9; 32]) }
+}
+
+fn limit(tenant: &str, id: &str, cap: u64) -> LimitSpec {
+    LimitSpec { key: vec![KeyPart::Agent], ..LimitSpec::new(tenant, id, LimitKind::Lifetime { cap }) }
+}
+
+fn credential(tenant: &str, id: String, ttl_s: u64, replaces: Option<(String, u64)>) -> AskV1 {
+    let (name, tenant, agents, by) = ("ann".to_owned(), tenant.to_owned(), Vec::new(), String::new());
+    let (role, mark) = (Role::Operator, Mark::Key([1; 32]));
+    let credential = Credential { id, name, role, tenant, agents, mark, until_ns: 0, since_ns: 0, by };
+    AskV1::PutCredential { credential, ttl_s, replaces }
+}
+
+/// A change of one of few rules, so that changes often supersede each other.
+fn change(step: usize, kind: u8, pick: u8, known: &[String]) -> AskV1 {
+    let (of, name) = (if pick < 6 { "bank" } else { "shop" }, format!("n{}", pick % 3));
+    let hold = HoldSpec::new(HoldScope::Cohort { tenant: of.into(), cohort: name.clone() });
+    let old = known.get(usize::from(pick) % known.len().max(1)).cloned().unwrap_or_default();
+    match kind {
+        0 => tenant(of, pick < 3),
+        1 | 2 => AskV1::PutLimit(limit(of, &name, step as u64 + 1)),
+        3 => AskV1::RemoveLimit { tenant: of.into(), id: name },
+        4 => AskV1::PlaceHold(HoldSpec { approvers: pick % 3, ttl_s: u64::from(pick % 2) * 900, ..hold }),
+        5 => AskV1::LiftHold(HoldSpec { approver: format!("p{}", step % 2), ..hold }),
+        6 => credential(of, format!("k{step}"), 0, None),
+        7 => credential(of, format!("k{step}"), 0, Some((old, u64::from(pick) * 600))),
+        8 => AskV1::RevokeCredential { id: old },
+        9 => {
+            let (url, audience) = (format!("https://{name}.example"), vec![step.to_string()]);
+            AskV1::PutIssuer(IssuerSpec { name, url, audience, ..IssuerSpec::default() })
+        }
+        10 => AskV1::RemoveIssuer { name },
+        11 => {
+            let when = QuarantineWhen::Elevated { actions: 3 };
+            let rule = QuarantineRule { when, effect: Default::default(), ttl_s: 0 };
+            AskV1::PutQuarantine(QuarantineSpec { tenant: of.into(), rules: vec![rule; usize::from(pick % 3)] })
+        }
+        _ if pick == 7 => {
+            AskV1::EndTenant(TenantEndedV1 { tenant: of.into(), id: KeyedId::NONE, reason: String::new(), at_ns: 0 })
+        }
+        _ => tenant(of, true),
+    }
+}
+
+fn read_page(view: &mut ControlView, state: &ControlState, bytes_max: usize) {
+    static PREPARED: std::sync::LazyLock<Prepared> = std::sync::LazyLock::new(Prepared::default);
+    let ring = Keyring { ring_keys: [(1, [7; 32])].into(), ..Keyring::default() };
+    view.apply_page(&state.page_after(view.revision(), bytes_max), &ring, &PREPARED).expect("the page applies");
+}
+
+fn caught_up(mut view: ControlView, state: &ControlState) -> ControlView {
+    while view.revision() < state.revision() {
+        read_page(&mut view, state, 1_000);
+    }
+    view
+}
+
+/// The rules in force in a view, in a form that can be compared.
+fn rules(view: &ControlView, now_ns: u64) -> String {
+    let tenants: Vec<_> = view.tenants().map(|tenant| &tenant.spec).collect();
+    let limits: Vec<_> =
+        view.limits().map(|(at, spec)| (at, view.limit_number(&spec.tenant, &spec.id), spec)).collect();
+    let holds: Vec<_> = view.holds(now_ns).collect();
+    let rest = (view.credentials(), view.issuers(), view.quarantine(), view.ended());
+    format!("{tenants:#?} {limits:#?} {holds:#?} {rest:#?}")
+}
+
+proptest! {
+    #[test]
+    fn every_node_reaches_the_rules_and_facts_of_the_whole_history_however_it_lags(
+        steps in prop::collection::vec((0..13u8, 0..8u8, prop::option::weighted(0.2, 0..4u64), 0..10u8), 1..120),
+        retained in prop::sample::select(vec![0u64, 6, 1_000]),
+    ) {
+        let (mut whole, mut state) = (ControlState::default(), ControlState::default());
+        let mut views: Vec<ControlView> = std::iter::repeat_with(ControlView::default).take(3).collect();
+        for (step, (kind, pick, lag, reader)) in steps.into_iter().enumerate() {
+            let known: Vec<String> = Credentials::of(&whole).all().map(|held| held.id.clone()).collect();
+            let (asked, now_s) = (change(step, kind, pick, &known), 300 * (step as u64 + 1));
+            let results = [ask(&mut whole, now_s, asked.clone()), ask(&mut state, now_s, asked)];
+            prop_assert_eq!(whole.revision(), state.revision(), "{:?}", results);
+            if let Some(lag) = lag {
+                state.compact(ControlRevision(state.revision().0.saturating_sub(lag)), retained);
+            }
+            if let Some(view) = views.get_mut(usize::from(reader)) {
+                read_page(view, &state, usize::from(reader) * 1_500);
+            }
+        }
+        let model = caught_up(ControlView::default(), &whole);
+        for view in views.into_iter().chain([ControlView::default()]) {
+            let view = caught_up(view, &state);
+            prop_assert!(view.is_complete());
+            prop_assert_eq!(rules(&view, whole.now_ns), rules(&model, whole.now_ns));
+            let facts = |view: &ControlView| view.facts_after(state.compacted, usize::MAX);
+            prop_assert_eq!(facts(&view), facts(&model));
+            for revision in state.horizon.0 + 1..=state.revision().0 {
+                prop_assert_eq!(view.change(revision), model.change(revision));
+            }
+        }
+    }
+}
+
+#[test]
+fn pages_of_the_largest_limits_keep_their_bound_and_a_new_node_needs_only_the_last_limit() {
+    let mut state = ControlState::default();
+    ask(&mut state, 1, tenant("bank", false));
+    let names: Vec<String> = (0..LIMIT_NAMES_MAX).map(|at| format!("{at:a<NAME_BYTES_MAX$}")).collect();
+    for cap in 1..=150 {
+        let spec = LimitSpec { tools: names.clone(), except: names.clone(), ..limit("bank", "one", cap) };
+        assert!(matches!(ask(&mut state, 1, AskV1::PutLimit(spec)), Changed::Revision(_)));
+    }
+    let page = state.page_after(ControlRevision(0), 1_000_000);
+    assert!((950_000..1_000_100).contains(&encoded_bytes(&page)) && page.through < page.latest);
+    assert!(state.is_compaction_due(state.revision(), 256) && !state.is_compaction_due(ControlRevision(0), 256));
+    state.compact(state.revision(), 1_000);
+    let page = state.page_after(ControlRevision(0), 1_000_000);
+    assert_eq!((page.events.len(), page.summaries.len(), page.through), (2, 149, page.latest));
+
+    let mut view = ControlView::default();
+    read_page(&mut view, &state, 0);
+    assert!(!view.is_complete(), "it lacks the limit that was in force at its revision");
+}
+
+#[test]
+fn at_the_bound_of_all_rules_only_what_adds_none_is_accepted() {
+    let mut state = ControlState::default();
+    ask(&mut state, 1, tenant("bank", false));
+    ask(&mut state, 1, AskV1::PutLimit(limit("bank", "one", 1)));
+    state.bytes = RULES_BYTES_MAX;
+    assert!(matches!(ask(&mut state, 1, AskV1::PutLimit(limit("bank", "two", 1))), Changed::Refused(_)));
+    assert!(matches!(ask(&mut state, 1, AskV1::PlaceHold(HoldSpec::new(HoldScope::All))), Changed::Revision(_)));
+    let removal = AskV1::RemoveLimit { tenant: "bank".into(), id: "one".into() };
+    assert!(matches!(ask(&mut state, 1, removal), Changed::Revision(_)));
+    assert!(state.is_compaction_due(state.revision(), 256));
+    state.compact(state.revision(), 0);
+    assert!(matches!(ask(&mut state, 1, AskV1::PutLimit(limit("bank", "two", 1))), Changed::Revision(_)));
+}
+
+#[test]
+fn expired_credentials_do_not_pile_up() {
+    let mut state = ControlState::default();
+    ask(&mut state, 1, tenant("bank", false));
+    for turn in 1..CREDENTIALS_PER_TENANT_MAX as u64 + 50 {
+        ask(&mut state, turn * 2, credential("bank", format!("k{turn}"), 1, None));
+    }
+    let held = Credentials::of(&state);
+    assert_eq!((held.all().count(), held.get("k1")), (CREDENTIALS_PER_TENANT_MAX, None));
+}
