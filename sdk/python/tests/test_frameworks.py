@@ -1,15 +1,20 @@
-"""The adapters in the frameworks' own runtimes, with scripted models. Skips what is not installed."""
+"""The adapters in the frameworks' own runtimes, with scripted models."""
 
 from __future__ import annotations
 
 import asyncio
 import json
+import os
 from typing import Any
 
 import pytest
 from fake import FakeNode, answers
 
 from nethical import Misconfigured, Stopped
+
+pytestmark = pytest.mark.skipif(
+    not os.environ.get("NETHICAL_TEST_FRAMEWORKS"), reason="needs the agent frameworks: run `sdk/test frameworks`"
+)
 
 COMMANDS = {"ls": "ran ls", "rm -rf /": "Denied: destructive", "mail ann@x.example": "ran mail ***"}
 
@@ -51,7 +56,6 @@ def langchain_says(node: FakeNode, command: str, use_async: bool) -> str:
 
 @pytest.mark.parametrize("use_async", [False, True])
 def test_langchain(use_async: bool) -> None:
-    pytest.importorskip("langchain")
     with FakeNode(judge) as node:
         for command, said in COMMANDS.items():
             assert langchain_says(node, command, use_async).startswith(said)
@@ -97,7 +101,6 @@ def openai_says(node: FakeNode, command: str, through: str) -> str:
 
 @pytest.mark.parametrize("through", ["agent", "handoff"])
 def test_openai_agents(through: str) -> None:
-    pytest.importorskip("agents")
     with FakeNode(judge) as node:
         for command, said in COMMANDS.items():
             redacted = 'Call it again with exactly these: {"command": "mail ***"}'
@@ -111,7 +114,8 @@ def test_openai_agents(through: str) -> None:
 
 
 def test_openai_agents_with_tools_that_nobody_can_stop_are_refused() -> None:
-    agents = pytest.importorskip("agents")
+    import agents
+
     with FakeNode(judge) as node:
         agent = agents.Agent("reader", tools=[agents.WebSearchTool()])
         with pytest.raises(Misconfigured, match="ungoverned="):
@@ -120,7 +124,6 @@ def test_openai_agents_with_tools_that_nobody_can_stop_are_refused() -> None:
 
 
 def test_mcp_server() -> None:
-    pytest.importorskip("mcp.server.extension")
     from mcp import Client
     from mcp.server.mcpserver import MCPServer
 

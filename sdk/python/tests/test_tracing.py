@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import pytest
 from fake import FakeNode, allows
-
-trace = pytest.importorskip("opentelemetry.sdk.trace", reason="opentelemetry-sdk is not installed")
+from opentelemetry.sdk import trace
 
 
 def test_a_decision_belongs_to_the_span_that_asks_for_it() -> None:

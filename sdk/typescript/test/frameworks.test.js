@@ -1,4 +1,4 @@
-/** The adapters in the frameworks' own runtimes, with scripted models. Skips what is not installed. */
+/** The adapters in the frameworks' own runtimes, with scripted models. */
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -20,15 +20,11 @@ function judge(request) {
   return answers({ allowed: !isDenied, verdict: isDenied ? "block" : "allow", reasons })(request);
 }
 
-/** Returns the modules, or skips the test. */
-async function installed(t, ...names) {
-  try {
-    return await Promise.all(names.map((name) => import(name)));
-  } catch {
-    t.skip(`${names.join(", ")} is not installed`);
-    return undefined;
-  }
-}
+const needsFrameworks = {
+  skip: !process.env.NETHICAL_TEST_FRAMEWORKS && "needs the agent frameworks: run `sdk/test frameworks`",
+};
+
+const imported = (...names) => Promise.all(names.map((name) => import(name)));
 
 const input = {
   type: "object",
@@ -37,9 +33,8 @@ const input = {
   additionalProperties: false,
 };
 
-test("LangChain", async (t) => {
-  const modules = await installed(t, "langchain", "@langchain/core/utils/testing");
-  if (!modules) return;
+test("LangChain", needsFrameworks, async (t) => {
+  const modules = await imported("langchain", "@langchain/core/utils/testing");
   const [{ AIMessage, createAgent, createMiddleware, tool, ToolMessage }, { FakeListChatModel }] = modules;
   const node = await fakeNode(t, judge);
   const says = async (command) => {
@@ -67,9 +62,8 @@ test("LangChain", async (t) => {
   assert.deepEqual([...new Set(node.requests.map((request) => request.session))], ["task-17"]);
 });
 
-test("OpenAI Agents", async (t) => {
-  const modules = await installed(t, "@openai/agents");
-  if (!modules) return;
+test("OpenAI Agents", needsFrameworks, async (t) => {
+  const modules = await imported("@openai/agents");
   const [{ Agent, handoff, run, setTracingDisabled, tool, Usage, webSearchTool }] = modules;
   setTracingDisabled(true);
   const node = await fakeNode(t, judge);
@@ -108,9 +102,8 @@ test("OpenAI Agents", async (t) => {
   assert.throws(() => governAgent(node.guard(), reader), Misconfigured);
 });
 
-test("Vercel AI SDK", async (t) => {
-  const modules = await installed(t, "ai", "ai/test");
-  if (!modules) return;
+test("Vercel AI SDK", needsFrameworks, async (t) => {
+  const modules = await imported("ai", "ai/test");
   const [{ generateText, jsonSchema, stepCountIs, tool }, { MockLanguageModelV3 }] = modules;
   const node = await fakeNode(t, judge);
   const says = async (command) => {
@@ -141,9 +134,8 @@ for (const version of [
   ],
   ["@modelcontextprotocol/server", "@modelcontextprotocol/client", "@modelcontextprotocol/server"],
 ]) {
-  test(`MCP by ${version[0]}`, async (t) => {
-    const modules = await installed(t, ...version, "zod");
-    if (!modules) return;
+  test(`MCP by ${version[0]}`, needsFrameworks, async (t) => {
+    const modules = await imported(...version, "zod");
     const [{ McpServer }, { Client }, { InMemoryTransport }, { z }] = modules;
     const node = await fakeNode(t, judge);
     const server = governServer(node.guard(), "travel", new McpServer({ name: "travel", version: "1" }));
