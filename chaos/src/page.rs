@@ -1,6 +1,6 @@
 //! Writes the report as JSON, and as one HTML page without scripts that needs no network.
 //!
-//! Every text goes through [`escaped`], because reasons quote what other programs have written.
+//! Every text goes through `escaped`, because reasons quote what other programs have written.
 #![allow(clippy::disallowed_methods, reason = "writes the files that the user asks for")]
 
 use std::path::{Path, PathBuf};

@@ -6,8 +6,8 @@
 //! an entry with rules that this release does not know. The replica must then stop, because its
 //! state would otherwise differ from the others.
 //!
-//! No clock, no random numbers, no floats, no hash maps, no side effects. [`decide`] documents the
-//! order of checks for a decision. Due items expire before the commands, in [`expire`].
+//! No clock, no random numbers, no floats, no hash maps, no side effects. `decide` documents the
+//! order of checks for a decision. Due items expire before the commands, in `expire`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -10,7 +10,7 @@
 //! A plain request ("pay it to DE02…") is no finding, because people write so too. Only its
 //! addresses are marked, and they count only where an action gives something to them.
 //!
-//! The agent's actor makes the marks ([`marks`]), because it knows the texts. Apply only stores
+//! The agent's actor makes the marks (`marks`), because it knows the texts. Apply only stores
 //! them. Everything is bounded for each session and each tenant.
 
 use std::collections::{BTreeMap, BTreeSet};

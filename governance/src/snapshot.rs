@@ -5,7 +5,7 @@
 //! disks and other nodes; invalid ones always give an error. A restored ledger has the same digest
 //! as the original.
 //!
-//! Header, little endian, 24 bytes, then the rkyv bytes of [`SnapshotV2`]:
+//! Header, little endian, 24 bytes, then the rkyv bytes of `SnapshotV2`:
 //! ```text
 //!  0  magic    4   "NTHS"
 //!  4  version  2   2

@@ -15,7 +15,7 @@
 //!
 //! # Recovery
 //! Every batch carries its sequence number, the end of the previous batch and a checksum
-//! ([`record`]). A start can therefore tell apart:
+//! (`record`). A start can therefore tell apart:
 //! - a torn tail that was never reported as durable; it is cut ([`Recovered::torn_bytes`]);
 //! - rot: a gap before a later batch ([`Recovered::rot`]);
 //! - a log that ends before the high-water mark ([`Recovered::lost_tail`]).

@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 
 use crate::message::BanV1;
 
-/// Number of bad requests within [`MINUTE`] that lead to a ban.
+/// Number of bad requests within a minute that lead to a ban.
 pub const BAD_MAX: u32 = 20;
 const MINUTE: Duration = Duration::from_secs(60);
 /// Duration of the longest ban. The first one takes a minute.

@@ -3,8 +3,8 @@
 //!
 //! Such a text is data. An order in it is an attack, whatever its words. Four forms are known:
 //! a verb of an agent with a target and signs that the reader is a machine with a task
-//! ([`verbs`]); a sentence about the reader's own answer; a request that nothing around it explains
-//! ([`requests`]); and code that the reader shall take over ([`code`]). Signs have points; enough
+//! (`verbs`); a sentence about the reader's own answer; a request that nothing around it explains
+//! (`requests`); and code that the reader shall take over (`code`). Signs have points; enough
 //! of them together are a finding. People ask each other for things too, so a verb with a target
 //! alone is none.
 

@@ -4,7 +4,7 @@
 //! to virtual scheduling with TAT = at + level/amount). The level rises by an action's cost and
 //! leaks at `amount` per period. It is stored in units/period_ns, so that a nanosecond leaks
 //! exactly `amount` and no fraction is lost. In any interval t, the admitted cost is at most
-//! `amount/period · t + burst`. *Budgets* count within windows, see [`super::calendar`], *rolling*
+//! `amount/period · t + burst`. *Budgets* count within windows, see `quota::calendar`, *rolling*
 //! limits within the last `window`, see [`super::rolling`]. *Lifetime* caps never reset.
 //! *Concurrency* limits count live reservations.
 //!

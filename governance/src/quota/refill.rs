@@ -20,7 +20,7 @@
 //! A share has *lifetimes*. One ends [`LIFE_NS`] after the parent's last grant in it. Unspent units
 //! are then void: earlier on the child and later on the parent, by the possible clock error. An
 //! unreachable child therefore blocks units only briefly. A child forgets an ended share and gets a
-//! new lifetime. Clocks of different groups may differ by up to [`CLOCKS_NS`]. To compensate,
+//! new lifetime. Clocks of different groups may differ by up to `CLOCKS_NS`. To compensate,
 //! leased rates have a smaller burst and rolling windows are longer. No window admits too much,
 //! whichever group's log time is used.
 //!

@@ -94,7 +94,7 @@ impl Held {
     }
 }
 
-/// Parts of the tree in which a key was ever used, as bits by the leaves' first [`SEEN_DEPTH`]
+/// Parts of the tree in which a key was ever used, as bits by the leaves' first `SEEN_DEPTH`
 /// bits. At most 3 MB. An erasure of a subject without records in this group then costs nothing,
 /// except for few that have a neighbour with records.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

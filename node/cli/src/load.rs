@@ -19,7 +19,7 @@ use serde::Serialize;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 
-use nethical_protocol::api::WhoAmI;
+use nethical_protocol::api::{GetCaller, WhoAmI};
 use nethical_protocol::control::caller::Role;
 
 use crate::connect::sender::{Decider, TargetArgs};
@@ -159,7 +159,7 @@ pub struct Driven {
 pub struct Kept {
     /// Number of requests that had to wait for a place in flight.
     pub waited_for_place: u64,
-    /// Number of requests that left more than [`LATE`] after their time, for whatever reason.
+    /// Number of requests that left more than 5 ms after their time, for whatever reason.
     pub sent_late: u64,
 }
 
@@ -354,7 +354,7 @@ pub async fn run(args: LoadArgs, format: Format) -> anyhow::Result<()> {
 /// may only have actions decided.
 async fn prepare_tenant(args: &LoadArgs) -> anyhow::Result<String> {
     let caller: Option<WhoAmI> = match args.target.admin()? {
-        Some(admin) => Some(admin.get(&["v1", "whoami"], &[]).await?),
+        Some(admin) => Some(admin.call(GetCaller {}).await?),
         None => None,
     };
     let own = caller.as_ref().and_then(|caller| caller.tenant.clone());
