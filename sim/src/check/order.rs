@@ -14,6 +14,9 @@ use crate::history::Operation;
 use crate::plan::tenants::SINGLE;
 use crate::plan::{OrderKind, WorkSpec};
 
+#[cfg(feature = "porcupine")]
+mod porcupine;
+
 /// Maximum number of concurrent requests of a history that is searched.
 const AT_ONCE_MAX: usize = 12;
 /// Maximum number of states that one answer may leave open. A history with more has no result.
@@ -65,7 +68,12 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
     }
     let requests = findings.operations.values().filter(|request| request.tenant == SINGLE);
     let history: Vec<Asked> = requests.map(|request| asked(request, work)).collect();
-    match is_explained(&history) {
+    let explained = is_explained(&history);
+    #[cfg(feature = "porcupine")]
+    if explained == Some(true) && porcupine::is_linearizable(&history) == Some(false) {
+        return vec![format!("porcupine finds no order of {} requests, though our search does", history.len())];
+    }
+    match explained {
         Some(false) => vec![format!("no order of {} requests explains what their clients were told", history.len())],
         Some(true) | None => Vec::new(),
     }

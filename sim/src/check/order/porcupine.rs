@@ -1,0 +1,66 @@
+//! Checks the same histories with porcupine-rs, a linearizability checker that others wrote (Wing
+//! and Gong 1993, with the cache of Lowe 2017).
+//!
+//! Its search is bounded by real time, so whether it ends depends on the machine. It is therefore
+//! only part of builds with the feature `porcupine`, which the scheduled campaigns use.
+
+use std::time::Duration;
+
+use porcupine_rs::{CheckResult, Model, Operation};
+
+use super::Asked;
+
+/// Time limit of a search. A longer one has no result.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The sequential specification of a budget. Its state is the amount spent.
+#[derive(Clone, Debug)]
+struct Budget;
+
+impl Model for Budget {
+    type State = u64;
+    type Op = Asked;
+    type Metadata = ();
+
+    fn init() -> u64 {
+        0
+    }
+
+    fn step(spent: &u64, request: &Asked) -> (bool, u64) {
+        request.apply(*spent).map_or((false, *spent), |after| (true, after))
+    }
+}
+
+/// Returns true if the history is linearizable, and `None` after the timeout.
+pub(super) fn is_linearizable(history: &[Asked]) -> Option<bool> {
+    let ns = |time: Duration| time.as_nanos() as i64;
+    let operation = |request: &Asked| Operation::<Budget> {
+        client_id: None,
+        call_time: ns(request.called),
+        return_time: request.answered.map_or(i64::MAX, ns),
+        op: *request,
+        metadata: None,
+    };
+    let operations: Vec<Operation<Budget>> = history.iter().map(operation).collect();
+    match porcupine_rs::check_operations_timeout(&operations, TIMEOUT) {
+        CheckResult::Ok => Some(true),
+        CheckResult::Illegal => Some(false),
+        CheckResult::Unknown => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::Told;
+    use super::*;
+
+    #[test]
+    fn a_refusal_must_overlap_or_follow_the_request_that_explains_it() {
+        let request = |called: u64, answered: u64, told: Told| {
+            let (called, answered) = (Duration::from_secs(called), Some(Duration::from_secs(answered)));
+            Asked { called, answered, credits: 6, cap: 10, told }
+        };
+        assert_eq!(is_linearizable(&[request(0, 3, Told::OverBudget), request(2, 4, Told::Allowed)]), Some(true));
+        assert_eq!(is_linearizable(&[request(0, 1, Told::OverBudget), request(2, 4, Told::Allowed)]), Some(false));
+    }
+}
