@@ -13,6 +13,10 @@ verify:
     cargo clippy --workspace --all-targets --locked -- -D warnings
     cargo test --workspace --locked
 
+# Run simulator campaigns and the slowest tests of real clusters.
+slow:
+    cargo test --workspace --locked -- --ignored slow_
+
 # Rewrite what tools can rewrite.
 fix:
     cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged

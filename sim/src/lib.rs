@@ -11,6 +11,7 @@ pub mod probes;
 pub mod world;
 
 // Plans, and their execution.
+pub mod administrator;
 pub mod engine;
 pub mod nemesis;
 pub mod plan;

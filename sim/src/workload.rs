@@ -10,8 +10,9 @@ use std::time::Duration;
 use rand::{Rng, RngExt};
 use rand_chacha::ChaCha12Rng;
 
-use nethical_cluster::api::{Administer, Decide};
+use nethical_cluster::api::Service;
 use nethical_protocol::action::{Action, ActionKind, Cost};
+use nethical_protocol::api::*;
 use nethical_protocol::control::{AckState, ControlAck, KeyPart, LimitKind, LimitSpec, Placement, TenantSpec};
 use nethical_protocol::decision::{Decision, ItemAnswer};
 use nethical_protocol::error::{Class, Code, Problem};
@@ -22,6 +23,7 @@ use nethical_protocol::settings::retention::Age;
 use nethical_protocol::settings::tiers::TierAges;
 use nethical_world::Clock;
 
+use crate::administrator::Execute;
 use crate::engine::dice;
 use crate::history::History;
 use crate::plan::WorkSpec;
@@ -252,7 +254,9 @@ impl Stage {
             let spec = TenantSpec { placement, model_blending, text_search, tier_ages, ..TenantSpec::named(tenant) };
             self.administer(dice, move |governor| {
                 let spec = spec.clone();
-                async move { governor.put_tenant(spec).await.and_then(in_force) }
+                async move {
+                    governor.execute(PutTenant { tenant: spec.tenant.clone(), body: spec }).await.and_then(in_force)
+                }
             })
             .await?;
         }
@@ -260,7 +264,7 @@ impl Stage {
             let text = self.policy(false);
             self.administer(dice, move |governor| {
                 let text = text.clone();
-                async move { governor.put_policy(text).await.and_then(in_force) }
+                async move { governor.execute(PutPolicy { body: text }).await.and_then(in_force) }
             })
             .await?;
         }
@@ -287,7 +291,7 @@ impl Stage {
     async fn put_limit(&self, dice: &mut ChaCha12Rng, spec: LimitSpec) -> Result<(), Problem> {
         self.administer(dice, move |governor| {
             let spec = spec.clone();
-            async move { governor.put_limit(spec).await.and_then(in_force) }
+            async move { governor.execute(PutLimit { body: (&spec).into() }).await.and_then(in_force) }
         })
         .await
     }

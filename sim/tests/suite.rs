@@ -39,12 +39,14 @@ fn five_seeds_have_the_same_digest_in_two_processes() {
 /// The seeds differ each time. A failure is printed with its replay command. `just sim fuzz` draws
 /// more of them.
 #[test]
-fn ten_seeds_that_nobody_chose_find_nothing() {
+#[ignore = "slow: simulates ten new seeds"]
+fn slow_ten_seeds_that_nobody_chose_find_nothing() {
     succeeds(&["fuzz", "--seeds", "10", "--seconds", "40"]);
 }
 
 #[test]
-fn runs_with_a_runtime_for_each_node_find_nothing_and_are_as_repeatable() {
+#[ignore = "slow: simulates sixteen runs"]
+fn slow_runs_with_a_runtime_for_each_node_find_nothing_and_are_as_repeatable() {
     succeeds(&["fuzz", "--runtime", "per-node", "--from", "1", "--seeds", "10", "--seconds", "40"]);
     // Seed 1 leaves tokio at another task id. Without precautions, this would change the order in
     // which seed 2 ends a node's tasks.
@@ -54,12 +56,14 @@ fn runs_with_a_runtime_for_each_node_find_nothing_and_are_as_repeatable() {
 }
 
 #[test]
-fn every_scenario_ends_as_expected() {
+#[ignore = "slow: simulates every scenario"]
+fn slow_every_scenario_ends_as_expected() {
     succeeds(&["scenarios"]);
 }
 
 #[test]
-fn kept_plans_stay_mended() {
+#[ignore = "slow: replays every regression plan"]
+fn slow_kept_plans_stay_mended() {
     let folder = workspace().join("sim/regressions");
     let mut plans: Vec<_> = std::fs::read_dir(folder).expect("the folder is there").filter_map(Result::ok).collect();
     plans.sort_by_key(std::fs::DirEntry::path);
@@ -71,16 +75,18 @@ fn kept_plans_stay_mended() {
 }
 
 #[test]
-fn some_planted_bugs_are_found_at_once() {
+#[ignore = "slow: simulates seeds for four planted bugs"]
+fn slow_some_planted_bugs_are_found_at_once() {
     for bug in ["no-dedupe", "over-grant-by-one", "acknowledge-before-sync", "quarantine-lost-at-failover"] {
         succeeds(&["mutants", "--bug", bug, "--seeds", "12", "--seconds", "40"]);
     }
 }
 
 /// The conditions of these bugs seldom coincide in a seed's own plan, but do in a scenario.
-/// Without its bug, each of them ends as expected ([`every_scenario_ends_as_expected`]).
+/// Without its bug, each of them ends as expected ([`slow_every_scenario_ends_as_expected`]).
 #[test]
-fn planted_bugs_that_seeds_seldom_show_are_found_by_scenarios() {
+#[ignore = "slow: simulates a scenario for each bug"]
+fn slow_planted_bugs_that_seeds_seldom_show_are_found_by_scenarios() {
     for (bug, scenario, words) in [
         ("repair-believes-peers", "a-peer-mends-with-other-bytes", "repaired-is-what-was-sealed"),
         ("source-goes-before-its-copy-is-durable", "power-goes-behind-each-move", ".warm is damaged"),

@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use nethical_audit::note::{KeyKind, VerifierKey};
 use nethical_audit::signing_keys::generations_of;
-use nethical_cluster::api::{Audit, Governor};
+use nethical_cluster::api::Service;
 use nethical_cluster::node::signing_seeds::{SigningSeeds, public_of};
 use nethical_cluster::records::sign;
-use nethical_protocol::api::VerifierKeys;
+use nethical_protocol::api::*;
 use nethical_protocol::ids::{GroupId, LogId, NodeId};
 use nethical_world::Clock;
 
+use crate::administrator::Execute;
 use crate::check::trail::signing::Keys;
 use crate::world::keyring::first_cosigning_seed;
 use crate::world::{CLUSTER, Fleet};
@@ -26,7 +27,7 @@ pub async fn gather(fleet: &Fleet) -> Keys {
     };
     let mut unfinished = Vec::new();
     for _ in 0..PATIENCE_S {
-        let keys = reader.governor.verifier_keys().await.unwrap_or_default();
+        let keys = reader.governor.execute(GetVerifierKeys {}).await.unwrap_or_default();
         unfinished = left(&keys);
         if unfinished.is_empty() {
             break;
@@ -49,9 +50,9 @@ fn left(keys: &VerifierKeys) -> Vec<String> {
 }
 
 /// Returns the verifier keys of a log from a node, of all generations.
-pub async fn of_log(governor: &dyn Governor, group: GroupId) -> Vec<String> {
+pub async fn of_log(governor: &dyn Service, group: GroupId) -> Vec<String> {
     let origin = LogId { group, era: 1 }.origin(CLUSTER);
-    let keys = governor.verifier_keys().await.unwrap_or_default();
+    let keys = governor.execute(GetVerifierKeys {}).await.unwrap_or_default();
     generations_of(&keys).keys(&origin).iter().map(ToString::to_string).collect()
 }
 

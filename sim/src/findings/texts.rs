@@ -6,10 +6,11 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use nethical_cluster::api::Governor;
-use nethical_protocol::api::{EntryQuery, EntryView};
+use nethical_cluster::api::Service;
+use nethical_protocol::api::*;
 use nethical_protocol::ids::{DecisionId, NodeId};
 
+use crate::administrator::Execute;
 use crate::check::trail::text::{Sought, Told};
 use crate::plan::tenants::SPREAD;
 use crate::workload::has_text_search;
@@ -97,7 +98,7 @@ fn split(text: &str, words: &mut BTreeSet<String>) {
     words.extend(parts.filter(|word| !word.is_empty()).map(str::to_owned));
 }
 
-async fn pages(governor: &dyn Governor, text: Option<String>, ascending: bool) -> Result<Vec<EntryView>, String> {
+async fn pages(governor: &dyn Service, text: Option<String>, ascending: bool) -> Result<Vec<EntryView>, String> {
     let (mut entries, mut cursor) = (Vec::new(), None);
     for _ in 0..PAGES_MAX {
         let query = EntryQuery {
@@ -108,7 +109,7 @@ async fn pages(governor: &dyn Governor, text: Option<String>, ascending: bool) -
             cursor,
             ..EntryQuery::default()
         };
-        let page = governor.entries(query).await.map_err(|problem| problem.to_string())?;
+        let page = governor.execute(ListEntries { query }).await.map_err(|problem| problem.to_string())?;
         if !page.incomplete.is_empty() {
             return Err(format!("groups {:?} did not answer", page.incomplete));
         }

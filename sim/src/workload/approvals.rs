@@ -10,14 +10,14 @@ use std::time::Duration;
 use rand::RngExt;
 use rand_chacha::ChaCha12Rng;
 
-use nethical_cluster::api::Administer;
 use nethical_protocol::action::{Action, ActionKind};
-use nethical_protocol::api::{ApprovalQuery, ApprovalView, ApprovalWord, Reach};
+use nethical_protocol::api::*;
 use nethical_protocol::error::Code;
 use nethical_protocol::ids::DecisionId;
 use nethical_world::Clock;
 
 use super::{Stage, agent_name, request_id};
+use crate::administrator::Execute;
 use crate::engine::dice;
 use crate::plan::tenants::{SINGLE, SPREAD};
 use crate::trace::Field;
@@ -97,7 +97,7 @@ impl Stage {
             let query = ApprovalQuery { state: Some("pending".into()), limit: Some(20), ..ApprovalQuery::default() };
             let listed = self.administer(&mut dice, move |governor| {
                 let query = query.clone();
-                async move { governor.approvals(query).await }
+                async move { governor.execute(ListApprovals { query }).await }
             });
             let Ok(list) = listed.await else { continue };
             for view in list.approvals {
@@ -116,7 +116,22 @@ impl Stage {
             let word = ApprovalWord { id, approves, approver, reason, reach: Reach::default() };
             let answer = self.administer(dice, move |governor| {
                 let word = word.clone();
-                async move { governor.decide_approval(word).await }
+                async move {
+                    let ApprovalWord { id: decision_id, approver, reason, reach, .. } = word;
+                    match approves {
+                        true => {
+                            governor
+                                .execute(ApproveAction {
+                                    decision_id,
+                                    body: ApproveRequest { approver, reason, reach },
+                                })
+                                .await
+                        }
+                        false => {
+                            governor.execute(DenyAction { decision_id, body: DenyRequest { approver, reason } }).await
+                        }
+                    }
+                }
             });
             let words = match answer.await {
                 Ok(view) => {

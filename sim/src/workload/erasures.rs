@@ -6,11 +6,10 @@ use std::time::Duration;
 
 use rand_chacha::ChaCha12Rng;
 
-use nethical_cluster::api::Audit;
 use nethical_cluster::node::ring_keys::RingKeys;
 use nethical_cluster::upkeep::text_index::read_subject;
 use nethical_governance::subject::SubjectId;
-use nethical_protocol::api::{EntryQuery, EntryView, ErasureView};
+use nethical_protocol::api::*;
 use nethical_protocol::control::EraseSpec;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{DecisionId, GroupId, KeyedId, LogId, NodeId};
@@ -19,6 +18,7 @@ use nethical_trail::text::file::Texts;
 use nethical_world::Clock;
 
 use super::Stage;
+use crate::administrator::Execute;
 use crate::plan::tenants::SPREAD;
 use crate::trace::Field;
 use crate::world::Living;
@@ -37,7 +37,7 @@ impl Stage {
         let spec = EraseSpec { tenant: SPREAD.to_owned(), agent: agent.clone(), ..EraseSpec::default() };
         let asked = self.administer(dice, move |governor| {
             let spec = spec.clone();
-            async move { governor.erase(spec).await.and_then(is_heard) }
+            async move { governor.execute(EraseSubject { body: spec }).await.and_then(is_heard) }
         });
         let asked = asked.await;
         self.history.ordered(asked.is_ok());
@@ -103,7 +103,7 @@ impl Stage {
             let (tenant, agent) = (Some(SPREAD.to_owned()), Some(agent.to_owned()));
             let query = EntryQuery { tenant, agent, limit: Some(LOOKED_AT), ..EntryQuery::default() };
             let governor = living.governor.clone();
-            let asked = living.scope.spawn(async move { governor.entries(query).await });
+            let asked = living.scope.spawn(async move { governor.execute(ListEntries { query }).await });
             let Ok(Ok(page)) = asked.await else { continue };
             let is_shown = |entry: &&EntryView| entry.body.is_some() && told.contains(&entry.decision_id);
             if let Some(shown) = page.entries.iter().find(is_shown) {
@@ -118,7 +118,7 @@ impl Stage {
         let node = self.any_node(dice);
         let Some(living) = self.fleet.node(node) else { return Err(format!("node {node} is down")) };
         let governor = living.governor.clone();
-        let asked = living.scope.spawn(async move { governor.erasures(Some(id)).await });
+        let asked = living.scope.spawn(async move { governor.execute(GetErasure { id }).await.map(|view| vec![view]) });
         let Ok(answer) = asked.await else { return Err(format!("node {node} stopped")) };
         match answer.map_err(|problem| problem.to_string())?.into_iter().next() {
             Some(view) if view.state == "erased" => Ok(()),
@@ -134,7 +134,7 @@ impl Stage {
         let Some(id) = view.tenant(SPREAD).map(|tenant| tenant.keys.keyed_id("agent", agent)) else { return };
         let before = self.words_kept(id).await;
         // Asks whichever node lives: a call to one that dies would never end.
-        let listed = self.administer(dice, |governor| async move { governor.erasures(None).await }).await;
+        let listed = self.administer(dice, |governor| async move { governor.execute(ListErasures {}).await }).await;
         let Ok(views) = listed else { return };
         if before.is_empty() || views.iter().any(|view| view.subject == id.to_string() && view.state != "erased") {
             return;

@@ -11,15 +11,16 @@ use nethical_audit::checkpoint::Checkpoint;
 use nethical_audit::note::Note;
 use nethical_audit::publish::Resource;
 use nethical_audit::signing_keys::{Generation, Generations};
-use nethical_cluster::api::Audit;
+use nethical_cluster::api::Service;
 use nethical_cluster::node::control_contact::revocation_bound;
 use nethical_cluster::zone::signing_keys::Signing;
-use nethical_protocol::api::{RotateSpec, VerifierKeys};
+use nethical_protocol::api::*;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, LogId};
 use nethical_world::Clock;
 
 use super::Stage;
+use crate::administrator::Execute;
 use crate::trace::Field;
 use crate::world::{CLUSTER, Living};
 
@@ -74,7 +75,7 @@ impl Stage {
         self.see_keys(&mut seen);
         let asked = self.administer(dice, move |governor| {
             let spec = spec.clone();
-            async move { governor.rotate_keys(spec).await.or_else(is_asked) }
+            async move { governor.execute(RotateKeys { body: spec }).await.or_else(is_asked) }
         });
         let asked = asked.await;
         self.history.ordered(asked.is_ok());

@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use rand_chacha::ChaCha12Rng;
 
-use nethical_cluster::api::Administer;
 use nethical_governance::policy::digest_of;
-use nethical_protocol::api::HoldView;
+use nethical_protocol::api::*;
 use nethical_protocol::control::{HoldScope, HoldSpec};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::settings::quarantine::{HoldEffect, QuarantineRule, QuarantineSpec, QuarantineWhen};
@@ -15,6 +14,7 @@ use nethical_protocol::sometimes;
 use nethical_world::Clock;
 
 use super::{CLOCK_ERROR, Stage, agent_name, approvals, in_force};
+use crate::administrator::Execute;
 use crate::check::hold::seen_before;
 use crate::engine::dice;
 use crate::plan::tenants::SPREAD;
@@ -95,7 +95,7 @@ impl Stage {
     async fn put_rules(&self, dice: &mut ChaCha12Rng, spec: QuarantineSpec) -> Result<(), Problem> {
         self.administer(dice, move |governor| {
             let spec = spec.clone();
-            async move { governor.put_quarantine_rules(spec).await.and_then(in_force) }
+            async move { governor.execute(PutQuarantineRules { body: spec }).await.and_then(in_force) }
         })
         .await
     }
@@ -103,7 +103,7 @@ impl Stage {
     async fn put_policy(&self, dice: &mut ChaCha12Rng, text: String) -> Result<(), Problem> {
         self.administer(dice, move |governor| {
             let text = text.clone();
-            async move { governor.put_policy(text).await.and_then(in_force) }
+            async move { governor.execute(PutPolicy { body: text }).await.and_then(in_force) }
         })
         .await
     }
@@ -138,7 +138,7 @@ impl Stage {
             let lift = HoldSpec { approver: (*approver).to_owned(), ..lift.clone() };
             let lifted = self.administer(dice, move |governor| {
                 let spec = lift.clone();
-                async move { governor.lift_hold(spec).await }
+                async move { governor.execute(LiftHold { body: spec }).await }
             });
             let lifted = lifted.await;
             self.note_hold("release", &agent, &lifted);
@@ -154,7 +154,7 @@ impl Stage {
     async fn place(&self, spec: HoldSpec, dice: &mut ChaCha12Rng) -> Result<HoldView, Problem> {
         let placed = self.administer(dice, move |governor| {
             let spec = spec.clone();
-            async move { governor.place_hold(spec).await.and_then(is_held) }
+            async move { governor.execute(PlaceHold { body: spec }).await.and_then(is_held) }
         });
         placed.await
     }
@@ -177,12 +177,15 @@ async fn set_canary(
     percent: u8,
 ) -> Result<(), Problem> {
     if percent > 0 {
-        let digest = digest_of(&stricter);
-        governor.store_policy(stricter).await.and_then(|stored| in_force(stored.ack))?;
-        return governor.canary_policy(digest, percent).await.and_then(in_force);
+        let digest = hex::encode(digest_of(&stricter));
+        governor.execute(StorePolicy { body: stricter }).await.and_then(|stored| in_force(stored.ack))?;
+        return governor
+            .execute(ActivatePolicy { digest, query: ActivateQuery { canary_percent: Some(percent) } })
+            .await
+            .and_then(in_force);
     }
-    match governor.policy().await?.canary {
-        Some(_) => governor.rollback_policy().await.and_then(in_force),
+    match governor.execute(GetPolicy {}).await?.canary {
+        Some(_) => governor.execute(RollbackPolicy {}).await.and_then(in_force),
         None => Ok(()),
     }
 }

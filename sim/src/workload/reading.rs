@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use rand_chacha::ChaCha12Rng;
 
-use nethical_cluster::api::Audit;
-use nethical_protocol::api::{EntryQuery, EntryView};
 use nethical_world::Clock;
 
 use super::Stage;
+use nethical_protocol::api::*;
+
+use crate::administrator::Execute;
 
 /// Pause between two pages.
 const PAUSE: Duration = Duration::from_millis(250);
@@ -34,7 +35,7 @@ impl Stage {
             let node = self.any_node(dice);
             let Some(living) = self.fleet.node(node) else { continue };
             let governor = living.governor.clone();
-            let asked = living.scope.spawn(async move { governor.entries(query).await });
+            let asked = living.scope.spawn(async move { governor.execute(ListEntries { query }).await });
             if let Ok(Ok(page)) = asked.await {
                 self.hold_against_told(&page.entries);
                 pages += 1;

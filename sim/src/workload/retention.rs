@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use rand_chacha::ChaCha12Rng;
 
-use nethical_cluster::api::{Administer, Audit};
-use nethical_protocol::api::{EntryQuery, LegalHoldView};
+use nethical_protocol::api::*;
 use nethical_protocol::control::{Placement, TenantSpec};
 use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::settings::retention::{Age, LegalHoldSpec, RetentionSpec};
+use nethical_protocol::settings::retention::{Age, RetentionSpec};
 use nethical_world::Clock;
 
 use super::{Stage, in_force};
+use crate::administrator::Execute;
 use crate::plan::tenants::SPREAD;
 use crate::trace::Field;
 
@@ -29,10 +29,13 @@ impl Stage {
         let (routine, notable) = (Some(Age::seconds(routine_s)), Some(Age::seconds(notable_s)));
         let retention = Some(RetentionSpec { routine, notable, administrative: None });
         let spec = TenantSpec { placement: Placement::Spread, retention, ..TenantSpec::named(SPREAD) };
-        let put = self.administer(dice, move |governor| {
-            let spec = spec.clone();
-            async move { governor.put_tenant(spec).await.and_then(in_force) }
-        });
+        let put =
+            self.administer(dice, move |governor| {
+                let spec = spec.clone();
+                async move {
+                    governor.execute(PutTenant { tenant: spec.tenant.clone(), body: spec }).await.and_then(in_force)
+                }
+            });
         let put = put.await;
         self.history.ordered(put.is_ok());
         let what = format!("routine {routine_s} s, notable {notable_s} s");
@@ -47,16 +50,16 @@ impl Stage {
     /// Sets a legal hold on an agent, and lifts it later.
     pub async fn legal_hold(self, agent: String, for_ms: u64, dice: &mut ChaCha12Rng) {
         let number = self.history.legally_held(agent.clone(), self.now());
-        let spec = LegalHoldSpec {
+        let spec = LegalHoldRequest {
             tenant: SPREAD.to_owned(),
-            agent: agent.clone(),
+            agent: Some(agent.clone()),
             // The number makes each hold a separate one.
             reason: format!("file {number}"),
-            ..LegalHoldSpec::default()
+            ..LegalHoldRequest::default()
         };
         let set = self.administer(dice, move |governor| {
             let spec = spec.clone();
-            async move { governor.set_legal_hold(spec).await.and_then(is_heard) }
+            async move { governor.execute(SetLegalHold { body: spec }).await.and_then(is_heard) }
         });
         let set = set.await;
         self.note_legal("legal-hold", &agent, &set);
@@ -65,7 +68,7 @@ impl Stage {
         self.fleet.clock().sleep(Duration::from_millis(for_ms)).await;
         self.history.legal_hold_lift_called(number, self.now());
         let lifted = self.administer(dice, move |governor| async move {
-            governor.lift_legal_hold(view.id, String::new()).await.and_then(is_heard)
+            governor.execute(LiftLegalHold { id: view.id, body: Default::default() }).await.and_then(is_heard)
         });
         let lifted = lifted.await;
         if lifted.is_ok() {
@@ -88,7 +91,7 @@ impl Stage {
         let (tenant, order) = (Some(SPREAD.to_owned()), Some("asc".to_owned()));
         let query = EntryQuery { tenant, order, limit: Some(LOOKED_AT), ..EntryQuery::default() };
         let (before, governor) = (self.history.all_expired(), living.governor.clone());
-        let asked = living.scope.spawn(async move { governor.entries(query).await });
+        let asked = living.scope.spawn(async move { governor.execute(ListEntries { query }).await });
         let Ok(Ok(page)) = asked.await else { return };
         for entry in &page.entries {
             let id = entry.decision_id;

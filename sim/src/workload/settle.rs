@@ -6,7 +6,7 @@ use std::time::Duration;
 use rand::RngExt;
 use rand_chacha::ChaCha12Rng;
 
-use nethical_cluster::api::Decide;
+use nethical_cluster::api::Service;
 use nethical_protocol::action::Cost;
 use nethical_protocol::decision::{ActionOutcome, Decision};
 use nethical_protocol::error::{Code, Problem};

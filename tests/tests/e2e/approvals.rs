@@ -37,7 +37,8 @@ fn leader_of(cluster: &Cluster, group: u64) -> u16 {
 }
 
 #[tokio::test]
-async fn an_approval_survives_its_leader_and_counts_once() {
+#[ignore = "slow: waits for a failover"]
+async fn slow_an_approval_survives_its_leader_and_counts_once() {
     let cluster = Cluster::start().expect("a cluster");
     let folder = tempfile::tempdir().expect("a folder");
     let bundle = folder.path().join("asks.cedar");

@@ -12,7 +12,8 @@ use nethical_tests::cluster::{Cluster, binary, nethical, pause};
 use nethical_tests::turn::Turn;
 
 #[tokio::test]
-async fn a_leader_is_killed_under_load_and_no_decision_is_lost() {
+#[ignore = "slow: runs a chaos plan"]
+async fn slow_a_leader_is_killed_under_load_and_no_decision_is_lost() {
     let _turn = Turn::take();
     let mut plan = plans::find("kill-leaders").expect("a built-in plan");
     // Tests share a busy machine, and are about what is lost, not about speed.
@@ -39,7 +40,8 @@ fn is_logged(cluster: &Cluster, words: &str, step: impl Fn()) -> bool {
 }
 
 #[tokio::test]
-async fn a_flood_is_slowed_only_while_another_tenant_asks() {
+#[ignore = "slow: floods a cluster"]
+async fn slow_a_flood_is_slowed_only_while_another_tenant_asks() {
     let cluster = Cluster::start().expect("a cluster");
     let mut load = nethical();
     load.args(["load", "--rps", "0", "--batch", "16", "--in-flight", "16", "--duration", "70", "--protocol", "http"]);

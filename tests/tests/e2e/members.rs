@@ -43,7 +43,8 @@ fn text(path: &Path) -> &str {
 }
 
 #[test]
-fn a_node_joins_gets_its_share_and_leaves_without_a_trace() {
+#[ignore = "slow: waits for replicas to move"]
+fn slow_a_node_joins_gets_its_share_and_leaves_without_a_trace() {
     // The new node must learn a number of groups that is not the default.
     let cluster = Cluster::start_with(|_| vec!["--partitions=8".to_owned()]).expect("a cluster");
     let folder = tempfile::tempdir().expect("a folder");
@@ -96,7 +97,8 @@ fn a_node_joins_gets_its_share_and_leaves_without_a_trace() {
 }
 
 #[test]
-fn a_running_development_cluster_grows_moves_groups_and_shrinks() {
+#[ignore = "slow: waits for replicas to move"]
+fn slow_a_running_development_cluster_grows_moves_groups_and_shrinks() {
     let cluster = Cluster::start().expect("a cluster");
     let dev = |arguments: &[&str]| {
         let mut command = nethical();

@@ -27,7 +27,8 @@ quic = "127.0.0.1:3"
 "#;
 
 #[test]
-fn a_node_that_was_told_of_another_cluster_says_so_and_harms_nobody() {
+#[ignore = "slow: starts a node many times"]
+fn slow_a_node_that_was_told_of_another_cluster_says_so_and_harms_nobody() {
     let mut cluster = Cluster::start().expect("a cluster");
     let said = cluster.stop_node(2).expect("an orderly stop");
     assert!(said.contains("exit status: 0"), "{said}");
@@ -130,7 +131,8 @@ fn all_named(cluster: &Cluster, node: u16) -> Value {
 }
 
 #[test]
-fn agents_of_all_partitions_are_listed_by_name_also_by_leaders_that_never_saw_them() {
+#[ignore = "slow: waits for a failover"]
+fn slow_agents_of_all_partitions_are_listed_by_name_also_by_leaders_that_never_saw_them() {
     let cluster = Cluster::start().expect("a cluster");
     let mut known: Vec<String> = (0..CALM).map(|number| format!("bot-{number:02}")).collect();
     known.iter().for_each(|agent| act(&cluster, agent, "ls"));
@@ -181,7 +183,8 @@ fn awaited_status(cluster: &Cluster, exit: i32, sentence: &str) -> Value {
 }
 
 #[test]
-fn without_a_majority_status_and_metrics_say_that_all_agents_wait() {
+#[ignore = "slow: waits for the loss of a quorum"]
+fn slow_without_a_majority_status_and_metrics_say_that_all_agents_wait() {
     let cluster = Cluster::start().expect("a cluster");
     awaited_status(&cluster, 0, "All agents are being governed");
     cluster.kill(2).expect("node 2 is dead");

@@ -112,7 +112,8 @@ fn blocked(cluster: &Cluster, name: &str, canary: &Value, active: &Value) -> Vec
 }
 
 #[tokio::test]
-async fn a_canary_decides_for_the_same_agents_everywhere_and_is_widened_ended_and_promoted() {
+#[ignore = "slow: rolls out many revisions"]
+async fn slow_a_canary_decides_for_the_same_agents_everywhere_and_is_widened_ended_and_promoted() {
     let cluster = Cluster::start().expect("a cluster");
     let folder = tempfile::tempdir().expect("a folder");
     let path = |name, text| file(folder.path(), name, text).display().to_string();

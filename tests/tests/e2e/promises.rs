@@ -223,7 +223,8 @@ async fn all_nodes_killed_and_restarted_keep_all_state_even_without_the_local_in
 }
 
 #[tokio::test]
-async fn a_node_that_lost_its_disk_comes_back_under_a_new_life_with_everything() {
+#[ignore = "slow: waits for a node to recover"]
+async fn slow_a_node_that_lost_its_disk_comes_back_under_a_new_life_with_everything() {
     let mut cluster = Cluster::start().expect("a cluster");
     let client = cluster.client(Protocol::Http, &[1, 3]).expect("a client");
     let decide = |round: usize| {
@@ -260,7 +261,8 @@ async fn an_exhausted_budget_never_admits_more_through_any_node() {
 }
 
 #[tokio::test]
-async fn a_flipped_byte_in_a_stored_record_is_found_and_named() {
+#[ignore = "slow: starts and stops a cluster of its own"]
+async fn slow_a_flipped_byte_in_a_stored_record_is_found_and_named() {
     let mut cluster = Cluster::start().expect("a cluster");
     let client = cluster.client(Protocol::Http, &[1]).expect("a client");
     let answers = client.decide((0..200).map(|n| action("t", &format!("a{n}"), "search", "x")).collect()).await;
@@ -344,7 +346,8 @@ fn action_line() -> String {
 }
 
 #[tokio::test]
-async fn without_a_quorum_a_node_refuses_within_its_deadline() {
+#[ignore = "slow: waits for the loss of a quorum"]
+async fn slow_without_a_quorum_a_node_refuses_within_its_deadline() {
     let cluster = Cluster::start().expect("a cluster");
     let (status, _) = cluster.post(1, "/v1/decisions", action_line().as_bytes()).expect("an answer");
     assert_eq!(status, 200);

@@ -91,7 +91,8 @@ fn conflicts(cluster: &Cluster) -> u64 {
 }
 
 #[test]
-fn a_witness_remembers_through_its_death_and_catches_a_cluster_that_was_set_back() {
+#[ignore = "slow: restarts a cluster and its witness"]
+fn slow_a_witness_remembers_through_its_death_and_catches_a_cluster_that_was_set_back() {
     let folder = tempfile::tempdir().expect("a folder");
     let data = folder.path().join("witness");
     let vkey = key(&data);

@@ -7,6 +7,8 @@ use nethical_client::Code;
 
 /// The test command of people and of CI.
 const TEST_COMMAND: &str = "cargo test --workspace --locked";
+/// The command for the slow tests.
+const SLOW_COMMAND: &str = "cargo test --workspace --locked -- --ignored slow_";
 
 /// Finds codes without a correct page, and pages without a code.
 pub fn missing_codes(book: &str) -> Vec<String> {
@@ -74,16 +76,17 @@ fn anchors(text: &str) -> impl Iterator<Item = String> {
     })
 }
 
-/// Checks that the README's test command is CI's last step and that of `just verify`.
+/// Checks that the README, CI and the justfile have both test commands, and that CI ends with the
+/// first one.
 pub fn test_command_differences(readme: &str, ci: &str, justfile: &str) -> Vec<String> {
     let mut complaints = Vec::new();
     for (name, text) in [("README.md", readme), (".ci/run", ci), ("justfile", justfile)] {
-        if !text.lines().any(|line| line.trim_start_matches("step ").trim() == TEST_COMMAND) {
-            complaints.push(format!("{name}: has no line `{TEST_COMMAND}`"));
-        }
+        let has = |command: &str| text.lines().any(|line| line.trim_start_matches("step ").trim() == command);
+        let missing = [TEST_COMMAND, SLOW_COMMAND].into_iter().filter(|command| !has(command));
+        complaints.extend(missing.map(|command| format!("{name}: has no line `{command}`")));
     }
     let last = ci.lines().rfind(|line| !line.trim().is_empty()).unwrap_or_default();
-    if !last.contains(TEST_COMMAND) {
+    if !last.ends_with(TEST_COMMAND) {
         complaints.push(
             ".ci/run: the test command is not its last step, so cargo's summary is not its last output".to_owned(),
         );
@@ -186,10 +189,10 @@ fn a_link_to_nothing_is_told() {
 
 #[test]
 fn another_test_command_is_told() {
-    let good = format!("x\n{TEST_COMMAND}\n");
-    let step = format!("#!/bin/bash\nstep {TEST_COMMAND}\n");
+    let good = format!("x\n{SLOW_COMMAND}\n{TEST_COMMAND}\n");
+    let step = format!("#!/bin/bash\nstep {SLOW_COMMAND}\nstep {TEST_COMMAND}\n");
     assert!(test_command_differences(&good, &step, &good).is_empty());
-    assert_eq!(test_command_differences("cargo test\n", &step, &good).len(), 1);
+    assert_eq!(test_command_differences("cargo test\n", &step, &good).len(), 2);
     assert_eq!(test_command_differences(&good, &format!("{step}rm -r target\n"), &good).len(), 1);
 }
 
