@@ -1,4 +1,4 @@
-# What people type. `just` alone lists this. CI runs .ci/run, whose steps are those of `verify`.
+# What people type. `just` alone lists this. CI runs .ci/run: `verify`, `slow` and the tests that need tools.
 
 set shell := ["bash", "-euo", "pipefail", "-c"]
 
@@ -6,16 +6,21 @@ set shell := ["bash", "-euo", "pipefail", "-c"]
 default:
     @just --list
 
-# Check everything; change nothing.
+# Check formatting, lints, documentation and the quick tests; change nothing.
 verify:
     sdk/test
     cargo fmt --all --check
     cargo clippy --workspace --all-targets --locked -- -D warnings
+    RUSTDOCFLAGS=-Dwarnings cargo doc --workspace --no-deps --locked
     cargo test --workspace --locked
 
 # Run simulator campaigns and the slowest tests of real clusters.
 slow:
     cargo test --workspace --locked -- --ignored slow_
+
+# Print the line coverage of each crate (needs cargo-llvm-cov).
+coverage:
+    .ci/coverage
 
 # Rewrite what tools can rewrite.
 fix:
@@ -55,9 +60,10 @@ dev *args:
 demo *args:
     cargo run --release -- demo {{args}}
 
-# Measure what the README states, with its conditions; about five minutes (bench 20 for a short run). `bench audit [RECORDS]`
+# `bench` measures what the README states, with its conditions; about five minutes (bench 20 for a short run). `bench audit [RECORDS]`
 # measures the audit trail on a million records, `bench audit-10m` on ten million; they say how much of the disk they want.
 # `bench evaluation` measures detectors, policy and the ledger without a cluster.
+# Measure a cluster, or one of: audit, audit-10m, evaluation.
 bench what='' *args:
     case '{{what}}' in \
       audit) cargo bench --locked -p nethical-cluster --bench audit -- {{ if args == '' { '1000000' } else { args } }} ;; \

@@ -1,0 +1,43 @@
+name: Nightly
+
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  coverage:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v5
+      - uses: dtolnay/rust-toolchain@stable
+        with:
+          components: llvm-tools
+      - uses: taiki-e/install-action@v2
+        with:
+          tool: cargo-llvm-cov
+      - run: .ci/coverage
+      - name: Show the coverage of each crate
+        run: sed 's/^/    /' target/coverage/summary.txt >>"$GITHUB_STEP_SUMMARY"
+      - uses: actions/upload-artifact@v4
+        with:
+          name: coverage
+          path: target/coverage/lcov.info
+
+  simulator:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    steps:
+      - uses: actions/checkout@v5
+      - uses: dtolnay/rust-toolchain@stable
+      - uses: Swatinem/rust-cache@v2
+      - run: cargo build --release --locked --package nethical-sim --features porcupine
+      # Each failure is printed with the command that replays it.
+      - name: Run new seeds
+        run: target/release/nethical-sim fuzz --seeds 1000 --jobs "$(nproc)"
+      - name: Run new seeds over QUIC
+        run: target/release/nethical-sim fuzz --seeds 200 --net quic --jobs "$(nproc)"
