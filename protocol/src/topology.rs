@@ -333,6 +333,8 @@ impl Topology {
             (Up | Draining, Leaving | Lost) => self.check_leave(node).map(|()| true),
             // It hands its groups over already, and a drain would end its leave.
             (Leaving, Draining) => Ok(false),
+            // The removal is past this state. The order may be a retry after a lost answer.
+            (Lost | Left, Leaving) | (Left, Lost) => Ok(false),
             (Leaving, Lost) | (Draining | Leaving, Up) | (Invited, Left) => Ok(true),
             (Leaving | Lost, Left)
                 if self.groups.iter().all(|placement| placement.holders().all(|held| held != node)) =>

@@ -71,11 +71,11 @@ pub async fn order(core: Arc<Core>, by: &str, node: NodeId, spec: MemberSpec) ->
             topology.check_drain(node, &present).map_err(refused)?;
             placements::check_spared(&core, node).await?;
         }
-        MemberOrder::Forget if present.contains(&node) => {
+        MemberOrder::Forget if is_new && present.contains(&node) => {
             return Err(refused(format!("node {node} can be reached, so it is not lost: let it leave")));
         }
         MemberOrder::Forget if is_new => placements::check_spared(&core, node).await?,
-        MemberOrder::Replace { with } if !present.contains(&with) => {
+        MemberOrder::Replace { with } if is_new && !present.contains(&with) => {
             return Err(refused(format!("node {with} cannot be reached")));
         }
         _ => {}

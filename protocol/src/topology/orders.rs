@@ -133,6 +133,11 @@ impl Topology {
 
     /// Checks that another member can replace a node. Returns false if it does already.
     pub(super) fn check_replaced(&self, node: NodeId, with: NodeId) -> Result<bool, String> {
+        // An order is repeated if its answer was lost. Whatever has changed since, a refusal would
+        // deny that the order is in force.
+        if self.heirs.contains(&(node, with)) {
+            return Ok(false);
+        }
         let state = self.expect_member(node)?.state;
         if matches!(state, MemberState::Invited | MemberState::Left) {
             return Err(format!("node {node} is {}, and holds nothing", state.as_str()));
@@ -151,7 +156,7 @@ impl Topology {
                 "with node {with} in place of node {node}, group {group} would be in fewer regions: add a node in {region}"
             ));
         }
-        Ok(!self.heirs.contains(&(node, with)))
+        Ok(true)
     }
 
     fn check_host(&self, node: NodeId) -> Result<(), String> {

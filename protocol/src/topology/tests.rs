@@ -308,6 +308,23 @@ fn a_node_is_replaced_by_the_one_that_was_named() {
 }
 
 #[test]
+fn a_repeated_order_to_remove_a_node_is_never_refused() {
+    let (node, with) = (NodeId(2), NodeId(5));
+    let became = |node, state| Change::Became { node, state };
+    for order in [Change::Replaced { node, with }, became(node, MemberState::Leaving), became(node, MemberState::Lost)]
+    {
+        let mut topology = founded(5, 1, 6);
+        make(&mut topology, &order);
+        make(&mut topology, &became(with, MemberState::Leaving));
+        assert_eq!(topology.check(&order), Ok(false), "{order:?} while node {with} leaves too");
+        make(&mut topology, &became(with, MemberState::Up));
+        settle(&mut topology);
+        assert_eq!(topology.member(node).map(|member| member.state), Some(MemberState::Left));
+        assert_eq!(topology.check(&order), Ok(false), "{order:?} after the node has left");
+    }
+}
+
+#[test]
 fn a_node_is_not_replaced_if_a_group_would_suffer() {
     let mut topology = founded(3, 3, 6);
     assert!(topology.check(&Change::Replaced { node: NodeId(1), with: NodeId(2) }).is_err(), "nobody is free");
