@@ -191,6 +191,8 @@ message! {
         pub is_ready: bool,
         /// Last index that the replica has applied.
         pub applied: u64,
+        /// Term of the entry at that index.
+        pub applied_term: u64,
     }
 
     /// Result of asking to add a replica.

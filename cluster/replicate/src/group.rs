@@ -29,7 +29,7 @@ use super::log_store::LogStore;
 use super::machine::{Adapter, Machine};
 use super::network::Network;
 use super::snapshot::SnapshotKeeper;
-use super::types::{Payload, Reply, Site, Snapshot, SnapshotMeta, Types, Vote};
+use super::types::{Payload, Reply, Site, Snapshot, SnapshotMeta, Types, Vote, term_of};
 
 pub use super::leadership::Leadership;
 
@@ -82,6 +82,8 @@ pub struct Progress {
     pub applied: u64,
     /// Last index that the newest snapshot covers. 0 if there is none.
     pub snapshot: u64,
+    /// Term of the last applied entry.
+    pub applied_term: u64,
     /// Nodes of the voters.
     pub voters: Vec<NodeId>,
     /// Nodes of voters and learners, by replica id.
@@ -332,6 +334,7 @@ impl Group {
             term: metrics.current_term,
             applied: metrics.last_applied.map_or(0, |id| id.index),
             snapshot: metrics.snapshot.as_ref().map_or(0, |id| id.index),
+            applied_term: metrics.last_applied.as_ref().map_or(0, term_of),
             voters: voters.iter().filter_map(|replica| sites.get(replica).copied()).collect(),
             voting: voters.iter().filter_map(|replica| Some((*replica, *sites.get(replica)?))).collect(),
             replicas: sites,

@@ -9,6 +9,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use nethical_protocol::ids::{GroupId, NodeId, ReplicaId};
+use nethical_replicate::group::Progress;
 use nethical_world::timeout;
 
 use crate::groups::Core;
@@ -18,25 +19,33 @@ use crate::message::{HelloAnswerV1, HelloV1, JoinV2, JoinedV2};
 /// Time limit for adding a replica. After it, the replica asks again.
 const ADD_PATIENCE: Duration = Duration::from_secs(5);
 
-/// Replicas that are ready for a vote, as reported to this node as their leader, with the last
-/// index that each had applied then.
+/// Replicas that are ready for a vote, as reported to this node as their leader, with the term and
+/// index of the last entry that each had applied then.
 #[derive(Default)]
-pub struct Ready(Mutex<BTreeMap<GroupId, BTreeMap<u64, u64>>>);
+pub struct Ready(Mutex<BTreeMap<GroupId, BTreeMap<u64, TermAndIndex>>>);
+
+type TermAndIndex = (u64, u64);
 
 impl Ready {
-    /// Replicas of a group that are ready. One that lacks purged entries is not: it gets a
-    /// snapshot, and must then fetch the audit trail before it.
-    pub fn of(&self, group: GroupId, purged: u64) -> BTreeSet<u64> {
+    /// Replicas of a group whose reports still hold, given this leader's status and the last index
+    /// that it has purged.
+    ///
+    /// A snapshot voids a report, because the replica must then fetch the audit trail before it.
+    /// Earlier leaders have no newer snapshot for a replica that has applied an entry of this term.
+    /// This leader sends none to a replica that it knows to have all purged entries.
+    pub fn of(&self, group: GroupId, leader: &Progress, purged: u64) -> BTreeSet<u64> {
+        let is_matched = |replica: &u64| leader.matched.get(replica).is_some_and(|index| *index >= purged);
         let all = self.0.lock();
-        let ready = all.get(&group).into_iter().flatten().filter(|(_, applied)| **applied >= purged);
-        ready.map(|(replica, _)| *replica).collect()
+        let reports = all.get(&group).into_iter().flatten();
+        let current = reports.filter(|(_, (term, applied))| *term == leader.term && *applied >= purged);
+        current.map(|(replica, _)| *replica).filter(is_matched).collect()
     }
 
     fn note(&self, ask: &JoinV2) {
         let mut all = self.0.lock();
         let ready = all.entry(GroupId(ask.group)).or_default();
         if ask.is_ready {
-            ready.insert(ask.replica, ask.applied);
+            ready.insert(ask.replica, (ask.applied_term, ask.applied));
         } else {
             ready.remove(&ask.replica);
         }
@@ -118,5 +127,29 @@ impl Question for JoinV2 {
         }
         core.ready.note(&self);
         JoinedV2::Noted
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const GROUP: GroupId = GroupId(2);
+
+    fn leader(term: u64, matched: u64) -> Progress {
+        Progress { term, matched: BTreeMap::from([(41, matched)]), ..Progress::default() }
+    }
+
+    #[test]
+    fn a_report_counts_only_while_no_snapshot_can_have_overtaken_it() {
+        let ready = Ready::default();
+        let report = JoinV2 { group: GROUP.0, replica: 41, is_ready: true, applied: 37, applied_term: 3 };
+        ready.note(&report);
+        assert_eq!(ready.of(GROUP, &leader(3, 40), 37), BTreeSet::from([41]));
+        assert!(ready.of(GROUP, &leader(3, 40), 38).is_empty(), "it may have got this leader's snapshot");
+        assert!(ready.of(GROUP, &leader(3, 20), 37).is_empty(), "this leader may be sending a snapshot");
+        assert!(ready.of(GROUP, &leader(5, 63), 37).is_empty(), "the leader of term 4 may have sent one");
+        ready.note(&JoinV2 { is_ready: false, ..report });
+        assert!(ready.of(GROUP, &leader(3, 40), 37).is_empty(), "it has withdrawn its report");
     }
 }

@@ -50,14 +50,25 @@ async fn step(core: &Arc<Core>, group: &Group) -> Result<(), Fault> {
     if !progress.is_agreed {
         return Ok(());
     }
-    let ready = core.ready.of(id, group.log().purged_index());
-    let Some(voters) = voters(placement, &progress, &ready, group.log().last_index()) else { return Ok(()) };
+    let wanted_voters = |progress: &Progress| {
+        let ready = core.ready.of(id, progress, group.log().purged_index());
+        voters(placement, progress, &ready, group.log().last_index())
+    };
+    let Some(voters) = wanted_voters(&progress) else { return Ok(()) };
     let votes_now: BTreeSet<u64> = progress.voting.keys().copied().collect();
     if voters != votes_now || progress.is_joint {
         if let Some(successor) = successor(group.replica().0, &voters, &progress) {
             sometimes!(true, "a leader that leaves its group handed it over first");
             group.transfer(ReplicaId(successor)).await;
             return Ok(());
+        }
+        // A deposed leader does not know of the snapshots that its successor has sent. A quorum
+        // must therefore confirm the leadership (ReadIndex), and the reports must still hold then.
+        if !voters.is_subset(&votes_now) && !probe::planted("vote-without-log") {
+            let is_leader = core.confirms(id).await;
+            if !is_leader || wanted_voters(&group.progress()).as_ref() != Some(&voters) {
+                return Ok(());
+            }
         }
         sometimes!(true, "the voters of a group were changed");
         tracing::info!(group = %id, ?voters, former = ?votes_now, "the group gets other voters");

@@ -8,7 +8,7 @@ use futures::future::join_all;
 
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::{probe, sometimes};
-use nethical_replicate::group::Group;
+use nethical_replicate::group::{Group, Progress};
 use nethical_world::Fault;
 
 use super::Starter;
@@ -155,9 +155,10 @@ impl Starter {
 
     async fn ask_to_join(&self, group: &Group) {
         let (id, own) = (group.id(), self.core.shared.options.node);
+        // The position is read first: it must not include a snapshot that the report does not.
+        let Progress { applied, applied_term, .. } = group.progress();
         let is_ready = self.is_ready_to_vote(group);
-        let applied = group.progress().applied;
-        let ask = JoinV2 { group: id.0, replica: group.replica().0, is_ready, applied };
+        let ask = JoinV2 { group: id.0, replica: group.replica().0, is_ready, applied, applied_term };
         for peer in self.core.holders(id).into_iter().filter(|node| *node != own) {
             match self.core.call(peer, &ask, JOIN_PATIENCE).await {
                 Ok(Some(JoinedV2::Noted)) => {
@@ -173,9 +174,33 @@ impl Starter {
     /// True if this replica has all that a voter needs: the audit log and the ring key. One that
     /// replaces a lost replica of this node votes at once, because its group lacks that vote.
     fn is_ready_to_vote(&self, group: &Group) -> bool {
-        let own = self.core.shared.options.node;
-        group.progress().voting.values().any(|node| *node == own)
+        replaces_voter(&group.progress(), group.replica().0, self.core.shared.options.node)
             || self.core.lacks(group.id()).is_none()
             || probe::planted("vote-without-audit-trail")
+    }
+}
+
+/// True if a replica's node has a vote in the group. A membership from before the replica was added
+/// does not count: the node may have lost that vote long ago, when the group moved away from it.
+fn replaces_voter(progress: &Progress, replica: u64, own: NodeId) -> bool {
+    progress.replicas.contains_key(&replica) && progress.voting.values().any(|node| *node == own)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+
+    #[test]
+    fn a_vote_from_before_a_group_moved_away_is_not_replaced() {
+        let own = NodeId(3);
+        let voting = BTreeMap::from([(11, NodeId(1)), (21, NodeId(2)), (31, own)]);
+        let mut progress = Progress { replicas: voting.clone(), voting, ..Progress::default() };
+        assert!(!replaces_voter(&progress, 32, own), "the membership is that of an old snapshot");
+        progress.replicas.insert(32, own);
+        assert!(replaces_voter(&progress, 32, own));
+        progress.voting.remove(&31);
+        assert!(!replaces_voter(&progress, 32, own));
     }
 }
