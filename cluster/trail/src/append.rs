@@ -4,6 +4,7 @@
 //! Partitions and the cluster log both use it. The content of a leaf does not matter here.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use nethical_audit::tree::{Frontier, Hash};
 use nethical_world::Fault;
@@ -63,6 +64,9 @@ impl Growth {
             self.store.trail.reset(leaves);
             self.store.expect(leaves, self.frontier.root());
         }
+        // No replay brings these leaves back, also not those that this replica has applied itself.
+        self.store.fetched.fetch_max(leaves, Ordering::SeqCst);
+        self.store.demand.notify_one();
         Some(())
     }
 

@@ -64,7 +64,7 @@ pub struct AuditStore {
     wanted: Mutex<u64>,
     expected: Mutex<Option<(u64, Hash)>>,
     retired: AtomicBool,
-    /// End of the leaves that came, or are coming, from other replicas.
+    /// End of the leaves that a snapshot covers. Missing ones come from other replicas.
     fetched: AtomicU64,
     /// Signers of this log's last checkpoint.
     pub signers: Mutex<Option<Arc<Signers>>>,

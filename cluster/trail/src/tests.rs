@@ -66,6 +66,17 @@ async fn a_segment_that_was_full_before_its_footer_was_written_is_closed_by_the_
     assert_eq!((read.len(), &read[2].0), (3, &vec![3; 8]));
 }
 
+#[tokio::test]
+async fn leaves_that_a_snapshot_covers_count_only_once_they_are_synced() {
+    let store = AuditStore::open(Arc::new(MemoryDisk::new()), "test", LOG).await.expect("it opens");
+    let mut growth = crate::append::Growth::new(store.clone());
+    let clock = nethical_world::clock::RealClock::new();
+    store.write_pairs(&[(&[1; 8], &[2; 8])], &clock).await.expect("it is written");
+    assert_eq!(store.durable_gap(), None, "the log can replay the leaf");
+    growth.restore(1, vec![store.stored().1]).expect("one leaf has one hash");
+    assert_eq!((store.gap(), store.durable_gap()), (None, Some((0, 1))));
+}
+
 /// Creates a disk with three closed segments and an open one. Also returns their size and root.
 async fn furnished() -> (Arc<MemoryDisk>, (u64, Hash)) {
     let disk = Arc::new(MemoryDisk::new());
