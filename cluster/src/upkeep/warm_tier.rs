@@ -42,10 +42,19 @@ const PATIENCE: Duration = Duration::from_secs(2);
 /// Maximum number of failed moves in one answer.
 const FAILED_MAX: usize = 100;
 
+fn interval() -> Duration {
+    Duration::from_millis(probe::knob("warm.every-ms", EVERY_MS))
+}
+
+/// Longest pause between two rounds over a log, which is the one after a failed move.
+pub fn pause_max() -> Duration {
+    interval() * (REST_LOOKS + 1)
+}
+
 /// Runs the moves until the node stops.
 pub async fn pump(core: Arc<Core>) {
     let clock = core.shared.world.clock.clone();
-    let every = Duration::from_millis(probe::knob("warm.every-ms", EVERY_MS));
+    let every = interval();
     let mut resting = std::collections::BTreeMap::new();
     loop {
         clock.sleep(every).await;

@@ -10,7 +10,7 @@ use nethical_audit::body::{dropped, sealed_for, stored_hash};
 use nethical_audit::leaf::LeafV1;
 use nethical_audit::tree::leaf_hash;
 use nethical_cluster::groups::Core;
-use nethical_cluster::upkeep::cold_tier;
+use nethical_cluster::upkeep::{cold_tier, warm_tier};
 use nethical_protocol::settings::retention::Age;
 use nethical_trail::AuditStore;
 use nethical_trail::drop_rule::Rule;
@@ -19,8 +19,8 @@ use nethical_world::{Clock, read_all};
 use crate::check::{Copy, Segments};
 use crate::world::Fleet;
 
-/// Time limit for dropping erased bodies after everything has healed, in seconds.
-const MOVER_PATIENCE_S: usize = 30;
+/// Time limit for dropping bodies once the mover's next round has begun, in seconds.
+const MOVER_PATIENCE_S: u64 = 30;
 
 /// Reads every closed segment on every node.
 pub async fn read(fleet: &Fleet) -> Segments {
@@ -78,7 +78,8 @@ async fn copy_of(
 /// dropped and still are there after a wait for the mover.
 pub async fn misplaced(fleet: &Fleet) -> Vec<String> {
     let mut left: Option<BTreeSet<String>> = None;
-    for _ in 0..MOVER_PATIENCE_S {
+    // Short retention times move segments also in plans that leave the mover at its usual interval.
+    for _ in 0..warm_tier::pause_max().as_secs() + MOVER_PATIENCE_S {
         let (wrong, late) = look_everywhere(fleet).await;
         // Further bodies expire meanwhile.
         let still = left.map_or(late.clone(), |left| left.intersection(&late).cloned().collect());
