@@ -5,7 +5,6 @@ use super::super::endpoint::endpoints;
 use super::grpc::unary;
 
 pub mod blocks;
-pub mod messages;
 
 mod check;
 mod limit;
@@ -15,9 +14,9 @@ endpoints! {
 
     /// Decide a request that Envoy holds back.
     EnvoyCheck: POST "/envoy.service.auth.v3.Authorization/Check" Grpc, Decide
-        => |call| unary(call, check::check), |_| ();
+        => |call| unary(call, &check::REQUEST, check::check), |_| ();
 
     /// Count a request against limits.
     EnvoyRateLimit: POST "/envoy.service.ratelimit.v3.RateLimitService/ShouldRateLimit" Grpc, Decide
-        => |call| unary(call, limit::should_rate_limit), |_| ();
+        => |call| unary(call, &limit::REQUEST, limit::should_rate_limit), |_| ();
 }

@@ -5,6 +5,7 @@
 
 use std::borrow::Cow;
 
+use envoy_types::pb::google::protobuf::Struct;
 use prost::Message;
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
@@ -13,17 +14,19 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::members::{Member, Members};
 use nethical_protocol::request::object;
 
-use super::super::call::Call as GrpcCall;
+use super::super::call::Call;
 use super::super::endpoint::endpoints;
-use super::envoy::messages::Struct;
-use super::grpc::{timeout, unary};
+use super::grpc::{Layout, STRUCT, string_field, timeout, unary};
 use super::held::{Line, UNNAMED};
-use super::mcp::{CALL, Call};
+use super::mcp::{self, CALL};
 use crate::door::adapt::{Asked, Can, Ruled, Ruling, ask_until_approved};
 
 /// Codes of a refusal.
 const PERMISSION_DENIED: i32 = 1;
 const RESOURCE_EXHAUSTED: i32 = 2;
+
+/// The layout of [`Passing`].
+static PASSING: Layout = Layout(&[(3, &STRUCT)]);
 
 /// `McpRequest` and `McpResponse`
 #[derive(Clone, PartialEq, Message)]
@@ -81,18 +84,18 @@ endpoints! {
 
     /// Judge a call of the Model Context Protocol.
     McpCheckRequest: POST "/agentgateway.dev.ext_mcp.ExtMcp/CheckRequest" Grpc, Decide
-        => |call| unary(call, request), |_| ();
+        => |call| unary(call, &PASSING, request), |_| ();
 
     /// Judge a server's answer.
     McpCheckResponse: POST "/agentgateway.dev.ext_mcp.ExtMcp/CheckResponse" Grpc, Decide
-        => |call| unary(call, response), |_| ();
+        => |call| unary(call, &PASSING, response), |_| ();
 }
 
 /// Judges a call.
-async fn request(call: GrpcCall, passing: Passing) -> Result<Outcome, Problem> {
+async fn request(call: Call, passing: Passing) -> Result<Outcome, Problem> {
     let params = passing.json()?;
     let method = Cow::Borrowed(passing.method.as_str());
-    let Some(asked) = Call::of(RawValue::NULL, method, params, &passing.services.join(","))? else {
+    let Some(asked) = mcp::Call::of(RawValue::NULL, method, params, &passing.services.join(","))? else {
         return Ok(Outcome { pass: Some(Pass {}), ..Outcome::default() });
     };
     let ruled = judge(&call, asked.on(passing.line())).await;
@@ -110,7 +113,7 @@ async fn request(call: GrpcCall, passing: Passing) -> Result<Outcome, Problem> {
 }
 
 /// Judges what a server answers.
-async fn response(call: GrpcCall, passing: Passing) -> Result<Outcome, Problem> {
+async fn response(call: Call, passing: Passing) -> Result<Outcome, Problem> {
     #[derive(Serialize)]
     struct Observed<'a> {
         from: &'static str,
@@ -137,7 +140,7 @@ impl Passing {
 
     /// Begins a line with the agent: as the gateway knows it, or else by the usual header.
     fn line(&self) -> Line<'_> {
-        let known = |name: &str| self.known.as_ref()?.fields.get(name)?.text.as_deref();
+        let known = |name: &str| string_field(self.known.as_ref()?, name);
         let header = self.headers.iter().find(|header| header.key.eq_ignore_ascii_case("x-agent-id"));
         let header = header.and_then(|header| std::str::from_utf8(&header.value).ok());
         let agent_id = known("agent").or_else(|| known("sub")).or(header).unwrap_or(UNNAMED);
@@ -145,7 +148,7 @@ impl Passing {
     }
 }
 
-async fn judge(call: &GrpcCall, line: Line<'_>) -> Ruled {
+async fn judge(call: &Call, line: Line<'_>) -> Ruled {
     let item = line.item(call.caller.tenant.as_deref());
     let can = Can { transform: true, ..Can::default() };
     ask_until_approved(&call.api, &call.door.adapters.waiting, Asked { item, deadline: timeout(&call.headers), can })

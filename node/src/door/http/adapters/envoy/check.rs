@@ -3,13 +3,24 @@
 //! A body with a call of the Model Context Protocol is decided by the tool that it calls. Any other
 //! request is decided by its method and path.
 
+use envoy_types::pb::envoy::config::core::v3::header_value_option::HeaderAppendAction;
+use envoy_types::pb::envoy::config::core::v3::{HeaderValue, HeaderValueOption};
+use envoy_types::pb::envoy::service::auth::v3::attribute_context::HttpRequest;
+use envoy_types::pb::envoy::service::auth::v3::check_response::HttpResponse;
+use envoy_types::pb::envoy::service::auth::v3::{
+    AttributeContext, CheckRequest, CheckResponse, DeniedHttpResponse, OkHttpResponse,
+};
+use envoy_types::pb::envoy::r#type::v3::HttpStatus;
+use envoy_types::pb::google::protobuf::value::Kind;
+use envoy_types::pb::google::rpc::Status;
+use tonic::Code as GrpcCode;
+
 use nethical_protocol::error::{Class, Code, Problem};
 
 use super::super::super::call::Call;
-use super::super::grpc::timeout;
+use super::super::grpc::{FLAT, Layout, STRUCT, string_field, timeout};
 use super::super::held::{Held, Line, UNNAMED};
 use super::super::mcp;
-use super::messages::*;
 use crate::door::adapt::{Ruled, Ruling};
 
 /// Metadata of Envoy's filter that verifies tokens.
@@ -20,12 +31,14 @@ const OF_MCP: [&str; 4] = ["mcp-method", "mcp-name", "mcp-protocol-version", "mc
 const DECISION: &str = "x-nethical-decision";
 /// Part of Envoy's patience that the cluster may use. The rest is for the way back.
 const SHARE_USED: f64 = 0.9;
-/// Action of Envoy that replaces what the client sent.
-const OVERWRITE: i32 = 2;
-/// Status codes of gRPC.
-const PERMISSION_DENIED: i32 = 7;
-const RESOURCE_EXHAUSTED: i32 = 8;
-const UNAVAILABLE: i32 = 14;
+
+/// The layouts of `CheckRequest` and of the messages in it.
+pub static REQUEST: Layout = Layout(&[(1, &ATTRIBUTES)]);
+static ATTRIBUTES: Layout = Layout(&[(1, &FLAT), (2, &FLAT), (4, &PROXIED_REQUEST), (11, &METADATA), (13, &METADATA)]);
+static PROXIED_REQUEST: Layout = Layout(&[(2, &HTTP_REQUEST)]);
+static HTTP_REQUEST: Layout = Layout(&[(13, &FLAT)]);
+static METADATA: Layout = Layout(&[(1, &METADATA_ENTRY)]);
+static METADATA_ENTRY: Layout = Layout(&[(2, &STRUCT)]);
 
 /// Decides a request.
 pub async fn check(call: Call, request: CheckRequest) -> Result<CheckResponse, Problem> {
@@ -39,11 +52,14 @@ pub async fn check(call: Call, request: CheckRequest) -> Result<CheckResponse, P
         return Ok(failed(&Problem::new(Code::MalformedRequest, detail)));
     }
     if !body.is_empty() && is_encoded(http) {
-        return Ok(denied(http_denial(415, "send JSON in UTF-8, without a content-encoding"), PERMISSION_DENIED));
+        return Ok(denied(
+            http_denial(415, "send JSON in UTF-8, without a content-encoding"),
+            GrpcCode::PermissionDenied,
+        ));
     }
     let tool = match mcp::call_in(body, &http.host) {
         Ok(tool) => tool,
-        Err(problem) => return Ok(denied(http_denial(400, &problem.to_string()), PERMISSION_DENIED)),
+        Err(problem) => return Ok(denied(http_denial(400, &problem.to_string()), GrpcCode::PermissionDenied)),
     };
     let id = format!("envoy-{}", http.id);
     let from = Line {
@@ -91,17 +107,20 @@ fn header<'a>(http: &'a HttpRequest, name: &str) -> &'a str {
 }
 
 /// Returns a setting of the route (`context_extensions`); empty if there is none.
-fn setting<'a>(attributes: &'a Attributes, name: &str) -> &'a str {
+fn setting<'a>(attributes: &'a AttributeContext, name: &str) -> &'a str {
     attributes.context_extensions.get(name).map_or("", String::as_str)
 }
 
 /// Returns the agent: by the header that the route names, a verified token or certificate, the
 /// usual header, or the route's own name for others.
-fn agent_of<'a>(attributes: &'a Attributes, http: &'a HttpRequest) -> &'a str {
+fn agent_of<'a>(attributes: &'a AttributeContext, http: &'a HttpRequest) -> &'a str {
     let tokens = attributes.metadata_context.as_ref().and_then(|metadata| metadata.filter_metadata.get(TOKENS));
-    let mut claims =
-        tokens.into_iter().flat_map(|tokens| tokens.fields.values()).filter_map(|token| token.object.as_ref());
-    let subject = claims.find_map(|claims| claims.fields.get("sub")?.text.as_deref());
+    let subjects = tokens.into_iter().flat_map(|tokens| &tokens.fields).filter_map(|(name, token)| match &token.kind {
+        Some(Kind::StructValue(claims)) => Some((name, string_field(claims, "sub")?)),
+        _ => None,
+    });
+    // The map has no order, and the same tokens must always name the same agent.
+    let subject = subjects.min().map(|(_, subject)| subject);
     let candidates = [
         header(http, setting(attributes, "agent_header")),
         subject.unwrap_or_default(),
@@ -117,8 +136,8 @@ fn answer(ruled: &Ruled, tool: Option<&mcp::Call<'_>>) -> CheckResponse {
     let stamp = option(DECISION, &decision);
     let retry_after_ms = match &ruled.ruling {
         Ruling::Go => {
-            let (status, ok) = (Some(Status::default()), Some(OkResponse { headers: vec![stamp] }));
-            return CheckResponse { status, ok, ..CheckResponse::default() };
+            let ok = OkHttpResponse { headers: vec![stamp], ..OkHttpResponse::default() };
+            return respond(GrpcCode::Ok, String::new(), HttpResponse::OkResponse(ok));
         }
         // A client can cause these, and Envoy may be told to let requests pass after an error.
         Ruling::Fault(problem) if problem.code.class() == Class::Refused => None,
@@ -128,7 +147,7 @@ fn answer(ruled: &Ruled, tool: Option<&mcp::Call<'_>>) -> CheckResponse {
         Ruling::GoWith(_) | Ruling::Wait(_) | Ruling::Stop => None,
     };
     let mut response = match tool {
-        Some(tool) => DeniedResponse {
+        Some(tool) => DeniedHttpResponse {
             status: Some(HttpStatus { code: 200 }),
             headers: vec![option("content-type", "application/json")],
             body: tool.refusal(&ruled.text),
@@ -137,26 +156,32 @@ fn answer(ruled: &Ruled, tool: Option<&mcp::Call<'_>>) -> CheckResponse {
     };
     response.headers.push(stamp);
     response.headers.extend(retry_after_ms.map(|ms| option("retry-after", &ms.div_ceil(1_000).max(1).to_string())));
-    denied(response, if retry_after_ms.is_some() { RESOURCE_EXHAUSTED } else { PERMISSION_DENIED })
+    denied(response, if retry_after_ms.is_some() { GrpcCode::ResourceExhausted } else { GrpcCode::PermissionDenied })
 }
 
 /// Answers that nobody has decided. Envoy then refuses the request.
 fn failed(problem: &Problem) -> CheckResponse {
-    let status = Some(Status { code: UNAVAILABLE, message: problem.to_string() });
-    CheckResponse { status, error: Some(http_denial(503, &problem.to_string())), ..CheckResponse::default() }
+    let text = problem.to_string();
+    let response = HttpResponse::ErrorResponse(http_denial(503, &text));
+    respond(GrpcCode::Unavailable, text, response)
 }
 
-fn denied(response: DeniedResponse, code: i32) -> CheckResponse {
-    let status = Some(Status { code, message: String::new() });
-    CheckResponse { status, denied: Some(response), ..CheckResponse::default() }
+fn denied(response: DeniedHttpResponse, code: GrpcCode) -> CheckResponse {
+    respond(code, String::new(), HttpResponse::DeniedResponse(response))
 }
 
-fn http_denial(code: i32, text: &str) -> DeniedResponse {
+fn respond(code: GrpcCode, message: String, response: HttpResponse) -> CheckResponse {
+    let status = Some(Status { code: code as i32, message, details: Vec::new() });
+    CheckResponse { status, http_response: Some(response), dynamic_metadata: None }
+}
+
+fn http_denial(code: i32, text: &str) -> DeniedHttpResponse {
     let headers = vec![option("content-type", "text/plain; charset=utf-8")];
-    DeniedResponse { status: Some(HttpStatus { code }), headers, body: format!("{text}\n") }
+    DeniedHttpResponse { status: Some(HttpStatus { code }), headers, body: format!("{text}\n") }
 }
 
-fn option(key: &str, value: &str) -> HeaderOption {
+fn option(key: &str, value: &str) -> HeaderValueOption {
     let header = HeaderValue { key: key.to_owned(), value: value.to_owned(), raw_value: Vec::new() };
-    HeaderOption { header: Some(header), append_action: OVERWRITE }
+    let append_action = HeaderAppendAction::OverwriteIfExistsOrAdd.into();
+    HeaderValueOption { header: Some(header), append_action, ..HeaderValueOption::default() }
 }

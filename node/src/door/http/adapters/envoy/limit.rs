@@ -7,6 +7,11 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use envoy_types::pb::envoy::config::core::v3::HeaderValue;
+use envoy_types::pb::envoy::extensions::common::ratelimit::v3::RateLimitDescriptor;
+use envoy_types::pb::envoy::service::ratelimit::v3::rate_limit_response::{self, DescriptorStatus, RateLimit};
+use envoy_types::pb::envoy::service::ratelimit::v3::{RateLimitRequest, RateLimitResponse};
+use envoy_types::pb::google::protobuf::Duration;
 use tokio::task::JoinHandle;
 
 use nethical_protocol::action::{Action, Cost};
@@ -14,9 +19,9 @@ use nethical_protocol::decision::{ItemAnswer, QuotaState, RESET_NEVER_S};
 use nethical_protocol::error::{Code, Problem};
 
 use super::super::super::call::Call;
+use super::super::grpc::{FLAT, Layout};
 use super::super::held::Line;
 use super::blocks::{Counter, Taken};
-use super::messages::*;
 use crate::door::adapt::{Asked, Can, Ruling, ask};
 use crate::door::budget::holder_of;
 use crate::door::submit::deadline;
@@ -26,8 +31,11 @@ const UNITS: [&str; 2] = ["requests", "hits"];
 /// Descriptors of one request.
 const DESCRIPTORS_MAX: usize = 16;
 /// Codes of an answer.
-const OK: i32 = 1;
-const OVER_LIMIT: i32 = 2;
+const OK: i32 = rate_limit_response::Code::Ok as i32;
+const OVER_LIMIT: i32 = rate_limit_response::Code::OverLimit as i32;
+
+/// The layout of `RateLimitRequest`.
+pub static REQUEST: Layout = Layout(&[(2, &FLAT)]);
 
 /// Counts a request under each of its descriptors.
 pub async fn should_rate_limit(call: Call, request: RateLimitRequest) -> Result<RateLimitResponse, Problem> {
@@ -71,7 +79,7 @@ struct Counted {
 impl Counted {
     /// Reads a descriptor. One without an agent is an agent of its own, and one without a tenant
     /// belongs to its domain.
-    fn of(descriptor: &Descriptor, domain: &str) -> Self {
+    fn of(descriptor: &RateLimitDescriptor, domain: &str) -> Self {
         let entry =
             |key: &str| descriptor.entries.iter().find(|entry| entry.key == key).map(|entry| entry.value.clone());
         let all: Vec<String> =
@@ -167,12 +175,14 @@ fn tightest(answer: &ItemAnswer) -> Option<QuotaState> {
 fn status(code: i32, limit: Option<QuotaState>) -> DescriptorStatus {
     let small = |number: u64| u32::try_from(number).unwrap_or(u32::MAX);
     let Some(limit) = limit else { return DescriptorStatus { code, ..DescriptorStatus::default() } };
-    let reset = (limit.reset_s != RESET_NEVER_S).then_some(Seconds { seconds: i64::from(small(limit.reset_s)) });
+    let reset =
+        (limit.reset_s != RESET_NEVER_S).then_some(Duration { seconds: i64::from(small(limit.reset_s)), nanos: 0 });
     DescriptorStatus {
         code,
         limit_remaining: small(limit.remaining),
         current_limit: Some(RateLimit { requests_per_unit: small(limit.cap), unit: 0, name: limit.limit }),
         duration_until_reset: reset,
+        quota: None,
     }
 }
 
