@@ -88,7 +88,7 @@ mod tests {
     fn every_promised_name_is_rendered() {
         start_metrics().expect("one recorder a process");
         start_metrics().expect("again changes nothing");
-        metrics::Batch::start("test").finish(&[]);
+        metrics::Batch::start("test").finish(std::iter::empty());
         metrics::touch();
         process::watch_storage(std::env::temp_dir());
         ::metrics::counter!(WireCounts::METRICS[0].0).increment(1);

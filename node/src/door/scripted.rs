@@ -1,41 +1,34 @@
-//! A governor for the doors' tests: answers from a script, and records its calls.
+//! A service for the listeners' tests: answers from a script, and records its calls.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
 use parking_lot::Mutex;
 use serde_json::json;
 
-use nethical_cluster::api::Answer;
+use nethical_cluster::api::{Answer, Handlers, Service};
 use nethical_protocol::action::Action;
 use nethical_protocol::api::{Answered, ApprovalView, RefusedCall};
-use nethical_protocol::control::{AckState, ControlAck};
+use nethical_protocol::control::caller::{Caller, DEVELOPER};
+use nethical_protocol::control::{AckState, ControlAck, Proof};
 use nethical_protocol::decision::*;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId, LogId};
 use nethical_protocol::json::Json;
 use nethical_protocol::status::ReadyCheck;
 
-#[path = "scripted/administer.rs"]
-mod administer;
-#[path = "scripted/admit.rs"]
-mod admit;
-#[path = "scripted/audit.rs"]
-mod audit;
-#[path = "scripted/decide.rs"]
-mod decide;
-#[path = "scripted/made_up.rs"]
-mod made_up;
-#[path = "scripted/observe.rs"]
-mod observe;
-#[path = "scripted/trail.rs"]
+use super::admission::{Admission, Settings};
+use super::scoped::{Authorized, Origin};
+
+mod operations;
+mod service;
 mod trail;
 
 pub(crate) use trail::entry;
 
-/// A scripted governor.
+/// A scripted service.
 #[derive(Default)]
 pub(crate) struct Scripted {
     silent: bool,
@@ -52,18 +45,40 @@ pub(crate) struct Scripted {
     /// Problem with which identified callers are refused.
     revoked: Mutex<Option<Problem>>,
     signers: Mutex<Vec<String>>,
-    own: Weak<Self>,
+    handlers: Handlers,
 }
 
 impl Scripted {
     /// Returns these decisions, one for each action, and then none.
     pub(crate) fn deciding(decisions: Vec<Result<Decision, Problem>>) -> Arc<Self> {
-        Arc::new_cyclic(|own| Self { decisions: Mutex::new(decisions.into()), own: own.clone(), ..Self::default() })
+        Arc::new_cyclic(|own| Self {
+            decisions: Mutex::new(decisions.into()),
+            handlers: operations::handlers(own),
+            ..Self::default()
+        })
     }
 
     /// Never answers a request for decisions.
     pub(crate) fn silent() -> Arc<Self> {
-        Arc::new_cyclic(|own| Self { silent: true, own: own.clone(), ..Self::default() })
+        Arc::new_cyclic(|own| Self { silent: true, handlers: operations::handlers(own), ..Self::default() })
+    }
+
+    /// Returns the service in the name of a key; of the developer or of nobody for `developer` or an
+    /// empty one.
+    pub(crate) fn as_caller(self: &Arc<Self>, key: &str) -> Authorized {
+        self.as_caller_under(&admission(None), key)
+    }
+
+    /// Like [`Scripted::as_caller`], under admission control that several callers share.
+    pub(crate) fn as_caller_under(self: &Arc<Self>, admission: &Arc<Admission>, key: &str) -> Authorized {
+        let service: Arc<dyn Service> = self.clone();
+        let caller = match key {
+            "developer" => Caller::root(DEVELOPER),
+            "" => Caller::public(),
+            key => service.identify(&Proof::Key(key.to_owned())).expect("a scripted key"),
+        };
+        let origin = Origin { listener: "test", route: ("", ""), address: [127, 0, 0, 1].into() };
+        Authorized::new(&service, admission, Arc::new(caller), origin)
     }
 
     /// From now on, answers every call except decisions with this problem.
@@ -81,7 +96,7 @@ impl Scripted {
         *self.revoked.lock() = Some(Problem::new(Code::Unauthenticated, "the credential is unknown or revoked"));
     }
 
-    /// Credentials under which the governor was asked to make changes.
+    /// Credentials under which operations were executed.
     pub(crate) fn signers(&self) -> Vec<String> {
         self.signers.lock().clone()
     }
@@ -121,6 +136,11 @@ impl Scripted {
         let (state, awaiting) = if pending { (AckState::Pending, vec![3]) } else { (AckState::Acknowledged, vec![]) };
         ControlAck { revision: ControlRevision(9), state, awaiting, nodes: vec![] }
     }
+}
+
+/// Returns admission control without rate limits.
+pub(crate) fn admission(admin_token: Option<&str>) -> Arc<Admission> {
+    Admission::standalone(Settings { admin_token: admin_token.map(str::to_owned), ..Settings::default() })
 }
 
 /// Returns a small action of agent `agent-1`.

@@ -12,7 +12,7 @@ use nethical_protocol::action::{Action, ActionKind, Cost};
 use nethical_protocol::error::{Code, Problem};
 use nethical_world::Scope;
 
-use super::scripted::{Scripted, action, over_quota, overloaded};
+use super::scripted::{Scripted, action, admission, over_quota, overloaded};
 use super::{http, listen, quic};
 use crate::certs::Identity;
 
@@ -42,8 +42,14 @@ fn full() -> Action {
 async fn http_door(script: Arc<Scripted>, scope: &Scope, stop: super::Stop) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("bound");
-    let door = http::Door::new(script, http::Options::default());
-    scope.spawn(listen::serve(listener, door.router(), listen::Options::default(), scope.clone(), stop));
+    let door = http::Door::new(script, admission(None), http::Options::default());
+    scope.spawn(listen::serve(
+        listener,
+        http::routes::router(&door, |_| true),
+        listen::Options::default(),
+        scope.clone(),
+        stop,
+    ));
     format!("http://{address}")
 }
 
@@ -55,7 +61,7 @@ fn quic_door(script: Arc<Scripted>, scope: &Scope, stop: super::Stop) -> (String
     let identity = Identity { chain: vec![certificate.clone()], key: key.into(), authorities: Vec::new() };
     let endpoint = quic::bind(listen, &identity).expect("bind");
     let address = endpoint.local_addr().expect("bound").to_string();
-    scope.spawn(quic::serve(endpoint, quic::Options::default(), script, scope.clone(), stop));
+    scope.spawn(quic::serve(endpoint, quic::Options::default(), (script, admission(None)), scope.clone(), stop));
     (address, certificate)
 }
 

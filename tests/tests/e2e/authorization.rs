@@ -46,6 +46,7 @@ impl Api {
         }
         let text = String::from_utf8_lossy(&bytes);
         let (head, body) = text.split_once("\r\n\r\n").unwrap_or_else(|| panic!("{method} {target}: {text:?}"));
+        assert!(!body.contains("has no handler"), "{method} {target}: {body}");
         (head[9..12].parse().expect("a status"), body.to_owned())
     }
 

@@ -16,6 +16,7 @@ mod hooks;
 mod login;
 mod members;
 mod operate;
+mod operations;
 mod policy;
 mod privacy;
 mod promises;

@@ -12,12 +12,13 @@ use tokio::sync::watch;
 use nethical_protocol::error::{Code, Problem};
 use nethical_world::Scope;
 
-use super::routes::TABLE;
-use super::{Door, Options};
+use super::{Door, Options, routes};
+use crate::door::admission::Admission;
 use crate::door::listen;
-use crate::door::scripted::Scripted;
+use crate::door::scripted::{Scripted, admission};
 
 mod adapters;
+mod admission_control;
 mod aggregates;
 mod bounds;
 mod control;
@@ -77,12 +78,22 @@ async fn rig_with(script: Arc<Scripted>, options: Options) -> Rig {
 }
 
 async fn rig_at(script: Arc<Scripted>, options: Options, listening: listen::Options) -> Rig {
+    rig_of(script, admission(None), options, listening).await
+}
+
+async fn rig_under(script: Arc<Scripted>, admission: Arc<Admission>) -> Rig {
+    let listening = listen::Options { bans: admission.bans.clone(), ..listen::Options::default() };
+    rig_of(script, admission, Options::default(), listening).await
+}
+
+async fn rig_of(script: Arc<Scripted>, admission: Arc<Admission>, options: Options, listening: listen::Options) -> Rig {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("bound");
     let (stop, stopping) = watch::channel(false);
-    let door = Door::new(script.clone(), options);
+    let door = Door::new(script.clone(), admission, options);
     let scope = Scope::new([7; 32]);
-    let served = scope.spawn(listen::serve(listener, door.router(), listening, scope.clone(), stopping));
+    let served =
+        scope.spawn(listen::serve(listener, routes::router(&door, |_| true), listening, scope.clone(), stopping));
     Rig { address, script, stop, served }
 }
 
@@ -152,6 +163,37 @@ fn parse(bytes: &[u8]) -> Option<Response> {
         .find(|(name, _)| name == "content-length")
         .map_or(0, |(_, value)| value.parse().expect("length"));
     (body.len() >= length).then(|| Response { status, headers, body: body.to_owned() })
+}
+
+/// Returns a client that speaks HTTP/2 with prior knowledge.
+fn http2_client() -> reqwest::Client {
+    let tls = nethical_client::tls::trusting(&[], None).expect("a configuration");
+    reqwest::Client::builder()
+        .tls_backend_preconfigured(tls)
+        .no_proxy()
+        .http2_prior_knowledge()
+        .build()
+        .expect("a client")
+}
+
+fn gzip(bytes: &[u8]) -> Vec<u8> {
+    let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    std::io::Write::write_all(&mut encoder, bytes).expect("a vector grows");
+    encoder.finish().expect("a vector grows")
+}
+
+/// Sends each request, and checks what the service is asked. A case holds method, path, body, and
+/// the operation's name followed by a part of its debug form.
+async fn expect_calls(rig: &Rig, cases: &[(&str, &str, Value, &str)]) {
+    for (method, path, body, call) in cases {
+        let text = if body.is_null() { String::new() } else { body.to_string() };
+        let response = rig.send(method, path, &[("content-type", "application/json")], text.as_bytes()).await;
+        assert_eq!(response.status, 200, "{method} {path}: {response:?}");
+        let last = rig.script.calls().pop().unwrap_or_default();
+        let (name, part) = call.split_once(' ').unwrap_or((call, ""));
+        assert!(last.split(' ').next() == Some(name) && last.contains(part), "{method} {path} made {last}");
+        assert!(response.header("x-request-id").is_some());
+    }
 }
 
 /// Returns a flat action with a client's request id.

@@ -138,28 +138,34 @@ fn names_loopback(host: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
+    use axum::http::Request;
 
-    use axum::body::Body;
-
-    use nethical_cluster::api::Governor;
+    use nethical_protocol::control::caller::DEVELOPER;
 
     use super::*;
     use crate::door::http::Options;
-    use crate::door::scoped::DEVELOPER;
-    use crate::door::scripted::Scripted;
+    use crate::door::places::Places;
+    use crate::door::scripted::{Scripted, admission};
 
     fn asked(token: Option<&str>, address: &str, headers: &[(&str, &str)]) -> Result<String, Code> {
-        let governor: Arc<dyn Governor> = Scripted::deciding(vec![]);
-        let door = Door::new(governor, Options { admin_token: token.map(str::to_owned), ..Options::default() });
+        let door = Door::new(Scripted::deciding(vec![]), admission(token), Options::default());
         let request = headers.iter().fold(Request::builder(), |request, (name, value)| request.header(*name, *value));
-        let mut request = request.body(Body::empty()).expect("a request");
-        request.extensions_mut().insert(Peer { address: address.parse().expect("an address") });
+        let (mut request, ()) = request.body(()).expect("a request").into_parts();
+        let address: std::net::SocketAddr = address.parse().expect("an address");
+        request.extensions.insert(Link {
+            address,
+            place: Places::new("test", 1).take(address.ip()).expect("a free slot"),
+            names: Vec::new().into(),
+            is_banned: false,
+            has_tls: false,
+            scope: nethical_world::Scope::new([7; 32]),
+            stop: tokio::sync::watch::channel(false).1,
+        });
         caller(&door, &request).map(|caller| caller.name).map_err(|problem| problem.code)
     }
 
-    #[test]
-    fn without_a_token_only_this_machine_is_the_developer() {
+    #[tokio::test]
+    async fn without_a_token_only_this_machine_is_the_developer() {
         let near = "127.0.0.1:9";
         for host in ["localhost:8001", "127.0.0.1:8001", "127.9.9.9", "[::1]:8001", "app.localhost", "LOCALHOST."] {
             assert_eq!(asked(None, near, &[("host", host)]).as_deref(), Ok(DEVELOPER), "{host}");
@@ -176,8 +182,8 @@ mod tests {
         assert_eq!(showing("Bearer judged"), Err(Code::Unauthenticated), "so does a token of a declared issuer");
     }
 
-    #[test]
-    fn pages_of_other_origins_are_refused_whatever_they_know() {
+    #[tokio::test]
+    async fn pages_of_other_origins_are_refused_whatever_they_know() {
         let near = "127.0.0.1:9";
         let of = |origin| asked(None, near, &[("host", "localhost:8001"), ("origin", origin)]);
         assert_eq!(of("http://localhost:8001").as_deref(), Ok(DEVELOPER));
@@ -188,8 +194,8 @@ mod tests {
         assert_eq!(asked(None, near, &proxied).as_deref(), Ok(DEVELOPER), "a visitor of the shop behind the proxy");
     }
 
-    #[test]
-    fn a_token_is_a_bearer_token_and_nothing_else() {
+    #[tokio::test]
+    async fn a_token_is_a_bearer_token_and_nothing_else() {
         let of = |given| asked(Some("sesame"), "10.0.0.7:9", &[("authorization", given)]);
         assert_eq!(of("Bearer sesame").as_deref(), Ok("admin-token"));
         assert_eq!(of("bearer  sesame ").as_deref(), Ok("admin-token"));

@@ -18,7 +18,7 @@ use nethical_world::Scope;
 
 use super::{Options, bind, serve};
 use crate::certs::Identity;
-use crate::door::scripted::{Scripted, action, decision, overloaded};
+use crate::door::scripted::{Scripted, action, admission, decision, overloaded};
 
 const ID: &str = "017f22e2-79b0-7cc3-98c4-dc0c0c07398f";
 
@@ -30,10 +30,10 @@ struct Rig {
 }
 
 async fn rig(script: Arc<Scripted>) -> Rig {
-    rig_with(script, Options::default()).await
+    rig_with(script, None).await
 }
 
-async fn rig_with(script: Arc<Scripted>, options: Options) -> Rig {
+async fn rig_with(script: Arc<Scripted>, admin_token: Option<&str>) -> Rig {
     let own = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).expect("a certificate");
     let certificate = CertificateDer::from(own.cert);
     let key = PrivatePkcs8KeyDer::from(own.signing_key.serialize_der());
@@ -42,7 +42,8 @@ async fn rig_with(script: Arc<Scripted>, options: Options) -> Rig {
     let address = endpoint.local_addr().expect("bound");
     let (stop, stopping) = watch::channel(false);
     let scope = Scope::new([7; 32]);
-    let served = scope.spawn(serve(endpoint, options, script, scope.clone(), stopping));
+    let served =
+        scope.spawn(serve(endpoint, Options::default(), (script, admission(admin_token)), scope.clone(), stopping));
     let client = Endpoint::client("127.0.0.1:0".parse().expect("address")).expect("client");
     let connection = client
         .connect_with(client_config(certificate, ALPN_CLIENT), address, "localhost")
@@ -274,8 +275,7 @@ async fn a_stop_closes_clients_and_ends_the_door() {
 
 #[tokio::test]
 async fn strangers_at_its_address_keep_no_caller_from_showing_its_key() {
-    let options = Options { admin_token: Some("sesame".into()), ..Options::default() };
-    let rig = rig_with(Scripted::deciding(vec![]), options).await;
+    let rig = rig_with(Scripted::deciding(vec![]), Some("sesame")).await;
     let show = |key: &str| frame::encode(KIND_IDENTIFY, 1, &IdentifyV1 { key: key.into() }.to_bytes());
     let mut announced = ask(1, vec![])[..HEADER_BYTES].to_vec();
     announced[8..12].copy_from_slice(&(FRAME_BYTES_MAX as u32).to_le_bytes());

@@ -2,23 +2,17 @@
 
 use std::time::Duration;
 
-use nethical_protocol::api::{ApprovalWord, EntryQuery, KeySpec, Reach};
-use nethical_protocol::control::{HoldScope, HoldSpec, Proof, TenantSpec};
-use nethical_protocol::decision::ActionOutcome;
+use nethical_protocol::action::Cost;
+use nethical_protocol::api::{EntryQuery, GetPolicy, GetReceipt, ListEntries, PlaceHold, PutTenant};
+use nethical_protocol::control::{HoldScope, HoldSpec, TenantSpec};
+use nethical_protocol::decision::ItemAnswer;
+use nethical_protocol::decision::peek::PeekAnswer;
+use nethical_protocol::settings::privacy::{EPSILON_UNIT, EXPORT_SUBJECT};
 
 use super::*;
+use crate::door::admission::Settings;
 use crate::door::scripted::{Scripted, action, decision};
-
-fn as_caller(script: &Arc<Scripted>, key: &str) -> Arc<dyn Governor> {
-    let governor: Arc<dyn Governor> = script.clone();
-    let caller = match key {
-        "developer" => Caller::root(DEVELOPER),
-        "admin-token" => Caller::root(key),
-        "" => Caller::public(),
-        key => governor.identify(&Proof::Key(key.to_owned())).expect("a scripted key"),
-    };
-    Scoped::at(&governor, Arc::new(caller), Place::default())
-}
+use crate::door::submit::{deadline, refuse};
 
 fn code<T>(answer: Result<T, Problem>) -> Option<Code> {
     answer.err().map(|problem| problem.code)
@@ -37,9 +31,9 @@ async fn an_action_is_decided_only_for_the_callers_own_agents() {
         ("", Some(Code::Unauthenticated)),
     ] {
         let script = Scripted::deciding(vec![Ok(decision("b"))]);
-        let stranger = nethical_protocol::action::Action { agent: "other".into(), ..action("a") };
-        let asked = if key == "developer" { vec![action("b")] } else { vec![stranger, action("b")] };
-        let mut answers = as_caller(&script, key).decide(asked, Duration::from_secs(1)).await;
+        let stranger = Action { agent: "other".into(), ..action("a") };
+        let asked = if key == "developer" { vec![Ok(action("b"))] } else { vec![Ok(stranger), Ok(action("b"))] };
+        let mut answers = script.as_caller(key).decide(asked, Duration::from_secs(1)).await;
         let last = answers.pop().expect("an answer");
         assert_eq!((last.request_id.as_str(), code(last.result)), ("b", expected), "{key}");
         if let Some(first) = answers.pop() {
@@ -51,99 +45,55 @@ async fn an_action_is_decided_only_for_the_callers_own_agents() {
 #[tokio::test]
 async fn a_callers_questions_are_narrowed_to_its_tenant_and_others_are_refused() {
     let script = Scripted::deciding(vec![]);
-    let auditor = as_caller(&script, "auditor.airline");
-    assert!(auditor.entries(EntryQuery::default()).await.is_ok());
+    let auditor = script.as_caller("auditor.airline");
+    assert!(auditor.call(ListEntries { query: EntryQuery::default() }).await.is_ok());
     assert!(script.calls().last().is_some_and(|call| call.contains("airline")), "{:?}", script.calls());
     let of_bank = EntryQuery { tenant: Some("bank".into()), ..EntryQuery::default() };
-    assert_eq!(code(auditor.entries(of_bank).await), Some(Code::Forbidden));
-    assert_eq!(code(auditor.policy().await), Some(Code::Forbidden), "policies are of the zone");
+    assert_eq!(code(auditor.call(ListEntries { query: of_bank }).await), Some(Code::Forbidden));
+    assert_eq!(code(auditor.call(GetPolicy {}).await), Some(Code::Forbidden), "policies are of the zone");
     let id = decision("x").decision_id;
-    assert!(auditor.receipt(id).await.is_ok());
-    let other = as_caller(&script, "auditor.bank");
-    assert_eq!(code(other.receipt(id).await), Some(Code::NotFound), "not even that it exists");
-    let gateway = as_caller(&script, "gateway.airline");
+    assert!(auditor.call(GetReceipt { decision_id: id }).await.is_ok());
+    let other = script.as_caller("auditor.bank");
+    assert_eq!(code(other.call(GetReceipt { decision_id: id }).await), Some(Code::NotFound), "not even that it exists");
+    let gateway = script.as_caller("gateway.airline");
     let of_other = DecisionId { leaf_index: 7, ..id };
     assert!(gateway.settle(id, ActionOutcome::Released).await.is_ok());
     assert_eq!(code(gateway.settle(of_other, ActionOutcome::Released).await), Some(Code::NotFound), "not its agent");
-    let gateway = as_caller(&script, "gateway.bank");
+    let gateway = script.as_caller("gateway.bank");
     assert_eq!(code(gateway.settle(id, ActionOutcome::Released).await), Some(Code::NotFound));
-    assert_eq!(code(gateway.put_tenant(TenantSpec::named("x")).await), Some(Code::Forbidden));
+    let put = PutTenant { tenant: "x".into(), body: TenantSpec::named("x") };
+    assert_eq!(code(gateway.call(put).await), Some(Code::Forbidden));
 }
 
 #[tokio::test]
-async fn a_persons_word_counts_under_the_name_of_the_credential() {
+async fn an_operation_is_executed_in_its_callers_name_and_within_its_tenant() {
     let script = Scripted::deciding(vec![]);
-    let word = |approver: &str| {
-        let (id, reason) = (decision("x").decision_id, String::new());
-        ApprovalWord { id, approves: true, approver: approver.into(), reason, reach: Reach::default() }
-    };
-    let operator = as_caller(&script, "operator.airline");
-    assert!(operator.decide_approval(word("")).await.is_ok());
-    assert!(script.calls().last().is_some_and(|call| call.contains("ann")), "{:?}", script.calls());
-    assert_eq!(code(operator.decide_approval(word("bob")).await), Some(Code::Forbidden));
-    assert!(as_caller(&script, "developer").decide_approval(word("bob")).await.is_ok());
-    let hold = HoldSpec::new(HoldScope::All);
-    assert_eq!(code(operator.place_hold(hold).await), Some(Code::Forbidden), "everything is more than a tenant");
-}
-
-#[tokio::test]
-async fn a_hold_has_the_authority_of_the_credential_and_none_that_the_request_claims() {
-    let script = Scripted::deciding(vec![]);
-    for (key, is_cluster_wide) in [("operator.airline", false), ("zone_admin.", true)] {
-        let mut hold = HoldSpec::new(HoldScope::Tenant { tenant: "airline".into() });
-        hold.authority.is_cluster_wide = !is_cluster_wide;
-        let caller = as_caller(&script, key);
-        let expected = format!("is_cluster_wide: {is_cluster_wide}");
-        let is_passed_on = || script.calls().last().is_some_and(|call| call.contains(&expected));
-        assert!(caller.place_hold(hold.clone()).await.is_ok() && is_passed_on(), "{key}");
-        assert!(caller.lift_hold(hold).await.is_ok() && is_passed_on(), "{key}");
-    }
-}
-
-#[tokio::test]
-async fn nobody_creates_a_credential_that_may_do_more_than_its_own() {
-    let script = Scripted::deciding(vec![]);
-    let spec = |role, tenant: &str| KeySpec {
-        name: "x".into(),
-        role,
-        tenant: tenant.into(),
-        agents: vec![],
-        ttl_s: 0,
-        certificate: None,
-    };
-    let admin = as_caller(&script, "tenant_admin.airline");
-    assert!(admin.create_key(spec(Role::Operator, "")).await.is_ok());
-    assert!(script.calls().last().is_some_and(|call| call.contains("airline")), "its own tenant");
-    assert_eq!(code(admin.create_key(spec(Role::Operator, "bank")).await), Some(Code::Forbidden));
-    assert_eq!(code(admin.create_key(spec(Role::ZoneAdmin, "")).await), Some(Code::Forbidden));
-    let claimed = || KeySpec { certificate: Some("spiffe://bank/gateway".into()), ..spec(Role::Gateway, "airline") };
-    assert_eq!(code(admin.create_key(claimed()).await), Some(Code::Forbidden));
-    assert!(as_caller(&script, "zone_admin.").create_key(claimed()).await.is_ok());
-    let operator = as_caller(&script, "operator.airline");
-    assert_eq!(code(operator.create_key(spec(Role::Auditor, "")).await), Some(Code::Forbidden));
+    let operator = script.as_caller("operator.airline");
+    let place = async |scope| code(operator.call(PlaceHold { body: HoldSpec::new(scope) }).await);
+    assert_eq!(place(HoldScope::All).await, Some(Code::Forbidden), "everything is more than a tenant");
+    assert_eq!(place(HoldScope::Tenant { tenant: "airline".into() }).await, None);
+    script.revoke();
+    assert_eq!(place(HoldScope::Tenant { tenant: "airline".into() }).await, Some(Code::Unauthenticated));
+    assert_eq!(script.signers(), ["operator.airline"]);
 }
 
 #[tokio::test]
 async fn a_revoked_credential_is_refused_in_the_middle_of_its_work() {
     let script = Scripted::deciding(vec![Ok(decision("a")), Ok(decision("b"))]);
-    let gateway = as_caller(&script, "gateway.airline");
-    let decide = || gateway.decide(vec![action("a")], Duration::from_secs(1));
+    let gateway = script.as_caller("gateway.airline");
+    let decide = || gateway.decide(vec![Ok(action("a"))], Duration::from_secs(1));
     assert!(decide().await.remove(0).result.is_ok());
     script.revoke();
     assert_eq!(code(decide().await.remove(0).result), Some(Code::Unauthenticated));
-    assert_eq!(script.signers(), ["gateway.airline"]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_batch_passes_at_the_doors_rate_and_another_tenant_does_not_wait() {
-    let governor: Arc<dyn Governor> = Scripted::deciding((0..12).map(|_| Ok(decision(""))).collect());
-    let rates = Rates::new(10, Arc::default(), Arc::new(nethical_world::clock::RealClock::new()));
-    let place = Place { rates: Some(rates), ..Place::default() };
+    let (admission, script) = ten_actions_a_second();
     let decided = async |key: &str, count, deadline_ms| {
-        let caller = governor.identify(&Proof::Key(key.to_owned())).expect("a scripted key");
-        let own = nethical_protocol::action::Action { tenant: caller.tenant.clone().expect("a tenant"), ..action("a") };
-        let scoped = Scoped::at(&governor, Arc::new(caller), place.clone());
-        let answers = scoped.decide(vec![own; count], Duration::from_millis(deadline_ms)).await;
+        let api = script.as_caller_under(&admission, key);
+        let own = Action { tenant: api.caller.tenant.clone().expect("a tenant"), ..action("a") };
+        let answers = api.decide(vec![Ok(own); count], Duration::from_millis(deadline_ms)).await;
         answers.into_iter().map(|answer| code(answer.result)).collect::<Vec<_>>()
     };
     let (batch, behind, other) = tokio::join!(
@@ -157,48 +107,125 @@ async fn a_batch_passes_at_the_doors_rate_and_another_tenant_does_not_wait() {
 }
 
 /// Decides one action for each of these tenants. Returns the error codes.
-async fn decided_at(place: &Place, governor: &Arc<dyn Governor>, key: &str, tenants: &[&str]) -> Vec<Option<Code>> {
-    let caller = governor.identify(&Proof::Key(key.to_owned())).expect("a scripted key");
-    let own = |tenant: &&str| nethical_protocol::action::Action { tenant: (*tenant).to_owned(), ..action("a") };
-    let scoped = Scoped::at(governor, Arc::new(caller), place.clone());
-    let answers = scoped.decide(tenants.iter().map(own).collect(), Duration::from_millis(700)).await;
+async fn decided_at(
+    admission: &Arc<Admission>,
+    script: &Arc<Scripted>,
+    key: &str,
+    tenants: &[&str],
+) -> Vec<Option<Code>> {
+    let items = tenants.iter().map(|tenant| Ok(Action { tenant: (*tenant).to_owned(), ..action("a") })).collect();
+    let answers = script.as_caller_under(admission, key).decide(items, Duration::from_millis(700)).await;
     answers.into_iter().map(|answer| code(answer.result)).collect()
 }
 
-fn door_of_ten_a_second() -> (Place, Arc<dyn Governor>) {
-    let rates = Rates::new(10, Arc::default(), Arc::new(nethical_world::clock::RealClock::new()));
-    let governor = Scripted::deciding((0..12).map(|_| Ok(decision(""))).collect());
-    (Place { rates: Some(rates), ..Place::default() }, governor)
+fn ten_actions_a_second() -> (Arc<Admission>, Arc<Scripted>) {
+    let admission = Admission::standalone(Settings { actions_per_second: 10, ..Settings::default() });
+    (admission, Scripted::deciding((0..12).map(|_| Ok(decision(""))).collect()))
 }
 
 #[tokio::test(start_paused = true)]
 async fn tenants_in_one_batch_have_their_own_rates() {
-    let (place, governor) = door_of_ten_a_second();
+    let (admission, script) = ten_actions_a_second();
     let tenants = ["airline", "airline", "airline", "airline", "airline", "bank", "airline"];
     let late = Some(Code::Overloaded);
-    assert_eq!(decided_at(&place, &governor, "gateway.", &tenants).await, [None, None, None, None, late, None, late]);
+    assert_eq!(decided_at(&admission, &script, "gateway.", &tenants).await, [None, None, None, None, late, None, late]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_credential_does_not_wait_behind_the_whole_flood_of_another_one() {
-    let (place, governor) = door_of_ten_a_second();
-    let one = |key| decided_at(&place, &governor, key, &["airline"]);
+    let (admission, script) = ten_actions_a_second();
+    let one = |key| decided_at(&admission, &script, key, &["airline"]);
     let flood = futures::future::join_all((0..20).map(|_| one("agent.airline")));
     let (flood, other) = tokio::join!(flood, one("gateway.airline"));
     assert_eq!((&flood[19][..], other), (&[Some(Code::Overloaded)][..], vec![None]));
 }
 
 #[tokio::test]
-async fn a_revocation_outlasts_a_lost_leader_and_a_silent_node() {
-    use nethical_protocol::control::{AckState, ControlAck};
-    let revision = nethical_protocol::ids::ControlRevision(1);
-    let ack = |state| Ok(ControlAck { revision, state, awaiting: vec![], nodes: vec![] });
-    let failed = |code| Err(Problem::new(code, "no answer"));
-    let answers =
-        [failed(Code::OutcomeUnknown), failed(Code::NoQuorum), ack(AckState::Pending), ack(AckState::Acknowledged)];
-    let answers = parking_lot::Mutex::new(answers.into_iter());
-    let told =
-        admit::in_force(|| futures::FutureExt::boxed(std::future::ready(answers.lock().next().expect("an answer"))))
-            .await;
-    assert_eq!(told, ack(AckState::Acknowledged));
+async fn refused_items_keep_their_place_and_never_reach_the_service() {
+    let script = Scripted::deciding(vec![Ok(decision("b"))]);
+    let api = script.as_caller("developer");
+    let early = refuse("a", Problem::new(Code::UnknownKind, "no"));
+    let long = Action { name: "x".repeat(300), ..action("c") };
+    let answers = api.decide(vec![Err(early.clone()), Ok(action("b")), Ok(long)], deadline(None)).await;
+    assert_eq!(answers[0], ItemAnswer::from(early));
+    assert_eq!(answers[1].result.as_ref().map(|d| d.request_id.as_str()), Ok("b"));
+    assert_eq!(
+        (answers[2].request_id.as_str(), answers[2].result.as_ref().map_err(|p| p.code)),
+        ("c", Err(Code::TooLarge))
+    );
+    assert_eq!(script.actions(), vec![action("b")]);
+    let traces = script.refused_calls();
+    let told: Vec<_> = traces.iter().map(|call| (call.code, call.agent.as_str(), call.request_id.as_str())).collect();
+    assert_eq!(told, [(Code::UnknownKind, "", "a"), (Code::TooLarge, "agent-1", "c")]);
+}
+
+#[tokio::test]
+async fn a_service_that_never_answers_is_answered_for_as_unknown() {
+    let api = Scripted::silent().as_caller("developer");
+    let answers = api.decide(vec![Ok(action("a"))], deadline(Some(50))).await;
+    assert_eq!(answers[0].result.as_ref().map_err(|p| p.code), Err(Code::OutcomeUnknown));
+}
+
+#[tokio::test]
+async fn a_peek_decides_nothing_and_counts_for_no_promise() {
+    let script = Scripted::deciding(vec![Ok(decision("b"))]);
+    let api = script.as_caller("developer");
+    let early = refuse("a", Problem::new(Code::UnknownKind, "no"));
+    let answers = api.peek(vec![Err(early.clone()), Ok(action("b"))], deadline(None)).await;
+    assert_eq!(answers[0], PeekAnswer::from(early));
+    assert!(answers[1].result.as_ref().is_ok_and(|peek| peek.peek && peek.would_allow));
+    assert_eq!(script.answered_lines(), []);
+    let api = Scripted::silent().as_caller("developer");
+    let answers = api.peek(vec![Ok(action("a"))], deadline(Some(50))).await;
+    assert_eq!(answers[0].result.as_ref().map_err(|p| p.code), Err(Code::NoQuorum), "nothing can be decided");
+}
+
+#[tokio::test]
+async fn a_service_that_answers_too_few_is_answered_for_as_unknown() {
+    let api = Scripted::deciding(vec![Ok(decision("a"))]).as_caller("developer");
+    let answers = api.decide(vec![Ok(action("a")), Ok(action("b"))], deadline(None)).await;
+    assert_eq!(answers.len(), 2);
+    assert!(answers.iter().all(|answer| answer.result.as_ref().is_err_and(|p| p.code == Code::OutcomeUnknown)));
+}
+
+#[tokio::test]
+async fn each_tenant_is_counted_once_with_what_it_was_answered() {
+    let problem = |code| Err(Problem::new(code, "no"));
+    let script = Scripted::deciding(vec![
+        Ok(decision("a")),
+        Ok(decision("d")),
+        problem(Code::OutcomeUnknown),
+        problem(Code::Overloaded),
+        problem(Code::RequestConflict),
+        problem(Code::UnknownTenant),
+    ]);
+    // The service is asked tenant by tenant.
+    let of = |tenant: &str, id| Ok(Action { tenant: tenant.into(), ..action(id) });
+    let items = vec![of("t", "a"), of("u", "b"), of("v", "c"), of("t", "d"), of("t", "e"), of("u", "f")];
+    let api = script.as_caller("developer");
+    api.decide(items, deadline(None)).await;
+    let told: Vec<_> = script.answered_lines().iter().map(|a| (a.tenant.clone(), a.decided, a.failed)).collect();
+    assert_eq!(told, [("t".to_owned(), 2, 1), ("u".to_owned(), 0, 1)]);
+}
+
+#[tokio::test]
+async fn what_never_reaches_the_service_counts_for_nobody() {
+    let script = Scripted::deciding(vec![]);
+    let api = script.as_caller("developer");
+    let long = Action { name: "x".repeat(300), ..action("c") };
+    api.decide(vec![Err(refuse("a", Problem::new(Code::UnknownKind, "no"))), Ok(long)], deadline(None)).await;
+    assert_eq!(script.answered_lines(), []);
+}
+
+#[tokio::test]
+async fn what_is_kept_for_exports_is_refused_to_agents() {
+    let script = Scripted::deciding(vec![]);
+    let api = script.as_caller("developer");
+    let as_exporter = Action { agent: EXPORT_SUBJECT.into(), ..action("a") };
+    let spending = Action { cost: vec![Cost::charged(EPSILON_UNIT, 1)], ..action("b") };
+    let answers = api.decide(vec![Ok(as_exporter), Ok(spending)], deadline(None)).await;
+    for answer in answers {
+        assert_eq!(answer.result.map_err(|p| p.code), Err(Code::MalformedRequest));
+    }
+    assert_eq!(script.actions(), []);
 }

@@ -17,7 +17,7 @@ use nethical_world::Scope;
 
 use super::*;
 use crate::certs::{CaFiles, issue_node, load_key, make_ca};
-use crate::door::scripted::{Scripted, action, decision};
+use crate::door::scripted::{Scripted, action, admission, decision};
 use crate::door::{http, listen, quic};
 
 type Own = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
@@ -48,8 +48,8 @@ async fn door(ca: &CaFiles, scope: &Scope) -> (SocketAddr, watch::Sender<Arc<Ser
     let address = listener.local_addr().expect("bound");
     let config = configured(&identity(ca), &listen::PROTOCOLS).expect("sound");
     let ((tls, shown), (stop, stopping)) = (watch::channel(Arc::new(config)), watch::channel(false));
-    let options = http::Options { admin_token: Some("sesame".into()), ..http::Options::default() };
-    let router = http::Door::new(Scripted::deciding(vec![]), options).router();
+    let door = http::Door::new(Scripted::deciding(vec![]), admission(Some("sesame")), http::Options::default());
+    let router = http::routes::router(&door, |_| true);
     let listening = listen::Options { tls: Some(shown), ..listen::Options::default() };
     scope.spawn(listen::serve(listener, router, listening, scope.clone(), stopping));
     (address, tls, stop)
@@ -105,9 +105,14 @@ async fn the_quic_door_knows_the_same_certificates() {
     let (_stop, stopping) = watch::channel(false);
     let endpoint = quic::bind("127.0.0.1:0".parse().expect("address"), &identity(&ca)).expect("bound");
     let address = endpoint.local_addr().expect("bound");
-    let options = quic::Options { admin_token: Some("sesame".into()), ..quic::Options::default() };
     let script = Scripted::deciding(vec![Ok(decision("a"))]);
-    scope.spawn(quic::serve(endpoint, options, script, scope.clone(), stopping));
+    scope.spawn(quic::serve(
+        endpoint,
+        quic::Options::default(),
+        (script, admission(Some("sesame"))),
+        scope.clone(),
+        stopping,
+    ));
     for (uri, is_known) in [("spiffe://zoo/agent.airline", true), ("spiffe://zoo/nobody", false)] {
         let (certificate_chain, key) = workload(&ca, uri);
         let certificate = Some(ClientIdentity { certificate_chain, key });

@@ -126,17 +126,26 @@ fn caller(flags: &str) -> SpanContext {
     read_parent(&headers).expect("a parent")
 }
 
+/// Runs a request for decisions as a listener does. Returns the number of its actions' spans.
+fn decide(parent: Option<SpanContext>, actions: &[Action]) -> usize {
+    request_span(parent).in_scope(|| {
+        let spans = Spans::begin(actions);
+        let count = spans.0.len();
+        spans.end(&answers());
+        count
+    })
+}
+
 #[test]
 fn a_request_that_is_not_sampled_has_no_spans() {
-    let has_none = |spans: Spans| spans.request.is_none() && spans.actions.is_empty();
     let never = opentelemetry_sdk::trace::Sampler::AlwaysOff;
     let traces = Traces { provider: SdkTracerProvider::builder().with_sampler(never).build() };
     let _subscribed = subscribe(&traces);
-    assert!(has_none(Spans::begin(None, &[action("a")])));
+    assert_eq!(decide(None, &[action("a")]), 0);
     let traces = Traces { provider: SdkTracerProvider::builder().build() };
     let _subscribed = subscribe(&traces);
-    assert!(has_none(Spans::begin(Some(&caller("00")), &[action("a")])));
-    assert!(!has_none(Spans::begin(Some(&caller("01")), &[action("a")])));
+    assert_eq!(decide(Some(caller("00")), &[action("a")]), 0);
+    assert_eq!(decide(Some(caller("01")), &[action("a")]), 1);
 }
 
 #[test]
@@ -144,8 +153,8 @@ fn a_collector_gets_each_decision_below_the_callers_span() {
     let (url, spans) = working();
     let traces = Traces::to(&url, 7).expect("a way");
     let (_subscribed, parent) = (subscribe(&traces), caller("01"));
-    Spans::begin(Some(&parent), &[action("a"), action("b")]).end(&answers());
-    Spans::begin(None, &[action("a")]).end(&answers());
+    decide(Some(parent.clone()), &[action("a"), action("b")]);
+    decide(None, &[action("a")]);
     traces.provider.force_flush().expect("the collector answers");
     let told: Vec<Told> = spans.try_iter().collect();
     let [allowed, failed, request, _, alone] = told.as_slice() else { panic!("{told:?}") };
@@ -202,7 +211,7 @@ fn no_decision_waits_for_a_collector_that_does_not_work() {
         let began = Instant::now();
         // More than the exporter keeps. One that waited for the collector would wait for PATIENCE.
         for _ in 0..2_000 {
-            Spans::begin(None, &[action("a"), action("b")]).end(&answers());
+            decide(None, &[action("a"), action("b")]);
         }
         let took = began.elapsed();
         assert!(took < PATIENCE, "a collector that {name} delayed decisions by {took:?}");

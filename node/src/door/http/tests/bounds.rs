@@ -1,7 +1,6 @@
 //! Tests the bounds of the transport: sizes, times, methods, connections, stopping and HTTP/2.
 
 use super::*;
-use crate::door::bans::Bans;
 use crate::door::scripted::decision;
 
 #[tokio::test]
@@ -28,10 +27,10 @@ async fn unknown_paths_and_methods_are_problems() {
 #[tokio::test]
 async fn every_route_of_the_table_is_routed() {
     let rig = rig(Scripted::deciding(vec![])).await;
-    for route in TABLE {
+    for route in routes::all() {
         let path = route.path.replace("{decision_id}", "2.1.1").replace("{group}", "2").replace("keys/{id}", "keys/k1");
         let path = path.replace("{*path}", "0/000").replace(['{', '}'], "");
-        let response = rig.json(route.method.as_str(), &path, &json!({})).await;
+        let response = rig.json(route.method, &path, &json!({})).await;
         let missing = response.header("content-type") == Some("application/problem+json")
             && ["not-found", "method-not-allowed"].contains(&response.problem().0.as_str());
         assert!(!missing, "{} {path}: {response:?}", route.method);
@@ -143,10 +142,9 @@ async fn an_http2_connection_without_requests_ends() {
 
 #[tokio::test]
 async fn who_guesses_keys_is_ignored_for_a_while() {
-    let bans = Arc::<Bans>::default();
-    let options = Options { bans: bans.clone(), admin_token: Some("sesame".into()), ..Options::default() };
-    let listening = listen::Options { bans: bans.clone(), ..listen::Options::default() };
-    let rig = rig_at(Scripted::deciding(vec![]), options, listening).await;
+    let admission = admission(Some("sesame"));
+    let bans = admission.bans.clone();
+    let rig = rig_under(Scripted::deciding(vec![]), admission).await;
     let mut open = TcpStream::connect(rig.address).await.expect("the door listens");
     open.write_all(b"GET /livez HTTP/1.1\r\nhost: x\r\n\r\n").await.expect("written");
     read_response(&mut open).await;
@@ -162,7 +160,7 @@ async fn who_guesses_keys_is_ignored_for_a_while() {
     assert_eq!(stream.read(&mut [0; 1]).await.unwrap_or(0), 0, "even a right guess is not answered");
     let neighbour = rig.send("GET", "/v1/tenants", &[("authorization", "Bearer operator.airline")], b"").await;
     assert_eq!(neighbour.status, 200, "others behind the address are served");
-    open.write_all(b"GET /livez HTTP/1.1\r\nhost: x\r\n\r\n").await.expect("written");
+    open.write_all(b"GET /v1/tenants HTTP/1.1\r\nhost: x\r\n\r\n").await.expect("written");
     let mut rest = Vec::new();
     let ended = tokio::time::timeout(Duration::from_secs(5), open.read_to_end(&mut rest)).await;
     assert!(ended.is_ok(), "a connection that was open ends at its next request");

@@ -1,12 +1,15 @@
 //! Tests the gRPC services over HTTP/2 with prior knowledge, as Envoy and agentgateway call them.
 
-use std::collections::BTreeMap;
-
-use nethical_client::tls::trusting;
+use envoy_types::pb::envoy::extensions::common::ratelimit::v3::RateLimitDescriptor;
+use envoy_types::pb::envoy::extensions::common::ratelimit::v3::rate_limit_descriptor::Entry;
+use envoy_types::pb::envoy::service::auth::v3::attribute_context::{HttpRequest, Request};
+use envoy_types::pb::envoy::service::auth::v3::check_response::HttpResponse;
+use envoy_types::pb::envoy::service::auth::v3::{AttributeContext, CheckRequest, CheckResponse, DeniedHttpResponse};
+use envoy_types::pb::envoy::service::ratelimit::v3::{RateLimitRequest, RateLimitResponse};
+use envoy_types::pb::envoy::r#type::v3::HttpStatus;
 use nethical_protocol::decision::{Decision, Transform, Verdict};
 use prost::Message;
 
-use super::super::adapters::envoy::messages::*;
 use super::super::adapters::ext_mcp::{Outcome, Passing};
 use super::*;
 use crate::door::scripted::{decision, over_quota, overloaded, with_verdict};
@@ -17,13 +20,14 @@ pub(super) const CALL: &str =
 
 /// Calls a method. Returns the answer, or the status of the failed call.
 pub(super) async fn call<A: Message + Default>(rig: &Rig, path: &str, message: &impl Message) -> Result<A, String> {
-    let tls = trusting(&[], None).expect("a configuration");
-    let client = reqwest::Client::builder().tls_backend_preconfigured(tls).http2_prior_knowledge().build();
-    let client = client.expect("a client");
-    let mut body = vec![0];
-    body.extend((message.encoded_len() as u32).to_be_bytes());
-    body.extend(message.encode_to_vec());
-    let request = client.post(format!("http://{}/{path}", rig.address)).header("content-type", "application/grpc");
+    call_raw(rig, path, false, &message.encode_to_vec()).await
+}
+
+async fn call_raw<A: Message + Default>(rig: &Rig, path: &str, is_gzip: bool, message: &[u8]) -> Result<A, String> {
+    let body = [&[u8::from(is_gzip)][..], &(message.len() as u32).to_be_bytes(), message].concat();
+    let request =
+        http2_client().post(format!("http://{}/{path}", rig.address)).header("content-type", "application/grpc");
+    let request = if is_gzip { request.header("grpc-encoding", "gzip") } else { request };
     let response = request.header("host", "nethical").body(body).send().await.expect("an answer");
     assert_eq!(response.headers()["content-type"], "application/grpc");
     if let Some(status) = response.headers().get("grpc-status") {
@@ -34,9 +38,9 @@ pub(super) async fn call<A: Message + Default>(rig: &Rig, path: &str, message: &
 }
 
 pub(super) async fn check(rig: &Rig, http: HttpRequest) -> CheckResponse {
-    let request = Some(Request { http: Some(http) });
-    let context_extensions = BTreeMap::from([("agent".to_owned(), "site".to_owned())]);
-    let attributes = Some(Attributes { request, context_extensions, ..Attributes::default() });
+    let request = Some(Request { http: Some(http), time: None });
+    let context_extensions = [("agent".to_owned(), "site".to_owned())].into();
+    let attributes = Some(AttributeContext { request, context_extensions, ..AttributeContext::default() });
     let path = "envoy.service.auth.v3.Authorization/Check";
     call(rig, path, &CheckRequest { attributes }).await.expect("a decision")
 }
@@ -47,6 +51,11 @@ pub(super) fn post(body: &str, headers: &[(&str, &str)]) -> HttpRequest {
     HttpRequest { method, path, host, headers, raw_body: body.into(), ..HttpRequest::default() }
 }
 
+fn denial(response: CheckResponse) -> DeniedHttpResponse {
+    let Some(HttpResponse::DeniedResponse(denial)) = response.http_response else { panic!("it is not denied") };
+    denial
+}
+
 /// Path of the rate limit service.
 pub(super) const LIMIT: &str = "envoy.service.ratelimit.v3.RateLimitService/ShouldRateLimit";
 
@@ -54,7 +63,7 @@ pub(super) const LIMIT: &str = "envoy.service.ratelimit.v3.RateLimitService/Shou
 pub(super) fn hits(agent: &str) -> RateLimitRequest {
     let entry = |key: &str, value: &str| Entry { key: key.into(), value: value.into() };
     let entries = vec![entry("tenant", "airline"), entry("agent", agent)];
-    let descriptors = vec![Descriptor { entries, hits_addend: None }];
+    let descriptors = vec![RateLimitDescriptor { entries, ..RateLimitDescriptor::default() }];
     RateLimitRequest { domain: "shop".into(), descriptors, hits_addend: 0 }
 }
 
@@ -65,33 +74,34 @@ async fn calls_of_tools_are_decided_by_tool_and_refused_in_words_for_the_model()
     let answers = vec![allow(), allow(), allow(), block(), block(), Err(overloaded()), Ok(over_quota())];
     let rig = rig(Scripted::deciding(answers)).await;
     let passed = check(&rig, post(CALL, &[("x-agent-id", "ann")])).await;
-    let stamp = passed.ok.expect("it passes").headers.remove(0).header.expect("a header");
+    let Some(HttpResponse::OkResponse(mut ok)) = passed.http_response else { panic!("it is refused") };
+    let stamp = ok.headers.remove(0).header.expect("a header");
     assert_eq!((stamp.key.as_str(), stamp.value.as_str()), ("x-nethical-decision", "2.1.42"));
     let seen = &rig.script.actions()[1];
     assert_eq!((seen.agent.as_str(), seen.name.as_str(), seen.args_json.as_str()), ("ann", "pay", r#"{"to":"x"}"#));
 
-    let refused = check(&rig, post(CALL, &[])).await.denied.expect("it is refused");
+    let refused = denial(check(&rig, post(CALL, &[])).await);
     assert_eq!(refused.status, Some(HttpStatus { code: 200 }));
     let told: serde_json::Value = serde_json::from_str(&refused.body).expect("JSON-RPC");
     assert_eq!((&told["id"], &told["result"]["isError"]), (&json!(3), &json!(true)));
 
-    let plain = check(&rig, post("a=b", &[])).await.denied.expect("it is refused");
+    let plain = denial(check(&rig, post("a=b", &[])).await);
     assert_eq!(plain.status, Some(HttpStatus { code: 403 }));
     assert_eq!(
         rig.script.actions().last().map(|action| (action.agent.clone(), action.name.clone())),
         Some(("site".into(), "POST".into()))
     );
     let failed = check(&rig, post("", &[])).await;
-    assert!(failed.ok.is_none() && failed.error.is_some(), "nobody has decided: {failed:?}");
-    assert_eq!(
-        check(&rig, post("", &[])).await.denied.and_then(|denied| denied.status),
-        Some(HttpStatus { code: 429 })
-    );
+    assert!(matches!(failed.http_response, Some(HttpResponse::ErrorResponse(_))), "nobody has decided: {failed:?}");
+    assert_eq!(denial(check(&rig, post("", &[])).await).status, Some(HttpStatus { code: 429 }));
     let unread = check(&rig, post("", &[("mcp-method", "tools/call")])).await;
-    assert!(unread.ok.is_none() && unread.error.is_some(), "a call may be in the body that is not here");
+    assert!(
+        matches!(unread.http_response, Some(HttpResponse::ErrorResponse(_))),
+        "a call may be in the body that is not here"
+    );
     for (media, encoding) in [("application/json", "gzip"), ("application/JSON; charset=utf-7", "")] {
         let encoded = check(&rig, post("x", &[("content-type", media), ("content-encoding", encoding)])).await;
-        assert_eq!(encoded.denied.and_then(|denied| denied.status), Some(HttpStatus { code: 415 }));
+        assert_eq!(denial(encoded).status, Some(HttpStatus { code: 415 }));
     }
 }
 
@@ -145,4 +155,37 @@ async fn tenants_behind_one_proxy_share_no_counter() {
         request.descriptors[0].entries.retain(|entry| entry.key != "tenant");
         assert_eq!(call::<RateLimitResponse>(&rig, LIMIT, &request).await.map(|answer| answer.overall_code), Ok(code));
     }
+}
+
+#[tokio::test]
+async fn a_malformed_call_leaves_a_trace() {
+    let rig = rig(Scripted::deciding(vec![])).await;
+    for is_gzip in [false, true] {
+        assert_eq!(call_raw::<RateLimitResponse>(&rig, LIMIT, is_gzip, &[0xff; 9]).await, Err("3".to_owned()));
+    }
+    let traces: Vec<_> = rig.script.refused_calls().into_iter().map(|call| (call.code, call.route)).collect();
+    assert_eq!(traces, vec![(Code::MalformedRequest, format!("POST /{LIMIT}")); 2]);
+}
+
+#[tokio::test]
+async fn a_compressed_message_is_read_and_its_fields_are_bounded() {
+    let rig = rig(Scripted::deciding(vec![Ok(decision(""))])).await;
+    let ask = async |request: &RateLimitRequest| {
+        let answer = call_raw::<RateLimitResponse>(&rig, LIMIT, true, &gzip(&request.encode_to_vec())).await;
+        answer.map(|answer| answer.overall_code)
+    };
+    let mut request = hits("ann");
+    assert_eq!(ask(&request).await, Ok(1));
+    request.descriptors[0].entries.resize(10_000, Entry::default());
+    assert_eq!(ask(&request).await, Err("3".to_owned()));
+    let traces: Vec<_> = rig.script.refused_calls().into_iter().map(|call| (call.code, call.agent)).collect();
+    assert_eq!(traces, [(Code::TooLarge, String::new())], "it is refused before its agent is known");
+    assert_eq!(rig.script.actions().len(), 1);
+}
+
+#[tokio::test]
+async fn a_proxied_body_that_looks_like_many_fields_is_decided() {
+    let rig = rig(Scripted::deciding(vec![Ok(decision(""))])).await;
+    let answer = check(&rig, post(&"\n\0".repeat(10_000), &[])).await;
+    assert!(matches!(answer.http_response, Some(HttpResponse::OkResponse(_))), "{answer:?}");
 }

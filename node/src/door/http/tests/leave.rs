@@ -1,9 +1,12 @@
 //! Gives every adapter every kind of decision, condition and fault, and reads the answer as the
 //! adapter's client does. None of them is leave to act, unless the decision is.
 
+use envoy_types::pb::envoy::service::auth::v3::CheckResponse;
+use envoy_types::pb::envoy::service::auth::v3::check_response::HttpResponse;
+use envoy_types::pb::envoy::service::ratelimit::v3::RateLimitResponse;
+
 use nethical_protocol::decision::{ApprovalRef, Decision, Obligation, Transform, Verdict};
 
-use super::super::adapters::envoy::messages::{CheckResponse, RateLimitResponse};
 use super::super::adapters::ext_mcp::{Outcome, Passing};
 use super::envoy::{CALL, LIMIT, call, check, hits, post};
 use super::*;
@@ -159,7 +162,10 @@ async fn goes_over_grpc(found: Result<Decision, Problem>) -> [bool; 4] {
     let content = Some(br#"{"name":"pay","arguments":{"to":"x"}}"#.to_vec());
     let passing = Passing { services, method, content, ..Passing::default() };
     let outcome = call::<Outcome>(&rig, "agentgateway.dev.ext_mcp.ExtMcp/CheckRequest", &passing).await;
-    let passes = |answer: CheckResponse| answer.ok.is_some() && answer.status.is_none_or(|status| status.code == 0);
+    let passes = |answer: CheckResponse| {
+        matches!(answer.http_response, Some(HttpResponse::OkResponse(_)))
+            && answer.status.is_none_or(|status| status.code == 0)
+    };
     [
         passes(tool),
         passes(plain),

@@ -1,9 +1,9 @@
 //! Tests that every route refuses unknown names in its query and its body before it calls the
 //! governor.
 
+use nethical_protocol::api::{BodyKind, Route};
+
 use super::*;
-use crate::door::http::call::Takes;
-use crate::door::http::routes::Route;
 use crate::door::scripted::decision;
 
 /// Replaces the parameters of a route's path by sample values.
@@ -20,15 +20,15 @@ fn path(route: &str) -> String {
 
 /// Routes that answer in this API's own form. Hooks of coding agents have theirs, and accept the
 /// members of later versions.
-fn own_routes() -> impl Iterator<Item = &'static Route> {
-    TABLE.iter().filter(|route| !route.path.starts_with("/hooks/"))
+fn own_routes() -> impl Iterator<Item = Route> {
+    routes::all().into_iter().filter(|route| !route.path.starts_with("/hooks/"))
 }
 
 #[tokio::test]
 async fn every_route_refuses_a_query_parameter_that_it_does_not_have() {
     let rig = rig(Scripted::deciding(vec![])).await;
     for route in own_routes() {
-        let response = rig.send(route.method.as_str(), &format!("{}?zebra=1", path(route.path)), &[], b"").await;
+        let response = rig.send(route.method, &format!("{}?zebra=1", path(route.path)), &[], b"").await;
         assert_eq!(response.problem().0, "malformed-request", "{}", route.path);
         let detail = response.json()["detail"].as_str().expect("a detail").to_owned();
         assert!(detail.starts_with("unknown query parameter `zebra`: "), "{}: {detail}", route.path);
@@ -40,7 +40,9 @@ async fn every_route_refuses_a_query_parameter_that_it_does_not_have() {
 #[tokio::test]
 async fn every_route_refuses_a_member_that_it_does_not_have() {
     let rig = rig(Scripted::deciding(vec![])).await;
-    for route in own_routes().filter(|route| route.takes == Takes::Json) {
+    let takes_json = |route: &Route| matches!(route.body, BodyKind::Json | BodyKind::OptionalJson);
+    // AuthZEN allows extensions.
+    for route in own_routes().filter(|route| takes_json(route) && !route.path.starts_with("/access/")) {
         let mut body = match route.path {
             "/v1/decisions" => json!({ "tenant": "t", "agent_id": "a", "kind": "message", "name": "n" }),
             "/process_action" | "/evaluate" => json!({ "agent_id": "a", "action": "x" }),
@@ -48,11 +50,11 @@ async fn every_route_refuses_a_member_that_it_does_not_have() {
             _ => json!({}),
         };
         body["zebra"] = 1.into();
-        let response = rig.json(route.method.as_str(), &path(route.path), &body).await;
+        let response = rig.json(route.method, &path(route.path), &body).await;
         assert_eq!((response.status, response.problem().0.as_str()), (400, "malformed-request"), "{}", route.path);
         let detail = response.json()["detail"].as_str().expect("a detail").to_owned();
         assert!(detail.starts_with("unknown member `zebra`: "), "{} {}: {detail}", route.method, route.path);
-        let twice = rig.send(route.method.as_str(), &path(route.path), &[], br#"{"reason":"a","reason":"b"}"#).await;
+        let twice = rig.send(route.method, &path(route.path), &[], br#"{"reason":"a","reason":"b"}"#).await;
         assert!(twice.body.contains("`reason` comes twice"), "{}: {twice:?}", route.path);
     }
     assert!(rig.script.actions().is_empty());

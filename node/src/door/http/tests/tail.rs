@@ -157,7 +157,7 @@ async fn a_websocket_that_says_too_much_is_cut_off() {
 #[tokio::test]
 async fn what_makes_no_sense_is_refused_before_anything_is_open() {
     let rig = rig(Scripted::deciding(vec![])).await;
-    for path in ["?order=desc", "?limit=3", "?agent=a", "?x=1", "?from=noon", "?cursor=rubbish"] {
+    for path in ["?order=desc", "?limit=3", "?x=1", "?from=noon", "?cursor=rubbish"] {
         let response = rig.get(&format!("/v1/audit/tail{path}")).await;
         assert_eq!((response.status, response.problem().0.as_str()), (400, "malformed-request"), "{path}");
     }
@@ -212,8 +212,7 @@ async fn a_node_that_stops_ends_its_tails_and_is_not_held_up() {
 
 #[tokio::test]
 async fn the_admin_token_is_asked_for_at_both_doors() {
-    let options = Options { admin_token: Some("secret".into()), ..Options::default() };
-    let rig = rig_with(Scripted::deciding(vec![]), options).await;
+    let rig = rig_under(Scripted::deciding(vec![]), admission(Some("secret"))).await;
     for headers in ["", UPGRADE] {
         let mut open = Open::get(&rig, "/v1/audit/tail", headers).await;
         assert!(open.head().await.starts_with("http/1.1 401"));

@@ -1,19 +1,25 @@
 //! Tests that a tail sends everything exactly once and in order, names silent groups, sends signs
 //! of life, and ends when the node stops.
 
+use std::sync::Arc;
+
 use tokio::sync::watch;
 
 use super::*;
 use crate::door::budget::Budget;
+use crate::door::places::Places;
 use crate::door::scripted::Scripted;
 
 /// Creates a tail with very short intervals, and the switch that stops it.
 async fn follow(script: &Arc<Scripted>, query: EntryQuery, beat: Duration) -> (Follow, watch::Sender<bool>) {
     let (stop, stopping) = watch::channel(false);
     let place = Budget::new(1).take(&"x".into(), 1).expect("a place");
+    let connection = Places::new("test", 1).take([127, 0, 0, 1].into()).expect("a free slot");
     let pace = Pace { idle: Duration::from_millis(1), beat };
     let follow =
-        Follow::begin(script.clone(), query, "r".into(), pace, stopping, (place, None)).await.expect("it begins");
+        Follow::begin(script.as_caller("developer"), query, "r".into(), pace, stopping, (place, connection.work()))
+            .await
+            .expect("it begins");
     (follow, stop)
 }
 

@@ -1,0 +1,148 @@
+//! Answers every operation with a sample of its response type, and records it.
+
+use std::any::Any;
+use std::future::ready;
+use std::sync::{Arc, Weak};
+
+use nethical_cluster::api::{Handlers, Registration};
+use nethical_protocol::api::*;
+use nethical_protocol::control::caller::{Caller, Role};
+use nethical_protocol::control::{HoldScope, HoldSpec, LimitSpec, TenantSpec};
+use nethical_protocol::error::{Code, Problem};
+use nethical_protocol::ids::{GroupId, NodeId};
+use nethical_protocol::settings::quarantine::QuarantineSpec;
+use nethical_protocol::settings::sla::SlaList;
+use nethical_protocol::status::ClusterStatus;
+use serde_json::json;
+
+use super::{Scripted, approval, decision};
+
+/// Returns a handler for each declared operation.
+pub(super) fn handlers(script: &Weak<Scripted>) -> Handlers {
+    let (mut handlers, script) = (Handlers::default(), Arc::new(script.clone()));
+    let mut recorder = Recorder(handlers.of(&script));
+    visit_operations(&mut recorder);
+    recorder.0.on(|script, caller, operation: ListEntries| {
+        let script = script.upgrade().expect("the script is alive");
+        ready(script.execute(&caller, &operation).and_then(|()| script.trail.lock().page(&operation.query)))
+    });
+    recorder.0.on(|script, caller, operation: GetApproval| {
+        let script = script.upgrade().expect("the script is alive");
+        ready(script.execute(&caller, &operation).map(|()| approval(operation.decision_id, "pending")))
+    });
+    handlers
+}
+
+struct Recorder<'a>(Registration<'a, Weak<Scripted>>);
+
+impl Visitor for Recorder<'_> {
+    fn visit<O: Operation>(&mut self) {
+        self.0.on(|script, caller, operation: O| {
+            // Every operation that a test sends also shows that a client would write the same.
+            let again = O::decode(operation.encode()).map(|again| format!("{again:?}"));
+            assert_eq!(again, Ok(format!("{operation:?}")), "the operation changes when it is encoded and decoded");
+            let script = script.upgrade().expect("the script is alive");
+            ready(script.execute(&caller, &operation).and_then(|()| script.sample::<O::Response>()))
+        });
+    }
+}
+
+impl Scripted {
+    fn execute(&self, caller: &Caller, operation: &impl Operation) -> Result<(), Problem> {
+        self.signers.lock().push(caller.credential.clone());
+        self.calls.lock().push(format!("{operation:?}"));
+        self.refusal.lock().clone().map_or(Ok(()), Err)
+    }
+
+    /// Returns the sample of a type, or `internal` if no test has needed one so far.
+    fn sample<T: 'static>(&self) -> Result<T, Problem> {
+        let mut samples = self.acknowledged().into_iter().chain(views()).chain(empty_lists());
+        let sample = samples.find_map(|sample| sample.downcast::<T>().ok()).map(|sample| *sample);
+        sample.ok_or_else(|| Problem::new(Code::Internal, format!("no sample of {}", std::any::type_name::<T>())))
+    }
+
+    /// Returns the samples that are pending if the script says so.
+    fn acknowledged(&self) -> Vec<Box<dyn Any>> {
+        let (hold, decision_id) = (HoldSpec::new(HoldScope::All), Some(decision("x").decision_id));
+        let key = KeyView {
+            id: "k4".into(),
+            name: "ann".into(),
+            role: Role::Gateway,
+            tenant: None,
+            agents: vec![],
+            certificate: None,
+            since_ns: 1,
+            until_ns: None,
+            by: "admin-token".into(),
+        };
+        let legal_hold = LegalHoldView {
+            id: 7,
+            tenant: "t".into(),
+            scope: "tenant".into(),
+            subject: None,
+            from_ns: None,
+            to_ns: None,
+            reason: String::new(),
+            set_by: String::new(),
+            set_at_ns: 0,
+            lifted_by: None,
+            lifted_at_ns: None,
+            awaiting: self.ack().awaiting,
+        };
+        vec![
+            Box::new(self.ack()),
+            Box::new(HoldView { hold, ack: self.ack(), missing: 0, decision_id, remark: None }),
+            Box::new(StoredPolicy { digest: "d".into(), ack: self.ack() }),
+            Box::new(NewKey { key: None, credential: key.clone(), ack: self.ack() }),
+            Box::new(Revocation { ack: self.ack(), revoked: vec![key] }),
+            Box::new(legal_hold),
+        ]
+    }
+}
+
+fn views() -> Vec<Box<dyn Any>> {
+    let (decision_id, tenant) = (decision("x").decision_id, || "t".to_owned());
+    let agent = json!({
+        "tenant": "t", "agent": "a", "group": 2, "known": true, "state": decision("x").agent.state, "epoch": 1,
+        "risk": 10, "tier": "low", "actions": 3, "denied": 1, "violations": 0
+    });
+    let (group, wanted, voters) = (GroupId(4), vec![NodeId(1)], vec![NodeId(1)]);
+    vec![
+        Box::new(vec![TenantSpec::named("airline")]),
+        Box::new(approval(decision_id, "pending")),
+        Box::new(serde_json::from_value::<AgentView>(agent).expect("an agent")),
+        Box::new(PolicyView { revision: 1, digest: "d".into(), policies: 0, text: String::new(), canary: None }),
+        Box::new(Explanation { decision: decision("r"), action: None, rules: vec![], lacking: None }),
+        Box::new(Invitation { cluster: "dev".into(), node: NodeId(4), region: String::new(), members: vec![] }),
+        Box::new(GroupView { group, wanted, voters, leader: None, behind: vec![], pinned: false, moving: None }),
+        Box::new(ReceiptView { decision_id, leaf: String::new(), receipt: String::new(), cluster: None }),
+        Box::new(RetentionView { tenant: tenant(), ages: Default::default(), dropped_after_s: 1, legal_holds: vec![] }),
+    ]
+}
+
+fn empty_lists() -> Vec<Box<dyn Any>> {
+    vec![
+        Box::new(AlarmList { alarms: vec![], awaiting: vec![] }),
+        Box::new(ApprovalList { approvals: vec![], awaiting: vec![], cursor: None }),
+        Box::new(GroupList { epoch: 0, groups: vec![] }),
+        Box::new(RawLeaves { from: 0, leaves: vec![], bodies: vec![] }),
+        Box::<AgentList>::default(),
+        Box::<ClusterStatus>::default(),
+        Box::<DriftList>::default(),
+        Box::<FsckList>::default(),
+        Box::<HoldList>::default(),
+        Box::<IssuerList>::default(),
+        Box::<MemberList>::default(),
+        Box::<PolicyList>::default(),
+        Box::<RefusalList>::default(),
+        Box::<ReplayPage>::default(),
+        Box::<ScoreReport>::default(),
+        Box::<SlaList>::default(),
+        Box::<TierList>::default(),
+        Box::<VerifierKeys>::default(),
+        Box::<Vec<LegalHoldView>>::default(),
+        Box::<Vec<LimitSpec>>::default(),
+        Box::<Vec<LimitUsage>>::default(),
+        Box::<Vec<QuarantineSpec>>::default(),
+    ]
+}

@@ -1,0 +1,144 @@
+//! Implements the service by the script. It knows callers by their keys: `ROLE.TENANT`, such as
+//! `operator.bank`. A certificate counts like the key at the end of its first name.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+
+use nethical_audit::publish::Resource;
+use nethical_cluster::api::{Answer, Handlers, Service};
+use nethical_protocol::action::Action;
+use nethical_protocol::api::{Answered, RefusedCall};
+use nethical_protocol::control::Proof;
+use nethical_protocol::control::caller::{Caller, Role};
+use nethical_protocol::decision::peek::{Peek, PeekAnswer};
+use nethical_protocol::decision::{ActionOutcome, AuditPosition, Decision, ItemAnswer, Settlement};
+use nethical_protocol::error::{Code, Problem};
+use nethical_protocol::ids::{DecisionId, GroupId};
+use nethical_protocol::settings::privacy::{
+    AggregateAnswer, AggregateCell, AggregateQuery, AggregateView, PrivacyMode,
+};
+use nethical_protocol::status::ReadyCheck;
+
+use super::{Scripted, decision};
+
+impl Service for Scripted {
+    fn decide(&self, actions: Vec<Action>, deadline: Duration) -> BoxFuture<'_, Vec<ItemAnswer>> {
+        self.deadlines.lock().push(deadline);
+        let answers = actions.iter().filter_map(|action| {
+            let result = self.decisions.lock().pop_front()?;
+            let result = result.map(|decision| Decision { request_id: action.request_id.clone(), ..decision });
+            Some(ItemAnswer { request_id: action.request_id.clone(), result })
+        });
+        let answers = answers.collect();
+        self.actions.lock().extend(actions);
+        if self.silent { futures::future::pending().boxed() } else { async move { answers }.boxed() }
+    }
+
+    fn peek(&self, actions: Vec<Action>, deadline: Duration) -> BoxFuture<'_, Vec<PeekAnswer>> {
+        let peek = |answer: ItemAnswer| {
+            let result = answer.result.map(|decision| Peek {
+                request_id: decision.request_id,
+                peek: true,
+                verdict: decision.verdict,
+                would_allow: decision.allowed,
+                barred: false,
+                reasons: decision.reasons,
+                obligations: decision.obligations,
+                risk: decision.risk,
+                agent: decision.agent,
+                quota: decision.quota,
+                retry_after_ms: decision.retry_after_ms,
+                revision: decision.revision,
+            });
+            PeekAnswer { request_id: answer.request_id, result }
+        };
+        self.decide(actions, deadline).map(move |answers| answers.into_iter().map(peek).collect()).boxed()
+    }
+
+    fn settle(&self, decision: DecisionId, outcome: ActionOutcome) -> Answer<'_, Settlement> {
+        let audit = AuditPosition { log: "dev/p/2/1".into(), leaf_index: 43, leaf_hash: String::new(), receipt: None };
+        let (state, quota) = ("committed".to_owned(), vec![]);
+        let settlement = Settlement { decision_id: decision, state, quota, settled_at_ns: 5, replayed: false, audit };
+        self.answer(format!("settle {decision} {outcome:?}"), settlement)
+    }
+
+    fn answered(&self, answered: &Answered) {
+        self.answered.lock().push(answered.clone());
+    }
+
+    fn refused(&self, call: &RefusedCall) {
+        self.refused.lock().push(call.clone());
+    }
+
+    fn ready(&self) -> Vec<ReadyCheck> {
+        self.checks.lock().clone()
+    }
+
+    fn aggregate(&self, query: AggregateQuery) -> Answer<'_, AggregateAnswer> {
+        let call = format!("aggregate {query:?}");
+        let denied = self.decisions.lock().pop_front().and_then(Result::ok);
+        let view = AggregateView {
+            tenant: query.tenant,
+            mode: PrivacyMode::Standard,
+            by: query.by,
+            from_ns: query.from_ns,
+            to_ns: query.to_ns,
+            cells: vec![AggregateCell { cell: "allow".into(), count: 7 }],
+            noise: None,
+            decision: decision(&query.request_id),
+        };
+        let exported = AggregateAnswer::Exported(Box::new(view));
+        self.answer(call, denied.map_or(exported, |denied| AggregateAnswer::Denied(Box::new(denied))))
+    }
+
+    fn identify(&self, proof: &Proof) -> Result<Caller, Problem> {
+        let refuse = || Problem::new(Code::Unauthenticated, "the credential is unknown or revoked");
+        let key = match proof {
+            Proof::Key(key) => key.clone(),
+            Proof::Certificate(names) => {
+                names.first().and_then(|name| name.rsplit('/').next()).unwrap_or("").to_owned()
+            }
+        };
+        let (role, tenant) = key.split_once('.').ok_or_else(refuse)?;
+        let role = Role::from_word(role).ok_or_else(refuse)?;
+        let tenant = Some(tenant.to_owned()).filter(|tenant| !tenant.is_empty());
+        let agents = vec!["agent-*".into()];
+        Ok(Caller { name: "ann".into(), role, tenant, agents, ..Caller::root(&key) })
+    }
+
+    fn identify_soon<'a>(&'a self, proof: &'a Proof) -> Answer<'a, Caller> {
+        std::future::ready(self.identify(proof)).boxed()
+    }
+
+    fn judges(&self, text: &str) -> bool {
+        text.starts_with("judged")
+    }
+
+    fn check_caller(&self, _caller: &Caller) -> Result<(), Problem> {
+        self.revoked.lock().clone().map_or(Ok(()), Err)
+    }
+
+    fn tenant_of(&self, id: DecisionId) -> Answer<'_, String> {
+        self.answer(format!("tenant_of {id}"), "airline".to_owned())
+    }
+
+    fn action_of(&self, id: DecisionId) -> Answer<'_, Option<Action>> {
+        let agent = if id.leaf_index == 7 { "other" } else { "agent-1" };
+        self.answer(format!("action_of {id}"), Some(Action { agent: agent.to_owned(), ..Action::default() }))
+    }
+
+    fn checkpoint(&self, group: GroupId) -> Answer<'_, String> {
+        self.answer(format!("checkpoint {group}"), "dev/p/2/1\n43\nAAAA\n".into())
+    }
+
+    fn published(&self, group: GroupId, resource: Resource) -> Answer<'_, Bytes> {
+        self.answer(format!("published {group} {}", resource.path()), Bytes::from_static(b"published"))
+    }
+
+    fn handlers(&self) -> &Handlers {
+        &self.handlers
+    }
+}

@@ -1,0 +1,187 @@
+//! Tests the checks in the handlers of the administration API: validation, persons' names, the rights
+//! of keys, and the authority of holds.
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+
+use serde_json::{Value, json};
+
+use nethical_tests::cluster::Cluster;
+use nethical_tests::shared;
+
+/// Sends a request with a key, or as the developer. Returns status and body.
+fn send(cluster: &Cluster, key: &str, method: &str, path: &str, body: &Value) -> (u16, Value) {
+    let body = body.as_str().map_or_else(|| body.to_string(), str::to_owned);
+    let credential = if key.is_empty() { String::new() } else { format!("authorization: Bearer {key}\r\n") };
+    let head = format!("{method} {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n{credential}");
+    let request = format!("{head}content-length: {}\r\n\r\n{body}", body.len());
+    let (mut stream, mut response) = (connect(cluster), Vec::new());
+    stream.write_all(request.as_bytes()).expect("the request is sent");
+    // A node that leaves a body unread may reset the connection after its response.
+    let _ = stream.read_to_end(&mut response);
+    let response = String::from_utf8_lossy(&response);
+    let (head, body) = response.split_once("\r\n\r\n").expect("a response");
+    (head[9..12].parse().expect("a status"), serde_json::from_str(body).expect("JSON"))
+}
+
+fn connect(cluster: &Cluster) -> TcpStream {
+    TcpStream::connect(cluster.http(1).replace("http://", "")).expect("the node listens")
+}
+
+/// Sends a request that must succeed. Returns the body.
+fn succeed(cluster: &Cluster, key: &str, method: &str, path: &str, body: &Value) -> Value {
+    let (status, body) = send(cluster, key, method, path, body);
+    assert!((200..300).contains(&status), "{method} {path}: {body}");
+    body
+}
+
+#[test]
+fn handlers_refuse_invalid_requests() {
+    let activate = format!("/v1/policies/{}/activate", "zz".repeat(32));
+    let cases = [
+        (
+            "PUT",
+            "/v1/limits",
+            json!({ "id": "x", "tenant": "t", "kind": "rate", "amount": -1, "period_s": 1, "burst": 1, "key": [] }),
+            400,
+        ),
+        (
+            "PUT",
+            "/v1/limits",
+            json!({ "id": "", "tenant": "t", "kind": "budget", "cap": 1, "window_s": 1, "key": [] }),
+            400,
+        ),
+        ("PUT", "/v1/tenants/t", json!({ "tenant": "u" }), 422),
+        ("DELETE", "/v1/policies/abc", Value::Null, 400),
+        ("PUT", "/v1/tenants/t", json!({ "sla": { "availability_ppm": 1_000_000 } }), 422),
+        ("PUT", "/v1/policy/shadow", json!({ "digest": "off" }), 400),
+        ("POST", activate.as_str(), Value::Null, 400),
+        ("PUT", "/v1/limits", json!({ "id": "x" }), 400),
+        ("POST", "/v1/holds", json!({ "scope": "region", "region": "" }), 400),
+        ("POST", "/v1/holds", json!({ "scope": "all", "approvers": 9 }), 422),
+        ("POST", "/v1/holds", json!({ "scope": "all", "approvers": 2, "approver_names": ["ann"] }), 422),
+        ("POST", "/v1/holds", json!({ "scope": "all", "approvers": 2, "approver_names": ["a", "a"] }), 422),
+        ("POST", "/v1/holds", json!({ "scope": "agent", "tenant": "t", "agent": "" }), 400),
+        ("POST", "/v1/agents/t/a/quarantine", json!({ "reason": "x".repeat(2049) }), 413),
+        ("POST", "/v1/approvals/2.1.42/approve", json!({ "approver": "" }), 400),
+        ("POST", "/v1/approvals/2.1.42/deny", json!({ "approver": "a", "reason": "x".repeat(1025) }), 413),
+        ("GET", "/v1/audit/entries?agent=a", Value::Null, 400),
+        ("GET", "/v1/audit/entries?session=s", Value::Null, 400),
+        ("PUT", "/v1/policy", json!(" \n"), 422),
+        ("GET", "/v1/audit/tail?agent=a", Value::Null, 400),
+        ("GET", "/v1/groups?tenant=t", Value::Null, 400),
+        ("GET", "/v1/audit/legal-holds/999999", Value::Null, 404),
+    ];
+    for (method, path, body, expected) in cases {
+        let (status, problem) = send(shared::cluster(), "", method, path, &body);
+        assert_eq!(status, expected, "{method} {path} {body}: {problem}");
+    }
+}
+
+#[test]
+fn a_limit_needs_one_kind_or_one_known_plan() {
+    for body in [
+        json!({ "id": "plan", "tenant": "t", "plan": "gold", "key": [] }),
+        json!({ "id": "plan", "tenant": "t", "plan": "standard", "kind": "rate", "amount": 1, "key": [] }),
+        json!({ "id": "plan", "tenant": "t", "key": [] }),
+    ] {
+        assert_eq!(send(shared::cluster(), "", "PUT", "/v1/limits", &body).1["code"], "malformed-request", "{body}");
+    }
+}
+
+#[test]
+fn a_legal_hold_needs_a_tenant_one_subject_and_a_period_that_runs_forwards() {
+    for body in [
+        json!({ "tenant": "t", "agent": "a", "person": "p" }),
+        json!({ "tenant": "t", "from": "2026-02-01T00:00:00Z", "to": "2026-01-01T00:00:00Z" }),
+        json!({ "tenant": "" }),
+    ] {
+        let (status, problem) = send(shared::cluster(), "", "POST", "/v1/audit/legal-holds", &body);
+        assert!([400, 422].contains(&status), "{body}: {problem}");
+    }
+}
+
+#[test]
+fn a_member_outside_of_the_allowed_regions_is_refused() {
+    for region in ["mars-1", ""] {
+        let (status, problem) = send(shared::cluster(), "", "POST", "/v1/members", &json!({ "region": region }));
+        assert_eq!((status, &problem["code"]), (422, &json!("invalid-control")), "{region}");
+        assert!(problem["detail"].as_str().is_some_and(|detail| detail.contains(&format!("{region:?}"))), "{problem}");
+    }
+}
+
+#[test]
+fn names_rights_and_authority_are_those_of_the_credential() {
+    let cluster = &Cluster::start().expect("a cluster");
+    for tenant in ["airline", "bank"] {
+        succeed(cluster, "", "PUT", &format!("/v1/tenants/{tenant}"), &json!({}));
+    }
+    let [operator, admin, root] = [
+        json!({ "name": "ann", "role": "operator", "tenant": "airline" }),
+        json!({ "name": "tom", "role": "tenant_admin", "tenant": "airline" }),
+        json!({ "name": "zoe", "role": "zone_admin" }),
+    ]
+    .map(|spec| succeed(cluster, "", "POST", "/v1/keys", &spec)["key"].as_str().expect("a key").to_owned());
+    check_approvers(cluster, &operator);
+    check_new_keys(cluster, &operator, &admin, &root);
+    let hold = json!({ "scope": "tenant", "tenant": "airline" });
+    assert_eq!(succeed(cluster, &operator, "POST", "/v1/holds", &hold)["hold"]["by"], "ann");
+    succeed(cluster, &operator, "DELETE", "/v1/holds", &hold);
+    succeed(cluster, &root, "POST", "/v1/holds", &hold);
+    assert_eq!(send(cluster, &operator, "DELETE", "/v1/holds", &hold).0, 403, "a cluster-wide credential placed it");
+    succeed(cluster, &root, "DELETE", "/v1/holds", &hold);
+}
+
+/// An approval counts under the name of the credential. Only the developer may name anybody.
+fn check_approvers(cluster: &Cluster, operator: &str) {
+    let policy = "@id(\"p\") permit(principal, action, resource);\n\
+        @id(\"ask\") @verdict(\"escalate\") forbid(principal, action, resource == Tool::\"wire\");\n";
+    succeed(cluster, "", "PUT", "/v1/policy", &json!(policy));
+    for (key, approver) in [(operator, "ann"), ("", "bob")] {
+        let agent = format!("clerk-of-{approver}");
+        let wire = json!({ "tenant": "airline", "agent_id": agent, "kind": "tool_call", "name": "wire" });
+        let decision = succeed(cluster, "", "POST", "/v1/decisions", &wire);
+        let path = format!("/v1/approvals/{}/approve", decision["decision_id"].as_str().expect("an id"));
+        assert_eq!(send(cluster, operator, "POST", &path, &json!({ "approver": "bob" })).0, 403);
+        assert_eq!(succeed(cluster, key, "POST", &path, &json!({ "approver": approver }))["approver"], approver);
+    }
+}
+
+/// Nobody creates a credential that may do more than its own.
+fn check_new_keys(cluster: &Cluster, operator: &str, admin: &str, root: &str) {
+    let own = succeed(cluster, admin, "POST", "/v1/keys", &json!({ "name": "x", "role": "operator" }));
+    assert_eq!(own["credential"]["tenant"], "airline");
+    let claimed =
+        json!({ "name": "y", "role": "gateway", "tenant": "airline", "certificate": "spiffe://bank/gateway" });
+    for (key, spec) in [
+        (admin, json!({ "name": "y", "role": "operator", "tenant": "bank" })),
+        (admin, json!({ "name": "y", "role": "zone_admin" })),
+        (admin, claimed.clone()),
+        (operator, json!({ "name": "y", "role": "auditor" })),
+    ] {
+        assert_eq!(send(cluster, key, "POST", "/v1/keys", &spec).0, 403, "{spec}");
+    }
+    succeed(cluster, root, "POST", "/v1/keys", &claimed);
+}
+
+#[test]
+fn five_thousand_open_connections_are_all_served() {
+    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+    let limit = getrlimit(Resource::Nofile);
+    let enough = limit.current.map(|current| current.max(8_192));
+    setrlimit(Resource::Nofile, Rlimit { current: enough, ..limit }).expect("the hard limit allows 8,192 open files");
+    let cluster = Cluster::start().expect("a cluster");
+    let probe = |mut stream: &TcpStream| {
+        stream.write_all(b"GET /livez HTTP/1.1\r\nhost: localhost\r\n\r\n").expect("the connection is open");
+        let (mut response, mut chunk) = (Vec::new(), [0; 1_024]);
+        while !response.ends_with(b"\"alive\"}") {
+            let count = stream.read(&mut chunk).expect("a response");
+            assert!(count > 0, "the node closed the connection");
+            response.extend_from_slice(&chunk[..count]);
+        }
+    };
+    let open: Vec<TcpStream> = (0..5_000).map(|_| connect(&cluster)).inspect(probe).collect();
+    for stream in &open {
+        probe(stream);
+    }
+}
