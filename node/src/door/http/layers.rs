@@ -23,7 +23,7 @@ use tower_http::decompression::RequestDecompressionLayer;
 use tracing::{Instrument, Span};
 
 use nethical_protocol::api::{BodyKind, Route};
-use nethical_protocol::control::caller::{Caller, Verb};
+use nethical_protocol::control::caller::{Caller, Role, Verb};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::limits::POLICY_BYTES_MAX;
 
@@ -71,6 +71,10 @@ async fn admit(State(routed): State<Arc<Routed>>, request: Request, next: Next) 
     let (address, shows_credential) = (link.address.ip(), request.headers.contains_key(AUTHORIZATION));
     let (correlation, is_probe) = (correlation_of(&request.headers), health::is_probe(route));
     let mut identified = who::identify(door, &request).await;
+    // A wrong credential counts at once. Its sender may leave early, or be refused as overloaded.
+    if let (Err(problem), false) = (&identified, link.is_banned) {
+        door.admission.bans.judge(address, shows_credential, Err(problem.code));
+    }
     if link.is_banned && !identified.as_ref().is_ok_and(|caller| door.admission.passes_bans(caller)) {
         if !is_probe {
             link.place.end();
@@ -80,6 +84,7 @@ async fn admit(State(routed): State<Arc<Routed>>, request: Request, next: Next) 
         identified = Ok(Arc::new(Caller::public()));
     }
     let caller = identified.clone().unwrap_or_else(|_| Arc::new(Caller::public()));
+    let is_known = shows_credential && caller.role != Role::Public;
     link.place.belongs_to(&caller);
     let origin = Origin { listener: "http", route: (route.method, route.path), address };
     let api = Authorized::new(&door.service, &door.admission, caller, origin);
@@ -101,7 +106,7 @@ async fn admit(State(routed): State<Arc<Routed>>, request: Request, next: Next) 
         }
     };
     let outcome = api.run(&correlation, work).instrument(span).await;
-    door.admission.bans.judge(address, shows_credential, outcome.as_ref().map(drop).map_err(|problem| problem.code));
+    door.admission.bans.judge(address, is_known, outcome.as_ref().map(drop).map_err(|problem| problem.code));
     let mut response = outcome.unwrap_or_else(|refusal| {
         metrics::count_problem(refusal.code);
         let reply = adapters::refusal(route, &refusal, &correlation);

@@ -138,3 +138,13 @@ async fn a_key_that_sends_junk_is_throttled_beside_another_tenant() {
         () = neighbour => panic!("the junk is never throttled"),
     }
 }
+
+#[tokio::test]
+async fn guesses_count_towards_a_ban_even_if_they_are_refused_as_overloaded() {
+    let admission = Admission::standalone(Settings { requests_per_second: 1, ..Settings::default() });
+    let rig = rig_under(Scripted::deciding(vec![]), admission.clone()).await;
+    for _ in 0..25 {
+        status_line(&rig, "/v1/tenants", "nth_guess").await;
+    }
+    assert!(admission.bans.is_banned(rig.address.ip()));
+}
