@@ -8,6 +8,7 @@ use futures::Stream;
 use parking_lot::Mutex;
 use quinn::{ReadExactError, RecvStream};
 
+use nethical_protocol::control::caller::Role;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::frame::{FrameError, HEADER_BYTES, check_body, decode_header};
 use nethical_protocol::limits::FRAME_BYTES_MAX;
@@ -67,9 +68,11 @@ async fn read(receive: &mut RecvStream, user: &Mutex<User>) -> Result<Option<Fra
     }
     let header = decode_header(&head).map_err(problem_of)?;
     let User { api, budget, holder } = user.lock().clone();
-    // Backpressure: a caller without CPU time is not read from, which keeps its frames in order.
-    while api.throttle().await.is_err() {}
     let shows_credential = header.kind == KIND_IDENTIFY && header.length <= IDENTIFY_BYTES_MAX;
+    // Backpressure: a caller without CPU time is not read from, which keeps its frames in order. Every
+    // stream begins in the account that strangers share, so its credential does not wait for them.
+    let is_exempt = shows_credential && api.caller.role == Role::Public;
+    while !is_exempt && api.throttle().await.is_err() {}
     let bytes = if shows_credential { None } else { Some(budget.wait(&holder, header.length).await) };
     let mut body = vec![0; header.length];
     match tokio::time::timeout(BODY_WAIT, receive.read_exact(&mut body)).await {

@@ -8,16 +8,21 @@ use quinn::{ClientConfig, Connection, Endpoint, RecvStream, SendStream};
 use rustls_pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use tokio::sync::watch;
 
+use nethical_cluster::node::floods::Floods;
 use nethical_protocol::action::Action;
+use nethical_protocol::control::caller::Caller;
 use nethical_protocol::decision::ActionOutcome;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::frame::{self, HEADER_BYTES, decode_header};
 use nethical_protocol::limits::{BATCH_ACTIONS_MAX, FRAME_BYTES_MAX};
 use nethical_protocol::message::*;
-use nethical_world::Scope;
+use nethical_world::clock::RealClock;
+use nethical_world::{Clock, Scope};
 
 use super::{Options, bind, serve};
 use crate::certs::Identity;
+use crate::door::admission::cpu::Account;
+use crate::door::admission::{Admission, Settings};
 use crate::door::scripted::{Scripted, action, admission, decision, overloaded};
 
 const ID: &str = "017f22e2-79b0-7cc3-98c4-dc0c0c07398f";
@@ -30,10 +35,10 @@ struct Rig {
 }
 
 async fn rig(script: Arc<Scripted>) -> Rig {
-    rig_with(script, None).await
+    rig_with(script, admission(None)).await
 }
 
-async fn rig_with(script: Arc<Scripted>, admin_token: Option<&str>) -> Rig {
+async fn rig_with(script: Arc<Scripted>, admission: Arc<Admission>) -> Rig {
     let own = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).expect("a certificate");
     let certificate = CertificateDer::from(own.cert);
     let key = PrivatePkcs8KeyDer::from(own.signing_key.serialize_der());
@@ -42,8 +47,7 @@ async fn rig_with(script: Arc<Scripted>, admin_token: Option<&str>) -> Rig {
     let address = endpoint.local_addr().expect("bound");
     let (stop, stopping) = watch::channel(false);
     let scope = Scope::new([7; 32]);
-    let served =
-        scope.spawn(serve(endpoint, Options::default(), (script, admission(admin_token)), scope.clone(), stopping));
+    let served = scope.spawn(serve(endpoint, Options::default(), (script, admission), scope.clone(), stopping));
     let client = Endpoint::client("127.0.0.1:0".parse().expect("address")).expect("client");
     let connection = client
         .connect_with(client_config(certificate, ALPN_CLIENT), address, "localhost")
@@ -275,7 +279,7 @@ async fn a_stop_closes_clients_and_ends_the_door() {
 
 #[tokio::test]
 async fn strangers_at_its_address_keep_no_caller_from_showing_its_key() {
-    let rig = rig_with(Scripted::deciding(vec![]), Some("sesame")).await;
+    let rig = rig_with(Scripted::deciding(vec![]), admission(Some("sesame"))).await;
     let show = |key: &str| frame::encode(KIND_IDENTIFY, 1, &IdentifyV1 { key: key.into() }.to_bytes());
     let mut announced = ask(1, vec![])[..HEADER_BYTES].to_vec();
     announced[8..12].copy_from_slice(&(FRAME_BYTES_MAX as u32).to_le_bytes());
@@ -288,4 +292,31 @@ async fn strangers_at_its_address_keep_no_caller_from_showing_its_key() {
         admitted += u32::from(answer.expect("no wait for room").0 == KIND_IDENTIFIED);
     }
     assert_eq!(admitted, 1, "the key, and not the guessed admin token");
+}
+
+#[tokio::test]
+async fn strangers_that_waste_cpu_time_keep_no_caller_from_showing_its_key() {
+    let (floods, clock) = (Arc::<Floods>::default(), Arc::new(RealClock::new()));
+    let settings = Settings { admin_token: Some("sesame".into()), ..Settings::default() };
+    let admission = Admission::new(settings, Arc::default(), floods.clone(), clock.clone());
+    admission.cpu.charge(&Account::of(&Caller::public(), [10, 0, 0, 1].into()), Duration::from_secs(60), 0, |_| true);
+    let rig = rig_with(Scripted::deciding(vec![]), admission).await;
+    let neighbour = async {
+        let tenant = crate::door::budget::holder_for("bank");
+        floods.open(&tenant, 1, clock.now());
+        for _ in 0..200 {
+            floods.stay(&tenant, clock.now());
+            clock.sleep(Duration::from_millis(50)).await;
+        }
+    };
+    let identified = async {
+        let key = frame::encode(KIND_IDENTIFY, 1, &IdentifyV1 { key: "gateway.airline".into() }.to_bytes());
+        let (_send, mut receive) = open(&rig, &key).await;
+        next(&mut receive).await.0
+    };
+    tokio::select! {
+        biased;
+        () = neighbour => panic!("the key waits for the strangers' account"),
+        kind = identified => assert_eq!(kind, KIND_IDENTIFIED),
+    }
 }
