@@ -20,6 +20,7 @@ use nethical_protocol::error::{Class, Code, Problem};
 use nethical_protocol::limits::DEADLINE_DEFAULT_MS;
 
 use super::super::call::{Call, Handled, Reply};
+use crate::door::budget::{Portion, holder_of};
 
 /// Number of fields that a small message may have: 1 MB at 256 bytes each. An empty entry of a list
 /// or a map takes 2 bytes on the wire, and up to that much once it is decoded.
@@ -120,6 +121,7 @@ where
     A: Message + 'static,
     F: Future<Output = Result<A, Problem>> + Send,
 {
+    let wire_bytes = call.message.len();
     let mut request = Request::new(Body::from(std::mem::take(&mut call.message)));
     request.headers_mut().clone_from(&call.headers);
     let mut grpc = Grpc::new(RawRequests::<A>(PhantomData))
@@ -128,10 +130,12 @@ where
     let (mut call, failure) = (Some(call), &Mutex::new(None));
     let service = tower::service_fn(move |request: tonic::Request<Bytes>| {
         let call = call.take().expect("a unary call has one message");
-        let answer = decode::<Q>(request.get_ref(), layout).map(|message| method(call, message));
+        let bytes = request.get_ref();
+        let answer = reserve(&call, bytes.len().saturating_sub(wire_bytes))
+            .and_then(|memory| Ok((method(call, decode::<Q>(bytes, layout)?), memory)));
         async move {
             let answer = match answer {
-                Ok(answer) => answer.await,
+                Ok((answer, _memory)) => answer.await,
                 Err(problem) => Err(problem),
             };
             answer.map(tonic::Response::new).map_err(|problem| {
@@ -144,6 +148,13 @@ where
     let undecoded = Status::from_header_map(response.headers());
     let undecoded = undecoded.map(|status| Problem::new(Code::MalformedRequest, status.message()));
     failure.lock().take().or(undecoded).map_or_else(|| Ok(Reply::live(response.map(Body::new))), Err)
+}
+
+/// Counts the bytes by which decompression has enlarged a message against the caller's share.
+fn reserve(call: &Call, bytes: usize) -> Result<Option<Portion>, Problem> {
+    let take = || call.door.admission.request_bytes.take(&holder_of(&call.caller, None), bytes);
+    let refuse = || Problem::new(Code::Overloaded, "this caller's messages take up its share of the node's memory");
+    if bytes == 0 { Ok(None) } else { take().map(Some).ok_or_else(refuse) }
 }
 
 /// Returns the gRPC status that says the same as a problem.

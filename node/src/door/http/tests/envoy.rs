@@ -7,11 +7,14 @@ use envoy_types::pb::envoy::service::auth::v3::check_response::HttpResponse;
 use envoy_types::pb::envoy::service::auth::v3::{AttributeContext, CheckRequest, CheckResponse, DeniedHttpResponse};
 use envoy_types::pb::envoy::service::ratelimit::v3::{RateLimitRequest, RateLimitResponse};
 use envoy_types::pb::envoy::r#type::v3::HttpStatus;
+use nethical_protocol::control::caller::{Caller, DEVELOPER};
 use nethical_protocol::decision::{Decision, Transform, Verdict};
+use nethical_protocol::limits::BODIES_BYTES_MAX;
 use prost::Message;
 
 use super::super::adapters::ext_mcp::{Outcome, Passing};
 use super::*;
+use crate::door::budget::holder_of;
 use crate::door::scripted::{decision, over_quota, overloaded, with_verdict};
 
 /// A call of a tool, as a request's body.
@@ -188,4 +191,15 @@ async fn a_proxied_body_that_looks_like_many_fields_is_decided() {
     let rig = rig(Scripted::deciding(vec![Ok(decision(""))])).await;
     let answer = check(&rig, post(&"\n\0".repeat(10_000), &[])).await;
     assert!(matches!(answer.http_response, Some(HttpResponse::OkResponse(_))), "{answer:?}");
+}
+
+#[tokio::test]
+async fn a_compressed_message_counts_with_its_full_size() {
+    let admission = admission(None);
+    let holder = holder_of(&Caller::root(DEVELOPER), None);
+    let _others = admission.request_bytes.take(&holder, BODIES_BYTES_MAX / 2 - 1).expect("nearly its whole share");
+    let rig = rig_under(Scripted::deciding(vec![]), admission).await;
+    let request = RateLimitRequest { domain: "x".repeat(100_000), ..RateLimitRequest::default() };
+    let answer = call_raw::<RateLimitResponse>(&rig, LIMIT, true, &gzip(&request.encode_to_vec())).await;
+    assert_eq!(answer, Err("14".to_owned()));
 }
