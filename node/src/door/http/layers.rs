@@ -16,6 +16,7 @@ use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::MethodRouter;
 use futures::StreamExt;
+use http_body_util::Limited;
 use tower_http::CompressionLevel;
 use tower_http::compression::CompressionLayer;
 use tower_http::compression::predicate::{DefaultPredicate, Predicate, SizeAbove};
@@ -25,7 +26,7 @@ use tracing::{Instrument, Span};
 use nethical_protocol::api::{BodyKind, Route};
 use nethical_protocol::control::caller::{Caller, Role, Verb};
 use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::limits::POLICY_BYTES_MAX;
+use nethical_protocol::limits::{BODY_BYTES_MAX, POLICY_BYTES_MAX};
 
 use super::call::{Admitted, Handled, Routed, correlation_of};
 use super::state::Door;
@@ -66,7 +67,11 @@ pub fn lift(handled: Handled) -> Response {
 
 async fn admit(State(routed): State<Arc<Routed>>, request: Request, next: Next) -> Response {
     let Routed { door, route, .. } = &*routed;
-    let (mut request, body) = request.into_parts();
+    let (mut request, mut body) = request.into_parts();
+    if request.headers.contains_key(CONTENT_ENCODING) {
+        // Empty blocks decompress to nothing, so the bound on the body would never stop them.
+        body = Body::new(Limited::new(body, BODY_BYTES_MAX));
+    }
     let link = request.extensions.get::<Link>().cloned().expect("the listener attaches the connection");
     let (address, shows_credential) = (link.address.ip(), request.headers.contains_key(AUTHORIZATION));
     let (correlation, is_probe) = (correlation_of(&request.headers), health::is_probe(route));
