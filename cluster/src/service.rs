@@ -1,7 +1,4 @@
-//! Answers other nodes: passes Raft messages to their groups, and questions to the modules that
-//! answer them.
-//!
-//! The bytes come from other machines. An invalid message gets an empty answer and is counted.
+//! Implements [`Service`], the interface for listeners, by passing each call to its feature.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,126 +6,145 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use tracing::Instrument as _;
 
-use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::ids::{GroupId, NodeId};
-use nethical_protocol::{buggify, probe, sometimes};
-use nethical_replicate::codec;
-use nethical_world::{Lane, Service};
+use nethical_audit::publish::Resource;
+use nethical_protocol::action::Action;
+use nethical_protocol::api::{Answered, RefusedCall};
+use nethical_protocol::control::Proof;
+use nethical_protocol::control::caller::Caller;
+use nethical_protocol::decision::peek::PeekAnswer;
+use nethical_protocol::decision::{ActionOutcome, ItemAnswer, Settlement};
+use nethical_protocol::error::Problem;
+use nethical_protocol::ids::{DecisionId, GroupId};
+use nethical_protocol::settings::privacy::{AggregateAnswer, AggregateQuery};
+use nethical_protocol::status::ReadyCheck;
 
-use crate::admin::alarms::AskAlarmsV1;
-use crate::admin::drift::AskDriftsV1;
-use crate::admin::scores::ScoresAskV1;
-use crate::counts::sla::SlaAskV1;
+use crate::admin::{aggregate, credentials};
+use crate::api::{Answer, Handlers, Service};
 use crate::groups::Core;
-use crate::groups::ask::Question;
-use crate::message::*;
-use crate::route::here::{Attempt, all, decide_here};
-use crate::route::{Decider, encode_answers, observe_forwarded};
-use crate::spans;
+use crate::records::publish;
+use crate::route::Decider;
 
-/// Answers the question of a kind. `None` if there is none, or if the message is invalid.
-macro_rules! answered {
-    ($core:ident, $from:ident, $kind:ident, $body:ident; $($question:ty),* $(,)?) => {
-        match $kind {
-            $(<$question as Question>::KIND => answer::<$question>($core, $from, &$body),)*
-            _ => None,
-        }
-    };
+mod agents;
+mod approvals;
+mod audit;
+mod auth;
+mod holds;
+mod membership;
+mod policy;
+mod quota;
+mod stats;
+mod status;
+mod tenants;
+mod timezone;
+
+/// The service of a node. Cheap to clone.
+#[derive(Clone)]
+pub struct NodeGovernor {
+    core: Arc<Core>,
+    decider: Decider,
+    handlers: Arc<Handlers>,
 }
 
-/// Service of the node.
-pub struct NodeService {
-    /// Core of the node.
-    pub core: Arc<Core>,
-}
+impl NodeGovernor {
+    /// Creates the service for a core.
+    pub fn new(core: Arc<Core>) -> Self {
+        Self { decider: Decider::new(core.clone()), core, handlers: Arc::default() }.with_handlers(|_| ())
+    }
 
-impl Service for NodeService {
-    fn handle(&self, from: NodeId, lane: Lane, kind: u16, body: Bytes) -> BoxFuture<'static, Bytes> {
-        let core = self.core.clone();
-        let has_left = core.shared.topology.now().has_left(from);
-        if !has_left {
-            core.shared.world.directory.heard(from, core.shared.world.clock.now());
+    /// Returns the service with the handlers of all features, and those that the process adds.
+    pub fn with_handlers(self, add: impl FnOnce(&mut Handlers)) -> Self {
+        let mut handlers = Handlers::default();
+        for register in [
+            agents::register,
+            approvals::register,
+            audit::register,
+            auth::register,
+            holds::register,
+            membership::register,
+            policy::register,
+            quota::register,
+            stats::register,
+            tenants::register,
+        ] {
+            register(&self.core, &mut handlers);
         }
-        let answer = match kind {
-            <AskStandingV1 as Question>::KIND => answer::<AskStandingV1>(core, from, &body),
-            _ if has_left => None,
-            codec::KIND_APPEND..=codec::KIND_SNAPSHOT => self.raft(from, lane, kind, body),
-            KIND_FORWARD => self.forward(from, &body),
-            KIND_PROBE => {
-                let mut answer = core.shared.world.clock.wall_ns().to_le_bytes().to_vec();
-                answer.push(u8::from(core.shared.machine.is_short(core.shared.options.node)));
-                Some(async move { answer.into() }.boxed())
-            }
-            KIND_NUDGE => {
-                core.nudged.notify_one();
-                None
-            }
-            KIND_FOUNDING => {
-                let record = core.founding().map(|record| record.to_bytes()).unwrap_or_default();
-                Some(async move { record }.boxed())
-            }
-            kind => answered!(core, from, kind, body;
-                FetchV1, AskChangeV1, HelloV1, JoinV2, AskLeavesV1, AskRecordsV1,
-                HoldV1, SeenAskV1, HeldAskV1, SettleAskV1, WordAskV1, ApprovalsAskV1, LeaseQuestionV1, RecallV1,
-                UsageAskV1, SharesAskV1, WholeAskV1, AskAgentV1, AgentsAskV1, CountAskV1,
-                AskReportV1, AskAlarmsV1, AskDriftsV1, SlaAskV1, ScoresAskV1, AskFsckV1, AskTiersV1, AskErasuresV1,
-                SearchAskV1, AskPublishedV1, AskCoverV1, AskVouchV1, AskOpenV1, AskColdV1, RingAskV1, SeedsAskV1,
-                AskReplicasV1, AskSegmentV1, AskPartV1, PeekAskV1, RefusalsAskV1, BansV1, AskAgentsLeftV1, AskCrowdV1,
-            ),
-        };
-        answer.unwrap_or_else(|| {
-            metrics::counter!("nethical_peer_messages_ignored_total").increment(u64::from(kind != KIND_NUDGE));
-            async { Bytes::new() }.boxed()
-        })
+        add(&mut handlers);
+        Self { handlers: Arc::new(handlers), ..self }
+    }
+
+    /// The node's core.
+    pub fn core(&self) -> &Arc<Core> {
+        &self.core
     }
 }
 
-impl NodeService {
-    fn raft(&self, from: NodeId, lane: Lane, kind: u16, body: Bytes) -> Option<BoxFuture<'static, Bytes>> {
-        let group = codec::group_of(kind, &body)?;
-        let adds = lane != Lane::Pulse && matches!(kind, codec::KIND_APPEND | codec::KIND_SNAPSHOT);
-        if adds && self.core.rests(GroupId(group)) {
-            return Some(async move { codec::absent(kind) }.boxed());
-        }
-        match self.core.replica(GroupId(group)) {
-            Some(replica) => Some(replica.handle(from, lane, kind, body)),
-            None => Some(async move { codec::absent(kind) }.boxed()),
+impl Service for NodeGovernor {
+    fn decide(&self, actions: Vec<Action>, deadline: Duration) -> BoxFuture<'_, Vec<ItemAnswer>> {
+        self.decider.decide(actions, deadline)
+    }
+
+    fn peek(&self, actions: Vec<Action>, deadline: Duration) -> BoxFuture<'_, Vec<PeekAnswer>> {
+        self.decider.peek(actions, deadline)
+    }
+
+    fn settle(&self, decision: DecisionId, outcome: ActionOutcome) -> Answer<'_, Settlement> {
+        quota::settle(&self.core, decision, outcome).boxed()
+    }
+
+    fn aggregate(&self, query: AggregateQuery) -> Answer<'_, AggregateAnswer> {
+        aggregate::export(self.core.clone(), self.decider.clone(), query).boxed()
+    }
+
+    fn answered(&self, answered: &Answered) {
+        let shared = &self.core.shared;
+        if !shared.sla.note(shared.world.clock.now(), answered, shared.view().tenant(&answered.tenant).is_some()) {
+            metrics::counter!("nethical_sla_uncounted_total").increment(answered.decided + answered.failed);
         }
     }
 
-    /// Starts deciding forwarded actions, in order, or refuses them. Never forwards them again.
-    fn forward(&self, from: NodeId, body: &Bytes) -> Option<BoxFuture<'static, Bytes>> {
-        let ask = ForwardV1::from_bytes(body).ok()?;
-        let (core, group) = (self.core.clone(), GroupId(ask.group));
-        let until = core.shared.world.clock.now() + Duration::from_millis(ask.deadline_ms);
-        let replica = core.partition(group);
-        observe_forwarded("forward.taken", group, from, &ask.actions);
-        let span = spans::forwarded(ask.trace);
-        let attempt = match replica.as_ref().and_then(|replica| replica.lead()) {
-            Some(lead) => span.in_scope(|| decide_here(core, lead, ask.actions, until)),
-            None if probe::planted("forward-loop") => Decider::new(core).attempt(group, ask.actions, until),
-            None => {
-                let leader = replica.and_then(|replica| replica.group.leadership().borrow().leader);
-                let leader = leader.filter(|_| !buggify!("forward.no-hint"));
-                sometimes!(true, "a forwarded decision came to a node that does not lead");
-                let problem =
-                    Problem::new(Code::NotLeader, format!("this node does not lead group {group}")).retry_after_ms(100);
-                let answers = all(&ask.actions, problem);
-                async move { Attempt { answers, leader } }.boxed()
-            }
-        };
-        Some(attempt.map(encode_answers).instrument(span).boxed())
+    fn refused(&self, call: &RefusedCall) {
+        let shared = &self.core.shared;
+        shared.refusals.note(shared.world.clock.wall_ns(), call, shared.view().tenant(&call.tenant).is_some());
+    }
+
+    fn ready(&self) -> Vec<ReadyCheck> {
+        self.core.ready()
+    }
+
+    fn identify(&self, proof: &Proof) -> Result<Caller, Problem> {
+        credentials::identify(&self.core, proof)
+    }
+
+    fn identify_soon<'a>(&'a self, proof: &'a Proof) -> Answer<'a, Caller> {
+        credentials::issuers::identify_soon(&self.core, proof).boxed()
+    }
+
+    fn judges(&self, text: &str) -> bool {
+        self.core.shared.tokens.judges(&self.core.shared.view(), text)
+    }
+
+    fn check_caller(&self, caller: &Caller) -> Result<(), Problem> {
+        credentials::check_caller(&self.core, caller)
+    }
+
+    fn tenant_of(&self, id: DecisionId) -> Answer<'_, String> {
+        audit::tenant_of(&self.core, id).boxed()
+    }
+
+    fn action_of(&self, id: DecisionId) -> Answer<'_, Option<Action>> {
+        audit::action_of(&self.core, id).boxed()
+    }
+
+    fn checkpoint(&self, group: GroupId) -> Answer<'_, String> {
+        publish::newest(self.core.clone(), group).boxed()
+    }
+
+    fn published(&self, group: GroupId, resource: Resource) -> Answer<'_, Bytes> {
+        publish::published(self.core.clone(), group, resource).boxed()
+    }
+
+    fn handlers(&self) -> &Handlers {
+        &self.handlers
     }
 }
-
-/// Begins to answer a question. `None` if it is invalid.
-fn answer<Q: Question>(core: Arc<Core>, from: NodeId, body: &[u8]) -> Option<BoxFuture<'static, Bytes>> {
-    let answer = Q::from_bytes(body).ok()?.answer(core, from);
-    Some(async move { answer.await.to_bytes() }.boxed())
-}
-
-#[cfg(test)]
-#[path = "message/hostile_tests.rs"]
-mod tests;
