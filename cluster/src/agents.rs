@@ -4,24 +4,51 @@ use std::sync::Arc;
 
 use nethical_protocol::api::*;
 use nethical_protocol::error::Problem;
+use nethical_world::World;
 
-use crate::admin::{agent, agents};
+use crate::agents::messages::{AgentsAskV1, AskAgentV1};
 use crate::api::Handlers;
-use crate::groups::ask::{REQUEST_TIMEOUT, ask_leader};
-use crate::groups::{Core, group_of_agent};
-use crate::message::AskAgentV1;
+use crate::audit::reader::AuditReader;
+use crate::decide::keys::Keys;
+use crate::decide::observers::Observers;
+use crate::replicas::LocalReplicas;
+use crate::replicas::leaders::{ask_leader, group_of_agent};
+use crate::rules::cache::Rules;
+use crate::runtime::rpc::{REQUEST_TIMEOUT, RpcHandlers};
+use crate::runtime::topology::Known;
 
-/// Registers the handlers.
-pub fn register(core: &Arc<Core>, handlers: &mut Handlers) {
-    handlers
-        .of(core)
-        .on(|core, _, ListAgents { query }| agents::list(core, query))
-        .on(|core, _, GetAgent { tenant, agent }| show(core, tenant, agent));
+pub mod agent;
+pub mod listing;
+pub mod messages;
+pub mod names;
+
+/// Shows agents, and keeps the directory of their names.
+pub struct Agents {
+    pub world: World,
+    pub topology: Arc<Known>,
+    pub rules: Arc<Rules>,
+    pub keys: Arc<Keys>,
+    pub observers: Arc<Observers>,
+    pub replicas: Arc<LocalReplicas>,
+    pub reader: Arc<AuditReader>,
 }
 
-async fn show(core: Arc<Core>, tenant: String, agent: String) -> Result<AgentView, Problem> {
-    let group = group_of_agent(&core, &tenant, &agent)?;
+/// Registers the handlers.
+pub fn register(agents: &Arc<Agents>, handlers: &mut Handlers) {
+    handlers
+        .of(agents)
+        .on(|agents, _, ListAgents { query }| listing::list(agents, query))
+        .on(|agents, _, GetAgent { tenant, agent }| show(agents, tenant, agent));
+}
+
+async fn show(agents: Arc<Agents>, tenant: String, agent: String) -> Result<AgentView, Problem> {
+    let group = group_of_agent(&agents.replicas, &tenant, &agent)?;
     let ask = AskAgentV1 { tenant: tenant.clone(), agent: agent.clone() };
-    let report = ask_leader(&core, group, &ask, REQUEST_TIMEOUT).await?;
+    let report = ask_leader(&agents.replicas, group, &ask, REQUEST_TIMEOUT).await?;
     Ok(agent::shown(tenant, agent, &report))
+}
+
+/// Registers the handlers of its requests from other nodes.
+pub fn register_rpcs(agents: &Arc<Agents>, handlers: &mut RpcHandlers) {
+    handlers.add::<AskAgentV1>(agents).add::<AgentsAskV1>(agents);
 }

@@ -7,27 +7,48 @@ use nethical_protocol::control::caller::Caller;
 use nethical_protocol::error::Problem;
 use nethical_protocol::limits::REASON_BYTES_MAX;
 
-use crate::admin::approvals;
 use crate::api::Handlers;
-use crate::groups::Core;
+use crate::approvals::messages::{ApprovalsAskV1, WordAskV1};
+use crate::audit::reader::AuditReader;
+use crate::replicas::LocalReplicas;
+use crate::rules::cache::Rules;
+use crate::runtime::rpc::RpcHandlers;
+use crate::runtime::topology::Known;
+
+pub mod leader;
+pub mod messages;
+pub mod review;
+
+/// Lists and decides approvals.
+pub struct Approvals {
+    pub topology: Arc<Known>,
+    pub rules: Arc<Rules>,
+    pub replicas: Arc<LocalReplicas>,
+    pub reader: Arc<AuditReader>,
+}
 
 /// Registers the handlers.
-pub fn register(core: &Arc<Core>, handlers: &mut Handlers) {
+pub fn register(approvals: &Arc<Approvals>, handlers: &mut Handlers) {
     handlers
-        .of(core)
-        .on(|core, _, ListApprovals { query }| approvals::list(core, query))
-        .on(|core, _, GetApproval { decision_id }| approvals::one(core, decision_id))
-        .on(|core, caller, ApproveAction { decision_id: id, body: ApproveRequest { approver, reason, reach } }| {
-            decide(core, caller, ApprovalWord { id, approves: true, approver, reason, reach })
+        .of(approvals)
+        .on(|approvals, _, ListApprovals { query }| review::list(approvals, query))
+        .on(|approvals, _, GetApproval { decision_id }| review::one(approvals, decision_id))
+        .on(|approvals, caller, ApproveAction { decision_id: id, body: ApproveRequest { approver, reason, reach } }| {
+            decide(approvals, caller, ApprovalWord { id, approves: true, approver, reason, reach })
         })
-        .on(|core, caller, DenyAction { decision_id: id, body: DenyRequest { approver, reason } }| {
-            decide(core, caller, ApprovalWord { id, approves: false, approver, reason, reach: Reach::default() })
+        .on(|approvals, caller, DenyAction { decision_id: id, body: DenyRequest { approver, reason } }| {
+            decide(approvals, caller, ApprovalWord { id, approves: false, approver, reason, reach: Reach::default() })
         });
 }
 
-async fn decide(core: Arc<Core>, caller: Arc<Caller>, word: ApprovalWord) -> Result<ApprovalView, Problem> {
+async fn decide(approvals: Arc<Approvals>, caller: Arc<Caller>, word: ApprovalWord) -> Result<ApprovalView, Problem> {
     check_name("approver", &word.approver)?;
     check_bytes("reason", &word.reason, REASON_BYTES_MAX)?;
     let approver = caller.person("approver", word.approver)?;
-    approvals::decide(core, ApprovalWord { approver, ..word }).await
+    review::decide(approvals, ApprovalWord { approver, ..word }).await
+}
+
+/// Registers the handlers of its requests from other nodes.
+pub fn register_rpcs(approvals: &Arc<Approvals>, handlers: &mut RpcHandlers) {
+    handlers.add::<WordAskV1>(approvals).add::<ApprovalsAskV1>(approvals);
 }

@@ -1,12 +1,8 @@
-//! Reads the audit trail for people and other nodes, and proves its content.
+//! The audit trail on the cluster: reads, signs, proves, seals and stores it.
 
-pub mod checkpoint;
-pub mod cold_body;
-pub mod cover;
-pub mod entry;
-pub mod keys;
-pub mod open_body;
-pub mod publish;
-pub mod query;
-pub mod sign;
-pub mod subject_keys;
+pub mod proofs;
+pub mod reader;
+pub mod rotation;
+pub mod sealer;
+pub mod signing;
+pub mod storage;

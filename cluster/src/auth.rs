@@ -7,71 +7,87 @@ use nethical_protocol::api::*;
 use nethical_protocol::control::caller::{Caller, Role, Verb, forbidden};
 use nethical_protocol::control::{ControlAck, IssuerSpec};
 use nethical_protocol::error::{Code, Problem};
+use nethical_world::World;
 
-use crate::admin::credentials::{self, issuers};
 use crate::api::Handlers;
+use crate::auth::credentials::issuers;
+use crate::auth::tokens::Tokens;
+use crate::control::ControlClient;
 use crate::control::change::{await_revision, commit};
-use crate::groups::Core;
-use crate::message::ChangeRulesV1;
-use crate::zone::credentials::cascade::issuer_prefix;
+use crate::control::messages::ChangeRulesV1;
+use crate::rules::cache::Rules;
+use crate::rules::credentials::cascade::issuer_prefix;
+
+pub mod credentials;
+pub mod issuer_keys;
+pub mod tokens;
 
 /// Attempts at a change that shuts callers out. Each waits for some seconds. Together they outlast
 /// an election and the silence after which a node admits nobody.
 const ATTEMPTS: usize = 7;
 
+/// Identifies callers, and manages their credentials.
+pub struct Auth {
+    pub world: World,
+    pub rules: Arc<Rules>,
+    pub control: Arc<ControlClient>,
+    /// Issuers' keys, and the callers that they prove.
+    pub tokens: Tokens,
+}
+
 /// Registers the handlers.
-pub fn register(core: &Arc<Core>, handlers: &mut Handlers) {
+pub fn register(auth: &Arc<Auth>, handlers: &mut Handlers) {
     handlers
-        .of(core)
-        .on(async |core, _, ListKeys { query }| Ok(credentials::list(&core, query.tenant.as_deref())))
-        .on(async |core, caller, CreateKey { body }| {
+        .of(auth)
+        .on(async |auth, _, ListKeys { query }| Ok(credentials::list(&auth, query.tenant.as_deref())))
+        .on(async |auth, caller, CreateKey { body }| {
             check_role(&caller, body.role)?;
             // All tenants share the authorities. One of them could claim another one's workload.
             if body.certificate.is_some() && caller.tenant.is_some() {
                 return Err(forbidden("only a zone_admin says to which tenant a certificate belongs"));
             }
-            let key = credentials::create(core.clone(), &caller.credential, body).await?;
-            await_revision(&core, key.ack.revision).await;
+            let key = credentials::create(auth.clone(), &caller.credential, body).await?;
+            await_revision(&auth.control, key.ack.revision).await;
             Ok(key)
         })
-        .on(async |core, caller, RotateKey { id, body }| {
-            check_role(&caller, role_of(&core, &caller, &id)?)?;
-            let key = credentials::rotate(core.clone(), &caller.credential, id, body).await?;
-            await_revision(&core, key.ack.revision).await;
+        .on(async |auth, caller, RotateKey { id, body }| {
+            check_role(&caller, role_of(&auth, &caller, &id)?)?;
+            let key = credentials::rotate(auth.clone(), &caller.credential, id, body).await?;
+            await_revision(&auth.control, key.ack.revision).await;
             Ok(key)
         })
-        .on(async |core, caller, RevokeKey { id, query: RevokeSpec { keep_children } }| {
+        .on(async |auth, caller, RevokeKey { id, query: RevokeSpec { keep_children } }| {
             // A repeat finds nothing in the list. Only a caller of the zone may ask on.
-            match role_of(&core, &caller, &id) {
+            match role_of(&auth, &caller, &id) {
                 Ok(role) => check_role(&caller, role)?,
                 Err(problem) if caller.tenant.is_some() => return Err(problem),
                 Err(_) => {}
             }
             let ack =
-                enforce(&core, &caller, ChangeRulesV1::RevokeCredential { id: id.clone(), keep_children }).await?;
-            Ok(credentials::revocation(&core, &id, ack))
+                enforce(&auth, &caller, ChangeRulesV1::RevokeCredential { id: id.clone(), keep_children }).await?;
+            Ok(credentials::revocation(&auth, &id, ack))
         })
         .on(async |_, caller, GetCaller {}| Ok(WhoAmI::from(&*caller)))
-        .on(async |core, _, ListLogins {}| Ok(issuers::offers(&core)))
-        .on(async |core, _, ListIssuers {}| Ok(issuers::list(&core)))
-        .on(async |core, caller, PutIssuer { name, body }| {
+        .on(async |auth, _, ListLogins {}| Ok(issuers::offers(&auth)))
+        .on(async |auth, _, ListIssuers {}| Ok(issuers::list(&auth)))
+        .on(async |auth, caller, PutIssuer { name, body }| {
             if !body.name.is_empty() && body.name != name {
                 return Err(Problem::new(Code::InvalidControl, "the body names another issuer than the path"));
             }
             let spec = IssuerSpec { name, ..body };
             issuers::check(&spec)?;
-            enforce(&core, &caller, ChangeRulesV1::PutIssuer(spec)).await
+            enforce(&auth, &caller, ChangeRulesV1::PutIssuer(spec)).await
         })
-        .on(async |core, caller, RemoveIssuer { name, query: RevokeSpec { keep_children } }| {
+        .on(async |auth, caller, RemoveIssuer { name, query: RevokeSpec { keep_children } }| {
             let cause = issuer_prefix(&name);
-            let ack = enforce(&core, &caller, ChangeRulesV1::RemoveIssuer { name, keep_children }).await?;
-            Ok(credentials::revocation(&core, &cause, ack))
+            let ack = enforce(&auth, &caller, ChangeRulesV1::RemoveIssuer { name, keep_children }).await?;
+            Ok(credentials::revocation(&auth, &cause, ack))
         });
 }
 
 /// Returns the role of a credential of the caller's tenant. Others are told that it does not exist.
-fn role_of(core: &Core, caller: &Caller, id: &str) -> Result<Role, Problem> {
-    let key = credentials::list(core, caller.tenant.as_deref()).credentials.into_iter().find(|key| key.id == id);
+fn role_of(auth: &Auth, caller: &Caller, id: &str) -> Result<Role, Problem> {
+    let key = credentials::list(auth, caller.tenant.as_deref()).credentials.into_iter().find(|key| key.id == id);
     key.map(|key| key.role).ok_or_else(|| Problem::new(Code::NotFound, format!("there is no credential {id:?}")))
 }
 
@@ -85,8 +101,8 @@ fn check_role(caller: &Caller, role: Role) -> Result<(), Problem> {
 
 /// Repeats a change that shuts callers out until it is acknowledged. A tenant's administrator could
 /// not: it no longer finds the credential.
-async fn enforce(core: &Arc<Core>, caller: &Arc<Caller>, change: ChangeRulesV1) -> Result<ControlAck, Problem> {
-    until_acknowledged(|| commit(core.clone(), caller.clone(), change.clone())).await
+async fn enforce(auth: &Arc<Auth>, caller: &Arc<Caller>, change: ChangeRulesV1) -> Result<ControlAck, Problem> {
+    until_acknowledged(|| commit(auth.control.clone(), caller.clone(), change.clone())).await
 }
 
 async fn until_acknowledged<F>(attempt: impl Fn() -> F) -> Result<ControlAck, Problem>

@@ -1,5 +1,76 @@
-//! Distributes administrators' changes to every partition.
+//! Commits changes to the control group, and distributes them to every partition.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use nethical_audit::keys::Keyring;
+use nethical_world::World;
+
+use crate::control::leader_memory::Heard;
+use crate::control::messages::{AskChangeV1, FetchV1, KIND_NUDGE};
+use crate::control::paces::Paces;
+use crate::replicas::LocalReplicas;
+use crate::rules::cache::Rules;
+use crate::rules::compiled::Prepared;
+use crate::runtime::log_time::Timekeeper;
+use crate::runtime::options::Options;
+use crate::runtime::rpc::{Rpc, RpcHandlers};
+use crate::runtime::topology::Known;
 
 pub mod change;
 pub mod compact;
+pub mod leader_memory;
+pub mod messages;
+pub mod paces;
 pub mod pump;
+
+/// Maximum number of tenants waiting to be created.
+const TENANTS_ASKED_MAX: usize = 256;
+
+/// Commits changes to the control group, and fetches the rules from it.
+pub struct ControlClient {
+    pub world: World,
+    pub options: Arc<Options>,
+    pub topology: Arc<Known>,
+    pub keyring: Arc<Keyring>,
+    pub prepared: Arc<Prepared>,
+    pub timekeeper: Arc<Timekeeper>,
+    pub rpc: Arc<Rpc>,
+    pub rules: Arc<Rules>,
+    pub replicas: Arc<LocalReplicas>,
+    pub(crate) asked_tenants: Mutex<Vec<String>>,
+    /// Reports of the partitions. Used while this node leads the control group.
+    pub heard: Heard,
+    /// Recent changes of each tenant's rules. Used while this node leads the control group.
+    pub paces: Paces,
+    /// Notified when a new tenant is requested.
+    pub tenants_wanted: Notify,
+    /// Notified when the control group has new events.
+    pub nudged: Notify,
+}
+
+impl ControlClient {
+    /// Requests the creation of a tenant in an open zone. It happens in the background.
+    pub fn ask_for_tenant(&self, name: &str) {
+        let mut asked = self.asked_tenants.lock();
+        if asked.len() < TENANTS_ASKED_MAX && !asked.iter().any(|known| known == name) {
+            asked.push(name.to_owned());
+            self.tenants_wanted.notify_one();
+        }
+    }
+
+    /// Tenants requested since the last call.
+    pub fn take_asked_tenants(&self) -> Vec<String> {
+        std::mem::take(&mut *self.asked_tenants.lock())
+    }
+}
+
+/// Registers the handlers of its requests from other nodes.
+pub fn register_rpcs(client: &Arc<ControlClient>, handlers: &mut RpcHandlers) {
+    handlers.add::<AskChangeV1>(client).add::<FetchV1>(client).add_raw(KIND_NUDGE, client, |client, _, _| {
+        client.nudged.notify_one();
+        None
+    });
+}

@@ -9,33 +9,56 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::limits::NAME_BYTES_MAX;
 use nethical_protocol::settings::quarantine::QuarantineSpec;
+use nethical_world::World;
 
-use crate::admin::{holds, seen};
 use crate::api::Handlers;
+use crate::audit::reader::AuditReader;
+use crate::control::ControlClient;
 use crate::control::change::{await_revision, commit};
-use crate::groups::ask::{REQUEST_TIMEOUT, ask_leader};
-use crate::groups::{Core, group_of_agent};
-use crate::message::{ChangeRulesV1, HoldV1};
+use crate::control::messages::ChangeRulesV1;
+use crate::holds::messages::{HeldAskV1, HoldV1, SeenAskV1};
+use crate::replicas::LocalReplicas;
+use crate::replicas::leaders::{ask_leader, group_of_agent};
+use crate::rules::cache::Rules;
+use crate::runtime::options::Options;
+use crate::runtime::rpc::{REQUEST_TIMEOUT, RpcHandlers};
+use crate::runtime::topology::Known;
+
+pub mod leader;
+pub mod listing;
+pub mod messages;
+pub mod seen;
 
 /// Maximum length of a reason, which is stored encrypted in the audit trail.
 const REASON_BYTES_MAX: usize = 2_048;
 
+/// Places, lifts and lists holds.
+pub struct Holds {
+    pub world: World,
+    pub options: Arc<Options>,
+    pub topology: Arc<Known>,
+    pub rules: Arc<Rules>,
+    pub replicas: Arc<LocalReplicas>,
+    pub control: Arc<ControlClient>,
+    pub reader: Arc<AuditReader>,
+}
+
 /// Registers the handlers.
-pub fn register(core: &Arc<Core>, handlers: &mut Handlers) {
+pub fn register(holds: &Arc<Holds>, handlers: &mut Handlers) {
     handlers
-        .of(core)
-        .on(|core, _, ListHolds { query }| holds::list(core, query))
-        .on(|core, caller, PlaceHold { body }| place(core, caller, body))
-        .on(|core, caller, LiftHold { body }| lift(core, caller, body))
-        .on(|core, caller, QuarantineAgent { tenant, agent, body }| place(core, caller, body.on(tenant, agent)))
-        .on(|core, caller, ReleaseAgent { tenant, agent, body }| lift(core, caller, body.on(tenant, agent)))
-        .on(async |core, caller, ListQuarantineRules {}| {
+        .of(holds)
+        .on(|holds, _, ListHolds { query }| listing::list(holds, query))
+        .on(|holds, caller, PlaceHold { body }| place(holds, caller, body))
+        .on(|holds, caller, LiftHold { body }| lift(holds, caller, body))
+        .on(|holds, caller, QuarantineAgent { tenant, agent, body }| place(holds, caller, body.on(tenant, agent)))
+        .on(|holds, caller, ReleaseAgent { tenant, agent, body }| lift(holds, caller, body.on(tenant, agent)))
+        .on(async |holds, caller, ListQuarantineRules {}| {
             let binds = |rules: &&QuarantineSpec| rules.tenant.is_empty() || caller.sees(&rules.tenant);
-            Ok(core.shared.view().quarantine().iter().filter(binds).cloned().collect())
+            Ok(holds.rules.view().quarantine().iter().filter(binds).cloned().collect())
         })
-        .on(async |core, caller, PutQuarantineRules { body }| {
+        .on(async |holds, caller, PutQuarantineRules { body }| {
             check_bytes("tenant", &body.tenant, NAME_BYTES_MAX)?;
-            commit(core, caller, ChangeRulesV1::PutQuarantine(body)).await
+            commit(holds.control.clone(), caller, ChangeRulesV1::PutQuarantine(body)).await
         });
 }
 
@@ -58,52 +81,52 @@ fn checked(caller: &Caller, spec: HoldSpec) -> Result<HoldSpec, Problem> {
     Ok(HoldSpec { by, approver, authority: caller.authority(), ..spec })
 }
 
-async fn place(core: Arc<Core>, caller: Arc<Caller>, spec: HoldSpec) -> Result<HoldView, Problem> {
+async fn place(holds: Arc<Holds>, caller: Arc<Caller>, spec: HoldSpec) -> Result<HoldView, Problem> {
     let spec = checked(&caller, spec)?;
-    let remark = seen::check(&core, &spec).await?;
+    let remark = seen::check(&holds, &spec).await?;
     // In an open zone, a hold may come before its tenant's first action.
-    let is_new = |name: &&str| core.shared.options.open_tenants && core.shared.view().tenant(name).is_none();
+    let is_new = |name: &&str| holds.options.open_tenants && holds.rules.view().tenant(name).is_none();
     if let Some(name) = spec.scope.tenant().filter(is_new) {
-        core.shared.may_create(name)?;
-        commit(core.clone(), caller.clone(), ChangeRulesV1::PutTenant(TenantSpec::named(name))).await?;
+        holds.rules.may_create(name)?;
+        commit(holds.control.clone(), caller.clone(), ChangeRulesV1::PutTenant(TenantSpec::named(name))).await?;
     }
     if let HoldScope::Agent { tenant, agent } = &spec.scope {
-        return Ok(HoldView { remark, ..on_agent(&core, (tenant, agent), &spec, false).await? });
+        return Ok(HoldView { remark, ..on_agent(&holds, (tenant, agent), &spec, false).await? });
     }
-    let ack = commit(core.clone(), caller, ChangeRulesV1::PlaceHold(spec.clone())).await?;
-    Ok(HoldView { missing: missing(&core, &spec), hold: spec, ack, decision_id: None, remark })
+    let ack = commit(holds.control.clone(), caller, ChangeRulesV1::PlaceHold(spec.clone())).await?;
+    Ok(HoldView { missing: missing(&holds, &spec), hold: spec, ack, decision_id: None, remark })
 }
 
 /// Lifts a hold. If there is none, the problem names similar ones.
-async fn lift(core: Arc<Core>, caller: Arc<Caller>, spec: HoldSpec) -> Result<HoldView, Problem> {
+async fn lift(holds: Arc<Holds>, caller: Arc<Caller>, spec: HoldSpec) -> Result<HoldView, Problem> {
     let spec = checked(&caller, spec)?;
     let lifted = async {
         if let HoldScope::Agent { tenant, agent } = &spec.scope {
-            return on_agent(&core, (tenant, agent), &spec, true).await;
+            return on_agent(&holds, (tenant, agent), &spec, true).await;
         }
-        let ack = holds::lift_all(&core, &caller.credential, &spec).await?;
-        await_revision(&core, ack.revision).await;
-        Ok(HoldView { missing: missing(&core, &spec), hold: spec.clone(), ack, decision_id: None, remark: None })
+        let ack = listing::lift_all(&holds, &caller.credential, &spec).await?;
+        await_revision(&holds.control, ack.revision).await;
+        Ok(HoldView { missing: missing(&holds, &spec), hold: spec.clone(), ack, decision_id: None, remark: None })
     };
     match lifted.await {
-        Err(problem) if problem.code == Code::NotHeld => Err(holds::not_held(core, &spec.scope, problem).await),
+        Err(problem) if problem.code == Code::NotHeld => Err(listing::not_held(holds, &spec.scope, problem).await),
         lifted => lifted,
     }
 }
 
 /// Places or lifts a hold on one agent. One entry in the agent's own group puts it in force.
 async fn on_agent(
-    core: &Arc<Core>,
+    holds: &Arc<Holds>,
     (tenant, agent): (&str, &str),
     spec: &HoldSpec,
     lift: bool,
 ) -> Result<HoldView, Problem> {
-    let group = group_of_agent(core, tenant, agent)?;
+    let group = group_of_agent(&holds.replicas, tenant, agent)?;
     let mut random = [0; 16];
-    core.shared.world.scope.fill(&mut random);
-    let issued_at_ms = core.shared.world.clock.wall_ns() / 1_000_000;
+    holds.world.scope.fill(&mut random);
+    let issued_at_ms = holds.world.clock.wall_ns() / 1_000_000;
     let ask = HoldV1 { spec: spec.clone(), lift, request_id: format!("hold-{}", hex::encode(random)), issued_at_ms };
-    let (decision_id, missing) = ask_leader(core, group, &ask, REQUEST_TIMEOUT).await?;
+    let (decision_id, missing) = ask_leader(&holds.replicas, group, &ask, REQUEST_TIMEOUT).await?;
     let ack =
         ControlAck { revision: ControlRevision(0), state: AckState::Acknowledged, awaiting: vec![], nodes: vec![] };
     Ok(HoldView { hold: ask.spec, ack, missing, decision_id: Some(decision_id), remark: None })
@@ -111,7 +134,12 @@ async fn on_agent(
 
 /// Number of further persons needed to release a scope, as far as this node knows. 0 if one person
 /// is enough or if nothing is held.
-fn missing(core: &Core, spec: &HoldSpec) -> u8 {
-    let missing = core.shared.view().missing(&spec.scope, core.shared.world.clock.wall_ns());
+fn missing(holds: &Holds, spec: &HoldSpec) -> u8 {
+    let missing = holds.rules.view().missing(&spec.scope, holds.world.clock.wall_ns());
     if missing == 1 && !spec.is_guarded() && spec.approver.is_empty() { 0 } else { missing }
+}
+
+/// Registers the handlers of its requests from other nodes.
+pub fn register_rpcs(holds: &Arc<Holds>, handlers: &mut RpcHandlers) {
+    handlers.add::<HeldAskV1>(holds).add::<SeenAskV1>(holds).add::<HoldV1>(holds);
 }

@@ -4,24 +4,24 @@
 //! The crate accesses arguments, environment, time and randomness only through `nethical_world`.
 //! Doors call [`api::Governor`]; the crate never calls a door.
 
-// Steps of a decision.
-pub mod actor;
-pub mod admin;
+pub mod admission;
+pub mod agents;
 pub mod api;
-pub mod apply;
+pub mod approvals;
+pub mod audit;
+pub mod auth;
 pub mod control;
-pub mod counts;
-pub mod governor;
-pub mod groups;
-pub mod message;
-pub mod node;
-pub mod orders;
-pub mod propose;
-pub mod records;
-pub mod reply;
+pub mod decide;
+pub mod erasure;
+pub mod holds;
+pub mod membership;
+pub mod policy;
+pub mod quota;
+pub mod replicas;
 pub mod route;
+pub mod rules;
+pub mod runtime;
 pub mod service;
-pub mod spans;
 pub mod start;
-pub mod upkeep;
-pub mod zone;
+pub mod stats;
+pub mod tenants;

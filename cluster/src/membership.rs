@@ -1,64 +1,168 @@
 //! Handles the operations on members, and on the placement of replicas.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use bytes::Bytes;
+use futures::FutureExt;
+use tokio::sync::watch;
+
+use nethical_audit::keys::Keyring;
 use nethical_protocol::api::*;
 use nethical_protocol::control::caller::Caller;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};
+use nethical_world::World;
 
-use super::status::cluster_status;
-use crate::admin::{members, placements};
 use crate::api::Handlers;
-use crate::groups::Core;
+use crate::audit::signing::CheckpointSigner;
+use crate::control::ControlClient;
+use crate::decide::LeaderContext;
+use crate::decide::keys::Keys;
+use crate::decide::observers::Observers;
+use crate::membership::join::Ready;
+use crate::membership::messages::{AskReplicasV1, AskStandingV1, HelloV1, JoinV2, KIND_FOUNDING, KIND_PROBE};
+use crate::membership::status::cluster_status;
+use crate::replicas::LocalReplicas;
+use crate::rules::cache::Rules;
+use crate::runtime::bootstrap::{self, FoundingV3, Refusal};
+use crate::runtime::log_time::Timekeeper;
+use crate::runtime::machine::Machine;
+use crate::runtime::options::Options;
+use crate::runtime::report::AskReportV1;
+use crate::runtime::rpc::{Rpc, RpcHandlers};
+use crate::runtime::topology::Known;
+
+pub mod health;
+pub mod join;
+pub mod members;
+pub mod messages;
+pub mod placements;
+pub mod readiness;
+pub mod rebalance;
+pub mod report;
+pub mod standing;
+pub mod status;
+pub mod supervise;
+pub mod voters;
+
+/// Manages the members of the cluster and the placement of replicas.
+pub struct Membership {
+    pub world: World,
+    pub options: Arc<Options>,
+    pub topology: Arc<Known>,
+    pub keyring: Arc<Keyring>,
+    pub timekeeper: Arc<Timekeeper>,
+    pub machine: Arc<Machine>,
+    pub rpc: Arc<Rpc>,
+    pub rules: Arc<Rules>,
+    pub keys: Arc<Keys>,
+    pub observers: Arc<Observers>,
+    pub context: Arc<LeaderContext>,
+    pub replicas: Arc<LocalReplicas>,
+    pub control: Arc<ControlClient>,
+    pub signer: Arc<CheckpointSigner>,
+    /// Set if the configuration contradicts the founding record. The process then ends.
+    pub refusal: watch::Sender<Option<Refusal>>,
+    /// Replicas that are ready for a vote. Used while this node leads their groups.
+    pub ready: Ready,
+    /// Start of this node: monotonic time, and nanoseconds since 1970.
+    pub started: (Duration, u64),
+}
 
 /// Registers the handlers.
-pub fn register(core: &Arc<Core>, handlers: &mut Handlers) {
+pub fn register(membership: &Arc<Membership>, handlers: &mut Handlers) {
     use {GroupOrder::*, MemberOrder::*};
     handlers
-        .of(core)
-        .on(async |core, _, GetStatus {}| Ok(cluster_status(&core).await))
-        .on(async |core, _, ListMembers {}| Ok(members::list(core).await))
+        .of(membership)
+        .on(async |membership, _, GetStatus {}| Ok(cluster_status(&membership).await))
+        .on(async |membership, _, ListMembers {}| Ok(members::list(membership).await))
         .on(invite)
-        .on(|core, by, DrainMember { node, body }| order(core, by, node, Drain, body.dry_run))
-        .on(|core, by, UndrainMember { node, body }| order(core, by, node, Undrain, body.dry_run))
-        .on(|core, by, RemoveMember { node, body }| order(core, by, node, Leave, body.dry_run))
-        .on(|core, by, ForgetMember { node, body }| order(core, by, node, Forget, body.dry_run))
-        .on(|core, by, ReplaceMember { node, body }| order(core, by, node, Replace { with: body.with }, body.dry_run))
-        .on(|core, _, ListGroups { query }| placements::list(core, query))
-        .on(|core, by, MoveGroup { group, body: MoveRequest { to, from, dry_run } }| {
-            place(core, by, group, Move { to, from }, dry_run)
+        .on(|membership, by, DrainMember { node, body }| order(membership, by, node, Drain, body.dry_run))
+        .on(|membership, by, UndrainMember { node, body }| order(membership, by, node, Undrain, body.dry_run))
+        .on(|membership, by, RemoveMember { node, body }| order(membership, by, node, Leave, body.dry_run))
+        .on(|membership, by, ForgetMember { node, body }| order(membership, by, node, Forget, body.dry_run))
+        .on(|membership, by, ReplaceMember { node, body }| {
+            order(membership, by, node, Replace { with: body.with }, body.dry_run)
         })
-        .on(|core, by, CancelMove { group, body }| place(core, by, group, Cancel, body.dry_run))
-        .on(|core, by, ReleaseGroup { group, body }| place(core, by, group, Release, body.dry_run));
+        .on(|membership, _, ListGroups { query }| placements::list(membership, query))
+        .on(|membership, by, MoveGroup { group, body: MoveRequest { to, from, dry_run } }| {
+            place(membership, by, group, Move { to, from }, dry_run)
+        })
+        .on(|membership, by, CancelMove { group, body }| place(membership, by, group, Cancel, body.dry_run))
+        .on(|membership, by, ReleaseGroup { group, body }| place(membership, by, group, Release, body.dry_run));
 }
 
 /// Invites a node, unless the zone's data may not be in its region.
-async fn invite(core: Arc<Core>, by: Arc<Caller>, InviteMember { body }: InviteMember) -> Result<Invitation, Problem> {
+async fn invite(
+    membership: Arc<Membership>,
+    by: Arc<Caller>,
+    InviteMember { body }: InviteMember,
+) -> Result<Invitation, Problem> {
     let region = body.region.as_str();
-    if let Some(allowed) = core.shared.options.allowed_regions.filter(|allowed| !allowed.contains(&region)) {
+    if let Some(allowed) = membership.options.allowed_regions.filter(|allowed| !allowed.contains(&region)) {
         let detail = format!("no member may be in region {region:?}: this zone's regions are {}", allowed.join(", "));
         return Err(Problem::new(Code::InvalidControl, detail));
     }
-    members::invite(core, &by.credential, body).await
+    members::invite(membership, &by.credential, body).await
 }
 
 async fn order(
-    core: Arc<Core>,
+    membership: Arc<Membership>,
     by: Arc<Caller>,
     node: NodeId,
     order: MemberOrder,
     dry_run: bool,
 ) -> Result<MemberList, Problem> {
-    members::order(core, &by.credential, node, MemberSpec { order, dry_run }).await
+    members::order(membership, &by.credential, node, MemberSpec { order, dry_run }).await
 }
 
 async fn place(
-    core: Arc<Core>,
+    membership: Arc<Membership>,
     by: Arc<Caller>,
     group: GroupId,
     order: GroupOrder,
     dry_run: bool,
 ) -> Result<GroupView, Problem> {
-    placements::order(core, &by.credential, group, GroupSpec { order, dry_run }).await
+    placements::order(membership, &by.credential, group, GroupSpec { order, dry_run }).await
+}
+
+impl Membership {
+    /// Saves a founding record received from other nodes, then uses it. If it does not match this
+    /// node's configuration, the node must stop.
+    pub async fn learn(&self, mut record: FoundingV3) -> Result<(), Refusal> {
+        let (options, keyring) = (&self.options, &self.keyring);
+        let mut differences = bootstrap::differences(&record, options);
+        differences.extend(bootstrap::other_founding(&record, keyring));
+        bootstrap::refuse(&differences)?;
+        record.cluster_id = keyring.cluster_id;
+        if record.replicas == 0 {
+            record.replicas = options.replicas as u32;
+        }
+        bootstrap::save(&self.world.disk, &record).await?;
+        if record.zone.partitions != options.partitions {
+            return Err(Refusal::StartAgain);
+        }
+        self.topology.set_founding(record, options);
+        Ok(())
+    }
+}
+
+/// Registers the handlers of its requests from other nodes.
+pub fn register_rpcs(membership: &Arc<Membership>, handlers: &mut RpcHandlers) {
+    handlers
+        .add::<AskReplicasV1>(membership)
+        .add::<AskReportV1>(membership)
+        .add::<HelloV1>(membership)
+        .add::<JoinV2>(membership)
+        .add::<AskStandingV1>(membership)
+        .add_raw(KIND_PROBE, membership, |membership, _, _| {
+            let mut answer = membership.world.clock.wall_ns().to_le_bytes().to_vec();
+            answer.push(u8::from(membership.machine.is_short(membership.options.node)));
+            Some(async move { Bytes::from(answer) }.boxed())
+        })
+        .add_raw(KIND_FOUNDING, membership, |membership, _, _| {
+            let record = membership.topology.founding().map(|record| record.to_bytes()).unwrap_or_default();
+            Some(async move { record }.boxed())
+        });
 }

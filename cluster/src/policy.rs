@@ -6,49 +6,76 @@ use nethical_governance::policy::digest_of;
 use nethical_protocol::api::*;
 use nethical_protocol::error::{Code, Problem};
 
-use super::status::reports;
-use crate::admin::policies;
-use crate::admin::replay::{self, explain};
 use crate::api::Handlers;
+use crate::audit::reader::AuditReader;
+use crate::control::ControlClient;
 use crate::control::change::commit;
-use crate::groups::Core;
-use crate::message::ChangeRulesV1;
+use crate::control::messages::ChangeRulesV1;
+use crate::policy::replay::explain;
+use crate::rules::cache::Rules;
+use crate::rules::compiled::Prepared;
+use crate::runtime::report::reports;
+use crate::runtime::rpc::Rpc;
+use crate::runtime::topology::Known;
+
+pub mod bundles;
+pub mod replay;
+
+/// Manages and replays policy bundles.
+pub struct Policies {
+    pub topology: Arc<Known>,
+    pub prepared: Arc<Prepared>,
+    pub rpc: Arc<Rpc>,
+    pub rules: Arc<Rules>,
+    pub control: Arc<ControlClient>,
+    pub reader: Arc<AuditReader>,
+}
 
 /// Registers the handlers.
-pub fn register(core: &Arc<Core>, handlers: &mut Handlers) {
+pub fn register(policy: &Arc<Policies>, handlers: &mut Handlers) {
     handlers
-        .of(core)
-        .on(async |core, _, GetPolicy {}| {
-            let view = core.shared.view();
-            let reports = if view.store().canary().is_some() { reports(&core).await } else { Vec::new() };
-            policies::in_force(&view, &reports)
+        .of(policy)
+        .on(async |policy, _, GetPolicy {}| {
+            let view = policy.rules.view();
+            let reports = if view.store().canary().is_some() { reports(&policy.rpc).await } else { Vec::new() };
+            bundles::in_force(&view, &reports)
         })
-        .on(async |core, by, PutPolicy { body }| commit(core, by, ChangeRulesV1::PutPolicy(bundle(body)?)).await)
-        .on(|core, by, RollbackPolicy {}| commit(core, by, ChangeRulesV1::RollbackPolicy))
-        .on(async |core, by, ShadowPolicy { body }| {
-            commit(core, by, ChangeRulesV1::ShadowPolicy(body.digest.as_deref().map(parse).transpose()?)).await
+        .on(async |policy, by, PutPolicy { body }| {
+            commit(policy.control.clone(), by, ChangeRulesV1::PutPolicy(bundle(body)?)).await
         })
-        .on(async |core, _, ReplayPolicy { query, body }| replay::replay(core, query, bundle(body)?).await)
-        .on(|core, _, ExplainDecision { decision_id }| explain::explain(core, decision_id))
-        .on(async |core, _, ListPolicies {}| {
-            let view = core.shared.view();
-            let reports = if view.shadow().is_some() { reports(&core).await } else { Vec::new() };
-            Ok(policies::list(&view, &reports))
+        .on(|policy, by, RollbackPolicy {}| commit(policy.control.clone(), by, ChangeRulesV1::RollbackPolicy))
+        .on(async |policy, by, ShadowPolicy { body }| {
+            commit(
+                policy.control.clone(),
+                by,
+                ChangeRulesV1::ShadowPolicy(body.digest.as_deref().map(parse).transpose()?),
+            )
+            .await
         })
-        .on(async |core, by, StorePolicy { body }| {
+        .on(async |policy, _, ReplayPolicy { query, body }| replay::replay(policy, query, bundle(body)?).await)
+        .on(|policy, _, ExplainDecision { decision_id }| explain::explain(policy, decision_id))
+        .on(async |policy, _, ListPolicies {}| {
+            let view = policy.rules.view();
+            let reports = if view.shadow().is_some() { reports(&policy.rpc).await } else { Vec::new() };
+            Ok(bundles::list(&view, &reports))
+        })
+        .on(async |policy, by, StorePolicy { body }| {
             let digest = hex::encode(digest_of(&body));
-            Ok(StoredPolicy { digest, ack: commit(core, by, ChangeRulesV1::StoreBundle(bundle(body)?)).await? })
+            Ok(StoredPolicy {
+                digest,
+                ack: commit(policy.control.clone(), by, ChangeRulesV1::StoreBundle(bundle(body)?)).await?,
+            })
         })
-        .on(async |core, _, GetStoredPolicy { digest }| policies::kept(&core.shared.view(), &parse(&digest)?))
-        .on(async |core, by, RemovePolicy { digest }| {
-            commit(core, by, ChangeRulesV1::RemoveBundle(parse(&digest)?)).await
+        .on(async |policy, _, GetStoredPolicy { digest }| bundles::kept(&policy.rules.view(), &parse(&digest)?))
+        .on(async |policy, by, RemovePolicy { digest }| {
+            commit(policy.control.clone(), by, ChangeRulesV1::RemoveBundle(parse(&digest)?)).await
         })
-        .on(async |core, by, ActivatePolicy { digest, query }| {
+        .on(async |policy, by, ActivatePolicy { digest, query }| {
             let change = match query.canary_percent {
                 None => ChangeRulesV1::ActivateBundle(parse(&digest)?),
                 Some(percent) => ChangeRulesV1::CanaryBundle(parse(&digest)?, percent),
             };
-            commit(core, by, change).await
+            commit(policy.control.clone(), by, change).await
         });
 }
 

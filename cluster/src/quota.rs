@@ -7,41 +7,78 @@ use nethical_protocol::control::LimitSpec;
 use nethical_protocol::decision::{ActionOutcome, Settlement};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::DecisionId;
+use nethical_world::World;
 
-use super::timezone::clocks_of;
-use crate::admin::usage;
 use crate::api::Handlers;
+use crate::audit::reader::AuditReader;
+use crate::control::ControlClient;
 use crate::control::change::commit;
-use crate::groups::Core;
-use crate::groups::ask::{REQUEST_TIMEOUT, ask_leader};
-use crate::message::{ChangeRulesV1, SettleAskV1};
+use crate::control::messages::ChangeRulesV1;
+use crate::quota::messages::{LeaseQuestionV1, RecallV1, SettleAskV1, SharesAskV1, UsageAskV1, WholeAskV1};
+use crate::quota::timezone::clocks_of;
+use crate::replicas::LocalReplicas;
+use crate::replicas::leaders::ask_leader;
+use crate::rules::cache::Rules;
+use crate::runtime::options::Options;
+use crate::runtime::rpc::{REQUEST_TIMEOUT, RpcHandlers};
+use crate::runtime::topology::Known;
+
+pub mod lease;
+pub mod messages;
+pub mod settle;
+pub mod timezone;
+pub mod usage;
+
+/// Manages limits, their leases and their reservations.
+pub struct Quota {
+    pub world: World,
+    pub options: Arc<Options>,
+    pub topology: Arc<Known>,
+    pub rules: Arc<Rules>,
+    pub replicas: Arc<LocalReplicas>,
+    pub control: Arc<ControlClient>,
+    pub reader: Arc<AuditReader>,
+}
 
 /// Registers the handlers.
-pub fn register(core: &Arc<Core>, handlers: &mut Handlers) {
+pub fn register(quota: &Arc<Quota>, handlers: &mut Handlers) {
     handlers
-        .of(core)
-        .on(async |core, _, ListLimits { query }| {
+        .of(quota)
+        .on(async |quota, _, ListLimits { query }| {
             let wanted = |spec: &LimitSpec| query.tenant.as_ref().is_none_or(|name| *name == spec.tenant);
-            let view = core.shared.view();
+            let view = quota.rules.view();
             Ok(view.limits().filter(|(_, spec)| wanted(spec)).map(|(_, spec)| LimitSpec::clone(spec)).collect())
         })
-        .on(async |core, by, PutLimit { body }| {
+        .on(async |quota, by, PutLimit { body }| {
             let mut spec = body.spec()?;
-            spec.offsets = clocks_of(&spec.timezone, core.shared.world.clock.wall_ns())?;
-            commit(core, by, ChangeRulesV1::PutLimit(spec)).await
+            spec.offsets = clocks_of(&spec.timezone, quota.world.clock.wall_ns())?;
+            commit(quota.control.clone(), by, ChangeRulesV1::PutLimit(spec)).await
         })
-        .on(|core, by, RemoveLimit { tenant, id }| commit(core, by, ChangeRulesV1::RemoveLimit { tenant, id }))
-        .on(async |core, _, GetLimitUsage { query }| {
+        .on(|quota, by, RemoveLimit { tenant, id }| {
+            commit(quota.control.clone(), by, ChangeRulesV1::RemoveLimit { tenant, id })
+        })
+        .on(async |quota, _, GetLimitUsage { query }| {
             check_name("agent", &query.agent)?;
-            usage::of(core, query).await
+            usage::of(quota, query).await
         });
 }
 
 /// Settles a reservation at the leader of its decision's group.
-pub async fn settle(core: &Arc<Core>, decision: DecisionId, outcome: ActionOutcome) -> Result<Settlement, Problem> {
+pub async fn settle(quota: &Arc<Quota>, decision: DecisionId, outcome: ActionOutcome) -> Result<Settlement, Problem> {
     let group = decision.log.group;
-    if !group.is_partition() || !core.groups().any(|known| known == group) {
+    if !group.is_partition() || !quota.topology.groups().any(|known| known == group) {
         return Err(Problem::new(Code::NotFound, format!("there is no decision {decision}")));
     }
-    ask_leader(core, group, &SettleAskV1 { decision, outcome }, REQUEST_TIMEOUT).await
+    ask_leader(&quota.replicas, group, &SettleAskV1 { decision, outcome }, REQUEST_TIMEOUT).await
+}
+
+/// Registers the handlers of its requests from other nodes.
+pub fn register_rpcs(quota: &Arc<Quota>, handlers: &mut RpcHandlers) {
+    handlers
+        .add::<UsageAskV1>(quota)
+        .add::<SharesAskV1>(quota)
+        .add::<WholeAskV1>(quota)
+        .add::<LeaseQuestionV1>(quota)
+        .add::<RecallV1>(quota)
+        .add::<SettleAskV1>(quota);
 }

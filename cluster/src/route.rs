@@ -24,14 +24,27 @@ use nethical_protocol::limits::{FRAME_BYTES_MAX, MESSAGE_PAGE_BYTES_MAX};
 use nethical_protocol::size::page_len;
 use nethical_protocol::slot::slot_of;
 use nethical_protocol::{buggify, probe, sometimes};
-use nethical_world::{Lane, WireError};
+use nethical_world::{Lane, WireError, World};
 
-use crate::groups::{Core, meta};
-use crate::message::{ForwardV1, ForwardedV1, KIND_FORWARD, Message};
+use crate::audit::proofs::Proofs;
+use crate::audit::reader::AuditReader;
+use crate::audit::signing::CheckpointSigner;
+use crate::control::ControlClient;
+use crate::decide::LeaderContext;
+use crate::quota::Quota;
+use crate::replicas::{LocalReplicas, meta};
 use crate::route::here::{Attempt, decide_here};
-use crate::spans;
+use crate::route::messages::{ForwardV1, ForwardedV1, KIND_FORWARD, PeekAskV1};
+use crate::rules::cache::Rules;
+use crate::rules::compiled::Prepared;
+use crate::runtime::message::Message;
+use crate::runtime::options::Options;
+use crate::runtime::rpc::{PendingResponse, RpcHandlers};
+use crate::runtime::spans;
+use crate::runtime::topology::Known;
 
 pub mod here;
+pub mod messages;
 mod peek;
 
 /// Pauses between attempts, in milliseconds.
@@ -39,12 +52,28 @@ const RETRY_PAUSES_MS: [u64; 6] = [5, 10, 20, 40, 80, 160];
 /// Time reserved for the way back when a part is forwarded.
 const HOP_MARGIN: Duration = Duration::from_millis(5);
 
+/// What routing needs to reach a leader and to answer for it.
+pub struct Router {
+    pub world: World,
+    pub options: Arc<Options>,
+    pub topology: Arc<Known>,
+    pub prepared: Arc<Prepared>,
+    pub rules: Arc<Rules>,
+    pub context: Arc<LeaderContext>,
+    pub replicas: Arc<LocalReplicas>,
+    pub control: Arc<ControlClient>,
+    pub reader: Arc<AuditReader>,
+    pub signer: Arc<CheckpointSigner>,
+    pub proofs: Arc<Proofs>,
+    pub quota: Arc<Quota>,
+}
+
 type AttemptFuture = BoxFuture<'static, Attempt>;
 
 /// Router of a node. Cheap to clone.
 #[derive(Clone)]
 pub struct Decider {
-    core: Arc<Core>,
+    router: Arc<Router>,
     hints: Arc<Mutex<BTreeMap<GroupId, NodeId>>>,
 }
 
@@ -57,16 +86,16 @@ struct Part {
 
 impl Decider {
     /// Creates the router for a core.
-    pub fn new(core: Arc<Core>) -> Self {
-        Self { core, hints: Arc::default() }
+    pub fn new(router: Arc<Router>) -> Self {
+        Self { router, hints: Arc::default() }
     }
 
     /// Decides a batch. The order is kept as described for this module.
     pub fn decide(&self, actions: Vec<Action>, deadline: Duration) -> BoxFuture<'static, Vec<ItemAnswer>> {
-        let until = self.core.shared.world.clock.now() + deadline;
+        let until = self.router.world.clock.now() + deadline;
         let span = spans::route();
         let ids: Vec<String> = actions.iter().map(|action| action.request_id.clone()).collect();
-        let may_appear = |tenant: &str| self.core.shared.may_appear(tenant);
+        let may_appear = |tenant: &str| self.router.rules.may_appear(tenant);
         let (parts, refused) = self.split(actions, may_appear);
         let started: Vec<_> = parts
             .into_iter()
@@ -103,14 +132,14 @@ impl Decider {
     ) -> (Vec<Part>, Vec<(usize, Problem)>) {
         let mut parts: BTreeMap<GroupId, Part> = BTreeMap::new();
         let mut refused = Vec::new();
-        let Some(founding) = self.core.founding() else {
+        let Some(founding) = self.router.topology.founding() else {
             let problem = Problem::new(Code::NotReady, "this node has not joined its zone yet").retry_after_ms(500);
             return (Vec::new(), (0..actions.len()).map(|place| (place, problem.clone())).collect());
         };
-        if let Err(problem) = self.core.check_clock() {
+        if let Err(problem) = self.router.context.check_clock() {
             return (Vec::new(), (0..actions.len()).map(|place| (place, problem.clone())).collect());
         }
-        let view = self.core.shared.view();
+        let view = self.router.rules.view();
         for (place, action) in actions.into_iter().enumerate() {
             let placement = match view.tenant(&action.tenant) {
                 Some(tenant) => tenant.spec.placement,
@@ -133,8 +162,8 @@ impl Decider {
 
     /// Starts one attempt: on this node if it leads the group, otherwise at the known leader.
     pub fn attempt(&self, group: GroupId, actions: Vec<Action>, until: Duration) -> AttemptFuture {
-        if let Some(lead) = self.core.partition(group).and_then(|replica| replica.lead()) {
-            return decide_here(self.core.clone(), lead, actions, until);
+        if let Some(lead) = self.router.replicas.partition(group).and_then(|replica| replica.lead()) {
+            return decide_here(self.router.clone(), lead, actions, until);
         }
         match self.leader_of(group) {
             Some(leader) => self.forward_page(leader, group, actions, until),
@@ -151,13 +180,14 @@ impl Decider {
     /// of the group. A hint ends with the group's move to other nodes: a node that has left answers
     /// nobody.
     fn leader_of(&self, group: GroupId) -> Option<NodeId> {
-        let own = self.core.shared.options.node;
-        let topology = self.core.shared.topology.now();
+        let own = self.router.options.node;
+        let topology = self.router.topology.now();
         let runs_on = |node: &NodeId| topology.placement(group).is_some_and(|placement| placement.runs_on(*node));
         let hinted = || self.hints.lock().get(&group).copied().filter(runs_on);
-        let someone = || self.core.holders(group).into_iter().find(|node| *node != own);
-        let hosted = self.core.is_settled_here(group);
-        let leader = self.core.followed(group).or_else(|| if hosted { None } else { hinted().or_else(someone) });
+        let someone = || self.router.topology.holders(group).into_iter().find(|node| *node != own);
+        let hosted = self.router.topology.is_settled_here(group);
+        let leader =
+            self.router.replicas.followed(group).or_else(|| if hosted { None } else { hinted().or_else(someone) });
         leader.filter(|node| *node != own)
     }
 
@@ -165,8 +195,9 @@ impl Decider {
     /// asked: the known leader may be gone for ever.
     fn note_leader(&self, group: GroupId, named: Option<NodeId>) {
         let asked = self.leader_of(group);
-        let own = self.core.shared.options.node;
-        let holders: Vec<NodeId> = self.core.holders(group).into_iter().filter(|node| *node != own).collect();
+        let own = self.router.options.node;
+        let holders: Vec<NodeId> =
+            self.router.topology.holders(group).into_iter().filter(|node| *node != own).collect();
         let place = holders.iter().position(|node| Some(*node) == asked).map_or(0, |at| at + 1);
         if let Some(next) = named.or_else(|| holders.get(place % holders.len().max(1)).copied()) {
             self.hints.lock().insert(group, next);
@@ -187,15 +218,15 @@ impl Decider {
     }
 
     fn forward(&self, to: NodeId, group: GroupId, actions: Vec<Action>, until: Duration) -> AttemptFuture {
-        let left = until.saturating_sub(self.core.shared.world.clock.now());
+        let left = until.saturating_sub(self.router.world.clock.now());
         let inner = left.saturating_sub(HOP_MARGIN);
-        let epoch = self.core.founding().map_or(0, |founding| founding.zone.epoch);
+        let epoch = self.router.topology.founding().map_or(0, |founding| founding.zone.epoch);
         let ids: Vec<String> = actions.iter().map(|action| action.request_id.clone()).collect();
         observe_forwarded("forward.sent", group, to, &actions);
         let (span, trace) = spans::forward(to, group);
         let message = ForwardV1 { group: group.0, epoch, deadline_ms: inner.as_millis() as u64, actions, trace };
-        let call = self.core.shared.world.wire.call(to, Lane::Decide, KIND_FORWARD, message.to_bytes(), left);
-        let core = self.core.clone();
+        let call = self.router.world.wire.call(to, Lane::Decide, KIND_FORWARD, message.to_bytes(), left);
+        let router = self.router.clone();
         async move {
             let all = |problem: Problem| Attempt {
                 answers: ids
@@ -204,7 +235,7 @@ impl Decider {
                     .collect(),
                 leader: None,
             };
-            let Some(answer) = core.while_leading(group, to, call).await else {
+            let Some(answer) = router.replicas.while_leading(group, to, call).await else {
                 return all(Problem::new(Code::OutcomeUnknown, "the group's leader fell silent"));
             };
             match answer {
@@ -249,15 +280,15 @@ impl Decider {
                     // Simulates a network or client that repeats a request without waiting for the
                     // answer.
                     let repeated = self.attempt(part.group, vec![part.actions[at].clone()], until);
-                    self.core.shared.world.scope.spawn(repeated);
+                    self.router.world.scope.spawn(repeated);
                 }
                 answers[at] = Some(answer);
             }
             let pause = Duration::from_millis(RETRY_PAUSES_MS[round.min(RETRY_PAUSES_MS.len() - 1)]);
-            if open.is_empty() || self.core.shared.world.clock.now() + pause >= until {
+            if open.is_empty() || self.router.world.clock.now() + pause >= until {
                 break;
             }
-            self.core.shared.world.clock.sleep(pause).await;
+            self.router.world.clock.sleep(pause).await;
             let again = open.iter().map(|at| part.actions[*at].clone()).collect();
             attempt = self.attempt(part.group, again, until);
         }
@@ -336,6 +367,35 @@ fn settle(answer: Option<ItemAnswer>, id: &str, was_unknown: bool) -> ItemAnswer
 fn lost(id: &str) -> ItemAnswer {
     let problem = Problem::new(Code::OutcomeUnknown, "no answer came back");
     ItemAnswer { request_id: id.to_owned(), result: Err(problem) }
+}
+
+/// Starts deciding forwarded actions, in order, or refuses them. Never forwards them again.
+fn handle_forward(router: &Arc<Router>, from: NodeId, body: &[u8]) -> PendingResponse {
+    let ask = ForwardV1::from_bytes(body).ok()?;
+    let (router, group) = (router.clone(), GroupId(ask.group));
+    let until = router.world.clock.now() + Duration::from_millis(ask.deadline_ms);
+    let replica = router.replicas.partition(group);
+    observe_forwarded("forward.taken", group, from, &ask.actions);
+    let span = spans::forwarded(ask.trace);
+    let attempt = match replica.as_ref().and_then(|replica| replica.lead()) {
+        Some(lead) => span.in_scope(|| decide_here(router, lead, ask.actions, until)),
+        None if probe::planted("forward-loop") => Decider::new(router).attempt(group, ask.actions, until),
+        None => {
+            let leader = replica.and_then(|replica| replica.group.leadership().borrow().leader);
+            let leader = leader.filter(|_| !buggify!("forward.no-hint"));
+            sometimes!(true, "a forwarded decision came to a node that does not lead");
+            let problem =
+                Problem::new(Code::NotLeader, format!("this node does not lead group {group}")).retry_after_ms(100);
+            let answers = here::all(&ask.actions, problem);
+            async move { Attempt { answers, leader } }.boxed()
+        }
+    };
+    Some(attempt.map(encode_answers).instrument(span).boxed())
+}
+
+/// Registers the handlers of its requests from other nodes.
+pub fn register_rpcs(router: &Arc<Router>, handlers: &mut RpcHandlers) {
+    handlers.add::<PeekAskV1>(router).add_raw(KIND_FORWARD, router, handle_forward);
 }
 
 #[cfg(test)]

@@ -15,14 +15,16 @@ use nethical_protocol::limits::{NAME_BYTES_MAX, RULES_BYTES_MAX};
 use nethical_protocol::settings::quarantine::QuarantineSpec;
 use nethical_protocol::size::encoded_bytes;
 
-use crate::zone::signing_keys::{Place, SigningEventV1};
-use crate::zone::topology::TopologyChangeV1;
+use crate::rules::signing_keys::{Place, SigningEventV1};
+use crate::rules::topology::TopologyChangeV1;
 
+pub mod cache;
 mod change;
 pub mod check;
 pub mod cluster_log;
 pub mod compaction;
 pub mod compiled;
+pub mod contact;
 pub mod credentials;
 pub mod ended;
 mod facts;

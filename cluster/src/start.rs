@@ -4,7 +4,7 @@
 //! A group is founded only when all its founding nodes are ready. If a node finds no data but its
 //! peers know the group, its replica is lost and returns under a new id (ARCHITECTURE 5).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,34 +26,42 @@ use nethical_trail::cold::cache::Promoted;
 use nethical_trail::text::file::Texts;
 use nethical_world::{Fault, Objects, World};
 
-use crate::apply::PartitionMachine;
+use crate::admission::gossip;
+use crate::agents::names;
+use crate::audit::proofs::{cluster_log, witness};
+use crate::audit::rotation;
+use crate::audit::signing::signing_seeds::SigningSeeds;
+use crate::audit::storage::cold_tier::owner::OwnObjects;
+use crate::audit::storage::{cold_tier, scrub, text_index, warm_tier};
+use crate::auth::issuer_keys;
 use crate::control::{compact, pump};
-use crate::governor::NodeGovernor;
-use crate::groups::meta::MetaMachine;
-use crate::groups::partition::PartitionReplica;
-use crate::groups::tasks::Kind;
-use crate::groups::{Core, Plain};
-use crate::node::founding::FoundingV3;
-use crate::node::identity::{Identity, life_of};
-use crate::node::options::Options;
-use crate::node::ring_keys::RingKeys;
-use crate::node::signing_seeds::SigningSeeds;
-use crate::node::{Shared, founding, topology};
-use crate::service::NodeService;
-use crate::upkeep::cold_tier::owner::OwnObjects;
-use crate::upkeep::{
-    agent_names, bans, cluster_log, cold_tier, ended_tenants, erase, issuer_keys, rebalance, scrub, signing_keys,
-    standing, text_index, warm_tier, witness,
-};
-use crate::zone::ControlMachine;
-use crate::zone::cluster_log::ClusterLog;
-use crate::zone::compiled::Prepared;
+use crate::decide::apply::PartitionMachine;
+use crate::decide::replica::PartitionReplica;
+use crate::decide::ring_keys::RingKeys;
+use crate::erasure::erase;
+use crate::membership::supervise::{self, Memory, round};
+use crate::membership::voters::Changing;
+use crate::membership::{rebalance, standing};
+use crate::replicas::Plain;
+use crate::replicas::meta::MetaMachine;
+use crate::rules::ControlMachine;
+use crate::rules::cluster_log::ClusterLog;
+use crate::rules::compiled::Prepared;
+use crate::runtime::bootstrap::{self, FoundingV3};
+use crate::runtime::identity::{Identity, life_of};
+use crate::runtime::options::Options;
+use crate::runtime::tasks::Kind;
+use crate::runtime::topology;
+use crate::start::handles::{NodeHandles, Opened};
+use crate::tenants::deletion;
 
 mod callers;
-pub mod members;
+pub mod handles;
 mod peers;
 mod placement;
-pub mod supervise;
+
+/// Interval between two rounds.
+const ROUND: Duration = Duration::from_millis(500);
 
 /// Maximum wait of a replica with an intact log for its peers' answers. After it, the replica
 /// starts without them.
@@ -61,41 +69,41 @@ const WORD_PATIENCE: Duration = Duration::from_secs(2);
 /// First era of every log.
 const FIRST_ERA: u32 = 1;
 
-type Start = fn(Arc<Core>) -> BoxFuture<'static, ()>;
+type Start = fn(Arc<NodeHandles>) -> BoxFuture<'static, ()>;
 
 /// The supervised background tasks, under the names that operators see.
 const UPKEEP: [(&str, Kind, Start); 18] = [
-    ("control-events", Kind::Writes, |core| pump::pump(core).boxed()),
-    ("control-compaction", Kind::Talks, |core| compact::run(core).boxed()),
-    ("new-tenants", Kind::Talks, |core| pump::attend(core).boxed()),
-    ("clock-probes", Kind::Talks, |core| supervise::probe_clocks(core).boxed()),
-    ("bootstrap-record", Kind::Writes, |core| supervise::learn_founding(core).boxed()),
-    ("bootstrap-marker", Kind::Writes, |core| supervise::remember_founding(core).boxed()),
-    ("rebalance", Kind::Talks, |core| rebalance::run(core).boxed()),
-    ("standing", Kind::Writes, |core| standing::attend(core).boxed()),
-    ("bans", Kind::Talks, |core| bans::share(core).boxed()),
-    ("scrub", Kind::Writes, |core| scrub::pump(core).boxed()),
-    ("warm-tier", Kind::Writes, |core| warm_tier::pump(core).boxed()),
-    ("cold-tier", Kind::Writes, |core| cold_tier::pump(core).boxed()),
-    ("text-index", Kind::Writes, |core| text_index::pump(core).boxed()),
-    ("agent-names", Kind::Writes, |core| agent_names::write(core).boxed()),
-    ("cluster-log", Kind::Talks, |core| cluster_log::gather(core).boxed()),
-    ("signing-keys", Kind::Writes, |core| signing_keys::tend(core).boxed()),
-    ("issuer-keys", Kind::Talks, |core| issuer_keys::attend(core).boxed()),
-    ("ended-tenants", Kind::Talks, |core| ended_tenants::attend(core).boxed()),
+    ("control-events", Kind::Writes, |handles| pump::pump(handles.control.clone()).boxed()),
+    ("control-compaction", Kind::Talks, |handles| compact::run(handles.control.clone()).boxed()),
+    ("new-tenants", Kind::Talks, |handles| pump::attend(handles.control.clone()).boxed()),
+    ("clock-probes", Kind::Talks, |handles| supervise::probe_clocks(handles.membership.clone()).boxed()),
+    ("bootstrap-record", Kind::Writes, |handles| supervise::learn_founding(handles.membership.clone()).boxed()),
+    ("bootstrap-marker", Kind::Writes, |handles| supervise::remember_founding(handles.membership.clone()).boxed()),
+    ("rebalance", Kind::Talks, |handles| rebalance::run(handles.membership.clone()).boxed()),
+    ("standing", Kind::Writes, |handles| standing::attend(handles.membership.clone()).boxed()),
+    ("bans", Kind::Talks, |handles| gossip::share(handles.admission.clone()).boxed()),
+    ("scrub", Kind::Writes, |handles| scrub::pump(handles.storage.clone()).boxed()),
+    ("warm-tier", Kind::Writes, |handles| warm_tier::pump(handles.storage.clone()).boxed()),
+    ("cold-tier", Kind::Writes, |handles| cold_tier::pump(handles.storage.clone()).boxed()),
+    ("text-index", Kind::Writes, |handles| text_index::pump(handles.storage.clone()).boxed()),
+    ("agent-names", Kind::Writes, |handles| names::write(handles.agents.clone()).boxed()),
+    ("cluster-log", Kind::Talks, |handles| cluster_log::gather(handles.proofs.clone()).boxed()),
+    ("signing-keys", Kind::Writes, |handles| rotation::tend(handles.rotation.clone()).boxed()),
+    ("issuer-keys", Kind::Talks, |handles| issuer_keys::attend(handles.auth.clone()).boxed()),
+    ("ended-tenants", Kind::Talks, |handles| deletion::attend(handles.tenants.clone()).boxed()),
 ];
 
 /// Everything needed to start groups.
 pub struct Starter {
-    /// Core of the node.
-    pub core: Arc<Core>,
+    /// Handles of the node.
+    pub handles: Arc<NodeHandles>,
     identity: tokio::sync::Mutex<Identity>,
     recovered: Recovered,
     /// Groups whose recovered log was dropped after the start.
     forgotten: Mutex<BTreeSet<GroupId>>,
 }
 
-/// Starts a node and returns its governor. Groups start in the background; `/readyz` reports when
+/// Starts a node and returns its handles. Groups start in the background; `/readyz` reports when
 /// all are running.
 pub fn start(
     world: World,
@@ -103,7 +111,7 @@ pub fn start(
     options: Options,
     keyring: Keyring,
     on_fatal: OnFatal,
-) -> BoxFuture<'static, Result<NodeGovernor, Fault>> {
+) -> BoxFuture<'static, Result<Arc<NodeHandles>, Fault>> {
     begin((world, prepared), options, keyring, on_fatal).boxed()
 }
 
@@ -112,13 +120,13 @@ async fn begin(
     mut options: Options,
     mut keyring: Keyring,
     on_fatal: OnFatal,
-) -> Result<NodeGovernor, Fault> {
+) -> Result<Arc<NodeHandles>, Fault> {
     let fault = |what: &str, error: String| Fault(format!("{what}: {error}"));
     let scope = world.scope.clone();
-    let refused = |refusal: founding::Refusal| Fault(refusal.to_string());
-    let founding = founding::fit(&*world.disk, &mut options).await.map_err(refused)?;
+    let refused = |refusal: bootstrap::Refusal| Fault(refusal.to_string());
+    let founding = bootstrap::fit(&*world.disk, &mut options).await.map_err(refused)?;
     // Another cluster's log must not be opened, and no peer may hear of it.
-    founding::check_cluster(&*world.disk, &keyring).await.map_err(refused)?;
+    bootstrap::check_cluster(&*world.disk, &keyring).await.map_err(refused)?;
     let topology = first_topology(&world, founding.as_ref(), &options).await;
     let topology = topology.map_err(|error| fault("the topology", error.to_string()))?;
     let identity = Identity::load(&world.disk, options.node, &keyring).await;
@@ -135,15 +143,27 @@ async fn begin(
     let promoted = promoted.map_err(|error| fault("parts of cold files", error.to_string()))?;
     let seeds = SigningSeeds::open(world.disk.clone(), scope.clone(), &mut keyring, world.keyring.clone()).await;
     let seeds = seeds.map_err(|error| fault("the signing seeds", error.to_string()))?;
-    let shared =
-        Shared::new((world, prepared), (options, topology), (keyring, ring_keys, seeds), (texts, promoted), on_fatal);
-    let core = Core::new(shared, wal);
+    let handles = NodeHandles::assemble(Opened {
+        world,
+        prepared,
+        options,
+        topology,
+        keyring,
+        ring_keys,
+        seeds,
+        texts,
+        promoted,
+        on_fatal,
+        wal,
+    });
     if let Some(record) = founding {
-        core.set_founding(FoundingV3 { cluster_id: core.shared.keyring.cluster_id, ..record });
+        handles
+            .topology
+            .set_founding(FoundingV3 { cluster_id: handles.keyring.cluster_id, ..record }, &handles.options);
     }
-    core.shared.world.wire.serve(Arc::new(NodeService { core: core.clone() }));
+    handles.world.wire.serve(handles.peer_service());
     let starter = Arc::new(Starter {
-        core: core.clone(),
+        handles: handles.clone(),
         identity: tokio::sync::Mutex::new(identity),
         recovered,
         forgotten: Mutex::default(),
@@ -151,26 +171,26 @@ async fn begin(
     starter.start_placed();
     scope.spawn(starter.clone().follow_topology());
     for (name, kind, start) in UPKEEP {
-        spawn_task(&core, name, kind, start);
+        spawn_task(&handles, name, kind, start);
     }
-    for seat in core.shared.options.witnesses.clone() {
-        scope.spawn(witness::attend(core.clone(), seat));
+    for seat in handles.options.witnesses.clone() {
+        scope.spawn(witness::attend(handles.proofs.clone(), seat));
     }
     scope.spawn(starter.clone().remind_leaders());
-    spawn_task(&core, "replicas", Kind::Writes, move |core| supervise::supervise(core, starter.clone()).boxed());
-    Ok(NodeGovernor::new(core))
+    spawn_task(&handles, "replicas", Kind::Writes, move |handles| supervise_replicas(handles, starter.clone()).boxed());
+    Ok(handles)
 }
 
 /// Runs a background task under supervision.
 fn spawn_task(
-    core: &Arc<Core>,
+    handles: &Arc<NodeHandles>,
     name: &'static str,
     kind: Kind,
-    start: impl Fn(Arc<Core>) -> BoxFuture<'static, ()> + Send + Sync + 'static,
+    start: impl Fn(Arc<NodeHandles>) -> BoxFuture<'static, ()> + Send + Sync + 'static,
 ) {
-    let (world, own) = (&core.shared.world, core.clone());
-    let (task, runs_in) = ((core.shared.options.node, name, kind), (world.scope.clone(), world.clock.clone()));
-    core.tasks.spawn(task, runs_in, move || start(own.clone()).map(Ok).boxed());
+    let (world, own) = (&handles.world, handles.clone());
+    let (task, runs_in) = ((handles.options.node, name, kind), (world.scope.clone(), world.clock.clone()));
+    handles.supervision.tasks.spawn(task, runs_in, move || start(own.clone()).map(Ok).boxed());
 }
 
 /// Topology with which a node starts: the last one that it knew, or that of the founding.
@@ -201,7 +221,7 @@ impl Starter {
         // A node with data belongs to an existing cluster. Until it knows the founding record, it
         // only runs the meta group, which contains that record.
         if group != GroupId::META && !self.recovered.groups.is_empty() {
-            self.core.founded().await;
+            self.handles.topology.founded().await;
         }
         let (replica, log) = loop {
             match self.recovered_replica(group).await {
@@ -216,29 +236,29 @@ impl Starter {
     async fn recovered_replica(&self, group: GroupId) -> Result<(ReplicaId, LogStore), Fault> {
         let (replica, found) = self.settle_life(group).await?;
         let recovered = if found { self.recovered.groups.get(&group) } else { None };
-        let log = LogStore::new(self.core.wal.clone(), group, recovered);
+        let log = LogStore::new(self.handles.replicas.wal.clone(), group, recovered);
         Ok((replica, log.map_err(|error| Fault(error.to_string()))?))
     }
 
     /// Starts a replica, also after its Raft core has stopped. Repeats this until it succeeds,
     /// because the disk may be full for a while.
     pub async fn run(self: Arc<Self>, group: GroupId, replica: ReplicaId, log: LogStore) {
-        let own = self.core.shared.options.node;
-        let runs_here = || self.core.shared.topology.now().placement(group).is_some_and(|one| one.runs_on(own));
+        let own = self.handles.options.node;
+        let runs_here = || self.handles.topology.now().placement(group).is_some_and(|one| one.runs_on(own));
         while runs_here()
             && let Err(fault) = self.run_group(group, replica, log.clone()).await
         {
             // No other core may write to the same log.
-            self.core.end_replica(group).await;
+            self.handles.replicas.end_replica(group).await;
             self.pause_after(group, &fault).await;
         }
-        self.core.starting.lock().remove(&group);
+        self.handles.replicas.starting.lock().remove(&group);
     }
 
     async fn pause_after(&self, group: GroupId, fault: &Fault) {
         tracing::error!(%group, %fault, "a group does not start");
-        self.core.starting.lock().insert(group, format!("does not start: {fault}"));
-        self.core.shared.world.clock.sleep(Duration::from_secs(2)).await;
+        self.handles.replicas.starting.lock().insert(group, format!("does not start: {fault}"));
+        self.handles.world.clock.sleep(Duration::from_secs(2)).await;
     }
 
     /// Starts a group's replica from its log and snapshot. Founds the group if that has not
@@ -248,14 +268,14 @@ impl Starter {
         match group {
             GroupId::META => {
                 let plain = self.plain(group, replica, log, MetaMachine::default(), no_barrier()).await?;
-                *self.core.meta.write() = Some(plain.clone());
+                *self.handles.replicas.meta.write() = Some(plain.clone());
                 self.join_in(&plain.group).await
             }
             GroupId::CONTROL => {
                 let (store, barrier) = self.audit_store(group).await?;
-                let cluster_log = ClusterLog::new(&self.core.shared.options.cluster, store);
+                let cluster_log = ClusterLog::new(&self.handles.options.cluster, store);
                 let plain = self.plain(group, replica, log, ControlMachine::new(cluster_log), barrier).await?;
-                *self.core.control.write() = Some(plain.clone());
+                *self.handles.replicas.control.write() = Some(plain.clone());
                 self.join_in(&plain.group).await
             }
             _ => self.partition(group, replica, log).await,
@@ -282,8 +302,8 @@ impl Starter {
         // A replica begins its life only if the configuration matches the cluster, and after the
         // node has heard of all moves: otherwise it could use a number again.
         if known.is_none() && word.founded {
-            self.core.founded().await;
-            self.core.shared.topology.current().await;
+            self.handles.topology.founded().await;
+            self.handles.topology.current().await;
         }
         // A damaged snapshot is a loss too, because the log no longer has the entries that it
         // covered.
@@ -303,28 +323,28 @@ impl Starter {
                 // First records the end of this life, then drops its log, and only then begins the
                 // next one. After any crash, no life begins with the log of another.
                 identity.lose(group);
-                identity.save(&self.core.shared.world.disk).await.map_err(io)?;
+                identity.save(&self.handles.world.disk).await.map_err(io)?;
                 // A group that has moved away and returns has lost nothing.
-                if !was_lost || self.core.is_settled_here(group) {
+                if !was_lost || self.handles.topology.is_settled_here(group) {
                     tracing::error!(%group, acknowledged = word.acknowledged, found = ?last, "the replica has lost acknowledged log");
                 }
             }
             None => {}
         }
-        self.core.wal.forget_group(group);
-        self.core.wal.flush().await.map_err(io)?;
+        self.handles.replicas.wal.forget_group(group);
+        self.handles.replicas.wal.flush().await.map_err(io)?;
         self.keeper(group, no_barrier()).forget().await.map_err(io)?;
         self.forgotten.lock().insert(group);
-        let topology = self.core.shared.topology.now();
+        let topology = self.handles.topology.now();
         let before = topology.placement(group).map_or(0, Placement::lives_before);
         let heard_of = word.replica.map_or(0, life_of).max(before);
         let replica = identity.begin(group, heard_of);
-        identity.save(&self.core.shared.world.disk).await.map_err(io)?;
+        identity.save(&self.handles.world.disk).await.map_err(io)?;
         Ok((replica, false))
     }
 
     fn keeper(&self, group: GroupId, barrier: SealBarrier) -> SnapshotKeeper {
-        let world = &self.core.shared.world;
+        let world = &self.handles.world;
         SnapshotKeeper::new(world.disk.clone(), world.clock.clone(), group, barrier)
     }
 
@@ -336,8 +356,8 @@ impl Starter {
         machine: Arc<Mutex<dyn Machine>>,
         barrier: SealBarrier,
     ) -> Result<Group, Fault> {
-        let shared = &self.core.shared;
-        let (timing, world, keeper) = (shared.options.timing, shared.world.clone(), self.keeper(id, barrier));
+        let (timing, world, keeper) =
+            (self.handles.options.timing, self.handles.world.clone(), self.keeper(id, barrier));
         Group::start(GroupParts { id, replica, timing, world, log, keeper, machine }).await
     }
 
@@ -355,36 +375,34 @@ impl Starter {
     }
 
     async fn partition(self: &Arc<Self>, id: GroupId, replica: ReplicaId, log: LogStore) -> Result<(), Fault> {
-        let shared = self.core.shared.clone();
-        shared.ring_keys.reopen(id);
+        self.handles.keys.ring_keys.reopen(id);
         let (store, barrier) = self.audit_store(id).await?;
         let machine = Arc::new(Mutex::new(PartitionMachine::new(store.clone())?));
         let group = self.group_of(id, replica, log, machine.clone(), barrier).await?;
-        let replica = PartitionReplica::new(shared.clone(), group.clone(), machine, store);
-        self.core.put_partition(replica.clone());
-        shared.world.scope.spawn(replica.clone().follow());
-        shared.world.scope.spawn(erase::tend(self.core.clone(), replica.clone()));
-        shared.world.scope.spawn(agent_names::tend(self.core.clone(), replica.clone()));
-        shared.world.scope.spawn(replica.keep_house());
+        let replica = PartitionReplica::new(self.handles.context.clone(), group.clone(), machine, store);
+        self.handles.replicas.put_partition(replica.clone());
+        self.handles.world.scope.spawn(replica.clone().follow());
+        self.handles.world.scope.spawn(erase::tend(self.handles.erasure.clone(), replica.clone()));
+        self.handles.world.scope.spawn(names::tend(self.handles.agents.clone(), replica.clone()));
+        self.handles.world.scope.spawn(replica.keep_house());
         self.join_in(&group).await
     }
 
     /// Opens a group's audit segments and starts their sealer. Ends the sealer of an earlier start.
     async fn audit_store(&self, group: GroupId) -> Result<(Arc<AuditStore>, SealBarrier), Fault> {
-        let shared = &self.core.shared;
-        if let Some(former) = self.core.audit(group) {
+        if let Some(former) = self.handles.replicas.audit(group) {
             former.retire();
         }
         let log = LogId { group, era: FIRST_ERA };
-        let store = AuditStore::open(shared.world.disk.clone(), &shared.options.cluster, log).await;
+        let store = AuditStore::open(self.handles.world.disk.clone(), &self.handles.options.cluster, log).await;
         let store = store.map_err(|error| Fault(format!("audit segments of group {group}: {error}")))?;
-        self.core.put_audit(store.clone());
+        self.handles.replicas.put_audit(store.clone());
         let sealing = store.clone();
         let barrier: SealBarrier = Arc::new(move |leaves| {
             let store = sealing.clone();
             async move { store.barrier(leaves).await }.boxed()
         });
-        shared.world.scope.spawn(store.clone().seal(self.core.clone()));
+        self.handles.world.scope.spawn(store.clone().seal(self.handles.sealer.clone()));
         Ok((store, barrier))
     }
 }
@@ -395,4 +413,39 @@ fn is_damaged(read: &std::io::Result<()>) -> bool {
 
 fn no_barrier() -> SealBarrier {
     Arc::new(|_| async { Ok(()) }.boxed())
+}
+
+/// Runs the node's rounds until the node stops.
+async fn supervise_replicas(handles: Arc<NodeHandles>, starter: Arc<Starter>) {
+    let mut memories: BTreeMap<GroupId, Memory> = BTreeMap::new();
+    let changing = Changing::default();
+    loop {
+        handles.world.clock.sleep(ROUND).await;
+        let mut handed_over = false;
+        for group in handles.replicas.replicas() {
+            round(&handles.membership, &group, &changing, memories.entry(group.id()).or_default(), &mut handed_over)
+                .await;
+        }
+        restart_stopped(&handles, &starter).await;
+    }
+}
+
+/// Restarts replicas whose Raft core has stopped. openraft ends a core after an internal error; the
+/// replica then continues from its log.
+async fn restart_stopped(handles: &Arc<NodeHandles>, starter: &Arc<Starter>) {
+    for group in handles.replicas.replicas() {
+        let id = group.id();
+        if group.is_running()
+            || handles.replicas.starting.lock().contains_key(&id)
+            || handles.replicas.ending.lock().contains(&id)
+        {
+            continue;
+        }
+        sometimes!(true, "a replica whose core had stopped was started again");
+        tracing::error!(group = %id, "the replica's core has stopped; it is started again from its log");
+        handles.replicas.starting.lock().insert(id, "is starting again".to_owned());
+        handles.replicas.end_replica(id).await;
+        let (log, life) = (group.log().clone(), group.replica());
+        handles.world.scope.spawn(starter.clone().run(id, life, log));
+    }
 }

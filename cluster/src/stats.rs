@@ -2,22 +2,89 @@
 
 use std::sync::Arc;
 
-use nethical_protocol::api::*;
+use nethical_protocol::api::{Answered, RefusedCall, *};
+use nethical_world::World;
 
-use crate::admin::{alarms, drift, refusals, scores, sla};
+use crate::agents::Agents;
 use crate::api::Handlers;
-use crate::groups::Core;
+use crate::audit::reader::AuditReader;
+use crate::audit::sealer::SealerHost;
+use crate::decide::observers::Observers;
+use crate::replicas::LocalReplicas;
+use crate::rules::cache::Rules;
+use crate::runtime::options::Options;
+use crate::runtime::rpc::{Rpc, RpcHandlers};
+use crate::runtime::topology::Known;
+use crate::stats::alarms::AskAlarmsV1;
+use crate::stats::drift::AskDriftsV1;
+use crate::stats::messages::{CountAskV1, RefusalsAskV1};
+use crate::stats::refusal_counts::Refusals;
+use crate::stats::scores::ScoresAskV1;
+use crate::stats::sla_counts::{Monitor, SlaAskV1};
+
+pub mod aggregate;
+pub mod alarms;
+pub mod drift;
+pub mod messages;
+pub mod refusal_counts;
+pub mod refusals;
+pub mod scores;
+pub mod sla;
+pub mod sla_counts;
+
+/// Collects statistics.
+pub struct Stats {
+    pub world: World,
+    pub options: Arc<Options>,
+    pub topology: Arc<Known>,
+    pub rpc: Arc<Rpc>,
+    pub rules: Arc<Rules>,
+    pub observers: Arc<Observers>,
+    pub replicas: Arc<LocalReplicas>,
+    pub reader: Arc<AuditReader>,
+    pub sealer: Arc<SealerHost>,
+    pub agents: Arc<Agents>,
+    /// Counts of the doors' answers to each tenant.
+    pub sla: Monitor,
+    /// Calls that this node's doors refused.
+    pub refusals: Refusals,
+}
 
 /// Registers the handlers.
-pub fn register(core: &Arc<Core>, handlers: &mut Handlers) {
+pub fn register(stats: &Arc<Stats>, handlers: &mut Handlers) {
     handlers
-        .of(core)
-        .on(|core, _, ListAlarms { query }| alarms::list(core, query))
-        .on(|core, _, ListDrift { query }| drift::list(core, query))
-        .on(|core, _, GetScores { query }| scores::report(core, query))
-        .on(|core, _, ListRefusals { query }| refusals::list(core, query))
-        .on(async |core, _, GetSla { query }| {
+        .of(stats)
+        .on(|stats, _, ListAlarms { query }| alarms::list(stats, query))
+        .on(|stats, _, ListDrift { query }| drift::list(stats, query))
+        .on(|stats, _, GetScores { query }| scores::report(stats, query))
+        .on(|stats, _, ListRefusals { query }| refusals::list(stats, query))
+        .on(async |stats, _, GetSla { query }| {
             query.cursor.as_ref().map_or(Ok(()), |cursor| check_name("cursor", cursor))?;
-            sla::list(core, query).await
+            sla::list(stats, query).await
         });
+}
+
+impl Stats {
+    /// Counts a listener's answer to a tenant.
+    pub fn answered(&self, answered: &Answered) {
+        if !self.sla.note(self.world.clock.now(), answered, self.rules.view().tenant(&answered.tenant).is_some()) {
+            metrics::counter!("nethical_sla_uncounted_total").increment(answered.decided + answered.failed);
+        }
+    }
+
+    /// Keeps a trace of a refused call.
+    pub fn refused(&self, call: &RefusedCall) {
+        self.refusals.note(self.world.clock.wall_ns(), call, self.rules.view().tenant(&call.tenant).is_some());
+    }
+}
+
+/// Registers the handlers of its requests from other nodes.
+pub fn register_rpcs(stats: &Arc<Stats>, handlers: &mut RpcHandlers) {
+    handlers
+        .add::<CountAskV1>(stats)
+        .add::<AskAlarmsV1>(stats)
+        .add::<AskDriftsV1>(stats)
+        .add::<RefusalsAskV1>(stats)
+        .add::<ScoresAskV1>(stats)
+        .add::<SlaAskV1>(stats);
 }

@@ -5,27 +5,51 @@ use std::sync::Arc;
 use nethical_protocol::api::*;
 use nethical_protocol::control::TenantSpec;
 use nethical_protocol::error::{Code, Problem};
+use nethical_world::World;
 
 use crate::api::Handlers;
+use crate::audit::reader::AuditReader;
+use crate::control::ControlClient;
 use crate::control::change::commit;
-use crate::groups::Core;
-use crate::message::ChangeRulesV1;
+use crate::control::messages::ChangeRulesV1;
+use crate::replicas::LocalReplicas;
+use crate::rules::cache::Rules;
+use crate::runtime::rpc::RpcHandlers;
+use crate::runtime::topology::Known;
+use crate::tenants::deletion::AskAgentsLeftV1;
+
+pub mod deletion;
+
+/// Creates, lists and deletes tenants.
+pub struct Tenants {
+    pub world: World,
+    pub topology: Arc<Known>,
+    pub rules: Arc<Rules>,
+    pub replicas: Arc<LocalReplicas>,
+    pub control: Arc<ControlClient>,
+    pub reader: Arc<AuditReader>,
+}
 
 /// Registers the handlers.
-pub fn register(core: &Arc<Core>, handlers: &mut Handlers) {
+pub fn register(tenants: &Arc<Tenants>, handlers: &mut Handlers) {
     handlers
-        .of(core)
-        .on(async |core, caller, ListTenants {}| {
-            let view = core.shared.view();
+        .of(tenants)
+        .on(async |tenants, caller, ListTenants {}| {
+            let view = tenants.rules.view();
             Ok(view.tenants().map(|tenant| &tenant.spec).filter(|spec| caller.sees(&spec.tenant)).cloned().collect())
         })
-        .on(async |core, caller, PutTenant { tenant, body }| {
+        .on(async |tenants, caller, PutTenant { tenant, body }| {
             if !body.tenant.is_empty() && body.tenant != tenant {
                 return Err(Problem::new(Code::InvalidControl, "the body names another tenant than the path"));
             }
             body.sla.map_or(Ok(()), |targets| targets.check())?;
             body.retention.map_or(Ok(()), |retention| retention.check())?;
             body.tier_ages.map_or(Ok(()), |ages| ages.check())?;
-            commit(core, caller, ChangeRulesV1::PutTenant(TenantSpec { tenant, ..body })).await
+            commit(tenants.control.clone(), caller, ChangeRulesV1::PutTenant(TenantSpec { tenant, ..body })).await
         });
+}
+
+/// Registers the handlers of its requests from other nodes.
+pub fn register_rpcs(tenants: &Arc<Tenants>, handlers: &mut RpcHandlers) {
+    handlers.add::<AskAgentsLeftV1>(tenants);
 }

@@ -9,7 +9,7 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use nethical_cluster::node::options::Witness;
+use nethical_cluster::runtime::options::Witness;
 use nethical_host::objects::Place;
 use nethical_protocol::ids::NodeId;
 

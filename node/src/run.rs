@@ -21,11 +21,11 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
 use nethical_audit::keys::Keyring;
-use nethical_cluster::governor::NodeGovernor;
-use nethical_cluster::node::founding::{self, Refusal};
-use nethical_cluster::node::options::Options;
-use nethical_cluster::node::topology;
-use nethical_cluster::zone::compiled::Prepared;
+use nethical_cluster::rules::compiled::Prepared;
+use nethical_cluster::runtime::bootstrap::{self, Refusal};
+use nethical_cluster::runtime::options::Options;
+use nethical_cluster::runtime::topology;
+use nethical_cluster::start::handles::NodeHandles;
 use nethical_governance::policy::default_bundle_text;
 use nethical_host::disk::RealDisk;
 use nethical_host::http::HttpOutside;
@@ -155,11 +155,11 @@ fn unlocked(data: &str, error: std::io::Error) -> anyhow::Error {
 async fn serve_in(scope: &Scope, (disk, ballast): (RealDisk, Ballast), config: &NodeConfig) -> anyhow::Result<Ended> {
     let mut options = options(config);
     // Check this before keys and certificates, which would report a wrong name or id less clearly.
-    founding::fit(&disk, &mut options).await.map_err(refused)?;
+    bootstrap::fit(&disk, &mut options).await.map_err(refused)?;
     let listener =
         TcpListener::bind(config.http_listen).await.with_context(|| format!("HTTP door on {}", config.http_listen))?;
     let (keyring, file) = keyring(config)?;
-    founding::check_cluster(&disk, &keyring).await.map_err(refused)?;
+    bootstrap::check_cluster(&disk, &keyring).await.map_err(refused)?;
     let files = renewal::Files::read(config)?;
     renewal::Told::default().announce(&files);
     refuse_twin(config, &disk, files.peer()?).await?;
@@ -167,20 +167,25 @@ async fn serve_in(scope: &Scope, (disk, ballast): (RealDisk, Ballast), config: &
     let (world, wire) = world(config, scope, disk, (keyring.cluster_id, Arc::new(file)), identity)?;
     let (world, tunnels) = Tunnels::through(world);
     let prepared = Arc::new(prepared(config)?);
-    let governor =
+    let handles =
         scope.enter(nethical_cluster::start::start(world, prepared, options, keyring, Arc::new(end_process))).await;
-    let governor = governor.map_err(|fault| anyhow::anyhow!("{fault}")).context("starting the cluster half")?;
+    let handles = handles.map_err(|fault| anyhow::anyhow!("{fault}")).context("starting the cluster half")?;
     let (stopping, stop) = watch::channel(false);
-    let bans = doors::bans(config, &governor);
-    let doors = doors::open(config, scope, listener, &governor, (stop, &bans), (files, wire.clone())).await?;
-    scope.spawn(upkeep::keep_room(ballast, governor.core().shared.clone()));
-    scope.spawn(upkeep::keep_metrics(governor.clone(), bans));
-    remote::spawn(TaskSupervisor(governor.core().clone()), tunnels);
+    let bans = doors::bans(config, &handles);
+    let doors = doors::open(config, scope, listener, &handles, (stop, &bans), (files, wire.clone())).await?;
+    scope.spawn(upkeep::keep_room(ballast, handles.machine.clone(), config.node));
+    scope.spawn(upkeep::keep_metrics(
+        handles.replicas.clone(),
+        handles.stats.clone(),
+        handles.membership.clone(),
+        bans,
+    ));
+    remote::spawn(TaskSupervisor(handles.supervision.clone()), tunnels);
     if config.undrain {
-        scope.spawn(undrain::until_up(Arc::new(governor.clone()), config.node));
+        scope.spawn(undrain::until_up(Arc::new(handles.service(|_| ())), config.node));
     }
     tracing::info!(node = %config.node, region = %config.region, zone = %config.zone, http = %config.http_listen, quic = %config.quic_listen, "doors are open");
-    let (mut refusal, clock) = (governor.core().refusal.subscribe(), governor.core().shared.world.clock.clone());
+    let (mut refusal, clock) = (handles.membership.refusal.subscribe(), handles.world.clock.clone());
     let ended = tokio::select! {
         Some(words) = nethical_world::timeout(&*clock, TWIN_WAIT, wire.refused_as_twin()) => Err(twin(&words)),
         asked = wait_for_signal() => asked.map(|()| Ended::Stopped),
@@ -196,7 +201,7 @@ async fn serve_in(scope: &Scope, (disk, ballast): (RealDisk, Ballast), config: &
     for door in doors {
         let _ = door.await;
     }
-    finish(&governor).await;
+    finish(&handles).await;
     ended
 }
 
@@ -341,8 +346,8 @@ async fn wait_for_signal() -> anyhow::Result<()> {
 
 /// Writes all applied entries to audit segments, so that the data of a stopped node can be verified
 /// offline.
-async fn finish(governor: &NodeGovernor) {
-    let stores = governor.core().audits();
+async fn finish(handles: &NodeHandles) {
+    let stores = handles.replicas.audits();
     let sealing = futures::future::join_all(stores.iter().map(|store| store.finish()));
     if tokio::time::timeout(SEAL_WAIT, sealing).await.is_err() {
         tracing::warn!("not everything was sealed in time; the next start seals it from the log");

@@ -9,7 +9,7 @@ use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 
 use nethical_cluster::api::Handlers;
-use nethical_cluster::groups::Core;
+use nethical_cluster::runtime::tasks::Supervision;
 use nethical_protocol::api::{ListTasks, RestartTask, TaskList, TaskView};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::NodeId;
@@ -29,7 +29,7 @@ type Reply = Result<Vec<TaskView>, String>;
 
 /// The task supervisor of this node.
 #[derive(Clone)]
-pub struct TaskSupervisor(pub Arc<Core>);
+pub struct TaskSupervisor(pub Arc<Supervision>);
 
 impl TaskSupervisor {
     /// Registers the handlers of the operations on tasks.
@@ -43,7 +43,7 @@ impl TaskSupervisor {
 
     /// Lists the tasks of all members whose task supervisors answer, and names the others.
     pub async fn tasks(&self) -> TaskList {
-        let (topology, mut list) = (self.0.shared.topology.now(), TaskList::default());
+        let (topology, mut list) = (self.0.topology.now(), TaskList::default());
         for reply in join_all(topology.active().map(|member| self.ask(member.node, Request::List))).await {
             match reply {
                 Ok(tasks) => list.tasks.extend(tasks),
@@ -62,8 +62,8 @@ impl TaskSupervisor {
 
     async fn ask(&self, node: NodeId, request: Request) -> Reply {
         match node {
-            _ if node == self.0.shared.options.node => self.answer(request),
-            _ if !self.0.peers().contains(&node) => Err(format!("node {node} takes no part in this cluster")),
+            _ if node == self.0.options.node => self.answer(request),
+            _ if !self.0.topology.peers().contains(&node) => Err(format!("node {node} takes no part in this cluster")),
             _ => remote::ask(node, &request).await,
         }
     }

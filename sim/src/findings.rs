@@ -11,7 +11,7 @@ use nethical_audit::leaf::{LeafEvent, LeafV1};
 use nethical_audit::tree::{Frontier, leaf_hash};
 use nethical_cluster::api::Service;
 use nethical_cluster::control::pump::FactsV2;
-use nethical_cluster::groups::Core;
+use nethical_cluster::start::handles::NodeHandles;
 use nethical_protocol::api::*;
 use nethical_protocol::control::RevisedFact;
 use nethical_protocol::ids::{DecisionId, GroupId, KeyedId, NodeId};
@@ -52,7 +52,7 @@ pub async fn gather<'a>(plan: &'a Plan, stage: &Stage, dice: &mut ChaCha12Rng) -
     for group in fleet.partitions() {
         let mut reader = None;
         for (node, living) in fleet.living() {
-            let log = match read_log(living.governor.core(), group).await {
+            let log = match read_log(&living.handles, group).await {
                 Ok(Some(log)) => log,
                 Ok(None) => continue,
                 Err(why) => {
@@ -112,7 +112,7 @@ pub async fn gather<'a>(plan: &'a Plan, stage: &Stage, dice: &mut ChaCha12Rng) -
 
 /// Returns the latest log time of a group's replicas.
 fn log_time(fleet: &Fleet, group: GroupId) -> u64 {
-    let of = |living: &Living| Some(living.governor.core().partition(group)?.machine.lock().ledger.now_ns());
+    let of = |living: &Living| Some(living.handles.replicas.partition(group)?.machine.lock().ledger.now_ns());
     fleet.living().iter().filter_map(|(_, living)| of(living)).max().unwrap_or(0)
 }
 
@@ -121,7 +121,7 @@ fn log_time(fleet: &Fleet, group: GroupId) -> u64 {
 pub fn lacking(fleet: &Fleet, group: GroupId) -> Vec<NodeId> {
     let mut found = Vec::new();
     for (node, living) in fleet.living() {
-        let replica = living.governor.core().partition(group);
+        let replica = living.handles.replicas.partition(group);
         if replica.is_some_and(|replica| replica.store.stored().0 < replica.store.trail.first()) {
             found.push(node);
         }
@@ -131,14 +131,14 @@ pub fn lacking(fleet: &Fleet, group: GroupId) -> Vec<NodeId> {
 
 /// Returns the last applied entry (term, index) of each replica of a group.
 pub fn replicas_of(fleet: &Fleet, group: GroupId) -> Vec<(NodeId, (u64, u64))> {
-    let position = |core: &Core| Some(*core.partition(group)?.machine.lock().position().borrow());
+    let position = |handles: &NodeHandles| Some(*handles.replicas.partition(group)?.machine.lock().position().borrow());
     let living = fleet.living();
-    living.iter().filter_map(|(node, living)| Some((*node, position(living.governor.core())?))).collect()
+    living.iter().filter_map(|(node, living)| Some((*node, position(&living.handles)?))).collect()
 }
 
 async fn ask_proof(fleet: &Fleet, told: Told) -> Option<Given> {
     let (group, id) = (told.id.log.group, told.id);
-    let holds = |living: &Living| living.governor.core().partition(group).is_some();
+    let holds = |living: &Living| living.handles.replicas.partition(group).is_some();
     let (node, living) = fleet.living().into_iter().find(|(_, living)| holds(living))?;
     let answer = living.governor.execute(GetReceipt { decision_id: id }).await;
     let answer = answer.map(|view| (view.leaf, view.receipt)).map_err(|error| error.to_string());
@@ -146,8 +146,8 @@ async fn ask_proof(fleet: &Fleet, told: Told) -> Option<Given> {
 }
 
 /// Reads one node's replica of a log. Returns `None` if the node has none.
-async fn read_log(core: &Core, group: GroupId) -> Result<Option<Log>, String> {
-    let Some(replica) = core.partition(group) else { return Ok(None) };
+async fn read_log(handles: &NodeHandles, group: GroupId) -> Result<Option<Log>, String> {
+    let Some(replica) = handles.replicas.partition(group) else { return Ok(None) };
     let (size, root, ledger) = {
         let machine = replica.machine.lock();
         let (size, root) = machine.tree();
@@ -184,7 +184,7 @@ async fn read_log(core: &Core, group: GroupId) -> Result<Option<Log>, String> {
 async fn read_cluster_logs(fleet: &Fleet) -> BTreeMap<NodeId, Vec<Vec<u8>>> {
     let mut found = BTreeMap::new();
     for (node, living) in fleet.living() {
-        let Some(store) = living.governor.core().audit(GroupId::CONTROL) else { continue };
+        let Some(store) = living.handles.replicas.audit(GroupId::CONTROL) else { continue };
         match store.read(0, store.trail.end()).await {
             Ok(records) => drop(found.insert(node, records.into_iter().map(|(leaf, _)| leaf).collect())),
             Err(why) => fleet.watch().violated("audit-reads", format!("the cluster log on node {node}: {why}")),
@@ -226,7 +226,7 @@ fn name_erased(
     logs: &BTreeMap<(GroupId, NodeId), Log>,
     operations: &BTreeMap<String, Operation>,
 ) {
-    let views = fleet.living().into_iter().map(|(_, living)| living.governor.core().shared.view());
+    let views = fleet.living().into_iter().map(|(_, living)| living.handles.rules.view());
     let Some(view) = views.max_by_key(|view| view.revision()) else { return };
     let keyed = |(request, operation): (&'_ String, &Operation)| {
         Some((view.tenant(&operation.tenant)?.keys.keyed_id("request", request), request.clone()))

@@ -54,18 +54,18 @@ impl Monitor {
     pub fn look(&self, fleet: &Fleet) {
         let mut inner = self.inner.lock();
         for (node, living) in fleet.living() {
-            inner.note_topology(fleet, &living.governor.core().shared.topology.now());
+            inner.note_topology(fleet, &living.handles.topology.now());
             for (group, leadership) in leaderships(&living) {
                 inner.note_leadership(fleet, node, group, leadership);
             }
-            let control = living.governor.core().control.read().clone();
+            let control = living.handles.replicas.control.read().clone();
             if let Some(plain) = control {
                 let (size, root) = plain.machine.lock().log.tree();
                 if inner.sizes.get(&(node, GroupId::CONTROL)) != Some(&size) {
                     inner.note_root(fleet, node, GroupId::CONTROL, size, root);
                 }
             }
-            for replica in living.governor.core().partitions() {
+            for replica in living.handles.replicas.partitions() {
                 let (group, machine) = (replica.group.id(), replica.machine.lock());
                 if inner.sizes.get(&(node, group)) != Some(&machine.leaves()) {
                     let (size, root) = machine.tree();
@@ -139,10 +139,11 @@ impl Inner {
 
 /// Returns the leader of each group, as one node knows it.
 pub fn leaderships(living: &Living) -> Vec<(GroupId, Leadership)> {
-    let core = living.governor.core();
-    let meta = core.meta.read().as_ref().map(|plain| (GroupId::META, *plain.group.leadership().borrow()));
-    let control = core.control.read().as_ref().map(|plain| (GroupId::CONTROL, *plain.group.leadership().borrow()));
-    let partitions = core.partitions();
+    let handles = &living.handles;
+    let meta = handles.replicas.meta.read().as_ref().map(|plain| (GroupId::META, *plain.group.leadership().borrow()));
+    let control =
+        handles.replicas.control.read().as_ref().map(|plain| (GroupId::CONTROL, *plain.group.leadership().borrow()));
+    let partitions = handles.replicas.partitions();
     let partitions = partitions.iter().map(|replica| (replica.group.id(), *replica.group.leadership().borrow()));
     meta.into_iter().chain(control).chain(partitions).collect()
 }

@@ -12,8 +12,8 @@ use rand_chacha::ChaCha12Rng;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinHandle;
 
-use nethical_cluster::message::FsckV1;
-use nethical_cluster::upkeep::scrub;
+use nethical_cluster::audit::storage::messages::FsckV1;
+use nethical_cluster::audit::storage::scrub;
 use nethical_protocol::decision::ItemAnswer;
 use nethical_protocol::error::Code;
 use nethical_protocol::ids::{GroupId, NodeId};
@@ -250,7 +250,7 @@ impl Run {
     /// such a node refuses, and clients ask others.
     fn has_wrong_clock(&self, node: NodeId) -> bool {
         let living = self.stage.fleet.living();
-        let checks = living.iter().find(|(id, _)| *id == node).map(|(_, living)| living.governor.core().ready());
+        let checks = living.iter().find(|(id, _)| *id == node).map(|(_, living)| living.handles.membership.ready());
         checks.into_iter().flatten().any(|check| !check.ok && check.name == CLOCK)
     }
 
@@ -265,14 +265,15 @@ impl Run {
             why.push(format!("{down} nodes are down"));
         }
         for (node, living) in &living {
-            let unready = living.governor.core().ready().into_iter().filter(|check| !check.ok && check.name != CLOCK);
+            let unready =
+                living.handles.membership.ready().into_iter().filter(|check| !check.ok && check.name != CLOCK);
             why.extend(unready.map(|check| format!("node {node}: {}: {}", check.name, check.detail)));
             let leaderless = leaderships(living).into_iter().filter(|(_, leadership)| leadership.leader.is_none());
             why.extend(leaderless.map(|(group, _)| format!("node {node} knows no leader of group {group}")));
         }
         for group in fleet.partitions() {
             let decides = living.iter().any(|(_, living)| {
-                let lead = living.governor.core().partition(group).and_then(|replica| replica.lead());
+                let lead = living.handles.replicas.partition(group).and_then(|replica| replica.lead());
                 lead.is_some_and(|lead| lead.check_may_decide().is_ok())
             });
             if !decides {
@@ -332,10 +333,10 @@ impl Run {
     async fn check_segments_mend(&self) {
         let reports = |run: &Self| -> Vec<(NodeId, FsckV1)> {
             let living = run.stage.fleet.living().into_iter();
-            living.map(|(node, living)| (node, scrub::report(living.governor.core()))).collect()
+            living.map(|(node, living)| (node, scrub::report(&living.handles.storage))).collect()
         };
         for (_, living) in self.stage.fleet.living() {
-            living.governor.core().fsck.begin();
+            living.handles.storage.fsck.begin();
         }
         let is_whole = |said: &FsckV1| said.done >= said.wanted && said.damage.is_empty() && said.gaps.is_empty();
         if !self.until(|run| reports(run).iter().all(|(_, said)| is_whole(said))).await {
@@ -355,7 +356,7 @@ impl Run {
             return;
         }
         for ((group, node), log) in &findings.logs {
-            let replica = fleet.node(*node).and_then(|living| living.governor.core().partition(*group));
+            let replica = fleet.node(*node).and_then(|living| living.handles.replicas.partition(*group));
             let Some(replica) = replica else {
                 self.violated("restart", format!("group {group} is gone from node {node} after a restart"));
                 continue;
@@ -410,7 +411,7 @@ impl Run {
 fn unsettled(fleet: &Fleet) -> Vec<String> {
     let mut found = Vec::new();
     for (node, living) in fleet.living() {
-        let topology = living.governor.core().shared.topology.now();
+        let topology = living.handles.topology.now();
         let open = topology.groups.iter().filter(|one| !one.is_settled || !one.former.is_empty());
         found.extend(open.map(|placement| format!("node {node} sees a move that does not end: {placement:?}")));
         let present = topology.active().map(|member| member.node).collect();

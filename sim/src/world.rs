@@ -13,9 +13,9 @@ use rand::Rng;
 use rand_chacha::ChaCha12Rng;
 
 use nethical_audit::keys::Keyring;
-use nethical_cluster::governor::NodeGovernor;
+use nethical_cluster::rules::compiled::Prepared;
+use nethical_cluster::service::NodeGovernor;
 use nethical_cluster::start;
-use nethical_cluster::zone::compiled::Prepared;
 use nethical_host::presence::PresenceTable;
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::sometimes;
@@ -96,6 +96,8 @@ pub struct Living {
     pub scope: Scope,
     /// The node's governor.
     pub governor: NodeGovernor,
+    /// Handles of the node's features, for the checks.
+    pub handles: Arc<start::handles::NodeHandles>,
 }
 
 /// All machines. Clones share them.
@@ -347,7 +349,7 @@ impl Fleet {
                 on_fatal,
             ));
             match starting.await {
-                Ok(Ok(governor)) => fleet.put(node, Living { scope, governor }),
+                Ok(Ok(handles)) => fleet.put(node, Living { scope, governor: handles.service(|_| ()), handles }),
                 Ok(Err(fault)) => fleet.ended_itself(node, &scope, &format!("it does not start: {fault}")),
                 Err(_) => fleet.ended_itself(node, &scope, "it ended while it started"),
             }
@@ -397,7 +399,7 @@ impl Fleet {
             self.inner.watch.forget(node);
         }
         // Agents' actors are tasks of ractor, which no scope ends. A power loss would end them too.
-        let partitions = living.map(|living| living.governor.core().partitions()).unwrap_or_default();
+        let partitions = living.map(|living| living.handles.replicas.partitions()).unwrap_or_default();
         let leads: Vec<_> = partitions.iter().filter_map(|replica| replica.lead()).collect();
         if let Some(scope) = scope {
             scope.kill();

@@ -1,8 +1,9 @@
 //! Addresses that the doors of all nodes ignore for a while.
 //!
 //! Each ban of an address is twice as long as the one before. Nodes tell each other their bans
-//! ([`crate::upkeep::bans`]), and nothing is written to a log: strangers could fill it. The bans of
-//! an address are numbered, so that one that comes back from another node does not begin again.
+//! ([`crate::admission::gossip`]), and nothing is written to a log: strangers could fill it. The
+//! bans of an address are numbered, so that one that comes back from another node does not begin
+//! again.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
@@ -11,7 +12,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::message::BanV1;
+use crate::runtime::message::message;
 
 /// Number of bad requests within a minute that lead to a ban.
 pub const BAD_MAX: u32 = 20;
@@ -26,6 +27,24 @@ const ECHO: Duration = Duration::from_secs(10);
 const ADDRESSES_MAX: usize = 10_000;
 /// Maximum number of bans that a node tells others at once, the longest ones first.
 const TOLD_MAX: usize = 1_000;
+
+message! {
+    /// Tells a node the bans of another one. The answer has its own.
+    struct BansV1 {
+        /// The bans in force.
+        pub bans: Vec<BanV1>,
+    }
+
+    /// An address that the doors ignore for a while.
+    struct BanV1 {
+        /// The address. One of IPv4 has the form `::ffff:10.0.0.7`.
+        pub address: u128,
+        /// Number of the address's bans until now, this one included.
+        pub number: u32,
+        /// Remaining time in milliseconds.
+        pub left_ms: u64,
+    }
+}
 
 /// Addresses with bad requests, and their bans.
 #[derive(Debug, Default)]

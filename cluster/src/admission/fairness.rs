@@ -6,45 +6,51 @@ use std::time::Duration;
 
 use nethical_protocol::ids::NodeId;
 
-use crate::groups::Core;
-use crate::groups::ask::Question;
-use crate::message::{AskCrowdV1, encoded};
-use crate::node::floods::{CrowdV1, ROUND};
+use crate::admission::AdmissionState;
+use crate::admission::floods::{CrowdV1, ROUND};
+use crate::runtime::message::{encoded, message};
+use crate::runtime::rpc::Question;
 
 /// Time limit for a node's report. The farthest regions are 300 ms apart.
 const PATIENCE: Duration = Duration::from_millis(400);
 /// Percentage of a round for which the threads of a saturated node work or wait for a processor.
 const SATURATED_PERCENT: u32 = 60;
 
+message! {
+    /// Asks which tenants are at a node's doors.
+    struct AskCrowdV1 {}
+}
+
 encoded!(CrowdV1);
 
 impl Question for AskCrowdV1 {
     const KIND: u16 = 118;
-    type Answer = CrowdV1;
+    type Response = CrowdV1;
+    type Feature = AdmissionState;
 
-    async fn answer(self, core: Arc<Core>, _: NodeId) -> CrowdV1 {
-        core.shared.floods.crowd(core.shared.world.clock.now())
+    async fn handle(self, admission: Arc<AdmissionState>, _: NodeId) -> CrowdV1 {
+        admission.floods.crowd(admission.world.clock.now())
     }
 }
 
 /// Runs until the node stops. A flood keeps `percent` of its rate. `busy` tells the mean time for
 /// which the node's threads have had work since their start.
-pub async fn judge(core: Arc<Core>, percent: u64, busy: impl Fn() -> Duration) {
-    let (clock, floods) = (&core.shared.world.clock, &core.shared.floods);
+pub async fn judge(admission: Arc<AdmissionState>, percent: u64, busy: impl Fn() -> Duration) {
+    let (clock, floods) = (&admission.world.clock, &admission.floods);
     let (mut since, mut worked, mut slowed) = (clock.now(), busy(), BTreeMap::new());
     loop {
         clock.sleep((since + ROUND).saturating_sub(clock.now())).await;
         let (now, before) = (clock.now(), std::mem::replace(&mut worked, busy()));
         let is_saturated = worked.saturating_sub(before) * 100 >= (now - since) * SATURATED_PERCENT;
-        let crowds = if floods.measure(since, now, is_saturated) { crowds(&core).await } else { Vec::new() };
+        let crowds = if floods.measure(since, now, is_saturated) { crowds(&admission).await } else { Vec::new() };
         let judged = floods.judge(&crowds, percent, clock.now());
         report(&slowed, &judged);
         (since, slowed) = (now, judged);
     }
 }
 
-async fn crowds(core: &Arc<Core>) -> Vec<CrowdV1> {
-    core.ask_all(&AskCrowdV1 {}, PATIENCE).await.into_iter().filter_map(|(_, crowd)| crowd).collect()
+async fn crowds(admission: &Arc<AdmissionState>) -> Vec<CrowdV1> {
+    admission.rpc.ask_all(&AskCrowdV1 {}, PATIENCE).await.into_iter().filter_map(|(_, crowd)| crowd).collect()
 }
 
 fn report(before: &BTreeMap<Arc<str>, u64>, now: &BTreeMap<Arc<str>, u64>) {

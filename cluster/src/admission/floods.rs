@@ -8,15 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use load::Load;
 use parking_lot::Mutex;
 
 use nethical_protocol::action::Action;
 
-use load::Load;
-
 mod load;
-#[cfg(test)]
-mod tests;
 
 /// Interval between two judgements.
 pub const ROUND: Duration = Duration::from_millis(125);
@@ -148,3 +145,5 @@ impl Floods {
         watched.loads.iter_mut().filter_map(judged).collect()
     }
 }
+#[cfg(test)]
+mod tests;

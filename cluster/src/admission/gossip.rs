@@ -8,9 +8,9 @@ use futures::future::join_all;
 use nethical_protocol::ids::NodeId;
 use nethical_world::timeout;
 
-use crate::groups::Core;
-use crate::groups::ask::Question;
-use crate::message::BansV1;
+use crate::admission::AdmissionState;
+use crate::admission::bans::BansV1;
+use crate::runtime::rpc::Question;
 
 /// Interval between two rounds without a new ban. A node that was away hears of all bans after it.
 const ROUND: Duration = Duration::from_secs(10);
@@ -21,19 +21,20 @@ const PATIENCE: Duration = Duration::from_secs(2);
 
 impl Question for BansV1 {
     const KIND: u16 = 116;
-    type Answer = BansV1;
+    type Response = BansV1;
+    type Feature = AdmissionState;
 
     /// Takes over the asking node's bans, and answers with those of this one.
-    async fn answer(self, core: Arc<Core>, _: NodeId) -> BansV1 {
-        let now = core.shared.world.clock.now();
-        core.shared.bans.hear(&self.bans, now);
-        BansV1 { bans: core.shared.bans.told(now) }
+    async fn handle(self, admission: Arc<AdmissionState>, _: NodeId) -> BansV1 {
+        let now = admission.world.clock.now();
+        admission.bans.hear(&self.bans, now);
+        BansV1 { bans: admission.bans.told(now) }
     }
 }
 
 /// Exchanges bans with all other nodes. Runs until the node stops.
-pub async fn share(core: Arc<Core>) {
-    let (clock, bans) = (core.shared.world.clock.clone(), &core.shared.bans);
+pub async fn share(admission: Arc<AdmissionState>) {
+    let (clock, bans) = (admission.world.clock.clone(), &admission.bans);
     loop {
         let _ = timeout(&*clock, ROUND, bans.fresh.notified()).await;
         let own = BansV1 { bans: bans.told(clock.now()) };
@@ -41,8 +42,8 @@ pub async fn share(core: Arc<Core>) {
         if own.bans.is_empty() {
             continue;
         }
-        let peers = core.peers();
-        let answers = join_all(peers.iter().map(|peer| core.call(*peer, &own, PATIENCE))).await;
+        let peers = admission.topology.peers();
+        let answers = join_all(peers.iter().map(|peer| admission.rpc.call(*peer, &own, PATIENCE))).await;
         for told in answers.into_iter().filter_map(|answer| answer.ok().flatten()) {
             bans.hear(&told.bans, clock.now());
         }

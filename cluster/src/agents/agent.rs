@@ -2,41 +2,40 @@
 
 use std::sync::Arc;
 
-use nethical_protocol::ids::NodeId;
-
 use nethical_governance::agent::AgentFacts;
 use nethical_governance::outcome::RiskTier;
 use nethical_protocol::api::AgentView;
-use nethical_protocol::ids::GroupId;
+use nethical_protocol::ids::{GroupId, NodeId};
 
-use crate::actor::command::actor_keys;
-use crate::groups::ask::{Question, from_leader};
-use crate::groups::{Core, confirmed_lead, group_of_agent};
-use crate::message::{AgentAnswerV1, AgentReportV1, AskAgentV1};
-use crate::orders::hold::PATIENCE;
+use crate::agents::Agents;
+use crate::agents::messages::{AgentAnswerV1, AgentReportV1, AskAgentV1};
+use crate::decide::actor::command::actor_keys;
+use crate::replicas::leaders::{confirmed_lead, group_of_agent};
+use crate::runtime::rpc::{Question, REQUEST_TIMEOUT, from_leader};
 
 impl Question for AskAgentV1 {
     const KIND: u16 = 56;
-    type Answer = AgentAnswerV1;
+    type Response = AgentAnswerV1;
+    type Feature = Agents;
 
     /// Answers with an agent's state, if a quorum has confirmed this node as leader of its group.
-    async fn answer(self, core: Arc<Core>, _: NodeId) -> AgentAnswerV1 {
-        agent_here(&core, self).await
+    async fn handle(self, agents: Arc<Agents>, _: NodeId) -> AgentAnswerV1 {
+        agent_here(&agents, self).await
     }
 }
 
 from_leader!(AgentAnswerV1 => AgentReportV1; Agent(report) => Ok(report), Problem(problem) => Err(problem));
 
-async fn agent_here(core: &Core, ask: AskAgentV1) -> AgentAnswerV1 {
-    let group = match group_of_agent(core, &ask.tenant, &ask.agent) {
+async fn agent_here(agents: &Agents, ask: AskAgentV1) -> AgentAnswerV1 {
+    let group = match group_of_agent(&agents.replicas, &ask.tenant, &ask.agent) {
         Ok(group) => group,
         Err(problem) => return AgentAnswerV1::Problem(problem),
     };
-    let lead = match confirmed_lead(core, group, PATIENCE).await {
+    let lead = match confirmed_lead(&agents.replicas, group, REQUEST_TIMEOUT).await {
         Ok((_, lead)) => lead,
         Err(hint) => return AgentAnswerV1::NotLeader(hint),
     };
-    let view = core.shared.view();
+    let view = agents.rules.view();
     let Some(tenant) = view.tenant(&ask.tenant) else { return AgentAnswerV1::NotLeader(None) };
     let actor = actor_keys(tenant, &ask.agent);
     let machine = lead.machine().lock();

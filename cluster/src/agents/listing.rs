@@ -2,7 +2,7 @@
 //! merges their answers.
 //!
 //! Only reads. State, risk and counts come from the leaders' ledgers, names from their directories
-//! ([`crate::upkeep::agent_names`]). An agent without a known name is shown by its keyed id. Risk
+//! ([`crate::agents::names`]). An agent without a known name is shown by its keyed id. Risk
 //! and counts change between two pages, so an agent may then be listed twice or not at all.
 
 use std::collections::BTreeMap;
@@ -18,12 +18,12 @@ use nethical_protocol::ids::{GroupId, KeyedId, NodeId};
 use nethical_protocol::limits::AGENTS_PAGE_MAX;
 use nethical_world::heavy;
 
-use crate::admin::agent::{report, shown};
-use crate::groups::ask::{Question, ask_leader, from_leader};
-use crate::groups::{Core, confirmed_lead};
-use crate::message::{AgentPlaceV1, AgentsAskV1, AgentsV1, ListedAgentV1};
-use crate::orders::hold::PATIENCE;
-use crate::upkeep::agent_names::{AGENTS_READ, Names};
+use crate::agents::Agents;
+use crate::agents::agent::{report, shown};
+use crate::agents::messages::{AgentPlaceV1, AgentsAskV1, AgentsV1, ListedAgentV1};
+use crate::agents::names::{AGENTS_READ, Names};
+use crate::replicas::leaders::{ask_leader, confirmed_lead};
+use crate::runtime::rpc::{Question, REQUEST_TIMEOUT, from_leader};
 
 /// Default page size.
 const PAGE_DEFAULT: usize = 50;
@@ -34,17 +34,17 @@ pub(crate) const ANSWER_MAX: usize = 1_024;
 const _: () = assert!(AGENTS_PAGE_MAX < ANSWER_MAX);
 
 /// One page of agents.
-pub async fn list(core: Arc<Core>, query: AgentQuery) -> Result<AgentList, Problem> {
+pub async fn list(this: Arc<Agents>, query: AgentQuery) -> Result<AgentList, Problem> {
     let limit = query.limit.unwrap_or(PAGE_DEFAULT).clamp(1, AGENTS_PAGE_MAX);
-    let (view, sort) = (core.shared.view(), query.sort);
+    let (view, sort) = (this.rules.view(), query.sort);
     let tenant = match &query.tenant {
-        Some(name) => Some(view.tenant(name).ok_or_else(|| core.shared.no_tenant(name))?.id),
+        Some(name) => Some(view.tenant(name).ok_or_else(|| this.rules.no_tenant(name))?.id),
         None => None,
     };
     let after = query.cursor.as_deref().map(|cursor| place_in(sort, cursor)).transpose()?;
     let count = limit as u64 + 1;
     let ask = AgentsAskV1 { group: 0, tenant, state: query.state, only: Vec::new(), sort, after, count };
-    let (mut found, awaiting) = all(&core, &ask, ASK_PATIENCE).await;
+    let (mut found, awaiting) = all(&this, &ask, ASK_PATIENCE).await;
     found.sort_unstable_by(|left, right| left.place.cmp(&right.place));
     let has_more = found.len() > limit;
     found.truncate(limit);
@@ -63,22 +63,22 @@ fn listed(tenants: &BTreeMap<KeyedId, &str>, found: ListedAgentV1) -> ListedAgen
 }
 
 /// Names of these agents, as far as their leaders know them and answer in time.
-pub async fn names(core: &Arc<Core>, only: Vec<KeyedId>, patience: Duration) -> BTreeMap<KeyedId, String> {
+pub async fn names(agents: &Arc<Agents>, only: Vec<KeyedId>, patience: Duration) -> BTreeMap<KeyedId, String> {
     if only.is_empty() {
         return BTreeMap::new();
     }
     let (sort, count) = (AgentSort::default(), only.len() as u64);
     let ask = AgentsAskV1 { group: 0, tenant: None, state: None, only, sort, after: None, count };
-    let (found, _) = all(core, &ask, patience).await;
+    let (found, _) = all(agents, &ask, patience).await;
     found.into_iter().filter_map(|agent| Some((agent.place.agent, agent.name?))).collect()
 }
 
 /// Answers of all partitions, and the partitions that did not answer.
-async fn all(core: &Arc<Core>, ask: &AgentsAskV1, patience: Duration) -> (Vec<ListedAgentV1>, Vec<u32>) {
-    let groups: Vec<u32> = core.groups().filter(|group| group.is_partition()).map(|group| group.0).collect();
+async fn all(this: &Arc<Agents>, ask: &AgentsAskV1, patience: Duration) -> (Vec<ListedAgentV1>, Vec<u32>) {
+    let groups: Vec<u32> = this.topology.groups().filter(|group| group.is_partition()).map(|group| group.0).collect();
     let asked = groups.iter().map(|group| async move {
         let ask = AgentsAskV1 { group: *group, ..ask.clone() };
-        ask_leader(core, GroupId(*group), &ask, patience).await.ok()
+        ask_leader(&this.replicas, GroupId(*group), &ask, patience).await.ok()
     });
     let (mut found, mut awaiting) = (Vec::new(), Vec::new());
     for (group, answer) in groups.iter().zip(join_all(asked).await) {
@@ -92,28 +92,29 @@ async fn all(core: &Arc<Core>, ask: &AgentsAskV1, patience: Duration) -> (Vec<Li
 
 impl Question for AgentsAskV1 {
     const KIND: u16 = 106;
-    type Answer = AgentsV1;
+    type Response = AgentsV1;
+    type Feature = Agents;
 
     /// Answers with a group's first agents, if a quorum has confirmed this node as its leader.
-    async fn answer(self, core: Arc<Core>, _: NodeId) -> AgentsV1 {
-        agents_here(core, self).await
+    async fn handle(self, agents: Arc<Agents>, _: NodeId) -> AgentsV1 {
+        agents_here(agents, self).await
     }
 }
 
 from_leader!(AgentsV1 => Vec<ListedAgentV1>; Found(agents) => Ok(agents));
 
-async fn agents_here(core: Arc<Core>, ask: AgentsAskV1) -> AgentsV1 {
+async fn agents_here(agents: Arc<Agents>, ask: AgentsAskV1) -> AgentsV1 {
     let group = GroupId(ask.group);
-    let replica = match confirmed_lead(&core, group, PATIENCE).await {
+    let replica = match confirmed_lead(&agents.replicas, group, REQUEST_TIMEOUT).await {
         Ok((replica, _)) => replica,
         Err(hint) => return AgentsV1::NotLeader(hint),
     };
-    let names = Names::new(core.clone(), replica.clone());
+    let names = Names::new(agents.clone(), replica.clone());
     let next = move |after| replica.machine.lock().ledger.agents_after(after, AGENTS_READ);
-    let found = heavy(&*core.shared.world.heavy, move || first(&ask, next, |key| names.of(key))).await;
+    let found = heavy(&*agents.world.heavy, move || first(&ask, next, |key| names.of(key))).await;
     let found = found.unwrap_or_default();
     if found.iter().any(|agent| agent.name.is_none()) {
-        core.shared.agent_names.lack(group);
+        agents.observers.agent_names.lack(group);
     }
     AgentsV1::Found(found)
 }

@@ -2,11 +2,52 @@
 
 use nethical_protocol::api::AgentSort;
 use nethical_protocol::decision::AgentStatus;
+use nethical_protocol::error::Problem;
 use nethical_protocol::ids::KeyedId;
 
-use crate::message::AgentReportV1;
+use crate::runtime::message::message;
 
 message! {
+    /// Asks for an agent's state.
+    struct AskAgentV1 {
+        /// Tenant name.
+        pub tenant: String,
+        /// Name.
+        pub agent: String,
+    }
+
+    /// Answer with an agent's state.
+    enum AgentAnswerV1 {
+        /// Applied state, confirmed by a quorum.
+        Agent(AgentReportV1),
+        /// Not available.
+        Problem(Problem),
+        /// Not the leader. Names the node to ask, if known.
+        NotLeader(Option<u64>),
+    }
+
+    /// State of an agent.
+    struct AgentReportV1 {
+        /// The group.
+        pub group: u32,
+        /// False if nothing is known of the agent.
+        pub known: bool,
+        /// Status of the agent.
+        pub status: AgentStatus,
+        /// Increases with every change of state.
+        pub epoch: u64,
+        /// Current risk after decay.
+        pub risk: u16,
+        /// Risk tier, as position in `RiskTier::ALL`.
+        pub tier: u8,
+        /// Number of decided actions.
+        pub actions: u64,
+        /// Number of actions not allowed.
+        pub denied: u64,
+        /// Number of actions with violations.
+        pub violations: u64,
+    }
+
     /// Asks for agents.
     struct AgentsAskV1 {
         /// Group.

@@ -19,16 +19,15 @@ use nethical_protocol::ids::{KeyedId, Slot};
 use nethical_protocol::limits::AGENTS_PER_GROUP_MAX;
 use nethical_protocol::sometimes;
 use nethical_trail::body::BodyV1;
-use nethical_world;
 use nethical_world::heavy;
 
-use crate::actor::seal;
-use crate::groups::Core;
-use crate::groups::partition::PartitionReplica;
-use crate::node::agent_names::{Kept, Named};
-use crate::records::open_body::{self, Opened};
-use crate::records::subject_keys::of as sealed_in;
-use crate::zone::view::Tenant;
+use crate::agents::Agents;
+use crate::audit::reader::open_body::{self, Opened};
+use crate::audit::reader::subject_keys::of as sealed_in;
+use crate::decide::actor::seal;
+use crate::decide::observers::agent_names::{Kept, Named};
+use crate::decide::replica::PartitionReplica;
+use crate::rules::view::Tenant;
 
 /// Interval between two looks at a replica.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
@@ -51,23 +50,23 @@ const PAUSE: Duration = Duration::from_millis(10);
 pub const AGENTS_READ: usize = 1_024;
 
 /// Writes the names that actors have told. Runs until the node ends.
-pub async fn write(core: Arc<Core>) {
+pub async fn write(agents: Arc<Agents>) {
     loop {
-        let noted = core.shared.agent_names.noted().await;
-        keep_all(&core, noted).await;
+        let noted = agents.observers.agent_names.noted().await;
+        keep_all(&agents, noted).await;
     }
 }
 
-async fn keep_all(core: &Arc<Core>, noted: Vec<Named>) {
-    let here = core.clone();
+async fn keep_all(agents: &Arc<Agents>, noted: Vec<Named>) {
+    let here = agents.clone();
     let count = move || noted.iter().filter_map(|named| keep(&here, named)).count();
-    heavy(&*core.shared.world.heavy, count).await;
+    heavy(&*agents.world.heavy, count).await;
 }
 
 /// Seals and stores a name. Does nothing if the agent has no key, or if the name is there.
-fn keep(core: &Core, named: &Named) -> Option<()> {
-    let (names, replica) = (&core.shared.agent_names, core.partition(named.group)?);
-    let (generation, keys) = keys_of(core, &replica, &named.key)?;
+fn keep(agents: &Agents, named: &Named) -> Option<()> {
+    let (names, replica) = (&agents.observers.agent_names, agents.replicas.partition(named.group)?);
+    let (generation, keys) = keys_of(agents, &replica, &named.key)?;
     let is_new = |kept: &Kept| {
         let age_ns = named.seen.at_ns.saturating_sub(kept.seen.at_ns);
         age_ns < RENEW_AFTER_NS && may_read(&replica, &named.key, kept)
@@ -76,7 +75,7 @@ fn keep(core: &Core, named: &Named) -> Option<()> {
         return None;
     }
     let sealed_for = SealedFor { generation, person: None };
-    let (sealed, _) = body::seal(&keys, sealed_for, &core.shared.command_id(), named.name.as_bytes());
+    let (sealed, _) = body::seal(&keys, sealed_for, &agents.keys.command_id(), named.name.as_bytes());
     names.put(named.group, &named.key, &Kept { seen: named.seen, sealed });
     Some(())
 }
@@ -86,9 +85,9 @@ fn subject(key: &AgentKey) -> SubjectId {
 }
 
 /// An agent's key with its generation. `None` after an erasure, until the agent acts again.
-fn keys_of(core: &Core, replica: &PartitionReplica, key: &AgentKey) -> Option<(u32, BodyKeys)> {
+fn keys_of(agents: &Agents, replica: &PartitionReplica, key: &AgentKey) -> Option<(u32, BodyKeys)> {
     let (generation, held) = replica.machine.lock().ledger.subjects().key(&subject(key));
-    let opened = seal::open_held(&core.shared, replica.group.id(), &held?).ok()?;
+    let opened = seal::open_held(&agents.keys, replica.group.id(), &held?).ok()?;
     Some((generation, BodyKeys::new(&opened, None)))
 }
 
@@ -106,31 +105,31 @@ fn may_read(replica: &PartitionReplica, key: &AgentKey, kept: &Kept) -> bool {
 
 /// Removes a group's names from this node that nobody may read any more, and those of agents that
 /// the ledger has forgotten.
-pub fn forget(core: &Core, replica: &PartitionReplica) {
-    core.shared.agent_names.retain(replica.group.id(), |key, kept| may_read(replica, key, kept));
+pub fn forget(agents: &Agents, replica: &PartitionReplica) {
+    agents.observers.agent_names.retain(replica.group.id(), |key, kept| may_read(replica, key, kept));
 }
 
 /// Reads the names of one group's agents.
 pub struct Names {
-    core: Arc<Core>,
+    agents: Arc<Agents>,
     replica: Arc<PartitionReplica>,
     tenants: BTreeMap<KeyedId, Arc<Tenant>>,
 }
 
 impl Names {
     /// A reader for a group that this node leads.
-    pub fn new(core: Arc<Core>, replica: Arc<PartitionReplica>) -> Self {
-        let tenants = core.shared.view().tenants().map(|tenant| (tenant.id, tenant.clone())).collect();
-        Self { core, replica, tenants }
+    pub fn new(agents: Arc<Agents>, replica: Arc<PartitionReplica>) -> Self {
+        let tenants = agents.rules.view().tenants().map(|tenant| (tenant.id, tenant.clone())).collect();
+        Self { agents, replica, tenants }
     }
 
     /// Name of an agent. `None` if the directory does not know it, or may not tell it any more.
     pub fn of(&self, key: &AgentKey) -> Option<String> {
-        let kept = self.core.shared.agent_names.get(self.replica.group.id(), key)?;
+        let kept = self.agents.observers.agent_names.get(self.replica.group.id(), key)?;
         if !may_read(&self.replica, key, &kept) {
             return None;
         }
-        let (_, keys) = keys_of(&self.core, &self.replica, key)?;
+        let (_, keys) = keys_of(&self.agents, &self.replica, key)?;
         let name = String::from_utf8(body::open(&keys, &kept.sealed).ok()?.0).ok()?;
         (self.tenants.get(&key.tenant)?.keys.keyed_id("agent", &name) == key.agent).then_some(name)
     }
@@ -149,46 +148,46 @@ impl Names {
 
 /// Fills the directory for a replica when it begins to lead, and when a reader lacked names. Runs
 /// until the replica is retired.
-pub async fn tend(core: Arc<Core>, replica: Arc<PartitionReplica>) {
-    let clock = core.shared.world.clock.clone();
+pub async fn tend(agents: Arc<Agents>, replica: Arc<PartitionReplica>) {
+    let clock = agents.world.clock.clone();
     let (mut filled, mut next, mut forgot) = (0, (Duration::ZERO, FILL_AGAIN), clock.now());
     while !replica.has_retired() {
         clock.sleep(LOOK_EVERY).await;
-        let is_crowded = core.shared.agent_names.stored(replica.group.id()) > AGENTS_PER_GROUP_MAX;
+        let is_crowded = agents.observers.agent_names.stored(replica.group.id()) > AGENTS_PER_GROUP_MAX;
         if is_crowded || clock.now().saturating_sub(forgot) >= FORGET_EVERY {
-            forget(&core, &replica);
+            forget(&agents, &replica);
             forgot = clock.now();
         }
         let Some(term) = replica.lead().map(|lead| lead.term) else { continue };
         let is_new = filled != term;
-        if is_new || (clock.now() >= next.0 && core.shared.agent_names.take_lacking(replica.group.id())) {
+        if is_new || (clock.now() >= next.0 && agents.observers.agent_names.take_lacking(replica.group.id())) {
             let wait = if is_new { FILL_AGAIN } else { next.1 };
-            fill(&core, &replica).await;
+            fill(&agents, &replica).await;
             (filled, next) = (term, (clock.now() + wait, FILL_EVERY.min(wait * 2)));
         }
     }
 }
 
 /// Reads missing names from the newest bodies of the trail.
-async fn fill(core: &Arc<Core>, replica: &Arc<PartitionReplica>) {
-    let names = Names::new(core.clone(), replica.clone());
-    let lacking = heavy(&*core.shared.world.heavy, move || names.lacking()).await;
+async fn fill(agents: &Arc<Agents>, replica: &Arc<PartitionReplica>) {
+    let names = Names::new(agents.clone(), replica.clone());
+    let lacking = heavy(&*agents.world.heavy, move || names.lacking()).await;
     let (mut lacking, mut end) = (lacking.unwrap_or_default(), replica.store.trail.end());
     let least = end.saturating_sub(LEAVES_MAX);
     while !lacking.is_empty() && end > least && replica.lead().is_some() {
         let first = end.saturating_sub(LEAVES_READ).max(least);
-        let found = named_in(core, replica, first..end, &lacking).await;
+        let found = named_in(agents, replica, first..end, &lacking).await;
         lacking.retain(|key| !found.iter().any(|named| named.key == *key));
         sometimes!(!found.is_empty(), "names of agents were read from the trail");
-        keep_all(core, found).await;
+        keep_all(agents, found).await;
         end = first;
-        core.shared.world.clock.sleep(PAUSE).await;
+        agents.world.clock.sleep(PAUSE).await;
     }
 }
 
 /// Names of these agents in a range of leaves, from the newest record of each.
 async fn named_in(
-    core: &Arc<Core>,
+    agents: &Arc<Agents>,
     replica: &PartitionReplica,
     range: std::ops::Range<u64>,
     lacking: &BTreeSet<AgentKey>,
@@ -207,7 +206,7 @@ async fn named_in(
     let mut newest: Vec<(LeafV1, &Vec<u8>)> = newest.into_values().collect();
     newest.sort_unstable_by_key(|(leaf, _)| leaf.leaf_index);
     let records: Vec<(u64, &[u8])> = newest.iter().map(|(leaf, stored)| (leaf.leaf_index, stored.as_slice())).collect();
-    let opened = open_body::open(core, replica.group.id(), &records).await;
+    let opened = open_body::open(&agents.reader, replica.group.id(), &records).await;
     let named = newest.iter().zip(opened);
     named.filter_map(|((leaf, _), opened)| Named::of(leaf, name_in(opened)?)).collect()
 }

@@ -18,28 +18,29 @@ use nethical_protocol::limits::{APPROVAL_ANY_MAX, APPROVALS_PAGE_MAX};
 use nethical_protocol::members::{Members, unknown};
 use nethical_trail::body::{BodyV1, WordsV1};
 
-use crate::actor::content::{argument_id, common_digest, request_key};
-use crate::actor::seal::Sealer;
-use crate::actor::term::Lead;
-use crate::groups::ask::{Question, from_leader};
-use crate::groups::partition::PartitionReplica;
-use crate::groups::{Core, confirmed_lead, lead_of};
-use crate::message::{ApprovalV1, ApprovalsAskV1, ApprovalsV1, WordAnswerV1, WordAskV1};
-use crate::orders::hold::PATIENCE;
-use crate::records::entry::recorded;
-use crate::zone::view::Tenant;
+use crate::approvals::Approvals;
+use crate::approvals::messages::{ApprovalV1, ApprovalsAskV1, ApprovalsV1, WordAnswerV1, WordAskV1};
+use crate::audit::reader::entry::recorded;
+use crate::decide::actor::content::{argument_id, common_digest, request_key};
+use crate::decide::actor::seal::Sealer;
+use crate::decide::actor::term::Lead;
+use crate::decide::replica::PartitionReplica;
+use crate::replicas::leaders::{confirmed_lead, lead_of};
+use crate::rules::view::Tenant;
+use crate::runtime::rpc::{Question, REQUEST_TIMEOUT, from_leader};
 
 impl Question for WordAskV1 {
     const KIND: u16 = 65;
-    type Answer = WordAnswerV1;
+    type Response = WordAnswerV1;
+    type Feature = Approvals;
 
     /// Records a person's decision, if this node leads the approval's group.
-    async fn answer(self, core: Arc<Core>, _: NodeId) -> WordAnswerV1 {
-        let (replica, lead) = match lead_of(&core, self.approval.log.group) {
+    async fn handle(self, approvals: Arc<Approvals>, _: NodeId) -> WordAnswerV1 {
+        let (replica, lead) = match lead_of(&approvals.replicas, self.approval.log.group) {
             Ok(found) => found,
             Err(hint) => return WordAnswerV1::NotLeader(hint),
         };
-        match word_here(&core, &replica, &lead, &self).await {
+        match word_here(&approvals, &replica, &lead, &self).await {
             Ok((approval, replayed)) => WordAnswerV1::Done { approval, replayed },
             Err(problem) if problem.code == Code::NotLeader => WordAnswerV1::NotLeader(None),
             Err(problem) => WordAnswerV1::Problem(problem),
@@ -53,24 +54,24 @@ from_leader!(WordAnswerV1 => (ApprovalV1, bool);
 );
 
 async fn word_here(
-    core: &Arc<Core>,
+    approvals: &Arc<Approvals>,
     replica: &PartitionReplica,
     lead: &Lead,
     ask: &WordAskV1,
 ) -> Result<(ApprovalV1, bool), Problem> {
-    let escalated = escalated_leaf(core, replica, ask.approval).await?;
-    let tenant = core.shared.view().tenant_of(escalated.tenant)?;
+    let escalated = escalated_leaf(approvals, replica, ask.approval).await?;
+    let tenant = approvals.rules.view().tenant_of(escalated.tenant)?;
     let reach = match ask.approves {
-        true => reach_of(core, &tenant, &escalated, ask).await?,
+        true => reach_of(approvals, &tenant, &escalated, ask).await?,
         false => ReachV1::default(),
     };
     let (word, sealed) = word_of(lead, &tenant, &escalated, ask, reach)?;
-    let (entry, at) = replica.propose(lead, HeaderV1::DecideApproval(word), sealed, PATIENCE).await?;
+    let (entry, at) = replica.propose(lead, HeaderV1::DecideApproval(word), sealed, REQUEST_TIMEOUT).await?;
     let replayed = match &entry.results[at].outcome {
         OutcomeV1::Reviewed(_) => false,
         OutcomeV1::Duplicate { .. } => true,
         OutcomeV1::Conflict { leaf_index } => {
-            let (leaf, _) = core.leaf(ask.approval.log.group, *leaf_index).await?;
+            let (leaf, _) = approvals.reader.leaf(ask.approval.log.group, *leaf_index).await?;
             return Err(decided_otherwise(&leaf));
         }
         OutcomeV1::Stale(_) => return Err(Problem::new(Code::NotLeader, "leadership moved")),
@@ -83,7 +84,7 @@ async fn word_here(
 
 /// Reach of the approval, in keyed ids. To widen it, the exact action must still be readable.
 async fn reach_of(
-    core: &Arc<Core>,
+    approvals: &Arc<Approvals>,
     tenant: &Tenant,
     escalated: &DecisionLeaf,
     ask: &WordAskV1,
@@ -94,7 +95,7 @@ async fn reach_of(
         return Ok(exact);
     }
     let refuse = |why: &str| Problem::new(Code::InvalidControl, format!("this approval cannot be widened: {why}"));
-    let (_, body) = recorded(core, ask.approval).await?;
+    let (_, body) = recorded(&approvals.reader, ask.approval).await?;
     let Some(BodyV1::Decision { action, .. }) = body else { return Err(refuse("its action cannot be read any more")) };
     if *for_session && action.session.is_empty() {
         return Err(refuse("the action names no session"));
@@ -141,7 +142,11 @@ fn word_of(
 }
 
 /// Reads the escalated decision from the audit trail.
-async fn escalated_leaf(core: &Core, replica: &PartitionReplica, id: DecisionId) -> Result<DecisionLeaf, Problem> {
+async fn escalated_leaf(
+    approvals: &Approvals,
+    replica: &PartitionReplica,
+    id: DecisionId,
+) -> Result<DecisionLeaf, Problem> {
     let (size, log) = {
         let machine = replica.machine.lock();
         (machine.tree().0, machine.log())
@@ -149,7 +154,7 @@ async fn escalated_leaf(core: &Core, replica: &PartitionReplica, id: DecisionId)
     if log != id.log || id.leaf_index >= size {
         return Err(no_approval(id));
     }
-    match core.leaf(id.log.group, id.leaf_index).await?.0.event {
+    match approvals.reader.leaf(id.log.group, id.leaf_index).await?.0.event {
         LeafEvent::Decision(escalated) => Ok(*escalated),
         _ => Err(no_approval(id)),
     }
@@ -177,11 +182,12 @@ pub fn no_approval(id: DecisionId) -> Problem {
 
 impl Question for ApprovalsAskV1 {
     const KIND: u16 = 66;
-    type Answer = ApprovalsV1;
+    type Response = ApprovalsV1;
+    type Feature = Approvals;
 
     /// Lists approvals, if a quorum has confirmed this node as leader of their group.
-    async fn answer(self, core: Arc<Core>, _: NodeId) -> ApprovalsV1 {
-        approvals_here(&core, self).await
+    async fn handle(self, approvals: Arc<Approvals>, _: NodeId) -> ApprovalsV1 {
+        approvals_here(&approvals, self).await
     }
 }
 
@@ -189,12 +195,12 @@ from_leader!(ApprovalsV1 => (u32, u64, Vec<ApprovalV1>);
     Found { era, policy, approvals } => Ok((era, policy, approvals)),
 );
 
-async fn approvals_here(core: &Core, ask: ApprovalsAskV1) -> ApprovalsV1 {
-    let replica = match confirmed_lead(core, GroupId(ask.group), PATIENCE).await {
+async fn approvals_here(this: &Approvals, ask: ApprovalsAskV1) -> ApprovalsV1 {
+    let replica = match confirmed_lead(&this.replicas, GroupId(ask.group), REQUEST_TIMEOUT).await {
         Ok((replica, _)) => replica,
         Err(hint) => return ApprovalsV1::NotLeader(hint),
     };
-    let ended: BTreeSet<_> = core.shared.view().ended().all().map(|ending| ending.event.id).collect();
+    let ended: BTreeSet<_> = this.rules.view().ended().all().map(|ending| ending.event.id).collect();
     let machine = replica.machine.lock();
     let LogId { era, .. } = machine.log();
     let fits = |key: &ApprovalKey, known: &Approval| {
@@ -279,7 +285,7 @@ mod tests {
         let leaf = |state: ApprovalState| {
             let (tenant, agent, digest, approver) = Default::default();
             let decided = ApprovalLeaf { slot: 0, tenant, agent, decision: 3, state: state as u8, digest, approver };
-            LeafV1 { event: LeafEvent::ApprovalDecided(decided), ..crate::apply::leaf::era_opened(log) }
+            LeafV1 { event: LeafEvent::ApprovalDecided(decided), ..crate::decide::apply::leaf::era_opened(log) }
         };
         assert_eq!(decided_otherwise(&leaf(ApprovalState::Expired)).code, Code::ApprovalExpired);
         for state in [ApprovalState::Approved, ApprovalState::Denied] {

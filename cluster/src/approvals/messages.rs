@@ -5,6 +5,8 @@ use nethical_protocol::api::Reach;
 use nethical_protocol::error::Problem;
 use nethical_protocol::ids::{DecisionId, KeyedId};
 
+use crate::runtime::message::message;
+
 message! {
     /// A person's decision on an approval.
     struct WordAskV1 {

@@ -15,11 +15,10 @@ use nethical_protocol::ids::{DecisionId, GroupId, KeyedId, LogId};
 use nethical_protocol::limits::APPROVALS_PAGE_MAX;
 use nethical_trail::body::BodyV1;
 
-use crate::groups::Core;
-use crate::groups::ask::ask_leader;
-use crate::message::*;
-use crate::orders::approval;
-use crate::records::entry::recorded;
+use crate::approvals::messages::{ApprovalV1, ApprovalsAskV1, WordAskV1};
+use crate::approvals::{Approvals, leader};
+use crate::audit::reader::entry::recorded;
+use crate::replicas::leaders::ask_leader;
 
 /// Time limit for a partition's leader.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -34,21 +33,21 @@ struct Said {
 }
 
 /// One page of approvals, sorted by id.
-pub async fn list(core: Arc<Core>, query: ApprovalQuery) -> Result<ApprovalList, Problem> {
+pub async fn list(this: Arc<Approvals>, query: ApprovalQuery) -> Result<ApprovalList, Problem> {
     let limit = query.limit.unwrap_or(PAGE_DEFAULT).clamp(1, APPROVALS_PAGE_MAX);
-    let (tenant, state) = (tenant_of(&core, &query)?, state_of(&query)?);
+    let (tenant, state) = (tenant_of(&this, &query)?, state_of(&query)?);
     let after: Option<DecisionId> = match &query.cursor {
         None => None,
         Some(cursor) => {
             Some(cursor.parse().map_err(|error| Problem::new(Code::MalformedRequest, format!("cursor: {error}")))?)
         }
     };
-    let groups = core.groups().filter(|group| group.is_partition());
+    let groups = this.topology.groups().filter(|group| group.is_partition());
     let groups: Vec<GroupId> = groups.filter(|group| after.is_none_or(|id| *group >= id.log.group)).collect();
     let asked = groups.iter().map(|group| {
         let after = after.filter(|id| id.log.group == *group).map_or(0, |id| id.leaf_index);
         let count = limit as u64 + 1;
-        ask(&core, ApprovalsAskV1 { group: group.0, after, only: None, tenant, state, count })
+        ask(&this, ApprovalsAskV1 { group: group.0, after, only: None, tenant, state, count })
     });
     let (mut awaiting, mut found) = (Vec::new(), Vec::new());
     for (group, answer) in groups.iter().zip(join_all(asked).await) {
@@ -61,43 +60,43 @@ pub async fn list(core: Arc<Core>, query: ApprovalQuery) -> Result<ApprovalList,
     found.truncate(limit);
     let mut approvals = Vec::with_capacity(found.len());
     for (log, policy, approval) in &found {
-        approvals.push(shown(&core, *log, *policy, approval).await);
+        approvals.push(shown(&this, *log, *policy, approval).await);
     }
     let cursor = approvals.last().filter(|_| more).map(|last| last.id.to_string());
     Ok(ApprovalList { approvals, awaiting, cursor })
 }
 
 /// One approval.
-pub async fn one(core: Arc<Core>, id: DecisionId) -> Result<ApprovalView, Problem> {
-    check_group(&core, id)?;
+pub async fn one(approvals: Arc<Approvals>, id: DecisionId) -> Result<ApprovalView, Problem> {
+    check_group(&approvals, id)?;
     let (group, only, after) = (id.log.group.0, Some(id.leaf_index), 0);
-    let said = ask(&core, ApprovalsAskV1 { group, after, only, tenant: None, state: None, count: 1 }).await?;
-    let approval = said.approvals.first().filter(|_| said.log == id.log).ok_or_else(|| approval::no_approval(id))?;
-    Ok(shown(&core, said.log, said.policy, approval).await)
+    let said = ask(&approvals, ApprovalsAskV1 { group, after, only, tenant: None, state: None, count: 1 }).await?;
+    let approval = said.approvals.first().filter(|_| said.log == id.log).ok_or_else(|| leader::no_approval(id))?;
+    Ok(shown(&approvals, said.log, said.policy, approval).await)
 }
 
 /// Records a person's decision on an approval. A repeat returns the first record.
-pub async fn decide(core: Arc<Core>, word: ApprovalWord) -> Result<ApprovalView, Problem> {
+pub async fn decide(approvals: Arc<Approvals>, word: ApprovalWord) -> Result<ApprovalView, Problem> {
     let ApprovalWord { id, approves, approver, reason, reach } = word;
     reach.check()?;
-    check_group(&core, id)?;
+    check_group(&approvals, id)?;
     let ask = WordAskV1 { approval: id, approves, approver, reason, reach };
-    let (approval, replayed) = ask_leader(&core, id.log.group, &ask, PATIENCE).await?;
+    let (approval, replayed) = ask_leader(&approvals.replicas, id.log.group, &ask, PATIENCE).await?;
     let policy = approval.policy_rev;
-    Ok(ApprovalView { replayed, ..shown(&core, id.log, policy, &approval).await })
+    Ok(ApprovalView { replayed, ..shown(&approvals, id.log, policy, &approval).await })
 }
 
-fn check_group(core: &Core, id: DecisionId) -> Result<(), Problem> {
-    match id.log.group.is_partition() && core.groups().any(|known| known == id.log.group) {
+fn check_group(approvals: &Approvals, id: DecisionId) -> Result<(), Problem> {
+    match id.log.group.is_partition() && approvals.topology.groups().any(|known| known == id.log.group) {
         true => Ok(()),
-        false => Err(approval::no_approval(id)),
+        false => Err(leader::no_approval(id)),
     }
 }
 
-fn tenant_of(core: &Core, query: &ApprovalQuery) -> Result<Option<KeyedId>, Problem> {
-    let view = core.shared.view();
+fn tenant_of(approvals: &Approvals, query: &ApprovalQuery) -> Result<Option<KeyedId>, Problem> {
+    let view = approvals.rules.view();
     let Some(name) = &query.tenant else { return Ok(None) };
-    view.tenant(name).map(|tenant| Some(tenant.id)).ok_or_else(|| core.shared.no_tenant(name))
+    view.tenant(name).map(|tenant| Some(tenant.id)).ok_or_else(|| approvals.rules.no_tenant(name))
 }
 
 fn state_of(query: &ApprovalQuery) -> Result<Option<ApprovalState>, Problem> {
@@ -107,14 +106,14 @@ fn state_of(query: &ApprovalQuery) -> Result<Option<ApprovalState>, Problem> {
     known.map(Some).ok_or_else(refuse)
 }
 
-async fn ask(core: &Arc<Core>, ask: ApprovalsAskV1) -> Result<Said, Problem> {
+async fn ask(this: &Arc<Approvals>, ask: ApprovalsAskV1) -> Result<Said, Problem> {
     let group = GroupId(ask.group);
-    let (era, policy, approvals) = ask_leader(core, group, &ask, PATIENCE).await?;
+    let (era, policy, approvals) = ask_leader(&this.replicas, group, &ask, PATIENCE).await?;
     Ok(Said { log: LogId { group, era }, policy, approvals })
 }
 
 /// Adds the text of the sealed bodies to an approval, as far as this node can decrypt them.
-async fn shown(core: &Arc<Core>, log: LogId, policy: u64, approval: &ApprovalV1) -> ApprovalView {
+async fn shown(approvals: &Arc<Approvals>, log: LogId, policy: u64, approval: &ApprovalV1) -> ApprovalView {
     let id = DecisionId { log, leaf_index: approval.leaf_index };
     let at = |leaf_index: u64| (leaf_index > 0).then_some(DecisionId { log, leaf_index });
     let mut view = ApprovalView {
@@ -135,7 +134,7 @@ async fn shown(core: &Arc<Core>, log: LogId, policy: u64, approval: &ApprovalV1)
         uses_left: (approval.state == ApprovalState::Approved).then_some(approval.uses_left),
         replayed: false,
     };
-    if let Ok((decision, body)) = recorded(core, id).await {
+    if let Ok((decision, body)) = recorded(&approvals.reader, id).await {
         view.reasons = decision.map(|decision| decision.reasons).unwrap_or_default();
         if let Some(body @ BodyV1::Decision { action, .. }) = &body {
             (view.tenant, view.agent) = (Some(action.tenant.clone()), Some(action.agent.clone()));
@@ -143,7 +142,7 @@ async fn shown(core: &Arc<Core>, log: LogId, policy: u64, approval: &ApprovalV1)
         }
     }
     if let Some(word) = view.decided_in
-        && let Ok((_, Some(BodyV1::Word(words)))) = recorded(core, word).await
+        && let Ok((_, Some(BodyV1::Word(words)))) = recorded(&approvals.reader, word).await
     {
         (view.approver, view.reason, view.reach) = (Some(words.approver), Some(words.reason), words.reach);
     }

@@ -1,140 +1,189 @@
-//! Handles the operations on the audit trail: queries, proofs, erasures, legal holds and keys.
+//! Reads records of the audit trail, from this node or another.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use nethical_audit::leaf::LeafV1;
 use nethical_protocol::action::Action;
 use nethical_protocol::api::*;
-use nethical_protocol::control::caller::Caller;
 use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::ids::{DecisionId, NodeId};
-use nethical_protocol::limits::{DATA_SUBJECT_BYTES_MAX, NAME_BYTES_MAX};
-use nethical_protocol::settings::retention::LegalHoldSpec;
-use nethical_protocol::time;
+use nethical_protocol::ids::{DecisionId, GroupId, NodeId};
+use nethical_protocol::limits::FRAME_BYTES_MAX;
+use nethical_trail::IndexCache;
 use nethical_trail::body::BodyV1;
+use nethical_trail::cold::cache::Promoted;
+use nethical_trail::cold::parts::ColdParts;
+use nethical_trail::text::file::Texts;
+use nethical_world::{Lane, World};
 
-use super::status::reports;
-use crate::admin::legal_holds;
 use crate::api::Handlers;
-use crate::control::change::{await_revision, commit};
-use crate::groups::Core;
-use crate::message::{ChangeRulesV1, TurnKeyV1};
-use crate::records::{entry, publish, query};
-use crate::upkeep::cold_tier::files;
-use crate::upkeep::{erase, scrub, signing_keys, warm_tier};
+use crate::audit::reader::messages::{AskLeavesV1, AskOpenV1, LeavesV1, SearchAskV1};
+use crate::decide::keys::Keys;
+use crate::replicas::LocalReplicas;
+use crate::rules::cache::Rules;
+use crate::rules::compiled::Prepared;
+use crate::runtime::options::Options;
+use crate::runtime::rpc::{Question, Rpc, RpcHandlers};
+use crate::runtime::topology::Known;
+
+pub mod cold_body;
+pub mod entry;
+pub mod messages;
+pub mod open_body;
+pub mod query;
+pub mod subject_keys;
+
+/// Time limit for reading another node's leaves.
+const LEAVES_PATIENCE: Duration = Duration::from_secs(5);
+/// Maximum number of leaves in one answer.
+const LEAVES_MAX: u64 = 2_048;
+/// Maximum bytes of leaves and bodies in one answer, unless the first record alone has more. Leaves
+/// room for their encoding in a frame.
+const LEAVES_BYTES_MAX: usize = FRAME_BYTES_MAX / 2;
 
 /// Maximum number of leaves of a raw read.
 const RAW_LEAVES_MAX: u64 = 1_024;
 const RAW_LEAVES_DEFAULT: u64 = 256;
 
-/// Registers the handlers.
-pub fn register(core: &Arc<Core>, handlers: &mut Handlers) {
-    handlers
-        .of(core)
-        .on(async |core, _, ListEntries { query }| {
-            query.check()?;
-            query::entries(core, query).await
-        })
-        .on(|core, _, GetReceipt { decision_id }| publish::receipt(core, decision_id))
-        .on(|core, _, GetRawLeaves { group, query: RawLeavesQuery { from, count } }| {
-            entry::raw_leaves(core, group, from, count.unwrap_or(RAW_LEAVES_DEFAULT).clamp(1, RAW_LEAVES_MAX))
-        })
-        .on(async |core, caller, EraseSubject { body }| {
-            let ack = commit(core.clone(), caller, ChangeRulesV1::Erase(body)).await?;
-            erasure_of(core, Some(ack.revision.0)).await
-        })
-        .on(async |core, caller, DeleteTenant { tenant, body: DeleteTenantRequest { reason } }| {
-            commit(core.clone(), caller, ChangeRulesV1::EndTenant { tenant: tenant.clone(), reason }).await?;
-            let id = core.shared.view().ended().get(&tenant).map(|ending| ending.revision.0);
-            erasure_of(core, id).await
-        })
-        .on(async |core, _, ListErasures {}| Ok(erase::views(core, None).await))
-        .on(async |core, _, GetErasure { id }| {
-            erase::views(core, Some(id)).await.pop().ok_or_else(|| no("erasure", id))
-        })
-        .on(set_legal_hold)
-        .on(async |core, _, ListLegalHolds { query }| Ok(legal_holds::views(core, None, query.tenant).await))
-        .on(async |core, caller, GetLegalHold { id }| {
-            legal_holds::views(core, Some(id), caller.tenant.clone()).await.pop().ok_or_else(|| no("legal hold", id))
-        })
-        .on(async |core, caller, LiftLegalHold { id, body }| {
-            legal_holds::lift(core, &caller.credential, id, caller.person("by", body.by)?).await
-        })
-        .on(|core, _, GetRetention { query }| legal_holds::retention(core, query.tenant))
-        .on(|core, _, GetVerifierKeys {}| verifier_keys(core))
-        .on(rotate_keys)
-        .on(async |core, _, GetTiers {}| Ok(warm_tier::list(core).await))
-        .on(|core, _, ListColdFiles { query }| files::list(core, query))
-        .on(|core, _, GiveColdKey { group, first }| files::key(core, group, first))
-        .on(async |core, _, GetFsck {}| Ok(scrub::list(core, false).await))
-        .on(async |core, _, BeginFsck {}| Ok(scrub::list(core, true).await));
+/// Reads and searches the records of all groups.
+pub struct AuditReader {
+    pub world: World,
+    pub options: Arc<Options>,
+    pub topology: Arc<Known>,
+    pub prepared: Arc<Prepared>,
+    pub rpc: Arc<Rpc>,
+    pub rules: Arc<Rules>,
+    pub keys: Arc<Keys>,
+    pub replicas: Arc<LocalReplicas>,
+    /// Search indexes of audit segments.
+    pub index_cache: IndexCache,
+    /// Text indexes for tenants that enabled them.
+    pub texts: Texts,
+    /// Cold-file parts in memory.
+    pub cold_parts: ColdParts,
+    /// Cold-file parts cached on disk.
+    pub promoted: Promoted,
 }
 
-fn no(what: &str, id: impl std::fmt::Display) -> Problem {
+pub(crate) fn not_found(what: &str, id: impl std::fmt::Display) -> Problem {
     Problem::new(Code::NotFound, format!("there is no {what} {id}"))
 }
 
-/// Returns the erasure that was just committed under this id.
-async fn erasure_of(core: Arc<Core>, id: Option<u64>) -> Result<ErasureView, Problem> {
-    let late = || Problem::new(Code::NotReady, "the erasure is on its way to this node").retry_after_ms(200);
-    erase::views(core, Some(id.ok_or_else(late)?)).await.pop().ok_or_else(late)
-}
-
-async fn set_legal_hold(core: Arc<Core>, caller: Arc<Caller>, request: SetLegalHold) -> Result<LegalHoldView, Problem> {
-    let LegalHoldRequest { tenant, agent, person, from, to, reason, by } = request.body;
-    let time_of = |name: &str, text: Option<String>| {
-        let refuse = || Problem::new(Code::MalformedRequest, format!("{name} must be {}", time::ABSOLUTE));
-        text.map_or(Ok(0), |text| time::absolute(&text).ok_or_else(refuse))
-    };
-    let (from_ns, to_ns) = (time_of("from", from)?, time_of("to", to)?);
-    let (agent, person) = (agent.unwrap_or_default(), person.unwrap_or_default());
-    check_name("tenant", &tenant)?;
-    check_bytes("agent", &agent, NAME_BYTES_MAX)?;
-    check_bytes("person", &person, DATA_SUBJECT_BYTES_MAX)?;
-    let spec = LegalHoldSpec { tenant, agent, person, from_ns, to_ns, reason, by: caller.person("by", by)? };
-    spec.check()?;
-    legal_holds::set(core, &caller.credential, spec).await
-}
-
-/// Returns all verifier keys, including those with which running nodes vouch.
-async fn verifier_keys(core: Arc<Core>) -> Result<VerifierKeys, Problem> {
-    let awaits = signing_keys::awaited(&core).await;
-    let mut keys = entry::verifier_keys(&core, &awaits)?;
-    let cosigners = reports(&core).await.into_iter().map(|report| report.cosigner);
-    keys.cosigners = cosigners.filter(|vkey| !vkey.is_empty()).collect();
-    keys.cosigners.sort();
-    Ok(keys)
-}
-
-async fn rotate_keys(core: Arc<Core>, caller: Arc<Caller>, request: RotateKeys) -> Result<VerifierKeys, Problem> {
-    let (overlap_s, RotateSpec { node, reason, .. }) = (request.body.overlap_s(), request.body);
-    let ack = match node {
-        Some(node) => signing_keys::turn_own(&core, &caller.credential, NodeId(node), reason).await?,
-        None => commit(core.clone(), caller, ChangeRulesV1::TurnKey(TurnKeyV1::Zone { overlap_s, reason })).await?,
-    };
-    await_revision(&core, ack.revision).await;
-    verifier_keys(core).await
-}
-
 /// Returns the action of a decision. `None` for other records, and if its body is gone.
-pub async fn action_of(core: &Arc<Core>, id: DecisionId) -> Result<Option<Action>, Problem> {
-    Ok(match entry::recorded(core, id).await? {
+pub async fn action_of(reader: &Arc<AuditReader>, id: DecisionId) -> Result<Option<Action>, Problem> {
+    Ok(match entry::recorded(reader, id).await? {
         (_, Some(BodyV1::Decision { action, .. })) => Some(action),
         _ => None,
     })
 }
 
 /// Returns the tenant of a record.
-pub async fn tenant_of(core: &Core, id: DecisionId) -> Result<String, Problem> {
-    let none = || no("record", id);
-    if !id.log.group.is_partition() || !core.groups().any(|known| known == id.log.group) {
+pub async fn tenant_of(reader: &AuditReader, id: DecisionId) -> Result<String, Problem> {
+    let none = || not_found("record", id);
+    if !id.log.group.is_partition() || !reader.topology.groups().any(|known| known == id.log.group) {
         return Err(none());
     }
-    let found = core.leaves(id.log.group, id.leaf_index, 1).await?;
+    let found = reader.leaves(id.log.group, id.leaf_index, 1).await?;
     let (bytes, _) = found.records.into_iter().next().ok_or_else(none)?;
     let leaf = LeafV1::decode(&bytes).map_err(|error| Problem::new(Code::Internal, error.to_string()))?;
     let (_, tenant, _) = leaf.event.agent().filter(|_| leaf.era == id.log.era).ok_or_else(none)?;
-    let view = core.shared.view();
+    let view = reader.rules.view();
     let named = view.tenants().find(|known| known.id == tenant).map(|known| known.spec.tenant.clone());
     named.ok_or_else(none)
+}
+
+/// First leaf of a group at or after a time. Uses a binary search, since log time never decreases.
+pub(crate) async fn first_at(reader: &AuditReader, group: GroupId, from_ns: u64) -> Result<u64, Problem> {
+    if from_ns == 0 {
+        return Ok(0);
+    }
+    let mut high = reader.leaves(group, u64::MAX - 1, 1).await?.size;
+    let mut low = 0;
+    while low < high {
+        let middle = low + (high - low) / 2;
+        let found = reader.leaves(group, middle, 1).await?;
+        let leaf = found.records.first().and_then(|(bytes, _)| LeafV1::decode(bytes).ok());
+        match leaf {
+            Some(leaf) if leaf.now_ns < from_ns => low = middle + 1,
+            // An unreadable leaf must not be skipped silently.
+            _ => high = middle,
+        }
+    }
+    Ok(low)
+}
+
+/// Registers the handlers of its operations.
+pub fn register(reader: &Arc<AuditReader>, handlers: &mut Handlers) {
+    handlers
+        .of(reader)
+        .on(async |reader, _, ListEntries { query }| {
+            query.check()?;
+            query::entries(reader, query).await
+        })
+        .on(|reader, _, GetRawLeaves { group, query: RawLeavesQuery { from, count } }| {
+            entry::raw_leaves(reader, group, from, count.unwrap_or(RAW_LEAVES_DEFAULT).clamp(1, RAW_LEAVES_MAX))
+        });
+}
+
+impl AuditReader {
+    /// Reads one leaf of a group.
+    pub async fn leaf(&self, group: GroupId, index: u64) -> Result<(LeafV1, [u8; 32]), Problem> {
+        let broken = |why: String| Problem::new(Code::Internal, format!("leaf {index} of group {group}: {why}"));
+        let records = self.leaves(group, index, 1).await?;
+        let absent = || Problem::new(Code::NotReady, format!("leaf {index} of group {group} is on its way here"));
+        let (bytes, _) = records.records.first().ok_or_else(|| absent().retry_after_ms(200))?;
+        let leaf = LeafV1::decode(bytes).map_err(|error| broken(error.to_string()))?;
+        Ok((leaf, nethical_audit::tree::leaf_hash(bytes)))
+    }
+
+    /// Reads leaves with their bodies, if possible from this node's replica. Asks other nodes if
+    /// this one has no replica, lacks the leaves or finds them damaged.
+    pub async fn leaves(&self, group: GroupId, from: u64, count: u64) -> Result<LeavesV1, Problem> {
+        let here = self.leaves_here(group, from, count).await;
+        if let Some(Ok(found)) = &here
+            && (!found.records.is_empty() || from >= found.size)
+        {
+            return Ok(LeavesV1 { size: found.size, records: found.records.clone() });
+        }
+        let mut last = here.unwrap_or_else(|| Err(Problem::new(Code::NotFound, format!("there is no group {group}"))));
+        let (own, ask) = (self.options.node, AskLeavesV1 { group: group.0, from, count });
+        for node in self.topology.holders(group).into_iter().filter(|node| *node != own) {
+            match self.rpc.call(node, &ask, LEAVES_PATIENCE).await {
+                Ok(Some(Some(found))) if !found.records.is_empty() || from >= found.size => return Ok(found),
+                Ok(_) => {}
+                Err(error) if last.is_err() => {
+                    last = Err(Problem::new(Code::NoQuorum, error.to_string()).retry_after_ms(500));
+                }
+                Err(_) => {}
+            }
+        }
+        last
+    }
+
+    /// Reads leaves of this node's replica. `None` if there is no replica.
+    pub async fn leaves_here(&self, group: GroupId, from: u64, count: u64) -> Option<Result<LeavesV1, Problem>> {
+        let store = self.replicas.audit(group)?;
+        let size = store.trail.end();
+        let records = store.read_within(from, count, LEAVES_BYTES_MAX).await;
+        let broken = |error| Problem::new(Code::Internal, format!("audit of group {group}: {error}"));
+        Some(records.map(|records| LeavesV1 { size, records }).map_err(broken))
+    }
+}
+
+impl Question for AskLeavesV1 {
+    const KIND: u16 = 58;
+    const LANE: Lane = Lane::Bulk;
+    type Response = Option<LeavesV1>;
+    type Feature = AuditReader;
+
+    /// Answers only from this node's data. Otherwise two nodes that both lack a leaf would ask each
+    /// other in a loop.
+    async fn handle(self, reader: Arc<AuditReader>, _: NodeId) -> Option<LeavesV1> {
+        reader.leaves_here(GroupId(self.group), self.from, self.count.min(LEAVES_MAX)).await?.ok()
+    }
+}
+
+/// Registers the handlers of its requests from other nodes.
+pub fn register_rpcs(reader: &Arc<AuditReader>, handlers: &mut RpcHandlers) {
+    handlers.add::<AskLeavesV1>(reader).add::<AskOpenV1>(reader).add::<SearchAskV1>(reader);
 }

@@ -1,7 +1,7 @@
 //! Manages the keys with which this node signs and vouches, and rotates them while the node runs
 //! (ARCHITECTURE 10).
 //!
-//! The log records which keys are current ([`crate::zone::signing_keys`]). This task implements it
+//! The log records which keys are current ([`crate::rules::signing_keys`]). This task implements it
 //! in small steps. It may stop after any step; the next leader of the control group continues from
 //! the replicated state. A new seed is used only after most nodes that sign and a replica of every
 //! audit log hold it durably. A node without a current seed signs nothing until a peer sends the
@@ -17,25 +17,41 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use parking_lot::Mutex;
 
 use nethical_audit::keys::seeds::{OwnSeed, ZoneSeed};
+use nethical_protocol::api::{VerifierKeys, *};
 use nethical_protocol::control::ControlAck;
+use nethical_protocol::control::caller::Caller;
 use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::ids::{GroupId, NodeId};
+use nethical_protocol::ids::{GroupId, LogId, NodeId};
 use nethical_protocol::ring::RingNode;
 use nethical_protocol::{probe, sometimes};
 use nethical_trail::checkpoint::Public;
-use nethical_world;
-use nethical_world::timeout;
+use nethical_world::{self, World, timeout};
 
-use crate::control::change;
-use crate::groups::ask::Question;
-use crate::groups::{Core, Plain, confirmed_leader, control_here, control_leader};
-use crate::message::{ChangeRulesV1, RulesChangedV1, SeedsAnswerV1, SeedsAskV1, TurnKeyV1};
-use crate::node::signing_seeds::public_of;
-use crate::records::sign::{check_heard, in_force, own_public};
-use crate::zone::signing_keys::{Signing, SigningAskV1, ZoneKey};
-use crate::zone::{AskV1, ControlMachine};
+use crate::api::Handlers;
+use crate::audit::proofs::Proofs;
+use crate::audit::reader::entry::internal;
+use crate::audit::rotation::messages::{SeedsAnswerV1, SeedsAskV1};
+use crate::audit::signing::keys::{cosigner_keys, zone_keys};
+use crate::audit::signing::signing_seeds::public_of;
+use crate::audit::signing::{self, CheckpointSigner, check_heard, in_force, own_public};
+use crate::control::ControlClient;
+use crate::control::change::{self, await_revision, commit};
+use crate::control::messages::{ChangeRulesV1, RulesChangedV1, TurnKeyV1};
+use crate::replicas::leaders::{confirmed_leader, control_here, control_leader};
+use crate::replicas::{LocalReplicas, Plain};
+use crate::rules::cache::Rules;
+use crate::rules::signing_keys::{Signing, SigningAskV1, ZoneKey};
+use crate::rules::{AskV1, ControlMachine};
+use crate::runtime::log_time::Timekeeper;
+use crate::runtime::options::Options;
+use crate::runtime::report::reports;
+use crate::runtime::rpc::{Question, Rpc, RpcHandlers};
+use crate::runtime::topology::Known;
+
+pub mod messages;
 
 /// Interval between checks if nothing changes.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -43,6 +59,23 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 const LOOK_AGAIN: Duration = Duration::from_millis(250);
 /// Time limit for another node.
 const PATIENCE: Duration = Duration::from_secs(2);
+
+/// Rotates signing keys.
+pub struct KeyRotation {
+    pub world: World,
+    pub options: Arc<Options>,
+    pub topology: Arc<Known>,
+    pub timekeeper: Arc<Timekeeper>,
+    pub rpc: Arc<Rpc>,
+    pub rules: Arc<Rules>,
+    pub replicas: Arc<LocalReplicas>,
+    pub control: Arc<ControlClient>,
+    pub signer: Arc<CheckpointSigner>,
+    pub proofs: Arc<Proofs>,
+    /// Nodes that must confirm before a signing key is rotated or reported as destroyed. Used while
+    /// this node leads the control group.
+    pub signing_awaits: Mutex<Vec<NodeId>>,
+}
 
 /// Result of a check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,19 +88,19 @@ enum Look {
 
 /// Provides this node with seeds and destroys retired ones. While the node leads the control group,
 /// also rotates keys. Runs until the node stops.
-pub async fn tend(core: Arc<Core>) {
-    let clock = core.shared.world.clock.clone();
-    let (mut changed, mut signed_by) = (core.shared.revision(), in_force(&core));
+pub async fn tend(rotation: Arc<KeyRotation>) {
+    let clock = rotation.world.clock.clone();
+    let (mut changed, mut signed_by) = (rotation.rules.revision(), in_force(&rotation.signer));
     loop {
-        let look = look(&core).await;
+        let look = look(&rotation).await;
         if let Err(problem) = &look {
             tracing::debug!(%problem, "signing keys are looked after later");
         }
-        let by = in_force(&core);
+        let by = in_force(&rotation.signer);
         if by != signed_by {
             // Data signed with other keys must be collected again.
-            core.gathered.clear();
-            core.witnessed.clear();
+            rotation.proofs.gathered.clear();
+            rotation.proofs.witnessed.clear();
             signed_by = by;
         }
         match look {
@@ -79,14 +112,14 @@ pub async fn tend(core: Arc<Core>) {
     }
 }
 
-async fn look(core: &Arc<Core>) -> Result<Look, Problem> {
-    let view = core.shared.view();
+async fn look(rotation: &Arc<KeyRotation>) -> Result<Look, Problem> {
+    let view = rotation.rules.view();
     let signing = view.signing();
-    let supplied = supply(core, signing).await;
+    let supplied = supply(rotation, signing).await;
     // A node that cannot get a seed must still destroy old ones and act as leader.
-    core.shared.seeds.publish(&signing.generations()).await.map_err(broken)?;
-    destroy(core, signing).await?;
-    let led = lead(core).await?;
+    rotation.signer.seeds.publish(&signing.generations()).await.map_err(broken)?;
+    destroy(rotation, signing).await?;
+    let led = lead(rotation).await?;
     Ok(if supplied? == Look::Again || led == Look::Again { Look::Again } else { Look::Rest })
 }
 
@@ -129,37 +162,41 @@ impl Part {
     }
 }
 
-fn part_of(core: &Core, node: NodeId) -> Part {
-    let logs = core.groups().filter(|group| core.has_audit(*group)).map(|group| (group, core.holders(group)));
-    Part::of(node, &core.shared.topology.now().ring(), logs)
+fn part_of(rotation: &KeyRotation, node: NodeId) -> Part {
+    let logs = rotation
+        .topology
+        .groups()
+        .filter(|group| rotation.topology.has_audit(*group))
+        .map(|group| (group, rotation.topology.holders(group)));
+    Part::of(node, &rotation.topology.now().ring(), logs)
 }
 
 /// All other nodes that sign.
-fn signing_peers(core: &Core) -> Vec<NodeId> {
-    core.peers().into_iter().filter(|node| part_of(core, *node) >= Part::Signer).collect()
+fn signing_peers(rotation: &KeyRotation) -> Vec<NodeId> {
+    rotation.topology.peers().into_iter().filter(|node| part_of(rotation, *node) >= Part::Signer).collect()
 }
 
 /// Fetches missing current seeds from other nodes.
-async fn supply(core: &Core, signing: &Signing) -> Result<Look, Problem> {
-    if part_of(core, core.shared.options.node) < Part::Signer {
+async fn supply(rotation: &KeyRotation, signing: &Signing) -> Result<Look, Problem> {
+    if part_of(rotation, rotation.options.node) < Part::Signer {
         return Ok(Look::Rest);
     }
     let in_force = signing.keys().iter().map(|key| key.generation).filter(|generation| generation.is_in_force());
-    let lacking: Vec<_> = in_force.filter(|known| core.shared.seeds.zone(&known.public).is_none()).collect();
+    let lacking: Vec<_> = in_force.filter(|known| rotation.signer.seeds.zone(&known.public).is_none()).collect();
     for generation in &lacking {
-        fetch(core, generation.number, generation.public).await?;
+        fetch(rotation, generation.number, generation.public).await?;
     }
     Ok(if lacking.is_empty() { Look::Rest } else { Look::Again })
 }
 
-async fn fetch(core: &Core, number: u32, public: Public) -> Result<(), Problem> {
-    for node in signing_peers(core) {
-        let answer = call(core, node, &SeedsAskV1::Get { public }).await;
+async fn fetch(rotation: &KeyRotation, number: u32, public: Public) -> Result<(), Problem> {
+    for node in signing_peers(rotation) {
+        let answer = call(rotation, node, &SeedsAskV1::Get { public }).await;
         if let Some(SeedsAnswerV1::Seed { generation, term, seed }) = answer
             && public_of(&seed) == public
         {
             sometimes!(true, "a node fetched a signing seed that it lacked");
-            return core.shared.seeds.put(ZoneSeed { generation, term, seed }).await.map_err(broken);
+            return rotation.signer.seeds.put(ZoneSeed { generation, term, seed }).await.map_err(broken);
         }
     }
     let detail = format!("no node that can be reached holds generation {number} of the zone's signing key");
@@ -171,7 +208,7 @@ async fn fetch(core: &Core, number: u32, public: Public) -> Result<(), Problem> 
 }
 
 /// Destroys retired seeds, and unused ones whose generation got a different seed.
-async fn destroy(core: &Core, signing: &Signing) -> Result<(), Problem> {
+async fn destroy(rotation: &KeyRotation, signing: &Signing) -> Result<(), Problem> {
     if probe::planted("signing-seed-kept") {
         return Ok(());
     }
@@ -179,52 +216,52 @@ async fn destroy(core: &Core, signing: &Signing) -> Result<(), Problem> {
         let key = signing.keys().iter().find(|key| key.generation.number == number);
         key.is_some_and(|key| key.generation.public != *public || !key.generation.is_in_force())
     };
-    let own = signing.cosigners().get(&core.shared.options.node.0);
+    let own = signing.cosigners().get(&rotation.options.node.0);
     let own_goes = |number: u32, public: &Public| {
         own.is_some_and(|keys| {
             number as usize <= keys.len() && keys.last().is_some_and(|newest| newest.public != *public)
         })
     };
-    if core.shared.seeds.destroy(zone_goes, own_goes).await.map_err(broken)? {
+    if rotation.signer.seeds.destroy(zone_goes, own_goes).await.map_err(broken)? {
         sometimes!(true, "a signing seed was destroyed");
         tracing::info!("a signing seed was destroyed");
-        nethical_world::pass(&*core.shared.world.clock, "seeds.destroyed").await;
+        nethical_world::pass(&*rotation.world.clock, "seeds.destroyed").await;
     }
     Ok(())
 }
 
 /// Work of the control group's leader. Does nothing on other nodes.
-async fn lead(core: &Arc<Core>) -> Result<Look, Problem> {
-    let here = control_here(core).filter(|control| control.group.leadership().borrow().here);
+async fn lead(rotation: &Arc<KeyRotation>) -> Result<Look, Problem> {
+    let here = control_here(&rotation.replicas).filter(|control| control.group.leadership().borrow().here);
     let is_idle = |signing: &Signing| {
         signing.asked().is_none() && signing.overlapping().is_none() && signing.retiring().next().is_none()
     };
     let Some(here) = here.filter(|control| !is_idle(&Signing::of(control.machine.lock().state.events()))) else {
-        core.signing_awaits.lock().clear();
+        rotation.signing_awaits.lock().clear();
         return Ok(Look::Rest);
     };
     drop(here);
     let lost = |_| Problem::new(Code::NoQuorum, "no quorum confirms this control leader");
-    let control = confirmed_leader(core).await.map_err(lost)?;
+    let control = confirmed_leader(&rotation.replicas).await.map_err(lost)?;
     let (signing, log_ns) = {
         let machine = control.machine.lock();
         (Signing::of(machine.state.events()), machine.state.now_ns())
     };
     if signing.asked().is_some() {
-        turn(core, &control, &signing).await?;
+        turn(rotation, &control, &signing).await?;
         return Ok(Look::Again);
     }
     if let Some(old) = signing.overlapping() {
-        return retire(core, &control, old, log_ns).await;
+        return retire(rotation, &control, old, log_ns).await;
     }
     let retiring: Vec<ZoneKey> = signing.retiring().cloned().collect();
-    settle(core, &control, &retiring).await?;
+    settle(rotation, &control, &retiring).await?;
     Ok(Look::Again)
 }
 
 /// Creates a seed, stores it on enough nodes and makes the zone use it.
-async fn turn(core: &Arc<Core>, control: &Plain<ControlMachine>, signing: &Signing) -> Result<(), Problem> {
-    let seeds = &core.shared.seeds;
+async fn turn(rotation: &Arc<KeyRotation>, control: &Plain<ControlMachine>, signing: &Signing) -> Result<(), Problem> {
+    let seeds = &rotation.signer.seeds;
     let (generation, term) = (signing.newest() + 1, control.group.leadership().borrow().term);
     let before = signing.keys().last().map(|key| key.generation.public).or_else(|| seeds.first());
     let before = before.ok_or_else(|| Problem::new(Code::NotReady, "this node has no signing key to rotate"))?;
@@ -232,119 +269,127 @@ async fn turn(core: &Arc<Core>, control: &Plain<ControlMachine>, signing: &Signi
     // creating new ones.
     let made = match seeds.made_in(generation, term) {
         Some(made) => made,
-        None => make(core, generation, term).await?,
+        None => make(rotation, generation, term).await?,
     };
-    nethical_world::pass(&*core.shared.world.clock, "seeds.made").await;
-    let peers = signing_peers(core);
+    nethical_world::pass(&*rotation.world.clock, "seeds.made").await;
+    let peers = signing_peers(rotation);
     let (signing_nodes, ask) = (peers.len() + 1, SeedsAskV1::Put { generation, term, seed: made.seed });
-    let answers = join_all(peers.iter().map(|node| call(core, *node, &ask))).await;
+    let answers = join_all(peers.iter().map(|node| call(rotation, *node, &ask))).await;
     let kept = peers.iter().zip(&answers).filter(|(_, answer)| **answer == Some(SeedsAnswerV1::Kept));
     let mut holders: BTreeSet<NodeId> = kept.map(|(node, _)| *node).collect();
-    holders.insert(core.shared.options.node);
-    *core.signing_awaits.lock() = peers.into_iter().filter(|node| !holders.contains(node)).collect();
+    holders.insert(rotation.options.node);
+    *rotation.signing_awaits.lock() = peers.into_iter().filter(|node| !holders.contains(node)).collect();
     let is_quorum = holders.len() > signing_nodes / 2;
-    let has_holder = |group| core.placed(group).iter().any(|node| holders.contains(node));
-    if !is_quorum || !core.groups().filter(|group| core.has_audit(*group)).all(has_holder) {
+    let has_holder = |group| rotation.topology.placed(group).iter().any(|node| holders.contains(node));
+    if !is_quorum || !rotation.topology.groups().filter(|group| rotation.topology.has_audit(*group)).all(has_holder) {
         return Err(Problem::new(Code::NoQuorum, "too few nodes hold the new signing seed"));
     }
-    nethical_world::pass(&*core.shared.world.clock, "seeds.held").await;
+    nethical_world::pass(&*rotation.world.clock, "seeds.held").await;
     let public = public_of(&made.seed);
-    propose(core, control, SigningAskV1::Turn { generation, public, before, term }).await?;
+    propose(rotation, control, SigningAskV1::Turn { generation, public, before, term }).await?;
     sometimes!(true, "the zone turned to a new signing key");
     tracing::info!(generation, "the zone has a new signing key");
     Ok(())
 }
 
 /// Creates a seed and stores it durably on this node.
-async fn make(core: &Core, generation: u32, term: u64) -> Result<ZoneSeed, Problem> {
+async fn make(rotation: &KeyRotation, generation: u32, term: u64) -> Result<ZoneSeed, Problem> {
     let mut seed = [0; 32];
-    core.shared.world.scope.fill(&mut seed);
+    rotation.world.scope.fill(&mut seed);
     let made = ZoneSeed { generation, term, seed };
-    core.shared.seeds.put(made).await.map_err(broken)?;
+    rotation.signer.seeds.put(made).await.map_err(broken)?;
     Ok(made)
 }
 
 /// Ends an overlap whose time is over.
 async fn retire(
-    core: &Arc<Core>,
+    rotation: &Arc<KeyRotation>,
     control: &Plain<ControlMachine>,
     old: &ZoneKey,
     log_ns: u64,
 ) -> Result<Look, Problem> {
-    let shared = &core.shared;
-    let now_ns = shared.timekeeper.base_ns(&*shared.world.clock, shared.size()).unwrap_or(0).max(log_ns);
+    let now_ns = rotation.timekeeper.base_ns(&*rotation.world.clock, rotation.topology.size()).unwrap_or(0).max(log_ns);
     if old.retires_ns.is_none_or(|until_ns| now_ns < until_ns) {
         return Ok(Look::Rest);
     }
     let generation = old.generation.number;
-    propose(core, control, SigningAskV1::Retire { generation }).await?;
+    propose(rotation, control, SigningAskV1::Retire { generation }).await?;
     sometimes!(true, "a signing key was retired");
     tracing::info!(generation, "a signing key of the zone is retired");
     Ok(Look::Again)
 }
 
 /// Asks every node for retired seeds. If none has any, records this in the log.
-async fn settle(core: &Arc<Core>, control: &Plain<ControlMachine>, retiring: &[ZoneKey]) -> Result<(), Problem> {
+async fn settle(
+    rotation: &Arc<KeyRotation>,
+    control: &Plain<ControlMachine>,
+    retiring: &[ZoneKey],
+) -> Result<(), Problem> {
     let past: Vec<Public> = retiring.iter().map(|key| key.generation.public).collect();
     // Generations are retired in order.
     let least = retiring.iter().map(|key| key.generation.number + 1).max().unwrap_or(0);
-    let (peers, ask) = (core.peers(), SeedsAskV1::Held { past: past.clone(), least });
-    let answers = join_all(peers.iter().map(|node| call(core, *node, &ask))).await;
+    let (peers, ask) = (rotation.topology.peers(), SeedsAskV1::Held { past: past.clone(), least });
+    let answers = join_all(peers.iter().map(|node| call(rotation, *node, &ask))).await;
     let none = Some(SeedsAnswerV1::Held(Vec::new()));
     let mut awaits: Vec<NodeId> =
         peers.into_iter().zip(answers).filter(|(_, answer)| *answer != none).map(|(node, _)| node).collect();
-    awaits.extend((!held_here(core, &past, least).await?.is_empty()).then_some(core.shared.options.node));
+    awaits.extend((!held_here(rotation, &past, least).await?.is_empty()).then_some(rotation.options.node));
     let is_settled = awaits.is_empty();
-    *core.signing_awaits.lock() = awaits;
+    *rotation.signing_awaits.lock() = awaits;
     if !is_settled {
         sometimes!(true, "a retired signing key waited for a node");
-        core.shared.world.clock.sleep(LOOK_EVERY).await;
+        rotation.world.clock.sleep(LOOK_EVERY).await;
         return Ok(());
     }
-    nethical_world::pass(&*core.shared.world.clock, "seeds.settled").await;
+    nethical_world::pass(&*rotation.world.clock, "seeds.settled").await;
     for key in retiring {
-        propose(core, control, SigningAskV1::Destroyed { generation: key.generation.number }).await?;
+        propose(rotation, control, SigningAskV1::Destroyed { generation: key.generation.number }).await?;
     }
     Ok(())
 }
 
 /// Retired seeds that are still on this node. If there are none, the node promises never to accept
 /// them again.
-async fn held_here(core: &Core, past: &[Public], least: u32) -> Result<Vec<Public>, Problem> {
+async fn held_here(rotation: &KeyRotation, past: &[Public], least: u32) -> Result<Vec<Public>, Problem> {
     if probe::planted("signing-seed-kept") {
         return Ok(Vec::new());
     }
-    core.shared.seeds.promise(past, least).await.map_err(broken)
+    rotation.signer.seeds.promise(past, least).await.map_err(broken)
 }
 
-async fn propose(core: &Arc<Core>, control: &Plain<ControlMachine>, ask: SigningAskV1) -> Result<(), Problem> {
-    match change::propose_here(core, control, "", AskV1::Signing(ask)).await {
+async fn propose(
+    rotation: &Arc<KeyRotation>,
+    control: &Plain<ControlMachine>,
+    ask: SigningAskV1,
+) -> Result<(), Problem> {
+    match change::propose_here(&rotation.control, control, "", AskV1::Signing(ask)).await {
         RulesChangedV1::Ack(_) => Ok(()),
         RulesChangedV1::Problem(problem) => Err(problem),
         RulesChangedV1::NotLeader(_) => Err(Problem::new(Code::NotLeader, "another node leads the control group")),
     }
 }
 
-async fn call(core: &Core, node: NodeId, ask: &SeedsAskV1) -> Option<SeedsAnswerV1> {
-    core.call(node, ask, PATIENCE).await.ok()?.flatten()
+async fn call(rotation: &KeyRotation, node: NodeId, ask: &SeedsAskV1) -> Option<SeedsAnswerV1> {
+    rotation.rpc.call(node, ask, PATIENCE).await.ok()?.flatten()
 }
 
 impl Question for SeedsAskV1 {
     const KIND: u16 = 95;
-    type Answer = Option<SeedsAnswerV1>;
+    type Response = Option<SeedsAnswerV1>;
+    type Feature = KeyRotation;
 
     /// Answers about seeds. A node that may not ask gets no answer.
-    async fn answer(self, core: Arc<Core>, from: NodeId) -> Option<SeedsAnswerV1> {
-        if part_of(&core, from) < Part::needed(&self) {
+    async fn handle(self, rotation: Arc<KeyRotation>, from: NodeId) -> Option<SeedsAnswerV1> {
+        if part_of(&rotation, from) < Part::needed(&self) {
             tracing::warn!(node = %from, "a node asks about signing seeds that is not entitled to: it gets no answer");
             return None;
         }
-        Some(answer(&core, self).await.unwrap_or_else(SeedsAnswerV1::Problem))
+        Some(answer(&rotation, self).await.unwrap_or_else(SeedsAnswerV1::Problem))
     }
 }
 
-async fn answer(core: &Arc<Core>, ask: SeedsAskV1) -> Result<SeedsAnswerV1, Problem> {
-    let seeds = &core.shared.seeds;
+async fn answer(rotation: &Arc<KeyRotation>, ask: SeedsAskV1) -> Result<SeedsAnswerV1, Problem> {
+    let seeds = &rotation.signer.seeds;
     Ok(match ask {
         SeedsAskV1::Put { generation, term, seed } => {
             seeds.put(ZoneSeed { generation, term, seed }).await.map_err(broken)?;
@@ -356,23 +401,23 @@ async fn answer(core: &Arc<Core>, ask: SeedsAskV1) -> Result<SeedsAnswerV1, Prob
             SeedsAnswerV1::Seed { generation, term, seed }
         }
         SeedsAskV1::Held { past, least } => {
-            destroy(core, core.shared.view().signing()).await?;
-            SeedsAnswerV1::Held(held_here(core, &past, least).await?)
+            destroy(rotation, rotation.rules.view().signing()).await?;
+            SeedsAnswerV1::Held(held_here(rotation, &past, least).await?)
         }
-        SeedsAskV1::Awaited => SeedsAnswerV1::Awaited(awaited_here(core)),
-        SeedsAskV1::TurnOwn { reason, by } => SeedsAnswerV1::Turned(turn_own_here(core, &by, reason).await?),
+        SeedsAskV1::Awaited => SeedsAnswerV1::Awaited(awaited_here(rotation)),
+        SeedsAskV1::TurnOwn { reason, by } => SeedsAnswerV1::Turned(turn_own_here(rotation, &by, reason).await?),
     })
 }
 
-fn awaited_here(core: &Core) -> Vec<u64> {
-    core.signing_awaits.lock().iter().map(|node| node.0).collect()
+fn awaited_here(rotation: &KeyRotation) -> Vec<u64> {
+    rotation.signing_awaits.lock().iter().map(|node| node.0).collect()
 }
 
 /// Nodes that the control group's leader waits for.
-pub async fn awaited(core: &Core) -> Vec<u64> {
-    match control_leader(core) {
-        Some(leader) if leader == core.shared.options.node => awaited_here(core),
-        Some(leader) => match call(core, leader, &SeedsAskV1::Awaited).await {
+pub async fn awaited(rotation: &KeyRotation) -> Vec<u64> {
+    match control_leader(&rotation.replicas) {
+        Some(leader) if leader == rotation.options.node => awaited_here(rotation),
+        Some(leader) => match call(rotation, leader, &SeedsAskV1::Awaited).await {
             Some(SeedsAnswerV1::Awaited(nodes)) => nodes,
             _ => Vec::new(),
         },
@@ -385,16 +430,21 @@ pub async fn awaited(core: &Core) -> Vec<u64> {
 /// # Errors
 /// `not-found` if there is no such node. Otherwise the problem reported by the node or the control
 /// group.
-pub async fn turn_own(core: &Arc<Core>, by: &str, node: NodeId, reason: String) -> Result<ControlAck, Problem> {
-    if node == core.shared.options.node {
-        return turn_own_here(core, by, reason).await;
+pub async fn turn_own(
+    rotation: &Arc<KeyRotation>,
+    by: &str,
+    node: NodeId,
+    reason: String,
+) -> Result<ControlAck, Problem> {
+    if node == rotation.options.node {
+        return turn_own_here(rotation, by, reason).await;
     }
-    if !core.peers().contains(&node) {
+    if !rotation.topology.peers().contains(&node) {
         return Err(Problem::new(Code::NotFound, format!("there is no node {node}")));
     }
     // Allows more time, because the node stores the key and then waits for the control group's
     // acknowledgement.
-    let answer = core.call(node, &SeedsAskV1::TurnOwn { reason, by: by.to_owned() }, 5 * PATIENCE).await;
+    let answer = rotation.rpc.call(node, &SeedsAskV1::TurnOwn { reason, by: by.to_owned() }, 5 * PATIENCE).await;
     let unknown = |why: String| Problem::new(Code::OutcomeUnknown, why);
     match answer.map_err(|error| unknown(error.to_string()))?.flatten() {
         Some(SeedsAnswerV1::Turned(ack)) => Ok(ack),
@@ -405,28 +455,85 @@ pub async fn turn_own(core: &Arc<Core>, by: &str, node: NodeId, reason: String) 
 
 /// Rotates this node's own key. The seed never leaves the node. It is used after the control group
 /// has recorded its public key.
-async fn turn_own_here(core: &Arc<Core>, by: &str, reason: String) -> Result<ControlAck, Problem> {
-    let (seeds, node) = (&core.shared.seeds, core.shared.options.node.0);
-    check_heard(core)?;
-    let turned = core.shared.view().signing().cosigners().get(&node).map_or(1, Vec::len);
-    let before = own_public(core).ok_or_else(|| Problem::new(Code::NotReady, "this node has no cosigning key"))?;
+async fn turn_own_here(rotation: &Arc<KeyRotation>, by: &str, reason: String) -> Result<ControlAck, Problem> {
+    let (seeds, node) = (&rotation.signer.seeds, rotation.options.node.0);
+    check_heard(&rotation.signer)?;
+    let turned = rotation.rules.view().signing().cosigners().get(&node).map_or(1, Vec::len);
+    let before =
+        own_public(&rotation.signer).ok_or_else(|| Problem::new(Code::NotReady, "this node has no cosigning key"))?;
     let generation = turned as u32 + 1;
     // Reuses a seed from before a crash or a failed request.
     let public = match seeds.own_made(generation) {
         Some((public, _)) => public,
         None => {
             let mut seed = [0; 32];
-            core.shared.world.scope.fill(&mut seed);
+            rotation.world.scope.fill(&mut seed);
             seeds.put_own(OwnSeed { generation, seed }).await.map_err(broken)?;
             public_of(&seed)
         }
     };
-    nethical_world::pass(&*core.shared.world.clock, "seeds.own").await;
-    change::change_by(core, by, ChangeRulesV1::TurnKey(TurnKeyV1::Node { node, before, public, reason })).await
+    nethical_world::pass(&*rotation.world.clock, "seeds.own").await;
+    change::change_by(&rotation.control, by, ChangeRulesV1::TurnKey(TurnKeyV1::Node { node, before, public, reason }))
+        .await
 }
 
 fn broken(error: std::io::Error) -> Problem {
     Problem::new(Code::Internal, format!("the signing seeds: {error}"))
+}
+
+/// Registers the handlers of its operations.
+pub fn register(rotation: &Arc<KeyRotation>, handlers: &mut Handlers) {
+    handlers.of(rotation).on(|rotation, _, GetVerifierKeys {}| verifier_keys(rotation)).on(rotate_keys);
+}
+
+/// Returns all verifier keys, including those with which running nodes vouch.
+async fn verifier_keys(rotation: Arc<KeyRotation>) -> Result<VerifierKeys, Problem> {
+    let awaits = awaited(&rotation).await;
+    let mut keys = known_keys(&rotation, &awaits)?;
+    let cosigners = reports(&rotation.rpc).await.into_iter().map(|report| report.cosigner);
+    keys.cosigners = cosigners.filter(|vkey| !vkey.is_empty()).collect();
+    keys.cosigners.sort();
+    Ok(keys)
+}
+
+async fn rotate_keys(
+    rotation: Arc<KeyRotation>,
+    caller: Arc<Caller>,
+    request: RotateKeys,
+) -> Result<VerifierKeys, Problem> {
+    let (overlap_s, RotateSpec { node, reason, .. }) = (request.body.overlap_s(), request.body);
+    let ack = match node {
+        Some(node) => turn_own(&rotation, &caller.credential, NodeId(node), reason).await?,
+        None => {
+            commit(rotation.control.clone(), caller, ChangeRulesV1::TurnKey(TurnKeyV1::Zone { overlap_s, reason }))
+                .await?
+        }
+    };
+    await_revision(&rotation.control, ack.revision).await;
+    verifier_keys(rotation).await
+}
+
+/// Verifier keys of all partition logs and of the cluster log, current and earlier. Contains the
+/// keys of those nodes that ever rotated theirs.
+fn known_keys(rotation: &KeyRotation, awaits: &[u64]) -> Result<VerifierKeys, Problem> {
+    let (cluster, view) = (rotation.options.cluster.clone(), rotation.rules.view());
+    let newest = signing::generations(&rotation.signer, view.signing()).0.pop();
+    let newest = newest.ok_or_else(|| Problem::new(Code::NotReady, "this node has no signing key"))?;
+    let origin = |group: GroupId| LogId { group, era: 1 }.origin(&cluster);
+    let vkey = |group| newest.key(&origin(group)).map(|key| key.to_string()).map_err(internal);
+    let vkeys = rotation.topology.groups().filter(|group| group.is_partition()).map(vkey).collect::<Result<_, _>>()?;
+    let cluster_log = vkey(GroupId::CONTROL)?;
+    let witnesses = rotation.options.witnesses.iter().map(|witness| witness.key.to_string()).collect();
+    let signing = zone_keys(view.signing(), &newest, awaits);
+    let nodes = view.signing().cosigners().iter();
+    let name = |node: u64| signing::own_name(&rotation.signer, NodeId(node));
+    let cosigner_keys = nodes.flat_map(|(node, keys)| cosigner_keys(*node, &name(*node), keys)).collect();
+    Ok(VerifierKeys { vkeys, cluster_log, witnesses, signing, cosigner_keys, cosigners: Vec::new(), cluster })
+}
+
+/// Registers the handlers of its requests from other nodes.
+pub fn register_rpcs(rotation: &Arc<KeyRotation>, handlers: &mut RpcHandlers) {
+    handlers.add::<SeedsAskV1>(rotation);
 }
 
 #[cfg(test)]

@@ -8,30 +8,103 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 
 use nethical_audit::tree::Hash;
 use nethical_protocol::ids::{GroupId, LogId, NodeId};
 use nethical_protocol::{always, buggify};
+use nethical_replicate::wal::OnFatal;
 use nethical_trail::AuditStore;
 use nethical_trail::host::{Host, Offer, Pair, Replicas};
+use nethical_trail::sealer::copy::Throttle;
 use nethical_trail::tail::Record;
-use nethical_world::{Clock, Lane};
+use nethical_world::{Clock, Lane, World};
 
-use crate::counts::overshoot::OVERSHOOT_TOTAL;
-use crate::groups::Core;
-use crate::groups::ask::Question;
-use crate::message::{AskLeavesV1, AskPartV1, AskRecordsV1, AskSegmentV1, LeavesV1, PartV1, SegmentV1};
-use crate::records::sign::sign;
+use crate::audit::reader::messages::{AskLeavesV1, AskRecordsV1, LeavesV1};
+use crate::audit::sealer::correlation::Correlation;
+use crate::audit::sealer::overshoot::{OVERSHOOT_TOTAL, Overshoot};
+use crate::audit::signing::{CheckpointSigner, sign};
+use crate::replicas::LocalReplicas;
+use crate::runtime::message::message;
+use crate::runtime::options::Options;
+use crate::runtime::rpc::{Question, Rpc, RpcHandlers};
+use crate::runtime::topology::Known;
+
+pub mod correlation;
+pub mod overshoot;
 
 /// Time limit for another replica to return records.
 const PATIENCE: Duration = Duration::from_secs(5);
 /// Time limit for a part of a segment's file. Several are on their way at once.
 const PART_PATIENCE: Duration = Duration::from_secs(30);
 
-impl Replicas for Core {
+/// Serves the sealers of this node's logs, and checks what they write.
+pub struct SealerHost {
+    pub world: World,
+    pub options: Arc<Options>,
+    pub topology: Arc<Known>,
+    pub rpc: Arc<Rpc>,
+    pub replicas: Arc<LocalReplicas>,
+    pub signer: Arc<CheckpointSigner>,
+    /// Rate at which this node copies audit segments from others.
+    pub copies: Throttle,
+    /// Called when the disk fails. In production it ends the process, because nothing is retried on
+    /// a failed disk.
+    pub on_fatal: OnFatal,
+    /// Independent check of limits.
+    pub overshoot: Mutex<Overshoot>,
+    /// Correlation of many agents' behaviour.
+    pub correlation: Mutex<Correlation>,
+}
+
+message! {
+    /// Asks for the hashes of a closed audit segment.
+    struct AskSegmentV1 {
+        /// The group.
+        pub group: u32,
+        /// Era of the log.
+        pub era: u32,
+        /// First leaf of the segment.
+        pub first: u64,
+        /// Number of leaves of the tree that the sender trusts.
+        pub size: u64,
+    }
+
+    /// Hashes of a closed audit segment.
+    struct SegmentV1 {
+        /// Seal of the segment, as in a manifest.
+        pub seal: Vec<u8>,
+        /// Consistency proof from the segment's end to the tree that the sender trusts.
+        pub proof: Vec<[u8; 32]>,
+        /// Bytes of the file.
+        pub file_bytes: u64,
+    }
+
+    /// Asks for a part of a segment's file.
+    struct AskPartV1 {
+        /// The group.
+        pub group: u32,
+        /// Era of the log.
+        pub era: u32,
+        /// First leaf of the segment.
+        pub first: u64,
+        /// Digest of the file, from its seal.
+        pub digest: [u8; 32],
+        /// Offset of the part.
+        pub at: u64,
+    }
+
+    /// A part of a segment's file.
+    struct PartV1 {
+        /// The bytes. Fewer than others only at the end of the file.
+        pub bytes: Vec<u8>,
+    }
+}
+
+impl Replicas for SealerHost {
     fn nodes(&self, log: LogId) -> Vec<NodeId> {
-        let own = self.shared.options.node;
-        self.holders(log.group).into_iter().filter(|node| *node != own).collect()
+        let own = self.options.node;
+        self.topology.holders(log.group).into_iter().filter(|node| *node != own).collect()
     }
 
     fn leaves(&self, node: NodeId, log: LogId, from: u64, count: u64) -> BoxFuture<'_, Vec<Pair>> {
@@ -45,26 +118,26 @@ impl Replicas for Core {
     }
 }
 
-async fn fetch<Q: Question<Answer = Option<LeavesV1>>>(core: &Core, node: NodeId, ask: Q) -> Vec<Pair> {
-    let answer = core.call(node, &ask, PATIENCE).await.ok().flatten().flatten();
+async fn fetch<Q: Question<Response = Option<LeavesV1>>>(sealer: &SealerHost, node: NodeId, ask: Q) -> Vec<Pair> {
+    let answer = sealer.rpc.call(node, &ask, PATIENCE).await.ok().flatten().flatten();
     answer.map(|found| found.records).unwrap_or_default()
 }
 
-impl Host for Core {
+impl Host for SealerHost {
     fn clock(&self) -> &dyn Clock {
-        &*self.shared.world.clock
+        &*self.world.clock
     }
 
     fn segment(&self, node: NodeId, log: LogId, first: u64, size: u64) -> BoxFuture<'_, Option<Offer>> {
         let ask = AskSegmentV1 { group: log.group.0, era: log.era, first, size };
         let offer = |SegmentV1 { seal, proof, file_bytes }| Offer { seal, proof, file_bytes };
-        async move { self.call(node, &ask, PATIENCE).await.ok().flatten().flatten().map(offer) }.boxed()
+        async move { self.rpc.call(node, &ask, PATIENCE).await.ok().flatten().flatten().map(offer) }.boxed()
     }
 
     fn part(&self, node: NodeId, log: LogId, first: u64, digest: Hash, at: u64) -> BoxFuture<'_, Option<Bytes>> {
         let ask = AskPartV1 { group: log.group.0, era: log.era, first, digest, at };
         let bytes = |part: PartV1| Bytes::from(part.bytes);
-        async move { self.call(node, &ask, PART_PATIENCE).await.ok().flatten().flatten().map(bytes) }.boxed()
+        async move { self.rpc.call(node, &ask, PART_PATIENCE).await.ok().flatten().flatten().map(bytes) }.boxed()
     }
 
     fn throttle(&self, bytes: usize) -> BoxFuture<'_, ()> {
@@ -72,32 +145,33 @@ impl Host for Core {
     }
 
     fn end(&self, error: &io::Error) {
-        (self.shared.on_fatal)(error);
+        (self.on_fatal)(error);
     }
 
     fn wrote(&self, log: LogId, records: &[Arc<Record>]) {
         add_up(self, log.group, records);
         let leaves = records.iter().filter_map(|record| record.leaf.as_deref());
-        self.shared.correlation.lock().note(log.group, leaves);
+        self.correlation.lock().note(log.group, leaves);
     }
 
     fn sign(&self, store: &AuditStore, size: u64, root: Hash) -> Option<String> {
-        sign(self, store, size, root)
+        sign(&self.signer, store, size, root)
     }
 }
 
 /// This node's copy of a log.
-fn store(core: &Core, group: u32, era: u32) -> Option<Arc<AuditStore>> {
-    core.audit(GroupId(group)).filter(|store| store.log().era == era)
+fn store(sealer: &SealerHost, group: u32, era: u32) -> Option<Arc<AuditStore>> {
+    sealer.replicas.audit(GroupId(group)).filter(|store| store.log().era == era)
 }
 
 impl Question for AskSegmentV1 {
     const KIND: u16 = 112;
     const LANE: Lane = Lane::Bulk;
-    type Answer = Option<SegmentV1>;
+    type Response = Option<SegmentV1>;
+    type Feature = SealerHost;
 
-    async fn answer(self, core: Arc<Core>, _: NodeId) -> Option<SegmentV1> {
-        let offer = store(&core, self.group, self.era)?.offer(self.first, self.size).await.ok().flatten();
+    async fn handle(self, sealer: Arc<SealerHost>, _: NodeId) -> Option<SegmentV1> {
+        let offer = store(&sealer, self.group, self.era)?.offer(self.first, self.size).await.ok().flatten();
         offer.map(|Offer { seal, proof, file_bytes }| SegmentV1 { seal, proof, file_bytes })
     }
 }
@@ -105,10 +179,11 @@ impl Question for AskSegmentV1 {
 impl Question for AskPartV1 {
     const KIND: u16 = 113;
     const LANE: Lane = Lane::Bulk;
-    type Answer = Option<PartV1>;
+    type Response = Option<PartV1>;
+    type Feature = SealerHost;
 
-    async fn answer(self, core: Arc<Core>, _: NodeId) -> Option<PartV1> {
-        let part = store(&core, self.group, self.era)?.part(self.first, self.digest, self.at).await;
+    async fn handle(self, sealer: Arc<SealerHost>, _: NodeId) -> Option<PartV1> {
+        let part = store(&sealer, self.group, self.era)?.part(self.first, self.digest, self.at).await;
         let mut bytes = part.ok().flatten()?.to_vec();
         if buggify!("copy.other-bytes") && !bytes.is_empty() {
             // Simulates a faulty node. The receiver must notice this.
@@ -120,9 +195,9 @@ impl Question for AskPartV1 {
 }
 
 /// Adds up the amounts allowed by limits. Any excess is a defect.
-fn add_up(core: &Core, group: GroupId, records: &[Arc<Record>]) {
-    let Some(replica) = core.partition(group) else { return };
-    let mut overshoot = core.shared.overshoot.lock();
+fn add_up(sealer: &SealerHost, group: GroupId, records: &[Arc<Record>]) {
+    let Some(replica) = sealer.replicas.partition(group) else { return };
+    let mut overshoot = sealer.overshoot.lock();
     let limit_of = |number| replica.machine.lock().ledger.limit(number).cloned();
     let beyond: u64 =
         records.iter().filter_map(|record| Some(overshoot.note(group, record.leaf.as_ref()?, limit_of))).sum();
@@ -131,4 +206,9 @@ fn add_up(core: &Core, group: GroupId, records: &[Arc<Record>]) {
         metrics::counter!(OVERSHOOT_TOTAL).increment(beyond);
         tracing::error!(%group, beyond, "more was let through than limits allow: a defect, please report it");
     }
+}
+
+/// Registers the handlers of its requests from other nodes.
+pub fn register_rpcs(sealer: &Arc<SealerHost>, handlers: &mut RpcHandlers) {
+    handlers.add::<AskSegmentV1>(sealer).add::<AskPartV1>(sealer);
 }

@@ -10,44 +10,44 @@ use nethical_protocol::control::caller::Caller;
 use nethical_protocol::control::{ControlAck, Credential, KEY_PREFIX, Lineage, Mark, Proof};
 use nethical_protocol::error::{Code, Problem};
 
+use crate::auth::Auth;
+use crate::auth::tokens::is_token;
 use crate::control::change::change_by;
-use crate::groups::Core;
-use crate::message::ChangeRulesV1;
-use crate::node::tokens::is_token;
-use crate::zone::credentials::{caller_of, mark_of};
-use crate::zone::view::ControlView;
+use crate::control::messages::ChangeRulesV1;
+use crate::rules::credentials::{caller_of, mark_of};
+use crate::rules::view::ControlView;
 
 pub mod issuers;
 
 /// The caller that a credential proves.
-pub fn identify(core: &Core, proof: &Proof) -> Result<Caller, Problem> {
-    let (view, clock) = (core.shared.view(), &core.shared.world.clock);
+pub fn identify(auth: &Auth, proof: &Proof) -> Result<Caller, Problem> {
+    let (view, clock) = (auth.rules.view(), &auth.world.clock);
     match proof {
         Proof::Key(text) if is_token(text) => {
-            core.shared.contact.check_admission(view.revision(), clock.now())?;
-            core.shared.tokens.caller(&view, &**clock, text)
+            auth.rules.contact.check_admission(view.revision(), clock.now())?;
+            auth.tokens.caller(&view, &**clock, text)
         }
-        _ => check(core, &view, view.credentials().proven(proof)).map(caller_of),
+        _ => check(auth, &view, view.credentials().proven(proof)).map(caller_of),
     }
 }
 
 /// Fails if a credential has been revoked or has ended.
-pub fn check_caller(core: &Core, caller: &Caller) -> Result<(), Problem> {
-    let (view, clock) = (core.shared.view(), &core.shared.world.clock);
+pub fn check_caller(auth: &Auth, caller: &Caller) -> Result<(), Problem> {
+    let (view, clock) = (auth.rules.view(), &auth.world.clock);
     match &caller.token {
         Some(token) => {
-            core.shared.contact.check_admission(view.revision(), clock.now())?;
-            core.shared.tokens.check(&view, &**clock, caller, token)
+            auth.rules.contact.check_admission(view.revision(), clock.now())?;
+            auth.tokens.check(&view, &**clock, caller, token)
         }
-        None => check(core, &view, view.credentials().get(&caller.credential)).map(drop),
+        None => check(auth, &view, view.credentials().get(&caller.credential)).map(drop),
     }
 }
 
 /// A node admits nobody unless it was up to date lately: it may not have heard of a revocation. A
 /// revocation therefore counts a silent node as one that knows.
-fn check<'a>(core: &Core, view: &ControlView, found: Option<&'a Credential>) -> Result<&'a Credential, Problem> {
-    let clock = &core.shared.world.clock;
-    core.shared.contact.check_admission(view.revision(), clock.now())?;
+fn check<'a>(auth: &Auth, view: &ControlView, found: Option<&'a Credential>) -> Result<&'a Credential, Problem> {
+    let clock = &auth.world.clock;
+    auth.rules.contact.check_admission(view.revision(), clock.now())?;
     let refuse = |why: &str| Problem::new(Code::Unauthenticated, why);
     match found {
         Some(held) if held.is_valid(clock.wall_ns()) => Ok(held),
@@ -57,8 +57,8 @@ fn check<'a>(core: &Core, view: &ControlView, found: Option<&'a Credential>) -> 
 }
 
 /// Credentials in force, by tenant and name.
-pub fn list(core: &Core, tenant: Option<&str>) -> KeyList {
-    let (view, now_ns) = (core.shared.view(), core.shared.world.clock.wall_ns());
+pub fn list(auth: &Auth, tenant: Option<&str>) -> KeyList {
+    let (view, now_ns) = (auth.rules.view(), auth.world.clock.wall_ns());
     let wanted = |held: &&Credential| held.is_valid(now_ns) && tenant.is_none_or(|tenant| held.tenant == tenant);
     let mut credentials: Vec<KeyView> =
         view.credentials().all().filter(wanted).map(|held| held.clone().into()).collect();
@@ -69,9 +69,9 @@ pub fn list(core: &Core, tenant: Option<&str>) -> KeyList {
 }
 
 /// Creates a credential.
-pub async fn create(core: Arc<Core>, by: &str, spec: KeySpec) -> Result<NewKey, Problem> {
+pub async fn create(auth: Arc<Auth>, by: &str, spec: KeySpec) -> Result<NewKey, Problem> {
     let KeySpec { name, role, tenant, agents, ttl_s, certificate } = spec;
-    let (id, key) = fresh(&core);
+    let (id, key) = fresh(&auth);
     let (mark, key) = match certificate {
         Some(name) => (Mark::Certificate(name), None),
         None => (mark_of(&key), Some(key)),
@@ -79,37 +79,37 @@ pub async fn create(core: Arc<Core>, by: &str, spec: KeySpec) -> Result<NewKey, 
     let (by_text, lineage) = (by.to_owned(), Lineage::default());
     let credential =
         Credential { id, name, role, tenant, agents, mark, until_ns: 0, since_ns: 0, by: by_text, lineage };
-    put(&core, by, (credential, key), ttl_s, None).await
+    put(&auth, by, (credential, key), ttl_s, None).await
 }
 
 /// Creates a key in place of another one, with the same rights. The old key stays for the overlap.
-pub async fn rotate(core: Arc<Core>, by: &str, old: String, spec: RotateKeySpec) -> Result<NewKey, Problem> {
-    let view = core.shared.view();
+pub async fn rotate(auth: Arc<Auth>, by: &str, old: String, spec: RotateKeySpec) -> Result<NewKey, Problem> {
+    let view = auth.rules.view();
     let none = || Problem::new(Code::NotFound, format!("there is no credential {old:?}"));
     let held = view.credentials().get(&old).ok_or_else(none)?.clone();
     if let Mark::Certificate(name) = &held.mark {
         let detail = format!("credential {old} stands for the certificate {name:?}, which is renewed by its issuer");
         return Err(Problem::new(Code::InvalidControl, detail));
     }
-    let clock = &core.shared.world.clock;
+    let clock = &auth.world.clock;
     let left_s = held.until_ns.saturating_sub(clock.wall_ns()).div_ceil(1_000_000_000);
     let ttl_s = if held.until_ns == 0 { 0 } else { left_s.max(1) };
-    let (id, key) = fresh(&core);
+    let (id, key) = fresh(&auth);
     let credential = Credential { id, mark: mark_of(&key), by: by.to_owned(), ..held };
-    put(&core, by, (credential, Some(key)), ttl_s, Some((old, spec.overlap_s))).await
+    put(&auth, by, (credential, Some(key)), ttl_s, Some((old, spec.overlap_s))).await
 }
 
 /// Returns the answer to a revocation that this node has seen. `cause` is as in
-/// [`crate::zone::EventV1::CredentialRevoked`].
-pub fn revocation(core: &Core, cause: &str, ack: ControlAck) -> Revocation {
-    let (view, now_ns) = (core.shared.view(), core.shared.world.clock.wall_ns());
+/// [`crate::rules::EventV1::CredentialRevoked`].
+pub fn revocation(auth: &Auth, cause: &str, ack: ControlAck) -> Revocation {
+    let (view, now_ns) = (auth.rules.view(), auth.world.clock.wall_ns());
     let taken = view.credentials().revoked_with(cause).iter().filter(|held| held.is_valid(now_ns));
     let revoked = taken.cloned().map(KeyView::from).collect();
     Revocation { ack, revoked }
 }
 
 async fn put(
-    core: &Arc<Core>,
+    auth: &Arc<Auth>,
     by: &str,
     (credential, key): (Credential, Option<String>),
     ttl_s: u64,
@@ -117,16 +117,17 @@ async fn put(
 ) -> Result<NewKey, Problem> {
     let id = credential.id.clone();
     let ack =
-        change_by(core, by, ChangeRulesV1::PutCredential { credential: credential.clone(), ttl_s, replaces }).await?;
-    let held = core.shared.view().credentials().get(&id).cloned();
+        change_by(&auth.control, by, ChangeRulesV1::PutCredential { credential: credential.clone(), ttl_s, replaces })
+            .await?;
+    let held = auth.rules.view().credentials().get(&id).cloned();
     Ok(NewKey { key, credential: held.unwrap_or(credential).into(), ack })
 }
 
 /// Returns a new id, and a key that contains it.
-fn fresh(core: &Core) -> (String, String) {
+fn fresh(auth: &Auth) -> (String, String) {
     let (mut id, mut secret) = ([0; 6], [0; 32]);
-    core.shared.world.scope.fill(&mut id);
-    core.shared.world.scope.fill(&mut secret);
+    auth.world.scope.fill(&mut id);
+    auth.world.scope.fill(&mut secret);
     let id = hex::encode(id);
     let key = format!("{KEY_PREFIX}{id}_{}", hex::encode(secret));
     (id, key)

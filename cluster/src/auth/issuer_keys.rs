@@ -13,9 +13,9 @@ use serde_json::Value;
 use nethical_protocol::limits::JWKS_BYTES_MAX;
 use nethical_world::{Outside, timeout};
 
-use crate::groups::Core;
-use crate::node::tokens::{ASK_AGAIN, Known};
-use crate::zone::credentials::issuers::Declared;
+use crate::auth::Auth;
+use crate::auth::tokens::{ASK_AGAIN, Known};
+use crate::rules::credentials::issuers::Declared;
 
 /// Interval between checks for new declarations.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -27,21 +27,21 @@ const ASK_FIRST: Duration = Duration::from_secs(2);
 const PATIENCE: Duration = Duration::from_secs(5);
 
 /// Keeps the keys of all issuers up to date. Runs until the node stops.
-pub async fn attend(core: Arc<Core>) {
+pub async fn attend(auth: Arc<Auth>) {
     loop {
-        let (view, now) = (core.shared.view(), core.shared.world.clock.now());
-        core.shared.tokens.retain(&view);
+        let (view, now) = (auth.rules.view(), auth.world.clock.now());
+        auth.tokens.retain(&view);
         let fetched = view.issuers().all().filter(|issuer| issuer.spec.jwks.is_empty());
         for issuer in fetched {
-            let known = core.shared.tokens.known(issuer);
+            let known = auth.tokens.known(issuer);
             if is_due(&known, now) {
                 // Noted before the answer, so that one question is under way at most, and a silent
                 // issuer delays no other one.
-                core.shared.tokens.learn(Known { asked: Some(now), is_under_way: true, ..known });
-                core.shared.world.scope.spawn(ask(core.clone(), issuer.clone()));
+                auth.tokens.learn(Known { asked: Some(now), is_under_way: true, ..known });
+                auth.world.scope.spawn(ask(auth.clone(), issuer.clone()));
             }
         }
-        let _ = timeout(&*core.shared.world.clock, LOOK_EVERY, core.shared.tokens.wanted.notified()).await;
+        let _ = timeout(&*auth.world.clock, LOOK_EVERY, auth.tokens.wanted.notified()).await;
     }
 }
 
@@ -55,15 +55,15 @@ fn is_due(known: &Known, now: Duration) -> bool {
     !known.is_under_way && (known.is_wanted || is_old)
 }
 
-async fn ask(core: Arc<Core>, issuer: Arc<Declared>) {
-    let (clock, outside) = (&*core.shared.world.clock, &*core.shared.world.outside);
+async fn ask(auth: Arc<Auth>, issuer: Arc<Declared>) {
+    let (clock, outside) = (&*auth.world.clock, &*auth.world.outside);
     let answer = fetch(outside, &issuer).await;
-    let known = Known { is_under_way: false, is_wanted: false, ..core.shared.tokens.known(&issuer) };
+    let known = Known { is_under_way: false, is_wanted: false, ..auth.tokens.known(&issuer) };
     let learnt = known.with_answer(answer, clock.now());
     if !learnt.why.is_empty() {
         tracing::warn!(issuer = issuer.spec.name, why = learnt.why, "an issuer's keys were not fetched");
     }
-    core.shared.tokens.learn(learnt);
+    auth.tokens.learn(learnt);
 }
 
 /// Returns an issuer's key set. Asks the issuer for its address, if the declaration does not have

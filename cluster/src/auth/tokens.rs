@@ -1,6 +1,6 @@
 //! Recognises callers by tokens of declared issuers.
 //!
-//! Nothing here waits for an issuer: its keys are fetched beside ([`crate::upkeep::issuer_keys`]),
+//! Nothing here waits for an issuer: its keys are fetched beside ([`crate::auth::issuer_keys`]),
 //! and a token whose key is not known yet is refused for the moment. A token that was checked once
 //! is remembered, so that later requests cost one hash.
 
@@ -19,10 +19,10 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::ControlRevision;
 use nethical_world::Clock;
 
-use crate::node::tokens::jwt::{Claimed, Key};
-use crate::zone::credentials::issuers::Declared;
-use crate::zone::credentials::issuers::mapping::{self, Claims};
-use crate::zone::view::ControlView;
+use crate::auth::tokens::jwt::{Claimed, Key};
+use crate::rules::credentials::issuers::Declared;
+use crate::rules::credentials::issuers::mapping::{self, Claims};
+use crate::rules::view::ControlView;
 
 pub mod jwt;
 

@@ -25,18 +25,19 @@ use nethical_protocol::size::encoded_bytes;
 use nethical_protocol::topology::Topology;
 use nethical_world::{Lane, WireError, timeout};
 
-use crate::groups::ask::Question;
-use crate::groups::ask::REQUEST_TIMEOUT;
-use crate::groups::paces::account_of;
-use crate::groups::{CALL_PATIENCE, Core, Plain, confirmed_leader, control_leader, look_for_control};
-use crate::message::*;
-use crate::zone::compiled::Prepared;
-use crate::zone::ended::TenantEndedV1;
-use crate::zone::legal_holds::LegalHoldV1;
-use crate::zone::policies::Bundles;
-use crate::zone::signing_keys::SigningAskV1;
-use crate::zone::topology::{self, TopologyChangeV1};
-use crate::zone::{AskV1, ChangeV1, Changed, ControlEntryV1, ControlMachine, ErasureV1};
+use crate::control::ControlClient;
+use crate::control::messages::{AskChangeV1, ChangeRulesV1, KIND_NUDGE, RulesChangedV1, TurnKeyV1};
+use crate::control::paces::account_of;
+use crate::replicas::Plain;
+use crate::replicas::leaders::{CALL_PATIENCE, confirmed_leader, control_leader, look_for_control};
+use crate::rules::compiled::Prepared;
+use crate::rules::ended::TenantEndedV1;
+use crate::rules::legal_holds::LegalHoldV1;
+use crate::rules::policies::Bundles;
+use crate::rules::signing_keys::SigningAskV1;
+use crate::rules::topology::{self, TopologyChangeV1};
+use crate::rules::{AskV1, ChangeV1, Changed, ControlEntryV1, ControlMachine, ErasureV1};
+use crate::runtime::rpc::{Question, REQUEST_TIMEOUT};
 
 /// Maximum wait for the acknowledgement. After it, the change is reported as pending.
 const ACK_PATIENCE: Duration = Duration::from_secs(3);
@@ -46,28 +47,29 @@ const CHANGE_BYTES_MAX: usize = ENTRY_BYTES_MAX - 4_096;
 
 impl Question for AskChangeV1 {
     const KIND: u16 = 51;
-    type Answer = RulesChangedV1;
+    type Response = RulesChangedV1;
+    type Feature = ControlClient;
 
     /// Makes a change of the rules, if this node leads the control group.
-    async fn answer(self, core: Arc<Core>, _: NodeId) -> RulesChangedV1 {
-        change_here(&core, self).await
+    async fn handle(self, client: Arc<ControlClient>, _: NodeId) -> RulesChangedV1 {
+        change_here(&client, self).await
     }
 }
 
-async fn change_here(core: &Arc<Core>, ask: AskChangeV1) -> RulesChangedV1 {
-    let control = match confirmed_leader(core).await {
+async fn change_here(client: &Arc<ControlClient>, ask: AskChangeV1) -> RulesChangedV1 {
+    let control = match confirmed_leader(&client.replicas).await {
         Ok(control) => control,
         Err(hint) => return RulesChangedV1::NotLeader(hint),
     };
-    let view = core.shared.view();
+    let view = client.rules.view();
     let tenant = view.credentials().get(&ask.by).map(|asking| asking.tenant.as_str());
     if let Some(account) = account_of(&ask, tenant)
-        && let Err(problem) = core.paces.count(&account, core.shared.world.clock.now())
+        && let Err(problem) = client.paces.count(&account, client.world.clock.now())
     {
         return RulesChangedV1::Problem(problem);
     }
-    match complete(core, &control, ask.change) {
-        Ok(change) => propose_here(core, &control, &ask.by, change).await,
+    match complete(client, &control, ask.change) {
+        Ok(change) => propose_here(client, &control, &ask.by, change).await,
         Err(problem) => RulesChangedV1::Problem(problem),
     }
 }
@@ -75,14 +77,14 @@ async fn change_here(core: &Arc<Core>, ask: AskChangeV1) -> RulesChangedV1 {
 /// Timestamp of a change, from a clock confirmed by a quorum. With a wrong clock, a temporary
 /// hold-order could expire before it is acknowledged. Permanent changes need no time and get 0 if
 /// the clock is not reliable.
-fn stamp(core: &Core, change: &AskV1) -> Result<u64, Problem> {
-    let (clock, nodes) = (&*core.shared.world.clock, core.shared.size());
+fn stamp(client: &ControlClient, change: &AskV1) -> Result<u64, Problem> {
+    let (clock, nodes) = (&*client.world.clock, client.topology.size());
     let lapses = match change {
         AskV1::PlaceHold(spec) => spec.ttl_s > 0,
         AskV1::PutCredential { ttl_s, replaces, .. } => *ttl_s > 0 || replaces.is_some(),
         _ => false,
     };
-    match core.shared.timekeeper.base_ns(clock, nodes) {
+    match client.timekeeper.base_ns(clock, nodes) {
         Err(problem) if lapses => Err(problem),
         stamp => Ok(stamp.unwrap_or(0)),
     }
@@ -91,12 +93,12 @@ fn stamp(core: &Core, change: &AskV1) -> Result<u64, Problem> {
 /// Proposes a change to the control group, which this node leads. Waits until it is acknowledged or
 /// `ACK_PATIENCE` is over.
 pub(crate) async fn propose_here(
-    core: &Arc<Core>,
+    client: &Arc<ControlClient>,
     control: &Plain<ControlMachine>,
     by: &str,
     change: AskV1,
 ) -> RulesChangedV1 {
-    let now_ns = match stamp(core, &change) {
+    let now_ns = match stamp(client, &change) {
         Ok(now_ns) => now_ns,
         Err(problem) => return RulesChangedV1::Problem(problem),
     };
@@ -105,11 +107,11 @@ pub(crate) async fn propose_here(
     let unknown =
         || RulesChangedV1::Problem(Problem::new(Code::OutcomeUnknown, "the control group did not answer in time"));
     let Ok(reply) = control.group.propose(entry.to_bytes()).await else { return unknown() };
-    match timeout(&*core.shared.world.clock, CALL_PATIENCE, reply).await {
+    match timeout(&*client.world.clock, CALL_PATIENCE, reply).await {
         Some(Ok(reply)) => match reply.get::<Changed>().as_deref() {
             Some(Changed::Refused(problem)) => RulesChangedV1::Problem(problem.clone()),
             Some(Changed::Revision(revision) | Changed::Unchanged(revision)) => {
-                RulesChangedV1::Ack(acknowledge(core, control, *revision, awaited).await)
+                RulesChangedV1::Ack(acknowledge(client, control, *revision, awaited).await)
             }
             None => unknown(),
         },
@@ -145,10 +147,10 @@ impl Awaited {
 
 /// Adds the parts that only the leader can provide: new keys, and the validation of a policy
 /// bundle.
-fn complete(core: &Core, control: &Plain<ControlMachine>, ask: ChangeRulesV1) -> Result<AskV1, Problem> {
-    let prepared = &core.shared.prepared;
+fn complete(client: &ControlClient, control: &Plain<ControlMachine>, ask: ChangeRulesV1) -> Result<AskV1, Problem> {
+    let prepared = &client.prepared;
     Ok(match ask {
-        ChangeRulesV1::PutTenant(spec) => AskV1::PutTenant { spec, wrapped_key: fresh_wrapped_key(core)? },
+        ChangeRulesV1::PutTenant(spec) => AskV1::PutTenant { spec, wrapped_key: fresh_wrapped_key(client)? },
         ChangeRulesV1::PutLimit(spec) => AskV1::PutLimit(spec),
         ChangeRulesV1::RemoveLimit { tenant, id } => AskV1::RemoveLimit { tenant, id },
         ChangeRulesV1::PutPolicy(text) => {
@@ -176,11 +178,11 @@ fn complete(core: &Core, control: &Plain<ControlMachine>, ask: ChangeRulesV1) ->
             AskV1::CanaryBundle { digest, percent }
         }
         ChangeRulesV1::PutQuarantine(spec) => AskV1::PutQuarantine(spec),
-        ChangeRulesV1::Erase(spec) => AskV1::Erase(erasure_of(core, spec)?),
-        ChangeRulesV1::SetLegalHold(spec) => AskV1::SetLegalHold(hold_of(core, spec)?),
+        ChangeRulesV1::Erase(spec) => AskV1::Erase(erasure_of(client, spec)?),
+        ChangeRulesV1::SetLegalHold(spec) => AskV1::SetLegalHold(hold_of(client, spec)?),
         ChangeRulesV1::LiftLegalHold { id, by } => AskV1::LiftLegalHold { id, by },
         ChangeRulesV1::Topology(change) => {
-            let founded = Some((*core.shared.topology.now()).clone());
+            let founded = Some((*client.topology.now()).clone());
             AskV1::Topology(TopologyChangeV1 { founded, change })
         }
         ChangeRulesV1::PutCredential { credential, ttl_s, replaces } => {
@@ -190,10 +192,10 @@ fn complete(core: &Core, control: &Plain<ControlMachine>, ask: ChangeRulesV1) ->
         ChangeRulesV1::PutIssuer(spec) => AskV1::PutIssuer(spec),
         ChangeRulesV1::RemoveIssuer { name, keep_children } => AskV1::RemoveIssuer { name, keep_children },
         ChangeRulesV1::EndTenant { tenant, reason } => {
-            let view = core.shared.view();
+            let view = client.rules.view();
             let known = view.tenant(&tenant).map(|known| known.id);
             let known = known.or_else(|| view.ended().get(&tenant).map(|ending| ending.event.id));
-            let id = known.ok_or_else(|| core.shared.no_tenant(&tenant))?;
+            let id = known.ok_or_else(|| client.rules.no_tenant(&tenant))?;
             AskV1::EndTenant(TenantEndedV1 { tenant, id, reason, at_ns: 0 })
         }
         ChangeRulesV1::EraseTenant(part) => AskV1::EraseTenant(part),
@@ -220,10 +222,10 @@ fn check_kept(prepared: &Prepared, control: &Plain<ControlMachine>, digest: &[u8
 }
 
 /// Converts an erasure to keyed ids, because names must not enter the log.
-fn erasure_of(core: &Core, spec: EraseSpec) -> Result<ErasureV1, Problem> {
+fn erasure_of(client: &ControlClient, spec: EraseSpec) -> Result<ErasureV1, Problem> {
     let EraseSpec { tenant, agent, person, reason } = spec;
-    let view = core.shared.view();
-    let keys = &view.tenant(&tenant).ok_or_else(|| core.shared.no_tenant(&tenant))?.keys;
+    let view = client.rules.view();
+    let keys = &view.tenant(&tenant).ok_or_else(|| client.rules.no_tenant(&tenant))?.keys;
     let (subject, is_person) = match (agent.as_str(), person.as_str()) {
         (agent, "") if !agent.is_empty() => (keys.keyed_id("agent", agent), false),
         ("", person) if !person.is_empty() => (keys.keyed_id("person", person), true),
@@ -232,29 +234,29 @@ fn erasure_of(core: &Core, spec: EraseSpec) -> Result<ErasureV1, Problem> {
     Ok(ErasureV1 { tenant, subject, is_person, reason, at_ns: 0 })
 }
 
-fn fresh_wrapped_key(core: &Core) -> Result<Vec<u8>, Problem> {
-    let newest = core.shared.keyring.ring_keys.last_key_value();
+fn fresh_wrapped_key(client: &ControlClient) -> Result<Vec<u8>, Problem> {
+    let newest = client.keyring.ring_keys.last_key_value();
     let (id, ring_key) = newest.ok_or_else(|| Problem::new(Code::NotReady, "this node has no ring key"))?;
     let (mut key, mut nonce) = ([0; 32], [0; 12]);
-    core.shared.world.scope.fill(&mut key);
-    core.shared.world.scope.fill(&mut nonce);
+    client.world.scope.fill(&mut key);
+    client.world.scope.fill(&mut nonce);
     Ok(keys::wrap(ring_key, *id, nonce, &key))
 }
 
 /// Notifies every node. Waits until the change is in force everywhere, or reports the awaited
 /// groups and nodes.
 async fn acknowledge(
-    core: &Arc<Core>,
+    client: &Arc<ControlClient>,
     control: &Plain<ControlMachine>,
     revision: ControlRevision,
     awaited: Awaited,
 ) -> ControlAck {
-    let clock = &core.shared.world.clock;
+    let clock = &client.world.clock;
     let begun = clock.now();
-    nudge(core);
+    nudge(client);
     loop {
-        let told = core.heard.changed.notified();
-        let (awaiting, nodes) = missing(core, control, revision, awaited);
+        let told = client.heard.changed.notified();
+        let (awaiting, nodes) = missing(client, control, revision, awaited);
         if awaiting.is_empty() && nodes.is_empty() {
             return ControlAck { revision, state: AckState::Acknowledged, awaiting, nodes };
         }
@@ -267,22 +269,22 @@ async fn acknowledge(
 
 /// Groups and nodes that have not confirmed a change.
 fn missing(
-    core: &Core,
+    client: &ControlClient,
     control: &Plain<ControlMachine>,
     revision: ControlRevision,
     awaited: Awaited,
 ) -> (Vec<u32>, Vec<u64>) {
-    let (term, now) = (control.group.leadership().borrow().term, core.shared.world.clock.now());
+    let (term, now) = (control.group.leadership().borrow().term, client.world.clock.now());
     let (mut groups, mut nodes) = (Vec::new(), Vec::new());
     if matches!(awaited, Awaited::Partitions | Awaited::Everybody) {
-        let partitions = core.groups().filter(|group| group.is_partition());
-        groups = core.heard.awaiting(term, revision.0, partitions, now);
+        let partitions = client.topology.groups().filter(|group| group.is_partition());
+        groups = client.heard.awaiting(term, revision.0, partitions, now);
     }
     if matches!(awaited, Awaited::Nodes | Awaited::Everybody) {
         // This node's own copy may not have a member yet that has just joined.
         let known = topology::of(control.machine.lock().state.events());
-        let topology = known.unwrap_or_else(|| (*core.shared.topology.now()).clone());
-        nodes = core.heard.awaiting_nodes(term, revision.0, admitting(&topology), now);
+        let topology = known.unwrap_or_else(|| (*client.topology.now()).clone());
+        nodes = client.heard.awaiting_nodes(term, revision.0, admitting(&topology), now);
     }
     (groups, nodes)
 }
@@ -292,39 +294,39 @@ fn admitting(topology: &Topology) -> impl Iterator<Item = NodeId> + '_ {
     topology.members.iter().map(|member| member.node)
 }
 
-fn nudge(core: &Core) {
-    core.nudged.notify_one();
-    for peer in core.peers() {
-        let call = core.shared.world.wire.call(peer, Lane::Control, KIND_NUDGE, Bytes::new(), CALL_PATIENCE);
-        core.shared.world.scope.spawn(call);
+fn nudge(client: &ControlClient) {
+    client.nudged.notify_one();
+    for peer in client.topology.peers() {
+        let call = client.world.wire.call(peer, Lane::Control, KIND_NUDGE, Bytes::new(), CALL_PATIENCE);
+        client.world.scope.spawn(call);
     }
 }
 
 /// Sends a change that the cluster itself makes to the leader of the control group.
-pub async fn change(core: &Arc<Core>, change: ChangeRulesV1) -> Result<ControlAck, Problem> {
-    change_by(core, "", change).await
+pub async fn change(client: &Arc<ControlClient>, change: ChangeRulesV1) -> Result<ControlAck, Problem> {
+    change_by(client, "", change).await
 }
 
 /// Sends a change to the leader of the control group. `by` is the id of the credential that asks.
-pub async fn change_by(core: &Arc<Core>, by: &str, change: ChangeRulesV1) -> Result<ControlAck, Problem> {
+pub async fn change_by(client: &Arc<ControlClient>, by: &str, change: ChangeRulesV1) -> Result<ControlAck, Problem> {
     let ask = AskChangeV1 { by: by.to_owned(), change };
     check_size(&ask)?;
-    let clock = core.shared.world.clock.clone();
+    let clock = client.world.clock.clone();
     let until = clock.now() + ACK_PATIENCE + CALL_PATIENCE;
     let mut problem =
         Problem::new(Code::NoQuorum, "the control group has no leader that is known here").retry_after_ms(500);
     while clock.now() < until {
-        let asked = control_leader(core);
+        let asked = control_leader(&client.replicas);
         let answer = match asked {
-            Some(leader) if leader == core.shared.options.node => change_here(core, ask.clone()).await,
-            Some(leader) => change_at(core, leader, &ask).await?,
+            Some(leader) if leader == client.options.node => change_here(client, ask.clone()).await,
+            Some(leader) => change_at(client, leader, &ask).await?,
             None => RulesChangedV1::NotLeader(None),
         };
         match answer {
             RulesChangedV1::Ack(ack) => return Ok(ack),
             RulesChangedV1::Problem(told) => return Err(told),
             RulesChangedV1::NotLeader(hint) => {
-                look_for_control(core, asked, hint);
+                look_for_control(&client.replicas, asked, hint);
                 problem = Problem::new(Code::NoQuorum, "the control group has no leader now").retry_after_ms(500);
             }
         }
@@ -343,25 +345,25 @@ fn check_size(ask: &AskChangeV1) -> Result<(), Problem> {
 }
 
 /// Sends a change to another node. Fails if its outcome is unknown.
-async fn change_at(core: &Core, leader: NodeId, ask: &AskChangeV1) -> Result<RulesChangedV1, Problem> {
-    let asked = core.call(leader, ask, ACK_PATIENCE + CALL_PATIENCE);
-    match core.while_leading(GroupId::CONTROL, leader, asked).await {
+async fn change_at(client: &ControlClient, leader: NodeId, ask: &AskChangeV1) -> Result<RulesChangedV1, Problem> {
+    let asked = client.rpc.call(leader, ask, ACK_PATIENCE + CALL_PATIENCE);
+    match client.replicas.while_leading(GroupId::CONTROL, leader, asked).await {
         Some(Ok(Some(answer))) => Ok(answer),
         Some(Err(WireError::Lost { why, .. })) => Err(Problem::new(Code::OutcomeUnknown, why)),
         Some(_) => Ok(RulesChangedV1::NotLeader(None)),
         None => {
-            look_for_control(core, Some(leader), None);
+            look_for_control(&client.replicas, Some(leader), None);
             Err(Problem::new(Code::OutcomeUnknown, "the control group's leader fell silent"))
         }
     }
 }
 
 /// Converts a legal hold to keyed ids, because names must not enter the log.
-pub(crate) fn hold_of(core: &Core, spec: LegalHoldSpec) -> Result<LegalHoldV1, Problem> {
+pub(crate) fn hold_of(client: &ControlClient, spec: LegalHoldSpec) -> Result<LegalHoldV1, Problem> {
     spec.check()?;
     let LegalHoldSpec { tenant, agent, person, from_ns, to_ns, reason, by } = spec;
-    let view = core.shared.view();
-    let keys = &view.tenant(&tenant).ok_or_else(|| core.shared.no_tenant(&tenant))?.keys;
+    let view = client.rules.view();
+    let keys = &view.tenant(&tenant).ok_or_else(|| client.rules.no_tenant(&tenant))?.keys;
     let scope = match (agent.as_str(), person.as_str()) {
         ("", "") => LegalScope::Tenant,
         (agent, "") => LegalScope::Agent(keys.keyed_id("agent", agent)),
@@ -372,16 +374,20 @@ pub(crate) fn hold_of(core: &Core, spec: LegalHoldSpec) -> Result<LegalHoldV1, P
 
 /// Changes the rules in a caller's name. Afterwards this node's own view has the change too, unless
 /// that takes too long.
-pub async fn commit(core: Arc<Core>, caller: Arc<Caller>, change: ChangeRulesV1) -> Result<ControlAck, Problem> {
-    let ack = change_by(&core, &caller.credential, change).await?;
-    await_revision(&core, ack.revision).await;
+pub async fn commit(
+    client: Arc<ControlClient>,
+    caller: Arc<Caller>,
+    change: ChangeRulesV1,
+) -> Result<ControlAck, Problem> {
+    let ack = change_by(&client, &caller.credential, change).await?;
+    await_revision(&client, ack.revision).await;
     Ok(ack)
 }
 
 /// Waits briefly until this node's own view has reached a revision.
-pub async fn await_revision(core: &Core, revision: ControlRevision) {
-    let mut known = core.shared.revision();
-    let _ = timeout(&*core.shared.world.clock, REQUEST_TIMEOUT, known.wait_for(|known| *known >= revision)).await;
+pub async fn await_revision(client: &ControlClient, revision: ControlRevision) {
+    let mut known = client.rules.revision();
+    let _ = timeout(&*client.world.clock, REQUEST_TIMEOUT, known.wait_for(|known| *known >= revision)).await;
 }
 
 #[cfg(test)]
@@ -391,7 +397,7 @@ mod tests {
     use nethical_protocol::topology::{Change, MemberState};
 
     use super::*;
-    use crate::groups::control_memory::Heard;
+    use crate::control::leader_memory::Heard;
 
     /// The node may have been cut off, and still admit callers by the rules of an earlier leader.
     #[test]

@@ -1,5 +1,5 @@
-//! Proposes to compact the history of control events ([`crate::zone::compaction`]), as far as every
-//! partition has applied it.
+//! Proposes to compact the history of control events ([`crate::rules::compaction`]), as far as
+//! every partition has applied it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,8 +8,9 @@ use nethical_protocol::limits::CONTROL_REVISIONS_RETAINED;
 use nethical_protocol::probe;
 use nethical_world::timeout;
 
-use crate::groups::{CALL_PATIENCE, Core, control_here};
-use crate::zone::ControlEntryV1;
+use crate::control::ControlClient;
+use crate::replicas::leaders::{CALL_PATIENCE, control_here};
+use crate::rules::ControlEntryV1;
 
 /// Interval between two checks of the history.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
@@ -17,14 +18,16 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 const COMPACT_REVISIONS: u64 = 256;
 
 /// Compacts the history while this node leads the control group. Runs until the node stops.
-pub async fn run(core: Arc<Core>) {
-    let clock = core.shared.world.clock.clone();
+pub async fn run(client: Arc<ControlClient>) {
+    let clock = client.world.clock.clone();
     loop {
         clock.sleep(CHECK_EVERY).await;
         // The number of partitions is certain only with the founding record.
-        let Some(control) = control_here(&core).filter(|_| core.founding().is_some()) else { continue };
+        let Some(control) = control_here(&client.replicas).filter(|_| client.topology.founding().is_some()) else {
+            continue;
+        };
         let leads = control.group.leadership().borrow().here;
-        let through = core.heard.applied_by_all(core.groups().filter(|group| group.is_partition()));
+        let through = client.heard.applied_by_all(client.topology.groups().filter(|group| group.is_partition()));
         let revisions_min = probe::knob("control.compact-revisions", COMPACT_REVISIONS);
         let is_due = leads && control.machine.lock().state.is_compaction_due(through, revisions_min);
         if !is_due {

@@ -13,7 +13,7 @@ use nethical_protocol::ids::{ControlRevision, GroupId, LogId, NodeId};
 use nethical_protocol::limits::CLOCK_ERROR_MS_MAX;
 use nethical_trail::checkpoint::{Announced, Public};
 
-use crate::node::control_contact::{admission_bound, revocation_bound};
+use crate::rules::contact::{admission_bound, revocation_bound};
 
 /// Published notes of the partitions, collected by the control group's leader.
 #[derive(Default)]

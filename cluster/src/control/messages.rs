@@ -7,10 +7,34 @@ use nethical_protocol::settings::quarantine::QuarantineSpec;
 use nethical_protocol::settings::retention::LegalHoldSpec;
 use nethical_protocol::topology::Change;
 
-use super::TurnKeyV1;
-use crate::zone::ended::TenantErasedV1;
+use crate::rules::RulesPageV1;
+use crate::rules::ended::TenantErasedV1;
+use crate::runtime::message::message;
+
+/// Control leader → nodes: new events exist. Body and answer are empty.
+pub const KIND_NUDGE: u16 = 50;
 
 message! {
+    /// Asks for the next page of the zone's rules.
+    struct FetchV1 {
+        /// The asking node.
+        pub node: u64,
+        /// Revision after which the page begins.
+        pub after: u64,
+        /// Revision of the rules that the asking node uses.
+        pub known: u64,
+        /// Applied revision of each group that the asking node leads.
+        pub applied: Vec<(u32, u64)>,
+    }
+
+    /// Answer of a replica of the control group.
+    enum FetchedV1 {
+        /// The page, from a leader that a quorum has confirmed.
+        Page(RulesPageV1),
+        /// Not the leader. Names the node to ask, if known.
+        NotLeader(Option<u64>),
+    }
+
     /// Asks for a change of the zone's rules.
     struct AskChangeV1 {
         /// Id of the credential that asks. Empty for the cluster itself.
@@ -111,5 +135,27 @@ message! {
         Problem(Problem),
         /// Not the leader. Names the node to ask, if known.
         NotLeader(Option<u64>),
+    }
+
+    /// Key to rotate.
+    enum TurnKeyV1 {
+        /// Signing key of the zone.
+        Zone {
+            /// Reason.
+            reason: String,
+            /// Time in seconds during which both the old and the new key sign.
+            overlap_s: u64,
+        },
+        /// Key with which a node vouches.
+        Node {
+            /// The node.
+            node: u64,
+            /// Previous public key.
+            before: [u8; 32],
+            /// New public key.
+            public: [u8; 32],
+            /// Reason.
+            reason: String,
+        },
     }
 }

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 
 use nethical_protocol::error::{Code, Problem};
 
-use crate::message::{AskChangeV1, ChangeRulesV1};
+use crate::control::messages::{AskChangeV1, ChangeRulesV1};
 
 /// Number of changes that a tenant can make at once. Afterwards, one more each second.
 const BURST: u64 = 2_048;

@@ -16,12 +16,14 @@ use nethical_protocol::probe;
 use nethical_protocol::size::page_len;
 use nethical_world::timeout;
 
+use crate::control::ControlClient;
 use crate::control::change::{change, propose_here};
-use crate::groups::ask::Question;
-use crate::groups::partition::PartitionReplica;
-use crate::groups::{CALL_PATIENCE, Core, Plain, confirmed_leader, control_here, control_leader, look_for_control};
-use crate::message::{ChangeRulesV1, FetchV1, FetchedV1};
-use crate::zone::{AskV1, ControlMachine};
+use crate::control::messages::{ChangeRulesV1, FetchV1, FetchedV1};
+use crate::decide::replica::PartitionReplica;
+use crate::replicas::Plain;
+use crate::replicas::leaders::{CALL_PATIENCE, confirmed_leader, control_here, control_leader, look_for_control};
+use crate::rules::{AskV1, ControlMachine};
+use crate::runtime::rpc::Question;
 
 /// Interval between fetches without a notification.
 const FETCH_EVERY: Duration = Duration::from_secs(1);
@@ -40,17 +42,18 @@ const FACTS_BYTES_MAX: usize = ENTRY_BYTES_MAX / 4;
 
 impl Question for FetchV1 {
     const KIND: u16 = 49;
-    type Answer = FetchedV1;
+    type Response = FetchedV1;
+    type Feature = ControlClient;
 
     /// Answers a node's fetch with new events. Records the revisions that its partitions have
     /// applied.
-    async fn answer(self, core: Arc<Core>, _: NodeId) -> FetchedV1 {
-        let control = match confirmed_leader(&core).await {
+    async fn handle(self, client: Arc<ControlClient>, _: NodeId) -> FetchedV1 {
+        let control = match confirmed_leader(&client.replicas).await {
             Ok(control) => control,
             Err(hint) => return FetchedV1::NotLeader(hint),
         };
         let term = control.group.leadership().borrow().term;
-        core.heard.note(term, (self.node, self.known), &self.applied, core.shared.world.clock.now());
+        client.heard.note(term, (self.node, self.known), &self.applied, client.world.clock.now());
         let machine = control.machine.lock();
         let bytes_max = probe::knob("control.fetch-bytes", FETCH_BYTES_MAX) as usize;
         FetchedV1::Page(machine.state.page_after(ControlRevision(self.after), bytes_max))
@@ -58,10 +61,10 @@ impl Question for FetchV1 {
 }
 
 /// Fetches all current events of the control group. Returns false if it cannot be reached.
-pub async fn catch_up(core: &Arc<Core>) -> bool {
-    let clock = &core.shared.world.clock;
+pub async fn catch_up(client: &Arc<ControlClient>) -> bool {
+    let clock = &client.world.clock;
     let caught_up = async {
-        while fetch_once(core).await != Some(false) {
+        while fetch_once(client).await != Some(false) {
             clock.sleep(Duration::from_millis(10)).await;
         }
     };
@@ -69,59 +72,59 @@ pub async fn catch_up(core: &Arc<Core>) -> bool {
 }
 
 /// Keeps this node's view and the partitions that it leads up to date. Runs until the node stops.
-pub async fn pump(core: Arc<Core>) {
+pub async fn pump(client: Arc<ControlClient>) {
     loop {
-        let more = fetch_once(&core).await;
-        let behind = carry_all(&core).await;
+        let more = fetch_once(&client).await;
+        let behind = carry_all(&client).await;
         if more != Some(true) && !behind {
             let wanted = async {
                 tokio::select! {
                     biased;
-                    () = core.nudged.notified() => {}
-                    () = core.shared.contact.wanted.notified() => {}
+                    () = client.nudged.notified() => {}
+                    () = client.rules.contact.wanted.notified() => {}
                 }
             };
-            let _ = timeout(&*core.shared.world.clock, more.map_or(FETCH_AGAIN, |_| FETCH_EVERY), wanted).await;
+            let _ = timeout(&*client.world.clock, more.map_or(FETCH_AGAIN, |_| FETCH_EVERY), wanted).await;
         } else if behind {
-            core.shared.world.clock.sleep(Duration::from_millis(10)).await;
+            client.world.clock.sleep(Duration::from_millis(10)).await;
         }
     }
 }
 
-fn applied_here(core: &Core) -> Vec<(u32, u64)> {
-    let led = core.partitions().into_iter().filter(|replica| replica.lead().is_some());
+fn applied_here(client: &ControlClient) -> Vec<(u32, u64)> {
+    let led = client.replicas.partitions().into_iter().filter(|replica| replica.lead().is_some());
     led.map(|replica| (replica.group.id().0, replica.machine.lock().ledger.control_revision().0)).collect()
 }
 
 /// One round: asks the control group's leader, adds the events to the view and reports the applied
 /// revisions. Returns true if there is more to fetch, and `None` after a failure.
-async fn fetch_once(core: &Arc<Core>) -> Option<bool> {
-    let clock = &core.shared.world.clock;
-    let (after, known) = (core.shared.fetched_revision(), core.shared.view().revision());
-    let applied = applied_here(core);
+async fn fetch_once(client: &Arc<ControlClient>) -> Option<bool> {
+    let clock = &client.world.clock;
+    let (after, known) = (client.rules.fetched_revision(), client.rules.view().revision());
+    let applied = applied_here(client);
     let led: Vec<GroupId> = applied.iter().map(|(group, _)| GroupId(*group)).collect();
-    let ask = FetchV1 { node: core.shared.options.node.0, after: after.0, known: known.0, applied };
+    let ask = FetchV1 { node: client.options.node.0, after: after.0, known: known.0, applied };
     let sent = clock.now();
-    let Some(leader) = control_leader(core) else {
+    let Some(leader) = control_leader(&client.replicas) else {
         clock.sleep(Duration::from_millis(50)).await;
         return Some(true);
     };
-    let asked = core.ask(leader, &ask, CALL_PATIENCE);
-    let Some(answer) = core.while_leading(GroupId::CONTROL, leader, asked).await.flatten() else {
-        look_for_control(core, Some(leader), None);
+    let asked = client.rpc.ask(leader, &ask, CALL_PATIENCE);
+    let Some(answer) = client.replicas.while_leading(GroupId::CONTROL, leader, asked).await.flatten() else {
+        look_for_control(&client.replicas, Some(leader), None);
         return None;
     };
     match answer {
         FetchedV1::Page(page) => {
-            core.shared.contact.confirmed(sent, page.latest, led.into_iter());
-            let taken = core.shared.take_in(&page).map_err(|error| tracing::error!(%error, "control events")).ok()?;
+            client.rules.contact.confirmed(sent, page.latest, led.into_iter());
+            let taken = client.rules.take_in(&page).map_err(|error| tracing::error!(%error, "control events")).ok()?;
             if taken >= page.latest {
-                core.shared.topology.hear(core.shared.view().topology());
+                client.topology.hear(client.rules.view().topology());
             }
             Some(taken < page.latest)
         }
         FetchedV1::NotLeader(hint) => {
-            look_for_control(core, Some(leader), hint);
+            look_for_control(&client.replicas, Some(leader), hint);
             clock.sleep(Duration::from_millis(50)).await;
             Some(true)
         }
@@ -130,15 +133,15 @@ async fn fetch_once(core: &Arc<Core>) -> Option<bool> {
 
 /// Writes facts into every partition that this node leads. Returns true if there were any or if
 /// some remain.
-async fn carry_all(core: &Arc<Core>) -> bool {
-    let led: Vec<_> = core.partitions().into_iter().filter(|replica| replica.lead().is_some()).collect();
-    let carried = led.iter().map(|replica| carry(core, replica));
+async fn carry_all(client: &Arc<ControlClient>) -> bool {
+    let led: Vec<_> = client.replicas.partitions().into_iter().filter(|replica| replica.lead().is_some()).collect();
+    let carried = led.iter().map(|replica| carry(client, replica));
     futures::future::join_all(carried).await.into_iter().any(|behind| behind)
 }
 
-async fn carry(core: &Core, replica: &Arc<PartitionReplica>) -> bool {
+async fn carry(client: &ControlClient, replica: &Arc<PartitionReplica>) -> bool {
     let Some(lead) = replica.lead() else { return false };
-    let view = core.shared.view();
+    let view = client.rules.view();
     let from = replica.machine.lock().ledger.control_revision();
     if from >= view.revision() {
         return false;
@@ -182,34 +185,34 @@ impl FactsV2 {
 }
 
 /// Gives a new zone its first policy, and creates requested tenants. Runs until the node stops.
-pub async fn attend(core: Arc<Core>) {
+pub async fn attend(client: Arc<ControlClient>) {
     loop {
-        give_first_policy(&core).await;
-        for tenant in core.take_asked_tenants() {
+        give_first_policy(&client).await;
+        for tenant in client.take_asked_tenants() {
             let spec = TenantSpec::named(tenant);
-            if let Err(problem) = change(&core, ChangeRulesV1::PutTenant(spec)).await {
+            if let Err(problem) = change(&client, ChangeRulesV1::PutTenant(spec)).await {
                 tracing::warn!(%problem, "a tenant was not created");
             }
         }
-        let _ = timeout(&*core.shared.world.clock, FETCH_EVERY, core.tenants_wanted.notified()).await;
+        let _ = timeout(&*client.world.clock, FETCH_EVERY, client.tenants_wanted.notified()).await;
     }
 }
 
 /// Activates the first policy bundle if this node leads the control group and the zone never had
 /// one. Apply makes the final check: this leader's state may be behind its log, or an administrator
 /// may be faster.
-async fn give_first_policy(core: &Arc<Core>) {
-    let leads = control_here(core).is_some_and(|control| control.group.leadership().borrow().here);
+async fn give_first_policy(client: &Arc<ControlClient>) {
+    let leads = control_here(&client.replicas).is_some_and(|control| control.group.leadership().borrow().here);
     let lacks = |control: &Plain<ControlMachine>| !control.machine.lock().state.has_had_policy();
-    if !leads || !control_here(core).is_some_and(|control| lacks(&control)) {
+    if !leads || !control_here(&client.replicas).is_some_and(|control| lacks(&control)) {
         return;
     }
-    let text = core.shared.options.first_policy.clone();
-    if let Err(error) = core.shared.prepared.bundle(&text) {
+    let text = client.options.first_policy.clone();
+    if let Err(error) = client.prepared.bundle(&text) {
         return tracing::error!(%error, "the first policy does not parse; no action can be decided until one is put in force");
     }
-    let Ok(control) = confirmed_leader(core).await else { return };
+    let Ok(control) = confirmed_leader(&client.replicas).await else { return };
     if lacks(&control) {
-        propose_here(core, &control, "", AskV1::FirstPolicy { digest: Sha256::digest(&text).into(), text }).await;
+        propose_here(client, &control, "", AskV1::FirstPolicy { digest: Sha256::digest(&text).into(), text }).await;
     }
 }

@@ -19,13 +19,13 @@ use nethical_protocol::limits::STALE_RETRIES_MAX;
 use nethical_protocol::sometimes;
 use nethical_replicate::group::ProposeError;
 
-use crate::actor::ask::{Ask, Envelope, Settled};
-use crate::actor::command::Counted;
-use crate::actor::repeated_denials::Denials;
-use crate::actor::term::Lead;
-use crate::apply::AppliedCommand;
-use crate::node::agent_names::Named;
-use crate::propose::{Fate, Proposal};
+use crate::decide::actor::ask::{Ask, Envelope, Settled};
+use crate::decide::actor::command::Counted;
+use crate::decide::actor::repeated_denials::Denials;
+use crate::decide::actor::term::Lead;
+use crate::decide::apply::AppliedCommand;
+use crate::decide::observers::agent_names::Named;
+use crate::decide::propose::{Fate, Proposal};
 
 pub mod agents;
 pub mod ask;
@@ -154,7 +154,9 @@ fn tell_name(lead: &Lead, is_named: &AtomicBool, name: &str, fate: &Fate) {
     if let Some(record) = &entry.results[*at].record
         && !is_named.swap(true, Ordering::Relaxed)
     {
-        Named::of(&record.leaf, name.to_owned()).into_iter().for_each(|named| lead.shared().agent_names.note(named));
+        Named::of(&record.leaf, name.to_owned())
+            .into_iter()
+            .for_each(|named| lead.context().observers.agent_names.note(named));
     }
 }
 
@@ -162,9 +164,9 @@ fn tell_name(lead: &Lead, is_named: &AtomicBool, name: &str, fate: &Fate) {
 fn note(lead: &Lead, counted: Counted, fate: &Fate) {
     let Ok((entry, at)) = fate else { return };
     if let OutcomeV1::Decided(decided) = &entry.results[*at].outcome {
-        counted.foreseen.iter().for_each(|foreseen| lead.shared().scores.note(foreseen, decided));
-        counted.shadow.into_iter().for_each(|pair| lead.shared().shadow.note(pair));
-        counted.canary.into_iter().for_each(|judged| lead.shared().canary.note(judged));
+        counted.foreseen.iter().for_each(|foreseen| lead.context().observers.scores.note(foreseen, decided));
+        counted.shadow.into_iter().for_each(|pair| lead.context().observers.shadow.note(pair));
+        counted.canary.into_iter().for_each(|judged| lead.context().observers.canary.note(judged));
     }
 }
 

@@ -23,12 +23,11 @@ use nethical_protocol::size::encoded_bytes;
 use nethical_protocol::{buggify, probe, sometimes};
 use nethical_replicate::group::{Group, ProposeError};
 use nethical_replicate::types::Reply;
-use nethical_world;
-use nethical_world::{Clock, Scope};
+use nethical_world::{self, Clock, Scope};
 
-use crate::apply::AppliedEntry;
-use crate::node::log_time::Stamp;
-use crate::propose::queue::Queue;
+use crate::decide::apply::AppliedEntry;
+use crate::decide::propose::queue::Queue;
+use crate::runtime::log_time::Stamp;
 
 mod queue;
 

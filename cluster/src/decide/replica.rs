@@ -13,16 +13,14 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{NodeId, ReplicaId};
 use nethical_protocol::sometimes;
 use nethical_replicate::group::{Group, Leadership};
-use nethical_trail::AuditStore;
 use nethical_trail::cold::state::ColdState;
-use nethical_trail::drop_rule;
-use nethical_world;
-use nethical_world::timeout;
+use nethical_trail::{AuditStore, drop_rule};
+use nethical_world::{self, timeout};
 
-use crate::actor::term::Lead;
-use crate::apply::PartitionMachine;
-use crate::node::Shared;
-use crate::propose::Proposal;
+use crate::decide::LeaderContext;
+use crate::decide::actor::term::Lead;
+use crate::decide::apply::PartitionMachine;
+use crate::decide::propose::Proposal;
 
 /// Pause between two attempts to begin a term.
 const BEGIN_RETRY: Duration = Duration::from_millis(50);
@@ -39,7 +37,7 @@ pub struct PartitionReplica {
     pub machine: Arc<Mutex<PartitionMachine>>,
     /// Audit log of the partition.
     pub store: Arc<AuditStore>,
-    shared: Arc<Shared>,
+    context: Arc<LeaderContext>,
     lead: RwLock<Option<Arc<Lead>>>,
     retired: AtomicBool,
     /// Time at which the group last had a leader that may decide.
@@ -54,14 +52,14 @@ impl PartitionReplica {
     /// Creates a replica. [`PartitionReplica::follow`] and [`PartitionReplica::keep_house`] run its
     /// tasks.
     pub fn new(
-        shared: Arc<Shared>,
+        context: Arc<LeaderContext>,
         group: Group,
         machine: Arc<Mutex<PartitionMachine>>,
         store: Arc<AuditStore>,
     ) -> Arc<Self> {
         let (lead, retired, ring_awaiting) = (RwLock::default(), AtomicBool::new(false), Mutex::default());
         let cold = ColdState::default();
-        Arc::new(Self { group, machine, store, shared, lead, retired, led_at: Mutex::default(), cold, ring_awaiting })
+        Arc::new(Self { group, machine, store, context, lead, retired, led_at: Mutex::default(), cold, ring_awaiting })
     }
 
     /// Current term of this replica as leader.
@@ -72,7 +70,7 @@ impl PartitionReplica {
     /// True if the group has a leader that may decide, or had one a moment ago. A hand-over must
     /// not take all of the group's nodes out of a load balancer.
     pub fn is_led(&self) -> bool {
-        let now = self.shared.world.clock.now();
+        let now = self.context.world.clock.now();
         self.led_at.lock().is_some_and(|at| now.saturating_sub(at) < 3 * HOUSEKEEPING)
     }
 
@@ -97,16 +95,16 @@ impl PartitionReplica {
             self.end_unless(now);
             if now.here && self.lead().is_none() && self.begin(now.term).await.is_err() {
                 let wait = if self.give_up_if_off().await { HOUSEKEEPING } else { BEGIN_RETRY };
-                self.shared.world.clock.sleep(wait).await;
+                self.context.world.clock.sleep(wait).await;
                 continue;
             }
             if now.leader.is_some() {
-                *self.led_at.lock() = Some(self.shared.world.clock.now());
+                *self.led_at.lock() = Some(self.context.world.clock.now());
             }
             if now.here {
                 self.give_up_if_off().await;
             }
-            if let Some(Err(_)) = timeout(&*self.shared.world.clock, HOUSEKEEPING, leadership.changed()).await {
+            if let Some(Err(_)) = timeout(&*self.context.world.clock, HOUSEKEEPING, leadership.changed()).await {
                 self.end_unless(Leadership::default());
                 return;
             }
@@ -118,14 +116,14 @@ impl PartitionReplica {
     /// could decide: this leader must not stamp entries, and the others see no reason for an
     /// election.
     async fn give_up_if_off(&self) -> bool {
-        let (clock, nodes) = (&*self.shared.world.clock, self.shared.size());
-        if !self.shared.timekeeper.is_off(clock, nodes) {
+        let (clock, nodes) = (&*self.context.world.clock, self.context.topology.size());
+        if !self.context.timekeeper.is_off(clock, nodes) {
             return false;
         }
         let progress = self.group.progress();
-        let present = self.shared.world.directory.present();
-        let may_lead = |node: &NodeId| present.contains(node) && self.shared.timekeeper.trusts(*node, clock, nodes);
-        let fit = progress.voting.iter().filter(|(_, node)| **node != self.shared.options.node && may_lead(node));
+        let present = self.context.world.directory.present();
+        let may_lead = |node: &NodeId| present.contains(node) && self.context.timekeeper.trusts(*node, clock, nodes);
+        let fit = progress.voting.iter().filter(|(_, node)| **node != self.context.options.node && may_lead(node));
         let Some((successor, node)) = fit.max_by_key(|(replica, _)| progress.matched.get(replica)) else {
             tracing::error!(group = %self.group.id(), "this node's clock is off, and there is nobody to lead in its place");
             return false;
@@ -148,32 +146,32 @@ impl PartitionReplica {
     async fn begin(&self, term: u64) -> Result<(), ()> {
         // A confirmed read means that the term's blank entry is applied here. No actor may start
         // before that.
-        let confirmed = timeout(&*self.shared.world.clock, CONFIRM_PATIENCE, self.group.confirm()).await;
+        let confirmed = timeout(&*self.context.world.clock, CONFIRM_PATIENCE, self.group.confirm()).await;
         confirmed.ok_or(())?.map_err(|_| ())?;
-        nethical_world::pass(&*self.shared.world.clock, "lead.begin").await;
-        let lead = Lead::begin(self.shared.clone(), self.group.clone(), self.machine.clone(), term);
+        nethical_world::pass(&*self.context.world.clock, "lead.begin").await;
+        let lead = Lead::begin(self.context.clone(), self.group.clone(), self.machine.clone(), term);
         let lead = lead.map_err(|problem| tracing::warn!(group = %self.group.id(), %problem, "cannot lead yet"))?;
         *self.lead.write() = Some(lead);
-        self.shared.contact.wanted.notify_one();
+        self.context.rules.contact.wanted.notify_one();
         Ok(())
     }
 
     /// Stops idle actors, and advances log time if something is due. Runs until the node stops.
     pub async fn keep_house(self: Arc<Self>) {
         loop {
-            self.shared.world.clock.sleep(HOUSEKEEPING).await;
+            self.context.world.clock.sleep(HOUSEKEEPING).await;
             if self.retired.load(Ordering::SeqCst) {
                 return;
             }
             let Some(lead) = self.lead() else { continue };
             if lead.passivate_idle() > 0 {
-                nethical_world::pass(&*self.shared.world.clock, "actor.passivate").await;
+                nethical_world::pass(&*self.context.world.clock, "actor.passivate").await;
             }
             // Proposes all at once. One after the other, the notes of many runaway agents would
             // delay log time for all others.
             let repeats = lead.repeats.take().into_iter();
             join_all(repeats.map(|repeats| self.propose(&lead, repeats, Vec::new(), HOUSEKEEPING))).await;
-            if self.due_ns() <= self.shared.world.clock.wall_ns() {
+            if self.due_ns() <= self.context.world.clock.wall_ns() {
                 let _ = self.propose(&lead, HeaderV1::Tick, Vec::new(), HOUSEKEEPING).await;
             }
         }
@@ -195,7 +193,7 @@ impl PartitionReplica {
         header: HeaderV1,
         body: Vec<u8>,
         wait: Duration,
-    ) -> Result<(Arc<crate::apply::AppliedEntry>, usize), Problem> {
+    ) -> Result<(Arc<crate::decide::apply::AppliedEntry>, usize), Problem> {
         let place = header.tenant().map(|tenant| lead.waiting.enter(tenant)).transpose()?;
         let (tx, rx) = tokio::sync::oneshot::channel();
         let proposal = Proposal {
@@ -208,7 +206,7 @@ impl PartitionReplica {
         let full = |_| Problem::new(Code::Overloaded, "the group's queue is full").retry_after_ms(200);
         lead.proposer().propose(proposal).map_err(full)?;
         let unknown = || Problem::new(Code::OutcomeUnknown, "the group did not answer in time");
-        match timeout(&*self.shared.world.clock, wait, rx).await {
+        match timeout(&*self.context.world.clock, wait, rx).await {
             Some(Ok(Ok(applied))) => Ok(applied),
             Some(Ok(Err(nethical_replicate::group::ProposeError::NotLeader))) => {
                 Err(Problem::new(Code::NotLeader, "leadership moved"))

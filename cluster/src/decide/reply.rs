@@ -8,8 +8,8 @@ use std::sync::Arc;
 use nethical_audit::leaf::codec::FLAG_CANARY;
 use nethical_audit::leaf::{DecisionLeaf, LeafV1, ReservationLeaf, reason};
 use nethical_governance::agent::risk::{BLOCKED_SEVERITY, TERMINATED_SEVERITY};
-use nethical_governance::detect;
 use nethical_governance::detect::taxonomy::{self, Taxonomy};
+use nethical_governance::detect::{self};
 use nethical_governance::outcome::{EndV1, RiskTier, Unapproved};
 use nethical_governance::policy::Bundle;
 use nethical_governance::scores::Class;
@@ -20,7 +20,7 @@ use nethical_protocol::decision::{
 };
 use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId, LimitNumber, LogId};
 
-use crate::zone::view::ControlView;
+use crate::rules::view::ControlView;
 
 /// Options of the caller for the answer.
 #[derive(Debug, Clone, Copy, Default)]

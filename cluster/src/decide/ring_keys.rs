@@ -1,7 +1,7 @@
 //! Ring keys on this node. A key is durable before it is used, and gone from the disk before its
 //! destruction is reported (ARCHITECTURE 4).
 //!
-//! The file has two slots ([`crate::node::key_file`]), so that no copy survives a destruction.
+//! The file has two slots ([`crate::runtime::key_file`]), so that no copy survives a destruction.
 //! Other modules decide which keys to destroy.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +16,7 @@ use nethical_audit::keys::{Keyring, TenantKeys};
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_world::{Disk, Scope};
 
-use crate::node::key_file::Slots;
+use crate::runtime::key_file::Slots;
 
 /// Folder and file names of the slots.
 const DIR: &str = "keys";

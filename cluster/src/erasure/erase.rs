@@ -26,15 +26,16 @@ use nethical_protocol::ids::{ControlRevision, GroupId, NodeId};
 use nethical_protocol::{probe, sometimes};
 use nethical_world;
 
-use crate::actor::seal;
-use crate::actor::term::Lead;
-use crate::groups::Core;
-use crate::groups::ask::Question;
-use crate::groups::partition::PartitionReplica;
-use crate::message::{AskErasuresV1, ErasuresV1, GroupErasureV1, RingAnswerV1, RingAskV1};
-use crate::upkeep::{agent_names, cold_tier, text_index};
-use crate::zone::ErasureV1;
-use crate::zone::ended::Ending;
+use crate::agents::names;
+use crate::audit::storage::{cold_tier, text_index};
+use crate::decide::actor::seal;
+use crate::decide::actor::term::Lead;
+use crate::decide::replica::PartitionReplica;
+use crate::erasure::Erasure;
+use crate::erasure::messages::{AskErasuresV1, ErasuresV1, GroupErasureV1, RingAnswerV1, RingAskV1};
+use crate::rules::ErasureV1;
+use crate::rules::ended::Ending;
+use crate::runtime::rpc::Question;
 
 /// Interval between checks of a group that needs nothing.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -63,45 +64,45 @@ enum Look {
 
 /// Provides a replica with ring keys, and completes erasures while it leads its group. Runs until
 /// the replica is retired.
-pub async fn tend(core: Arc<Core>, replica: Arc<PartitionReplica>) {
+pub async fn tend(erasure: Arc<Erasure>, replica: Arc<PartitionReplica>) {
     let group = replica.group.id();
-    core.shared.world.scope.spawn(text_index::keep_clean(core.clone(), replica.clone()));
+    erasure.world.scope.spawn(text_index::keep_clean(erasure.storage.clone(), replica.clone()));
     while !replica.has_retired() {
-        let look = look(&core, &replica).await;
+        let look = look(&erasure, &replica).await;
         if let Err(problem) = &look {
             tracing::debug!(%group, %problem, "ring keys are looked after later");
         }
         let is_founding = replica.machine.lock().ledger.subjects().ring().is_none();
         let wait = if is_founding || look == Ok(Look::Again) { LOOK_AGAIN } else { LOOK_EVERY };
-        core.shared.world.clock.sleep(wait).await;
+        erasure.world.clock.sleep(wait).await;
     }
 }
 
-async fn look(core: &Arc<Core>, replica: &Arc<PartitionReplica>) -> Result<Look, Problem> {
-    let supplied = supply(core, replica).await?;
-    destroy(core, replica).await?;
+async fn look(erasure: &Arc<Erasure>, replica: &Arc<PartitionReplica>) -> Result<Look, Problem> {
+    let supplied = supply(erasure, replica).await?;
+    destroy(erasure, replica).await?;
     let Some(lead) = replica.lead() else { return Ok(supplied) };
-    while puncture(core, replica, &lead).await? {}
+    while puncture(erasure, replica, &lead).await? {}
     let (needs_turn, unturned, past) = {
         let machine = replica.machine.lock();
         let subjects = machine.ledger.subjects();
         (subjects.needs_turn(), !subjects.unturned(None, 1).is_empty(), subjects.past().to_vec())
     };
     if needs_turn {
-        if !cold_tier::clear(core, replica, &lead).await {
+        if !cold_tier::clear(&erasure.storage, replica, &lead).await {
             // Files of the cold tier still contain erased bodies. A new ring key now would also
             // preserve their keys.
             return Ok(Look::Rest);
         }
-        turn(core, replica, &lead).await?;
+        turn(erasure, replica, &lead).await?;
         return Ok(Look::Again);
     }
     if unturned {
-        rewrap(core, replica, &lead).await?;
+        rewrap(erasure, replica, &lead).await?;
         return Ok(Look::Again);
     }
     if !past.is_empty() {
-        settle(core, replica, &lead, past).await?;
+        settle(erasure, replica, &lead, past).await?;
         return Ok(Look::Again);
     }
     replica.ring_awaiting.lock().clear();
@@ -109,20 +110,20 @@ async fn look(core: &Arc<Core>, replica: &Arc<PartitionReplica>) -> Result<Look,
 }
 
 /// Fetches a missing current ring key from another node and stores it before use.
-async fn supply(core: &Core, replica: &PartitionReplica) -> Result<Look, Problem> {
+async fn supply(erasure: &Erasure, replica: &PartitionReplica) -> Result<Look, Problem> {
     let group = replica.group.id();
     let Some(ring) = replica.machine.lock().ledger.subjects().ring() else { return Ok(Look::Rest) };
-    if core.shared.ring_keys.get(group, ring).is_some() {
+    if erasure.keys.ring_keys.get(group, ring).is_some() {
         return Ok(Look::Rest);
     }
-    let own = core.shared.options.node;
-    for node in core.holders(group).into_iter().filter(|node| *node != own) {
-        let answer = call(core, node, &RingAskV1::Get { group: group.0, ring }).await;
+    let own = erasure.options.node;
+    for node in erasure.topology.holders(group).into_iter().filter(|node| *node != own) {
+        let answer = call(erasure, node, &RingAskV1::Get { group: group.0, ring }).await;
         if let Some(RingAnswerV1::Key { order, key }) = answer
             && ring_number(&key) == ring
         {
             sometimes!(true, "a replica fetched a ring key that it lacked");
-            core.shared.ring_keys.put(RingKey { group: group.0, order, key }).await.map_err(broken)?;
+            erasure.keys.ring_keys.put(RingKey { group: group.0, order, key }).await.map_err(broken)?;
             return Ok(Look::Again);
         }
     }
@@ -130,7 +131,7 @@ async fn supply(core: &Core, replica: &PartitionReplica) -> Result<Look, Problem
 }
 
 /// Destroys old ring keys named in this replica's applied state.
-async fn destroy(core: &Core, replica: &PartitionReplica) -> Result<(), Problem> {
+async fn destroy(erasure: &Erasure, replica: &PartitionReplica) -> Result<(), Problem> {
     let group = replica.group.id();
     let (past, may_settle) = {
         let machine = replica.machine.lock();
@@ -142,15 +143,15 @@ async fn destroy(core: &Core, replica: &PartitionReplica) -> Result<(), Problem>
     if !may_settle || probe::planted("ring-key-kept") {
         return Ok(());
     }
-    if !text_index::is_clean(core, replica) {
+    if !text_index::is_clean(&erasure.storage, replica) {
         // Keeps the old key until erased words are gone too, so that this node stays listed as
         // unfinished.
         return Ok(());
     }
-    if past.iter().any(|ring| core.shared.ring_keys.get(group, *ring).is_some()) {
-        agent_names::forget(core, replica);
+    if past.iter().any(|ring| erasure.keys.ring_keys.get(group, *ring).is_some()) {
+        names::forget(&erasure.agents, replica);
     }
-    if core.shared.ring_keys.destroy(group, &past).await.map_err(broken)? {
+    if erasure.keys.ring_keys.destroy(group, &past).await.map_err(broken)? {
         sometimes!(true, "a ring key was destroyed");
         tracing::info!(%group, "a ring key was destroyed");
     }
@@ -158,16 +159,16 @@ async fn destroy(core: &Core, replica: &PartitionReplica) -> Result<(), Problem>
 }
 
 /// Takes the next erased subject out of the group's seeds. False if nothing has changed.
-async fn puncture(core: &Core, replica: &PartitionReplica, lead: &Lead) -> Result<bool, Problem> {
+async fn puncture(erasure: &Erasure, replica: &PartitionReplica, lead: &Lead) -> Result<bool, Problem> {
     let group = replica.group.id();
     let (due, ring) = {
         let machine = replica.machine.lock();
         (machine.ledger.subjects().to_puncture(), machine.ledger.subjects().ring())
     };
     let (Some((subject, seed, held)), Some(ring)) = (due, ring) else { return Ok(false) };
-    let (mut secret, mut beside) = (seal::open(&core.shared, group, &held.wrapped)?, Vec::new());
+    let (mut secret, mut beside) = (seal::open(&erasure.keys, group, &held.wrapped)?, Vec::new());
     for turn in held.turns() {
-        beside.push(seal::wrap(&core.shared, group, ring, &descend(secret, [!turn].into_iter()))?);
+        beside.push(seal::wrap(&erasure.keys, group, ring, &descend(secret, [!turn].into_iter()))?);
         secret = descend(secret, [turn].into_iter());
     }
     let puncture = PunctureV1 { subject, seed, beside };
@@ -176,58 +177,58 @@ async fn puncture(core: &Core, replica: &PartitionReplica, lead: &Lead) -> Resul
 }
 
 /// Creates a ring key, stores it on a quorum and makes the group use it.
-async fn turn(core: &Core, replica: &PartitionReplica, lead: &Lead) -> Result<(), Problem> {
+async fn turn(erasure: &Erasure, replica: &PartitionReplica, lead: &Lead) -> Result<(), Problem> {
     let group = replica.group.id();
-    let order = order(core, replica)? + 1;
+    let order = order(erasure, replica)? + 1;
     // Reuses a key that reached too few nodes. Otherwise a leader without a quorum would keep
     // creating new ones.
-    let RingKey { key, .. } = match core.shared.ring_keys.of_order(group, order) {
+    let RingKey { key, .. } = match erasure.keys.ring_keys.of_order(group, order) {
         Some(made) => made,
-        None => make(core, group, order).await?,
+        None => make(erasure, group, order).await?,
     };
-    nethical_world::pass(&*core.shared.world.clock, "ring.made").await;
-    let (own, placed) = (core.shared.options.node, core.placed(group));
+    nethical_world::pass(&*erasure.world.clock, "ring.made").await;
+    let (own, placed) = (erasure.options.node, erasure.topology.placed(group));
     let ask = RingAskV1::Put { group: group.0, order, key };
     let others = placed.iter().filter(|node| **node != own);
-    let kept = join_all(others.map(|node| call(core, *node, &ask))).await;
+    let kept = join_all(others.map(|node| call(erasure, *node, &ask))).await;
     let holders = 1 + kept.into_iter().filter(|answer| *answer == Some(RingAnswerV1::Kept)).count();
     if holders <= placed.len() / 2 {
         return Err(Problem::new(Code::NoQuorum, "too few nodes hold the new ring key"));
     }
-    nethical_world::pass(&*core.shared.world.clock, "ring.held").await;
-    let turn = TurnV1 { ring: ring_number(&key), root: root(core, replica, ring_number(&key))? };
+    nethical_world::pass(&*erasure.world.clock, "ring.held").await;
+    let turn = TurnV1 { ring: ring_number(&key), root: root(erasure, replica, ring_number(&key))? };
     replica.propose(lead, HeaderV1::TurnRing(turn), Vec::new(), PATIENCE).await?;
     Ok(())
 }
 
 /// The first seed of a new group, encrypted under its first ring key. None for other groups.
-fn root(core: &Core, replica: &PartitionReplica, ring: u64) -> Result<Option<WrappedV1>, Problem> {
+fn root(erasure: &Erasure, replica: &PartitionReplica, ring: u64) -> Result<Option<WrappedV1>, Problem> {
     if replica.machine.lock().ledger.subjects().ring().is_some() {
         return Ok(None);
     }
     let mut seed = [0; 32];
-    core.shared.world.scope.fill(&mut seed);
-    seal::wrap(&core.shared, replica.group.id(), ring, &seed).map(Some)
+    erasure.world.scope.fill(&mut seed);
+    seal::wrap(&erasure.keys, replica.group.id(), ring, &seed).map(Some)
 }
 
 /// Order of the current ring key. 0 if there is none yet.
-fn order(core: &Core, replica: &PartitionReplica) -> Result<u64, Problem> {
+fn order(erasure: &Erasure, replica: &PartitionReplica) -> Result<u64, Problem> {
     let Some(ring) = replica.machine.lock().ledger.subjects().ring() else { return Ok(0) };
-    let held = core.shared.ring_keys.find(replica.group.id(), ring);
+    let held = erasure.keys.ring_keys.find(replica.group.id(), ring);
     held.map(|held| held.order).ok_or_else(|| Problem::new(Code::NotReady, "the ring key in force is not here"))
 }
 
 /// Creates a ring key and stores it durably on this node.
-async fn make(core: &Core, group: GroupId, order: u64) -> Result<RingKey, Problem> {
+async fn make(erasure: &Erasure, group: GroupId, order: u64) -> Result<RingKey, Problem> {
     let mut key = [0; 32];
-    core.shared.world.scope.fill(&mut key);
+    erasure.world.scope.fill(&mut key);
     let made = RingKey { group: group.0, order, key };
-    core.shared.ring_keys.put(made).await.map_err(broken)?;
+    erasure.keys.ring_keys.put(made).await.map_err(broken)?;
     Ok(made)
 }
 
 /// Encrypts the remaining keys under the current ring key.
-async fn rewrap(core: &Core, replica: &PartitionReplica, lead: &Lead) -> Result<(), Problem> {
+async fn rewrap(erasure: &Erasure, replica: &PartitionReplica, lead: &Lead) -> Result<(), Problem> {
     let group = replica.group.id();
     let mut from = None;
     loop {
@@ -238,80 +239,86 @@ async fn rewrap(core: &Core, replica: &PartitionReplica, lead: &Lead) -> Result<
         };
         let (Some(ring), Some((last, ..))) = (ring, old.last()) else { return Ok(()) };
         from = Some(*last);
-        let keys = old.iter().map(|held| anew(core, group, ring, held)).collect::<Result<_, _>>()?;
+        let keys = old.iter().map(|held| anew(erasure, group, ring, held)).collect::<Result<_, _>>()?;
         replica.propose(lead, HeaderV1::Rewrap(RewrapV1 { keys }), Vec::new(), PATIENCE).await?;
-        nethical_world::pass(&*core.shared.world.clock, "ring.rewrapped").await;
+        nethical_world::pass(&*erasure.world.clock, "ring.rewrapped").await;
     }
 }
 
 fn anew(
-    core: &Core,
+    erasure: &Erasure,
     group: GroupId,
     ring: u64,
     (id, generation, old): &(KeyId, u32, WrappedV1),
 ) -> Result<(KeyId, u32, WrappedV1), Problem> {
-    let key = seal::open(&core.shared, group, old)?;
-    Ok((*id, *generation, seal::wrap(&core.shared, group, ring, &key)?))
+    let key = seal::open(&erasure.keys, group, old)?;
+    Ok((*id, *generation, seal::wrap(&erasure.keys, group, ring, &key)?))
 }
 
 /// Asks every node of the group for old ring keys. If none has any, records this in the log.
-async fn settle(core: &Core, replica: &PartitionReplica, lead: &Lead, past: Vec<u64>) -> Result<(), Problem> {
+async fn settle(erasure: &Erasure, replica: &PartitionReplica, lead: &Lead, past: Vec<u64>) -> Result<(), Problem> {
     let group = replica.group.id();
-    let own = core.shared.options.node;
-    let least = order(core, replica)?;
-    let holders = if probe::planted("former-holders-not-asked") { core.placed(group) } else { core.holders(group) };
+    let own = erasure.options.node;
+    let least = order(erasure, replica)?;
+    let holders = if probe::planted("former-holders-not-asked") {
+        erasure.topology.placed(group)
+    } else {
+        erasure.topology.holders(group)
+    };
     let asked: Vec<u64> = holders.iter().map(|node| node.0).collect();
     let ask = RingAskV1::Held { group: group.0, past: past.clone(), least, asked: asked.clone() };
     let others: Vec<NodeId> = holders.into_iter().filter(|node| *node != own).collect();
-    let answers = join_all(others.iter().map(|node| call(core, *node, &ask))).await;
+    let answers = join_all(others.iter().map(|node| call(erasure, *node, &ask))).await;
     let none = Some(RingAnswerV1::Held(Vec::new()));
     let mut awaiting: Vec<NodeId> =
         others.into_iter().zip(answers).filter(|(_, answer)| *answer != none).map(|(node, _)| node).collect();
-    let own_left = core.shared.ring_keys.promise(group, &past, least).await.map_err(broken)?;
-    let is_own = !own_left.is_empty() || !text_index::is_clean(core, replica) || !covers(core, group, &asked);
+    let own_left = erasure.keys.ring_keys.promise(group, &past, least).await.map_err(broken)?;
+    let is_own =
+        !own_left.is_empty() || !text_index::is_clean(&erasure.storage, replica) || !covers(erasure, group, &asked);
     awaiting.extend((is_own && !probe::planted("ring-key-kept")).then_some(own));
     let is_settled = awaiting.is_empty() || probe::planted("erased-before-all-answered");
     *replica.ring_awaiting.lock() = awaiting;
     if !is_settled {
         sometimes!(true, "an erasure waited for a replica");
-        core.shared.world.clock.sleep(LOOK_EVERY).await;
+        erasure.world.clock.sleep(LOOK_EVERY).await;
         return Ok(());
     }
-    nethical_world::pass(&*core.shared.world.clock, "ring.destroyed").await;
+    nethical_world::pass(&*erasure.world.clock, "ring.destroyed").await;
     replica.propose(lead, HeaderV1::SettleErasures(past), Vec::new(), PATIENCE).await?;
     Ok(())
 }
 
 /// True if these nodes are all that this node may have given a key of the group to. A leader with
 /// an old topology does not know of a node that has just got one.
-fn covers(core: &Core, group: GroupId, asked: &[u64]) -> bool {
+fn covers(erasure: &Erasure, group: GroupId, asked: &[u64]) -> bool {
     let is_asked = |node: &NodeId| asked.contains(&node.0) || probe::planted("former-holders-not-asked");
-    core.shared.topology.is_current() && core.holders(group).iter().all(is_asked)
+    erasure.topology.is_current() && erasure.topology.holders(group).iter().all(is_asked)
 }
 
-async fn call(core: &Core, node: NodeId, ask: &RingAskV1) -> Option<RingAnswerV1> {
-    core.call(node, ask, PATIENCE).await.ok()?
+async fn call(erasure: &Erasure, node: NodeId, ask: &RingAskV1) -> Option<RingAnswerV1> {
+    erasure.rpc.call(node, ask, PATIENCE).await.ok()?
 }
 
 impl Question for RingAskV1 {
     const KIND: u16 = 81;
-    type Answer = RingAnswerV1;
+    type Response = RingAnswerV1;
+    type Feature = Erasure;
 
     /// Answers about ring keys. Refuses nodes without a replica of the group.
-    async fn answer(self, core: Arc<Core>, from: NodeId) -> RingAnswerV1 {
+    async fn handle(self, erasure: Arc<Erasure>, from: NodeId) -> RingAnswerV1 {
         let (Self::Put { group, .. } | Self::Get { group, .. } | Self::Held { group, .. }) = &self;
         let group = GroupId(*group);
-        match core.holders(group).contains(&from) {
-            true => answer(&core, group, self).await,
+        match erasure.topology.holders(group).contains(&from) {
+            true => answer(&erasure, group, self).await,
             false => RingAnswerV1::Refused(format!("node {from} keeps no replica of group {group}")),
         }
     }
 }
 
-async fn answer(core: &Arc<Core>, group: GroupId, ask: RingAskV1) -> RingAnswerV1 {
-    let keys = &core.shared.ring_keys;
+async fn answer(erasure: &Arc<Erasure>, group: GroupId, ask: RingAskV1) -> RingAnswerV1 {
+    let keys = &erasure.keys.ring_keys;
     match ask {
-        RingAskV1::Put { .. } if !core.holders(group).contains(&core.shared.options.node) => {
+        RingAskV1::Put { .. } if !erasure.topology.holders(group).contains(&erasure.options.node) => {
             RingAnswerV1::Refused("the group is not wanted here".to_owned())
         }
         RingAskV1::Put { order, key, .. } => match keys.put(RingKey { group: group.0, order, key }).await {
@@ -325,19 +332,19 @@ async fn answer(core: &Arc<Core>, group: GroupId, ask: RingAskV1) -> RingAnswerV
         RingAskV1::Held { past, least, asked, .. } => {
             // Destroys old keys now, without waiting for the replica's next check. A node without a
             // replica of the group destroys none.
-            if let Some(replica) = core.partition(group)
-                && let Err(problem) = destroy(core, &replica).await
+            if let Some(replica) = erasure.replicas.partition(group)
+                && let Err(problem) = destroy(erasure, &replica).await
             {
                 return RingAnswerV1::Refused(problem.detail);
             }
             if probe::planted("ring-key-kept") {
                 return RingAnswerV1::Held(Vec::new());
             }
-            if may_have_words(core, group, &past) {
+            if may_have_words(erasure, group, &past) {
                 return RingAnswerV1::Refused("text indexes here may still have words of whom was erased".to_owned());
             }
             match keys.promise(group, &past, least).await {
-                Ok(left) if covers(core, group, &asked) => RingAnswerV1::Held(left),
+                Ok(left) if covers(erasure, group, &asked) => RingAnswerV1::Held(left),
                 Ok(_) => RingAnswerV1::Refused("the group may have a holder that was not asked".to_owned()),
                 Err(error) => RingAnswerV1::Refused(error.to_string()),
             }
@@ -347,22 +354,23 @@ async fn answer(core: &Arc<Core>, group: GroupId, ask: RingAskV1) -> RingAnswerV
 
 /// True if this node has text indexes of a group and no up-to-date replica confirms that they are
 /// free of erased words.
-fn may_have_words(core: &Core, group: GroupId, past: &[u64]) -> bool {
-    let Some(replica) = core.partition(group) else { return core.shared.texts.has_any(group) };
+fn may_have_words(erasure: &Erasure, group: GroupId, past: &[u64]) -> bool {
+    let Some(replica) = erasure.replicas.partition(group) else { return erasure.reader.texts.has_any(group) };
     let has_heard = {
         let machine = replica.machine.lock();
         let own = machine.ledger.subjects().past();
         past.iter().all(|ring| own.contains(ring))
     };
-    !text_index::is_clean(core, &replica) || (!has_heard && core.shared.texts.has_any(group))
+    !text_index::is_clean(&erasure.storage, &replica) || (!has_heard && erasure.reader.texts.has_any(group))
 }
 
 impl Question for AskErasuresV1 {
     const KIND: u16 = 83;
-    type Answer = ErasuresV1;
+    type Response = ErasuresV1;
+    type Feature = Erasure;
 
-    async fn answer(self, core: Arc<Core>, _: NodeId) -> ErasuresV1 {
-        let led = core.partitions().into_iter().filter(|replica| replica.lead().is_some());
+    async fn handle(self, erasure: Arc<Erasure>, _: NodeId) -> ErasuresV1 {
+        let led = erasure.replicas.partitions().into_iter().filter(|replica| replica.lead().is_some());
         let of = |replica: Arc<PartitionReplica>| {
             let state = replica.machine.lock().ledger.erasure_state();
             GroupErasureV1 {
@@ -379,19 +387,19 @@ impl Question for AskErasuresV1 {
 }
 
 /// Progress of erasures in all groups whose leaders answer.
-pub async fn reports(core: &Arc<Core>) -> Vec<GroupErasureV1> {
-    let ask = AskErasuresV1 { node: core.shared.options.node.0 };
-    let answers = core.ask_all(&ask, PATIENCE).await;
+pub async fn reports(erasure: &Arc<Erasure>) -> Vec<GroupErasureV1> {
+    let ask = AskErasuresV1 { node: erasure.options.node.0 };
+    let answers = erasure.rpc.ask_all(&ask, PATIENCE).await;
     answers.into_iter().filter_map(|(_, told)| told).flat_map(|told| told.groups).collect()
 }
 
 /// All erasures of the zone, newest first, or a single one. Contains the progress reported by the
 /// groups' leaders.
-pub async fn views(core: Arc<Core>, only: Option<u64>) -> Vec<ErasureView> {
+pub async fn views(this: Arc<Erasure>, only: Option<u64>) -> Vec<ErasureView> {
     let told: BTreeMap<u32, GroupErasureV1> =
-        reports(&core).await.into_iter().map(|report| (report.group, report)).collect();
-    let groups: Vec<u32> = core.groups().filter(|group| group.is_partition()).map(|group| group.0).collect();
-    let view = core.shared.view();
+        reports(&this).await.into_iter().map(|report| (report.group, report)).collect();
+    let groups: Vec<u32> = this.topology.groups().filter(|group| group.is_partition()).map(|group| group.0).collect();
+    let view = this.rules.view();
     let is_asked = |revision: ControlRevision| only.is_none_or(|only| revision.0 == only);
     let asked = view.erasures().iter().rev().filter(|(revision, _)| is_asked(**revision)).take(VIEWS_MAX);
     let subjects = asked.map(|(revision, erasure)| view_of(*revision, erasure, &groups, &told));

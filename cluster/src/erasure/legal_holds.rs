@@ -13,11 +13,10 @@ use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::settings::retention::{LegalHoldSpec, LegalScope};
 
 use crate::control::change::{self, hold_of};
-use crate::groups::Core;
-use crate::message::ChangeRulesV1;
-use crate::upkeep::erase;
-use crate::zone::legal_holds::{LegalHoldLiftedV1, LegalHoldV1};
-use crate::zone::view::ControlView;
+use crate::control::messages::ChangeRulesV1;
+use crate::erasure::{Erasure, erase};
+use crate::rules::legal_holds::{LegalHoldLiftedV1, LegalHoldV1};
+use crate::rules::view::ControlView;
 
 /// Maximum time until this node must have received the change.
 const HEARD_PATIENCE: Duration = Duration::from_secs(2);
@@ -27,44 +26,45 @@ const LOOK_EVERY: Duration = Duration::from_millis(20);
 const VIEWS_MAX: usize = 1_000;
 
 /// Sets a legal hold. A repeat returns the existing one.
-pub async fn set(core: Arc<Core>, by: &str, spec: LegalHoldSpec) -> Result<LegalHoldView, Problem> {
-    let ack = change::change_by(&core, by, ChangeRulesV1::SetLegalHold(spec.clone())).await?;
-    let view = heard(&core, ack.revision).await?;
-    let asked = hold_of(&core, spec)?;
+pub async fn set(erasure: Arc<Erasure>, by: &str, spec: LegalHoldSpec) -> Result<LegalHoldView, Problem> {
+    let ack = change::change_by(&erasure.control, by, ChangeRulesV1::SetLegalHold(spec.clone())).await?;
+    let view = heard(&erasure, ack.revision).await?;
+    let asked = hold_of(&erasure.control, spec)?;
     let fresh = view.legal_holds().get(&ack.revision).map(|_| ack.revision);
     let same = || {
         let mut standing = view.legal_holds().iter().rev().filter(|(_, (_, end))| end.is_none());
         standing.find(|(_, (hold, _))| hold.is_same(&asked)).map(|(id, _)| *id)
     };
     let gone = || Problem::new(Code::OutcomeUnknown, "the legal hold was set, and lifted meanwhile");
-    one(core, fresh.or_else(same).ok_or_else(gone)?).await
+    one(erasure, fresh.or_else(same).ok_or_else(gone)?).await
 }
 
 /// Lifts a legal hold. A repeat changes nothing.
-pub async fn lift(core: Arc<Core>, credential: &str, id: u64, by: String) -> Result<LegalHoldView, Problem> {
+pub async fn lift(erasure: Arc<Erasure>, credential: &str, id: u64, by: String) -> Result<LegalHoldView, Problem> {
     let id = ControlRevision(id);
-    let ack = change::change_by(&core, credential, ChangeRulesV1::LiftLegalHold { id, by }).await?;
-    heard(&core, ack.revision).await?;
-    one(core, id).await
+    let ack = change::change_by(&erasure.control, credential, ChangeRulesV1::LiftLegalHold { id, by }).await?;
+    heard(&erasure, ack.revision).await?;
+    one(erasure, id).await
 }
 
-async fn one(core: Arc<Core>, id: ControlRevision) -> Result<LegalHoldView, Problem> {
+async fn one(erasure: Arc<Erasure>, id: ControlRevision) -> Result<LegalHoldView, Problem> {
     let none = || Problem::new(Code::NotFound, format!("there is no legal hold {id}"));
-    views(core, Some(id.0), None).await.pop().ok_or_else(none)
+    views(erasure, Some(id.0), None).await.pop().ok_or_else(none)
 }
 
 /// Legal holds, newest first, optionally only one hold or one tenant. Each lists the groups that
 /// have not applied it yet. A silent group counts as one of them, because its bodies may still
 /// expire.
-pub async fn views(core: Arc<Core>, only: Option<u64>, tenant: Option<String>) -> Vec<LegalHoldView> {
+pub async fn views(erasure: Arc<Erasure>, only: Option<u64>, tenant: Option<String>) -> Vec<LegalHoldView> {
     let told: BTreeMap<u32, u64> =
-        erase::reports(&core).await.into_iter().map(|report| (report.group, report.control_rev)).collect();
-    let groups: Vec<u32> = core.groups().filter(|group| group.is_partition()).map(|group| group.0).collect();
+        erase::reports(&erasure).await.into_iter().map(|report| (report.group, report.control_rev)).collect();
+    let groups: Vec<u32> =
+        erasure.topology.groups().filter(|group| group.is_partition()).map(|group| group.0).collect();
     let awaiting = |revision: ControlRevision| {
         let is_behind = |group: &&u32| told.get(group).is_none_or(|applied| *applied < revision.0);
         groups.iter().filter(is_behind).copied().collect()
     };
-    let view = core.shared.view();
+    let view = erasure.rules.view();
     let asked = view.legal_holds().iter().rev().filter(|(id, (hold, _))| {
         only.is_none_or(|only| id.0 == only) && tenant.as_ref().is_none_or(|tenant| hold.tenant == *tenant)
     });
@@ -72,21 +72,21 @@ pub async fn views(core: Arc<Core>, only: Option<u64>, tenant: Option<String>) -
 }
 
 /// Retention periods of a tenant's bodies, and its active legal holds.
-pub async fn retention(core: Arc<Core>, tenant: String) -> Result<RetentionView, Problem> {
-    let view = core.shared.view();
-    let known = view.tenant(&tenant).ok_or_else(|| core.shared.no_tenant(&tenant))?;
+pub async fn retention(erasure: Arc<Erasure>, tenant: String) -> Result<RetentionView, Problem> {
+    let view = erasure.rules.view();
+    let known = view.tenant(&tenant).ok_or_else(|| erasure.rules.no_tenant(&tenant))?;
     let ages = known.spec.retention.unwrap_or_default().ages();
-    let mut legal_holds = views(core, None, Some(tenant.clone())).await;
+    let mut legal_holds = views(erasure, None, Some(tenant.clone())).await;
     legal_holds.retain(|hold| hold.lifted_at_ns.is_none());
     Ok(RetentionView { tenant, ages, dropped_after_s: grace_ns() / 1_000_000_000, legal_holds })
 }
 
 /// Waits until this node has received a revision, and returns its view.
-pub(crate) async fn heard(core: &Core, revision: ControlRevision) -> Result<Arc<ControlView>, Problem> {
-    let clock = &core.shared.world.clock;
+pub(crate) async fn heard(erasure: &Erasure, revision: ControlRevision) -> Result<Arc<ControlView>, Problem> {
+    let clock = &erasure.world.clock;
     let until = clock.now() + HEARD_PATIENCE;
     loop {
-        let view = core.shared.view();
+        let view = erasure.rules.view();
         if view.revision() >= revision {
             return Ok(view);
         }

@@ -1,10 +1,6 @@
-//! Messages about subjects' keys: transfer of ring keys, decryption of bodies and progress of
-//! erasures.
-//!
-//! Only these messages carry body keys or decrypted bodies. They use only mutually authenticated
-//! streams.
+//! Messages about ring keys and the progress of erasures.
 
-use nethical_protocol::ids::KeyedId;
+use crate::runtime::message::message;
 
 message! {
     /// Requests about a group's ring keys.
@@ -56,55 +52,10 @@ message! {
         Refused(String),
     }
 
-    /// Asks to decrypt the bodies of these leaves.
-    struct AskOpenV1 {
-        /// The group.
-        pub group: u32,
-        /// Leaf indexes, ascending.
-        pub indexes: Vec<u64>,
-    }
-
-    /// Answer with decrypted bodies.
-    enum OpenedV1 {
-        /// Not the leader. Names the node to ask, if known.
-        NotLeader(Option<u64>),
-        /// Bodies of the first requested leaves, in order. May be fewer than requested.
-        Bodies(Vec<OpenedBodyV1>),
-    }
-
     /// Asks for the progress of erasures in the groups that the receiver leads.
     struct AskErasuresV1 {
         /// The asking node.
         pub node: u64,
-    }
-
-    /// Asks which agents of an ended tenant have records that can still be decrypted.
-    struct AskAgentsLeftV1 {
-        /// The group.
-        pub group: u32,
-        /// Keyed id of the tenant.
-        pub tenant: KeyedId,
-        /// Revision that ended it.
-        pub ended: u64,
-        /// First leaf to look at.
-        pub from: u64,
-    }
-
-    /// Answer about an ended tenant's agents.
-    enum AgentsLeftV1 {
-        /// Not the leader. Names the node to ask, if known.
-        NotLeader(Option<u64>),
-        /// The group may still decide for the tenant, or its records cannot be read now.
-        NotYet,
-        /// Agents whose records were found.
-        Found {
-            /// Their keyed ids.
-            agents: Vec<KeyedId>,
-            /// First leaf that was not looked at.
-            reached: u64,
-            /// True if that was the whole log.
-            is_end: bool,
-        },
     }
 
     /// Progress of erasures in the groups that the node leads.
@@ -112,19 +63,6 @@ message! {
         /// Progress of each group.
         pub groups: Vec<GroupErasureV1>,
     }
-}
-
-/// Result for one body.
-#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub enum OpenedBodyV1 {
-    /// Decrypted body.
-    Body(Vec<u8>),
-    /// The subject was erased.
-    Erased,
-    /// The retention period is over.
-    Expired,
-    /// The body cannot be decrypted now. Contains the reason.
-    Unavailable(String),
 }
 
 /// Progress of erasures in one group.

@@ -14,24 +14,26 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{DecisionId, NodeId};
 use nethical_trail::body::BodyV1;
 
-use crate::actor::command::actor_keys;
-use crate::actor::seal::Sealer;
-use crate::actor::term::Lead;
-use crate::groups::ask::{FromLeader, Question};
-use crate::groups::partition::PartitionReplica;
-use crate::groups::{Core, confirmed_lead, group_of_agent, lead_of};
-use crate::message::*;
+use crate::decide::actor::command::actor_keys;
+use crate::decide::actor::seal::Sealer;
+use crate::decide::actor::term::Lead;
+use crate::decide::replica::PartitionReplica;
+use crate::holds::Holds;
+use crate::holds::messages::{HeldV1, HoldV1};
+use crate::replicas::leaders::{confirmed_lead, group_of_agent, lead_of};
+use crate::runtime::rpc::{FromLeader, Question};
 
 /// Time limit for an administrative proposal.
 pub const PATIENCE: Duration = Duration::from_secs(5);
 
 impl Question for HoldV1 {
     const KIND: u16 = 55;
-    type Answer = HeldV1;
+    type Response = HeldV1;
+    type Feature = Holds;
 
     /// Places or lifts an agent's hold-order, if this node leads the agent's group.
-    async fn answer(self, core: Arc<Core>, _: NodeId) -> HeldV1 {
-        hold_here(&core, self).await
+    async fn handle(self, holds: Arc<Holds>, _: NodeId) -> HeldV1 {
+        hold_here(&holds, self).await
     }
 }
 
@@ -50,21 +52,22 @@ impl FromLeader for HeldV1 {
     }
 }
 
-async fn hold_here(core: &Core, ask: HoldV1) -> HeldV1 {
+async fn hold_here(holds: &Holds, ask: HoldV1) -> HeldV1 {
     let HoldScope::Agent { tenant: tenant_name, agent } = ask.spec.scope.clone() else {
         return HeldV1::Problem(Problem::new(Code::InvalidControl, "only a hold on one agent goes to its group"));
     };
-    let group = match group_of_agent(core, &tenant_name, &agent) {
+    let group = match group_of_agent(&holds.replicas, &tenant_name, &agent) {
         Ok(group) => group,
         Err(problem) => return HeldV1::Problem(problem),
     };
     // Only a leader confirmed by a quorum can be sure that nothing is held.
-    let found = if ask.lift { confirmed_lead(core, group, PATIENCE).await } else { lead_of(core, group) };
+    let found =
+        if ask.lift { confirmed_lead(&holds.replicas, group, PATIENCE).await } else { lead_of(&holds.replicas, group) };
     let (replica, lead) = match found {
         Ok(found) => found,
         Err(hint) => return HeldV1::NotLeader(hint),
     };
-    let view = core.shared.view();
+    let view = holds.rules.view();
     let Some(tenant) = view.tenant(&tenant_name) else { return HeldV1::NotLeader(None) };
     let plaintext = BodyV1::Hold(ask.spec.clone()).to_bytes();
     let actor = actor_keys(tenant, &agent);
@@ -91,11 +94,11 @@ async fn hold_here(core: &Core, ask: HoldV1) -> HeldV1 {
         authority: ask.spec.authority,
         control_rev: view.revision(),
     };
-    if let Err(problem) = check_release(&lead, &order, &ask, core.shared.world.clock.wall_ns()) {
+    if let Err(problem) = check_release(&lead, &order, &ask, holds.world.clock.wall_ns()) {
         return HeldV1::Problem(problem);
     }
     let header = if ask.lift { HeaderV1::LiftHoldOrder(order) } else { HeaderV1::PlaceHoldOrder(order) };
-    held(core, &replica, &lead, header, sealed.bytes).await
+    held(holds, &replica, &lead, header, sealed.bytes).await
 }
 
 /// Refuses orders that nobody could lift or whose approvers apply would ignore, releases of agents
@@ -144,7 +147,7 @@ fn check_approver(release: &Release, order: &HoldOrderV1, who: &str) -> Result<(
     Err(Problem::new(Code::InvalidControl, detail))
 }
 
-async fn held(core: &Core, replica: &PartitionReplica, lead: &Lead, header: HeaderV1, sealed: Vec<u8>) -> HeldV1 {
+async fn held(holds: &Holds, replica: &PartitionReplica, lead: &Lead, header: HeaderV1, sealed: Vec<u8>) -> HeldV1 {
     let (entry, at) = match replica.propose(lead, header, sealed, PATIENCE).await {
         Ok(applied) => applied,
         Err(problem) if problem.code == Code::NotLeader => return HeldV1::NotLeader(None),
@@ -156,7 +159,7 @@ async fn held(core: &Core, replica: &PartitionReplica, lead: &Lead, header: Head
             let leaf_index = entry.results[at].record.as_ref().map_or(0, |record| record.leaf.leaf_index);
             HeldV1::Done { decision_id: DecisionId { log, leaf_index }, status: *status, missing: *missing }
         }
-        OutcomeV1::Duplicate { leaf_index } => match core.leaf(log.group, *leaf_index).await {
+        OutcomeV1::Duplicate { leaf_index } => match holds.reader.leaf(log.group, *leaf_index).await {
             Ok((leaf, _)) => {
                 let (status, missing) = told_in(&leaf);
                 HeldV1::Done { decision_id: DecisionId { log, leaf_index: *leaf_index }, status, missing }

@@ -19,16 +19,17 @@ use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId, KeyedId, LogI
 use nethical_protocol::limits::{HOLDS_MAX, HOLDS_PAGE_MAX};
 use nethical_trail::body::BodyV1;
 
-use crate::admin::seen::nearest;
+use crate::audit::reader::entry::{self, Found};
+use crate::audit::reader::open_body::Opened;
 use crate::control::change::change_by;
-use crate::groups::ask::{Question, ask_leader, from_leader};
-use crate::groups::partition::PartitionReplica;
-use crate::groups::{Core, confirmed_lead};
-use crate::message::{ChangeRulesV1, HeldAgentV1, HeldAnswerV1, HeldAskV1};
-use crate::orders::hold::PATIENCE;
-use crate::records::entry::{self, Found};
-use crate::records::open_body::Opened;
-use crate::zone::view::{ControlView, HeldScope};
+use crate::control::messages::ChangeRulesV1;
+use crate::decide::replica::PartitionReplica;
+use crate::holds::Holds;
+use crate::holds::messages::{HeldAgentV1, HeldAnswerV1, HeldAskV1};
+use crate::holds::seen::nearest;
+use crate::replicas::leaders::{ask_leader, confirmed_lead};
+use crate::rules::view::{ControlView, HeldScope};
+use crate::runtime::rpc::{Question, REQUEST_TIMEOUT, from_leader};
 
 /// Default page size.
 const PAGE_DEFAULT: usize = 50;
@@ -69,31 +70,31 @@ struct Said {
 }
 
 /// One page of active hold-orders.
-pub async fn list(core: Arc<Core>, query: HoldQuery) -> Result<HoldList, Problem> {
+pub async fn list(this: Arc<Holds>, query: HoldQuery) -> Result<HoldList, Problem> {
     let limit = query.limit.unwrap_or(PAGE_DEFAULT).clamp(1, HOLDS_PAGE_MAX);
-    let (view, after) = (core.shared.view(), After::parse(query.cursor.as_deref())?);
+    let (view, after) = (this.rules.view(), After::parse(query.cursor.as_deref())?);
     let tenant = match &query.tenant {
-        Some(name) => Some(view.tenant(name).ok_or_else(|| core.shared.no_tenant(name))?.id),
+        Some(name) => Some(view.tenant(name).ok_or_else(|| this.rules.no_tenant(name))?.id),
         None => None,
     };
-    let groups = core.groups().filter(|group| group.is_partition());
+    let groups = this.topology.groups().filter(|group| group.is_partition());
     let asks: Vec<HeldAskV1> = groups
         .filter_map(|group| Some((group.0, after.in_group(group)?)))
         .map(|(group, after)| HeldAskV1 { group, after, tenant, count: limit as u64 + 1 })
         .collect();
-    let said = join_all(asks.iter().map(|held| ask(&core, held))).await;
+    let said = join_all(asks.iter().map(|held| ask(&this, held))).await;
     let awaiting: Vec<u32> =
         asks.iter().zip(&said).filter(|(_, said)| said.is_none()).map(|(ask, _)| ask.group).collect();
     let told: Vec<Said> = said.into_iter().flatten().collect();
     let mut holds = match after {
-        After::Revision(after) => of_rules(&core, &view, after, &query, (&told, &awaiting)),
+        After::Revision(after) => of_rules(&this, &view, after, &query, (&told, &awaiting)),
         After::Record(_) => Vec::new(),
     };
     holds.truncate(limit + 1);
     let agents = told.iter().flat_map(|said| said.held.iter().map(|held| (said.log, held)));
     let agents: Vec<(LogId, &HeldAgentV1)> = agents.take(limit + 1 - holds.len()).collect();
     let more = holds.len() + agents.len() > limit;
-    holds.extend(shown(&core, &view, &agents).await);
+    holds.extend(shown(&this, &view, &agents).await);
     holds.truncate(limit);
     let place = |last: &HeldView| match (last.revision, last.decision_id) {
         (Some(revision), _) => Some(revision.to_string()),
@@ -106,7 +107,7 @@ pub async fn list(core: Arc<Core>, query: HoldQuery) -> Result<HoldList, Problem
 /// Orders from the zone's rules after a revision, with the partitions that have not confirmed
 /// enforcing them.
 fn of_rules(
-    core: &Core,
+    holds: &Holds,
     view: &ControlView,
     after: u64,
     query: &HoldQuery,
@@ -116,7 +117,7 @@ fn of_rules(
         (Some(held), Some(wanted)) => held == wanted,
         _ => true,
     };
-    let in_force = view.holds(core.shared.world.clock.wall_ns());
+    let in_force = view.holds(holds.world.clock.wall_ns());
     let wanted = in_force.filter(|(id, held)| id.0 > after && holds_them(held));
     let awaiting = |id: ControlRevision| {
         let behind = told.iter().filter(|said| said.control_rev < id.0).map(|said| said.log.group.0);
@@ -144,19 +145,20 @@ fn of_rule(id: ControlRevision, held: &HeldScope, awaiting: Vec<u32>) -> HeldVie
     }
 }
 
-async fn ask(core: &Arc<Core>, ask: &HeldAskV1) -> Option<Said> {
+async fn ask(holds: &Arc<Holds>, ask: &HeldAskV1) -> Option<Said> {
     let group = GroupId(ask.group);
-    let (era, control_rev, held) = ask_leader(core, group, ask, ASK_PATIENCE).await.ok()?;
+    let (era, control_rev, held) = ask_leader(&holds.replicas, group, ask, ASK_PATIENCE).await.ok()?;
     Some(Said { log: LogId { group, era }, control_rev, held })
 }
 
 impl Question for HeldAskV1 {
     const KIND: u16 = 102;
-    type Answer = HeldAnswerV1;
+    type Response = HeldAnswerV1;
+    type Feature = Holds;
 
     /// Answers with a group's held agents, if a quorum has confirmed this node as its leader.
-    async fn answer(self, core: Arc<Core>, _: NodeId) -> HeldAnswerV1 {
-        match confirmed_lead(&core, GroupId(self.group), PATIENCE).await {
+    async fn handle(self, holds: Arc<Holds>, _: NodeId) -> HeldAnswerV1 {
+        match confirmed_lead(&holds.replicas, GroupId(self.group), REQUEST_TIMEOUT).await {
             Ok((replica, _)) => held_here(&replica, &self),
             Err(hint) => HeldAnswerV1::NotLeader(hint),
         }
@@ -191,12 +193,12 @@ fn held_here(replica: &PartitionReplica, ask: &HeldAskV1) -> HeldAnswerV1 {
 }
 
 /// Adds the text of the records to held agents, as far as they can be decrypted.
-async fn shown(core: &Arc<Core>, view: &ControlView, held: &[(LogId, &HeldAgentV1)]) -> Vec<HeldView> {
-    let records = held.iter().map(|(log, held)| record(core, *log, held.leaf_index));
+async fn shown(holds: &Arc<Holds>, view: &ControlView, held: &[(LogId, &HeldAgentV1)]) -> Vec<HeldView> {
+    let records = held.iter().map(|(log, held)| record(holds, *log, held.leaf_index));
     let records: Vec<Option<Found>> = join_all(records).await;
     let times: Vec<Option<u64>> = records.iter().map(|found| Some(found.as_ref()?.leaf.now_ns)).collect();
     let found: Vec<Found> = records.into_iter().flatten().collect();
-    let mut opened = entry::open_all(core, &found).await.into_iter();
+    let mut opened = entry::open_all(&holds.reader, &found).await.into_iter();
     let names: BTreeMap<KeyedId, &str> =
         view.tenants().map(|tenant| (tenant.id, tenant.spec.tenant.as_str())).collect();
     let held = held.iter().zip(times);
@@ -208,8 +210,8 @@ async fn shown(core: &Arc<Core>, view: &ControlView, held: &[(LogId, &HeldAgentV
     .collect()
 }
 
-async fn record(core: &Core, log: LogId, leaf_index: u64) -> Option<Found> {
-    let (bytes, stored) = core.leaves(log.group, leaf_index, 1).await.ok()?.records.into_iter().next()?;
+async fn record(holds: &Holds, log: LogId, leaf_index: u64) -> Option<Found> {
+    let (bytes, stored) = holds.reader.leaves(log.group, leaf_index, 1).await.ok()?.records.into_iter().next()?;
     Some(Found { leaf: LeafV1::decode(&bytes).ok()?, bytes, stored })
 }
 
@@ -256,8 +258,8 @@ fn of_agent(
 ///
 /// # Errors
 /// `not-held` if there was none.
-pub async fn lift_all(core: &Arc<Core>, by: &str, spec: &HoldSpec) -> Result<ControlAck, Problem> {
-    let lift = || change_by(core, by, ChangeRulesV1::LiftHold(spec.clone()));
+pub async fn lift_all(holds: &Arc<Holds>, by: &str, spec: &HoldSpec) -> Result<ControlAck, Problem> {
+    let lift = || change_by(&holds.control, by, ChangeRulesV1::LiftHold(spec.clone()));
     let mut ack = lift().await?;
     for _ in 0..HOLDS_MAX {
         match lift().await {
@@ -274,10 +276,10 @@ pub async fn lift_all(core: &Arc<Core>, by: &str, spec: &HoldSpec) -> Result<Con
 }
 
 /// Adds names of similar held scopes to the problem of a release that lifted nothing.
-pub async fn not_held(core: Arc<Core>, scope: &HoldScope, problem: Problem) -> Problem {
+pub async fn not_held(holds: Arc<Holds>, scope: &HoldScope, problem: Problem) -> Problem {
     let tenant = scope.tenant().map(str::to_owned);
     let query = HoldQuery { tenant, cursor: None, limit: Some(HOLDS_PAGE_MAX) };
-    let held = list(core, query).await.map(|found| found.holds).unwrap_or_default();
+    let held = list(holds, query).await.map(|found| found.holds).unwrap_or_default();
     let alike = held.iter().filter(|held| std::mem::discriminant(&held.scope) == std::mem::discriminant(scope));
     let near = nearest(name_of(scope), alike.map(|held| name_of(&held.scope).to_owned()));
     Problem { detail: format!("{}{near}", problem.detail), ..problem }

@@ -7,6 +7,8 @@ use nethical_protocol::error::Problem;
 use nethical_protocol::ids::{DecisionId, KeyedId};
 use nethical_protocol::settings::quarantine::HoldEffect;
 
+use crate::runtime::message::message;
+
 message! {
     /// Places or lifts a hold-order on an agent.
     struct HoldV1 {

@@ -25,14 +25,15 @@ use nethical_trail::body::BodyV1;
 use nethical_trail::search::{Order, Search};
 use nethical_world::timeout;
 
+use crate::audit::reader::open_body::Opened;
+use crate::audit::reader::{entry, query};
 use crate::control::pump;
-use crate::groups::ask::{FromLeader, Question, ask_leader};
-use crate::groups::{Core, confirmed_lead, group_of_agent};
-use crate::message::{SeenAnswerV1, SeenAskV1};
-use crate::records::open_body::Opened;
-use crate::records::{entry, query};
-use crate::zone::tools::{canonical_id, is_pattern};
-use crate::zone::view::Tenant;
+use crate::holds::Holds;
+use crate::holds::messages::{SeenAnswerV1, SeenAskV1};
+use crate::replicas::leaders::{ask_leader, confirmed_lead, group_of_agent};
+use crate::rules::tools::{canonical_id, is_pattern};
+use crate::rules::view::Tenant;
+use crate::runtime::rpc::{FromLeader, Question};
 
 /// Maximum wait for partitions that do not answer.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -52,15 +53,15 @@ const ALIKE: f64 = 0.8;
 ///
 /// # Errors
 /// `hold-matches-nobody`, with the most similar names.
-pub async fn check(core: &Arc<Core>, spec: &HoldSpec) -> Result<Option<String>, Problem> {
+pub async fn check(holds: &Arc<Holds>, spec: &HoldSpec) -> Result<Option<String>, Problem> {
     let HoldSpec { scope, unseen, .. } = spec;
     if *unseen || *scope == HoldScope::All {
         return Ok(None);
     }
     let tenant = match scope.tenant() {
-        Some(name) => Some(tenant_of(core, name).await?),
+        Some(name) => Some(tenant_of(holds, name).await?),
         // The search covers the tenants that this node knows. After a start, it may know none.
-        None if !pump::catch_up(core).await => {
+        None if !pump::catch_up(&holds.control).await => {
             let why = "this node could not ask the control group for all tenants";
             return Ok(Some(format!("{}, as far as is known: {why}", never(scope))));
         }
@@ -69,22 +70,22 @@ pub async fn check(core: &Arc<Core>, spec: &HoldSpec) -> Result<Option<String>, 
     if let HoldScope::Tool { tool, .. } = scope
         && is_pattern(tool)
     {
-        let known = names(core, tenant.as_deref(), |action| &action.name).await;
+        let known = names(holds, tenant.as_deref(), |action| &action.name).await;
         let is_used = known.iter().any(|name| reading::names::matches(tool, name));
         return Ok((!is_used).then(|| format!("{}, as far as the newest decisions tell", never(scope))));
     }
-    let is_ours = |region: &str| core.shared.topology.now().present().any(|member| member.region == region);
+    let is_ours = |region: &str| holds.topology.now().present().any(|member| member.region == region);
     let groups = match scope {
         // Agents without a region belong to the region of their leader, which may be on any node.
         HoldScope::Region { region, .. } if is_ours(region) => return Ok(None),
-        HoldScope::Agent { tenant, agent } => vec![group_of_agent(core, tenant, agent)?],
-        _ => core.groups().filter(|group| group.is_partition()).collect(),
+        HoldScope::Agent { tenant, agent } => vec![group_of_agent(&holds.replicas, tenant, agent)?],
+        _ => holds.topology.groups().filter(|group| group.is_partition()).collect(),
     };
-    let any: Vec<Filter> = filters(core, scope, tenant.as_deref());
-    let asked: FuturesUnordered<_> = groups.into_iter().map(|group| ask(core, group, any.clone())).collect();
+    let any: Vec<Filter> = filters(holds, scope, tenant.as_deref());
+    let asked: FuturesUnordered<_> = groups.into_iter().map(|group| ask(holds, group, any.clone())).collect();
     match first_word(asked).await {
         Word::Seen => Ok(None),
-        Word::Never => nobody(core, scope, tenant.as_deref()).await,
+        Word::Never => nobody(holds, scope, tenant.as_deref()).await,
         Word::Unsure(groups) => {
             sometimes!(true, "a hold-order was placed although nobody could say whom it stops");
             Ok(Some(format!("{}, as far as is known: groups {groups:?} could not say", never(scope))))
@@ -93,26 +94,26 @@ pub async fn check(core: &Arc<Core>, spec: &HoldSpec) -> Result<Option<String>, 
 }
 
 /// Tenant of an order. If this node does not know it, the node first fetches the newest rules.
-async fn tenant_of(core: &Arc<Core>, name: &str) -> Result<Arc<Tenant>, Problem> {
-    if let Some(tenant) = core.shared.view().tenant(name) {
+async fn tenant_of(holds: &Arc<Holds>, name: &str) -> Result<Arc<Tenant>, Problem> {
+    if let Some(tenant) = holds.rules.view().tenant(name) {
         return Ok(tenant.clone());
     }
-    if !pump::catch_up(core).await {
+    if !pump::catch_up(&holds.control).await {
         let detail = format!("this node knows no tenant `{}`, and cannot ask the control group", name.escape_debug());
         return Err(Problem::new(Code::ControlStale, detail).retry_after_ms(500));
     }
-    let view = core.shared.view();
+    let view = holds.rules.view();
     let known = view.tenants().map(|tenant| tenant.spec.tenant.clone());
     let none = || format!("there is no tenant `{}`{}", name.escape_debug(), nearest(name, known));
     view.tenant(name).cloned().ok_or_else(|| Problem::new(Code::HoldMatchesNobody, none()))
 }
 
 /// Filters for decisions within the scope.
-fn filters(core: &Core, scope: &HoldScope, tenant: Option<&Tenant>) -> Vec<Filter> {
+fn filters(holds: &Holds, scope: &HoldScope, tenant: Option<&Tenant>) -> Vec<Filter> {
     let decision = Filter { kind: Some(DECISION), ..Filter::default() };
     let Some(tenant) = tenant else {
         let HoldScope::Region { region, .. } = scope else { return vec![decision] };
-        let view = core.shared.view();
+        let view = holds.rules.view();
         let of = |tenant: &Arc<Tenant>| Filter { region: Some(tenant.keys.keyed_id("region", region)), ..decision };
         return view.tenants().map(of).collect();
     };
@@ -151,19 +152,20 @@ async fn first_word(mut asked: impl Stream<Item = (u32, SeenAnswerV1)> + Unpin) 
     if unsure.is_empty() { Word::Never } else { Word::Unsure(unsure) }
 }
 
-async fn ask(core: &Arc<Core>, group: GroupId, any: Vec<Filter>) -> (u32, SeenAnswerV1) {
+async fn ask(holds: &Arc<Holds>, group: GroupId, any: Vec<Filter>) -> (u32, SeenAnswerV1) {
     let ask = SeenAskV1 { group: group.0, any };
-    (group.0, ask_leader(core, group, &ask, PATIENCE).await.unwrap_or(SeenAnswerV1::Unsure))
+    (group.0, ask_leader(&holds.replicas, group, &ask, PATIENCE).await.unwrap_or(SeenAnswerV1::Unsure))
 }
 
 impl Question for SeenAskV1 {
     const KIND: u16 = 101;
-    type Answer = SeenAnswerV1;
+    type Response = SeenAnswerV1;
+    type Feature = Holds;
 
     /// Searches a group's log, newest first, if a quorum has confirmed this node as its leader.
-    async fn answer(self, core: Arc<Core>, _: NodeId) -> SeenAnswerV1 {
-        let until = core.shared.world.clock.now() + LOOK_PATIENCE;
-        look(&core, self, until).await
+    async fn handle(self, holds: Arc<Holds>, _: NodeId) -> SeenAnswerV1 {
+        let until = holds.world.clock.now() + LOOK_PATIENCE;
+        look(&holds, self, until).await
     }
 }
 
@@ -178,9 +180,9 @@ impl FromLeader for SeenAnswerV1 {
     }
 }
 
-async fn look(core: &Core, ask: SeenAskV1, until: Duration) -> SeenAnswerV1 {
-    let clock = &*core.shared.world.clock;
-    let replica = match confirmed_lead(core, GroupId(ask.group), LOOK_PATIENCE).await {
+async fn look(holds: &Holds, ask: SeenAskV1, until: Duration) -> SeenAnswerV1 {
+    let clock = &*holds.world.clock;
+    let replica = match confirmed_lead(&holds.replicas, GroupId(ask.group), LOOK_PATIENCE).await {
         Ok((replica, _)) => replica,
         Err(hint) => return SeenAnswerV1::NotLeader(hint),
     };
@@ -188,7 +190,7 @@ async fn look(core: &Core, ask: SeenAskV1, until: Duration) -> SeenAnswerV1 {
         let mut search = Search { filter, order: Order::Descending, from: None, limit: 1, bytes_max: 1 };
         loop {
             let left = until.saturating_sub(clock.now());
-            let found = replica.store.search(&core.shared.index_cache, &search);
+            let found = replica.store.search(&holds.reader.index_cache, &search);
             match timeout(clock, left, found).await {
                 Some(Ok(found)) if !found.hits.is_empty() => return SeenAnswerV1::Seen,
                 Some(Ok(found)) if found.is_end => break,
@@ -202,7 +204,7 @@ async fn look(core: &Core, ask: SeenAskV1, until: Duration) -> SeenAnswerV1 {
 
 /// Refuses an order that matches nobody, with similar names. An order on a tool is placed if no
 /// known name is similar: it is usually given before the first call. The answer says so.
-async fn nobody(core: &Arc<Core>, scope: &HoldScope, tenant: Option<&Tenant>) -> Result<Option<String>, Problem> {
+async fn nobody(holds: &Arc<Holds>, scope: &HoldScope, tenant: Option<&Tenant>) -> Result<Option<String>, Problem> {
     let (name, part): (&str, fn(&Action) -> &str) = match scope {
         HoldScope::Agent { agent, .. } => (agent, |action| &action.agent),
         HoldScope::Cohort { cohort, .. } => (cohort, |action| &action.cohort),
@@ -211,9 +213,9 @@ async fn nobody(core: &Arc<Core>, scope: &HoldScope, tenant: Option<&Tenant>) ->
         HoldScope::Region { region, .. } => (region, |action| &action.region),
         HoldScope::Tenant { .. } | HoldScope::All => ("", |_| ""),
     };
-    let mut known = if name.is_empty() { BTreeSet::new() } else { names(core, tenant, part).await };
+    let mut known = if name.is_empty() { BTreeSet::new() } else { names(holds, tenant, part).await };
     if matches!(scope, HoldScope::Region { .. }) {
-        known.extend(core.shared.topology.now().present().map(|member| member.region.clone()));
+        known.extend(holds.topology.now().present().map(|member| member.region.clone()));
     }
     let near = nearest(name, known.into_iter());
     match scope {
@@ -241,13 +243,13 @@ fn never(scope: &HoldScope) -> String {
 }
 
 /// Names in the newest decisions, as far as their bodies can be decrypted in time.
-async fn names(core: &Arc<Core>, tenant: Option<&Tenant>, part: fn(&Action) -> &str) -> BTreeSet<String> {
+async fn names(holds: &Arc<Holds>, tenant: Option<&Tenant>, part: fn(&Action) -> &str) -> BTreeSet<String> {
     let filter = Filter { tenant: tenant.map(|tenant| tenant.id), kind: Some(DECISION), ..Filter::default() };
     let read = async {
-        let found = query::newest(core, filter, READ_MAX).await;
-        entry::open_all(core, &found).await
+        let found = query::newest(&holds.reader, filter, READ_MAX).await;
+        entry::open_all(&holds.reader, &found).await
     };
-    let opened = timeout(&*core.shared.world.clock, PATIENCE, read).await.unwrap_or_default();
+    let opened = timeout(&*holds.world.clock, PATIENCE, read).await.unwrap_or_default();
     let bodies = opened.into_iter().filter_map(Opened::body);
     let named = bodies.filter_map(|body| match body {
         BodyV1::Decision { action, .. } => Some(part(&action).to_owned()),

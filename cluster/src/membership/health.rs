@@ -13,7 +13,7 @@ use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::topology::MemberState;
 use nethical_replicate::group::{Group, Progress};
 
-use crate::groups::Core;
+use crate::membership::Membership;
 
 /// Groups with a replica on this node that have no leader.
 pub const WITHOUT_LEADER: &str = "nethical_groups_without_leader";
@@ -40,33 +40,32 @@ pub struct Health {
 impl Health {
     /// Sets all gauges. Call this every few seconds: a replica is behind if it still lacks what its
     /// leader had at the call before.
-    pub fn publish(&mut self, core: &Core) {
-        let (topology, now) = (core.shared.topology.now(), core.shared.world.clock.now());
+    pub fn publish(&mut self, membership: &Membership) {
+        let (topology, now) = (membership.topology.now(), membership.world.clock.now());
         for state in MemberState::ALL {
             let members = topology.members.iter().filter(|member| member.state == state).count();
             gauge!(MEMBERS, "state" => state.as_str()).set(members as f64);
         }
         gauge!(MOVES_OPEN).set(topology.groups.iter().filter(|placement| placement.is_moving()).count() as f64);
-        let silent_for = core.shared.contact.silent_for(now);
+        let silent_for = membership.rules.contact.silent_for(now);
         let silent_for = silent_for.unwrap_or_else(|| now.saturating_sub(*self.since.get_or_insert(now)));
         gauge!(CONTROL_SILENT_SECONDS).set(silent_for.as_secs_f64());
-        self.publish_groups(core, topology.replicas as usize);
+        self.publish_groups(membership, topology.replicas as usize);
     }
 
-    fn publish_groups(&mut self, core: &Core, copies: usize) {
-        let present: BTreeSet<NodeId> = core.shared.world.directory.present().into_iter().collect();
-        let (replicas, mut led) = (core.replicas(), BTreeMap::new());
+    fn publish_groups(&mut self, membership: &Membership, copies: usize) {
+        let present: BTreeSet<NodeId> = membership.world.directory.present().into_iter().collect();
+        let (replicas, mut led) = (membership.replicas.replicas(), BTreeMap::new());
         let (mut headless, mut thin, mut behind) = (0, 0, 0);
         for group in &replicas {
-            headless += u32::from(is_headless(core, group, &present));
-            if !core.is_heeded(group) {
+            headless += u32::from(is_headless(membership, group, &present));
+            if !membership.replicas.is_heeded(group) {
                 continue;
             }
             let progress = group.progress();
             thin += u32::from(progress.voters.iter().filter(|node| present.contains(node)).count() < copies);
             let before = self.led.get(&group.id()).filter(|(term, _)| *term == progress.term);
-            behind =
-                behind.max(before.map_or(0, |(_, last)| lag(&progress, *last, core.shared.options.node, &present)));
+            behind = behind.max(before.map_or(0, |(_, last)| lag(&progress, *last, membership.options.node, &present)));
             led.insert(group.id(), (progress.term, group.log().last_index()));
         }
         self.led = led;
@@ -78,14 +77,15 @@ impl Health {
 
 /// True if this node's replica of a group knows no leader, or leads and may not decide. Replicas
 /// that the group has left behind do not count.
-fn is_headless(core: &Core, group: &Group, present: &BTreeSet<NodeId>) -> bool {
-    let is_wanted = core.placed(group.id()).contains(&core.shared.options.node);
+fn is_headless(membership: &Membership, group: &Group, present: &BTreeSet<NodeId>) -> bool {
+    let is_wanted = membership.topology.placed(group.id()).contains(&membership.options.node);
     let leadership = *group.leadership().borrow();
-    let has_no_term = || core.partition(group.id()).is_some_and(|replica| replica.lead().is_none());
+    let has_no_term = || membership.replicas.partition(group.id()).is_some_and(|replica| replica.lead().is_none());
     // Without a majority there is no election, and a replica goes on following a dead leader.
-    let is_gone = |leader: NodeId| leader != core.shared.options.node && !present.contains(&leader);
+    let is_gone = |leader: NodeId| leader != membership.options.node && !present.contains(&leader);
     is_wanted
-        && (leadership.leader.is_none_or(is_gone) || (leadership.here && (!core.is_heeded(group) || has_no_term())))
+        && (leadership.leader.is_none_or(is_gone)
+            || (leadership.here && (!membership.replicas.is_heeded(group) || has_no_term())))
 }
 
 /// Entries up to `last` that the slowest voter on another node lacks. Nodes that cannot be reached

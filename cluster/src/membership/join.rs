@@ -12,9 +12,9 @@ use nethical_protocol::ids::{GroupId, NodeId, ReplicaId};
 use nethical_replicate::group::Progress;
 use nethical_world::timeout;
 
-use crate::groups::Core;
-use crate::groups::ask::Question;
-use crate::message::{HelloAnswerV1, HelloV1, JoinV2, JoinedV2};
+use crate::membership::Membership;
+use crate::membership::messages::{HelloAnswerV1, HelloV1, JoinV2, JoinedV2};
+use crate::runtime::rpc::Question;
 
 /// Time limit for adding a replica. After it, the replica asks again.
 const ADD_PATIENCE: Duration = Duration::from_secs(5);
@@ -57,43 +57,31 @@ impl Ready {
     }
 }
 
-impl Core {
-    /// Describes what this node's replica of a group must still fetch before it can vote: the audit
-    /// trail or the ring key. `None` if it has both.
-    pub fn lacks(&self, group: GroupId) -> Option<String> {
-        if let Some((stored, wanted)) = self.audit(group).and_then(|store| store.durable_gap()) {
-            return Some(format!("has {stored} of {wanted} entries of the audit trail"));
-        }
-        let ring = self.partition(group).and_then(|replica| replica.machine.lock().ledger.subjects().ring())?;
-        let has_key = self.shared.ring_keys.get(group, ring).is_some();
-        (!has_key).then(|| "lacks the group's ring key".to_owned())
-    }
-}
-
 impl Question for HelloV1 {
     const KIND: u16 = 53;
-    type Answer = HelloAnswerV1;
+    type Response = HelloAnswerV1;
+    type Feature = Membership;
 
     /// Answers a peer with this node's knowledge of the peer's replica.
-    async fn answer(self, core: Arc<Core>, _: NodeId) -> HelloAnswerV1 {
+    async fn handle(self, membership: Arc<Membership>, _: NodeId) -> HelloAnswerV1 {
         let group = GroupId(self.group);
-        let attending = core.attends(group);
+        let attending = membership.replicas.attends(group);
         // A replica that is still starting knows no members yet, but its log has them.
-        let has_log = core.wal.last(group).is_some() || core.wal.purged(group).is_some();
-        let Some(progress) = core.replica(group).map(|replica| replica.progress()) else {
+        let has_log = membership.replicas.wal.last(group).is_some() || membership.replicas.wal.purged(group).is_some();
+        let Some(progress) = membership.replicas.replica(group).map(|replica| replica.progress()) else {
             // A group that has moved away was founded. Without this word, a node that lost its disk
             // would begin its first life again.
-            let has_moved = core.shared.topology.now().placement(group).is_some_and(|placement| placement.moves > 0);
+            let has_moved = membership.topology.now().placement(group).is_some_and(|placement| placement.moves > 0);
             let founded = has_log || has_moved;
             let (replica, acknowledged, voter, confirmed) = Default::default();
             return HelloAnswerV1 { attending, founded, replica, acknowledged, voter, confirmed };
         };
-        let confirmed = core.confirms(group).await;
-        let progress = core.replica(group).map_or(progress, |replica| replica.progress());
+        let confirmed = membership.replicas.confirms(group).await;
+        let progress = membership.replicas.replica(group).map_or(progress, |replica| replica.progress());
         let mut lives = progress.replicas.iter().filter(|(_, node)| node.0 == self.node).map(|(replica, _)| *replica);
         let replica = lives.next_back();
         let voter = progress.voting.iter().filter(|(_, node)| node.0 == self.node).map(|(replica, _)| *replica).max();
-        let acknowledged = replica.and_then(|replica| core.acknowledged(group, replica, &progress));
+        let acknowledged = replica.and_then(|replica| membership.replicas.acknowledged(group, replica, &progress));
         let founded = has_log || !progress.replicas.is_empty();
         HelloAnswerV1 { attending, founded, replica, acknowledged, voter, confirmed }
     }
@@ -101,32 +89,47 @@ impl Question for HelloV1 {
 
 impl Question for JoinV2 {
     const KIND: u16 = 109;
-    type Answer = JoinedV2;
+    type Response = JoinedV2;
+    type Feature = Membership;
 
     /// Adds the asking node's replica, if this node leads the group and the topology wants it
     /// there.
-    async fn answer(self, core: Arc<Core>, from: NodeId) -> JoinedV2 {
+    async fn handle(self, membership: Arc<Membership>, from: NodeId) -> JoinedV2 {
         let id = GroupId(self.group);
-        let Some(group) = core.replica(id) else { return JoinedV2::NotLeader(None) };
+        let Some(group) = membership.replicas.replica(id) else { return JoinedV2::NotLeader(None) };
         let leadership = *group.leadership().borrow();
         if !leadership.here {
             return JoinedV2::NotLeader(leadership.leader.map(|node| node.0));
         }
-        if !core.placed(id).contains(&from) {
+        if !membership.topology.placed(id).contains(&from) {
             return JoinedV2::Failed(format!("group {id} is not wanted on node {from}"));
         }
         if !group.progress().replicas.contains_key(&self.replica) {
             tracing::info!(group = %id, node = %from, replica = self.replica, "a new replica gets the log");
             let added =
-                timeout(&*core.shared.world.clock, ADD_PATIENCE, group.add_learner(ReplicaId(self.replica), from));
+                timeout(&*membership.world.clock, ADD_PATIENCE, group.add_learner(ReplicaId(self.replica), from));
             match added.await {
                 Some(Ok(())) => {}
                 Some(Err(fault)) => return JoinedV2::Failed(fault.0),
                 None => return JoinedV2::Failed("no quorum answers".to_owned()),
             }
         }
-        core.ready.note(&self);
+        membership.ready.note(&self);
         JoinedV2::Noted
+    }
+}
+
+impl Membership {
+    /// Describes what this node's replica of a group must still fetch before it can vote: the audit
+    /// trail or the ring key. `None` if it has both.
+    pub fn lacks(&self, group: GroupId) -> Option<String> {
+        if let Some((stored, wanted)) = self.replicas.audit(group).and_then(|store| store.durable_gap()) {
+            return Some(format!("has {stored} of {wanted} entries of the audit trail"));
+        }
+        let ring =
+            self.replicas.partition(group).and_then(|replica| replica.machine.lock().ledger.subjects().ring())?;
+        let has_key = self.keys.ring_keys.get(group, ring).is_some();
+        (!has_key).then(|| "lacks the group's ring key".to_owned())
     }
 }
 

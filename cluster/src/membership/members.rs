@@ -10,38 +10,38 @@ use nethical_protocol::error::Problem;
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::topology::{Addresses, Change, Member, MemberState, Topology};
 
-use super::placements::{self, current, present, refused};
 use crate::control::change::change_by;
-use crate::groups::Core;
-use crate::message::ChangeRulesV1;
+use crate::control::messages::ChangeRulesV1;
+use crate::membership::Membership;
+use crate::membership::placements::{self, current, present, refused};
 
 /// All members with their shares, and all moves up to the balance.
-pub async fn list(core: Arc<Core>) -> MemberList {
+pub async fn list(membership: Arc<Membership>) -> MemberList {
     // A move that begins between these two looks is listed twice rather than not at all.
-    let queued = placements::queued(&core);
-    listed(&core, [placements::moves(&core).await, queued].concat())
+    let queued = placements::queued(&membership);
+    listed(&membership, [placements::moves(&membership).await, queued].concat())
 }
 
-fn listed(core: &Core, moves: Vec<MoveView>) -> MemberList {
-    let (topology, present) = (core.shared.topology.now(), present(core));
+fn listed(membership: &Membership, moves: Vec<MoveView>) -> MemberList {
+    let (topology, present) = (membership.topology.now(), present(membership));
     let view = |member: &Member| MemberView {
         member: member.clone(),
         present: present.contains(&member.node),
         replicas: topology.load(member.node),
         leaving: topology.groups.iter().filter(|one| one.former.contains(&member.node)).map(|one| one.group).collect(),
     };
-    let cluster_id = hex::encode(core.shared.keyring.cluster_id);
+    let cluster_id = hex::encode(membership.keyring.cluster_id);
     MemberList { cluster_id, epoch: topology.epoch, members: topology.members.iter().map(view).collect(), moves }
 }
 
 /// Reserves an id for a new node and lets it join.
-pub async fn invite(core: Arc<Core>, by: &str, spec: InviteSpec) -> Result<Invitation, Problem> {
-    let topology = current(&core).await?;
+pub async fn invite(membership: Arc<Membership>, by: &str, spec: InviteSpec) -> Result<Invitation, Problem> {
+    let topology = current(&membership).await?;
     let (node, region) = (topology.next_node(), spec.region);
     let invited = Member { node, region: region.clone(), state: MemberState::Invited, addresses: Addresses::default() };
-    change_by(&core, by, ChangeRulesV1::Topology(Change::Invited(invited))).await?;
+    change_by(&membership.control, by, ChangeRulesV1::Topology(Change::Invited(invited))).await?;
     let members = topology.active().cloned().collect();
-    Ok(Invitation { cluster: core.shared.options.cluster.clone(), node, region, members })
+    Ok(Invitation { cluster: membership.options.cluster.clone(), node, region, members })
 }
 
 fn is_invited(topology: &Topology, node: NodeId) -> bool {
@@ -50,8 +50,13 @@ fn is_invited(topology: &Topology, node: NodeId) -> bool {
 
 /// Carries out an order to a member, or only checks it. A dry run returns the moves that would
 /// follow.
-pub async fn order(core: Arc<Core>, by: &str, node: NodeId, spec: MemberSpec) -> Result<MemberList, Problem> {
-    let (topology, present) = (current(&core).await?, present(&core));
+pub async fn order(
+    membership: Arc<Membership>,
+    by: &str,
+    node: NodeId,
+    spec: MemberSpec,
+) -> Result<MemberList, Problem> {
+    let (topology, present) = (current(&membership).await?, present(&membership));
     let became = |state| Change::Became { node, state };
     let ordered = match spec.order {
         MemberOrder::Drain => became(MemberState::Draining),
@@ -64,29 +69,29 @@ pub async fn order(core: Arc<Core>, by: &str, node: NodeId, spec: MemberSpec) ->
     };
     let is_new = topology.check(&ordered).map_err(refused)?;
     if is_new {
-        topology.check_room(&ordered, &present, &core.shared.machine.short()).map_err(refused)?;
+        topology.check_room(&ordered, &present, &membership.machine.short()).map_err(refused)?;
     }
     match spec.order {
         MemberOrder::Drain if is_new => {
             topology.check_drain(node, &present).map_err(refused)?;
-            placements::check_spared(&core, node).await?;
+            placements::check_spared(&membership, node).await?;
         }
         MemberOrder::Forget if is_new && present.contains(&node) => {
             return Err(refused(format!("node {node} can be reached, so it is not lost: let it leave")));
         }
-        MemberOrder::Forget if is_new => placements::check_spared(&core, node).await?,
+        MemberOrder::Forget if is_new => placements::check_spared(&membership, node).await?,
         MemberOrder::Replace { with } if is_new && !present.contains(&with) => {
             return Err(refused(format!("node {with} cannot be reached")));
         }
         _ => {}
     }
     if spec.dry_run {
-        let moves = if is_new { placements::planned(&core, &topology, &ordered) } else { Vec::new() };
-        return Ok(listed(&core, moves));
+        let moves = if is_new { placements::planned(&membership, &topology, &ordered) } else { Vec::new() };
+        return Ok(listed(&membership, moves));
     }
     if is_new {
-        change_by(&core, by, ChangeRulesV1::Topology(ordered)).await?;
-        current(&core).await?;
+        change_by(&membership.control, by, ChangeRulesV1::Topology(ordered)).await?;
+        current(&membership).await?;
     }
-    Ok(list(core).await)
+    Ok(list(membership).await)
 }

@@ -1,6 +1,64 @@
-//! Messages about replicas: their state, and copies of their audit segments.
+//! Messages about replicas and members.
+
+use nethical_protocol::topology::Topology;
+
+use crate::runtime::message::{encoded, message};
+
+/// Node → node: read the wall clock. Empty body. The answer has eight bytes, and a ninth one that
+/// is 1 if the node's disk is nearly full.
+pub const KIND_PROBE: u16 = 52;
+/// Node → node: get the founding record (empty → [`crate::runtime::bootstrap::FoundingV3`]).
+pub const KIND_FOUNDING: u16 = 59;
 
 message! {
+    /// Asks a peer for its knowledge of the sender's replica.
+    struct HelloV1 {
+        /// The group.
+        pub group: u32,
+        /// The asking node.
+        pub node: u64,
+    }
+
+    /// Knowledge of a peer about a replica.
+    struct HelloAnswerV1 {
+        /// True if the peer has a replica or is ready to found the group.
+        pub attending: bool,
+        /// True if the peer's replica has a membership.
+        pub founded: bool,
+        /// Latest replica of the asking node in that membership, including learners.
+        pub replica: Option<u64>,
+        /// Highest index that the asking node's replica acknowledged to this peer as leader.
+        pub acknowledged: Option<u64>,
+        /// Replica of the asking node among the voters.
+        pub voter: Option<u64>,
+        /// True if the peer leads the group, and a quorum has just confirmed it.
+        pub confirmed: bool,
+    }
+
+    /// Asks to add a replica: a new one, or one in place of a lost one of the same node.
+    struct JoinV2 {
+        /// The group.
+        pub group: u32,
+        /// Id of the replica.
+        pub replica: u64,
+        /// True if the replica has everything that a voter needs besides the group's log.
+        pub is_ready: bool,
+        /// Last index that the replica has applied.
+        pub applied: u64,
+        /// Term of the entry at that index.
+        pub applied_term: u64,
+    }
+
+    /// Result of asking to add a replica.
+    enum JoinedV2 {
+        /// The leader knows the replica. It gets the log, and soon a vote.
+        Noted,
+        /// Not the leader. Names the node to ask, if known.
+        NotLeader(Option<u64>),
+        /// The attempt failed.
+        Failed(String),
+    }
+
     /// Asks for the state of all replicas of a node.
     struct AskReplicasV1 {}
 
@@ -31,48 +89,6 @@ message! {
 
     /// Asks if the sender is still a member.
     struct AskStandingV1 {}
-
-    /// Asks for the hashes of a closed audit segment.
-    struct AskSegmentV1 {
-        /// The group.
-        pub group: u32,
-        /// Era of the log.
-        pub era: u32,
-        /// First leaf of the segment.
-        pub first: u64,
-        /// Number of leaves of the tree that the sender trusts.
-        pub size: u64,
-    }
-
-    /// Hashes of a closed audit segment.
-    struct SegmentV1 {
-        /// Seal of the segment, as in a manifest.
-        pub seal: Vec<u8>,
-        /// Consistency proof from the segment's end to the tree that the sender trusts.
-        pub proof: Vec<[u8; 32]>,
-        /// Bytes of the file.
-        pub file_bytes: u64,
-    }
-
-    /// Asks for a part of a segment's file.
-    struct AskPartV1 {
-        /// The group.
-        pub group: u32,
-        /// Era of the log.
-        pub era: u32,
-        /// First leaf of the segment.
-        pub first: u64,
-        /// Digest of the file, from its seal.
-        pub digest: [u8; 32],
-        /// Offset of the part.
-        pub at: u64,
-    }
-
-    /// A part of a segment's file.
-    struct PartV1 {
-        /// The bytes. Fewer than others only at the end of the file.
-        pub bytes: Vec<u8>,
-    }
 }
 
-super::encoded!(nethical_protocol::topology::Topology);
+encoded!(Topology);

@@ -16,10 +16,13 @@ use nethical_protocol::probe;
 use nethical_protocol::topology::{Change, Member, MemberState, Placement, Topology};
 use nethical_replicate::group::{Group, Progress};
 
-use crate::control::{change::change_by, pump};
-use crate::groups::ask::Question;
-use crate::groups::{Core, group_of_agent};
-use crate::message::{AskReplicasV1, ChangeRulesV1, ReplicaV1, ReplicasV1};
+use crate::control::change::change_by;
+use crate::control::messages::ChangeRulesV1;
+use crate::control::pump;
+use crate::membership::Membership;
+use crate::membership::messages::{AskReplicasV1, ReplicaV1, ReplicasV1};
+use crate::replicas::leaders::group_of_agent;
+use crate::runtime::rpc::Question;
 
 /// Time limit for a node's report.
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -30,13 +33,14 @@ const FULL: &str = "has a nearly full disk";
 
 impl Question for AskReplicasV1 {
     const KIND: u16 = 110;
-    type Answer = ReplicasV1;
+    type Response = ReplicasV1;
+    type Feature = Membership;
 
-    async fn answer(self, core: Arc<Core>, _: NodeId) -> ReplicasV1 {
-        let running = core.replicas();
-        let mut starting = core.starting.lock().clone();
+    async fn handle(self, membership: Arc<Membership>, _: NodeId) -> ReplicasV1 {
+        let running = membership.replicas.replicas();
+        let mut starting = membership.replicas.starting.lock().clone();
         let mut replicas: Vec<ReplicaV1> =
-            running.iter().map(|group| report(&core, group, starting.remove(&group.id()))).collect();
+            running.iter().map(|group| report(&membership, group, starting.remove(&group.id()))).collect();
         let unborn = |(group, waits): (GroupId, String)| {
             let (voters, behind) = (Vec::new(), Vec::new());
             ReplicaV1 { group: group.0, leads: false, term: 0, voters, is_joint: false, behind, waits }
@@ -46,18 +50,18 @@ impl Question for AskReplicasV1 {
     }
 }
 
-fn report(core: &Core, group: &Group, starting: Option<String>) -> ReplicaV1 {
-    let (id, leads) = (group.id(), core.is_heeded(group));
+fn report(membership: &Membership, group: &Group, starting: Option<String>) -> ReplicaV1 {
+    let (id, leads) = (group.id(), membership.replicas.is_heeded(group));
     let Progress { term, voting, replicas, matched, is_joint, .. } = group.progress();
     let last = group.log().last_index();
     // Ids rise with each life, so the newest replica of a node comes last.
     let newest: BTreeMap<u64, u64> = replicas.iter().map(|(replica, node)| (node.0, *replica)).collect();
     let lacks = |replica: u64| last.saturating_sub(matched.get(&replica).copied().unwrap_or(0));
-    let others = newest.into_iter().filter(|(node, _)| leads && *node != core.shared.options.node.0);
+    let others = newest.into_iter().filter(|(node, _)| leads && *node != membership.options.node.0);
     let behind = others.map(|(node, replica)| (node, lacks(replica))).filter(|(_, entries)| *entries > ON_THE_WAY);
-    let waits = match core.rests(id) {
+    let waits = match membership.replicas.rests(id) {
         true => FULL.to_owned(),
-        false => starting.map(|waits| core.lacks(id).unwrap_or(waits)).unwrap_or_default(),
+        false => starting.map(|waits| membership.lacks(id).unwrap_or(waits)).unwrap_or_default(),
     };
     let voters = voting.values().map(|node| node.0).collect::<BTreeSet<u64>>().into_iter().collect();
     ReplicaV1 { group: id.0, leads, term, voters, is_joint, behind: behind.collect(), waits }
@@ -67,9 +71,10 @@ fn report(core: &Core, group: &Group, starting: Option<String>) -> ReplicaV1 {
 struct Reports(BTreeMap<NodeId, Vec<ReplicaV1>>);
 
 impl Reports {
-    async fn collect(core: &Arc<Core>) -> Self {
-        let ask = |node| async move { Some((node, core.ask(node, &AskReplicasV1 {}, PATIENCE).await?.replicas)) };
-        Self(join_all(present(core).into_iter().map(ask)).await.into_iter().flatten().collect())
+    async fn collect(membership: &Arc<Membership>) -> Self {
+        let ask =
+            |node| async move { Some((node, membership.rpc.ask(node, &AskReplicasV1 {}, PATIENCE).await?.replicas)) };
+        Self(join_all(present(membership).into_iter().map(ask)).await.into_iter().flatten().collect())
     }
 
     fn of(&self, group: GroupId) -> impl Iterator<Item = (NodeId, &ReplicaV1)> {
@@ -170,22 +175,22 @@ fn deletion(placement: &Placement, present: &BTreeSet<NodeId>) -> String {
 }
 
 /// Nodes that can be reached, this one included.
-pub(super) fn present(core: &Core) -> BTreeSet<NodeId> {
-    core.shared.world.directory.present().into_iter().chain([core.shared.options.node]).collect()
+pub(super) fn present(membership: &Membership) -> BTreeSet<NodeId> {
+    membership.world.directory.present().into_iter().chain([membership.options.node]).collect()
 }
 
 /// Newest topology, as confirmed by the control group.
-pub(super) async fn current(core: &Arc<Core>) -> Result<Arc<Topology>, Problem> {
+pub(super) async fn current(membership: &Arc<Membership>) -> Result<Arc<Topology>, Problem> {
     // Orders often follow the death of a node. Two attempts outlast an election.
-    match pump::catch_up(core).await || pump::catch_up(core).await {
-        true => Ok(core.shared.topology.now()),
+    match pump::catch_up(&membership.control).await || pump::catch_up(&membership.control).await {
+        true => Ok(membership.topology.now()),
         false => Err(Problem::new(Code::NoQuorum, "the control group cannot be asked").retry_after_ms(500)),
     }
 }
 
 /// Refuses to do without a node that a group needs for its quorum.
-pub(super) async fn check_spared(core: &Arc<Core>, node: NodeId) -> Result<(), Problem> {
-    let (reports, topology) = (Reports::collect(core).await, core.shared.topology.now());
+pub(super) async fn check_spared(membership: &Arc<Membership>, node: NodeId) -> Result<(), Problem> {
+    let (reports, topology) = (Reports::collect(membership).await, membership.topology.now());
     let is_drained = |member: &&Member| member.state == MemberState::Draining && !probe::planted("veto-judges-alone");
     let drained: Vec<NodeId> = topology.active().filter(is_drained).map(|member| member.node).collect();
     topology.groups.iter().try_for_each(|placement| reports.check_spared(placement, node, &drained)).map_err(refused)
@@ -197,8 +202,8 @@ pub(super) fn refused(why: String) -> Problem {
 }
 
 /// Moves that a change would cause, for a dry run.
-pub(super) fn planned(core: &Core, topology: &Topology, change: &Change) -> Vec<MoveView> {
-    let moves = topology.foresee(change, &present(core), &core.shared.machine.short()).into_iter();
+pub(super) fn planned(membership: &Membership, topology: &Topology, change: &Change) -> Vec<MoveView> {
+    let moves = topology.foresee(change, &present(membership), &membership.machine.short()).into_iter();
     moves
         .filter_map(|(group, to)| Some(plan(topology.placement(group)?, to, "nothing has changed".to_owned())))
         .collect()
@@ -210,8 +215,8 @@ fn plan(before: &Placement, to: Vec<NodeId>, waits: String) -> MoveView {
 }
 
 /// Moves and changes of leaders that the balance needs, and that have not begun.
-pub(super) fn queued(core: &Core) -> Vec<MoveView> {
-    let (topology, present, full) = (core.shared.topology.now(), present(core), core.shared.machine.short());
+pub(super) fn queued(membership: &Membership) -> Vec<MoveView> {
+    let (topology, present, full) = (membership.topology.now(), present(membership), membership.machine.short());
     let all: BTreeSet<NodeId> = topology.active().map(|member| member.node).collect();
     let away = all.difference(&present).find(|node| topology.load(**node) > 0);
     let queued = |(before, after): (&Placement, Placement)| {
@@ -229,33 +234,41 @@ pub(super) fn queued(core: &Core) -> Vec<MoveView> {
 }
 
 /// All unfinished moves.
-pub(super) async fn moves(core: &Arc<Core>) -> Vec<MoveView> {
-    let topology = core.shared.topology.now();
+pub(super) async fn moves(membership: &Arc<Membership>) -> Vec<MoveView> {
+    let topology = membership.topology.now();
     let moving: Vec<&Placement> = topology.groups.iter().filter(|one| one.is_moving()).collect();
     if moving.is_empty() {
         return Vec::new();
     }
-    let (reports, present) = (Reports::collect(core).await, present(core));
+    let (reports, present) = (Reports::collect(membership).await, present(membership));
     moving.into_iter().map(|placement| reports.open_move(placement, &present)).collect()
 }
 
 /// All groups, or the one of an agent.
-pub async fn list(core: Arc<Core>, query: GroupQuery) -> Result<GroupList, Problem> {
+pub async fn list(membership: Arc<Membership>, query: GroupQuery) -> Result<GroupList, Problem> {
     let only = match query {
         GroupQuery { tenant: None, agent: None } => None,
-        GroupQuery { tenant: Some(tenant), agent: Some(agent) } => Some(group_of_agent(&core, &tenant, &agent)?),
+        GroupQuery { tenant: Some(tenant), agent: Some(agent) } => {
+            Some(group_of_agent(&membership.replicas, &tenant, &agent)?)
+        }
         _ => return Err(Problem::new(Code::MalformedRequest, "an agent is named by `tenant` and `agent` together")),
     };
-    let (reports, topology, present) = (Reports::collect(&core).await, core.shared.topology.now(), present(&core));
+    let (reports, topology, present) =
+        (Reports::collect(&membership).await, membership.topology.now(), present(&membership));
     let wanted = topology.groups.iter().filter(|placement| only.is_none_or(|only| placement.group == only));
     let groups = wanted.map(|placement| reports.view(placement, &present)).collect();
     Ok(GroupList { epoch: topology.epoch, groups })
 }
 
 /// Carries out an order to a group, or only checks it. Returns the group as it is afterwards.
-pub async fn order(core: Arc<Core>, by: &str, group: GroupId, spec: GroupSpec) -> Result<GroupView, Problem> {
-    let topology = current(&core).await?;
-    let (reports, present) = (Reports::collect(&core).await, present(&core));
+pub async fn order(
+    membership: Arc<Membership>,
+    by: &str,
+    group: GroupId,
+    spec: GroupSpec,
+) -> Result<GroupView, Problem> {
+    let topology = current(&membership).await?;
+    let (reports, present) = (Reports::collect(&membership).await, present(&membership));
     let placement = topology.placement(group).ok_or_else(|| refused(format!("there is no group {group}")))?;
     let ordered = match spec.order {
         GroupOrder::Move { to, from } => {
@@ -269,15 +282,15 @@ pub async fn order(core: Arc<Core>, by: &str, group: GroupId, spec: GroupSpec) -
         GroupOrder::Release => Change::Unpinned { group },
     };
     let is_new = topology.check(&ordered).map_err(refused)?;
-    topology.check_room(&ordered, &present, &core.shared.machine.short()).map_err(refused)?;
+    topology.check_room(&ordered, &present, &membership.machine.short()).map_err(refused)?;
     if spec.dry_run {
-        let moving = planned(&core, &topology, &ordered).into_iter().find(|one| one.group == group);
+        let moving = planned(&membership, &topology, &ordered).into_iter().find(|one| one.group == group);
         return Ok(GroupView { moving, ..reports.view(placement, &present) });
     }
     if is_new {
-        change_by(&core, by, ChangeRulesV1::Topology(ordered)).await?;
+        change_by(&membership.control, by, ChangeRulesV1::Topology(ordered)).await?;
     }
-    let topology = current(&core).await?;
+    let topology = current(&membership).await?;
     Ok(reports.view(topology.placement(group).unwrap_or(placement), &present))
 }
 

@@ -13,10 +13,11 @@ use nethical_protocol::topology::{Addresses, Change, MemberState, Topology};
 use nethical_world::timeout;
 
 use crate::control::change::{change, propose_here};
-use crate::groups::{Core, confirmed_leader, control_here};
-use crate::message::{ChangeRulesV1, RulesChangedV1};
-use crate::zone::topology::TopologyChangeV1;
-use crate::zone::{self, AskV1};
+use crate::control::messages::{ChangeRulesV1, RulesChangedV1};
+use crate::membership::Membership;
+use crate::replicas::leaders::{confirmed_leader, control_here};
+use crate::rules::topology::TopologyChangeV1;
+use crate::rules::{self, AskV1};
 
 /// Interval between two rounds.
 const ROUND: Duration = Duration::from_secs(1);
@@ -37,24 +38,24 @@ impl Invitations {
 }
 
 /// Runs until the node stops.
-pub async fn run(core: Arc<Core>) {
+pub async fn run(membership: Arc<Membership>) {
     let mut invitations = Invitations::default();
     // A new node is not ready before its report.
-    timeout(&*core.shared.world.clock, ROUND, core.shared.topology.current()).await;
-    report(&core).await;
+    timeout(&*membership.world.clock, ROUND, membership.topology.current()).await;
+    report(&membership).await;
     loop {
-        core.shared.world.clock.sleep(ROUND).await;
-        report(&core).await;
-        let stale = invitations.stale(&core.shared.topology.now(), core.shared.world.clock.now());
-        if control_here(&core).is_some_and(|control| control.group.leadership().borrow().here) {
-            step(&core, stale).await;
+        membership.world.clock.sleep(ROUND).await;
+        report(&membership).await;
+        let stale = invitations.stale(&membership.topology.now(), membership.world.clock.now());
+        if control_here(&membership.replicas).is_some_and(|control| control.group.leadership().borrow().here) {
+            step(&membership, stale).await;
         }
     }
 }
 
 /// Reports this node's addresses if the others have other ones. An invited node joins with this.
-async fn report(core: &Arc<Core>) {
-    let (topology, options) = (core.shared.topology.now(), &core.shared.options);
+async fn report(membership: &Arc<Membership>) {
+    let (topology, options) = (membership.topology.now(), &membership.options);
     let Some(member) = topology.member(options.node).filter(|_| topology.epoch > 0) else { return };
     let own = options.addresses.iter().find(|(node, _)| *node == options.node);
     let Some((node, addresses)) = own.filter(|(_, addresses)| *addresses != Addresses::default()) else { return };
@@ -62,24 +63,24 @@ async fn report(core: &Arc<Core>) {
         return;
     }
     let announced = Change::Announced { node: *node, addresses: addresses.clone() };
-    if let Err(problem) = change(core, ChangeRulesV1::Topology(announced)).await {
+    if let Err(problem) = change(&membership.control, ChangeRulesV1::Topology(announced)).await {
         tracing::debug!(%problem, "this node's addresses are reported later");
     }
 }
 
 /// Proposes the next change of the topology, if there is one. Ends a `stale` invitation first.
-async fn step(core: &Arc<Core>, stale: Option<NodeId>) {
-    let Ok(control) = confirmed_leader(core).await else { return };
+async fn step(membership: &Arc<Membership>, stale: Option<NodeId>) {
+    let Ok(control) = confirmed_leader(&membership.replicas).await else { return };
     // This node's copy may be behind what its own log has.
-    let known = zone::topology::of(control.machine.lock().state.events());
-    let topology = known.unwrap_or_else(|| (*core.shared.topology.now()).clone());
-    let own = core.shared.options.node;
-    let present: BTreeSet<NodeId> = core.shared.world.directory.present().into_iter().chain([own]).collect();
+    let known = rules::topology::of(control.machine.lock().state.events());
+    let topology = known.unwrap_or_else(|| (*membership.topology.now()).clone());
+    let own = membership.options.node;
+    let present: BTreeSet<NodeId> = membership.world.directory.present().into_iter().chain([own]).collect();
     let ended = stale.map(|node| Change::Became { node, state: MemberState::Left });
-    let Some(next) = ended.or_else(|| topology.next(&present, &core.shared.machine.short())) else { return };
+    let Some(next) = ended.or_else(|| topology.next(&present, &membership.machine.short())) else { return };
     tracing::info!(change = ?next, "the topology changes");
     let ask = AskV1::Topology(TopologyChangeV1 { founded: Some(topology), change: next });
-    match propose_here(core, &control, "", ask).await {
+    match propose_here(&membership.control, &control, "", ask).await {
         RulesChangedV1::Ack(_) => sometimes!(true, "a group was placed on other nodes"),
         RulesChangedV1::Problem(problem) => tracing::debug!(%problem, "the topology changes later"),
         RulesChangedV1::NotLeader(_) => {}

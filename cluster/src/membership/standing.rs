@@ -12,9 +12,9 @@ use nethical_protocol::ids::NodeId;
 use nethical_protocol::sometimes;
 use nethical_protocol::topology::{MemberState, Topology};
 
-use crate::groups::Core;
-use crate::groups::ask::Question;
-use crate::message::AskStandingV1;
+use crate::membership::Membership;
+use crate::membership::messages::AskStandingV1;
+use crate::runtime::rpc::Question;
 
 /// Interval between two looks, and time limit of a question.
 const ROUND: Duration = Duration::from_secs(1);
@@ -23,32 +23,33 @@ const SILENT_MAX: Duration = Duration::from_secs(3);
 
 impl Question for AskStandingV1 {
     const KIND: u16 = 111;
-    type Answer = Option<Topology>;
+    type Response = Option<Topology>;
+    type Feature = Membership;
 
     /// Answers with the topology that this node knows. It may say that the asking node has left,
     /// or where the control group is now.
-    async fn answer(self, core: Arc<Core>, _: NodeId) -> Option<Topology> {
-        Some((*core.shared.topology.now()).clone())
+    async fn handle(self, membership: Arc<Membership>, _: NodeId) -> Option<Topology> {
+        Some((*membership.topology.now()).clone())
     }
 }
 
 /// Asks the others if this node is still a member, while it leaves and whenever the control group
 /// is silent. Runs until the node stops.
-pub async fn attend(core: Arc<Core>) {
-    let (clock, own) = (core.shared.world.clock.clone(), core.shared.options.node);
+pub async fn attend(membership: Arc<Membership>) {
+    let (clock, own) = (membership.world.clock.clone(), membership.options.node);
     loop {
         clock.sleep(ROUND).await;
-        let topology = core.shared.topology.now();
+        let topology = membership.topology.now();
         let leaves = topology.member(own).is_some_and(|member| member.state == MemberState::Leaving);
-        let is_heard = core.shared.contact.silent_for(clock.now()).is_some_and(|silent| silent < SILENT_MAX);
+        let is_heard = membership.rules.contact.silent_for(clock.now()).is_some_and(|silent| silent < SILENT_MAX);
         if is_heard && !leaves {
             continue;
         }
-        let peers = core.peers();
-        let answers = join_all(peers.iter().map(|peer| core.call(*peer, &AskStandingV1 {}, ROUND))).await;
+        let peers = membership.topology.peers();
+        let answers = join_all(peers.iter().map(|peer| membership.rpc.call(*peer, &AskStandingV1 {}, ROUND))).await;
         for told in answers.into_iter().filter_map(|answer| answer.ok().flatten().flatten()) {
             sometimes!(told.has_left(own), "a node heard that it has left");
-            core.shared.topology.learn(&told);
+            membership.topology.learn(&told);
         }
     }
 }

@@ -2,32 +2,26 @@
 //! shown as missing.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::status::{ClusterStatus, GroupStatus, NodeStatus};
 use nethical_protocol::topology::Member;
 
-use crate::groups::Core;
-use crate::message::{AskReportV1, GroupReportV1, NodeReportV1};
-
-/// Time limit for a node's report.
-const REPORT_PATIENCE: Duration = Duration::from_secs(1);
-
-/// Collects the reports of all nodes that answer.
-pub async fn reports(core: &Arc<Core>) -> Vec<NodeReportV1> {
-    core.ask_all(&AskReportV1 {}, REPORT_PATIENCE).await.into_iter().filter_map(|(_, report)| report).collect()
-}
+use crate::membership::Membership;
+use crate::runtime::report::{GroupReportV1, NodeReportV1, reports};
 
 /// Status of nodes and groups, according to all nodes that answer.
-pub async fn cluster_status(core: &Arc<Core>) -> ClusterStatus {
-    let reports = reports(core).await;
-    let topology = core.shared.topology.now();
-    let now_ms = core.shared.world.clock.wall_ns() / 1_000_000;
-    let groups: Vec<GroupStatus> =
-        core.groups().map(|group| group_status(group, &core.placed(group), &reports)).collect();
+pub async fn cluster_status(membership: &Arc<Membership>) -> ClusterStatus {
+    let reports = reports(&membership.rpc).await;
+    let topology = membership.topology.now();
+    let now_ms = membership.world.clock.wall_ns() / 1_000_000;
+    let groups: Vec<GroupStatus> = membership
+        .topology
+        .groups()
+        .map(|group| group_status(group, &membership.topology.placed(group), &reports))
+        .collect();
     ClusterStatus {
-        by: core.shared.options.node.0,
+        by: membership.options.node.0,
         copies: topology.replicas,
         moves: topology.groups.iter().filter(|placement| placement.is_moving()).count() as u32,
         nodes: topology.active().map(|member| node_status(member, &groups, &reports, now_ms)).collect(),

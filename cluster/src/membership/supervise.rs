@@ -15,14 +15,11 @@ use nethical_protocol::{buggify, probe, sometimes};
 use nethical_replicate::group::{Group, Progress};
 use nethical_world::{Lane, timeout};
 
-use crate::groups::{Core, meta};
-use crate::message::{KIND_FOUNDING, KIND_PROBE};
-use crate::node::founding::{FoundingV3, Refusal};
-use crate::start::Starter;
-use crate::start::members::{self, Changing};
+use crate::membership::Membership;
+use crate::membership::messages::{KIND_FOUNDING, KIND_PROBE};
+use crate::membership::voters::{self, Changing};
+use crate::runtime::bootstrap::{FoundingV3, Refusal};
 
-/// Interval between two rounds.
-const ROUND: Duration = Duration::from_millis(500);
 /// Minimum time between two snapshots of a group, in milliseconds.
 const SNAPSHOT_EVERY_MS: u64 = 5_000;
 /// Number of entries kept in the log before a snapshot's end.
@@ -42,48 +39,48 @@ const PROBE_PATIENCE: Duration = Duration::from_millis(500);
 
 /// Asks all peers for their wall clocks at once, and if their disks are nearly full. Asks again
 /// soon if one did not answer. Runs until the node stops.
-pub async fn probe_clocks(core: Arc<Core>) {
-    let clock = core.shared.world.clock.clone();
+pub async fn probe_clocks(membership: Arc<Membership>) {
+    let clock = membership.world.clock.clone();
     loop {
-        let peers = core.peers();
-        let answered = join_all(peers.iter().map(|peer| probe_clock(&core, *peer))).await;
+        let peers = membership.topology.peers();
+        let answered = join_all(peers.iter().map(|peer| probe_clock(&membership, *peer))).await;
         let all = answered.into_iter().all(|answered| answered);
         clock.sleep(if all { PROBE_EVERY } else { PROBE_EVERY / 10 }).await;
     }
 }
 
 /// Probes one peer. Returns false if it did not answer.
-async fn probe_clock(core: &Core, peer: NodeId) -> bool {
-    let (clock, sent) = (&core.shared.world.clock, core.shared.world.clock.now());
-    let call = core.shared.world.wire.call(peer, Lane::Pulse, KIND_PROBE, Bytes::new(), PROBE_PATIENCE);
+async fn probe_clock(membership: &Membership, peer: NodeId) -> bool {
+    let (clock, sent) = (&membership.world.clock, membership.world.clock.now());
+    let call = membership.world.wire.call(peer, Lane::Pulse, KIND_PROBE, Bytes::new(), PROBE_PATIENCE);
     let answer = call.await.unwrap_or_default();
     let Some(wall) = answer.first_chunk::<8>() else { return false };
-    core.shared.machine.note_room(peer, answer.get(8).is_some_and(|is_short| *is_short != 0));
-    core.shared.timekeeper.probed(peer, u64::from_le_bytes(*wall), sent, clock.now());
-    core.shared.world.directory.heard(peer, clock.now());
+    membership.machine.note_room(peer, answer.get(8).is_some_and(|is_short| *is_short != 0));
+    membership.timekeeper.probed(peer, u64::from_le_bytes(*wall), sent, clock.now());
+    membership.world.directory.heard(peer, clock.now());
     true
 }
 
 /// Fetches the founding record from the meta group on this node or from a peer. The leader of the
 /// meta group writes it. Ends when the record is known or contradicts the configuration.
-pub async fn learn_founding(core: Arc<Core>) {
-    let clock = core.shared.world.clock.clone();
+pub async fn learn_founding(membership: Arc<Membership>) {
+    let clock = membership.world.clock.clone();
     let mut told_at = clock.now();
-    while core.founding().is_none() {
+    while membership.topology.founding().is_none() {
         if clock.now() > told_at + Duration::from_secs(10)
-            && let Err(why) = core.check_founding()
+            && let Err(why) = membership.check_founding()
         {
             told_at = clock.now();
             tracing::warn!("{why}");
         }
-        if let Some(record) = find_founding(&core).await {
-            match core.learn(record).await {
+        if let Some(record) = find_founding(&membership).await {
+            match membership.learn(record).await {
                 Ok(()) => return,
                 Err(Refusal::Disk(why)) => {
                     tracing::error!(why, "the founding record cannot be kept");
                     clock.sleep(Duration::from_secs(2)).await;
                 }
-                Err(refusal) => return drop(core.refusal.send_replace(Some(refusal))),
+                Err(refusal) => return drop(membership.refusal.send_replace(Some(refusal))),
             }
         }
         clock.sleep(Duration::from_millis(50)).await;
@@ -92,33 +89,33 @@ pub async fn learn_founding(core: Arc<Core>) {
 
 /// Notes in the keyring's file that the cluster is founded. Should this node lose its data, it will
 /// not found a second one. Tries again until it succeeds.
-pub async fn remember_founding(core: Arc<Core>) {
-    core.founded().await;
-    while !core.shared.keyring.founded
-        && let Err(error) = core.shared.world.keyring.mark_founded().await
+pub async fn remember_founding(membership: Arc<Membership>) {
+    membership.topology.founded().await;
+    while !membership.keyring.founded
+        && let Err(error) = membership.world.keyring.mark_founded().await
     {
         tracing::warn!(%error, "the keyring does not remember the founding yet");
-        core.shared.world.clock.sleep(Duration::from_secs(5)).await;
+        membership.world.clock.sleep(Duration::from_secs(5)).await;
     }
 }
 
-async fn find_founding(core: &Core) -> Option<FoundingV3> {
-    let Some(plain) = core.meta.read().clone() else { return ask_founding(core).await };
+async fn find_founding(membership: &Membership) -> Option<FoundingV3> {
+    let Some(plain) = membership.replicas.meta.read().clone() else { return ask_founding(membership).await };
     let known = plain.machine.lock().founding.clone();
     if known.is_some() || !plain.group.leadership().borrow().here {
         return known;
     }
-    let confirmed = timeout(&*core.shared.world.clock, CONFIRM_PATIENCE, plain.group.confirm()).await;
+    let confirmed = timeout(&*membership.world.clock, CONFIRM_PATIENCE, plain.group.confirm()).await;
     let is_new = matches!(confirmed, Some(Ok(()))) && plain.machine.lock().founding.is_none();
-    if is_new && let Ok(reply) = plain.group.propose(meta::founding_entry(core)).await {
+    if is_new && let Ok(reply) = plain.group.propose(founding_entry(membership)).await {
         let _ = reply.await;
     }
     None
 }
 
-async fn ask_founding(core: &Core) -> Option<FoundingV3> {
-    for peer in core.peers() {
-        let call = core.shared.world.wire.call(peer, Lane::Control, KIND_FOUNDING, Bytes::new(), PROBE_PATIENCE);
+async fn ask_founding(membership: &Membership) -> Option<FoundingV3> {
+    for peer in membership.topology.peers() {
+        let call = membership.world.wire.call(peer, Lane::Control, KIND_FOUNDING, Bytes::new(), PROBE_PATIENCE);
         let found = call.await.ok().and_then(|bytes| FoundingV3::from_bytes(&bytes).ok());
         if found.is_some() {
             return found;
@@ -129,59 +126,54 @@ async fn ask_founding(core: &Core) -> Option<FoundingV3> {
 
 /// Notes on a group between rounds.
 #[derive(Default, Clone, Copy)]
-struct Memory {
+pub(crate) struct Memory {
     snapshot_at: Option<Duration>,
     leads_since: Option<Duration>,
 }
 
-/// Runs the node's rounds until the node stops.
-pub async fn supervise(core: Arc<Core>, starter: Arc<Starter>) {
-    let mut memories: BTreeMap<GroupId, Memory> = BTreeMap::new();
-    let changing = Changing::default();
-    loop {
-        core.shared.world.clock.sleep(ROUND).await;
-        let mut handed_over = false;
-        for group in core.replicas() {
-            round(&core, &group, &changing, memories.entry(group.id()).or_default(), &mut handed_over).await;
-        }
-        restart_stopped(&core, &starter).await;
-    }
-}
-
-async fn round(core: &Arc<Core>, group: &Group, changing: &Changing, memory: &mut Memory, handed_over: &mut bool) {
-    let now = core.shared.world.clock.now();
+pub(crate) async fn round(
+    membership: &Arc<Membership>,
+    group: &Group,
+    changing: &Changing,
+    memory: &mut Memory,
+    handed_over: &mut bool,
+) {
+    let now = membership.world.clock.now();
     let progress = group.progress();
-    core.note_acknowledged(group.id(), &progress);
+    membership.replicas.note_acknowledged(group.id(), &progress);
     let pinned_max = probe::knob("snapshot.pinned-segments", WAL_PINNED_SEGMENTS_MAX);
     let pins = group.log().pinned_segments() > pinned_max;
     let is_wanted = needs_snapshot(group.id(), &progress, group.log().bytes_after(progress.snapshot), pins);
     let every = Duration::from_millis(probe::knob("snapshot.every-ms", SNAPSHOT_EVERY_MS));
     let is_due = memory.snapshot_at.is_none_or(|at| now.saturating_sub(at) >= every);
     // Until a new replica has nearly everything, a snapshot would not make the log shorter.
-    let feeds = fed(core, group).is_some_and(|fed| fed + KEPT_ENTRIES < group.log().last_index());
+    let feeds = fed(membership, group).is_some_and(|fed| fed + KEPT_ENTRIES < group.log().last_index());
     if (is_wanted && is_due && !feeds) || (progress.applied > 0 && buggify!("snapshot.early")) {
         memory.snapshot_at = Some(now);
         group.snapshot().await;
     }
     // Otherwise a group with few entries would keep its first ones forever, and with them every log
     // segment of the node.
-    group.purge(if pins { 0 } else { probe::knob("snapshot.keep-entries", KEPT_ENTRIES) }, fed(core, group)).await;
+    group
+        .purge(if pins { 0 } else { probe::knob("snapshot.keep-entries", KEPT_ENTRIES) }, fed(membership, group))
+        .await;
     if !group.leadership().borrow().here {
         memory.leads_since = None;
         return;
     }
-    members::settle(core, group, changing);
-    if let Some(silent_for) = core.unheeded_for(group) {
-        return give_up_unanswered(core, group, &progress, silent_for).await;
+    voters::settle(membership, group, changing);
+    if let Some(silent_for) = membership.replicas.unheeded_for(group) {
+        return give_up_unanswered(membership, group, &progress, silent_for).await;
     }
-    if core.rests(group.id()) {
-        return give_up_full(core, group, &progress).await;
+    if membership.replicas.rests(group.id()) {
+        return give_up_full(membership, group, &progress).await;
     }
     let since = *memory.leads_since.get_or_insert(now);
     if *handed_over || now.saturating_sub(since) < HAND_OVER_AFTER {
         return;
     }
-    if let Some(successor) = successor(core, group.id(), &progress.voting, &progress.matched, group.log().last_index())
+    if let Some(successor) =
+        successor(membership, group.id(), &progress.voting, &progress.matched, group.log().last_index())
     {
         sometimes!(true, "leadership was handed over");
         tracing::info!(group = %group.id(), successor, "leadership goes to the preferred node");
@@ -201,16 +193,16 @@ fn needs_snapshot(group: GroupId, progress: &Progress, new_bytes: u64, pins: boo
 
 /// Last entry that all new replicas have which this leader reaches. Without the entries after it, a
 /// slow replica would need one snapshot after the other. `None` if the leader waits for none.
-fn fed(core: &Core, group: &Group) -> Option<u64> {
+fn fed(membership: &Membership, group: &Group) -> Option<u64> {
     let may_wait = group.log().pinned_segments() < HELD_SEGMENTS_MAX && !probe::planted("purge-during-transfer");
-    group.fed(&core.shared.world.directory.present()).filter(|_| may_wait)
+    group.fed(&membership.world.directory.present()).filter(|_| may_wait)
 }
 
 /// Gives up the leadership of a leader that hears no quorum. It can commit nothing, but its
 /// heartbeats may still reach the others and prevent an election. The transfer ends the heartbeats:
 /// either the successor is told, or an election begins.
-async fn give_up_unanswered(core: &Core, group: &Group, progress: &Progress, silent_for: Duration) {
-    let others = progress.voting.iter().filter(|(_, node)| **node != core.shared.options.node);
+async fn give_up_unanswered(membership: &Membership, group: &Group, progress: &Progress, silent_for: Duration) {
+    let others = progress.voting.iter().filter(|(_, node)| **node != membership.options.node);
     let Some((successor, _)) = others.max_by_key(|(replica, _)| progress.matched.get(replica)) else { return };
     sometimes!(true, "a leader that no quorum answered gave its group up");
     tracing::warn!(group = %group.id(), successor, ?silent_for, "no quorum answers this leader: it gives its group up");
@@ -218,8 +210,8 @@ async fn give_up_unanswered(core: &Core, group: &Group, progress: &Progress, sil
 }
 
 /// Gives up the leadership of a leader whose disk is nearly full: it could only write on.
-async fn give_up_full(core: &Core, group: &Group, progress: &Progress) {
-    let (present, machine) = (core.shared.world.directory.present(), &core.shared.machine);
+async fn give_up_full(membership: &Membership, group: &Group, progress: &Progress) {
+    let (present, machine) = (membership.world.directory.present(), &membership.machine);
     let has_room = |(_, node): &(&u64, &NodeId)| present.contains(node) && !machine.is_short(**node);
     let others = progress.voting.iter().filter(has_room);
     let Some((successor, _)) = others.max_by_key(|(replica, _)| progress.matched.get(replica)) else { return };
@@ -230,44 +222,37 @@ async fn give_up_full(core: &Core, group: &Group, progress: &Progress) {
 /// Replica on the preferred node, if it is another node that is present, has nearly the whole log
 /// and has a reliable clock.
 fn successor(
-    core: &Core,
+    membership: &Membership,
     group: GroupId,
     voting: &BTreeMap<u64, NodeId>,
     matched: &BTreeMap<u64, u64>,
     last: u64,
 ) -> Option<u64> {
-    let topology = core.shared.topology.now();
+    let topology = membership.topology.now();
     let is_up = |node: &&NodeId| topology.member(**node).is_some_and(|member| member.state == MemberState::Up);
     let preferred = topology.placement(group)?.wanted.iter().find(is_up).copied()?;
-    if preferred == core.shared.options.node || !core.shared.world.directory.present().contains(&preferred) {
+    if preferred == membership.options.node || !membership.world.directory.present().contains(&preferred) {
         return None;
     }
-    if core.shared.machine.is_short(preferred) {
+    if membership.machine.is_short(preferred) {
         return None;
     }
-    let (clock, nodes) = (&*core.shared.world.clock, core.shared.size());
-    if !core.shared.timekeeper.trusts(preferred, clock, nodes) {
+    let (clock, nodes) = (&*membership.world.clock, membership.topology.size());
+    if !membership.timekeeper.trusts(preferred, clock, nodes) {
         return None;
     }
     let (replica, _) = voting.iter().find(|(_, node)| **node == preferred)?;
     (last.saturating_sub(*matched.get(replica)?) < 64).then_some(*replica)
 }
 
-/// Restarts replicas whose Raft core has stopped. openraft ends a core after an internal error; the
-/// replica then continues from its log.
-async fn restart_stopped(core: &Arc<Core>, starter: &Arc<Starter>) {
-    for group in core.replicas() {
-        let id = group.id();
-        if group.is_running() || core.starting.lock().contains_key(&id) || core.ending.lock().contains(&id) {
-            continue;
-        }
-        sometimes!(true, "a replica whose core had stopped was started again");
-        tracing::error!(group = %id, "the replica's core has stopped; it is started again from its log");
-        core.starting.lock().insert(id, "is starting again".to_owned());
-        core.end_replica(id).await;
-        let (log, life) = (group.log().clone(), group.replica());
-        core.shared.world.scope.spawn(starter.clone().run(id, life, log));
-    }
+/// Public half of the zone's first signing key, for the founding record.
+pub fn public_key(membership: &Membership) -> [u8; 32] {
+    membership.signer.seeds.first().unwrap_or_default()
+}
+
+/// Founding record from this node's configuration, encoded as an entry.
+pub fn founding_entry(membership: &Membership) -> Bytes {
+    FoundingV3::of(&membership.options, public_key(membership), membership.keyring.cluster_id).to_bytes()
 }
 
 #[cfg(test)]

@@ -17,8 +17,8 @@ use nethical_replicate::group::{Group, Progress};
 use nethical_world::{Fault, timeout};
 
 use crate::control::change::change;
-use crate::groups::Core;
-use crate::message::ChangeRulesV1;
+use crate::control::messages::ChangeRulesV1;
+use crate::membership::Membership;
 
 /// Time limit for one change of a group's members. After it, the leader tries again.
 const CHANGE_PATIENCE: Duration = Duration::from_secs(10);
@@ -29,13 +29,13 @@ const BEHIND_MAX: u64 = 256;
 pub type Changing = Arc<Mutex<BTreeSet<GroupId>>>;
 
 /// Brings the members of a group that this node leads closer to the wanted ones, in the background.
-pub fn settle(core: &Arc<Core>, group: &Group, changing: &Changing) {
+pub fn settle(membership: &Arc<Membership>, group: &Group, changing: &Changing) {
     if !changing.lock().insert(group.id()) {
         return;
     }
-    let (core, group, changing) = (core.clone(), group.clone(), changing.clone());
-    core.shared.world.scope.clone().spawn(async move {
-        let stepped = timeout(&*core.shared.world.clock, CHANGE_PATIENCE, step(&core, &group)).await;
+    let (membership, group, changing) = (membership.clone(), group.clone(), changing.clone());
+    membership.world.scope.clone().spawn(async move {
+        let stepped = timeout(&*membership.world.clock, CHANGE_PATIENCE, step(&membership, &group)).await;
         if let Some(Err(fault)) = stepped {
             tracing::debug!(group = %group.id(), %fault, "the members are changed later");
         }
@@ -43,15 +43,15 @@ pub fn settle(core: &Arc<Core>, group: &Group, changing: &Changing) {
     });
 }
 
-async fn step(core: &Arc<Core>, group: &Group) -> Result<(), Fault> {
-    let (id, topology) = (group.id(), core.shared.topology.now());
+async fn step(membership: &Arc<Membership>, group: &Group) -> Result<(), Fault> {
+    let (id, topology) = (group.id(), membership.topology.now());
     let Some(placement) = topology.placement(id) else { return Ok(()) };
     let progress = group.progress();
     if !progress.is_agreed {
         return Ok(());
     }
     let wanted_voters = |progress: &Progress| {
-        let ready = core.ready.of(id, progress, group.log().purged_index());
+        let ready = membership.ready.of(id, progress, group.log().purged_index());
         voters(placement, progress, &ready, group.log().last_index())
     };
     let Some(voters) = wanted_voters(&progress) else { return Ok(()) };
@@ -65,7 +65,7 @@ async fn step(core: &Arc<Core>, group: &Group) -> Result<(), Fault> {
         // A deposed leader does not know of the snapshots that its successor has sent. A quorum
         // must therefore confirm the leadership (ReadIndex), and the reports must still hold then.
         if !voters.is_subset(&votes_now) && !probe::planted("vote-without-log") {
-            let is_leader = core.confirms(id).await;
+            let is_leader = membership.replicas.confirms(id).await;
             if !is_leader || wanted_voters(&group.progress()).as_ref() != Some(&voters) {
                 return Ok(());
             }
@@ -73,7 +73,7 @@ async fn step(core: &Arc<Core>, group: &Group) -> Result<(), Fault> {
         sometimes!(true, "the voters of a group were changed");
         tracing::info!(group = %id, ?voters, former = ?votes_now, "the group gets other voters");
         report(group, &voters, &progress);
-        nethical_world::pass(&*core.shared.world.clock, "members.change").await;
+        nethical_world::pass(&*membership.world.clock, "members.change").await;
         let has_lost = |replica: &u64| {
             let node = progress.replicas.get(replica);
             !votes_now.contains(replica) && progress.voting.values().any(|of| Some(of) == node)
@@ -87,9 +87,9 @@ async fn step(core: &Arc<Core>, group: &Group) -> Result<(), Fault> {
     if !unwanted.is_empty() {
         return group.forget(unwanted).await;
     }
-    core.ready.clear(id);
+    membership.ready.clear(id);
     if !placement.is_settled {
-        confirm(core, group, placement).await?;
+        confirm(membership, group, placement).await?;
     }
     Ok(())
 }
@@ -106,11 +106,14 @@ fn report(group: &Group, voters: &BTreeSet<u64>, progress: &Progress) {
 
 /// Reports to the control group that a group is on exactly the wanted nodes. A quorum of them must
 /// first confirm this: only then may former nodes delete their data.
-async fn confirm(core: &Arc<Core>, group: &Group, placement: &Placement) -> Result<(), Fault> {
+async fn confirm(membership: &Arc<Membership>, group: &Group, placement: &Placement) -> Result<(), Fault> {
     group.confirm().await.map_err(|error| Fault(error.to_string()))?;
-    nethical_world::pass(&*core.shared.world.clock, "members.confirmed").await;
+    nethical_world::pass(&*membership.world.clock, "members.confirmed").await;
     let settled = Change::Settled { group: group.id(), nodes: placement.wanted.clone() };
-    change(core, ChangeRulesV1::Topology(settled)).await.map(drop).map_err(|problem| Fault(problem.detail))
+    change(&membership.control, ChangeRulesV1::Topology(settled))
+        .await
+        .map(drop)
+        .map_err(|problem| Fault(problem.detail))
 }
 
 /// Replicas that should vote: the newest one of each wanted node that votes or is ready. `None` as

@@ -11,9 +11,9 @@ use nethical_protocol::decision::Verdict;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::ControlRevision;
 
-use crate::message::NodeReportV1;
-use crate::zone::policies::{BundleDigest, Kept};
-use crate::zone::view::ControlView;
+use crate::rules::policies::{BundleDigest, Kept};
+use crate::rules::view::ControlView;
+use crate::runtime::report::NodeReportV1;
 
 /// Order of the listed bundles.
 const STATES: [&str; 5] = ["active", "canary", "shadow", "previous", "stored"];
@@ -88,7 +88,8 @@ fn canary_view(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::message::{PairV1, ShadowReportV1};
+    use crate::runtime::report::PairV1;
+    use crate::runtime::report::ShadowReportV1;
 
     #[test]
     fn agreement_is_the_sum_of_all_nodes_that_count_the_same_candidate() {

@@ -6,8 +6,6 @@
 //! and marked. Holds, limits and risk are not replayed, because different verdicts would have
 //! changed the agents' later state. Only reads; each page is bounded in leaves.
 
-pub mod explain;
-
 use std::sync::Arc;
 
 use nethical_audit::leaf::codec::FLAG_CANARY;
@@ -20,8 +18,11 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{DecisionId, GroupId, LogId};
 use nethical_trail::body::BodyV1;
 
-use crate::groups::Core;
-use crate::records::open_body::{self, Opened};
+use crate::audit::reader::first_at;
+use crate::audit::reader::open_body::{self, Opened};
+use crate::policy::Policies;
+
+pub mod explain;
 
 /// Number of leaves read at once.
 const READ_LEAVES: u64 = 256;
@@ -33,22 +34,22 @@ const PAGE_LEAVES: u64 = 2_048;
 type Place = (GroupId, Option<u64>);
 
 /// One page of a replay.
-pub async fn replay(core: Arc<Core>, query: ReplayQuery, text: String) -> Result<ReplayPage, Problem> {
-    let prepared = core.shared.prepared.bundle(&text);
+pub async fn replay(policy: Arc<Policies>, query: ReplayQuery, text: String) -> Result<ReplayPage, Problem> {
+    let prepared = policy.prepared.bundle(&text);
     let bundle = prepared.map_err(|error| Problem::new(Code::InvalidPolicy, error.to_string()))?;
-    let groups: Vec<GroupId> = core.groups().filter(|group| group.is_partition()).collect();
+    let groups: Vec<GroupId> = policy.topology.groups().filter(|group| group.is_partition()).collect();
     let start = place_of(query.cursor.as_deref(), &groups)?;
     let mut page = Page { bundle, out: ReplayPage::default(), is_broken: false };
     let mut looked_at = 0;
     for group in groups.iter().filter(|group| **group >= start.0) {
         let mut at = match start {
             (first, Some(at)) if first == *group => at,
-            _ => first_at(&core, *group, query.from_ns).await?,
+            _ => first_at(&policy.reader, *group, query.from_ns).await?,
         };
         loop {
-            let found = core.leaves(*group, at, READ_LEAVES.min(PAGE_LEAVES - looked_at)).await?;
+            let found = policy.reader.leaves(*group, at, READ_LEAVES.min(PAGE_LEAVES - looked_at)).await?;
             let stored = (at..).zip(&found.records).map(|(index, (_, stored))| (index, stored.as_slice()));
-            let opened = open_body::open(&core, *group, &stored.collect::<Vec<_>>()).await;
+            let opened = open_body::open(&policy.reader, *group, &stored.collect::<Vec<_>>()).await;
             let seen = found.records.iter().zip(opened);
             let in_time = seen.filter(|((leaf, _), opened)| page.see(leaf, opened, query.to_ns)).count();
             (at, looked_at) = (at + in_time as u64, looked_at + in_time as u64);
@@ -80,26 +81,6 @@ fn place_of(cursor: Option<&str>, groups: &[GroupId]) -> Result<Place, Problem> 
         Problem::new(Code::MalformedRequest, "invalid cursor: send the cursor of the previous page unchanged")
     })?;
     Ok((GroupId(group), Some(at)))
-}
-
-/// First leaf of a group at or after a time. Uses a binary search, since log time never decreases.
-pub(crate) async fn first_at(core: &Core, group: GroupId, from_ns: u64) -> Result<u64, Problem> {
-    if from_ns == 0 {
-        return Ok(0);
-    }
-    let mut high = core.leaves(group, u64::MAX - 1, 1).await?.size;
-    let mut low = 0;
-    while low < high {
-        let middle = low + (high - low) / 2;
-        let found = core.leaves(group, middle, 1).await?;
-        let leaf = found.records.first().and_then(|(bytes, _)| LeafV1::decode(bytes).ok());
-        match leaf {
-            Some(leaf) if leaf.now_ns < from_ns => low = middle + 1,
-            // An unreadable leaf must not be skipped silently.
-            _ => high = middle,
-        }
-    }
-    Ok(low)
 }
 
 /// A page that is being built.

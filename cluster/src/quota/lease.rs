@@ -16,12 +16,14 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::sometimes;
 
-use crate::actor::lease_asks::{Said, Wish, place_of};
-use crate::actor::term::Lead;
-use crate::groups::ask::{FromLeader, Question, ask_leader, from_leader};
-use crate::groups::partition::PartitionReplica;
-use crate::groups::{Core, lead_of, meta};
-use crate::message::{LeaseAnswerV1, LeaseQuestionV1, RecallV1, RecalledV1};
+use crate::decide::actor::lease_asks::{Said, Wish, place_of};
+use crate::decide::actor::term::Lead;
+use crate::decide::replica::PartitionReplica;
+use crate::quota::Quota;
+use crate::quota::messages::{LeaseAnswerV1, LeaseQuestionV1, RecallV1, RecalledV1};
+use crate::replicas::leaders::{ask_leader, lead_of};
+use crate::replicas::meta;
+use crate::runtime::rpc::{FromLeader, Question, from_leader};
 
 /// Maximum wait of a child for its parent.
 const PARENT_PATIENCE: Duration = Duration::from_millis(1_500);
@@ -47,8 +49,8 @@ const RETRY_MS: u64 = 500;
 /// # Errors
 /// `lease-unavailable` if no parent has refused, but one could not be asked in time. Nothing is
 /// then decided. A single refusal decides the action, whatever the other parents answer.
-pub async fn fetch_all(core: &Arc<Core>, lead: &Arc<Lead>, asks: Vec<LeaseAskV1>) -> Result<(), Problem> {
-    let fetched = join_all(asks.iter().map(|ask| fetch(core, lead, *ask))).await;
+pub async fn fetch_all(quota: &Arc<Quota>, lead: &Arc<Lead>, asks: Vec<LeaseAskV1>) -> Result<(), Problem> {
+    let fetched = join_all(asks.iter().map(|ask| fetch(quota, lead, *ask))).await;
     let refused = fetched.iter().filter(|fetched| matches!(fetched, Ok(Said::Refused))).count();
     sometimes!(asks.len() > 1 && refused == 0, "shares of several limits came in one round");
     sometimes!(refused > 1, "several parents refused in one round");
@@ -58,10 +60,10 @@ pub async fn fetch_all(core: &Arc<Core>, lead: &Arc<Lead>, asks: Vec<LeaseAskV1>
     }
 }
 
-async fn fetch(core: &Arc<Core>, lead: &Arc<Lead>, ask: LeaseAskV1) -> Result<Said, Problem> {
+async fn fetch(quota: &Arc<Quota>, lead: &Arc<Lead>, ask: LeaseAskV1) -> Result<Said, Problem> {
     let (mut told, is_first) = lead.fetches.join(&ask);
     if is_first {
-        core.shared.world.scope.spawn(fetch_and_tell(core.clone(), lead.clone(), place_of(&ask)));
+        quota.world.scope.spawn(fetch_and_tell(quota.clone(), lead.clone(), place_of(&ask)));
     }
     let answer = told.wait_for(Option::is_some).await.map(|fetched| fetched.clone());
     answer.ok().flatten().unwrap_or_else(|| Err(unavailable("this leader ended")))
@@ -69,25 +71,25 @@ async fn fetch(core: &Arc<Core>, lead: &Arc<Lead>, ask: LeaseAskV1) -> Result<Sa
 
 /// Reports units that were counted before a grant, and requests more in the background. The answers
 /// go to the log. If one is lost, the next such action asks again.
-pub fn fetch_ahead(core: &Arc<Core>, lead: &Arc<Lead>, ahead: &[AheadV1]) {
+pub fn fetch_ahead(quota: &Arc<Quota>, lead: &Arc<Lead>, ahead: &[AheadV1]) {
     for one in ahead {
         let ask = lead.machine().lock().ledger.ask_ahead(one);
         if let Some(ask) = ask.filter(|ask| lead.fetches.join_ahead(*ask)) {
-            core.shared.world.scope.spawn(fetch_and_tell(core.clone(), lead.clone(), place_of(&ask)));
+            quota.world.scope.spawn(fetch_and_tell(quota.clone(), lead.clone(), place_of(&ask)));
         }
     }
 }
 
 /// Sends requests until there are no more.
-async fn fetch_and_tell(core: Arc<Core>, lead: Arc<Lead>, place: (LeaseKey, bool)) {
+async fn fetch_and_tell(quota: Arc<Quota>, lead: Arc<Lead>, place: (LeaseKey, bool)) {
     while let Some(Wish { mut ask, tell, is_ahead }) = lead.fetches.next(&place) {
         if is_ahead {
-            tell_ahead(&core, &lead, AheadV1 { lease: ask.lease, is_critical: ask.is_critical }).await;
+            tell_ahead(&quota, &lead, AheadV1 { lease: ask.lease, is_critical: ask.is_critical }).await;
             continue;
         }
         // Updates the counters, because more may have been used or received since.
         ask.counters = lead.machine().lock().ledger.share(&ask.lease).counters;
-        let fetched = fetch_once(&core, &lead, ask).await;
+        let fetched = fetch_once(&quota, &lead, ask).await;
         sometimes!(fetched.is_err(), "a lease was not to be had");
         tell.send_replace(Some(fetched));
     }
@@ -95,13 +97,13 @@ async fn fetch_and_tell(core: Arc<Core>, lead: Arc<Lead>, place: (LeaseKey, bool
 
 /// Reports the units now owed. Repeats this once if the share was reset meanwhile, because only
 /// then the debt can be reported.
-async fn tell_ahead(core: &Arc<Core>, lead: &Arc<Lead>, ahead: AheadV1) {
+async fn tell_ahead(quota: &Arc<Quota>, lead: &Arc<Lead>, ahead: AheadV1) {
     let now = || {
         let machine = lead.machine().lock();
         (machine.ledger.ask_ahead(&ahead), machine.ledger.share(&ahead.lease).counters)
     };
     let (Some(ask), _) = now() else { return };
-    let fetched = fetch_once(core, lead, ask).await;
+    let fetched = fetch_once(quota, lead, ask).await;
     sometimes!(fetched.is_err(), "a lease was not to be had");
     let (again, told) = now();
     if let (Ok(_), Some(again)) = (fetched, again)
@@ -109,20 +111,20 @@ async fn tell_ahead(core: &Arc<Core>, lead: &Arc<Lead>, ahead: AheadV1) {
         && told.debt() > 0
     {
         sometimes!(true, "a share's new life took over what was owed");
-        let _ = fetch_once(core, lead, again).await;
+        let _ = fetch_once(quota, lead, again).await;
     }
 }
 
-async fn fetch_once(core: &Arc<Core>, lead: &Lead, ask: LeaseAskV1) -> Result<Said, Problem> {
-    let founding = core.founding().ok_or_else(|| unavailable("this node has not joined its zone yet"))?;
+async fn fetch_once(quota: &Arc<Quota>, lead: &Lead, ask: LeaseAskV1) -> Result<Said, Problem> {
+    let founding = quota.topology.founding().ok_or_else(|| unavailable("this node has not joined its zone yet"))?;
     let parent = meta::group_of(&founding, ask.lease.slot);
     let question = LeaseQuestionV1 { group: parent.0, ask };
-    let take = ask_leader(core, parent, &question, PARENT_PATIENCE).await;
+    let take = ask_leader(&quota.replicas, parent, &question, PARENT_PATIENCE).await;
     let take = take.map_err(|problem| unavailable(&problem.detail))?;
     if take.lease != ask.lease {
         return Err(unavailable("the parent answered for another limit"));
     }
-    let replica = core.partition(lead.group()).ok_or_else(|| unavailable("the group has no replica here"))?;
+    let replica = quota.replicas.partition(lead.group()).ok_or_else(|| unavailable("the group has no replica here"))?;
     let said = if take.refused { Said::Refused } else { Said::Granted };
     let take = HeaderV1::LeaseTake(take);
     replica.propose(lead, take, Vec::new(), PROPOSE_PATIENCE).await.map_err(|problem| unavailable(&problem.detail))?;
@@ -137,12 +139,13 @@ pub fn unavailable(why: &str) -> Problem {
 
 impl Question for LeaseQuestionV1 {
     const KIND: u16 = 60;
-    type Answer = LeaseAnswerV1;
+    type Response = LeaseAnswerV1;
+    type Feature = Quota;
 
     /// Answers a child's request, if this node leads the parent group.
-    async fn answer(self, core: Arc<Core>, _: NodeId) -> LeaseAnswerV1 {
-        match lead_of(&core, GroupId(self.group)) {
-            Ok((replica, lead)) => grant(&core, &replica, &lead, self.ask).await,
+    async fn handle(self, quota: Arc<Quota>, _: NodeId) -> LeaseAnswerV1 {
+        match lead_of(&quota.replicas, GroupId(self.group)) {
+            Ok((replica, lead)) => grant(&quota, &replica, &lead, self.ask).await,
             Err(hint) => LeaseAnswerV1::NotLeader(hint),
         }
     }
@@ -155,7 +158,7 @@ from_leader!(LeaseAnswerV1 => LeaseTakeV1;
 
 /// Grants from the remaining units. If they are too few, makes other groups return unused ones and
 /// tries again.
-async fn grant(core: &Arc<Core>, replica: &PartitionReplica, lead: &Lead, ask: LeaseAskV1) -> LeaseAnswerV1 {
+async fn grant(quota: &Arc<Quota>, replica: &PartitionReplica, lead: &Lead, ask: LeaseAskV1) -> LeaseAnswerV1 {
     let first = match granted_in(replica, lead, ask).await {
         Ok(first) => first,
         Err(why) => return LeaseAnswerV1::Unavailable(why),
@@ -163,13 +166,13 @@ async fn grant(core: &Arc<Core>, replica: &PartitionReplica, lead: &Lead, ask: L
     if first.covers(&ask) {
         return LeaseAnswerV1::Granted(first.take(&ask, false));
     }
-    let now = core.shared.world.clock.now();
+    let now = quota.world.clock.now();
     if lead.fetches.is_drained(&ask, now) {
         sometimes!(true, "a lease was refused without another recall");
         return LeaseAnswerV1::Granted(first.take(&ask, true));
     }
     let rest = first.rest_of(&ask);
-    let freed = join_all(first.others.iter().map(|child| freed_by(core, replica, lead, (*child, rest)))).await;
+    let freed = join_all(first.others.iter().map(|child| freed_by(quota, replica, lead, (*child, rest)))).await;
     let everybody = freed.iter().all(Option::is_some);
     let came_back = freed.iter().flatten().any(|noted| noted.freed > 0);
     // The other groups have now reported their usage.
@@ -193,13 +196,13 @@ async fn grant(core: &Arc<Core>, replica: &PartitionReplica, lead: &Lead, ask: L
 /// Makes one child return its unused units, and records this. Returns the parent's result, or
 /// `None` if the child did not answer.
 async fn freed_by(
-    core: &Arc<Core>,
+    quota: &Arc<Quota>,
     replica: &PartitionReplica,
     lead: &Lead,
     (child, ask): (u32, LeaseAskV1),
 ) -> Option<Answered> {
     let recall = RecallV1 { group: child, lease: ask.lease };
-    let told = ask_leader(core, GroupId(child), &recall, RECALL_PATIENCE).await.ok()?;
+    let told = ask_leader(&quota.replicas, GroupId(child), &recall, RECALL_PATIENCE).await.ok()?;
     let (need, waiting, want, pinned, spends) = (0, 0, 0, 0, 0);
     let noted = LeaseAskV1 { child, counters: told.counters, need, waiting, want, pinned, spends, ..ask };
     granted_in(replica, lead, noted).await.ok()
@@ -271,11 +274,12 @@ async fn granted_in(replica: &PartitionReplica, lead: &Lead, ask: LeaseAskV1) ->
 
 impl Question for RecallV1 {
     const KIND: u16 = 61;
-    type Answer = Option<RecalledV1>;
+    type Response = Option<RecalledV1>;
+    type Feature = Quota;
 
     /// Answers a parent's recall, if this node leads the child group.
-    async fn answer(self, core: Arc<Core>, _: NodeId) -> Option<RecalledV1> {
-        match lead_of(&core, GroupId(self.group)) {
+    async fn handle(self, quota: Arc<Quota>, _: NodeId) -> Option<RecalledV1> {
+        match lead_of(&quota.replicas, GroupId(self.group)) {
             Ok((replica, lead)) => give_back(&replica, &lead, self.lease).await,
             Err(hint) => Some(RecalledV1 { leads: false, hint, counters: CountersV1::default() }),
         }
@@ -300,7 +304,7 @@ async fn give_back(replica: &PartitionReplica, lead: &Lead, lease: LeaseKey) -> 
     let told = |counters| RecalledV1 { leads: true, hint: None, counters };
     let until = lead.now() + KEPT_PATIENCE;
     loop {
-        let (share, clock) = (replica.machine.lock().ledger.share(&lease), &lead.shared().world.clock);
+        let (share, clock) = (replica.machine.lock().ledger.share(&lease), &lead.context().world.clock);
         if share.counters.balance() == 0 {
             return Some(told(share.counters));
         }

@@ -1,11 +1,69 @@
-//! Messages about the usage of limits.
+//! Messages about usage, leases and settlements.
 
-use nethical_governance::command::{CountersV1, LeaseKey};
+use nethical_governance::command::{CountersV1, LeaseAskV1, LeaseKey, LeaseTakeV1};
 use nethical_governance::quota::whole::{UsedV1, WholeV1};
+use nethical_protocol::decision::{ActionOutcome, Settlement};
 use nethical_protocol::error::Problem;
 use nethical_protocol::ids::DecisionId;
 
+use crate::runtime::message::message;
+
 message! {
+    /// Reports the actual usage of an action with a reservation.
+    struct SettleAskV1 {
+        /// Decision that made the reservation.
+        pub decision: DecisionId,
+        /// Usage as reported by the client.
+        pub outcome: ActionOutcome,
+    }
+
+    /// Result of settling a reservation.
+    #[allow(clippy::large_enum_variant, reason = "read once and never kept in numbers")]
+    enum SettleAnswerV1 {
+        /// Settled now, or earlier with the same outcome.
+        Done(Settlement),
+        /// Not settled, or the result is unknown.
+        Problem(Problem),
+        /// Not the leader. Names the node to ask, if known.
+        NotLeader(Option<u64>),
+    }
+
+    /// Requests a larger share of a leased limit.
+    struct LeaseQuestionV1 {
+        /// Group of the lease's parent.
+        pub group: u32,
+        /// Requested share.
+        pub ask: LeaseAskV1,
+    }
+
+    /// Answer of a lease's parent.
+    enum LeaseAnswerV1 {
+        /// Grant or refusal, as recorded in the parent's log.
+        Granted(LeaseTakeV1),
+        /// No answer is possible now. Contains the reason.
+        Unavailable(String),
+        /// Not the leader. Names the node to ask, if known.
+        NotLeader(Option<u64>),
+    }
+
+    /// Asks a child to return the units that it does not use.
+    struct RecallV1 {
+        /// Group of the child.
+        pub group: u32,
+        /// Lease to return from.
+        pub lease: LeaseKey,
+    }
+
+    /// Counters of the child after the return.
+    struct RecalledV1 {
+        /// False if the receiver does not lead the group.
+        pub leads: bool,
+        /// Node of the leader, if known.
+        pub hint: Option<u64>,
+        /// Counters of the child's share.
+        pub counters: CountersV1,
+    }
+
     /// Asks for the usage of all limits that bind an agent.
     struct UsageAskV1 {
         /// Tenant name.

@@ -13,26 +13,27 @@ use nethical_protocol::decision::{ActionOutcome, Settlement};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{DecisionId, KeyedId, NodeId, Slot};
 
-use crate::actor::term::Lead;
-use crate::groups::ask::{Question, from_leader};
-use crate::groups::partition::PartitionReplica;
-use crate::groups::{Core, lead_of};
-use crate::message::{SettleAnswerV1, SettleAskV1};
-use crate::orders::hold::PATIENCE;
-use crate::reply::settlement_of;
-use crate::zone::view::Tenant;
+use crate::decide::actor::term::Lead;
+use crate::decide::replica::PartitionReplica;
+use crate::decide::reply::settlement_of;
+use crate::quota::Quota;
+use crate::quota::messages::{SettleAnswerV1, SettleAskV1};
+use crate::replicas::leaders::lead_of;
+use crate::rules::view::Tenant;
+use crate::runtime::rpc::{Question, REQUEST_TIMEOUT, from_leader};
 
 impl Question for SettleAskV1 {
     const KIND: u16 = 64;
-    type Answer = SettleAnswerV1;
+    type Response = SettleAnswerV1;
+    type Feature = Quota;
 
     /// Settles a reservation, if this node leads the decision's group.
-    async fn answer(self, core: Arc<Core>, _: NodeId) -> SettleAnswerV1 {
-        let (replica, lead) = match lead_of(&core, self.decision.log.group) {
+    async fn handle(self, quota: Arc<Quota>, _: NodeId) -> SettleAnswerV1 {
+        let (replica, lead) = match lead_of(&quota.replicas, self.decision.log.group) {
             Ok(found) => found,
             Err(hint) => return SettleAnswerV1::NotLeader(hint),
         };
-        match settle_here(&core, &replica, &lead, &self).await {
+        match settle_here(&quota, &replica, &lead, &self).await {
             Ok(settlement) => SettleAnswerV1::Done(settlement),
             Err(problem) if problem.code == Code::NotLeader => SettleAnswerV1::NotLeader(None),
             Err(problem) => SettleAnswerV1::Problem(problem),
@@ -43,24 +44,24 @@ impl Question for SettleAskV1 {
 from_leader!(SettleAnswerV1 => Settlement; Done(settlement) => Ok(settlement), Problem(problem) => Err(problem));
 
 async fn settle_here(
-    core: &Core,
+    quota: &Quota,
     replica: &PartitionReplica,
     lead: &Lead,
     ask: &SettleAskV1,
 ) -> Result<Settlement, Problem> {
-    let decided = decision_leaf(core, replica, ask.decision).await?;
-    let view = core.shared.view();
+    let decided = decision_leaf(quota, replica, ask.decision).await?;
+    let view = quota.rules.view();
     let tenant = view.tenant_of(decided.tenant)?;
     let settle = settle_of(&tenant, &decided, ask)?;
-    let (entry, at) = replica.propose(lead, HeaderV1::SettleReservation(settle), Vec::new(), PATIENCE).await?;
-    let cluster = &core.shared.options.cluster;
+    let (entry, at) = replica.propose(lead, HeaderV1::SettleReservation(settle), Vec::new(), REQUEST_TIMEOUT).await?;
+    let cluster = &quota.options.cluster;
     let (leaf, hash, replayed, same) = match &entry.results[at].outcome {
         OutcomeV1::Settled(_) => {
             let record = entry.results[at].record.as_ref().expect("a settlement makes a leaf");
             (LeafV1::clone(&record.leaf), record.hash, false, true)
         }
         OutcomeV1::Duplicate { leaf_index } | OutcomeV1::Conflict { leaf_index } => {
-            let (leaf, hash) = core.leaf(ask.decision.log.group, *leaf_index).await?;
+            let (leaf, hash) = quota.reader.leaf(ask.decision.log.group, *leaf_index).await?;
             (leaf, hash, true, matches!(entry.results[at].outcome, OutcomeV1::Duplicate { .. }))
         }
         OutcomeV1::Stale(_) => return Err(Problem::new(Code::NotLeader, "leadership moved")),
@@ -76,7 +77,7 @@ async fn settle_here(
 }
 
 /// Reads the decision with the reservation from the audit trail.
-async fn decision_leaf(core: &Core, replica: &PartitionReplica, id: DecisionId) -> Result<DecisionLeaf, Problem> {
+async fn decision_leaf(quota: &Quota, replica: &PartitionReplica, id: DecisionId) -> Result<DecisionLeaf, Problem> {
     let missing = || Problem::new(Code::NotFound, format!("there is no decision {id}"));
     let (size, log) = {
         let machine = replica.machine.lock();
@@ -85,7 +86,7 @@ async fn decision_leaf(core: &Core, replica: &PartitionReplica, id: DecisionId) 
     if log != id.log || id.leaf_index >= size {
         return Err(missing());
     }
-    let (leaf, _) = core.leaf(id.log.group, id.leaf_index).await?;
+    let (leaf, _) = quota.reader.leaf(id.log.group, id.leaf_index).await?;
     match leaf.event {
         LeafEvent::Decision(decided) if decided.reserved != 0 && decided.verdict < 2 => Ok(*decided),
         LeafEvent::Decision(_) => {
@@ -143,7 +144,7 @@ mod tests {
     use nethical_protocol::ids::{GroupId, LogId};
 
     use super::*;
-    use crate::message::Message;
+    use crate::runtime::message::Message;
 
     fn tenant() -> Tenant {
         let spec = TenantSpec::named("t");

@@ -27,14 +27,15 @@ use nethical_trail::body::BodyV1;
 use nethical_trail::search::{Order, Search};
 use nethical_world::timeout;
 
-use crate::actor::command::actor_keys;
-use crate::groups::ask::{Question, ask_leader, from_leader};
-use crate::groups::partition::PartitionReplica;
-use crate::groups::{Core, confirmed_lead, group_of_agent, meta};
-use crate::message::*;
-use crate::orders::hold::PATIENCE;
-use crate::records::entry;
-use crate::zone::tools::is_pattern;
+use crate::audit::reader::entry;
+use crate::decide::actor::command::actor_keys;
+use crate::decide::replica::PartitionReplica;
+use crate::quota::Quota;
+use crate::quota::messages::{SharesAnswerV1, SharesAskV1, UsageAnswerV1, UsageAskV1, WholeAnswerV1, WholeAskV1};
+use crate::replicas::leaders::{ask_leader, confirmed_lead, group_of_agent};
+use crate::replicas::meta;
+use crate::rules::tools::is_pattern;
+use crate::runtime::rpc::{Question, REQUEST_TIMEOUT, from_leader};
 
 /// Time limit for a partition's leader.
 const ASK_PATIENCE: Duration = Duration::from_secs(2);
@@ -44,19 +45,19 @@ const LOOK_PATIENCE: Duration = Duration::from_secs(1);
 const DECISION: u8 = 1;
 
 /// Usage of a tenant's limits, and the remaining room for one agent.
-pub async fn of(core: Arc<Core>, query: UsageQuery) -> Result<Vec<LimitUsage>, Problem> {
+pub async fn of(quota: Arc<Quota>, query: UsageQuery) -> Result<Vec<LimitUsage>, Problem> {
     let UsageQuery { tenant, agent, user } = query;
-    let group = group_of_agent(&core, &tenant, &agent)?;
+    let group = group_of_agent(&quota.replicas, &tenant, &agent)?;
     let ask = UsageAskV1 { tenant, agent, user };
-    let (limits, last) = ask_leader(&core, group, &ask, PATIENCE).await?;
+    let (limits, last) = ask_leader(&quota.replicas, group, &ask, REQUEST_TIMEOUT).await?;
     let leases: Vec<LeaseKey> = limits.iter().filter_map(|limit| limit.lease).collect();
-    let (wholes, silent) = if leases.is_empty() { Default::default() } else { wholes(&core, &leases).await };
-    let view = core.shared.view();
+    let (wholes, silent) = if leases.is_empty() { Default::default() } else { wholes(&quota, &leases).await };
+    let view = quota.rules.view();
     let shown = limits.iter().filter_map(|used| Some((used, view.limit(used.limit)?)));
     let mut usage: Vec<LimitUsage> = shown.map(|(used, spec)| usage_of(used, spec, &wholes, &silent)).collect();
     if usage.iter().any(|usage| parts_of(&usage.limit).next().is_some()) {
         let action = match last {
-            Some(id) => entry::recorded(&core, id).await.ok().and_then(|(_, body)| body),
+            Some(id) => entry::recorded(&quota.reader, id).await.ok().and_then(|(_, body)| body),
             None => None,
         };
         usage
@@ -121,23 +122,23 @@ type Told = (LeaseKey, Vec<(u32, CountersV1)>);
 
 /// Total usage of leases over all partitions, from the parents that answer. Also returns the silent
 /// groups.
-async fn wholes(core: &Arc<Core>, leases: &[LeaseKey]) -> (BTreeMap<LeaseKey, WholeV1>, Vec<u32>) {
-    let groups: Vec<GroupId> = core.groups().filter(|group| group.is_partition()).collect();
+async fn wholes(quota: &Arc<Quota>, leases: &[LeaseKey]) -> (BTreeMap<LeaseKey, WholeV1>, Vec<u32>) {
+    let groups: Vec<GroupId> = quota.topology.groups().filter(|group| group.is_partition()).collect();
     let asks: Vec<SharesAskV1> =
         groups.iter().map(|group| SharesAskV1 { group: group.0, leases: leases.to_vec() }).collect();
-    let asked = asks.iter().map(|ask| ask_leader(core, GroupId(ask.group), ask, ASK_PATIENCE));
+    let asked = asks.iter().map(|ask| ask_leader(&quota.replicas, GroupId(ask.group), ask, ASK_PATIENCE));
     let shares: Vec<Option<Vec<CountersV1>>> = join_all(asked).await.into_iter().map(Result::ok).collect();
     let mut silent: Vec<u32> =
         groups.iter().zip(&shares).filter(|(_, told)| told.is_none()).map(|(group, _)| group.0).collect();
     let mut asks: BTreeMap<GroupId, Vec<Told>> = BTreeMap::new();
     for (at, lease) in leases.iter().enumerate() {
         let told = groups.iter().zip(&shares).filter_map(|(group, told)| Some((group.0, *told.as_ref()?.get(at)?)));
-        let Some(founding) = core.founding() else { break };
+        let Some(founding) = quota.topology.founding() else { break };
         asks.entry(meta::group_of(&founding, lease.slot)).or_default().push((*lease, told.collect()));
     }
     let parents: Vec<GroupId> = asks.keys().copied().collect();
     let answers =
-        join_all(asks.into_iter().map(|(group, told)| whole(core, WholeAskV1 { group: group.0, told }))).await;
+        join_all(asks.into_iter().map(|(group, told)| whole(quota, WholeAskV1 { group: group.0, told }))).await;
     let mut found = BTreeMap::new();
     for (parent, answer) in parents.into_iter().zip(answers) {
         match answer {
@@ -151,11 +152,11 @@ async fn wholes(core: &Arc<Core>, leases: &[LeaseKey]) -> (BTreeMap<LeaseKey, Wh
 }
 
 /// Asks one parent, in as many messages as the counters of all partitions need.
-async fn whole(core: &Arc<Core>, mut ask: WholeAskV1) -> Option<Vec<(LeaseKey, WholeV1)>> {
+async fn whole(quota: &Arc<Quota>, mut ask: WholeAskV1) -> Option<Vec<(LeaseKey, WholeV1)>> {
     let mut found = Vec::new();
     while !ask.told.is_empty() {
         let rest = ask.told.split_off(page_len(&ask.told, MESSAGE_PAGE_BYTES_MAX));
-        let wholes = ask_leader(core, GroupId(ask.group), &ask, ASK_PATIENCE).await.ok()?;
+        let wholes = ask_leader(&quota.replicas, GroupId(ask.group), &ask, ASK_PATIENCE).await.ok()?;
         found.extend(ask.told.iter().zip(wholes).filter_map(|((lease, _), whole)| Some((*lease, whole?))));
         ask.told = rest;
     }
@@ -164,12 +165,13 @@ async fn whole(core: &Arc<Core>, mut ask: WholeAskV1) -> Option<Vec<(LeaseKey, W
 
 impl Question for UsageAskV1 {
     const KIND: u16 = 103;
-    type Answer = UsageAnswerV1;
+    type Response = UsageAnswerV1;
+    type Feature = Quota;
 
     /// Answers with an agent's limits, if a quorum has confirmed this node as leader of the agent's
     /// group.
-    async fn answer(self, core: Arc<Core>, _: NodeId) -> UsageAnswerV1 {
-        usage_here(&core, self).await
+    async fn handle(self, quota: Arc<Quota>, _: NodeId) -> UsageAnswerV1 {
+        usage_here(&quota, self).await
     }
 }
 
@@ -178,35 +180,35 @@ from_leader!(UsageAnswerV1 => (Vec<UsedV1>, Option<DecisionId>);
     Problem(problem) => Err(problem),
 );
 
-async fn usage_here(core: &Core, ask: UsageAskV1) -> UsageAnswerV1 {
-    let group = match group_of_agent(core, &ask.tenant, &ask.agent) {
+async fn usage_here(quota: &Quota, ask: UsageAskV1) -> UsageAnswerV1 {
+    let group = match group_of_agent(&quota.replicas, &ask.tenant, &ask.agent) {
         Ok(group) => group,
         Err(problem) => return UsageAnswerV1::Problem(problem),
     };
-    let replica = match confirmed_lead(core, group, PATIENCE).await {
+    let replica = match confirmed_lead(&quota.replicas, group, REQUEST_TIMEOUT).await {
         Ok((replica, _)) => replica,
         Err(hint) => return UsageAnswerV1::NotLeader(hint),
     };
-    let view = core.shared.view();
+    let view = quota.rules.view();
     let Some(tenant) = view.tenant(&ask.tenant) else { return UsageAnswerV1::NotLeader(None) };
     let actor = actor_keys(tenant, &ask.agent);
-    let last = last_decision(core, &replica, &actor).await;
+    let last = last_decision(quota, &replica, &actor).await;
     let (index, DecisionLeaf { session, cohort, tool, region, .. }) = last.unwrap_or_default();
     let user = tenant.keys.keyed_id("user", &ask.user);
     let subject = Subject { session, cohort, tool, region, user, ..Subject::of(actor) };
     let machine = replica.machine.lock();
-    let limits = machine.ledger.usage(&subject, core.shared.world.clock.wall_ns());
+    let limits = machine.ledger.usage(&subject, quota.world.clock.wall_ns());
     // Leaf 0 opens the log and is not a decision.
     let last = (index > 0).then(|| DecisionId { log: machine.log(), leaf_index: index });
     UsageAnswerV1::Used { limits, last }
 }
 
-async fn last_decision(core: &Core, replica: &PartitionReplica, actor: &ActorKeys) -> Option<(u64, DecisionLeaf)> {
+async fn last_decision(quota: &Quota, replica: &PartitionReplica, actor: &ActorKeys) -> Option<(u64, DecisionLeaf)> {
     let (tenant, agent, kind) = (Some(actor.tenant), Some(actor.agent), Some(DECISION));
     let filter = Filter { tenant, agent, kind, ..Filter::default() };
     let search = Search { filter, order: Order::Descending, from: None, limit: 1, bytes_max: 1 };
-    let found = replica.store.search(&core.shared.index_cache, &search);
-    let found = timeout(&*core.shared.world.clock, LOOK_PATIENCE, found).await?.ok()?;
+    let found = replica.store.search(&quota.reader.index_cache, &search);
+    let found = timeout(&*quota.world.clock, LOOK_PATIENCE, found).await?.ok()?;
     let hit = found.hits.first()?;
     match LeafV1::decode(&hit.leaf).ok()?.event {
         LeafEvent::Decision(decision) => Some((hit.leaf_index, *decision)),
@@ -216,15 +218,16 @@ async fn last_decision(core: &Core, replica: &PartitionReplica, actor: &ActorKey
 
 impl Question for SharesAskV1 {
     const KIND: u16 = 104;
-    type Answer = SharesAnswerV1;
+    type Response = SharesAnswerV1;
+    type Feature = Quota;
 
     /// Answers with a group's shares of leases, if a quorum has confirmed this node as its leader.
-    async fn answer(self, core: Arc<Core>, _: NodeId) -> SharesAnswerV1 {
-        let replica = match confirmed_lead(&core, GroupId(self.group), ASK_PATIENCE).await {
+    async fn handle(self, quota: Arc<Quota>, _: NodeId) -> SharesAnswerV1 {
+        let replica = match confirmed_lead(&quota.replicas, GroupId(self.group), ASK_PATIENCE).await {
             Ok((replica, _)) => replica,
             Err(hint) => return SharesAnswerV1::NotLeader(hint),
         };
-        let (machine, now_ns) = (replica.machine.lock(), core.shared.world.clock.wall_ns());
+        let (machine, now_ns) = (replica.machine.lock(), quota.world.clock.wall_ns());
         // Debts older than the allowed period are dropped, here as in the parent.
         let lives = |share: &Share| share.counters.debt() == share.debt(now_ns);
         let shares = self.leases.iter().map(|lease| machine.ledger.share(lease));
@@ -237,16 +240,17 @@ from_leader!(SharesAnswerV1 => Vec<CountersV1>; Shares(shares) => Ok(shares));
 
 impl Question for WholeAskV1 {
     const KIND: u16 = 105;
-    type Answer = WholeAnswerV1;
+    type Response = WholeAnswerV1;
+    type Feature = Quota;
 
     /// Answers with the total usage of leases, if a quorum has confirmed this node as leader of
     /// their parent group.
-    async fn answer(self, core: Arc<Core>, _: NodeId) -> WholeAnswerV1 {
-        let replica = match confirmed_lead(&core, GroupId(self.group), ASK_PATIENCE).await {
+    async fn handle(self, quota: Arc<Quota>, _: NodeId) -> WholeAnswerV1 {
+        let replica = match confirmed_lead(&quota.replicas, GroupId(self.group), ASK_PATIENCE).await {
             Ok((replica, _)) => replica,
             Err(hint) => return WholeAnswerV1::NotLeader(hint),
         };
-        let (machine, now_ns) = (replica.machine.lock(), core.shared.world.clock.wall_ns());
+        let (machine, now_ns) = (replica.machine.lock(), quota.world.clock.wall_ns());
         let wholes = self.told.iter().map(|(lease, told)| machine.ledger.whole(lease, told, now_ns));
         WholeAnswerV1::Wholes(wholes.collect())
     }

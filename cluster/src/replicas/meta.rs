@@ -1,5 +1,5 @@
 //! The meta group. It holds only the founding record with its slot table
-//! ([`crate::node::founding`]), never tenant data.
+//! ([`crate::runtime::bootstrap`]), never tenant data.
 
 use bytes::Bytes;
 
@@ -8,8 +8,7 @@ use nethical_replicate::machine::Machine;
 use nethical_replicate::types::Reply;
 use nethical_world::Fault;
 
-use crate::groups::Core;
-use crate::node::founding::FoundingV3;
+use crate::runtime::bootstrap::FoundingV3;
 
 /// State of the meta group.
 #[derive(Default)]
@@ -45,14 +44,4 @@ impl Machine for MetaMachine {
 /// Group of a slot.
 pub fn group_of(record: &FoundingV3, slot: nethical_protocol::ids::Slot) -> GroupId {
     GroupId(record.zone.slots[usize::from(slot.0)])
-}
-
-/// Public half of the zone's first signing key, for the founding record.
-pub fn public_key(core: &Core) -> [u8; 32] {
-    core.shared.seeds.first().unwrap_or_default()
-}
-
-/// Founding record from this node's configuration, encoded as an entry.
-pub fn founding_entry(core: &Core) -> Bytes {
-    FoundingV3::of(&core.shared.options, public_key(core), core.shared.keyring.cluster_id).to_bytes()
 }

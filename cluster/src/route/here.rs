@@ -17,19 +17,19 @@ use nethical_protocol::decision::{Decision, ItemAnswer, Reason};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::sometimes;
-use nethical_world;
-use nethical_world::timeout;
+use nethical_world::{self, timeout};
 
-use crate::actor::ask::Settled;
-use crate::actor::redact;
-use crate::actor::term::Lead;
-use crate::apply::AppliedEntry;
-use crate::groups::Core;
-use crate::orders::lease;
-use crate::records::{publish, sign};
-use crate::reply::{Wish, Words, decision_of};
-use crate::spans;
-use crate::zone::view::Tenant;
+use crate::audit::proofs::publish;
+use crate::audit::signing;
+use crate::decide::actor::ask::Settled;
+use crate::decide::actor::redact;
+use crate::decide::actor::term::Lead;
+use crate::decide::apply::AppliedEntry;
+use crate::decide::reply::{Wish, Words, decision_of};
+use crate::quota::lease;
+use crate::route::Router;
+use crate::rules::view::Tenant;
+use crate::runtime::spans;
 
 /// Maximum number of rounds in which larger shares are requested for one action. Each round
 /// requests all missing shares.
@@ -64,7 +64,7 @@ enum Pending {
 /// Starts deciding actions in a term that this node leads. On return, the actors have received them
 /// in order.
 pub fn decide_here(
-    core: Arc<Core>,
+    router: Arc<Router>,
     lead: Arc<Lead>,
     actions: Vec<Action>,
     until: Duration,
@@ -74,7 +74,7 @@ pub fn decide_here(
         let answers = all(&actions, problem);
         return async move { Attempt { answers, leader } }.boxed();
     }
-    let view = core.shared.view();
+    let view = router.rules.view();
     let items: Vec<(Asked, Pending)> = actions
         .into_iter()
         .map(|mut action| {
@@ -88,7 +88,7 @@ pub fn decide_here(
                 danger: danger_of(&action),
             };
             let pending = match tenant {
-                Some(tenant) if !core.is_at_home(&lead, &tenant.spec, &action.agent) => {
+                Some(tenant) if !router.replicas.is_at_home(&lead, &tenant.spec, &action.agent) => {
                     let detail = "the action was routed by rules that have changed since";
                     Pending::Refused(Problem::new(Code::NotReady, detail).retry_after_ms(200))
                 }
@@ -96,7 +96,7 @@ pub fn decide_here(
                     lead.submit(tenant.clone(), action, until, false).map_or_else(Pending::Refused, Pending::Waiting)
                 }
                 None => {
-                    core.ask_for_tenant(&action.tenant);
+                    router.control.ask_for_tenant(&action.tenant);
                     Pending::Refused(Problem::new(Code::NotReady, "the tenant is being created").retry_after_ms(100))
                 }
             };
@@ -104,19 +104,19 @@ pub fn decide_here(
         })
         .collect();
     async move {
-        let answers = items.into_iter().map(|(asked, pending)| answer(&core, &lead, asked, pending, until));
+        let answers = items.into_iter().map(|(asked, pending)| answer(&router, &lead, asked, pending, until));
         Attempt { answers: join_all(answers).await, leader: None }
     }
     .boxed()
 }
 
-async fn answer(core: &Arc<Core>, lead: &Arc<Lead>, asked: Asked, pending: Pending, until: Duration) -> ItemAnswer {
-    let result = match see_through(core, lead, pending, until).await {
+async fn answer(router: &Arc<Router>, lead: &Arc<Lead>, asked: Asked, pending: Pending, until: Duration) -> ItemAnswer {
+    let result = match see_through(router, lead, pending, until).await {
         Err(problem) => Err(problem),
         Ok(settled) => match settled {
             Some(Ok(Settled::Applied(entry, at))) => {
                 let _span = spans::reply(&asked.request_id);
-                applied(core, lead, &asked, (&entry, at), until).await
+                applied(router, lead, &asked, (&entry, at), until).await
             }
             Some(Ok(Settled::Problem(problem))) => Err(problem),
             Some(Ok(Settled::Short(_))) => {
@@ -138,7 +138,7 @@ type Awaited = Option<Result<Settled, oneshot::error::RecvError>>;
 /// Waits until an action is settled. If the group's shares of limits are too small, requests larger
 /// ones for all limits at once and submits the action again.
 async fn see_through(
-    core: &Arc<Core>,
+    router: &Arc<Router>,
     lead: &Arc<Lead>,
     pending: Pending,
     until: Duration,
@@ -150,7 +150,7 @@ async fn see_through(
     let mut rounds = 0;
     loop {
         let left = until.saturating_sub(lead.now());
-        let settled = timeout(&*core.shared.world.clock, left, waiting).await;
+        let settled = timeout(&*router.world.clock, left, waiting).await;
         let Some(Ok(Settled::Short(short))) = settled else { return Ok(settled) };
         if rounds == LEASES_ASKED_MAX {
             return Ok(Some(Ok(Settled::Short(short))));
@@ -158,20 +158,20 @@ async fn see_through(
         rounds += 1;
         let (asks, tenant, action) = *short;
         let left = until.saturating_sub(lead.now());
-        let fetched = timeout(&*core.shared.world.clock, left, lease::fetch_all(core, lead, asks)).await;
+        let fetched = timeout(&*router.world.clock, left, lease::fetch_all(&router.quota, lead, asks)).await;
         fetched.unwrap_or_else(|| Err(lease::unavailable("the deadline ran out")))?;
         waiting = lead.submit(tenant, action, until, true)?;
     }
 }
 
 async fn applied(
-    core: &Arc<Core>,
+    router: &Arc<Router>,
     lead: &Arc<Lead>,
     asked: &Asked,
     (entry, at): (&AppliedEntry, usize),
     until: Duration,
 ) -> Result<Decision, Problem> {
-    nethical_world::pass(&*core.shared.world.clock, "reply.before").await;
+    nethical_world::pass(&*router.world.clock, "reply.before").await;
     // After the revocation bound, a verdict must not be returned (ARCHITECTURE 2).
     if lead.check_contact().is_err() {
         sometimes!(true, "a verdict was withheld because contact to the control group was lost");
@@ -180,21 +180,21 @@ async fn applied(
     let result = &entry.results[at];
     match &result.outcome {
         OutcomeV1::Decided(decided) => {
-            lease::fetch_ahead(core, lead, &decided.ahead);
+            lease::fetch_ahead(&router.quota, lead, &decided.ahead);
             let record = result.record.as_ref().expect("a decision makes a leaf");
-            let mut decision = decision(core, asked, &record.leaf, &record.hash, false)?;
+            let mut decision = decision(router, asked, &record.leaf, &record.hash, false)?;
             if asked.wants_receipt {
-                decision.audit.receipt = receipt(core, lead, entry, record.leaf.leaf_index);
+                decision.audit.receipt = receipt(router, lead, entry, record.leaf.leaf_index);
             }
             Ok(decision)
         }
         OutcomeV1::Duplicate { leaf_index } => {
-            let (leaf, hash) = core.leaf(lead.group(), *leaf_index).await?;
-            let mut decision = decision(core, asked, &leaf, &hash, true)?;
+            let (leaf, hash) = router.reader.leaf(lead.group(), *leaf_index).await?;
+            let mut decision = decision(router, asked, &leaf, &hash, true)?;
             if asked.wants_receipt {
                 let left = until.saturating_sub(lead.now());
-                let found = publish::receipt(core.clone(), decision.decision_id);
-                let found = timeout(&*core.shared.world.clock, left, found).await;
+                let found = publish::receipt(router.proofs.clone(), decision.decision_id);
+                let found = timeout(&*router.world.clock, left, found).await;
                 decision.audit.receipt = found.and_then(Result::ok).map(|view| view.receipt);
             }
             Ok(decision)
@@ -220,25 +220,31 @@ async fn applied(
 
 /// Proof that a leaf is in a checkpoint of the tree that ends with its entry. `None` if this node
 /// may not sign. The proof is also available later, so a missing one does not delay the decision.
-fn receipt(core: &Core, lead: &Lead, entry: &AppliedEntry, leaf_index: u64) -> Option<String> {
-    let replica = core.partition(lead.group())?;
-    let proof = entry.proofs.of(leaf_index, |size, root| sign::sign(core, &replica.store, size, root));
+fn receipt(router: &Router, lead: &Lead, entry: &AppliedEntry, leaf_index: u64) -> Option<String> {
+    let replica = router.replicas.partition(lead.group())?;
+    let proof = entry.proofs.of(leaf_index, |size, root| signing::sign(&router.signer, &replica.store, size, root));
     sometimes!(proof.is_some(), "a decision was answered with its proof");
     proof
 }
 
-fn decision(core: &Core, asked: &Asked, leaf: &LeafV1, hash: &[u8; 32], replayed: bool) -> Result<Decision, Problem> {
+fn decision(
+    router: &Router,
+    asked: &Asked,
+    leaf: &LeafV1,
+    hash: &[u8; 32],
+    replayed: bool,
+) -> Result<Decision, Problem> {
     let LeafEvent::Decision(recorded) = &leaf.event else {
         return Err(Problem::new(Code::Internal, format!("leaf {} is no decision", leaf.leaf_index)));
     };
-    let (cluster, view) = (&core.shared.options.cluster, core.shared.view());
-    let taxonomy = &core.shared.prepared.taxonomy;
+    let (cluster, view) = (&router.options.cluster, router.rules.view());
+    let taxonomy = &router.prepared.taxonomy;
     let wish = Wish { explain: asked.explain, replayed };
     let mut decision =
         decision_of(Words { cluster, view: &view, taxonomy }, &asked.request_id, leaf, hash, recorded, wish);
     tell_danger(&mut decision.reasons, recorded, asked.danger.clone());
     if let Some(tenant) = &asked.tenant {
-        redact::oblige(&core.shared.prepared.detectors, tenant, &asked.args_json, &mut decision);
+        redact::oblige(&router.prepared.detectors, tenant, &asked.args_json, &mut decision);
     }
     Ok(decision)
 }

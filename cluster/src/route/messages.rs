@@ -1,10 +1,39 @@
-//! Messages about peeks: actions that are judged and not decided.
+//! Messages that carry actions to the leader of their group.
 
 use nethical_protocol::action::Action;
+use nethical_protocol::decision::ItemAnswer;
 use nethical_protocol::decision::peek::PeekAnswer;
 use nethical_protocol::error::Problem;
 
+use crate::runtime::message::message;
+use crate::runtime::spans::TraceParentV1;
+
+/// Door → leader: decide these actions ([`ForwardV1`] → [`ForwardedV1`]).
+pub const KIND_FORWARD: u16 = 48;
+
 message! {
+    /// Asks to decide actions that all belong to one group. Never forwarded again.
+    struct ForwardV1 {
+        /// Group to which the sender routed the actions.
+        pub group: u32,
+        /// Epoch of the slot table used for routing.
+        pub epoch: u64,
+        /// Time in milliseconds that the sender waits.
+        pub deadline_ms: u64,
+        /// Actions in order.
+        pub actions: Vec<Action>,
+        /// The sender's span, if the request's trace is sampled.
+        pub trace: Option<TraceParentV1>,
+    }
+
+    /// Answers to forwarded actions, in order.
+    struct ForwardedV1 {
+        /// The leader, if the receiver does not lead the group.
+        pub leader: Option<u64>,
+        /// Answers, one per action.
+        pub answers: Vec<ItemAnswer>,
+    }
+
     /// Asks what the decisions on actions of one group would be now.
     struct PeekAskV1 {
         /// Group to which the sender routed the actions.

@@ -18,15 +18,15 @@ use nethical_protocol::limits::{MESSAGE_PAGE_BYTES_MAX, STALE_RETRIES_MAX};
 use nethical_protocol::size::page_len;
 use nethical_world::{Lane, timeout};
 
-use super::here::{agents_full, danger_of, tell_danger};
-use super::{Decider, Part};
-use crate::actor::command::Builder;
-use crate::actor::term::Lead;
-use crate::apply::leaf;
-use crate::groups::ask::{Question, ask_leader, from_leader};
-use crate::groups::{Core, confirmed_lead};
-use crate::message::{PeekAskV1, PeekedV1};
-use crate::reply::{Words, bundle_of, peek_of};
+use crate::decide::actor::command::Builder;
+use crate::decide::actor::term::Lead;
+use crate::decide::apply::leaf;
+use crate::decide::reply::{Words, bundle_of, peek_of};
+use crate::replicas::leaders::{ask_leader, confirmed_lead};
+use crate::route::here::{agents_full, danger_of, tell_danger};
+use crate::route::messages::{PeekAskV1, PeekedV1};
+use crate::route::{Decider, Part, Router};
+use crate::runtime::rpc::{Question, from_leader};
 
 /// Longest wait for a quorum to confirm the leader.
 const CONFIRM_PATIENCE: Duration = Duration::from_secs(1);
@@ -36,12 +36,12 @@ impl Decider {
     pub fn peek(&self, actions: Vec<Action>, patience: Duration) -> BoxFuture<'static, Vec<PeekAnswer>> {
         let ids: Vec<String> = actions.iter().map(|action| action.request_id.clone()).collect();
         let (parts, refused) = self.split(actions, |tenant| Err(self.unknown(tenant)));
-        let core = self.core.clone();
+        let router = self.router.clone();
         async move {
             let missing = || Err(Problem::new(Code::Internal, "the question was not answered"));
             let mut results: Vec<Result<Peek, Problem>> = ids.iter().map(|_| missing()).collect();
             refused.into_iter().for_each(|(place, problem)| results[place] = Err(problem));
-            for (places, answers) in join_all(parts.into_iter().map(|part| ask(&core, part, patience))).await {
+            for (places, answers) in join_all(parts.into_iter().map(|part| ask(&router, part, patience))).await {
                 places.into_iter().zip(answers).for_each(|(place, answer)| results[place] = answer);
             }
             ids.into_iter().zip(results).map(|(request_id, result)| PeekAnswer { request_id, result }).collect()
@@ -51,8 +51,8 @@ impl Decider {
 
     /// Problem for a tenant that does not exist. A peek creates none.
     fn unknown(&self, tenant: &str) -> Problem {
-        let problem = self.core.shared.no_tenant(tenant);
-        match problem.code == Code::UnknownTenant && self.core.shared.options.open_tenants {
+        let problem = self.router.rules.no_tenant(tenant);
+        match problem.code == Code::UnknownTenant && self.router.options.open_tenants {
             true => Problem::new(problem.code, format!("{}: its first decision creates it", problem.detail)),
             false => problem,
         }
@@ -60,15 +60,15 @@ impl Decider {
 }
 
 /// Asks the leader of one group, in as many messages as the actions and their answers need.
-async fn ask(core: &Arc<Core>, part: Part, patience: Duration) -> (Vec<usize>, Vec<Result<Peek, Problem>>) {
+async fn ask(router: &Arc<Router>, part: Part, patience: Duration) -> (Vec<usize>, Vec<Result<Peek, Problem>>) {
     let Part { group, places, actions } = part;
-    let until = core.shared.world.clock.now() + patience;
+    let until = router.world.clock.now() + patience;
     let mut results: Vec<Result<Peek, Problem>> = Vec::with_capacity(actions.len());
     while results.len() < actions.len() {
-        let (open, left) = (&actions[results.len()..], until.saturating_sub(core.shared.world.clock.now()));
+        let (open, left) = (&actions[results.len()..], until.saturating_sub(router.world.clock.now()));
         let page = open[..page_len(open, MESSAGE_PAGE_BYTES_MAX)].to_vec();
         let question = PeekAskV1 { group: group.0, deadline_ms: left.as_millis() as u64, actions: page };
-        match ask_leader(core, group, &question, left).await {
+        match ask_leader(&router.replicas, group, &question, left).await {
             Ok(answers) if answers.is_empty() => break,
             Ok(answers) => results.extend(answers.into_iter().map(|answer| answer.result)),
             Err(problem) => results.resize(actions.len(), Err(problem)),
@@ -80,27 +80,28 @@ async fn ask(core: &Arc<Core>, part: Part, patience: Duration) -> (Vec<usize>, V
 impl Question for PeekAskV1 {
     const KIND: u16 = 114;
     const LANE: Lane = Lane::Decide;
-    type Answer = PeekedV1;
+    type Response = PeekedV1;
+    type Feature = Router;
 
     /// Judges the actions, if a quorum has confirmed this node as leader of their group.
-    async fn answer(self, core: Arc<Core>, _: NodeId) -> PeekedV1 {
+    async fn handle(self, router: Arc<Router>, _: NodeId) -> PeekedV1 {
         let patience = Duration::from_millis(self.deadline_ms).min(CONFIRM_PATIENCE);
-        let lead = match confirmed_lead(&core, GroupId(self.group), patience).await {
+        let lead = match confirmed_lead(&router.replicas, GroupId(self.group), patience).await {
             Ok((_, lead)) => lead,
             Err(hint) => return PeekedV1::NotLeader(hint),
         };
         match lead.check_may_decide() {
             Err(problem) if problem.code == Code::NotLeader => PeekedV1::NotLeader(None),
             Err(problem) => PeekedV1::Problem(problem),
-            Ok(()) => peek_here(&core, &lead, &self.actions).await,
+            Ok(()) => peek_here(&router, &lead, &self.actions).await,
         }
     }
 }
 
 from_leader!(PeekedV1 => Vec<PeekAnswer>; Peeked(answers) => Ok(answers), Problem(problem) => Err(problem));
 
-async fn peek_here(core: &Core, lead: &Lead, actions: &[Action]) -> PeekedV1 {
-    let now_ns = core.shared.world.clock.wall_ns();
+async fn peek_here(router: &Router, lead: &Lead, actions: &[Action]) -> PeekedV1 {
+    let now_ns = router.world.clock.wall_ns();
     if !has_expired(lead, now_ns).await {
         let detail = "the group makes no progress, so expired entries still count there";
         return PeekedV1::Problem(Problem::new(Code::NoQuorum, detail).retry_after_ms(500));
@@ -108,7 +109,7 @@ async fn peek_here(core: &Core, lead: &Lead, actions: &[Action]) -> PeekedV1 {
     let places: Vec<_> = actions.iter().map(|action| lead.peeks.enter(&action.tenant)).collect();
     let mut answers: Vec<PeekAnswer> = Vec::with_capacity(actions.len());
     for (action, place) in actions.iter().zip(&places) {
-        let result = place.as_ref().map_err(Clone::clone).and_then(|_| judge(core, lead, action, now_ns));
+        let result = place.as_ref().map_err(Clone::clone).and_then(|_| judge(router, lead, action, now_ns));
         answers.push(PeekAnswer { request_id: action.request_id.clone(), result });
         // Decisions on this node need not wait for a whole batch.
         tokio::task::yield_now().await;
@@ -131,12 +132,12 @@ async fn has_expired(lead: &Lead, now_ns: u64) -> bool {
         }
         true
     };
-    timeout(&*lead.shared().world.clock, 2 * CONFIRM_PATIENCE, expired).await.unwrap_or(false)
+    timeout(&*lead.context().world.clock, 2 * CONFIRM_PATIENCE, expired).await.unwrap_or(false)
 }
 
 /// Judges one action. Evaluates it again if its agent or the rules change meanwhile.
-fn judge(core: &Core, lead: &Lead, action: &Action, now_ns: u64) -> Result<Peek, Problem> {
-    let view = core.shared.view();
+fn judge(router: &Router, lead: &Lead, action: &Action, now_ns: u64) -> Result<Peek, Problem> {
+    let view = router.rules.view();
     let absent = || Problem::new(Code::NotReady, "the tenant has not reached this group yet").retry_after_ms(100);
     let tenant = view.tenant(&action.tenant).ok_or_else(absent)?;
     let action = &mut action.clone();
@@ -146,7 +147,7 @@ fn judge(core: &Core, lead: &Lead, action: &Action, now_ns: u64) -> Result<Peek,
         let judged = lead.machine().lock().ledger.peek(now_ns, &asked);
         match judged {
             Ok(decided) => {
-                let (cluster, taxonomy) = (&core.shared.options.cluster, &core.shared.prepared.taxonomy);
+                let (cluster, taxonomy) = (&router.options.cluster, &router.prepared.taxonomy);
                 let foretold = leaf::decision(&asked, &decided);
                 let words = Words { cluster, view: &view, taxonomy };
                 let mut peek = peek_of(words, &action.request_id, &foretold, action.explain);

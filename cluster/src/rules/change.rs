@@ -9,8 +9,8 @@ use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::settings::quarantine::QuarantineSpec;
 
 use super::{ErasureV1, ended, legal_holds};
-use crate::zone::signing_keys::SigningAskV1;
-use crate::zone::topology::TopologyChangeV1;
+use crate::rules::signing_keys::SigningAskV1;
+use crate::rules::topology::TopologyChangeV1;
 
 /// One entry of the control group's log. Frozen per version.
 #[allow(clippy::large_enum_variant, reason = "administrators ask seldom")]

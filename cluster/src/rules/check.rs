@@ -13,11 +13,11 @@ use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::limits::{ERASURES_MAX, HOLDS_MAX, NAME_BYTES_MAX, TENANTS_MAX, TOOL_PATTERNS_MAX};
 
 use super::{AskV1, ControlState, ErasureV1, EventV1, RevisedEventV1, check_name, invalid, quarantine};
-use crate::zone::credentials::issuers;
-use crate::zone::policies::{Bundles, ask};
-use crate::zone::signing_keys::{self, Place};
-use crate::zone::tools::{TOOL_ALIASES_MAX, is_pattern, meant};
-use crate::zone::{credentials, legal_holds, tenants, tools, topology};
+use crate::rules::credentials::issuers;
+use crate::rules::policies::{Bundles, ask};
+use crate::rules::signing_keys::{self, Place};
+use crate::rules::tools::{TOOL_ALIASES_MAX, is_pattern, meant};
+use crate::rules::{credentials, legal_holds, tenants, tools, topology};
 
 pub(super) mod ending;
 mod limit;

@@ -13,12 +13,12 @@ use nethical_protocol::settings::quarantine::{QuarantineRule, QuarantineSpec, Qu
 use nethical_protocol::size::encoded_bytes;
 
 use super::*;
-use crate::zone::compiled::Prepared;
-use crate::zone::credentials::Credentials;
-use crate::zone::ended::TenantEndedV1;
-use crate::zone::signing_keys::Place;
-use crate::zone::view::ControlView;
-use crate::zone::{AskV1, ChangeV1, Changed};
+use crate::rules::compiled::Prepared;
+use crate::rules::credentials::Credentials;
+use crate::rules::ended::TenantEndedV1;
+use crate::rules::signing_keys::Place;
+use crate::rules::view::ControlView;
+use crate::rules::{AskV1, ChangeV1, Changed};
 
 const SECOND_NS: u64 = 1_000_000_000;
 

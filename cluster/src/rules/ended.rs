@@ -2,7 +2,7 @@
 //!
 //! A tenant ends in two steps. First nothing is decided for it any more, and nobody can read its
 //! records. Then the control group's leader finds all agents that have records
-//! ([`crate::upkeep::ended_tenants`]) and has their keys destroyed, like those of a single erased
+//! ([`crate::tenants::deletion`]) and has their keys destroyed, like those of a single erased
 //! agent. A name that has ended is never given again, because old records and proofs have it.
 
 use std::collections::BTreeMap;

@@ -95,7 +95,7 @@ pub(super) fn set(state: &ControlState, asked: &LegalHoldV1) -> Result<Option<Ev
     if standing.by_ref().count() >= LEGAL_HOLDS_STANDING_MAX {
         return Err(invalid(format!("{LEGAL_HOLDS_STANDING_MAX} legal holds stand; lift one that nobody needs first")));
     }
-    match crate::zone::tenants(state).contains_key(asked.tenant.as_str()) {
+    match crate::rules::tenants(state).contains_key(asked.tenant.as_str()) {
         true => Ok(Some(EventV1::LegalHold(LegalHoldV1 { at_ns: state.now_ns(), ..asked.clone() }))),
         false => Err(Problem::new(Code::UnknownTenant, format!("there is no tenant {:?}", asked.tenant))),
     }

@@ -4,8 +4,8 @@ use nethical_protocol::control::TenantSpec;
 use nethical_protocol::ids::KeyedId;
 
 use super::*;
-use crate::zone::signing_keys::Place;
-use crate::zone::{AskV1, ChangeV1, Changed};
+use crate::rules::signing_keys::Place;
+use crate::rules::{AskV1, ChangeV1, Changed};
 
 fn control() -> ControlState {
     let mut state = ControlState::default();

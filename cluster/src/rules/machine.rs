@@ -9,8 +9,8 @@ use nethical_replicate::types::Reply;
 use nethical_world::Fault;
 
 use super::{ControlEntryV1, ControlState};
-use crate::zone::cluster_log::{ClusterLog, ClusterLogV1};
-use crate::zone::signing_keys::{Place, Signing};
+use crate::rules::cluster_log::{ClusterLog, ClusterLogV1};
+use crate::rules::signing_keys::{Place, Signing};
 
 /// Content of a snapshot. Frozen per version.
 #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]

@@ -4,7 +4,7 @@ use nethical_protocol::control::ControlFact;
 
 use super::super::{AskV1, ChangeV1, Changed, ControlState};
 use super::*;
-use crate::zone::signing_keys::Place;
+use crate::rules::signing_keys::Place;
 
 fn digest(number: u8) -> BundleDigest {
     [number; 32]
@@ -211,9 +211,9 @@ fn real(number: usize) -> (BundleDigest, String) {
 }
 
 /// View of a node that applies the whole history, like one with an empty disk.
-fn view(state: &ControlState) -> crate::zone::view::ControlView {
-    let (ring, prepared) = (nethical_audit::keys::Keyring::default(), crate::zone::compiled::Prepared::default());
-    let mut view = crate::zone::view::ControlView::default();
+fn view(state: &ControlState) -> crate::rules::view::ControlView {
+    let (ring, prepared) = (nethical_audit::keys::Keyring::default(), crate::rules::compiled::Prepared::default());
+    let mut view = crate::rules::view::ControlView::default();
     for event in state.events() {
         view.fold(event, &ring, &prepared).expect("every event is taken in");
     }

@@ -119,7 +119,7 @@ mod tests {
 
     use super::super::{AskV1, ChangeV1, Changed};
     use super::*;
-    use crate::zone::signing_keys::Place;
+    use crate::rules::signing_keys::Place;
 
     fn put(state: &mut ControlState, tenant: &str, rules: &str) -> Changed {
         let rules = serde_json::from_str(rules).expect("rules");

@@ -3,7 +3,7 @@
 //!
 //! Built from events and equal on every node. A rotation is requested, prepared by the leader and
 //! then committed. The end of an overlap and the destruction of a seed are separate events. Seeds
-//! are stored elsewhere ([`crate::node::signing_seeds`]).
+//! are stored elsewhere ([`crate::audit::signing::signing_seeds`]).
 
 use std::collections::BTreeMap;
 

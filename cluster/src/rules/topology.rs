@@ -53,8 +53,8 @@ mod tests {
     use nethical_protocol::topology::MemberState;
 
     use super::*;
-    use crate::zone::signing_keys::Place;
-    use crate::zone::{AskV1, ChangeV1, Changed};
+    use crate::rules::signing_keys::Place;
+    use crate::rules::{AskV1, ChangeV1, Changed};
 
     #[test]
     fn the_first_change_records_what_was_founded_and_later_ones_build_on_it() {

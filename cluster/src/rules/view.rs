@@ -23,14 +23,14 @@ use super::{
     ChangeSummaryV1, ErasureV1, EventV1, RevisedEventV1, RulesPageV1, facts, is_long_expired, quarantine, tools,
     topology,
 };
-use crate::zone::compiled::Prepared;
-use crate::zone::credentials::Credentials;
-use crate::zone::credentials::issuers::Issuers;
-use crate::zone::ended::Ended;
-use crate::zone::legal_holds::{LegalHoldLiftedV1, LegalHoldV1};
-use crate::zone::policies::Bundles;
-use crate::zone::signing_keys::Signing;
-use crate::zone::tools::{Patterns, Tool};
+use crate::rules::compiled::Prepared;
+use crate::rules::credentials::Credentials;
+use crate::rules::credentials::issuers::Issuers;
+use crate::rules::ended::Ended;
+use crate::rules::legal_holds::{LegalHoldLiftedV1, LegalHoldV1};
+use crate::rules::policies::Bundles;
+use crate::rules::signing_keys::Signing;
+use crate::rules::tools::{Patterns, Tool};
 
 mod tenant;
 pub(super) mod words;

@@ -13,19 +13,36 @@ use bytes::Bytes;
 use rkyv::rancor::Error;
 
 use nethical_audit::keys::Keyring;
-use nethical_protocol::frame;
 use nethical_protocol::ring::fill_slots;
-use nethical_protocol::sometimes;
+use nethical_protocol::{frame, sometimes};
 use nethical_world::Disk;
 
-use crate::message::{FoundingV1, Message};
-use crate::node::identity::{Identity, Owner, UNKNOWN, another_cluster, short};
-use crate::node::options::Options;
+use crate::runtime::identity::{Identity, Owner, UNKNOWN, another_cluster, short};
+use crate::runtime::message::{Message, message};
+use crate::runtime::options::Options;
 
 const KIND_WITHOUT_ID: u16 = 62;
 const KIND_FOUNDING_RECORD: u16 = 108;
 const DIR: &str = "state";
 const NAME: &str = "founding";
+
+message! {
+    /// First version of the founding record, and part of the second.
+    struct FoundingV1 {
+        /// Name of the cluster.
+        pub cluster: String,
+        /// Number of partitions.
+        pub partitions: u32,
+        /// Epoch of the slot table.
+        pub epoch: u64,
+        /// Group of each slot.
+        pub slots: Vec<u32>,
+        /// (node, region) of each founding member.
+        pub nodes: Vec<(u64, String)>,
+        /// Public half of the zone's signing key.
+        pub public_key: [u8; 32],
+    }
+}
 
 /// Second version of the founding record.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
@@ -228,5 +245,5 @@ pub async fn save(disk: &Arc<dyn Disk>, record: &FoundingV3) -> io::Result<()> {
 }
 
 #[cfg(test)]
-#[path = "founding_tests.rs"]
+#[path = "bootstrap_tests.rs"]
 mod tests;

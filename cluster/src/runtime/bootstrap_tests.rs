@@ -6,7 +6,7 @@ use nethical_replicate::group::Timing;
 use nethical_world::memory::MemoryDisk;
 
 use super::*;
-use crate::node::options::Options;
+use crate::runtime::options::Options;
 
 const REGIONS: [&str; 6] = ["us-east-1", "eu-west-1", "ap-south-1", "us-west-2", "ca-central-1", "sa-east-1"];
 

@@ -99,6 +99,14 @@ impl Witness {
     }
 }
 
+impl Options {
+    /// Region of this node.
+    pub fn region(&self) -> &str {
+        let own = |node: &&RingNode| node.node == self.node;
+        self.nodes.iter().find(own).map_or("", |node| node.region.as_str())
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use nethical_audit::note::Signer;

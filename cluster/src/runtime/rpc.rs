@@ -1,37 +1,49 @@
-//! Asks other nodes, all nodes, or the leader of a group.
+//! RPC between nodes: the client, and the table of handlers.
 //!
-//! The data of questions and answers is in [`crate::message`]. Each [`Question`] is implemented
-//! beside the code that answers it, and [`crate::service`] lists them all.
+//! A feature implements [`Question`] for each of its requests, and adds it to the [`RpcHandlers`].
 
-use std::sync::Arc;
+use std::any::Any;
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::FutureExt;
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 
-use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::ids::{GroupId, NodeId};
-use nethical_world::{Lane, WireError};
+use nethical_protocol::error::Problem;
+use nethical_protocol::ids::NodeId;
+use nethical_world::{Lane, WireError, World};
 
-use crate::groups::Core;
-use crate::message::Message;
+use crate::runtime::message::Message;
+use crate::runtime::options::Options;
+use crate::runtime::topology::Known;
 
 /// Time limit for an RPC on behalf of a caller.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// Pause between two attempts.
-const PAUSE: Duration = Duration::from_millis(50);
 
-/// A question that every node answers.
+/// Sends requests to nodes.
+pub struct Rpc {
+    pub world: World,
+    pub options: Arc<Options>,
+    pub topology: Arc<Known>,
+    /// Handles the requests to this node itself. Weak, because features hold the client.
+    pub(crate) handlers: OnceLock<Weak<RpcHandlers>>,
+}
+
+/// A request that every node handles.
 pub trait Question: Message + Clone + Sync + 'static {
     /// Message kind. Never changes and is never used again.
     const KIND: u16;
     /// Lane on which the question is sent.
     const LANE: Lane = Lane::Control;
-    /// Type of the answer. An `Option` can be missing, which is sent as no bytes.
-    type Answer: Message;
+    /// Type of the response. An `Option` can be missing, which is sent as no bytes.
+    type Response: Message;
+    /// The feature that handles the request.
+    type Feature: Send + Sync + 'static;
 
-    /// Answers on this node. `from` is the asking node.
-    fn answer(self, core: Arc<Core>, from: NodeId) -> impl Future<Output = Self::Answer> + Send;
+    /// Handles the request on this node. `from` is its sender.
+    fn handle(self, feature: Arc<Self::Feature>, from: NodeId) -> impl Future<Output = Self::Response> + Send;
 }
 
 /// An answer that only the leader of a group can give.
@@ -47,7 +59,7 @@ pub trait FromLeader: Message {
 /// other variants.
 macro_rules! from_leader {
     ($answer:ident => $value:ty; $($variant:ident $fields:tt => $result:expr),* $(,)?) => {
-        impl $crate::groups::ask::FromLeader for $answer {
+        impl $crate::runtime::rpc::FromLeader for $answer {
             type Value = $value;
 
             fn value(self) -> Result<Result<$value, nethical_protocol::error::Problem>, Option<u64>> {
@@ -61,7 +73,57 @@ macro_rules! from_leader {
 }
 pub(crate) use from_leader;
 
-impl Core {
+/// The feature that handles a request on this node. `None` once the node has been dropped.
+fn local_feature<Q: Question>(handlers: &OnceLock<Weak<RpcHandlers>>) -> Option<Arc<Q::Feature>> {
+    let feature = handlers.get()?.upgrade()?.features.get(&Q::KIND).cloned();
+    feature.expect("every request has a handler").downcast().ok()
+}
+
+/// The encoded response, once it is ready. `None` if the request is invalid or has no response.
+pub type PendingResponse = Option<BoxFuture<'static, Bytes>>;
+
+type RawHandler = Box<dyn Fn(NodeId, &[u8]) -> PendingResponse + Send + Sync>;
+
+/// The handler of each kind of request.
+#[derive(Default)]
+pub struct RpcHandlers {
+    by_kind: BTreeMap<u16, RawHandler>,
+    features: BTreeMap<u16, Arc<dyn Any + Send + Sync>>,
+}
+
+impl RpcHandlers {
+    /// Lets a feature handle a request.
+    pub fn add<Q: Question>(&mut self, feature: &Arc<Q::Feature>) -> &mut Self {
+        self.features.insert(Q::KIND, feature.clone());
+        self.add_raw(Q::KIND, feature, |feature, from, body| {
+            let response = Q::from_bytes(body).ok()?.handle(feature.clone(), from);
+            Some(async move { response.await.to_bytes() }.boxed())
+        })
+    }
+
+    /// Lets a feature handle a kind of request that it decodes itself.
+    ///
+    /// # Panics
+    /// If the kind has a handler already.
+    pub fn add_raw<F: Send + Sync + 'static>(
+        &mut self,
+        kind: u16,
+        feature: &Arc<F>,
+        handler: impl Fn(&Arc<F>, NodeId, &[u8]) -> PendingResponse + Send + Sync + 'static,
+    ) -> &mut Self {
+        let feature = feature.clone();
+        let handler: RawHandler = Box::new(move |from, body| handler(&feature, from, body));
+        assert!(self.by_kind.insert(kind, handler).is_none(), "two requests have the kind {kind}");
+        self
+    }
+
+    /// Begins to handle a request from another node.
+    pub fn dispatch(&self, from: NodeId, kind: u16, body: &[u8]) -> PendingResponse {
+        self.by_kind.get(&kind)?(from, body)
+    }
+}
+
+impl Rpc {
     /// Sends a question to another node, before this function returns. The answer is `None` if it
     /// cannot be decoded.
     pub fn call<Q: Question>(
@@ -69,66 +131,29 @@ impl Core {
         node: NodeId,
         question: &Q,
         patience: Duration,
-    ) -> impl Future<Output = Result<Option<Q::Answer>, WireError>> + Send + use<Q> {
-        let answer = self.shared.world.wire.call(node, Q::LANE, Q::KIND, question.to_bytes(), patience);
-        async move { Ok(Q::Answer::from_bytes(&answer.await?).ok()) }
+    ) -> impl Future<Output = Result<Option<Q::Response>, WireError>> + Send + use<Q> {
+        let answer = self.world.wire.call(node, Q::LANE, Q::KIND, question.to_bytes(), patience);
+        async move { Ok(Q::Response::from_bytes(&answer.await?).ok()) }
     }
 
     /// Asks any node. This node answers without the wire.
-    pub async fn ask<Q: Question>(
-        self: &Arc<Self>,
-        node: NodeId,
-        question: &Q,
-        patience: Duration,
-    ) -> Option<Q::Answer> {
-        match node == self.shared.options.node {
-            true => Some(question.clone().answer(self.clone(), node).boxed().await),
+    pub async fn ask<Q: Question>(&self, node: NodeId, question: &Q, patience: Duration) -> Option<Q::Response> {
+        match node == self.options.node {
+            true => Some(question.clone().handle(local_feature::<Q>(&self.handlers)?, node).boxed().await),
             false => self.call(node, question, patience).await.ok().flatten(),
         }
     }
 
     /// Asks all nodes of the zone. This node's answer comes first.
-    pub async fn ask_all<Q: Question>(
-        self: &Arc<Self>,
-        question: &Q,
-        patience: Duration,
-    ) -> Vec<(NodeId, Option<Q::Answer>)> {
-        let own = self.shared.options.node;
+    pub async fn ask_all<Q: Question>(&self, question: &Q, patience: Duration) -> Vec<(NodeId, Option<Q::Response>)> {
+        let own = self.options.node;
         let mut answers = vec![(own, self.ask(own, question, patience).await)];
-        let asked =
-            self.peers().into_iter().map(|peer| async move { (peer, self.ask(peer, question, patience).await) });
+        let asked = self
+            .topology
+            .peers()
+            .into_iter()
+            .map(|peer| async move { (peer, self.ask(peer, question, patience).await) });
         answers.extend(join_all(asked).await);
         answers
     }
-}
-
-/// Asks the leader of a group, on any node. Follows hints until the leader answers or the time is
-/// up.
-///
-/// # Errors
-/// The leader's problem, or `no-quorum` if no leader answered in time. The question may then still
-/// have been processed.
-pub async fn ask_leader<Q: Question<Answer: FromLeader>>(
-    core: &Arc<Core>,
-    group: GroupId,
-    question: &Q,
-    patience: Duration,
-) -> Result<<Q::Answer as FromLeader>::Value, Problem> {
-    let (clock, own) = (&core.shared.world.clock, core.shared.options.node);
-    let until = clock.now() + patience;
-    let mut hint: Option<NodeId> = None;
-    // Asks one holder after the other as long as nobody names the leader.
-    let mut holders = core.holders(group).into_iter().cycle();
-    while clock.now() < until {
-        let to = hint.take().or_else(|| core.followed(group)).or_else(|| holders.next()).unwrap_or(own);
-        let asked = core.ask(to, question, until.saturating_sub(clock.now()));
-        let answer = core.while_leading(group, to, asked).await.flatten();
-        match answer.map(FromLeader::value) {
-            Some(Ok(result)) => return result,
-            Some(Err(leader)) => hint = leader.map(NodeId),
-            None => {}
-        }
-        clock.sleep(PAUSE).await;
-    }
-    Err(Problem::new(Code::NoQuorum, format!("group {group} has no leader that answers")).retry_after_ms(1_000))
 }

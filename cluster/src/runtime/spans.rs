@@ -22,10 +22,20 @@ use tracing_opentelemetry::OpenTelemetrySpanExt as _;
 
 use nethical_protocol::ids::{GroupId, NodeId};
 
-use crate::message::TraceParentV1;
+use crate::runtime::message::message;
 
 /// The target of all spans of a decision. Their level is debug.
 pub const TARGET: &str = "nethical::spans";
+
+message! {
+    /// The `traceparent` of a sampled trace (W3C Trace Context, section 3.2).
+    struct TraceParentV1 {
+        /// Id of the trace.
+        pub trace_id: [u8; 16],
+        /// Id of the parent span.
+        pub span_id: [u8; 8],
+    }
+}
 
 /// Makes a new span the first one on this node, below `remote` if there is such a span. Returns a
 /// disabled span if the trace is not sampled, or if this node exports no traces.

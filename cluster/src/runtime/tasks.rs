@@ -10,17 +10,20 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, ActorRuntime, SupervisionEvent};
 
+use nethical_audit::keys::Keyring;
 use nethical_protocol::api::TaskView;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::members::unknown;
-use nethical_world::{Clock, Scope};
+use nethical_world::{Clock, Scope, World};
 
-use crate::actor::supervisor::NoMessage;
+use crate::runtime::options::Options;
+use crate::runtime::topology::Known;
 
 /// Name of the metric that counts panics and other failures of tasks.
 pub const PANICS_TOTAL: &str = "nethical_task_panics_total";
@@ -28,6 +31,16 @@ pub const PANICS_TOTAL: &str = "nethical_task_panics_total";
 const BACKOFF_MIN: Duration = Duration::from_secs(1);
 /// Longest delay. After a run of this length, earlier failures no longer count.
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
+
+/// The node's background tasks, and what a supervisor needs to reach those of other nodes.
+pub struct Supervision {
+    pub world: World,
+    pub options: Arc<Options>,
+    pub topology: Arc<Known>,
+    pub keyring: Arc<Keyring>,
+    /// Background tasks of the node.
+    pub tasks: Tasks,
+}
 
 /// One run of a task. An error is treated like a panic.
 pub type TaskFuture = BoxFuture<'static, Result<(), ActorProcessingErr>>;
@@ -207,6 +220,12 @@ impl Actor for Supervisor {
         Ok(())
     }
 }
+
+impl ractor::Message for NoMessage {}
+
+/// The message type of actors that take no messages. Unlike `()`, it cannot be serialized, so
+/// ractor_cluster does not announce such actors to other nodes.
+pub enum NoMessage {}
 
 #[cfg(test)]
 mod tests {

@@ -15,8 +15,8 @@ use nethical_protocol::topology::{Member, MemberState, Topology};
 use nethical_protocol::{frame, probe};
 use nethical_world::Disk;
 
-use crate::node::founding::FoundingV3;
-use crate::node::options::Options;
+use crate::runtime::bootstrap::FoundingV3;
+use crate::runtime::options::Options;
 
 const KIND_TOPOLOGY: u16 = 64;
 const DIR: &str = "state";
@@ -26,13 +26,22 @@ const NAME: &str = "topology";
 pub struct Known {
     topology: watch::Sender<Arc<Topology>>,
     is_current: watch::Sender<bool>,
+    founding: watch::Sender<Option<Arc<FoundingV3>>>,
+    own: NodeId,
+    partitions: u32,
 }
 
 impl Known {
     /// Starts with this topology.
-    pub fn new(topology: Topology) -> Self {
+    pub fn new(topology: Topology, own: NodeId, partitions: u32) -> Self {
         probe::observe("topology.used", &[topology.epoch]);
-        Self { topology: watch::channel(Arc::new(topology)).0, is_current: watch::channel(false).0 }
+        Self {
+            topology: watch::channel(Arc::new(topology)).0,
+            is_current: watch::channel(false).0,
+            founding: watch::channel(None).0,
+            own,
+            partitions,
+        }
     }
 
     /// Newest known topology.
@@ -136,6 +145,66 @@ pub async fn save(disk: &Arc<dyn Disk>, topology: &Topology) -> io::Result<()> {
     Ok(())
 }
 
+impl Known {
+    /// Founding record of the zone, after it is known and matches the configuration.
+    pub fn founding(&self) -> Option<Arc<FoundingV3>> {
+        self.founding.borrow().clone()
+    }
+
+    /// Waits until the founding record is known and matches the configuration. Never returns if it
+    /// does not match.
+    pub async fn founded(&self) {
+        // The sender lives as long as `self`.
+        let _ = self.founding.subscribe().wait_for(Option::is_some).await;
+    }
+
+    /// Uses a founding record that matches the configuration.
+    pub fn set_founding(&self, record: FoundingV3, options: &Options) {
+        self.learn(&of_founding(&record, options));
+        self.founding.send_replace(Some(Arc::new(record)));
+    }
+
+    /// True for groups with an audit log: the partitions and the control group.
+    pub fn has_audit(&self, group: GroupId) -> bool {
+        group != GroupId::META && self.groups().any(|known| known == group)
+    }
+
+    /// All groups of the zone.
+    pub fn groups(&self) -> impl Iterator<Item = GroupId> + use<> {
+        groups_of(self.partitions)
+    }
+
+    /// Nodes that should have a replica of a group, with the preferred leader first.
+    pub fn placed(&self, group: GroupId) -> Vec<NodeId> {
+        let topology = self.now();
+        topology.placement(group).map(|placement| placement.wanted.clone()).unwrap_or_default()
+    }
+
+    /// Nodes that may have data or keys of a group: the wanted ones first, then former ones.
+    pub fn holders(&self, group: GroupId) -> Vec<NodeId> {
+        let topology = self.now();
+        topology.placement(group).map(|placement| placement.holders().collect()).unwrap_or_default()
+    }
+
+    /// All other nodes of the zone.
+    pub fn peers(&self) -> Vec<NodeId> {
+        let own = self.own;
+        self.now().active().map(|member| member.node).filter(|node| *node != own).collect()
+    }
+
+    /// True if the group belongs on this node and is not moving. A node stays ready while replicas
+    /// come and go.
+    pub fn is_settled_here(&self, group: GroupId) -> bool {
+        let (topology, own) = (self.now(), self.own);
+        topology.placement(group).is_some_and(|placement| placement.is_settled && placement.wanted.contains(&own))
+    }
+
+    /// Number of nodes whose clocks count: a leader needs a majority of them.
+    pub fn size(&self) -> usize {
+        self.now().active().count()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use nethical_world::memory::MemoryDisk;
@@ -159,7 +228,7 @@ mod tests {
 
     #[test]
     fn an_older_topology_is_never_used_again() {
-        let known = Known::new(Topology { groups: Vec::new(), ..topology(0, 1) });
+        let known = Known::new(Topology { groups: Vec::new(), ..topology(0, 1) }, NodeId(1), 1);
         for (offered, expected) in [((0, 1), 0), ((5, 1), 5), ((4, 1), 5), ((5, 2), 5)] {
             known.learn(&topology(offered.0, offered.1));
             assert_eq!((known.now().epoch, known.now().groups.len()), (expected, 3));

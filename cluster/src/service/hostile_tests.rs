@@ -1,16 +1,41 @@
 //! Gives every decoder of messages changed and foreign bytes. `just fuzz` runs this at length.
 
+use bytes::Bytes;
 use proptest::prelude::*;
 
 use nethical_protocol::action::{Action, ActionKind, Cost};
 use nethical_protocol::control::{HoldScope, HoldSpec, TenantSpec};
 use nethical_protocol::decision::ItemAnswer;
+use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::message as client;
+use nethical_replicate::codec;
 
-use super::*;
-use crate::node::founding::FoundingV3;
-use crate::zone::{EventV1, RevisedEventV1, RulesPageV1};
+use crate::admission::bans::{BanV1, BansV1};
+use crate::agents::messages::{AgentsAskV1, AskAgentV1};
+use crate::approvals::messages::{ApprovalsAskV1, WordAskV1};
+use crate::audit::proofs::messages::{AskCoverV1, AskPublishedV1, AskVouchV1};
+use crate::audit::reader::messages::{AskLeavesV1, AskOpenV1, AskRecordsV1, SearchAskV1};
+use crate::audit::rotation::messages::SeedsAskV1;
+use crate::audit::sealer::{AskPartV1, AskSegmentV1};
+use crate::audit::storage::messages::{AskColdV1, AskFsckV1, AskTiersV1};
+use crate::control::messages::{AskChangeV1, ChangeRulesV1, FetchV1, FetchedV1, RulesChangedV1};
+use crate::erasure::messages::{AskErasuresV1, RingAskV1};
+use crate::holds::messages::{HeldAskV1, HoldV1, SeenAskV1};
+use crate::membership::messages::{AskReplicasV1, HelloAnswerV1, HelloV1, JoinV2};
+use crate::quota::messages::{LeaseQuestionV1, RecallV1, SettleAskV1, SharesAskV1, UsageAskV1, WholeAskV1};
+use crate::route::messages::{ForwardV1, ForwardedV1, PeekAskV1};
+use crate::rules::{EventV1, RevisedEventV1, RulesPageV1};
+use crate::runtime::bootstrap::FoundingV3;
+use crate::runtime::message::Message;
+use crate::runtime::report::AskReportV1;
+use crate::runtime::spans::TraceParentV1;
+use crate::stats::alarms::AskAlarmsV1;
+use crate::stats::drift::AskDriftsV1;
+use crate::stats::messages::{CountAskV1, RefusalsAskV1};
+use crate::stats::scores::ScoresAskV1;
+use crate::stats::sla_counts::SlaAskV1;
+use crate::tenants::deletion::AskAgentsLeftV1;
 
 fn action() -> Action {
     Action {
@@ -72,7 +97,7 @@ fn read_as_everything(bytes: &[u8]) {
         SearchAskV1, AskPublishedV1, AskCoverV1, AskVouchV1, AskOpenV1, AskColdV1, RingAskV1, SeedsAskV1,
         AskReplicasV1, AskSegmentV1, AskPartV1, PeekAskV1, RefusalsAskV1, BansV1, AskAgentsLeftV1, FoundingV3,
         client::DecideV1, client::DecidedV1, client::ProblemV1, client::SettleV1, client::SettledV1,
-        client::IdentifyV1, client::IdentifiedV1, crate::node::floods::CrowdV1,
+        client::IdentifyV1, client::IdentifiedV1, crate::admission::floods::CrowdV1,
     );
     let shared = Bytes::copy_from_slice(bytes);
     let _ = codec::decode_append(&shared);

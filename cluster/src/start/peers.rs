@@ -11,9 +11,9 @@ use nethical_protocol::{probe, sometimes};
 use nethical_replicate::group::{Group, Progress};
 use nethical_world::Fault;
 
-use super::Starter;
-use crate::message::{HelloV1, JoinV2, JoinedV2};
-use crate::node::identity::replica_id;
+use crate::membership::messages::{HelloV1, JoinV2, JoinedV2};
+use crate::runtime::identity::replica_id;
+use crate::start::Starter;
 
 /// Interval between two rounds of asking peers.
 const ASK_EVERY: Duration = Duration::from_millis(100);
@@ -47,19 +47,20 @@ impl Starter {
         enough: impl Fn(&Word, usize) -> bool,
         patience: Option<Duration>,
     ) -> Word {
-        let clock = &self.core.shared.world.clock;
-        let own = self.core.shared.options.node;
+        let clock = &self.handles.world.clock;
+        let own = self.handles.options.node;
         let (begun, mut word) = (clock.now(), Word::default());
         loop {
             // The group may have moved since the last round.
-            let peers: Vec<NodeId> = self.core.holders(group).into_iter().filter(|node| *node != own).collect();
+            let peers: Vec<NodeId> =
+                self.handles.topology.holders(group).into_iter().filter(|node| *node != own).collect();
             word = self.ask_once(group, &peers, word).await;
             let is_late = patience.is_some_and(|patience| clock.now().saturating_sub(begun) >= patience);
             if enough(&word, peers.len()) || is_late {
                 return word;
             }
             if patience.is_none() {
-                self.core.starting.lock().insert(group, self.awaited(&word));
+                self.handles.replicas.starting.lock().insert(group, self.awaited(&word));
             }
             clock.sleep(ASK_EVERY).await;
         }
@@ -71,7 +72,7 @@ impl Starter {
         match silent.as_slice() {
             [] if word.founded => "waits for its leader".to_owned(),
             [] if self.may_found() => "waits until all its nodes are there to found it".to_owned(),
-            [] if self.core.shared.keyring.founded => "has lost its data, and must join its cluster again: set \
+            [] if self.handles.keyring.founded => "has lost its data, and must join its cluster again: set \
                 cluster.joined, and list the present members in [[peers]]"
                 .to_owned(),
             [] => "was never founded, and cluster.bootstrap is not set here".to_owned(),
@@ -81,8 +82,8 @@ impl Starter {
 
     /// Asks all peers. What one of them said `before` still holds if it is silent now.
     async fn ask_once(&self, group: GroupId, peers: &[NodeId], before: Word) -> Word {
-        let ask = HelloV1 { group: group.0, node: self.core.shared.options.node.0 };
-        let calls = peers.iter().map(|peer| self.core.call(*peer, &ask, ASK_PATIENCE));
+        let ask = HelloV1 { group: group.0, node: self.handles.options.node.0 };
+        let calls = peers.iter().map(|peer| self.handles.rpc.call(*peer, &ask, ASK_PATIENCE));
         let mut word = Word { answered: 0, silent: Vec::new(), attending: 0, ..before };
         for (peer, answer) in peers.iter().zip(join_all(calls).await) {
             let Ok(Some(answer)) = answer else {
@@ -103,14 +104,14 @@ impl Starter {
     /// True if this node may found groups. It may not if its keyring remembers a founding: the
     /// cluster exists, and this node has lost its data.
     fn may_found(&self) -> bool {
-        self.core.shared.options.bootstrap && !self.core.shared.keyring.founded
+        self.handles.options.bootstrap && !self.handles.keyring.founded
     }
 
     /// Founds the group if this is still to be done and all founding nodes are ready. A new replica
     /// asks to be added to an existing group.
     pub(super) async fn join_in(&self, group: &Group) -> Result<(), Fault> {
         let id = group.id();
-        self.core.attend(id);
+        self.handles.replicas.attend(id);
         // After a crash, a replica may know a membership in which it has no vote.
         if group.progress().voting.contains_key(&group.replica().0) {
             return Ok(());
@@ -119,7 +120,7 @@ impl Starter {
         let enough = |word: &Word, peers: usize| word.founded || (may_found && word.attending == peers);
         let word = self.hear(id, enough, None).await;
         if !word.founded {
-            let members = self.core.placed(id).into_iter().map(|node| (replica_id(node, 1).0, node));
+            let members = self.handles.topology.placed(id).into_iter().map(|node| (replica_id(node, 1).0, node));
             return group.found(members.collect()).await;
         }
         // Peers answer from their own state, which may already have dropped this replica again.
@@ -127,13 +128,13 @@ impl Starter {
             if !group.is_running() {
                 return Err(Fault(format!("the core of group {id} has stopped")));
             }
-            if !self.core.placed(id).contains(&self.core.shared.options.node) {
+            if !self.handles.topology.placed(id).contains(&self.handles.options.node) {
                 return Ok(());
             }
             let wait = if self.is_ready_to_vote(group) { "waits for a vote" } else { "fetches its data" };
-            self.core.starting.lock().insert(id, wait.to_owned());
+            self.handles.replicas.starting.lock().insert(id, wait.to_owned());
             self.ask_to_join(group).await;
-            self.core.shared.world.clock.sleep(ASK_EVERY * 5).await;
+            self.handles.world.clock.sleep(ASK_EVERY * 5).await;
         }
         Ok(())
     }
@@ -142,25 +143,27 @@ impl Starter {
     /// new leader does not know what the last one heard, and a replica that was removed and is
     /// wanted again does not notice by itself that it has no vote.
     pub(super) async fn remind_leaders(self: Arc<Self>) {
-        let (core, own) = (&self.core, self.core.shared.options.node);
+        let (handles, own) = (&self.handles, self.handles.options.node);
         loop {
-            core.shared.world.clock.sleep(REMIND_EVERY).await;
-            let topology = core.shared.topology.now();
+            handles.world.clock.sleep(REMIND_EVERY).await;
+            let topology = handles.topology.now();
             let moving = topology.groups.iter().filter(|one| !one.is_settled && one.wanted.contains(&own));
-            let is_up = |group: &Group| group.is_running() && !core.starting.lock().contains_key(&group.id());
-            let groups: Vec<Group> = moving.filter_map(|one| core.replica(one.group)).filter(is_up).collect();
+            let is_up =
+                |group: &Group| group.is_running() && !handles.replicas.starting.lock().contains_key(&group.id());
+            let groups: Vec<Group> =
+                moving.filter_map(|one| handles.replicas.replica(one.group)).filter(is_up).collect();
             join_all(groups.iter().map(|group| self.ask_to_join(group))).await;
         }
     }
 
     async fn ask_to_join(&self, group: &Group) {
-        let (id, own) = (group.id(), self.core.shared.options.node);
+        let (id, own) = (group.id(), self.handles.options.node);
         // The position is read first: it must not include a snapshot that the report does not.
         let Progress { applied, applied_term, .. } = group.progress();
         let is_ready = self.is_ready_to_vote(group);
         let ask = JoinV2 { group: id.0, replica: group.replica().0, is_ready, applied, applied_term };
-        for peer in self.core.holders(id).into_iter().filter(|node| *node != own) {
-            match self.core.call(peer, &ask, JOIN_PATIENCE).await {
+        for peer in self.handles.topology.holders(id).into_iter().filter(|node| *node != own) {
+            match self.handles.rpc.call(peer, &ask, JOIN_PATIENCE).await {
                 Ok(Some(JoinedV2::Noted)) => {
                     sometimes!(is_ready, "a new replica was ready for a vote");
                     return;
@@ -174,8 +177,8 @@ impl Starter {
     /// True if this replica has all that a voter needs: the audit log and the ring key. One that
     /// replaces a lost replica of this node votes at once, because its group lacks that vote.
     fn is_ready_to_vote(&self, group: &Group) -> bool {
-        replaces_voter(&group.progress(), group.replica().0, self.core.shared.options.node)
-            || self.core.lacks(group.id()).is_none()
+        replaces_voter(&group.progress(), group.replica().0, self.handles.options.node)
+            || self.handles.membership.lacks(group.id()).is_none()
             || probe::planted("vote-without-audit-trail")
     }
 }

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use noise::Scale;
 use rand::SeedableRng;
 use rand_chacha::ChaCha12Rng;
 
@@ -26,16 +27,14 @@ use nethical_protocol::settings::privacy::{
     EXPORT_ACTION, EXPORT_SUBJECT, NoiseView, PER_AGENT_DEFAULT, PrivacyMode,
 };
 
-use crate::groups::ask::ask_leader;
-use crate::groups::{self, Core};
-use crate::message::CountAskV1;
+use crate::replicas::leaders::{ask_leader, group_of_agent};
 use crate::route::Decider;
-use crate::zone::view::{ControlView, Tenant};
+use crate::rules::view::{ControlView, Tenant};
+use crate::stats::Stats;
+use crate::stats::messages::CountAskV1;
 
 pub mod count;
 mod noise;
-
-use noise::Scale;
 
 /// Time limit for counting in all groups.
 const COUNT_PATIENCE: Duration = Duration::from_secs(20);
@@ -50,14 +49,14 @@ type Noise = Option<(u64, u32)>;
 /// # Errors
 /// Returns a coded problem; nothing was exported. After `outcome-unknown`, repeat the request with
 /// the same id.
-pub async fn export(core: Arc<Core>, decider: Decider, query: AggregateQuery) -> Result<AggregateAnswer, Problem> {
+pub async fn export(stats: Arc<Stats>, decider: Decider, query: AggregateQuery) -> Result<AggregateAnswer, Problem> {
     query.check()?;
-    query.check_closed(core.shared.world.clock.wall_ns())?;
-    let view = core.shared.view();
-    let tenant = view.tenant(&query.tenant).cloned().ok_or_else(|| core.shared.no_tenant(&query.tenant))?;
+    query.check_closed(stats.world.clock.wall_ns())?;
+    let view = stats.rules.view();
+    let tenant = view.tenant(&query.tenant).cloned().ok_or_else(|| stats.rules.no_tenant(&query.tenant))?;
     let noise = noise_of(&view, &tenant, &query)?;
     let named = named_cells(&view, &query)?;
-    let counts = count(&core, &tenant, &query, &named, noise).await?;
+    let counts = count(&stats, &tenant, &query, &named, noise).await?;
     let action = action_of(&tenant, &query, &named, &counts, noise);
     let bound = action.args_json.clone();
     let answer = decider.decide(vec![action], DECIDE_PATIENCE).await.pop();
@@ -151,15 +150,15 @@ fn named_cells(view: &ControlView, query: &AggregateQuery) -> Result<Vec<String>
 
 /// Counts of all groups that host the tenant's agents. Fails if one does not answer.
 async fn count(
-    core: &Arc<Core>,
+    stats: &Arc<Stats>,
     tenant: &Tenant,
     query: &AggregateQuery,
     named: &[String],
     noise: Noise,
 ) -> Result<Vec<u64>, Problem> {
     let groups: Vec<GroupId> = match tenant.spec.placement {
-        Placement::Single => vec![groups::group_of_agent(core, &query.tenant, EXPORT_SUBJECT)?],
-        Placement::Spread => core.groups().filter(|group| group.is_partition()).collect(),
+        Placement::Single => vec![group_of_agent(&stats.replicas, &query.tenant, EXPORT_SUBJECT)?],
+        Placement::Spread => stats.topology.groups().filter(|group| group.is_partition()).collect(),
     };
     let ask = |group: GroupId| CountAskV1 {
         group: group.0,
@@ -171,7 +170,7 @@ async fn count(
         per_agent_max: noise.map(|(_, most)| most),
     };
     let asks: Vec<CountAskV1> = groups.into_iter().map(ask).collect();
-    let asked = asks.iter().map(|ask| ask_leader(core, GroupId(ask.group), ask, COUNT_PATIENCE));
+    let asked = asks.iter().map(|ask| ask_leader(&stats.replicas, GroupId(ask.group), ask, COUNT_PATIENCE));
     let mut sums = vec![0u64; count::cells(query.by, named).len()];
     for counts in join_all(asked).await {
         for (sum, count) in sums.iter_mut().zip(counts?) {

@@ -15,11 +15,11 @@ use nethical_protocol::error::Problem;
 use nethical_protocol::ids::{KeyedId, NodeId};
 use nethical_protocol::limits::{ALARM_AGENTS_MAX, ALARMS_MAX};
 
-use crate::admin::agents::{self, ANSWER_MAX};
-use crate::admin::drift::{self, PATIENCE};
-use crate::groups::Core;
-use crate::groups::ask::Question;
-use crate::message::message;
+use crate::agents::listing::{self, ANSWER_MAX};
+use crate::runtime::message::message;
+use crate::runtime::rpc::Question;
+use crate::stats::Stats;
+use crate::stats::drift::{self, PATIENCE};
 
 message! {
     /// Asks for a node's alarms.
@@ -34,21 +34,22 @@ message! {
 
 impl Question for AskAlarmsV1 {
     const KIND: u16 = 67;
-    type Answer = AlarmsV1;
+    type Response = AlarmsV1;
+    type Feature = Stats;
 
-    async fn answer(self, core: Arc<Core>, _: NodeId) -> AlarmsV1 {
-        AlarmsV1 { alarms: core.shared.correlation.lock().alarms() }
+    async fn handle(self, stats: Arc<Stats>, _: NodeId) -> AlarmsV1 {
+        AlarmsV1 { alarms: stats.sealer.correlation.lock().alarms() }
     }
 }
 
 /// Alarms of all nodes, for one tenant or all.
-pub async fn list(core: Arc<Core>, query: AlarmQuery) -> Result<AlarmList, Problem> {
-    let view = core.shared.view();
+pub async fn list(stats: Arc<Stats>, query: AlarmQuery) -> Result<AlarmList, Problem> {
+    let view = stats.rules.view();
     let only = match &query.tenant {
         None => None,
-        Some(name) => Some(view.tenant(name).ok_or_else(|| core.shared.no_tenant(name))?.id),
+        Some(name) => Some(view.tenant(name).ok_or_else(|| stats.rules.no_tenant(name))?.id),
     };
-    let said = core.ask_all(&AskAlarmsV1 {}, PATIENCE).await;
+    let said = stats.rpc.ask_all(&AskAlarmsV1 {}, PATIENCE).await;
     let names: BTreeMap<KeyedId, &str> =
         view.tenants().map(|tenant| (tenant.id, tenant.spec.tenant.as_str())).collect();
     let awaiting = said.iter().filter(|(_, alarms)| alarms.is_none()).map(|(node, _)| node.0).collect();
@@ -58,16 +59,16 @@ pub async fn list(core: Arc<Core>, query: AlarmQuery) -> Result<AlarmList, Probl
     let told = told.filter(|(_, alarm)| only.is_none_or(|tenant| tenant == alarm.tenant));
     let told = told.map(|(node, alarm)| shown(&names, node, alarm)).collect();
     let mut alarms = merged(told);
-    name_agents(&core, &mut alarms).await;
+    name_agents(&stats, &mut alarms).await;
     Ok(AlarmList { alarms, awaiting })
 }
 
 /// Replaces keyed ids by names, as far as the directory knows them. Newest alarms come first.
-async fn name_agents(core: &Arc<Core>, alarms: &mut [AlarmView]) {
+async fn name_agents(stats: &Arc<Stats>, alarms: &mut [AlarmView]) {
     let id = |text: &String| <[u8; 16]>::try_from(hex::decode(text).ok()?).ok().map(KeyedId);
     let ids: Vec<KeyedId> = alarms.iter().rev().flat_map(|alarm| &alarm.sample).filter_map(id).collect();
     let ids: BTreeSet<KeyedId> = ids.into_iter().take(ANSWER_MAX).collect();
-    let names = agents::names(core, ids.into_iter().collect(), PATIENCE).await;
+    let names = listing::names(&stats.agents, ids.into_iter().collect(), PATIENCE).await;
     for agent in alarms.iter_mut().flat_map(|alarm| &mut alarm.sample) {
         if let Some(name) = id(agent).and_then(|id| names.get(&id)) {
             agent.clone_from(name);
@@ -162,7 +163,7 @@ mod tests {
     use nethical_governance::correlate::{Drift, Level};
 
     use super::*;
-    use crate::message::Message;
+    use crate::runtime::message::Message;
 
     fn alarm(node: u64, first_s: u64, agents: u64) -> AlarmView {
         let sent = Alarm {

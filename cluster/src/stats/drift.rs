@@ -14,9 +14,9 @@ use nethical_protocol::api::{CohortView, DriftList, DriftQuery, DriftView};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{KeyedId, NodeId};
 
-use crate::groups::Core;
-use crate::groups::ask::Question;
-use crate::message::message;
+use crate::runtime::message::message;
+use crate::runtime::rpc::Question;
+use crate::stats::Stats;
 
 /// Time limit for a node's answer.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(2);
@@ -41,19 +41,20 @@ pub fn shown(drift: &Drift) -> CohortView {
 
 impl Question for AskDriftsV1 {
     const KIND: u16 = 71;
-    type Answer = DriftsV1;
+    type Response = DriftsV1;
+    type Feature = Stats;
 
-    async fn answer(self, core: Arc<Core>, _: NodeId) -> DriftsV1 {
-        DriftsV1 { cohorts: core.shared.correlation.lock().drifts() }
+    async fn handle(self, stats: Arc<Stats>, _: NodeId) -> DriftsV1 {
+        DriftsV1 { cohorts: stats.sealer.correlation.lock().drifts() }
     }
 }
 
 /// Cohorts of all nodes, for one tenant or all.
-pub async fn list(core: Arc<Core>, query: DriftQuery) -> Result<DriftList, Problem> {
-    let view = core.shared.view();
+pub async fn list(stats: Arc<Stats>, query: DriftQuery) -> Result<DriftList, Problem> {
+    let view = stats.rules.view();
     let tenant = match &query.tenant {
         None => None,
-        Some(name) => Some(view.tenant(name).ok_or_else(|| core.shared.no_tenant(name))?),
+        Some(name) => Some(view.tenant(name).ok_or_else(|| stats.rules.no_tenant(name))?),
     };
     let cohort = match (&query.cohort, tenant) {
         (None, _) => None,
@@ -63,7 +64,7 @@ pub async fn list(core: Arc<Core>, query: DriftQuery) -> Result<DriftList, Probl
         }
     };
     let only = tenant.map(|tenant| tenant.id);
-    let said = core.ask_all(&AskDriftsV1 {}, PATIENCE).await;
+    let said = stats.rpc.ask_all(&AskDriftsV1 {}, PATIENCE).await;
     let awaiting = said.iter().filter(|(_, cohorts)| cohorts.is_none()).map(|(node, _)| node.0).collect();
     let is_asked = |tenant: KeyedId, drift: &Drift| {
         only.is_none_or(|id| id == tenant) && cohort.is_none_or(|id| id == drift.cohort)
@@ -100,7 +101,7 @@ mod tests {
     use nethical_governance::correlate::Level;
 
     use super::*;
-    use crate::message::Message;
+    use crate::runtime::message::Message;
 
     fn drift(cohort: u8, samples: u64, level: Level) -> Drift {
         Drift { cohort: KeyedId([cohort; 16]), since_ns: 5, samples, baseline: 100, psi: 312, kl: 90, js: 120, level }

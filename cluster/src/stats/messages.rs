@@ -1,8 +1,10 @@
-//! Messages for counting decisions.
+//! Messages about counts of decisions and refused calls.
 
+use nethical_protocol::api::RefusedCall;
+use nethical_protocol::error::Problem;
 use nethical_protocol::settings::privacy::AggregateBy;
 
-use super::*;
+use crate::runtime::message::message;
 
 message! {
     /// Asks to count a tenant's decisions in a group.
@@ -32,12 +34,7 @@ message! {
         /// Not the leader. Names the node to ask, if known.
         NotLeader(Option<u64>),
     }
-}
-//! Messages about refused calls, floods, and addresses that the doors ignore.
 
-use nethical_protocol::api::RefusedCall;
-
-message! {
     /// Asks for the calls that a node has refused.
     struct RefusalsAskV1 {
         /// Returns only those of this tenant.
@@ -62,24 +59,5 @@ message! {
         pub first_ns: u64,
         /// Time of the last call, nanoseconds since 1970.
         pub last_ns: u64,
-    }
-
-    /// Asks which tenants are at a node's doors.
-    struct AskCrowdV1 {}
-
-    /// Tells a node the bans of another one. The answer has its own.
-    struct BansV1 {
-        /// The bans in force.
-        pub bans: Vec<BanV1>,
-    }
-
-    /// An address that the doors ignore for a while.
-    struct BanV1 {
-        /// The address. One of IPv4 has the form `::ffff:10.0.0.7`.
-        pub address: u128,
-        /// Number of the address's bans until now, this one included.
-        pub number: u32,
-        /// Remaining time in milliseconds.
-        pub left_ms: u64,
     }
 }

@@ -9,7 +9,7 @@ use nethical_protocol::api::RefusedCall;
 use nethical_protocol::limits::{MESSAGE_PAGE_BYTES_MAX, REFUSALS_PER_TENANT_MAX, REFUSALS_TENANTS_MAX};
 use nethical_protocol::size::page_len;
 
-use crate::message::RefusalV1;
+use crate::stats::messages::RefusalV1;
 
 /// Refused calls by tenant. Calls without a known tenant are together under the empty name.
 #[derive(Debug, Default)]

@@ -9,9 +9,9 @@ use nethical_protocol::error::Problem;
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::limits::REFUSALS_PAGE_MAX;
 
-use crate::groups::Core;
-use crate::groups::ask::Question;
-use crate::message::{RefusalV1, RefusalsAskV1, RefusalsV1};
+use crate::runtime::rpc::Question;
+use crate::stats::Stats;
+use crate::stats::messages::{RefusalV1, RefusalsAskV1, RefusalsV1};
 
 /// Time limit for a node.
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -20,18 +20,19 @@ const COUNT_DEFAULT: usize = 50;
 
 impl Question for RefusalsAskV1 {
     const KIND: u16 = 115;
-    type Answer = RefusalsV1;
+    type Response = RefusalsV1;
+    type Feature = Stats;
 
-    async fn answer(self, core: Arc<Core>, _: NodeId) -> RefusalsV1 {
+    async fn handle(self, stats: Arc<Stats>, _: NodeId) -> RefusalsV1 {
         let count = (self.count as usize).min(REFUSALS_PAGE_MAX);
-        RefusalsV1 { refusals: core.shared.refusals.newest(self.tenant.as_deref(), count) }
+        RefusalsV1 { refusals: stats.refusals.newest(self.tenant.as_deref(), count) }
     }
 }
 
 /// Refused calls of all nodes that answer, the newest first.
-pub async fn list(core: Arc<Core>, query: RefusalQuery) -> Result<RefusalList, Problem> {
+pub async fn list(stats: Arc<Stats>, query: RefusalQuery) -> Result<RefusalList, Problem> {
     let count = query.limit.unwrap_or(COUNT_DEFAULT).clamp(1, REFUSALS_PAGE_MAX);
-    let said = core.ask_all(&RefusalsAskV1 { tenant: query.tenant, count: count as u64 }, PATIENCE).await;
+    let said = stats.rpc.ask_all(&RefusalsAskV1 { tenant: query.tenant, count: count as u64 }, PATIENCE).await;
     let awaiting = said.iter().filter(|(_, answer)| answer.is_none()).map(|(node, _)| node.0).collect();
     let of_node = |(node, answer): (NodeId, Option<RefusalsV1>)| {
         let refusals = answer.map(|answer| answer.refusals).unwrap_or_default();

@@ -13,10 +13,10 @@ use nethical_protocol::api::{BinView, CheckView, ConfusionView, PromotionView, S
 use nethical_protocol::error::Problem;
 use nethical_protocol::ids::{KeyedId, NodeId};
 
-use crate::counts::scores::SCORERS;
-use crate::groups::Core;
-use crate::groups::ask::Question;
-use crate::message::message;
+use crate::decide::observers::scores::SCORERS;
+use crate::runtime::message::message;
+use crate::runtime::rpc::Question;
+use crate::stats::Stats;
 
 /// Time limit for a peer.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -37,10 +37,11 @@ message! {
 
 impl Question for ScoresAskV1 {
     const KIND: u16 = 69;
-    type Answer = ScoresV1;
+    type Response = ScoresV1;
+    type Feature = Stats;
 
-    async fn answer(self, core: Arc<Core>, _: NodeId) -> ScoresV1 {
-        ScoresV1 { tallies: core.shared.scores.read(self.tenant.map(KeyedId)).to_vec() }
+    async fn handle(self, stats: Arc<Stats>, _: NodeId) -> ScoresV1 {
+        ScoresV1 { tallies: stats.observers.scores.read(self.tenant.map(KeyedId)).to_vec() }
     }
 }
 
@@ -48,15 +49,15 @@ impl Question for ScoresAskV1 {
 ///
 /// # Errors
 /// `unknown-tenant` if the zone does not know the named tenant.
-pub async fn report(core: Arc<Core>, query: ScoreQuery) -> Result<ScoreReport, Problem> {
-    let view = core.shared.view();
+pub async fn report(stats: Arc<Stats>, query: ScoreQuery) -> Result<ScoreReport, Problem> {
+    let view = stats.rules.view();
     let tenant = match &query.tenant {
         None => None,
-        Some(name) => Some(view.tenant(name).ok_or_else(|| core.shared.no_tenant(name))?),
+        Some(name) => Some(view.tenant(name).ok_or_else(|| stats.rules.no_tenant(name))?),
     };
     let ask = ScoresAskV1 { tenant: tenant.map(|tenant| tenant.id.0) };
     let (mut sums, mut nodes, mut awaiting) = (SCORERS.map(|_| Tally::default()), vec![], vec![]);
-    for (node, answer) in core.ask_all(&ask, PATIENCE).await {
+    for (node, answer) in stats.rpc.ask_all(&ask, PATIENCE).await {
         match answer {
             Some(counted) => {
                 sums.iter_mut().zip(&counted.tallies).for_each(|(sum, tally)| sum.add(tally));

@@ -14,21 +14,22 @@ use nethical_protocol::ids::NodeId;
 use nethical_protocol::limits::SLA_PAGE_MAX;
 use nethical_protocol::settings::sla::{SlaList, SlaQuery, SlaScope, SlaStatus, SlaTargets, SlaView};
 
-use crate::counts::sla::{SlaAskV1, SlaCountsV1, judge};
-use crate::groups::Core;
-use crate::groups::ask::Question;
+use crate::runtime::rpc::Question;
+use crate::stats::Stats;
+use crate::stats::sla_counts::{SlaAskV1, SlaCountsV1, judge};
 
-pub use crate::counts::sla::judge::Counted;
+pub use crate::stats::sla_counts::judge::Counted;
 
 /// Time limit for a peer.
 const PATIENCE: Duration = Duration::from_secs(1);
 
 impl Question for SlaAskV1 {
     const KIND: u16 = 68;
-    type Answer = Vec<SlaCountsV1>;
+    type Response = Vec<SlaCountsV1>;
+    type Feature = Stats;
 
-    async fn answer(self, core: Arc<Core>, _: NodeId) -> Vec<SlaCountsV1> {
-        core.shared.sla.page(core.shared.world.clock.now(), &self)
+    async fn handle(self, stats: Arc<Stats>, _: NodeId) -> Vec<SlaCountsV1> {
+        stats.sla.page(stats.world.clock.now(), &self)
     }
 }
 
@@ -36,12 +37,12 @@ impl Question for SlaAskV1 {
 ///
 /// # Errors
 /// `unknown-tenant` if the named tenant is unknown to the zone and in no counter.
-pub async fn list(core: Arc<Core>, query: SlaQuery) -> Result<SlaList, Problem> {
+pub async fn list(stats: Arc<Stats>, query: SlaQuery) -> Result<SlaList, Problem> {
     let ask = SlaAskV1 { tenant: query.tenant.clone(), after: query.cursor.unwrap_or_default() };
-    let own = core.shared.options.node;
+    let own = stats.options.node;
     let answers = match query.scope {
-        SlaScope::All => core.ask_all(&ask, PATIENCE).await,
-        _ => vec![(own, core.ask(own, &ask, PATIENCE).await)],
+        SlaScope::All => stats.rpc.ask_all(&ask, PATIENCE).await,
+        _ => vec![(own, stats.rpc.ask(own, &ask, PATIENCE).await)],
     };
     let (mut pages, mut nodes, mut awaiting) = (Vec::new(), Vec::new(), Vec::new());
     for (node, answer) in answers {
@@ -53,14 +54,14 @@ pub async fn list(core: Arc<Core>, query: SlaQuery) -> Result<SlaList, Problem> 
     nodes.sort_unstable();
     let (mut sums, more) = merge(&pages);
     let cursor = sums.keys().next_back().filter(|_| more).cloned();
-    sums.retain(|name, _| core.shared.view().ended().get(name).is_none());
+    sums.retain(|name, _| stats.rules.view().ended().get(name).is_none());
     if let Some(name) = query.tenant.filter(|name| !sums.contains_key(name)) {
-        if core.shared.view().tenant(&name).is_none() {
-            return Err(core.shared.no_tenant(&name));
+        if stats.rules.view().tenant(&name).is_none() {
+            return Err(stats.rules.no_tenant(&name));
         }
         sums.insert(name, Counted::default());
     }
-    let tenants = sums.into_iter().map(|(name, counted)| view(&core, name, &counted)).collect();
+    let tenants = sums.into_iter().map(|(name, counted)| view(&stats, name, &counted)).collect();
     Ok(SlaList { tenants, nodes, awaiting, cursor })
 }
 
@@ -78,18 +79,18 @@ fn merge(pages: &[Vec<SlaCountsV1>]) -> (BTreeMap<String, Counted>, bool) {
     (sums, more)
 }
 
-fn view(core: &Core, name: String, counted: &Counted) -> SlaView {
-    let targets = core.shared.view().tenant(&name).map_or_else(SlaTargets::default, |tenant| tenant.sla());
+fn view(stats: &Stats, name: String, counted: &Counted) -> SlaView {
+    let targets = stats.rules.view().tenant(&name).map_or_else(SlaTargets::default, |tenant| tenant.sla());
     judge::judge(name, counted, targets)
 }
 
 /// Sets the gauges from this node's counts: the largest used budget, and the number of tenants by
 /// status.
-pub fn publish(core: &Core) {
+pub fn publish(stats: &Stats) {
     let (mut used, mut by_status, mut after) = (0, [0u32; SlaStatus::ALL.len()], String::new());
-    let now = core.shared.world.clock.now();
-    while let Some((name, counted)) = core.shared.sla.next(now, &after) {
-        let view = view(core, name.clone(), &counted);
+    let now = stats.world.clock.now();
+    while let Some((name, counted)) = stats.sla.next(now, &after) {
+        let view = view(stats, name.clone(), &counted);
         used = used.max(view.budget.used_permille);
         by_status[view.status as usize] += 1;
         after = name;

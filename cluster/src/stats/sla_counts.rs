@@ -9,9 +9,9 @@ use parking_lot::Mutex;
 use nethical_protocol::api::Answered;
 use nethical_protocol::limits::{SLA_PAGE_MAX, SLA_TENANTS_MAX};
 
-use crate::counts::sla::judge::Counted;
-use crate::counts::sla::ring::{Counts, Ring};
-use crate::message::encoded;
+use crate::runtime::message::encoded;
+use crate::stats::sla_counts::judge::Counted;
+use crate::stats::sla_counts::ring::{Counts, Ring};
 
 pub mod histogram;
 pub mod judge;

@@ -17,11 +17,13 @@ use nethical_protocol::sometimes;
 use nethical_trail::search::{Order, Search};
 
 use crate::control::change::change;
-use crate::groups::ask::{FromLeader, Question, ask_leader};
-use crate::groups::partition::PartitionReplica;
-use crate::groups::{Core, confirmed_lead, control_here};
-use crate::message::{AgentsLeftV1, AskAgentsLeftV1, ChangeRulesV1};
-use crate::zone::ended::{Ending, TenantErasedV1};
+use crate::control::messages::ChangeRulesV1;
+use crate::decide::replica::PartitionReplica;
+use crate::replicas::leaders::{ask_leader, confirmed_lead, control_here};
+use crate::rules::ended::{Ending, TenantErasedV1};
+use crate::runtime::message::message;
+use crate::runtime::rpc::{FromLeader, Question};
+use crate::tenants::Tenants;
 
 /// Interval between two looks for ended tenants.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -34,33 +36,64 @@ const BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Maximum number of agents in one change. Partitions take many changes at once.
 const AGENTS_MAX: usize = 256;
 
+message! {
+    /// Asks which agents of an ended tenant have records that can still be decrypted.
+    struct AskAgentsLeftV1 {
+        /// The group.
+        pub group: u32,
+        /// Keyed id of the tenant.
+        pub tenant: KeyedId,
+        /// Revision that ended it.
+        pub ended: u64,
+        /// First leaf to look at.
+        pub from: u64,
+    }
+
+    /// Answer about an ended tenant's agents.
+    enum AgentsLeftV1 {
+        /// Not the leader. Names the node to ask, if known.
+        NotLeader(Option<u64>),
+        /// The group may still decide for the tenant, or its records cannot be read now.
+        NotYet,
+        /// Agents whose records were found.
+        Found {
+            /// Their keyed ids.
+            agents: Vec<KeyedId>,
+            /// First leaf that was not looked at.
+            reached: u64,
+            /// True if that was the whole log.
+            is_end: bool,
+        },
+    }
+}
+
 /// Completes the ends of tenants while this node leads the control group. Runs until the node
 /// stops.
-pub async fn attend(core: Arc<Core>) {
+pub async fn attend(tenants: Arc<Tenants>) {
     loop {
-        core.shared.world.clock.sleep(LOOK_EVERY).await;
-        if !control_here(&core).is_some_and(|control| control.group.leadership().borrow().here) {
+        tenants.world.clock.sleep(LOOK_EVERY).await;
+        if !control_here(&tenants.replicas).is_some_and(|control| control.group.leadership().borrow().here) {
             continue;
         }
-        let view = core.shared.view();
+        let view = tenants.rules.view();
         for ending in view.ended().all().filter(|ending| ending.last.is_none()) {
-            if let Err(problem) = complete(&core, ending).await {
+            if let Err(problem) = complete(&tenants, ending).await {
                 tracing::debug!(tenant = ending.event.tenant, %problem, "a tenant's records are given up later");
             }
         }
     }
 }
 
-async fn complete(core: &Arc<Core>, ending: &Ending) -> Result<(), Problem> {
-    let partitions: Vec<GroupId> = core.groups().filter(|group| group.is_partition()).collect();
+async fn complete(tenants: &Arc<Tenants>, ending: &Ending) -> Result<(), Problem> {
+    let partitions: Vec<GroupId> = tenants.topology.groups().filter(|group| group.is_partition()).collect();
     for group in partitions {
         let mut from = 0;
         loop {
             let (tenant, ended) = (ending.event.id, ending.revision.0);
             let ask = AskAgentsLeftV1 { group: group.0, tenant, ended, from };
-            let (agents, reached, is_end) = ask_leader(core, group, &ask, PATIENCE).await?;
+            let (agents, reached, is_end) = ask_leader(&tenants.replicas, group, &ask, PATIENCE).await?;
             for part in agents.chunks(AGENTS_MAX) {
-                give_up(core, ending, part.to_vec(), false).await?;
+                give_up(tenants, ending, part.to_vec(), false).await?;
             }
             from = reached;
             if is_end {
@@ -68,31 +101,32 @@ async fn complete(core: &Arc<Core>, ending: &Ending) -> Result<(), Problem> {
             }
         }
     }
-    give_up(core, ending, Vec::new(), true).await?;
+    give_up(tenants, ending, Vec::new(), true).await?;
     sometimes!(true, "all agents of an ended tenant were found");
     Ok(())
 }
 
-async fn give_up(core: &Arc<Core>, ending: &Ending, agents: Vec<KeyedId>, is_last: bool) -> Result<(), Problem> {
+async fn give_up(tenants: &Arc<Tenants>, ending: &Ending, agents: Vec<KeyedId>, is_last: bool) -> Result<(), Problem> {
     let (tenant, id) = (ending.event.tenant.clone(), ending.event.id);
     let part = TenantErasedV1 { tenant, id, agents, is_last };
-    change(core, ChangeRulesV1::EraseTenant(part)).await.map(drop)
+    change(&tenants.control, ChangeRulesV1::EraseTenant(part)).await.map(drop)
 }
 
 impl Question for AskAgentsLeftV1 {
     const KIND: u16 = 117;
-    type Answer = AgentsLeftV1;
+    type Response = AgentsLeftV1;
+    type Feature = Tenants;
 
     /// Lists agents of an ended tenant whose keys still exist, if this node leads the group.
-    async fn answer(self, core: Arc<Core>, _: NodeId) -> AgentsLeftV1 {
-        let replica = match confirmed_lead(&core, GroupId(self.group), PATIENCE).await {
+    async fn handle(self, tenants: Arc<Tenants>, _: NodeId) -> AgentsLeftV1 {
+        let replica = match confirmed_lead(&tenants.replicas, GroupId(self.group), PATIENCE).await {
             Ok((replica, _)) => replica,
             Err(hint) => return AgentsLeftV1::NotLeader(hint),
         };
         if replica.machine.lock().ledger.control_revision() < ControlRevision(self.ended) {
             return AgentsLeftV1::NotYet;
         }
-        left(&core, &replica, &self).await
+        left(&tenants, &replica, &self).await
     }
 }
 
@@ -109,11 +143,11 @@ impl FromLeader for AgentsLeftV1 {
     }
 }
 
-async fn left(core: &Core, replica: &PartitionReplica, ask: &AskAgentsLeftV1) -> AgentsLeftV1 {
+async fn left(tenants: &Tenants, replica: &PartitionReplica, ask: &AskAgentsLeftV1) -> AgentsLeftV1 {
     let filter = Filter { tenant: Some(ask.tenant), ..Filter::default() };
     let (from, order) = (Some(ask.from), Order::Ascending);
     let search = Search { filter, order, from, limit: RECORDS_MAX, bytes_max: BYTES_MAX };
-    let Ok(found) = replica.store.search(&core.shared.index_cache, &search).await else {
+    let Ok(found) = replica.store.search(&tenants.reader.index_cache, &search).await else {
         return AgentsLeftV1::NotYet;
     };
     let mut agents = BTreeSet::new();

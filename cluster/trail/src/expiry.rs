@@ -1,6 +1,7 @@
 //! Extracts the facts that decide a record's retention: subject, class and time.
 //!
-//! The ledger decides from these facts. [`nethical_cluster::upkeep::warm_tier`] drops the bodies.
+//! The ledger decides from these facts. [`nethical_cluster::audit::storage::warm_tier`] drops the
+//! bodies.
 
 use nethical_audit::body::{self, SealedFor};
 use nethical_audit::leaf::LeafV1;

@@ -42,7 +42,7 @@ enum Message {
 }
 
 /// A parent, its children, and the messages between them. The requests follow
-/// `cluster/src/lease.rs`.
+/// `cluster/src/quota/lease.rs`.
 struct Zone {
     parent: Bench,
     children: Vec<Bench>,

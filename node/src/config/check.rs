@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use nethical_cluster::node::control_contact::admission_bound;
-use nethical_cluster::node::options::Witness;
+use nethical_cluster::rules::contact::admission_bound;
+use nethical_cluster::runtime::options::Witness;
 use nethical_host::objects::Place;
 use nethical_protocol::ids::NodeId;
 

@@ -1,7 +1,7 @@
 //! The table of all settings: path, kind, default and meaning. Files, environment, flags, `config
 //! print` and the reference file all use it.
 
-use nethical_cluster::node::options::Witness;
+use nethical_cluster::runtime::options::Witness;
 use nethical_host::objects::Place;
 use nethical_protocol::members::edits;
 

@@ -13,7 +13,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use nethical_cluster::node::floods::Floods;
+use nethical_cluster::admission::floods::Floods;
 use nethical_protocol::control::caller::{Caller, Role};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::limits::BODIES_BYTES_MAX;

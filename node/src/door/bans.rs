@@ -1,5 +1,5 @@
 //! Counts callers who break bounds or show wrong credentials again and again. The doors of all
-//! nodes then ignore their addresses for a while ([`nethical_cluster::node::bans`]).
+//! nodes then ignore their addresses for a while ([`nethical_cluster::admission::bans`]).
 //!
 //! Each good request makes up for one bad one, so that many callers behind one address do not
 //! suffer from one of them.
@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use metrics::{counter, gauge};
 
-use nethical_cluster::node::Shared;
-use nethical_cluster::node::bans::{BAD_MAX, Bans as Table};
+use nethical_cluster::admission::AdmissionState;
+use nethical_cluster::admission::bans::{BAD_MAX, Bans as Table};
 use nethical_protocol::error::Code;
 use nethical_world::Clock;
 use nethical_world::clock::RealClock;
@@ -63,7 +63,7 @@ impl std::fmt::Debug for Bans {
 impl Bans {
     /// Uses the bans that a node shares with others. The addresses of these networks are never
     /// banned.
-    pub fn sparing(spared: Vec<Network>, node: &Shared) -> Self {
+    pub fn sparing(spared: Vec<Network>, node: &AdmissionState) -> Self {
         Self { spared, table: node.bans.clone(), clock: node.world.clock.clone() }
     }
 

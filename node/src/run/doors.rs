@@ -8,9 +8,9 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
+use nethical_cluster::admission::fairness;
 use nethical_cluster::api::Service;
-use nethical_cluster::governor::NodeGovernor;
-use nethical_cluster::upkeep::floods;
+use nethical_cluster::start::handles::NodeHandles;
 use nethical_host::quic::QuicWire;
 use nethical_world::Scope;
 
@@ -32,28 +32,28 @@ const FILES_RESERVED: usize = 2_048;
 pub type Door = tokio::task::JoinHandle<()>;
 
 /// Returns the bans that the doors obey. In a development cluster, this machine is never banned.
-pub fn bans(config: &NodeConfig, governor: &NodeGovernor) -> Arc<Bans> {
+pub fn bans(config: &NodeConfig, handles: &NodeHandles) -> Arc<Bans> {
     let mut spared = config.proxies.clone();
     if config.admin_token.is_none() {
         spared.extend(["127.0.0.0/8", "::1"].map(|own| own.parse::<Network>().expect("a network")));
     }
-    Arc::new(Bans::sparing(spared, &governor.core().shared))
+    Arc::new(Bans::sparing(spared, &handles.admission))
 }
 
 /// Returns the node's admission control, and starts to look for floods.
-fn admission(config: &NodeConfig, scope: &Scope, governor: &NodeGovernor, bans: Arc<Bans>) -> Arc<Admission> {
-    let (core, runtime) = (governor.core(), tokio::runtime::Handle::current().metrics());
+fn admission(config: &NodeConfig, scope: &Scope, handles: &NodeHandles, bans: Arc<Bans>) -> Arc<Admission> {
+    let runtime = tokio::runtime::Handle::current().metrics();
     let busy = move || {
         let workers = (0..runtime.num_workers()).map(|worker| runtime.worker_total_busy_duration(worker));
         workers.sum::<Duration>() / runtime.num_workers() as u32
     };
-    scope.spawn(floods::judge(core.clone(), config.flood_percent, busy));
+    scope.spawn(fairness::judge(handles.admission.clone(), config.flood_percent, busy));
     let settings = Settings {
         admin_token: config.admin_token.clone(),
         actions_per_second: config.actions_per_second,
         requests_per_second: config.requests_per_second,
     };
-    Admission::new(settings, bans, core.shared.floods.clone(), core.shared.world.clock.clone())
+    Admission::new(settings, bans, handles.admission.floods.clone(), handles.world.clock.clone())
 }
 
 /// Raises this process's limit of open files, which is often 1,024, as far as the system allows.
@@ -74,13 +74,13 @@ pub async fn open(
     config: &NodeConfig,
     scope: &Scope,
     listener: TcpListener,
-    governor: &NodeGovernor,
+    handles: &NodeHandles,
     (stop, bans): (Stop, &Arc<Bans>),
     (files, wire): (renewal::Files, Arc<QuicWire>),
 ) -> anyhow::Result<Vec<Door>> {
-    let supervisor = Arc::new(TaskSupervisor(governor.core().clone()));
-    let service: Arc<dyn Service> = Arc::new(governor.clone().with_handlers(|handlers| supervisor.register(handlers)));
-    let admission = admission(config, scope, governor, bans.clone());
+    let supervisor = Arc::new(TaskSupervisor(handles.supervision.clone()));
+    let service: Arc<dyn Service> = Arc::new(handles.service(|handlers| supervisor.register(handlers)));
+    let admission = admission(config, scope, handles, bans.clone());
     let options = http::Options { body_bytes_max: config.body_bytes_max, ..Default::default() };
     let http = http::Door::new(service.clone(), admission.clone(), options);
     let endpoint = quic::bind(config.quic_listen, &files.quic()?)?;
@@ -102,8 +102,8 @@ pub async fn open(
         doors.push(scope.spawn(served("health", serving)));
     }
     let shown = renewal::Shown { wire, quic: endpoint.clone(), http: tls };
-    let core = governor.core().clone();
-    let note = move |ends_s| core.shared.machine.note_certificate(ends_s);
+    let machine = handles.machine.clone();
+    let note = move |ends_s| machine.note_certificate(ends_s);
     scope.spawn(renewal::keep(config.clone(), files, shown, note));
     let work_scope = scope.clone();
     doors.push(scope.spawn(async move {

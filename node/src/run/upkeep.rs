@@ -4,9 +4,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nethical_cluster::admin::health::Health;
-use nethical_cluster::governor::NodeGovernor;
-use nethical_cluster::node::Shared;
+use nethical_cluster::membership::health::Health;
+
+use nethical_cluster::membership::Membership;
+use nethical_cluster::replicas::LocalReplicas;
+use nethical_cluster::runtime::machine::Machine;
+use nethical_cluster::stats::Stats;
+use nethical_protocol::ids::NodeId;
 
 use crate::ballast::Ballast;
 use crate::door::bans::Bans;
@@ -19,12 +23,12 @@ const LOOK_AT_DISK: Duration = Duration::from_secs(1);
 
 /// Looks at the free space of the disk until the node stops, and tells the cluster if it is nearly
 /// full.
-pub async fn keep_room(mut ballast: Ballast, shared: Arc<Shared>) {
+pub async fn keep_room(mut ballast: Ballast, machine: Arc<Machine>, node: NodeId) {
     loop {
         match ballast.look() {
             Ok(is_short) => {
-                shared.machine.note_room(shared.options.node, is_short);
-                shared.machine.note_full(ballast.is_used_up());
+                machine.note_room(node, is_short);
+                machine.note_full(ballast.is_used_up());
             }
             Err(error) => tracing::warn!(%error, "the free space of the disk is not known"),
         }
@@ -33,19 +37,24 @@ pub async fn keep_room(mut ballast: Ballast, shared: Arc<Shared>) {
 }
 
 /// Sets metrics that nobody else updates, until the node stops.
-pub async fn keep_metrics(governor: NodeGovernor, bans: Arc<Bans>) {
+pub async fn keep_metrics(
+    replicas: Arc<LocalReplicas>,
+    stats: Arc<Stats>,
+    membership: Arc<Membership>,
+    bans: Arc<Bans>,
+) {
     let mut health = Health::default();
     loop {
         tokio::time::sleep(METRICS_UPKEEP).await;
-        let partitions = governor.core().partitions();
+        let partitions = replicas.partitions();
         let agents: usize = partitions.iter().filter_map(|replica| replica.lead()).map(|lead| lead.actor_count()).sum();
         metrics::gauge!("nethical_active_agents").set(agents as f64);
-        let stats = governor.core().wal.stats();
-        metrics::gauge!("nethical_log_live_segments").set(stats.live_segments as f64);
-        metrics::counter!("nethical_log_syncs_total").absolute(stats.batches);
-        metrics::counter!("nethical_log_written_bytes_total").absolute(stats.written_bytes);
-        nethical_cluster::admin::sla::publish(governor.core());
-        health.publish(governor.core());
+        let log = replicas.wal.stats();
+        metrics::gauge!("nethical_log_live_segments").set(log.live_segments as f64);
+        metrics::counter!("nethical_log_syncs_total").absolute(log.batches);
+        metrics::counter!("nethical_log_written_bytes_total").absolute(log.written_bytes);
+        nethical_cluster::stats::sla::publish(&stats);
+        health.publish(&membership);
         bans.publish();
         telemetry::upkeep();
     }

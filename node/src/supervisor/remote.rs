@@ -13,7 +13,7 @@ use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, RpcReplyPort, pg};
 use ractor_cluster::{BoxRead, BoxWrite, ClusterBidiStream, NodeServer, NodeServerMessage, RactorClusterMessage};
 use tokio::io::DuplexStream;
 
-use nethical_cluster::groups::tasks::Kind;
+use nethical_cluster::runtime::tasks::Kind;
 use nethical_protocol::ids::NodeId;
 
 use super::tunnel::Tunnels;
@@ -38,7 +38,7 @@ impl Actor for TaskSupervisor {
     type Arguments = ();
 
     async fn pre_start(&self, myself: ActorRef<Message>, (): ()) -> Result<(), ActorProcessingErr> {
-        pg::join(name(self.0.shared.options.node), vec![myself.get_cell()]);
+        pg::join(name(self.0.options.node), vec![myself.get_cell()]);
         Ok(())
     }
 
@@ -61,10 +61,10 @@ fn name(node: NodeId) -> String {
 
 /// Runs ractor_cluster as a supervised background task of the node.
 pub fn spawn(supervisor: TaskSupervisor, tunnels: Arc<Tunnels>) {
-    let core = supervisor.0.clone();
-    let (task, world) = ((core.shared.options.node, "ractor-cluster", Kind::Talks), &core.shared.world);
+    let supervision = supervisor.0.clone();
+    let (task, world) = ((supervision.options.node, "ractor-cluster", Kind::Talks), &supervision.world);
     let start = move || run(supervisor.clone(), tunnels.clone()).boxed();
-    core.tasks.spawn(task, (world.scope.clone(), world.clock.clone()), start);
+    supervision.tasks.spawn(task, (world.scope.clone(), world.clock.clone()), start);
 }
 
 /// Kills an actor and its children when it is dropped.
@@ -78,9 +78,9 @@ impl Drop for KillOnDrop {
 
 /// Runs the server of ractor_cluster with this node's actor. Fails when either has stopped.
 async fn run(supervisor: TaskSupervisor, tunnels: Arc<Tunnels>) -> Result<(), ActorProcessingErr> {
-    let core = supervisor.0.clone();
+    let supervision = supervisor.0.clone();
     // The cookie protects nothing. Certificates and membership guard the tunnels.
-    let (cookie, own) = (hex::encode(core.shared.keyring.cluster_id), name(core.shared.options.node));
+    let (cookie, own) = (hex::encode(supervision.keyring.cluster_id), name(supervision.options.node));
     let server = NodeServer::new(0, cookie, own.clone(), own, None, None);
     let server = server.with_listen_addr(Ipv4Addr::LOCALHOST.into()).with_max_inbound_frame_size(MESSAGE_BYTES_MAX);
     let (server, _) = Actor::spawn(None, server, ()).await?;
@@ -97,7 +97,7 @@ async fn run(supervisor: TaskSupervisor, tunnels: Arc<Tunnels>) -> Result<(), Ac
             server.cast(NodeServerMessage::ConnectionOpenedExternal { stream: Box::new(Stream(stream)), is_server });
     };
     tokio::select! {
-        () = tunnels.keep(core, Arc::new(opened)) => {}
+        () = tunnels.keep(supervision, Arc::new(opened)) => {}
         _ = running => {}
     }
     Err("an actor of ractor_cluster has stopped".into())

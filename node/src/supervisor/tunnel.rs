@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf};
 use tokio::sync::mpsc;
 
-use nethical_cluster::groups::Core;
+use nethical_cluster::runtime::tasks::Supervision;
 use nethical_protocol::ids::NodeId;
 use nethical_world::{Lane, Service, Wire, WireError, World, timeout};
 
@@ -39,7 +39,7 @@ type Opened = Arc<dyn Fn(DuplexStream, bool) + Send + Sync>;
 /// The tunnels of a node.
 #[derive(Default)]
 pub struct Tunnels {
-    user: Mutex<Option<(Arc<Core>, Opened)>>,
+    user: Mutex<Option<(Arc<Supervision>, Opened)>>,
     open: Mutex<BTreeMap<NodeId, (Number, mpsc::Sender<Bytes>)>>,
 }
 
@@ -52,31 +52,34 @@ impl Tunnels {
 
     /// Keeps a tunnel open to each member, and to nobody else. Never returns. The tunnels of an
     /// earlier call are closed.
-    pub async fn keep(&self, core: Arc<Core>, opened: Opened) {
-        *self.user.lock() = Some((core.clone(), opened));
+    pub async fn keep(&self, supervision: Arc<Supervision>, opened: Opened) {
+        *self.user.lock() = Some((supervision.clone(), opened));
         self.open.lock().clear();
         loop {
-            let peers = core.peers();
+            let peers = supervision.topology.peers();
             self.open.lock().retain(|peer, (_, parts)| peers.contains(peer) && !parts.is_closed());
-            let is_due = |peer: &NodeId| *peer > core.shared.options.node && !self.open.lock().contains_key(peer);
+            let is_due = |peer: &NodeId| *peer > supervision.options.node && !self.open.lock().contains_key(peer);
             for peer in peers.into_iter().filter(is_due) {
                 let mut number = Number::default();
-                core.shared.world.scope.fill(&mut number);
+                supervision.world.scope.fill(&mut number);
                 self.begin(peer, number, false);
             }
-            core.shared.world.clock.sleep(PULSE).await;
+            supervision.world.clock.sleep(PULSE).await;
         }
     }
 
     /// Starts this end of a tunnel. It replaces an older one to the same member.
     fn begin(&self, peer: NodeId, number: Number, is_called: bool) {
         let user = self.user.lock().clone();
-        let Some((core, opened)) = user.filter(|(core, _)| core.peers().contains(&peer)) else { return };
+        let Some((supervision, opened)) = user.filter(|(supervision, _)| supervision.topology.peers().contains(&peer))
+        else {
+            return;
+        };
         let ((ours, theirs), (parts, mut came)) = (tokio::io::duplex(PART_BYTES), mpsc::channel::<Bytes>(PARTS_MAX));
         self.open.lock().insert(peer, (number, parts));
         opened(theirs, is_called);
-        let (world, (read, mut write)) = (core.shared.world.clone(), tokio::io::split(ours));
-        core.shared.world.scope.spawn(async move {
+        let (world, (read, mut write)) = (supervision.world.clone(), tokio::io::split(ours));
+        supervision.world.scope.spawn(async move {
             let receive = async {
                 while let Some(part) = came.recv().await
                     && write.write_all(&part).await.is_ok()

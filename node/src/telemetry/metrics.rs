@@ -11,20 +11,22 @@ use std::time::{Duration, Instant};
 use Kind::{Counter, Gauge, Histogram};
 use metrics::{counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram};
 
-use nethical_cluster::actor::supervisor::ACTOR_PANICS_TOTAL;
-use nethical_cluster::admin::health::{
+use nethical_cluster::audit::proofs::witness::{CONFLICTS_TOTAL, COSIGNED_TOTAL};
+use nethical_cluster::audit::sealer::correlation::ALARMS_TOTAL;
+use nethical_cluster::audit::sealer::overshoot::OVERSHOOT_TOTAL;
+use nethical_cluster::audit::storage::cold_tier::PUTS_TOTAL;
+use nethical_cluster::audit::storage::cold_tier::files::KEYS_GIVEN_TOTAL;
+use nethical_cluster::audit::storage::text_index::{
+    BYTES as TEXT_BYTES, FAILED_TOTAL as TEXT_FAILED_TOTAL, INDEXED_TOTAL,
+};
+use nethical_cluster::audit::storage::warm_tier::{TIER_BYTES, TIER_SEGMENTS};
+use nethical_cluster::decide::actor::supervisor::ACTOR_PANICS_TOTAL;
+use nethical_cluster::decide::observers::agent_names::DROPPED_TOTAL as NAMES_DROPPED_TOTAL;
+use nethical_cluster::decide::observers::scores::{SCORERS, SCORES_TOTAL};
+use nethical_cluster::membership::health::{
     CONTROL_SILENT_SECONDS, MEMBERS, MOVES_OPEN, REPLICAS_BEHIND, UNDER_REPLICATED, WITHOUT_LEADER,
 };
-use nethical_cluster::counts::correlation::ALARMS_TOTAL;
-use nethical_cluster::counts::overshoot::OVERSHOOT_TOTAL;
-use nethical_cluster::counts::scores::{SCORERS, SCORES_TOTAL};
-use nethical_cluster::groups::tasks::PANICS_TOTAL;
-use nethical_cluster::node::agent_names::DROPPED_TOTAL as NAMES_DROPPED_TOTAL;
-use nethical_cluster::upkeep::cold_tier::PUTS_TOTAL;
-use nethical_cluster::upkeep::cold_tier::files::KEYS_GIVEN_TOTAL;
-use nethical_cluster::upkeep::text_index::{BYTES as TEXT_BYTES, FAILED_TOTAL as TEXT_FAILED_TOTAL, INDEXED_TOTAL};
-use nethical_cluster::upkeep::warm_tier::{TIER_BYTES, TIER_SEGMENTS};
-use nethical_cluster::upkeep::witness::{CONFLICTS_TOTAL, COSIGNED_TOTAL};
+use nethical_cluster::runtime::tasks::PANICS_TOTAL;
 use nethical_governance::correlate::Pattern;
 use nethical_host::quic::WireCounts;
 use nethical_protocol::decision::Verdict;

@@ -3,8 +3,8 @@
 //! The spans are those of `tracing`, exported through tracing-opentelemetry. A request for
 //! decisions is a `decide` span, below the caller's own span, which W3C's `traceparent` names.
 //! Below it are an `execute_tool` span for each decision, and the stages of
-//! [`nethical_cluster::spans`]. No span has arguments, or names of tenants and agents, and log
-//! events are not exported.
+//! [`nethical_cluster::runtime::spans`]. No span has arguments, or names of tenants and agents, and
+//! log events are not exported.
 //!
 //! The exporter has a thread and a bounded queue of its own: if the collector is slow or dead,
 //! spans are dropped, and no decision waits.
@@ -31,7 +31,7 @@ use tracing_subscriber::{Layer, Registry};
 
 use nethical_cli::connect::certificates::of_machine;
 use nethical_client::tls::trusting;
-use nethical_cluster::spans::{self, TARGET};
+use nethical_cluster::runtime::spans::{self, TARGET};
 use nethical_protocol::action::{Action, ActionKind};
 use nethical_protocol::decision::ItemAnswer;
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 use nethical_audit::note::{KeyKind, VerifierKey};
 use nethical_audit::signing_keys::generations_of;
 use nethical_cluster::api::Service;
-use nethical_cluster::node::signing_seeds::{SigningSeeds, public_of};
-use nethical_cluster::records::sign;
+use nethical_cluster::audit::signing;
+use nethical_cluster::audit::signing::signing_seeds::{SigningSeeds, public_of};
 use nethical_protocol::api::*;
 use nethical_protocol::ids::{GroupId, LogId, NodeId};
 use nethical_world::Clock;
@@ -34,7 +34,7 @@ pub async fn gather(fleet: &Fleet) -> Keys {
         }
         fleet.clock().sleep(Duration::from_secs(1)).await;
     }
-    let generations = reader.governor.core().shared.view().signing().generations();
+    let generations = reader.handles.rules.view().signing().generations();
     let mut remembered = Vec::new();
     for node in fleet.nodes() {
         let seeds = SigningSeeds::remembered(&fleet.disk(node), &fleet.keyring(node)).await.unwrap_or_default();
@@ -70,10 +70,10 @@ pub fn cosigners(fleet: &Fleet, seed: u64) -> Vec<String> {
     };
     let mut found: Vec<String> = gone.filter_map(first).map(|key| key.to_string()).collect();
     for (_, living) in fleet.living() {
-        let core = living.governor.core();
-        found.extend(nethical_cluster::records::sign::vkey(core));
-        for (node, keys) in core.shared.view().signing().cosigners() {
-            let name = sign::own_name(core, NodeId(*node));
+        let handles = &living.handles;
+        found.extend(nethical_cluster::audit::signing::vkey(&handles.signer));
+        for (node, keys) in handles.rules.view().signing().cosigners() {
+            let name = signing::own_name(&handles.signer, NodeId(*node));
             let vkeys = keys.iter().filter_map(|key| VerifierKey::new(&name, KeyKind::Cosigner, key.public).ok());
             found.extend(vkeys.map(|key| key.to_string()));
         }

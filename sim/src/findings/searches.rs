@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use nethical_audit::filter::{Filter, owner_of};
 use nethical_audit::leaf::{LeafEvent, LeafV1};
-use nethical_cluster::groups::Core;
+use nethical_cluster::start::handles::NodeHandles;
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_trail::search::{Order, Search};
 
@@ -25,7 +25,7 @@ pub async fn gather(fleet: &Fleet, logs: &BTreeMap<(GroupId, NodeId), Log>) -> V
             for (number, filter) in filters(log).into_iter().enumerate() {
                 let ascending = number % 2 == 0;
                 let size = log.leaves.len() as u64;
-                let found = pages(living.governor.core(), *group, size, filter, ascending, number).await;
+                let found = pages(&living.handles, *group, size, filter, ascending, number).await;
                 searches.push(Searched { group: *group, node, filter, ascending, found });
             }
         }
@@ -68,21 +68,22 @@ fn filter_like(leaf: &LeafV1, number: usize) -> Filter {
 }
 
 async fn pages(
-    core: &Core,
+    handles: &NodeHandles,
     group: GroupId,
     size: u64,
     filter: Filter,
     ascending: bool,
     number: usize,
 ) -> Result<Vec<u64>, String> {
-    let replica = core.partition(group).ok_or("the replica is gone")?;
+    let replica = handles.replicas.partition(group).ok_or("the replica is gone")?;
     let order = if ascending { Order::Ascending } else { Order::Descending };
     let limit = [1_000, 7, 50][number % 3];
     let mut from = if ascending { 0 } else { size };
     let mut found = Vec::new();
     loop {
         let search = Search { filter, order, from: Some(from), limit, bytes_max: BYTES_MAX };
-        let page = replica.store.search(&core.shared.index_cache, &search).await.map_err(|error| error.to_string())?;
+        let page =
+            replica.store.search(&handles.reader.index_cache, &search).await.map_err(|error| error.to_string())?;
         found.extend(page.hits.iter().map(|hit| hit.leaf_index).filter(|index| *index < size));
         if page.is_end || (ascending && page.reached >= size) {
             return Ok(found);

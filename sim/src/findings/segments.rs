@@ -9,8 +9,8 @@ use sha2::{Digest, Sha256};
 use nethical_audit::body::{dropped, sealed_for, stored_hash};
 use nethical_audit::leaf::LeafV1;
 use nethical_audit::tree::leaf_hash;
-use nethical_cluster::groups::Core;
-use nethical_cluster::upkeep::{cold_tier, warm_tier};
+use nethical_cluster::audit::storage::{cold_tier, warm_tier};
+use nethical_cluster::start::handles::NodeHandles;
 use nethical_protocol::settings::retention::Age;
 use nethical_trail::AuditStore;
 use nethical_trail::drop_rule::Rule;
@@ -26,10 +26,10 @@ const MOVER_PATIENCE_S: u64 = 30;
 pub async fn read(fleet: &Fleet) -> Segments {
     let mut found = Segments::new();
     for (node, living) in fleet.living() {
-        for replica in living.governor.core().partitions() {
+        for replica in living.handles.replicas.partitions() {
             let (store, log) = (&replica.store, replica.store.log());
             for first in store.closed_segments() {
-                let rule = living.governor.core().drop_rule(store);
+                let rule = living.handles.replicas.drop_rule(store);
                 let copy = copy_of(fleet, node, (store, &rule), first).await.map_err(|error| error.to_string());
                 found.entry((log.group, first)).or_default().insert(node, copy);
             }
@@ -96,11 +96,11 @@ pub async fn misplaced(fleet: &Fleet) -> Vec<String> {
 async fn look_everywhere(fleet: &Fleet) -> (Vec<String>, BTreeSet<String>) {
     let (mut all_wrong, mut all_late) = (Vec::new(), BTreeSet::new());
     for (node, living) in fleet.living() {
-        let core = living.governor.core();
-        for replica in core.partitions() {
-            let (wrong, mut late) = look(core, &replica.store).await;
+        let handles = &living.handles;
+        for replica in handles.replicas.partitions() {
+            let (wrong, mut late) = look(handles, &replica.store).await;
             if replica.lead().is_some() {
-                late.extend(cold_tier::examine(core, &replica).await);
+                late.extend(cold_tier::examine(&handles.storage, &replica).await);
             }
             all_wrong.extend(wrong.into_iter().map(|what| format!("node {node}: {what}")));
             all_late.extend(late.into_iter().map(|what| format!("node {node}: {what}")));
@@ -109,10 +109,10 @@ async fn look_everywhere(fleet: &Fleet) -> (Vec<String>, BTreeSet<String>) {
     (all_wrong, all_late)
 }
 
-async fn look(core: &Core, store: &AuditStore) -> (Vec<String>, Vec<String>) {
-    let (rule, group) = (core.drop_rule(store), store.log().group);
+async fn look(handles: &NodeHandles, store: &AuditStore) -> (Vec<String>, Vec<String>) {
+    let (rule, group) = (handles.replicas.drop_rule(store), store.log().group);
     let (mut wrong, mut late) = (Vec::new(), Vec::new());
-    let view = core.shared.view();
+    let view = handles.rules.view();
     let stays = |tenant| view.tenants().any(|known| known.id == tenant && known.tier_ages().warm == Some(Age::FOREVER));
     if !rule.is_current() {
         return (wrong, vec![format!("group {group} has not caught up")]);
@@ -130,7 +130,7 @@ async fn look(core: &Core, store: &AuditStore) -> (Vec<String>, Vec<String>) {
                 let is_wrong =
                     |rule: &Rule| gone.is_some_and(|gone| !rule.permits(&leaf, gone.sealed_for(), gone.reason));
                 // What this node applied during the read may have permitted more.
-                if is_wrong(&rule) && is_wrong(&core.drop_rule(store)) {
+                if is_wrong(&rule) && is_wrong(&handles.replicas.drop_rule(store)) {
                     wrong
                         .push(format!("the body of leaf {index} in {name} of group {group} is gone and should not be"));
                 }

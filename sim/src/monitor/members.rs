@@ -29,7 +29,7 @@ pub fn observe(fleet: &Fleet, node: NodeId, name: &str, facts: &[u64]) {
 
 /// Returns a node's replica of a group if it has this id.
 fn replica_of(fleet: &Fleet, group: GroupId, replica: u64, node: NodeId) -> Option<Group> {
-    fleet.node(node)?.governor.core().replica(group).filter(|found| found.replica().0 == replica)
+    fleet.node(node)?.handles.replicas.replica(group).filter(|found| found.replica().0 == replica)
 }
 
 /// Checks that a replica gets its vote only with its log and its audit trail.
@@ -38,7 +38,7 @@ fn new_voter(fleet: &Fleet, group: GroupId, (replica, node): (u64, NodeId), last
     if found + BEHIND_MAX < last {
         return Some(format!("node {node} gets a vote in group {group}, and has {found} of {last} entries"));
     }
-    let store = fleet.node(node)?.governor.core().audit(group)?;
+    let store = fleet.node(node)?.handles.replicas.audit(group)?;
     let (stored, wanted) = (store.stored().0, store.trail.first());
     (stored < wanted).then(|| format!("node {node} gets a vote in group {group}, and has {stored} of {wanted} leaves"))
 }
@@ -46,12 +46,12 @@ fn new_voter(fleet: &Fleet, group: GroupId, (replica, node): (u64, NodeId), last
 /// Checks that a leader keeps the entries that a new replica within its reach still needs.
 fn purged(fleet: &Fleet, group: GroupId, leader: NodeId, up_to: u64) -> Option<String> {
     let living = fleet.node(leader)?;
-    let core = living.governor.core();
-    let own = core.replica(group).filter(|own| own.leadership().borrow().here)?;
+    let handles = &living.handles;
+    let own = handles.replicas.replica(group).filter(|own| own.leadership().borrow().here)?;
     if own.log().pinned_segments() >= HELD_SEGMENTS_MAX {
         return None;
     }
-    let (progress, present) = (own.progress(), core.shared.world.directory.present());
+    let (progress, present) = (own.progress(), handles.world.directory.present());
     let is_new = |replica: &u64, node: &NodeId| !progress.voting.contains_key(replica) && present.contains(node);
     let new = progress.replicas.iter().filter(|(replica, node)| is_new(replica, node));
     let mut lacking = new.filter_map(|(replica, node)| {

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use rand_chacha::ChaCha12Rng;
 
-use nethical_cluster::node::ring_keys::RingKeys;
-use nethical_cluster::upkeep::text_index::read_subject;
+use nethical_cluster::audit::storage::text_index::read_subject;
+use nethical_cluster::decide::ring_keys::RingKeys;
 use nethical_governance::subject::SubjectId;
 use nethical_protocol::api::*;
 use nethical_protocol::control::EraseSpec;
@@ -89,7 +89,7 @@ impl Stage {
     fn ring_keys(&self) -> BTreeMap<GroupId, BTreeSet<u64>> {
         let mut found: BTreeMap<GroupId, BTreeSet<u64>> = BTreeMap::new();
         for (_, living) in self.fleet.living() {
-            for replica in living.governor.core().partitions() {
+            for replica in living.handles.replicas.partitions() {
                 let machine = replica.machine.lock();
                 found.entry(replica.group.id()).or_default().extend(machine.ledger.subjects().ring());
             }
@@ -130,7 +130,7 @@ impl Stage {
     /// erased key. If another erasure of the same agent is in progress, that one checks instead.
     async fn look_at_words(&self, agent: &str, dice: &mut ChaCha12Rng) {
         let Some((_, living)) = self.fleet.living().into_iter().next() else { return };
-        let view = living.governor.core().shared.view();
+        let view = living.handles.rules.view();
         let Some(id) = view.tenant(SPREAD).map(|tenant| tenant.keys.keyed_id("agent", agent)) else { return };
         let before = self.words_kept(id).await;
         // Asks whichever node lives: a call to one that dies would never end.
@@ -166,7 +166,7 @@ impl Stage {
     /// Returns the number of a subject's erasures, from the replica of its group that knows most.
     fn generation_of(&self, group: GroupId, id: &SubjectId) -> u32 {
         let of = |living: &Living| {
-            let replica = living.governor.core().partition(group)?;
+            let replica = living.handles.replicas.partition(group)?;
             let machine = replica.machine.lock();
             Some(machine.ledger.subjects().key(id).0)
         };

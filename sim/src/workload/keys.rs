@@ -12,8 +12,8 @@ use nethical_audit::note::Note;
 use nethical_audit::publish::Resource;
 use nethical_audit::signing_keys::{Generation, Generations};
 use nethical_cluster::api::Service;
-use nethical_cluster::node::control_contact::revocation_bound;
-use nethical_cluster::zone::signing_keys::Signing;
+use nethical_cluster::rules::contact::revocation_bound;
+use nethical_cluster::rules::signing_keys::Signing;
 use nethical_protocol::api::*;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, LogId};
@@ -95,7 +95,7 @@ impl Stage {
     /// Returns true if all running replicas of the control group have completed all rotations.
     fn is_turned(&self) -> bool {
         let controls =
-            self.fleet.living().into_iter().filter_map(|(_, living)| living.governor.core().control.read().clone());
+            self.fleet.living().into_iter().filter_map(|(_, living)| living.handles.replicas.control.read().clone());
         controls.into_iter().all(|control| {
             let signing = Signing::of(control.machine.lock().state.events());
             signing.asked().is_none() && signing.overlapping().is_none() && signing.retiring().next().is_none()
@@ -106,9 +106,12 @@ impl Stage {
     fn see_keys(&self, seen: &mut Seen) {
         let now = self.now();
         for (_, living) in self.fleet.living() {
-            let core = living.governor.core();
-            seen.note(&nethical_cluster::records::sign::generations(core, core.shared.view().signing()), now);
-            if let Some(control) = core.control.read().clone() {
+            let handles = &living.handles;
+            seen.note(
+                &nethical_cluster::audit::signing::generations(&handles.signer, handles.rules.view().signing()),
+                now,
+            );
+            if let Some(control) = handles.replicas.control.read().clone() {
                 let generations = Signing::of(control.machine.lock().state.events()).generations();
                 seen.note(&generations, now);
                 self.tell_witness(&generations);
@@ -128,7 +131,7 @@ impl Stage {
         let group = groups[at % groups.len()];
         let origin = LogId { group, era: 1 }.origin(CLUSTER);
         for (node, living) in self.fleet.living() {
-            let Living { scope, governor } = living;
+            let Living { scope, governor, .. } = living;
             let asked = scope.spawn(async move { governor.published(group, Resource::Checkpoint).await });
             let Ok(Ok(note)) = asked.await else { continue };
             // Include keys that came into force while the checkpoint was made.

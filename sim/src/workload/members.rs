@@ -134,7 +134,8 @@ impl Stage {
     /// Waits until a running node hears that it has left, and takes its machine away.
     async fn await_farewell(&self, node: NodeId) {
         let begun = self.now();
-        let is_told = || self.fleet.node(node).is_some_and(|living| living.governor.core().refusal.borrow().is_some());
+        let is_told =
+            || self.fleet.node(node).is_some_and(|living| living.handles.membership.refusal.borrow().is_some());
         while !is_told() && self.now() - begun < RETURN_MAX {
             self.fleet.clock().sleep(Duration::from_millis(500)).await;
         }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures::FutureExt;
 
 use nethical_audit::keys::Keyring;
-use nethical_cluster::node::identity::Identity;
+use nethical_cluster::runtime::identity::Identity;
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_world::Disk;
 use nethical_world::memory::MemoryDisk;

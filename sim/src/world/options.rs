@@ -1,6 +1,6 @@
 //! Options with which the nodes of a plan start.
 
-use nethical_cluster::node::options::Options;
+use nethical_cluster::runtime::options::Options;
 use nethical_governance::policy::default_bundle_text;
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::ring::RingNode;

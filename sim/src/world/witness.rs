@@ -15,7 +15,7 @@ use nethical_audit::note::cosign::Cosigner;
 use nethical_audit::note::{Signer, VerifierKey};
 use nethical_audit::tree::Hash;
 use nethical_audit::witness::{self, Refusal, Seen, Submission};
-use nethical_cluster::node::options::Witness;
+use nethical_cluster::runtime::options::Witness;
 use nethical_protocol::ids::{GroupId, LogId};
 use nethical_world::{Clock, Outside, Posted};
 

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use super::{FloodV1, ROUND};
+use crate::admission::floods::{FloodV1, ROUND};
 
 /// Mean weight of open actions from which a tenant is heavy.
 const HEAVY: u64 = 4;

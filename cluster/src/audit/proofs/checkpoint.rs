@@ -14,10 +14,10 @@ use nethical_trail::AuditStore;
 use nethical_trail::checkpoint::Announced;
 use nethical_world::timeout;
 
-use crate::groups::Core;
-use crate::groups::ask::Question;
-use crate::message::{AskVouchV1, VouchV1};
-use crate::records::sign;
+use crate::audit::proofs::Proofs;
+use crate::audit::proofs::messages::{AskVouchV1, VouchV1};
+use crate::audit::signing;
+use crate::runtime::rpc::Question;
 
 /// Minimum time between two new notes, however many callers ask.
 const RENEW: Duration = Duration::from_secs(1);
@@ -39,15 +39,15 @@ const NANOS: u64 = 1_000_000_000;
 /// # Errors
 /// `control-stale` if this node may not have heard that its keys are retired. Otherwise fails like
 /// [`announced`].
-pub async fn shown(core: &Arc<Core>, store: &Arc<AuditStore>, size: u64) -> Result<Announced, Problem> {
-    sign::check_heard(core)?;
+pub async fn shown(proofs: &Arc<Proofs>, store: &Arc<AuditStore>, size: u64) -> Result<Announced, Problem> {
+    signing::check_heard(&proofs.signer)?;
     let is_witnessed = store.log().group == GroupId::CONTROL;
-    let (now, end) = (core.shared.world.clock.now(), store.trail.end());
-    let by = sign::in_force(core);
-    let best = if is_witnessed { core.witnessed.best(size, end, now, &by) } else { None };
+    let (now, end) = (proofs.world.clock.now(), store.trail.end());
+    let by = signing::in_force(&proofs.signer);
+    let best = if is_witnessed { proofs.witnessed.best(size, end, now, &by) } else { None };
     match best {
         Some(best) => Ok(best),
-        None => announced(core, store, size).await,
+        None => announced(proofs, store, size).await,
     }
 }
 
@@ -56,13 +56,13 @@ pub async fn shown(core: &Arc<Core>, store: &Arc<AuditStore>, size: u64) -> Resu
 ///
 /// # Errors
 /// `not-ready` if the node may not sign. `overloaded` if its disk is too slow.
-pub async fn announced(core: &Arc<Core>, store: &Arc<AuditStore>, size: u64) -> Result<Announced, Problem> {
+pub async fn announced(proofs: &Arc<Proofs>, store: &Arc<AuditStore>, size: u64) -> Result<Announced, Problem> {
     let late = || Problem::new(Code::Overloaded, "the audit sealer is behind").retry_after_ms(1_000);
-    let turn = timeout(&*core.shared.world.clock, TURN_PATIENCE, store.announced.lock()).await;
+    let turn = timeout(&*proofs.world.clock, TURN_PATIENCE, store.announced.lock()).await;
     let mut last = turn.ok_or_else(late)?;
-    let now = core.shared.world.clock.now();
+    let now = proofs.world.clock.now();
     let applied = store.trail.end();
-    let by = sign::in_force(core);
+    let by = signing::in_force(&proofs.signer);
     if let Some(last) = last.as_ref().filter(|last| last.size >= size && last.signed_by == by) {
         let is_current = last.size == applied && last.is_whole;
         if is_current || now.saturating_sub(last.at) < RENEW {
@@ -71,12 +71,12 @@ pub async fn announced(core: &Arc<Core>, store: &Arc<AuditStore>, size: u64) -> 
     }
     // A slow disk makes the note cover less, but does not delay it. An empty tree must not be
     // published, and every log has at least one leaf.
-    let synced = timeout(&*core.shared.world.clock, SYNC_PATIENCE, store.barrier(applied)).await;
+    let synced = timeout(&*proofs.world.clock, SYNC_PATIENCE, store.barrier(applied)).await;
     synced.transpose().map_err(broken)?;
     if store.sealed().borrow().durable < size.max(1) {
         return Err(late());
     }
-    match announce(core, store, now).await {
+    match announce(proofs, store, now).await {
         Ok(announced) => {
             *last = Some(announced.clone());
             Ok(announced)
@@ -86,16 +86,16 @@ pub async fn announced(core: &Arc<Core>, store: &Arc<AuditStore>, size: u64) -> 
     }
 }
 
-async fn announce(core: &Arc<Core>, store: &Arc<AuditStore>, at: Duration) -> Result<Announced, Problem> {
+async fn announce(proofs: &Arc<Proofs>, store: &Arc<AuditStore>, at: Duration) -> Result<Announced, Problem> {
     let (size, root) = store.durable().await.map_err(broken)?;
-    let signers = sign::signers(core, store)?;
-    let note = sign::sign_with(core, store, &signers, size, root);
+    let signers = signing::signers(&proofs.signer, store)?;
+    let note = signing::sign_with(&proofs.signer, store, &signers, size, root);
     let mut note = note.ok_or_else(|| Problem::new(Code::NotReady, "this node has no signing key"))?;
     let log = store.log();
-    let own = core.shared.options.node;
-    let others: Vec<_> = core.placed(log.group).into_iter().filter(|node| *node != own).collect();
+    let own = proofs.options.node;
+    let others: Vec<_> = proofs.topology.placed(log.group).into_iter().filter(|node| *node != own).collect();
     let ask = AskVouchV1 { group: log.group.0, era: log.era, size, root };
-    let asked = others.iter().map(|node| core.call(*node, &ask, VOUCH_PATIENCE));
+    let asked = others.iter().map(|node| proofs.rpc.call(*node, &ask, VOUCH_PATIENCE));
     let answers = join_all(asked).await.into_iter().flatten().flatten();
     let line = |answer| match answer {
         VouchV1::Vouched(line) => Some(line),
@@ -105,7 +105,7 @@ async fn announce(core: &Arc<Core>, store: &Arc<AuditStore>, at: Duration) -> Re
         }
     };
     let lines: Vec<String> = answers.filter_map(line).collect();
-    note.extend(vouch(core, store, size, root));
+    note.extend(vouch(proofs, store, size, root));
     let is_whole = lines.len() == others.len();
     sometimes!(is_whole && !lines.is_empty(), "a checkpoint was vouched for by every replica");
     note.extend(lines);
@@ -114,16 +114,17 @@ async fn announce(core: &Arc<Core>, store: &Arc<AuditStore>, at: Duration) -> Re
 
 impl Question for AskVouchV1 {
     const KIND: u16 = 76;
-    type Answer = VouchV1;
+    type Response = VouchV1;
+    type Feature = Proofs;
 
     /// Vouches for another replica's checkpoint. Waits briefly for the disk.
-    async fn answer(self, core: Arc<Core>, _: NodeId) -> VouchV1 {
-        vouch_for(&core, &self).await.map_or_else(VouchV1::Refused, VouchV1::Vouched)
+    async fn handle(self, proofs: Arc<Proofs>, _: NodeId) -> VouchV1 {
+        vouch_for(&proofs, &self).await.map_or_else(VouchV1::Refused, VouchV1::Vouched)
     }
 }
 
-async fn vouch_for(core: &Core, ask: &AskVouchV1) -> Result<String, String> {
-    let store = core.audit(GroupId(ask.group)).ok_or("no replica here")?;
+async fn vouch_for(proofs: &Proofs, ask: &AskVouchV1) -> Result<String, String> {
+    let store = proofs.replicas.audit(GroupId(ask.group)).ok_or("no replica here")?;
     if store.log().era != ask.era {
         return Err("another era".to_owned());
     }
@@ -133,7 +134,7 @@ async fn vouch_for(core: &Core, ask: &AskVouchV1) -> Result<String, String> {
         store.trail.reach(ask.size).await;
         store.barrier(ask.size).await
     };
-    let held = timeout(&*core.shared.world.clock, SYNC_PATIENCE, held).await;
+    let held = timeout(&*proofs.world.clock, SYNC_PATIENCE, held).await;
     held.ok_or("not durable here yet")?.map_err(|error| error.to_string())?;
     let root = store.root_at(ask.size).await.map_err(|error| error.to_string())?;
     let is_ours = root == Some(ask.root);
@@ -142,14 +143,15 @@ async fn vouch_for(core: &Core, ask: &AskVouchV1) -> Result<String, String> {
         tracing::error!(group = ask.group, size = ask.size, "another replica's checkpoint does not fit this log");
         return Err("another root".to_owned());
     }
-    vouch(core, &store, ask.size, ask.root).ok_or_else(|| "not whole here, or a greater tree is vouched for".to_owned())
+    vouch(proofs, &store, ask.size, ask.root)
+        .ok_or_else(|| "not whole here, or a greater tree is vouched for".to_owned())
 }
 
 /// Signature of this replica, confirming that it holds these leaves durably and never vouched for
 /// more. The caller has checked that they are durable. This function checks that none is damaged
 /// and that the size has not decreased.
-fn vouch(core: &Core, store: &AuditStore, size: u64, root: Hash) -> Option<String> {
-    let cosigner = sign::cosigner(core)?;
+fn vouch(proofs: &Proofs, store: &AuditStore, size: u64, root: Hash) -> Option<String> {
+    let cosigner = signing::cosigner(&proofs.signer)?;
     if !store.is_whole(size) {
         sometimes!(true, "a node with damaged leaves did not vouch for them");
         return None;
@@ -159,8 +161,8 @@ fn vouch(core: &Core, store: &AuditStore, size: u64, root: Hash) -> Option<Strin
         return None;
     }
     *vouched = size;
-    let origin = store.log().origin(&core.shared.options.cluster);
-    let at_s = core.shared.world.clock.wall_ns() / NANOS;
+    let origin = store.log().origin(&proofs.options.cluster);
+    let at_s = proofs.world.clock.wall_ns() / NANOS;
     Some(cosigner.cosign(&Checkpoint { origin, size, root }.text(), at_s))
 }
 

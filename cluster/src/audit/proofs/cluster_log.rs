@@ -3,7 +3,7 @@
 //!
 //! The collected data exists only in this leader's memory; a new leader collects it again within
 //! one round. No other task waits for this. Apply decides which checkpoints become leaves
-//! ([`crate::zone::cluster_log`]).
+//! ([`crate::rules::cluster_log`]).
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -21,10 +21,12 @@ use nethical_protocol::{probe, sometimes};
 use nethical_trail::AuditStore;
 use nethical_world::timeout;
 
-use crate::groups::{Core, Plain, control_here};
-use crate::records::cover::{is_vouched, newest, partitions};
-use crate::records::{publish, sign};
-use crate::zone::{ControlEntryV1, ControlMachine};
+use crate::audit::proofs::cover::{is_vouched, newest, partitions};
+use crate::audit::proofs::{Proofs, publish};
+use crate::audit::signing;
+use crate::replicas::Plain;
+use crate::replicas::leaders::control_here;
+use crate::rules::{ControlEntryV1, ControlMachine};
 
 /// Interval between two rounds, in milliseconds.
 const EVERY_MS: u64 = 10_000;
@@ -39,21 +41,22 @@ const ASKED_AT_ONCE: usize = 8;
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// Collects checkpoints while this node leads the control group. Runs until the node stops.
-pub async fn gather(core: Arc<Core>) {
-    let clock = core.shared.world.clock.clone();
+pub async fn gather(proofs: Arc<Proofs>) {
+    let clock = proofs.world.clock.clone();
     let mut last: Option<Duration> = None;
     loop {
         clock.sleep(LOOK.min(every())).await;
-        let Some(control) = control_here(&core).filter(|control| control.group.leadership().borrow().here) else {
-            core.gathered.clear();
+        let Some(control) = control_here(&proofs.replicas).filter(|control| control.group.leadership().borrow().here)
+        else {
+            proofs.gathered.clear();
             last = None;
             continue;
         };
-        let is_void = core.gathered.is_void.swap(false, Ordering::SeqCst);
+        let is_void = proofs.gathered.is_void.swap(false, Ordering::SeqCst);
         let is_due = is_void || last.is_none_or(|last| clock.now().saturating_sub(last) >= every());
-        if is_due || has_grown(&core, &control) {
+        if is_due || has_grown(&proofs, &control) {
             last = Some(clock.now());
-            if let Err(problem) = round(&core, &control).await {
+            if let Err(problem) = round(&proofs, &control).await {
                 tracing::debug!(why = problem.detail, "no checkpoints are gathered this time");
             }
         }
@@ -66,30 +69,30 @@ fn every() -> Duration {
 
 /// True if a log with a copy on this node has grown a lot. Growth of other logs is only noticed in
 /// a round.
-fn has_grown(core: &Core, control: &Plain<ControlMachine>) -> bool {
+fn has_grown(proofs: &Proofs, control: &Plain<ControlMachine>) -> bool {
     let grown = |store: Arc<AuditStore>| {
         let known = newest(control, store.log()).map_or(0, |newest| newest.size);
         store.trail.end() >= known.saturating_add(GROWN_LEAVES)
     };
-    core.audits().into_iter().filter(|store| store.log().group.is_partition()).any(grown)
+    proofs.replicas.audits().into_iter().filter(|store| store.log().group.is_partition()).any(grown)
 }
 
 /// One round: asks all logs that may have news, and proposes checkpoints that cover more than the
 /// cluster log.
-async fn round(core: &Arc<Core>, control: &Plain<ControlMachine>) -> Result<(), Problem> {
+async fn round(proofs: &Arc<Proofs>, control: &Plain<ControlMachine>) -> Result<(), Problem> {
     let late = || Problem::new(Code::NoQuorum, "the control group did not answer in time");
-    let clock = &*core.shared.world.clock;
+    let clock = &*proofs.world.clock;
     timeout(clock, PATIENCE, control.group.confirm()).await.and_then(Result::ok).ok_or_else(late)?;
     let asked: Vec<GroupId> =
-        partitions(core).into_iter().filter(|group| may_say_more(core, control, *group)).collect();
-    let asks = futures::stream::iter(asked.into_iter().map(|group| fetch(core.clone(), group)));
+        partitions(proofs).into_iter().filter(|group| may_say_more(proofs, control, *group)).collect();
+    let asks = futures::stream::iter(asked.into_iter().map(|group| fetch(proofs.clone(), group)));
     let mut found: Vec<(ClusterLeaf, String, String)> =
         asks.buffer_unordered(ASKED_AT_ONCE).filter_map(|found| async move { found }).collect().await;
     found.sort_by_key(|(leaf, ..)| leaf.log);
     let mut news = Vec::new();
     for (leaf, text, note) in found {
         let size = leaf.checkpoint.size;
-        core.gathered.keep(leaf.log, size, note);
+        proofs.gathered.keep(leaf.log, size, note);
         if newest(control, leaf.log).is_none_or(|newest| newest.size < size) {
             news.push(text);
         }
@@ -104,22 +107,22 @@ async fn round(core: &Arc<Core>, control: &Plain<ControlMachine>) -> Result<(), 
 }
 
 /// False if this node's own copy shows that the log has not grown since the last round.
-fn may_say_more(core: &Core, control: &Plain<ControlMachine>, group: GroupId) -> bool {
-    let Some(store) = core.audit(group) else { return true };
+fn may_say_more(proofs: &Proofs, control: &Plain<ControlMachine>, group: GroupId) -> bool {
+    let Some(store) = proofs.replicas.audit(group) else { return true };
     let size = store.trail.end();
     let is_known = newest(control, store.log()).is_some_and(|newest| newest.size == size);
-    !is_known || core.gathered.note(store.log(), size).is_none_or(|note| !is_vouched(core, group, &note))
+    !is_known || proofs.gathered.note(store.log(), size).is_none_or(|note| !is_vouched(proofs, group, &note))
 }
 
 /// Published checkpoint of a log: parsed, as a leaf, and in its original form. `None` if there is
 /// none with a valid signature of the log's key.
-async fn fetch(core: Arc<Core>, group: GroupId) -> Option<(ClusterLeaf, String, String)> {
-    let note = publish::published(core.clone(), group, Resource::Checkpoint).await.ok()?;
+async fn fetch(proofs: Arc<Proofs>, group: GroupId) -> Option<(ClusterLeaf, String, String)> {
+    let note = publish::published(proofs.clone(), group, Resource::Checkpoint).await.ok()?;
     let note = String::from_utf8(note.to_vec()).ok()?;
-    let cluster = &core.shared.options.cluster;
+    let cluster = &proofs.options.cluster;
     let origin = Checkpoint::parse_unverified(&note).ok()?.origin;
     let log = LogId::of_origin(cluster, &origin).filter(|log| log.group == group)?;
-    let keys = sign::keys_of(&core, &log.origin(cluster));
+    let keys = signing::keys_of(&proofs.signer, &log.origin(cluster));
     match ClusterLeaf::of_note(cluster, &note, &keys) {
         Ok((leaf, text)) => Some((leaf, text, note)),
         // A replica that has not received the latest key rotation still signs with an older key.

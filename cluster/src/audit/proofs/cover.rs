@@ -8,13 +8,14 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{DecisionId, GroupId, LogId, NodeId};
 use nethical_world::Lane;
 
-use crate::groups::ask::Question;
-use crate::groups::control_memory::lines;
-use crate::groups::{Core, Plain, control_here, control_leader};
-use crate::message::{AskCoverV1, CoverV1};
-use crate::records::checkpoint;
-use crate::zone::ControlMachine;
-use crate::zone::cluster_log::Newest;
+use crate::audit::proofs::messages::{AskCoverV1, CoverV1};
+use crate::audit::proofs::{Proofs, checkpoint};
+use crate::control::leader_memory::lines;
+use crate::replicas::Plain;
+use crate::replicas::leaders::{control_here, control_leader};
+use crate::rules::ControlMachine;
+use crate::rules::cluster_log::Newest;
+use crate::runtime::rpc::Question;
 
 /// Time limit for a node's answer.
 const COVER_PATIENCE: Duration = Duration::from_secs(2);
@@ -31,12 +32,12 @@ pub struct Cover {
 }
 
 /// True if enough replicas have vouched for the note that a quorum holds its leaves.
-pub(crate) fn is_vouched(core: &Core, group: GroupId, note: &str) -> bool {
-    lines(note) > core.placed(group).len() / 2
+pub(crate) fn is_vouched(proofs: &Proofs, group: GroupId, note: &str) -> bool {
+    lines(note) > proofs.topology.placed(group).len() / 2
 }
 
-pub(crate) fn partitions(core: &Core) -> Vec<GroupId> {
-    core.groups().filter(|group| group.is_partition()).collect()
+pub(crate) fn partitions(proofs: &Proofs) -> Vec<GroupId> {
+    proofs.topology.groups().filter(|group| group.is_partition()).collect()
 }
 
 pub(crate) fn newest(control: &Plain<ControlMachine>, log: LogId) -> Option<Newest> {
@@ -46,9 +47,9 @@ pub(crate) fn newest(control: &Plain<ControlMachine>, log: LogId) -> Option<Newe
 /// Finds the entry of the cluster log that covers a decision with a checkpoint confirmed by a
 /// quorum. Asks the control group's leader. `None` if there is no such entry yet or if the leader
 /// cannot answer.
-pub async fn cover(core: &Arc<Core>, id: DecisionId) -> Option<Cover> {
+pub async fn cover(proofs: &Arc<Proofs>, id: DecisionId) -> Option<Cover> {
     let ask = AskCoverV1 { group: id.log.group.0, era: id.log.era, leaf_index: id.leaf_index };
-    match core.ask(control_leader(core)?, &ask, COVER_PATIENCE).await? {
+    match proofs.rpc.ask(control_leader(&proofs.replicas)?, &ask, COVER_PATIENCE).await? {
         CoverV1::Covered { note, leaf, proof } => Some(Cover { note, leaf, proof }),
         CoverV1::Not => None,
     }
@@ -57,25 +58,28 @@ pub async fn cover(core: &Arc<Core>, id: DecisionId) -> Option<Cover> {
 impl Question for AskCoverV1 {
     const KIND: u16 = 77;
     const LANE: Lane = Lane::Bulk;
-    type Answer = CoverV1;
+    type Response = CoverV1;
+    type Feature = Proofs;
 
-    async fn answer(self, core: Arc<Core>, _: NodeId) -> CoverV1 {
-        let found = cover_here(&core, &self).await.ok().flatten();
+    async fn handle(self, proofs: Arc<Proofs>, _: NodeId) -> CoverV1 {
+        let found = cover_here(&proofs, &self).await.ok().flatten();
         found.map_or(CoverV1::Not, |Cover { note, leaf, proof }| CoverV1::Covered { note, leaf, proof })
     }
 }
 
-async fn cover_here(core: &Arc<Core>, ask: &AskCoverV1) -> Result<Option<Cover>, Problem> {
+async fn cover_here(proofs: &Arc<Proofs>, ask: &AskCoverV1) -> Result<Option<Cover>, Problem> {
     let log = LogId { group: GroupId(ask.group), era: ask.era };
-    let (Some(control), Some(store)) = (control_here(core), core.audit(GroupId::CONTROL)) else { return Ok(None) };
+    let (Some(control), Some(store)) = (control_here(&proofs.replicas), proofs.replicas.audit(GroupId::CONTROL)) else {
+        return Ok(None);
+    };
     let Some(Newest { size, index }) = newest(&control, log).filter(|newest| newest.size > ask.leaf_index) else {
         return Ok(None);
     };
     // A receipt needs cosignatures of a quorum. A new leader has collected them after one round.
-    let note = core.gathered.note(log, size).filter(|note| is_vouched(core, log.group, note));
+    let note = proofs.gathered.note(log, size).filter(|note| is_vouched(proofs, log.group, note));
     let Some(note) = note else { return Ok(None) };
     let broken = |error: std::io::Error| Problem::new(Code::Internal, error.to_string());
-    let checkpoint = checkpoint::shown(core, &store, index + 1).await?;
+    let checkpoint = checkpoint::shown(proofs, &store, index + 1).await?;
     let leaf = store.read(index, 1).await.map_err(broken)?.into_iter().next();
     let hashes = store.prove_at(index, checkpoint.size).await.map_err(broken)?;
     let (Some((leaf, _)), Some(hashes)) = (leaf, hashes) else { return Ok(None) };

@@ -3,6 +3,8 @@
 use nethical_protocol::error::Problem;
 use nethical_protocol::ids::DecisionId;
 
+use crate::runtime::message::message;
+
 message! {
     /// Asks for a published part of a log.
     enum AskPublishedV1 {

@@ -20,14 +20,19 @@ use nethical_protocol::api::{ClusterProofView, ReceiptView};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{DecisionId, GroupId, NodeId};
 use nethical_trail::AuditStore;
-use nethical_world::Lane;
+use nethical_world::{Lane, timeout};
 
-use crate::groups::ask::Question;
-use crate::groups::{Core, control_leader};
-use crate::message::{AskPublishedV1, PublishedV1};
-use crate::records::checkpoint::{announced, broken, shown};
-use crate::records::cover;
-use crate::records::entry;
+use crate::audit::proofs::checkpoint::{announced, broken, shown};
+use crate::audit::proofs::messages::{AskPublishedV1, PublishedV1};
+use crate::audit::proofs::{Proofs, cover};
+use crate::audit::reader::entry::internal;
+use crate::audit::signing;
+use crate::decide::replica::PartitionReplica;
+use crate::replicas::leaders::control_leader;
+use crate::runtime::rpc::Question;
+
+/// Maximum wait of a proof or checkpoint for the sealer.
+const SEAL_PATIENCE: Duration = Duration::from_secs(5);
 
 /// Time limit for another node to return a resource.
 const ASK_PATIENCE: Duration = Duration::from_secs(5);
@@ -40,15 +45,15 @@ const LEADER_PATIENCE: Duration = Duration::from_secs(2);
 /// # Errors
 /// `not-found` if there is no such log or if it is not that long. `no-quorum` if no replica
 /// answered.
-pub async fn published(core: Arc<Core>, group: GroupId, resource: Resource) -> Result<Bytes, Problem> {
+pub async fn published(proofs: Arc<Proofs>, group: GroupId, resource: Resource) -> Result<Bytes, Problem> {
     let ask = AskPublishedV1::Resource { group: group.0, path: resource.path() };
     if group == GroupId::CONTROL
         && resource == Resource::Checkpoint
-        && let Some(note) = witnessed(&core, &ask).await
+        && let Some(note) = witnessed(&proofs, &ask).await
     {
         return Ok(note);
     }
-    match anywhere(&core, group, ask).await? {
+    match anywhere(&proofs, group, ask).await? {
         PublishedV1::Found(bytes) => Ok(Bytes::from(bytes)),
         PublishedV1::Problem(problem) => Err(problem),
         _ => Err(Problem::new(Code::NotFound, format!("the log of group {group} has no {}", resource.path()))),
@@ -59,8 +64,8 @@ pub async fn published(core: Arc<Core>, group: GroupId, resource: Resource) -> R
 ///
 /// # Errors
 /// Fails like [`published`].
-pub async fn newest(core: Arc<Core>, group: GroupId) -> Result<String, Problem> {
-    match anywhere(&core, group, AskPublishedV1::Newest { group: group.0 }).await? {
+pub async fn newest(proofs: Arc<Proofs>, group: GroupId) -> Result<String, Problem> {
+    match anywhere(&proofs, group, AskPublishedV1::Newest { group: group.0 }).await? {
         PublishedV1::Found(note) => Ok(String::from_utf8_lossy(&note).into_owned()),
         PublishedV1::Problem(problem) => Err(problem),
         _ if group.is_partition() => Err(Problem::new(Code::NotReady, format!("group {group} is starting"))),
@@ -71,12 +76,12 @@ pub async fn newest(core: Arc<Core>, group: GroupId) -> Result<String, Problem> 
 /// Checkpoint of the cluster log from the control group's leader, which has the witness signatures.
 /// `None` if there are no witnesses, if this node is the leader, or if the leader does not answer.
 /// Any replica has a checkpoint without them.
-async fn witnessed(core: &Core, ask: &AskPublishedV1) -> Option<Bytes> {
-    let leader = control_leader(core).filter(|leader| *leader != core.shared.options.node)?;
-    if core.shared.options.witnesses.is_empty() {
+async fn witnessed(proofs: &Proofs, ask: &AskPublishedV1) -> Option<Bytes> {
+    let leader = control_leader(&proofs.replicas).filter(|leader| *leader != proofs.options.node)?;
+    if proofs.options.witnesses.is_empty() {
         return None;
     }
-    match core.call(leader, ask, LEADER_PATIENCE).await {
+    match proofs.rpc.call(leader, ask, LEADER_PATIENCE).await {
         Ok(Some(PublishedV1::Found(bytes))) => Some(Bytes::from(bytes)),
         _ => None,
     }
@@ -88,13 +93,13 @@ async fn witnessed(core: &Core, ask: &AskPublishedV1) -> Option<Bytes> {
 ///
 /// # Errors
 /// Fails like [`published`].
-pub async fn receipt(core: Arc<Core>, id: DecisionId) -> Result<ReceiptView, Problem> {
+pub async fn receipt(proofs: Arc<Proofs>, id: DecisionId) -> Result<ReceiptView, Problem> {
     if !id.log.group.is_partition() {
         return Err(Problem::new(Code::NotFound, format!("there is no decision {id}")));
     }
-    let cover = cover::cover(&core, id).await;
+    let cover = cover::cover(&proofs, id).await;
     let against = cover.as_ref().map(|cover| cover.note.clone());
-    match anywhere(&core, id.log.group, AskPublishedV1::Receipt { id, against }).await? {
+    match anywhere(&proofs, id.log.group, AskPublishedV1::Receipt { id, against }).await? {
         PublishedV1::Receipt { leaf, proof } => {
             let cluster = cover.map(|cover| ClusterProofView { leaf: cover.leaf, proof: cover.proof });
             Ok(ReceiptView { decision_id: id, leaf: STANDARD.encode(leaf), receipt: proof, cluster })
@@ -106,18 +111,18 @@ pub async fn receipt(core: Arc<Core>, id: DecisionId) -> Result<ReceiptView, Pro
 
 /// Asks this node, then the other replicas, until one has the data. Replicas answer only from their
 /// own data, so no two ask each other in a loop.
-async fn anywhere(core: &Arc<Core>, group: GroupId, ask: AskPublishedV1) -> Result<PublishedV1, Problem> {
-    if !core.has_audit(group) {
+async fn anywhere(proofs: &Arc<Proofs>, group: GroupId, ask: AskPublishedV1) -> Result<PublishedV1, Problem> {
+    if !proofs.topology.has_audit(group) {
         return Err(Problem::new(Code::NotFound, format!("there is no log of group {group}")));
     }
-    let mut last = here(core, &ask).await;
+    let mut last = here(proofs, &ask).await;
     let is_had = |found: &PublishedV1| !matches!(found, PublishedV1::Absent | PublishedV1::Problem(_));
-    let own = core.shared.options.node;
-    for node in core.holders(group).into_iter().filter(|node| *node != own) {
+    let own = proofs.options.node;
+    for node in proofs.topology.holders(group).into_iter().filter(|node| *node != own) {
         if is_had(&last) {
             break;
         }
-        match core.call(node, &ask, ASK_PATIENCE).await {
+        match proofs.rpc.call(node, &ask, ASK_PATIENCE).await {
             Ok(Some(found)) if is_had(&found) => return Ok(found),
             Err(error) if last == PublishedV1::Absent => {
                 last = PublishedV1::Problem(Problem::new(Code::NoQuorum, error.to_string()).retry_after_ms(500));
@@ -131,40 +136,47 @@ async fn anywhere(core: &Arc<Core>, group: GroupId, ask: AskPublishedV1) -> Resu
 impl Question for AskPublishedV1 {
     const KIND: u16 = 75;
     const LANE: Lane = Lane::Bulk;
-    type Answer = PublishedV1;
+    type Response = PublishedV1;
+    type Feature = Proofs;
 
-    async fn answer(self, core: Arc<Core>, _: NodeId) -> PublishedV1 {
-        here(&core, &self).await
+    async fn handle(self, proofs: Arc<Proofs>, _: NodeId) -> PublishedV1 {
+        here(&proofs, &self).await
     }
 }
 
-async fn here(core: &Arc<Core>, ask: &AskPublishedV1) -> PublishedV1 {
+async fn here(proofs: &Arc<Proofs>, ask: &AskPublishedV1) -> PublishedV1 {
     let found = match ask {
-        AskPublishedV1::Resource { group, path } => match (core.audit(GroupId(*group)), Resource::parse(path)) {
-            (Some(store), Some(resource)) => resource_here(core, &store, resource).await,
-            _ => Ok(PublishedV1::Absent),
-        },
+        AskPublishedV1::Resource { group, path } => {
+            match (proofs.replicas.audit(GroupId(*group)), Resource::parse(path)) {
+                (Some(store), Some(resource)) => resource_here(proofs, &store, resource).await,
+                _ => Ok(PublishedV1::Absent),
+            }
+        }
         AskPublishedV1::Newest { group } => {
-            let has_started = !core.starting.lock().contains_key(&GroupId(*group));
-            match core.partition(GroupId(*group)).filter(|_| has_started) {
-                Some(replica) => entry::checkpoint(core, &replica).await.map(|note| PublishedV1::Found(note.into())),
+            let has_started = !proofs.replicas.starting.lock().contains_key(&GroupId(*group));
+            match proofs.replicas.partition(GroupId(*group)).filter(|_| has_started) {
+                Some(replica) => signed_checkpoint(proofs, &replica).await.map(|note| PublishedV1::Found(note.into())),
                 None => Ok(PublishedV1::Absent),
             }
         }
-        AskPublishedV1::Receipt { id, against } => match core.partition(id.log.group) {
-            Some(replica) => receipt_here(core, &replica.store, *id, against.as_deref()).await,
+        AskPublishedV1::Receipt { id, against } => match proofs.replicas.partition(id.log.group) {
+            Some(replica) => receipt_here(proofs, &replica.store, *id, against.as_deref()).await,
             None => Ok(PublishedV1::Absent),
         },
     };
     found.unwrap_or_else(PublishedV1::Problem)
 }
 
-async fn resource_here(core: &Arc<Core>, store: &Arc<AuditStore>, resource: Resource) -> Result<PublishedV1, Problem> {
+async fn resource_here(
+    proofs: &Arc<Proofs>,
+    store: &Arc<AuditStore>,
+    resource: Resource,
+) -> Result<PublishedV1, Problem> {
     if resource == Resource::Checkpoint && store.trail.end() == 0 {
         return Ok(PublishedV1::Absent);
     }
     if resource == Resource::Checkpoint {
-        let announced = shown(core, store, 0).await?;
+        let announced = shown(proofs, store, 0).await?;
         return Ok(PublishedV1::Found(announced.note.into_bytes()));
     }
     let found = store.resource(resource).await.map_err(broken)?;
@@ -172,7 +184,7 @@ async fn resource_here(core: &Arc<Core>, store: &Arc<AuditStore>, resource: Reso
 }
 
 async fn receipt_here(
-    core: &Arc<Core>,
+    proofs: &Arc<Proofs>,
     store: &Arc<AuditStore>,
     id: DecisionId,
     against: Option<&str>,
@@ -181,11 +193,11 @@ async fn receipt_here(
         return Ok(PublishedV1::Absent);
     }
     let (size, note) = match against {
-        Some(note) => match fitting(core, store, note).await? {
+        Some(note) => match fitting(proofs, store, note).await? {
             Some(size) => (size, note.to_owned()),
             None => return Ok(PublishedV1::Absent),
         },
-        None => announced(core, store, id.leaf_index + 1).await.map(|announced| (announced.size, announced.note))?,
+        None => announced(proofs, store, id.leaf_index + 1).await.map(|announced| (announced.size, announced.note))?,
     };
     let leaf = store.read(id.leaf_index, 1).await.map_err(broken)?.into_iter().next();
     let hashes = store.prove_at(id.leaf_index, size).await.map_err(broken)?;
@@ -196,9 +208,9 @@ async fn receipt_here(
 
 /// Size of a checkpoint recorded in the cluster log, after comparing it with this copy of the log.
 /// `None` if this copy is not that long.
-async fn fitting(core: &Core, store: &AuditStore, note: &str) -> Result<Option<u64>, Problem> {
+async fn fitting(proofs: &Proofs, store: &AuditStore, note: &str) -> Result<Option<u64>, Problem> {
     let claimed = Checkpoint::parse_unverified(note).ok();
-    let claimed = claimed.filter(|claimed| claimed.origin == store.log().origin(&core.shared.options.cluster));
+    let claimed = claimed.filter(|claimed| claimed.origin == store.log().origin(&proofs.options.cluster));
     let malformed = || Problem::new(Code::Internal, "the cluster log's checkpoint is of another log");
     let Checkpoint { size, root, .. } = claimed.ok_or_else(malformed)?;
     let Some(own) = store.root_at(size).await.map_err(broken)? else { return Ok(None) };
@@ -208,4 +220,22 @@ async fn fitting(core: &Core, store: &AuditStore, note: &str) -> Result<Option<u
         return Err(Problem::new(Code::Internal, format!("the cluster log holds another root of {size} leaves")));
     }
     Ok(Some(size))
+}
+
+/// Waits until segments contain this many leaves. Gives up after a time limit, because the sealer
+/// may have stopped.
+async fn sealed(proofs: &Proofs, replica: &PartitionReplica, leaves: u64) -> Result<(), Problem> {
+    let late = || Problem::new(Code::Overloaded, "the audit sealer is behind").retry_after_ms(1_000);
+    let barrier = timeout(&*proofs.world.clock, SEAL_PATIENCE, replica.store.barrier(leaves)).await;
+    barrier.ok_or_else(late)?.map_err(internal)
+}
+
+/// Signed checkpoint over everything that this replica has applied. Waits until it is in segments.
+async fn signed_checkpoint(proofs: &Proofs, replica: &PartitionReplica) -> Result<String, Problem> {
+    let applied = replica.machine.lock().tree().0;
+    sealed(proofs, replica, applied).await?;
+    let (size, root) = replica.store.stored();
+    let signers = signing::signers(&proofs.signer, &replica.store)?;
+    signing::sign_with(&proofs.signer, &replica.store, &signers, size, root)
+        .ok_or_else(|| Problem::new(Code::NotReady, "this node has no signing key"))
 }

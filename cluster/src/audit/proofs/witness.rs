@@ -19,10 +19,12 @@ use nethical_trail::AuditStore;
 use nethical_trail::checkpoint::Announced;
 use nethical_world::timeout;
 
-use crate::groups::{Core, Plain, control_here};
-use crate::node::options::Witness;
-use crate::records::{checkpoint, sign};
-use crate::zone::ControlMachine;
+use crate::audit::proofs::{Proofs, checkpoint};
+use crate::audit::signing;
+use crate::replicas::Plain;
+use crate::replicas::leaders::control_here;
+use crate::rules::ControlMachine;
+use crate::runtime::options::Witness;
 
 /// Number of accepted witness signatures.
 pub const COSIGNED_TOTAL: &str = "nethical_witness_cosignatures_total";
@@ -53,19 +55,20 @@ enum Outcome {
 
 /// Sends new checkpoints to one witness while this node leads the control group. Runs until the
 /// node stops. At most one submission is under way.
-pub async fn attend(core: Arc<Core>, witness: Witness) {
-    let clock = core.shared.world.clock.clone();
+pub async fn attend(proofs: Arc<Proofs>, witness: Witness) {
+    let clock = proofs.world.clock.clone();
     let (mut old, mut pause) = (0, LOOK);
     loop {
         clock.sleep(pause).await;
-        let Some(control) = control_here(&core).filter(|control| control.group.leadership().borrow().here) else {
-            core.witnessed.clear();
+        let Some(control) = control_here(&proofs.replicas).filter(|control| control.group.leadership().borrow().here)
+        else {
+            proofs.witnessed.clear();
             pause = LOOK;
             continue;
         };
-        let mut outcome = submit(&core, &control, &witness, &mut old).await;
+        let mut outcome = submit(&proofs, &control, &witness, &mut old).await;
         if outcome == Outcome::Taught {
-            outcome = submit(&core, &control, &witness, &mut old).await;
+            outcome = submit(&proofs, &control, &witness, &mut old).await;
         }
         pause = match outcome {
             Outcome::Current => LOOK,
@@ -88,23 +91,23 @@ pub async fn attend(core: Arc<Core>, witness: Witness) {
 }
 
 /// Makes one submission, if there is a checkpoint that the witness has not signed for this leader.
-async fn submit(core: &Arc<Core>, control: &Plain<ControlMachine>, witness: &Witness, old: &mut u64) -> Outcome {
-    let (clock, Some(store)) = (&core.shared.world.clock, core.audit(GroupId::CONTROL)) else {
+async fn submit(proofs: &Arc<Proofs>, control: &Plain<ControlMachine>, witness: &Witness, old: &mut u64) -> Outcome {
+    let (clock, Some(store)) = (&proofs.world.clock, proofs.replicas.audit(GroupId::CONTROL)) else {
         return Outcome::Current;
     };
-    let by = sign::in_force(core);
-    if store.trail.end() == 0 || core.witnessed.has(store.trail.end(), witness.key.name(), &by) {
+    let by = signing::in_force(&proofs.signer);
+    if store.trail.end() == 0 || proofs.witnessed.has(store.trail.end(), witness.key.name(), &by) {
         return Outcome::Current;
     }
     // A replaced leader may be behind the checkpoints that its successor has sent.
     if !matches!(timeout(&**clock, CONFIRM_PATIENCE, control.group.confirm()).await, Some(Ok(()))) {
         return Outcome::Failed("no quorum confirms this leader".to_owned());
     }
-    let note = match checkpoint::announced(core, &store, 1).await {
+    let note = match checkpoint::announced(proofs, &store, 1).await {
         Ok(note) => note,
         Err(problem) => return Outcome::Failed(problem.detail),
     };
-    if core.witnessed.has(note.size, witness.key.name(), &note.signed_by) {
+    if proofs.witnessed.has(note.size, witness.key.name(), &note.signed_by) {
         return Outcome::Current;
     }
     if *old > note.size {
@@ -121,10 +124,10 @@ async fn submit(core: &Arc<Core>, control: &Plain<ControlMachine>, witness: &Wit
         Ok(None) => return Outcome::Failed("the stored log is shorter than what was announced".to_owned()),
         Err(error) => return Outcome::Failed(error.to_string()),
     };
-    let submission = Submission { old: *old, proof, checkpoint: shown(core, &store, &note) };
+    let submission = Submission { old: *old, proof, checkpoint: shown(proofs, &store, &note) };
     let url = format!("{}/{ADD_CHECKPOINT}", witness.url);
     let body = Bytes::from(submission.encode());
-    let posted = match core.shared.world.outside.post(&url, body, PATIENCE).await {
+    let posted = match proofs.world.outside.post(&url, body, PATIENCE).await {
         Ok(posted) => posted,
         Err(why) => return Outcome::Failed(why),
     };
@@ -132,7 +135,7 @@ async fn submit(core: &Arc<Core>, control: &Plain<ControlMachine>, witness: &Wit
         (200, _) => match witness::lines_of(&posted.body, &note.note, &witness.key) {
             Some(line) => {
                 *old = note.size;
-                core.witnessed.add(&note, witness.key.name(), line, clock.now());
+                proofs.witnessed.add(&note, witness.key.name(), line, clock.now());
                 metrics::counter!(COSIGNED_TOTAL).increment(1);
                 sometimes!(true, "a witness signed the cluster log's checkpoint");
                 Outcome::Current
@@ -156,10 +159,10 @@ async fn submit(core: &Arc<Core>, control: &Plain<ControlMachine>, witness: &Wit
 
 /// Checkpoint to send to a witness. With the planted bug, it is one of a tree that nobody else
 /// sees.
-pub(crate) fn shown(core: &Core, store: &AuditStore, note: &Announced) -> String {
+pub(crate) fn shown(proofs: &Proofs, store: &AuditStore, note: &Announced) -> String {
     if !probe::planted("witness-shown-another-tree") {
         return note.note.clone();
     }
     let other = leaf_hash(&note.size.to_be_bytes());
-    sign::sign(core, store, note.size, other).unwrap_or_default()
+    signing::sign(&proofs.signer, store, note.size, other).unwrap_or_default()
 }

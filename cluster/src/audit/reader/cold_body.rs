@@ -1,5 +1,5 @@
 //! Reads bodies from files of the cold tier. Only for the group's leader, which may decrypt bodies
-//! ([`crate::records::open_body`]).
+//! ([`crate::audit::reader::open_body`]).
 //!
 //! Reads one part of a file at a time and keeps it briefly, because readers usually want
 //! neighbouring bodies too. A part that is fetched again is cached on disk
@@ -9,8 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use nethical_governance::subject::ColdFile;
-use nethical_governance::subject::WrappedV1;
+use nethical_governance::subject::{ColdFile, WrappedV1};
 use nethical_protocol::ids::LogId;
 use nethical_protocol::sometimes;
 use nethical_trail::cold::cache::{Fetched, HITS_TOTAL};
@@ -18,26 +17,26 @@ use nethical_trail::cold::file::{self, Body, Footer, Tail};
 use nethical_trail::cold::parts::Part;
 use nethical_world::{Objects, heavy};
 
-use crate::actor::seal;
-use crate::groups::partition::PartitionReplica;
-use crate::node::Shared;
+use crate::audit::reader::AuditReader;
+use crate::decide::actor::seal;
+use crate::decide::replica::PartitionReplica;
 
 /// Body of a leaf whose stored record refers to the cold tier.
 ///
 /// # Errors
 /// Returns a message if the store does not answer, or if the file is lost or was changed.
-pub async fn body(shared: &Shared, replica: &PartitionReplica, leaf_index: u64) -> Result<Vec<u8>, String> {
+pub async fn body(reader: &AuditReader, replica: &PartitionReplica, leaf_index: u64) -> Result<Vec<u8>, String> {
     let nowhere = || "the body is in the cold tier, and the log names no file of it".to_owned();
     let (file, wrapped) = file_with(replica, leaf_index).ok_or_else(nowhere)?;
     let (group, place) = part_of(leaf_index - file.first);
-    let part = match shared.cold_parts.get((file.object, group)) {
+    let part = match reader.cold_parts.get((file.object, group)) {
         Some(part) => part,
         None => {
-            let opens = seal::open(shared, replica.group.id(), &wrapped).map_err(|problem| problem.detail)?;
+            let opens = seal::open(&reader.keys, replica.group.id(), &wrapped).map_err(|problem| problem.detail)?;
             let wanted = Wanted { file, group, opens };
             let part =
-                wanted.read(shared, replica).await.map_err(|why| format!("the body is in the cold tier: {why}"))?;
-            shared.cold_parts.put((file.object, group), part.clone());
+                wanted.read(reader, replica).await.map_err(|why| format!("the body is in the cold tier: {why}"))?;
+            reader.cold_parts.put((file.object, group), part.clone());
             part
         }
     };
@@ -60,23 +59,23 @@ struct Wanted {
 impl Wanted {
     /// Reads the part from the disk cache if it is there and decrypts. Otherwise fetches it from
     /// the store.
-    async fn read(&self, shared: &Shared, replica: &PartitionReplica) -> Result<Part, String> {
+    async fn read(&self, reader: &AuditReader, replica: &PartitionReplica) -> Result<Part, String> {
         let key = (self.file.object, self.group);
-        if let Some(kept) = shared.promoted.get(key).await {
-            if let Ok(part) = self.open(shared, kept).await {
+        if let Some(kept) = reader.promoted.get(key).await {
+            if let Ok(part) = self.open(reader, kept).await {
                 metrics::counter!(HITS_TOTAL).increment(1);
                 sometimes!(true, "a body was read from a promoted part");
                 return Ok(part);
             }
             sometimes!(true, "a promoted part did not open and was fetched again");
-            shared.promoted.forget(key).await;
+            reader.promoted.forget(key).await;
         }
-        let objects = shared.world.objects.as_ref().ok_or("this node has no object store (audit.cold_url)")?;
-        let name = object_name(&shared.options.cluster, replica.store.log(), self.file.first, &self.file.object);
+        let objects = reader.world.objects.as_ref().ok_or("this node has no object store (audit.cold_url)")?;
+        let name = object_name(&reader.options.cluster, replica.store.log(), self.file.first, &self.file.object);
         let told = |why: String| format!("{why} ({name})");
         let fetched = self.fetch(&**objects, &name).await.map_err(told)?;
-        let part = self.open(shared, fetched.clone()).await.map_err(told)?;
-        shared.promoted.offer(key, &fetched).await;
+        let part = self.open(reader, fetched.clone()).await.map_err(told)?;
+        reader.promoted.offer(key, &fetched).await;
         Ok(part)
     }
 
@@ -90,13 +89,13 @@ impl Wanted {
         Ok(Fetched { tail, part })
     }
 
-    async fn open(&self, shared: &Shared, Fetched { tail, part }: Fetched) -> Result<Part, String> {
+    async fn open(&self, reader: &AuditReader, Fetched { tail, part }: Fetched) -> Result<Part, String> {
         let (bytes, group, opens) = (self.file.bytes, self.group, self.opens);
         let read = move || match file::footer(&tail, bytes, &opens)? {
             Tail::Read(footer) if group < footer.groups() => footer.read_whole(group, &part).map(Some),
             _ => Ok(None),
         };
-        let records = heavy(&*shared.world.heavy, read).await.ok_or("reading it did not end")?;
+        let records = heavy(&*reader.world.heavy, read).await.ok_or("reading it did not end")?;
         let records = records.map_err(|error: file::ColdError| error.to_string())?.ok_or("its end does not read")?;
         let clear = |body: Body| if let Body::Clear { plaintext, .. } = body { Some(plaintext) } else { None };
         Ok(Arc::new(records.into_iter().map(|record| clear(record.body)).collect()))

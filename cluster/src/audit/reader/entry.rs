@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -10,26 +9,19 @@ use serde_json::json;
 
 use nethical_audit::leaf::{LeafEvent, LeafV1};
 use nethical_audit::tree::leaf_hash;
-use nethical_protocol::api::{EntryView, RawLeaves, VerifierKeys};
+use nethical_protocol::api::{EntryView, RawLeaves};
 use nethical_protocol::decision::Decision;
 use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::ids::{DecisionId, GroupId, LogId, NodeId};
+use nethical_protocol::ids::{DecisionId, GroupId, LogId};
 use nethical_protocol::json::Json;
 use nethical_trail::body::BodyV1;
-use nethical_world::timeout;
 
-use crate::groups::Core;
-use crate::groups::partition::PartitionReplica;
-use crate::records::keys::{cosigner_keys, zone_keys};
-use crate::records::open_body::{self, Opened};
-use crate::records::sign;
-use crate::reply::{Wish, Words, decision_of};
-use crate::zone::view::ControlView;
+use crate::audit::reader::AuditReader;
+use crate::audit::reader::open_body::{self, Opened};
+use crate::decide::reply::{Wish, Words, decision_of};
+use crate::rules::view::ControlView;
 
 pub use nethical_audit::leaf::codec::KINDS;
-
-/// Maximum wait of a proof or checkpoint for the sealer.
-const SEAL_PATIENCE: Duration = Duration::from_secs(5);
 /// Maximum number of raw leaves in one answer.
 const RAW_MAX: u64 = 2_048;
 
@@ -39,14 +31,17 @@ fn id_of(leaf: &LeafV1) -> DecisionId {
 
 /// Record at one position of the trail: the original decision, if it is one, and the body, if it
 /// can be decrypted.
-pub async fn recorded(core: &Arc<Core>, id: DecisionId) -> Result<(Option<Decision>, Option<BodyV1>), Problem> {
-    let records = core.leaves(id.log.group, id.leaf_index, 1).await?;
+pub async fn recorded(
+    reader: &Arc<AuditReader>,
+    id: DecisionId,
+) -> Result<(Option<Decision>, Option<BodyV1>), Problem> {
+    let records = reader.leaves(id.log.group, id.leaf_index, 1).await?;
     let absent = || Problem::new(Code::NotReady, format!("the record {id} is on its way here")).retry_after_ms(200);
     let (bytes, stored) = records.records.into_iter().next().ok_or_else(absent)?;
-    let leaf = LeafV1::decode(&bytes).map_err(broken)?;
-    let opened = open_body::open(core, id.log.group, &[(id.leaf_index, &stored)]).await.pop();
+    let leaf = LeafV1::decode(&bytes).map_err(internal)?;
+    let opened = open_body::open(reader, id.log.group, &[(id.leaf_index, &stored)]).await.pop();
     let body = opened.and_then(Opened::body);
-    Ok((decision_in(core, &core.shared.view(), &leaf, &leaf_hash(&bytes), body.as_ref()), body))
+    Ok((decision_in(reader, &reader.rules.view(), &leaf, &leaf_hash(&bytes), body.as_ref()), body))
 }
 
 /// A record to be shown.
@@ -60,13 +55,13 @@ pub struct Found {
 }
 
 /// Converts records for callers, in the same order. The leaders of their groups decrypt the bodies.
-pub async fn entry_views(core: &Arc<Core>, view: &ControlView, found: Vec<Found>) -> Vec<EntryView> {
-    let opened = open_all(core, &found).await;
-    found.iter().zip(opened).map(|(found, opened)| entry_view(core, view, found, opened)).collect()
+pub async fn entry_views(reader: &Arc<AuditReader>, view: &ControlView, found: Vec<Found>) -> Vec<EntryView> {
+    let opened = open_all(reader, &found).await;
+    found.iter().zip(opened).map(|(found, opened)| entry_view(reader, view, found, opened)).collect()
 }
 
 /// Bodies of records, in the same order, decrypted by the leaders of their groups.
-pub async fn open_all(core: &Arc<Core>, found: &[Found]) -> Vec<Opened> {
+pub async fn open_all(reader: &Arc<AuditReader>, found: &[Found]) -> Vec<Opened> {
     let mut by_group: BTreeMap<GroupId, Vec<usize>> = BTreeMap::new();
     (0..found.len()).for_each(|at| by_group.entry(GroupId(found[at].leaf.group)).or_default().push(at));
     let mut all: BTreeMap<usize, Opened> = BTreeMap::new();
@@ -74,14 +69,14 @@ pub async fn open_all(core: &Arc<Core>, found: &[Found]) -> Vec<Opened> {
         places.sort_by_key(|at| found[*at].leaf.leaf_index);
         let records: Vec<(u64, &[u8])> =
             places.iter().map(|at| (found[*at].leaf.leaf_index, found[*at].stored.as_slice())).collect();
-        let opened = open_body::open(core, group, &records).await;
+        let opened = open_body::open(reader, group, &records).await;
         all.extend(places.into_iter().zip(opened));
     }
     all.into_values().collect()
 }
 
 /// Converts a record for callers.
-pub fn entry_view(core: &Core, view: &ControlView, found: &Found, opened: Opened) -> EntryView {
+pub fn entry_view(reader: &AuditReader, view: &ControlView, found: &Found, opened: Opened) -> EntryView {
     let Found { leaf, bytes, .. } = found;
     let hash = leaf_hash(bytes);
     let body_state = match &opened {
@@ -96,7 +91,7 @@ pub fn entry_view(core: &Core, view: &ControlView, found: &Found, opened: Opened
         kind: leaf.event.as_str().to_owned(),
         at_ns: leaf.now_ns,
         leaf_hash: hex::encode(hash),
-        decision: decision_in(core, view, leaf, &hash, body.as_ref()),
+        decision: decision_in(reader, view, leaf, &hash, body.as_ref()),
         body: body.map(|body| body.to_json()).or_else(|| changes_in(view, leaf)),
         body_state,
     }
@@ -116,7 +111,7 @@ fn changes_in(view: &ControlView, leaf: &LeafV1) -> Option<Json> {
 
 /// The original decision, if the leaf records one. Its request id comes from the body.
 fn decision_in(
-    core: &Core,
+    reader: &AuditReader,
     view: &ControlView,
     leaf: &LeafV1,
     hash: &[u8; 32],
@@ -128,57 +123,21 @@ fn decision_in(
         _ => "",
     };
     let wish = Wish { explain: true, replayed: false };
-    let (cluster, taxonomy) = (&core.shared.options.cluster, &core.shared.prepared.taxonomy);
+    let (cluster, taxonomy) = (&reader.options.cluster, &reader.prepared.taxonomy);
     Some(decision_of(Words { cluster, view, taxonomy }, request_id, leaf, hash, found, wish))
 }
 
-fn broken(error: impl std::fmt::Display) -> Problem {
+pub(crate) fn internal(error: impl std::fmt::Display) -> Problem {
     Problem::new(Code::Internal, error.to_string())
 }
 
-/// Waits until segments contain this many leaves. Gives up after a time limit, because the sealer
-/// may have stopped.
-async fn sealed(core: &Core, replica: &PartitionReplica, leaves: u64) -> Result<(), Problem> {
-    let late = || Problem::new(Code::Overloaded, "the audit sealer is behind").retry_after_ms(1_000);
-    let barrier = timeout(&*core.shared.world.clock, SEAL_PATIENCE, replica.store.barrier(leaves)).await;
-    barrier.ok_or_else(late)?.map_err(broken)
-}
-
-/// Signed checkpoint over everything that this replica has applied. Waits until it is in segments.
-pub(super) async fn checkpoint(core: &Core, replica: &PartitionReplica) -> Result<String, Problem> {
-    let applied = replica.machine.lock().tree().0;
-    sealed(core, replica, applied).await?;
-    let (size, root) = replica.store.stored();
-    let signers = sign::signers(core, &replica.store)?;
-    sign::sign_with(core, &replica.store, &signers, size, root)
-        .ok_or_else(|| Problem::new(Code::NotReady, "this node has no signing key"))
-}
-
 /// Stored leaves and sealed bodies.
-pub async fn raw_leaves(core: Arc<Core>, group: GroupId, from: u64, count: u64) -> Result<RawLeaves, Problem> {
-    if !group.is_partition() || !core.groups().any(|known| known == group) {
+pub async fn raw_leaves(reader: Arc<AuditReader>, group: GroupId, from: u64, count: u64) -> Result<RawLeaves, Problem> {
+    if !group.is_partition() || !reader.topology.groups().any(|known| known == group) {
         return Err(Problem::new(Code::NotFound, format!("group {group} has no audit log")));
     }
-    let found = core.leaves(group, from, count.min(RAW_MAX)).await?;
+    let found = reader.leaves(group, from, count.min(RAW_MAX)).await?;
     let (leaves, bodies) =
         found.records.iter().map(|(leaf, body)| (STANDARD.encode(leaf), STANDARD.encode(body))).unzip();
     Ok(RawLeaves { from, leaves, bodies })
-}
-
-/// Verifier keys of all partition logs and of the cluster log, current and earlier. Contains the
-/// keys of those nodes that ever rotated theirs.
-pub fn verifier_keys(core: &Core, awaits: &[u64]) -> Result<VerifierKeys, Problem> {
-    let (cluster, view) = (core.shared.options.cluster.clone(), core.shared.view());
-    let newest = sign::generations(core, view.signing()).0.pop();
-    let newest = newest.ok_or_else(|| Problem::new(Code::NotReady, "this node has no signing key"))?;
-    let origin = |group: GroupId| LogId { group, era: 1 }.origin(&cluster);
-    let vkey = |group| newest.key(&origin(group)).map(|key| key.to_string()).map_err(broken);
-    let vkeys = core.groups().filter(|group| group.is_partition()).map(vkey).collect::<Result<_, _>>()?;
-    let cluster_log = vkey(GroupId::CONTROL)?;
-    let witnesses = core.shared.options.witnesses.iter().map(|witness| witness.key.to_string()).collect();
-    let signing = zone_keys(view.signing(), &newest, awaits);
-    let nodes = view.signing().cosigners().iter();
-    let name = |node: u64| sign::own_name(core, NodeId(node));
-    let cosigner_keys = nodes.flat_map(|(node, keys)| cosigner_keys(*node, &name(*node), keys)).collect();
-    Ok(VerifierKeys { vkeys, cluster_log, witnesses, signing, cosigner_keys, cosigners: Vec::new(), cluster })
 }

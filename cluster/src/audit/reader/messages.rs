@@ -1,8 +1,56 @@
-//! Messages for searching the audit trail.
+//! Messages for reading, decrypting and searching records.
 
 use nethical_audit::filter::Filter;
 
+use crate::runtime::message::message;
+
 message! {
+    /// Asks for leaves and bodies of a group.
+    struct AskLeavesV1 {
+        /// The group.
+        pub group: u32,
+        /// First index.
+        pub from: u64,
+        /// Maximum number.
+        pub count: u64,
+    }
+
+    /// Stored leaves and bodies.
+    struct LeavesV1 {
+        /// Total number of leaves applied by the replica.
+        pub size: u64,
+        /// (canonical leaf, sealed body), in order from the requested index.
+        pub records: Vec<(Vec<u8>, Vec<u8>)>,
+    }
+
+    /// Asks to decrypt the bodies of these leaves.
+    struct AskOpenV1 {
+        /// The group.
+        pub group: u32,
+        /// Leaf indexes, ascending.
+        pub indexes: Vec<u64>,
+    }
+
+    /// Answer with decrypted bodies.
+    enum OpenedV1 {
+        /// Not the leader. Names the node to ask, if known.
+        NotLeader(Option<u64>),
+        /// Bodies of the first requested leaves, in order. May be fewer than requested.
+        Bodies(Vec<OpenedBodyV1>),
+    }
+
+    /// Asks for records of a log. Returns as many as fit into one answer ([`LeavesV1`]).
+    struct AskRecordsV1 {
+        /// The group.
+        pub group: u32,
+        /// Era of the log.
+        pub era: u32,
+        /// First index.
+        pub from: u64,
+        /// Maximum number.
+        pub count: u64,
+    }
+
     /// Searches a replica's log.
     struct SearchAskV1 {
         /// The group.
@@ -50,4 +98,17 @@ message! {
         /// Stored body.
         pub body: Vec<u8>,
     }
+}
+
+/// Result for one body.
+#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub enum OpenedBodyV1 {
+    /// Decrypted body.
+    Body(Vec<u8>),
+    /// The subject was erased.
+    Erased,
+    /// The retention period is over.
+    Expired,
+    /// The body cannot be decrypted now. Contains the reason.
+    Unavailable(String),
 }

@@ -19,12 +19,12 @@ use nethical_trail::body::BodyV1;
 use nethical_trail::expiry;
 use nethical_world::Lane;
 
-use crate::groups::ask::Question;
-use crate::groups::partition::PartitionReplica;
-use crate::groups::{Core, confirmed_lead};
-use crate::message::{AskOpenV1, OpenedBodyV1, OpenedV1};
-use crate::records::cold_body;
-use crate::records::subject_keys::{has_keys, keys_for, of};
+use crate::audit::reader::messages::{AskOpenV1, OpenedBodyV1, OpenedV1};
+use crate::audit::reader::subject_keys::{has_keys, keys_for, of};
+use crate::audit::reader::{AuditReader, cold_body};
+use crate::decide::replica::PartitionReplica;
+use crate::replicas::leaders::confirmed_lead;
+use crate::runtime::rpc::Question;
 
 /// Maximum number of bodies in one request.
 const ASKED_MAX: usize = 256;
@@ -76,13 +76,13 @@ impl Opened {
 
 /// Opens the bodies of one group's records, given as (leaf index, stored body) in ascending order.
 /// Returns one result for each.
-pub async fn open(core: &Arc<Core>, group: GroupId, records: &[(u64, &[u8])]) -> Vec<Opened> {
+pub async fn open(reader: &Arc<AuditReader>, group: GroupId, records: &[(u64, &[u8])]) -> Vec<Opened> {
     let mut opened: Vec<Opened> = records.iter().map(|(_, stored)| without_body(stored)).collect();
     let sealed: Vec<usize> = (0..records.len()).filter(|at| of(records[*at].1).is_some()).collect();
     let mut left = sealed.as_slice();
     while let Some(asked) = left.get(..left.len().min(ASKED_MAX)).filter(|asked| !asked.is_empty()) {
         let indexes: Vec<u64> = asked.iter().map(|at| records[*at].0).collect();
-        match ask(core, AskOpenV1 { group: group.0, indexes }).await {
+        match ask(reader, AskOpenV1 { group: group.0, indexes }).await {
             Ok(bodies) if !bodies.is_empty() => {
                 let told = bodies.len().min(asked.len());
                 asked.iter().zip(bodies).for_each(|(at, told)| opened[*at] = Opened::of(told));
@@ -108,17 +108,17 @@ fn without_body(stored: &[u8]) -> Opened {
 }
 
 /// Asks the group's leader on any node.
-async fn ask(core: &Arc<Core>, ask: AskOpenV1) -> Result<Vec<OpenedBodyV1>, String> {
+async fn ask(reader: &Arc<AuditReader>, ask: AskOpenV1) -> Result<Vec<OpenedBodyV1>, String> {
     let group = GroupId(ask.group);
-    let placed = core.holders(group);
-    let mut next = core.partition(group).and_then(|replica| replica.group.leadership().borrow().leader);
+    let placed = reader.topology.holders(group);
+    let mut next = reader.replicas.partition(group).and_then(|replica| replica.group.leadership().borrow().leader);
     for attempt in 0..LEADERS_ASKED_MAX {
         let node = next.take().or_else(|| placed.get(attempt % placed.len().max(1)).copied());
         let Some(node) = node else { break };
-        match core.ask(node, &ask, PATIENCE).await {
+        match reader.rpc.ask(node, &ask, PATIENCE).await {
             Some(OpenedV1::Bodies(bodies)) => return Ok(bodies),
             Some(OpenedV1::NotLeader(Some(hint))) if NodeId(hint) != node => next = Some(NodeId(hint)),
-            Some(OpenedV1::NotLeader(_)) | None => core.shared.world.clock.sleep(ASK_AGAIN).await,
+            Some(OpenedV1::NotLeader(_)) | None => reader.world.clock.sleep(ASK_AGAIN).await,
         }
     }
     Err("the group's leader does not answer".to_owned())
@@ -127,28 +127,29 @@ async fn ask(core: &Arc<Core>, ask: AskOpenV1) -> Result<Vec<OpenedBodyV1>, Stri
 impl Question for AskOpenV1 {
     const KIND: u16 = 82;
     const LANE: Lane = Lane::Bulk;
-    type Answer = OpenedV1;
+    type Response = OpenedV1;
+    type Feature = AuditReader;
 
-    async fn answer(self, core: Arc<Core>, _: NodeId) -> OpenedV1 {
-        here(&core, &self).await
+    async fn handle(self, reader: Arc<AuditReader>, _: NodeId) -> OpenedV1 {
+        here(&reader, &self).await
     }
 }
 
-async fn here(core: &Core, ask: &AskOpenV1) -> OpenedV1 {
-    let (replica, lead) = match confirmed_lead(core, GroupId(ask.group), CONFIRM_PATIENCE).await {
+async fn here(reader: &AuditReader, ask: &AskOpenV1) -> OpenedV1 {
+    let (replica, lead) = match confirmed_lead(&reader.replicas, GroupId(ask.group), CONFIRM_PATIENCE).await {
         Ok(found) => found,
         Err(hint) => return OpenedV1::NotLeader(hint),
     };
     let (mut bodies, mut bytes, mut has_passed) = (Vec::new(), 0, false);
     for index in ask.indexes.iter().take(ASKED_MAX) {
-        let told = match read(core, ask.group, *index).await {
+        let told = match read(reader, ask.group, *index).await {
             Ok((leaf, stored)) => {
-                if !has_passed && is_due(core, &replica, &leaf, &stored) {
+                if !has_passed && is_due(reader, &replica, &leaf, &stored) {
                     has_passed = true;
                     // If this fails, log time stays unchanged.
                     let _ = replica.propose(&lead, HeaderV1::Tick, Vec::new(), CONFIRM_PATIENCE).await;
                 }
-                opened(core, &replica, &leaf, &stored).await
+                opened(reader, &replica, &leaf, &stored).await
             }
             Err(why) => OpenedBodyV1::Unavailable(why),
         };
@@ -161,23 +162,23 @@ async fn here(core: &Core, ask: &AskOpenV1) -> OpenedV1 {
     OpenedV1::Bodies(bodies)
 }
 
-async fn read(core: &Core, group: u32, index: u64) -> Result<(LeafV1, Vec<u8>), String> {
-    let found = core.leaves(GroupId(group), index, 1).await.map_err(|problem| problem.detail)?;
+async fn read(reader: &AuditReader, group: u32, index: u64) -> Result<(LeafV1, Vec<u8>), String> {
+    let found = reader.leaves(GroupId(group), index, 1).await.map_err(|problem| problem.detail)?;
     let (leaf, stored) = found.records.into_iter().next().ok_or("the record is not here yet")?;
     Ok((LeafV1::decode(&leaf).map_err(|error| error.to_string())?, stored))
 }
 
 /// True if a body has expired by this node's clock but not by log time. Either log time has stood
 /// still, or the clock is wrong.
-fn is_due(core: &Core, replica: &PartitionReplica, leaf: &LeafV1, stored: &[u8]) -> bool {
+fn is_due(reader: &AuditReader, replica: &PartitionReplica, leaf: &LeafV1, stored: &[u8]) -> bool {
     let Some(body) = expiry::facts_of(leaf, of(stored)) else { return false };
     let machine = replica.machine.lock();
     let is_past = |now_ns: u64| machine.ledger.retention().is_expired(&body, now_ns);
-    !is_past(machine.ledger.now_ns()) && is_past(core.shared.world.clock.wall_ns())
+    !is_past(machine.ledger.now_ns()) && is_past(reader.world.clock.wall_ns())
 }
 
 /// Opens one body with the keys and retention periods in the current state.
-async fn opened(core: &Core, replica: &PartitionReplica, leaf: &LeafV1, stored: &[u8]) -> OpenedBodyV1 {
+async fn opened(reader: &AuditReader, replica: &PartitionReplica, leaf: &LeafV1, stored: &[u8]) -> OpenedBodyV1 {
     let unavailable = |why: String| OpenedBodyV1::Unavailable(why);
     // This replica may have dropped a body that another one still has.
     match body::dropped(stored).map(|dropped| dropped.reason) {
@@ -188,7 +189,7 @@ async fn opened(core: &Core, replica: &PartitionReplica, leaf: &LeafV1, stored: 
     let Some(sealed_for) = of(stored).filter(|_| leaf.event.agent().is_some()) else {
         return unavailable("the leaf names no agent under whose key a body could be sealed".to_owned());
     };
-    let keys = match keys_for(core, replica, leaf, sealed_for) {
+    let keys = match keys_for(reader, replica, leaf, sealed_for) {
         Ok(Some(keys)) => keys,
         Ok(None) => return OpenedBodyV1::Erased,
         Err(problem) => return unavailable(problem.detail),
@@ -198,7 +199,7 @@ async fn opened(core: &Core, replica: &PartitionReplica, leaf: &LeafV1, stored: 
         return OpenedBodyV1::Expired;
     }
     if let Some(gone) = body::away_of(stored) {
-        return fetched(core, replica, leaf, &keys, &gone).await;
+        return fetched(reader, replica, leaf, &keys, &gone).await;
     }
     match body::open(&keys, stored) {
         Ok((plaintext, commitment)) if commitment == leaf.body_commitment => OpenedBodyV1::Body(plaintext),
@@ -213,13 +214,13 @@ async fn opened(core: &Core, replica: &PartitionReplica, leaf: &LeafV1, stored: 
 
 /// Fetches a body from the cold tier. Accepts it only if it matches the commitment in its leaf.
 async fn fetched(
-    core: &Core,
+    reader: &AuditReader,
     replica: &PartitionReplica,
     leaf: &LeafV1,
     keys: &BodyKeys,
     gone: &Dropped<'_>,
 ) -> OpenedBodyV1 {
-    let plaintext = match cold_body::body(&core.shared, replica, leaf.leaf_index).await {
+    let plaintext = match cold_body::body(reader, replica, leaf.leaf_index).await {
         Ok(plaintext) => plaintext,
         Err(why) => return OpenedBodyV1::Unavailable(why),
     };

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cursor::Cursor;
 use futures::future::join_all;
 
 use nethical_audit::filter::{Filter, RISK_MAX};
@@ -24,17 +25,15 @@ use nethical_trail::search::{Found, Hit, Look, Order, Search};
 use nethical_trail::text::words::TextQuery;
 use nethical_world::{Lane, timeout};
 
-use crate::groups::Core;
-use crate::groups::ask::Question;
-use crate::message::{HitV1, Message, SearchAskV1, SearchedV1};
-use crate::records::entry;
-use crate::zone::view::ControlView;
+use crate::audit::reader::messages::{HitV1, SearchAskV1, SearchedV1};
+use crate::audit::reader::{AuditReader, entry};
+use crate::rules::view::ControlView;
+use crate::runtime::message::Message;
+use crate::runtime::rpc::Question;
 
 mod cursor;
 mod merge;
 mod text;
-
-use cursor::Cursor;
 
 /// Default number of entries per page.
 const LIMIT_DEFAULT: usize = 50;
@@ -54,9 +53,9 @@ const NOW_SLACK: Duration = Duration::from_secs(60);
 ///
 /// # Errors
 /// `malformed-request` for invalid parameters. `unknown-tenant` for a tenant that does not exist.
-pub async fn entries(core: Arc<Core>, query: EntryQuery) -> Result<EntryPage, Problem> {
-    let view = core.shared.view();
-    let mut filter = filter_of(&core, &view, &query)?;
+pub async fn entries(reader: Arc<AuditReader>, query: EntryQuery) -> Result<EntryPage, Problem> {
+    let view = reader.rules.view();
+    let mut filter = filter_of(&reader, &view, &query)?;
     let text = text::query_of(&view, &query)?;
     let ascending = match query.order.as_deref() {
         None | Some("desc") => false,
@@ -67,12 +66,12 @@ pub async fn entries(core: Arc<Core>, query: EntryQuery) -> Result<EntryPage, Pr
     if !(1..=SEARCH_PAGE_MAX).contains(&limit) {
         return Err(malformed(format!("limit must be 1 to {SEARCH_PAGE_MAX}")));
     }
-    let groups = groups_of(&core, query.group)?;
+    let groups = groups_of(&reader, query.group)?;
     let words = query.text.clone();
     let ask = SearchAskV1 { group: 0, filter, ascending, from: None, limit: limit as u32, bytes_max: 0, words };
     let question = question_of(&ask, query.group);
     let mut cursor = match &query.cursor {
-        None if query.from_end => end(&core, &groups, ascending, question).await?,
+        None if query.from_end => end(&reader, &groups, ascending, question).await?,
         None => Cursor { ascending, question, since_ns: 0, positions: BTreeMap::new() },
         Some(text) => Cursor::parse(text)
             .ok_or_else(|| malformed("invalid cursor: send the cursor of the previous page unchanged"))?,
@@ -91,14 +90,14 @@ pub async fn entries(core: Arc<Core>, query: EntryQuery) -> Result<EntryPage, Pr
     if let Some(text) = text {
         let with_cursors = query.cursors && ascending;
         let page = Page { groups, ask, cursor, limit, bytes_max, with_cursors };
-        return text::page(&core, &view, page, &text).await;
+        return text::page(&reader, &view, page, &text).await;
     }
     let ask_of = |group: GroupId| {
         let from = cursor.positions.get(&group.0).copied();
         SearchAskV1 { group: group.0, from, bytes_max, ..ask.clone() }
     };
     let asks = groups.into_iter().map(ask_of).collect();
-    let answers = all(&core, asks).await;
+    let answers = all(&reader, asks).await;
     let incomplete = answers.iter().filter(|(_, found)| found.is_none()).map(|(group, _)| *group).collect();
     let told = answers.into_iter().filter_map(|(group, found)| Some((group, found?))).collect();
     let merged = merge::merge(ascending, limit, told);
@@ -114,7 +113,7 @@ pub async fn entries(core: Arc<Core>, query: EntryQuery) -> Result<EntryPage, Pr
         last.clone_from(&cursor);
     }
     let found = merged.hits.into_iter().map(|(group, hit)| found_of(group, hit)).collect::<Result<_, _>>()?;
-    let entries = entry::entry_views(&core, &view, found).await;
+    let entries = entry::entry_views(&reader, &view, found).await;
     Ok(EntryPage { entries, cursor, more: merged.more, incomplete, cursors })
 }
 
@@ -136,11 +135,11 @@ fn found_of(group: u32, hit: Hit) -> Result<entry::Found, Problem> {
 
 /// Cursor after the newest entry of every group. A group that does not answer gets no position; its
 /// new entries appear when it answers again.
-async fn end(core: &Arc<Core>, groups: &[GroupId], ascending: bool, question: u32) -> Result<Cursor, Problem> {
+async fn end(reader: &Arc<AuditReader>, groups: &[GroupId], ascending: bool, question: u32) -> Result<Cursor, Problem> {
     if !ascending {
         return Err(malformed("from_end needs order=asc"));
     }
-    let since_ns = core.shared.world.clock.wall_ns().saturating_sub(NOW_SLACK.as_nanos() as u64).max(1);
+    let since_ns = reader.world.clock.wall_ns().saturating_sub(NOW_SLACK.as_nanos() as u64).max(1);
     let newest = |group: &GroupId| SearchAskV1 {
         group: group.0,
         filter: Filter::default(),
@@ -150,7 +149,7 @@ async fn end(core: &Arc<Core>, groups: &[GroupId], ascending: bool, question: u3
         bytes_max: 1,
         words: None,
     };
-    let answers = all(core, groups.iter().map(newest).collect()).await;
+    let answers = all(reader, groups.iter().map(newest).collect()).await;
     // If nothing was found, there is no entry from the reached position on.
     let behind = |found: Found| found.hits.first().map_or(found.reached, |hit| hit.leaf_index.saturating_add(1));
     let positions = answers.into_iter().filter_map(|(group, found)| Some((group, behind(found?)))).collect();
@@ -158,22 +157,22 @@ async fn end(core: &Arc<Core>, groups: &[GroupId], ascending: bool, question: u3
 }
 
 /// Asks every group, several at a time.
-async fn all(core: &Arc<Core>, asks: Vec<SearchAskV1>) -> Vec<(u32, Option<Found>)> {
+async fn all(reader: &Arc<AuditReader>, asks: Vec<SearchAskV1>) -> Vec<(u32, Option<Found>)> {
     let mut answers = Vec::with_capacity(asks.len());
     for some in asks.chunks(GROUPS_AT_ONCE) {
-        let found = join_all(some.iter().map(|ask| anywhere(core, ask.clone()))).await;
+        let found = join_all(some.iter().map(|ask| anywhere(reader, ask.clone()))).await;
         answers.extend(some.iter().map(|ask| ask.group).zip(found));
     }
     answers
 }
 
 /// Newest matching entries of all groups that answer, about `count` in total.
-pub(crate) async fn newest(core: &Arc<Core>, filter: Filter, count: usize) -> Vec<entry::Found> {
-    let groups: Vec<GroupId> = core.groups().filter(|group| group.is_partition()).collect();
+pub(crate) async fn newest(reader: &Arc<AuditReader>, filter: Filter, count: usize) -> Vec<entry::Found> {
+    let groups: Vec<GroupId> = reader.topology.groups().filter(|group| group.is_partition()).collect();
     let limit = count.div_ceil(groups.len().max(1)).min(SEARCH_PAGE_MAX) as u32;
     let bytes_max = (PAGE_BYTES_MAX / groups.len().max(1)).min(SEARCH_BYTES_MAX) as u32;
     let ask = SearchAskV1 { group: 0, filter, ascending: false, from: None, limit, bytes_max, words: None };
-    let answers = all(core, groups.iter().map(|group| SearchAskV1 { group: group.0, ..ask.clone() }).collect()).await;
+    let answers = all(reader, groups.iter().map(|group| SearchAskV1 { group: group.0, ..ask.clone() }).collect()).await;
     let found = answers.into_iter().flat_map(|(group, found)| found.into_iter().map(move |found| (group, found)));
     found.flat_map(|(group, found)| found.hits.into_iter().filter_map(move |hit| found_of(group, hit).ok())).collect()
 }
@@ -188,8 +187,8 @@ fn question_of(ask: &SearchAskV1, group: Option<u32>) -> u32 {
     crc32c::crc32c(&asked.to_bytes())
 }
 
-fn groups_of(core: &Core, group: Option<u32>) -> Result<Vec<GroupId>, Problem> {
-    let mut all = core.groups().filter(|group| group.is_partition());
+fn groups_of(reader: &AuditReader, group: Option<u32>) -> Result<Vec<GroupId>, Problem> {
+    let mut all = reader.topology.groups().filter(|group| group.is_partition());
     match group.map(GroupId) {
         None => Ok(all.collect()),
         Some(group) if all.any(|known| known == group) => Ok(vec![group]),
@@ -197,10 +196,10 @@ fn groups_of(core: &Core, group: Option<u32>) -> Result<Vec<GroupId>, Problem> {
     }
 }
 
-fn filter_of(core: &Core, view: &ControlView, query: &EntryQuery) -> Result<Filter, Problem> {
+fn filter_of(reader: &AuditReader, view: &ControlView, query: &EntryQuery) -> Result<Filter, Problem> {
     let tenant = match &query.tenant {
         None => None,
-        Some(name) => Some(view.tenant(name).ok_or_else(|| core.shared.no_tenant(name))?),
+        Some(name) => Some(view.tenant(name).ok_or_else(|| reader.rules.no_tenant(name))?),
     };
     let keyed = |purpose: &str, name: &Option<String>| match (name, tenant) {
         (None, _) => Ok(None),
@@ -251,21 +250,21 @@ fn kind_of(word: &str) -> Result<u8, Problem> {
 
 /// Asks this node, then the other replicas, until one has the whole range. Replicas answer only
 /// from their own data, so no two ask each other in a loop. `None` if none answered.
-async fn anywhere(core: &Arc<Core>, ask: SearchAskV1) -> Option<Found> {
-    if let Some(found) = here(core, &ask).await {
+async fn anywhere(reader: &Arc<AuditReader>, ask: SearchAskV1) -> Option<Found> {
+    if let Some(found) = here(reader, &ask).await {
         return Some(found);
     }
-    let own = core.shared.options.node;
-    for node in core.holders(GroupId(ask.group)).into_iter().filter(|node| *node != own) {
-        if let Some(found) = there(core, node, &ask).await {
+    let own = reader.options.node;
+    for node in reader.topology.holders(GroupId(ask.group)).into_iter().filter(|node| *node != own) {
+        if let Some(found) = there(reader, node, &ask).await {
             return Some(found);
         }
     }
     None
 }
 
-async fn there(core: &Core, node: NodeId, ask: &SearchAskV1) -> Option<Found> {
-    let answer = core.call(node, ask, SEARCH_PATIENCE).await.ok()??;
+async fn there(reader: &AuditReader, node: NodeId, ask: &SearchAskV1) -> Option<Found> {
+    let answer = reader.rpc.call(node, ask, SEARCH_PATIENCE).await.ok()??;
     let SearchedV1::Found { hits, reached, reached_ns, is_end } = answer else { return None };
     let hit = |HitV1 { leaf_index, at_ns, leaf, body }| Hit { leaf_index, at_ns, leaf, body };
     let found = Found { hits: hits.into_iter().map(hit).collect(), reached, reached_ns, is_end };
@@ -273,19 +272,19 @@ async fn there(core: &Core, node: NodeId, ask: &SearchAskV1) -> Option<Found> {
 }
 
 /// Searches this node's replica. `None` if there is none or if it is incomplete.
-async fn here(core: &Core, ask: &SearchAskV1) -> Option<Found> {
-    let replica = core.partition(GroupId(ask.group))?;
+async fn here(reader: &AuditReader, ask: &SearchAskV1) -> Option<Found> {
+    let replica = reader.replicas.partition(GroupId(ask.group))?;
     let order = if ask.ascending { Order::Ascending } else { Order::Descending };
     let limit = (ask.limit as usize).clamp(1, SEARCH_PAGE_MAX);
     let bytes_max = (ask.bytes_max as usize).min(SEARCH_BYTES_MAX);
     let search = Search { filter: ask.filter, order, from: ask.from, limit, bytes_max };
     let text = ask.words.as_deref().and_then(|words| TextQuery::parse(words).ok());
     let look = text.as_ref().zip(search.filter.tenant);
-    let clock = &*core.shared.world.clock;
+    let clock = &*reader.world.clock;
     let until = (clock, clock.now() + LOOK_PATIENCE);
-    let look = look.map(|(query, tenant)| Look { texts: &core.shared.texts, tenant, query, until });
-    let found = replica.store.search_with(&core.shared.index_cache, &search, look);
-    match timeout(&*core.shared.world.clock, SEARCH_PATIENCE, found).await? {
+    let look = look.map(|(query, tenant)| Look { texts: &reader.texts, tenant, query, until });
+    let found = replica.store.search_with(&reader.index_cache, &search, look);
+    match timeout(&*reader.world.clock, SEARCH_PATIENCE, found).await? {
         Ok(found) => Some(found),
         Err(error) => {
             tracing::warn!(group = ask.group, %error, "this replica cannot answer a question about its log");
@@ -297,10 +296,11 @@ async fn here(core: &Core, ask: &SearchAskV1) -> Option<Found> {
 impl Question for SearchAskV1 {
     const KIND: u16 = 85;
     const LANE: Lane = Lane::Bulk;
-    type Answer = SearchedV1;
+    type Response = SearchedV1;
+    type Feature = AuditReader;
 
-    async fn answer(self, core: Arc<Core>, _: NodeId) -> SearchedV1 {
-        let Some(found) = here(&core, &self).await else { return SearchedV1::Absent };
+    async fn handle(self, reader: Arc<AuditReader>, _: NodeId) -> SearchedV1 {
+        let Some(found) = here(&reader, &self).await else { return SearchedV1::Absent };
         let Found { hits, reached, reached_ns, is_end } = found;
         let hit = |Hit { leaf_index, at_ns, leaf, body }| HitV1 { leaf_index, at_ns, leaf, body };
         SearchedV1::Found { hits: hits.into_iter().map(hit).collect(), reached, reached_ns, is_end }

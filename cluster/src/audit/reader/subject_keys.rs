@@ -7,9 +7,9 @@ use nethical_governance::subject::{Held, SubjectId};
 use nethical_protocol::error::Problem;
 use nethical_protocol::ids::KeyedId;
 
-use crate::actor::seal;
-use crate::groups::Core;
-use crate::groups::partition::PartitionReplica;
+use crate::audit::reader::AuditReader;
+use crate::decide::actor::seal;
+use crate::decide::replica::PartitionReplica;
 
 /// Subjects whose keys a body needs, if the body still exists in a segment or in the cold tier.
 pub(crate) fn of(stored: &[u8]) -> Option<SealedFor> {
@@ -43,13 +43,13 @@ pub(crate) fn has_keys(replica: &PartitionReplica, leaf: &LeafV1, of: SealedFor)
 /// # Errors
 /// `not-ready` if the group's ring key is not on this node.
 pub(crate) fn keys_for(
-    core: &Core,
+    reader: &AuditReader,
     replica: &PartitionReplica,
     leaf: &LeafV1,
     of: SealedFor,
 ) -> Result<Option<BodyKeys>, Problem> {
     let Some((agent, person)) = held(replica, leaf, of) else { return Ok(None) };
-    let open = |held| seal::open_held(&core.shared, replica.group.id(), &held);
+    let open = |held| seal::open_held(&reader.keys, replica.group.id(), &held);
     let person = person.map(open).transpose()?;
     Ok(Some(BodyKeys::new(&open(agent)?, person.as_ref())))
 }

@@ -4,29 +4,9 @@
 use nethical_protocol::control::ControlAck;
 use nethical_protocol::error::Problem;
 
-message! {
-    /// Key to rotate.
-    enum TurnKeyV1 {
-        /// Signing key of the zone.
-        Zone {
-            /// Reason.
-            reason: String,
-            /// Time in seconds during which both the old and the new key sign.
-            overlap_s: u64,
-        },
-        /// Key with which a node vouches.
-        Node {
-            /// The node.
-            node: u64,
-            /// Previous public key.
-            before: [u8; 32],
-            /// New public key.
-            public: [u8; 32],
-            /// Reason.
-            reason: String,
-        },
-    }
+use crate::runtime::message::message;
 
+message! {
     /// Requests about seeds of the zone's signing key and of a node's own key.
     enum SeedsAskV1 {
         /// Store this seed durably. It will be used soon.

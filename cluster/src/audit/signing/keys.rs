@@ -4,7 +4,7 @@ use nethical_audit::note::{KeyKind, VerifierKey};
 use nethical_audit::signing_keys::Generation;
 use nethical_protocol::api::{CosignerKeyView, ZoneKeyView};
 
-use crate::zone::signing_keys::{CosignerKey, Signing, ZoneKey};
+use crate::rules::signing_keys::{CosignerKey, Signing, ZoneKey};
 
 /// Lists all generations of the zone's signing key. Before the first rotation, `newest` is the only
 /// one.

@@ -2,8 +2,8 @@
 //! and gone from the disk before its destruction is reported.
 //!
 //! The first seeds come from the keyring, whose file is rewritten without them after they are
-//! retired. Later seeds are in two slots ([`crate::node::key_file`]). The control group decides
-//! which of them sign ([`crate::zone::signing_keys`]).
+//! retired. Later seeds are in two slots ([`crate::runtime::key_file`]). The control group decides
+//! which of them sign ([`crate::rules::signing_keys`]).
 
 use std::io;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use nethical_audit::signing_keys::Generations;
 use nethical_trail::checkpoint::Public;
 use nethical_world::{Disk, KeyringFile, KeyringSeed, Scope};
 
-use crate::node::key_file::Slots;
+use crate::runtime::key_file::Slots;
 
 /// Generation of the seeds in the keyring.
 const FIRST: u32 = 1;

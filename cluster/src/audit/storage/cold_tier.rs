@@ -8,7 +8,7 @@
 //! erased or have expired, the file is replaced by a new one under another key. The old key is
 //! destroyed with the next change of ring key, so a store that keeps old objects cannot reveal
 //! them. Decisions never wait for this, but erasures wait for the new files ([`clear`]).
-//! [`crate::records::open_body`] decides who may read a body.
+//! [`crate::audit::reader::open_body`] decides who may read a body.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,16 +32,15 @@ use nethical_trail::cold::file::{self, Body, Record};
 use nethical_trail::cold::state::Try;
 use nethical_trail::drop_rule::Rule;
 use nethical_trail::scrub::Pace;
-use nethical_world;
-use nethical_world::{Clock, Objects, heavy};
+use nethical_world::{self, Clock, Objects, heavy};
 
-use crate::actor::seal;
-use crate::actor::term::Lead;
-use crate::groups::Core;
-use crate::groups::partition::PartitionReplica;
-use crate::records::cold_body::{file_with, object_name};
-use crate::records::subject_keys::keys_for;
-use crate::upkeep::warm_tier::Ages;
+use crate::audit::reader::cold_body::{file_with, object_name};
+use crate::audit::reader::subject_keys::keys_for;
+use crate::audit::storage::AuditStorage;
+use crate::audit::storage::warm_tier::Ages;
+use crate::decide::actor::seal;
+use crate::decide::actor::term::Lead;
+use crate::decide::replica::PartitionReplica;
 
 pub mod files;
 pub mod owner;
@@ -70,22 +69,22 @@ const READ_LEAVES: u64 = 256;
 /// A replica with its object store.
 #[derive(Clone, Copy)]
 pub(super) struct Tier<'a> {
-    core: &'a Core,
+    storage: &'a AuditStorage,
     replica: &'a PartitionReplica,
     objects: &'a dyn Objects,
 }
 
 /// Maintains the cold tier of this node's replicas. Runs until the node stops.
-pub async fn pump(core: Arc<Core>) {
-    let clock = core.shared.world.clock.clone();
+pub async fn pump(storage: Arc<AuditStorage>) {
+    let clock = storage.world.clock.clone();
     let every = every();
-    let Some(objects) = core.shared.world.objects.clone() else { return };
+    let Some(objects) = storage.world.objects.clone() else { return };
     let mut looks = 0u32;
     loop {
         clock.sleep(every).await;
-        for replica in core.partitions() {
+        for replica in storage.replicas.partitions() {
             let _alone = replica.cold.alone.lock().await;
-            let tier = Tier { core: &core, replica: &replica, objects: &*objects };
+            let tier = Tier { storage: &storage, replica: &replica, objects: &*objects };
             tier.drop_stored().await;
             let Some(lead) = replica.lead() else {
                 replica.cold.forget_led();
@@ -97,22 +96,22 @@ pub async fn pump(core: Arc<Core>) {
                 tier.collect_garbage(&lead).await;
             }
         }
-        tend_promoted(&core).await;
+        tend_promoted(&storage).await;
         looks = looks.wrapping_add(1);
     }
 }
 
 /// Removes cached parts of files that no log on this node names any more.
-async fn tend_promoted(core: &Core) {
+async fn tend_promoted(storage: &AuditStorage) {
     // Does nothing if a replica's applied state is older than its stored segments.
     let objects_of = |replica: &Arc<PartitionReplica>| -> Option<Vec<[u8; 32]>> {
         let (machine, stored) = (replica.machine.lock(), replica.store.stored().0);
         let files = machine.ledger.subjects().cold_files().map(|file| file.object);
         (machine.tree().0 >= stored).then(|| files.collect())
     };
-    let named: Option<Vec<_>> = core.partitions().iter().map(objects_of).collect();
-    if let Some(named) = named.filter(|_| core.starting.lock().is_empty()) {
-        core.shared.promoted.tend(&named.into_iter().flatten().collect()).await;
+    let named: Option<Vec<_>> = storage.replicas.partitions().iter().map(objects_of).collect();
+    if let Some(named) = named.filter(|_| storage.replicas.starting.lock().is_empty()) {
+        storage.reader.promoted.tend(&named.into_iter().flatten().collect()).await;
     }
 }
 
@@ -123,17 +122,17 @@ fn every() -> Duration {
 /// Replaces files with bodies of subjects that are being erased. Returns true if none is left. Only
 /// then may the group change its ring key, because the change also encrypts the remaining files'
 /// keys again.
-pub async fn clear(core: &Core, replica: &PartitionReplica, lead: &Lead) -> bool {
+pub async fn clear(storage: &AuditStorage, replica: &PartitionReplica, lead: &Lead) -> bool {
     let erased_in = |file: &ColdFile| replica.machine.lock().ledger.subjects().erased_since(file).next().is_some();
     let files: Vec<ColdFile> = replica.machine.lock().ledger.subjects().cold_files().copied().collect();
     let due: Vec<ColdFile> = files.into_iter().filter(erased_in).collect();
     if due.is_empty() || probe::planted("cold-file-kept") {
         return true;
     }
-    let Some(objects) = core.shared.world.objects.clone() else { return false };
+    let Some(objects) = storage.world.objects.clone() else { return false };
     let _alone = replica.cold.alone.lock().await;
-    let tier = Tier { core, replica, objects: &*objects };
-    let (rule, mut is_clear) = (core.drop_rule(&replica.store), true);
+    let tier = Tier { storage, replica, objects: &*objects };
+    let (rule, mut is_clear) = (storage.replicas.drop_rule(&replica.store), true);
     for file in due {
         let came = tier.renew_where_due(lead, &rule, &file).await;
         is_clear &= came.is_ok();
@@ -155,14 +154,14 @@ pub fn holds_erased(replica: &PartitionReplica) -> bool {
 ///
 /// # Errors
 /// Returns a message if the store does not answer, or if the file is lost or was changed.
-pub async fn whole(core: &Core, replica: &PartitionReplica, first: u64) -> Result<Vec<Record>, String> {
-    let objects = core.shared.world.objects.clone().ok_or("this node has no object store (audit.cold_url)")?;
-    Tier { core, replica, objects: &*objects }.fetch(first).await.map(|(_, records)| records)
+pub async fn whole(storage: &AuditStorage, replica: &PartitionReplica, first: u64) -> Result<Vec<Record>, String> {
+    let objects = storage.world.objects.clone().ok_or("this node has no object store (audit.cold_url)")?;
+    Tier { storage, replica, objects: &*objects }.fetch(first).await.map(|(_, records)| records)
 }
 
 impl Tier<'_> {
     fn clock(&self) -> &dyn Clock {
-        &*self.core.shared.world.clock
+        &*self.storage.world.clock
     }
 
     fn pace(&self) -> Pace<'_> {
@@ -170,7 +169,7 @@ impl Tier<'_> {
     }
 
     fn name(&self, first: u64, object: &[u8; 32]) -> String {
-        object_name(&self.core.shared.options.cluster, self.replica.store.log(), first, object)
+        object_name(&self.storage.options.cluster, self.replica.store.log(), first, object)
     }
 
     fn note(&self, tried: Try, came: &Result<(), String>) {
@@ -209,19 +208,19 @@ impl Tier<'_> {
     /// Warm segments that are old enough to move. None if this node does not know the tenants'
     /// settings as well as the group does.
     async fn old(&self) -> Vec<Aged> {
-        let (core, store) = (self.core, &self.replica.store);
-        let after_ms = probe::knob("cold.after-ms", core.shared.options.cold_after_s.saturating_mul(1_000));
+        let (storage, store) = (self.storage, &self.replica.store);
+        let after_ms = probe::knob("cold.after-ms", storage.options.cold_after_s.saturating_mul(1_000));
         let (now_ns, heard) = {
             let machine = self.replica.machine.lock();
             (machine.ledger.now_ns(), machine.ledger.control_revision())
         };
-        let view = core.shared.view();
+        let view = storage.rules.view();
         if after_ms == 0 || view.revision() < heard {
             return Vec::new();
         }
         let ages = Ages::warm(&view, after_ms.saturating_mul(1_000_000));
         let Some(before_ns) = now_ns.checked_sub(ages.least_ns()) else { return Vec::new() };
-        ages.due(&core.shared, store, now_ns, store.warm_before(before_ns)).await
+        ages.due(storage, store, now_ns, store.warm_before(before_ns)).await
     }
 
     async fn store(&self, lead: &Lead, first: u64, next: u64) -> Result<(), String> {
@@ -247,11 +246,11 @@ impl Tier<'_> {
     /// True if the last check found no bodies to move in this segment, and the drop rule has not
     /// changed since.
     fn is_idle(&self, first: u64) -> bool {
-        self.replica.cold.is_idle(first, self.core.drop_rule(&self.replica.store).stamp())
+        self.replica.cold.is_idle(first, self.storage.replicas.drop_rule(&self.replica.store).stamp())
     }
 
     fn note_idle(&self, first: u64) {
-        self.replica.cold.note_idle(first, self.core.drop_rule(&self.replica.store).stamp());
+        self.replica.cold.note_idle(first, self.storage.replicas.drop_rule(&self.replica.store).stamp());
     }
 
     /// Stores a file, reads it back and records it in the group's log.
@@ -263,11 +262,10 @@ impl Tier<'_> {
         control_rev: ControlRevision,
         replaces: Option<[u8; 32]>,
     ) -> Result<(), String> {
-        let shared = &self.core.shared;
         let (leaves, mut key) = (records.len() as u32, [0; 32]);
-        shared.world.scope.fill(&mut key);
+        self.storage.world.scope.fill(&mut key);
         let bodies = records.iter().filter(|record| matches!(record.body, Body::Clear { .. })).count() as u32;
-        let encoded = heavy(&*shared.world.heavy, move || file::encode(first, &records, &key)).await;
+        let encoded = heavy(&*self.storage.world.heavy, move || file::encode(first, &records, &key)).await;
         let bytes = Bytes::from(encoded.ok_or("packing it did not end")?.map_err(|error| error.to_string())?);
         let object: [u8; 32] = Sha256::digest(&bytes).into();
         let name = self.name(first, &object);
@@ -309,18 +307,17 @@ impl Tier<'_> {
     }
 
     fn wrap(&self, key: &[u8; 32]) -> Result<WrappedV1, String> {
-        let shared = &self.core.shared;
         let ring = self.replica.machine.lock().ledger.subjects().ring().ok_or("the group has no ring key")?;
-        let ring_key = shared.ring_keys.get(self.replica.group.id(), ring);
+        let ring_key = self.storage.keys.ring_keys.get(self.replica.group.id(), ring);
         let ring_key = ring_key.ok_or("the group's ring key is on its way to this node")?;
         let mut nonce = [0; 12];
-        shared.world.scope.fill(&mut nonce);
+        self.storage.world.scope.fill(&mut nonce);
         Ok(WrappedV1 { ring, bytes: wrap_subject(&ring_key, nonce, key) })
     }
 
     /// Replaces files with bodies that nobody may read any more.
     async fn renew_due(&self, lead: &Lead) {
-        let rule = self.core.drop_rule(&self.replica.store);
+        let rule = self.storage.replicas.drop_rule(&self.replica.store);
         let files: Vec<ColdFile> = self.replica.machine.lock().ledger.subjects().cold_files().copied().collect();
         for file in files {
             if self.replica.cold.is_swept(file.first, rule.stamp()) || self.rests(file.first) {
@@ -346,10 +343,14 @@ impl Tier<'_> {
     }
 
     /// True if a file contains bodies that nobody may read any more.
-    pub(super) async fn has_to_go(core: &Core, replica: &PartitionReplica, file: &ColdFile) -> Result<bool, String> {
-        let objects = core.shared.world.objects.clone().ok_or("this node has no object store (audit.cold_url)")?;
-        let tier = Tier { core, replica, objects: &*objects };
-        Ok(tier.readable(&core.drop_rule(&replica.store), file).await? < file.bodies)
+    pub(super) async fn has_to_go(
+        storage: &AuditStorage,
+        replica: &PartitionReplica,
+        file: &ColdFile,
+    ) -> Result<bool, String> {
+        let objects = storage.world.objects.clone().ok_or("this node has no object store (audit.cold_url)")?;
+        let tier = Tier { storage, replica, objects: &*objects };
+        Ok(tier.readable(&storage.replicas.drop_rule(&replica.store), file).await? < file.bodies)
     }
 
     /// Number of bodies of this file that may be read now.
@@ -380,7 +381,7 @@ impl Tier<'_> {
         if held.object != file.object {
             return Err("the file was made anew meanwhile".to_owned());
         }
-        let rule = self.core.drop_rule(&self.replica.store);
+        let rule = self.storage.replicas.drop_rule(&self.replica.store);
         for record in &mut records {
             let Body::Clear { head, .. } = &record.body else { continue };
             let leaf = LeafV1::decode(&record.leaf).map_err(|error| error.to_string())?;
@@ -395,8 +396,8 @@ impl Tier<'_> {
     /// Reads a whole file that the log names.
     async fn fetch(&self, first: u64) -> Result<(ColdFile, Vec<Record>), String> {
         let (file, wrapped) = file_with(self.replica, first).ok_or("the log names no such file")?;
-        let shared = &self.core.shared;
-        let key = seal::open(shared, self.replica.group.id(), &wrapped).map_err(|problem| problem.detail)?;
+        let key =
+            seal::open(&self.storage.keys, self.replica.group.id(), &wrapped).map_err(|problem| problem.detail)?;
         let name = self.name(file.first, &file.object);
         let bytes = self.objects.get(&name, 0..file.bytes + 1).await.map_err(|error| format!("{name}: {error}"))?;
         let work = move || -> Result<Vec<Record>, String> {
@@ -408,7 +409,7 @@ impl Tier<'_> {
             let is_whole = records.len() == file.leaves as usize;
             is_whole.then_some(records).ok_or_else(|| "the object has other leaves than the log says".to_owned())
         };
-        let records = heavy(&*shared.world.heavy, work).await.ok_or("reading it did not end")?;
+        let records = heavy(&*self.storage.world.heavy, work).await.ok_or("reading it did not end")?;
         records.map(|records| (file, records)).map_err(|why| format!("{name}: {why}"))
     }
 
@@ -445,7 +446,7 @@ impl Tier<'_> {
     async fn drop_own(&self, first: u64, next: u64) -> Result<(), String> {
         let (_, records) = self.fetch(first).await?;
         let (pace, mut places, mut at) = (self.pace(), RoaringBitmap::new(), first);
-        let rule = self.core.drop_rule(&self.replica.store);
+        let rule = self.storage.replicas.drop_rule(&self.replica.store);
         while at < next {
             let own =
                 self.replica.store.read(at, READ_LEAVES.min(next - at)).await.map_err(|error| error.to_string())?;
@@ -479,7 +480,7 @@ impl Tier<'_> {
         let Some(of) = sealed_for(stored) else { return Ok(false) };
         let leaf = LeafV1::decode(&record.leaf).map_err(|error| error.to_string())?;
         let index = leaf.leaf_index;
-        let keys = keys_for(self.core, self.replica, &leaf, of).map_err(|problem| problem.detail)?;
+        let keys = keys_for(&self.storage.reader, self.replica, &leaf, of).map_err(|problem| problem.detail)?;
         let Some(keys) = keys.filter(|_| rule.may_drop(&leaf, Some(of)).is_none()) else {
             // This body will be dropped here for good anyway.
             return Ok(false);

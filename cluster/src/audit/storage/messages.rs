@@ -1,4 +1,6 @@
-//! Messages about damaged segments.
+//! Messages about storage tiers and damaged segments.
+
+use crate::runtime::message::message;
 
 message! {
     /// Asks for the state of a node's segments.
@@ -57,23 +59,6 @@ message! {
         pub last: u64,
     }
 
-    /// Asks for records of a log. Returns as many as fit into one answer ([`super::LeavesV1`]).
-    struct AskRecordsV1 {
-        /// The group.
-        pub group: u32,
-        /// Era of the log.
-        pub era: u32,
-        /// First index.
-        pub from: u64,
-        /// Maximum number.
-        pub count: u64,
-    }
-}
-//! Messages about storage tiers and files of the cold tier.
-//!
-//! Keys of files are sent only over mutually authenticated streams.
-
-message! {
     /// Asks for a group's files in the cold tier, ordered by leaf.
     struct AskColdV1 {
         /// The group.

@@ -19,10 +19,11 @@ use nethical_trail::drop_rule::Rule;
 use nethical_trail::scrub::Pace;
 use nethical_world::{Lane, timeout};
 
-use crate::groups::Core;
-use crate::groups::ask::Question;
-use crate::message::{AskFsckV1, AskRecordsV1, DamageV1, FsckV1, GapV1, LeavesV1};
-use crate::upkeep::cold_tier::{self, Flaw};
+use crate::audit::reader::messages::{AskRecordsV1, LeavesV1};
+use crate::audit::storage::AuditStorage;
+use crate::audit::storage::cold_tier::{self, Flaw};
+use crate::audit::storage::messages::{AskFsckV1, DamageV1, FsckV1, GapV1};
+use crate::runtime::rpc::Question;
 
 /// Time in milliseconds from the start of one pass to the start of the next.
 const EVERY_MS: u64 = 6 * 60 * 60 * 1_000;
@@ -44,8 +45,8 @@ const DAMAGE_MAX: usize = 1_000;
 const RECORDS_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// Runs the scrubber until the node stops.
-pub async fn pump(core: Arc<Core>) {
-    let (clock, fsck) = (core.shared.world.clock.clone(), &core.fsck);
+pub async fn pump(storage: Arc<AuditStorage>) {
+    let (clock, fsck) = (storage.world.clock.clone(), &storage.fsck);
     let every = Duration::from_millis(probe::knob("scrub.every-ms", EVERY_MS));
     let (mut due, mut mend_at) = (clock.now() + FIRST_AFTER.min(every), clock.now());
     loop {
@@ -53,12 +54,12 @@ pub async fn pump(core: Arc<Core>) {
         let is_asked = fsck.begun.load(Ordering::SeqCst) < fsck.wanted.load(Ordering::SeqCst);
         if is_asked || clock.now() >= due {
             due = clock.now() + every;
-            pass(&core, is_asked).await;
+            pass(&storage, is_asked).await;
         }
-        if (is_asked || clock.now() >= mend_at) && !mend_all(&core).await {
+        if (is_asked || clock.now() >= mend_at) && !mend_all(&storage).await {
             mend_at = clock.now() + MEND_AGAIN.min(every);
         }
-        let damages = core.audits().into_iter().flat_map(|store| store.damages());
+        let damages = storage.replicas.audits().into_iter().flat_map(|store| store.damages());
         let leaves: u64 = damages.map(|damage| damage.last - damage.first + 1).sum();
         metrics::gauge!(DAMAGED_LEAVES).set(leaves as f64);
     }
@@ -66,50 +67,50 @@ pub async fn pump(core: Arc<Core>) {
 
 /// Reads every closed segment once and repairs damage. In a requested pass, also reads the files of
 /// the cold tier.
-async fn pass(core: &Core, is_asked: bool) {
+async fn pass(storage: &AuditStorage, is_asked: bool) {
     let bytes_per_s = if is_asked { ASKED_BYTES_PER_S } else { BYTES_PER_S };
-    let fsck = &core.fsck;
+    let fsck = &storage.fsck;
     fsck.read.store(0, Ordering::SeqCst);
     let number = fsck.begun.fetch_add(1, Ordering::SeqCst) + 1;
-    let pace = Pace { clock: &*core.shared.world.clock, bytes_per_s };
-    for store in core.audits() {
+    let pace = Pace { clock: &*storage.world.clock, bytes_per_s };
+    for store in storage.replicas.audits() {
         for first in store.closed_segments() {
-            let rule = core.drop_rule(&store);
+            let rule = storage.replicas.drop_rule(&store);
             if let Some((_, false)) = store.scrub(first, &rule, &pace).await {
-                mend(core, &store, first, &rule, &pace).await;
+                mend(storage, &store, first, &rule, &pace).await;
             }
             fsck.read.fetch_add(1, Ordering::SeqCst);
         }
     }
     if is_asked {
-        cold_tier::inspect(core).await;
+        cold_tier::inspect(storage).await;
     }
     fsck.done.store(number, Ordering::SeqCst);
 }
 
 /// Checks recorded damage again and repairs it. Returns false if a repair failed.
-async fn mend_all(core: &Core) -> bool {
-    let pace = Pace { clock: &*core.shared.world.clock, bytes_per_s: ASKED_BYTES_PER_S };
+async fn mend_all(storage: &AuditStorage) -> bool {
+    let pace = Pace { clock: &*storage.world.clock, bytes_per_s: ASKED_BYTES_PER_S };
     let mut is_whole = true;
-    for store in core.audits() {
+    for store in storage.replicas.audits() {
         let damaged = store.damages();
         for first in store.closed_segments() {
             let name = format!("{first:020}.");
             let is_noted = damaged.iter().any(|damage| damage.segment.starts_with(&name));
-            let rule = core.drop_rule(&store);
+            let rule = storage.replicas.drop_rule(&store);
             if is_noted && matches!(store.scrub(first, &rule, &pace).await, Some((_, false))) {
-                is_whole &= mend(core, &store, first, &rule, &pace).await;
+                is_whole &= mend(storage, &store, first, &rule, &pace).await;
             }
         }
     }
     is_whole
 }
 
-async fn mend(core: &Core, store: &AuditStore, first: u64, rule: &Rule, pace: &Pace<'_>) -> bool {
-    let mended = store.mend(core, first, rule, pace).await;
+async fn mend(storage: &AuditStorage, store: &AuditStore, first: u64, rule: &Rule, pace: &Pace<'_>) -> bool {
+    let mended = store.mend(&*storage.sealer, first, rule, pace).await;
     match &mended {
         Ok(fetched) => {
-            core.fsck.repaired.fetch_add(*fetched, Ordering::SeqCst);
+            storage.fsck.repaired.fetch_add(*fetched, Ordering::SeqCst);
         }
         Err(why) => tracing::warn!(group = %store.log().group, first, why, "a damaged segment cannot be mended yet"),
     }
@@ -118,21 +119,22 @@ async fn mend(core: &Core, store: &AuditStore, first: u64, rule: &Rule, pace: &P
 
 impl Question for AskFsckV1 {
     const KIND: u16 = 87;
-    type Answer = FsckV1;
+    type Response = FsckV1;
+    type Feature = AuditStorage;
 
-    async fn answer(self, core: Arc<Core>, _: NodeId) -> FsckV1 {
+    async fn handle(self, storage: Arc<AuditStorage>, _: NodeId) -> FsckV1 {
         if self.begin {
-            core.fsck.begin();
+            storage.fsck.begin();
         }
-        report(&core)
+        report(&storage)
     }
 }
 
 /// State of this node's segments.
-pub fn report(core: &Core) -> FsckV1 {
-    let fsck = &core.fsck;
+pub fn report(storage: &AuditStorage) -> FsckV1 {
+    let fsck = &storage.fsck;
     let (mut segments, mut damage, mut gaps) = (0, Vec::new(), Vec::new());
-    for store in core.audits() {
+    for store in storage.replicas.audits() {
         let log = store.log();
         segments += store.closed_segments().len() as u64;
         let named = |gap: (u64, u64)| GapV1 { group: log.group.0, first: gap.0, last: gap.1 - 1 };
@@ -147,8 +149,8 @@ pub fn report(core: &Core) -> FsckV1 {
             tried: found.tried,
         }));
     }
-    for replica in core.partitions() {
-        damage.extend(cold_tier::flaws(core, &replica).into_iter().map(of_object));
+    for replica in storage.replicas.partitions() {
+        damage.extend(cold_tier::flaws(storage, &replica).into_iter().map(of_object));
     }
     let shown = page_len::<DamageV1>(&damage, MESSAGE_PAGE_BYTES_MAX).min(DAMAGE_MAX);
     let more = (damage.len() - shown) as u64;
@@ -165,8 +167,8 @@ fn of_object(flaw: Flaw) -> DamageV1 {
 }
 
 /// State of all nodes' segments. With `begin`, starts a new pass on every node.
-pub async fn list(core: Arc<Core>, begin: bool) -> FsckList {
-    let mut said = core.ask_all(&AskFsckV1 { begin }, PATIENCE).await;
+pub async fn list(storage: Arc<AuditStorage>, begin: bool) -> FsckList {
+    let mut said = storage.rpc.ask_all(&AskFsckV1 { begin }, PATIENCE).await;
     said.sort_by_key(|(node, _)| *node);
     let awaiting: Vec<u64> = said.iter().filter(|(_, said)| said.is_none()).map(|(node, _)| node.0).collect();
     let nodes: Vec<FsckNode> = said.into_iter().filter_map(|(node, said)| Some(shown(node, said?))).collect();
@@ -193,12 +195,13 @@ fn shown(node: NodeId, said: FsckV1) -> FsckNode {
 impl Question for AskRecordsV1 {
     const KIND: u16 = 88;
     const LANE: Lane = Lane::Bulk;
-    type Answer = Option<LeavesV1>;
+    type Response = Option<LeavesV1>;
+    type Feature = AuditStorage;
 
     /// Answers another replica's request for records from this node's own copy, as many as fit into
     /// one answer.
-    async fn answer(self, core: Arc<Core>, _: NodeId) -> Option<LeavesV1> {
-        let store = core.audit(GroupId(self.group)).filter(|store| store.log().era == self.era)?;
+    async fn handle(self, storage: Arc<AuditStorage>, _: NodeId) -> Option<LeavesV1> {
+        let store = storage.replicas.audit(GroupId(self.group)).filter(|store| store.log().era == self.era)?;
         let count = self.count.min(nethical_audit::tree::TILE_LEAVES);
         let mut records = store.read_within(self.from, count, RECORDS_BYTES_MAX).await.ok()?;
         if let Some((leaf, body)) = records.first_mut().filter(|_| buggify!("repair.other-bytes")) {

@@ -13,8 +13,8 @@ use nethical_protocol::settings::tiers::TierAges;
 use nethical_protocol::{probe, sometimes};
 use nethical_trail::{Aged, AuditStore};
 
-use crate::node::Shared;
-use crate::zone::view::ControlView;
+use crate::audit::storage::AuditStorage;
+use crate::rules::view::ControlView;
 
 /// Ages for one tier in nanoseconds of log time, as known to a node at one moment.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -78,15 +78,15 @@ impl Ages {
     }
 
     /// Selects the segments that are due at a log time.
-    pub async fn due(&self, shared: &Shared, store: &AuditStore, now_ns: u64, segments: Vec<Aged>) -> Vec<Aged> {
+    pub async fn due(&self, storage: &AuditStorage, store: &AuditStore, now_ns: u64, segments: Vec<Aged>) -> Vec<Aged> {
         let mut due = Vec::new();
         for segment in segments {
             let age_ns = match self.own.is_empty() {
                 true => self.default_ns,
                 // An unreadable index counts as unknown tenants.
-                false => {
-                    self.due_ns(store.tenants_in(&shared.index_cache, segment.first).await.ok().flatten().as_deref())
-                }
+                false => self.due_ns(
+                    store.tenants_in(&storage.reader.index_cache, segment.first).await.ok().flatten().as_deref(),
+                ),
             };
             let is_over = |age_ns: u64| segment.last_ns.checked_add(age_ns).is_some_and(|due_ns| due_ns < now_ns);
             if is_over(age_ns) {

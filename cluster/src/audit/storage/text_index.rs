@@ -26,10 +26,9 @@ use nethical_trail::text::index::{Builder, Doc, IndexError, TextIndex};
 use nethical_trail::text::words::words_in;
 use nethical_world::heavy;
 
-use crate::groups::Core;
-use crate::groups::partition::PartitionReplica;
-use crate::records::subject_keys::keys_for;
-use crate::upkeep::cold_tier;
+use crate::audit::reader::subject_keys::keys_for;
+use crate::audit::storage::{AuditStorage, cold_tier};
+use crate::decide::replica::PartitionReplica;
 
 /// Number of bodies indexed since the start.
 pub const INDEXED_TOTAL: &str = "nethical_audit_text_indexed_total";
@@ -53,33 +52,35 @@ const READ_LEAVES: u64 = 256;
 type Opened = (u32, LeafV1, SealedFor, Vec<u8>);
 
 struct Tend<'a> {
-    core: &'a Core,
+    storage: &'a AuditStorage,
     replica: &'a PartitionReplica,
     state: Arc<TextState>,
 }
 
 /// Runs the maintenance until the node stops.
-pub async fn pump(core: Arc<Core>) {
-    let clock = core.shared.world.clock.clone();
+pub async fn pump(storage: Arc<AuditStorage>) {
+    let clock = storage.world.clock.clone();
     let every = Duration::from_millis(probe::knob("text.every-ms", EVERY_MS));
     let mut resting = BTreeMap::new();
     loop {
         clock.sleep(every).await;
-        for replica in core.partitions() {
+        for replica in storage.replicas.partitions() {
             let left: &mut u32 = resting.entry(replica.store.log()).or_default();
             if *left > 0 {
                 *left -= 1;
                 continue;
             }
-            if let Err(why) = Tend::of(&core, &replica).look().await {
+            if let Err(why) = Tend::of(&storage, &replica).look().await {
                 metrics::counter!(FAILED_TOTAL).increment(1);
                 tracing::warn!(group = %replica.group.id(), why, "a text index could not be made; it is tried again");
                 *left = REST_LOOKS;
             }
         }
-        let texts = &core.shared.texts;
-        let here: BTreeSet<_> = core.partitions().iter().map(|replica| replica.store.log()).collect();
-        for log in texts.logs().into_iter().filter(|log| !here.contains(log) && core.starting.lock().is_empty()) {
+        let texts = &storage.reader.texts;
+        let here: BTreeSet<_> = storage.replicas.partitions().iter().map(|replica| replica.store.log()).collect();
+        for log in
+            texts.logs().into_iter().filter(|log| !here.contains(log) && storage.replicas.starting.lock().is_empty())
+        {
             for first in texts.of_log(log) {
                 let _ = texts.remove((log, first)).await;
             }
@@ -89,12 +90,12 @@ pub async fn pump(core: Arc<Core>) {
 }
 
 /// Keeps a replica's index files free of erased words until the replica is retired.
-pub async fn keep_clean(core: Arc<Core>, replica: Arc<PartitionReplica>) {
+pub async fn keep_clean(storage: Arc<AuditStorage>, replica: Arc<PartitionReplica>) {
     while !replica.has_retired() {
-        if let Err(why) = purge(&core, &replica).await {
+        if let Err(why) = purge(&storage, &replica).await {
             tracing::warn!(group = %replica.group.id(), why, "erased words are still in text indexes; it is tried again");
         }
-        core.shared.world.clock.sleep(CLEAN_EVERY).await;
+        storage.world.clock.sleep(CLEAN_EVERY).await;
     }
 }
 
@@ -103,16 +104,16 @@ pub async fn keep_clean(core: Arc<Core>, replica: Arc<PartitionReplica>) {
 ///
 /// # Errors
 /// Fails if the disk fails. Some files may then still contain such words.
-async fn purge(core: &Core, replica: &PartitionReplica) -> Result<(), String> {
-    if is_clean(core, replica) {
+async fn purge(storage: &AuditStorage, replica: &PartitionReplica) -> Result<(), String> {
+    if is_clean(storage, replica) {
         return Ok(());
     }
-    let tend = Tend::of(core, replica);
+    let tend = Tend::of(storage, replica);
     let _alone = tend.state.alone.lock().await;
     let erased = replica.machine.lock().ledger.erasure_state().erased_rev;
     let log = replica.store.log();
-    core.shared.texts.discard_unknown(log).await.map_err(|error| error.to_string())?;
-    for first in core.shared.texts.of_log(log) {
+    storage.reader.texts.discard_unknown(log).await.map_err(|error| error.to_string())?;
+    for first in storage.reader.texts.of_log(log) {
         tend.take_out_erased(first).await?;
     }
     let mut clean = tend.state.clean.lock();
@@ -121,14 +122,14 @@ async fn purge(core: &Core, replica: &PartitionReplica) -> Result<(), String> {
 }
 
 /// True if no index file contains words of subjects that are erased in the replica's state.
-pub fn is_clean(core: &Core, replica: &PartitionReplica) -> bool {
+pub fn is_clean(storage: &AuditStorage, replica: &PartitionReplica) -> bool {
     let erased = replica.machine.lock().ledger.erasure_state().erased_rev;
-    *core.shared.texts.state(replica.store.log()).clean.lock() >= Some(erased)
+    *storage.reader.texts.state(replica.store.log()).clean.lock() >= Some(erased)
 }
 
 impl<'a> Tend<'a> {
-    fn of(core: &'a Core, replica: &'a PartitionReplica) -> Self {
-        Self { core, replica, state: core.shared.texts.state(replica.store.log()) }
+    fn of(storage: &'a AuditStorage, replica: &'a PartitionReplica) -> Self {
+        Self { storage, replica, state: storage.reader.texts.state(replica.store.log()) }
     }
 
     fn key(&self, first: u64) -> FileKey {
@@ -136,7 +137,7 @@ impl<'a> Tend<'a> {
     }
 
     fn pace(&self) -> Pace<'_> {
-        Pace { clock: &*self.core.shared.world.clock, bytes_per_s: BYTES_PER_S }
+        Pace { clock: &*self.storage.world.clock, bytes_per_s: BYTES_PER_S }
     }
 
     /// Does all due work for a replica's segments, first removals, then new indexes. A failure with
@@ -144,7 +145,7 @@ impl<'a> Tend<'a> {
     async fn look(&self) -> Result<(), String> {
         let (log, mut came) = (self.replica.store.log(), Ok(()));
         let segments = self.replica.store.whole_segments();
-        for first in self.core.shared.texts.of_log(log) {
+        for first in self.storage.reader.texts.of_log(log) {
             let next = segments.iter().find(|(known, _)| *known == first).map(|(_, next)| *next);
             came = came.and(self.tidy(first, next).await);
         }
@@ -157,7 +158,7 @@ impl<'a> Tend<'a> {
     /// Tenants with text search. `None` if this replica cannot judge which subjects are erased: it
     /// is retired, or its applied state is older than its stored segments.
     fn wanted(&self) -> Option<BTreeSet<KeyedId>> {
-        let view = self.core.shared.view();
+        let view = self.storage.rules.view();
         let is_current = self.replica.machine.lock().tree().0 >= self.replica.store.stored().0;
         (view.revision().0 > 0 && is_current && !self.replica.has_retired()).then(|| view.text_tenants())
     }
@@ -166,7 +167,7 @@ impl<'a> Tend<'a> {
     /// outdated words from it.
     async fn tidy(&self, first: u64, next: Option<u64>) -> Result<(), String> {
         let _alone = self.state.alone.lock().await;
-        let (Some(wanted), texts) = (self.wanted(), &self.core.shared.texts) else { return Ok(()) };
+        let (Some(wanted), texts) = (self.wanted(), &self.storage.reader.texts) else { return Ok(()) };
         match texts.covers(self.key(first)) {
             None => Ok(()),
             Some(covers) if Some(covers.next) == next && !wanted.is_empty() => self.sweep(first, covers, &wanted).await,
@@ -177,7 +178,7 @@ impl<'a> Tend<'a> {
     async fn make_where_wanted(&self, first: u64, next: u64) -> Result<(), String> {
         let _alone = self.state.alone.lock().await;
         let Some(wanted) = self.wanted().filter(|wanted| !wanted.is_empty()) else { return Ok(()) };
-        let covers = self.core.shared.texts.covers(self.key(first));
+        let covers = self.storage.reader.texts.covers(self.key(first));
         match covers.is_some_and(|covers| covers.next == next && wanted.is_subset(&covers.tenants)) {
             true => Ok(()),
             false => self.make(first, next, wanted).await,
@@ -186,7 +187,7 @@ impl<'a> Tend<'a> {
 
     /// Creates a segment's index from its bodies.
     async fn make(&self, first: u64, next: u64, tenants: BTreeSet<KeyedId>) -> Result<(), String> {
-        let rule = self.core.drop_rule(&self.replica.store);
+        let rule = self.storage.replicas.drop_rule(&self.replica.store);
         let cold = match self.replica.store.cold_segments().contains(&first) {
             true => self.cold_bodies(first).await?,
             false => BTreeMap::new(),
@@ -207,7 +208,7 @@ impl<'a> Tend<'a> {
                     self.open(&rule, &tenants, leaf, stored, in_cold)?.map(|(leaf, of, said)| (place, leaf, of, said)),
                 );
             }
-            let added = heavy(&*self.core.shared.world.heavy, move || {
+            let added = heavy(&*self.storage.world.heavy, move || {
                 builder.add(docs_of(opened)?).map_err(told)?;
                 Ok::<_, String>(builder)
             });
@@ -215,7 +216,7 @@ impl<'a> Tend<'a> {
             at += found.len() as u64;
             pace.spend(found.iter().map(|(leaf, stored)| leaf.len() + stored.len()).sum()).await;
         }
-        let made = heavy(&*self.core.shared.world.heavy, move || builder.finish()).await;
+        let made = heavy(&*self.storage.world.heavy, move || builder.finish()).await;
         let index = made.ok_or("indexing it did not end")?.map_err(told)?;
         let indexed = index.len() as u64;
         self.put(first, Covers { next, tenants }, index).await?;
@@ -242,7 +243,7 @@ impl<'a> Tend<'a> {
         if !is_wanted || rule.may_drop(&leaf, Some(of)).is_some() {
             return Ok(None);
         }
-        let keys = keys_for(self.core, self.replica, &leaf, of).map_err(|problem| problem.detail)?;
+        let keys = keys_for(&self.storage.reader, self.replica, &leaf, of).map_err(|problem| problem.detail)?;
         let Some(keys) = keys else {
             let unknown = || format!("the keys of leaf {} are not known here yet", leaf.leaf_index);
             return if self.is_erased(&leaf, of) { Ok(None) } else { Err(unknown()) };
@@ -257,7 +258,7 @@ impl<'a> Tend<'a> {
     }
 
     async fn cold_bodies(&self, first: u64) -> Result<BTreeMap<u32, Vec<u8>>, String> {
-        let records = cold_tier::whole(self.core, self.replica, first).await?;
+        let records = cold_tier::whole(self.storage, self.replica, first).await?;
         sometimes!(true, "bodies were indexed from the cold tier");
         let clear = |(place, record): (usize, nethical_trail::cold::file::Record)| match record.body {
             Body::Clear { plaintext, .. } => Some((place as u32, plaintext)),
@@ -268,7 +269,7 @@ impl<'a> Tend<'a> {
 
     /// Removes tenants that disabled text search, and bodies that expired since the last check.
     async fn sweep(&self, first: u64, covers: Covers, wanted: &BTreeSet<KeyedId>) -> Result<(), String> {
-        let rule = self.core.drop_rule(&self.replica.store);
+        let rule = self.storage.replicas.drop_rule(&self.replica.store);
         let is_swept = self.state.swept.lock().get(&first) == Some(&rule.stamp());
         if is_swept && covers.tenants.is_subset(wanted) {
             return Ok(());
@@ -333,11 +334,11 @@ impl<'a> Tend<'a> {
     async fn take_out_erased(&self, first: u64) -> Result<(), String> {
         let Err(why) = self.try_take_out_erased(first).await else { return Ok(()) };
         tracing::warn!(group = %self.replica.group.id(), first, why, "a text index is removed: erased words could not be taken out");
-        self.core.shared.texts.remove(self.key(first)).await.map_err(|error| error.to_string())
+        self.storage.reader.texts.remove(self.key(first)).await.map_err(|error| error.to_string())
     }
 
     async fn try_take_out_erased(&self, first: u64) -> Result<(), String> {
-        let Some(covers) = self.core.shared.texts.covers(self.key(first)) else { return Ok(()) };
+        let Some(covers) = self.storage.reader.texts.covers(self.key(first)) else { return Ok(()) };
         let Some(index) = self.load(first).await? else { return Ok(()) };
         let gone: Vec<Vec<u8>> = {
             let machine = self.replica.machine.lock();
@@ -362,17 +363,17 @@ impl<'a> Tend<'a> {
         index: Arc<TextIndex>,
         dead: RoaringBitmap,
     ) -> Result<(), String> {
-        let left = heavy(&*self.core.shared.world.heavy, move || index.without(&dead)).await;
+        let left = heavy(&*self.storage.world.heavy, move || index.without(&dead)).await;
         let left = left.ok_or("making it anew did not end")?.map_err(|error| error.to_string())?;
         self.put(first, covers, left).await
     }
 
     async fn load(&self, first: u64) -> Result<Option<Arc<TextIndex>>, String> {
-        self.core.shared.texts.load(self.key(first)).await.map_err(|error| error.to_string())
+        self.storage.reader.texts.load(self.key(first)).await.map_err(|error| error.to_string())
     }
 
     async fn put(&self, first: u64, covers: Covers, index: TextIndex) -> Result<(), String> {
-        let (texts, clock) = (&self.core.shared.texts, &*self.core.shared.world.clock);
+        let (texts, clock) = (&self.storage.reader.texts, &*self.storage.world.clock);
         texts.put(clock, self.key(first), covers, Arc::new(index)).await.map_err(|error| error.to_string())
     }
 }

@@ -18,11 +18,12 @@ use nethical_trail::AuditStore;
 use nethical_trail::scrub::Pace;
 use nethical_trail::warm::{MOVES_FAILED_TOTAL, TierSums};
 
-use crate::groups::Core;
-use crate::groups::ask::Question;
-use crate::groups::partition::PartitionReplica;
-use crate::message::{AskTiersV1, FailedMoveV1, TierV1, TiersV1};
-pub(crate) use crate::upkeep::segment_ages::Ages;
+use crate::audit::storage::AuditStorage;
+use crate::audit::storage::messages::{AskTiersV1, FailedMoveV1, TierV1, TiersV1};
+use crate::decide::replica::PartitionReplica;
+use crate::runtime::rpc::Question;
+
+pub(crate) use crate::audit::storage::segment_ages::Ages;
 
 pub use nethical_trail::drop_rule::Rule;
 
@@ -52,29 +53,29 @@ pub fn pause_max() -> Duration {
 }
 
 /// Runs the moves until the node stops.
-pub async fn pump(core: Arc<Core>) {
-    let clock = core.shared.world.clock.clone();
+pub async fn pump(storage: Arc<AuditStorage>) {
+    let clock = storage.world.clock.clone();
     let every = interval();
     let mut resting = std::collections::BTreeMap::new();
     loop {
         clock.sleep(every).await;
-        for store in core.audits() {
+        for store in storage.replicas.audits() {
             let left: &mut u32 = resting.entry(store.log()).or_default();
             if *left > 0 {
                 *left -= 1;
-            } else if !look(&core, &store).await {
+            } else if !look(&storage, &store).await {
                 *left = REST_LOOKS;
             }
         }
-        tell(&core);
+        tell(&storage);
     }
 }
 
 /// Does all due work for a log. Returns false after a failure.
-async fn look(core: &Core, store: &AuditStore) -> bool {
-    let Some(old) = old(core, store).await else { return true };
-    let pace = Pace { clock: &*core.shared.world.clock, bytes_per_s: BYTES_PER_S };
-    let rule = core.drop_rule(store);
+async fn look(storage: &AuditStorage, store: &AuditStore) -> bool {
+    let Some(old) = old(storage, store).await else { return true };
+    let pace = Pace { clock: &*storage.world.clock, bytes_per_s: BYTES_PER_S };
+    let rule = storage.replicas.drop_rule(store);
     for first in old.into_iter().chain(store.unswept(&rule)) {
         match store.tend(first, &rule, &pace).await {
             Ok(Some(moved)) => {
@@ -93,18 +94,18 @@ async fn look(core: &Core, store: &AuditStore) -> bool {
 
 /// First leaves of the hot segments that are old enough to move. `None` if the log has no log time
 /// or if moving is disabled.
-async fn old(core: &Core, store: &AuditStore) -> Option<Vec<u64>> {
-    let after_ms = probe::knob("warm.after-ms", core.shared.options.warm_after_s.saturating_mul(1_000));
-    let replica = core.partition(store.log().group).filter(|_| after_ms > 0)?;
+async fn old(storage: &AuditStorage, store: &AuditStore) -> Option<Vec<u64>> {
+    let after_ms = probe::knob("warm.after-ms", storage.options.warm_after_s.saturating_mul(1_000));
+    let replica = storage.replicas.partition(store.log().group).filter(|_| after_ms > 0)?;
     let now_ns = replica.machine.lock().ledger.now_ns();
-    let ages = Ages::hot(&core.shared.view(), after_ms.saturating_mul(1_000_000));
+    let ages = Ages::hot(&storage.rules.view(), after_ms.saturating_mul(1_000_000));
     let before_ns = now_ns.checked_sub(ages.least_ns())?;
-    let due = ages.due(&core.shared, store, now_ns, store.hot_before(before_ns)).await;
+    let due = ages.due(storage, store, now_ns, store.hot_before(before_ns)).await;
     Some(due.into_iter().map(|segment| segment.first).collect())
 }
 
-fn tell(core: &Core) {
-    let Sums { hot, warm, cold } = sums(core);
+fn tell(storage: &AuditStorage) {
+    let Sums { hot, warm, cold } = sums(storage);
     for (tier, sums) in [("hot", hot), ("warm", warm), ("cold", cold)] {
         metrics::gauge!(TIER_BYTES, "tier" => tier).set(sums.file_bytes as f64);
         metrics::gauge!(TIER_SEGMENTS, "tier" => tier).set(sums.segments as f64);
@@ -119,9 +120,9 @@ struct Sums {
     cold: TierSums,
 }
 
-fn sums(core: &Core) -> Sums {
+fn sums(storage: &AuditStorage) -> Sums {
     let mut sums = Sums::default();
-    for tiers in core.audits().into_iter().map(|store| store.tiers()) {
+    for tiers in storage.replicas.audits().into_iter().map(|store| store.tiers()) {
         sums.hot.add(&tiers.hot);
         sums.warm.add(&tiers.warm);
         sums.cold.add(&tiers.cold);
@@ -130,42 +131,43 @@ fn sums(core: &Core) -> Sums {
 }
 
 /// Bytes of the objects with bodies that are no longer on this node.
-fn object_bytes(core: &Core) -> u64 {
+fn object_bytes(storage: &AuditStorage) -> u64 {
     let of = |replica: &Arc<PartitionReplica>| {
         let cold = replica.store.cold_segments();
         let machine = replica.machine.lock();
         let files = machine.ledger.subjects().cold_files();
         files.filter(|file| cold.contains(&file.first)).map(|file| file.bytes).sum::<u64>()
     };
-    core.partitions().iter().map(of).sum()
+    storage.replicas.partitions().iter().map(of).sum()
 }
 
 impl Question for AskTiersV1 {
     const KIND: u16 = 97;
-    type Answer = TiersV1;
+    type Response = TiersV1;
+    type Feature = AuditStorage;
 
-    async fn answer(self, core: Arc<Core>, _: NodeId) -> TiersV1 {
-        report(&core)
+    async fn handle(self, storage: Arc<AuditStorage>, _: NodeId) -> TiersV1 {
+        report(&storage)
     }
 }
 
 /// State of this node's tiers.
-fn report(core: &Core) -> TiersV1 {
-    let Sums { hot, warm, cold } = sums(core);
+fn report(storage: &AuditStorage) -> TiersV1 {
+    let Sums { hot, warm, cold } = sums(storage);
     let (mut under_way, mut failed) = (0, Vec::new());
-    for store in core.audits() {
+    for store in storage.replicas.audits() {
         let tiers = store.tiers();
         under_way += tiers.under_way;
         let group = store.log().group.0;
         failed.extend(tiers.failed.into_iter().map(|(first, why)| FailedMoveV1 { group, first, why }));
     }
-    for replica in core.partitions() {
+    for replica in storage.replicas.partitions() {
         let group = replica.group.id().0;
         failed.extend(replica.cold.failed().into_iter().map(|(first, why)| FailedMoveV1 { group, first, why }));
     }
     failed.truncate(page_len::<FailedMoveV1>(&failed, MESSAGE_PAGE_BYTES_MAX).min(FAILED_MAX));
-    let object_bytes = object_bytes(core);
-    let promoted_bytes = core.shared.promoted.sums().1;
+    let object_bytes = object_bytes(storage);
+    let promoted_bytes = storage.reader.promoted.sums().1;
     TiersV1 { hot: told(&hot), warm: told(&warm), cold: told(&cold), object_bytes, promoted_bytes, under_way, failed }
 }
 
@@ -184,8 +186,8 @@ fn told(sums: &TierSums) -> TierV1 {
 }
 
 /// State of all nodes' tiers.
-pub async fn list(core: Arc<Core>) -> TierList {
-    let mut said = core.ask_all(&AskTiersV1 {}, PATIENCE).await;
+pub async fn list(storage: Arc<AuditStorage>) -> TierList {
+    let mut said = storage.rpc.ask_all(&AskTiersV1 {}, PATIENCE).await;
     said.sort_by_key(|(node, _)| *node);
     let mut list = TierList::default();
     for (node, said) in said {

@@ -8,20 +8,20 @@ use nethical_protocol::control::{IssuerSpec, Proof};
 use nethical_protocol::error::{Code, Problem};
 use nethical_world::timeout;
 
-use super::identify;
-use crate::groups::Core;
-use crate::node::tokens::jwt;
+use crate::auth::Auth;
+use crate::auth::credentials::identify;
+use crate::auth::tokens::jwt;
 
 /// Maximum wait of a caller for its issuer's keys.
 const KEYS_PATIENCE: Duration = Duration::from_secs(3);
 
 /// The caller that a credential proves. Waits a moment if its issuer is being asked for keys.
-pub async fn identify_soon(core: &Core, proof: &Proof) -> Result<Caller, Problem> {
-    let clock = &core.shared.world.clock;
+pub async fn identify_soon(auth: &Auth, proof: &Proof) -> Result<Caller, Problem> {
+    let clock = &auth.world.clock;
     let until = clock.now() + KEYS_PATIENCE;
     loop {
-        let mut answered = core.shared.tokens.answered();
-        let found = identify(core, proof);
+        let mut answered = auth.tokens.answered();
+        let found = identify(auth, proof);
         let left = until.saturating_sub(clock.now());
         let waits = found.as_ref().is_err_and(|problem| problem.code == Code::NotReady) && !left.is_zero();
         if !waits || timeout(&**clock, left, answered.changed()).await.is_none() {
@@ -31,10 +31,10 @@ pub async fn identify_soon(core: &Core, proof: &Proof) -> Result<Caller, Problem
 }
 
 /// All issuers in order of name.
-pub fn list(core: &Core) -> IssuerList {
-    let view = core.shared.view();
+pub fn list(auth: &Auth) -> IssuerList {
+    let view = auth.rules.view();
     let issuers = view.issuers().all().map(|issuer| {
-        let known = core.shared.tokens.known(issuer);
+        let known = auth.tokens.known(issuer);
         let inline = || jwt::keys_of(issuer.spec.jwks.as_bytes()).map_or(0, |keys| keys.len());
         let keys = if issuer.spec.jwks.is_empty() { known.keys.len() } else { inline() };
         IssuerView { spec: issuer.spec.clone(), keys, problem: Some(known.why).filter(|why| !why.is_empty()) }
@@ -43,8 +43,8 @@ pub fn list(core: &Core) -> IssuerList {
 }
 
 /// Issuers at which people can log in.
-pub fn offers(core: &Core) -> LoginOffers {
-    let view = core.shared.view();
+pub fn offers(auth: &Auth) -> LoginOffers {
+    let view = auth.rules.view();
     let offers = view.issuers().all().filter(|issuer| !issuer.spec.client_id.is_empty()).map(|issuer| {
         let IssuerSpec { name, url, client_id, .. } = issuer.spec.clone();
         LoginOffer { name, url, client_id }

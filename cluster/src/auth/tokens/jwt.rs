@@ -16,7 +16,7 @@ use serde_json::Value;
 
 use nethical_protocol::control::IssuerSpec;
 
-use crate::zone::credentials::issuers::mapping::Claims;
+use crate::rules::credentials::issuers::mapping::Claims;
 
 /// Reason for a key set that can be read and admits nobody.
 pub(super) const NO_KEY: &str = "the key set has no key for RS256, ES256 or EdDSA";

@@ -13,8 +13,8 @@ use nethical_protocol::control::caller::Role;
 use nethical_protocol::control::{Grant, TenantSpec};
 
 use super::*;
-use crate::zone::compiled::Prepared;
-use crate::zone::{EventV1, RevisedEventV1};
+use crate::rules::compiled::Prepared;
+use crate::rules::{EventV1, RevisedEventV1};
 
 const URL: &str = "https://login.example.org";
 const NOW_S: u64 = 1_800_000_000;

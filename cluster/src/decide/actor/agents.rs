@@ -7,8 +7,8 @@ use ractor::ActorRef;
 use nethical_governance::share::Place;
 use nethical_protocol::ids::KeyedId;
 
-use crate::actor::ask::Envelope;
-use crate::actor::waiting::Pending;
+use crate::decide::actor::ask::Envelope;
+use crate::decide::actor::waiting::Pending;
 
 /// Tenant and name of an agent.
 pub(crate) type AgentName = (KeyedId, String);

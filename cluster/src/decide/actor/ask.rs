@@ -10,10 +10,10 @@ use nethical_governance::command::LeaseAskV1;
 use nethical_protocol::action::Action;
 use nethical_protocol::error::{Code, Problem};
 
-use crate::actor::waiting::{OfAgent, Place};
-use crate::apply::AppliedEntry;
-use crate::spans::StageSpan;
-use crate::zone::view::Tenant;
+use crate::decide::actor::waiting::{OfAgent, Place};
+use crate::decide::apply::AppliedEntry;
+use crate::rules::view::Tenant;
+use crate::runtime::spans::StageSpan;
 
 /// Result of an ask.
 pub enum Settled {

@@ -29,16 +29,16 @@ use nethical_protocol::slot::slot_of;
 use nethical_protocol::{buggify, probe};
 use nethical_trail::body::{BodyV1, ReadV1, SeenV1, ShadowV1};
 
-use crate::actor::ask::Ask;
-use crate::actor::content::{common_digest, request_key};
-use crate::actor::redact;
-use crate::actor::seal::{Sealed, Sealer};
-use crate::actor::term::Lead;
-use crate::counts::canary::Judged;
-use crate::counts::scores::Foreseen;
-use crate::counts::shadow_policy::{self, Pair};
-use crate::zone::tools::Tool;
-use crate::zone::view::{ControlView, Tenant};
+use crate::decide::actor::ask::Ask;
+use crate::decide::actor::content::{common_digest, request_key};
+use crate::decide::actor::redact;
+use crate::decide::actor::seal::{Sealed, Sealer};
+use crate::decide::actor::term::Lead;
+use crate::decide::observers::canary::Judged;
+use crate::decide::observers::scores::Foreseen;
+use crate::decide::observers::shadow_policy::{self, Pair};
+use crate::rules::tools::Tool;
+use crate::rules::view::{ControlView, Tenant};
 
 /// Maximum number of names whose keyed ids an actor remembers.
 const IDS_REMEMBERED_MAX: usize = 32;
@@ -79,7 +79,7 @@ impl Builder {
             shadow_policy::cast(&named, &input(action, &reading, evaluation, facts, &seen.bands_for(&named)))
         });
         let counted = Counted { foreseen, ..Counted::of(&policy, decide.by_canary, evaluation, shadow.as_ref()) };
-        let detectors = &lead.shared().prepared.detectors;
+        let detectors = &lead.context().prepared.detectors;
         let plaintext = sealed_words(detectors, tenant, (action, &reading), evaluation, seen, shadow);
         let person = person.map(|name| self.id(tenant, "person", &name));
         let Sealed { bytes, commitment, sealing } = self.sealer.seal(lead, &decide.actor, person, &plaintext)?;
@@ -94,7 +94,7 @@ impl Builder {
         let actor = *self.agent.get_or_insert_with(|| actor_keys(tenant, &action.agent));
         let (policy, bundle) = policy_in_force(lead, &actor)?;
         let by_canary = policy.is_canary_for(actor.agent);
-        let (view, costs) = (lead.shared().view(), self.costs(tenant, action));
+        let (view, costs) = (lead.context().rules.view(), self.costs(tenant, action));
         let tool = self.tool(&view, tenant, &action.name);
         let subject = self.subject(lead, tenant, action, (actor, &tool));
         // A canary that is also the shadow would be compared with itself.
@@ -105,9 +105,9 @@ impl Builder {
         let bands = room.under([Some(&bundle), other.as_ref(), candidate.as_ref()].into_iter().flatten());
         let (agent_version, agent, shown) = agent_seen(lead, &actor, subject.session);
         let marker = Marker::new(self.id(tenant, "marks", "key"));
-        let time = LocalTime::at(lead.shared().world.clock.wall_ns(), tenant.time_zone());
+        let time = LocalTime::at(lead.context().world.clock.wall_ns(), tenant.time_zone());
         let mut seen = SeenV1 { time, bands, bundle: bundle.id(), ..agent };
-        let wanted = lead.shared().prepared.detectors.without(tenant.detectors_off());
+        let wanted = lead.context().prepared.detectors.without(tenant.detectors_off());
         let (facts, bands) = (AgentFacts::from(&seen), seen.bands_for(&bundle));
         let is_steered = |reading: &Reading<'_>| {
             steered_by(action.kind, reading, &shown, &marker).inspect(|leaf_index| seen.steer(*leaf_index)).is_some()
@@ -228,7 +228,7 @@ fn agent_seen(lead: &Lead, actor: &ActorKeys, session: KeyedId) -> ([u8; 8], See
 
 /// The region that an action names, or else the node's.
 fn region_of<'a>(lead: &'a Lead, action: &'a Action) -> &'a str {
-    if action.region.is_empty() { lead.shared().region() } else { &action.region }
+    if action.region.is_empty() { lead.context().options.region() } else { &action.region }
 }
 
 /// Data that a node counts after a decision is applied. Not part of the command.
@@ -259,7 +259,7 @@ fn foreseen(
     model: Option<u16>,
     evaluation: &EvaluationV1,
 ) -> Foreseen {
-    let now_ns = lead.shared().world.clock.wall_ns();
+    let now_ns = lead.context().world.clock.wall_ns();
     let past = lead.machine().lock().ledger.past(actor, now_ns);
     Foreseen::of((tenant.id, tenant.model_blending()), model, past, evaluation)
 }
@@ -282,7 +282,7 @@ impl Room<'_> {
         if named.is_empty() {
             return Vec::new();
         }
-        let now_ns = self.lead.shared().world.clock.wall_ns();
+        let now_ns = self.lead.context().world.clock.wall_ns();
         let machine = self.lead.machine().lock();
         let look = |number| machine.ledger.band(number, self.subject, self.costs, now_ns);
         let band = |limit: &str| self.view.limit_number(self.tenant, limit).map_or(Band::None, look);
@@ -322,7 +322,7 @@ fn policy_in_force(lead: &Lead, actor: &ActorKeys) -> Result<(PolicyInForce, Arc
     let in_force = lead.machine().lock().ledger.policy();
     let missing = |detail: &str| Problem::new(Code::NotReady, detail).retry_after_ms(200);
     let in_force = in_force.ok_or_else(|| missing("no policy is in force in this group yet"))?;
-    let bundle = lead.shared().view().bundle_at(in_force.revision, in_force.is_canary_for(actor.agent));
+    let bundle = lead.context().rules.view().bundle_at(in_force.revision, in_force.is_canary_for(actor.agent));
     Ok((in_force, bundle.ok_or_else(|| missing("the bundle in force is not on this node yet"))?))
 }
 

@@ -9,7 +9,7 @@ use nethical_protocol::ids::KeyedId;
 use nethical_protocol::members::Members;
 use nethical_protocol::request::{object, time_in};
 
-use crate::zone::view::Tenant;
+use crate::rules::view::Tenant;
 
 /// Idempotency key of a request: its keyed id, and a MAC over all content that distinguishes
 /// requests. Also returns the digest of the same content without the named approval, which is what

@@ -13,7 +13,7 @@ use nethical_protocol::decision::{Decision, Transform, TransformSpan};
 use nethical_protocol::limits::TRANSFORM_SPANS_MAX;
 use nethical_trail::body::ReadV1;
 
-use crate::zone::view::Tenant;
+use crate::rules::view::Tenant;
 
 /// The action as it will be sealed, and what policy read in it, according to the tenant's storage
 /// policy. Names and ids of the actors stay, because the audit trail is about them.

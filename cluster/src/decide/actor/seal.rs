@@ -5,7 +5,7 @@
 //! gets a new key. The command that carries the encrypted body also carries this key, itself
 //! encrypted. Apply stores the key, or reports the command as stale if another command was faster.
 //! Only a group's leader encrypts, with keys from the group's own state and its own ring keys.
-//! Decryption for readers is in [`crate::records::open_body`].
+//! Decryption for readers is in [`crate::audit::reader::open_body`].
 
 use std::collections::BTreeMap;
 
@@ -18,8 +18,8 @@ use nethical_governance::subject::{Held, KeyUseV1, SealingV1, SubjectId, Wrapped
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, KeyedId};
 
-use crate::actor::term::Lead;
-use crate::node::Shared;
+use crate::decide::actor::term::Lead;
+use crate::decide::keys::Keys;
 
 /// Maximum number of keys that one actor remembers.
 const REMEMBERED_MAX: usize = 32;
@@ -65,7 +65,7 @@ impl Sealer {
         let keys = BodyKeys::new(&agent_key, person.as_ref().map(|(_, (key, _))| key));
         let about = person.as_ref().map(|(person, (_, used))| (*person, used.generation));
         let sealed_for = SealedFor { generation: agent.generation, person: about };
-        let (bytes, commitment) = body::seal(&keys, sealed_for, &lead.shared().command_id(), plaintext);
+        let (bytes, commitment) = body::seal(&keys, sealed_for, &lead.context().keys.command_id(), plaintext);
         let sealing = SealingV1 { agent, person: person.map(|(person, (_, used))| Box::new((person, used))) };
         Ok(Sealed { bytes, commitment, sealing })
     }
@@ -85,7 +85,7 @@ impl Sealer {
         let known = self.known.get(&id);
         if let Some(held) = held {
             let key = known.filter(|known| known.wrapped == held.wrapped).map(|known| known.key);
-            let key = key.map_or_else(|| open_held(lead.shared(), lead.group(), &held), Ok)?;
+            let key = key.map_or_else(|| open_held(&lead.context().keys, lead.group(), &held), Ok)?;
             self.remember(id, Known { generation, wrapped: held.wrapped, key });
             return Ok((key, KeyUseV1 { generation, fresh: None }));
         }
@@ -96,7 +96,7 @@ impl Sealer {
         if let Some(known) = known.filter(|known| known.wrapped.ring == ring) {
             return Ok((known.key, KeyUseV1 { generation, fresh: Some(Box::new(known.wrapped)) }));
         }
-        let known = fresh(lead.shared(), lead.group(), ring, generation)?;
+        let known = fresh(&lead.context().keys, lead.group(), ring, generation)?;
         let told = (known.key, KeyUseV1 { generation, fresh: Some(Box::new(known.wrapped)) });
         self.remember(id, known);
         Ok(told)
@@ -111,20 +111,20 @@ impl Sealer {
 }
 
 /// Creates a key and encrypts it under a ring key of this node.
-fn fresh(shared: &Shared, group: GroupId, ring: u64, generation: u32) -> Result<Known, Problem> {
+fn fresh(keys: &Keys, group: GroupId, ring: u64, generation: u32) -> Result<Known, Problem> {
     let mut key = [0; 32];
-    shared.world.scope.fill(&mut key);
-    Ok(Known { generation, wrapped: wrap(shared, group, ring, &key)?, key })
+    keys.world.scope.fill(&mut key);
+    Ok(Known { generation, wrapped: wrap(keys, group, ring, &key)?, key })
 }
 
 /// Encrypts a secret under a ring key of this node.
 ///
 /// # Errors
 /// `not-ready` if the ring key is not on this node.
-pub fn wrap(shared: &Shared, group: GroupId, ring: u64, secret: &[u8; 32]) -> Result<WrappedV1, Problem> {
-    let ring_key = shared.ring_keys.get(group, ring).ok_or_else(lacking)?;
+pub fn wrap(keys: &Keys, group: GroupId, ring: u64, secret: &[u8; 32]) -> Result<WrappedV1, Problem> {
+    let ring_key = keys.ring_keys.get(group, ring).ok_or_else(lacking)?;
     let mut nonce = [0; 12];
-    shared.world.scope.fill(&mut nonce);
+    keys.world.scope.fill(&mut nonce);
     Ok(WrappedV1 { ring, bytes: wrap_subject(&ring_key, nonce, secret) })
 }
 
@@ -132,16 +132,16 @@ pub fn wrap(shared: &Shared, group: GroupId, ring: u64, secret: &[u8; 32]) -> Re
 ///
 /// # Errors
 /// `not-ready` if the ring key is not on this node.
-pub fn open_held(shared: &Shared, group: GroupId, held: &Held) -> Result<[u8; 32], Problem> {
-    Ok(descend(open(shared, group, &held.wrapped)?, held.turns()))
+pub fn open_held(keys: &Keys, group: GroupId, held: &Held) -> Result<[u8; 32], Problem> {
+    Ok(descend(open(keys, group, &held.wrapped)?, held.turns()))
 }
 
 /// Decrypts a secret with a ring key of this node.
 ///
 /// # Errors
 /// `not-ready` if the ring key is not on this node.
-pub fn open(shared: &Shared, group: GroupId, wrapped: &WrappedV1) -> Result<[u8; 32], Problem> {
-    let ring_key = shared.ring_keys.get(group, wrapped.ring).ok_or_else(lacking)?;
+pub fn open(keys: &Keys, group: GroupId, wrapped: &WrappedV1) -> Result<[u8; 32], Problem> {
+    let ring_key = keys.ring_keys.get(group, wrapped.ring).ok_or_else(lacking)?;
     let broken = || Problem::new(Code::Internal, "a subject's key does not open under its ring key");
     unwrap_subject(&ring_key, &wrapped.bytes).ok_or_else(broken)
 }

@@ -10,14 +10,10 @@ use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, ActorRuntime, Super
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::GroupId;
 
+use crate::runtime::tasks::NoMessage;
+
 /// Name of the metric that counts panics of agents' actors.
 pub const ACTOR_PANICS_TOTAL: &str = "nethical_actor_panics_total";
-
-/// The message type of actors that take no messages. Unlike `()`, it cannot be serialized, so
-/// ractor_cluster does not announce such actors to other nodes.
-pub enum NoMessage {}
-
-impl ractor::Message for NoMessage {}
 
 struct AgentSupervisor {
     partition: GroupId,
@@ -69,9 +65,12 @@ mod tests {
     use nethical_world::{Clock, RealClock};
 
     use super::*;
-    use crate::actor::ask::{Ask, Envelope, Settled};
-    use crate::actor::waiting::{Pending, Waiting};
-    use crate::zone::view::Tenant;
+    use crate::decide::actor::ask::Ask;
+    use crate::decide::actor::ask::Envelope;
+    use crate::decide::actor::ask::Settled;
+    use crate::decide::actor::waiting::Pending;
+    use crate::decide::actor::waiting::Waiting;
+    use crate::rules::view::Tenant;
 
     /// Panics while it evaluates the action `poison`, and answers all others with `Unknown`.
     struct FragileActor;

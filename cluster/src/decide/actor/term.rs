@@ -21,19 +21,19 @@ use nethical_protocol::limits::{ACTOR_IDLE_MS, ACTORS_PER_GROUP_MAX};
 use nethical_protocol::{buggify, probe, sometimes};
 use nethical_replicate::group::Group;
 
-use crate::actor::agents::{Active, AgentName, is_alive};
-use crate::actor::ask::{Ask, Envelope, Settled};
-use crate::actor::lease_asks::Fetches;
-use crate::actor::peeks::Peeks;
-use crate::actor::repeated_denials::Repeats;
-use crate::actor::waiting::{Pending, Waiting};
-use crate::actor::{AgentActor, supervisor};
-use crate::apply::PartitionMachine;
-use crate::node::Shared;
-use crate::node::log_time::Stamp;
-use crate::propose::Proposer;
-use crate::spans::StageSpan;
-use crate::zone::view::Tenant;
+use crate::decide::LeaderContext;
+use crate::decide::actor::agents::{Active, AgentName, is_alive};
+use crate::decide::actor::ask::{Ask, Envelope, Settled};
+use crate::decide::actor::lease_asks::Fetches;
+use crate::decide::actor::peeks::Peeks;
+use crate::decide::actor::repeated_denials::Repeats;
+use crate::decide::actor::waiting::{Pending, Waiting};
+use crate::decide::actor::{AgentActor, supervisor};
+use crate::decide::apply::PartitionMachine;
+use crate::decide::propose::Proposer;
+use crate::rules::view::Tenant;
+use crate::runtime::log_time::Stamp;
+use crate::runtime::spans::StageSpan;
 
 /// One term of leadership.
 pub struct Lead {
@@ -42,7 +42,7 @@ pub struct Lead {
     group: Group,
     machine: Arc<Mutex<PartitionMachine>>,
     proposer: Proposer,
-    shared: Arc<Shared>,
+    context: Arc<LeaderContext>,
     actors: Mutex<Room<AgentName, Active>>,
     supervisor: ActorCell,
     /// Places of what waits for tenants.
@@ -59,24 +59,24 @@ pub struct Lead {
 impl Lead {
     /// Begins a term. The caller has confirmed leadership; this function confirms the clock.
     pub fn begin(
-        shared: Arc<Shared>,
+        context: Arc<LeaderContext>,
         group: Group,
         machine: Arc<Mutex<PartitionMachine>>,
         term: u64,
     ) -> Result<Arc<Self>, Problem> {
-        let clock = shared.world.clock.clone();
-        let base = shared.timekeeper.base_ns(&*clock, shared.size())?;
+        let clock = context.world.clock.clone();
+        let base = context.timekeeper.base_ns(&*clock, context.topology.size())?;
         let last_ns = machine.lock().ledger.now_ns();
         let stamp = Stamp::begin(last_ns, base, &*clock)?;
         let supervisor = supervisor::start(group.id())?;
-        let proposer = Proposer::start(&shared.world.scope, group.clone(), term, stamp, clock);
+        let proposer = Proposer::start(&context.world.scope, group.clone(), term, stamp, clock);
         let (actors, waiting, fetches, repeats, peeks, ended) = Default::default();
         Ok(Arc::new(Self {
             term,
             group,
             machine,
             proposer,
-            shared,
+            context,
             actors,
             supervisor,
             waiting,
@@ -98,12 +98,12 @@ impl Lead {
 
     /// True after [`Lead::end`].
     pub fn has_ended(&self) -> bool {
-        self.ended.load(Ordering::SeqCst) || self.shared.world.scope.is_dead()
+        self.ended.load(Ordering::SeqCst) || self.context.world.scope.is_dead()
     }
 
     /// Monotonic time.
     pub fn now(&self) -> Duration {
-        self.shared.world.clock.now()
+        self.context.world.clock.now()
     }
 
     /// Proposes commands to the log.
@@ -121,9 +121,9 @@ impl Lead {
         &self.machine
     }
 
-    /// Shared parts of the node.
-    pub fn shared(&self) -> &Arc<Shared> {
-        &self.shared
+    /// What the leader needs to decide.
+    pub fn context(&self) -> &Arc<LeaderContext> {
+        &self.context
     }
 
     /// Number of live actors.
@@ -149,18 +149,18 @@ impl Lead {
     /// has applied, or its answers could not name them.
     pub fn check_contact(&self) -> Result<(), Problem> {
         let applied = self.machine.lock().ledger.control_revision();
-        if self.shared.view().revision() < applied {
+        if self.context.rules.view().revision() < applied {
             let detail = "this node has not heard all rules of its group yet";
             return Err(Problem::new(Code::ControlStale, detail).retry_after_ms(200));
         }
-        self.shared.contact.check_group(self.group(), applied, self.now())
+        self.context.rules.contact.check_group(self.group(), applied, self.now())
     }
 
     /// Checks that there is room for further decisions on the disks of most replicas.
     fn check_room(&self) -> Result<(), Problem> {
-        let (topology, world) = (self.shared.topology.now(), &self.shared.world);
+        let (topology, world) = (self.context.topology.now(), &self.context.world);
         let members = topology.placement(self.group()).map_or(&[][..], |placement| &placement.wanted);
-        self.shared.machine.check_room(members, || world.directory.present())
+        self.context.machine.check_room(members, || world.directory.present())
     }
 
     /// Hands an action to its agent's actor. The order of calls is the order of the agent's

@@ -3,7 +3,7 @@
 //! The map is local and can be deleted at any time: it is filled again from the audit trail. Each
 //! name is sealed under its agent's own key, like a body, so an erasure makes every copy
 //! unreadable, even one that sled has not yet overwritten. A name expires with the record in which
-//! it was seen. [`crate::upkeep::agent_names`] seals, opens and forgets names.
+//! it was seen. [`crate::agents::names`] seals, opens and forgets names.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

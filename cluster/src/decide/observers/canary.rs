@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 
 use nethical_protocol::decision::Verdict;
 
-use crate::message::CanaryReportV1;
+use crate::runtime::report::CanaryReportV1;
 
 /// A decision made during a canary. Counted after it is applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

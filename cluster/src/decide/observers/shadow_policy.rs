@@ -10,7 +10,7 @@ use nethical_governance::policy::{Bundle, PolicyInput};
 use nethical_protocol::decision::Verdict;
 use nethical_trail::body::ShadowV1;
 
-use crate::message::{PairV1, ShadowReportV1};
+use crate::runtime::report::{PairV1, ShadowReportV1};
 
 const VERDICTS: usize = Verdict::ALL.len();
 

@@ -7,7 +7,7 @@ use tokio::sync::mpsc;
 
 use nethical_protocol::ids::KeyedId;
 
-use super::Proposal;
+use crate::decide::propose::Proposal;
 
 /// Waiting commands. Both channels are bounded, and what was taken from them is too.
 pub(super) struct Queue {

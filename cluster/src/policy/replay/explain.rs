@@ -10,26 +10,26 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, DecisionId};
 use nethical_trail::body::BodyV1;
 
-use crate::groups::Core;
-use crate::records::entry::recorded;
-use crate::zone::view::ControlView;
+use crate::audit::reader::entry::recorded;
+use crate::policy::Policies;
+use crate::rules::view::ControlView;
 
 /// Explains one decision.
 ///
 /// # Errors
 /// `not-found` if the record is no decision.
-pub async fn explain(core: Arc<Core>, id: DecisionId) -> Result<Explanation, Problem> {
-    let (decision, body) = recorded(&core, id).await?;
+pub async fn explain(policy: Arc<Policies>, id: DecisionId) -> Result<Explanation, Problem> {
+    let (decision, body) = recorded(&policy.reader, id).await?;
     let mut decision =
         decision.ok_or_else(|| Problem::new(Code::NotFound, format!("the record {id} is no decision")))?;
     if let Some(BodyV1::Decision { seen, .. }) = &body
         && let Some(leaf_index) = seen.steered_by()
     {
-        decision.reasons.push(source(&core, DecisionId { leaf_index, ..id }).await);
+        decision.reasons.push(source(&policy, DecisionId { leaf_index, ..id }).await);
     }
     let (revision, canary) = (decision.revision.policy, decision.revision.canary);
     let action = body.as_ref().map(BodyV1::to_json);
-    let (rules, lacking) = match rules(&core.shared.view(), revision, canary, body.as_ref()) {
+    let (rules, lacking) = match rules(&policy.rules.view(), revision, canary, body.as_ref()) {
         Ok(rules) => (rules, None),
         Err(why) => (Vec::new(), Some(why)),
     };
@@ -37,8 +37,8 @@ pub async fn explain(core: Arc<Core>, id: DecisionId) -> Result<Explanation, Pro
 }
 
 /// Names the content that steered an action. Only its id is left once its body is gone.
-async fn source(core: &Arc<Core>, id: DecisionId) -> Reason {
-    let name = match recorded(core, id).await {
+async fn source(policy: &Arc<Policies>, id: DecisionId) -> Reason {
+    let name = match recorded(&policy.reader, id).await {
         Ok((_, Some(BodyV1::Decision { action, .. }))) => action.name,
         _ => "outside".to_owned(),
     };

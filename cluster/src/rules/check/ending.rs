@@ -7,9 +7,9 @@ use nethical_protocol::settings::quarantine::QuarantineSpec;
 
 use super::holds;
 use super::limit::limits;
-use crate::zone::credentials::Credentials;
-use crate::zone::ended::{Ended, TenantEndedV1, TenantErasedV1};
-use crate::zone::{ControlState, EventV1, invalid, legal_holds, tenants};
+use crate::rules::credentials::Credentials;
+use crate::rules::ended::{Ended, TenantEndedV1, TenantErasedV1};
+use crate::rules::{ControlState, EventV1, invalid, legal_holds, tenants};
 
 /// Refuses the name of a tenant that has ended, and the one that means all tenants.
 pub(super) fn check_name_is_free(state: &ControlState, tenant: &str) -> Result<(), Problem> {
@@ -45,7 +45,7 @@ pub(super) fn erase(state: &ControlState, part: &TenantErasedV1) -> Result<Optio
 }
 
 /// Events that follow the end of a tenant: everything that was set for it goes.
-pub(in crate::zone) fn left_behind(state: &ControlState, tenant: &str) -> Vec<EventV1> {
+pub(in crate::rules) fn left_behind(state: &ControlState, tenant: &str) -> Vec<EventV1> {
     let limits = limits(state).into_iter().filter(|((of, _), _)| *of == tenant);
     let limits = limits.map(|((_, id), (number, _))| EventV1::LimitRemoved {
         number,

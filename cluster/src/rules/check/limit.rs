@@ -9,7 +9,7 @@ use nethical_protocol::ids::LimitNumber;
 use nethical_protocol::limits::{LIMIT_NAMES_MAX, LIMITS_PER_TENANT_MAX};
 
 use super::{check_name, check_patterns};
-use crate::zone::{ControlState, EventV1, tenants, tools};
+use crate::rules::{ControlState, EventV1, tenants, tools};
 
 /// Current limits, by (tenant, id).
 pub(super) fn limits(state: &ControlState) -> BTreeMap<(&str, &str), (LimitNumber, &LimitSpec)> {

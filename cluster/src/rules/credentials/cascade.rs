@@ -13,7 +13,7 @@ use nethical_protocol::control::caller::forbidden;
 use nethical_protocol::error::Problem;
 
 use super::Credentials;
-use crate::zone::{AskV1, ChangeV1, ControlState, EventV1, invalid};
+use crate::rules::{AskV1, ChangeV1, ControlState, EventV1, invalid};
 
 /// Returns the text with which the ids of an issuer's callers begin.
 pub fn issuer_prefix(name: &str) -> String {
@@ -26,7 +26,7 @@ pub fn issuer_prefix(name: &str) -> String {
 /// # Errors
 /// `forbidden` if the caller would keep the subtree that it belongs to. `invalid-control` if it
 /// would lose its own key by revoking the one that it has rotated.
-pub(in crate::zone) fn events(state: &ControlState, entry: &ChangeV1) -> Result<Vec<EventV1>, Problem> {
+pub(in crate::rules) fn events(state: &ControlState, entry: &ChangeV1) -> Result<Vec<EventV1>, Problem> {
     let (cause, keep_children) = match &entry.change {
         AskV1::RevokeCredential { id, keep_children } => (id.clone(), *keep_children),
         AskV1::RemoveIssuer { name, keep_children } => (issuer_prefix(name), *keep_children),

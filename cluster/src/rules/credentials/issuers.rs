@@ -14,7 +14,7 @@ use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::limits::{CREDENTIAL_AGENTS_MAX, ISSUER_GRANTS_MAX, ISSUERS_MAX, JWKS_BYTES_MAX};
 
 use super::check_rights;
-use crate::zone::{ControlState, EventV1, RevisedEventV1, check_name, invalid, tenants};
+use crate::rules::{ControlState, EventV1, RevisedEventV1, check_name, invalid, tenants};
 
 pub mod mapping;
 
@@ -74,7 +74,7 @@ impl Issuers {
 }
 
 /// Event for a new or changed issuer. `None` if it is in force in this form.
-pub(in crate::zone) fn put(state: &ControlState, spec: &IssuerSpec) -> Result<Option<EventV1>, Problem> {
+pub(in crate::rules) fn put(state: &ControlState, spec: &IssuerSpec) -> Result<Option<EventV1>, Problem> {
     check(state, spec)?;
     let held = Issuers::of(state);
     if let Some(other) = held.of_url(&spec.url).filter(|other| other.spec.name != spec.name) {
@@ -88,7 +88,7 @@ pub(in crate::zone) fn put(state: &ControlState, spec: &IssuerSpec) -> Result<Op
 }
 
 /// Event for the end of an issuer. `None` if it was removed before.
-pub(in crate::zone) fn remove(state: &ControlState, name: &str) -> Result<Option<EventV1>, Problem> {
+pub(in crate::rules) fn remove(state: &ControlState, name: &str) -> Result<Option<EventV1>, Problem> {
     if Issuers::of(state).get(name).is_some() {
         return Ok(Some(EventV1::IssuerRemoved { name: name.to_owned() }));
     }

@@ -5,7 +5,7 @@ use nethical_protocol::ids::ControlRevision;
 
 use super::super::{AskV1, ChangeV1, Changed};
 use super::*;
-use crate::zone::signing_keys::Place;
+use crate::rules::signing_keys::Place;
 
 const KEY: &str = "nth_a1_00ff";
 

@@ -14,7 +14,7 @@ use nethical_protocol::settings::retention::RetentionAges;
 use nethical_protocol::settings::sla::SlaTargets;
 use nethical_protocol::settings::tiers::TierAges;
 
-use crate::zone::tools::meant;
+use crate::rules::tools::meant;
 
 /// Member of the context that keeps the alias by which a tool was called.
 const CALLED_AS: &str = "called_as";

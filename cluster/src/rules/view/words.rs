@@ -7,10 +7,10 @@ use nethical_protocol::control::Credential;
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::topology::Change;
 
-use crate::zone::{ChangeSummaryV1, EventV1, RevisedEventV1};
+use crate::rules::{ChangeSummaryV1, EventV1, RevisedEventV1};
 
 /// Summarises a revision.
-pub(in crate::zone) fn summary(revised: &RevisedEventV1) -> ChangeSummaryV1 {
+pub(in crate::rules) fn summary(revised: &RevisedEventV1) -> ChangeSummaryV1 {
     ChangeSummaryV1 { revision: revised.revision, by: revised.by.clone(), what: of(&revised.event) }
 }
 

@@ -19,12 +19,13 @@ use nethical_protocol::ids::{GroupId, KeyedId, NodeId};
 use nethical_protocol::limits::{AGGREGATE_CLOSED_AFTER_MS, AGGREGATE_LEAVES_MAX};
 use nethical_protocol::settings::privacy::{AggregateBy, EXPORT_SUBJECT, OTHER_CELL};
 
-use crate::admin::replay::first_at;
-use crate::groups::ask::{Question, from_leader};
-use crate::groups::{Core, lead_of};
-use crate::message::{CountAnswerV1, CountAskV1};
-use crate::zone::tools::canonical_id;
-use crate::zone::view::Tenant;
+use crate::audit::reader::first_at;
+use crate::replicas::leaders::lead_of;
+use crate::rules::tools::canonical_id;
+use crate::rules::view::Tenant;
+use crate::runtime::rpc::{Question, from_leader};
+use crate::stats::Stats;
+use crate::stats::messages::{CountAnswerV1, CountAskV1};
 
 /// Number of leaves read at once.
 const READ_LEAVES: u64 = 512;
@@ -148,34 +149,35 @@ fn wide(rule: [u8; 8]) -> [u8; 16] {
 
 impl Question for CountAskV1 {
     const KIND: u16 = 72;
-    type Answer = CountAnswerV1;
+    type Response = CountAnswerV1;
+    type Feature = Stats;
 
     /// Answers with the counts, if this node leads the group.
-    async fn answer(self, core: Arc<Core>, _: NodeId) -> CountAnswerV1 {
+    async fn handle(self, stats: Arc<Stats>, _: NodeId) -> CountAnswerV1 {
         let group = GroupId(self.group);
-        if let Err(hint) = lead_of(&core, group) {
+        if let Err(hint) = lead_of(&stats.replicas, group) {
             return CountAnswerV1::NotLeader(hint);
         }
-        count_here(&core, group, &self).await.map_or_else(CountAnswerV1::Problem, CountAnswerV1::Counts)
+        count_here(&stats, group, &self).await.map_or_else(CountAnswerV1::Problem, CountAnswerV1::Counts)
     }
 }
 
 from_leader!(CountAnswerV1 => Vec<u64>; Counts(counts) => Ok(counts), Problem(problem) => Err(problem));
 
-async fn count_here(core: &Core, group: GroupId, ask: &CountAskV1) -> Result<Vec<u64>, Problem> {
-    let closed_ns = core.shared.world.clock.wall_ns().saturating_sub(AGGREGATE_CLOSED_AFTER_MS / 2 * 1_000_000);
+async fn count_here(stats: &Stats, group: GroupId, ask: &CountAskV1) -> Result<Vec<u64>, Problem> {
+    let closed_ns = stats.world.clock.wall_ns().saturating_sub(AGGREGATE_CLOSED_AFTER_MS / 2 * 1_000_000);
     if ask.to_ns > closed_ns {
         return Err(Problem::new(Code::NotReady, "the window is not over by this node's clock").retry_after_ms(1_000));
     }
     let missing = || Problem::new(Code::NotReady, "the tenant has not reached this node yet").retry_after_ms(200);
-    let tenant = core.shared.view().tenant(&ask.tenant).cloned().ok_or_else(missing)?;
+    let tenant = stats.rules.view().tenant(&ask.tenant).cloned().ok_or_else(missing)?;
     let mut counter = Counter::new(&tenant, ask.by, &ask.cells, ask.per_agent_max);
-    let start = first_at(core, group, ask.from_ns).await?;
+    let start = first_at(&stats.reader, group, ask.from_ns).await?;
     let mut at = start;
     loop {
         // Reads only this replica: it leads the group, so no other replica has more.
         let gone = || Problem::new(Code::NotLeader, "the replica is gone").retry_after_ms(200);
-        let found = core.leaves_here(group, at, READ_LEAVES).await.ok_or_else(gone)??;
+        let found = stats.reader.leaves_here(group, at, READ_LEAVES).await.ok_or_else(gone)??;
         for (bytes, _) in &found.records {
             let broken = |_| Problem::new(Code::Internal, format!("leaf {at} of group {group} does not read"));
             let leaf = LeafV1::decode(bytes).map_err(broken)?;

@@ -6,7 +6,7 @@ use nethical_protocol::control::TenantSpec;
 use nethical_protocol::ids::KeyedId;
 
 use super::*;
-use crate::actor::content::request_key;
+use crate::decide::actor::content::request_key;
 
 fn tenant(mode: PrivacyMode) -> Tenant {
     let spec = TenantSpec { privacy_mode: Some(mode), ..TenantSpec::named("t") };

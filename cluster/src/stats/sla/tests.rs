@@ -10,10 +10,10 @@ use nethical_protocol::limits::SLA_TENANTS_MAX;
 use nethical_protocol::settings::sla::{SlaStatus, SlaTargets};
 
 use super::*;
-use crate::counts::sla::histogram::{bin_of, fastest, percentile, slowest};
-use crate::counts::sla::ring::Counts;
-use crate::counts::sla::{Monitor, SLOTS};
-use crate::message::Message;
+use crate::runtime::message::Message;
+use crate::stats::sla_counts::histogram::{bin_of, fastest, percentile, slowest};
+use crate::stats::sla_counts::ring::Counts;
+use crate::stats::sla_counts::{Monitor, SLOTS};
 
 /// One sample of the model.
 #[derive(Debug, Clone)]

@@ -3,9 +3,9 @@
 
 use nethical_protocol::settings::sla::{SlaBudget, SlaStatus, SlaTargets, SlaView, SlaWindow};
 
-use super::histogram::{fastest, percentile, slowest};
-use super::ring::Counts;
-use super::{WINDOWS, WINDOWS_S};
+use crate::stats::sla_counts::histogram::{fastest, percentile, slowest};
+use crate::stats::sla_counts::ring::Counts;
+use crate::stats::sla_counts::{WINDOWS, WINDOWS_S};
 
 /// Minimum number of answers for a result. For percentiles, of decisions.
 pub const SAMPLES_MIN: u64 = 100;

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use super::histogram::{BINS, bin_of};
+use crate::stats::sla_counts::histogram::{BINS, bin_of};
 
 /// Counts of answers.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
 
-use nethical_cluster::node::floods::Floods;
+use nethical_cluster::admission::floods::Floods;
 use nethical_protocol::control::caller::{Caller, Role, Verb};
 use nethical_protocol::error::{Code, Problem};
 use nethical_world::Clock;

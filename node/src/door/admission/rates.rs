@@ -14,7 +14,7 @@ use futures::{FutureExt, StreamExt, stream};
 use parking_lot::Mutex;
 use tokio::task::coop::unconstrained;
 
-use nethical_cluster::node::floods::{Floods, ROUND, weight};
+use nethical_cluster::admission::floods::{Floods, ROUND, weight};
 use nethical_protocol::action::Action;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::limits::BATCH_ACTIONS_MAX;

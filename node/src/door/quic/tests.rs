@@ -8,7 +8,7 @@ use quinn::{ClientConfig, Connection, Endpoint, RecvStream, SendStream};
 use rustls_pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use tokio::sync::watch;
 
-use nethical_cluster::node::floods::Floods;
+use nethical_cluster::admission::floods::Floods;
 use nethical_protocol::action::Action;
 use nethical_protocol::control::caller::Caller;
 use nethical_protocol::decision::ActionOutcome;

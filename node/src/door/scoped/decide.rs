@@ -12,7 +12,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all, ready};
 
-use nethical_cluster::node::floods::weight;
+use nethical_cluster::admission::floods::weight;
 use nethical_protocol::action::{Action, Cost};
 use nethical_protocol::api::Answered;
 use nethical_protocol::control::caller::{Verb, forbidden};

@@ -16,13 +16,13 @@ use nethical_protocol::limits::{SEARCH_PAGE_MAX, TEXT_BODIES_MAX};
 use nethical_protocol::sometimes;
 use nethical_trail::text::words::TextQuery;
 
-use super::cursor::Cursor;
-use super::{Page, all, found_of, malformed, merge};
-use crate::groups::Core;
-use crate::message::SearchAskV1;
-use crate::records::entry::{self, Found};
-use crate::records::open_body::Opened;
-use crate::zone::view::ControlView;
+use crate::audit::reader::AuditReader;
+use crate::audit::reader::entry::{self, Found};
+use crate::audit::reader::messages::SearchAskV1;
+use crate::audit::reader::open_body::Opened;
+use crate::audit::reader::query::cursor::Cursor;
+use crate::audit::reader::query::{Page, all, found_of, malformed, merge};
+use crate::rules::view::ControlView;
 
 /// Number of bodies decrypted at once.
 const OPENED_AT_ONCE: usize = 256;
@@ -54,14 +54,14 @@ struct Round {
 
 /// Creates one page.
 pub(super) async fn page(
-    core: &Arc<Core>,
+    reader: &Arc<AuditReader>,
     view: &ControlView,
     page: Page,
     text: &TextQuery,
 ) -> Result<EntryPage, Problem> {
     let Page { groups, ask, mut cursor, limit, bytes_max, with_cursors } = page;
     let (mut found, mut cursors, mut whole, mut opened) = (Vec::new(), Vec::new(), EntryPage::default(), 0);
-    let clock = core.shared.world.clock.clone();
+    let clock = reader.world.clock.clone();
     let until = clock.now() + PATIENCE;
     for _ in 0..ROUNDS_MAX {
         let wanted = (TEXT_BODIES_MAX - opened).min(SEARCH_PAGE_MAX);
@@ -72,11 +72,11 @@ pub(super) async fn page(
             limit: wanted as u32,
             ..ask.clone()
         });
-        let answers = all(core, asks.collect()).await;
+        let answers = all(reader, asks.collect()).await;
         whole.incomplete = answers.iter().filter(|(_, found)| found.is_none()).map(|(group, _)| *group).collect();
         let told: BTreeMap<u32, _> = answers.into_iter().filter_map(|(group, found)| Some((group, found?))).collect();
         let candidates = merge::merge(cursor.ascending, wanted, told.clone());
-        let round = judge(core, &candidates.hits, text, limit - found.len()).await?;
+        let round = judge(reader, &candidates.hits, text, limit - found.len()).await?;
         // If the page is full before all candidates were checked, groups continue after the last
         // checked one.
         let merged = match round.judged < candidates.hits.len() {
@@ -101,13 +101,14 @@ pub(super) async fn page(
         last.clone_from(&whole.cursor);
     }
     whole.cursors = cursors;
-    whole.entries = found.into_iter().map(|(record, opened)| entry::entry_view(core, view, &record, opened)).collect();
+    whole.entries =
+        found.into_iter().map(|(record, opened)| entry::entry_view(reader, view, &record, opened)).collect();
     Ok(whole)
 }
 
 /// Opens candidates in order until `limit` of them match.
 async fn judge(
-    core: &Arc<Core>,
+    reader: &Arc<AuditReader>,
     hits: &[(u32, nethical_trail::search::Hit)],
     text: &TextQuery,
     limit: usize,
@@ -115,7 +116,7 @@ async fn judge(
     let mut round = Round { judged: 0, matching: Vec::new(), found: Vec::new() };
     for some in hits.chunks(OPENED_AT_ONCE.min(limit.saturating_mul(2)).max(1)) {
         let records = some.iter().map(|(group, hit)| found_of(*group, hit.clone())).collect::<Result<Vec<_>, _>>()?;
-        let opened = entry::open_all(core, &records).await;
+        let opened = entry::open_all(reader, &records).await;
         for (record, opened) in records.into_iter().zip(opened) {
             if round.found.len() >= limit {
                 return Ok(round);

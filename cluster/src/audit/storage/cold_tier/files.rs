@@ -19,13 +19,14 @@ use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::limits::MESSAGE_PAGE_BYTES_MAX;
 use nethical_protocol::size::page_len;
 
-use crate::actor::seal;
-use crate::groups::ask::{Question, ask_leader, from_leader};
-use crate::groups::partition::PartitionReplica;
-use crate::groups::{Core, confirmed_lead};
-use crate::message::{AskColdV1, ColdFileV1, ColdFilesV1};
-use crate::records::cold_body::file_with;
-use crate::upkeep::cold_tier::Tier;
+use crate::audit::reader::cold_body::file_with;
+use crate::audit::storage::AuditStorage;
+use crate::audit::storage::cold_tier::Tier;
+use crate::audit::storage::messages::{AskColdV1, ColdFileV1, ColdFilesV1};
+use crate::decide::actor::seal;
+use crate::decide::replica::PartitionReplica;
+use crate::replicas::leaders::{ask_leader, confirmed_lead};
+use crate::runtime::rpc::{Question, from_leader};
 
 /// Number of cold-file keys given out since the start.
 pub const KEYS_GIVEN_TOTAL: &str = "nethical_audit_cold_keys_given_total";
@@ -43,16 +44,16 @@ const CONFIRM_PATIENCE: Duration = Duration::from_secs(2);
 ///
 /// # Errors
 /// `not-found` if there is no such group. Groups that do not answer are named in the list.
-pub async fn list(core: Arc<Core>, query: ColdQuery) -> Result<ColdList, Problem> {
+pub async fn list(storage: Arc<AuditStorage>, query: ColdQuery) -> Result<ColdList, Problem> {
     let is_asked = |group: &GroupId| group.is_partition() && query.group.is_none_or(|asked| asked == group.0);
-    let groups: Vec<GroupId> = core.groups().filter(is_asked).collect();
+    let groups: Vec<GroupId> = storage.topology.groups().filter(is_asked).collect();
     if groups.is_empty() {
         return Err(Problem::new(Code::NotFound, "there is no such partition group"));
     }
     let limit = query.limit.unwrap_or(FILES_MAX).clamp(1, FILES_MAX);
     let asked = groups.iter().map(|group| {
-        let (core, ask) = (&core, AskColdV1 { group: group.0, from: query.from, limit, with_key: false });
-        async move { (group.0, ask_leader(core, *group, &ask, LIST_PATIENCE).await) }
+        let (storage, ask) = (&storage, AskColdV1 { group: group.0, from: query.from, limit, with_key: false });
+        async move { (group.0, ask_leader(&storage.replicas, *group, &ask, LIST_PATIENCE).await) }
     });
     let mut list = ColdList::default();
     for (group, found) in join_all(asked).await {
@@ -71,12 +72,12 @@ pub async fn list(core: Arc<Core>, query: ColdQuery) -> Result<ColdList, Problem
 /// # Errors
 /// `not-found` if there is no such file. `not-ready` while it is being replaced. `no-quorum` if the
 /// leader does not answer.
-pub async fn key(core: Arc<Core>, group: GroupId, first: u64) -> Result<ColdKeyView, Problem> {
-    if !group.is_partition() || !core.groups().any(|known| known == group) {
+pub async fn key(storage: Arc<AuditStorage>, group: GroupId, first: u64) -> Result<ColdKeyView, Problem> {
+    if !group.is_partition() || !storage.topology.groups().any(|known| known == group) {
         return Err(Problem::new(Code::NotFound, format!("there is no partition group {group}")));
     }
     let ask = AskColdV1 { group: group.0, from: first, limit: 1, with_key: true };
-    let (files, _) = ask_leader(&core, group, &ask, KEY_PATIENCE).await?;
+    let (files, _) = ask_leader(&storage.replicas, group, &ask, KEY_PATIENCE).await?;
     let none = || {
         let detail = format!("no file of the cold tier begins with entry {first} of group {group}");
         Problem::new(Code::NotFound, detail)
@@ -93,10 +94,11 @@ fn view(group: u32, file: ColdFileV1) -> (ColdFileView, Vec<u8>) {
 
 impl Question for AskColdV1 {
     const KIND: u16 = 98;
-    type Answer = ColdFilesV1;
+    type Response = ColdFilesV1;
+    type Feature = AuditStorage;
 
-    async fn answer(self, core: Arc<Core>, _: NodeId) -> ColdFilesV1 {
-        here(&core, &self).await
+    async fn handle(self, storage: Arc<AuditStorage>, _: NodeId) -> ColdFilesV1 {
+        here(&storage, &self).await
     }
 }
 
@@ -105,18 +107,18 @@ from_leader!(ColdFilesV1 => (Vec<ColdFileV1>, bool);
     Refused(why) => Err(Problem::new(Code::NotReady, why).retry_after_ms(5_000)),
 );
 
-async fn here(core: &Core, ask: &AskColdV1) -> ColdFilesV1 {
-    let replica = match confirmed_lead(core, GroupId(ask.group), CONFIRM_PATIENCE).await {
+async fn here(storage: &AuditStorage, ask: &AskColdV1) -> ColdFilesV1 {
+    let replica = match confirmed_lead(&storage.replicas, GroupId(ask.group), CONFIRM_PATIENCE).await {
         Ok((replica, _)) => replica,
         Err(hint) => return ColdFilesV1::NotLeader(hint),
     };
     match ask.with_key {
-        true => key_here(core, &replica, ask.from).await,
-        false => files_here(core, &replica, ask),
+        true => key_here(storage, &replica, ask.from).await,
+        false => files_here(storage, &replica, ask),
     }
 }
 
-fn files_here(core: &Core, replica: &PartitionReplica, ask: &AskColdV1) -> ColdFilesV1 {
+fn files_here(storage: &AuditStorage, replica: &PartitionReplica, ask: &AskColdV1) -> ColdFilesV1 {
     let limit = ask.limit.clamp(1, FILES_MAX) as usize;
     let mut files: Vec<ColdFile> = {
         let machine = replica.machine.lock();
@@ -125,28 +127,28 @@ fn files_here(core: &Core, replica: &PartitionReplica, ask: &AskColdV1) -> ColdF
     };
     let has_more = files.len() > limit;
     files.truncate(limit);
-    let read = crate::upkeep::cold_tier::flaws(core, replica).into_iter().map(|flaw| (flaw.first, flaw.why));
+    let read = crate::audit::storage::cold_tier::flaws(storage, replica).into_iter().map(|flaw| (flaw.first, flaw.why));
     let flaws: Vec<(u64, String)> = read.chain(replica.cold.failed()).collect();
-    let mut page: Vec<ColdFileV1> = files.iter().map(|file| told(core, replica, file, &flaws)).collect();
+    let mut page: Vec<ColdFileV1> = files.iter().map(|file| told(storage, replica, file, &flaws)).collect();
     page.truncate(page_len(&page, MESSAGE_PAGE_BYTES_MAX));
     let has_more = has_more || page.len() < files.len();
     ColdFilesV1::Files(page, has_more)
 }
 
-fn told(core: &Core, replica: &PartitionReplica, file: &ColdFile, flaws: &[(u64, String)]) -> ColdFileV1 {
+fn told(storage: &AuditStorage, replica: &PartitionReplica, file: &ColdFile, flaws: &[(u64, String)]) -> ColdFileV1 {
     let ColdFile { first, leaves, bytes, bodies, object, .. } = *file;
     let name =
-        crate::records::cold_body::object_name(&core.shared.options.cluster, replica.store.log(), first, &object);
+        crate::audit::reader::cold_body::object_name(&storage.options.cluster, replica.store.log(), first, &object);
     let flaw = flaws.iter().find(|(at, _)| *at == first).map(|(_, why)| why.clone()).unwrap_or_default();
     ColdFileV1 { name, first, leaves, bodies, bytes, flaw, key: Vec::new() }
 }
 
 /// Key of a file, if all its bodies may be read.
-async fn key_here(core: &Core, replica: &PartitionReplica, first: u64) -> ColdFilesV1 {
+async fn key_here(storage: &AuditStorage, replica: &PartitionReplica, first: u64) -> ColdFilesV1 {
     let found = file_with(replica, first).filter(|(file, _)| file.first == first);
     let Some((file, wrapped)) = found else { return ColdFilesV1::Files(Vec::new(), false) };
     let refused = |why: String| ColdFilesV1::Refused(why);
-    match Tier::has_to_go(core, replica, &file).await {
+    match Tier::has_to_go(storage, replica, &file).await {
         Ok(false) => {}
         Ok(true) => {
             return refused("the file holds bodies that are to go, and is made anew without them first".to_owned());
@@ -158,11 +160,11 @@ async fn key_here(core: &Core, replica: &PartitionReplica, first: u64) -> ColdFi
     if !is_current || replica.machine.lock().ledger.subjects().erased_since(&file).next().is_some() {
         return refused("the file is being made anew".to_owned());
     }
-    match seal::open(&core.shared, replica.group.id(), &wrapped) {
+    match seal::open(&storage.keys, replica.group.id(), &wrapped) {
         Ok(key) => {
             metrics::counter!(KEYS_GIVEN_TOTAL).increment(1);
             tracing::warn!(group = %replica.group.id(), first, "the key of a cold file was given out");
-            let file = told(core, replica, &file, &[]);
+            let file = told(storage, replica, &file, &[]);
             ColdFilesV1::Files(vec![ColdFileV1 { key: key.to_vec(), ..file }], false)
         }
         Err(problem) => refused(problem.detail),

@@ -7,13 +7,13 @@ use nethical_audit::leaf::LeafV1;
 use nethical_trail::cold::file::{self, Body, Record};
 use nethical_trail::drop_rule::Rule;
 
-use super::{READ_LEAVES, Tier};
-use crate::records::subject_keys::keys_for;
+use crate::audit::reader::subject_keys::keys_for;
+use crate::audit::storage::cold_tier::{READ_LEAVES, Tier};
 
 impl Tier<'_> {
     /// Records of a segment with all readable bodies decrypted.
     pub(super) async fn own_records(&self, first: u64, next: u64) -> Result<Vec<Record>, String> {
-        let rule = self.core.drop_rule(&self.replica.store);
+        let rule = self.storage.replicas.drop_rule(&self.replica.store);
         let (pace, mut records) = (self.pace(), Vec::with_capacity((next - first) as usize));
         let mut raw_bytes = 0u64;
         while first + (records.len() as u64) < next {
@@ -45,7 +45,7 @@ impl Tier<'_> {
         if rule.may_drop(&leaf, Some(of)).is_some() {
             return nothing();
         }
-        let keys = keys_for(self.core, self.replica, &leaf, of).map_err(|problem| problem.detail)?;
+        let keys = keys_for(&self.storage.reader, self.replica, &leaf, of).map_err(|problem| problem.detail)?;
         let Some(keys) = keys else { return nothing() };
         let opened = body::open(&keys, stored);
         let (plaintext, commitment) = opened.map_err(|error| format!("leaf {}: {error}", leaf.leaf_index))?;
@@ -57,7 +57,7 @@ impl Tier<'_> {
 
     /// True if the body may still be read, according to the state applied here.
     pub(super) fn may_read(&self, rule: &Rule, leaf: &LeafV1, of: SealedFor) -> bool {
-        let is_held = crate::records::subject_keys::has_keys(self.replica, leaf, of);
+        let is_held = crate::audit::reader::subject_keys::has_keys(self.replica, leaf, of);
         is_held && rule.may_drop(leaf, Some(of)).is_none()
     }
 }

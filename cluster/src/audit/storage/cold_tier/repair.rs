@@ -7,11 +7,11 @@ use nethical_protocol::ids::LogId;
 use nethical_protocol::sometimes;
 use nethical_trail::cold::state::Wrong;
 
-use super::Tier;
-use crate::actor::term::Lead;
-use crate::groups::Core;
-use crate::groups::partition::PartitionReplica;
-use crate::records::cold_body::{file_with, object_name};
+use crate::audit::reader::cold_body::{file_with, object_name};
+use crate::audit::storage::AuditStorage;
+use crate::audit::storage::cold_tier::Tier;
+use crate::decide::actor::term::Lead;
+use crate::decide::replica::PartitionReplica;
 
 /// A lost or damaged file of the cold tier.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,19 +32,19 @@ pub struct Flaw {
 
 /// Reads all cold files of the groups led by this node, and repairs them if possible. Runs only on
 /// request, because it transfers the files completely.
-pub async fn inspect(core: &Core) {
-    let Some(objects) = core.shared.world.objects.clone() else { return };
-    for replica in core.partitions() {
+pub async fn inspect(storage: &AuditStorage) {
+    let Some(objects) = storage.world.objects.clone() else { return };
+    for replica in storage.replicas.partitions() {
         let Some(lead) = replica.lead() else { continue };
         let files: Vec<ColdFile> = replica.machine.lock().ledger.subjects().cold_files().copied().collect();
-        let tier = Tier { core, replica: &replica, objects: &*objects };
+        let tier = Tier { storage, replica: &replica, objects: &*objects };
         for file in files {
             let _alone = replica.cold.alone.lock().await;
             if lead.has_ended() {
                 break;
             }
             // Bodies that expired since the last check are no error.
-            let _ = tier.renew_where_due(&lead, &core.drop_rule(&replica.store), &file).await;
+            let _ = tier.renew_where_due(&lead, &storage.replicas.drop_rule(&replica.store), &file).await;
             let Some((file, _)) = file_with(&replica, file.first) else { continue };
             let found = match tier.examine(&file).await {
                 Ok(()) => Ok(()),
@@ -65,8 +65,8 @@ pub async fn inspect(core: &Core) {
 }
 
 /// Problems found by the last check of a replica's files, except files replaced since.
-pub fn flaws(core: &Core, replica: &PartitionReplica) -> Vec<Flaw> {
-    let (log, cluster) = (replica.store.log(), &core.shared.options.cluster);
+pub fn flaws(storage: &AuditStorage, replica: &PartitionReplica) -> Vec<Flaw> {
+    let (log, cluster) = (replica.store.log(), &storage.options.cluster);
     let found = replica.cold.flaws();
     let machine = replica.machine.lock();
     let named = |(first, Wrong { why, tried }): (u64, Wrong)| {

@@ -11,11 +11,11 @@ use nethical_protocol::sometimes;
 use nethical_trail::cold::file::Body;
 use nethical_world::ObjectError;
 
-use super::{PATIENCE, Tier, Try};
-use crate::actor::term::Lead;
-use crate::groups::Core;
-use crate::groups::partition::PartitionReplica;
-use crate::records::cold_body::folder;
+use crate::audit::reader::cold_body::folder;
+use crate::audit::storage::AuditStorage;
+use crate::audit::storage::cold_tier::{PATIENCE, Tier, Try};
+use crate::decide::actor::term::Lead;
+use crate::decide::replica::PartitionReplica;
 
 impl Tier<'_> {
     /// Removes objects of this log that the log does not name: failed uploads and replaced files.
@@ -23,7 +23,7 @@ impl Tier<'_> {
     /// object can still be recorded: a record of this term would come before the entry, and one of
     /// an earlier term before this whole term. Reports files that are missing from the list.
     pub(super) async fn collect_garbage(&self, lead: &Lead) {
-        let dir = folder(&self.core.shared.options.cluster, self.replica.store.log());
+        let dir = folder(&self.storage.options.cluster, self.replica.store.log());
         let Ok(listed) = self.objects.list(&dir).await else { return };
         if self.replica.propose(lead, HeaderV1::Tick, Vec::new(), PATIENCE).await.is_err() {
             return;
@@ -61,9 +61,9 @@ impl Tier<'_> {
 
 /// Reads all cold files of a replica's log and reports every inconsistency: unreadable files,
 /// bodies that nobody may read any more, and missing bodies.
-pub async fn examine(core: &Core, replica: &PartitionReplica) -> Vec<String> {
-    let Some(objects) = core.shared.world.objects.clone() else { return Vec::new() };
-    let tier = Tier { core, replica, objects: &*objects };
+pub async fn examine(storage: &AuditStorage, replica: &PartitionReplica) -> Vec<String> {
+    let Some(objects) = storage.world.objects.clone() else { return Vec::new() };
+    let tier = Tier { storage, replica, objects: &*objects };
     let files: Vec<ColdFile> = replica.machine.lock().ledger.subjects().cold_files().copied().collect();
     let mut found = Vec::new();
     for file in files {
@@ -77,7 +77,7 @@ pub async fn examine(core: &Core, replica: &PartitionReplica) -> Vec<String> {
 impl Tier<'_> {
     pub(super) async fn examine(&self, file: &ColdFile) -> Result<(), String> {
         let (_, records) = self.fetch(file.first).await?;
-        let rule = self.core.drop_rule(&self.replica.store);
+        let rule = self.storage.replicas.drop_rule(&self.replica.store);
         let own = self.replica.store.read(file.first, u64::from(file.leaves)).await;
         let own = own.map_err(|error| error.to_string())?;
         for (record, (leaf, stored)) in records.iter().zip(&own) {

@@ -6,9 +6,9 @@ use nethical_protocol::ids::KeyedId;
 use nethical_protocol::settings::retention::LegalScope;
 
 use super::*;
-use crate::zone::legal_holds::LegalHoldV1;
-use crate::zone::signing_keys::Place;
-use crate::zone::{AskV1, ChangeV1, Changed, RevisedEventV1};
+use crate::rules::legal_holds::LegalHoldV1;
+use crate::rules::signing_keys::Place;
+use crate::rules::{AskV1, ChangeV1, Changed, RevisedEventV1};
 
 const ID: KeyedId = KeyedId([7; 16]);
 

@@ -8,7 +8,7 @@ use nethical_protocol::control::{Grant, IssuerSpec, claim_of};
 use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::limits::NAME_BYTES_MAX;
 
-use crate::zone::check_name;
+use crate::rules::check_name;
 
 /// Claims of a token.
 pub type Claims = Map<String, Value>;

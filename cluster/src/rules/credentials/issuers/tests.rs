@@ -3,8 +3,8 @@
 use nethical_protocol::control::TenantSpec;
 
 use super::*;
-use crate::zone::signing_keys::Place;
-use crate::zone::{AskV1, ChangeV1, Changed};
+use crate::rules::signing_keys::Place;
+use crate::rules::{AskV1, ChangeV1, Changed};
 
 fn ask(state: &mut ControlState, change: AskV1) -> Changed {
     state.apply(&ChangeV1 { now_ns: 1, by: String::new(), change }, Place::default())

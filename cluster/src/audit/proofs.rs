@@ -1,0 +1,46 @@
+//! Checkpoints, receipts, the cluster log and its witnesses.
+
+use std::sync::Arc;
+
+use nethical_protocol::api::*;
+use nethical_world::World;
+
+use crate::api::Handlers;
+use crate::audit::proofs::messages::{AskCoverV1, AskPublishedV1, AskVouchV1};
+use crate::audit::signing::CheckpointSigner;
+use crate::control::leader_memory::{Gathered, Witnessed};
+use crate::replicas::LocalReplicas;
+use crate::runtime::options::Options;
+use crate::runtime::rpc::{Rpc, RpcHandlers};
+use crate::runtime::topology::Known;
+
+pub mod checkpoint;
+pub mod cluster_log;
+pub mod cover;
+pub mod messages;
+pub mod publish;
+pub mod witness;
+
+/// Publishes checkpoints and proves records against them.
+pub struct Proofs {
+    pub world: World,
+    pub options: Arc<Options>,
+    pub topology: Arc<Known>,
+    pub rpc: Arc<Rpc>,
+    pub replicas: Arc<LocalReplicas>,
+    pub signer: Arc<CheckpointSigner>,
+    /// Data collected for the cluster log. Used while this node leads the control group.
+    pub gathered: Gathered,
+    /// Signatures of witnesses. Used while this node leads the control group.
+    pub witnessed: Witnessed,
+}
+
+/// Registers the handlers of its operations.
+pub fn register(proofs: &Arc<Proofs>, handlers: &mut Handlers) {
+    handlers.of(proofs).on(|proofs, _, GetReceipt { decision_id }| publish::receipt(proofs, decision_id));
+}
+
+/// Registers the handlers of its requests from other nodes.
+pub fn register_rpcs(proofs: &Arc<Proofs>, handlers: &mut RpcHandlers) {
+    handlers.add::<AskVouchV1>(proofs).add::<AskCoverV1>(proofs).add::<AskPublishedV1>(proofs);
+}

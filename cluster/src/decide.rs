@@ -1,0 +1,46 @@
+//! Decides actions on the leader of a partition: actor → propose → apply → reply.
+
+use std::sync::Arc;
+
+use nethical_protocol::error::Problem;
+use nethical_world::World;
+
+use crate::decide::keys::Keys;
+use crate::decide::observers::Observers;
+use crate::rules::cache::Rules;
+use crate::rules::compiled::Prepared;
+use crate::runtime::log_time::{self, Timekeeper};
+use crate::runtime::machine::Machine;
+use crate::runtime::options::Options;
+use crate::runtime::topology::Known;
+
+pub mod actor;
+pub mod apply;
+pub mod keys;
+pub mod observers;
+pub mod propose;
+pub mod replica;
+pub mod reply;
+pub mod ring_keys;
+
+/// What the leader of a partition needs to decide.
+pub struct LeaderContext {
+    pub world: World,
+    pub options: Arc<Options>,
+    pub topology: Arc<Known>,
+    pub prepared: Arc<Prepared>,
+    pub timekeeper: Arc<Timekeeper>,
+    pub machine: Arc<Machine>,
+    pub rules: Arc<Rules>,
+    pub keys: Arc<Keys>,
+    pub observers: Arc<Observers>,
+}
+
+impl LeaderContext {
+    /// Fails if a majority of the other nodes contradict this node's clock. Ids that a door makes
+    /// would then be refused as too old or from the future.
+    pub fn check_clock(&self) -> Result<(), Problem> {
+        let Some(off_ms) = self.timekeeper.off_by_ms(&*self.world.clock, self.topology.size()) else { return Ok(()) };
+        Err(log_time::off(off_ms))
+    }
+}

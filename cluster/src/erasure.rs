@@ -1,0 +1,108 @@
+//! Erasures, legal holds and retention.
+
+use std::sync::Arc;
+
+use nethical_protocol::api::*;
+use nethical_protocol::control::caller::Caller;
+use nethical_protocol::error::{Code, Problem};
+use nethical_protocol::limits::{DATA_SUBJECT_BYTES_MAX, NAME_BYTES_MAX};
+use nethical_protocol::settings::retention::LegalHoldSpec;
+use nethical_protocol::time;
+use nethical_world::World;
+
+use crate::agents::Agents;
+use crate::api::Handlers;
+use crate::audit::reader::{AuditReader, not_found};
+use crate::audit::storage::AuditStorage;
+use crate::control::ControlClient;
+use crate::control::change::commit;
+use crate::control::messages::ChangeRulesV1;
+use crate::decide::keys::Keys;
+use crate::erasure::messages::{AskErasuresV1, RingAskV1};
+use crate::replicas::LocalReplicas;
+use crate::rules::cache::Rules;
+use crate::runtime::options::Options;
+use crate::runtime::rpc::{Rpc, RpcHandlers};
+use crate::runtime::topology::Known;
+
+pub mod erase;
+pub mod legal_holds;
+pub mod messages;
+
+/// Erases subjects, unless a legal hold forbids it.
+pub struct Erasure {
+    pub world: World,
+    pub options: Arc<Options>,
+    pub topology: Arc<Known>,
+    pub rpc: Arc<Rpc>,
+    pub rules: Arc<Rules>,
+    pub keys: Arc<Keys>,
+    pub replicas: Arc<LocalReplicas>,
+    pub control: Arc<ControlClient>,
+    pub reader: Arc<AuditReader>,
+    pub storage: Arc<AuditStorage>,
+    pub agents: Arc<Agents>,
+}
+
+/// Registers the handlers of its operations.
+pub fn register(erasure: &Arc<Erasure>, handlers: &mut Handlers) {
+    handlers
+        .of(erasure)
+        .on(async |erasure, caller, EraseSubject { body }| {
+            let ack = commit(erasure.control.clone(), caller, ChangeRulesV1::Erase(body)).await?;
+            erasure_of(erasure, Some(ack.revision.0)).await
+        })
+        .on(async |erasure, caller, DeleteTenant { tenant, body: DeleteTenantRequest { reason } }| {
+            commit(erasure.control.clone(), caller, ChangeRulesV1::EndTenant { tenant: tenant.clone(), reason })
+                .await?;
+            let id = erasure.rules.view().ended().get(&tenant).map(|ending| ending.revision.0);
+            erasure_of(erasure, id).await
+        })
+        .on(async |erasure, _, ListErasures {}| Ok(erase::views(erasure, None).await))
+        .on(async |erasure, _, GetErasure { id }| {
+            erase::views(erasure, Some(id)).await.pop().ok_or_else(|| not_found("erasure", id))
+        })
+        .on(set_legal_hold)
+        .on(async |erasure, _, ListLegalHolds { query }| Ok(legal_holds::views(erasure, None, query.tenant).await))
+        .on(async |erasure, caller, GetLegalHold { id }| {
+            legal_holds::views(erasure, Some(id), caller.tenant.clone())
+                .await
+                .pop()
+                .ok_or_else(|| not_found("legal hold", id))
+        })
+        .on(async |erasure, caller, LiftLegalHold { id, body }| {
+            legal_holds::lift(erasure, &caller.credential, id, caller.person("by", body.by)?).await
+        })
+        .on(|erasure, _, GetRetention { query }| legal_holds::retention(erasure, query.tenant));
+}
+
+/// Returns the erasure that was just committed under this id.
+async fn erasure_of(erasure: Arc<Erasure>, id: Option<u64>) -> Result<ErasureView, Problem> {
+    let late = || Problem::new(Code::NotReady, "the erasure is on its way to this node").retry_after_ms(200);
+    erase::views(erasure, Some(id.ok_or_else(late)?)).await.pop().ok_or_else(late)
+}
+
+async fn set_legal_hold(
+    erasure: Arc<Erasure>,
+    caller: Arc<Caller>,
+    request: SetLegalHold,
+) -> Result<LegalHoldView, Problem> {
+    let LegalHoldRequest { tenant, agent, person, from, to, reason, by } = request.body;
+    let time_of = |name: &str, text: Option<String>| {
+        let refuse = || Problem::new(Code::MalformedRequest, format!("{name} must be {}", time::ABSOLUTE));
+        text.map_or(Ok(0), |text| time::absolute(&text).ok_or_else(refuse))
+    };
+    let (from_ns, to_ns) = (time_of("from", from)?, time_of("to", to)?);
+    let (agent, person) = (agent.unwrap_or_default(), person.unwrap_or_default());
+    check_name("tenant", &tenant)?;
+    check_bytes("agent", &agent, NAME_BYTES_MAX)?;
+    check_bytes("person", &person, DATA_SUBJECT_BYTES_MAX)?;
+    let spec = LegalHoldSpec { tenant, agent, person, from_ns, to_ns, reason, by: caller.person("by", by)? };
+    spec.check()?;
+    legal_holds::set(erasure, &caller.credential, spec).await
+}
+
+/// Registers the handlers of its requests from other nodes.
+pub fn register_rpcs(erasure: &Arc<Erasure>, handlers: &mut RpcHandlers) {
+    handlers.add::<RingAskV1>(erasure).add::<AskErasuresV1>(erasure);
+}

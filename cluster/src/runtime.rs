@@ -1,0 +1,14 @@
+//! What every feature runs on: options, topology, log time, RPC and supervised tasks.
+
+pub mod bootstrap;
+pub mod identity;
+pub mod key_file;
+pub mod log_time;
+pub mod machine;
+pub mod message;
+pub mod options;
+pub mod report;
+pub mod rpc;
+pub mod spans;
+pub mod tasks;
+pub mod topology;

@@ -1,0 +1,237 @@
+//! Creates the features of a node, and gives each the handles that it needs.
+
+use std::sync::{Arc, OnceLock};
+
+use tokio::sync::watch;
+
+use nethical_audit::keys::Keyring;
+use nethical_protocol::ids::ControlRevision;
+use nethical_protocol::limits::INDEX_CACHE_BYTES_MAX;
+use nethical_protocol::topology::Topology;
+use nethical_replicate::wal::{OnFatal, Wal};
+use nethical_trail::IndexCache;
+use nethical_trail::cold::cache::Promoted;
+use nethical_trail::sealer::copy::Throttle;
+use nethical_trail::text::file::Texts;
+use nethical_world::World;
+
+use crate::admission::{self, AdmissionState};
+use crate::agents::{self, Agents};
+use crate::api::Handlers;
+use crate::approvals::{self, Approvals};
+use crate::audit::proofs::{self, Proofs};
+use crate::audit::reader::{self, AuditReader};
+use crate::audit::rotation::{self, KeyRotation};
+use crate::audit::sealer::{self, SealerHost};
+use crate::audit::signing::CheckpointSigner;
+use crate::audit::signing::signing_seeds::SigningSeeds;
+use crate::audit::storage::{self, AuditStorage};
+use crate::auth::{self, Auth};
+use crate::control::{self, ControlClient};
+use crate::decide::LeaderContext;
+use crate::decide::keys::Keys;
+use crate::decide::observers::Observers;
+use crate::decide::observers::agent_names::AgentNames;
+use crate::decide::ring_keys::RingKeys;
+use crate::erasure::{self, Erasure};
+use crate::holds::{self, Holds};
+use crate::membership::{self, Membership};
+use crate::policy::{self, Policies};
+use crate::quota::{self, Quota};
+use crate::replicas::LocalReplicas;
+use crate::route::{self, Decider, Router};
+use crate::rules::cache::Rules;
+use crate::rules::compiled::Prepared;
+use crate::runtime::log_time::Timekeeper;
+use crate::runtime::machine::Machine;
+use crate::runtime::options::Options;
+use crate::runtime::rpc::{Rpc, RpcHandlers};
+use crate::runtime::tasks::Supervision;
+use crate::runtime::topology::Known;
+use crate::service::NodeGovernor;
+use crate::service::peers::PeerService;
+use crate::stats::{self, Stats};
+use crate::tenants::{self, Tenants};
+
+/// The handles of a running node. Only start-up code and the simulator get all of them.
+pub struct NodeHandles {
+    pub world: World,
+    pub options: Arc<Options>,
+    pub topology: Arc<Known>,
+    pub keyring: Arc<Keyring>,
+    pub machine: Arc<Machine>,
+    pub rpc: Arc<Rpc>,
+    pub supervision: Arc<Supervision>,
+    pub rules: Arc<Rules>,
+    pub keys: Arc<Keys>,
+    pub context: Arc<LeaderContext>,
+    pub replicas: Arc<LocalReplicas>,
+    pub control: Arc<ControlClient>,
+    pub reader: Arc<AuditReader>,
+    pub signer: Arc<CheckpointSigner>,
+    pub proofs: Arc<Proofs>,
+    pub rotation: Arc<KeyRotation>,
+    pub sealer: Arc<SealerHost>,
+    pub storage: Arc<AuditStorage>,
+    pub agents: Arc<Agents>,
+    pub erasure: Arc<Erasure>,
+    pub approvals: Arc<Approvals>,
+    pub auth: Arc<Auth>,
+    pub holds: Arc<Holds>,
+    pub membership: Arc<Membership>,
+    pub policy: Arc<Policies>,
+    pub quota: Arc<Quota>,
+    pub tenants: Arc<Tenants>,
+    pub router: Arc<Router>,
+    pub stats: Arc<Stats>,
+    pub admission: Arc<AdmissionState>,
+    decider: Decider,
+    rpc_handlers: OnceLock<Arc<RpcHandlers>>,
+}
+
+/// What a node has read from its disk and its configuration.
+pub(super) struct Opened {
+    pub world: World,
+    pub prepared: Arc<Prepared>,
+    pub options: Options,
+    pub topology: Topology,
+    pub keyring: Keyring,
+    pub ring_keys: RingKeys,
+    pub seeds: SigningSeeds,
+    pub texts: Texts,
+    pub promoted: Promoted,
+    pub on_fatal: OnFatal,
+    pub wal: Wal,
+}
+
+/// Declares a variable for each feature. It `uses` clones of earlier variables, `owns` variables
+/// that move into it, and has `defaults` for its other fields. Each field has its variable's name.
+macro_rules! features {
+    ($($name:ident = $type:ident {
+        $(uses: $($used:ident),+;)? $(owns: $($owned:ident),+;)? $(defaults: $($default:ident),+;)?
+    })+) => {$(
+        let $name = Arc::new($type {
+            $($($used: $used.clone(),)+)? $($($owned,)+)? $($($default: Default::default(),)+)?
+        });
+    )+};
+}
+
+impl NodeHandles {
+    /// Creates the features. Each has handles only of earlier ones, so they form no cycle.
+    pub(super) fn assemble(opened: Opened) -> Arc<Self> {
+        let Opened { world, prepared, options, topology, keyring, ring_keys, seeds, texts, promoted, on_fatal, wal } =
+            opened;
+        let mut random = [0; 8];
+        world.scope.fill(&mut random);
+        let (process_random, started) = (u64::from_le_bytes(random), (world.clock.now(), world.clock.wall_ns()));
+        let agent_names = AgentNames::new(world.kv.clone());
+        let topology = Arc::new(Known::new(topology, options.node, options.partitions));
+        let (options, keyring) = (Arc::new(options), Arc::new(keyring));
+        let (timekeeper, machine) = (Arc::new(Timekeeper::default()), Arc::new(Machine::default()));
+        let (revision, refusal) = (watch::channel(ControlRevision(0)).0, watch::channel(None).0);
+        let (index_cache, copies) = (IndexCache::new(INDEX_CACHE_BYTES_MAX), Throttle::new(options.copy_bytes_per_s));
+
+        features! {
+            rpc = Rpc { uses: world, options, topology; defaults: handlers; }
+            supervision = Supervision { uses: world, options, topology, keyring; defaults: tasks; }
+            rules = Rules { uses: world, options, keyring, prepared; owns: revision; defaults: contact, view, loading; }
+            keys = Keys { uses: world, options; owns: ring_keys, process_random; defaults: sealed_bodies; }
+            observers = Observers { owns: agent_names; defaults: shadow, scores, canary; }
+            context = LeaderContext { uses: world, options, topology, prepared, timekeeper, machine, rules, keys,
+                observers; }
+            replicas = LocalReplicas { uses: world, options, topology, machine, rpc, rules; owns: wal; defaults: meta,
+                control, partitions, audits, control_hint, attending, acknowledged, starting, ending; }
+            control = ControlClient { uses: world, options, topology, keyring, prepared, timekeeper, rpc, rules,
+                replicas; defaults: asked_tenants, heard, paces, tenants_wanted, nudged; }
+            reader = AuditReader { uses: world, options, topology, prepared, rpc, rules, keys, replicas;
+                owns: index_cache, texts, promoted; defaults: cold_parts; }
+            signer = CheckpointSigner { uses: options, rules; owns: seeds; defaults: cosigner; }
+            proofs = Proofs { uses: world, options, topology, rpc, replicas, signer; defaults: gathered, witnessed; }
+            rotation = KeyRotation { uses: world, options, topology, timekeeper, rpc, rules, replicas, control, signer,
+                proofs; defaults: signing_awaits; }
+            sealer = SealerHost { uses: world, options, topology, rpc, replicas, signer; owns: copies, on_fatal;
+                defaults: overshoot, correlation; }
+            storage = AuditStorage { uses: world, options, topology, rpc, rules, keys, replicas, reader, sealer;
+                defaults: fsck; }
+            agents = Agents { uses: world, topology, rules, keys, observers, replicas, reader; }
+            erasure = Erasure { uses: world, options, topology, rpc, rules, keys, replicas, control, reader, storage,
+                agents; }
+            approvals = Approvals { uses: topology, rules, replicas, reader; }
+            auth = Auth { uses: world, rules, control; defaults: tokens; }
+            holds = Holds { uses: world, options, topology, rules, replicas, control, reader; }
+            membership = Membership { uses: world, options, topology, keyring, timekeeper, machine, rpc, rules, keys,
+                observers, context, replicas, control, signer; owns: refusal, started; defaults: ready; }
+            policy = Policies { uses: topology, prepared, rpc, rules, control, reader; }
+            quota = Quota { uses: world, options, topology, rules, replicas, control, reader; }
+            tenants = Tenants { uses: world, topology, rules, replicas, control, reader; }
+            router = Router { uses: world, options, topology, prepared, rules, context, replicas, control, reader,
+                signer, proofs, quota; }
+            stats = Stats { uses: world, options, topology, rpc, rules, observers, replicas, reader, sealer, agents;
+                defaults: sla, refusals; }
+            admission = AdmissionState { uses: world, topology, rpc; defaults: bans, floods; }
+        }
+
+        let decider = Decider::new(router.clone());
+        features! {
+            handles = NodeHandles { uses: world, options, topology, keyring, machine, rpc, supervision, rules, keys,
+                context, replicas, control, reader, signer, proofs, rotation, sealer, storage, agents, erasure,
+                approvals, auth, holds, membership, policy, quota, tenants, router, stats, admission; owns: decider;
+                defaults: rpc_handlers; }
+        }
+        handles
+    }
+
+    /// The service for other nodes. Also lets the RPC client reach this node's own handlers.
+    pub(super) fn peer_service(&self) -> Arc<PeerService> {
+        let mut handlers = RpcHandlers::default();
+        control::register_rpcs(&self.control, &mut handlers);
+        reader::register_rpcs(&self.reader, &mut handlers);
+        proofs::register_rpcs(&self.proofs, &mut handlers);
+        rotation::register_rpcs(&self.rotation, &mut handlers);
+        sealer::register_rpcs(&self.sealer, &mut handlers);
+        storage::register_rpcs(&self.storage, &mut handlers);
+        agents::register_rpcs(&self.agents, &mut handlers);
+        erasure::register_rpcs(&self.erasure, &mut handlers);
+        approvals::register_rpcs(&self.approvals, &mut handlers);
+        holds::register_rpcs(&self.holds, &mut handlers);
+        membership::register_rpcs(&self.membership, &mut handlers);
+        quota::register_rpcs(&self.quota, &mut handlers);
+        tenants::register_rpcs(&self.tenants, &mut handlers);
+        route::register_rpcs(&self.router, &mut handlers);
+        stats::register_rpcs(&self.stats, &mut handlers);
+        admission::register_rpcs(&self.admission, &mut handlers);
+        let handlers = self.rpc_handlers.get_or_init(|| Arc::new(handlers)).clone();
+        self.rpc.handlers.get_or_init(|| Arc::downgrade(&handlers));
+        Arc::new(PeerService { replicas: self.replicas.clone(), handlers })
+    }
+
+    /// The service for listeners, with the handlers of all features and those that `add` adds.
+    pub fn service(&self, add: impl FnOnce(&mut Handlers)) -> NodeGovernor {
+        let mut handlers = Handlers::default();
+        reader::register(&self.reader, &mut handlers);
+        proofs::register(&self.proofs, &mut handlers);
+        rotation::register(&self.rotation, &mut handlers);
+        storage::register(&self.storage, &mut handlers);
+        agents::register(&self.agents, &mut handlers);
+        erasure::register(&self.erasure, &mut handlers);
+        approvals::register(&self.approvals, &mut handlers);
+        auth::register(&self.auth, &mut handlers);
+        holds::register(&self.holds, &mut handlers);
+        membership::register(&self.membership, &mut handlers);
+        policy::register(&self.policy, &mut handlers);
+        quota::register(&self.quota, &mut handlers);
+        tenants::register(&self.tenants, &mut handlers);
+        stats::register(&self.stats, &mut handlers);
+        add(&mut handlers);
+        NodeGovernor {
+            decider: self.decider.clone(),
+            quota: self.quota.clone(),
+            stats: self.stats.clone(),
+            membership: self.membership.clone(),
+            auth: self.auth.clone(),
+            reader: self.reader.clone(),
+            proofs: self.proofs.clone(),
+            handlers: Arc::new(handlers),
+        }
+    }
+}
