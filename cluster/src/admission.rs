@@ -5,10 +5,10 @@ use std::sync::Arc;
 use nethical_world::World;
 
 use crate::admission::bans::{Bans, BansV1};
-use crate::admission::fairness::AskCrowdV1;
+use crate::admission::fairness::CrowdRequestV1;
 use crate::admission::floods::Floods;
 use crate::runtime::rpc::{Rpc, RpcHandlers};
-use crate::runtime::topology::Known;
+use crate::runtime::topology::TopologyWatch;
 
 pub mod bans;
 pub mod fairness;
@@ -18,7 +18,7 @@ pub mod gossip;
 /// The state of admission control that nodes share.
 pub struct AdmissionState {
     pub world: World,
-    pub topology: Arc<Known>,
+    pub topology: Arc<TopologyWatch>,
     pub rpc: Arc<Rpc>,
     /// Addresses that the doors ignore.
     pub bans: Arc<Bans>,
@@ -28,5 +28,5 @@ pub struct AdmissionState {
 
 /// Registers the handlers of its requests from other nodes.
 pub fn register_rpcs(admission: &Arc<AdmissionState>, handlers: &mut RpcHandlers) {
-    handlers.add::<AskCrowdV1>(admission).add::<BansV1>(admission);
+    handlers.add::<CrowdRequestV1>(admission).add::<BansV1>(admission);
 }

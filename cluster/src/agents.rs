@@ -6,7 +6,7 @@ use nethical_protocol::api::*;
 use nethical_protocol::error::Problem;
 use nethical_world::World;
 
-use crate::agents::messages::{AgentsAskV1, AskAgentV1};
+use crate::agents::messages::{AgentRequestV1, AgentsRequestV1};
 use crate::api::Handlers;
 use crate::audit::reader::AuditReader;
 use crate::decide::keys::Keys;
@@ -15,7 +15,7 @@ use crate::replicas::LocalReplicas;
 use crate::replicas::leaders::{ask_leader, group_of_agent};
 use crate::rules::cache::Rules;
 use crate::runtime::rpc::{REQUEST_TIMEOUT, RpcHandlers};
-use crate::runtime::topology::Known;
+use crate::runtime::topology::TopologyWatch;
 
 pub mod agent;
 pub mod listing;
@@ -25,7 +25,7 @@ pub mod names;
 /// Shows agents, and keeps the directory of their names.
 pub struct Agents {
     pub world: World,
-    pub topology: Arc<Known>,
+    pub topology: Arc<TopologyWatch>,
     pub rules: Arc<Rules>,
     pub keys: Arc<Keys>,
     pub observers: Arc<Observers>,
@@ -43,12 +43,12 @@ pub fn register(agents: &Arc<Agents>, handlers: &mut Handlers) {
 
 async fn show(agents: Arc<Agents>, tenant: String, agent: String) -> Result<AgentView, Problem> {
     let group = group_of_agent(&agents.replicas, &tenant, &agent)?;
-    let ask = AskAgentV1 { tenant: tenant.clone(), agent: agent.clone() };
+    let ask = AgentRequestV1 { tenant: tenant.clone(), agent: agent.clone() };
     let report = ask_leader(&agents.replicas, group, &ask, REQUEST_TIMEOUT).await?;
     Ok(agent::shown(tenant, agent, &report))
 }
 
 /// Registers the handlers of its requests from other nodes.
 pub fn register_rpcs(agents: &Arc<Agents>, handlers: &mut RpcHandlers) {
-    handlers.add::<AskAgentV1>(agents).add::<AgentsAskV1>(agents);
+    handlers.add::<AgentRequestV1>(agents).add::<AgentsRequestV1>(agents);
 }

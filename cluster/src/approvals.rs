@@ -8,12 +8,12 @@ use nethical_protocol::error::Problem;
 use nethical_protocol::limits::REASON_BYTES_MAX;
 
 use crate::api::Handlers;
-use crate::approvals::messages::{ApprovalsAskV1, WordAskV1};
+use crate::approvals::messages::{ApprovalsRequestV1, ReviewRequestV1};
 use crate::audit::reader::AuditReader;
 use crate::replicas::LocalReplicas;
 use crate::rules::cache::Rules;
 use crate::runtime::rpc::RpcHandlers;
-use crate::runtime::topology::Known;
+use crate::runtime::topology::TopologyWatch;
 
 pub mod leader;
 pub mod messages;
@@ -21,7 +21,7 @@ pub mod review;
 
 /// Lists and decides approvals.
 pub struct Approvals {
-    pub topology: Arc<Known>,
+    pub topology: Arc<TopologyWatch>,
     pub rules: Arc<Rules>,
     pub replicas: Arc<LocalReplicas>,
     pub reader: Arc<AuditReader>,
@@ -50,5 +50,5 @@ async fn decide(approvals: Arc<Approvals>, caller: Arc<Caller>, word: ApprovalWo
 
 /// Registers the handlers of its requests from other nodes.
 pub fn register_rpcs(approvals: &Arc<Approvals>, handlers: &mut RpcHandlers) {
-    handlers.add::<WordAskV1>(approvals).add::<ApprovalsAskV1>(approvals);
+    handlers.add::<ReviewRequestV1>(approvals).add::<ApprovalsRequestV1>(approvals);
 }

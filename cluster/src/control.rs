@@ -9,7 +9,7 @@ use nethical_audit::keys::Keyring;
 use nethical_world::World;
 
 use crate::control::leader_memory::Heard;
-use crate::control::messages::{AskChangeV1, FetchV1, KIND_NUDGE};
+use crate::control::messages::{ChangeRequestV1, FetchRulesRequestV1, KIND_NUDGE};
 use crate::control::paces::Paces;
 use crate::replicas::LocalReplicas;
 use crate::rules::cache::Rules;
@@ -17,7 +17,7 @@ use crate::rules::compiled::Prepared;
 use crate::runtime::log_time::Timekeeper;
 use crate::runtime::options::Options;
 use crate::runtime::rpc::{Rpc, RpcHandlers};
-use crate::runtime::topology::Known;
+use crate::runtime::topology::TopologyWatch;
 
 pub mod change;
 pub mod compact;
@@ -33,7 +33,7 @@ const TENANTS_ASKED_MAX: usize = 256;
 pub struct ControlClient {
     pub world: World,
     pub options: Arc<Options>,
-    pub topology: Arc<Known>,
+    pub topology: Arc<TopologyWatch>,
     pub keyring: Arc<Keyring>,
     pub prepared: Arc<Prepared>,
     pub timekeeper: Arc<Timekeeper>,
@@ -69,8 +69,12 @@ impl ControlClient {
 
 /// Registers the handlers of its requests from other nodes.
 pub fn register_rpcs(client: &Arc<ControlClient>, handlers: &mut RpcHandlers) {
-    handlers.add::<AskChangeV1>(client).add::<FetchV1>(client).add_raw(KIND_NUDGE, client, |client, _, _| {
-        client.nudged.notify_one();
-        None
-    });
+    handlers.add::<ChangeRequestV1>(client).add::<FetchRulesRequestV1>(client).add_raw(
+        KIND_NUDGE,
+        client,
+        |client, _, _| {
+            client.nudged.notify_one();
+            None
+        },
+    );
 }

@@ -12,7 +12,7 @@ use crate::rules::compiled::Prepared;
 use crate::runtime::log_time::{self, Timekeeper};
 use crate::runtime::machine::Machine;
 use crate::runtime::options::Options;
-use crate::runtime::topology::Known;
+use crate::runtime::topology::TopologyWatch;
 
 pub mod actor;
 pub mod apply;
@@ -27,7 +27,7 @@ pub mod ring_keys;
 pub struct LeaderContext {
     pub world: World,
     pub options: Arc<Options>,
-    pub topology: Arc<Known>,
+    pub topology: Arc<TopologyWatch>,
     pub prepared: Arc<Prepared>,
     pub timekeeper: Arc<Timekeeper>,
     pub machine: Arc<Machine>,

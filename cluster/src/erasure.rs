@@ -18,12 +18,12 @@ use crate::control::ControlClient;
 use crate::control::change::commit;
 use crate::control::messages::ChangeRulesV1;
 use crate::decide::keys::Keys;
-use crate::erasure::messages::{AskErasuresV1, RingAskV1};
+use crate::erasure::messages::{ErasuresRequestV1, RingKeyRequestV1};
 use crate::replicas::LocalReplicas;
 use crate::rules::cache::Rules;
 use crate::runtime::options::Options;
 use crate::runtime::rpc::{Rpc, RpcHandlers};
-use crate::runtime::topology::Known;
+use crate::runtime::topology::TopologyWatch;
 
 pub mod erase;
 pub mod legal_holds;
@@ -33,7 +33,7 @@ pub mod messages;
 pub struct Erasure {
     pub world: World,
     pub options: Arc<Options>,
-    pub topology: Arc<Known>,
+    pub topology: Arc<TopologyWatch>,
     pub rpc: Arc<Rpc>,
     pub rules: Arc<Rules>,
     pub keys: Arc<Keys>,
@@ -104,5 +104,5 @@ async fn set_legal_hold(
 
 /// Registers the handlers of its requests from other nodes.
 pub fn register_rpcs(erasure: &Arc<Erasure>, handlers: &mut RpcHandlers) {
-    handlers.add::<RingAskV1>(erasure).add::<AskErasuresV1>(erasure);
+    handlers.add::<RingKeyRequestV1>(erasure).add::<ErasuresRequestV1>(erasure);
 }

@@ -16,13 +16,13 @@ use crate::audit::reader::AuditReader;
 use crate::control::ControlClient;
 use crate::control::change::{await_revision, commit};
 use crate::control::messages::ChangeRulesV1;
-use crate::holds::messages::{HeldAskV1, HoldV1, SeenAskV1};
+use crate::holds::messages::{HasActedRequestV1, HeldAgentsRequestV1, HoldAgentRequestV1};
 use crate::replicas::LocalReplicas;
 use crate::replicas::leaders::{ask_leader, group_of_agent};
 use crate::rules::cache::Rules;
 use crate::runtime::options::Options;
 use crate::runtime::rpc::{REQUEST_TIMEOUT, RpcHandlers};
-use crate::runtime::topology::Known;
+use crate::runtime::topology::TopologyWatch;
 
 pub mod leader;
 pub mod listing;
@@ -36,7 +36,7 @@ const REASON_BYTES_MAX: usize = 2_048;
 pub struct Holds {
     pub world: World,
     pub options: Arc<Options>,
-    pub topology: Arc<Known>,
+    pub topology: Arc<TopologyWatch>,
     pub rules: Arc<Rules>,
     pub replicas: Arc<LocalReplicas>,
     pub control: Arc<ControlClient>,
@@ -125,7 +125,12 @@ async fn on_agent(
     let mut random = [0; 16];
     holds.world.scope.fill(&mut random);
     let issued_at_ms = holds.world.clock.wall_ns() / 1_000_000;
-    let ask = HoldV1 { spec: spec.clone(), lift, request_id: format!("hold-{}", hex::encode(random)), issued_at_ms };
+    let ask = HoldAgentRequestV1 {
+        spec: spec.clone(),
+        lift,
+        request_id: format!("hold-{}", hex::encode(random)),
+        issued_at_ms,
+    };
     let (decision_id, missing) = ask_leader(&holds.replicas, group, &ask, REQUEST_TIMEOUT).await?;
     let ack =
         ControlAck { revision: ControlRevision(0), state: AckState::Acknowledged, awaiting: vec![], nodes: vec![] };
@@ -141,5 +146,5 @@ fn missing(holds: &Holds, spec: &HoldSpec) -> u8 {
 
 /// Registers the handlers of its requests from other nodes.
 pub fn register_rpcs(holds: &Arc<Holds>, handlers: &mut RpcHandlers) {
-    handlers.add::<HeldAskV1>(holds).add::<SeenAskV1>(holds).add::<HoldV1>(holds);
+    handlers.add::<HeldAgentsRequestV1>(holds).add::<HasActedRequestV1>(holds).add::<HoldAgentRequestV1>(holds);
 }

@@ -21,7 +21,9 @@ use crate::decide::LeaderContext;
 use crate::decide::keys::Keys;
 use crate::decide::observers::Observers;
 use crate::membership::join::Ready;
-use crate::membership::messages::{AskReplicasV1, AskStandingV1, HelloV1, JoinV2, KIND_FOUNDING, KIND_PROBE};
+use crate::membership::messages::{
+    HelloRequestV1, JoinRequestV2, KIND_FOUNDING, KIND_PROBE, ReplicasRequestV1, StandingRequestV1,
+};
 use crate::membership::status::cluster_status;
 use crate::replicas::LocalReplicas;
 use crate::rules::cache::Rules;
@@ -29,9 +31,9 @@ use crate::runtime::bootstrap::{self, FoundingV3, Refusal};
 use crate::runtime::log_time::Timekeeper;
 use crate::runtime::machine::Machine;
 use crate::runtime::options::Options;
-use crate::runtime::report::AskReportV1;
+use crate::runtime::report::ReportRequestV1;
 use crate::runtime::rpc::{Rpc, RpcHandlers};
-use crate::runtime::topology::Known;
+use crate::runtime::topology::TopologyWatch;
 
 pub mod health;
 pub mod join;
@@ -50,7 +52,7 @@ pub mod voters;
 pub struct Membership {
     pub world: World,
     pub options: Arc<Options>,
-    pub topology: Arc<Known>,
+    pub topology: Arc<TopologyWatch>,
     pub keyring: Arc<Keyring>,
     pub timekeeper: Arc<Timekeeper>,
     pub machine: Arc<Machine>,
@@ -151,11 +153,11 @@ impl Membership {
 /// Registers the handlers of its requests from other nodes.
 pub fn register_rpcs(membership: &Arc<Membership>, handlers: &mut RpcHandlers) {
     handlers
-        .add::<AskReplicasV1>(membership)
-        .add::<AskReportV1>(membership)
-        .add::<HelloV1>(membership)
-        .add::<JoinV2>(membership)
-        .add::<AskStandingV1>(membership)
+        .add::<ReplicasRequestV1>(membership)
+        .add::<ReportRequestV1>(membership)
+        .add::<HelloRequestV1>(membership)
+        .add::<JoinRequestV2>(membership)
+        .add::<StandingRequestV1>(membership)
         .add_raw(KIND_PROBE, membership, |membership, _, _| {
             let mut answer = membership.world.clock.wall_ns().to_le_bytes().to_vec();
             answer.push(u8::from(membership.machine.is_short(membership.options.node)));

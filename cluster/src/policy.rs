@@ -16,14 +16,14 @@ use crate::rules::cache::Rules;
 use crate::rules::compiled::Prepared;
 use crate::runtime::report::reports;
 use crate::runtime::rpc::Rpc;
-use crate::runtime::topology::Known;
+use crate::runtime::topology::TopologyWatch;
 
 pub mod bundles;
 pub mod replay;
 
 /// Manages and replays policy bundles.
 pub struct Policies {
-    pub topology: Arc<Known>,
+    pub topology: Arc<TopologyWatch>,
     pub prepared: Arc<Prepared>,
     pub rpc: Arc<Rpc>,
     pub rules: Arc<Rules>,

@@ -14,14 +14,16 @@ use crate::audit::reader::AuditReader;
 use crate::control::ControlClient;
 use crate::control::change::commit;
 use crate::control::messages::ChangeRulesV1;
-use crate::quota::messages::{LeaseQuestionV1, RecallV1, SettleAskV1, SharesAskV1, UsageAskV1, WholeAskV1};
+use crate::quota::messages::{
+    LeaseRequestV1, LeaseTotalsRequestV1, RecallRequestV1, SettleRequestV1, SharesRequestV1, UsageRequestV1,
+};
 use crate::quota::timezone::clocks_of;
 use crate::replicas::LocalReplicas;
 use crate::replicas::leaders::ask_leader;
 use crate::rules::cache::Rules;
 use crate::runtime::options::Options;
 use crate::runtime::rpc::{REQUEST_TIMEOUT, RpcHandlers};
-use crate::runtime::topology::Known;
+use crate::runtime::topology::TopologyWatch;
 
 pub mod lease;
 pub mod messages;
@@ -33,7 +35,7 @@ pub mod usage;
 pub struct Quota {
     pub world: World,
     pub options: Arc<Options>,
-    pub topology: Arc<Known>,
+    pub topology: Arc<TopologyWatch>,
     pub rules: Arc<Rules>,
     pub replicas: Arc<LocalReplicas>,
     pub control: Arc<ControlClient>,
@@ -69,16 +71,16 @@ pub async fn settle(quota: &Arc<Quota>, decision: DecisionId, outcome: ActionOut
     if !group.is_partition() || !quota.topology.groups().any(|known| known == group) {
         return Err(Problem::new(Code::NotFound, format!("there is no decision {decision}")));
     }
-    ask_leader(&quota.replicas, group, &SettleAskV1 { decision, outcome }, REQUEST_TIMEOUT).await
+    ask_leader(&quota.replicas, group, &SettleRequestV1 { decision, outcome }, REQUEST_TIMEOUT).await
 }
 
 /// Registers the handlers of its requests from other nodes.
 pub fn register_rpcs(quota: &Arc<Quota>, handlers: &mut RpcHandlers) {
     handlers
-        .add::<UsageAskV1>(quota)
-        .add::<SharesAskV1>(quota)
-        .add::<WholeAskV1>(quota)
-        .add::<LeaseQuestionV1>(quota)
-        .add::<RecallV1>(quota)
-        .add::<SettleAskV1>(quota);
+        .add::<UsageRequestV1>(quota)
+        .add::<SharesRequestV1>(quota)
+        .add::<LeaseTotalsRequestV1>(quota)
+        .add::<LeaseRequestV1>(quota)
+        .add::<RecallRequestV1>(quota)
+        .add::<SettleRequestV1>(quota);
 }

@@ -14,7 +14,7 @@ use nethical_trail::AuditStore;
 use nethical_trail::drop_rule::Rule;
 use nethical_world::World;
 
-use crate::decide::actor::term::Lead;
+use crate::decide::actor::term::LeaderState;
 use crate::decide::replica::PartitionReplica;
 use crate::replicas::meta::MetaMachine;
 use crate::rules::ControlMachine;
@@ -22,16 +22,16 @@ use crate::rules::cache::Rules;
 use crate::runtime::machine::Machine;
 use crate::runtime::options::Options;
 use crate::runtime::rpc::Rpc;
-use crate::runtime::topology::Known;
+use crate::runtime::topology::TopologyWatch;
 
-mod leaders;
+pub mod leaders;
 pub mod meta;
 
 /// The Raft replicas on this node.
 pub struct LocalReplicas {
     pub world: World,
     pub options: Arc<Options>,
-    pub topology: Arc<Known>,
+    pub topology: Arc<TopologyWatch>,
     pub machine: Arc<Machine>,
     pub rpc: Arc<Rpc>,
     pub rules: Arc<Rules>,
@@ -138,7 +138,7 @@ impl LocalReplicas {
     }
 
     /// True if an agent's slot belongs to the group led in this term.
-    pub fn is_at_home(&self, lead: &Lead, tenant: &TenantSpec, agent: &str) -> bool {
+    pub fn is_at_home(&self, lead: &LeaderState, tenant: &TenantSpec, agent: &str) -> bool {
         let slot = slot_of(&tenant.tenant, agent, tenant.placement);
         self.topology.founding().is_some_and(|founding| meta::group_of(&founding, slot) == lead.group())
     }

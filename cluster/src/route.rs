@@ -34,14 +34,14 @@ use crate::decide::LeaderContext;
 use crate::quota::Quota;
 use crate::replicas::{LocalReplicas, meta};
 use crate::route::here::{Attempt, decide_here};
-use crate::route::messages::{ForwardV1, ForwardedV1, KIND_FORWARD, PeekAskV1};
+use crate::route::messages::{ForwardRequestV1, ForwardResponseV1, KIND_FORWARD, PeekRequestV1};
 use crate::rules::cache::Rules;
 use crate::rules::compiled::Prepared;
 use crate::runtime::message::Message;
 use crate::runtime::options::Options;
 use crate::runtime::rpc::{PendingResponse, RpcHandlers};
 use crate::runtime::spans;
-use crate::runtime::topology::Known;
+use crate::runtime::topology::TopologyWatch;
 
 pub mod here;
 pub mod messages;
@@ -56,7 +56,7 @@ const HOP_MARGIN: Duration = Duration::from_millis(5);
 pub struct Router {
     pub world: World,
     pub options: Arc<Options>,
-    pub topology: Arc<Known>,
+    pub topology: Arc<TopologyWatch>,
     pub prepared: Arc<Prepared>,
     pub rules: Arc<Rules>,
     pub context: Arc<LeaderContext>,
@@ -78,7 +78,7 @@ pub struct Decider {
 }
 
 /// Part of a batch: the actions of one group, with their positions in the batch.
-struct Part {
+struct GroupBatch {
     group: GroupId,
     places: Vec<usize>,
     actions: Vec<Action>,
@@ -129,8 +129,8 @@ impl Decider {
         &self,
         actions: Vec<Action>,
         may_appear: impl Fn(&str) -> Result<(), Problem>,
-    ) -> (Vec<Part>, Vec<(usize, Problem)>) {
-        let mut parts: BTreeMap<GroupId, Part> = BTreeMap::new();
+    ) -> (Vec<GroupBatch>, Vec<(usize, Problem)>) {
+        let mut parts: BTreeMap<GroupId, GroupBatch> = BTreeMap::new();
         let mut refused = Vec::new();
         let Some(founding) = self.router.topology.founding() else {
             let problem = Problem::new(Code::NotReady, "this node has not joined its zone yet").retry_after_ms(500);
@@ -153,7 +153,8 @@ impl Decider {
                 },
             };
             let group = meta::group_of(&founding, slot_of(&action.tenant, &action.agent, placement));
-            let part = parts.entry(group).or_insert_with(|| Part { group, places: Vec::new(), actions: Vec::new() });
+            let part =
+                parts.entry(group).or_insert_with(|| GroupBatch { group, places: Vec::new(), actions: Vec::new() });
             part.places.push(place);
             part.actions.push(action);
         }
@@ -224,7 +225,7 @@ impl Decider {
         let ids: Vec<String> = actions.iter().map(|action| action.request_id.clone()).collect();
         observe_forwarded("forward.sent", group, to, &actions);
         let (span, trace) = spans::forward(to, group);
-        let message = ForwardV1 { group: group.0, epoch, deadline_ms: inner.as_millis() as u64, actions, trace };
+        let message = ForwardRequestV1 { group: group.0, epoch, deadline_ms: inner.as_millis() as u64, actions, trace };
         let call = self.router.world.wire.call(to, Lane::Decide, KIND_FORWARD, message.to_bytes(), left);
         let router = self.router.clone();
         async move {
@@ -239,7 +240,7 @@ impl Decider {
                 return all(Problem::new(Code::OutcomeUnknown, "the group's leader fell silent"));
             };
             match answer {
-                Ok(bytes) => match ForwardedV1::from_bytes(&bytes) {
+                Ok(bytes) => match ForwardResponseV1::from_bytes(&bytes) {
                     Ok(answer) if answer.answers.len() == ids.len() => {
                         Attempt { answers: answer.answers, leader: answer.leader.map(NodeId) }
                     }
@@ -260,7 +261,12 @@ impl Decider {
 
     /// Repeats all items that may be repeated, with the same ids, until each is settled or the time
     /// is up.
-    async fn see_through(self, part: Part, first: AttemptFuture, until: Duration) -> (Vec<usize>, Vec<ItemAnswer>) {
+    async fn see_through(
+        self,
+        part: GroupBatch,
+        first: AttemptFuture,
+        until: Duration,
+    ) -> (Vec<usize>, Vec<ItemAnswer>) {
         let mut answers: Vec<Option<ItemAnswer>> = vec![None; part.actions.len()];
         let mut open: Vec<usize> = (0..part.actions.len()).collect();
         let mut was_unknown = vec![false; part.actions.len()];
@@ -311,7 +317,7 @@ fn defer_excess(actions: &mut Vec<Action>) -> Vec<ItemAnswer> {
 /// Encodes a leader's answers to forwarded actions. Those that do not fit the frame are reported
 /// as unknown. The sender then repeats the actions, and gets their decisions from the records.
 pub(crate) fn encode_answers(attempt: Attempt) -> Bytes {
-    let mut message = ForwardedV1 { leader: attempt.leader.map(|node| node.0), answers: attempt.answers };
+    let mut message = ForwardResponseV1 { leader: attempt.leader.map(|node| node.0), answers: attempt.answers };
     let bytes = message.to_bytes();
     if bytes.len() <= FRAME_BYTES_MAX {
         return bytes;
@@ -371,7 +377,7 @@ fn lost(id: &str) -> ItemAnswer {
 
 /// Starts deciding forwarded actions, in order, or refuses them. Never forwards them again.
 fn handle_forward(router: &Arc<Router>, from: NodeId, body: &[u8]) -> PendingResponse {
-    let ask = ForwardV1::from_bytes(body).ok()?;
+    let ask = ForwardRequestV1::from_bytes(body).ok()?;
     let (router, group) = (router.clone(), GroupId(ask.group));
     let until = router.world.clock.now() + Duration::from_millis(ask.deadline_ms);
     let replica = router.replicas.partition(group);
@@ -395,7 +401,7 @@ fn handle_forward(router: &Arc<Router>, from: NodeId, body: &[u8]) -> PendingRes
 
 /// Registers the handlers of its requests from other nodes.
 pub fn register_rpcs(router: &Arc<Router>, handlers: &mut RpcHandlers) {
-    handlers.add::<PeekAskV1>(router).add_raw(KIND_FORWARD, router, handle_forward);
+    handlers.add::<PeekRequestV1>(router).add_raw(KIND_FORWARD, router, handle_forward);
 }
 
 #[cfg(test)]
@@ -428,7 +434,7 @@ mod tests {
         let answers = here::all(&actions(BATCH_ACTIONS_MAX, 0), Problem::new(Code::TooLarge, "x".repeat(9_000)));
         let bytes = encode_answers(Attempt { answers: answers.clone(), leader: None });
         assert!(bytes.len() <= FRAME_BYTES_MAX);
-        let read = ForwardedV1::from_bytes(&bytes).expect("it decodes").answers;
+        let read = ForwardResponseV1::from_bytes(&bytes).expect("it decodes").answers;
         assert_eq!((read.len(), &read[..200]), (answers.len(), &answers[..200]));
         assert_eq!(read.last().and_then(class), Some(Class::Unknown));
     }

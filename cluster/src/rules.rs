@@ -15,7 +15,7 @@ use nethical_protocol::limits::{NAME_BYTES_MAX, RULES_BYTES_MAX};
 use nethical_protocol::settings::quarantine::QuarantineSpec;
 use nethical_protocol::size::encoded_bytes;
 
-use crate::rules::signing_keys::{Place, SigningEventV1};
+use crate::rules::signing_keys::{EventPosition, SigningEventV1};
 use crate::rules::topology::TopologyChangeV1;
 
 pub mod cache;
@@ -284,7 +284,7 @@ impl ControlState {
     }
 
     /// Applies a change at a position of the group's log. Gives the same result on every replica.
-    pub fn apply(&mut self, entry: &ChangeV1, place: Place) -> Changed {
+    pub fn apply(&mut self, entry: &ChangeV1, place: EventPosition) -> Changed {
         self.now_ns = self.now_ns.max(entry.now_ns);
         let cascade = match credentials::cascade::events(self, entry) {
             Ok(events) => events,

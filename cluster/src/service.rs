@@ -32,7 +32,7 @@ pub mod peers;
 
 /// The service of a node. Cheap to clone.
 #[derive(Clone)]
-pub struct NodeGovernor {
+pub struct ClusterService {
     pub(crate) decider: Decider,
     pub(crate) quota: Arc<Quota>,
     pub(crate) stats: Arc<Stats>,
@@ -43,7 +43,7 @@ pub struct NodeGovernor {
     pub(crate) handlers: Arc<Handlers>,
 }
 
-impl Service for NodeGovernor {
+impl Service for ClusterService {
     fn decide(&self, actions: Vec<Action>, deadline: Duration) -> BoxFuture<'_, Vec<ItemAnswer>> {
         self.decider.decide(actions, deadline)
     }

@@ -14,13 +14,13 @@ use crate::replicas::LocalReplicas;
 use crate::rules::cache::Rules;
 use crate::runtime::options::Options;
 use crate::runtime::rpc::{Rpc, RpcHandlers};
-use crate::runtime::topology::Known;
-use crate::stats::alarms::AskAlarmsV1;
-use crate::stats::drift::AskDriftsV1;
-use crate::stats::messages::{CountAskV1, RefusalsAskV1};
+use crate::runtime::topology::TopologyWatch;
+use crate::stats::alarms::AlarmsRequestV1;
+use crate::stats::drift::DriftsRequestV1;
+use crate::stats::messages::{CountRequestV1, RefusalsRequestV1};
 use crate::stats::refusal_counts::Refusals;
-use crate::stats::scores::ScoresAskV1;
-use crate::stats::sla_counts::{Monitor, SlaAskV1};
+use crate::stats::scores::ScoresRequestV1;
+use crate::stats::sla_counts::{Monitor, SlaRequestV1};
 
 pub mod aggregate;
 pub mod alarms;
@@ -36,7 +36,7 @@ pub mod sla_counts;
 pub struct Stats {
     pub world: World,
     pub options: Arc<Options>,
-    pub topology: Arc<Known>,
+    pub topology: Arc<TopologyWatch>,
     pub rpc: Arc<Rpc>,
     pub rules: Arc<Rules>,
     pub observers: Arc<Observers>,
@@ -81,10 +81,10 @@ impl Stats {
 /// Registers the handlers of its requests from other nodes.
 pub fn register_rpcs(stats: &Arc<Stats>, handlers: &mut RpcHandlers) {
     handlers
-        .add::<CountAskV1>(stats)
-        .add::<AskAlarmsV1>(stats)
-        .add::<AskDriftsV1>(stats)
-        .add::<RefusalsAskV1>(stats)
-        .add::<ScoresAskV1>(stats)
-        .add::<SlaAskV1>(stats);
+        .add::<CountRequestV1>(stats)
+        .add::<AlarmsRequestV1>(stats)
+        .add::<DriftsRequestV1>(stats)
+        .add::<RefusalsRequestV1>(stats)
+        .add::<ScoresRequestV1>(stats)
+        .add::<SlaRequestV1>(stats);
 }

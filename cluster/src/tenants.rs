@@ -15,15 +15,15 @@ use crate::control::messages::ChangeRulesV1;
 use crate::replicas::LocalReplicas;
 use crate::rules::cache::Rules;
 use crate::runtime::rpc::RpcHandlers;
-use crate::runtime::topology::Known;
-use crate::tenants::deletion::AskAgentsLeftV1;
+use crate::runtime::topology::TopologyWatch;
+use crate::tenants::deletion::AgentsLeftRequestV1;
 
 pub mod deletion;
 
 /// Creates, lists and deletes tenants.
 pub struct Tenants {
     pub world: World,
-    pub topology: Arc<Known>,
+    pub topology: Arc<TopologyWatch>,
     pub rules: Arc<Rules>,
     pub replicas: Arc<LocalReplicas>,
     pub control: Arc<ControlClient>,
@@ -51,5 +51,5 @@ pub fn register(tenants: &Arc<Tenants>, handlers: &mut Handlers) {
 
 /// Registers the handlers of its requests from other nodes.
 pub fn register_rpcs(tenants: &Arc<Tenants>, handlers: &mut RpcHandlers) {
-    handlers.add::<AskAgentsLeftV1>(tenants);
+    handlers.add::<AgentsLeftRequestV1>(tenants);
 }

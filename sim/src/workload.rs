@@ -301,7 +301,7 @@ impl Stage {
     async fn administer<T, F, W>(&self, dice: &mut ChaCha12Rng, call: F) -> Result<T, Problem>
     where
         T: Send + 'static,
-        F: Fn(nethical_cluster::service::NodeGovernor) -> W,
+        F: Fn(nethical_cluster::service::ClusterService) -> W,
         W: Future<Output = Result<T, Problem>> + Send + 'static,
     {
         let begun = self.now();

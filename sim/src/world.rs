@@ -14,7 +14,7 @@ use rand_chacha::ChaCha12Rng;
 
 use nethical_audit::keys::Keyring;
 use nethical_cluster::rules::compiled::Prepared;
-use nethical_cluster::service::NodeGovernor;
+use nethical_cluster::service::ClusterService;
 use nethical_cluster::start;
 use nethical_host::presence::PresenceTable;
 use nethical_protocol::ids::{GroupId, NodeId};
@@ -95,7 +95,7 @@ pub struct Living {
     /// Scope of all the node's tasks.
     pub scope: Scope,
     /// The node's governor.
-    pub governor: NodeGovernor,
+    pub governor: ClusterService,
     /// Handles of the node's features, for the checks.
     pub handles: Arc<start::handles::NodeHandles>,
 }

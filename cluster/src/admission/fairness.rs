@@ -9,7 +9,7 @@ use nethical_protocol::ids::NodeId;
 use crate::admission::AdmissionState;
 use crate::admission::floods::{CrowdV1, ROUND};
 use crate::runtime::message::{encoded, message};
-use crate::runtime::rpc::Question;
+use crate::runtime::rpc::RpcRequest;
 
 /// Time limit for a node's report. The farthest regions are 300 ms apart.
 const PATIENCE: Duration = Duration::from_millis(400);
@@ -18,12 +18,12 @@ const SATURATED_PERCENT: u32 = 60;
 
 message! {
     /// Asks which tenants are at a node's doors.
-    struct AskCrowdV1 {}
+    struct CrowdRequestV1 {}
 }
 
 encoded!(CrowdV1);
 
-impl Question for AskCrowdV1 {
+impl RpcRequest for CrowdRequestV1 {
     const KIND: u16 = 118;
     type Response = CrowdV1;
     type Feature = AdmissionState;
@@ -50,7 +50,7 @@ pub async fn judge(admission: Arc<AdmissionState>, percent: u64, busy: impl Fn()
 }
 
 async fn crowds(admission: &Arc<AdmissionState>) -> Vec<CrowdV1> {
-    admission.rpc.ask_all(&AskCrowdV1 {}, PATIENCE).await.into_iter().filter_map(|(_, crowd)| crowd).collect()
+    admission.rpc.ask_all(&CrowdRequestV1 {}, PATIENCE).await.into_iter().filter_map(|(_, crowd)| crowd).collect()
 }
 
 fn report(before: &BTreeMap<Arc<str>, u64>, now: &BTreeMap<Arc<str>, u64>) {

@@ -10,7 +10,7 @@ use nethical_world::timeout;
 
 use crate::admission::AdmissionState;
 use crate::admission::bans::BansV1;
-use crate::runtime::rpc::Question;
+use crate::runtime::rpc::RpcRequest;
 
 /// Interval between two rounds without a new ban. A node that was away hears of all bans after it.
 const ROUND: Duration = Duration::from_secs(10);
@@ -19,7 +19,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// Time limit for a node's answer.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-impl Question for BansV1 {
+impl RpcRequest for BansV1 {
     const KIND: u16 = 116;
     type Response = BansV1;
     type Feature = AdmissionState;

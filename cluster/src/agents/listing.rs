@@ -20,10 +20,10 @@ use nethical_world::heavy;
 
 use crate::agents::Agents;
 use crate::agents::agent::{report, shown};
-use crate::agents::messages::{AgentPlaceV1, AgentsAskV1, AgentsV1, ListedAgentV1};
+use crate::agents::messages::{AgentPlaceV1, AgentsRequestV1, AgentsResponseV1, ListedAgentV1};
 use crate::agents::names::{AGENTS_READ, Names};
 use crate::replicas::leaders::{ask_leader, confirmed_lead};
-use crate::runtime::rpc::{Question, REQUEST_TIMEOUT, from_leader};
+use crate::runtime::rpc::{REQUEST_TIMEOUT, RpcRequest, from_leader};
 
 /// Default page size.
 const PAGE_DEFAULT: usize = 50;
@@ -43,7 +43,7 @@ pub async fn list(this: Arc<Agents>, query: AgentQuery) -> Result<AgentList, Pro
     };
     let after = query.cursor.as_deref().map(|cursor| place_in(sort, cursor)).transpose()?;
     let count = limit as u64 + 1;
-    let ask = AgentsAskV1 { group: 0, tenant, state: query.state, only: Vec::new(), sort, after, count };
+    let ask = AgentsRequestV1 { group: 0, tenant, state: query.state, only: Vec::new(), sort, after, count };
     let (mut found, awaiting) = all(&this, &ask, ASK_PATIENCE).await;
     found.sort_unstable_by(|left, right| left.place.cmp(&right.place));
     let has_more = found.len() > limit;
@@ -68,16 +68,16 @@ pub async fn names(agents: &Arc<Agents>, only: Vec<KeyedId>, patience: Duration)
         return BTreeMap::new();
     }
     let (sort, count) = (AgentSort::default(), only.len() as u64);
-    let ask = AgentsAskV1 { group: 0, tenant: None, state: None, only, sort, after: None, count };
+    let ask = AgentsRequestV1 { group: 0, tenant: None, state: None, only, sort, after: None, count };
     let (found, _) = all(agents, &ask, patience).await;
     found.into_iter().filter_map(|agent| Some((agent.place.agent, agent.name?))).collect()
 }
 
 /// Answers of all partitions, and the partitions that did not answer.
-async fn all(this: &Arc<Agents>, ask: &AgentsAskV1, patience: Duration) -> (Vec<ListedAgentV1>, Vec<u32>) {
+async fn all(this: &Arc<Agents>, ask: &AgentsRequestV1, patience: Duration) -> (Vec<ListedAgentV1>, Vec<u32>) {
     let groups: Vec<u32> = this.topology.groups().filter(|group| group.is_partition()).map(|group| group.0).collect();
     let asked = groups.iter().map(|group| async move {
-        let ask = AgentsAskV1 { group: *group, ..ask.clone() };
+        let ask = AgentsRequestV1 { group: *group, ..ask.clone() };
         ask_leader(&this.replicas, GroupId(*group), &ask, patience).await.ok()
     });
     let (mut found, mut awaiting) = (Vec::new(), Vec::new());
@@ -90,24 +90,24 @@ async fn all(this: &Arc<Agents>, ask: &AgentsAskV1, patience: Duration) -> (Vec<
     (found, awaiting)
 }
 
-impl Question for AgentsAskV1 {
+impl RpcRequest for AgentsRequestV1 {
     const KIND: u16 = 106;
-    type Response = AgentsV1;
+    type Response = AgentsResponseV1;
     type Feature = Agents;
 
     /// Answers with a group's first agents, if a quorum has confirmed this node as its leader.
-    async fn handle(self, agents: Arc<Agents>, _: NodeId) -> AgentsV1 {
+    async fn handle(self, agents: Arc<Agents>, _: NodeId) -> AgentsResponseV1 {
         agents_here(agents, self).await
     }
 }
 
-from_leader!(AgentsV1 => Vec<ListedAgentV1>; Found(agents) => Ok(agents));
+from_leader!(AgentsResponseV1 => Vec<ListedAgentV1>; Found(agents) => Ok(agents));
 
-async fn agents_here(agents: Arc<Agents>, ask: AgentsAskV1) -> AgentsV1 {
+async fn agents_here(agents: Arc<Agents>, ask: AgentsRequestV1) -> AgentsResponseV1 {
     let group = GroupId(ask.group);
     let replica = match confirmed_lead(&agents.replicas, group, REQUEST_TIMEOUT).await {
         Ok((replica, _)) => replica,
-        Err(hint) => return AgentsV1::NotLeader(hint),
+        Err(hint) => return AgentsResponseV1::NotLeader(hint),
     };
     let names = Names::new(agents.clone(), replica.clone());
     let next = move |after| replica.machine.lock().ledger.agents_after(after, AGENTS_READ);
@@ -116,12 +116,12 @@ async fn agents_here(agents: Arc<Agents>, ask: AgentsAskV1) -> AgentsV1 {
     if found.iter().any(|agent| agent.name.is_none()) {
         agents.observers.agent_names.lack(group);
     }
-    AgentsV1::Found(found)
+    AgentsResponseV1::Found(found)
 }
 
 /// First agents in the order asked for. `next` returns the agents after a key, a few at a time.
 fn first(
-    ask: &AgentsAskV1,
+    ask: &AgentsRequestV1,
     next: impl Fn(Option<AgentKey>) -> Vec<(AgentKey, AgentFacts)>,
     name: impl Fn(&AgentKey) -> Option<String>,
 ) -> Vec<ListedAgentV1> {
@@ -150,7 +150,7 @@ fn first(
     first.into_iter().map(listed).collect()
 }
 
-fn is_wanted(ask: &AgentsAskV1, key: &AgentKey, facts: &AgentFacts) -> bool {
+fn is_wanted(ask: &AgentsRequestV1, key: &AgentKey, facts: &AgentFacts) -> bool {
     ask.tenant.is_none_or(|tenant| tenant == key.tenant)
         && ask.state.is_none_or(|state| state == facts.status)
         && (ask.only.is_empty() || ask.only.contains(&key.agent))
@@ -211,7 +211,7 @@ mod tests {
     }
 
     fn page(sort: AgentSort, after: Option<AgentPlaceV1>, count: u64) -> Vec<AgentPlaceV1> {
-        let ask = AgentsAskV1 { group: 2, tenant: None, state: None, only: Vec::new(), sort, after, count };
+        let ask = AgentsRequestV1 { group: 2, tenant: None, state: None, only: Vec::new(), sort, after, count };
         let next = |after: Option<AgentKey>| {
             agents().into_iter().filter(|(key, _)| Some(*key) > after).take(3).collect::<Vec<_>>()
         };

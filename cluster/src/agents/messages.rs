@@ -9,7 +9,7 @@ use crate::runtime::message::message;
 
 message! {
     /// Asks for an agent's state.
-    struct AskAgentV1 {
+    struct AgentRequestV1 {
         /// Tenant name.
         pub tenant: String,
         /// Name.
@@ -17,7 +17,7 @@ message! {
     }
 
     /// Answer with an agent's state.
-    enum AgentAnswerV1 {
+    enum AgentResponseV1 {
         /// Applied state, confirmed by a quorum.
         Agent(AgentReportV1),
         /// Not available.
@@ -49,7 +49,7 @@ message! {
     }
 
     /// Asks for agents.
-    struct AgentsAskV1 {
+    struct AgentsRequestV1 {
         /// Group.
         pub group: u32,
         /// Returns only agents of this tenant.
@@ -67,7 +67,7 @@ message! {
     }
 
     /// Agents in the order asked for.
-    enum AgentsV1 {
+    enum AgentsResponseV1 {
         /// Applied state, confirmed by a quorum.
         Found(Vec<ListedAgentV1>),
         /// Not the leader. Names the node to ask, if known.

@@ -25,7 +25,7 @@ use crate::agents::Agents;
 use crate::audit::reader::open_body::{self, Opened};
 use crate::audit::reader::subject_keys::of as sealed_in;
 use crate::decide::actor::seal;
-use crate::decide::observers::agent_names::{Kept, Named};
+use crate::decide::observers::agent_names::{NameSighting, SealedName};
 use crate::decide::replica::PartitionReplica;
 use crate::rules::view::Tenant;
 
@@ -57,17 +57,17 @@ pub async fn write(agents: Arc<Agents>) {
     }
 }
 
-async fn keep_all(agents: &Arc<Agents>, noted: Vec<Named>) {
+async fn keep_all(agents: &Arc<Agents>, noted: Vec<NameSighting>) {
     let here = agents.clone();
     let count = move || noted.iter().filter_map(|named| keep(&here, named)).count();
     heavy(&*agents.world.heavy, count).await;
 }
 
 /// Seals and stores a name. Does nothing if the agent has no key, or if the name is there.
-fn keep(agents: &Agents, named: &Named) -> Option<()> {
+fn keep(agents: &Agents, named: &NameSighting) -> Option<()> {
     let (names, replica) = (&agents.observers.agent_names, agents.replicas.partition(named.group)?);
     let (generation, keys) = keys_of(agents, &replica, &named.key)?;
-    let is_new = |kept: &Kept| {
+    let is_new = |kept: &SealedName| {
         let age_ns = named.seen.at_ns.saturating_sub(kept.seen.at_ns);
         age_ns < RENEW_AFTER_NS && may_read(&replica, &named.key, kept)
     };
@@ -76,7 +76,7 @@ fn keep(agents: &Agents, named: &Named) -> Option<()> {
     }
     let sealed_for = SealedFor { generation, person: None };
     let (sealed, _) = body::seal(&keys, sealed_for, &agents.keys.command_id(), named.name.as_bytes());
-    names.put(named.group, &named.key, &Kept { seen: named.seen, sealed });
+    names.put(named.group, &named.key, &SealedName { seen: named.seen, sealed });
     Some(())
 }
 
@@ -92,7 +92,7 @@ fn keys_of(agents: &Agents, replica: &PartitionReplica, key: &AgentKey) -> Optio
 }
 
 /// True if the group's state allows anybody to read a name.
-fn may_read(replica: &PartitionReplica, key: &AgentKey, kept: &Kept) -> bool {
+fn may_read(replica: &PartitionReplica, key: &AgentKey, kept: &SealedName) -> bool {
     let machine = replica.machine.lock();
     let (generation, held) = machine.ledger.subjects().key(&subject(key));
     let is_expired = machine.ledger.retention().is_expired(&kept.seen.facts(key), machine.ledger.now_ns());
@@ -191,7 +191,7 @@ async fn named_in(
     replica: &PartitionReplica,
     range: std::ops::Range<u64>,
     lacking: &BTreeSet<AgentKey>,
-) -> Vec<Named> {
+) -> Vec<NameSighting> {
     let found = replica.store.read(range.start, range.end - range.start).await.unwrap_or_default();
     let mut newest = BTreeMap::new();
     for (leaf, stored) in &found {
@@ -208,7 +208,7 @@ async fn named_in(
     let records: Vec<(u64, &[u8])> = newest.iter().map(|(leaf, stored)| (leaf.leaf_index, stored.as_slice())).collect();
     let opened = open_body::open(&agents.reader, replica.group.id(), &records).await;
     let named = newest.iter().zip(opened);
-    named.filter_map(|((leaf, _), opened)| Named::of(leaf, name_in(opened)?)).collect()
+    named.filter_map(|((leaf, _), opened)| NameSighting::of(leaf, name_in(opened)?)).collect()
 }
 
 /// Name of the agent in a decision's or hold-order's body.

@@ -19,36 +19,38 @@ use nethical_protocol::members::{Members, unknown};
 use nethical_trail::body::{BodyV1, WordsV1};
 
 use crate::approvals::Approvals;
-use crate::approvals::messages::{ApprovalV1, ApprovalsAskV1, ApprovalsV1, WordAnswerV1, WordAskV1};
+use crate::approvals::messages::{
+    ApprovalV1, ApprovalsRequestV1, ApprovalsResponseV1, ReviewRequestV1, ReviewResponseV1,
+};
 use crate::audit::reader::entry::recorded;
 use crate::decide::actor::content::{argument_id, common_digest, request_key};
 use crate::decide::actor::seal::Sealer;
-use crate::decide::actor::term::Lead;
+use crate::decide::actor::term::LeaderState;
 use crate::decide::replica::PartitionReplica;
 use crate::replicas::leaders::{confirmed_lead, lead_of};
 use crate::rules::view::Tenant;
-use crate::runtime::rpc::{Question, REQUEST_TIMEOUT, from_leader};
+use crate::runtime::rpc::{REQUEST_TIMEOUT, RpcRequest, from_leader};
 
-impl Question for WordAskV1 {
+impl RpcRequest for ReviewRequestV1 {
     const KIND: u16 = 65;
-    type Response = WordAnswerV1;
+    type Response = ReviewResponseV1;
     type Feature = Approvals;
 
     /// Records a person's decision, if this node leads the approval's group.
-    async fn handle(self, approvals: Arc<Approvals>, _: NodeId) -> WordAnswerV1 {
+    async fn handle(self, approvals: Arc<Approvals>, _: NodeId) -> ReviewResponseV1 {
         let (replica, lead) = match lead_of(&approvals.replicas, self.approval.log.group) {
             Ok(found) => found,
-            Err(hint) => return WordAnswerV1::NotLeader(hint),
+            Err(hint) => return ReviewResponseV1::NotLeader(hint),
         };
         match word_here(&approvals, &replica, &lead, &self).await {
-            Ok((approval, replayed)) => WordAnswerV1::Done { approval, replayed },
-            Err(problem) if problem.code == Code::NotLeader => WordAnswerV1::NotLeader(None),
-            Err(problem) => WordAnswerV1::Problem(problem),
+            Ok((approval, replayed)) => ReviewResponseV1::Done { approval, replayed },
+            Err(problem) if problem.code == Code::NotLeader => ReviewResponseV1::NotLeader(None),
+            Err(problem) => ReviewResponseV1::Problem(problem),
         }
     }
 }
 
-from_leader!(WordAnswerV1 => (ApprovalV1, bool);
+from_leader!(ReviewResponseV1 => (ApprovalV1, bool);
     Done { approval, replayed } => Ok((approval, replayed)),
     Problem(problem) => Err(problem),
 );
@@ -56,8 +58,8 @@ from_leader!(WordAnswerV1 => (ApprovalV1, bool);
 async fn word_here(
     approvals: &Arc<Approvals>,
     replica: &PartitionReplica,
-    lead: &Lead,
-    ask: &WordAskV1,
+    lead: &LeaderState,
+    ask: &ReviewRequestV1,
 ) -> Result<(ApprovalV1, bool), Problem> {
     let escalated = escalated_leaf(approvals, replica, ask.approval).await?;
     let tenant = approvals.rules.view().tenant_of(escalated.tenant)?;
@@ -87,7 +89,7 @@ async fn reach_of(
     approvals: &Arc<Approvals>,
     tenant: &Tenant,
     escalated: &DecisionLeaf,
-    ask: &WordAskV1,
+    ask: &ReviewRequestV1,
 ) -> Result<ReachV1, Problem> {
     let Reach { uses, ttl_s, for_session, any } = &ask.reach;
     let exact = ReachV1 { uses: *uses, ttl_s: u32::try_from(*ttl_s).unwrap_or(u32::MAX), ..ReachV1::default() };
@@ -117,10 +119,10 @@ async fn reach_of(
 
 /// Creates the command. Person and reason are in its sealed body.
 fn word_of(
-    lead: &Lead,
+    lead: &LeaderState,
     tenant: &Tenant,
     escalated: &DecisionLeaf,
-    ask: &WordAskV1,
+    ask: &ReviewRequestV1,
     reach: ReachV1,
 ) -> Result<(WordV1, Vec<u8>), Problem> {
     let told = Some(ask.reach.clone()).filter(|told| ask.approves && *told != Reach::default());
@@ -180,25 +182,25 @@ pub fn no_approval(id: DecisionId) -> Problem {
     Problem::new(Code::NotFound, format!("there is no approval {id}, or it ended so long ago that it is forgotten"))
 }
 
-impl Question for ApprovalsAskV1 {
+impl RpcRequest for ApprovalsRequestV1 {
     const KIND: u16 = 66;
-    type Response = ApprovalsV1;
+    type Response = ApprovalsResponseV1;
     type Feature = Approvals;
 
     /// Lists approvals, if a quorum has confirmed this node as leader of their group.
-    async fn handle(self, approvals: Arc<Approvals>, _: NodeId) -> ApprovalsV1 {
+    async fn handle(self, approvals: Arc<Approvals>, _: NodeId) -> ApprovalsResponseV1 {
         approvals_here(&approvals, self).await
     }
 }
 
-from_leader!(ApprovalsV1 => (u32, u64, Vec<ApprovalV1>);
+from_leader!(ApprovalsResponseV1 => (u32, u64, Vec<ApprovalV1>);
     Found { era, policy, approvals } => Ok((era, policy, approvals)),
 );
 
-async fn approvals_here(this: &Approvals, ask: ApprovalsAskV1) -> ApprovalsV1 {
+async fn approvals_here(this: &Approvals, ask: ApprovalsRequestV1) -> ApprovalsResponseV1 {
     let replica = match confirmed_lead(&this.replicas, GroupId(ask.group), REQUEST_TIMEOUT).await {
         Ok((replica, _)) => replica,
-        Err(hint) => return ApprovalsV1::NotLeader(hint),
+        Err(hint) => return ApprovalsResponseV1::NotLeader(hint),
     };
     let ended: BTreeSet<_> = this.rules.view().ended().all().map(|ending| ending.event.id).collect();
     let machine = replica.machine.lock();
@@ -215,7 +217,7 @@ async fn approvals_here(this: &Approvals, ask: ApprovalsAskV1) -> ApprovalsV1 {
     let policy = machine.ledger.policy().map_or(0, |policy| policy.revision.0);
     found.sort_unstable_by_key(|approval| approval.leaf_index);
     found.truncate((ask.count as usize).min(APPROVALS_PAGE_MAX + 1));
-    ApprovalsV1::Found { era, policy, approvals: found }
+    ApprovalsResponseV1::Found { era, policy, approvals: found }
 }
 
 fn record(key: &ApprovalKey, known: &Approval) -> ApprovalV1 {

@@ -9,7 +9,7 @@ use crate::runtime::message::message;
 
 message! {
     /// A person's decision on an approval.
-    struct WordAskV1 {
+    struct ReviewRequestV1 {
         /// The approval.
         pub approval: DecisionId,
         /// True to approve, false to deny.
@@ -23,7 +23,7 @@ message! {
     }
 
     /// Result of a decision on an approval.
-    enum WordAnswerV1 {
+    enum ReviewResponseV1 {
         /// The decision counts.
         Done {
             /// The approval after the decision.
@@ -38,7 +38,7 @@ message! {
     }
 
     /// Asks for approvals.
-    struct ApprovalsAskV1 {
+    struct ApprovalsRequestV1 {
         /// Group.
         pub group: u32,
         /// Returns only approvals after this leaf index.
@@ -54,7 +54,7 @@ message! {
     }
 
     /// Approvals ordered by leaf index.
-    enum ApprovalsV1 {
+    enum ApprovalsResponseV1 {
         /// Applied state, confirmed by a quorum.
         Found {
             /// Era of the log.

@@ -15,7 +15,7 @@ use nethical_protocol::ids::{DecisionId, GroupId, KeyedId, LogId};
 use nethical_protocol::limits::APPROVALS_PAGE_MAX;
 use nethical_trail::body::BodyV1;
 
-use crate::approvals::messages::{ApprovalV1, ApprovalsAskV1, WordAskV1};
+use crate::approvals::messages::{ApprovalV1, ApprovalsRequestV1, ReviewRequestV1};
 use crate::approvals::{Approvals, leader};
 use crate::audit::reader::entry::recorded;
 use crate::replicas::leaders::ask_leader;
@@ -26,7 +26,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 const PAGE_DEFAULT: usize = 50;
 
 /// Answer of one partition.
-struct Said {
+struct PartitionApprovals {
     log: LogId,
     policy: u64,
     approvals: Vec<ApprovalV1>,
@@ -47,7 +47,7 @@ pub async fn list(this: Arc<Approvals>, query: ApprovalQuery) -> Result<Approval
     let asked = groups.iter().map(|group| {
         let after = after.filter(|id| id.log.group == *group).map_or(0, |id| id.leaf_index);
         let count = limit as u64 + 1;
-        ask(&this, ApprovalsAskV1 { group: group.0, after, only: None, tenant, state, count })
+        ask(&this, ApprovalsRequestV1 { group: group.0, after, only: None, tenant, state, count })
     });
     let (mut awaiting, mut found) = (Vec::new(), Vec::new());
     for (group, answer) in groups.iter().zip(join_all(asked).await) {
@@ -70,7 +70,7 @@ pub async fn list(this: Arc<Approvals>, query: ApprovalQuery) -> Result<Approval
 pub async fn one(approvals: Arc<Approvals>, id: DecisionId) -> Result<ApprovalView, Problem> {
     check_group(&approvals, id)?;
     let (group, only, after) = (id.log.group.0, Some(id.leaf_index), 0);
-    let said = ask(&approvals, ApprovalsAskV1 { group, after, only, tenant: None, state: None, count: 1 }).await?;
+    let said = ask(&approvals, ApprovalsRequestV1 { group, after, only, tenant: None, state: None, count: 1 }).await?;
     let approval = said.approvals.first().filter(|_| said.log == id.log).ok_or_else(|| leader::no_approval(id))?;
     Ok(shown(&approvals, said.log, said.policy, approval).await)
 }
@@ -80,7 +80,7 @@ pub async fn decide(approvals: Arc<Approvals>, word: ApprovalWord) -> Result<App
     let ApprovalWord { id, approves, approver, reason, reach } = word;
     reach.check()?;
     check_group(&approvals, id)?;
-    let ask = WordAskV1 { approval: id, approves, approver, reason, reach };
+    let ask = ReviewRequestV1 { approval: id, approves, approver, reason, reach };
     let (approval, replayed) = ask_leader(&approvals.replicas, id.log.group, &ask, PATIENCE).await?;
     let policy = approval.policy_rev;
     Ok(ApprovalView { replayed, ..shown(&approvals, id.log, policy, &approval).await })
@@ -106,10 +106,10 @@ fn state_of(query: &ApprovalQuery) -> Result<Option<ApprovalState>, Problem> {
     known.map(Some).ok_or_else(refuse)
 }
 
-async fn ask(this: &Arc<Approvals>, ask: ApprovalsAskV1) -> Result<Said, Problem> {
+async fn ask(this: &Arc<Approvals>, ask: ApprovalsRequestV1) -> Result<PartitionApprovals, Problem> {
     let group = GroupId(ask.group);
     let (era, policy, approvals) = ask_leader(&this.replicas, group, &ask, PATIENCE).await?;
-    Ok(Said { log: LogId { group, era }, policy, approvals })
+    Ok(PartitionApprovals { log: LogId { group, era }, policy, approvals })
 }
 
 /// Adds the text of the sealed bodies to an approval, as far as this node can decrypt them.

@@ -6,13 +6,13 @@ use nethical_protocol::api::*;
 use nethical_world::World;
 
 use crate::api::Handlers;
-use crate::audit::proofs::messages::{AskCoverV1, AskPublishedV1, AskVouchV1};
+use crate::audit::proofs::messages::{CoverRequestV1, PublishedRequestV1, VouchRequestV1};
 use crate::audit::signing::CheckpointSigner;
 use crate::control::leader_memory::{Gathered, Witnessed};
 use crate::replicas::LocalReplicas;
 use crate::runtime::options::Options;
 use crate::runtime::rpc::{Rpc, RpcHandlers};
-use crate::runtime::topology::Known;
+use crate::runtime::topology::TopologyWatch;
 
 pub mod checkpoint;
 pub mod cluster_log;
@@ -25,7 +25,7 @@ pub mod witness;
 pub struct Proofs {
     pub world: World,
     pub options: Arc<Options>,
-    pub topology: Arc<Known>,
+    pub topology: Arc<TopologyWatch>,
     pub rpc: Arc<Rpc>,
     pub replicas: Arc<LocalReplicas>,
     pub signer: Arc<CheckpointSigner>,
@@ -42,5 +42,5 @@ pub fn register(proofs: &Arc<Proofs>, handlers: &mut Handlers) {
 
 /// Registers the handlers of its requests from other nodes.
 pub fn register_rpcs(proofs: &Arc<Proofs>, handlers: &mut RpcHandlers) {
-    handlers.add::<AskVouchV1>(proofs).add::<AskCoverV1>(proofs).add::<AskPublishedV1>(proofs);
+    handlers.add::<VouchRequestV1>(proofs).add::<CoverRequestV1>(proofs).add::<PublishedRequestV1>(proofs);
 }

@@ -17,14 +17,14 @@ use nethical_trail::text::file::Texts;
 use nethical_world::{Lane, World};
 
 use crate::api::Handlers;
-use crate::audit::reader::messages::{AskLeavesV1, AskOpenV1, LeavesV1, SearchAskV1};
+use crate::audit::reader::messages::{LeavesRequestV1, LeavesV1, OpenBodiesRequestV1, SearchRequestV1};
 use crate::decide::keys::Keys;
 use crate::replicas::LocalReplicas;
 use crate::rules::cache::Rules;
 use crate::rules::compiled::Prepared;
 use crate::runtime::options::Options;
-use crate::runtime::rpc::{Question, Rpc, RpcHandlers};
-use crate::runtime::topology::Known;
+use crate::runtime::rpc::{Rpc, RpcHandlers, RpcRequest};
+use crate::runtime::topology::TopologyWatch;
 
 pub mod cold_body;
 pub mod entry;
@@ -49,7 +49,7 @@ const RAW_LEAVES_DEFAULT: u64 = 256;
 pub struct AuditReader {
     pub world: World,
     pub options: Arc<Options>,
-    pub topology: Arc<Known>,
+    pub topology: Arc<TopologyWatch>,
     pub prepared: Arc<Prepared>,
     pub rpc: Arc<Rpc>,
     pub rules: Arc<Rules>,
@@ -146,7 +146,7 @@ impl AuditReader {
             return Ok(LeavesV1 { size: found.size, records: found.records.clone() });
         }
         let mut last = here.unwrap_or_else(|| Err(Problem::new(Code::NotFound, format!("there is no group {group}"))));
-        let (own, ask) = (self.options.node, AskLeavesV1 { group: group.0, from, count });
+        let (own, ask) = (self.options.node, LeavesRequestV1 { group: group.0, from, count });
         for node in self.topology.holders(group).into_iter().filter(|node| *node != own) {
             match self.rpc.call(node, &ask, LEAVES_PATIENCE).await {
                 Ok(Some(Some(found))) if !found.records.is_empty() || from >= found.size => return Ok(found),
@@ -170,7 +170,7 @@ impl AuditReader {
     }
 }
 
-impl Question for AskLeavesV1 {
+impl RpcRequest for LeavesRequestV1 {
     const KIND: u16 = 58;
     const LANE: Lane = Lane::Bulk;
     type Response = Option<LeavesV1>;
@@ -185,5 +185,5 @@ impl Question for AskLeavesV1 {
 
 /// Registers the handlers of its requests from other nodes.
 pub fn register_rpcs(reader: &Arc<AuditReader>, handlers: &mut RpcHandlers) {
-    handlers.add::<AskLeavesV1>(reader).add::<AskOpenV1>(reader).add::<SearchAskV1>(reader);
+    handlers.add::<LeavesRequestV1>(reader).add::<OpenBodiesRequestV1>(reader).add::<SearchRequestV1>(reader);
 }

@@ -33,13 +33,13 @@ use nethical_world::{self, World, timeout};
 use crate::api::Handlers;
 use crate::audit::proofs::Proofs;
 use crate::audit::reader::entry::internal;
-use crate::audit::rotation::messages::{SeedsAnswerV1, SeedsAskV1};
+use crate::audit::rotation::messages::{SeedsRequestV1, SeedsResponseV1};
 use crate::audit::signing::keys::{cosigner_keys, zone_keys};
 use crate::audit::signing::signing_seeds::public_of;
 use crate::audit::signing::{self, CheckpointSigner, check_heard, in_force, own_public};
 use crate::control::ControlClient;
 use crate::control::change::{self, await_revision, commit};
-use crate::control::messages::{ChangeRulesV1, RulesChangedV1, TurnKeyV1};
+use crate::control::messages::{ChangeResponseV1, ChangeRulesV1, TurnKeyV1};
 use crate::replicas::leaders::{confirmed_leader, control_here, control_leader};
 use crate::replicas::{LocalReplicas, Plain};
 use crate::rules::cache::Rules;
@@ -48,8 +48,8 @@ use crate::rules::{AskV1, ControlMachine};
 use crate::runtime::log_time::Timekeeper;
 use crate::runtime::options::Options;
 use crate::runtime::report::reports;
-use crate::runtime::rpc::{Question, Rpc, RpcHandlers};
-use crate::runtime::topology::Known;
+use crate::runtime::rpc::{Rpc, RpcHandlers, RpcRequest};
+use crate::runtime::topology::TopologyWatch;
 
 pub mod messages;
 
@@ -64,7 +64,7 @@ const PATIENCE: Duration = Duration::from_secs(2);
 pub struct KeyRotation {
     pub world: World,
     pub options: Arc<Options>,
-    pub topology: Arc<Known>,
+    pub topology: Arc<TopologyWatch>,
     pub timekeeper: Arc<Timekeeper>,
     pub rpc: Arc<Rpc>,
     pub rules: Arc<Rules>,
@@ -125,7 +125,7 @@ async fn look(rotation: &Arc<KeyRotation>) -> Result<Look, Problem> {
 
 /// A node's part in signing. Each one may ask for more than the one before.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Part {
+enum SigningRole {
     /// No member of the cluster, whatever its certificate says.
     Stranger,
     /// A member without a replica of any audit log. It signs nothing.
@@ -136,7 +136,7 @@ enum Part {
     Control,
 }
 
-impl Part {
+impl SigningRole {
     /// A node's part, from the members and from the nodes on which each audit log is placed.
     fn of(node: NodeId, members: &[RingNode], logs: impl Iterator<Item = (GroupId, Vec<NodeId>)>) -> Self {
         if !members.iter().any(|member| member.node == node) {
@@ -153,32 +153,32 @@ impl Part {
     /// The least part that a node needs to ask this. Only signers get seeds. Only the control
     /// group's leader gives out new ones and asks for retired ones. The rest has no secrets, and
     /// administrators may use any member's door for it.
-    fn needed(ask: &SeedsAskV1) -> Self {
+    fn needed(ask: &SeedsRequestV1) -> Self {
         match ask {
-            SeedsAskV1::Get { .. } => Self::Signer,
-            SeedsAskV1::Put { .. } | SeedsAskV1::Held { .. } => Self::Control,
-            SeedsAskV1::Awaited | SeedsAskV1::TurnOwn { .. } => Self::Member,
+            SeedsRequestV1::Get { .. } => Self::Signer,
+            SeedsRequestV1::Put { .. } | SeedsRequestV1::Held { .. } => Self::Control,
+            SeedsRequestV1::Awaited | SeedsRequestV1::TurnOwn { .. } => Self::Member,
         }
     }
 }
 
-fn part_of(rotation: &KeyRotation, node: NodeId) -> Part {
+fn part_of(rotation: &KeyRotation, node: NodeId) -> SigningRole {
     let logs = rotation
         .topology
         .groups()
         .filter(|group| rotation.topology.has_audit(*group))
         .map(|group| (group, rotation.topology.holders(group)));
-    Part::of(node, &rotation.topology.now().ring(), logs)
+    SigningRole::of(node, &rotation.topology.now().ring(), logs)
 }
 
 /// All other nodes that sign.
 fn signing_peers(rotation: &KeyRotation) -> Vec<NodeId> {
-    rotation.topology.peers().into_iter().filter(|node| part_of(rotation, *node) >= Part::Signer).collect()
+    rotation.topology.peers().into_iter().filter(|node| part_of(rotation, *node) >= SigningRole::Signer).collect()
 }
 
 /// Fetches missing current seeds from other nodes.
 async fn supply(rotation: &KeyRotation, signing: &Signing) -> Result<Look, Problem> {
-    if part_of(rotation, rotation.options.node) < Part::Signer {
+    if part_of(rotation, rotation.options.node) < SigningRole::Signer {
         return Ok(Look::Rest);
     }
     let in_force = signing.keys().iter().map(|key| key.generation).filter(|generation| generation.is_in_force());
@@ -191,8 +191,8 @@ async fn supply(rotation: &KeyRotation, signing: &Signing) -> Result<Look, Probl
 
 async fn fetch(rotation: &KeyRotation, number: u32, public: Public) -> Result<(), Problem> {
     for node in signing_peers(rotation) {
-        let answer = call(rotation, node, &SeedsAskV1::Get { public }).await;
-        if let Some(SeedsAnswerV1::Seed { generation, term, seed }) = answer
+        let answer = call(rotation, node, &SeedsRequestV1::Get { public }).await;
+        if let Some(SeedsResponseV1::Seed { generation, term, seed }) = answer
             && public_of(&seed) == public
         {
             sometimes!(true, "a node fetched a signing seed that it lacked");
@@ -273,9 +273,9 @@ async fn turn(rotation: &Arc<KeyRotation>, control: &Plain<ControlMachine>, sign
     };
     nethical_world::pass(&*rotation.world.clock, "seeds.made").await;
     let peers = signing_peers(rotation);
-    let (signing_nodes, ask) = (peers.len() + 1, SeedsAskV1::Put { generation, term, seed: made.seed });
+    let (signing_nodes, ask) = (peers.len() + 1, SeedsRequestV1::Put { generation, term, seed: made.seed });
     let answers = join_all(peers.iter().map(|node| call(rotation, *node, &ask))).await;
-    let kept = peers.iter().zip(&answers).filter(|(_, answer)| **answer == Some(SeedsAnswerV1::Kept));
+    let kept = peers.iter().zip(&answers).filter(|(_, answer)| **answer == Some(SeedsResponseV1::Kept));
     let mut holders: BTreeSet<NodeId> = kept.map(|(node, _)| *node).collect();
     holders.insert(rotation.options.node);
     *rotation.signing_awaits.lock() = peers.into_iter().filter(|node| !holders.contains(node)).collect();
@@ -328,9 +328,9 @@ async fn settle(
     let past: Vec<Public> = retiring.iter().map(|key| key.generation.public).collect();
     // Generations are retired in order.
     let least = retiring.iter().map(|key| key.generation.number + 1).max().unwrap_or(0);
-    let (peers, ask) = (rotation.topology.peers(), SeedsAskV1::Held { past: past.clone(), least });
+    let (peers, ask) = (rotation.topology.peers(), SeedsRequestV1::Held { past: past.clone(), least });
     let answers = join_all(peers.iter().map(|node| call(rotation, *node, &ask))).await;
-    let none = Some(SeedsAnswerV1::Held(Vec::new()));
+    let none = Some(SeedsResponseV1::Held(Vec::new()));
     let mut awaits: Vec<NodeId> =
         peers.into_iter().zip(answers).filter(|(_, answer)| *answer != none).map(|(node, _)| node).collect();
     awaits.extend((!held_here(rotation, &past, least).await?.is_empty()).then_some(rotation.options.node));
@@ -363,49 +363,49 @@ async fn propose(
     ask: SigningAskV1,
 ) -> Result<(), Problem> {
     match change::propose_here(&rotation.control, control, "", AskV1::Signing(ask)).await {
-        RulesChangedV1::Ack(_) => Ok(()),
-        RulesChangedV1::Problem(problem) => Err(problem),
-        RulesChangedV1::NotLeader(_) => Err(Problem::new(Code::NotLeader, "another node leads the control group")),
+        ChangeResponseV1::Ack(_) => Ok(()),
+        ChangeResponseV1::Problem(problem) => Err(problem),
+        ChangeResponseV1::NotLeader(_) => Err(Problem::new(Code::NotLeader, "another node leads the control group")),
     }
 }
 
-async fn call(rotation: &KeyRotation, node: NodeId, ask: &SeedsAskV1) -> Option<SeedsAnswerV1> {
+async fn call(rotation: &KeyRotation, node: NodeId, ask: &SeedsRequestV1) -> Option<SeedsResponseV1> {
     rotation.rpc.call(node, ask, PATIENCE).await.ok()?.flatten()
 }
 
-impl Question for SeedsAskV1 {
+impl RpcRequest for SeedsRequestV1 {
     const KIND: u16 = 95;
-    type Response = Option<SeedsAnswerV1>;
+    type Response = Option<SeedsResponseV1>;
     type Feature = KeyRotation;
 
     /// Answers about seeds. A node that may not ask gets no answer.
-    async fn handle(self, rotation: Arc<KeyRotation>, from: NodeId) -> Option<SeedsAnswerV1> {
-        if part_of(&rotation, from) < Part::needed(&self) {
+    async fn handle(self, rotation: Arc<KeyRotation>, from: NodeId) -> Option<SeedsResponseV1> {
+        if part_of(&rotation, from) < SigningRole::needed(&self) {
             tracing::warn!(node = %from, "a node asks about signing seeds that is not entitled to: it gets no answer");
             return None;
         }
-        Some(answer(&rotation, self).await.unwrap_or_else(SeedsAnswerV1::Problem))
+        Some(answer(&rotation, self).await.unwrap_or_else(SeedsResponseV1::Problem))
     }
 }
 
-async fn answer(rotation: &Arc<KeyRotation>, ask: SeedsAskV1) -> Result<SeedsAnswerV1, Problem> {
+async fn answer(rotation: &Arc<KeyRotation>, ask: SeedsRequestV1) -> Result<SeedsResponseV1, Problem> {
     let seeds = &rotation.signer.seeds;
     Ok(match ask {
-        SeedsAskV1::Put { generation, term, seed } => {
+        SeedsRequestV1::Put { generation, term, seed } => {
             seeds.put(ZoneSeed { generation, term, seed }).await.map_err(broken)?;
-            SeedsAnswerV1::Kept
+            SeedsResponseV1::Kept
         }
-        SeedsAskV1::Get { public } => {
+        SeedsRequestV1::Get { public } => {
             let absent = || Problem::new(Code::NotFound, "that signing seed is not here");
             let ZoneSeed { generation, term, seed } = seeds.zone(&public).ok_or_else(absent)?;
-            SeedsAnswerV1::Seed { generation, term, seed }
+            SeedsResponseV1::Seed { generation, term, seed }
         }
-        SeedsAskV1::Held { past, least } => {
+        SeedsRequestV1::Held { past, least } => {
             destroy(rotation, rotation.rules.view().signing()).await?;
-            SeedsAnswerV1::Held(held_here(rotation, &past, least).await?)
+            SeedsResponseV1::Held(held_here(rotation, &past, least).await?)
         }
-        SeedsAskV1::Awaited => SeedsAnswerV1::Awaited(awaited_here(rotation)),
-        SeedsAskV1::TurnOwn { reason, by } => SeedsAnswerV1::Turned(turn_own_here(rotation, &by, reason).await?),
+        SeedsRequestV1::Awaited => SeedsResponseV1::Awaited(awaited_here(rotation)),
+        SeedsRequestV1::TurnOwn { reason, by } => SeedsResponseV1::Turned(turn_own_here(rotation, &by, reason).await?),
     })
 }
 
@@ -417,8 +417,8 @@ fn awaited_here(rotation: &KeyRotation) -> Vec<u64> {
 pub async fn awaited(rotation: &KeyRotation) -> Vec<u64> {
     match control_leader(&rotation.replicas) {
         Some(leader) if leader == rotation.options.node => awaited_here(rotation),
-        Some(leader) => match call(rotation, leader, &SeedsAskV1::Awaited).await {
-            Some(SeedsAnswerV1::Awaited(nodes)) => nodes,
+        Some(leader) => match call(rotation, leader, &SeedsRequestV1::Awaited).await {
+            Some(SeedsResponseV1::Awaited(nodes)) => nodes,
             _ => Vec::new(),
         },
         None => Vec::new(),
@@ -444,11 +444,11 @@ pub async fn turn_own(
     }
     // Allows more time, because the node stores the key and then waits for the control group's
     // acknowledgement.
-    let answer = rotation.rpc.call(node, &SeedsAskV1::TurnOwn { reason, by: by.to_owned() }, 5 * PATIENCE).await;
+    let answer = rotation.rpc.call(node, &SeedsRequestV1::TurnOwn { reason, by: by.to_owned() }, 5 * PATIENCE).await;
     let unknown = |why: String| Problem::new(Code::OutcomeUnknown, why);
     match answer.map_err(|error| unknown(error.to_string()))?.flatten() {
-        Some(SeedsAnswerV1::Turned(ack)) => Ok(ack),
-        Some(SeedsAnswerV1::Problem(problem)) => Err(problem),
+        Some(SeedsResponseV1::Turned(ack)) => Ok(ack),
+        Some(SeedsResponseV1::Problem(problem)) => Err(problem),
         _ => Err(unknown(format!("node {node} did not say whether it has turned its key"))),
     }
 }
@@ -533,7 +533,7 @@ fn known_keys(rotation: &KeyRotation, awaits: &[u64]) -> Result<VerifierKeys, Pr
 
 /// Registers the handlers of its requests from other nodes.
 pub fn register_rpcs(rotation: &Arc<KeyRotation>, handlers: &mut RpcHandlers) {
-    handlers.add::<SeedsAskV1>(rotation);
+    handlers.add::<SeedsRequestV1>(rotation);
 }
 
 #[cfg(test)]
@@ -546,21 +546,31 @@ mod tests {
             (1..=4).map(|node| RingNode { node: NodeId(node), region: "eu-west-1".to_owned() }).collect();
         let part = |node| {
             let logs = [(GroupId::CONTROL, [1, 2]), (GroupId(GroupId::FIRST_PARTITION), [2, 3])];
-            Part::of(NodeId(node), &members, logs.into_iter().map(|(group, nodes)| (group, nodes.map(NodeId).to_vec())))
+            SigningRole::of(
+                NodeId(node),
+                &members,
+                logs.into_iter().map(|(group, nodes)| (group, nodes.map(NodeId).to_vec())),
+            )
         };
         assert_eq!(
             [1, 2, 3, 4, 99].map(part),
-            [Part::Control, Part::Control, Part::Signer, Part::Member, Part::Stranger]
+            [
+                SigningRole::Control,
+                SigningRole::Control,
+                SigningRole::Signer,
+                SigningRole::Member,
+                SigningRole::Stranger
+            ]
         );
         let asks = [
-            (SeedsAskV1::Get { public: [0; 32] }, vec![1, 2, 3]),
-            (SeedsAskV1::Put { generation: 2, term: 1, seed: [0; 32] }, vec![1, 2]),
-            (SeedsAskV1::Held { past: Vec::new(), least: 1 }, vec![1, 2]),
-            (SeedsAskV1::Awaited, vec![1, 2, 3, 4]),
-            (SeedsAskV1::TurnOwn { reason: String::new(), by: String::new() }, vec![1, 2, 3, 4]),
+            (SeedsRequestV1::Get { public: [0; 32] }, vec![1, 2, 3]),
+            (SeedsRequestV1::Put { generation: 2, term: 1, seed: [0; 32] }, vec![1, 2]),
+            (SeedsRequestV1::Held { past: Vec::new(), least: 1 }, vec![1, 2]),
+            (SeedsRequestV1::Awaited, vec![1, 2, 3, 4]),
+            (SeedsRequestV1::TurnOwn { reason: String::new(), by: String::new() }, vec![1, 2, 3, 4]),
         ];
         for (ask, entitled) in asks {
-            let may_ask = |node: &u64| part(*node) >= Part::needed(&ask);
+            let may_ask = |node: &u64| part(*node) >= SigningRole::needed(&ask);
             assert_eq!([1, 2, 3, 4, 99].into_iter().filter(may_ask).collect::<Vec<_>>(), entitled, "{ask:?}");
         }
     }

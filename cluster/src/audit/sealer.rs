@@ -20,15 +20,15 @@ use nethical_trail::sealer::copy::Throttle;
 use nethical_trail::tail::Record;
 use nethical_world::{Clock, Lane, World};
 
-use crate::audit::reader::messages::{AskLeavesV1, AskRecordsV1, LeavesV1};
+use crate::audit::reader::messages::{LeavesRequestV1, LeavesV1, RecordsRequestV1};
 use crate::audit::sealer::correlation::Correlation;
 use crate::audit::sealer::overshoot::{OVERSHOOT_TOTAL, Overshoot};
 use crate::audit::signing::{CheckpointSigner, sign};
 use crate::replicas::LocalReplicas;
 use crate::runtime::message::message;
 use crate::runtime::options::Options;
-use crate::runtime::rpc::{Question, Rpc, RpcHandlers};
-use crate::runtime::topology::Known;
+use crate::runtime::rpc::{Rpc, RpcHandlers, RpcRequest};
+use crate::runtime::topology::TopologyWatch;
 
 pub mod correlation;
 pub mod overshoot;
@@ -42,7 +42,7 @@ const PART_PATIENCE: Duration = Duration::from_secs(30);
 pub struct SealerHost {
     pub world: World,
     pub options: Arc<Options>,
-    pub topology: Arc<Known>,
+    pub topology: Arc<TopologyWatch>,
     pub rpc: Arc<Rpc>,
     pub replicas: Arc<LocalReplicas>,
     pub signer: Arc<CheckpointSigner>,
@@ -59,7 +59,7 @@ pub struct SealerHost {
 
 message! {
     /// Asks for the hashes of a closed audit segment.
-    struct AskSegmentV1 {
+    struct SegmentRequestV1 {
         /// The group.
         pub group: u32,
         /// Era of the log.
@@ -71,7 +71,7 @@ message! {
     }
 
     /// Hashes of a closed audit segment.
-    struct SegmentV1 {
+    struct SegmentResponseV1 {
         /// Seal of the segment, as in a manifest.
         pub seal: Vec<u8>,
         /// Consistency proof from the segment's end to the tree that the sender trusts.
@@ -81,7 +81,7 @@ message! {
     }
 
     /// Asks for a part of a segment's file.
-    struct AskPartV1 {
+    struct SegmentPartRequestV1 {
         /// The group.
         pub group: u32,
         /// Era of the log.
@@ -95,7 +95,7 @@ message! {
     }
 
     /// A part of a segment's file.
-    struct PartV1 {
+    struct SegmentPartResponseV1 {
         /// The bytes. Fewer than others only at the end of the file.
         pub bytes: Vec<u8>,
     }
@@ -108,17 +108,17 @@ impl Replicas for SealerHost {
     }
 
     fn leaves(&self, node: NodeId, log: LogId, from: u64, count: u64) -> BoxFuture<'_, Vec<Pair>> {
-        let ask = AskLeavesV1 { group: log.group.0, from, count };
+        let ask = LeavesRequestV1 { group: log.group.0, from, count };
         fetch(self, node, ask).boxed()
     }
 
     fn records(&self, node: NodeId, log: LogId, from: u64, count: u64) -> BoxFuture<'_, Vec<Pair>> {
-        let ask = AskRecordsV1 { group: log.group.0, era: log.era, from, count };
+        let ask = RecordsRequestV1 { group: log.group.0, era: log.era, from, count };
         fetch(self, node, ask).boxed()
     }
 }
 
-async fn fetch<Q: Question<Response = Option<LeavesV1>>>(sealer: &SealerHost, node: NodeId, ask: Q) -> Vec<Pair> {
+async fn fetch<Q: RpcRequest<Response = Option<LeavesV1>>>(sealer: &SealerHost, node: NodeId, ask: Q) -> Vec<Pair> {
     let answer = sealer.rpc.call(node, &ask, PATIENCE).await.ok().flatten().flatten();
     answer.map(|found| found.records).unwrap_or_default()
 }
@@ -129,14 +129,14 @@ impl Host for SealerHost {
     }
 
     fn segment(&self, node: NodeId, log: LogId, first: u64, size: u64) -> BoxFuture<'_, Option<Offer>> {
-        let ask = AskSegmentV1 { group: log.group.0, era: log.era, first, size };
-        let offer = |SegmentV1 { seal, proof, file_bytes }| Offer { seal, proof, file_bytes };
+        let ask = SegmentRequestV1 { group: log.group.0, era: log.era, first, size };
+        let offer = |SegmentResponseV1 { seal, proof, file_bytes }| Offer { seal, proof, file_bytes };
         async move { self.rpc.call(node, &ask, PATIENCE).await.ok().flatten().flatten().map(offer) }.boxed()
     }
 
     fn part(&self, node: NodeId, log: LogId, first: u64, digest: Hash, at: u64) -> BoxFuture<'_, Option<Bytes>> {
-        let ask = AskPartV1 { group: log.group.0, era: log.era, first, digest, at };
-        let bytes = |part: PartV1| Bytes::from(part.bytes);
+        let ask = SegmentPartRequestV1 { group: log.group.0, era: log.era, first, digest, at };
+        let bytes = |part: SegmentPartResponseV1| Bytes::from(part.bytes);
         async move { self.rpc.call(node, &ask, PART_PATIENCE).await.ok().flatten().flatten().map(bytes) }.boxed()
     }
 
@@ -164,25 +164,25 @@ fn store(sealer: &SealerHost, group: u32, era: u32) -> Option<Arc<AuditStore>> {
     sealer.replicas.audit(GroupId(group)).filter(|store| store.log().era == era)
 }
 
-impl Question for AskSegmentV1 {
+impl RpcRequest for SegmentRequestV1 {
     const KIND: u16 = 112;
     const LANE: Lane = Lane::Bulk;
-    type Response = Option<SegmentV1>;
+    type Response = Option<SegmentResponseV1>;
     type Feature = SealerHost;
 
-    async fn handle(self, sealer: Arc<SealerHost>, _: NodeId) -> Option<SegmentV1> {
+    async fn handle(self, sealer: Arc<SealerHost>, _: NodeId) -> Option<SegmentResponseV1> {
         let offer = store(&sealer, self.group, self.era)?.offer(self.first, self.size).await.ok().flatten();
-        offer.map(|Offer { seal, proof, file_bytes }| SegmentV1 { seal, proof, file_bytes })
+        offer.map(|Offer { seal, proof, file_bytes }| SegmentResponseV1 { seal, proof, file_bytes })
     }
 }
 
-impl Question for AskPartV1 {
+impl RpcRequest for SegmentPartRequestV1 {
     const KIND: u16 = 113;
     const LANE: Lane = Lane::Bulk;
-    type Response = Option<PartV1>;
+    type Response = Option<SegmentPartResponseV1>;
     type Feature = SealerHost;
 
-    async fn handle(self, sealer: Arc<SealerHost>, _: NodeId) -> Option<PartV1> {
+    async fn handle(self, sealer: Arc<SealerHost>, _: NodeId) -> Option<SegmentPartResponseV1> {
         let part = store(&sealer, self.group, self.era)?.part(self.first, self.digest, self.at).await;
         let mut bytes = part.ok().flatten()?.to_vec();
         if buggify!("copy.other-bytes") && !bytes.is_empty() {
@@ -190,7 +190,7 @@ impl Question for AskPartV1 {
             let middle = bytes.len() / 2;
             bytes[middle] ^= 1;
         }
-        Some(PartV1 { bytes })
+        Some(SegmentPartResponseV1 { bytes })
     }
 }
 
@@ -210,5 +210,5 @@ fn add_up(sealer: &SealerHost, group: GroupId, records: &[Arc<Record>]) {
 
 /// Registers the handlers of its requests from other nodes.
 pub fn register_rpcs(sealer: &Arc<SealerHost>, handlers: &mut RpcHandlers) {
-    handlers.add::<AskSegmentV1>(sealer).add::<AskPartV1>(sealer);
+    handlers.add::<SegmentRequestV1>(sealer).add::<SegmentPartRequestV1>(sealer);
 }

@@ -8,16 +8,16 @@ use nethical_world::World;
 
 use crate::api::Handlers;
 use crate::audit::reader::AuditReader;
-use crate::audit::reader::messages::AskRecordsV1;
+use crate::audit::reader::messages::RecordsRequestV1;
 use crate::audit::sealer::SealerHost;
 use crate::audit::storage::cold_tier::files;
-use crate::audit::storage::messages::{AskColdV1, AskFsckV1, AskTiersV1};
+use crate::audit::storage::messages::{ColdFilesRequestV1, FsckRequestV1, TiersRequestV1};
 use crate::decide::keys::Keys;
 use crate::replicas::LocalReplicas;
 use crate::rules::cache::Rules;
 use crate::runtime::options::Options;
 use crate::runtime::rpc::{Rpc, RpcHandlers};
-use crate::runtime::topology::Known;
+use crate::runtime::topology::TopologyWatch;
 
 pub mod cold_tier;
 pub mod messages;
@@ -30,7 +30,7 @@ pub mod warm_tier;
 pub struct AuditStorage {
     pub world: World,
     pub options: Arc<Options>,
-    pub topology: Arc<Known>,
+    pub topology: Arc<TopologyWatch>,
     pub rpc: Arc<Rpc>,
     pub rules: Arc<Rules>,
     pub keys: Arc<Keys>,
@@ -55,8 +55,8 @@ pub fn register(storage: &Arc<AuditStorage>, handlers: &mut Handlers) {
 /// Registers the handlers of its requests from other nodes.
 pub fn register_rpcs(storage: &Arc<AuditStorage>, handlers: &mut RpcHandlers) {
     handlers
-        .add::<AskColdV1>(storage)
-        .add::<AskFsckV1>(storage)
-        .add::<AskRecordsV1>(storage)
-        .add::<AskTiersV1>(storage);
+        .add::<ColdFilesRequestV1>(storage)
+        .add::<FsckRequestV1>(storage)
+        .add::<RecordsRequestV1>(storage)
+        .add::<TiersRequestV1>(storage);
 }

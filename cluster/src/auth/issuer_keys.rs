@@ -14,7 +14,7 @@ use nethical_protocol::limits::JWKS_BYTES_MAX;
 use nethical_world::{Outside, timeout};
 
 use crate::auth::Auth;
-use crate::auth::tokens::{ASK_AGAIN, Known};
+use crate::auth::tokens::{ASK_AGAIN, IssuerKeys};
 use crate::rules::credentials::issuers::Declared;
 
 /// Interval between checks for new declarations.
@@ -37,7 +37,7 @@ pub async fn attend(auth: Arc<Auth>) {
             if is_due(&known, now) {
                 // Noted before the answer, so that one question is under way at most, and a silent
                 // issuer delays no other one.
-                auth.tokens.learn(Known { asked: Some(now), is_under_way: true, ..known });
+                auth.tokens.learn(IssuerKeys { asked: Some(now), is_under_way: true, ..known });
                 auth.world.scope.spawn(ask(auth.clone(), issuer.clone()));
             }
         }
@@ -45,7 +45,7 @@ pub async fn attend(auth: Arc<Auth>) {
     }
 }
 
-fn is_due(known: &Known, now: Duration) -> bool {
+fn is_due(known: &IssuerKeys, now: Duration) -> bool {
     let pause = match known.fetched {
         None => ASK_FIRST,
         Some(_) if !known.why.is_empty() => ASK_AGAIN,
@@ -58,7 +58,7 @@ fn is_due(known: &Known, now: Duration) -> bool {
 async fn ask(auth: Arc<Auth>, issuer: Arc<Declared>) {
     let (clock, outside) = (&*auth.world.clock, &*auth.world.outside);
     let answer = fetch(outside, &issuer).await;
-    let known = Known { is_under_way: false, is_wanted: false, ..auth.tokens.known(&issuer) };
+    let known = IssuerKeys { is_under_way: false, is_wanted: false, ..auth.tokens.known(&issuer) };
     let learnt = known.with_answer(answer, clock.now());
     if !learnt.why.is_empty() {
         tracing::warn!(issuer = issuer.spec.name, why = learnt.why, "an issuer's keys were not fetched");

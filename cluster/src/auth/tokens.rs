@@ -43,8 +43,8 @@ const SECOND_NS: u64 = 1_000_000_000;
 
 /// Keys of issuers, and the tokens that were checked with them.
 pub struct Tokens {
-    issuers: Mutex<BTreeMap<String, Known>>,
-    seen: Mutex<BTreeMap<[u8; 32], Seen>>,
+    issuers: Mutex<BTreeMap<String, IssuerKeys>>,
+    seen: Mutex<BTreeMap<[u8; 32], VerifiedToken>>,
     /// Notified when an issuer should be asked for its keys soon.
     pub wanted: Notify,
     /// Changes after each answer of an issuer, and after each failure.
@@ -53,7 +53,7 @@ pub struct Tokens {
 
 /// Knowledge about an issuer.
 #[derive(Clone)]
-pub struct Known {
+pub struct IssuerKeys {
     /// Declaration by which it was asked.
     pub issuer: Arc<Declared>,
     /// Its keys.
@@ -74,7 +74,7 @@ pub struct Known {
     pub is_under_way: bool,
 }
 
-impl Known {
+impl IssuerKeys {
     fn nothing(issuer: &Arc<Declared>) -> Self {
         let (keys, text, fetched, asked, why, missed) = Default::default();
         let (is_wanted, is_under_way) = (false, false);
@@ -113,7 +113,7 @@ impl Known {
 }
 
 /// A token that was checked.
-struct Seen {
+struct VerifiedToken {
     revision: ControlRevision,
     keys: Arc<Vec<Key>>,
     caller: Caller,
@@ -159,7 +159,7 @@ impl Tokens {
         }
         let token = Some(Token { issuer: issuer.spec.name.clone(), until_ns, digest, text: Arc::from(text) });
         let caller = Caller { token, ..caller };
-        let seen = Seen { revision: issuer.revision, keys, caller: caller.clone(), until_ns };
+        let seen = VerifiedToken { revision: issuer.revision, keys, caller: caller.clone(), until_ns };
         self.remember(digest, seen);
         Ok(caller)
     }
@@ -187,14 +187,14 @@ impl Tokens {
     }
 
     /// Knowledge about an issuer. Empty if it was declared with other keys before.
-    pub fn known(&self, issuer: &Arc<Declared>) -> Known {
+    pub fn known(&self, issuer: &Arc<Declared>) -> IssuerKeys {
         let held = self.issuers.lock();
         let known = held.get(&issuer.spec.name).filter(|known| known.is_of(issuer));
-        known.cloned().unwrap_or_else(|| Known::nothing(issuer))
+        known.cloned().unwrap_or_else(|| IssuerKeys::nothing(issuer))
     }
 
     /// Keeps what is known about an issuer now.
-    pub fn learn(&self, known: Known) {
+    pub fn learn(&self, known: IssuerKeys) {
         self.issuers.lock().insert(known.issuer.spec.name.clone(), known);
         self.answered.send_modify(|count| *count += 1);
     }
@@ -219,7 +219,7 @@ impl Tokens {
         stands.then(|| found.caller.clone())
     }
 
-    fn remember(&self, digest: [u8; 32], token: Seen) {
+    fn remember(&self, digest: [u8; 32], token: VerifiedToken) {
         let mut seen = self.seen.lock();
         if seen.len() >= SEEN_MAX {
             let mut ends: Vec<u64> = seen.values().map(|seen| seen.until_ns).collect();
@@ -249,7 +249,7 @@ impl Tokens {
         let mut known = self.known(issuer);
         if !issuer.spec.jwks.is_empty() && known.keys.is_empty() {
             let keys = jwt::keys_of(issuer.spec.jwks.as_bytes()).map_err(refused)?;
-            known = Known { keys: Arc::new(keys), fetched: Some(now), ..known };
+            known = IssuerKeys { keys: Arc::new(keys), fetched: Some(now), ..known };
             self.learn(known.clone());
         }
         let is_inline = !issuer.spec.jwks.is_empty();
@@ -274,7 +274,7 @@ impl Tokens {
     /// Has the issuer asked for a key that it did not have.
     fn want(&self, issuer: &Arc<Declared>, now: Duration) {
         let mut held = self.issuers.lock();
-        let known = held.entry(issuer.spec.name.clone()).or_insert_with(|| Known::nothing(issuer));
+        let known = held.entry(issuer.spec.name.clone()).or_insert_with(|| IssuerKeys::nothing(issuer));
         if !known.is_wanted {
             (known.is_wanted, known.missed) = (true, Some(now));
             self.wanted.notify_one();

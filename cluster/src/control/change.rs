@@ -26,7 +26,7 @@ use nethical_protocol::topology::Topology;
 use nethical_world::{Lane, WireError, timeout};
 
 use crate::control::ControlClient;
-use crate::control::messages::{AskChangeV1, ChangeRulesV1, KIND_NUDGE, RulesChangedV1, TurnKeyV1};
+use crate::control::messages::{ChangeRequestV1, ChangeResponseV1, ChangeRulesV1, KIND_NUDGE, TurnKeyV1};
 use crate::control::paces::account_of;
 use crate::replicas::Plain;
 use crate::replicas::leaders::{CALL_PATIENCE, confirmed_leader, control_leader, look_for_control};
@@ -37,7 +37,7 @@ use crate::rules::policies::Bundles;
 use crate::rules::signing_keys::SigningAskV1;
 use crate::rules::topology::{self, TopologyChangeV1};
 use crate::rules::{AskV1, ChangeV1, Changed, ControlEntryV1, ControlMachine, ErasureV1};
-use crate::runtime::rpc::{Question, REQUEST_TIMEOUT};
+use crate::runtime::rpc::{REQUEST_TIMEOUT, RpcRequest};
 
 /// Maximum wait for the acknowledgement. After it, the change is reported as pending.
 const ACK_PATIENCE: Duration = Duration::from_secs(3);
@@ -45,32 +45,32 @@ const ACK_PATIENCE: Duration = Duration::from_secs(3);
 /// Maximum encoded bytes of a change. The rest of an entry is for what the leader adds to it.
 const CHANGE_BYTES_MAX: usize = ENTRY_BYTES_MAX - 4_096;
 
-impl Question for AskChangeV1 {
+impl RpcRequest for ChangeRequestV1 {
     const KIND: u16 = 51;
-    type Response = RulesChangedV1;
+    type Response = ChangeResponseV1;
     type Feature = ControlClient;
 
     /// Makes a change of the rules, if this node leads the control group.
-    async fn handle(self, client: Arc<ControlClient>, _: NodeId) -> RulesChangedV1 {
+    async fn handle(self, client: Arc<ControlClient>, _: NodeId) -> ChangeResponseV1 {
         change_here(&client, self).await
     }
 }
 
-async fn change_here(client: &Arc<ControlClient>, ask: AskChangeV1) -> RulesChangedV1 {
+async fn change_here(client: &Arc<ControlClient>, ask: ChangeRequestV1) -> ChangeResponseV1 {
     let control = match confirmed_leader(&client.replicas).await {
         Ok(control) => control,
-        Err(hint) => return RulesChangedV1::NotLeader(hint),
+        Err(hint) => return ChangeResponseV1::NotLeader(hint),
     };
     let view = client.rules.view();
     let tenant = view.credentials().get(&ask.by).map(|asking| asking.tenant.as_str());
     if let Some(account) = account_of(&ask, tenant)
         && let Err(problem) = client.paces.count(&account, client.world.clock.now())
     {
-        return RulesChangedV1::Problem(problem);
+        return ChangeResponseV1::Problem(problem);
     }
     match complete(client, &control, ask.change) {
         Ok(change) => propose_here(client, &control, &ask.by, change).await,
-        Err(problem) => RulesChangedV1::Problem(problem),
+        Err(problem) => ChangeResponseV1::Problem(problem),
     }
 }
 
@@ -97,21 +97,21 @@ pub(crate) async fn propose_here(
     control: &Plain<ControlMachine>,
     by: &str,
     change: AskV1,
-) -> RulesChangedV1 {
+) -> ChangeResponseV1 {
     let now_ns = match stamp(client, &change) {
         Ok(now_ns) => now_ns,
-        Err(problem) => return RulesChangedV1::Problem(problem),
+        Err(problem) => return ChangeResponseV1::Problem(problem),
     };
     let awaited = Awaited::of(&change);
     let entry = ControlEntryV1::Change(ChangeV1 { now_ns, by: by.to_owned(), change });
     let unknown =
-        || RulesChangedV1::Problem(Problem::new(Code::OutcomeUnknown, "the control group did not answer in time"));
+        || ChangeResponseV1::Problem(Problem::new(Code::OutcomeUnknown, "the control group did not answer in time"));
     let Ok(reply) = control.group.propose(entry.to_bytes()).await else { return unknown() };
     match timeout(&*client.world.clock, CALL_PATIENCE, reply).await {
         Some(Ok(reply)) => match reply.get::<Changed>().as_deref() {
-            Some(Changed::Refused(problem)) => RulesChangedV1::Problem(problem.clone()),
+            Some(Changed::Refused(problem)) => ChangeResponseV1::Problem(problem.clone()),
             Some(Changed::Revision(revision) | Changed::Unchanged(revision)) => {
-                RulesChangedV1::Ack(acknowledge(client, control, *revision, awaited).await)
+                ChangeResponseV1::Ack(acknowledge(client, control, *revision, awaited).await)
             }
             None => unknown(),
         },
@@ -309,7 +309,7 @@ pub async fn change(client: &Arc<ControlClient>, change: ChangeRulesV1) -> Resul
 
 /// Sends a change to the leader of the control group. `by` is the id of the credential that asks.
 pub async fn change_by(client: &Arc<ControlClient>, by: &str, change: ChangeRulesV1) -> Result<ControlAck, Problem> {
-    let ask = AskChangeV1 { by: by.to_owned(), change };
+    let ask = ChangeRequestV1 { by: by.to_owned(), change };
     check_size(&ask)?;
     let clock = client.world.clock.clone();
     let until = clock.now() + ACK_PATIENCE + CALL_PATIENCE;
@@ -320,12 +320,12 @@ pub async fn change_by(client: &Arc<ControlClient>, by: &str, change: ChangeRule
         let answer = match asked {
             Some(leader) if leader == client.options.node => change_here(client, ask.clone()).await,
             Some(leader) => change_at(client, leader, &ask).await?,
-            None => RulesChangedV1::NotLeader(None),
+            None => ChangeResponseV1::NotLeader(None),
         };
         match answer {
-            RulesChangedV1::Ack(ack) => return Ok(ack),
-            RulesChangedV1::Problem(told) => return Err(told),
-            RulesChangedV1::NotLeader(hint) => {
+            ChangeResponseV1::Ack(ack) => return Ok(ack),
+            ChangeResponseV1::Problem(told) => return Err(told),
+            ChangeResponseV1::NotLeader(hint) => {
                 look_for_control(&client.replicas, asked, hint);
                 problem = Problem::new(Code::NoQuorum, "the control group has no leader now").retry_after_ms(500);
             }
@@ -336,7 +336,7 @@ pub async fn change_by(client: &Arc<ControlClient>, by: &str, change: ChangeRule
 }
 
 /// Refuses a change that would not fit an entry of the control group's log, or a page of its rules.
-fn check_size(ask: &AskChangeV1) -> Result<(), Problem> {
+fn check_size(ask: &ChangeRequestV1) -> Result<(), Problem> {
     let bytes = encoded_bytes(ask);
     if bytes <= CHANGE_BYTES_MAX {
         return Ok(());
@@ -345,12 +345,12 @@ fn check_size(ask: &AskChangeV1) -> Result<(), Problem> {
 }
 
 /// Sends a change to another node. Fails if its outcome is unknown.
-async fn change_at(client: &ControlClient, leader: NodeId, ask: &AskChangeV1) -> Result<RulesChangedV1, Problem> {
+async fn change_at(client: &ControlClient, leader: NodeId, ask: &ChangeRequestV1) -> Result<ChangeResponseV1, Problem> {
     let asked = client.rpc.call(leader, ask, ACK_PATIENCE + CALL_PATIENCE);
     match client.replicas.while_leading(GroupId::CONTROL, leader, asked).await {
         Some(Ok(Some(answer))) => Ok(answer),
         Some(Err(WireError::Lost { why, .. })) => Err(Problem::new(Code::OutcomeUnknown, why)),
-        Some(_) => Ok(RulesChangedV1::NotLeader(None)),
+        Some(_) => Ok(ChangeResponseV1::NotLeader(None)),
         None => {
             look_for_control(&client.replicas, Some(leader), None);
             Err(Problem::new(Code::OutcomeUnknown, "the control group's leader fell silent"))
@@ -415,7 +415,8 @@ mod tests {
 
     #[test]
     fn a_change_that_would_not_fit_an_entry_is_refused() {
-        let ask = |bytes: usize| AskChangeV1 { by: String::new(), change: ChangeRulesV1::PutPolicy("x".repeat(bytes)) };
+        let ask =
+            |bytes: usize| ChangeRequestV1 { by: String::new(), change: ChangeRulesV1::PutPolicy("x".repeat(bytes)) };
         assert_eq!(check_size(&ask(nethical_protocol::limits::POLICY_BYTES_MAX)), Ok(()));
         assert_eq!(check_size(&ask(ENTRY_BYTES_MAX)).map_err(|problem| problem.code), Err(Code::TooLarge));
     }

@@ -60,13 +60,13 @@ pub(crate) fn lines(note: &str) -> usize {
 /// a second.
 #[derive(Default)]
 pub struct Heard {
-    told: Mutex<Told>,
+    told: Mutex<ProgressReports>,
     pub(crate) changed: Notify,
 }
 
 /// Reports received in one term of the control group.
 #[derive(Default)]
-struct Told {
+struct ProgressReports {
     term: u64,
     /// Start of this node's leadership, from which silence is counted at the earliest. Reports to
     /// other leaders are unknown here. Those from an earlier term of this node may be outdated.
@@ -76,7 +76,7 @@ struct Told {
     known: BTreeMap<u64, (u64, Duration)>,
 }
 
-impl Told {
+impl ProgressReports {
     fn enter(&mut self, term: u64, now: Duration) {
         if self.term != term {
             *self = Self { term, since: now, ..Self::default() };
@@ -156,11 +156,11 @@ const SHOWN_FOR: Duration = Duration::from_secs(60);
 /// Recent signatures of witnesses.
 #[derive(Default)]
 pub struct Witnessed {
-    kept: Mutex<VecDeque<Kept>>,
+    kept: Mutex<VecDeque<CosignedCheckpoint>>,
 }
 
 /// A checkpoint with its witness signatures, by witness name.
-struct Kept {
+struct CosignedCheckpoint {
     note: Announced,
     lines: BTreeMap<String, String>,
     since: Duration,
@@ -171,7 +171,7 @@ impl Witnessed {
         let mut kept = self.kept.lock();
         kept.retain(|known| known.note.size != note.size || known.note.signed_by == note.signed_by);
         if !kept.iter().any(|known| known.note.size == note.size) {
-            kept.push_back(Kept { note: note.clone(), lines: BTreeMap::new(), since: now });
+            kept.push_back(CosignedCheckpoint { note: note.clone(), lines: BTreeMap::new(), since: now });
         }
         if let Some(known) = kept.iter_mut().find(|known| known.note.size == note.size) {
             known.lines.insert(name.to_owned(), line);
@@ -186,8 +186,9 @@ impl Witnessed {
     /// must also cover all `end` leaves of the log.
     pub fn best(&self, size: u64, end: u64, now: Duration, signed_by: &[Public]) -> Option<Announced> {
         let kept = self.kept.lock();
-        let is_fresh = |known: &&Kept| known.note.size >= end || now.saturating_sub(known.since) < SHOWN_FOR;
-        let fits = |known: &&Kept| known.note.size >= size && known.note.signed_by == signed_by;
+        let is_fresh =
+            |known: &&CosignedCheckpoint| known.note.size >= end || now.saturating_sub(known.since) < SHOWN_FOR;
+        let fits = |known: &&CosignedCheckpoint| known.note.size >= size && known.note.signed_by == signed_by;
         let fresh = kept.iter().filter(fits).filter(is_fresh);
         let best = fresh.max_by_key(|known| (known.lines.len(), known.note.size))?;
         let lines: String = best.lines.values().map(String::as_str).collect();
@@ -199,7 +200,7 @@ impl Witnessed {
     /// True if the witness has signed the checkpoint with this size and these keys.
     pub(crate) fn has(&self, size: u64, name: &str, signed_by: &[Public]) -> bool {
         let kept = self.kept.lock();
-        let fits = |known: &&Kept| known.note.size == size && known.note.signed_by == signed_by;
+        let fits = |known: &&CosignedCheckpoint| known.note.size == size && known.note.signed_by == signed_by;
         kept.iter().filter(fits).any(|known| known.lines.contains_key(name))
     }
 

@@ -16,7 +16,7 @@ pub const KIND_NUDGE: u16 = 50;
 
 message! {
     /// Asks for the next page of the zone's rules.
-    struct FetchV1 {
+    struct FetchRulesRequestV1 {
         /// The asking node.
         pub node: u64,
         /// Revision after which the page begins.
@@ -28,7 +28,7 @@ message! {
     }
 
     /// Answer of a replica of the control group.
-    enum FetchedV1 {
+    enum FetchRulesResponseV1 {
         /// The page, from a leader that a quorum has confirmed.
         Page(RulesPageV1),
         /// Not the leader. Names the node to ask, if known.
@@ -36,7 +36,7 @@ message! {
     }
 
     /// Asks for a change of the zone's rules.
-    struct AskChangeV1 {
+    struct ChangeRequestV1 {
         /// Id of the credential that asks. Empty for the cluster itself.
         pub by: String,
         /// The change.
@@ -128,7 +128,7 @@ message! {
     }
 
     /// Result of a change.
-    enum RulesChangedV1 {
+    enum ChangeResponseV1 {
         /// The change was made.
         Ack(ControlAck),
         /// The change failed, or its result is unknown.

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 
 use nethical_protocol::error::{Code, Problem};
 
-use crate::control::messages::{AskChangeV1, ChangeRulesV1};
+use crate::control::messages::{ChangeRequestV1, ChangeRulesV1};
 
 /// Number of changes that a tenant can make at once. Afterwards, one more each second.
 const BURST: u64 = 2_048;
@@ -40,7 +40,7 @@ impl Pace {
 ///
 /// Hold-orders have an account of their own and revocations have none, so that nobody uses up the
 /// means to stop it. A token's tenant is not known here: each of its bearers has an account.
-pub(crate) fn account_of(ask: &AskChangeV1, tenant: Option<&str>) -> Option<String> {
+pub(crate) fn account_of(ask: &ChangeRequestV1, tenant: Option<&str>) -> Option<String> {
     use ChangeRulesV1::{LiftHold, PlaceHold, PutCredential, PutLimit, PutQuarantine, RemoveLimit};
     let what = match ask.change {
         PlaceHold(_) | LiftHold(_) => "hold-orders",
@@ -97,7 +97,7 @@ mod tests {
 
     #[test]
     fn tokens_are_slowed_down_too_and_nobody_uses_up_the_means_to_stop_it() {
-        let of = |by: &str, tenant, change| account_of(&AskChangeV1 { by: by.into(), change }, tenant);
+        let of = |by: &str, tenant, change| account_of(&ChangeRequestV1 { by: by.into(), change }, tenant);
         let rule = || ChangeRulesV1::RemoveLimit { tenant: "bank".into(), id: "x".into() };
         assert!(of("corp:1f", None, rule()).is_some() && of("a1", Some("bank"), rule()).is_some());
         assert!(of("admin-token", None, rule()).is_none() && of("a1", Some(""), rule()).is_none());

@@ -18,12 +18,12 @@ use nethical_world::timeout;
 
 use crate::control::ControlClient;
 use crate::control::change::{change, propose_here};
-use crate::control::messages::{ChangeRulesV1, FetchV1, FetchedV1};
+use crate::control::messages::{ChangeRulesV1, FetchRulesRequestV1, FetchRulesResponseV1};
 use crate::decide::replica::PartitionReplica;
 use crate::replicas::Plain;
 use crate::replicas::leaders::{CALL_PATIENCE, confirmed_leader, control_here, control_leader, look_for_control};
 use crate::rules::{AskV1, ControlMachine};
-use crate::runtime::rpc::Question;
+use crate::runtime::rpc::RpcRequest;
 
 /// Interval between fetches without a notification.
 const FETCH_EVERY: Duration = Duration::from_secs(1);
@@ -40,23 +40,23 @@ const FACTS_MAX: usize = 256;
 /// Maximum encoded bytes of these facts. The command has them twice: in its header and its body.
 const FACTS_BYTES_MAX: usize = ENTRY_BYTES_MAX / 4;
 
-impl Question for FetchV1 {
+impl RpcRequest for FetchRulesRequestV1 {
     const KIND: u16 = 49;
-    type Response = FetchedV1;
+    type Response = FetchRulesResponseV1;
     type Feature = ControlClient;
 
     /// Answers a node's fetch with new events. Records the revisions that its partitions have
     /// applied.
-    async fn handle(self, client: Arc<ControlClient>, _: NodeId) -> FetchedV1 {
+    async fn handle(self, client: Arc<ControlClient>, _: NodeId) -> FetchRulesResponseV1 {
         let control = match confirmed_leader(&client.replicas).await {
             Ok(control) => control,
-            Err(hint) => return FetchedV1::NotLeader(hint),
+            Err(hint) => return FetchRulesResponseV1::NotLeader(hint),
         };
         let term = control.group.leadership().borrow().term;
         client.heard.note(term, (self.node, self.known), &self.applied, client.world.clock.now());
         let machine = control.machine.lock();
         let bytes_max = probe::knob("control.fetch-bytes", FETCH_BYTES_MAX) as usize;
-        FetchedV1::Page(machine.state.page_after(ControlRevision(self.after), bytes_max))
+        FetchRulesResponseV1::Page(machine.state.page_after(ControlRevision(self.after), bytes_max))
     }
 }
 
@@ -103,7 +103,7 @@ async fn fetch_once(client: &Arc<ControlClient>) -> Option<bool> {
     let (after, known) = (client.rules.fetched_revision(), client.rules.view().revision());
     let applied = applied_here(client);
     let led: Vec<GroupId> = applied.iter().map(|(group, _)| GroupId(*group)).collect();
-    let ask = FetchV1 { node: client.options.node.0, after: after.0, known: known.0, applied };
+    let ask = FetchRulesRequestV1 { node: client.options.node.0, after: after.0, known: known.0, applied };
     let sent = clock.now();
     let Some(leader) = control_leader(&client.replicas) else {
         clock.sleep(Duration::from_millis(50)).await;
@@ -115,7 +115,7 @@ async fn fetch_once(client: &Arc<ControlClient>) -> Option<bool> {
         return None;
     };
     match answer {
-        FetchedV1::Page(page) => {
+        FetchRulesResponseV1::Page(page) => {
             client.rules.contact.confirmed(sent, page.latest, led.into_iter());
             let taken = client.rules.take_in(&page).map_err(|error| tracing::error!(%error, "control events")).ok()?;
             if taken >= page.latest {
@@ -123,7 +123,7 @@ async fn fetch_once(client: &Arc<ControlClient>) -> Option<bool> {
             }
             Some(taken < page.latest)
         }
-        FetchedV1::NotLeader(hint) => {
+        FetchRulesResponseV1::NotLeader(hint) => {
             look_for_control(&client.replicas, Some(leader), hint);
             clock.sleep(Duration::from_millis(50)).await;
             Some(true)

@@ -20,12 +20,12 @@ use nethical_protocol::sometimes;
 use nethical_replicate::group::ProposeError;
 
 use crate::decide::actor::ask::{Ask, Envelope, Settled};
-use crate::decide::actor::command::Counted;
+use crate::decide::actor::command::Observations;
 use crate::decide::actor::repeated_denials::Denials;
-use crate::decide::actor::term::Lead;
+use crate::decide::actor::term::LeaderState;
 use crate::decide::apply::AppliedCommand;
-use crate::decide::observers::agent_names::Named;
-use crate::decide::propose::{Fate, Proposal};
+use crate::decide::observers::agent_names::NameSighting;
+use crate::decide::propose::{Proposal, ProposalResult};
 
 pub mod agents;
 pub mod ask;
@@ -45,7 +45,7 @@ pub struct AgentActor;
 
 /// State of an actor between messages. Apply never needs it.
 pub struct AgentState {
-    lead: Arc<Lead>,
+    lead: Arc<LeaderState>,
     denials: Arc<Denials>,
     builder: command::Builder,
     /// True once the directory has been told the agent's name.
@@ -55,9 +55,13 @@ pub struct AgentState {
 impl Actor for AgentActor {
     type Msg = Envelope;
     type State = AgentState;
-    type Arguments = Arc<Lead>;
+    type Arguments = Arc<LeaderState>;
 
-    async fn pre_start(&self, _myself: ActorRef<Envelope>, lead: Arc<Lead>) -> Result<AgentState, ActorProcessingErr> {
+    async fn pre_start(
+        &self,
+        _myself: ActorRef<Envelope>,
+        lead: Arc<LeaderState>,
+    ) -> Result<AgentState, ActorProcessingErr> {
         let (denials, builder, is_named) = Default::default();
         Ok(AgentState { lead, denials, builder, is_named })
     }
@@ -88,7 +92,7 @@ impl AgentState {
     }
 
     /// Returns the command of an ask, and the time at which its evaluation began.
-    fn evaluate(&mut self, ask: &Ask) -> Result<(CommandV1, Counted, Duration), Problem> {
+    fn evaluate(&mut self, ask: &Ask) -> Result<(CommandV1, Observations, Duration), Problem> {
         if self.lead.has_ended() {
             return Err(Problem::new(Code::NotLeader, "leadership moved"));
         }
@@ -115,7 +119,7 @@ impl AgentState {
         ask.span.propose(&ask.action.request_id);
         let (lead, denials, is_named) = (self.lead.clone(), self.denials.clone(), self.is_named.clone());
         // The ask travels with the proposal. If its evaluation was stale, it returns to this actor.
-        let done = move |fate: Fate| {
+        let done = move |fate: ProposalResult| {
             note(&lead, counted, &fate);
             remember(&lead, &denials, asked, &fate);
             tell_name(&lead, &is_named, &ask.action.agent, &fate);
@@ -130,7 +134,7 @@ impl AgentState {
 }
 
 /// Remembers a denial, because the agent may ask for the same again.
-fn remember(lead: &Lead, denials: &Denials, asked: Duration, fate: &Fate) {
+fn remember(lead: &LeaderState, denials: &Denials, asked: Duration, fate: &ProposalResult) {
     let Ok((entry, at)) = fate else { return };
     let AppliedCommand { outcome: OutcomeV1::Decided(decided), record: Some(record) } = &entry.results[*at] else {
         return;
@@ -149,19 +153,19 @@ fn remember(lead: &Lead, denials: &Denials, asked: Duration, fate: &Fate) {
 }
 
 /// Tells the directory the agent's name, once per actor. Never waits for it.
-fn tell_name(lead: &Lead, is_named: &AtomicBool, name: &str, fate: &Fate) {
+fn tell_name(lead: &LeaderState, is_named: &AtomicBool, name: &str, fate: &ProposalResult) {
     let Ok((entry, at)) = fate else { return };
     if let Some(record) = &entry.results[*at].record
         && !is_named.swap(true, Ordering::Relaxed)
     {
-        Named::of(&record.leaf, name.to_owned())
+        NameSighting::of(&record.leaf, name.to_owned())
             .into_iter()
             .for_each(|named| lead.context().observers.agent_names.note(named));
     }
 }
 
 /// Counts the verdicts of scorers, shadow and canary for a new decision. Ignores repeats.
-fn note(lead: &Lead, counted: Counted, fate: &Fate) {
+fn note(lead: &LeaderState, counted: Observations, fate: &ProposalResult) {
     let Ok((entry, at)) = fate else { return };
     if let OutcomeV1::Decided(decided) = &entry.results[*at].outcome {
         counted.foreseen.iter().for_each(|foreseen| lead.context().observers.scores.note(foreseen, decided));
@@ -171,7 +175,7 @@ fn note(lead: &Lead, counted: Counted, fate: &Fate) {
 }
 
 /// Answers an ask after its command was applied, or sends it round again.
-fn land(lead: &Lead, actor: ActorRef<Envelope>, mut ask: Ask, fate: Fate) {
+fn land(lead: &LeaderState, actor: ActorRef<Envelope>, mut ask: Ask, fate: ProposalResult) {
     if let Ok((entry, at)) = &fate
         && let OutcomeV1::LeaseShort(short) = &entry.results[*at].outcome
     {

@@ -148,12 +148,12 @@ impl PartitionMachine {
     }
 
     /// Place of the next leaf. Fails if the ledger expects a different index.
-    fn place(&self, leaf_index: u64, term: u64, control_before: ControlRevision) -> Result<leaf::Place, Fault> {
+    fn place(&self, leaf_index: u64, term: u64, control_before: ControlRevision) -> Result<leaf::LeafPosition, Fault> {
         let size = self.growth.size();
         if leaf_index != size {
             return Err(Fault(format!("the ledger counts {leaf_index} leaves, the tree {size}")));
         }
-        Ok(leaf::Place { log: self.log, leaf_index, now_ns: self.ledger.now_ns(), term, control_before })
+        Ok(leaf::LeafPosition { log: self.log, leaf_index, now_ns: self.ledger.now_ns(), term, control_before })
     }
 }
 

@@ -38,9 +38,9 @@ const FILL_COMMANDS: u64 = 64;
 const ORDERS_WAITING_MAX: usize = 1_024;
 
 /// Result of a command.
-pub type Fate = Result<(Arc<AppliedEntry>, usize), ProposeError>;
+pub type ProposalResult = Result<(Arc<AppliedEntry>, usize), ProposeError>;
 /// Receives the result once.
-pub type Done = Box<dyn FnOnce(Fate) + Send>;
+pub type Done = Box<dyn FnOnce(ProposalResult) + Send>;
 
 /// A command with the receiver of its result.
 pub struct Proposal {

@@ -18,7 +18,7 @@ use nethical_trail::{AuditStore, drop_rule};
 use nethical_world::{self, timeout};
 
 use crate::decide::LeaderContext;
-use crate::decide::actor::term::Lead;
+use crate::decide::actor::term::LeaderState;
 use crate::decide::apply::PartitionMachine;
 use crate::decide::propose::Proposal;
 
@@ -38,7 +38,7 @@ pub struct PartitionReplica {
     /// Audit log of the partition.
     pub store: Arc<AuditStore>,
     context: Arc<LeaderContext>,
-    lead: RwLock<Option<Arc<Lead>>>,
+    lead: RwLock<Option<Arc<LeaderState>>>,
     retired: AtomicBool,
     /// Time at which the group last had a leader that may decide.
     led_at: Mutex<Option<Duration>>,
@@ -63,7 +63,7 @@ impl PartitionReplica {
     }
 
     /// Current term of this replica as leader.
-    pub fn lead(&self) -> Option<Arc<Lead>> {
+    pub fn lead(&self) -> Option<Arc<LeaderState>> {
         self.lead.read().clone().filter(|lead| !lead.has_ended())
     }
 
@@ -149,7 +149,7 @@ impl PartitionReplica {
         let confirmed = timeout(&*self.context.world.clock, CONFIRM_PATIENCE, self.group.confirm()).await;
         confirmed.ok_or(())?.map_err(|_| ())?;
         nethical_world::pass(&*self.context.world.clock, "lead.begin").await;
-        let lead = Lead::begin(self.context.clone(), self.group.clone(), self.machine.clone(), term);
+        let lead = LeaderState::begin(self.context.clone(), self.group.clone(), self.machine.clone(), term);
         let lead = lead.map_err(|problem| tracing::warn!(group = %self.group.id(), %problem, "cannot lead yet"))?;
         *self.lead.write() = Some(lead);
         self.context.rules.contact.wanted.notify_one();
@@ -189,7 +189,7 @@ impl PartitionReplica {
     /// places meanwhile.
     pub async fn propose(
         &self,
-        lead: &Lead,
+        lead: &LeaderState,
         header: HeaderV1,
         body: Vec<u8>,
         wait: Duration,

@@ -24,7 +24,7 @@ use crate::rules::view::ControlView;
 
 /// Options of the caller for the answer.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Wish {
+pub struct ReplyOptions {
     /// True to include risk factors and detections.
     pub explain: bool,
     /// True if this is the recorded outcome of an earlier execution.
@@ -49,7 +49,7 @@ pub fn decision_of(
     leaf: &LeafV1,
     hash: &[u8; 32],
     recorded: &DecisionLeaf,
-    wish: Wish,
+    wish: ReplyOptions,
 ) -> Decision {
     let said = peek_of(words, request_id, recorded, wish.explain);
     let log = LogId { group: GroupId(leaf.group), era: leaf.era };

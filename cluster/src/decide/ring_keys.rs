@@ -27,7 +27,7 @@ const AT_REST: &[u8] = b"nethical rings at rest 1";
 /// Ring keys of all groups on this node.
 pub struct RingKeys {
     slots: Slots,
-    held: RwLock<Held>,
+    held: RwLock<KeyFileState>,
     /// Groups that have moved away. A key may still be on its way to this node.
     closed: Mutex<BTreeSet<u32>>,
     /// Sequence number of the last write. Locked during a write.
@@ -36,14 +36,14 @@ pub struct RingKeys {
 
 /// Content of the file.
 #[derive(Clone, Default)]
-struct Held {
+struct KeyFileState {
     /// Keys with their numbers.
     keys: Vec<(u64, RingKey)>,
     /// [`Rings::promised`].
     promised: BTreeMap<u32, u64>,
 }
 
-impl Held {
+impl KeyFileState {
     fn of(Rings { keys, promised }: Rings) -> Self {
         Self { keys: keys.into_iter().map(|key| (ring_number(&key.key), key)).collect(), promised }
     }
@@ -69,7 +69,7 @@ impl RingKeys {
         let slots = Slots { disk, scope, kind: ring_keys::KIND, at_rest, dir: DIR, names: SLOTS };
         let whole = read(slots.whole().await?);
         let (rings, sequence) = whole.into_iter().max_by_key(|(_, sequence)| *sequence).unwrap_or_default();
-        let (held, writing) = (RwLock::new(Held::of(rings)), tokio::sync::Mutex::new(sequence));
+        let (held, writing) = (RwLock::new(KeyFileState::of(rings)), tokio::sync::Mutex::new(sequence));
         let keys = Self { slots, held, closed: Mutex::default(), writing };
         // After a crash between the two writes, one slot may still contain destroyed keys. Writes
         // both again.
@@ -190,7 +190,7 @@ impl RingKeys {
     }
 
     /// Changes the stored keys. The change takes effect after both slots are written.
-    async fn change(&self, change: impl FnOnce(&mut Held) -> bool) -> io::Result<()> {
+    async fn change(&self, change: impl FnOnce(&mut KeyFileState) -> bool) -> io::Result<()> {
         let mut sequence = self.writing.lock().await;
         let mut next = self.held.read().clone();
         if !change(&mut next) {

@@ -29,13 +29,15 @@ use nethical_world;
 use crate::agents::names;
 use crate::audit::storage::{cold_tier, text_index};
 use crate::decide::actor::seal;
-use crate::decide::actor::term::Lead;
+use crate::decide::actor::term::LeaderState;
 use crate::decide::replica::PartitionReplica;
 use crate::erasure::Erasure;
-use crate::erasure::messages::{AskErasuresV1, ErasuresV1, GroupErasureV1, RingAnswerV1, RingAskV1};
+use crate::erasure::messages::{
+    ErasuresRequestV1, ErasuresResponseV1, GroupErasureV1, RingKeyRequestV1, RingKeyResponseV1,
+};
 use crate::rules::ErasureV1;
 use crate::rules::ended::Ending;
-use crate::runtime::rpc::Question;
+use crate::runtime::rpc::RpcRequest;
 
 /// Interval between checks of a group that needs nothing.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -118,8 +120,8 @@ async fn supply(erasure: &Erasure, replica: &PartitionReplica) -> Result<Look, P
     }
     let own = erasure.options.node;
     for node in erasure.topology.holders(group).into_iter().filter(|node| *node != own) {
-        let answer = call(erasure, node, &RingAskV1::Get { group: group.0, ring }).await;
-        if let Some(RingAnswerV1::Key { order, key }) = answer
+        let answer = call(erasure, node, &RingKeyRequestV1::Get { group: group.0, ring }).await;
+        if let Some(RingKeyResponseV1::Key { order, key }) = answer
             && ring_number(&key) == ring
         {
             sometimes!(true, "a replica fetched a ring key that it lacked");
@@ -159,7 +161,7 @@ async fn destroy(erasure: &Erasure, replica: &PartitionReplica) -> Result<(), Pr
 }
 
 /// Takes the next erased subject out of the group's seeds. False if nothing has changed.
-async fn puncture(erasure: &Erasure, replica: &PartitionReplica, lead: &Lead) -> Result<bool, Problem> {
+async fn puncture(erasure: &Erasure, replica: &PartitionReplica, lead: &LeaderState) -> Result<bool, Problem> {
     let group = replica.group.id();
     let (due, ring) = {
         let machine = replica.machine.lock();
@@ -177,7 +179,7 @@ async fn puncture(erasure: &Erasure, replica: &PartitionReplica, lead: &Lead) ->
 }
 
 /// Creates a ring key, stores it on a quorum and makes the group use it.
-async fn turn(erasure: &Erasure, replica: &PartitionReplica, lead: &Lead) -> Result<(), Problem> {
+async fn turn(erasure: &Erasure, replica: &PartitionReplica, lead: &LeaderState) -> Result<(), Problem> {
     let group = replica.group.id();
     let order = order(erasure, replica)? + 1;
     // Reuses a key that reached too few nodes. Otherwise a leader without a quorum would keep
@@ -188,10 +190,10 @@ async fn turn(erasure: &Erasure, replica: &PartitionReplica, lead: &Lead) -> Res
     };
     nethical_world::pass(&*erasure.world.clock, "ring.made").await;
     let (own, placed) = (erasure.options.node, erasure.topology.placed(group));
-    let ask = RingAskV1::Put { group: group.0, order, key };
+    let ask = RingKeyRequestV1::Put { group: group.0, order, key };
     let others = placed.iter().filter(|node| **node != own);
     let kept = join_all(others.map(|node| call(erasure, *node, &ask))).await;
-    let holders = 1 + kept.into_iter().filter(|answer| *answer == Some(RingAnswerV1::Kept)).count();
+    let holders = 1 + kept.into_iter().filter(|answer| *answer == Some(RingKeyResponseV1::Kept)).count();
     if holders <= placed.len() / 2 {
         return Err(Problem::new(Code::NoQuorum, "too few nodes hold the new ring key"));
     }
@@ -228,7 +230,7 @@ async fn make(erasure: &Erasure, group: GroupId, order: u64) -> Result<RingKey, 
 }
 
 /// Encrypts the remaining keys under the current ring key.
-async fn rewrap(erasure: &Erasure, replica: &PartitionReplica, lead: &Lead) -> Result<(), Problem> {
+async fn rewrap(erasure: &Erasure, replica: &PartitionReplica, lead: &LeaderState) -> Result<(), Problem> {
     let group = replica.group.id();
     let mut from = None;
     loop {
@@ -256,7 +258,12 @@ fn anew(
 }
 
 /// Asks every node of the group for old ring keys. If none has any, records this in the log.
-async fn settle(erasure: &Erasure, replica: &PartitionReplica, lead: &Lead, past: Vec<u64>) -> Result<(), Problem> {
+async fn settle(
+    erasure: &Erasure,
+    replica: &PartitionReplica,
+    lead: &LeaderState,
+    past: Vec<u64>,
+) -> Result<(), Problem> {
     let group = replica.group.id();
     let own = erasure.options.node;
     let least = order(erasure, replica)?;
@@ -266,10 +273,10 @@ async fn settle(erasure: &Erasure, replica: &PartitionReplica, lead: &Lead, past
         erasure.topology.holders(group)
     };
     let asked: Vec<u64> = holders.iter().map(|node| node.0).collect();
-    let ask = RingAskV1::Held { group: group.0, past: past.clone(), least, asked: asked.clone() };
+    let ask = RingKeyRequestV1::Held { group: group.0, past: past.clone(), least, asked: asked.clone() };
     let others: Vec<NodeId> = holders.into_iter().filter(|node| *node != own).collect();
     let answers = join_all(others.iter().map(|node| call(erasure, *node, &ask))).await;
-    let none = Some(RingAnswerV1::Held(Vec::new()));
+    let none = Some(RingKeyResponseV1::Held(Vec::new()));
     let mut awaiting: Vec<NodeId> =
         others.into_iter().zip(answers).filter(|(_, answer)| *answer != none).map(|(node, _)| node).collect();
     let own_left = erasure.keys.ring_keys.promise(group, &past, least).await.map_err(broken)?;
@@ -295,58 +302,60 @@ fn covers(erasure: &Erasure, group: GroupId, asked: &[u64]) -> bool {
     erasure.topology.is_current() && erasure.topology.holders(group).iter().all(is_asked)
 }
 
-async fn call(erasure: &Erasure, node: NodeId, ask: &RingAskV1) -> Option<RingAnswerV1> {
+async fn call(erasure: &Erasure, node: NodeId, ask: &RingKeyRequestV1) -> Option<RingKeyResponseV1> {
     erasure.rpc.call(node, ask, PATIENCE).await.ok()?
 }
 
-impl Question for RingAskV1 {
+impl RpcRequest for RingKeyRequestV1 {
     const KIND: u16 = 81;
-    type Response = RingAnswerV1;
+    type Response = RingKeyResponseV1;
     type Feature = Erasure;
 
     /// Answers about ring keys. Refuses nodes without a replica of the group.
-    async fn handle(self, erasure: Arc<Erasure>, from: NodeId) -> RingAnswerV1 {
+    async fn handle(self, erasure: Arc<Erasure>, from: NodeId) -> RingKeyResponseV1 {
         let (Self::Put { group, .. } | Self::Get { group, .. } | Self::Held { group, .. }) = &self;
         let group = GroupId(*group);
         match erasure.topology.holders(group).contains(&from) {
             true => answer(&erasure, group, self).await,
-            false => RingAnswerV1::Refused(format!("node {from} keeps no replica of group {group}")),
+            false => RingKeyResponseV1::Refused(format!("node {from} keeps no replica of group {group}")),
         }
     }
 }
 
-async fn answer(erasure: &Arc<Erasure>, group: GroupId, ask: RingAskV1) -> RingAnswerV1 {
+async fn answer(erasure: &Arc<Erasure>, group: GroupId, ask: RingKeyRequestV1) -> RingKeyResponseV1 {
     let keys = &erasure.keys.ring_keys;
     match ask {
-        RingAskV1::Put { .. } if !erasure.topology.holders(group).contains(&erasure.options.node) => {
-            RingAnswerV1::Refused("the group is not wanted here".to_owned())
+        RingKeyRequestV1::Put { .. } if !erasure.topology.holders(group).contains(&erasure.options.node) => {
+            RingKeyResponseV1::Refused("the group is not wanted here".to_owned())
         }
-        RingAskV1::Put { order, key, .. } => match keys.put(RingKey { group: group.0, order, key }).await {
-            Ok(()) => RingAnswerV1::Kept,
-            Err(error) => RingAnswerV1::Refused(error.to_string()),
+        RingKeyRequestV1::Put { order, key, .. } => match keys.put(RingKey { group: group.0, order, key }).await {
+            Ok(()) => RingKeyResponseV1::Kept,
+            Err(error) => RingKeyResponseV1::Refused(error.to_string()),
         },
-        RingAskV1::Get { ring, .. } => match keys.find(group, ring) {
-            Some(held) => RingAnswerV1::Key { order: held.order, key: held.key },
-            None => RingAnswerV1::Refused("it is not here".to_owned()),
+        RingKeyRequestV1::Get { ring, .. } => match keys.find(group, ring) {
+            Some(held) => RingKeyResponseV1::Key { order: held.order, key: held.key },
+            None => RingKeyResponseV1::Refused("it is not here".to_owned()),
         },
-        RingAskV1::Held { past, least, asked, .. } => {
+        RingKeyRequestV1::Held { past, least, asked, .. } => {
             // Destroys old keys now, without waiting for the replica's next check. A node without a
             // replica of the group destroys none.
             if let Some(replica) = erasure.replicas.partition(group)
                 && let Err(problem) = destroy(erasure, &replica).await
             {
-                return RingAnswerV1::Refused(problem.detail);
+                return RingKeyResponseV1::Refused(problem.detail);
             }
             if probe::planted("ring-key-kept") {
-                return RingAnswerV1::Held(Vec::new());
+                return RingKeyResponseV1::Held(Vec::new());
             }
             if may_have_words(erasure, group, &past) {
-                return RingAnswerV1::Refused("text indexes here may still have words of whom was erased".to_owned());
+                return RingKeyResponseV1::Refused(
+                    "text indexes here may still have words of whom was erased".to_owned(),
+                );
             }
             match keys.promise(group, &past, least).await {
-                Ok(left) if covers(erasure, group, &asked) => RingAnswerV1::Held(left),
-                Ok(_) => RingAnswerV1::Refused("the group may have a holder that was not asked".to_owned()),
-                Err(error) => RingAnswerV1::Refused(error.to_string()),
+                Ok(left) if covers(erasure, group, &asked) => RingKeyResponseV1::Held(left),
+                Ok(_) => RingKeyResponseV1::Refused("the group may have a holder that was not asked".to_owned()),
+                Err(error) => RingKeyResponseV1::Refused(error.to_string()),
             }
         }
     }
@@ -364,12 +373,12 @@ fn may_have_words(erasure: &Erasure, group: GroupId, past: &[u64]) -> bool {
     !text_index::is_clean(&erasure.storage, &replica) || (!has_heard && erasure.reader.texts.has_any(group))
 }
 
-impl Question for AskErasuresV1 {
+impl RpcRequest for ErasuresRequestV1 {
     const KIND: u16 = 83;
-    type Response = ErasuresV1;
+    type Response = ErasuresResponseV1;
     type Feature = Erasure;
 
-    async fn handle(self, erasure: Arc<Erasure>, _: NodeId) -> ErasuresV1 {
+    async fn handle(self, erasure: Arc<Erasure>, _: NodeId) -> ErasuresResponseV1 {
         let led = erasure.replicas.partitions().into_iter().filter(|replica| replica.lead().is_some());
         let of = |replica: Arc<PartitionReplica>| {
             let state = replica.machine.lock().ledger.erasure_state();
@@ -382,13 +391,13 @@ impl Question for AskErasuresV1 {
                 in_files: cold_tier::holds_erased(&replica),
             }
         };
-        ErasuresV1 { groups: led.map(of).collect() }
+        ErasuresResponseV1 { groups: led.map(of).collect() }
     }
 }
 
 /// Progress of erasures in all groups whose leaders answer.
 pub async fn reports(erasure: &Arc<Erasure>) -> Vec<GroupErasureV1> {
-    let ask = AskErasuresV1 { node: erasure.options.node.0 };
+    let ask = ErasuresRequestV1 { node: erasure.options.node.0 };
     let answers = erasure.rpc.ask_all(&ask, PATIENCE).await;
     answers.into_iter().filter_map(|(_, told)| told).flat_map(|told| told.groups).collect()
 }

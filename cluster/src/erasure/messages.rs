@@ -4,7 +4,7 @@ use crate::runtime::message::message;
 
 message! {
     /// Requests about a group's ring keys.
-    enum RingAskV1 {
+    enum RingKeyRequestV1 {
         /// Store this key durably. Subjects' keys will be encrypted under it.
         Put {
             /// The group.
@@ -36,7 +36,7 @@ message! {
     }
 
     /// Answer about ring keys.
-    enum RingAnswerV1 {
+    enum RingKeyResponseV1 {
         /// The key is stored durably.
         Kept,
         /// A key with its order.
@@ -53,13 +53,13 @@ message! {
     }
 
     /// Asks for the progress of erasures in the groups that the receiver leads.
-    struct AskErasuresV1 {
+    struct ErasuresRequestV1 {
         /// The asking node.
         pub node: u64,
     }
 
     /// Progress of erasures in the groups that the node leads.
-    struct ErasuresV1 {
+    struct ErasuresResponseV1 {
         /// Progress of each group.
         pub groups: Vec<GroupErasureV1>,
     }

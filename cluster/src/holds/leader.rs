@@ -16,28 +16,28 @@ use nethical_trail::body::BodyV1;
 
 use crate::decide::actor::command::actor_keys;
 use crate::decide::actor::seal::Sealer;
-use crate::decide::actor::term::Lead;
+use crate::decide::actor::term::LeaderState;
 use crate::decide::replica::PartitionReplica;
 use crate::holds::Holds;
-use crate::holds::messages::{HeldV1, HoldV1};
+use crate::holds::messages::{HoldAgentRequestV1, HoldAgentResponseV1};
 use crate::replicas::leaders::{confirmed_lead, group_of_agent, lead_of};
-use crate::runtime::rpc::{FromLeader, Question};
+use crate::runtime::rpc::{FromLeader, RpcRequest};
 
 /// Time limit for an administrative proposal.
 pub const PATIENCE: Duration = Duration::from_secs(5);
 
-impl Question for HoldV1 {
+impl RpcRequest for HoldAgentRequestV1 {
     const KIND: u16 = 55;
-    type Response = HeldV1;
+    type Response = HoldAgentResponseV1;
     type Feature = Holds;
 
     /// Places or lifts an agent's hold-order, if this node leads the agent's group.
-    async fn handle(self, holds: Arc<Holds>, _: NodeId) -> HeldV1 {
+    async fn handle(self, holds: Arc<Holds>, _: NodeId) -> HoldAgentResponseV1 {
         hold_here(&holds, self).await
     }
 }
 
-impl FromLeader for HeldV1 {
+impl FromLeader for HoldAgentResponseV1 {
     /// Id of the order's record, and the number of further persons needed for the release.
     type Value = (DecisionId, u8);
 
@@ -52,28 +52,31 @@ impl FromLeader for HeldV1 {
     }
 }
 
-async fn hold_here(holds: &Holds, ask: HoldV1) -> HeldV1 {
+async fn hold_here(holds: &Holds, ask: HoldAgentRequestV1) -> HoldAgentResponseV1 {
     let HoldScope::Agent { tenant: tenant_name, agent } = ask.spec.scope.clone() else {
-        return HeldV1::Problem(Problem::new(Code::InvalidControl, "only a hold on one agent goes to its group"));
+        return HoldAgentResponseV1::Problem(Problem::new(
+            Code::InvalidControl,
+            "only a hold on one agent goes to its group",
+        ));
     };
     let group = match group_of_agent(&holds.replicas, &tenant_name, &agent) {
         Ok(group) => group,
-        Err(problem) => return HeldV1::Problem(problem),
+        Err(problem) => return HoldAgentResponseV1::Problem(problem),
     };
     // Only a leader confirmed by a quorum can be sure that nothing is held.
     let found =
         if ask.lift { confirmed_lead(&holds.replicas, group, PATIENCE).await } else { lead_of(&holds.replicas, group) };
     let (replica, lead) = match found {
         Ok(found) => found,
-        Err(hint) => return HeldV1::NotLeader(hint),
+        Err(hint) => return HoldAgentResponseV1::NotLeader(hint),
     };
     let view = holds.rules.view();
-    let Some(tenant) = view.tenant(&tenant_name) else { return HeldV1::NotLeader(None) };
+    let Some(tenant) = view.tenant(&tenant_name) else { return HoldAgentResponseV1::NotLeader(None) };
     let plaintext = BodyV1::Hold(ask.spec.clone()).to_bytes();
     let actor = actor_keys(tenant, &agent);
     let sealed = match Sealer::default().seal(&lead, &actor, None, &plaintext) {
         Ok(sealed) => sealed,
-        Err(problem) => return HeldV1::Problem(problem),
+        Err(problem) => return HoldAgentResponseV1::Problem(problem),
     };
     let request = RequestKey {
         id: tenant.keys.keyed_id("request", &ask.request_id),
@@ -95,7 +98,7 @@ async fn hold_here(holds: &Holds, ask: HoldV1) -> HeldV1 {
         control_rev: view.revision(),
     };
     if let Err(problem) = check_release(&lead, &order, &ask, holds.world.clock.wall_ns()) {
-        return HeldV1::Problem(problem);
+        return HoldAgentResponseV1::Problem(problem);
     }
     let header = if ask.lift { HeaderV1::LiftHoldOrder(order) } else { HeaderV1::PlaceHoldOrder(order) };
     held(holds, &replica, &lead, header, sealed.bytes).await
@@ -103,7 +106,12 @@ async fn hold_here(holds: &Holds, ask: HoldV1) -> HeldV1 {
 
 /// Refuses orders that nobody could lift or whose approvers apply would ignore, releases of agents
 /// that are not held, and persons whose decision apply would not count.
-fn check_release(lead: &Lead, order: &HoldOrderV1, ask: &HoldV1, now_ns: u64) -> Result<(), Problem> {
+fn check_release(
+    lead: &LeaderState,
+    order: &HoldOrderV1,
+    ask: &HoldAgentRequestV1,
+    now_ns: u64,
+) -> Result<(), Problem> {
     ask.spec.check_release()?;
     let machine = lead.machine().lock();
     // A repeat of an order whose first answer was lost must still return its record.
@@ -147,30 +155,43 @@ fn check_approver(release: &Release, order: &HoldOrderV1, who: &str) -> Result<(
     Err(Problem::new(Code::InvalidControl, detail))
 }
 
-async fn held(holds: &Holds, replica: &PartitionReplica, lead: &Lead, header: HeaderV1, sealed: Vec<u8>) -> HeldV1 {
+async fn held(
+    holds: &Holds,
+    replica: &PartitionReplica,
+    lead: &LeaderState,
+    header: HeaderV1,
+    sealed: Vec<u8>,
+) -> HoldAgentResponseV1 {
     let (entry, at) = match replica.propose(lead, header, sealed, PATIENCE).await {
         Ok(applied) => applied,
-        Err(problem) if problem.code == Code::NotLeader => return HeldV1::NotLeader(None),
-        Err(problem) => return HeldV1::Problem(problem),
+        Err(problem) if problem.code == Code::NotLeader => return HoldAgentResponseV1::NotLeader(None),
+        Err(problem) => return HoldAgentResponseV1::Problem(problem),
     };
     let log = replica.machine.lock().log();
     match &entry.results[at].outcome {
         OutcomeV1::HoldChanged { status, missing, .. } => {
             let leaf_index = entry.results[at].record.as_ref().map_or(0, |record| record.leaf.leaf_index);
-            HeldV1::Done { decision_id: DecisionId { log, leaf_index }, status: *status, missing: *missing }
+            HoldAgentResponseV1::Done {
+                decision_id: DecisionId { log, leaf_index },
+                status: *status,
+                missing: *missing,
+            }
         }
         OutcomeV1::Duplicate { leaf_index } => match holds.reader.leaf(log.group, *leaf_index).await {
             Ok((leaf, _)) => {
                 let (status, missing) = told_in(&leaf);
-                HeldV1::Done { decision_id: DecisionId { log, leaf_index: *leaf_index }, status, missing }
+                HoldAgentResponseV1::Done { decision_id: DecisionId { log, leaf_index: *leaf_index }, status, missing }
             }
-            Err(problem) => HeldV1::Problem(problem),
+            Err(problem) => HoldAgentResponseV1::Problem(problem),
         },
-        OutcomeV1::Stale(_) => HeldV1::NotLeader(None),
-        OutcomeV1::UnknownTenant => HeldV1::Problem(
+        OutcomeV1::Stale(_) => HoldAgentResponseV1::NotLeader(None),
+        OutcomeV1::UnknownTenant => HoldAgentResponseV1::Problem(
             Problem::new(Code::NotReady, "the tenant has not reached the agent's group yet").retry_after_ms(200),
         ),
-        other => HeldV1::Problem(Problem::new(Code::RequestConflict, format!("the hold-order ended as {other:?}"))),
+        other => HoldAgentResponseV1::Problem(Problem::new(
+            Code::RequestConflict,
+            format!("the hold-order ended as {other:?}"),
+        )),
     }
 }
 

@@ -19,17 +19,17 @@ use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId, KeyedId, LogI
 use nethical_protocol::limits::{HOLDS_MAX, HOLDS_PAGE_MAX};
 use nethical_trail::body::BodyV1;
 
-use crate::audit::reader::entry::{self, Found};
+use crate::audit::reader::entry::{self, StoredRecord};
 use crate::audit::reader::open_body::Opened;
 use crate::control::change::change_by;
 use crate::control::messages::ChangeRulesV1;
 use crate::decide::replica::PartitionReplica;
 use crate::holds::Holds;
-use crate::holds::messages::{HeldAgentV1, HeldAnswerV1, HeldAskV1};
+use crate::holds::messages::{HeldAgentV1, HeldAgentsRequestV1, HeldAgentsResponseV1};
 use crate::holds::seen::nearest;
 use crate::replicas::leaders::{ask_leader, confirmed_lead};
 use crate::rules::view::{ControlView, HeldScope};
-use crate::runtime::rpc::{Question, REQUEST_TIMEOUT, from_leader};
+use crate::runtime::rpc::{REQUEST_TIMEOUT, RpcRequest, from_leader};
 
 /// Default page size.
 const PAGE_DEFAULT: usize = 50;
@@ -63,7 +63,7 @@ impl After {
 }
 
 /// Answer of one partition.
-struct Said {
+struct PartitionHolds {
     log: LogId,
     control_rev: u64,
     held: Vec<HeldAgentV1>,
@@ -78,14 +78,14 @@ pub async fn list(this: Arc<Holds>, query: HoldQuery) -> Result<HoldList, Proble
         None => None,
     };
     let groups = this.topology.groups().filter(|group| group.is_partition());
-    let asks: Vec<HeldAskV1> = groups
+    let asks: Vec<HeldAgentsRequestV1> = groups
         .filter_map(|group| Some((group.0, after.in_group(group)?)))
-        .map(|(group, after)| HeldAskV1 { group, after, tenant, count: limit as u64 + 1 })
+        .map(|(group, after)| HeldAgentsRequestV1 { group, after, tenant, count: limit as u64 + 1 })
         .collect();
     let said = join_all(asks.iter().map(|held| ask(&this, held))).await;
     let awaiting: Vec<u32> =
         asks.iter().zip(&said).filter(|(_, said)| said.is_none()).map(|(ask, _)| ask.group).collect();
-    let told: Vec<Said> = said.into_iter().flatten().collect();
+    let told: Vec<PartitionHolds> = said.into_iter().flatten().collect();
     let mut holds = match after {
         After::Revision(after) => of_rules(&this, &view, after, &query, (&told, &awaiting)),
         After::Record(_) => Vec::new(),
@@ -111,7 +111,7 @@ fn of_rules(
     view: &ControlView,
     after: u64,
     query: &HoldQuery,
-    (told, silent): (&[Said], &[u32]),
+    (told, silent): (&[PartitionHolds], &[u32]),
 ) -> Vec<HeldView> {
     let holds_them = |held: &HeldScope| match (held.spec.scope.tenant(), &query.tenant) {
         (Some(held), Some(wanted)) => held == wanted,
@@ -145,31 +145,31 @@ fn of_rule(id: ControlRevision, held: &HeldScope, awaiting: Vec<u32>) -> HeldVie
     }
 }
 
-async fn ask(holds: &Arc<Holds>, ask: &HeldAskV1) -> Option<Said> {
+async fn ask(holds: &Arc<Holds>, ask: &HeldAgentsRequestV1) -> Option<PartitionHolds> {
     let group = GroupId(ask.group);
     let (era, control_rev, held) = ask_leader(&holds.replicas, group, ask, ASK_PATIENCE).await.ok()?;
-    Some(Said { log: LogId { group, era }, control_rev, held })
+    Some(PartitionHolds { log: LogId { group, era }, control_rev, held })
 }
 
-impl Question for HeldAskV1 {
+impl RpcRequest for HeldAgentsRequestV1 {
     const KIND: u16 = 102;
-    type Response = HeldAnswerV1;
+    type Response = HeldAgentsResponseV1;
     type Feature = Holds;
 
     /// Answers with a group's held agents, if a quorum has confirmed this node as its leader.
-    async fn handle(self, holds: Arc<Holds>, _: NodeId) -> HeldAnswerV1 {
+    async fn handle(self, holds: Arc<Holds>, _: NodeId) -> HeldAgentsResponseV1 {
         match confirmed_lead(&holds.replicas, GroupId(self.group), REQUEST_TIMEOUT).await {
             Ok((replica, _)) => held_here(&replica, &self),
-            Err(hint) => HeldAnswerV1::NotLeader(hint),
+            Err(hint) => HeldAgentsResponseV1::NotLeader(hint),
         }
     }
 }
 
-from_leader!(HeldAnswerV1 => (u32, u64, Vec<HeldAgentV1>);
+from_leader!(HeldAgentsResponseV1 => (u32, u64, Vec<HeldAgentV1>);
     Found { era, control_rev, held } => Ok((era, control_rev, held)),
 );
 
-fn held_here(replica: &PartitionReplica, ask: &HeldAskV1) -> HeldAnswerV1 {
+fn held_here(replica: &PartitionReplica, ask: &HeldAgentsRequestV1) -> HeldAgentsResponseV1 {
     let machine = replica.machine.lock();
     let all = machine
         .ledger
@@ -189,15 +189,15 @@ fn held_here(replica: &PartitionReplica, ask: &HeldAskV1) -> HeldAnswerV1 {
     held.sort_unstable_by_key(|held| held.leaf_index);
     held.truncate((ask.count as usize).min(HOLDS_PAGE_MAX + 1));
     let (LogId { era, .. }, control_rev) = (machine.log(), machine.ledger.control_revision().0);
-    HeldAnswerV1::Found { era, control_rev, held }
+    HeldAgentsResponseV1::Found { era, control_rev, held }
 }
 
 /// Adds the text of the records to held agents, as far as they can be decrypted.
 async fn shown(holds: &Arc<Holds>, view: &ControlView, held: &[(LogId, &HeldAgentV1)]) -> Vec<HeldView> {
     let records = held.iter().map(|(log, held)| record(holds, *log, held.leaf_index));
-    let records: Vec<Option<Found>> = join_all(records).await;
+    let records: Vec<Option<StoredRecord>> = join_all(records).await;
     let times: Vec<Option<u64>> = records.iter().map(|found| Some(found.as_ref()?.leaf.now_ns)).collect();
-    let found: Vec<Found> = records.into_iter().flatten().collect();
+    let found: Vec<StoredRecord> = records.into_iter().flatten().collect();
     let mut opened = entry::open_all(&holds.reader, &found).await.into_iter();
     let names: BTreeMap<KeyedId, &str> =
         view.tenants().map(|tenant| (tenant.id, tenant.spec.tenant.as_str())).collect();
@@ -210,9 +210,9 @@ async fn shown(holds: &Arc<Holds>, view: &ControlView, held: &[(LogId, &HeldAgen
     .collect()
 }
 
-async fn record(holds: &Holds, log: LogId, leaf_index: u64) -> Option<Found> {
+async fn record(holds: &Holds, log: LogId, leaf_index: u64) -> Option<StoredRecord> {
     let (bytes, stored) = holds.reader.leaves(log.group, leaf_index, 1).await.ok()?.records.into_iter().next()?;
-    Some(Found { leaf: LeafV1::decode(&bytes).ok()?, bytes, stored })
+    Some(StoredRecord { leaf: LeafV1::decode(&bytes).ok()?, bytes, stored })
 }
 
 fn of_agent(

@@ -11,7 +11,7 @@ use crate::runtime::message::message;
 
 message! {
     /// Places or lifts a hold-order on an agent.
-    struct HoldV1 {
+    struct HoldAgentRequestV1 {
         /// The order. Its scope is one agent.
         pub spec: HoldSpec,
         /// True to lift the order, false to place it.
@@ -23,7 +23,7 @@ message! {
     }
 
     /// Result of placing or lifting a hold-order.
-    enum HeldV1 {
+    enum HoldAgentResponseV1 {
         /// The order was recorded.
         Done {
             /// Id of the record in the audit trail.
@@ -40,7 +40,7 @@ message! {
     }
 
     /// Asks if any decision matches.
-    struct SeenAskV1 {
+    struct HasActedRequestV1 {
         /// The group.
         pub group: u32,
         /// Filters. One of them must match.
@@ -48,7 +48,7 @@ message! {
     }
 
     /// Result of a leader's search.
-    enum SeenAnswerV1 {
+    enum HasActedResponseV1 {
         /// A decision matches.
         Seen,
         /// No decision in the whole log matches.
@@ -60,7 +60,7 @@ message! {
     }
 
     /// Asks for held agents.
-    struct HeldAskV1 {
+    struct HeldAgentsRequestV1 {
         /// Group.
         pub group: u32,
         /// Returns only agents whose record is after this leaf index.
@@ -72,7 +72,7 @@ message! {
     }
 
     /// Held agents, ordered by leaf index of their records.
-    enum HeldAnswerV1 {
+    enum HeldAgentsResponseV1 {
         /// Applied state, confirmed by a quorum.
         Found {
             /// Era of the log.

@@ -29,11 +29,11 @@ use crate::audit::reader::open_body::Opened;
 use crate::audit::reader::{entry, query};
 use crate::control::pump;
 use crate::holds::Holds;
-use crate::holds::messages::{SeenAnswerV1, SeenAskV1};
+use crate::holds::messages::{HasActedRequestV1, HasActedResponseV1};
 use crate::replicas::leaders::{ask_leader, confirmed_lead, group_of_agent};
 use crate::rules::tools::{canonical_id, is_pattern};
 use crate::rules::view::Tenant;
-use crate::runtime::rpc::{FromLeader, Question};
+use crate::runtime::rpc::{FromLeader, RpcRequest};
 
 /// Maximum wait for partitions that do not answer.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -84,9 +84,9 @@ pub async fn check(holds: &Arc<Holds>, spec: &HoldSpec) -> Result<Option<String>
     let any: Vec<Filter> = filters(holds, scope, tenant.as_deref());
     let asked: FuturesUnordered<_> = groups.into_iter().map(|group| ask(holds, group, any.clone())).collect();
     match first_word(asked).await {
-        Word::Seen => Ok(None),
-        Word::Never => nobody(holds, scope, tenant.as_deref()).await,
-        Word::Unsure(groups) => {
+        MatchResult::Seen => Ok(None),
+        MatchResult::Never => nobody(holds, scope, tenant.as_deref()).await,
+        MatchResult::Unsure(groups) => {
             sometimes!(true, "a hold-order was placed although nobody could say whom it stops");
             Ok(Some(format!("{}, as far as is known: groups {groups:?} could not say", never(scope))))
         }
@@ -131,7 +131,7 @@ fn filters(holds: &Holds, scope: &HoldScope, tenant: Option<&Tenant>) -> Vec<Fil
 
 /// Combined answer of all partitions.
 #[derive(Debug, PartialEq, Eq)]
-enum Word {
+enum MatchResult {
     Seen,
     Never,
     /// No match was found, but these groups could not search completely.
@@ -139,37 +139,37 @@ enum Word {
 }
 
 /// Waits for the first match, or for all answers.
-async fn first_word(mut asked: impl Stream<Item = (u32, SeenAnswerV1)> + Unpin) -> Word {
+async fn first_word(mut asked: impl Stream<Item = (u32, HasActedResponseV1)> + Unpin) -> MatchResult {
     let mut unsure = Vec::new();
     while let Some((group, answer)) = asked.next().await {
         match answer {
-            SeenAnswerV1::Seen => return Word::Seen,
-            SeenAnswerV1::Never => {}
-            SeenAnswerV1::Unsure | SeenAnswerV1::NotLeader(_) => unsure.push(group),
+            HasActedResponseV1::Seen => return MatchResult::Seen,
+            HasActedResponseV1::Never => {}
+            HasActedResponseV1::Unsure | HasActedResponseV1::NotLeader(_) => unsure.push(group),
         }
     }
     unsure.sort_unstable();
-    if unsure.is_empty() { Word::Never } else { Word::Unsure(unsure) }
+    if unsure.is_empty() { MatchResult::Never } else { MatchResult::Unsure(unsure) }
 }
 
-async fn ask(holds: &Arc<Holds>, group: GroupId, any: Vec<Filter>) -> (u32, SeenAnswerV1) {
-    let ask = SeenAskV1 { group: group.0, any };
-    (group.0, ask_leader(&holds.replicas, group, &ask, PATIENCE).await.unwrap_or(SeenAnswerV1::Unsure))
+async fn ask(holds: &Arc<Holds>, group: GroupId, any: Vec<Filter>) -> (u32, HasActedResponseV1) {
+    let ask = HasActedRequestV1 { group: group.0, any };
+    (group.0, ask_leader(&holds.replicas, group, &ask, PATIENCE).await.unwrap_or(HasActedResponseV1::Unsure))
 }
 
-impl Question for SeenAskV1 {
+impl RpcRequest for HasActedRequestV1 {
     const KIND: u16 = 101;
-    type Response = SeenAnswerV1;
+    type Response = HasActedResponseV1;
     type Feature = Holds;
 
     /// Searches a group's log, newest first, if a quorum has confirmed this node as its leader.
-    async fn handle(self, holds: Arc<Holds>, _: NodeId) -> SeenAnswerV1 {
+    async fn handle(self, holds: Arc<Holds>, _: NodeId) -> HasActedResponseV1 {
         let until = holds.world.clock.now() + LOOK_PATIENCE;
         look(&holds, self, until).await
     }
 }
 
-impl FromLeader for SeenAnswerV1 {
+impl FromLeader for HasActedResponseV1 {
     type Value = Self;
 
     fn value(self) -> Result<Result<Self, Problem>, Option<u64>> {
@@ -180,11 +180,11 @@ impl FromLeader for SeenAnswerV1 {
     }
 }
 
-async fn look(holds: &Holds, ask: SeenAskV1, until: Duration) -> SeenAnswerV1 {
+async fn look(holds: &Holds, ask: HasActedRequestV1, until: Duration) -> HasActedResponseV1 {
     let clock = &*holds.world.clock;
     let replica = match confirmed_lead(&holds.replicas, GroupId(ask.group), LOOK_PATIENCE).await {
         Ok((replica, _)) => replica,
-        Err(hint) => return SeenAnswerV1::NotLeader(hint),
+        Err(hint) => return HasActedResponseV1::NotLeader(hint),
     };
     for filter in ask.any {
         let mut search = Search { filter, order: Order::Descending, from: None, limit: 1, bytes_max: 1 };
@@ -192,14 +192,14 @@ async fn look(holds: &Holds, ask: SeenAskV1, until: Duration) -> SeenAnswerV1 {
             let left = until.saturating_sub(clock.now());
             let found = replica.store.search(&holds.reader.index_cache, &search);
             match timeout(clock, left, found).await {
-                Some(Ok(found)) if !found.hits.is_empty() => return SeenAnswerV1::Seen,
+                Some(Ok(found)) if !found.hits.is_empty() => return HasActedResponseV1::Seen,
                 Some(Ok(found)) if found.is_end => break,
                 Some(Ok(found)) if !left.is_zero() => search.from = Some(found.reached),
-                _ => return SeenAnswerV1::Unsure,
+                _ => return HasActedResponseV1::Unsure,
             }
         }
     }
-    SeenAnswerV1::Never
+    HasActedResponseV1::Never
 }
 
 /// Refuses an order that matches nobody, with similar names. An order on a tool is placed if no
@@ -273,16 +273,16 @@ pub fn nearest(name: &str, known: impl Iterator<Item = String>) -> String {
 mod tests {
     use super::*;
 
-    async fn word(answers: &[(u32, SeenAnswerV1)]) -> Word {
+    async fn word(answers: &[(u32, HasActedResponseV1)]) -> MatchResult {
         first_word(futures::stream::iter(answers.to_vec())).await
     }
 
     #[tokio::test]
     async fn an_order_fails_only_where_every_partition_has_looked_and_found_nobody() {
-        use SeenAnswerV1::{Never, NotLeader, Seen, Unsure};
-        assert_eq!(word(&[(2, Never), (3, Never)]).await, Word::Never);
-        assert_eq!(word(&[(2, Unsure), (3, Seen), (4, Never)]).await, Word::Seen);
-        assert_eq!(word(&[(4, Unsure), (3, Never), (2, NotLeader(None))]).await, Word::Unsure(vec![2, 4]));
+        use HasActedResponseV1::{Never, NotLeader, Seen, Unsure};
+        assert_eq!(word(&[(2, Never), (3, Never)]).await, MatchResult::Never);
+        assert_eq!(word(&[(2, Unsure), (3, Seen), (4, Never)]).await, MatchResult::Seen);
+        assert_eq!(word(&[(4, Unsure), (3, Never), (2, NotLeader(None))]).await, MatchResult::Unsure(vec![2, 4]));
     }
 
     #[test]

@@ -13,8 +13,8 @@ use nethical_replicate::group::Progress;
 use nethical_world::timeout;
 
 use crate::membership::Membership;
-use crate::membership::messages::{HelloAnswerV1, HelloV1, JoinV2, JoinedV2};
-use crate::runtime::rpc::Question;
+use crate::membership::messages::{HelloRequestV1, HelloResponseV1, JoinRequestV2, JoinResponseV2};
+use crate::runtime::rpc::RpcRequest;
 
 /// Time limit for adding a replica. After it, the replica asks again.
 const ADD_PATIENCE: Duration = Duration::from_secs(5);
@@ -41,7 +41,7 @@ impl Ready {
         current.map(|(replica, _)| *replica).filter(is_matched).collect()
     }
 
-    fn note(&self, ask: &JoinV2) {
+    fn note(&self, ask: &JoinRequestV2) {
         let mut all = self.0.lock();
         let ready = all.entry(GroupId(ask.group)).or_default();
         if ask.is_ready {
@@ -57,13 +57,13 @@ impl Ready {
     }
 }
 
-impl Question for HelloV1 {
+impl RpcRequest for HelloRequestV1 {
     const KIND: u16 = 53;
-    type Response = HelloAnswerV1;
+    type Response = HelloResponseV1;
     type Feature = Membership;
 
     /// Answers a peer with this node's knowledge of the peer's replica.
-    async fn handle(self, membership: Arc<Membership>, _: NodeId) -> HelloAnswerV1 {
+    async fn handle(self, membership: Arc<Membership>, _: NodeId) -> HelloResponseV1 {
         let group = GroupId(self.group);
         let attending = membership.replicas.attends(group);
         // A replica that is still starting knows no members yet, but its log has them.
@@ -74,7 +74,7 @@ impl Question for HelloV1 {
             let has_moved = membership.topology.now().placement(group).is_some_and(|placement| placement.moves > 0);
             let founded = has_log || has_moved;
             let (replica, acknowledged, voter, confirmed) = Default::default();
-            return HelloAnswerV1 { attending, founded, replica, acknowledged, voter, confirmed };
+            return HelloResponseV1 { attending, founded, replica, acknowledged, voter, confirmed };
         };
         let confirmed = membership.replicas.confirms(group).await;
         let progress = membership.replicas.replica(group).map_or(progress, |replica| replica.progress());
@@ -83,26 +83,26 @@ impl Question for HelloV1 {
         let voter = progress.voting.iter().filter(|(_, node)| node.0 == self.node).map(|(replica, _)| *replica).max();
         let acknowledged = replica.and_then(|replica| membership.replicas.acknowledged(group, replica, &progress));
         let founded = has_log || !progress.replicas.is_empty();
-        HelloAnswerV1 { attending, founded, replica, acknowledged, voter, confirmed }
+        HelloResponseV1 { attending, founded, replica, acknowledged, voter, confirmed }
     }
 }
 
-impl Question for JoinV2 {
+impl RpcRequest for JoinRequestV2 {
     const KIND: u16 = 109;
-    type Response = JoinedV2;
+    type Response = JoinResponseV2;
     type Feature = Membership;
 
     /// Adds the asking node's replica, if this node leads the group and the topology wants it
     /// there.
-    async fn handle(self, membership: Arc<Membership>, from: NodeId) -> JoinedV2 {
+    async fn handle(self, membership: Arc<Membership>, from: NodeId) -> JoinResponseV2 {
         let id = GroupId(self.group);
-        let Some(group) = membership.replicas.replica(id) else { return JoinedV2::NotLeader(None) };
+        let Some(group) = membership.replicas.replica(id) else { return JoinResponseV2::NotLeader(None) };
         let leadership = *group.leadership().borrow();
         if !leadership.here {
-            return JoinedV2::NotLeader(leadership.leader.map(|node| node.0));
+            return JoinResponseV2::NotLeader(leadership.leader.map(|node| node.0));
         }
         if !membership.topology.placed(id).contains(&from) {
-            return JoinedV2::Failed(format!("group {id} is not wanted on node {from}"));
+            return JoinResponseV2::Failed(format!("group {id} is not wanted on node {from}"));
         }
         if !group.progress().replicas.contains_key(&self.replica) {
             tracing::info!(group = %id, node = %from, replica = self.replica, "a new replica gets the log");
@@ -110,12 +110,12 @@ impl Question for JoinV2 {
                 timeout(&*membership.world.clock, ADD_PATIENCE, group.add_learner(ReplicaId(self.replica), from));
             match added.await {
                 Some(Ok(())) => {}
-                Some(Err(fault)) => return JoinedV2::Failed(fault.0),
-                None => return JoinedV2::Failed("no quorum answers".to_owned()),
+                Some(Err(fault)) => return JoinResponseV2::Failed(fault.0),
+                None => return JoinResponseV2::Failed("no quorum answers".to_owned()),
             }
         }
         membership.ready.note(&self);
-        JoinedV2::Noted
+        JoinResponseV2::Noted
     }
 }
 
@@ -146,13 +146,13 @@ mod tests {
     #[test]
     fn a_report_counts_only_while_no_snapshot_can_have_overtaken_it() {
         let ready = Ready::default();
-        let report = JoinV2 { group: GROUP.0, replica: 41, is_ready: true, applied: 37, applied_term: 3 };
+        let report = JoinRequestV2 { group: GROUP.0, replica: 41, is_ready: true, applied: 37, applied_term: 3 };
         ready.note(&report);
         assert_eq!(ready.of(GROUP, &leader(3, 40), 37), BTreeSet::from([41]));
         assert!(ready.of(GROUP, &leader(3, 40), 38).is_empty(), "it may have got this leader's snapshot");
         assert!(ready.of(GROUP, &leader(3, 20), 37).is_empty(), "this leader may be sending a snapshot");
         assert!(ready.of(GROUP, &leader(5, 63), 37).is_empty(), "the leader of term 4 may have sent one");
-        ready.note(&JoinV2 { is_ready: false, ..report });
+        ready.note(&JoinRequestV2 { is_ready: false, ..report });
         assert!(ready.of(GROUP, &leader(3, 40), 37).is_empty(), "it has withdrawn its report");
     }
 }

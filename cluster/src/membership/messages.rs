@@ -12,7 +12,7 @@ pub const KIND_FOUNDING: u16 = 59;
 
 message! {
     /// Asks a peer for its knowledge of the sender's replica.
-    struct HelloV1 {
+    struct HelloRequestV1 {
         /// The group.
         pub group: u32,
         /// The asking node.
@@ -20,7 +20,7 @@ message! {
     }
 
     /// Knowledge of a peer about a replica.
-    struct HelloAnswerV1 {
+    struct HelloResponseV1 {
         /// True if the peer has a replica or is ready to found the group.
         pub attending: bool,
         /// True if the peer's replica has a membership.
@@ -36,7 +36,7 @@ message! {
     }
 
     /// Asks to add a replica: a new one, or one in place of a lost one of the same node.
-    struct JoinV2 {
+    struct JoinRequestV2 {
         /// The group.
         pub group: u32,
         /// Id of the replica.
@@ -50,7 +50,7 @@ message! {
     }
 
     /// Result of asking to add a replica.
-    enum JoinedV2 {
+    enum JoinResponseV2 {
         /// The leader knows the replica. It gets the log, and soon a vote.
         Noted,
         /// Not the leader. Names the node to ask, if known.
@@ -60,10 +60,10 @@ message! {
     }
 
     /// Asks for the state of all replicas of a node.
-    struct AskReplicasV1 {}
+    struct ReplicasRequestV1 {}
 
     /// State of all replicas of a node.
-    struct ReplicasV1 {
+    struct ReplicasResponseV1 {
         /// The replicas, also those that are just starting.
         pub replicas: Vec<ReplicaV1>,
     }
@@ -88,7 +88,7 @@ message! {
     }
 
     /// Asks if the sender is still a member.
-    struct AskStandingV1 {}
+    struct StandingRequestV1 {}
 }
 
 encoded!(Topology);

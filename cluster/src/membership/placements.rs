@@ -20,9 +20,9 @@ use crate::control::change::change_by;
 use crate::control::messages::ChangeRulesV1;
 use crate::control::pump;
 use crate::membership::Membership;
-use crate::membership::messages::{AskReplicasV1, ReplicaV1, ReplicasV1};
+use crate::membership::messages::{ReplicaV1, ReplicasRequestV1, ReplicasResponseV1};
 use crate::replicas::leaders::group_of_agent;
-use crate::runtime::rpc::Question;
+use crate::runtime::rpc::RpcRequest;
 
 /// Time limit for a node's report.
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -31,12 +31,12 @@ const ON_THE_WAY: u64 = 64;
 /// Report of a replica that takes no entries.
 const FULL: &str = "has a nearly full disk";
 
-impl Question for AskReplicasV1 {
+impl RpcRequest for ReplicasRequestV1 {
     const KIND: u16 = 110;
-    type Response = ReplicasV1;
+    type Response = ReplicasResponseV1;
     type Feature = Membership;
 
-    async fn handle(self, membership: Arc<Membership>, _: NodeId) -> ReplicasV1 {
+    async fn handle(self, membership: Arc<Membership>, _: NodeId) -> ReplicasResponseV1 {
         let running = membership.replicas.replicas();
         let mut starting = membership.replicas.starting.lock().clone();
         let mut replicas: Vec<ReplicaV1> =
@@ -46,7 +46,7 @@ impl Question for AskReplicasV1 {
             ReplicaV1 { group: group.0, leads: false, term: 0, voters, is_joint: false, behind, waits }
         };
         replicas.extend(starting.into_iter().map(unborn));
-        ReplicasV1 { replicas }
+        ReplicasResponseV1 { replicas }
     }
 }
 
@@ -72,8 +72,9 @@ struct Reports(BTreeMap<NodeId, Vec<ReplicaV1>>);
 
 impl Reports {
     async fn collect(membership: &Arc<Membership>) -> Self {
-        let ask =
-            |node| async move { Some((node, membership.rpc.ask(node, &AskReplicasV1 {}, PATIENCE).await?.replicas)) };
+        let ask = |node| async move {
+            Some((node, membership.rpc.ask(node, &ReplicasRequestV1 {}, PATIENCE).await?.replicas))
+        };
         Self(join_all(present(membership).into_iter().map(ask)).await.into_iter().flatten().collect())
     }
 

@@ -13,7 +13,7 @@ use nethical_protocol::topology::{Addresses, Change, MemberState, Topology};
 use nethical_world::timeout;
 
 use crate::control::change::{change, propose_here};
-use crate::control::messages::{ChangeRulesV1, RulesChangedV1};
+use crate::control::messages::{ChangeResponseV1, ChangeRulesV1};
 use crate::membership::Membership;
 use crate::replicas::leaders::{confirmed_leader, control_here};
 use crate::rules::topology::TopologyChangeV1;
@@ -81,9 +81,9 @@ async fn step(membership: &Arc<Membership>, stale: Option<NodeId>) {
     tracing::info!(change = ?next, "the topology changes");
     let ask = AskV1::Topology(TopologyChangeV1 { founded: Some(topology), change: next });
     match propose_here(&membership.control, &control, "", ask).await {
-        RulesChangedV1::Ack(_) => sometimes!(true, "a group was placed on other nodes"),
-        RulesChangedV1::Problem(problem) => tracing::debug!(%problem, "the topology changes later"),
-        RulesChangedV1::NotLeader(_) => {}
+        ChangeResponseV1::Ack(_) => sometimes!(true, "a group was placed on other nodes"),
+        ChangeResponseV1::Problem(problem) => tracing::debug!(%problem, "the topology changes later"),
+        ChangeResponseV1::NotLeader(_) => {}
     }
 }
 

@@ -8,10 +8,10 @@ use nethical_replicate::group::{Group, Progress};
 
 use crate::audit::signing;
 use crate::membership::Membership;
-use crate::runtime::report::{AskReportV1, GroupReportV1, NodeReportV1};
-use crate::runtime::rpc::Question;
+use crate::runtime::report::{GroupReportV1, NodeReportV1, ReportRequestV1};
+use crate::runtime::rpc::RpcRequest;
 
-impl Question for AskReportV1 {
+impl RpcRequest for ReportRequestV1 {
     const KIND: u16 = 57;
     type Response = NodeReportV1;
     type Feature = Membership;

@@ -13,15 +13,15 @@ use nethical_protocol::sometimes;
 use nethical_protocol::topology::{MemberState, Topology};
 
 use crate::membership::Membership;
-use crate::membership::messages::AskStandingV1;
-use crate::runtime::rpc::Question;
+use crate::membership::messages::StandingRequestV1;
+use crate::runtime::rpc::RpcRequest;
 
 /// Interval between two looks, and time limit of a question.
 const ROUND: Duration = Duration::from_secs(1);
 /// Silence of the control group after which a node asks if it is still a member.
 const SILENT_MAX: Duration = Duration::from_secs(3);
 
-impl Question for AskStandingV1 {
+impl RpcRequest for StandingRequestV1 {
     const KIND: u16 = 111;
     type Response = Option<Topology>;
     type Feature = Membership;
@@ -46,7 +46,7 @@ pub async fn attend(membership: Arc<Membership>) {
             continue;
         }
         let peers = membership.topology.peers();
-        let answers = join_all(peers.iter().map(|peer| membership.rpc.call(*peer, &AskStandingV1 {}, ROUND))).await;
+        let answers = join_all(peers.iter().map(|peer| membership.rpc.call(*peer, &StandingRequestV1 {}, ROUND))).await;
         for told in answers.into_iter().filter_map(|answer| answer.ok().flatten().flatten()) {
             sometimes!(told.has_left(own), "a node heard that it has left");
             membership.topology.learn(&told);

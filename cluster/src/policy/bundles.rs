@@ -11,7 +11,7 @@ use nethical_protocol::decision::Verdict;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::ControlRevision;
 
-use crate::rules::policies::{BundleDigest, Kept};
+use crate::rules::policies::{BundleDigest, StoredBundle};
 use crate::rules::view::ControlView;
 use crate::runtime::report::NodeReportV1;
 
@@ -37,7 +37,7 @@ fn agreement(digest: BundleDigest, reports: &[NodeReportV1]) -> Agreement {
 }
 
 fn listed(view: &ControlView) -> Vec<KeptPolicy> {
-    let entry = |(digest, kept): (&BundleDigest, &Kept)| {
+    let entry = |(digest, kept): (&BundleDigest, &StoredBundle)| {
         let (state, since) = view.store().standing(digest);
         let (rules, bytes) = (rule_count(&kept.text), kept.text.len());
         KeptPolicy { digest: hex::encode(digest), rules, bytes, state: state.to_owned(), since: since.0 }

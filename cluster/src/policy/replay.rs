@@ -31,7 +31,7 @@ const PAGE_LEAVES: u64 = 2_048;
 
 /// Start of a page: a group and a leaf index. Without a leaf index, the first leaf in the time
 /// range must be found.
-type Place = (GroupId, Option<u64>);
+type ReplayCursor = (GroupId, Option<u64>);
 
 /// One page of a replay.
 pub async fn replay(policy: Arc<Policies>, query: ReplayQuery, text: String) -> Result<ReplayPage, Problem> {
@@ -73,7 +73,7 @@ pub async fn replay(policy: Arc<Policies>, query: ReplayQuery, text: String) -> 
     Ok(page.out)
 }
 
-fn place_of(cursor: Option<&str>, groups: &[GroupId]) -> Result<Place, Problem> {
+fn place_of(cursor: Option<&str>, groups: &[GroupId]) -> Result<ReplayCursor, Problem> {
     let first = groups.first().copied().unwrap_or(GroupId::META);
     let Some(text) = cursor else { return Ok((first, None)) };
     let parts = text.split_once('.').and_then(|(group, at)| Some((group.parse().ok()?, at.parse().ok()?)));

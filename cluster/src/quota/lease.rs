@@ -16,14 +16,14 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::sometimes;
 
-use crate::decide::actor::lease_asks::{Said, Wish, place_of};
-use crate::decide::actor::term::Lead;
+use crate::decide::actor::lease_asks::{LeaseOutcome, PendingLeaseRequest, place_of};
+use crate::decide::actor::term::LeaderState;
 use crate::decide::replica::PartitionReplica;
 use crate::quota::Quota;
-use crate::quota::messages::{LeaseAnswerV1, LeaseQuestionV1, RecallV1, RecalledV1};
+use crate::quota::messages::{LeaseRequestV1, LeaseResponseV1, RecallRequestV1, RecallResponseV1};
 use crate::replicas::leaders::{ask_leader, lead_of};
 use crate::replicas::meta;
-use crate::runtime::rpc::{FromLeader, Question, from_leader};
+use crate::runtime::rpc::{FromLeader, RpcRequest, from_leader};
 
 /// Maximum wait of a child for its parent.
 const PARENT_PATIENCE: Duration = Duration::from_millis(1_500);
@@ -49,9 +49,9 @@ const RETRY_MS: u64 = 500;
 /// # Errors
 /// `lease-unavailable` if no parent has refused, but one could not be asked in time. Nothing is
 /// then decided. A single refusal decides the action, whatever the other parents answer.
-pub async fn fetch_all(quota: &Arc<Quota>, lead: &Arc<Lead>, asks: Vec<LeaseAskV1>) -> Result<(), Problem> {
+pub async fn fetch_all(quota: &Arc<Quota>, lead: &Arc<LeaderState>, asks: Vec<LeaseAskV1>) -> Result<(), Problem> {
     let fetched = join_all(asks.iter().map(|ask| fetch(quota, lead, *ask))).await;
-    let refused = fetched.iter().filter(|fetched| matches!(fetched, Ok(Said::Refused))).count();
+    let refused = fetched.iter().filter(|fetched| matches!(fetched, Ok(LeaseOutcome::Refused))).count();
     sometimes!(asks.len() > 1 && refused == 0, "shares of several limits came in one round");
     sometimes!(refused > 1, "several parents refused in one round");
     match fetched.into_iter().find_map(Result::err) {
@@ -60,7 +60,7 @@ pub async fn fetch_all(quota: &Arc<Quota>, lead: &Arc<Lead>, asks: Vec<LeaseAskV
     }
 }
 
-async fn fetch(quota: &Arc<Quota>, lead: &Arc<Lead>, ask: LeaseAskV1) -> Result<Said, Problem> {
+async fn fetch(quota: &Arc<Quota>, lead: &Arc<LeaderState>, ask: LeaseAskV1) -> Result<LeaseOutcome, Problem> {
     let (mut told, is_first) = lead.fetches.join(&ask);
     if is_first {
         quota.world.scope.spawn(fetch_and_tell(quota.clone(), lead.clone(), place_of(&ask)));
@@ -71,7 +71,7 @@ async fn fetch(quota: &Arc<Quota>, lead: &Arc<Lead>, ask: LeaseAskV1) -> Result<
 
 /// Reports units that were counted before a grant, and requests more in the background. The answers
 /// go to the log. If one is lost, the next such action asks again.
-pub fn fetch_ahead(quota: &Arc<Quota>, lead: &Arc<Lead>, ahead: &[AheadV1]) {
+pub fn fetch_ahead(quota: &Arc<Quota>, lead: &Arc<LeaderState>, ahead: &[AheadV1]) {
     for one in ahead {
         let ask = lead.machine().lock().ledger.ask_ahead(one);
         if let Some(ask) = ask.filter(|ask| lead.fetches.join_ahead(*ask)) {
@@ -81,8 +81,8 @@ pub fn fetch_ahead(quota: &Arc<Quota>, lead: &Arc<Lead>, ahead: &[AheadV1]) {
 }
 
 /// Sends requests until there are no more.
-async fn fetch_and_tell(quota: Arc<Quota>, lead: Arc<Lead>, place: (LeaseKey, bool)) {
-    while let Some(Wish { mut ask, tell, is_ahead }) = lead.fetches.next(&place) {
+async fn fetch_and_tell(quota: Arc<Quota>, lead: Arc<LeaderState>, place: (LeaseKey, bool)) {
+    while let Some(PendingLeaseRequest { mut ask, tell, is_ahead }) = lead.fetches.next(&place) {
         if is_ahead {
             tell_ahead(&quota, &lead, AheadV1 { lease: ask.lease, is_critical: ask.is_critical }).await;
             continue;
@@ -97,7 +97,7 @@ async fn fetch_and_tell(quota: Arc<Quota>, lead: Arc<Lead>, place: (LeaseKey, bo
 
 /// Reports the units now owed. Repeats this once if the share was reset meanwhile, because only
 /// then the debt can be reported.
-async fn tell_ahead(quota: &Arc<Quota>, lead: &Arc<Lead>, ahead: AheadV1) {
+async fn tell_ahead(quota: &Arc<Quota>, lead: &Arc<LeaderState>, ahead: AheadV1) {
     let now = || {
         let machine = lead.machine().lock();
         (machine.ledger.ask_ahead(&ahead), machine.ledger.share(&ahead.lease).counters)
@@ -115,17 +115,17 @@ async fn tell_ahead(quota: &Arc<Quota>, lead: &Arc<Lead>, ahead: AheadV1) {
     }
 }
 
-async fn fetch_once(quota: &Arc<Quota>, lead: &Lead, ask: LeaseAskV1) -> Result<Said, Problem> {
+async fn fetch_once(quota: &Arc<Quota>, lead: &LeaderState, ask: LeaseAskV1) -> Result<LeaseOutcome, Problem> {
     let founding = quota.topology.founding().ok_or_else(|| unavailable("this node has not joined its zone yet"))?;
     let parent = meta::group_of(&founding, ask.lease.slot);
-    let question = LeaseQuestionV1 { group: parent.0, ask };
+    let question = LeaseRequestV1 { group: parent.0, ask };
     let take = ask_leader(&quota.replicas, parent, &question, PARENT_PATIENCE).await;
     let take = take.map_err(|problem| unavailable(&problem.detail))?;
     if take.lease != ask.lease {
         return Err(unavailable("the parent answered for another limit"));
     }
     let replica = quota.replicas.partition(lead.group()).ok_or_else(|| unavailable("the group has no replica here"))?;
-    let said = if take.refused { Said::Refused } else { Said::Granted };
+    let said = if take.refused { LeaseOutcome::Refused } else { LeaseOutcome::Granted };
     let take = HeaderV1::LeaseTake(take);
     replica.propose(lead, take, Vec::new(), PROPOSE_PATIENCE).await.map_err(|problem| unavailable(&problem.detail))?;
     Ok(said)
@@ -137,39 +137,39 @@ pub fn unavailable(why: &str) -> Problem {
     Problem::new(Code::LeaseUnavailable, detail).retry_after_ms(RETRY_MS)
 }
 
-impl Question for LeaseQuestionV1 {
+impl RpcRequest for LeaseRequestV1 {
     const KIND: u16 = 60;
-    type Response = LeaseAnswerV1;
+    type Response = LeaseResponseV1;
     type Feature = Quota;
 
     /// Answers a child's request, if this node leads the parent group.
-    async fn handle(self, quota: Arc<Quota>, _: NodeId) -> LeaseAnswerV1 {
+    async fn handle(self, quota: Arc<Quota>, _: NodeId) -> LeaseResponseV1 {
         match lead_of(&quota.replicas, GroupId(self.group)) {
             Ok((replica, lead)) => grant(&quota, &replica, &lead, self.ask).await,
-            Err(hint) => LeaseAnswerV1::NotLeader(hint),
+            Err(hint) => LeaseResponseV1::NotLeader(hint),
         }
     }
 }
 
-from_leader!(LeaseAnswerV1 => LeaseTakeV1;
+from_leader!(LeaseResponseV1 => LeaseTakeV1;
     Granted(take) => Ok(take),
     Unavailable(why) => Err(Problem::new(Code::LeaseUnavailable, why)),
 );
 
 /// Grants from the remaining units. If they are too few, makes other groups return unused ones and
 /// tries again.
-async fn grant(quota: &Arc<Quota>, replica: &PartitionReplica, lead: &Lead, ask: LeaseAskV1) -> LeaseAnswerV1 {
+async fn grant(quota: &Arc<Quota>, replica: &PartitionReplica, lead: &LeaderState, ask: LeaseAskV1) -> LeaseResponseV1 {
     let first = match granted_in(replica, lead, ask).await {
         Ok(first) => first,
-        Err(why) => return LeaseAnswerV1::Unavailable(why),
+        Err(why) => return LeaseResponseV1::Unavailable(why),
     };
     if first.covers(&ask) {
-        return LeaseAnswerV1::Granted(first.take(&ask, false));
+        return LeaseResponseV1::Granted(first.take(&ask, false));
     }
     let now = quota.world.clock.now();
     if lead.fetches.is_drained(&ask, now) {
         sometimes!(true, "a lease was refused without another recall");
-        return LeaseAnswerV1::Granted(first.take(&ask, true));
+        return LeaseResponseV1::Granted(first.take(&ask, true));
     }
     let rest = first.rest_of(&ask);
     let freed = join_all(first.others.iter().map(|child| freed_by(quota, replica, lead, (*child, rest)))).await;
@@ -180,16 +180,16 @@ async fn grant(quota: &Arc<Quota>, replica: &PartitionReplica, lead: &Lead, ask:
     let again = if came_back { granted_in(replica, lead, rest).await } else { Ok(first) };
     let again = again.map(|again| Answered { used: again.used.max(used), ..again });
     match again {
-        Ok(again) if again.covers(&ask) => LeaseAnswerV1::Granted(again.take(&ask, false)),
+        Ok(again) if again.covers(&ask) => LeaseResponseV1::Granted(again.take(&ask, false)),
         // Only if every group has answered, it is certain that nothing is left.
         Ok(again) if everybody => {
             sometimes!(again.given(&ask) > 0, "a parent had less left than who waited needed");
             lead.fetches.note_drained(&ask, now);
-            LeaseAnswerV1::Granted(again.take(&ask, true))
+            LeaseResponseV1::Granted(again.take(&ask, true))
         }
-        Ok(again) if again.given(&ask) > 0 => LeaseAnswerV1::Granted(again.take(&ask, false)),
-        Ok(_) => LeaseAnswerV1::Unavailable("a partition that may hold some of the limit does not answer".to_owned()),
-        Err(why) => LeaseAnswerV1::Unavailable(why),
+        Ok(again) if again.given(&ask) > 0 => LeaseResponseV1::Granted(again.take(&ask, false)),
+        Ok(_) => LeaseResponseV1::Unavailable("a partition that may hold some of the limit does not answer".to_owned()),
+        Err(why) => LeaseResponseV1::Unavailable(why),
     }
 }
 
@@ -198,10 +198,10 @@ async fn grant(quota: &Arc<Quota>, replica: &PartitionReplica, lead: &Lead, ask:
 async fn freed_by(
     quota: &Arc<Quota>,
     replica: &PartitionReplica,
-    lead: &Lead,
+    lead: &LeaderState,
     (child, ask): (u32, LeaseAskV1),
 ) -> Option<Answered> {
-    let recall = RecallV1 { group: child, lease: ask.lease };
+    let recall = RecallRequestV1 { group: child, lease: ask.lease };
     let told = ask_leader(&quota.replicas, GroupId(child), &recall, RECALL_PATIENCE).await.ok()?;
     let (need, waiting, want, pinned, spends) = (0, 0, 0, 0, 0);
     let noted = LeaseAskV1 { child, counters: told.counters, need, waiting, want, pinned, spends, ..ask };
@@ -261,7 +261,7 @@ impl Answered {
 }
 
 /// Passes one request through the parent's log.
-async fn granted_in(replica: &PartitionReplica, lead: &Lead, ask: LeaseAskV1) -> Result<Answered, String> {
+async fn granted_in(replica: &PartitionReplica, lead: &LeaderState, ask: LeaseAskV1) -> Result<Answered, String> {
     let proposed = replica.propose(lead, HeaderV1::LeaseGrant(ask), Vec::new(), PROPOSE_PATIENCE).await;
     let (entry, at) = proposed.map_err(|problem| problem.detail)?;
     match entry.results[at].outcome.clone() {
@@ -272,24 +272,24 @@ async fn granted_in(replica: &PartitionReplica, lead: &Lead, ask: LeaseAskV1) ->
     }
 }
 
-impl Question for RecallV1 {
+impl RpcRequest for RecallRequestV1 {
     const KIND: u16 = 61;
-    type Response = Option<RecalledV1>;
+    type Response = Option<RecallResponseV1>;
     type Feature = Quota;
 
     /// Answers a parent's recall, if this node leads the child group.
-    async fn handle(self, quota: Arc<Quota>, _: NodeId) -> Option<RecalledV1> {
+    async fn handle(self, quota: Arc<Quota>, _: NodeId) -> Option<RecallResponseV1> {
         match lead_of(&quota.replicas, GroupId(self.group)) {
             Ok((replica, lead)) => give_back(&replica, &lead, self.lease).await,
-            Err(hint) => Some(RecalledV1 { leads: false, hint, counters: CountersV1::default() }),
+            Err(hint) => Some(RecallResponseV1 { leads: false, hint, counters: CountersV1::default() }),
         }
     }
 }
 
-impl FromLeader for Option<RecalledV1> {
-    type Value = RecalledV1;
+impl FromLeader for Option<RecallResponseV1> {
+    type Value = RecallResponseV1;
 
-    fn value(self) -> Result<Result<RecalledV1, Problem>, Option<u64>> {
+    fn value(self) -> Result<Result<RecallResponseV1, Problem>, Option<u64>> {
         match self {
             Some(told) if told.leads => Ok(Ok(told)),
             told => Err(told.and_then(|told| told.hint)),
@@ -300,8 +300,8 @@ impl FromLeader for Option<RecalledV1> {
 /// Returns unused units, and answers after this is in the log. A child without unused units answers
 /// at once. If waiting actions hold units, the child first waits until they have used or released
 /// them.
-async fn give_back(replica: &PartitionReplica, lead: &Lead, lease: LeaseKey) -> Option<RecalledV1> {
-    let told = |counters| RecalledV1 { leads: true, hint: None, counters };
+async fn give_back(replica: &PartitionReplica, lead: &LeaderState, lease: LeaseKey) -> Option<RecallResponseV1> {
+    let told = |counters| RecallResponseV1 { leads: true, hint: None, counters };
     let until = lead.now() + KEPT_PATIENCE;
     loop {
         let (share, clock) = (replica.machine.lock().ledger.share(&lease), &lead.context().world.clock);

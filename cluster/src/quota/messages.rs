@@ -10,7 +10,7 @@ use crate::runtime::message::message;
 
 message! {
     /// Reports the actual usage of an action with a reservation.
-    struct SettleAskV1 {
+    struct SettleRequestV1 {
         /// Decision that made the reservation.
         pub decision: DecisionId,
         /// Usage as reported by the client.
@@ -19,7 +19,7 @@ message! {
 
     /// Result of settling a reservation.
     #[allow(clippy::large_enum_variant, reason = "read once and never kept in numbers")]
-    enum SettleAnswerV1 {
+    enum SettleResponseV1 {
         /// Settled now, or earlier with the same outcome.
         Done(Settlement),
         /// Not settled, or the result is unknown.
@@ -29,7 +29,7 @@ message! {
     }
 
     /// Requests a larger share of a leased limit.
-    struct LeaseQuestionV1 {
+    struct LeaseRequestV1 {
         /// Group of the lease's parent.
         pub group: u32,
         /// Requested share.
@@ -37,7 +37,7 @@ message! {
     }
 
     /// Answer of a lease's parent.
-    enum LeaseAnswerV1 {
+    enum LeaseResponseV1 {
         /// Grant or refusal, as recorded in the parent's log.
         Granted(LeaseTakeV1),
         /// No answer is possible now. Contains the reason.
@@ -47,7 +47,7 @@ message! {
     }
 
     /// Asks a child to return the units that it does not use.
-    struct RecallV1 {
+    struct RecallRequestV1 {
         /// Group of the child.
         pub group: u32,
         /// Lease to return from.
@@ -55,7 +55,7 @@ message! {
     }
 
     /// Counters of the child after the return.
-    struct RecalledV1 {
+    struct RecallResponseV1 {
         /// False if the receiver does not lead the group.
         pub leads: bool,
         /// Node of the leader, if known.
@@ -65,7 +65,7 @@ message! {
     }
 
     /// Asks for the usage of all limits that bind an agent.
-    struct UsageAskV1 {
+    struct UsageRequestV1 {
         /// Tenant name.
         pub tenant: String,
         /// Name.
@@ -75,7 +75,7 @@ message! {
     }
 
     /// Limits as known to the agent's group.
-    enum UsageAnswerV1 {
+    enum UsageResponseV1 {
         /// Applied state, confirmed by a quorum.
         Used {
             /// Usage, ordered by limit number.
@@ -90,7 +90,7 @@ message! {
     }
 
     /// Asks for a group's shares of leases.
-    struct SharesAskV1 {
+    struct SharesRequestV1 {
         /// The group.
         pub group: u32,
         /// Leases to report.
@@ -98,7 +98,7 @@ message! {
     }
 
     /// Shares of a group.
-    enum SharesAnswerV1 {
+    enum SharesResponseV1 {
         /// Counters, one per lease, in order.
         Shares(Vec<CountersV1>),
         /// Not the leader. Names the node to ask, if known.
@@ -106,7 +106,7 @@ message! {
     }
 
     /// Asks the parent of leases for their total usage.
-    struct WholeAskV1 {
+    struct LeaseTotalsRequestV1 {
         /// The group.
         pub group: u32,
         /// Leases with the counters of each group.
@@ -114,7 +114,7 @@ message! {
     }
 
     /// Total usage of leases.
-    enum WholeAnswerV1 {
+    enum LeaseTotalsResponseV1 {
         /// Totals, one per lease, in order. `None` if the limit is not known here.
         Wholes(Vec<Option<WholeV1>>),
         /// Not the leader. Names the node to ask, if known.

@@ -13,41 +13,41 @@ use nethical_protocol::decision::{ActionOutcome, Settlement};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{DecisionId, KeyedId, NodeId, Slot};
 
-use crate::decide::actor::term::Lead;
+use crate::decide::actor::term::LeaderState;
 use crate::decide::replica::PartitionReplica;
 use crate::decide::reply::settlement_of;
 use crate::quota::Quota;
-use crate::quota::messages::{SettleAnswerV1, SettleAskV1};
+use crate::quota::messages::{SettleRequestV1, SettleResponseV1};
 use crate::replicas::leaders::lead_of;
 use crate::rules::view::Tenant;
-use crate::runtime::rpc::{Question, REQUEST_TIMEOUT, from_leader};
+use crate::runtime::rpc::{REQUEST_TIMEOUT, RpcRequest, from_leader};
 
-impl Question for SettleAskV1 {
+impl RpcRequest for SettleRequestV1 {
     const KIND: u16 = 64;
-    type Response = SettleAnswerV1;
+    type Response = SettleResponseV1;
     type Feature = Quota;
 
     /// Settles a reservation, if this node leads the decision's group.
-    async fn handle(self, quota: Arc<Quota>, _: NodeId) -> SettleAnswerV1 {
+    async fn handle(self, quota: Arc<Quota>, _: NodeId) -> SettleResponseV1 {
         let (replica, lead) = match lead_of(&quota.replicas, self.decision.log.group) {
             Ok(found) => found,
-            Err(hint) => return SettleAnswerV1::NotLeader(hint),
+            Err(hint) => return SettleResponseV1::NotLeader(hint),
         };
         match settle_here(&quota, &replica, &lead, &self).await {
-            Ok(settlement) => SettleAnswerV1::Done(settlement),
-            Err(problem) if problem.code == Code::NotLeader => SettleAnswerV1::NotLeader(None),
-            Err(problem) => SettleAnswerV1::Problem(problem),
+            Ok(settlement) => SettleResponseV1::Done(settlement),
+            Err(problem) if problem.code == Code::NotLeader => SettleResponseV1::NotLeader(None),
+            Err(problem) => SettleResponseV1::Problem(problem),
         }
     }
 }
 
-from_leader!(SettleAnswerV1 => Settlement; Done(settlement) => Ok(settlement), Problem(problem) => Err(problem));
+from_leader!(SettleResponseV1 => Settlement; Done(settlement) => Ok(settlement), Problem(problem) => Err(problem));
 
 async fn settle_here(
     quota: &Quota,
     replica: &PartitionReplica,
-    lead: &Lead,
-    ask: &SettleAskV1,
+    lead: &LeaderState,
+    ask: &SettleRequestV1,
 ) -> Result<Settlement, Problem> {
     let decided = decision_leaf(quota, replica, ask.decision).await?;
     let view = quota.rules.view();
@@ -97,7 +97,7 @@ async fn decision_leaf(quota: &Quota, replica: &PartitionReplica, id: DecisionId
 }
 
 /// Creates the command. It contains units as keyed ids, and each must have been reserved.
-fn settle_of(tenant: &Tenant, decided: &DecisionLeaf, ask: &SettleAskV1) -> Result<SettleV1, Problem> {
+fn settle_of(tenant: &Tenant, decided: &DecisionLeaf, ask: &SettleRequestV1) -> Result<SettleV1, Problem> {
     let costs = decided.costs.iter().enumerate();
     let reserved: Vec<KeyedId> =
         costs.filter(|(at, _)| decided.reserved >> at & 1 == 1).map(|(_, (unit, _))| *unit).collect();
@@ -156,8 +156,8 @@ mod tests {
         let costs = ["requests", "tokens", "usd"].map(|unit| (tenant.keys.keyed_id("unit", unit), 5)).to_vec();
         let decided = DecisionLeaf { slot: 9, costs, reserved: 0b110, ..DecisionLeaf::default() };
         let log = LogId { group: GroupId(2), era: 1 };
-        let ask = SettleAskV1 { decision: DecisionId { log, leaf_index: 42 }, outcome };
-        let travelled = SettleAskV1::from_bytes(&ask.to_bytes()).expect("our own bytes");
+        let ask = SettleRequestV1 { decision: DecisionId { log, leaf_index: 42 }, outcome };
+        let travelled = SettleRequestV1::from_bytes(&ask.to_bytes()).expect("our own bytes");
         assert_eq!(travelled, ask);
         settle_of(&tenant, &decided, &travelled)
     }

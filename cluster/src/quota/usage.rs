@@ -31,11 +31,13 @@ use crate::audit::reader::entry;
 use crate::decide::actor::command::actor_keys;
 use crate::decide::replica::PartitionReplica;
 use crate::quota::Quota;
-use crate::quota::messages::{SharesAnswerV1, SharesAskV1, UsageAnswerV1, UsageAskV1, WholeAnswerV1, WholeAskV1};
+use crate::quota::messages::{
+    LeaseTotalsRequestV1, LeaseTotalsResponseV1, SharesRequestV1, SharesResponseV1, UsageRequestV1, UsageResponseV1,
+};
 use crate::replicas::leaders::{ask_leader, confirmed_lead, group_of_agent};
 use crate::replicas::meta;
 use crate::rules::tools::is_pattern;
-use crate::runtime::rpc::{Question, REQUEST_TIMEOUT, from_leader};
+use crate::runtime::rpc::{REQUEST_TIMEOUT, RpcRequest, from_leader};
 
 /// Time limit for a partition's leader.
 const ASK_PATIENCE: Duration = Duration::from_secs(2);
@@ -48,7 +50,7 @@ const DECISION: u8 = 1;
 pub async fn of(quota: Arc<Quota>, query: UsageQuery) -> Result<Vec<LimitUsage>, Problem> {
     let UsageQuery { tenant, agent, user } = query;
     let group = group_of_agent(&quota.replicas, &tenant, &agent)?;
-    let ask = UsageAskV1 { tenant, agent, user };
+    let ask = UsageRequestV1 { tenant, agent, user };
     let (limits, last) = ask_leader(&quota.replicas, group, &ask, REQUEST_TIMEOUT).await?;
     let leases: Vec<LeaseKey> = limits.iter().filter_map(|limit| limit.lease).collect();
     let (wholes, silent) = if leases.is_empty() { Default::default() } else { wholes(&quota, &leases).await };
@@ -118,19 +120,19 @@ fn only_tool(limit: &LimitSpec) -> &str {
 }
 
 /// A lease, with the counters that each partition has told.
-type Told = (LeaseKey, Vec<(u32, CountersV1)>);
+type LeaseCounters = (LeaseKey, Vec<(u32, CountersV1)>);
 
 /// Total usage of leases over all partitions, from the parents that answer. Also returns the silent
 /// groups.
 async fn wholes(quota: &Arc<Quota>, leases: &[LeaseKey]) -> (BTreeMap<LeaseKey, WholeV1>, Vec<u32>) {
     let groups: Vec<GroupId> = quota.topology.groups().filter(|group| group.is_partition()).collect();
-    let asks: Vec<SharesAskV1> =
-        groups.iter().map(|group| SharesAskV1 { group: group.0, leases: leases.to_vec() }).collect();
+    let asks: Vec<SharesRequestV1> =
+        groups.iter().map(|group| SharesRequestV1 { group: group.0, leases: leases.to_vec() }).collect();
     let asked = asks.iter().map(|ask| ask_leader(&quota.replicas, GroupId(ask.group), ask, ASK_PATIENCE));
     let shares: Vec<Option<Vec<CountersV1>>> = join_all(asked).await.into_iter().map(Result::ok).collect();
     let mut silent: Vec<u32> =
         groups.iter().zip(&shares).filter(|(_, told)| told.is_none()).map(|(group, _)| group.0).collect();
-    let mut asks: BTreeMap<GroupId, Vec<Told>> = BTreeMap::new();
+    let mut asks: BTreeMap<GroupId, Vec<LeaseCounters>> = BTreeMap::new();
     for (at, lease) in leases.iter().enumerate() {
         let told = groups.iter().zip(&shares).filter_map(|(group, told)| Some((group.0, *told.as_ref()?.get(at)?)));
         let Some(founding) = quota.topology.founding() else { break };
@@ -138,7 +140,8 @@ async fn wholes(quota: &Arc<Quota>, leases: &[LeaseKey]) -> (BTreeMap<LeaseKey, 
     }
     let parents: Vec<GroupId> = asks.keys().copied().collect();
     let answers =
-        join_all(asks.into_iter().map(|(group, told)| whole(quota, WholeAskV1 { group: group.0, told }))).await;
+        join_all(asks.into_iter().map(|(group, told)| whole(quota, LeaseTotalsRequestV1 { group: group.0, told })))
+            .await;
     let mut found = BTreeMap::new();
     for (parent, answer) in parents.into_iter().zip(answers) {
         match answer {
@@ -152,7 +155,7 @@ async fn wholes(quota: &Arc<Quota>, leases: &[LeaseKey]) -> (BTreeMap<LeaseKey, 
 }
 
 /// Asks one parent, in as many messages as the counters of all partitions need.
-async fn whole(quota: &Arc<Quota>, mut ask: WholeAskV1) -> Option<Vec<(LeaseKey, WholeV1)>> {
+async fn whole(quota: &Arc<Quota>, mut ask: LeaseTotalsRequestV1) -> Option<Vec<(LeaseKey, WholeV1)>> {
     let mut found = Vec::new();
     while !ask.told.is_empty() {
         let rest = ask.told.split_off(page_len(&ask.told, MESSAGE_PAGE_BYTES_MAX));
@@ -163,34 +166,34 @@ async fn whole(quota: &Arc<Quota>, mut ask: WholeAskV1) -> Option<Vec<(LeaseKey,
     Some(found)
 }
 
-impl Question for UsageAskV1 {
+impl RpcRequest for UsageRequestV1 {
     const KIND: u16 = 103;
-    type Response = UsageAnswerV1;
+    type Response = UsageResponseV1;
     type Feature = Quota;
 
     /// Answers with an agent's limits, if a quorum has confirmed this node as leader of the agent's
     /// group.
-    async fn handle(self, quota: Arc<Quota>, _: NodeId) -> UsageAnswerV1 {
+    async fn handle(self, quota: Arc<Quota>, _: NodeId) -> UsageResponseV1 {
         usage_here(&quota, self).await
     }
 }
 
-from_leader!(UsageAnswerV1 => (Vec<UsedV1>, Option<DecisionId>);
+from_leader!(UsageResponseV1 => (Vec<UsedV1>, Option<DecisionId>);
     Used { limits, last } => Ok((limits, last)),
     Problem(problem) => Err(problem),
 );
 
-async fn usage_here(quota: &Quota, ask: UsageAskV1) -> UsageAnswerV1 {
+async fn usage_here(quota: &Quota, ask: UsageRequestV1) -> UsageResponseV1 {
     let group = match group_of_agent(&quota.replicas, &ask.tenant, &ask.agent) {
         Ok(group) => group,
-        Err(problem) => return UsageAnswerV1::Problem(problem),
+        Err(problem) => return UsageResponseV1::Problem(problem),
     };
     let replica = match confirmed_lead(&quota.replicas, group, REQUEST_TIMEOUT).await {
         Ok((replica, _)) => replica,
-        Err(hint) => return UsageAnswerV1::NotLeader(hint),
+        Err(hint) => return UsageResponseV1::NotLeader(hint),
     };
     let view = quota.rules.view();
-    let Some(tenant) = view.tenant(&ask.tenant) else { return UsageAnswerV1::NotLeader(None) };
+    let Some(tenant) = view.tenant(&ask.tenant) else { return UsageResponseV1::NotLeader(None) };
     let actor = actor_keys(tenant, &ask.agent);
     let last = last_decision(quota, &replica, &actor).await;
     let (index, DecisionLeaf { session, cohort, tool, region, .. }) = last.unwrap_or_default();
@@ -200,7 +203,7 @@ async fn usage_here(quota: &Quota, ask: UsageAskV1) -> UsageAnswerV1 {
     let limits = machine.ledger.usage(&subject, quota.world.clock.wall_ns());
     // Leaf 0 opens the log and is not a decision.
     let last = (index > 0).then(|| DecisionId { log: machine.log(), leaf_index: index });
-    UsageAnswerV1::Used { limits, last }
+    UsageResponseV1::Used { limits, last }
 }
 
 async fn last_decision(quota: &Quota, replica: &PartitionReplica, actor: &ActorKeys) -> Option<(u64, DecisionLeaf)> {
@@ -216,44 +219,44 @@ async fn last_decision(quota: &Quota, replica: &PartitionReplica, actor: &ActorK
     }
 }
 
-impl Question for SharesAskV1 {
+impl RpcRequest for SharesRequestV1 {
     const KIND: u16 = 104;
-    type Response = SharesAnswerV1;
+    type Response = SharesResponseV1;
     type Feature = Quota;
 
     /// Answers with a group's shares of leases, if a quorum has confirmed this node as its leader.
-    async fn handle(self, quota: Arc<Quota>, _: NodeId) -> SharesAnswerV1 {
+    async fn handle(self, quota: Arc<Quota>, _: NodeId) -> SharesResponseV1 {
         let replica = match confirmed_lead(&quota.replicas, GroupId(self.group), ASK_PATIENCE).await {
             Ok((replica, _)) => replica,
-            Err(hint) => return SharesAnswerV1::NotLeader(hint),
+            Err(hint) => return SharesResponseV1::NotLeader(hint),
         };
         let (machine, now_ns) = (replica.machine.lock(), quota.world.clock.wall_ns());
         // Debts older than the allowed period are dropped, here as in the parent.
         let lives = |share: &Share| share.counters.debt() == share.debt(now_ns);
         let shares = self.leases.iter().map(|lease| machine.ledger.share(lease));
         let told = shares.map(|share| if lives(&share) { share.counters } else { CountersV1::default() });
-        SharesAnswerV1::Shares(told.collect())
+        SharesResponseV1::Shares(told.collect())
     }
 }
 
-from_leader!(SharesAnswerV1 => Vec<CountersV1>; Shares(shares) => Ok(shares));
+from_leader!(SharesResponseV1 => Vec<CountersV1>; Shares(shares) => Ok(shares));
 
-impl Question for WholeAskV1 {
+impl RpcRequest for LeaseTotalsRequestV1 {
     const KIND: u16 = 105;
-    type Response = WholeAnswerV1;
+    type Response = LeaseTotalsResponseV1;
     type Feature = Quota;
 
     /// Answers with the total usage of leases, if a quorum has confirmed this node as leader of
     /// their parent group.
-    async fn handle(self, quota: Arc<Quota>, _: NodeId) -> WholeAnswerV1 {
+    async fn handle(self, quota: Arc<Quota>, _: NodeId) -> LeaseTotalsResponseV1 {
         let replica = match confirmed_lead(&quota.replicas, GroupId(self.group), ASK_PATIENCE).await {
             Ok((replica, _)) => replica,
-            Err(hint) => return WholeAnswerV1::NotLeader(hint),
+            Err(hint) => return LeaseTotalsResponseV1::NotLeader(hint),
         };
         let (machine, now_ns) = (replica.machine.lock(), quota.world.clock.wall_ns());
         let wholes = self.told.iter().map(|(lease, told)| machine.ledger.whole(lease, told, now_ns));
-        WholeAnswerV1::Wholes(wholes.collect())
+        LeaseTotalsResponseV1::Wholes(wholes.collect())
     }
 }
 
-from_leader!(WholeAnswerV1 => Vec<Option<WholeV1>>; Wholes(wholes) => Ok(wholes));
+from_leader!(LeaseTotalsResponseV1 => Vec<Option<WholeV1>>; Wholes(wholes) => Ok(wholes));

@@ -8,11 +8,11 @@ use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_replicate::group::Group;
 use nethical_world::timeout;
 
-use crate::decide::actor::term::Lead;
+use crate::decide::actor::term::LeaderState;
 use crate::decide::replica::PartitionReplica;
 use crate::replicas::{LocalReplicas, Plain, meta};
 use crate::rules::ControlMachine;
-use crate::runtime::rpc::{FromLeader, Question};
+use crate::runtime::rpc::{FromLeader, RpcRequest};
 
 /// Pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -44,7 +44,10 @@ pub fn group_of_agent(replicas: &LocalReplicas, tenant: &str, agent: &str) -> Re
 }
 
 /// This node's term as leader of a group. The error names the node to ask instead.
-pub fn lead_of(replicas: &LocalReplicas, group: GroupId) -> Result<(Arc<PartitionReplica>, Arc<Lead>), Option<u64>> {
+pub fn lead_of(
+    replicas: &LocalReplicas,
+    group: GroupId,
+) -> Result<(Arc<PartitionReplica>, Arc<LeaderState>), Option<u64>> {
     let replica = replicas.partition(group).ok_or(None)?;
     let leader = replica.group.leadership().borrow().leader.map(|node| node.0);
     let lead = replica.lead().ok_or(leader)?;
@@ -57,7 +60,7 @@ pub async fn confirmed_lead(
     replicas: &LocalReplicas,
     group: GroupId,
     patience: Duration,
-) -> Result<(Arc<PartitionReplica>, Arc<Lead>), Option<u64>> {
+) -> Result<(Arc<PartitionReplica>, Arc<LeaderState>), Option<u64>> {
     let (replica, lead) = lead_of(replicas, group)?;
     match timeout(&*replicas.world.clock, patience, replica.group.confirm()).await {
         Some(Ok(())) => Ok((replica, lead)),
@@ -132,7 +135,7 @@ pub(crate) async fn confirmed_leader(replicas: &LocalReplicas) -> Result<Plain<C
 /// # Errors
 /// The leader's problem, or `no-quorum` if no leader answered in time. The question may then still
 /// have been processed.
-pub async fn ask_leader<Q: Question<Response: FromLeader>>(
+pub async fn ask_leader<Q: RpcRequest<Response: FromLeader>>(
     replicas: &Arc<LocalReplicas>,
     group: GroupId,
     question: &Q,

@@ -23,9 +23,9 @@ use crate::audit::proofs::publish;
 use crate::audit::signing;
 use crate::decide::actor::ask::Settled;
 use crate::decide::actor::redact;
-use crate::decide::actor::term::Lead;
+use crate::decide::actor::term::LeaderState;
 use crate::decide::apply::AppliedEntry;
-use crate::decide::reply::{Wish, Words, decision_of};
+use crate::decide::reply::{ReplyOptions, Words, decision_of};
 use crate::quota::lease;
 use crate::route::Router;
 use crate::rules::view::Tenant;
@@ -44,7 +44,7 @@ pub fn all(actions: &[Action], problem: Problem) -> Vec<ItemAnswer> {
 }
 
 /// Data for the answer, kept because the actor takes the action.
-struct Asked {
+struct ReplyContext {
     request_id: String,
     explain: bool,
     wants_receipt: bool,
@@ -65,7 +65,7 @@ enum Pending {
 /// in order.
 pub fn decide_here(
     router: Arc<Router>,
-    lead: Arc<Lead>,
+    lead: Arc<LeaderState>,
     actions: Vec<Action>,
     until: Duration,
 ) -> BoxFuture<'static, Attempt> {
@@ -75,11 +75,11 @@ pub fn decide_here(
         return async move { Attempt { answers, leader } }.boxed();
     }
     let view = router.rules.view();
-    let items: Vec<(Asked, Pending)> = actions
+    let items: Vec<(ReplyContext, Pending)> = actions
         .into_iter()
         .map(|mut action| {
             let tenant = view.tenant(&action.tenant).inspect(|tenant| tenant.resolve_alias(&mut action));
-            let asked = Asked {
+            let asked = ReplyContext {
                 request_id: action.request_id.clone(),
                 explain: action.explain,
                 wants_receipt: action.wants_receipt,
@@ -110,7 +110,13 @@ pub fn decide_here(
     .boxed()
 }
 
-async fn answer(router: &Arc<Router>, lead: &Arc<Lead>, asked: Asked, pending: Pending, until: Duration) -> ItemAnswer {
+async fn answer(
+    router: &Arc<Router>,
+    lead: &Arc<LeaderState>,
+    asked: ReplyContext,
+    pending: Pending,
+    until: Duration,
+) -> ItemAnswer {
     let result = match see_through(router, lead, pending, until).await {
         Err(problem) => Err(problem),
         Ok(settled) => match settled {
@@ -139,7 +145,7 @@ type Awaited = Option<Result<Settled, oneshot::error::RecvError>>;
 /// ones for all limits at once and submits the action again.
 async fn see_through(
     router: &Arc<Router>,
-    lead: &Arc<Lead>,
+    lead: &Arc<LeaderState>,
     pending: Pending,
     until: Duration,
 ) -> Result<Awaited, Problem> {
@@ -166,8 +172,8 @@ async fn see_through(
 
 async fn applied(
     router: &Arc<Router>,
-    lead: &Arc<Lead>,
-    asked: &Asked,
+    lead: &Arc<LeaderState>,
+    asked: &ReplyContext,
     (entry, at): (&AppliedEntry, usize),
     until: Duration,
 ) -> Result<Decision, Problem> {
@@ -220,7 +226,7 @@ async fn applied(
 
 /// Proof that a leaf is in a checkpoint of the tree that ends with its entry. `None` if this node
 /// may not sign. The proof is also available later, so a missing one does not delay the decision.
-fn receipt(router: &Router, lead: &Lead, entry: &AppliedEntry, leaf_index: u64) -> Option<String> {
+fn receipt(router: &Router, lead: &LeaderState, entry: &AppliedEntry, leaf_index: u64) -> Option<String> {
     let replica = router.replicas.partition(lead.group())?;
     let proof = entry.proofs.of(leaf_index, |size, root| signing::sign(&router.signer, &replica.store, size, root));
     sometimes!(proof.is_some(), "a decision was answered with its proof");
@@ -229,7 +235,7 @@ fn receipt(router: &Router, lead: &Lead, entry: &AppliedEntry, leaf_index: u64) 
 
 fn decision(
     router: &Router,
-    asked: &Asked,
+    asked: &ReplyContext,
     leaf: &LeafV1,
     hash: &[u8; 32],
     replayed: bool,
@@ -239,7 +245,7 @@ fn decision(
     };
     let (cluster, view) = (&router.options.cluster, router.rules.view());
     let taxonomy = &router.prepared.taxonomy;
-    let wish = Wish { explain: asked.explain, replayed };
+    let wish = ReplyOptions { explain: asked.explain, replayed };
     let mut decision =
         decision_of(Words { cluster, view: &view, taxonomy }, &asked.request_id, leaf, hash, recorded, wish);
     tell_danger(&mut decision.reasons, recorded, asked.danger.clone());

@@ -8,12 +8,12 @@ use nethical_protocol::error::Problem;
 use crate::runtime::message::message;
 use crate::runtime::spans::TraceParentV1;
 
-/// Door → leader: decide these actions ([`ForwardV1`] → [`ForwardedV1`]).
+/// Door → leader: decide these actions ([`ForwardRequestV1`] → [`ForwardResponseV1`]).
 pub const KIND_FORWARD: u16 = 48;
 
 message! {
     /// Asks to decide actions that all belong to one group. Never forwarded again.
-    struct ForwardV1 {
+    struct ForwardRequestV1 {
         /// Group to which the sender routed the actions.
         pub group: u32,
         /// Epoch of the slot table used for routing.
@@ -27,7 +27,7 @@ message! {
     }
 
     /// Answers to forwarded actions, in order.
-    struct ForwardedV1 {
+    struct ForwardResponseV1 {
         /// The leader, if the receiver does not lead the group.
         pub leader: Option<u64>,
         /// Answers, one per action.
@@ -35,7 +35,7 @@ message! {
     }
 
     /// Asks what the decisions on actions of one group would be now.
-    struct PeekAskV1 {
+    struct PeekRequestV1 {
         /// Group to which the sender routed the actions.
         pub group: u32,
         /// Time in milliseconds that the sender waits.
@@ -45,7 +45,7 @@ message! {
     }
 
     /// Answer to a peek.
-    enum PeekedV1 {
+    enum PeekResponseV1 {
         /// Answers, one per action, in order.
         Peeked(Vec<PeekAnswer>),
         /// The leader may not decide now.

@@ -19,14 +19,14 @@ use nethical_protocol::size::page_len;
 use nethical_world::{Lane, timeout};
 
 use crate::decide::actor::command::Builder;
-use crate::decide::actor::term::Lead;
+use crate::decide::actor::term::LeaderState;
 use crate::decide::apply::leaf;
 use crate::decide::reply::{Words, bundle_of, peek_of};
 use crate::replicas::leaders::{ask_leader, confirmed_lead};
 use crate::route::here::{agents_full, danger_of, tell_danger};
-use crate::route::messages::{PeekAskV1, PeekedV1};
-use crate::route::{Decider, Part, Router};
-use crate::runtime::rpc::{Question, from_leader};
+use crate::route::messages::{PeekRequestV1, PeekResponseV1};
+use crate::route::{Decider, GroupBatch, Router};
+use crate::runtime::rpc::{RpcRequest, from_leader};
 
 /// Longest wait for a quorum to confirm the leader.
 const CONFIRM_PATIENCE: Duration = Duration::from_secs(1);
@@ -60,14 +60,14 @@ impl Decider {
 }
 
 /// Asks the leader of one group, in as many messages as the actions and their answers need.
-async fn ask(router: &Arc<Router>, part: Part, patience: Duration) -> (Vec<usize>, Vec<Result<Peek, Problem>>) {
-    let Part { group, places, actions } = part;
+async fn ask(router: &Arc<Router>, part: GroupBatch, patience: Duration) -> (Vec<usize>, Vec<Result<Peek, Problem>>) {
+    let GroupBatch { group, places, actions } = part;
     let until = router.world.clock.now() + patience;
     let mut results: Vec<Result<Peek, Problem>> = Vec::with_capacity(actions.len());
     while results.len() < actions.len() {
         let (open, left) = (&actions[results.len()..], until.saturating_sub(router.world.clock.now()));
         let page = open[..page_len(open, MESSAGE_PAGE_BYTES_MAX)].to_vec();
-        let question = PeekAskV1 { group: group.0, deadline_ms: left.as_millis() as u64, actions: page };
+        let question = PeekRequestV1 { group: group.0, deadline_ms: left.as_millis() as u64, actions: page };
         match ask_leader(&router.replicas, group, &question, left).await {
             Ok(answers) if answers.is_empty() => break,
             Ok(answers) => results.extend(answers.into_iter().map(|answer| answer.result)),
@@ -77,34 +77,34 @@ async fn ask(router: &Arc<Router>, part: Part, patience: Duration) -> (Vec<usize
     (places, results)
 }
 
-impl Question for PeekAskV1 {
+impl RpcRequest for PeekRequestV1 {
     const KIND: u16 = 114;
     const LANE: Lane = Lane::Decide;
-    type Response = PeekedV1;
+    type Response = PeekResponseV1;
     type Feature = Router;
 
     /// Judges the actions, if a quorum has confirmed this node as leader of their group.
-    async fn handle(self, router: Arc<Router>, _: NodeId) -> PeekedV1 {
+    async fn handle(self, router: Arc<Router>, _: NodeId) -> PeekResponseV1 {
         let patience = Duration::from_millis(self.deadline_ms).min(CONFIRM_PATIENCE);
         let lead = match confirmed_lead(&router.replicas, GroupId(self.group), patience).await {
             Ok((_, lead)) => lead,
-            Err(hint) => return PeekedV1::NotLeader(hint),
+            Err(hint) => return PeekResponseV1::NotLeader(hint),
         };
         match lead.check_may_decide() {
-            Err(problem) if problem.code == Code::NotLeader => PeekedV1::NotLeader(None),
-            Err(problem) => PeekedV1::Problem(problem),
+            Err(problem) if problem.code == Code::NotLeader => PeekResponseV1::NotLeader(None),
+            Err(problem) => PeekResponseV1::Problem(problem),
             Ok(()) => peek_here(&router, &lead, &self.actions).await,
         }
     }
 }
 
-from_leader!(PeekedV1 => Vec<PeekAnswer>; Peeked(answers) => Ok(answers), Problem(problem) => Err(problem));
+from_leader!(PeekResponseV1 => Vec<PeekAnswer>; Peeked(answers) => Ok(answers), Problem(problem) => Err(problem));
 
-async fn peek_here(router: &Router, lead: &Lead, actions: &[Action]) -> PeekedV1 {
+async fn peek_here(router: &Router, lead: &LeaderState, actions: &[Action]) -> PeekResponseV1 {
     let now_ns = router.world.clock.wall_ns();
     if !has_expired(lead, now_ns).await {
         let detail = "the group makes no progress, so expired entries still count there";
-        return PeekedV1::Problem(Problem::new(Code::NoQuorum, detail).retry_after_ms(500));
+        return PeekResponseV1::Problem(Problem::new(Code::NoQuorum, detail).retry_after_ms(500));
     }
     let places: Vec<_> = actions.iter().map(|action| lead.peeks.enter(&action.tenant)).collect();
     let mut answers: Vec<PeekAnswer> = Vec::with_capacity(actions.len());
@@ -116,12 +116,12 @@ async fn peek_here(router: &Router, lead: &Lead, actions: &[Action]) -> PeekedV1
     }
     // The asking node asks again for the answers that do not fit.
     answers.truncate(page_len(&answers, MESSAGE_PAGE_BYTES_MAX));
-    PeekedV1::Peeked(answers)
+    PeekResponseV1::Peeked(answers)
 }
 
 /// Waits until everything that is due by now has expired. The leader writes a tick for that twice a
 /// second. False if that takes too long.
-async fn has_expired(lead: &Lead, now_ns: u64) -> bool {
+async fn has_expired(lead: &LeaderState, now_ns: u64) -> bool {
     let mut position = lead.machine().lock().position();
     let is_due = || lead.machine().lock().ledger.next_due_ns().is_some_and(|due_ns| due_ns <= now_ns);
     let expired = async {
@@ -136,7 +136,7 @@ async fn has_expired(lead: &Lead, now_ns: u64) -> bool {
 }
 
 /// Judges one action. Evaluates it again if its agent or the rules change meanwhile.
-fn judge(router: &Router, lead: &Lead, action: &Action, now_ns: u64) -> Result<Peek, Problem> {
+fn judge(router: &Router, lead: &LeaderState, action: &Action, now_ns: u64) -> Result<Peek, Problem> {
     let view = router.rules.view();
     let absent = || Problem::new(Code::NotReady, "the tenant has not reached this group yet").retry_after_ms(100);
     let tenant = view.tenant(&action.tenant).ok_or_else(absent)?;

@@ -15,7 +15,7 @@ use nethical_protocol::limits::{ERASURES_MAX, HOLDS_MAX, NAME_BYTES_MAX, TENANTS
 use super::{AskV1, ControlState, ErasureV1, EventV1, RevisedEventV1, check_name, invalid, quarantine};
 use crate::rules::credentials::issuers;
 use crate::rules::policies::{Bundles, ask};
-use crate::rules::signing_keys::{self, Place};
+use crate::rules::signing_keys::{self, EventPosition};
 use crate::rules::tools::{TOOL_ALIASES_MAX, is_pattern, meant};
 use crate::rules::{credentials, legal_holds, tenants, tools, topology};
 
@@ -23,7 +23,7 @@ pub(super) mod ending;
 mod limit;
 
 /// Event for a request. `None` if nothing has to change.
-pub(super) fn event_of(state: &ControlState, ask: &AskV1, place: Place) -> Result<Option<EventV1>, Problem> {
+pub(super) fn event_of(state: &ControlState, ask: &AskV1, place: EventPosition) -> Result<Option<EventV1>, Problem> {
     match ask {
         AskV1::PutTenant { spec, wrapped_key } => put_tenant(state, spec, wrapped_key),
         AskV1::PutLimit(spec) => limit::put(state, spec),
@@ -61,18 +61,18 @@ fn bundles(state: &ControlState) -> Bundles {
 }
 
 /// An active hold-order with the persons who requested its release.
-struct Held<'a> {
+struct ActiveHold<'a> {
     spec: &'a HoldSpec,
     voices: BTreeSet<&'a str>,
 }
 
 /// Active hold-orders, by the revision that placed them.
-fn holds(state: &ControlState) -> BTreeMap<ControlRevision, Held<'_>> {
+fn holds(state: &ControlState) -> BTreeMap<ControlRevision, ActiveHold<'_>> {
     let mut found = BTreeMap::new();
     for event in state.events() {
         match &event.event {
             EventV1::Hold { spec, until_ns, .. } if *until_ns == 0 || *until_ns > state.now_ns() => {
-                found.insert(event.revision, Held { spec, voices: BTreeSet::new() });
+                found.insert(event.revision, ActiveHold { spec, voices: BTreeSet::new() });
             }
             EventV1::HoldVoiced { id, approver } => {
                 if let Some(held) = found.get_mut(id) {
@@ -272,7 +272,7 @@ fn lift_hold(state: &ControlState, spec: &HoldSpec) -> Result<Option<EventV1>, P
 }
 
 /// Event for a person's request to release an order. `None` if the same person requested it before.
-fn voice(id: ControlRevision, held: &Held<'_>, request: &HoldSpec) -> Result<Option<EventV1>, Problem> {
+fn voice(id: ControlRevision, held: &ActiveHold<'_>, request: &HoldSpec) -> Result<Option<EventV1>, Problem> {
     let (approver, names) = (request.approver.as_str(), &held.spec.approver_names);
     let is_cluster_wide = held.spec.authority.is_cluster_wide;
     if names.is_empty() && is_cluster_wide && !request.authority.is_cluster_wide {

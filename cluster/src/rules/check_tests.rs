@@ -12,7 +12,7 @@ use super::super::{ChangeV1, Changed};
 use super::*;
 
 fn change(state: &mut ControlState, change: AskV1) -> Changed {
-    state.apply(&ChangeV1 { now_ns: 1_000, by: String::new(), change }, Place::default())
+    state.apply(&ChangeV1 { now_ns: 1_000, by: String::new(), change }, EventPosition::default())
 }
 
 fn tenant(name: &str, placement: Placement) -> AskV1 {

@@ -16,14 +16,14 @@ use super::*;
 use crate::rules::compiled::Prepared;
 use crate::rules::credentials::Credentials;
 use crate::rules::ended::TenantEndedV1;
-use crate::rules::signing_keys::Place;
+use crate::rules::signing_keys::EventPosition;
 use crate::rules::view::ControlView;
 use crate::rules::{AskV1, ChangeV1, Changed};
 
 const SECOND_NS: u64 = 1_000_000_000;
 
 fn ask(state: &mut ControlState, now_s: u64, change: AskV1) -> Changed {
-    state.apply(&ChangeV1 { now_ns: now_s * SECOND_NS, by: "a1".into(), change }, Place::default())
+    state.apply(&ChangeV1 { now_ns: now_s * SECOND_NS, by: "a1".into(), change }, EventPosition::default())
 }
 
 fn tenant(name: &str, text_search: bool) -> AskV1 {

@@ -10,7 +10,7 @@ use nethical_world::Fault;
 
 use super::{ControlEntryV1, ControlState};
 use crate::rules::cluster_log::{ClusterLog, ClusterLogV1};
-use crate::rules::signing_keys::{Place, Signing};
+use crate::rules::signing_keys::{EventPosition, Signing};
 
 /// Content of a snapshot. Frozen per version.
 #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
@@ -40,7 +40,7 @@ impl Machine for ControlMachine {
             .map_err(|error| Fault(format!("a committed control entry does not read: {error}")))?;
         match entry {
             ControlEntryV1::Change(change) => {
-                let changed = self.state.apply(&change, Place { term, leaves: self.log.tree().0 });
+                let changed = self.state.apply(&change, EventPosition { term, leaves: self.log.tree().0 });
                 Ok(if wanted { Reply::of(changed) } else { Reply::default() })
             }
             ControlEntryV1::Checkpoints(notes) => {

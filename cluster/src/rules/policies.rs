@@ -19,7 +19,7 @@ pub type BundleDigest = [u8; 32];
 
 /// A stored bundle.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Kept {
+pub struct StoredBundle {
     /// Text of the bundle. Empty if a later event in the same history removed the bundle.
     pub text: Arc<str>,
     /// Revision that stored it.
@@ -31,7 +31,7 @@ pub struct Kept {
 /// All bundles of the zone at one revision.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Bundles {
-    kept: BTreeMap<BundleDigest, Kept>,
+    kept: BTreeMap<BundleDigest, StoredBundle>,
     active: Option<(BundleDigest, ControlRevision)>,
     previous: Option<BundleDigest>,
     shadow: Option<(BundleDigest, ControlRevision)>,
@@ -68,7 +68,7 @@ impl Bundles {
     }
 
     fn keep(&mut self, digest: BundleDigest, text: &str, stored: ControlRevision) {
-        self.kept.insert(digest, Kept { text: text.into(), stored, was_active: false });
+        self.kept.insert(digest, StoredBundle { text: text.into(), stored, was_active: false });
     }
 
     /// Activates a bundle for all agents. This ends any canary, and also the shadow if it is the
@@ -104,12 +104,12 @@ impl Bundles {
     }
 
     /// A stored bundle.
-    pub fn get(&self, digest: &BundleDigest) -> Option<&Kept> {
+    pub fn get(&self, digest: &BundleDigest) -> Option<&StoredBundle> {
         self.kept.get(digest)
     }
 
     /// All stored bundles, ordered by digest.
-    pub fn all(&self) -> impl Iterator<Item = (&BundleDigest, &Kept)> {
+    pub fn all(&self) -> impl Iterator<Item = (&BundleDigest, &StoredBundle)> {
         self.kept.iter()
     }
 
@@ -138,7 +138,7 @@ impl Bundles {
     /// `policy-store-full` if removing these is not enough. Candidates are never removed
     /// automatically.
     pub fn room_for(&self, bytes: usize) -> Result<Vec<BundleDigest>, Problem> {
-        let superseded = |(digest, kept): &(&BundleDigest, &Kept)| kept.was_active && !self.is_needed(digest);
+        let superseded = |(digest, kept): &(&BundleDigest, &StoredBundle)| kept.was_active && !self.is_needed(digest);
         let mut superseded: Vec<_> = self.kept.iter().filter(superseded).collect();
         superseded.sort_by_key(|(_, kept)| std::cmp::Reverse(kept.stored));
         let (mut count, mut held) = (self.kept.len() + 1, self.bytes() + bytes);

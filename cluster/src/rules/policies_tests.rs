@@ -4,7 +4,7 @@ use nethical_protocol::control::ControlFact;
 
 use super::super::{AskV1, ChangeV1, Changed, ControlState};
 use super::*;
-use crate::rules::signing_keys::Place;
+use crate::rules::signing_keys::EventPosition;
 
 fn digest(number: u8) -> BundleDigest {
     [number; 32]
@@ -15,7 +15,7 @@ fn text(bytes: usize) -> String {
 }
 
 fn ask(state: &mut ControlState, change: AskV1) -> Changed {
-    state.apply(&ChangeV1 { now_ns: 1, by: String::new(), change }, Place::default())
+    state.apply(&ChangeV1 { now_ns: 1, by: String::new(), change }, EventPosition::default())
 }
 
 fn put(number: u8, bytes: usize) -> AskV1 {

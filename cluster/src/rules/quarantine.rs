@@ -119,12 +119,12 @@ mod tests {
 
     use super::super::{AskV1, ChangeV1, Changed};
     use super::*;
-    use crate::rules::signing_keys::Place;
+    use crate::rules::signing_keys::EventPosition;
 
     fn put(state: &mut ControlState, tenant: &str, rules: &str) -> Changed {
         let rules = serde_json::from_str(rules).expect("rules");
         let change = AskV1::PutQuarantine(QuarantineSpec { tenant: tenant.into(), rules });
-        state.apply(&ChangeV1 { now_ns: 1, by: String::new(), change }, Place::default())
+        state.apply(&ChangeV1 { now_ns: 1, by: String::new(), change }, EventPosition::default())
     }
 
     #[test]
@@ -133,7 +133,7 @@ mod tests {
         let spec = TenantSpec::named("t");
         state.apply(
             &ChangeV1 { now_ns: 1, by: String::new(), change: AskV1::PutTenant { spec, wrapped_key: vec![] } },
-            Place::default(),
+            EventPosition::default(),
         );
         let one = r#"[{"when": "elevated", "actions": 3, "effect": "restrict", "ttl_s": 60}]"#;
         assert_eq!(put(&mut state, "t", one), Changed::Revision(ControlRevision(2)));

@@ -118,7 +118,7 @@ pub enum SigningAskV1 {
 
 /// Position of a change in the control group's log.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Place {
+pub struct EventPosition {
     /// Term of the entry.
     pub term: u64,
     /// Number of leaves in the cluster log.
@@ -144,7 +144,7 @@ pub struct ZoneKey {
 
 /// A requested rotation.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Asked {
+pub struct PendingRotation {
     /// Reason for the rotation.
     pub reason: String,
     /// Overlap in nanoseconds.
@@ -170,7 +170,7 @@ pub struct CosignerKey {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Signing {
     keys: Vec<ZoneKey>,
-    asked: Option<Asked>,
+    asked: Option<PendingRotation>,
     cosigners: BTreeMap<u64, Vec<CosignerKey>>,
 }
 
@@ -187,7 +187,7 @@ impl Signing {
         let EventV1::Signing(event) = event else { return };
         match event {
             SigningEventV1::Asked { reason, overlap_ns, at_ns } => {
-                self.asked = Some(Asked { reason: reason.clone(), overlap_ns: *overlap_ns, at_ns: *at_ns });
+                self.asked = Some(PendingRotation { reason: reason.clone(), overlap_ns: *overlap_ns, at_ns: *at_ns });
             }
             SigningEventV1::Turned { generation, public, before, leaf, at_ns } => {
                 self.turn(*generation, *public, *before, *leaf, *at_ns);
@@ -243,7 +243,7 @@ impl Signing {
     }
 
     /// Requested rotation that is not complete yet.
-    pub fn asked(&self) -> Option<&Asked> {
+    pub fn asked(&self) -> Option<&PendingRotation> {
         self.asked.as_ref()
     }
 
@@ -275,7 +275,11 @@ impl Signing {
 }
 
 /// Event for a request. `None` if nothing has to change.
-pub(super) fn event_of(state: &ControlState, ask: &SigningAskV1, place: Place) -> Result<Option<EventV1>, Problem> {
+pub(super) fn event_of(
+    state: &ControlState,
+    ask: &SigningAskV1,
+    place: EventPosition,
+) -> Result<Option<EventV1>, Problem> {
     let (signing, at_ns) = (Signing::of(state.events()), state.now_ns());
     let event = match ask {
         SigningAskV1::Rotate { reason, overlap_s } => rotate(&signing, reason, *overlap_s, place, at_ns)?,
@@ -305,7 +309,7 @@ pub(super) fn event_of(state: &ControlState, ask: &SigningAskV1, place: Place) -
     Ok(event.map(EventV1::Signing))
 }
 
-fn retired(generation: u32, place: Place, at_ns: u64) -> SigningEventV1 {
+fn retired(generation: u32, place: EventPosition, at_ns: u64) -> SigningEventV1 {
     SigningEventV1::Retired { generation, leaf: place.leaves, at_ns }
 }
 
@@ -313,7 +317,7 @@ fn rotate(
     signing: &Signing,
     reason: &str,
     overlap_s: u64,
-    place: Place,
+    place: EventPosition,
     at_ns: u64,
 ) -> Result<Option<SigningEventV1>, Problem> {
     check_reason(reason)?;

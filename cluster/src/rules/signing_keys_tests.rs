@@ -3,7 +3,7 @@
 use super::super::{AskV1, ChangeV1, Changed};
 use super::*;
 
-fn ask(state: &mut ControlState, now_s: u64, place: Place, ask: SigningAskV1) -> Changed {
+fn ask(state: &mut ControlState, now_s: u64, place: EventPosition, ask: SigningAskV1) -> Changed {
     state.apply(&ChangeV1 { now_ns: now_s * NANOS, by: String::new(), change: AskV1::Signing(ask) }, place)
 }
 
@@ -15,8 +15,8 @@ fn turn(generation: u32, term: u64) -> SigningAskV1 {
     SigningAskV1::Turn { generation, public: [generation as u8; 32], before: [generation as u8 - 1; 32], term }
 }
 
-fn at(term: u64, leaves: u64) -> Place {
-    Place { term, leaves }
+fn at(term: u64, leaves: u64) -> EventPosition {
+    EventPosition { term, leaves }
 }
 
 fn is_new(changed: &Changed) -> bool {

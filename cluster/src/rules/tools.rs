@@ -59,14 +59,14 @@ pub fn canonical_id(keys: &TenantKeys, name: &str) -> KeyedId {
 
 /// An action's tool as limits and hold-orders know it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Tool {
+pub struct ToolMatcher {
     /// Id of its canonical name.
     pub id: KeyedId,
     /// Ids of its other names, sorted.
     pub also: Vec<KeyedId>,
 }
 
-impl Tool {
+impl ToolMatcher {
     /// Adds the names of an alias, so that a limit or hold-order on either binds both.
     pub(super) fn with(self, alias: Self) -> Self {
         let also: BTreeSet<KeyedId> = self.also.into_iter().chain(alias.also).chain([alias.id]).collect();
@@ -93,12 +93,12 @@ impl Patterns {
     }
 
     /// Everything that limits and hold-orders of a tenant call a tool.
-    pub fn tool(&self, tenant: &str, keys: &TenantKeys, name: &str) -> Tool {
+    pub fn tool(&self, tenant: &str, keys: &TenantKeys, name: &str) -> ToolMatcher {
         let id = canonical_id(keys, name);
         let matching = self.0.get(tenant).into_iter().flat_map(|patterns| patterns.iter());
         let matching = matching.filter(|pattern| names::matches(pattern, name)).map(|pattern| id_of(keys, pattern));
         let also: BTreeSet<KeyedId> = matching.chain([keys.keyed_id("tool", names::with_server(name))]).collect();
-        Tool { id, also: also.into_iter().filter(|other| *other != id).collect() }
+        ToolMatcher { id, also: also.into_iter().filter(|other| *other != id).collect() }
     }
 }
 

@@ -53,7 +53,7 @@ mod tests {
     use nethical_protocol::topology::MemberState;
 
     use super::*;
-    use crate::rules::signing_keys::Place;
+    use crate::rules::signing_keys::EventPosition;
     use crate::rules::{AskV1, ChangeV1, Changed};
 
     #[test]
@@ -65,7 +65,7 @@ mod tests {
         let mut drain = |founded: Topology, node| {
             let change = Change::Became { node: NodeId(node), state: MemberState::Draining };
             let change = AskV1::Topology(TopologyChangeV1 { founded: Some(founded), change });
-            state.apply(&ChangeV1 { now_ns: 1, by: String::new(), change }, Place { term: 1, leaves: 0 })
+            state.apply(&ChangeV1 { now_ns: 1, by: String::new(), change }, EventPosition { term: 1, leaves: 0 })
         };
         assert!(matches!(drain(founded.clone(), 2), Changed::Revision(_)));
         assert!(matches!(drain(founded.clone(), 2), Changed::Unchanged(_)), "it is drained already");

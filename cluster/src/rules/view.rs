@@ -30,7 +30,7 @@ use crate::rules::ended::Ended;
 use crate::rules::legal_holds::{LegalHoldLiftedV1, LegalHoldV1};
 use crate::rules::policies::Bundles;
 use crate::rules::signing_keys::Signing;
-use crate::rules::tools::{Patterns, Tool};
+use crate::rules::tools::{Patterns, ToolMatcher};
 
 mod tenant;
 pub(super) mod words;
@@ -455,7 +455,7 @@ impl ControlView {
     }
 
     /// Everything that limits and hold-orders of a tenant call a tool.
-    pub fn tool(&self, tenant: &Tenant, name: &str) -> Tool {
+    pub fn tool(&self, tenant: &Tenant, name: &str) -> ToolMatcher {
         let known = |name: &str| self.patterns.tool(&tenant.spec.tenant, &tenant.keys, name);
         tenant.aliases_of(name).fold(known(name), |tool, alias| tool.with(known(alias)))
     }

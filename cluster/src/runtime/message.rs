@@ -56,12 +56,12 @@ pub trait Message: Sized + Send {
 mod tests {
     use super::*;
     use crate::audit::reader::messages::LeavesV1;
-    use crate::runtime::report::AskReportV1;
+    use crate::runtime::report::ReportRequestV1;
 
     #[test]
     fn a_question_without_content_and_a_missing_answer_are_no_bytes() {
-        assert!(AskReportV1 {}.to_bytes().is_empty());
-        assert_eq!(AskReportV1::from_bytes(&[]).ok(), Some(AskReportV1 {}));
+        assert!(ReportRequestV1 {}.to_bytes().is_empty());
+        assert_eq!(ReportRequestV1::from_bytes(&[]).ok(), Some(ReportRequestV1 {}));
         assert!(None::<LeavesV1>.to_bytes().is_empty());
         assert_eq!(Option::<LeavesV1>::from_bytes(&[]).ok(), Some(None));
         let found = Some(LeavesV1 { size: 7, records: Vec::new() });

@@ -13,7 +13,7 @@ const REPORT_PATIENCE: Duration = Duration::from_secs(1);
 
 message! {
     /// Asks for a node's status.
-    struct AskReportV1 {}
+    struct ReportRequestV1 {}
 
     /// Status of a node.
     struct NodeReportV1 {
@@ -90,5 +90,5 @@ message! {
 
 /// Collects the reports of all nodes that answer.
 pub async fn reports(rpc: &Arc<Rpc>) -> Vec<NodeReportV1> {
-    rpc.ask_all(&AskReportV1 {}, REPORT_PATIENCE).await.into_iter().filter_map(|(_, report)| report).collect()
+    rpc.ask_all(&ReportRequestV1 {}, REPORT_PATIENCE).await.into_iter().filter_map(|(_, report)| report).collect()
 }

@@ -1,6 +1,6 @@
 //! RPC between nodes: the client, and the table of handlers.
 //!
-//! A feature implements [`Question`] for each of its requests, and adds it to the [`RpcHandlers`].
+//! A feature implements [`RpcRequest`] for each of its requests, and adds it to the [`RpcHandlers`].
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -17,7 +17,7 @@ use nethical_world::{Lane, WireError, World};
 
 use crate::runtime::message::Message;
 use crate::runtime::options::Options;
-use crate::runtime::topology::Known;
+use crate::runtime::topology::TopologyWatch;
 
 /// Time limit for an RPC on behalf of a caller.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -26,13 +26,13 @@ pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct Rpc {
     pub world: World,
     pub options: Arc<Options>,
-    pub topology: Arc<Known>,
+    pub topology: Arc<TopologyWatch>,
     /// Handles the requests to this node itself. Weak, because features hold the client.
     pub(crate) handlers: OnceLock<Weak<RpcHandlers>>,
 }
 
 /// A request that every node handles.
-pub trait Question: Message + Clone + Sync + 'static {
+pub trait RpcRequest: Message + Clone + Sync + 'static {
     /// Message kind. Never changes and is never used again.
     const KIND: u16;
     /// Lane on which the question is sent.
@@ -74,7 +74,7 @@ macro_rules! from_leader {
 pub(crate) use from_leader;
 
 /// The feature that handles a request on this node. `None` once the node has been dropped.
-fn local_feature<Q: Question>(handlers: &OnceLock<Weak<RpcHandlers>>) -> Option<Arc<Q::Feature>> {
+fn local_feature<Q: RpcRequest>(handlers: &OnceLock<Weak<RpcHandlers>>) -> Option<Arc<Q::Feature>> {
     let feature = handlers.get()?.upgrade()?.features.get(&Q::KIND).cloned();
     feature.expect("every request has a handler").downcast().ok()
 }
@@ -93,7 +93,7 @@ pub struct RpcHandlers {
 
 impl RpcHandlers {
     /// Lets a feature handle a request.
-    pub fn add<Q: Question>(&mut self, feature: &Arc<Q::Feature>) -> &mut Self {
+    pub fn add<Q: RpcRequest>(&mut self, feature: &Arc<Q::Feature>) -> &mut Self {
         self.features.insert(Q::KIND, feature.clone());
         self.add_raw(Q::KIND, feature, |feature, from, body| {
             let response = Q::from_bytes(body).ok()?.handle(feature.clone(), from);
@@ -126,7 +126,7 @@ impl RpcHandlers {
 impl Rpc {
     /// Sends a question to another node, before this function returns. The answer is `None` if it
     /// cannot be decoded.
-    pub fn call<Q: Question>(
+    pub fn call<Q: RpcRequest>(
         &self,
         node: NodeId,
         question: &Q,
@@ -137,7 +137,7 @@ impl Rpc {
     }
 
     /// Asks any node. This node answers without the wire.
-    pub async fn ask<Q: Question>(&self, node: NodeId, question: &Q, patience: Duration) -> Option<Q::Response> {
+    pub async fn ask<Q: RpcRequest>(&self, node: NodeId, question: &Q, patience: Duration) -> Option<Q::Response> {
         match node == self.options.node {
             true => Some(question.clone().handle(local_feature::<Q>(&self.handlers)?, node).boxed().await),
             false => self.call(node, question, patience).await.ok().flatten(),
@@ -145,7 +145,7 @@ impl Rpc {
     }
 
     /// Asks all nodes of the zone. This node's answer comes first.
-    pub async fn ask_all<Q: Question>(&self, question: &Q, patience: Duration) -> Vec<(NodeId, Option<Q::Response>)> {
+    pub async fn ask_all<Q: RpcRequest>(&self, question: &Q, patience: Duration) -> Vec<(NodeId, Option<Q::Response>)> {
         let own = self.options.node;
         let mut answers = vec![(own, self.ask(own, question, patience).await)];
         let asked = self

@@ -10,7 +10,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, ActorRuntime, SupervisionEvent};
@@ -23,7 +22,7 @@ use nethical_protocol::members::unknown;
 use nethical_world::{Clock, Scope, World};
 
 use crate::runtime::options::Options;
-use crate::runtime::topology::Known;
+use crate::runtime::topology::TopologyWatch;
 
 /// Name of the metric that counts panics and other failures of tasks.
 pub const PANICS_TOTAL: &str = "nethical_task_panics_total";
@@ -36,7 +35,7 @@ const BACKOFF_MAX: Duration = Duration::from_secs(60);
 pub struct Supervision {
     pub world: World,
     pub options: Arc<Options>,
-    pub topology: Arc<Known>,
+    pub topology: Arc<TopologyWatch>,
     pub keyring: Arc<Keyring>,
     /// Background tasks of the node.
     pub tasks: Tasks,

@@ -23,7 +23,7 @@ const DIR: &str = "state";
 const NAME: &str = "topology";
 
 /// Newest known topology, shared with everybody who waits for changes.
-pub struct Known {
+pub struct TopologyWatch {
     topology: watch::Sender<Arc<Topology>>,
     is_current: watch::Sender<bool>,
     founding: watch::Sender<Option<Arc<FoundingV3>>>,
@@ -31,7 +31,7 @@ pub struct Known {
     partitions: u32,
 }
 
-impl Known {
+impl TopologyWatch {
     /// Starts with this topology.
     pub fn new(topology: Topology, own: NodeId, partitions: u32) -> Self {
         probe::observe("topology.used", &[topology.epoch]);
@@ -145,7 +145,7 @@ pub async fn save(disk: &Arc<dyn Disk>, topology: &Topology) -> io::Result<()> {
     Ok(())
 }
 
-impl Known {
+impl TopologyWatch {
     /// Founding record of the zone, after it is known and matches the configuration.
     pub fn founding(&self) -> Option<Arc<FoundingV3>> {
         self.founding.borrow().clone()
@@ -228,7 +228,7 @@ mod tests {
 
     #[test]
     fn an_older_topology_is_never_used_again() {
-        let known = Known::new(Topology { groups: Vec::new(), ..topology(0, 1) }, NodeId(1), 1);
+        let known = TopologyWatch::new(Topology { groups: Vec::new(), ..topology(0, 1) }, NodeId(1), 1);
         for (offered, expected) in [((0, 1), 0), ((5, 1), 5), ((4, 1), 5), ((5, 2), 5)] {
             known.learn(&topology(offered.0, offered.1));
             assert_eq!((known.now().epoch, known.now().groups.len()), (expected, 3));

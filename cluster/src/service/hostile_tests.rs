@@ -12,30 +12,34 @@ use nethical_protocol::message as client;
 use nethical_replicate::codec;
 
 use crate::admission::bans::{BanV1, BansV1};
-use crate::agents::messages::{AgentsAskV1, AskAgentV1};
-use crate::approvals::messages::{ApprovalsAskV1, WordAskV1};
-use crate::audit::proofs::messages::{AskCoverV1, AskPublishedV1, AskVouchV1};
-use crate::audit::reader::messages::{AskLeavesV1, AskOpenV1, AskRecordsV1, SearchAskV1};
-use crate::audit::rotation::messages::SeedsAskV1;
-use crate::audit::sealer::{AskPartV1, AskSegmentV1};
-use crate::audit::storage::messages::{AskColdV1, AskFsckV1, AskTiersV1};
-use crate::control::messages::{AskChangeV1, ChangeRulesV1, FetchV1, FetchedV1, RulesChangedV1};
-use crate::erasure::messages::{AskErasuresV1, RingAskV1};
-use crate::holds::messages::{HeldAskV1, HoldV1, SeenAskV1};
-use crate::membership::messages::{AskReplicasV1, HelloAnswerV1, HelloV1, JoinV2};
-use crate::quota::messages::{LeaseQuestionV1, RecallV1, SettleAskV1, SharesAskV1, UsageAskV1, WholeAskV1};
-use crate::route::messages::{ForwardV1, ForwardedV1, PeekAskV1};
+use crate::agents::messages::{AgentRequestV1, AgentsRequestV1};
+use crate::approvals::messages::{ApprovalsRequestV1, ReviewRequestV1};
+use crate::audit::proofs::messages::{CoverRequestV1, PublishedRequestV1, VouchRequestV1};
+use crate::audit::reader::messages::{LeavesRequestV1, OpenBodiesRequestV1, RecordsRequestV1, SearchRequestV1};
+use crate::audit::rotation::messages::SeedsRequestV1;
+use crate::audit::sealer::{SegmentPartRequestV1, SegmentRequestV1};
+use crate::audit::storage::messages::{ColdFilesRequestV1, FsckRequestV1, TiersRequestV1};
+use crate::control::messages::{
+    ChangeRequestV1, ChangeResponseV1, ChangeRulesV1, FetchRulesRequestV1, FetchRulesResponseV1,
+};
+use crate::erasure::messages::{ErasuresRequestV1, RingKeyRequestV1};
+use crate::holds::messages::{HasActedRequestV1, HeldAgentsRequestV1, HoldAgentRequestV1};
+use crate::membership::messages::{HelloRequestV1, HelloResponseV1, JoinRequestV2, ReplicasRequestV1};
+use crate::quota::messages::{
+    LeaseRequestV1, LeaseTotalsRequestV1, RecallRequestV1, SettleRequestV1, SharesRequestV1, UsageRequestV1,
+};
+use crate::route::messages::{ForwardRequestV1, ForwardResponseV1, PeekRequestV1};
 use crate::rules::{EventV1, RevisedEventV1, RulesPageV1};
 use crate::runtime::bootstrap::FoundingV3;
 use crate::runtime::message::Message;
-use crate::runtime::report::AskReportV1;
+use crate::runtime::report::ReportRequestV1;
 use crate::runtime::spans::TraceParentV1;
-use crate::stats::alarms::AskAlarmsV1;
-use crate::stats::drift::AskDriftsV1;
-use crate::stats::messages::{CountAskV1, RefusalsAskV1};
-use crate::stats::scores::ScoresAskV1;
-use crate::stats::sla_counts::SlaAskV1;
-use crate::tenants::deletion::AskAgentsLeftV1;
+use crate::stats::alarms::AlarmsRequestV1;
+use crate::stats::drift::DriftsRequestV1;
+use crate::stats::messages::{CountRequestV1, RefusalsRequestV1};
+use crate::stats::scores::ScoresRequestV1;
+use crate::stats::sla_counts::SlaRequestV1;
+use crate::tenants::deletion::AgentsLeftRequestV1;
 
 fn action() -> Action {
     Action {
@@ -70,11 +74,11 @@ fn samples() -> Vec<Vec<u8>> {
     let events = vec![RevisedEventV1 { revision: ControlRevision(1), by: "a1".into(), event: tenant }];
     let hold = ChangeRulesV1::PlaceHold(HoldSpec::new(HoldScope::Tenant { tenant: "t".into() }));
     let own = [
-        ForwardV1 { group: 2, epoch: 1, deadline_ms: 9, actions: actions.clone(), trace }.to_bytes(),
-        ForwardedV1 { leader: Some(1), answers }.to_bytes(),
-        FetchV1 { node: 1, after: 2, known: 2, applied: vec![(2, 3), (4, 5)] }.to_bytes(),
-        FetchedV1::Page(RulesPageV1 { events, ..RulesPageV1::default() }).to_bytes(),
-        AskChangeV1 { by: "a1".into(), change: hold }.to_bytes(),
+        ForwardRequestV1 { group: 2, epoch: 1, deadline_ms: 9, actions: actions.clone(), trace }.to_bytes(),
+        ForwardResponseV1 { leader: Some(1), answers }.to_bytes(),
+        FetchRulesRequestV1 { node: 1, after: 2, known: 2, applied: vec![(2, 3), (4, 5)] }.to_bytes(),
+        FetchRulesResponseV1::Page(RulesPageV1 { events, ..RulesPageV1::default() }).to_bytes(),
+        ChangeRequestV1 { by: "a1".into(), change: hold }.to_bytes(),
         BansV1 { bans: vec![BanV1 { address: 1, number: 2, left_ms: 3 }] }.to_bytes(),
     ];
     let of_clients = client::DecideV1 { deadline_ms: 9, actions }.to_bytes();
@@ -90,12 +94,12 @@ macro_rules! read_as {
 
 fn read_as_everything(bytes: &[u8]) {
     read_as!(bytes:
-        ForwardV1, ForwardedV1, FetchV1, FetchedV1, AskChangeV1, RulesChangedV1, HelloV1, HelloAnswerV1, JoinV2,
-        AskLeavesV1, AskRecordsV1, HoldV1, SeenAskV1, HeldAskV1, SettleAskV1, WordAskV1, ApprovalsAskV1,
-        LeaseQuestionV1, RecallV1, UsageAskV1, SharesAskV1, WholeAskV1, AskAgentV1, AgentsAskV1, CountAskV1,
-        AskReportV1, AskAlarmsV1, AskDriftsV1, SlaAskV1, ScoresAskV1, AskFsckV1, AskTiersV1, AskErasuresV1,
-        SearchAskV1, AskPublishedV1, AskCoverV1, AskVouchV1, AskOpenV1, AskColdV1, RingAskV1, SeedsAskV1,
-        AskReplicasV1, AskSegmentV1, AskPartV1, PeekAskV1, RefusalsAskV1, BansV1, AskAgentsLeftV1, FoundingV3,
+        ForwardRequestV1, ForwardResponseV1, FetchRulesRequestV1, FetchRulesResponseV1, ChangeRequestV1, ChangeResponseV1, HelloRequestV1, HelloResponseV1, JoinRequestV2,
+        LeavesRequestV1, RecordsRequestV1, HoldAgentRequestV1, HasActedRequestV1, HeldAgentsRequestV1, SettleRequestV1, ReviewRequestV1, ApprovalsRequestV1,
+        LeaseRequestV1, RecallRequestV1, UsageRequestV1, SharesRequestV1, LeaseTotalsRequestV1, AgentRequestV1, AgentsRequestV1, CountRequestV1,
+        ReportRequestV1, AlarmsRequestV1, DriftsRequestV1, SlaRequestV1, ScoresRequestV1, FsckRequestV1, TiersRequestV1, ErasuresRequestV1,
+        SearchRequestV1, PublishedRequestV1, CoverRequestV1, VouchRequestV1, OpenBodiesRequestV1, ColdFilesRequestV1, RingKeyRequestV1, SeedsRequestV1,
+        ReplicasRequestV1, SegmentRequestV1, SegmentPartRequestV1, PeekRequestV1, RefusalsRequestV1, BansV1, AgentsLeftRequestV1, FoundingV3,
         client::DecideV1, client::DecidedV1, client::ProblemV1, client::SettleV1, client::SettledV1,
         client::IdentifyV1, client::IdentifiedV1, crate::admission::floods::CrowdV1,
     );

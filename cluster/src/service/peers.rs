@@ -13,9 +13,9 @@ use nethical_replicate::codec;
 use nethical_world::{Lane, Service};
 
 use crate::control::messages::KIND_NUDGE;
-use crate::membership::messages::AskStandingV1;
+use crate::membership::messages::StandingRequestV1;
 use crate::replicas::LocalReplicas;
-use crate::runtime::rpc::{Question, RpcHandlers};
+use crate::runtime::rpc::{RpcHandlers, RpcRequest};
 
 /// The server side of RPC and Raft.
 pub struct PeerService {
@@ -32,7 +32,7 @@ impl Service for PeerService {
             world.directory.heard(from, world.clock.now());
         }
         let answer = match kind {
-            _ if has_left && kind != AskStandingV1::KIND => None,
+            _ if has_left && kind != StandingRequestV1::KIND => None,
             codec::KIND_APPEND..=codec::KIND_SNAPSHOT => self.raft(from, lane, kind, body),
             _ => self.handlers.dispatch(from, kind, &body),
         };

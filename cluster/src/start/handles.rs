@@ -47,8 +47,8 @@ use crate::runtime::machine::Machine;
 use crate::runtime::options::Options;
 use crate::runtime::rpc::{Rpc, RpcHandlers};
 use crate::runtime::tasks::Supervision;
-use crate::runtime::topology::Known;
-use crate::service::NodeGovernor;
+use crate::runtime::topology::TopologyWatch;
+use crate::service::ClusterService;
 use crate::service::peers::PeerService;
 use crate::stats::{self, Stats};
 use crate::tenants::{self, Tenants};
@@ -57,7 +57,7 @@ use crate::tenants::{self, Tenants};
 pub struct NodeHandles {
     pub world: World,
     pub options: Arc<Options>,
-    pub topology: Arc<Known>,
+    pub topology: Arc<TopologyWatch>,
     pub keyring: Arc<Keyring>,
     pub machine: Arc<Machine>,
     pub rpc: Arc<Rpc>,
@@ -125,7 +125,7 @@ impl NodeHandles {
         world.scope.fill(&mut random);
         let (process_random, started) = (u64::from_le_bytes(random), (world.clock.now(), world.clock.wall_ns()));
         let agent_names = AgentNames::new(world.kv.clone());
-        let topology = Arc::new(Known::new(topology, options.node, options.partitions));
+        let topology = Arc::new(TopologyWatch::new(topology, options.node, options.partitions));
         let (options, keyring) = (Arc::new(options), Arc::new(keyring));
         let (timekeeper, machine) = (Arc::new(Timekeeper::default()), Arc::new(Machine::default()));
         let (revision, refusal) = (watch::channel(ControlRevision(0)).0, watch::channel(None).0);
@@ -206,7 +206,7 @@ impl NodeHandles {
     }
 
     /// The service for listeners, with the handlers of all features and those that `add` adds.
-    pub fn service(&self, add: impl FnOnce(&mut Handlers)) -> NodeGovernor {
+    pub fn service(&self, add: impl FnOnce(&mut Handlers)) -> ClusterService {
         let mut handlers = Handlers::default();
         reader::register(&self.reader, &mut handlers);
         proofs::register(&self.proofs, &mut handlers);
@@ -223,7 +223,7 @@ impl NodeHandles {
         tenants::register(&self.tenants, &mut handlers);
         stats::register(&self.stats, &mut handlers);
         add(&mut handlers);
-        NodeGovernor {
+        ClusterService {
             decider: self.decider.clone(),
             quota: self.quota.clone(),
             stats: self.stats.clone(),

@@ -11,7 +11,7 @@ use nethical_protocol::{probe, sometimes};
 use nethical_replicate::group::{Group, Progress};
 use nethical_world::Fault;
 
-use crate::membership::messages::{HelloV1, JoinV2, JoinedV2};
+use crate::membership::messages::{HelloRequestV1, JoinRequestV2, JoinResponseV2};
 use crate::runtime::identity::replica_id;
 use crate::start::Starter;
 
@@ -26,7 +26,7 @@ const JOIN_PATIENCE: Duration = Duration::from_secs(10);
 
 /// Answers of peers about a group.
 #[derive(Default)]
-pub(super) struct Word {
+pub(super) struct PeerSurvey {
     pub(super) answered: usize,
     pub(super) silent: Vec<NodeId>,
     pub(super) attending: usize,
@@ -44,12 +44,12 @@ impl Starter {
     pub(super) async fn hear(
         &self,
         group: GroupId,
-        enough: impl Fn(&Word, usize) -> bool,
+        enough: impl Fn(&PeerSurvey, usize) -> bool,
         patience: Option<Duration>,
-    ) -> Word {
+    ) -> PeerSurvey {
         let clock = &self.handles.world.clock;
         let own = self.handles.options.node;
-        let (begun, mut word) = (clock.now(), Word::default());
+        let (begun, mut word) = (clock.now(), PeerSurvey::default());
         loop {
             // The group may have moved since the last round.
             let peers: Vec<NodeId> =
@@ -67,7 +67,7 @@ impl Starter {
     }
 
     /// Describes the reason why a group is still waiting.
-    fn awaited(&self, word: &Word) -> String {
+    fn awaited(&self, word: &PeerSurvey) -> String {
         let silent: Vec<String> = word.silent.iter().map(|node| format!("node {node}")).collect();
         match silent.as_slice() {
             [] if word.founded => "waits for its leader".to_owned(),
@@ -81,10 +81,10 @@ impl Starter {
     }
 
     /// Asks all peers. What one of them said `before` still holds if it is silent now.
-    async fn ask_once(&self, group: GroupId, peers: &[NodeId], before: Word) -> Word {
-        let ask = HelloV1 { group: group.0, node: self.handles.options.node.0 };
+    async fn ask_once(&self, group: GroupId, peers: &[NodeId], before: PeerSurvey) -> PeerSurvey {
+        let ask = HelloRequestV1 { group: group.0, node: self.handles.options.node.0 };
         let calls = peers.iter().map(|peer| self.handles.rpc.call(*peer, &ask, ASK_PATIENCE));
-        let mut word = Word { answered: 0, silent: Vec::new(), attending: 0, ..before };
+        let mut word = PeerSurvey { answered: 0, silent: Vec::new(), attending: 0, ..before };
         for (peer, answer) in peers.iter().zip(join_all(calls).await) {
             let Ok(Some(answer)) = answer else {
                 word.silent.push(*peer);
@@ -117,7 +117,7 @@ impl Starter {
             return Ok(());
         }
         let may_found = self.may_found();
-        let enough = |word: &Word, peers: usize| word.founded || (may_found && word.attending == peers);
+        let enough = |word: &PeerSurvey, peers: usize| word.founded || (may_found && word.attending == peers);
         let word = self.hear(id, enough, None).await;
         if !word.founded {
             let members = self.handles.topology.placed(id).into_iter().map(|node| (replica_id(node, 1).0, node));
@@ -161,14 +161,14 @@ impl Starter {
         // The position is read first: it must not include a snapshot that the report does not.
         let Progress { applied, applied_term, .. } = group.progress();
         let is_ready = self.is_ready_to_vote(group);
-        let ask = JoinV2 { group: id.0, replica: group.replica().0, is_ready, applied, applied_term };
+        let ask = JoinRequestV2 { group: id.0, replica: group.replica().0, is_ready, applied, applied_term };
         for peer in self.handles.topology.holders(id).into_iter().filter(|node| *node != own) {
             match self.handles.rpc.call(peer, &ask, JOIN_PATIENCE).await {
-                Ok(Some(JoinedV2::Noted)) => {
+                Ok(Some(JoinResponseV2::Noted)) => {
                     sometimes!(is_ready, "a new replica was ready for a vote");
                     return;
                 }
-                Ok(Some(JoinedV2::Failed(why))) => tracing::warn!(group = %id, why, "not taken in yet"),
+                Ok(Some(JoinResponseV2::Failed(why))) => tracing::warn!(group = %id, why, "not taken in yet"),
                 _ => {}
             }
         }

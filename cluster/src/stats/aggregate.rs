@@ -31,7 +31,7 @@ use crate::replicas::leaders::{ask_leader, group_of_agent};
 use crate::route::Decider;
 use crate::rules::view::{ControlView, Tenant};
 use crate::stats::Stats;
-use crate::stats::messages::CountAskV1;
+use crate::stats::messages::CountRequestV1;
 
 pub mod count;
 mod noise;
@@ -160,7 +160,7 @@ async fn count(
         Placement::Single => vec![group_of_agent(&stats.replicas, &query.tenant, EXPORT_SUBJECT)?],
         Placement::Spread => stats.topology.groups().filter(|group| group.is_partition()).collect(),
     };
-    let ask = |group: GroupId| CountAskV1 {
+    let ask = |group: GroupId| CountRequestV1 {
         group: group.0,
         tenant: query.tenant.clone(),
         by: query.by,
@@ -169,7 +169,7 @@ async fn count(
         to_ns: query.to_ns,
         per_agent_max: noise.map(|(_, most)| most),
     };
-    let asks: Vec<CountAskV1> = groups.into_iter().map(ask).collect();
+    let asks: Vec<CountRequestV1> = groups.into_iter().map(ask).collect();
     let asked = asks.iter().map(|ask| ask_leader(&stats.replicas, GroupId(ask.group), ask, COUNT_PATIENCE));
     let mut sums = vec![0u64; count::cells(query.by, named).len()];
     for counts in join_all(asked).await {

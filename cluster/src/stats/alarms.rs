@@ -17,28 +17,28 @@ use nethical_protocol::limits::{ALARM_AGENTS_MAX, ALARMS_MAX};
 
 use crate::agents::listing::{self, ANSWER_MAX};
 use crate::runtime::message::message;
-use crate::runtime::rpc::Question;
+use crate::runtime::rpc::RpcRequest;
 use crate::stats::Stats;
 use crate::stats::drift::{self, PATIENCE};
 
 message! {
     /// Asks for a node's alarms.
-    struct AskAlarmsV1 {}
+    struct AlarmsRequestV1 {}
 
     /// All alarms of a node.
-    struct AlarmsV1 {
+    struct AlarmsResponseV1 {
         /// Alarms, oldest first.
         pub alarms: Vec<Alarm>,
     }
 }
 
-impl Question for AskAlarmsV1 {
+impl RpcRequest for AlarmsRequestV1 {
     const KIND: u16 = 67;
-    type Response = AlarmsV1;
+    type Response = AlarmsResponseV1;
     type Feature = Stats;
 
-    async fn handle(self, stats: Arc<Stats>, _: NodeId) -> AlarmsV1 {
-        AlarmsV1 { alarms: stats.sealer.correlation.lock().alarms() }
+    async fn handle(self, stats: Arc<Stats>, _: NodeId) -> AlarmsResponseV1 {
+        AlarmsResponseV1 { alarms: stats.sealer.correlation.lock().alarms() }
     }
 }
 
@@ -49,7 +49,7 @@ pub async fn list(stats: Arc<Stats>, query: AlarmQuery) -> Result<AlarmList, Pro
         None => None,
         Some(name) => Some(view.tenant(name).ok_or_else(|| stats.rules.no_tenant(name))?.id),
     };
-    let said = stats.rpc.ask_all(&AskAlarmsV1 {}, PATIENCE).await;
+    let said = stats.rpc.ask_all(&AlarmsRequestV1 {}, PATIENCE).await;
     let names: BTreeMap<KeyedId, &str> =
         view.tenants().map(|tenant| (tenant.id, tenant.spec.tenant.as_str())).collect();
     let awaiting = said.iter().filter(|(_, alarms)| alarms.is_none()).map(|(node, _)| node.0).collect();
@@ -179,7 +179,8 @@ mod tests {
             needed: 6,
             drift: None,
         };
-        let read = AlarmsV1::from_bytes(&AlarmsV1 { alarms: vec![sent.clone()] }.to_bytes()).expect("reads");
+        let read =
+            AlarmsResponseV1::from_bytes(&AlarmsResponseV1 { alarms: vec![sent.clone()] }.to_bytes()).expect("reads");
         assert_eq!(read.alarms, std::slice::from_ref(&sent));
         shown(&BTreeMap::from([(KeyedId([1; 16]), "airline")]), node, sent)
     }
@@ -204,7 +205,8 @@ mod tests {
             let (agents, severity, first_ns, last_ns, usual, needed) = (2, 500, 9, 9, 0, 0);
             let sent =
                 Alarm { number, pattern, tenant, agents, sample, severity, first_ns, last_ns, usual, needed, drift };
-            let read = AlarmsV1::from_bytes(&AlarmsV1 { alarms: vec![sent] }.to_bytes()).expect("reads");
+            let read =
+                AlarmsResponseV1::from_bytes(&AlarmsResponseV1 { alarms: vec![sent] }.to_bytes()).expect("reads");
             shown(&BTreeMap::new(), node, read.alarms[0].clone())
         };
         let alarms = merged(vec![of_cohort(1, 5), of_cohort(2, 5), of_cohort(2, 6), of_cohort(1, 0)]);

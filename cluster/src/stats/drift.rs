@@ -15,7 +15,7 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{KeyedId, NodeId};
 
 use crate::runtime::message::message;
-use crate::runtime::rpc::Question;
+use crate::runtime::rpc::RpcRequest;
 use crate::stats::Stats;
 
 /// Time limit for a node's answer.
@@ -23,10 +23,10 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(2);
 
 message! {
     /// Asks for a node's cohorts.
-    struct AskDriftsV1 {}
+    struct DriftsRequestV1 {}
 
     /// All cohorts of a node.
-    struct DriftsV1 {
+    struct DriftsResponseV1 {
         /// Cohorts with the keyed ids of their tenants.
         pub cohorts: Vec<(KeyedId, Drift)>,
     }
@@ -39,13 +39,13 @@ pub fn shown(drift: &Drift) -> CohortView {
     CohortView { cohort, level: level.as_str().to_owned(), samples, baseline, psi, kl, js, since_ns }
 }
 
-impl Question for AskDriftsV1 {
+impl RpcRequest for DriftsRequestV1 {
     const KIND: u16 = 71;
-    type Response = DriftsV1;
+    type Response = DriftsResponseV1;
     type Feature = Stats;
 
-    async fn handle(self, stats: Arc<Stats>, _: NodeId) -> DriftsV1 {
-        DriftsV1 { cohorts: stats.sealer.correlation.lock().drifts() }
+    async fn handle(self, stats: Arc<Stats>, _: NodeId) -> DriftsResponseV1 {
+        DriftsResponseV1 { cohorts: stats.sealer.correlation.lock().drifts() }
     }
 }
 
@@ -64,7 +64,7 @@ pub async fn list(stats: Arc<Stats>, query: DriftQuery) -> Result<DriftList, Pro
         }
     };
     let only = tenant.map(|tenant| tenant.id);
-    let said = stats.rpc.ask_all(&AskDriftsV1 {}, PATIENCE).await;
+    let said = stats.rpc.ask_all(&DriftsRequestV1 {}, PATIENCE).await;
     let awaiting = said.iter().filter(|(_, cohorts)| cohorts.is_none()).map(|(node, _)| node.0).collect();
     let is_asked = |tenant: KeyedId, drift: &Drift| {
         only.is_none_or(|id| id == tenant) && cohort.is_none_or(|id| id == drift.cohort)
@@ -82,7 +82,7 @@ pub async fn list(stats: Arc<Stats>, query: DriftQuery) -> Result<DriftList, Pro
 type Merged = BTreeMap<(KeyedId, KeyedId), (Vec<u64>, Drift)>;
 
 /// Merges the answers by tenant and cohort. Keeps the values of the node with the most samples.
-fn merged(said: impl Iterator<Item = (u64, DriftsV1)>, is_asked: impl Fn(KeyedId, &Drift) -> bool) -> Merged {
+fn merged(said: impl Iterator<Item = (u64, DriftsResponseV1)>, is_asked: impl Fn(KeyedId, &Drift) -> bool) -> Merged {
     let mut told = Merged::new();
     for (node, sent) in said {
         for (tenant, drift) in sent.cohorts.into_iter().filter(|(tenant, drift)| is_asked(*tenant, drift)) {
@@ -110,8 +110,9 @@ mod tests {
     #[test]
     fn a_cohort_is_told_once_by_whoever_has_seen_most() {
         let of = |cohorts: Vec<Drift>| {
-            let sent = DriftsV1 { cohorts: cohorts.into_iter().map(|drift| (KeyedId([9; 16]), drift)).collect() };
-            DriftsV1::from_bytes(&sent.to_bytes()).expect("reads")
+            let sent =
+                DriftsResponseV1 { cohorts: cohorts.into_iter().map(|drift| (KeyedId([9; 16]), drift)).collect() };
+            DriftsResponseV1::from_bytes(&sent.to_bytes()).expect("reads")
         };
         let said = [
             (1, of(vec![drift(1, 30, Level::Learning), drift(2, 5, Level::Learning)])),

@@ -8,7 +8,7 @@ use crate::runtime::message::message;
 
 message! {
     /// Asks to count a tenant's decisions in a group.
-    struct CountAskV1 {
+    struct CountRequestV1 {
         /// The group.
         pub group: u32,
         /// Tenant of the decisions.
@@ -26,7 +26,7 @@ message! {
     }
 
     /// Answer with the counts.
-    enum CountAnswerV1 {
+    enum CountResponseV1 {
         /// Counts in the order of the cells.
         Counts(Vec<u64>),
         /// Reason for missing counts.
@@ -36,7 +36,7 @@ message! {
     }
 
     /// Asks for the calls that a node has refused.
-    struct RefusalsAskV1 {
+    struct RefusalsRequestV1 {
         /// Returns only those of this tenant.
         pub tenant: Option<String>,
         /// Maximum number.
@@ -44,7 +44,7 @@ message! {
     }
 
     /// Refused calls of a node, the newest first.
-    struct RefusalsV1 {
+    struct RefusalsResponseV1 {
         /// The calls.
         pub refusals: Vec<RefusalV1>,
     }

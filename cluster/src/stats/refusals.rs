@@ -9,32 +9,32 @@ use nethical_protocol::error::Problem;
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::limits::REFUSALS_PAGE_MAX;
 
-use crate::runtime::rpc::Question;
+use crate::runtime::rpc::RpcRequest;
 use crate::stats::Stats;
-use crate::stats::messages::{RefusalV1, RefusalsAskV1, RefusalsV1};
+use crate::stats::messages::{RefusalV1, RefusalsRequestV1, RefusalsResponseV1};
 
 /// Time limit for a node.
 const PATIENCE: Duration = Duration::from_secs(1);
 /// Default number of refused calls.
 const COUNT_DEFAULT: usize = 50;
 
-impl Question for RefusalsAskV1 {
+impl RpcRequest for RefusalsRequestV1 {
     const KIND: u16 = 115;
-    type Response = RefusalsV1;
+    type Response = RefusalsResponseV1;
     type Feature = Stats;
 
-    async fn handle(self, stats: Arc<Stats>, _: NodeId) -> RefusalsV1 {
+    async fn handle(self, stats: Arc<Stats>, _: NodeId) -> RefusalsResponseV1 {
         let count = (self.count as usize).min(REFUSALS_PAGE_MAX);
-        RefusalsV1 { refusals: stats.refusals.newest(self.tenant.as_deref(), count) }
+        RefusalsResponseV1 { refusals: stats.refusals.newest(self.tenant.as_deref(), count) }
     }
 }
 
 /// Refused calls of all nodes that answer, the newest first.
 pub async fn list(stats: Arc<Stats>, query: RefusalQuery) -> Result<RefusalList, Problem> {
     let count = query.limit.unwrap_or(COUNT_DEFAULT).clamp(1, REFUSALS_PAGE_MAX);
-    let said = stats.rpc.ask_all(&RefusalsAskV1 { tenant: query.tenant, count: count as u64 }, PATIENCE).await;
+    let said = stats.rpc.ask_all(&RefusalsRequestV1 { tenant: query.tenant, count: count as u64 }, PATIENCE).await;
     let awaiting = said.iter().filter(|(_, answer)| answer.is_none()).map(|(node, _)| node.0).collect();
-    let of_node = |(node, answer): (NodeId, Option<RefusalsV1>)| {
+    let of_node = |(node, answer): (NodeId, Option<RefusalsResponseV1>)| {
         let refusals = answer.map(|answer| answer.refusals).unwrap_or_default();
         refusals.into_iter().map(move |refusal| shown(node, refusal))
     };

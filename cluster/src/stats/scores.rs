@@ -15,7 +15,7 @@ use nethical_protocol::ids::{KeyedId, NodeId};
 
 use crate::decide::observers::scores::SCORERS;
 use crate::runtime::message::message;
-use crate::runtime::rpc::Question;
+use crate::runtime::rpc::RpcRequest;
 use crate::stats::Stats;
 
 /// Time limit for a peer.
@@ -23,25 +23,25 @@ const PATIENCE: Duration = Duration::from_secs(2);
 
 message! {
     /// Asks a node for its counts.
-    struct ScoresAskV1 {
+    struct ScoresRequestV1 {
         /// Tenant to report. `None` reports all together.
         pub tenant: Option<[u8; 16]>,
     }
 
     /// Counts of a node.
-    struct ScoresV1 {
+    struct ScoresResponseV1 {
         /// One per scorer, in the order of [`SCORERS`].
         pub tallies: Vec<Tally>,
     }
 }
 
-impl Question for ScoresAskV1 {
+impl RpcRequest for ScoresRequestV1 {
     const KIND: u16 = 69;
-    type Response = ScoresV1;
+    type Response = ScoresResponseV1;
     type Feature = Stats;
 
-    async fn handle(self, stats: Arc<Stats>, _: NodeId) -> ScoresV1 {
-        ScoresV1 { tallies: stats.observers.scores.read(self.tenant.map(KeyedId)).to_vec() }
+    async fn handle(self, stats: Arc<Stats>, _: NodeId) -> ScoresResponseV1 {
+        ScoresResponseV1 { tallies: stats.observers.scores.read(self.tenant.map(KeyedId)).to_vec() }
     }
 }
 
@@ -55,7 +55,7 @@ pub async fn report(stats: Arc<Stats>, query: ScoreQuery) -> Result<ScoreReport,
         None => None,
         Some(name) => Some(view.tenant(name).ok_or_else(|| stats.rules.no_tenant(name))?),
     };
-    let ask = ScoresAskV1 { tenant: tenant.map(|tenant| tenant.id.0) };
+    let ask = ScoresRequestV1 { tenant: tenant.map(|tenant| tenant.id.0) };
     let (mut sums, mut nodes, mut awaiting) = (SCORERS.map(|_| Tally::default()), vec![], vec![]);
     for (node, answer) in stats.rpc.ask_all(&ask, PATIENCE).await {
         match answer {

@@ -14,16 +14,16 @@ use nethical_protocol::ids::NodeId;
 use nethical_protocol::limits::SLA_PAGE_MAX;
 use nethical_protocol::settings::sla::{SlaList, SlaQuery, SlaScope, SlaStatus, SlaTargets, SlaView};
 
-use crate::runtime::rpc::Question;
+use crate::runtime::rpc::RpcRequest;
 use crate::stats::Stats;
-use crate::stats::sla_counts::{SlaAskV1, SlaCountsV1, judge};
+use crate::stats::sla_counts::{SlaCountsV1, SlaRequestV1, judge};
 
-pub use crate::stats::sla_counts::judge::Counted;
+pub use crate::stats::sla_counts::judge::WindowTotals;
 
 /// Time limit for a peer.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-impl Question for SlaAskV1 {
+impl RpcRequest for SlaRequestV1 {
     const KIND: u16 = 68;
     type Response = Vec<SlaCountsV1>;
     type Feature = Stats;
@@ -38,7 +38,7 @@ impl Question for SlaAskV1 {
 /// # Errors
 /// `unknown-tenant` if the named tenant is unknown to the zone and in no counter.
 pub async fn list(stats: Arc<Stats>, query: SlaQuery) -> Result<SlaList, Problem> {
-    let ask = SlaAskV1 { tenant: query.tenant.clone(), after: query.cursor.unwrap_or_default() };
+    let ask = SlaRequestV1 { tenant: query.tenant.clone(), after: query.cursor.unwrap_or_default() };
     let own = stats.options.node;
     let answers = match query.scope {
         SlaScope::All => stats.rpc.ask_all(&ask, PATIENCE).await,
@@ -59,7 +59,7 @@ pub async fn list(stats: Arc<Stats>, query: SlaQuery) -> Result<SlaList, Problem
         if stats.rules.view().tenant(&name).is_none() {
             return Err(stats.rules.no_tenant(&name));
         }
-        sums.insert(name, Counted::default());
+        sums.insert(name, WindowTotals::default());
     }
     let tenants = sums.into_iter().map(|(name, counted)| view(&stats, name, &counted)).collect();
     Ok(SlaList { tenants, nodes, awaiting, cursor })
@@ -67,8 +67,8 @@ pub async fn list(stats: Arc<Stats>, query: SlaQuery) -> Result<SlaList, Problem
 
 /// Adds up the counts of all nodes. Returns the first page of names, and true if there are more.
 /// Each node sends its first names, so the overall first names are complete.
-fn merge(pages: &[Vec<SlaCountsV1>]) -> (BTreeMap<String, Counted>, bool) {
-    let mut sums: BTreeMap<String, Counted> = BTreeMap::new();
+fn merge(pages: &[Vec<SlaCountsV1>]) -> (BTreeMap<String, WindowTotals>, bool) {
+    let mut sums: BTreeMap<String, WindowTotals> = BTreeMap::new();
     for counts in pages.iter().flatten() {
         counts.add_to(sums.entry(counts.tenant.clone()).or_default());
     }
@@ -79,7 +79,7 @@ fn merge(pages: &[Vec<SlaCountsV1>]) -> (BTreeMap<String, Counted>, bool) {
     (sums, more)
 }
 
-fn view(stats: &Stats, name: String, counted: &Counted) -> SlaView {
+fn view(stats: &Stats, name: String, counted: &WindowTotals) -> SlaView {
     let targets = stats.rules.view().tenant(&name).map_or_else(SlaTargets::default, |tenant| tenant.sla());
     judge::judge(name, counted, targets)
 }

@@ -10,7 +10,7 @@ use nethical_protocol::api::Answered;
 use nethical_protocol::limits::{SLA_PAGE_MAX, SLA_TENANTS_MAX};
 
 use crate::runtime::message::encoded;
-use crate::stats::sla_counts::judge::Counted;
+use crate::stats::sla_counts::judge::WindowTotals;
 use crate::stats::sla_counts::ring::{Counts, Ring};
 
 pub mod histogram;
@@ -41,9 +41,9 @@ impl Tenant {
         Self { since: now, last: now, rings: SLOTS.map(|(slots, width_s)| Ring::new(slots, width_s)) }
     }
 
-    pub(crate) fn counted(&self, now: Duration) -> Counted {
+    pub(crate) fn counted(&self, now: Duration) -> WindowTotals {
         let windows = self.rings.each_ref().map(|ring| ring.counts(now));
-        Counted { windows, since_s: now.saturating_sub(self.since).as_secs() }
+        WindowTotals { windows, since_s: now.saturating_sub(self.since).as_secs() }
     }
 }
 
@@ -74,7 +74,7 @@ impl Monitor {
     }
 
     /// One page of tenants after a name, or a single tenant.
-    pub(crate) fn page(&self, now: Duration, ask: &SlaAskV1) -> Vec<SlaCountsV1> {
+    pub(crate) fn page(&self, now: Duration, ask: &SlaRequestV1) -> Vec<SlaCountsV1> {
         if let Some(name) = &ask.tenant {
             let counted = self.0.lock().get(name).map(|tenant| tenant.counted(now));
             return counted.map(|counted| SlaCountsV1::new(name.clone(), &counted)).into_iter().collect();
@@ -90,7 +90,7 @@ impl Monitor {
 
     /// Next tenant after a name, with its counts. Returns only one, so that no door waits long for
     /// the lock.
-    pub(crate) fn next(&self, now: Duration, after: &str) -> Option<(String, Counted)> {
+    pub(crate) fn next(&self, now: Duration, after: &str) -> Option<(String, WindowTotals)> {
         let tenants = self.0.lock();
         let mut behind = tenants.range::<str, _>((Bound::Excluded(after), Bound::Unbounded));
         behind.next().map(|(name, tenant)| (name.clone(), tenant.counted(now)))
@@ -108,7 +108,7 @@ fn make_room(tenants: &mut BTreeMap<String, Tenant>, now: Duration, known: bool)
 
 /// Asks a node for its counts.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub struct SlaAskV1 {
+pub struct SlaRequestV1 {
     /// Tenant to report. `None` reports all.
     pub tenant: Option<String>,
     /// Returns only names after this one.
@@ -137,11 +137,11 @@ pub struct SlaWindowV1 {
     pub bins: Vec<(u8, u64)>,
 }
 
-encoded!(SlaAskV1);
+encoded!(SlaRequestV1);
 encoded!(Vec<SlaCountsV1>);
 
 impl SlaCountsV1 {
-    pub(crate) fn new(tenant: String, counted: &Counted) -> Self {
+    pub(crate) fn new(tenant: String, counted: &WindowTotals) -> Self {
         let wire = |counts: &Counts| SlaWindowV1 {
             answered: counts.answered,
             failed: counts.failed,
@@ -150,7 +150,7 @@ impl SlaCountsV1 {
         Self { tenant, since_s: counted.since_s, windows: counted.windows.iter().map(wire).collect() }
     }
 
-    pub(crate) fn add_to(&self, sum: &mut Counted) {
+    pub(crate) fn add_to(&self, sum: &mut WindowTotals) {
         sum.since_s = sum.since_s.max(self.since_s);
         for (held, window) in sum.windows.iter_mut().zip(&self.windows) {
             held.add(window.answered, window.failed, window.bins.iter().copied());

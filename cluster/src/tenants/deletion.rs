@@ -22,7 +22,7 @@ use crate::decide::replica::PartitionReplica;
 use crate::replicas::leaders::{ask_leader, confirmed_lead, control_here};
 use crate::rules::ended::{Ending, TenantErasedV1};
 use crate::runtime::message::message;
-use crate::runtime::rpc::{FromLeader, Question};
+use crate::runtime::rpc::{FromLeader, RpcRequest};
 use crate::tenants::Tenants;
 
 /// Interval between two looks for ended tenants.
@@ -38,7 +38,7 @@ const AGENTS_MAX: usize = 256;
 
 message! {
     /// Asks which agents of an ended tenant have records that can still be decrypted.
-    struct AskAgentsLeftV1 {
+    struct AgentsLeftRequestV1 {
         /// The group.
         pub group: u32,
         /// Keyed id of the tenant.
@@ -50,7 +50,7 @@ message! {
     }
 
     /// Answer about an ended tenant's agents.
-    enum AgentsLeftV1 {
+    enum AgentsLeftResponseV1 {
         /// Not the leader. Names the node to ask, if known.
         NotLeader(Option<u64>),
         /// The group may still decide for the tenant, or its records cannot be read now.
@@ -90,7 +90,7 @@ async fn complete(tenants: &Arc<Tenants>, ending: &Ending) -> Result<(), Problem
         let mut from = 0;
         loop {
             let (tenant, ended) = (ending.event.id, ending.revision.0);
-            let ask = AskAgentsLeftV1 { group: group.0, tenant, ended, from };
+            let ask = AgentsLeftRequestV1 { group: group.0, tenant, ended, from };
             let (agents, reached, is_end) = ask_leader(&tenants.replicas, group, &ask, PATIENCE).await?;
             for part in agents.chunks(AGENTS_MAX) {
                 give_up(tenants, ending, part.to_vec(), false).await?;
@@ -112,25 +112,25 @@ async fn give_up(tenants: &Arc<Tenants>, ending: &Ending, agents: Vec<KeyedId>, 
     change(&tenants.control, ChangeRulesV1::EraseTenant(part)).await.map(drop)
 }
 
-impl Question for AskAgentsLeftV1 {
+impl RpcRequest for AgentsLeftRequestV1 {
     const KIND: u16 = 117;
-    type Response = AgentsLeftV1;
+    type Response = AgentsLeftResponseV1;
     type Feature = Tenants;
 
     /// Lists agents of an ended tenant whose keys still exist, if this node leads the group.
-    async fn handle(self, tenants: Arc<Tenants>, _: NodeId) -> AgentsLeftV1 {
+    async fn handle(self, tenants: Arc<Tenants>, _: NodeId) -> AgentsLeftResponseV1 {
         let replica = match confirmed_lead(&tenants.replicas, GroupId(self.group), PATIENCE).await {
             Ok((replica, _)) => replica,
-            Err(hint) => return AgentsLeftV1::NotLeader(hint),
+            Err(hint) => return AgentsLeftResponseV1::NotLeader(hint),
         };
         if replica.machine.lock().ledger.control_revision() < ControlRevision(self.ended) {
-            return AgentsLeftV1::NotYet;
+            return AgentsLeftResponseV1::NotYet;
         }
         left(&tenants, &replica, &self).await
     }
 }
 
-impl FromLeader for AgentsLeftV1 {
+impl FromLeader for AgentsLeftResponseV1 {
     /// Agents, first leaf that was not looked at, and whether that was the whole log.
     type Value = (Vec<KeyedId>, u64, bool);
 
@@ -143,16 +143,16 @@ impl FromLeader for AgentsLeftV1 {
     }
 }
 
-async fn left(tenants: &Tenants, replica: &PartitionReplica, ask: &AskAgentsLeftV1) -> AgentsLeftV1 {
+async fn left(tenants: &Tenants, replica: &PartitionReplica, ask: &AgentsLeftRequestV1) -> AgentsLeftResponseV1 {
     let filter = Filter { tenant: Some(ask.tenant), ..Filter::default() };
     let (from, order) = (Some(ask.from), Order::Ascending);
     let search = Search { filter, order, from, limit: RECORDS_MAX, bytes_max: BYTES_MAX };
     let Ok(found) = replica.store.search(&tenants.reader.index_cache, &search).await else {
-        return AgentsLeftV1::NotYet;
+        return AgentsLeftResponseV1::NotYet;
     };
     let mut agents = BTreeSet::new();
     for hit in &found.hits {
-        let Ok(leaf) = LeafV1::decode(&hit.leaf) else { return AgentsLeftV1::NotYet };
+        let Ok(leaf) = LeafV1::decode(&hit.leaf) else { return AgentsLeftResponseV1::NotYet };
         agents.extend(leaf.event.agent().map(|(_, _, agent)| agent));
     }
     let machine = replica.machine.lock();
@@ -161,5 +161,5 @@ async fn left(tenants: &Tenants, replica: &PartitionReplica, ask: &AskAgentsLeft
         machine.ledger.subjects().key(&id).1.is_some()
     };
     let agents = agents.into_iter().filter(has_key).collect();
-    AgentsLeftV1::Found { agents, reached: found.reached, is_end: found.is_end }
+    AgentsLeftResponseV1::Found { agents, reached: found.reached, is_end: found.is_end }
 }

@@ -172,7 +172,7 @@ impl Stage {
 /// Starts a canary of the stricter policy for this percentage of agents, or ends it. Does nothing
 /// if the state is already right: a second rollback would change more than the canary.
 async fn set_canary(
-    governor: nethical_cluster::service::NodeGovernor,
+    governor: nethical_cluster::service::ClusterService,
     stricter: String,
     percent: u8,
 ) -> Result<(), Problem> {

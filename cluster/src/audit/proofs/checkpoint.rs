@@ -15,9 +15,9 @@ use nethical_trail::checkpoint::Announced;
 use nethical_world::timeout;
 
 use crate::audit::proofs::Proofs;
-use crate::audit::proofs::messages::{AskVouchV1, VouchV1};
+use crate::audit::proofs::messages::{VouchRequestV1, VouchResponseV1};
 use crate::audit::signing;
-use crate::runtime::rpc::Question;
+use crate::runtime::rpc::RpcRequest;
 
 /// Minimum time between two new notes, however many callers ask.
 const RENEW: Duration = Duration::from_secs(1);
@@ -94,12 +94,12 @@ async fn announce(proofs: &Arc<Proofs>, store: &Arc<AuditStore>, at: Duration) -
     let log = store.log();
     let own = proofs.options.node;
     let others: Vec<_> = proofs.topology.placed(log.group).into_iter().filter(|node| *node != own).collect();
-    let ask = AskVouchV1 { group: log.group.0, era: log.era, size, root };
+    let ask = VouchRequestV1 { group: log.group.0, era: log.era, size, root };
     let asked = others.iter().map(|node| proofs.rpc.call(*node, &ask, VOUCH_PATIENCE));
     let answers = join_all(asked).await.into_iter().flatten().flatten();
     let line = |answer| match answer {
-        VouchV1::Vouched(line) => Some(line),
-        VouchV1::Refused(why) => {
+        VouchResponseV1::Vouched(line) => Some(line),
+        VouchResponseV1::Refused(why) => {
             tracing::debug!(group = %log.group, size, why, "a replica does not vouch for a checkpoint");
             None
         }
@@ -112,18 +112,18 @@ async fn announce(proofs: &Arc<Proofs>, store: &Arc<AuditStore>, at: Duration) -
     Ok(Announced { size, note, at, is_whole, signed_by: signers.by.clone() })
 }
 
-impl Question for AskVouchV1 {
+impl RpcRequest for VouchRequestV1 {
     const KIND: u16 = 76;
-    type Response = VouchV1;
+    type Response = VouchResponseV1;
     type Feature = Proofs;
 
     /// Vouches for another replica's checkpoint. Waits briefly for the disk.
-    async fn handle(self, proofs: Arc<Proofs>, _: NodeId) -> VouchV1 {
-        vouch_for(&proofs, &self).await.map_or_else(VouchV1::Refused, VouchV1::Vouched)
+    async fn handle(self, proofs: Arc<Proofs>, _: NodeId) -> VouchResponseV1 {
+        vouch_for(&proofs, &self).await.map_or_else(VouchResponseV1::Refused, VouchResponseV1::Vouched)
     }
 }
 
-async fn vouch_for(proofs: &Proofs, ask: &AskVouchV1) -> Result<String, String> {
+async fn vouch_for(proofs: &Proofs, ask: &VouchRequestV1) -> Result<String, String> {
     let store = proofs.replicas.audit(GroupId(ask.group)).ok_or("no replica here")?;
     if store.log().era != ask.era {
         return Err("another era".to_owned());

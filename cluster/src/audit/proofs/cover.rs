@@ -8,14 +8,14 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{DecisionId, GroupId, LogId, NodeId};
 use nethical_world::Lane;
 
-use crate::audit::proofs::messages::{AskCoverV1, CoverV1};
+use crate::audit::proofs::messages::{CoverRequestV1, CoverResponseV1};
 use crate::audit::proofs::{Proofs, checkpoint};
 use crate::control::leader_memory::lines;
 use crate::replicas::Plain;
 use crate::replicas::leaders::{control_here, control_leader};
 use crate::rules::ControlMachine;
 use crate::rules::cluster_log::Newest;
-use crate::runtime::rpc::Question;
+use crate::runtime::rpc::RpcRequest;
 
 /// Time limit for a node's answer.
 const COVER_PATIENCE: Duration = Duration::from_secs(2);
@@ -48,26 +48,26 @@ pub(crate) fn newest(control: &Plain<ControlMachine>, log: LogId) -> Option<Newe
 /// quorum. Asks the control group's leader. `None` if there is no such entry yet or if the leader
 /// cannot answer.
 pub async fn cover(proofs: &Arc<Proofs>, id: DecisionId) -> Option<Cover> {
-    let ask = AskCoverV1 { group: id.log.group.0, era: id.log.era, leaf_index: id.leaf_index };
+    let ask = CoverRequestV1 { group: id.log.group.0, era: id.log.era, leaf_index: id.leaf_index };
     match proofs.rpc.ask(control_leader(&proofs.replicas)?, &ask, COVER_PATIENCE).await? {
-        CoverV1::Covered { note, leaf, proof } => Some(Cover { note, leaf, proof }),
-        CoverV1::Not => None,
+        CoverResponseV1::Covered { note, leaf, proof } => Some(Cover { note, leaf, proof }),
+        CoverResponseV1::Not => None,
     }
 }
 
-impl Question for AskCoverV1 {
+impl RpcRequest for CoverRequestV1 {
     const KIND: u16 = 77;
     const LANE: Lane = Lane::Bulk;
-    type Response = CoverV1;
+    type Response = CoverResponseV1;
     type Feature = Proofs;
 
-    async fn handle(self, proofs: Arc<Proofs>, _: NodeId) -> CoverV1 {
+    async fn handle(self, proofs: Arc<Proofs>, _: NodeId) -> CoverResponseV1 {
         let found = cover_here(&proofs, &self).await.ok().flatten();
-        found.map_or(CoverV1::Not, |Cover { note, leaf, proof }| CoverV1::Covered { note, leaf, proof })
+        found.map_or(CoverResponseV1::Not, |Cover { note, leaf, proof }| CoverResponseV1::Covered { note, leaf, proof })
     }
 }
 
-async fn cover_here(proofs: &Arc<Proofs>, ask: &AskCoverV1) -> Result<Option<Cover>, Problem> {
+async fn cover_here(proofs: &Arc<Proofs>, ask: &CoverRequestV1) -> Result<Option<Cover>, Problem> {
     let log = LogId { group: GroupId(ask.group), era: ask.era };
     let (Some(control), Some(store)) = (control_here(&proofs.replicas), proofs.replicas.audit(GroupId::CONTROL)) else {
         return Ok(None);

@@ -7,7 +7,7 @@ use crate::runtime::message::message;
 
 message! {
     /// Asks for a published part of a log.
-    enum AskPublishedV1 {
+    enum PublishedRequestV1 {
         /// A resource, such as a tile.
         Resource {
             /// Group.
@@ -30,7 +30,7 @@ message! {
     }
 
     /// Answer of a replica.
-    enum PublishedV1 {
+    enum PublishedResponseV1 {
         /// Bytes of the resource.
         Found(Vec<u8>),
         /// A leaf and its proof.
@@ -47,7 +47,7 @@ message! {
     }
 
     /// Asks for the entry of the cluster log that covers a leaf of a partition's log.
-    struct AskCoverV1 {
+    struct CoverRequestV1 {
         /// Group.
         pub group: u32,
         /// Era of the log.
@@ -57,7 +57,7 @@ message! {
     }
 
     /// Answer of the control group's leader.
-    enum CoverV1 {
+    enum CoverResponseV1 {
         /// The leaf is covered.
         Covered {
             /// Checkpoint of the partition with its cosignatures.
@@ -72,7 +72,7 @@ message! {
     }
 
     /// Asks a replica to vouch for a checkpoint if it holds all its leaves durably.
-    struct AskVouchV1 {
+    struct VouchRequestV1 {
         /// Group.
         pub group: u32,
         /// Era of the log.
@@ -84,7 +84,7 @@ message! {
     }
 
     /// Answer of a replica that was asked to vouch.
-    enum VouchV1 {
+    enum VouchResponseV1 {
         /// Signature line for the checkpoint's note.
         Vouched(String),
         /// The replica does not vouch. Contains the reason.

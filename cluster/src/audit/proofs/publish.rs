@@ -23,13 +23,13 @@ use nethical_trail::AuditStore;
 use nethical_world::{Lane, timeout};
 
 use crate::audit::proofs::checkpoint::{announced, broken, shown};
-use crate::audit::proofs::messages::{AskPublishedV1, PublishedV1};
+use crate::audit::proofs::messages::{PublishedRequestV1, PublishedResponseV1};
 use crate::audit::proofs::{Proofs, cover};
 use crate::audit::reader::entry::internal;
 use crate::audit::signing;
 use crate::decide::replica::PartitionReplica;
 use crate::replicas::leaders::control_leader;
-use crate::runtime::rpc::Question;
+use crate::runtime::rpc::RpcRequest;
 
 /// Maximum wait of a proof or checkpoint for the sealer.
 const SEAL_PATIENCE: Duration = Duration::from_secs(5);
@@ -46,7 +46,7 @@ const LEADER_PATIENCE: Duration = Duration::from_secs(2);
 /// `not-found` if there is no such log or if it is not that long. `no-quorum` if no replica
 /// answered.
 pub async fn published(proofs: Arc<Proofs>, group: GroupId, resource: Resource) -> Result<Bytes, Problem> {
-    let ask = AskPublishedV1::Resource { group: group.0, path: resource.path() };
+    let ask = PublishedRequestV1::Resource { group: group.0, path: resource.path() };
     if group == GroupId::CONTROL
         && resource == Resource::Checkpoint
         && let Some(note) = witnessed(&proofs, &ask).await
@@ -54,8 +54,8 @@ pub async fn published(proofs: Arc<Proofs>, group: GroupId, resource: Resource) 
         return Ok(note);
     }
     match anywhere(&proofs, group, ask).await? {
-        PublishedV1::Found(bytes) => Ok(Bytes::from(bytes)),
-        PublishedV1::Problem(problem) => Err(problem),
+        PublishedResponseV1::Found(bytes) => Ok(Bytes::from(bytes)),
+        PublishedResponseV1::Problem(problem) => Err(problem),
         _ => Err(Problem::new(Code::NotFound, format!("the log of group {group} has no {}", resource.path()))),
     }
 }
@@ -65,9 +65,9 @@ pub async fn published(proofs: Arc<Proofs>, group: GroupId, resource: Resource) 
 /// # Errors
 /// Fails like [`published`].
 pub async fn newest(proofs: Arc<Proofs>, group: GroupId) -> Result<String, Problem> {
-    match anywhere(&proofs, group, AskPublishedV1::Newest { group: group.0 }).await? {
-        PublishedV1::Found(note) => Ok(String::from_utf8_lossy(&note).into_owned()),
-        PublishedV1::Problem(problem) => Err(problem),
+    match anywhere(&proofs, group, PublishedRequestV1::Newest { group: group.0 }).await? {
+        PublishedResponseV1::Found(note) => Ok(String::from_utf8_lossy(&note).into_owned()),
+        PublishedResponseV1::Problem(problem) => Err(problem),
         _ if group.is_partition() => Err(Problem::new(Code::NotReady, format!("group {group} is starting"))),
         _ => Err(Problem::new(Code::NotFound, format!("group {group} is no partition"))),
     }
@@ -76,13 +76,13 @@ pub async fn newest(proofs: Arc<Proofs>, group: GroupId) -> Result<String, Probl
 /// Checkpoint of the cluster log from the control group's leader, which has the witness signatures.
 /// `None` if there are no witnesses, if this node is the leader, or if the leader does not answer.
 /// Any replica has a checkpoint without them.
-async fn witnessed(proofs: &Proofs, ask: &AskPublishedV1) -> Option<Bytes> {
+async fn witnessed(proofs: &Proofs, ask: &PublishedRequestV1) -> Option<Bytes> {
     let leader = control_leader(&proofs.replicas).filter(|leader| *leader != proofs.options.node)?;
     if proofs.options.witnesses.is_empty() {
         return None;
     }
     match proofs.rpc.call(leader, ask, LEADER_PATIENCE).await {
-        Ok(Some(PublishedV1::Found(bytes))) => Some(Bytes::from(bytes)),
+        Ok(Some(PublishedResponseV1::Found(bytes))) => Some(Bytes::from(bytes)),
         _ => None,
     }
 }
@@ -99,24 +99,29 @@ pub async fn receipt(proofs: Arc<Proofs>, id: DecisionId) -> Result<ReceiptView,
     }
     let cover = cover::cover(&proofs, id).await;
     let against = cover.as_ref().map(|cover| cover.note.clone());
-    match anywhere(&proofs, id.log.group, AskPublishedV1::Receipt { id, against }).await? {
-        PublishedV1::Receipt { leaf, proof } => {
+    match anywhere(&proofs, id.log.group, PublishedRequestV1::Receipt { id, against }).await? {
+        PublishedResponseV1::Receipt { leaf, proof } => {
             let cluster = cover.map(|cover| ClusterProofView { leaf: cover.leaf, proof: cover.proof });
             Ok(ReceiptView { decision_id: id, leaf: STANDARD.encode(leaf), receipt: proof, cluster })
         }
-        PublishedV1::Problem(problem) => Err(problem),
+        PublishedResponseV1::Problem(problem) => Err(problem),
         _ => Err(Problem::new(Code::NotFound, format!("there is no decision {id}"))),
     }
 }
 
 /// Asks this node, then the other replicas, until one has the data. Replicas answer only from their
 /// own data, so no two ask each other in a loop.
-async fn anywhere(proofs: &Arc<Proofs>, group: GroupId, ask: AskPublishedV1) -> Result<PublishedV1, Problem> {
+async fn anywhere(
+    proofs: &Arc<Proofs>,
+    group: GroupId,
+    ask: PublishedRequestV1,
+) -> Result<PublishedResponseV1, Problem> {
     if !proofs.topology.has_audit(group) {
         return Err(Problem::new(Code::NotFound, format!("there is no log of group {group}")));
     }
     let mut last = here(proofs, &ask).await;
-    let is_had = |found: &PublishedV1| !matches!(found, PublishedV1::Absent | PublishedV1::Problem(_));
+    let is_had =
+        |found: &PublishedResponseV1| !matches!(found, PublishedResponseV1::Absent | PublishedResponseV1::Problem(_));
     let own = proofs.options.node;
     for node in proofs.topology.holders(group).into_iter().filter(|node| *node != own) {
         if is_had(&last) {
@@ -124,8 +129,9 @@ async fn anywhere(proofs: &Arc<Proofs>, group: GroupId, ask: AskPublishedV1) -> 
         }
         match proofs.rpc.call(node, &ask, ASK_PATIENCE).await {
             Ok(Some(found)) if is_had(&found) => return Ok(found),
-            Err(error) if last == PublishedV1::Absent => {
-                last = PublishedV1::Problem(Problem::new(Code::NoQuorum, error.to_string()).retry_after_ms(500));
+            Err(error) if last == PublishedResponseV1::Absent => {
+                last =
+                    PublishedResponseV1::Problem(Problem::new(Code::NoQuorum, error.to_string()).retry_after_ms(500));
             }
             _ => {}
         }
@@ -133,54 +139,56 @@ async fn anywhere(proofs: &Arc<Proofs>, group: GroupId, ask: AskPublishedV1) -> 
     Ok(last)
 }
 
-impl Question for AskPublishedV1 {
+impl RpcRequest for PublishedRequestV1 {
     const KIND: u16 = 75;
     const LANE: Lane = Lane::Bulk;
-    type Response = PublishedV1;
+    type Response = PublishedResponseV1;
     type Feature = Proofs;
 
-    async fn handle(self, proofs: Arc<Proofs>, _: NodeId) -> PublishedV1 {
+    async fn handle(self, proofs: Arc<Proofs>, _: NodeId) -> PublishedResponseV1 {
         here(&proofs, &self).await
     }
 }
 
-async fn here(proofs: &Arc<Proofs>, ask: &AskPublishedV1) -> PublishedV1 {
+async fn here(proofs: &Arc<Proofs>, ask: &PublishedRequestV1) -> PublishedResponseV1 {
     let found = match ask {
-        AskPublishedV1::Resource { group, path } => {
+        PublishedRequestV1::Resource { group, path } => {
             match (proofs.replicas.audit(GroupId(*group)), Resource::parse(path)) {
                 (Some(store), Some(resource)) => resource_here(proofs, &store, resource).await,
-                _ => Ok(PublishedV1::Absent),
+                _ => Ok(PublishedResponseV1::Absent),
             }
         }
-        AskPublishedV1::Newest { group } => {
+        PublishedRequestV1::Newest { group } => {
             let has_started = !proofs.replicas.starting.lock().contains_key(&GroupId(*group));
             match proofs.replicas.partition(GroupId(*group)).filter(|_| has_started) {
-                Some(replica) => signed_checkpoint(proofs, &replica).await.map(|note| PublishedV1::Found(note.into())),
-                None => Ok(PublishedV1::Absent),
+                Some(replica) => {
+                    signed_checkpoint(proofs, &replica).await.map(|note| PublishedResponseV1::Found(note.into()))
+                }
+                None => Ok(PublishedResponseV1::Absent),
             }
         }
-        AskPublishedV1::Receipt { id, against } => match proofs.replicas.partition(id.log.group) {
+        PublishedRequestV1::Receipt { id, against } => match proofs.replicas.partition(id.log.group) {
             Some(replica) => receipt_here(proofs, &replica.store, *id, against.as_deref()).await,
-            None => Ok(PublishedV1::Absent),
+            None => Ok(PublishedResponseV1::Absent),
         },
     };
-    found.unwrap_or_else(PublishedV1::Problem)
+    found.unwrap_or_else(PublishedResponseV1::Problem)
 }
 
 async fn resource_here(
     proofs: &Arc<Proofs>,
     store: &Arc<AuditStore>,
     resource: Resource,
-) -> Result<PublishedV1, Problem> {
+) -> Result<PublishedResponseV1, Problem> {
     if resource == Resource::Checkpoint && store.trail.end() == 0 {
-        return Ok(PublishedV1::Absent);
+        return Ok(PublishedResponseV1::Absent);
     }
     if resource == Resource::Checkpoint {
         let announced = shown(proofs, store, 0).await?;
-        return Ok(PublishedV1::Found(announced.note.into_bytes()));
+        return Ok(PublishedResponseV1::Found(announced.note.into_bytes()));
     }
     let found = store.resource(resource).await.map_err(broken)?;
-    Ok(found.map_or(PublishedV1::Absent, PublishedV1::Found))
+    Ok(found.map_or(PublishedResponseV1::Absent, PublishedResponseV1::Found))
 }
 
 async fn receipt_here(
@@ -188,22 +196,22 @@ async fn receipt_here(
     store: &Arc<AuditStore>,
     id: DecisionId,
     against: Option<&str>,
-) -> Result<PublishedV1, Problem> {
+) -> Result<PublishedResponseV1, Problem> {
     if store.log() != id.log || store.trail.end() <= id.leaf_index {
-        return Ok(PublishedV1::Absent);
+        return Ok(PublishedResponseV1::Absent);
     }
     let (size, note) = match against {
         Some(note) => match fitting(proofs, store, note).await? {
             Some(size) => (size, note.to_owned()),
-            None => return Ok(PublishedV1::Absent),
+            None => return Ok(PublishedResponseV1::Absent),
         },
         None => announced(proofs, store, id.leaf_index + 1).await.map(|announced| (announced.size, announced.note))?,
     };
     let leaf = store.read(id.leaf_index, 1).await.map_err(broken)?.into_iter().next();
     let hashes = store.prove_at(id.leaf_index, size).await.map_err(broken)?;
-    let (Some((leaf, _)), Some(hashes)) = (leaf, hashes) else { return Ok(PublishedV1::Absent) };
+    let (Some((leaf, _)), Some(hashes)) = (leaf, hashes) else { return Ok(PublishedResponseV1::Absent) };
     let proof = Proof { extra: None, index: id.leaf_index, hashes, checkpoint: note }.encode();
-    Ok(PublishedV1::Receipt { leaf, proof })
+    Ok(PublishedResponseV1::Receipt { leaf, proof })
 }
 
 /// Size of a checkpoint recorded in the cluster log, after comparing it with this copy of the log.

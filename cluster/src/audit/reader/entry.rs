@@ -18,7 +18,7 @@ use nethical_trail::body::BodyV1;
 
 use crate::audit::reader::AuditReader;
 use crate::audit::reader::open_body::{self, Opened};
-use crate::decide::reply::{Wish, Words, decision_of};
+use crate::decide::reply::{ReplyOptions, Words, decision_of};
 use crate::rules::view::ControlView;
 
 pub use nethical_audit::leaf::codec::KINDS;
@@ -45,7 +45,7 @@ pub async fn recorded(
 }
 
 /// A record to be shown.
-pub struct Found {
+pub struct StoredRecord {
     /// Decoded leaf.
     pub leaf: LeafV1,
     /// Canonical bytes of the leaf.
@@ -55,13 +55,13 @@ pub struct Found {
 }
 
 /// Converts records for callers, in the same order. The leaders of their groups decrypt the bodies.
-pub async fn entry_views(reader: &Arc<AuditReader>, view: &ControlView, found: Vec<Found>) -> Vec<EntryView> {
+pub async fn entry_views(reader: &Arc<AuditReader>, view: &ControlView, found: Vec<StoredRecord>) -> Vec<EntryView> {
     let opened = open_all(reader, &found).await;
     found.iter().zip(opened).map(|(found, opened)| entry_view(reader, view, found, opened)).collect()
 }
 
 /// Bodies of records, in the same order, decrypted by the leaders of their groups.
-pub async fn open_all(reader: &Arc<AuditReader>, found: &[Found]) -> Vec<Opened> {
+pub async fn open_all(reader: &Arc<AuditReader>, found: &[StoredRecord]) -> Vec<Opened> {
     let mut by_group: BTreeMap<GroupId, Vec<usize>> = BTreeMap::new();
     (0..found.len()).for_each(|at| by_group.entry(GroupId(found[at].leaf.group)).or_default().push(at));
     let mut all: BTreeMap<usize, Opened> = BTreeMap::new();
@@ -76,8 +76,8 @@ pub async fn open_all(reader: &Arc<AuditReader>, found: &[Found]) -> Vec<Opened>
 }
 
 /// Converts a record for callers.
-pub fn entry_view(reader: &AuditReader, view: &ControlView, found: &Found, opened: Opened) -> EntryView {
-    let Found { leaf, bytes, .. } = found;
+pub fn entry_view(reader: &AuditReader, view: &ControlView, found: &StoredRecord, opened: Opened) -> EntryView {
+    let StoredRecord { leaf, bytes, .. } = found;
     let hash = leaf_hash(bytes);
     let body_state = match &opened {
         Opened::Erased => Some("erased".to_owned()),
@@ -122,7 +122,7 @@ fn decision_in(
         Some(BodyV1::Decision { action, .. }) => action.request_id.as_str(),
         _ => "",
     };
-    let wish = Wish { explain: true, replayed: false };
+    let wish = ReplyOptions { explain: true, replayed: false };
     let (cluster, taxonomy) = (&reader.options.cluster, &reader.prepared.taxonomy);
     Some(decision_of(Words { cluster, view, taxonomy }, request_id, leaf, hash, found, wish))
 }

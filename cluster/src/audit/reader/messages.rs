@@ -6,7 +6,7 @@ use crate::runtime::message::message;
 
 message! {
     /// Asks for leaves and bodies of a group.
-    struct AskLeavesV1 {
+    struct LeavesRequestV1 {
         /// The group.
         pub group: u32,
         /// First index.
@@ -24,7 +24,7 @@ message! {
     }
 
     /// Asks to decrypt the bodies of these leaves.
-    struct AskOpenV1 {
+    struct OpenBodiesRequestV1 {
         /// The group.
         pub group: u32,
         /// Leaf indexes, ascending.
@@ -32,7 +32,7 @@ message! {
     }
 
     /// Answer with decrypted bodies.
-    enum OpenedV1 {
+    enum OpenBodiesResponseV1 {
         /// Not the leader. Names the node to ask, if known.
         NotLeader(Option<u64>),
         /// Bodies of the first requested leaves, in order. May be fewer than requested.
@@ -40,7 +40,7 @@ message! {
     }
 
     /// Asks for records of a log. Returns as many as fit into one answer ([`LeavesV1`]).
-    struct AskRecordsV1 {
+    struct RecordsRequestV1 {
         /// The group.
         pub group: u32,
         /// Era of the log.
@@ -52,7 +52,7 @@ message! {
     }
 
     /// Searches a replica's log.
-    struct SearchAskV1 {
+    struct SearchRequestV1 {
         /// The group.
         pub group: u32,
         /// Conditions for entries.
@@ -71,7 +71,7 @@ message! {
     }
 
     /// Answer of a replica.
-    enum SearchedV1 {
+    enum SearchResponseV1 {
         /// Result of the search.
         Found {
             /// Entries in the requested order.

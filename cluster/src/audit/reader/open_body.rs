@@ -19,12 +19,12 @@ use nethical_trail::body::BodyV1;
 use nethical_trail::expiry;
 use nethical_world::Lane;
 
-use crate::audit::reader::messages::{AskOpenV1, OpenedBodyV1, OpenedV1};
+use crate::audit::reader::messages::{OpenBodiesRequestV1, OpenBodiesResponseV1, OpenedBodyV1};
 use crate::audit::reader::subject_keys::{has_keys, keys_for, of};
 use crate::audit::reader::{AuditReader, cold_body};
 use crate::decide::replica::PartitionReplica;
 use crate::replicas::leaders::confirmed_lead;
-use crate::runtime::rpc::Question;
+use crate::runtime::rpc::RpcRequest;
 
 /// Maximum number of bodies in one request.
 const ASKED_MAX: usize = 256;
@@ -82,7 +82,7 @@ pub async fn open(reader: &Arc<AuditReader>, group: GroupId, records: &[(u64, &[
     let mut left = sealed.as_slice();
     while let Some(asked) = left.get(..left.len().min(ASKED_MAX)).filter(|asked| !asked.is_empty()) {
         let indexes: Vec<u64> = asked.iter().map(|at| records[*at].0).collect();
-        match ask(reader, AskOpenV1 { group: group.0, indexes }).await {
+        match ask(reader, OpenBodiesRequestV1 { group: group.0, indexes }).await {
             Ok(bodies) if !bodies.is_empty() => {
                 let told = bodies.len().min(asked.len());
                 asked.iter().zip(bodies).for_each(|(at, told)| opened[*at] = Opened::of(told));
@@ -108,7 +108,7 @@ fn without_body(stored: &[u8]) -> Opened {
 }
 
 /// Asks the group's leader on any node.
-async fn ask(reader: &Arc<AuditReader>, ask: AskOpenV1) -> Result<Vec<OpenedBodyV1>, String> {
+async fn ask(reader: &Arc<AuditReader>, ask: OpenBodiesRequestV1) -> Result<Vec<OpenedBodyV1>, String> {
     let group = GroupId(ask.group);
     let placed = reader.topology.holders(group);
     let mut next = reader.replicas.partition(group).and_then(|replica| replica.group.leadership().borrow().leader);
@@ -116,29 +116,29 @@ async fn ask(reader: &Arc<AuditReader>, ask: AskOpenV1) -> Result<Vec<OpenedBody
         let node = next.take().or_else(|| placed.get(attempt % placed.len().max(1)).copied());
         let Some(node) = node else { break };
         match reader.rpc.ask(node, &ask, PATIENCE).await {
-            Some(OpenedV1::Bodies(bodies)) => return Ok(bodies),
-            Some(OpenedV1::NotLeader(Some(hint))) if NodeId(hint) != node => next = Some(NodeId(hint)),
-            Some(OpenedV1::NotLeader(_)) | None => reader.world.clock.sleep(ASK_AGAIN).await,
+            Some(OpenBodiesResponseV1::Bodies(bodies)) => return Ok(bodies),
+            Some(OpenBodiesResponseV1::NotLeader(Some(hint))) if NodeId(hint) != node => next = Some(NodeId(hint)),
+            Some(OpenBodiesResponseV1::NotLeader(_)) | None => reader.world.clock.sleep(ASK_AGAIN).await,
         }
     }
     Err("the group's leader does not answer".to_owned())
 }
 
-impl Question for AskOpenV1 {
+impl RpcRequest for OpenBodiesRequestV1 {
     const KIND: u16 = 82;
     const LANE: Lane = Lane::Bulk;
-    type Response = OpenedV1;
+    type Response = OpenBodiesResponseV1;
     type Feature = AuditReader;
 
-    async fn handle(self, reader: Arc<AuditReader>, _: NodeId) -> OpenedV1 {
+    async fn handle(self, reader: Arc<AuditReader>, _: NodeId) -> OpenBodiesResponseV1 {
         here(&reader, &self).await
     }
 }
 
-async fn here(reader: &AuditReader, ask: &AskOpenV1) -> OpenedV1 {
+async fn here(reader: &AuditReader, ask: &OpenBodiesRequestV1) -> OpenBodiesResponseV1 {
     let (replica, lead) = match confirmed_lead(&reader.replicas, GroupId(ask.group), CONFIRM_PATIENCE).await {
         Ok(found) => found,
-        Err(hint) => return OpenedV1::NotLeader(hint),
+        Err(hint) => return OpenBodiesResponseV1::NotLeader(hint),
     };
     let (mut bodies, mut bytes, mut has_passed) = (Vec::new(), 0, false);
     for index in ask.indexes.iter().take(ASKED_MAX) {
@@ -159,7 +159,7 @@ async fn here(reader: &AuditReader, ask: &AskOpenV1) -> OpenedV1 {
             break;
         }
     }
-    OpenedV1::Bodies(bodies)
+    OpenBodiesResponseV1::Bodies(bodies)
 }
 
 async fn read(reader: &AuditReader, group: u32, index: u64) -> Result<(LeafV1, Vec<u8>), String> {

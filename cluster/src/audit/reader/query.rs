@@ -25,11 +25,11 @@ use nethical_trail::search::{Found, Hit, Look, Order, Search};
 use nethical_trail::text::words::TextQuery;
 use nethical_world::{Lane, timeout};
 
-use crate::audit::reader::messages::{HitV1, SearchAskV1, SearchedV1};
+use crate::audit::reader::messages::{HitV1, SearchRequestV1, SearchResponseV1};
 use crate::audit::reader::{AuditReader, entry};
 use crate::rules::view::ControlView;
 use crate::runtime::message::Message;
-use crate::runtime::rpc::Question;
+use crate::runtime::rpc::RpcRequest;
 
 mod cursor;
 mod merge;
@@ -68,7 +68,7 @@ pub async fn entries(reader: Arc<AuditReader>, query: EntryQuery) -> Result<Entr
     }
     let groups = groups_of(&reader, query.group)?;
     let words = query.text.clone();
-    let ask = SearchAskV1 { group: 0, filter, ascending, from: None, limit: limit as u32, bytes_max: 0, words };
+    let ask = SearchRequestV1 { group: 0, filter, ascending, from: None, limit: limit as u32, bytes_max: 0, words };
     let question = question_of(&ask, query.group);
     let mut cursor = match &query.cursor {
         None if query.from_end => end(&reader, &groups, ascending, question).await?,
@@ -85,7 +85,7 @@ pub async fn entries(reader: Arc<AuditReader>, query: EntryQuery) -> Result<Entr
         filter.from_ns = Some(filter.from_ns.map_or(cursor.since_ns, |from_ns| from_ns.max(cursor.since_ns)));
         filter.times().ok_or_else(|| malformed("what is asked for was over when it was first asked"))?;
     }
-    let ask = SearchAskV1 { filter, ..ask };
+    let ask = SearchRequestV1 { filter, ..ask };
     let bytes_max = (PAGE_BYTES_MAX / groups.len().max(1)).min(SEARCH_BYTES_MAX) as u32;
     if let Some(text) = text {
         let with_cursors = query.cursors && ascending;
@@ -94,7 +94,7 @@ pub async fn entries(reader: Arc<AuditReader>, query: EntryQuery) -> Result<Entr
     }
     let ask_of = |group: GroupId| {
         let from = cursor.positions.get(&group.0).copied();
-        SearchAskV1 { group: group.0, from, bytes_max, ..ask.clone() }
+        SearchRequestV1 { group: group.0, from, bytes_max, ..ask.clone() }
     };
     let asks = groups.into_iter().map(ask_of).collect();
     let answers = all(&reader, asks).await;
@@ -120,17 +120,17 @@ pub async fn entries(reader: Arc<AuditReader>, query: EntryQuery) -> Result<Entr
 /// Parameters of a page.
 struct Page {
     groups: Vec<GroupId>,
-    ask: SearchAskV1,
+    ask: SearchRequestV1,
     cursor: Cursor,
     limit: usize,
     bytes_max: u32,
     with_cursors: bool,
 }
 
-fn found_of(group: u32, hit: Hit) -> Result<entry::Found, Problem> {
+fn found_of(group: u32, hit: Hit) -> Result<entry::StoredRecord, Problem> {
     let broken = |error| Problem::new(Code::Internal, format!("leaf {} of group {group}: {error}", hit.leaf_index));
     let leaf = LeafV1::decode(&hit.leaf).map_err(broken)?;
-    Ok(entry::Found { leaf, bytes: hit.leaf, stored: hit.body })
+    Ok(entry::StoredRecord { leaf, bytes: hit.leaf, stored: hit.body })
 }
 
 /// Cursor after the newest entry of every group. A group that does not answer gets no position; its
@@ -140,7 +140,7 @@ async fn end(reader: &Arc<AuditReader>, groups: &[GroupId], ascending: bool, que
         return Err(malformed("from_end needs order=asc"));
     }
     let since_ns = reader.world.clock.wall_ns().saturating_sub(NOW_SLACK.as_nanos() as u64).max(1);
-    let newest = |group: &GroupId| SearchAskV1 {
+    let newest = |group: &GroupId| SearchRequestV1 {
         group: group.0,
         filter: Filter::default(),
         ascending: false,
@@ -157,7 +157,7 @@ async fn end(reader: &Arc<AuditReader>, groups: &[GroupId], ascending: bool, que
 }
 
 /// Asks every group, several at a time.
-async fn all(reader: &Arc<AuditReader>, asks: Vec<SearchAskV1>) -> Vec<(u32, Option<Found>)> {
+async fn all(reader: &Arc<AuditReader>, asks: Vec<SearchRequestV1>) -> Vec<(u32, Option<Found>)> {
     let mut answers = Vec::with_capacity(asks.len());
     for some in asks.chunks(GROUPS_AT_ONCE) {
         let found = join_all(some.iter().map(|ask| anywhere(reader, ask.clone()))).await;
@@ -167,12 +167,13 @@ async fn all(reader: &Arc<AuditReader>, asks: Vec<SearchAskV1>) -> Vec<(u32, Opt
 }
 
 /// Newest matching entries of all groups that answer, about `count` in total.
-pub(crate) async fn newest(reader: &Arc<AuditReader>, filter: Filter, count: usize) -> Vec<entry::Found> {
+pub(crate) async fn newest(reader: &Arc<AuditReader>, filter: Filter, count: usize) -> Vec<entry::StoredRecord> {
     let groups: Vec<GroupId> = reader.topology.groups().filter(|group| group.is_partition()).collect();
     let limit = count.div_ceil(groups.len().max(1)).min(SEARCH_PAGE_MAX) as u32;
     let bytes_max = (PAGE_BYTES_MAX / groups.len().max(1)).min(SEARCH_BYTES_MAX) as u32;
-    let ask = SearchAskV1 { group: 0, filter, ascending: false, from: None, limit, bytes_max, words: None };
-    let answers = all(reader, groups.iter().map(|group| SearchAskV1 { group: group.0, ..ask.clone() }).collect()).await;
+    let ask = SearchRequestV1 { group: 0, filter, ascending: false, from: None, limit, bytes_max, words: None };
+    let answers =
+        all(reader, groups.iter().map(|group| SearchRequestV1 { group: group.0, ..ask.clone() }).collect()).await;
     let found = answers.into_iter().flat_map(|(group, found)| found.into_iter().map(move |found| (group, found)));
     found.flat_map(|(group, found)| found.hits.into_iter().filter_map(move |hit| found_of(group, hit).ok())).collect()
 }
@@ -182,8 +183,8 @@ fn malformed(detail: impl Into<String>) -> Problem {
 }
 
 /// Checksum of a query. A cursor is valid only for the query for which it was created.
-fn question_of(ask: &SearchAskV1, group: Option<u32>) -> u32 {
-    let asked = SearchAskV1 { group: group.unwrap_or(0), limit: 0, ..ask.clone() };
+fn question_of(ask: &SearchRequestV1, group: Option<u32>) -> u32 {
+    let asked = SearchRequestV1 { group: group.unwrap_or(0), limit: 0, ..ask.clone() };
     crc32c::crc32c(&asked.to_bytes())
 }
 
@@ -250,7 +251,7 @@ fn kind_of(word: &str) -> Result<u8, Problem> {
 
 /// Asks this node, then the other replicas, until one has the whole range. Replicas answer only
 /// from their own data, so no two ask each other in a loop. `None` if none answered.
-async fn anywhere(reader: &Arc<AuditReader>, ask: SearchAskV1) -> Option<Found> {
+async fn anywhere(reader: &Arc<AuditReader>, ask: SearchRequestV1) -> Option<Found> {
     if let Some(found) = here(reader, &ask).await {
         return Some(found);
     }
@@ -263,16 +264,16 @@ async fn anywhere(reader: &Arc<AuditReader>, ask: SearchAskV1) -> Option<Found> 
     None
 }
 
-async fn there(reader: &AuditReader, node: NodeId, ask: &SearchAskV1) -> Option<Found> {
+async fn there(reader: &AuditReader, node: NodeId, ask: &SearchRequestV1) -> Option<Found> {
     let answer = reader.rpc.call(node, ask, SEARCH_PATIENCE).await.ok()??;
-    let SearchedV1::Found { hits, reached, reached_ns, is_end } = answer else { return None };
+    let SearchResponseV1::Found { hits, reached, reached_ns, is_end } = answer else { return None };
     let hit = |HitV1 { leaf_index, at_ns, leaf, body }| Hit { leaf_index, at_ns, leaf, body };
     let found = Found { hits: hits.into_iter().map(hit).collect(), reached, reached_ns, is_end };
     (found.hits.len() <= ask.limit as usize).then_some(found)
 }
 
 /// Searches this node's replica. `None` if there is none or if it is incomplete.
-async fn here(reader: &AuditReader, ask: &SearchAskV1) -> Option<Found> {
+async fn here(reader: &AuditReader, ask: &SearchRequestV1) -> Option<Found> {
     let replica = reader.replicas.partition(GroupId(ask.group))?;
     let order = if ask.ascending { Order::Ascending } else { Order::Descending };
     let limit = (ask.limit as usize).clamp(1, SEARCH_PAGE_MAX);
@@ -293,16 +294,16 @@ async fn here(reader: &AuditReader, ask: &SearchAskV1) -> Option<Found> {
     }
 }
 
-impl Question for SearchAskV1 {
+impl RpcRequest for SearchRequestV1 {
     const KIND: u16 = 85;
     const LANE: Lane = Lane::Bulk;
-    type Response = SearchedV1;
+    type Response = SearchResponseV1;
     type Feature = AuditReader;
 
-    async fn handle(self, reader: Arc<AuditReader>, _: NodeId) -> SearchedV1 {
-        let Some(found) = here(&reader, &self).await else { return SearchedV1::Absent };
+    async fn handle(self, reader: Arc<AuditReader>, _: NodeId) -> SearchResponseV1 {
+        let Some(found) = here(&reader, &self).await else { return SearchResponseV1::Absent };
         let Found { hits, reached, reached_ns, is_end } = found;
         let hit = |Hit { leaf_index, at_ns, leaf, body }| HitV1 { leaf_index, at_ns, leaf, body };
-        SearchedV1::Found { hits: hits.into_iter().map(hit).collect(), reached, reached_ns, is_end }
+        SearchResponseV1::Found { hits: hits.into_iter().map(hit).collect(), reached, reached_ns, is_end }
     }
 }

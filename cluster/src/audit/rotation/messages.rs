@@ -8,7 +8,7 @@ use crate::runtime::message::message;
 
 message! {
     /// Requests about seeds of the zone's signing key and of a node's own key.
-    enum SeedsAskV1 {
+    enum SeedsRequestV1 {
         /// Store this seed durably. It will be used soon.
         Put {
             /// Generation of the seed.
@@ -43,7 +43,7 @@ message! {
     }
 
     /// Answer about seeds.
-    enum SeedsAnswerV1 {
+    enum SeedsResponseV1 {
         /// The seed is stored durably.
         Kept,
         /// A seed.

@@ -29,7 +29,7 @@ const SLOTS: usize = 32;
 /// group if only its part is counted.
 type Key = (LimitNumber, ControlRevision, KeyedId, Option<GroupId>);
 /// A reservation: its group and the leaf index of its decision.
-type Held = (GroupId, u64);
+type ReservationId = (GroupId, u64);
 
 /// Allowed amounts of one counter.
 #[derive(Debug, Default)]
@@ -44,7 +44,7 @@ struct Sum {
 pub struct Overshoot {
     sums: BTreeMap<Key, Sum>,
     /// Amounts held by reservations: (counter, slot, units).
-    held: BTreeMap<Held, Vec<(Key, u64, u64)>>,
+    held: BTreeMap<ReservationId, Vec<(Key, u64, u64)>>,
     /// Number of leaves seen, by group.
     seen: BTreeMap<GroupId, u64>,
 }
@@ -78,7 +78,7 @@ impl Overshoot {
 
     fn decided(
         &mut self,
-        place: Held,
+        place: ReservationId,
         now_ns: u64,
         decision: &DecisionLeaf,
         limit_of: impl Fn(LimitNumber) -> Option<Limit>,
@@ -130,7 +130,7 @@ impl Overshoot {
         self.held.clear();
     }
 
-    fn hold(&mut self, place: Held, what: (Key, u64, u64)) {
+    fn hold(&mut self, place: ReservationId, what: (Key, u64, u64)) {
         if !self.held.contains_key(&place) && self.held.len() >= OVERSHOOT_HOLDS_MAX {
             return self.forget();
         }
@@ -139,7 +139,12 @@ impl Overshoot {
 
     /// Subtracts the unused part of a reservation. Usage beyond the reservation is only the
     /// client's claim and was never allowed.
-    fn ended(&mut self, place: Held, ended: &ReservationLeaf, limit_of: impl Fn(LimitNumber) -> Option<Limit>) {
+    fn ended(
+        &mut self,
+        place: ReservationId,
+        ended: &ReservationLeaf,
+        limit_of: impl Fn(LimitNumber) -> Option<Limit>,
+    ) {
         for (key, slot, units) in self.held.remove(&place).unwrap_or_default() {
             let Some(limit) = limit_of(key.0) else { continue };
             let costs = ended.costs.iter().find(|(unit, ..)| *unit == limit.fact.unit);

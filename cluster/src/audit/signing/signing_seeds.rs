@@ -26,13 +26,13 @@ const FIRST: u32 = 1;
 pub struct SigningSeeds {
     slots: Slots,
     file: Arc<dyn KeyringFile>,
-    held: RwLock<Held>,
+    held: RwLock<SeedFileState>,
     /// Sequence number of the last write. Locked during a write.
     writing: tokio::sync::Mutex<u64>,
 }
 
 #[derive(Clone, Default)]
-struct Held {
+struct SeedFileState {
     /// Seeds from the keyring, with their public keys.
     first: Option<(Public, ZoneSeed)>,
     first_own: Option<(Public, OwnSeed)>,
@@ -43,7 +43,7 @@ struct Held {
     least: u32,
 }
 
-impl Held {
+impl SeedFileState {
     fn contents(&self) -> Vec<u8> {
         let (zone, own) = (self.zone.iter().map(|(_, seed)| *seed), self.own.iter().map(|(_, seed)| *seed));
         let (zone, own, published) = (zone.collect(), own.collect(), self.published.clone());
@@ -90,7 +90,7 @@ impl SigningSeeds {
         let sequences: Vec<u64> = whole.iter().map(|(_, sequence)| *sequence).collect();
         let newest = whole.into_iter().max_by_key(|(_, sequence)| *sequence);
         let (contents, sequence) = newest.map_or((None, 0), |(contents, sequence)| (Some(contents), sequence));
-        let mut held = Held::default();
+        let mut held = SeedFileState::default();
         contents.and_then(|contents| Seeds::decode(&contents)).into_iter().for_each(|seeds| held.take(seeds));
         held.first =
             keyring.signing_seed.take().map(|seed| (public_of(&seed), ZoneSeed { generation: FIRST, term: 0, seed }));
@@ -265,7 +265,7 @@ impl SigningSeeds {
     }
 
     /// Changes the stored seeds. The change takes effect after both slots are written.
-    async fn change(&self, change: impl FnOnce(&mut Held) -> io::Result<bool>) -> io::Result<()> {
+    async fn change(&self, change: impl FnOnce(&mut SeedFileState) -> io::Result<bool>) -> io::Result<()> {
         let mut sequence = self.writing.lock().await;
         let mut next = self.held.read().clone();
         if !change(&mut next)? {

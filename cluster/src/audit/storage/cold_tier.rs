@@ -39,7 +39,7 @@ use crate::audit::reader::subject_keys::keys_for;
 use crate::audit::storage::AuditStorage;
 use crate::audit::storage::warm_tier::Ages;
 use crate::decide::actor::seal;
-use crate::decide::actor::term::Lead;
+use crate::decide::actor::term::LeaderState;
 use crate::decide::replica::PartitionReplica;
 
 pub mod files;
@@ -122,7 +122,7 @@ fn every() -> Duration {
 /// Replaces files with bodies of subjects that are being erased. Returns true if none is left. Only
 /// then may the group change its ring key, because the change also encrypts the remaining files'
 /// keys again.
-pub async fn clear(storage: &AuditStorage, replica: &PartitionReplica, lead: &Lead) -> bool {
+pub async fn clear(storage: &AuditStorage, replica: &PartitionReplica, lead: &LeaderState) -> bool {
     let erased_in = |file: &ColdFile| replica.machine.lock().ledger.subjects().erased_since(file).next().is_some();
     let files: Vec<ColdFile> = replica.machine.lock().ledger.subjects().cold_files().copied().collect();
     let due: Vec<ColdFile> = files.into_iter().filter(erased_in).collect();
@@ -178,7 +178,7 @@ impl Tier<'_> {
 
     /// Records the result of work that only the leader does. Returns false if this replica is no
     /// longer the leader; that explains a failure.
-    fn note_led(&self, lead: &Lead, first: u64, came: &Result<(), String>) -> bool {
+    fn note_led(&self, lead: &LeaderState, first: u64, came: &Result<(), String>) -> bool {
         if lead.has_ended() {
             self.replica.cold.forget_led();
             return false;
@@ -193,7 +193,7 @@ impl Tier<'_> {
     }
 
     /// Stores segments that are old enough and not in any file yet.
-    async fn store_due(&self, lead: &Lead) {
+    async fn store_due(&self, lead: &LeaderState) {
         for Aged { first, next, .. } in self.old().await {
             if file_with(self.replica, first).is_some() || self.is_idle(first) || self.rests(first) {
                 continue;
@@ -223,7 +223,7 @@ impl Tier<'_> {
         ages.due(storage, store, now_ns, store.warm_before(before_ns)).await
     }
 
-    async fn store(&self, lead: &Lead, first: u64, next: u64) -> Result<(), String> {
+    async fn store(&self, lead: &LeaderState, first: u64, next: u64) -> Result<(), String> {
         let control_rev = self.replica.machine.lock().ledger.control_revision();
         self.reach().await?;
         let records = self.own_records(first, next).await?;
@@ -256,7 +256,7 @@ impl Tier<'_> {
     /// Stores a file, reads it back and records it in the group's log.
     async fn put(
         &self,
-        lead: &Lead,
+        lead: &LeaderState,
         first: u64,
         records: Vec<Record>,
         control_rev: ControlRevision,
@@ -316,7 +316,7 @@ impl Tier<'_> {
     }
 
     /// Replaces files with bodies that nobody may read any more.
-    async fn renew_due(&self, lead: &Lead) {
+    async fn renew_due(&self, lead: &LeaderState) {
         let rule = self.storage.replicas.drop_rule(&self.replica.store);
         let files: Vec<ColdFile> = self.replica.machine.lock().ledger.subjects().cold_files().copied().collect();
         for file in files {
@@ -335,7 +335,7 @@ impl Tier<'_> {
 
     /// Replaces a file if it has more bodies than may be read now. When it was written, all its
     /// bodies were readable.
-    async fn renew_where_due(&self, lead: &Lead, rule: &Rule, file: &ColdFile) -> Result<(), String> {
+    async fn renew_where_due(&self, lead: &LeaderState, rule: &Rule, file: &ColdFile) -> Result<(), String> {
         match self.readable(rule, file).await? < file.bodies && !probe::planted("cold-file-kept") {
             true => self.renew(lead, file).await,
             false => Ok(()),
@@ -375,7 +375,7 @@ impl Tier<'_> {
     }
 
     /// Replaces a file by one without the bodies that nobody may read any more.
-    async fn renew(&self, lead: &Lead, file: &ColdFile) -> Result<(), String> {
+    async fn renew(&self, lead: &LeaderState, file: &ColdFile) -> Result<(), String> {
         let control_rev = self.replica.machine.lock().ledger.control_revision();
         let (held, mut records) = self.fetch(file.first).await?;
         if held.object != file.object {

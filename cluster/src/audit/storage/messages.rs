@@ -4,13 +4,13 @@ use crate::runtime::message::message;
 
 message! {
     /// Asks for the state of a node's segments.
-    struct AskFsckV1 {
+    struct FsckRequestV1 {
         /// True to start reading all segments again.
         pub begin: bool,
     }
 
     /// State of a node's segments.
-    struct FsckV1 {
+    struct FsckResponseV1 {
         /// Number of full checks begun since the start.
         pub begun: u64,
         /// Number of full checks completed.
@@ -60,7 +60,7 @@ message! {
     }
 
     /// Asks for a group's files in the cold tier, ordered by leaf.
-    struct AskColdV1 {
+    struct ColdFilesRequestV1 {
         /// The group.
         pub group: u32,
         /// Leaf index to start from. The first file ends after it.
@@ -72,7 +72,7 @@ message! {
     }
 
     /// Answer of a replica.
-    enum ColdFilesV1 {
+    enum ColdFilesResponseV1 {
         /// Not the leader. Names the node to ask, if known.
         NotLeader(Option<u64>),
         /// Files, and true if more follow.
@@ -100,10 +100,10 @@ message! {
     }
 
     /// Asks for the state of a node's storage tiers.
-    struct AskTiersV1 {}
+    struct TiersRequestV1 {}
 
     /// State of a node's storage tiers, over all its logs.
-    struct TiersV1 {
+    struct TiersResponseV1 {
         /// Segments in their original form.
         pub hot: TierV1,
         /// Segments in the warm tier.

@@ -19,11 +19,11 @@ use nethical_trail::drop_rule::Rule;
 use nethical_trail::scrub::Pace;
 use nethical_world::{Lane, timeout};
 
-use crate::audit::reader::messages::{AskRecordsV1, LeavesV1};
+use crate::audit::reader::messages::{LeavesV1, RecordsRequestV1};
 use crate::audit::storage::AuditStorage;
 use crate::audit::storage::cold_tier::{self, Flaw};
-use crate::audit::storage::messages::{AskFsckV1, DamageV1, FsckV1, GapV1};
-use crate::runtime::rpc::Question;
+use crate::audit::storage::messages::{DamageV1, FsckRequestV1, FsckResponseV1, GapV1};
+use crate::runtime::rpc::RpcRequest;
 
 /// Time in milliseconds from the start of one pass to the start of the next.
 const EVERY_MS: u64 = 6 * 60 * 60 * 1_000;
@@ -117,12 +117,12 @@ async fn mend(storage: &AuditStorage, store: &AuditStore, first: u64, rule: &Rul
     mended.is_ok()
 }
 
-impl Question for AskFsckV1 {
+impl RpcRequest for FsckRequestV1 {
     const KIND: u16 = 87;
-    type Response = FsckV1;
+    type Response = FsckResponseV1;
     type Feature = AuditStorage;
 
-    async fn handle(self, storage: Arc<AuditStorage>, _: NodeId) -> FsckV1 {
+    async fn handle(self, storage: Arc<AuditStorage>, _: NodeId) -> FsckResponseV1 {
         if self.begin {
             storage.fsck.begin();
         }
@@ -131,7 +131,7 @@ impl Question for AskFsckV1 {
 }
 
 /// State of this node's segments.
-pub fn report(storage: &AuditStorage) -> FsckV1 {
+pub fn report(storage: &AuditStorage) -> FsckResponseV1 {
     let fsck = &storage.fsck;
     let (mut segments, mut damage, mut gaps) = (0, Vec::new(), Vec::new());
     for store in storage.replicas.audits() {
@@ -158,7 +158,7 @@ pub fn report(storage: &AuditStorage) -> FsckV1 {
     let (begun, done) = (fsck.begun.load(Ordering::SeqCst), fsck.done.load(Ordering::SeqCst));
     let read = if begun == done { segments } else { fsck.read.load(Ordering::SeqCst).min(segments) };
     let (wanted, repaired) = (fsck.wanted.load(Ordering::SeqCst), fsck.repaired.load(Ordering::SeqCst));
-    FsckV1 { begun, done, wanted, segments, read, repaired, damage, more, gaps }
+    FsckResponseV1 { begun, done, wanted, segments, read, repaired, damage, more, gaps }
 }
 
 fn of_object(flaw: Flaw) -> DamageV1 {
@@ -168,7 +168,7 @@ fn of_object(flaw: Flaw) -> DamageV1 {
 
 /// State of all nodes' segments. With `begin`, starts a new pass on every node.
 pub async fn list(storage: Arc<AuditStorage>, begin: bool) -> FsckList {
-    let mut said = storage.rpc.ask_all(&AskFsckV1 { begin }, PATIENCE).await;
+    let mut said = storage.rpc.ask_all(&FsckRequestV1 { begin }, PATIENCE).await;
     said.sort_by_key(|(node, _)| *node);
     let awaiting: Vec<u64> = said.iter().filter(|(_, said)| said.is_none()).map(|(node, _)| node.0).collect();
     let nodes: Vec<FsckNode> = said.into_iter().filter_map(|(node, said)| Some(shown(node, said?))).collect();
@@ -176,8 +176,8 @@ pub async fn list(storage: Arc<AuditStorage>, begin: bool) -> FsckList {
     FsckList { ok, nodes, awaiting }
 }
 
-fn shown(node: NodeId, said: FsckV1) -> FsckNode {
-    let FsckV1 { begun, done, wanted, segments, read, repaired, damage, more, gaps } = said;
+fn shown(node: NodeId, said: FsckResponseV1) -> FsckNode {
+    let FsckResponseV1 { begun, done, wanted, segments, read, repaired, damage, more, gaps } = said;
     let damage = damage.into_iter().map(|DamageV1 { group, era, segment, first, last, why, tried }| FsckDamage {
         group,
         era,
@@ -192,7 +192,7 @@ fn shown(node: NodeId, said: FsckV1) -> FsckNode {
     FsckNode { node: node.0, begun, done, wanted, segments, read, repaired, damage, more, gaps }
 }
 
-impl Question for AskRecordsV1 {
+impl RpcRequest for RecordsRequestV1 {
     const KIND: u16 = 88;
     const LANE: Lane = Lane::Bulk;
     type Response = Option<LeavesV1>;

@@ -19,9 +19,9 @@ use nethical_trail::scrub::Pace;
 use nethical_trail::warm::{MOVES_FAILED_TOTAL, TierSums};
 
 use crate::audit::storage::AuditStorage;
-use crate::audit::storage::messages::{AskTiersV1, FailedMoveV1, TierV1, TiersV1};
+use crate::audit::storage::messages::{FailedMoveV1, TierV1, TiersRequestV1, TiersResponseV1};
 use crate::decide::replica::PartitionReplica;
-use crate::runtime::rpc::Question;
+use crate::runtime::rpc::RpcRequest;
 
 pub(crate) use crate::audit::storage::segment_ages::Ages;
 
@@ -141,18 +141,18 @@ fn object_bytes(storage: &AuditStorage) -> u64 {
     storage.replicas.partitions().iter().map(of).sum()
 }
 
-impl Question for AskTiersV1 {
+impl RpcRequest for TiersRequestV1 {
     const KIND: u16 = 97;
-    type Response = TiersV1;
+    type Response = TiersResponseV1;
     type Feature = AuditStorage;
 
-    async fn handle(self, storage: Arc<AuditStorage>, _: NodeId) -> TiersV1 {
+    async fn handle(self, storage: Arc<AuditStorage>, _: NodeId) -> TiersResponseV1 {
         report(&storage)
     }
 }
 
 /// State of this node's tiers.
-fn report(storage: &AuditStorage) -> TiersV1 {
+fn report(storage: &AuditStorage) -> TiersResponseV1 {
     let Sums { hot, warm, cold } = sums(storage);
     let (mut under_way, mut failed) = (0, Vec::new());
     for store in storage.replicas.audits() {
@@ -168,7 +168,15 @@ fn report(storage: &AuditStorage) -> TiersV1 {
     failed.truncate(page_len::<FailedMoveV1>(&failed, MESSAGE_PAGE_BYTES_MAX).min(FAILED_MAX));
     let object_bytes = object_bytes(storage);
     let promoted_bytes = storage.reader.promoted.sums().1;
-    TiersV1 { hot: told(&hot), warm: told(&warm), cold: told(&cold), object_bytes, promoted_bytes, under_way, failed }
+    TiersResponseV1 {
+        hot: told(&hot),
+        warm: told(&warm),
+        cold: told(&cold),
+        object_bytes,
+        promoted_bytes,
+        under_way,
+        failed,
+    }
 }
 
 fn told(sums: &TierSums) -> TierV1 {
@@ -187,11 +195,11 @@ fn told(sums: &TierSums) -> TierV1 {
 
 /// State of all nodes' tiers.
 pub async fn list(storage: Arc<AuditStorage>) -> TierList {
-    let mut said = storage.rpc.ask_all(&AskTiersV1 {}, PATIENCE).await;
+    let mut said = storage.rpc.ask_all(&TiersRequestV1 {}, PATIENCE).await;
     said.sort_by_key(|(node, _)| *node);
     let mut list = TierList::default();
     for (node, said) in said {
-        let Some(TiersV1 { hot, warm, cold, object_bytes, promoted_bytes, under_way, failed }) = said else {
+        let Some(TiersResponseV1 { hot, warm, cold, object_bytes, promoted_bytes, under_way, failed }) = said else {
             list.awaiting.push(node.0);
             continue;
         };

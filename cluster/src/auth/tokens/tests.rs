@@ -244,7 +244,7 @@ fn keys_are_asked_for_once_in_a_while_and_not_by_every_token() {
     let answer = |seconds: u64| {
         let (text, keys) = (Bytes::from(maker.jwks()), Arc::new(jwt::keys_of(maker.jwks().as_bytes()).expect("keys")));
         let now = Some(Duration::from_secs(seconds));
-        tokens.learn(Known { keys, text, fetched: now, asked: now, is_wanted: false, ..tokens.known(declared) });
+        tokens.learn(IssuerKeys { keys, text, fetched: now, asked: now, is_wanted: false, ..tokens.known(declared) });
     };
     answer(1);
     assert_eq!(code(&at(1), &good), Ok(()));

@@ -10,7 +10,7 @@ use nethical_governance::command::LeaseAskV1;
 use nethical_protocol::action::Action;
 use nethical_protocol::error::{Code, Problem};
 
-use crate::decide::actor::waiting::{OfAgent, Place};
+use crate::decide::actor::waiting::{OfAgent, QueuePermit};
 use crate::decide::apply::AppliedEntry;
 use crate::rules::view::Tenant;
 use crate::runtime::spans::StageSpan;
@@ -43,7 +43,7 @@ pub struct Ask {
     /// Receives the result once.
     pub reply: oneshot::Sender<Settled>,
     /// Its places among the waiting actions of its tenant and of its agent.
-    pub places: (Place, OfAgent),
+    pub places: (QueuePermit, OfAgent),
     /// Span of its current stage.
     pub span: StageSpan,
 }

@@ -33,11 +33,11 @@ use crate::decide::actor::ask::Ask;
 use crate::decide::actor::content::{common_digest, request_key};
 use crate::decide::actor::redact;
 use crate::decide::actor::seal::{Sealed, Sealer};
-use crate::decide::actor::term::Lead;
+use crate::decide::actor::term::LeaderState;
 use crate::decide::observers::canary::Judged;
 use crate::decide::observers::scores::Foreseen;
 use crate::decide::observers::shadow_policy::{self, Pair};
-use crate::rules::tools::Tool;
+use crate::rules::tools::ToolMatcher;
 use crate::rules::view::{ControlView, Tenant};
 
 /// Maximum number of names whose keyed ids an actor remembers.
@@ -49,7 +49,7 @@ pub struct Builder {
     agent: Option<ActorKeys>,
     ids: BTreeMap<(&'static str, String), KeyedId>,
     /// Tools by the name that the agent calls them, at this control revision.
-    tools: (ControlRevision, BTreeMap<String, Tool>),
+    tools: (ControlRevision, BTreeMap<String, ToolMatcher>),
     sealer: Sealer,
 }
 
@@ -69,7 +69,7 @@ pub struct Evaluated<'a> {
 impl Builder {
     /// Builds the command for an ask, evaluated against the applied state. Also returns the counts
     /// to add after it is applied.
-    pub fn build(&mut self, lead: &Lead, ask: &Ask) -> Result<(CommandV1, Counted), Problem> {
+    pub fn build(&mut self, lead: &LeaderState, ask: &Ask) -> Result<(CommandV1, Observations), Problem> {
         let (action, tenant) = (&ask.action, &*ask.tenant);
         let Evaluated { mut decide, reading, seen, policy, candidate, model, person } =
             self.evaluate(lead, tenant, action)?;
@@ -78,7 +78,8 @@ impl Builder {
         let shadow = candidate.map(|named| {
             shadow_policy::cast(&named, &input(action, &reading, evaluation, facts, &seen.bands_for(&named)))
         });
-        let counted = Counted { foreseen, ..Counted::of(&policy, decide.by_canary, evaluation, shadow.as_ref()) };
+        let counted =
+            Observations { foreseen, ..Observations::of(&policy, decide.by_canary, evaluation, shadow.as_ref()) };
         let detectors = &lead.context().prepared.detectors;
         let plaintext = sealed_words(detectors, tenant, (action, &reading), evaluation, seen, shadow);
         let person = person.map(|name| self.id(tenant, "person", &name));
@@ -88,7 +89,12 @@ impl Builder {
     }
 
     /// Evaluates an action against the applied state. Seals and counts nothing.
-    pub fn evaluate<'a>(&mut self, lead: &Lead, tenant: &Tenant, action: &'a Action) -> Result<Evaluated<'a>, Problem> {
+    pub fn evaluate<'a>(
+        &mut self,
+        lead: &LeaderState,
+        tenant: &Tenant,
+        action: &'a Action,
+    ) -> Result<Evaluated<'a>, Problem> {
         let model = score_in(&action.context_json)?;
         let person = person_in(&action.context_json)?;
         let actor = *self.agent.get_or_insert_with(|| actor_keys(tenant, &action.agent));
@@ -99,7 +105,7 @@ impl Builder {
         let subject = self.subject(lead, tenant, action, (actor, &tool));
         // A canary that is also the shadow would be compared with itself.
         let candidate = view.shadow().filter(|candidate| candidate.digest() != bundle.digest()).cloned();
-        let room = Room { lead, view: &view, tenant: &tenant.spec.tenant, subject: &subject, costs: &costs };
+        let room = QuotaHeadroom { lead, view: &view, tenant: &tenant.spec.tenant, subject: &subject, costs: &costs };
         // Includes the revision's other bundle, so that a replay can compare both.
         let other = view.bundle_at(policy.revision, !by_canary);
         let bands = room.under([Some(&bundle), other.as_ref(), candidate.as_ref()].into_iter().flatten());
@@ -152,10 +158,10 @@ impl Builder {
     /// Values that limits match and count by.
     fn subject<'t>(
         &mut self,
-        lead: &Lead,
+        lead: &LeaderState,
         tenant: &Tenant,
         action: &Action,
-        (actor, tool): (ActorKeys, &'t Tool),
+        (actor, tool): (ActorKeys, &'t ToolMatcher),
     ) -> Subject<'t> {
         Subject {
             actor,
@@ -171,7 +177,7 @@ impl Builder {
     }
 
     /// The action's tool as limits and hold-orders in force know it.
-    fn tool(&mut self, view: &ControlView, tenant: &Tenant, name: &str) -> Tool {
+    fn tool(&mut self, view: &ControlView, tenant: &Tenant, name: &str) -> ToolMatcher {
         if self.tools.0 != view.revision() || self.tools.1.len() >= IDS_REMEMBERED_MAX {
             self.tools = (view.revision(), BTreeMap::new());
         }
@@ -218,7 +224,7 @@ impl Builder {
 
 /// The agent's version and state, and marks of what its session was shown, from the group's applied
 /// state.
-fn agent_seen(lead: &Lead, actor: &ActorKeys, session: KeyedId) -> ([u8; 8], SeenV1, Session) {
+fn agent_seen(lead: &LeaderState, actor: &ActorKeys, session: KeyedId) -> ([u8; 8], SeenV1, Session) {
     let machine = lead.machine().lock();
     let (ledger, facts) = (&machine.ledger, machine.ledger.agent_view(actor));
     let version = if buggify!("actor.stale-version") { [0; 8] } else { ledger.agent_version(actor) };
@@ -227,13 +233,13 @@ fn agent_seen(lead: &Lead, actor: &ActorKeys, session: KeyedId) -> ([u8; 8], See
 }
 
 /// The region that an action names, or else the node's.
-fn region_of<'a>(lead: &'a Lead, action: &'a Action) -> &'a str {
+fn region_of<'a>(lead: &'a LeaderState, action: &'a Action) -> &'a str {
     if action.region.is_empty() { lead.context().options.region() } else { &action.region }
 }
 
 /// Data that a node counts after a decision is applied. Not part of the command.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Counted {
+pub struct Observations {
     /// Verdicts of the deciding bundle and of the shadow candidate.
     pub shadow: Option<Pair>,
     /// Verdict of the deciding bundle, if there is a canary.
@@ -242,7 +248,7 @@ pub struct Counted {
     pub foreseen: Option<Foreseen>,
 }
 
-impl Counted {
+impl Observations {
     fn of(policy: &PolicyInForce, by_canary: bool, found: &EvaluationV1, shadow: Option<&ShadowV1>) -> Self {
         let (active, verdict) = (policy.digest, found.verdict.0);
         let canary = policy.canary.map(|canary| Judged { active, canary: canary.digest, by_canary, verdict });
@@ -253,7 +259,7 @@ impl Counted {
 
 /// Data for the scorers, used after the action is decided.
 fn foreseen(
-    lead: &Lead,
+    lead: &LeaderState,
     tenant: &Tenant,
     actor: &ActorKeys,
     model: Option<u16>,
@@ -266,15 +272,15 @@ fn foreseen(
 
 /// Finds the remaining room for an action: maps the names of the tenant's limits to the counters in
 /// the group's applied state.
-struct Room<'a> {
-    lead: &'a Lead,
+struct QuotaHeadroom<'a> {
+    lead: &'a LeaderState,
     view: &'a ControlView,
     tenant: &'a str,
     subject: &'a Subject<'a>,
     costs: &'a [CostV1],
 }
 
-impl Room<'_> {
+impl QuotaHeadroom<'_> {
     /// Remaining room under each limit that any of the bundles names, by id. Most bundles name
     /// none, which costs nothing.
     fn under<'b>(&self, bundles: impl Iterator<Item = &'b Arc<Bundle>>) -> Vec<(String, Band)> {
@@ -318,7 +324,7 @@ pub fn actor_keys(tenant: &Tenant, agent: &str) -> ActorKeys {
 
 /// Active policy of the group, and the bundle that decides for this agent. Fails if the bundle is
 /// not on this node.
-fn policy_in_force(lead: &Lead, actor: &ActorKeys) -> Result<(PolicyInForce, Arc<Bundle>), Problem> {
+fn policy_in_force(lead: &LeaderState, actor: &ActorKeys) -> Result<(PolicyInForce, Arc<Bundle>), Problem> {
     let in_force = lead.machine().lock().ledger.policy();
     let missing = |detail: &str| Problem::new(Code::NotReady, detail).retry_after_ms(200);
     let in_force = in_force.ok_or_else(|| missing("no policy is in force in this group yet"))?;
@@ -335,7 +341,7 @@ fn named_in(log: LogId, action: &Action) -> Option<u64> {
 
 /// The widened approval that covers an escalated action: the named one, or else the newest.
 fn covering(
-    lead: &Lead,
+    lead: &LeaderState,
     tenant: &Tenant,
     (actor, named): (&ActorKeys, Option<u64>),
     action: &Action,

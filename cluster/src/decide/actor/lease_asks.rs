@@ -19,16 +19,16 @@ const DRAINED_MAX: usize = 4_096;
 
 /// Answer of the lease's parent group, already recorded in this group's own log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Said {
+pub(crate) enum LeaseOutcome {
     Granted,
     Refused,
 }
 
-type Fetched = Option<Result<Said, Problem>>;
+type Fetched = Option<Result<LeaseOutcome, Problem>>;
 
 /// A request that has not been sent yet. All actions that need the lease join it and receive its
 /// answer.
-pub(crate) struct Wish {
+pub(crate) struct PendingLeaseRequest {
     pub(crate) ask: LeaseAskV1,
     pub(crate) tell: watch::Sender<Fetched>,
     /// True if no action waits for it. Its purpose is only to report usage and need early.
@@ -42,7 +42,7 @@ pub struct Fetches {
     /// Leases with a request under way, each with its next request. An action that comes too late
     /// for the current request joins the next one: the current one did not include its need, and
     /// its result belongs to those who joined it.
-    under_way: Mutex<BTreeMap<(LeaseKey, bool), Option<Wish>>>,
+    under_way: Mutex<BTreeMap<(LeaseKey, bool), Option<PendingLeaseRequest>>>,
     drained: Mutex<BTreeMap<(LeaseKey, bool), Duration>>,
 }
 
@@ -67,7 +67,7 @@ impl Fetches {
             return (wish.tell.subscribe(), is_first);
         }
         let (tell, told) = watch::channel(None);
-        *next = Some(Wish { ask: *ask, tell, is_ahead: false });
+        *next = Some(PendingLeaseRequest { ask: *ask, tell, is_ahead: false });
         (told, is_first)
     }
 
@@ -80,12 +80,12 @@ impl Fetches {
             return false;
         }
         let next = under_way.entry(place_of(&ask)).or_default();
-        next.get_or_insert_with(|| Wish { ask, tell: watch::channel(None).0, is_ahead: true });
+        next.get_or_insert_with(|| PendingLeaseRequest { ask, tell: watch::channel(None).0, is_ahead: true });
         is_first
     }
 
     /// Next request to send. If there is none, the lease counts as not under way.
-    pub(crate) fn next(&self, place: &(LeaseKey, bool)) -> Option<Wish> {
+    pub(crate) fn next(&self, place: &(LeaseKey, bool)) -> Option<PendingLeaseRequest> {
         let mut under_way = self.under_way.lock();
         let next = under_way.get_mut(place).and_then(Option::take);
         if next.is_none() {

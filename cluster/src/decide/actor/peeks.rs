@@ -15,7 +15,7 @@ pub struct Peeks(Arc<Mutex<BTreeMap<String, usize>>>);
 
 /// Place of one peek. Dropping it frees the place.
 #[derive(Debug)]
-pub struct Place {
+pub struct PeekPermit {
     all: Arc<Mutex<BTreeMap<String, usize>>>,
     tenant: String,
 }
@@ -25,7 +25,7 @@ impl Peeks {
     ///
     /// # Errors
     /// `overloaded` if the tenant has no place left.
-    pub fn enter(&self, tenant: &str) -> Result<Place, Problem> {
+    pub fn enter(&self, tenant: &str) -> Result<PeekPermit, Problem> {
         let mut held = self.0.lock();
         let count = held.entry(tenant.to_owned()).or_default();
         if *count >= PEEKS_PER_TENANT_MAX {
@@ -33,11 +33,11 @@ impl Peeks {
             return Err(Problem::new(Code::Overloaded, detail).retry_after_ms(200));
         }
         *count += 1;
-        Ok(Place { all: self.0.clone(), tenant: tenant.to_owned() })
+        Ok(PeekPermit { all: self.0.clone(), tenant: tenant.to_owned() })
     }
 }
 
-impl Drop for Place {
+impl Drop for PeekPermit {
     fn drop(&mut self) {
         let mut held = self.all.lock();
         if let Some(count) = held.get_mut(&self.tenant) {
@@ -56,7 +56,7 @@ mod tests {
     #[test]
     fn a_tenant_takes_its_own_places_alone_and_gives_them_back() {
         let peeks = Peeks::default();
-        let held: Vec<Place> = (0..PEEKS_PER_TENANT_MAX).map(|_| peeks.enter("a").expect("a place")).collect();
+        let held: Vec<PeekPermit> = (0..PEEKS_PER_TENANT_MAX).map(|_| peeks.enter("a").expect("a place")).collect();
         assert_eq!(peeks.enter("a").expect_err("it is full").code, Code::Overloaded);
         assert!(peeks.enter("b").is_ok());
         drop(held);

@@ -18,7 +18,7 @@ use nethical_governance::subject::{Held, KeyUseV1, SealingV1, SubjectId, Wrapped
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, KeyedId};
 
-use crate::decide::actor::term::Lead;
+use crate::decide::actor::term::LeaderState;
 use crate::decide::keys::Keys;
 
 /// Maximum number of keys that one actor remembers.
@@ -27,10 +27,10 @@ const REMEMBERED_MAX: usize = 32;
 /// Recently used subject keys in the clear. The replicated state takes precedence over them.
 #[derive(Default)]
 pub struct Sealer {
-    known: BTreeMap<SubjectId, Known>,
+    known: BTreeMap<SubjectId, CachedKey>,
 }
 
-struct Known {
+struct CachedKey {
     generation: u32,
     /// The key, or the seed from which it follows.
     wrapped: WrappedV1,
@@ -54,7 +54,7 @@ impl Sealer {
     /// `not-ready` if the group's ring key is not on this node yet.
     pub fn seal(
         &mut self,
-        lead: &Lead,
+        lead: &LeaderState,
         actor: &ActorKeys,
         person: Option<KeyedId>,
         plaintext: &[u8],
@@ -71,7 +71,7 @@ impl Sealer {
     }
 
     /// Key of a subject, and its description for the command.
-    fn key_of(&mut self, lead: &Lead, id: SubjectId) -> Result<([u8; 32], KeyUseV1), Problem> {
+    fn key_of(&mut self, lead: &LeaderState, id: SubjectId) -> Result<([u8; 32], KeyUseV1), Problem> {
         let (generation, held, ring) = {
             let machine = lead.machine().lock();
             let subjects = machine.ledger.subjects();
@@ -86,7 +86,7 @@ impl Sealer {
         if let Some(held) = held {
             let key = known.filter(|known| known.wrapped == held.wrapped).map(|known| known.key);
             let key = key.map_or_else(|| open_held(&lead.context().keys, lead.group(), &held), Ok)?;
-            self.remember(id, Known { generation, wrapped: held.wrapped, key });
+            self.remember(id, CachedKey { generation, wrapped: held.wrapped, key });
             return Ok((key, KeyUseV1 { generation, fresh: None }));
         }
         let ring =
@@ -102,7 +102,7 @@ impl Sealer {
         Ok(told)
     }
 
-    fn remember(&mut self, id: SubjectId, known: Known) {
+    fn remember(&mut self, id: SubjectId, known: CachedKey) {
         if self.known.len() >= REMEMBERED_MAX && !self.known.contains_key(&id) {
             self.known.clear();
         }
@@ -111,10 +111,10 @@ impl Sealer {
 }
 
 /// Creates a key and encrypts it under a ring key of this node.
-fn fresh(keys: &Keys, group: GroupId, ring: u64, generation: u32) -> Result<Known, Problem> {
+fn fresh(keys: &Keys, group: GroupId, ring: u64, generation: u32) -> Result<CachedKey, Problem> {
     let mut key = [0; 32];
     keys.world.scope.fill(&mut key);
-    Ok(Known { generation, wrapped: wrap(keys, group, ring, &key)?, key })
+    Ok(CachedKey { generation, wrapped: wrap(keys, group, ring, &key)?, key })
 }
 
 /// Encrypts a secret under a ring key of this node.

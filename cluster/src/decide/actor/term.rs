@@ -36,7 +36,7 @@ use crate::runtime::log_time::Stamp;
 use crate::runtime::spans::StageSpan;
 
 /// One term of leadership.
-pub struct Lead {
+pub struct LeaderState {
     /// Number of the term.
     pub term: u64,
     group: Group,
@@ -56,7 +56,7 @@ pub struct Lead {
     ended: AtomicBool,
 }
 
-impl Lead {
+impl LeaderState {
     /// Begins a term. The caller has confirmed leadership; this function confirms the clock.
     pub fn begin(
         context: Arc<LeaderContext>,
@@ -96,7 +96,7 @@ impl Lead {
         self.supervisor.kill();
     }
 
-    /// True after [`Lead::end`].
+    /// True after [`LeaderState::end`].
     pub fn has_ended(&self) -> bool {
         self.ended.load(Ordering::SeqCst) || self.context.world.scope.is_dead()
     }

@@ -20,24 +20,24 @@ impl Waiting {
     ///
     /// # Errors
     /// `overloaded` if the tenant has as many places as are free.
-    pub fn enter(&self, tenant: KeyedId) -> Result<Place, Problem> {
+    pub fn enter(&self, tenant: KeyedId) -> Result<QueuePermit, Problem> {
         let mut shares = self.0.lock();
         if !shares.admits(tenant, WAITING_PER_GROUP_MAX) {
             let detail = format!("{} actions of this tenant are waiting in the group", shares.of(tenant));
             return Err(Problem::new(Code::Overloaded, detail).retry_after_ms(200));
         }
         shares.add(tenant);
-        Ok(Place { tenant, waiting: self.clone() })
+        Ok(QueuePermit { tenant, waiting: self.clone() })
     }
 }
 
 /// A tenant's place, until it is dropped.
-pub struct Place {
+pub struct QueuePermit {
     tenant: KeyedId,
     waiting: Waiting,
 }
 
-impl Drop for Place {
+impl Drop for QueuePermit {
     fn drop(&mut self) {
         self.waiting.0.lock().remove(self.tenant);
     }
@@ -84,9 +84,9 @@ mod tests {
     #[test]
     fn a_tenant_that_floods_a_leader_leaves_places_to_others() {
         let (waiting, id) = (Waiting::default(), |tenant| KeyedId([tenant; 16]));
-        let flood: Vec<Place> = std::iter::from_fn(|| waiting.enter(id(1)).ok()).collect();
+        let flood: Vec<QueuePermit> = std::iter::from_fn(|| waiting.enter(id(1)).ok()).collect();
         assert_eq!(flood.len(), WAITING_PER_GROUP_MAX / 2);
-        let other: Vec<Place> = (0..1_000).filter_map(|_| waiting.enter(id(2)).ok()).collect();
+        let other: Vec<QueuePermit> = (0..1_000).filter_map(|_| waiting.enter(id(2)).ok()).collect();
         assert_eq!(other.len(), 1_000);
         drop(flood);
         assert!(waiting.enter(id(1)).is_ok());

@@ -16,7 +16,7 @@ use nethical_protocol::settings::quarantine::HoldEffect;
 
 /// Position and time of a leaf.
 #[derive(Debug, Clone, Copy)]
-pub struct Place {
+pub struct LeafPosition {
     /// The log.
     pub log: LogId,
     /// Index in the log.
@@ -30,7 +30,7 @@ pub struct Place {
 }
 
 /// Leaf of a command's first execution. `None` for outcomes without a leaf.
-pub fn leaf_of(place: Place, command: &CommandV1, outcome: &OutcomeV1) -> Option<LeafV1> {
+pub fn leaf_of(place: LeafPosition, command: &CommandV1, outcome: &OutcomeV1) -> Option<LeafV1> {
     let (event, body_commitment) = match (&command.header, outcome) {
         (HeaderV1::Decide(asked), OutcomeV1::Decided(decided)) => {
             (LeafEvent::Decision(Box::new(decision(asked, decided))), asked.body_commitment)
@@ -52,13 +52,13 @@ pub fn leaf_of(place: Place, command: &CommandV1, outcome: &OutcomeV1) -> Option
         (HeaderV1::DecideApproval(word), OutcomeV1::Reviewed(now)) => (reviewed(now), word.body_commitment),
         _ => return None,
     };
-    let Place { log, leaf_index, now_ns, term, .. } = place;
+    let LeafPosition { log, leaf_index, now_ns, term, .. } = place;
     Some(LeafV1 { group: log.group.0, era: log.era, leaf_index, now_ns, term, body_commitment, event })
 }
 
 /// Leaf of an expired reservation or approval.
-pub fn lapsed(place: Place, what: &LapsedV1) -> LeafV1 {
-    let Place { log, leaf_index, now_ns, term, .. } = place;
+pub fn lapsed(place: LeafPosition, what: &LapsedV1) -> LeafV1 {
+    let LeafPosition { log, leaf_index, now_ns, term, .. } = place;
     let event = match what {
         LapsedV1::Reservation(settled) => ended(settled),
         LapsedV1::Approval(now) => reviewed(now),

@@ -32,7 +32,7 @@ const SCANNED: usize = 1_024;
 
 /// A name as seen in a record.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Named {
+pub struct NameSighting {
     /// Group of the agent.
     pub group: GroupId,
     /// Keyed ids of the agent.
@@ -52,7 +52,7 @@ pub struct SeenIn {
     pub at_ns: u64,
 }
 
-impl Named {
+impl NameSighting {
     /// An agent's name, as seen in the record of this leaf. `None` if its body has no name.
     pub fn of(leaf: &LeafV1, name: String) -> Option<Self> {
         let (slot, tenant, agent) = leaf.event.agent()?;
@@ -71,14 +71,14 @@ impl SeenIn {
 
 /// A stored name.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Kept {
+pub struct SealedName {
     /// The record in which it was seen.
     pub seen: SeenIn,
     /// The name, sealed like a body.
     pub sealed: Vec<u8>,
 }
 
-impl Kept {
+impl SealedName {
     fn encode(&self) -> Vec<u8> {
         [&[self.seen.class as u8][..], &self.seen.at_ns.to_le_bytes(), &self.sealed].concat()
     }
@@ -94,7 +94,7 @@ impl Kept {
 /// Names of agents on this node.
 pub struct AgentNames {
     kv: Arc<dyn Kv>,
-    noted: Mutex<Vec<Named>>,
+    noted: Mutex<Vec<NameSighting>>,
     is_noted: Notify,
     /// Groups for which a reader lacked names.
     lacking: Mutex<BTreeSet<GroupId>>,
@@ -110,7 +110,7 @@ impl AgentNames {
     }
 
     /// Queues a name for writing. Never waits: drops the name if the queue is full.
-    pub fn note(&self, named: Named) {
+    pub fn note(&self, named: NameSighting) {
         let mut noted = self.noted.lock();
         if noted.len() >= NOTED_MAX {
             return metrics::counter!(DROPPED_TOTAL).increment(1);
@@ -120,7 +120,7 @@ impl AgentNames {
     }
 
     /// Waits for queued names and takes them.
-    pub async fn noted(&self) -> Vec<Named> {
+    pub async fn noted(&self) -> Vec<NameSighting> {
         self.is_noted.notified().await;
         std::mem::take(&mut *self.noted.lock())
     }
@@ -136,12 +136,12 @@ impl AgentNames {
     }
 
     /// The stored name of an agent.
-    pub fn get(&self, group: GroupId, key: &AgentKey) -> Option<Kept> {
-        Kept::decode(&self.kv.get(&bytes_of(group, key))?)
+    pub fn get(&self, group: GroupId, key: &AgentKey) -> Option<SealedName> {
+        SealedName::decode(&self.kv.get(&bytes_of(group, key))?)
     }
 
     /// Stores a name.
-    pub fn put(&self, group: GroupId, key: &AgentKey, kept: &Kept) {
+    pub fn put(&self, group: GroupId, key: &AgentKey, kept: &SealedName) {
         self.kv.put(&bytes_of(group, key), &kept.encode());
         *self.stored.lock().entry(group).or_default() += 1;
     }
@@ -152,7 +152,7 @@ impl AgentNames {
     }
 
     /// Removes the names of a group's agents for which `keep` is false, and damaged entries.
-    pub fn retain(&self, group: GroupId, keep: impl Fn(&AgentKey, &Kept) -> bool) {
+    pub fn retain(&self, group: GroupId, keep: impl Fn(&AgentKey, &SealedName) -> bool) {
         self.stored.lock().remove(&group);
         let prefix = [PREFIX, &group.0.to_be_bytes()].concat();
         let mut after = Vec::new();
@@ -161,7 +161,7 @@ impl AgentNames {
             let Some((last, _)) = found.last() else { return };
             after.clone_from(last);
             for (bytes, value) in &found {
-                let entry = key_in(&bytes[prefix.len()..]).zip(Kept::decode(value));
+                let entry = key_in(&bytes[prefix.len()..]).zip(SealedName::decode(value));
                 if !entry.is_some_and(|(key, kept)| keep(&key, &kept)) {
                     self.kv.remove(bytes);
                 }
@@ -195,14 +195,14 @@ mod tests {
         AgentKey { slot: Slot(513), tenant: KeyedId([1; 16]), agent: KeyedId([agent; 16]) }
     }
 
-    fn kept(at_ns: u64) -> Kept {
-        Kept { seen: SeenIn { class: RetentionClass::Notable, at_ns }, sealed: vec![7; 40] }
+    fn kept(at_ns: u64) -> SealedName {
+        SealedName { seen: SeenIn { class: RetentionClass::Notable, at_ns }, sealed: vec![7; 40] }
     }
 
     #[tokio::test]
     async fn a_full_queue_drops_names_and_never_waits() {
         let names = AgentNames::new(Arc::new(MemoryKv::new()));
-        let named = Named { group: GROUP, key: key(1), seen: kept(1).seen, name: "a".to_owned() };
+        let named = NameSighting { group: GROUP, key: key(1), seen: kept(1).seen, name: "a".to_owned() };
         (0..NOTED_MAX + 9).for_each(|_| names.note(named.clone()));
         assert_eq!(names.noted().await.len(), NOTED_MAX);
         names.note(named);
@@ -216,7 +216,7 @@ mod tests {
         (0..3).for_each(|agent| names.put(GROUP, &key(agent), &kept(u64::from(agent))));
         names.put(GroupId(3), &key(1), &kept(9));
         names.retain(GROUP, |of, kept| *of != key(1) && kept.seen.at_ns != 2);
-        let found: Vec<Option<Kept>> = (0..3).map(|agent| names.get(GROUP, &key(agent))).collect();
+        let found: Vec<Option<SealedName>> = (0..3).map(|agent| names.get(GROUP, &key(agent))).collect();
         assert_eq!(found, [Some(kept(0)), None, None]);
         assert_eq!(names.get(GroupId(3), &key(1)), Some(kept(9)));
     }

@@ -35,7 +35,7 @@ pub struct Foreseen {
     /// History of the agent.
     pub past: Option<Past>,
     context_risk: u16,
-    found: Found,
+    found: ScoreFindings,
     refused: bool,
 }
 
@@ -49,7 +49,7 @@ impl Foreseen {
     ) -> Self {
         let context_risk = context_risk(evaluation.privileged, evaluation.automated);
         let refused = matches!(evaluation.verdict.0, Verdict::Block | Verdict::Terminate);
-        let found = Found::default().with(&evaluation.detections);
+        let found = ScoreFindings::default().with(&evaluation.detections);
         Self { tenant, blending, model, past, context_risk, found, refused }
     }
 
@@ -76,12 +76,12 @@ impl Foreseen {
 
 /// Findings of the detectors, without those of the policy.
 #[derive(Debug, Clone, Copy, Default)]
-struct Found {
+struct ScoreFindings {
     severity: u16,
     violates: bool,
 }
 
-impl Found {
+impl ScoreFindings {
     fn with(self, more: &[DetectionV1]) -> Self {
         let severity = more.iter().map(|found| found.severity).max().unwrap_or(0).max(self.severity).min(1_000);
         Self { severity, violates: severity >= VIOLATION_SEVERITY_MIN }
@@ -90,10 +90,10 @@ impl Found {
 
 /// Counts of this node for all tenants together, and for single tenants while there is room.
 #[derive(Debug, Default)]
-pub struct ScoreCounts(Mutex<Counted>);
+pub struct ScoreCounts(Mutex<ScoreTallies>);
 
 #[derive(Debug, Default)]
-struct Counted {
+struct ScoreTallies {
     all: Tallies,
     tenants: BTreeMap<KeyedId, Tallies>,
 }
@@ -105,7 +105,7 @@ impl ScoreCounts {
         let scores = foreseen.scores(truth.rule, &decided.findings);
         let mut counted = self.0.lock();
         let mut unread = Tallies::default();
-        let Counted { all, tenants } = &mut *counted;
+        let ScoreTallies { all, tenants } = &mut *counted;
         let has_room = tenants.len() < SCORED_TENANTS_MAX || tenants.contains_key(&foreseen.tenant);
         let own = if has_room { tenants.entry(foreseen.tenant).or_default() } else { &mut unread };
         for (at, (score, confidence)) in scores.iter().enumerate().filter_map(|(at, score)| Some((at, (*score)?))) {

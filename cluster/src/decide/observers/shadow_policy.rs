@@ -33,10 +33,10 @@ pub struct Pair {
 
 /// Decisions by pair of verdicts. Counts one candidate at a time.
 #[derive(Debug, Default)]
-pub struct ShadowCounts(Mutex<Option<Counted>>);
+pub struct ShadowCounts(Mutex<Option<VerdictPairs>>);
 
 #[derive(Debug)]
-struct Counted {
+struct VerdictPairs {
     digest: [u8; 32],
     pairs: [[u64; VERDICTS]; VERDICTS],
 }
@@ -48,7 +48,7 @@ impl ShadowCounts {
         metrics::counter!("nethical_shadow_verdicts_total", "enforced" => enforced, "shadow" => shadow).increment(1);
         let mut held = self.0.lock();
         if held.as_ref().is_none_or(|counted| counted.digest != pair.digest) {
-            *held = Some(Counted { digest: pair.digest, pairs: [[0; VERDICTS]; VERDICTS] });
+            *held = Some(VerdictPairs { digest: pair.digest, pairs: [[0; VERDICTS]; VERDICTS] });
         }
         if let Some(counted) = held.as_mut() {
             counted.pairs[pair.enforced as usize][pair.shadow as usize] += 1;

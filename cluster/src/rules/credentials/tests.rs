@@ -5,7 +5,7 @@ use nethical_protocol::ids::ControlRevision;
 
 use super::super::{AskV1, ChangeV1, Changed};
 use super::*;
-use crate::rules::signing_keys::Place;
+use crate::rules::signing_keys::EventPosition;
 
 const KEY: &str = "nth_a1_00ff";
 
@@ -28,12 +28,12 @@ fn zone() -> ControlState {
     let mut state = ControlState::default();
     let spec = TenantSpec::named("bank");
     let change = AskV1::PutTenant { spec, wrapped_key: vec![] };
-    state.apply(&ChangeV1 { now_ns: 1, by: String::new(), change }, Place::default());
+    state.apply(&ChangeV1 { now_ns: 1, by: String::new(), change }, EventPosition::default());
     state
 }
 
 fn ask(state: &mut ControlState, now_s: u64, change: AskV1) -> Changed {
-    state.apply(&ChangeV1 { now_ns: now_s * SECOND_NS, by: "x".into(), change }, Place::default())
+    state.apply(&ChangeV1 { now_ns: now_s * SECOND_NS, by: "x".into(), change }, EventPosition::default())
 }
 
 fn put(state: &mut ControlState, credential: Credential) -> Changed {
@@ -155,7 +155,7 @@ fn family(keys: &[(&str, &str)]) -> ControlState {
 }
 
 fn is_accepted(state: &mut ControlState, by: &str, change: AskV1) -> bool {
-    let changed = state.apply(&ChangeV1 { now_ns: SECOND_NS, by: by.into(), change }, Place::default());
+    let changed = state.apply(&ChangeV1 { now_ns: SECOND_NS, by: by.into(), change }, EventPosition::default());
     !matches!(changed, Changed::Refused(_))
 }
 

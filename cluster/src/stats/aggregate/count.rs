@@ -23,9 +23,9 @@ use crate::audit::reader::first_at;
 use crate::replicas::leaders::lead_of;
 use crate::rules::tools::canonical_id;
 use crate::rules::view::Tenant;
-use crate::runtime::rpc::{Question, from_leader};
+use crate::runtime::rpc::{RpcRequest, from_leader};
 use crate::stats::Stats;
-use crate::stats::messages::{CountAnswerV1, CountAskV1};
+use crate::stats::messages::{CountRequestV1, CountResponseV1};
 
 /// Number of leaves read at once.
 const READ_LEAVES: u64 = 512;
@@ -147,24 +147,24 @@ fn wide(rule: [u8; 8]) -> [u8; 16] {
     out
 }
 
-impl Question for CountAskV1 {
+impl RpcRequest for CountRequestV1 {
     const KIND: u16 = 72;
-    type Response = CountAnswerV1;
+    type Response = CountResponseV1;
     type Feature = Stats;
 
     /// Answers with the counts, if this node leads the group.
-    async fn handle(self, stats: Arc<Stats>, _: NodeId) -> CountAnswerV1 {
+    async fn handle(self, stats: Arc<Stats>, _: NodeId) -> CountResponseV1 {
         let group = GroupId(self.group);
         if let Err(hint) = lead_of(&stats.replicas, group) {
-            return CountAnswerV1::NotLeader(hint);
+            return CountResponseV1::NotLeader(hint);
         }
-        count_here(&stats, group, &self).await.map_or_else(CountAnswerV1::Problem, CountAnswerV1::Counts)
+        count_here(&stats, group, &self).await.map_or_else(CountResponseV1::Problem, CountResponseV1::Counts)
     }
 }
 
-from_leader!(CountAnswerV1 => Vec<u64>; Counts(counts) => Ok(counts), Problem(problem) => Err(problem));
+from_leader!(CountResponseV1 => Vec<u64>; Counts(counts) => Ok(counts), Problem(problem) => Err(problem));
 
-async fn count_here(stats: &Stats, group: GroupId, ask: &CountAskV1) -> Result<Vec<u64>, Problem> {
+async fn count_here(stats: &Stats, group: GroupId, ask: &CountRequestV1) -> Result<Vec<u64>, Problem> {
     let closed_ns = stats.world.clock.wall_ns().saturating_sub(AGGREGATE_CLOSED_AFTER_MS / 2 * 1_000_000);
     if ask.to_ns > closed_ns {
         return Err(Problem::new(Code::NotReady, "the window is not over by this node's clock").retry_after_ms(1_000));

@@ -33,7 +33,7 @@ fn note(monitor: &Monitor, tenant: &str, at_s: u64, decided: u64, failed: u64, u
     monitor.note(Duration::from_secs(at_s), &answered(tenant, &Sample { at_s, decided, failed, us }), true)
 }
 
-fn counted(monitor: &Monitor, at_s: u64, tenant: &str) -> Counted {
+fn counted(monitor: &Monitor, at_s: u64, tenant: &str) -> WindowTotals {
     monitor.0.lock().get(tenant).expect("it was counted").counted(Duration::from_secs(at_s))
 }
 
@@ -96,7 +96,7 @@ proptest! {
             note(&whole, "t", 1_000, decided, failed, us);
             note(&nodes[place], "t", 1_000, decided, failed, us);
         }
-        let (now, ask) = (Duration::from_secs(1_001), SlaAskV1 { tenant: None, after: String::new() });
+        let (now, ask) = (Duration::from_secs(1_001), SlaRequestV1 { tenant: None, after: String::new() });
         let sent: Vec<_> = nodes.iter().map(|node| node.page(now, &ask).to_bytes()).collect();
         let pages: Vec<_> = sent.iter().map(|bytes| Vec::<SlaCountsV1>::from_bytes(bytes).expect("it reads")).collect();
         let (sums, more) = merge(&pages);
@@ -106,7 +106,7 @@ proptest! {
 
     #[test]
     fn bytes_of_a_peer_never_panic(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
-        let _ = SlaAskV1::from_bytes(&bytes);
+        let _ = SlaRequestV1::from_bytes(&bytes);
         if let Ok(page) = Vec::<SlaCountsV1>::from_bytes(&bytes) {
             merge(&[page.clone(), page]);
         }
@@ -181,7 +181,7 @@ fn pages_follow_each_other_through_all_names_of_all_nodes() {
     }
     let (mut after, mut seen) = (String::new(), Vec::new());
     loop {
-        let ask = SlaAskV1 { tenant: None, after: after.clone() };
+        let ask = SlaRequestV1 { tenant: None, after: after.clone() };
         let pages: Vec<_> = nodes.iter().map(|node| node.page(Duration::from_secs(2), &ask)).collect();
         let (sums, more) = merge(&pages);
         assert!(sums.len() <= SLA_PAGE_MAX);
@@ -196,13 +196,13 @@ fn pages_follow_each_other_through_all_names_of_all_nodes() {
 }
 
 /// A tenant with these answers in each window. All decisions have the same latency.
-fn with(month: (u64, u64), hour: (u64, u64), short: (u64, u64), us: u64) -> Counted {
+fn with(month: (u64, u64), hour: (u64, u64), short: (u64, u64), us: u64) -> WindowTotals {
     let counts = |(answered, failed): (u64, u64)| {
         let mut counts = Counts::default();
         counts.add(answered, failed, [(bin_of(us), answered - failed)]);
         counts
     };
-    Counted { windows: [counts(short), counts(hour), counts(month)], since_s: 100 }
+    WindowTotals { windows: [counts(short), counts(hour), counts(month)], since_s: 100 }
 }
 
 #[test]

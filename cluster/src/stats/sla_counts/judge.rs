@@ -19,7 +19,7 @@ const LATENCY_WARNING_PERCENT: u64 = 90;
 
 /// Counts of a tenant, and the time that they cover.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Counted {
+pub struct WindowTotals {
     /// Windows of 5 minutes, 1 hour and 30 days.
     pub windows: [Counts; WINDOWS],
     /// Seconds since counting began.
@@ -27,7 +27,7 @@ pub struct Counted {
 }
 
 /// Service level of one tenant.
-pub fn judge(tenant: String, counted: &Counted, targets: SlaTargets) -> SlaView {
+pub fn judge(tenant: String, counted: &WindowTotals, targets: SlaTargets) -> SlaView {
     let [short, hour, month] = &counted.windows;
     let budget = SlaBudget {
         used_permille: used_permille(month, targets),

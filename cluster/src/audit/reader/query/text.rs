@@ -17,8 +17,8 @@ use nethical_protocol::sometimes;
 use nethical_trail::text::words::TextQuery;
 
 use crate::audit::reader::AuditReader;
-use crate::audit::reader::entry::{self, Found};
-use crate::audit::reader::messages::SearchAskV1;
+use crate::audit::reader::entry::{self, StoredRecord};
+use crate::audit::reader::messages::SearchRequestV1;
 use crate::audit::reader::open_body::Opened;
 use crate::audit::reader::query::cursor::Cursor;
 use crate::audit::reader::query::{Page, all, found_of, malformed, merge};
@@ -49,7 +49,7 @@ struct Round {
     /// Places of the matching candidates.
     matching: Vec<usize>,
     /// Records that match or could not be checked, with their opened bodies.
-    found: Vec<(Found, Opened)>,
+    found: Vec<(StoredRecord, Opened)>,
 }
 
 /// Creates one page.
@@ -65,7 +65,7 @@ pub(super) async fn page(
     let until = clock.now() + PATIENCE;
     for _ in 0..ROUNDS_MAX {
         let wanted = (TEXT_BODIES_MAX - opened).min(SEARCH_PAGE_MAX);
-        let asks = groups.iter().map(|group| SearchAskV1 {
+        let asks = groups.iter().map(|group| SearchRequestV1 {
             group: group.0,
             from: cursor.positions.get(&group.0).copied(),
             bytes_max,

@@ -22,11 +22,11 @@ use nethical_protocol::size::page_len;
 use crate::audit::reader::cold_body::file_with;
 use crate::audit::storage::AuditStorage;
 use crate::audit::storage::cold_tier::Tier;
-use crate::audit::storage::messages::{AskColdV1, ColdFileV1, ColdFilesV1};
+use crate::audit::storage::messages::{ColdFileV1, ColdFilesRequestV1, ColdFilesResponseV1};
 use crate::decide::actor::seal;
 use crate::decide::replica::PartitionReplica;
 use crate::replicas::leaders::{ask_leader, confirmed_lead};
-use crate::runtime::rpc::{Question, from_leader};
+use crate::runtime::rpc::{RpcRequest, from_leader};
 
 /// Number of cold-file keys given out since the start.
 pub const KEYS_GIVEN_TOTAL: &str = "nethical_audit_cold_keys_given_total";
@@ -52,7 +52,8 @@ pub async fn list(storage: Arc<AuditStorage>, query: ColdQuery) -> Result<ColdLi
     }
     let limit = query.limit.unwrap_or(FILES_MAX).clamp(1, FILES_MAX);
     let asked = groups.iter().map(|group| {
-        let (storage, ask) = (&storage, AskColdV1 { group: group.0, from: query.from, limit, with_key: false });
+        let (storage, ask) =
+            (&storage, ColdFilesRequestV1 { group: group.0, from: query.from, limit, with_key: false });
         async move { (group.0, ask_leader(&storage.replicas, *group, &ask, LIST_PATIENCE).await) }
     });
     let mut list = ColdList::default();
@@ -76,7 +77,7 @@ pub async fn key(storage: Arc<AuditStorage>, group: GroupId, first: u64) -> Resu
     if !group.is_partition() || !storage.topology.groups().any(|known| known == group) {
         return Err(Problem::new(Code::NotFound, format!("there is no partition group {group}")));
     }
-    let ask = AskColdV1 { group: group.0, from: first, limit: 1, with_key: true };
+    let ask = ColdFilesRequestV1 { group: group.0, from: first, limit: 1, with_key: true };
     let (files, _) = ask_leader(&storage.replicas, group, &ask, KEY_PATIENCE).await?;
     let none = || {
         let detail = format!("no file of the cold tier begins with entry {first} of group {group}");
@@ -92,25 +93,25 @@ fn view(group: u32, file: ColdFileV1) -> (ColdFileView, Vec<u8>) {
     (ColdFileView { group, first, last, bodies, bytes, object, flaw }, key)
 }
 
-impl Question for AskColdV1 {
+impl RpcRequest for ColdFilesRequestV1 {
     const KIND: u16 = 98;
-    type Response = ColdFilesV1;
+    type Response = ColdFilesResponseV1;
     type Feature = AuditStorage;
 
-    async fn handle(self, storage: Arc<AuditStorage>, _: NodeId) -> ColdFilesV1 {
+    async fn handle(self, storage: Arc<AuditStorage>, _: NodeId) -> ColdFilesResponseV1 {
         here(&storage, &self).await
     }
 }
 
-from_leader!(ColdFilesV1 => (Vec<ColdFileV1>, bool);
+from_leader!(ColdFilesResponseV1 => (Vec<ColdFileV1>, bool);
     Files(files, has_more) => Ok((files, has_more)),
     Refused(why) => Err(Problem::new(Code::NotReady, why).retry_after_ms(5_000)),
 );
 
-async fn here(storage: &AuditStorage, ask: &AskColdV1) -> ColdFilesV1 {
+async fn here(storage: &AuditStorage, ask: &ColdFilesRequestV1) -> ColdFilesResponseV1 {
     let replica = match confirmed_lead(&storage.replicas, GroupId(ask.group), CONFIRM_PATIENCE).await {
         Ok((replica, _)) => replica,
-        Err(hint) => return ColdFilesV1::NotLeader(hint),
+        Err(hint) => return ColdFilesResponseV1::NotLeader(hint),
     };
     match ask.with_key {
         true => key_here(storage, &replica, ask.from).await,
@@ -118,7 +119,7 @@ async fn here(storage: &AuditStorage, ask: &AskColdV1) -> ColdFilesV1 {
     }
 }
 
-fn files_here(storage: &AuditStorage, replica: &PartitionReplica, ask: &AskColdV1) -> ColdFilesV1 {
+fn files_here(storage: &AuditStorage, replica: &PartitionReplica, ask: &ColdFilesRequestV1) -> ColdFilesResponseV1 {
     let limit = ask.limit.clamp(1, FILES_MAX) as usize;
     let mut files: Vec<ColdFile> = {
         let machine = replica.machine.lock();
@@ -132,7 +133,7 @@ fn files_here(storage: &AuditStorage, replica: &PartitionReplica, ask: &AskColdV
     let mut page: Vec<ColdFileV1> = files.iter().map(|file| told(storage, replica, file, &flaws)).collect();
     page.truncate(page_len(&page, MESSAGE_PAGE_BYTES_MAX));
     let has_more = has_more || page.len() < files.len();
-    ColdFilesV1::Files(page, has_more)
+    ColdFilesResponseV1::Files(page, has_more)
 }
 
 fn told(storage: &AuditStorage, replica: &PartitionReplica, file: &ColdFile, flaws: &[(u64, String)]) -> ColdFileV1 {
@@ -144,10 +145,10 @@ fn told(storage: &AuditStorage, replica: &PartitionReplica, file: &ColdFile, fla
 }
 
 /// Key of a file, if all its bodies may be read.
-async fn key_here(storage: &AuditStorage, replica: &PartitionReplica, first: u64) -> ColdFilesV1 {
+async fn key_here(storage: &AuditStorage, replica: &PartitionReplica, first: u64) -> ColdFilesResponseV1 {
     let found = file_with(replica, first).filter(|(file, _)| file.first == first);
-    let Some((file, wrapped)) = found else { return ColdFilesV1::Files(Vec::new(), false) };
-    let refused = |why: String| ColdFilesV1::Refused(why);
+    let Some((file, wrapped)) = found else { return ColdFilesResponseV1::Files(Vec::new(), false) };
+    let refused = |why: String| ColdFilesResponseV1::Refused(why);
     match Tier::has_to_go(storage, replica, &file).await {
         Ok(false) => {}
         Ok(true) => {
@@ -165,7 +166,7 @@ async fn key_here(storage: &AuditStorage, replica: &PartitionReplica, first: u64
             metrics::counter!(KEYS_GIVEN_TOTAL).increment(1);
             tracing::warn!(group = %replica.group.id(), first, "the key of a cold file was given out");
             let file = told(storage, replica, &file, &[]);
-            ColdFilesV1::Files(vec![ColdFileV1 { key: key.to_vec(), ..file }], false)
+            ColdFilesResponseV1::Files(vec![ColdFileV1 { key: key.to_vec(), ..file }], false)
         }
         Err(problem) => refused(problem.detail),
     }

@@ -10,7 +10,7 @@ use nethical_trail::cold::state::Wrong;
 use crate::audit::reader::cold_body::{file_with, object_name};
 use crate::audit::storage::AuditStorage;
 use crate::audit::storage::cold_tier::Tier;
-use crate::decide::actor::term::Lead;
+use crate::decide::actor::term::LeaderState;
 use crate::decide::replica::PartitionReplica;
 
 /// A lost or damaged file of the cold tier.
@@ -79,7 +79,7 @@ pub fn flaws(storage: &AuditStorage, replica: &PartitionReplica) -> Vec<Flaw> {
 
 impl Tier<'_> {
     /// Repairs a file. The error contains the reason and advice.
-    async fn mended(&self, lead: &Lead, file: &ColdFile) -> Result<(), String> {
+    async fn mended(&self, lead: &LeaderState, file: &ColdFile) -> Result<(), String> {
         match self.mend(lead, file).await.map_err(|why| format!("{why}; ask again"))? {
             true => Ok(()),
             false => Err("its bodies are nowhere else: put the object back from a copy of the store".to_owned()),
@@ -88,7 +88,7 @@ impl Tier<'_> {
 
     /// Replaces a lost or damaged file by a new one from the bodies on this node. Returns false if
     /// they are no longer here.
-    pub(super) async fn mend(&self, lead: &Lead, file: &ColdFile) -> Result<bool, String> {
+    pub(super) async fn mend(&self, lead: &LeaderState, file: &ColdFile) -> Result<bool, String> {
         self.reach().await?;
         let is_it = |first, next| (first, next) == (file.first, file.next());
         if self.replica.store.warm_among(is_it).is_empty() {

@@ -14,7 +14,7 @@ use nethical_world::ObjectError;
 use crate::audit::reader::cold_body::folder;
 use crate::audit::storage::AuditStorage;
 use crate::audit::storage::cold_tier::{PATIENCE, Tier, Try};
-use crate::decide::actor::term::Lead;
+use crate::decide::actor::term::LeaderState;
 use crate::decide::replica::PartitionReplica;
 
 impl Tier<'_> {
@@ -22,7 +22,7 @@ impl Tier<'_> {
     /// Lists the objects first, then proposes an entry. After this entry is applied, no listed
     /// object can still be recorded: a record of this term would come before the entry, and one of
     /// an earlier term before this whole term. Reports files that are missing from the list.
-    pub(super) async fn collect_garbage(&self, lead: &Lead) {
+    pub(super) async fn collect_garbage(&self, lead: &LeaderState) {
         let dir = folder(&self.storage.options.cluster, self.replica.store.log());
         let Ok(listed) = self.objects.list(&dir).await else { return };
         if self.replica.propose(lead, HeaderV1::Tick, Vec::new(), PATIENCE).await.is_err() {

@@ -7,13 +7,13 @@ use nethical_protocol::settings::retention::LegalScope;
 
 use super::*;
 use crate::rules::legal_holds::LegalHoldV1;
-use crate::rules::signing_keys::Place;
+use crate::rules::signing_keys::EventPosition;
 use crate::rules::{AskV1, ChangeV1, Changed, RevisedEventV1};
 
 const ID: KeyedId = KeyedId([7; 16]);
 
 fn ask(state: &mut ControlState, change: AskV1) -> Changed {
-    state.apply(&ChangeV1 { now_ns: 1, by: String::new(), change }, Place::default())
+    state.apply(&ChangeV1 { now_ns: 1, by: String::new(), change }, EventPosition::default())
 }
 
 fn zone() -> ControlState {

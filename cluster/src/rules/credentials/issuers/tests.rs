@@ -3,11 +3,11 @@
 use nethical_protocol::control::TenantSpec;
 
 use super::*;
-use crate::rules::signing_keys::Place;
+use crate::rules::signing_keys::EventPosition;
 use crate::rules::{AskV1, ChangeV1, Changed};
 
 fn ask(state: &mut ControlState, change: AskV1) -> Changed {
-    state.apply(&ChangeV1 { now_ns: 1, by: String::new(), change }, Place::default())
+    state.apply(&ChangeV1 { now_ns: 1, by: String::new(), change }, EventPosition::default())
 }
 
 fn zone() -> ControlState {
