@@ -6,8 +6,8 @@ use nethical_world::World;
 
 use crate::admission::bans::{Bans, BansV1};
 use crate::admission::fairness::CrowdRequestV1;
-use crate::admission::floods::Floods;
-use crate::runtime::rpc::{Rpc, RpcHandlers};
+use crate::admission::floods::{CrowdV1, Floods};
+use crate::runtime::rpc::{Rpc, rpcs};
 use crate::runtime::topology::TopologyWatch;
 
 pub mod bans;
@@ -26,7 +26,8 @@ pub struct AdmissionState {
     pub floods: Arc<Floods>,
 }
 
-/// Registers the handlers of its requests from other nodes.
-pub fn register_rpcs(admission: &Arc<AdmissionState>, handlers: &mut RpcHandlers) {
-    handlers.add::<CrowdRequestV1>(admission).add::<BansV1>(admission);
+rpcs! {
+    AdmissionState;
+    116: BansV1 => BansV1;
+    118: CrowdRequestV1 => CrowdV1;
 }

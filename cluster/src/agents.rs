@@ -6,7 +6,7 @@ use nethical_protocol::api::*;
 use nethical_protocol::error::Problem;
 use nethical_world::World;
 
-use crate::agents::messages::{AgentRequestV1, AgentsRequestV1};
+use crate::agents::messages::{AgentRequestV1, AgentResponseV1, AgentsRequestV1, AgentsResponseV1};
 use crate::api::Handlers;
 use crate::audit::reader::AuditReader;
 use crate::decide::keys::Keys;
@@ -14,7 +14,7 @@ use crate::decide::observers::Observers;
 use crate::replicas::LocalReplicas;
 use crate::replicas::leaders::{ask_leader, group_of_agent};
 use crate::rules::cache::Rules;
-use crate::runtime::rpc::{REQUEST_TIMEOUT, RpcHandlers};
+use crate::runtime::rpc::{REQUEST_TIMEOUT, rpcs};
 use crate::runtime::topology::TopologyWatch;
 
 pub mod agent;
@@ -48,7 +48,8 @@ async fn show(agents: Arc<Agents>, tenant: String, agent: String) -> Result<Agen
     Ok(agent::shown(tenant, agent, &report))
 }
 
-/// Registers the handlers of its requests from other nodes.
-pub fn register_rpcs(agents: &Arc<Agents>, handlers: &mut RpcHandlers) {
-    handlers.add::<AgentRequestV1>(agents).add::<AgentsRequestV1>(agents);
+rpcs! {
+    Agents;
+    56: AgentRequestV1 => AgentResponseV1;
+    106: AgentsRequestV1 => AgentsResponseV1;
 }

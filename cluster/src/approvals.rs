@@ -8,11 +8,11 @@ use nethical_protocol::error::Problem;
 use nethical_protocol::limits::REASON_BYTES_MAX;
 
 use crate::api::Handlers;
-use crate::approvals::messages::{ApprovalsRequestV1, ReviewRequestV1};
+use crate::approvals::messages::{ApprovalsRequestV1, ApprovalsResponseV1, ReviewRequestV1, ReviewResponseV1};
 use crate::audit::reader::AuditReader;
 use crate::replicas::LocalReplicas;
 use crate::rules::cache::Rules;
-use crate::runtime::rpc::RpcHandlers;
+use crate::runtime::rpc::rpcs;
 use crate::runtime::topology::TopologyWatch;
 
 pub mod leader;
@@ -48,7 +48,8 @@ async fn decide(approvals: Arc<Approvals>, caller: Arc<Caller>, word: ApprovalWo
     review::decide(approvals, ApprovalWord { approver, ..word }).await
 }
 
-/// Registers the handlers of its requests from other nodes.
-pub fn register_rpcs(approvals: &Arc<Approvals>, handlers: &mut RpcHandlers) {
-    handlers.add::<ReviewRequestV1>(approvals).add::<ApprovalsRequestV1>(approvals);
+rpcs! {
+    Approvals;
+    65: ReviewRequestV1 => ReviewResponseV1;
+    66: ApprovalsRequestV1 => ApprovalsResponseV1;
 }

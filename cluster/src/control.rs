@@ -6,17 +6,20 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use nethical_audit::keys::Keyring;
+use nethical_protocol::ids::NodeId;
 use nethical_world::World;
 
 use crate::control::leader_memory::Heard;
-use crate::control::messages::{ChangeRequestV1, FetchRulesRequestV1, KIND_NUDGE};
+use crate::control::messages::{
+    ChangeRequestV1, ChangeResponseV1, FetchRulesRequestV1, FetchRulesResponseV1, KIND_NUDGE,
+};
 use crate::control::paces::Paces;
 use crate::replicas::LocalReplicas;
 use crate::rules::cache::Rules;
 use crate::rules::compiled::Prepared;
 use crate::runtime::log_time::Timekeeper;
 use crate::runtime::options::Options;
-use crate::runtime::rpc::{Rpc, RpcHandlers};
+use crate::runtime::rpc::{PendingResponse, Rpc, rpcs};
 use crate::runtime::topology::TopologyWatch;
 
 pub mod change;
@@ -67,14 +70,13 @@ impl ControlClient {
     }
 }
 
-/// Registers the handlers of its requests from other nodes.
-pub fn register_rpcs(client: &Arc<ControlClient>, handlers: &mut RpcHandlers) {
-    handlers.add::<ChangeRequestV1>(client).add::<FetchRulesRequestV1>(client).add_raw(
-        KIND_NUDGE,
-        client,
-        |client, _, _| {
-            client.nudged.notify_one();
-            None
-        },
-    );
+rpcs! {
+    ControlClient, KIND_NUDGE => handle_nudge;
+    49: FetchRulesRequestV1 => FetchRulesResponseV1;
+    51: ChangeRequestV1 => ChangeResponseV1;
+}
+
+fn handle_nudge(client: &Arc<ControlClient>, _: NodeId, _: &[u8]) -> PendingResponse {
+    client.nudged.notify_one();
+    None
 }

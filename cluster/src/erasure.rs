@@ -18,11 +18,11 @@ use crate::control::ControlClient;
 use crate::control::change::commit;
 use crate::control::messages::ChangeRulesV1;
 use crate::decide::keys::Keys;
-use crate::erasure::messages::{ErasuresRequestV1, RingKeyRequestV1};
+use crate::erasure::messages::{ErasuresRequestV1, ErasuresResponseV1, RingKeyRequestV1, RingKeyResponseV1};
 use crate::replicas::LocalReplicas;
 use crate::rules::cache::Rules;
 use crate::runtime::options::Options;
-use crate::runtime::rpc::{Rpc, RpcHandlers};
+use crate::runtime::rpc::{Rpc, rpcs};
 use crate::runtime::topology::TopologyWatch;
 
 pub mod erase;
@@ -102,7 +102,8 @@ async fn set_legal_hold(
     legal_holds::set(erasure, &caller.credential, spec).await
 }
 
-/// Registers the handlers of its requests from other nodes.
-pub fn register_rpcs(erasure: &Arc<Erasure>, handlers: &mut RpcHandlers) {
-    handlers.add::<RingKeyRequestV1>(erasure).add::<ErasuresRequestV1>(erasure);
+rpcs! {
+    Erasure;
+    81: RingKeyRequestV1 => RingKeyResponseV1;
+    83: ErasuresRequestV1 => ErasuresResponseV1;
 }

@@ -16,12 +16,15 @@ use crate::audit::reader::AuditReader;
 use crate::control::ControlClient;
 use crate::control::change::{await_revision, commit};
 use crate::control::messages::ChangeRulesV1;
-use crate::holds::messages::{HasActedRequestV1, HeldAgentsRequestV1, HoldAgentRequestV1};
+use crate::holds::messages::{
+    HasActedRequestV1, HasActedResponseV1, HeldAgentsRequestV1, HeldAgentsResponseV1, HoldAgentRequestV1,
+    HoldAgentResponseV1,
+};
 use crate::replicas::LocalReplicas;
 use crate::replicas::leaders::{ask_leader, group_of_agent};
 use crate::rules::cache::Rules;
 use crate::runtime::options::Options;
-use crate::runtime::rpc::{REQUEST_TIMEOUT, RpcHandlers};
+use crate::runtime::rpc::{REQUEST_TIMEOUT, rpcs};
 use crate::runtime::topology::TopologyWatch;
 
 pub mod leader;
@@ -144,7 +147,9 @@ fn missing(holds: &Holds, spec: &HoldSpec) -> u8 {
     if missing == 1 && !spec.is_guarded() && spec.approver.is_empty() { 0 } else { missing }
 }
 
-/// Registers the handlers of its requests from other nodes.
-pub fn register_rpcs(holds: &Arc<Holds>, handlers: &mut RpcHandlers) {
-    handlers.add::<HeldAgentsRequestV1>(holds).add::<HasActedRequestV1>(holds).add::<HoldAgentRequestV1>(holds);
+rpcs! {
+    Holds;
+    55: HoldAgentRequestV1 => HoldAgentResponseV1;
+    101: HasActedRequestV1 => HasActedResponseV1;
+    102: HeldAgentsRequestV1 => HeldAgentsResponseV1;
 }

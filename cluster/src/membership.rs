@@ -12,6 +12,7 @@ use nethical_protocol::api::*;
 use nethical_protocol::control::caller::Caller;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};
+use nethical_protocol::topology::Topology;
 use nethical_world::World;
 
 use crate::api::Handlers;
@@ -22,7 +23,8 @@ use crate::decide::keys::Keys;
 use crate::decide::observers::Observers;
 use crate::membership::join::Ready;
 use crate::membership::messages::{
-    HelloRequestV1, JoinRequestV2, KIND_FOUNDING, KIND_PROBE, ReplicasRequestV1, StandingRequestV1,
+    HelloRequestV1, HelloResponseV1, JoinRequestV2, JoinResponseV2, KIND_FOUNDING, KIND_PROBE, ReplicasRequestV1,
+    ReplicasResponseV1, StandingRequestV1,
 };
 use crate::membership::status::cluster_status;
 use crate::replicas::LocalReplicas;
@@ -31,8 +33,8 @@ use crate::runtime::bootstrap::{self, FoundingV3, Refusal};
 use crate::runtime::log_time::Timekeeper;
 use crate::runtime::machine::Machine;
 use crate::runtime::options::Options;
-use crate::runtime::report::ReportRequestV1;
-use crate::runtime::rpc::{Rpc, RpcHandlers};
+use crate::runtime::report::{NodeReportV1, ReportRequestV1};
+use crate::runtime::rpc::{PendingResponse, Rpc, rpcs};
 use crate::runtime::topology::TopologyWatch;
 
 pub mod health;
@@ -150,21 +152,22 @@ impl Membership {
     }
 }
 
-/// Registers the handlers of its requests from other nodes.
-pub fn register_rpcs(membership: &Arc<Membership>, handlers: &mut RpcHandlers) {
-    handlers
-        .add::<ReplicasRequestV1>(membership)
-        .add::<ReportRequestV1>(membership)
-        .add::<HelloRequestV1>(membership)
-        .add::<JoinRequestV2>(membership)
-        .add::<StandingRequestV1>(membership)
-        .add_raw(KIND_PROBE, membership, |membership, _, _| {
-            let mut answer = membership.world.clock.wall_ns().to_le_bytes().to_vec();
-            answer.push(u8::from(membership.machine.is_short(membership.options.node)));
-            Some(async move { Bytes::from(answer) }.boxed())
-        })
-        .add_raw(KIND_FOUNDING, membership, |membership, _, _| {
-            let record = membership.topology.founding().map(|record| record.to_bytes()).unwrap_or_default();
-            Some(async move { record }.boxed())
-        });
+rpcs! {
+    Membership, KIND_PROBE => handle_probe, KIND_FOUNDING => handle_founding;
+    53: HelloRequestV1 => HelloResponseV1;
+    57: ReportRequestV1 => NodeReportV1;
+    109: JoinRequestV2 => JoinResponseV2;
+    110: ReplicasRequestV1 => ReplicasResponseV1;
+    111: StandingRequestV1 => Option<Topology>;
+}
+
+fn handle_probe(membership: &Arc<Membership>, _: NodeId, _: &[u8]) -> PendingResponse {
+    let mut answer = membership.world.clock.wall_ns().to_le_bytes().to_vec();
+    answer.push(u8::from(membership.machine.is_short(membership.options.node)));
+    Some(async move { Bytes::from(answer) }.boxed())
+}
+
+fn handle_founding(membership: &Arc<Membership>, _: NodeId, _: &[u8]) -> PendingResponse {
+    let record = membership.topology.founding().map(|record| record.to_bytes()).unwrap_or_default();
+    Some(async move { record }.boxed())
 }

@@ -15,14 +15,15 @@ use crate::control::ControlClient;
 use crate::control::change::commit;
 use crate::control::messages::ChangeRulesV1;
 use crate::quota::messages::{
-    LeaseRequestV1, LeaseTotalsRequestV1, RecallRequestV1, SettleRequestV1, SharesRequestV1, UsageRequestV1,
+    LeaseRequestV1, LeaseResponseV1, LeaseTotalsRequestV1, LeaseTotalsResponseV1, RecallRequestV1, RecallResponseV1,
+    SettleRequestV1, SettleResponseV1, SharesRequestV1, SharesResponseV1, UsageRequestV1, UsageResponseV1,
 };
 use crate::quota::timezone::clocks_of;
 use crate::replicas::LocalReplicas;
 use crate::replicas::leaders::ask_leader;
 use crate::rules::cache::Rules;
 use crate::runtime::options::Options;
-use crate::runtime::rpc::{REQUEST_TIMEOUT, RpcHandlers};
+use crate::runtime::rpc::{REQUEST_TIMEOUT, rpcs};
 use crate::runtime::topology::TopologyWatch;
 
 pub mod lease;
@@ -68,19 +69,18 @@ pub fn register(quota: &Arc<Quota>, handlers: &mut Handlers) {
 /// Settles a reservation at the leader of its decision's group.
 pub async fn settle(quota: &Arc<Quota>, decision: DecisionId, outcome: ActionOutcome) -> Result<Settlement, Problem> {
     let group = decision.log.group;
-    if !group.is_partition() || !quota.topology.groups().any(|known| known == group) {
+    if !quota.topology.has_partition(group) {
         return Err(Problem::new(Code::NotFound, format!("there is no decision {decision}")));
     }
     ask_leader(&quota.replicas, group, &SettleRequestV1 { decision, outcome }, REQUEST_TIMEOUT).await
 }
 
-/// Registers the handlers of its requests from other nodes.
-pub fn register_rpcs(quota: &Arc<Quota>, handlers: &mut RpcHandlers) {
-    handlers
-        .add::<UsageRequestV1>(quota)
-        .add::<SharesRequestV1>(quota)
-        .add::<LeaseTotalsRequestV1>(quota)
-        .add::<LeaseRequestV1>(quota)
-        .add::<RecallRequestV1>(quota)
-        .add::<SettleRequestV1>(quota);
+rpcs! {
+    Quota;
+    60: LeaseRequestV1 => LeaseResponseV1;
+    61: RecallRequestV1 => Option<RecallResponseV1>;
+    64: SettleRequestV1 => SettleResponseV1;
+    103: UsageRequestV1 => UsageResponseV1;
+    104: SharesRequestV1 => SharesResponseV1;
+    105: LeaseTotalsRequestV1 => LeaseTotalsResponseV1;
 }

@@ -34,12 +34,12 @@ use crate::decide::LeaderContext;
 use crate::quota::Quota;
 use crate::replicas::{LocalReplicas, meta};
 use crate::route::here::{Attempt, decide_here};
-use crate::route::messages::{ForwardRequestV1, ForwardResponseV1, KIND_FORWARD, PeekRequestV1};
+use crate::route::messages::{ForwardRequestV1, ForwardResponseV1, KIND_FORWARD, PeekRequestV1, PeekResponseV1};
 use crate::rules::cache::Rules;
 use crate::rules::compiled::Prepared;
 use crate::runtime::message::Message;
 use crate::runtime::options::Options;
-use crate::runtime::rpc::{PendingResponse, RpcHandlers};
+use crate::runtime::rpc::{PendingResponse, rpcs};
 use crate::runtime::spans;
 use crate::runtime::topology::TopologyWatch;
 
@@ -399,9 +399,9 @@ fn handle_forward(router: &Arc<Router>, from: NodeId, body: &[u8]) -> PendingRes
     Some(attempt.map(encode_answers).instrument(span).boxed())
 }
 
-/// Registers the handlers of its requests from other nodes.
-pub fn register_rpcs(router: &Arc<Router>, handlers: &mut RpcHandlers) {
-    handlers.add::<PeekRequestV1>(router).add_raw(KIND_FORWARD, router, handle_forward);
+rpcs! {
+    Router, KIND_FORWARD => handle_forward;
+    114 on Decide: PeekRequestV1 => PeekResponseV1;
 }
 
 #[cfg(test)]

@@ -13,14 +13,14 @@ use crate::decide::observers::Observers;
 use crate::replicas::LocalReplicas;
 use crate::rules::cache::Rules;
 use crate::runtime::options::Options;
-use crate::runtime::rpc::{Rpc, RpcHandlers};
+use crate::runtime::rpc::{Rpc, rpcs};
 use crate::runtime::topology::TopologyWatch;
-use crate::stats::alarms::AlarmsRequestV1;
-use crate::stats::drift::DriftsRequestV1;
-use crate::stats::messages::{CountRequestV1, RefusalsRequestV1};
+use crate::stats::alarms::{AlarmsRequestV1, AlarmsResponseV1};
+use crate::stats::drift::{DriftsRequestV1, DriftsResponseV1};
+use crate::stats::messages::{CountRequestV1, CountResponseV1, RefusalsRequestV1, RefusalsResponseV1};
 use crate::stats::refusal_counts::Refusals;
-use crate::stats::scores::ScoresRequestV1;
-use crate::stats::sla_counts::{Monitor, SlaRequestV1};
+use crate::stats::scores::{ScoresRequestV1, ScoresResponseV1};
+use crate::stats::sla_counts::{Monitor, SlaCountsV1, SlaRequestV1};
 
 pub mod aggregate;
 pub mod alarms;
@@ -78,13 +78,12 @@ impl Stats {
     }
 }
 
-/// Registers the handlers of its requests from other nodes.
-pub fn register_rpcs(stats: &Arc<Stats>, handlers: &mut RpcHandlers) {
-    handlers
-        .add::<CountRequestV1>(stats)
-        .add::<AlarmsRequestV1>(stats)
-        .add::<DriftsRequestV1>(stats)
-        .add::<RefusalsRequestV1>(stats)
-        .add::<ScoresRequestV1>(stats)
-        .add::<SlaRequestV1>(stats);
+rpcs! {
+    Stats;
+    67: AlarmsRequestV1 => AlarmsResponseV1;
+    68: SlaRequestV1 => Vec<SlaCountsV1>;
+    69: ScoresRequestV1 => ScoresResponseV1;
+    71: DriftsRequestV1 => DriftsResponseV1;
+    72: CountRequestV1 => CountResponseV1;
+    115: RefusalsRequestV1 => RefusalsResponseV1;
 }

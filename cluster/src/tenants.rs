@@ -14,9 +14,9 @@ use crate::control::change::commit;
 use crate::control::messages::ChangeRulesV1;
 use crate::replicas::LocalReplicas;
 use crate::rules::cache::Rules;
-use crate::runtime::rpc::RpcHandlers;
+use crate::runtime::rpc::rpcs;
 use crate::runtime::topology::TopologyWatch;
-use crate::tenants::deletion::AgentsLeftRequestV1;
+use crate::tenants::deletion::{AgentsLeftRequestV1, AgentsLeftResponseV1};
 
 pub mod deletion;
 
@@ -49,7 +49,7 @@ pub fn register(tenants: &Arc<Tenants>, handlers: &mut Handlers) {
         });
 }
 
-/// Registers the handlers of its requests from other nodes.
-pub fn register_rpcs(tenants: &Arc<Tenants>, handlers: &mut RpcHandlers) {
-    handlers.add::<AgentsLeftRequestV1>(tenants);
+rpcs! {
+    Tenants;
+    117: AgentsLeftRequestV1 => AgentsLeftResponseV1;
 }

@@ -9,7 +9,6 @@ use nethical_protocol::ids::NodeId;
 use crate::admission::AdmissionState;
 use crate::admission::floods::{CrowdV1, ROUND};
 use crate::runtime::message::{encoded, message};
-use crate::runtime::rpc::RpcRequest;
 
 /// Time limit for a node's report. The farthest regions are 300 ms apart.
 const PATIENCE: Duration = Duration::from_millis(400);
@@ -23,12 +22,8 @@ message! {
 
 encoded!(CrowdV1);
 
-impl RpcRequest for CrowdRequestV1 {
-    const KIND: u16 = 118;
-    type Response = CrowdV1;
-    type Feature = AdmissionState;
-
-    async fn handle(self, admission: Arc<AdmissionState>, _: NodeId) -> CrowdV1 {
+impl CrowdRequestV1 {
+    pub(crate) async fn handle(self, admission: Arc<AdmissionState>, _: NodeId) -> CrowdV1 {
         admission.floods.crowd(admission.world.clock.now())
     }
 }

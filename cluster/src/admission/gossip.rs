@@ -10,7 +10,6 @@ use nethical_world::timeout;
 
 use crate::admission::AdmissionState;
 use crate::admission::bans::BansV1;
-use crate::runtime::rpc::RpcRequest;
 
 /// Interval between two rounds without a new ban. A node that was away hears of all bans after it.
 const ROUND: Duration = Duration::from_secs(10);
@@ -19,13 +18,9 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// Time limit for a node's answer.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-impl RpcRequest for BansV1 {
-    const KIND: u16 = 116;
-    type Response = BansV1;
-    type Feature = AdmissionState;
-
+impl BansV1 {
     /// Takes over the asking node's bans, and answers with those of this one.
-    async fn handle(self, admission: Arc<AdmissionState>, _: NodeId) -> BansV1 {
+    pub(crate) async fn handle(self, admission: Arc<AdmissionState>, _: NodeId) -> BansV1 {
         let now = admission.world.clock.now();
         admission.bans.hear(&self.bans, now);
         BansV1 { bans: admission.bans.told(now) }

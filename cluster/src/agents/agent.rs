@@ -11,36 +11,28 @@ use crate::agents::Agents;
 use crate::agents::messages::{AgentReportV1, AgentRequestV1, AgentResponseV1};
 use crate::decide::actor::command::actor_keys;
 use crate::replicas::leaders::{confirmed_lead, group_of_agent};
-use crate::runtime::rpc::{REQUEST_TIMEOUT, RpcRequest, from_leader};
+use crate::runtime::rpc::{REQUEST_TIMEOUT, from_leader};
 
-impl RpcRequest for AgentRequestV1 {
-    const KIND: u16 = 56;
-    type Response = AgentResponseV1;
-    type Feature = Agents;
-
+impl AgentRequestV1 {
     /// Answers with an agent's state, if a quorum has confirmed this node as leader of its group.
-    async fn handle(self, agents: Arc<Agents>, _: NodeId) -> AgentResponseV1 {
-        agent_here(&agents, self).await
+    pub(crate) async fn handle(self, agents: Arc<Agents>, _: NodeId) -> AgentResponseV1 {
+        let group = match group_of_agent(&agents.replicas, &self.tenant, &self.agent) {
+            Ok(group) => group,
+            Err(problem) => return AgentResponseV1::Problem(problem),
+        };
+        let lead = match confirmed_lead(&agents.replicas, group, REQUEST_TIMEOUT).await {
+            Ok((_, lead)) => lead,
+            Err(hint) => return AgentResponseV1::NotLeader(hint),
+        };
+        let view = agents.rules.view();
+        let Some(tenant) = view.tenant(&self.tenant) else { return AgentResponseV1::NotLeader(None) };
+        let actor = actor_keys(tenant, &self.agent);
+        let machine = lead.machine().lock();
+        AgentResponseV1::Agent(report(group, &machine.ledger.agent_view(&actor)))
     }
 }
 
 from_leader!(AgentResponseV1 => AgentReportV1; Agent(report) => Ok(report), Problem(problem) => Err(problem));
-
-async fn agent_here(agents: &Agents, ask: AgentRequestV1) -> AgentResponseV1 {
-    let group = match group_of_agent(&agents.replicas, &ask.tenant, &ask.agent) {
-        Ok(group) => group,
-        Err(problem) => return AgentResponseV1::Problem(problem),
-    };
-    let lead = match confirmed_lead(&agents.replicas, group, REQUEST_TIMEOUT).await {
-        Ok((_, lead)) => lead,
-        Err(hint) => return AgentResponseV1::NotLeader(hint),
-    };
-    let view = agents.rules.view();
-    let Some(tenant) = view.tenant(&ask.tenant) else { return AgentResponseV1::NotLeader(None) };
-    let actor = actor_keys(tenant, &ask.agent);
-    let machine = lead.machine().lock();
-    AgentResponseV1::Agent(report(group, &machine.ledger.agent_view(&actor)))
-}
 
 /// State of an agent, for other nodes.
 pub fn report(group: GroupId, facts: &AgentFacts) -> AgentReportV1 {

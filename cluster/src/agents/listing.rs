@@ -23,7 +23,7 @@ use crate::agents::agent::{report, shown};
 use crate::agents::messages::{AgentPlaceV1, AgentsRequestV1, AgentsResponseV1, ListedAgentV1};
 use crate::agents::names::{AGENTS_READ, Names};
 use crate::replicas::leaders::{ask_leader, confirmed_lead};
-use crate::runtime::rpc::{REQUEST_TIMEOUT, RpcRequest, from_leader};
+use crate::runtime::rpc::{REQUEST_TIMEOUT, from_leader};
 
 /// Default page size.
 const PAGE_DEFAULT: usize = 50;
@@ -75,7 +75,7 @@ pub async fn names(agents: &Arc<Agents>, only: Vec<KeyedId>, patience: Duration)
 
 /// Answers of all partitions, and the partitions that did not answer.
 async fn all(this: &Arc<Agents>, ask: &AgentsRequestV1, patience: Duration) -> (Vec<ListedAgentV1>, Vec<u32>) {
-    let groups: Vec<u32> = this.topology.groups().filter(|group| group.is_partition()).map(|group| group.0).collect();
+    let groups: Vec<u32> = this.topology.partitions().map(|group| group.0).collect();
     let asked = groups.iter().map(|group| async move {
         let ask = AgentsRequestV1 { group: *group, ..ask.clone() };
         ask_leader(&this.replicas, GroupId(*group), &ask, patience).await.ok()
@@ -90,34 +90,26 @@ async fn all(this: &Arc<Agents>, ask: &AgentsRequestV1, patience: Duration) -> (
     (found, awaiting)
 }
 
-impl RpcRequest for AgentsRequestV1 {
-    const KIND: u16 = 106;
-    type Response = AgentsResponseV1;
-    type Feature = Agents;
-
+impl AgentsRequestV1 {
     /// Answers with a group's first agents, if a quorum has confirmed this node as its leader.
-    async fn handle(self, agents: Arc<Agents>, _: NodeId) -> AgentsResponseV1 {
-        agents_here(agents, self).await
+    pub(crate) async fn handle(self, agents: Arc<Agents>, _: NodeId) -> AgentsResponseV1 {
+        let group = GroupId(self.group);
+        let replica = match confirmed_lead(&agents.replicas, group, REQUEST_TIMEOUT).await {
+            Ok((replica, _)) => replica,
+            Err(hint) => return AgentsResponseV1::NotLeader(hint),
+        };
+        let names = Names::new(agents.clone(), replica.clone());
+        let next = move |after| replica.machine.lock().ledger.agents_after(after, AGENTS_READ);
+        let found = heavy(&*agents.world.heavy, move || first(&self, next, |key| names.of(key))).await;
+        let found = found.unwrap_or_default();
+        if found.iter().any(|agent| agent.name.is_none()) {
+            agents.observers.agent_names.lack(group);
+        }
+        AgentsResponseV1::Found(found)
     }
 }
 
 from_leader!(AgentsResponseV1 => Vec<ListedAgentV1>; Found(agents) => Ok(agents));
-
-async fn agents_here(agents: Arc<Agents>, ask: AgentsRequestV1) -> AgentsResponseV1 {
-    let group = GroupId(ask.group);
-    let replica = match confirmed_lead(&agents.replicas, group, REQUEST_TIMEOUT).await {
-        Ok((replica, _)) => replica,
-        Err(hint) => return AgentsResponseV1::NotLeader(hint),
-    };
-    let names = Names::new(agents.clone(), replica.clone());
-    let next = move |after| replica.machine.lock().ledger.agents_after(after, AGENTS_READ);
-    let found = heavy(&*agents.world.heavy, move || first(&ask, next, |key| names.of(key))).await;
-    let found = found.unwrap_or_default();
-    if found.iter().any(|agent| agent.name.is_none()) {
-        agents.observers.agent_names.lack(group);
-    }
-    AgentsResponseV1::Found(found)
-}
 
 /// First agents in the order asked for. `next` returns the agents after a key, a few at a time.
 fn first(

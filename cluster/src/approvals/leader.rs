@@ -29,15 +29,11 @@ use crate::decide::actor::term::LeaderState;
 use crate::decide::replica::PartitionReplica;
 use crate::replicas::leaders::{confirmed_lead, lead_of};
 use crate::rules::view::Tenant;
-use crate::runtime::rpc::{REQUEST_TIMEOUT, RpcRequest, from_leader};
+use crate::runtime::rpc::{REQUEST_TIMEOUT, from_leader};
 
-impl RpcRequest for ReviewRequestV1 {
-    const KIND: u16 = 65;
-    type Response = ReviewResponseV1;
-    type Feature = Approvals;
-
+impl ReviewRequestV1 {
     /// Records a person's decision, if this node leads the approval's group.
-    async fn handle(self, approvals: Arc<Approvals>, _: NodeId) -> ReviewResponseV1 {
+    pub(crate) async fn handle(self, approvals: Arc<Approvals>, _: NodeId) -> ReviewResponseV1 {
         let (replica, lead) = match lead_of(&approvals.replicas, self.approval.log.group) {
             Ok(found) => found,
             Err(hint) => return ReviewResponseV1::NotLeader(hint),
@@ -182,13 +178,9 @@ pub fn no_approval(id: DecisionId) -> Problem {
     Problem::new(Code::NotFound, format!("there is no approval {id}, or it ended so long ago that it is forgotten"))
 }
 
-impl RpcRequest for ApprovalsRequestV1 {
-    const KIND: u16 = 66;
-    type Response = ApprovalsResponseV1;
-    type Feature = Approvals;
-
+impl ApprovalsRequestV1 {
     /// Lists approvals, if a quorum has confirmed this node as leader of their group.
-    async fn handle(self, approvals: Arc<Approvals>, _: NodeId) -> ApprovalsResponseV1 {
+    pub(crate) async fn handle(self, approvals: Arc<Approvals>, _: NodeId) -> ApprovalsResponseV1 {
         approvals_here(&approvals, self).await
     }
 }

@@ -42,7 +42,7 @@ pub async fn list(this: Arc<Approvals>, query: ApprovalQuery) -> Result<Approval
             Some(cursor.parse().map_err(|error| Problem::new(Code::MalformedRequest, format!("cursor: {error}")))?)
         }
     };
-    let groups = this.topology.groups().filter(|group| group.is_partition());
+    let groups = this.topology.partitions();
     let groups: Vec<GroupId> = groups.filter(|group| after.is_none_or(|id| *group >= id.log.group)).collect();
     let asked = groups.iter().map(|group| {
         let after = after.filter(|id| id.log.group == *group).map_or(0, |id| id.leaf_index);
@@ -87,7 +87,7 @@ pub async fn decide(approvals: Arc<Approvals>, word: ApprovalWord) -> Result<App
 }
 
 fn check_group(approvals: &Approvals, id: DecisionId) -> Result<(), Problem> {
-    match id.log.group.is_partition() && approvals.topology.groups().any(|known| known == id.log.group) {
+    match approvals.topology.has_partition(id.log.group) {
         true => Ok(()),
         false => Err(leader::no_approval(id)),
     }

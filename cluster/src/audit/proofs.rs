@@ -6,12 +6,14 @@ use nethical_protocol::api::*;
 use nethical_world::World;
 
 use crate::api::Handlers;
-use crate::audit::proofs::messages::{CoverRequestV1, PublishedRequestV1, VouchRequestV1};
+use crate::audit::proofs::messages::{
+    CoverRequestV1, CoverResponseV1, PublishedRequestV1, PublishedResponseV1, VouchRequestV1, VouchResponseV1,
+};
 use crate::audit::signing::CheckpointSigner;
 use crate::control::leader_memory::{Gathered, Witnessed};
 use crate::replicas::LocalReplicas;
 use crate::runtime::options::Options;
-use crate::runtime::rpc::{Rpc, RpcHandlers};
+use crate::runtime::rpc::{Rpc, rpcs};
 use crate::runtime::topology::TopologyWatch;
 
 pub mod checkpoint;
@@ -40,7 +42,9 @@ pub fn register(proofs: &Arc<Proofs>, handlers: &mut Handlers) {
     handlers.of(proofs).on(|proofs, _, GetReceipt { decision_id }| publish::receipt(proofs, decision_id));
 }
 
-/// Registers the handlers of its requests from other nodes.
-pub fn register_rpcs(proofs: &Arc<Proofs>, handlers: &mut RpcHandlers) {
-    handlers.add::<VouchRequestV1>(proofs).add::<CoverRequestV1>(proofs).add::<PublishedRequestV1>(proofs);
+rpcs! {
+    Proofs;
+    75 on Bulk: PublishedRequestV1 => PublishedResponseV1;
+    76: VouchRequestV1 => VouchResponseV1;
+    77 on Bulk: CoverRequestV1 => CoverResponseV1;
 }

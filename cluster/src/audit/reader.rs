@@ -14,16 +14,18 @@ use nethical_trail::body::BodyV1;
 use nethical_trail::cold::cache::Promoted;
 use nethical_trail::cold::parts::ColdParts;
 use nethical_trail::text::file::Texts;
-use nethical_world::{Lane, World};
+use nethical_world::World;
 
 use crate::api::Handlers;
-use crate::audit::reader::messages::{LeavesRequestV1, LeavesV1, OpenBodiesRequestV1, SearchRequestV1};
+use crate::audit::reader::messages::{
+    LeavesRequestV1, LeavesV1, OpenBodiesRequestV1, OpenBodiesResponseV1, SearchRequestV1, SearchResponseV1,
+};
 use crate::decide::keys::Keys;
 use crate::replicas::LocalReplicas;
 use crate::rules::cache::Rules;
 use crate::rules::compiled::Prepared;
 use crate::runtime::options::Options;
-use crate::runtime::rpc::{Rpc, RpcHandlers, RpcRequest};
+use crate::runtime::rpc::{Rpc, rpcs};
 use crate::runtime::topology::TopologyWatch;
 
 pub mod cold_body;
@@ -80,7 +82,7 @@ pub async fn action_of(reader: &Arc<AuditReader>, id: DecisionId) -> Result<Opti
 /// Returns the tenant of a record.
 pub async fn tenant_of(reader: &AuditReader, id: DecisionId) -> Result<String, Problem> {
     let none = || not_found("record", id);
-    if !id.log.group.is_partition() || !reader.topology.groups().any(|known| known == id.log.group) {
+    if !reader.topology.has_partition(id.log.group) {
         return Err(none());
     }
     let found = reader.leaves(id.log.group, id.leaf_index, 1).await?;
@@ -170,20 +172,17 @@ impl AuditReader {
     }
 }
 
-impl RpcRequest for LeavesRequestV1 {
-    const KIND: u16 = 58;
-    const LANE: Lane = Lane::Bulk;
-    type Response = Option<LeavesV1>;
-    type Feature = AuditReader;
-
+impl LeavesRequestV1 {
     /// Answers only from this node's data. Otherwise two nodes that both lack a leaf would ask each
     /// other in a loop.
-    async fn handle(self, reader: Arc<AuditReader>, _: NodeId) -> Option<LeavesV1> {
+    pub(crate) async fn handle(self, reader: Arc<AuditReader>, _: NodeId) -> Option<LeavesV1> {
         reader.leaves_here(GroupId(self.group), self.from, self.count.min(LEAVES_MAX)).await?.ok()
     }
 }
 
-/// Registers the handlers of its requests from other nodes.
-pub fn register_rpcs(reader: &Arc<AuditReader>, handlers: &mut RpcHandlers) {
-    handlers.add::<LeavesRequestV1>(reader).add::<OpenBodiesRequestV1>(reader).add::<SearchRequestV1>(reader);
+rpcs! {
+    AuditReader;
+    58 on Bulk: LeavesRequestV1 => Option<LeavesV1>;
+    82 on Bulk: OpenBodiesRequestV1 => OpenBodiesResponseV1;
+    85 on Bulk: SearchRequestV1 => SearchResponseV1;
 }

@@ -48,7 +48,7 @@ use crate::rules::{AskV1, ControlMachine};
 use crate::runtime::log_time::Timekeeper;
 use crate::runtime::options::Options;
 use crate::runtime::report::reports;
-use crate::runtime::rpc::{Rpc, RpcHandlers, RpcRequest};
+use crate::runtime::rpc::{Rpc, rpcs};
 use crate::runtime::topology::TopologyWatch;
 
 pub mod messages;
@@ -373,13 +373,9 @@ async fn call(rotation: &KeyRotation, node: NodeId, ask: &SeedsRequestV1) -> Opt
     rotation.rpc.call(node, ask, PATIENCE).await.ok()?.flatten()
 }
 
-impl RpcRequest for SeedsRequestV1 {
-    const KIND: u16 = 95;
-    type Response = Option<SeedsResponseV1>;
-    type Feature = KeyRotation;
-
+impl SeedsRequestV1 {
     /// Answers about seeds. A node that may not ask gets no answer.
-    async fn handle(self, rotation: Arc<KeyRotation>, from: NodeId) -> Option<SeedsResponseV1> {
+    pub(crate) async fn handle(self, rotation: Arc<KeyRotation>, from: NodeId) -> Option<SeedsResponseV1> {
         if part_of(&rotation, from) < SigningRole::needed(&self) {
             tracing::warn!(node = %from, "a node asks about signing seeds that is not entitled to: it gets no answer");
             return None;
@@ -521,7 +517,7 @@ fn known_keys(rotation: &KeyRotation, awaits: &[u64]) -> Result<VerifierKeys, Pr
     let newest = newest.ok_or_else(|| Problem::new(Code::NotReady, "this node has no signing key"))?;
     let origin = |group: GroupId| LogId { group, era: 1 }.origin(&cluster);
     let vkey = |group| newest.key(&origin(group)).map(|key| key.to_string()).map_err(internal);
-    let vkeys = rotation.topology.groups().filter(|group| group.is_partition()).map(vkey).collect::<Result<_, _>>()?;
+    let vkeys = rotation.topology.partitions().map(vkey).collect::<Result<_, _>>()?;
     let cluster_log = vkey(GroupId::CONTROL)?;
     let witnesses = rotation.options.witnesses.iter().map(|witness| witness.key.to_string()).collect();
     let signing = zone_keys(view.signing(), &newest, awaits);
@@ -531,9 +527,9 @@ fn known_keys(rotation: &KeyRotation, awaits: &[u64]) -> Result<VerifierKeys, Pr
     Ok(VerifierKeys { vkeys, cluster_log, witnesses, signing, cosigner_keys, cosigners: Vec::new(), cluster })
 }
 
-/// Registers the handlers of its requests from other nodes.
-pub fn register_rpcs(rotation: &Arc<KeyRotation>, handlers: &mut RpcHandlers) {
-    handlers.add::<SeedsRequestV1>(rotation);
+rpcs! {
+    KeyRotation;
+    95: SeedsRequestV1 => Option<SeedsResponseV1>;
 }
 
 #[cfg(test)]

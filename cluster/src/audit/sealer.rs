@@ -18,7 +18,7 @@ use nethical_trail::AuditStore;
 use nethical_trail::host::{Host, Offer, Pair, Replicas};
 use nethical_trail::sealer::copy::Throttle;
 use nethical_trail::tail::Record;
-use nethical_world::{Clock, Lane, World};
+use nethical_world::{Clock, World};
 
 use crate::audit::reader::messages::{LeavesRequestV1, LeavesV1, RecordsRequestV1};
 use crate::audit::sealer::correlation::Correlation;
@@ -27,7 +27,7 @@ use crate::audit::signing::{CheckpointSigner, sign};
 use crate::replicas::LocalReplicas;
 use crate::runtime::message::message;
 use crate::runtime::options::Options;
-use crate::runtime::rpc::{Rpc, RpcHandlers, RpcRequest};
+use crate::runtime::rpc::{Rpc, RpcRequest, rpcs};
 use crate::runtime::topology::TopologyWatch;
 
 pub mod correlation;
@@ -164,25 +164,15 @@ fn store(sealer: &SealerHost, group: u32, era: u32) -> Option<Arc<AuditStore>> {
     sealer.replicas.audit(GroupId(group)).filter(|store| store.log().era == era)
 }
 
-impl RpcRequest for SegmentRequestV1 {
-    const KIND: u16 = 112;
-    const LANE: Lane = Lane::Bulk;
-    type Response = Option<SegmentResponseV1>;
-    type Feature = SealerHost;
-
-    async fn handle(self, sealer: Arc<SealerHost>, _: NodeId) -> Option<SegmentResponseV1> {
+impl SegmentRequestV1 {
+    pub(crate) async fn handle(self, sealer: Arc<SealerHost>, _: NodeId) -> Option<SegmentResponseV1> {
         let offer = store(&sealer, self.group, self.era)?.offer(self.first, self.size).await.ok().flatten();
         offer.map(|Offer { seal, proof, file_bytes }| SegmentResponseV1 { seal, proof, file_bytes })
     }
 }
 
-impl RpcRequest for SegmentPartRequestV1 {
-    const KIND: u16 = 113;
-    const LANE: Lane = Lane::Bulk;
-    type Response = Option<SegmentPartResponseV1>;
-    type Feature = SealerHost;
-
-    async fn handle(self, sealer: Arc<SealerHost>, _: NodeId) -> Option<SegmentPartResponseV1> {
+impl SegmentPartRequestV1 {
+    pub(crate) async fn handle(self, sealer: Arc<SealerHost>, _: NodeId) -> Option<SegmentPartResponseV1> {
         let part = store(&sealer, self.group, self.era)?.part(self.first, self.digest, self.at).await;
         let mut bytes = part.ok().flatten()?.to_vec();
         if buggify!("copy.other-bytes") && !bytes.is_empty() {
@@ -208,7 +198,8 @@ fn add_up(sealer: &SealerHost, group: GroupId, records: &[Arc<Record>]) {
     }
 }
 
-/// Registers the handlers of its requests from other nodes.
-pub fn register_rpcs(sealer: &Arc<SealerHost>, handlers: &mut RpcHandlers) {
-    handlers.add::<SegmentRequestV1>(sealer).add::<SegmentPartRequestV1>(sealer);
+rpcs! {
+    SealerHost;
+    112 on Bulk: SegmentRequestV1 => Option<SegmentResponseV1>;
+    113 on Bulk: SegmentPartRequestV1 => Option<SegmentPartResponseV1>;
 }

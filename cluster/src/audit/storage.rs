@@ -8,15 +8,17 @@ use nethical_world::World;
 
 use crate::api::Handlers;
 use crate::audit::reader::AuditReader;
-use crate::audit::reader::messages::RecordsRequestV1;
+use crate::audit::reader::messages::{LeavesV1, RecordsRequestV1};
 use crate::audit::sealer::SealerHost;
 use crate::audit::storage::cold_tier::files;
-use crate::audit::storage::messages::{ColdFilesRequestV1, FsckRequestV1, TiersRequestV1};
+use crate::audit::storage::messages::{
+    ColdFilesRequestV1, ColdFilesResponseV1, FsckRequestV1, FsckResponseV1, TiersRequestV1, TiersResponseV1,
+};
 use crate::decide::keys::Keys;
 use crate::replicas::LocalReplicas;
 use crate::rules::cache::Rules;
 use crate::runtime::options::Options;
-use crate::runtime::rpc::{Rpc, RpcHandlers};
+use crate::runtime::rpc::{Rpc, rpcs};
 use crate::runtime::topology::TopologyWatch;
 
 pub mod cold_tier;
@@ -52,11 +54,10 @@ pub fn register(storage: &Arc<AuditStorage>, handlers: &mut Handlers) {
         .on(async |storage, _, BeginFsck {}| Ok(scrub::list(storage, true).await));
 }
 
-/// Registers the handlers of its requests from other nodes.
-pub fn register_rpcs(storage: &Arc<AuditStorage>, handlers: &mut RpcHandlers) {
-    handlers
-        .add::<ColdFilesRequestV1>(storage)
-        .add::<FsckRequestV1>(storage)
-        .add::<RecordsRequestV1>(storage)
-        .add::<TiersRequestV1>(storage);
+rpcs! {
+    AuditStorage;
+    87: FsckRequestV1 => FsckResponseV1;
+    88 on Bulk: RecordsRequestV1 => Option<LeavesV1>;
+    97: TiersRequestV1 => TiersResponseV1;
+    98: ColdFilesRequestV1 => ColdFilesResponseV1;
 }

@@ -37,7 +37,7 @@ use crate::rules::policies::Bundles;
 use crate::rules::signing_keys::SigningAskV1;
 use crate::rules::topology::{self, TopologyChangeV1};
 use crate::rules::{AskV1, ChangeV1, Changed, ControlEntryV1, ControlMachine, ErasureV1};
-use crate::runtime::rpc::{REQUEST_TIMEOUT, RpcRequest};
+use crate::runtime::rpc::REQUEST_TIMEOUT;
 
 /// Maximum wait for the acknowledgement. After it, the change is reported as pending.
 const ACK_PATIENCE: Duration = Duration::from_secs(3);
@@ -45,13 +45,9 @@ const ACK_PATIENCE: Duration = Duration::from_secs(3);
 /// Maximum encoded bytes of a change. The rest of an entry is for what the leader adds to it.
 const CHANGE_BYTES_MAX: usize = ENTRY_BYTES_MAX - 4_096;
 
-impl RpcRequest for ChangeRequestV1 {
-    const KIND: u16 = 51;
-    type Response = ChangeResponseV1;
-    type Feature = ControlClient;
-
+impl ChangeRequestV1 {
     /// Makes a change of the rules, if this node leads the control group.
-    async fn handle(self, client: Arc<ControlClient>, _: NodeId) -> ChangeResponseV1 {
+    pub(crate) async fn handle(self, client: Arc<ControlClient>, _: NodeId) -> ChangeResponseV1 {
         change_here(&client, self).await
     }
 }
@@ -277,7 +273,7 @@ fn missing(
     let (term, now) = (control.group.leadership().borrow().term, client.world.clock.now());
     let (mut groups, mut nodes) = (Vec::new(), Vec::new());
     if matches!(awaited, Awaited::Partitions | Awaited::Everybody) {
-        let partitions = client.topology.groups().filter(|group| group.is_partition());
+        let partitions = client.topology.partitions();
         groups = client.heard.awaiting(term, revision.0, partitions, now);
     }
     if matches!(awaited, Awaited::Nodes | Awaited::Everybody) {

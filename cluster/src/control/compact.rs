@@ -27,7 +27,7 @@ pub async fn run(client: Arc<ControlClient>) {
             continue;
         };
         let leads = control.group.leadership().borrow().here;
-        let through = client.heard.applied_by_all(client.topology.groups().filter(|group| group.is_partition()));
+        let through = client.heard.applied_by_all(client.topology.partitions());
         let revisions_min = probe::knob("control.compact-revisions", COMPACT_REVISIONS);
         let is_due = leads && control.machine.lock().state.is_compaction_due(through, revisions_min);
         if !is_due {

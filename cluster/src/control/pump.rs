@@ -23,7 +23,6 @@ use crate::decide::replica::PartitionReplica;
 use crate::replicas::Plain;
 use crate::replicas::leaders::{CALL_PATIENCE, confirmed_leader, control_here, control_leader, look_for_control};
 use crate::rules::{AskV1, ControlMachine};
-use crate::runtime::rpc::RpcRequest;
 
 /// Interval between fetches without a notification.
 const FETCH_EVERY: Duration = Duration::from_secs(1);
@@ -40,14 +39,10 @@ const FACTS_MAX: usize = 256;
 /// Maximum encoded bytes of these facts. The command has them twice: in its header and its body.
 const FACTS_BYTES_MAX: usize = ENTRY_BYTES_MAX / 4;
 
-impl RpcRequest for FetchRulesRequestV1 {
-    const KIND: u16 = 49;
-    type Response = FetchRulesResponseV1;
-    type Feature = ControlClient;
-
+impl FetchRulesRequestV1 {
     /// Answers a node's fetch with new events. Records the revisions that its partitions have
     /// applied.
-    async fn handle(self, client: Arc<ControlClient>, _: NodeId) -> FetchRulesResponseV1 {
+    pub(crate) async fn handle(self, client: Arc<ControlClient>, _: NodeId) -> FetchRulesResponseV1 {
         let control = match confirmed_leader(&client.replicas).await {
             Ok(control) => control,
             Err(hint) => return FetchRulesResponseV1::NotLeader(hint),

@@ -37,7 +37,6 @@ use crate::erasure::messages::{
 };
 use crate::rules::ErasureV1;
 use crate::rules::ended::Ending;
-use crate::runtime::rpc::RpcRequest;
 
 /// Interval between checks of a group that needs nothing.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -306,13 +305,9 @@ async fn call(erasure: &Erasure, node: NodeId, ask: &RingKeyRequestV1) -> Option
     erasure.rpc.call(node, ask, PATIENCE).await.ok()?
 }
 
-impl RpcRequest for RingKeyRequestV1 {
-    const KIND: u16 = 81;
-    type Response = RingKeyResponseV1;
-    type Feature = Erasure;
-
+impl RingKeyRequestV1 {
     /// Answers about ring keys. Refuses nodes without a replica of the group.
-    async fn handle(self, erasure: Arc<Erasure>, from: NodeId) -> RingKeyResponseV1 {
+    pub(crate) async fn handle(self, erasure: Arc<Erasure>, from: NodeId) -> RingKeyResponseV1 {
         let (Self::Put { group, .. } | Self::Get { group, .. } | Self::Held { group, .. }) = &self;
         let group = GroupId(*group);
         match erasure.topology.holders(group).contains(&from) {
@@ -373,12 +368,8 @@ fn may_have_words(erasure: &Erasure, group: GroupId, past: &[u64]) -> bool {
     !text_index::is_clean(&erasure.storage, &replica) || (!has_heard && erasure.reader.texts.has_any(group))
 }
 
-impl RpcRequest for ErasuresRequestV1 {
-    const KIND: u16 = 83;
-    type Response = ErasuresResponseV1;
-    type Feature = Erasure;
-
-    async fn handle(self, erasure: Arc<Erasure>, _: NodeId) -> ErasuresResponseV1 {
+impl ErasuresRequestV1 {
+    pub(crate) async fn handle(self, erasure: Arc<Erasure>, _: NodeId) -> ErasuresResponseV1 {
         let led = erasure.replicas.partitions().into_iter().filter(|replica| replica.lead().is_some());
         let of = |replica: Arc<PartitionReplica>| {
             let state = replica.machine.lock().ledger.erasure_state();
@@ -407,7 +398,7 @@ pub async fn reports(erasure: &Arc<Erasure>) -> Vec<GroupErasureV1> {
 pub async fn views(this: Arc<Erasure>, only: Option<u64>) -> Vec<ErasureView> {
     let told: BTreeMap<u32, GroupErasureV1> =
         reports(&this).await.into_iter().map(|report| (report.group, report)).collect();
-    let groups: Vec<u32> = this.topology.groups().filter(|group| group.is_partition()).map(|group| group.0).collect();
+    let groups: Vec<u32> = this.topology.partitions().map(|group| group.0).collect();
     let view = this.rules.view();
     let is_asked = |revision: ControlRevision| only.is_none_or(|only| revision.0 == only);
     let asked = view.erasures().iter().rev().filter(|(revision, _)| is_asked(**revision)).take(VIEWS_MAX);

@@ -58,8 +58,7 @@ async fn one(erasure: Arc<Erasure>, id: ControlRevision) -> Result<LegalHoldView
 pub async fn views(erasure: Arc<Erasure>, only: Option<u64>, tenant: Option<String>) -> Vec<LegalHoldView> {
     let told: BTreeMap<u32, u64> =
         erase::reports(&erasure).await.into_iter().map(|report| (report.group, report.control_rev)).collect();
-    let groups: Vec<u32> =
-        erasure.topology.groups().filter(|group| group.is_partition()).map(|group| group.0).collect();
+    let groups: Vec<u32> = erasure.topology.partitions().map(|group| group.0).collect();
     let awaiting = |revision: ControlRevision| {
         let is_behind = |group: &&u32| told.get(group).is_none_or(|applied| *applied < revision.0);
         groups.iter().filter(is_behind).copied().collect()

@@ -21,19 +21,66 @@ use crate::decide::replica::PartitionReplica;
 use crate::holds::Holds;
 use crate::holds::messages::{HoldAgentRequestV1, HoldAgentResponseV1};
 use crate::replicas::leaders::{confirmed_lead, group_of_agent, lead_of};
-use crate::runtime::rpc::{FromLeader, RpcRequest};
+use crate::runtime::rpc::FromLeader;
 
 /// Time limit for an administrative proposal.
 pub const PATIENCE: Duration = Duration::from_secs(5);
 
-impl RpcRequest for HoldAgentRequestV1 {
-    const KIND: u16 = 55;
-    type Response = HoldAgentResponseV1;
-    type Feature = Holds;
-
+impl HoldAgentRequestV1 {
     /// Places or lifts an agent's hold-order, if this node leads the agent's group.
-    async fn handle(self, holds: Arc<Holds>, _: NodeId) -> HoldAgentResponseV1 {
-        hold_here(&holds, self).await
+    pub(crate) async fn handle(self, holds: Arc<Holds>, _: NodeId) -> HoldAgentResponseV1 {
+        let HoldScope::Agent { tenant: tenant_name, agent } = self.spec.scope.clone() else {
+            return HoldAgentResponseV1::Problem(Problem::new(
+                Code::InvalidControl,
+                "only a hold on one agent goes to its group",
+            ));
+        };
+        let group = match group_of_agent(&holds.replicas, &tenant_name, &agent) {
+            Ok(group) => group,
+            Err(problem) => return HoldAgentResponseV1::Problem(problem),
+        };
+        // Only a leader confirmed by a quorum can be sure that nothing is held.
+        let found = if self.lift {
+            confirmed_lead(&holds.replicas, group, PATIENCE).await
+        } else {
+            lead_of(&holds.replicas, group)
+        };
+        let (replica, lead) = match found {
+            Ok(found) => found,
+            Err(hint) => return HoldAgentResponseV1::NotLeader(hint),
+        };
+        let view = holds.rules.view();
+        let Some(tenant) = view.tenant(&tenant_name) else { return HoldAgentResponseV1::NotLeader(None) };
+        let plaintext = BodyV1::Hold(self.spec.clone()).to_bytes();
+        let actor = actor_keys(tenant, &agent);
+        let sealed = match Sealer::default().seal(&lead, &actor, None, &plaintext) {
+            Ok(sealed) => sealed,
+            Err(problem) => return HoldAgentResponseV1::Problem(problem),
+        };
+        let request = RequestKey {
+            id: tenant.keys.keyed_id("request", &self.request_id),
+            content: tenant.keys.content_mac(&[agent.as_bytes(), &[u8::from(self.lift)]]),
+            issued_at_ms: self.issued_at_ms,
+            client_chosen: true,
+        };
+        let order = HoldOrderV1 {
+            request,
+            actor,
+            effect: self.spec.effect,
+            ttl_ns: self.spec.ttl_s.saturating_mul(1_000_000_000),
+            body_commitment: sealed.commitment,
+            sealing: Some(sealed.sealing.agent),
+            approvers: self.spec.approvers,
+            names: self.spec.approver_names.iter().map(|name| tenant.keys.keyed_id("approver", name)).collect(),
+            approver: tenant.keys.keyed_id("approver", &self.spec.approver),
+            authority: self.spec.authority,
+            control_rev: view.revision(),
+        };
+        if let Err(problem) = check_release(&lead, &order, &self, holds.world.clock.wall_ns()) {
+            return HoldAgentResponseV1::Problem(problem);
+        }
+        let header = if self.lift { HeaderV1::LiftHoldOrder(order) } else { HeaderV1::PlaceHoldOrder(order) };
+        held(&holds, &replica, &lead, header, sealed.bytes).await
     }
 }
 
@@ -50,58 +97,6 @@ impl FromLeader for HoldAgentResponseV1 {
             Self::NotLeader(hint) => Err(hint),
         }
     }
-}
-
-async fn hold_here(holds: &Holds, ask: HoldAgentRequestV1) -> HoldAgentResponseV1 {
-    let HoldScope::Agent { tenant: tenant_name, agent } = ask.spec.scope.clone() else {
-        return HoldAgentResponseV1::Problem(Problem::new(
-            Code::InvalidControl,
-            "only a hold on one agent goes to its group",
-        ));
-    };
-    let group = match group_of_agent(&holds.replicas, &tenant_name, &agent) {
-        Ok(group) => group,
-        Err(problem) => return HoldAgentResponseV1::Problem(problem),
-    };
-    // Only a leader confirmed by a quorum can be sure that nothing is held.
-    let found =
-        if ask.lift { confirmed_lead(&holds.replicas, group, PATIENCE).await } else { lead_of(&holds.replicas, group) };
-    let (replica, lead) = match found {
-        Ok(found) => found,
-        Err(hint) => return HoldAgentResponseV1::NotLeader(hint),
-    };
-    let view = holds.rules.view();
-    let Some(tenant) = view.tenant(&tenant_name) else { return HoldAgentResponseV1::NotLeader(None) };
-    let plaintext = BodyV1::Hold(ask.spec.clone()).to_bytes();
-    let actor = actor_keys(tenant, &agent);
-    let sealed = match Sealer::default().seal(&lead, &actor, None, &plaintext) {
-        Ok(sealed) => sealed,
-        Err(problem) => return HoldAgentResponseV1::Problem(problem),
-    };
-    let request = RequestKey {
-        id: tenant.keys.keyed_id("request", &ask.request_id),
-        content: tenant.keys.content_mac(&[agent.as_bytes(), &[u8::from(ask.lift)]]),
-        issued_at_ms: ask.issued_at_ms,
-        client_chosen: true,
-    };
-    let order = HoldOrderV1 {
-        request,
-        actor,
-        effect: ask.spec.effect,
-        ttl_ns: ask.spec.ttl_s.saturating_mul(1_000_000_000),
-        body_commitment: sealed.commitment,
-        sealing: Some(sealed.sealing.agent),
-        approvers: ask.spec.approvers,
-        names: ask.spec.approver_names.iter().map(|name| tenant.keys.keyed_id("approver", name)).collect(),
-        approver: tenant.keys.keyed_id("approver", &ask.spec.approver),
-        authority: ask.spec.authority,
-        control_rev: view.revision(),
-    };
-    if let Err(problem) = check_release(&lead, &order, &ask, holds.world.clock.wall_ns()) {
-        return HoldAgentResponseV1::Problem(problem);
-    }
-    let header = if ask.lift { HeaderV1::LiftHoldOrder(order) } else { HeaderV1::PlaceHoldOrder(order) };
-    held(holds, &replica, &lead, header, sealed.bytes).await
 }
 
 /// Refuses orders that nobody could lift or whose approvers apply would ignore, releases of agents

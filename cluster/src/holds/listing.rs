@@ -29,7 +29,7 @@ use crate::holds::messages::{HeldAgentV1, HeldAgentsRequestV1, HeldAgentsRespons
 use crate::holds::seen::nearest;
 use crate::replicas::leaders::{ask_leader, confirmed_lead};
 use crate::rules::view::{ControlView, HeldScope};
-use crate::runtime::rpc::{REQUEST_TIMEOUT, RpcRequest, from_leader};
+use crate::runtime::rpc::{REQUEST_TIMEOUT, from_leader};
 
 /// Default page size.
 const PAGE_DEFAULT: usize = 50;
@@ -77,7 +77,7 @@ pub async fn list(this: Arc<Holds>, query: HoldQuery) -> Result<HoldList, Proble
         Some(name) => Some(view.tenant(name).ok_or_else(|| this.rules.no_tenant(name))?.id),
         None => None,
     };
-    let groups = this.topology.groups().filter(|group| group.is_partition());
+    let groups = this.topology.partitions();
     let asks: Vec<HeldAgentsRequestV1> = groups
         .filter_map(|group| Some((group.0, after.in_group(group)?)))
         .map(|(group, after)| HeldAgentsRequestV1 { group, after, tenant, count: limit as u64 + 1 })
@@ -151,13 +151,9 @@ async fn ask(holds: &Arc<Holds>, ask: &HeldAgentsRequestV1) -> Option<PartitionH
     Some(PartitionHolds { log: LogId { group, era }, control_rev, held })
 }
 
-impl RpcRequest for HeldAgentsRequestV1 {
-    const KIND: u16 = 102;
-    type Response = HeldAgentsResponseV1;
-    type Feature = Holds;
-
+impl HeldAgentsRequestV1 {
     /// Answers with a group's held agents, if a quorum has confirmed this node as its leader.
-    async fn handle(self, holds: Arc<Holds>, _: NodeId) -> HeldAgentsResponseV1 {
+    pub(crate) async fn handle(self, holds: Arc<Holds>, _: NodeId) -> HeldAgentsResponseV1 {
         match confirmed_lead(&holds.replicas, GroupId(self.group), REQUEST_TIMEOUT).await {
             Ok((replica, _)) => held_here(&replica, &self),
             Err(hint) => HeldAgentsResponseV1::NotLeader(hint),

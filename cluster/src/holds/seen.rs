@@ -33,7 +33,7 @@ use crate::holds::messages::{HasActedRequestV1, HasActedResponseV1};
 use crate::replicas::leaders::{ask_leader, confirmed_lead, group_of_agent};
 use crate::rules::tools::{canonical_id, is_pattern};
 use crate::rules::view::Tenant;
-use crate::runtime::rpc::{FromLeader, RpcRequest};
+use crate::runtime::rpc::FromLeader;
 
 /// Maximum wait for partitions that do not answer.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -79,7 +79,7 @@ pub async fn check(holds: &Arc<Holds>, spec: &HoldSpec) -> Result<Option<String>
         // Agents without a region belong to the region of their leader, which may be on any node.
         HoldScope::Region { region, .. } if is_ours(region) => return Ok(None),
         HoldScope::Agent { tenant, agent } => vec![group_of_agent(&holds.replicas, tenant, agent)?],
-        _ => holds.topology.groups().filter(|group| group.is_partition()).collect(),
+        _ => holds.topology.partitions().collect(),
     };
     let any: Vec<Filter> = filters(holds, scope, tenant.as_deref());
     let asked: FuturesUnordered<_> = groups.into_iter().map(|group| ask(holds, group, any.clone())).collect();
@@ -157,13 +157,9 @@ async fn ask(holds: &Arc<Holds>, group: GroupId, any: Vec<Filter>) -> (u32, HasA
     (group.0, ask_leader(&holds.replicas, group, &ask, PATIENCE).await.unwrap_or(HasActedResponseV1::Unsure))
 }
 
-impl RpcRequest for HasActedRequestV1 {
-    const KIND: u16 = 101;
-    type Response = HasActedResponseV1;
-    type Feature = Holds;
-
+impl HasActedRequestV1 {
     /// Searches a group's log, newest first, if a quorum has confirmed this node as its leader.
-    async fn handle(self, holds: Arc<Holds>, _: NodeId) -> HasActedResponseV1 {
+    pub(crate) async fn handle(self, holds: Arc<Holds>, _: NodeId) -> HasActedResponseV1 {
         let until = holds.world.clock.now() + LOOK_PATIENCE;
         look(&holds, self, until).await
     }

@@ -14,7 +14,6 @@ use nethical_world::timeout;
 
 use crate::membership::Membership;
 use crate::membership::messages::{HelloRequestV1, HelloResponseV1, JoinRequestV2, JoinResponseV2};
-use crate::runtime::rpc::RpcRequest;
 
 /// Time limit for adding a replica. After it, the replica asks again.
 const ADD_PATIENCE: Duration = Duration::from_secs(5);
@@ -57,13 +56,9 @@ impl Ready {
     }
 }
 
-impl RpcRequest for HelloRequestV1 {
-    const KIND: u16 = 53;
-    type Response = HelloResponseV1;
-    type Feature = Membership;
-
+impl HelloRequestV1 {
     /// Answers a peer with this node's knowledge of the peer's replica.
-    async fn handle(self, membership: Arc<Membership>, _: NodeId) -> HelloResponseV1 {
+    pub(crate) async fn handle(self, membership: Arc<Membership>, _: NodeId) -> HelloResponseV1 {
         let group = GroupId(self.group);
         let attending = membership.replicas.attends(group);
         // A replica that is still starting knows no members yet, but its log has them.
@@ -87,14 +82,10 @@ impl RpcRequest for HelloRequestV1 {
     }
 }
 
-impl RpcRequest for JoinRequestV2 {
-    const KIND: u16 = 109;
-    type Response = JoinResponseV2;
-    type Feature = Membership;
-
+impl JoinRequestV2 {
     /// Adds the asking node's replica, if this node leads the group and the topology wants it
     /// there.
-    async fn handle(self, membership: Arc<Membership>, from: NodeId) -> JoinResponseV2 {
+    pub(crate) async fn handle(self, membership: Arc<Membership>, from: NodeId) -> JoinResponseV2 {
         let id = GroupId(self.group);
         let Some(group) = membership.replicas.replica(id) else { return JoinResponseV2::NotLeader(None) };
         let leadership = *group.leadership().borrow();

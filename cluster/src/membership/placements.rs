@@ -22,7 +22,6 @@ use crate::control::pump;
 use crate::membership::Membership;
 use crate::membership::messages::{ReplicaV1, ReplicasRequestV1, ReplicasResponseV1};
 use crate::replicas::leaders::group_of_agent;
-use crate::runtime::rpc::RpcRequest;
 
 /// Time limit for a node's report.
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -31,12 +30,8 @@ const ON_THE_WAY: u64 = 64;
 /// Report of a replica that takes no entries.
 const FULL: &str = "has a nearly full disk";
 
-impl RpcRequest for ReplicasRequestV1 {
-    const KIND: u16 = 110;
-    type Response = ReplicasResponseV1;
-    type Feature = Membership;
-
-    async fn handle(self, membership: Arc<Membership>, _: NodeId) -> ReplicasResponseV1 {
+impl ReplicasRequestV1 {
+    pub(crate) async fn handle(self, membership: Arc<Membership>, _: NodeId) -> ReplicasResponseV1 {
         let running = membership.replicas.replicas();
         let mut starting = membership.replicas.starting.lock().clone();
         let mut replicas: Vec<ReplicaV1> =

@@ -9,14 +9,9 @@ use nethical_replicate::group::{Group, Progress};
 use crate::audit::signing;
 use crate::membership::Membership;
 use crate::runtime::report::{GroupReportV1, NodeReportV1, ReportRequestV1};
-use crate::runtime::rpc::RpcRequest;
 
-impl RpcRequest for ReportRequestV1 {
-    const KIND: u16 = 57;
-    type Response = NodeReportV1;
-    type Feature = Membership;
-
-    async fn handle(self, membership: Arc<Membership>, _: NodeId) -> NodeReportV1 {
+impl ReportRequestV1 {
+    pub(crate) async fn handle(self, membership: Arc<Membership>, _: NodeId) -> NodeReportV1 {
         let leaves = |group| membership.replicas.partition(group).map_or(0, |replica| replica.machine.lock().tree().0);
         let ((started, started_ns), world) = (membership.started, &membership.world);
         let ms = |time: Duration| time.as_millis() as u64;

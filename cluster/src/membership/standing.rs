@@ -14,21 +14,16 @@ use nethical_protocol::topology::{MemberState, Topology};
 
 use crate::membership::Membership;
 use crate::membership::messages::StandingRequestV1;
-use crate::runtime::rpc::RpcRequest;
 
 /// Interval between two looks, and time limit of a question.
 const ROUND: Duration = Duration::from_secs(1);
 /// Silence of the control group after which a node asks if it is still a member.
 const SILENT_MAX: Duration = Duration::from_secs(3);
 
-impl RpcRequest for StandingRequestV1 {
-    const KIND: u16 = 111;
-    type Response = Option<Topology>;
-    type Feature = Membership;
-
+impl StandingRequestV1 {
     /// Answers with the topology that this node knows. It may say that the asking node has left,
     /// or where the control group is now.
-    async fn handle(self, membership: Arc<Membership>, _: NodeId) -> Option<Topology> {
+    pub(crate) async fn handle(self, membership: Arc<Membership>, _: NodeId) -> Option<Topology> {
         Some((*membership.topology.now()).clone())
     }
 }

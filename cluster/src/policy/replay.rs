@@ -37,7 +37,7 @@ type ReplayCursor = (GroupId, Option<u64>);
 pub async fn replay(policy: Arc<Policies>, query: ReplayQuery, text: String) -> Result<ReplayPage, Problem> {
     let prepared = policy.prepared.bundle(&text);
     let bundle = prepared.map_err(|error| Problem::new(Code::InvalidPolicy, error.to_string()))?;
-    let groups: Vec<GroupId> = policy.topology.groups().filter(|group| group.is_partition()).collect();
+    let groups: Vec<GroupId> = policy.topology.partitions().collect();
     let start = place_of(query.cursor.as_deref(), &groups)?;
     let mut page = Page { bundle, out: ReplayPage::default(), is_broken: false };
     let mut looked_at = 0;

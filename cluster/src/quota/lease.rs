@@ -23,7 +23,7 @@ use crate::quota::Quota;
 use crate::quota::messages::{LeaseRequestV1, LeaseResponseV1, RecallRequestV1, RecallResponseV1};
 use crate::replicas::leaders::{ask_leader, lead_of};
 use crate::replicas::meta;
-use crate::runtime::rpc::{FromLeader, RpcRequest, from_leader};
+use crate::runtime::rpc::{FromLeader, from_leader};
 
 /// Maximum wait of a child for its parent.
 const PARENT_PATIENCE: Duration = Duration::from_millis(1_500);
@@ -137,13 +137,9 @@ pub fn unavailable(why: &str) -> Problem {
     Problem::new(Code::LeaseUnavailable, detail).retry_after_ms(RETRY_MS)
 }
 
-impl RpcRequest for LeaseRequestV1 {
-    const KIND: u16 = 60;
-    type Response = LeaseResponseV1;
-    type Feature = Quota;
-
+impl LeaseRequestV1 {
     /// Answers a child's request, if this node leads the parent group.
-    async fn handle(self, quota: Arc<Quota>, _: NodeId) -> LeaseResponseV1 {
+    pub(crate) async fn handle(self, quota: Arc<Quota>, _: NodeId) -> LeaseResponseV1 {
         match lead_of(&quota.replicas, GroupId(self.group)) {
             Ok((replica, lead)) => grant(&quota, &replica, &lead, self.ask).await,
             Err(hint) => LeaseResponseV1::NotLeader(hint),
@@ -272,13 +268,9 @@ async fn granted_in(replica: &PartitionReplica, lead: &LeaderState, ask: LeaseAs
     }
 }
 
-impl RpcRequest for RecallRequestV1 {
-    const KIND: u16 = 61;
-    type Response = Option<RecallResponseV1>;
-    type Feature = Quota;
-
+impl RecallRequestV1 {
     /// Answers a parent's recall, if this node leads the child group.
-    async fn handle(self, quota: Arc<Quota>, _: NodeId) -> Option<RecallResponseV1> {
+    pub(crate) async fn handle(self, quota: Arc<Quota>, _: NodeId) -> Option<RecallResponseV1> {
         match lead_of(&quota.replicas, GroupId(self.group)) {
             Ok((replica, lead)) => give_back(&replica, &lead, self.lease).await,
             Err(hint) => Some(RecallResponseV1 { leads: false, hint, counters: CountersV1::default() }),

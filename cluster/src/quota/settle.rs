@@ -20,15 +20,11 @@ use crate::quota::Quota;
 use crate::quota::messages::{SettleRequestV1, SettleResponseV1};
 use crate::replicas::leaders::lead_of;
 use crate::rules::view::Tenant;
-use crate::runtime::rpc::{REQUEST_TIMEOUT, RpcRequest, from_leader};
+use crate::runtime::rpc::{REQUEST_TIMEOUT, from_leader};
 
-impl RpcRequest for SettleRequestV1 {
-    const KIND: u16 = 64;
-    type Response = SettleResponseV1;
-    type Feature = Quota;
-
+impl SettleRequestV1 {
     /// Settles a reservation, if this node leads the decision's group.
-    async fn handle(self, quota: Arc<Quota>, _: NodeId) -> SettleResponseV1 {
+    pub(crate) async fn handle(self, quota: Arc<Quota>, _: NodeId) -> SettleResponseV1 {
         let (replica, lead) = match lead_of(&quota.replicas, self.decision.log.group) {
             Ok(found) => found,
             Err(hint) => return SettleResponseV1::NotLeader(hint),

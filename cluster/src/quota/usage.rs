@@ -37,7 +37,7 @@ use crate::quota::messages::{
 use crate::replicas::leaders::{ask_leader, confirmed_lead, group_of_agent};
 use crate::replicas::meta;
 use crate::rules::tools::is_pattern;
-use crate::runtime::rpc::{REQUEST_TIMEOUT, RpcRequest, from_leader};
+use crate::runtime::rpc::{REQUEST_TIMEOUT, from_leader};
 
 /// Time limit for a partition's leader.
 const ASK_PATIENCE: Duration = Duration::from_secs(2);
@@ -125,7 +125,7 @@ type LeaseCounters = (LeaseKey, Vec<(u32, CountersV1)>);
 /// Total usage of leases over all partitions, from the parents that answer. Also returns the silent
 /// groups.
 async fn wholes(quota: &Arc<Quota>, leases: &[LeaseKey]) -> (BTreeMap<LeaseKey, WholeV1>, Vec<u32>) {
-    let groups: Vec<GroupId> = quota.topology.groups().filter(|group| group.is_partition()).collect();
+    let groups: Vec<GroupId> = quota.topology.partitions().collect();
     let asks: Vec<SharesRequestV1> =
         groups.iter().map(|group| SharesRequestV1 { group: group.0, leases: leases.to_vec() }).collect();
     let asked = asks.iter().map(|ask| ask_leader(&quota.replicas, GroupId(ask.group), ask, ASK_PATIENCE));
@@ -166,15 +166,30 @@ async fn whole(quota: &Arc<Quota>, mut ask: LeaseTotalsRequestV1) -> Option<Vec<
     Some(found)
 }
 
-impl RpcRequest for UsageRequestV1 {
-    const KIND: u16 = 103;
-    type Response = UsageResponseV1;
-    type Feature = Quota;
-
+impl UsageRequestV1 {
     /// Answers with an agent's limits, if a quorum has confirmed this node as leader of the agent's
     /// group.
-    async fn handle(self, quota: Arc<Quota>, _: NodeId) -> UsageResponseV1 {
-        usage_here(&quota, self).await
+    pub(crate) async fn handle(self, quota: Arc<Quota>, _: NodeId) -> UsageResponseV1 {
+        let group = match group_of_agent(&quota.replicas, &self.tenant, &self.agent) {
+            Ok(group) => group,
+            Err(problem) => return UsageResponseV1::Problem(problem),
+        };
+        let replica = match confirmed_lead(&quota.replicas, group, REQUEST_TIMEOUT).await {
+            Ok((replica, _)) => replica,
+            Err(hint) => return UsageResponseV1::NotLeader(hint),
+        };
+        let view = quota.rules.view();
+        let Some(tenant) = view.tenant(&self.tenant) else { return UsageResponseV1::NotLeader(None) };
+        let actor = actor_keys(tenant, &self.agent);
+        let last = last_decision(&quota, &replica, &actor).await;
+        let (index, DecisionLeaf { session, cohort, tool, region, .. }) = last.unwrap_or_default();
+        let user = tenant.keys.keyed_id("user", &self.user);
+        let subject = Subject { session, cohort, tool, region, user, ..Subject::of(actor) };
+        let machine = replica.machine.lock();
+        let limits = machine.ledger.usage(&subject, quota.world.clock.wall_ns());
+        // Leaf 0 opens the log and is not a decision.
+        let last = (index > 0).then(|| DecisionId { log: machine.log(), leaf_index: index });
+        UsageResponseV1::Used { limits, last }
     }
 }
 
@@ -182,29 +197,6 @@ from_leader!(UsageResponseV1 => (Vec<UsedV1>, Option<DecisionId>);
     Used { limits, last } => Ok((limits, last)),
     Problem(problem) => Err(problem),
 );
-
-async fn usage_here(quota: &Quota, ask: UsageRequestV1) -> UsageResponseV1 {
-    let group = match group_of_agent(&quota.replicas, &ask.tenant, &ask.agent) {
-        Ok(group) => group,
-        Err(problem) => return UsageResponseV1::Problem(problem),
-    };
-    let replica = match confirmed_lead(&quota.replicas, group, REQUEST_TIMEOUT).await {
-        Ok((replica, _)) => replica,
-        Err(hint) => return UsageResponseV1::NotLeader(hint),
-    };
-    let view = quota.rules.view();
-    let Some(tenant) = view.tenant(&ask.tenant) else { return UsageResponseV1::NotLeader(None) };
-    let actor = actor_keys(tenant, &ask.agent);
-    let last = last_decision(quota, &replica, &actor).await;
-    let (index, DecisionLeaf { session, cohort, tool, region, .. }) = last.unwrap_or_default();
-    let user = tenant.keys.keyed_id("user", &ask.user);
-    let subject = Subject { session, cohort, tool, region, user, ..Subject::of(actor) };
-    let machine = replica.machine.lock();
-    let limits = machine.ledger.usage(&subject, quota.world.clock.wall_ns());
-    // Leaf 0 opens the log and is not a decision.
-    let last = (index > 0).then(|| DecisionId { log: machine.log(), leaf_index: index });
-    UsageResponseV1::Used { limits, last }
-}
 
 async fn last_decision(quota: &Quota, replica: &PartitionReplica, actor: &ActorKeys) -> Option<(u64, DecisionLeaf)> {
     let (tenant, agent, kind) = (Some(actor.tenant), Some(actor.agent), Some(DECISION));
@@ -219,13 +211,9 @@ async fn last_decision(quota: &Quota, replica: &PartitionReplica, actor: &ActorK
     }
 }
 
-impl RpcRequest for SharesRequestV1 {
-    const KIND: u16 = 104;
-    type Response = SharesResponseV1;
-    type Feature = Quota;
-
+impl SharesRequestV1 {
     /// Answers with a group's shares of leases, if a quorum has confirmed this node as its leader.
-    async fn handle(self, quota: Arc<Quota>, _: NodeId) -> SharesResponseV1 {
+    pub(crate) async fn handle(self, quota: Arc<Quota>, _: NodeId) -> SharesResponseV1 {
         let replica = match confirmed_lead(&quota.replicas, GroupId(self.group), ASK_PATIENCE).await {
             Ok((replica, _)) => replica,
             Err(hint) => return SharesResponseV1::NotLeader(hint),
@@ -241,14 +229,10 @@ impl RpcRequest for SharesRequestV1 {
 
 from_leader!(SharesResponseV1 => Vec<CountersV1>; Shares(shares) => Ok(shares));
 
-impl RpcRequest for LeaseTotalsRequestV1 {
-    const KIND: u16 = 105;
-    type Response = LeaseTotalsResponseV1;
-    type Feature = Quota;
-
+impl LeaseTotalsRequestV1 {
     /// Answers with the total usage of leases, if a quorum has confirmed this node as leader of
     /// their parent group.
-    async fn handle(self, quota: Arc<Quota>, _: NodeId) -> LeaseTotalsResponseV1 {
+    pub(crate) async fn handle(self, quota: Arc<Quota>, _: NodeId) -> LeaseTotalsResponseV1 {
         let replica = match confirmed_lead(&quota.replicas, GroupId(self.group), ASK_PATIENCE).await {
             Ok((replica, _)) => replica,
             Err(hint) => return LeaseTotalsResponseV1::NotLeader(hint),

@@ -16,7 +16,7 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::limits::{MESSAGE_PAGE_BYTES_MAX, STALE_RETRIES_MAX};
 use nethical_protocol::size::page_len;
-use nethical_world::{Lane, timeout};
+use nethical_world::timeout;
 
 use crate::decide::actor::command::Builder;
 use crate::decide::actor::term::LeaderState;
@@ -26,7 +26,7 @@ use crate::replicas::leaders::{ask_leader, confirmed_lead};
 use crate::route::here::{agents_full, danger_of, tell_danger};
 use crate::route::messages::{PeekRequestV1, PeekResponseV1};
 use crate::route::{Decider, GroupBatch, Router};
-use crate::runtime::rpc::{RpcRequest, from_leader};
+use crate::runtime::rpc::from_leader;
 
 /// Longest wait for a quorum to confirm the leader.
 const CONFIRM_PATIENCE: Duration = Duration::from_secs(1);
@@ -77,14 +77,9 @@ async fn ask(router: &Arc<Router>, part: GroupBatch, patience: Duration) -> (Vec
     (places, results)
 }
 
-impl RpcRequest for PeekRequestV1 {
-    const KIND: u16 = 114;
-    const LANE: Lane = Lane::Decide;
-    type Response = PeekResponseV1;
-    type Feature = Router;
-
+impl PeekRequestV1 {
     /// Judges the actions, if a quorum has confirmed this node as leader of their group.
-    async fn handle(self, router: Arc<Router>, _: NodeId) -> PeekResponseV1 {
+    pub(crate) async fn handle(self, router: Arc<Router>, _: NodeId) -> PeekResponseV1 {
         let patience = Duration::from_millis(self.deadline_ms).min(CONFIRM_PATIENCE);
         let lead = match confirmed_lead(&router.replicas, GroupId(self.group), patience).await {
             Ok((_, lead)) => lead,

@@ -1,6 +1,6 @@
 //! RPC between nodes: the client, and the table of handlers.
 //!
-//! A feature implements [`RpcRequest`] for each of its requests, and adds it to the [`RpcHandlers`].
+//! A feature declares its requests with `rpcs!`, which also adds them to the [`RpcHandlers`].
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -43,8 +43,37 @@ pub trait RpcRequest: Message + Clone + Sync + 'static {
     type Feature: Send + Sync + 'static;
 
     /// Handles the request on this node. `from` is its sender.
-    fn handle(self, feature: Arc<Self::Feature>, from: NodeId) -> impl Future<Output = Self::Response> + Send;
+    fn respond(self, feature: Arc<Self::Feature>, from: NodeId) -> impl Future<Output = Self::Response> + Send;
 }
+
+/// Declares the RPCs of a feature, and defines `register_rpcs`, which adds them to the table.
+///
+/// The first line names the feature, and the functions for kinds that it decodes itself. Each other
+/// line is `kind [on Lane]: Request => Response`. The request's own method `handle` handles it.
+macro_rules! rpcs {
+    (
+        $feature:ty $(, $raw_kind:ident => $raw_handler:ident)*;
+        $($kind:literal $(on $lane:ident)?: $request:ty => $response:ty;)+
+    ) => {
+        $(impl $crate::runtime::rpc::RpcRequest for $request {
+            const KIND: u16 = $kind;
+            $(const LANE: nethical_world::Lane = nethical_world::Lane::$lane;)?
+            type Response = $response;
+            type Feature = $feature;
+
+            async fn respond(self, feature: std::sync::Arc<$feature>, from: nethical_protocol::ids::NodeId) -> $response {
+                self.handle(feature, from).await
+            }
+        })+
+
+        /// Registers the handlers of this feature's requests from nodes.
+        pub fn register_rpcs(feature: &std::sync::Arc<$feature>, handlers: &mut $crate::runtime::rpc::RpcHandlers) {
+            $(handlers.add::<$request>(feature);)+
+            $(handlers.add_raw($raw_kind, feature, $raw_handler);)*
+        }
+    };
+}
+pub(crate) use rpcs;
 
 /// An answer that only the leader of a group can give.
 pub trait FromLeader: Message {
@@ -93,12 +122,12 @@ pub struct RpcHandlers {
 
 impl RpcHandlers {
     /// Lets a feature handle a request.
-    pub fn add<Q: RpcRequest>(&mut self, feature: &Arc<Q::Feature>) -> &mut Self {
+    pub fn add<Q: RpcRequest>(&mut self, feature: &Arc<Q::Feature>) {
         self.features.insert(Q::KIND, feature.clone());
         self.add_raw(Q::KIND, feature, |feature, from, body| {
-            let response = Q::from_bytes(body).ok()?.handle(feature.clone(), from);
+            let response = Q::from_bytes(body).ok()?.respond(feature.clone(), from);
             Some(async move { response.await.to_bytes() }.boxed())
-        })
+        });
     }
 
     /// Lets a feature handle a kind of request that it decodes itself.
@@ -110,11 +139,10 @@ impl RpcHandlers {
         kind: u16,
         feature: &Arc<F>,
         handler: impl Fn(&Arc<F>, NodeId, &[u8]) -> PendingResponse + Send + Sync + 'static,
-    ) -> &mut Self {
+    ) {
         let feature = feature.clone();
         let handler: RawHandler = Box::new(move |from, body| handler(&feature, from, body));
         assert!(self.by_kind.insert(kind, handler).is_none(), "two requests have the kind {kind}");
-        self
     }
 
     /// Begins to handle a request from another node.
@@ -139,7 +167,7 @@ impl Rpc {
     /// Asks any node. This node answers without the wire.
     pub async fn ask<Q: RpcRequest>(&self, node: NodeId, question: &Q, patience: Duration) -> Option<Q::Response> {
         match node == self.options.node {
-            true => Some(question.clone().handle(local_feature::<Q>(&self.handlers)?, node).boxed().await),
+            true => Some(question.clone().respond(local_feature::<Q>(&self.handlers)?, node).boxed().await),
             false => self.call(node, question, patience).await.ok().flatten(),
         }
     }

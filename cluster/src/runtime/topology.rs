@@ -174,6 +174,16 @@ impl TopologyWatch {
         groups_of(self.partitions)
     }
 
+    /// The groups that are partitions.
+    pub fn partitions(&self) -> impl Iterator<Item = GroupId> + use<> {
+        self.groups().filter(|group| group.is_partition())
+    }
+
+    /// True if the zone has this partition.
+    pub fn has_partition(&self, group: GroupId) -> bool {
+        self.partitions().any(|known| known == group)
+    }
+
     /// Nodes that should have a replica of a group, with the preferred leader first.
     pub fn placed(&self, group: GroupId) -> Vec<NodeId> {
         let topology = self.now();

@@ -158,7 +158,7 @@ async fn count(
 ) -> Result<Vec<u64>, Problem> {
     let groups: Vec<GroupId> = match tenant.spec.placement {
         Placement::Single => vec![group_of_agent(&stats.replicas, &query.tenant, EXPORT_SUBJECT)?],
-        Placement::Spread => stats.topology.groups().filter(|group| group.is_partition()).collect(),
+        Placement::Spread => stats.topology.partitions().collect(),
     };
     let ask = |group: GroupId| CountRequestV1 {
         group: group.0,

@@ -17,7 +17,6 @@ use nethical_protocol::limits::{ALARM_AGENTS_MAX, ALARMS_MAX};
 
 use crate::agents::listing::{self, ANSWER_MAX};
 use crate::runtime::message::message;
-use crate::runtime::rpc::RpcRequest;
 use crate::stats::Stats;
 use crate::stats::drift::{self, PATIENCE};
 
@@ -32,12 +31,8 @@ message! {
     }
 }
 
-impl RpcRequest for AlarmsRequestV1 {
-    const KIND: u16 = 67;
-    type Response = AlarmsResponseV1;
-    type Feature = Stats;
-
-    async fn handle(self, stats: Arc<Stats>, _: NodeId) -> AlarmsResponseV1 {
+impl AlarmsRequestV1 {
+    pub(crate) async fn handle(self, stats: Arc<Stats>, _: NodeId) -> AlarmsResponseV1 {
         AlarmsResponseV1 { alarms: stats.sealer.correlation.lock().alarms() }
     }
 }

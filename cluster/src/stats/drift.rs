@@ -15,7 +15,6 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{KeyedId, NodeId};
 
 use crate::runtime::message::message;
-use crate::runtime::rpc::RpcRequest;
 use crate::stats::Stats;
 
 /// Time limit for a node's answer.
@@ -39,12 +38,8 @@ pub fn shown(drift: &Drift) -> CohortView {
     CohortView { cohort, level: level.as_str().to_owned(), samples, baseline, psi, kl, js, since_ns }
 }
 
-impl RpcRequest for DriftsRequestV1 {
-    const KIND: u16 = 71;
-    type Response = DriftsResponseV1;
-    type Feature = Stats;
-
-    async fn handle(self, stats: Arc<Stats>, _: NodeId) -> DriftsResponseV1 {
+impl DriftsRequestV1 {
+    pub(crate) async fn handle(self, stats: Arc<Stats>, _: NodeId) -> DriftsResponseV1 {
         DriftsResponseV1 { cohorts: stats.sealer.correlation.lock().drifts() }
     }
 }

@@ -9,7 +9,6 @@ use nethical_protocol::error::Problem;
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::limits::REFUSALS_PAGE_MAX;
 
-use crate::runtime::rpc::RpcRequest;
 use crate::stats::Stats;
 use crate::stats::messages::{RefusalV1, RefusalsRequestV1, RefusalsResponseV1};
 
@@ -18,12 +17,8 @@ const PATIENCE: Duration = Duration::from_secs(1);
 /// Default number of refused calls.
 const COUNT_DEFAULT: usize = 50;
 
-impl RpcRequest for RefusalsRequestV1 {
-    const KIND: u16 = 115;
-    type Response = RefusalsResponseV1;
-    type Feature = Stats;
-
-    async fn handle(self, stats: Arc<Stats>, _: NodeId) -> RefusalsResponseV1 {
+impl RefusalsRequestV1 {
+    pub(crate) async fn handle(self, stats: Arc<Stats>, _: NodeId) -> RefusalsResponseV1 {
         let count = (self.count as usize).min(REFUSALS_PAGE_MAX);
         RefusalsResponseV1 { refusals: stats.refusals.newest(self.tenant.as_deref(), count) }
     }

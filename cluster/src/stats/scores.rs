@@ -15,7 +15,6 @@ use nethical_protocol::ids::{KeyedId, NodeId};
 
 use crate::decide::observers::scores::SCORERS;
 use crate::runtime::message::message;
-use crate::runtime::rpc::RpcRequest;
 use crate::stats::Stats;
 
 /// Time limit for a peer.
@@ -35,12 +34,8 @@ message! {
     }
 }
 
-impl RpcRequest for ScoresRequestV1 {
-    const KIND: u16 = 69;
-    type Response = ScoresResponseV1;
-    type Feature = Stats;
-
-    async fn handle(self, stats: Arc<Stats>, _: NodeId) -> ScoresResponseV1 {
+impl ScoresRequestV1 {
+    pub(crate) async fn handle(self, stats: Arc<Stats>, _: NodeId) -> ScoresResponseV1 {
         ScoresResponseV1 { tallies: stats.observers.scores.read(self.tenant.map(KeyedId)).to_vec() }
     }
 }

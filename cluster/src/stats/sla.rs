@@ -14,7 +14,6 @@ use nethical_protocol::ids::NodeId;
 use nethical_protocol::limits::SLA_PAGE_MAX;
 use nethical_protocol::settings::sla::{SlaList, SlaQuery, SlaScope, SlaStatus, SlaTargets, SlaView};
 
-use crate::runtime::rpc::RpcRequest;
 use crate::stats::Stats;
 use crate::stats::sla_counts::{SlaCountsV1, SlaRequestV1, judge};
 
@@ -23,12 +22,8 @@ pub use crate::stats::sla_counts::judge::WindowTotals;
 /// Time limit for a peer.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-impl RpcRequest for SlaRequestV1 {
-    const KIND: u16 = 68;
-    type Response = Vec<SlaCountsV1>;
-    type Feature = Stats;
-
-    async fn handle(self, stats: Arc<Stats>, _: NodeId) -> Vec<SlaCountsV1> {
+impl SlaRequestV1 {
+    pub(crate) async fn handle(self, stats: Arc<Stats>, _: NodeId) -> Vec<SlaCountsV1> {
         stats.sla.page(stats.world.clock.now(), &self)
     }
 }

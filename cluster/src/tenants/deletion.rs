@@ -22,7 +22,7 @@ use crate::decide::replica::PartitionReplica;
 use crate::replicas::leaders::{ask_leader, confirmed_lead, control_here};
 use crate::rules::ended::{Ending, TenantErasedV1};
 use crate::runtime::message::message;
-use crate::runtime::rpc::{FromLeader, RpcRequest};
+use crate::runtime::rpc::FromLeader;
 use crate::tenants::Tenants;
 
 /// Interval between two looks for ended tenants.
@@ -85,7 +85,7 @@ pub async fn attend(tenants: Arc<Tenants>) {
 }
 
 async fn complete(tenants: &Arc<Tenants>, ending: &Ending) -> Result<(), Problem> {
-    let partitions: Vec<GroupId> = tenants.topology.groups().filter(|group| group.is_partition()).collect();
+    let partitions: Vec<GroupId> = tenants.topology.partitions().collect();
     for group in partitions {
         let mut from = 0;
         loop {
@@ -112,13 +112,9 @@ async fn give_up(tenants: &Arc<Tenants>, ending: &Ending, agents: Vec<KeyedId>, 
     change(&tenants.control, ChangeRulesV1::EraseTenant(part)).await.map(drop)
 }
 
-impl RpcRequest for AgentsLeftRequestV1 {
-    const KIND: u16 = 117;
-    type Response = AgentsLeftResponseV1;
-    type Feature = Tenants;
-
+impl AgentsLeftRequestV1 {
     /// Lists agents of an ended tenant whose keys still exist, if this node leads the group.
-    async fn handle(self, tenants: Arc<Tenants>, _: NodeId) -> AgentsLeftResponseV1 {
+    pub(crate) async fn handle(self, tenants: Arc<Tenants>, _: NodeId) -> AgentsLeftResponseV1 {
         let replica = match confirmed_lead(&tenants.replicas, GroupId(self.group), PATIENCE).await {
             Ok((replica, _)) => replica,
             Err(hint) => return AgentsLeftResponseV1::NotLeader(hint),

@@ -17,7 +17,6 @@ use nethical_world::timeout;
 use crate::audit::proofs::Proofs;
 use crate::audit::proofs::messages::{VouchRequestV1, VouchResponseV1};
 use crate::audit::signing;
-use crate::runtime::rpc::RpcRequest;
 
 /// Minimum time between two new notes, however many callers ask.
 const RENEW: Duration = Duration::from_secs(1);
@@ -112,13 +111,9 @@ async fn announce(proofs: &Arc<Proofs>, store: &Arc<AuditStore>, at: Duration) -
     Ok(Announced { size, note, at, is_whole, signed_by: signers.by.clone() })
 }
 
-impl RpcRequest for VouchRequestV1 {
-    const KIND: u16 = 76;
-    type Response = VouchResponseV1;
-    type Feature = Proofs;
-
+impl VouchRequestV1 {
     /// Vouches for another replica's checkpoint. Waits briefly for the disk.
-    async fn handle(self, proofs: Arc<Proofs>, _: NodeId) -> VouchResponseV1 {
+    pub(crate) async fn handle(self, proofs: Arc<Proofs>, _: NodeId) -> VouchResponseV1 {
         vouch_for(&proofs, &self).await.map_or_else(VouchResponseV1::Refused, VouchResponseV1::Vouched)
     }
 }

@@ -6,7 +6,6 @@ use std::time::Duration;
 use nethical_audit::proof::Proof;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{DecisionId, GroupId, LogId, NodeId};
-use nethical_world::Lane;
 
 use crate::audit::proofs::messages::{CoverRequestV1, CoverResponseV1};
 use crate::audit::proofs::{Proofs, checkpoint};
@@ -15,7 +14,6 @@ use crate::replicas::Plain;
 use crate::replicas::leaders::{control_here, control_leader};
 use crate::rules::ControlMachine;
 use crate::rules::cluster_log::Newest;
-use crate::runtime::rpc::RpcRequest;
 
 /// Time limit for a node's answer.
 const COVER_PATIENCE: Duration = Duration::from_secs(2);
@@ -37,7 +35,7 @@ pub(crate) fn is_vouched(proofs: &Proofs, group: GroupId, note: &str) -> bool {
 }
 
 pub(crate) fn partitions(proofs: &Proofs) -> Vec<GroupId> {
-    proofs.topology.groups().filter(|group| group.is_partition()).collect()
+    proofs.topology.partitions().collect()
 }
 
 pub(crate) fn newest(control: &Plain<ControlMachine>, log: LogId) -> Option<Newest> {
@@ -55,13 +53,8 @@ pub async fn cover(proofs: &Arc<Proofs>, id: DecisionId) -> Option<Cover> {
     }
 }
 
-impl RpcRequest for CoverRequestV1 {
-    const KIND: u16 = 77;
-    const LANE: Lane = Lane::Bulk;
-    type Response = CoverResponseV1;
-    type Feature = Proofs;
-
-    async fn handle(self, proofs: Arc<Proofs>, _: NodeId) -> CoverResponseV1 {
+impl CoverRequestV1 {
+    pub(crate) async fn handle(self, proofs: Arc<Proofs>, _: NodeId) -> CoverResponseV1 {
         let found = cover_here(&proofs, &self).await.ok().flatten();
         found.map_or(CoverResponseV1::Not, |Cover { note, leaf, proof }| CoverResponseV1::Covered { note, leaf, proof })
     }

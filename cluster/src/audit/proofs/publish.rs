@@ -20,7 +20,7 @@ use nethical_protocol::api::{ClusterProofView, ReceiptView};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{DecisionId, GroupId, NodeId};
 use nethical_trail::AuditStore;
-use nethical_world::{Lane, timeout};
+use nethical_world::timeout;
 
 use crate::audit::proofs::checkpoint::{announced, broken, shown};
 use crate::audit::proofs::messages::{PublishedRequestV1, PublishedResponseV1};
@@ -29,7 +29,6 @@ use crate::audit::reader::entry::internal;
 use crate::audit::signing;
 use crate::decide::replica::PartitionReplica;
 use crate::replicas::leaders::control_leader;
-use crate::runtime::rpc::RpcRequest;
 
 /// Maximum wait of a proof or checkpoint for the sealer.
 const SEAL_PATIENCE: Duration = Duration::from_secs(5);
@@ -139,13 +138,8 @@ async fn anywhere(
     Ok(last)
 }
 
-impl RpcRequest for PublishedRequestV1 {
-    const KIND: u16 = 75;
-    const LANE: Lane = Lane::Bulk;
-    type Response = PublishedResponseV1;
-    type Feature = Proofs;
-
-    async fn handle(self, proofs: Arc<Proofs>, _: NodeId) -> PublishedResponseV1 {
+impl PublishedRequestV1 {
+    pub(crate) async fn handle(self, proofs: Arc<Proofs>, _: NodeId) -> PublishedResponseV1 {
         here(&proofs, &self).await
     }
 }

@@ -17,14 +17,12 @@ use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::{always, sometimes};
 use nethical_trail::body::BodyV1;
 use nethical_trail::expiry;
-use nethical_world::Lane;
 
 use crate::audit::reader::messages::{OpenBodiesRequestV1, OpenBodiesResponseV1, OpenedBodyV1};
 use crate::audit::reader::subject_keys::{has_keys, keys_for, of};
 use crate::audit::reader::{AuditReader, cold_body};
 use crate::decide::replica::PartitionReplica;
 use crate::replicas::leaders::confirmed_lead;
-use crate::runtime::rpc::RpcRequest;
 
 /// Maximum number of bodies in one request.
 const ASKED_MAX: usize = 256;
@@ -124,42 +122,33 @@ async fn ask(reader: &Arc<AuditReader>, ask: OpenBodiesRequestV1) -> Result<Vec<
     Err("the group's leader does not answer".to_owned())
 }
 
-impl RpcRequest for OpenBodiesRequestV1 {
-    const KIND: u16 = 82;
-    const LANE: Lane = Lane::Bulk;
-    type Response = OpenBodiesResponseV1;
-    type Feature = AuditReader;
-
-    async fn handle(self, reader: Arc<AuditReader>, _: NodeId) -> OpenBodiesResponseV1 {
-        here(&reader, &self).await
-    }
-}
-
-async fn here(reader: &AuditReader, ask: &OpenBodiesRequestV1) -> OpenBodiesResponseV1 {
-    let (replica, lead) = match confirmed_lead(&reader.replicas, GroupId(ask.group), CONFIRM_PATIENCE).await {
-        Ok(found) => found,
-        Err(hint) => return OpenBodiesResponseV1::NotLeader(hint),
-    };
-    let (mut bodies, mut bytes, mut has_passed) = (Vec::new(), 0, false);
-    for index in ask.indexes.iter().take(ASKED_MAX) {
-        let told = match read(reader, ask.group, *index).await {
-            Ok((leaf, stored)) => {
-                if !has_passed && is_due(reader, &replica, &leaf, &stored) {
-                    has_passed = true;
-                    // If this fails, log time stays unchanged.
-                    let _ = replica.propose(&lead, HeaderV1::Tick, Vec::new(), CONFIRM_PATIENCE).await;
-                }
-                opened(reader, &replica, &leaf, &stored).await
-            }
-            Err(why) => OpenedBodyV1::Unavailable(why),
+impl OpenBodiesRequestV1 {
+    pub(crate) async fn handle(self, reader: Arc<AuditReader>, _: NodeId) -> OpenBodiesResponseV1 {
+        let (replica, lead) = match confirmed_lead(&reader.replicas, GroupId(self.group), CONFIRM_PATIENCE).await {
+            Ok(found) => found,
+            Err(hint) => return OpenBodiesResponseV1::NotLeader(hint),
         };
-        bytes += if let OpenedBodyV1::Body(plaintext) = &told { plaintext.len() } else { 0 };
-        bodies.push(told);
-        if bytes > ANSWER_BYTES_MAX {
-            break;
+        let (mut bodies, mut bytes, mut has_passed) = (Vec::new(), 0, false);
+        for index in self.indexes.iter().take(ASKED_MAX) {
+            let told = match read(&reader, self.group, *index).await {
+                Ok((leaf, stored)) => {
+                    if !has_passed && is_due(&reader, &replica, &leaf, &stored) {
+                        has_passed = true;
+                        // If this fails, log time stays unchanged.
+                        let _ = replica.propose(&lead, HeaderV1::Tick, Vec::new(), CONFIRM_PATIENCE).await;
+                    }
+                    opened(&reader, &replica, &leaf, &stored).await
+                }
+                Err(why) => OpenedBodyV1::Unavailable(why),
+            };
+            bytes += if let OpenedBodyV1::Body(plaintext) = &told { plaintext.len() } else { 0 };
+            bodies.push(told);
+            if bytes > ANSWER_BYTES_MAX {
+                break;
+            }
         }
+        OpenBodiesResponseV1::Bodies(bodies)
     }
-    OpenBodiesResponseV1::Bodies(bodies)
 }
 
 async fn read(reader: &AuditReader, group: u32, index: u64) -> Result<(LeafV1, Vec<u8>), String> {

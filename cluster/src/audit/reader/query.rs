@@ -23,13 +23,12 @@ use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::limits::{NAME_BYTES_MAX, SEARCH_BYTES_MAX, SEARCH_PAGE_MAX};
 use nethical_trail::search::{Found, Hit, Look, Order, Search};
 use nethical_trail::text::words::TextQuery;
-use nethical_world::{Lane, timeout};
+use nethical_world::timeout;
 
 use crate::audit::reader::messages::{HitV1, SearchRequestV1, SearchResponseV1};
 use crate::audit::reader::{AuditReader, entry};
 use crate::rules::view::ControlView;
 use crate::runtime::message::Message;
-use crate::runtime::rpc::RpcRequest;
 
 mod cursor;
 mod merge;
@@ -168,7 +167,7 @@ async fn all(reader: &Arc<AuditReader>, asks: Vec<SearchRequestV1>) -> Vec<(u32,
 
 /// Newest matching entries of all groups that answer, about `count` in total.
 pub(crate) async fn newest(reader: &Arc<AuditReader>, filter: Filter, count: usize) -> Vec<entry::StoredRecord> {
-    let groups: Vec<GroupId> = reader.topology.groups().filter(|group| group.is_partition()).collect();
+    let groups: Vec<GroupId> = reader.topology.partitions().collect();
     let limit = count.div_ceil(groups.len().max(1)).min(SEARCH_PAGE_MAX) as u32;
     let bytes_max = (PAGE_BYTES_MAX / groups.len().max(1)).min(SEARCH_BYTES_MAX) as u32;
     let ask = SearchRequestV1 { group: 0, filter, ascending: false, from: None, limit, bytes_max, words: None };
@@ -189,7 +188,7 @@ fn question_of(ask: &SearchRequestV1, group: Option<u32>) -> u32 {
 }
 
 fn groups_of(reader: &AuditReader, group: Option<u32>) -> Result<Vec<GroupId>, Problem> {
-    let mut all = reader.topology.groups().filter(|group| group.is_partition());
+    let mut all = reader.topology.partitions();
     match group.map(GroupId) {
         None => Ok(all.collect()),
         Some(group) if all.any(|known| known == group) => Ok(vec![group]),
@@ -294,13 +293,8 @@ async fn here(reader: &AuditReader, ask: &SearchRequestV1) -> Option<Found> {
     }
 }
 
-impl RpcRequest for SearchRequestV1 {
-    const KIND: u16 = 85;
-    const LANE: Lane = Lane::Bulk;
-    type Response = SearchResponseV1;
-    type Feature = AuditReader;
-
-    async fn handle(self, reader: Arc<AuditReader>, _: NodeId) -> SearchResponseV1 {
+impl SearchRequestV1 {
+    pub(crate) async fn handle(self, reader: Arc<AuditReader>, _: NodeId) -> SearchResponseV1 {
         let Some(found) = here(&reader, &self).await else { return SearchResponseV1::Absent };
         let Found { hits, reached, reached_ns, is_end } = found;
         let hit = |Hit { leaf_index, at_ns, leaf, body }| HitV1 { leaf_index, at_ns, leaf, body };

@@ -17,13 +17,12 @@ use nethical_trail::AuditStore;
 use nethical_trail::damage::DAMAGED_LEAVES;
 use nethical_trail::drop_rule::Rule;
 use nethical_trail::scrub::Pace;
-use nethical_world::{Lane, timeout};
+use nethical_world::timeout;
 
 use crate::audit::reader::messages::{LeavesV1, RecordsRequestV1};
 use crate::audit::storage::AuditStorage;
 use crate::audit::storage::cold_tier::{self, Flaw};
 use crate::audit::storage::messages::{DamageV1, FsckRequestV1, FsckResponseV1, GapV1};
-use crate::runtime::rpc::RpcRequest;
 
 /// Time in milliseconds from the start of one pass to the start of the next.
 const EVERY_MS: u64 = 6 * 60 * 60 * 1_000;
@@ -117,12 +116,8 @@ async fn mend(storage: &AuditStorage, store: &AuditStore, first: u64, rule: &Rul
     mended.is_ok()
 }
 
-impl RpcRequest for FsckRequestV1 {
-    const KIND: u16 = 87;
-    type Response = FsckResponseV1;
-    type Feature = AuditStorage;
-
-    async fn handle(self, storage: Arc<AuditStorage>, _: NodeId) -> FsckResponseV1 {
+impl FsckRequestV1 {
+    pub(crate) async fn handle(self, storage: Arc<AuditStorage>, _: NodeId) -> FsckResponseV1 {
         if self.begin {
             storage.fsck.begin();
         }
@@ -192,15 +187,10 @@ fn shown(node: NodeId, said: FsckResponseV1) -> FsckNode {
     FsckNode { node: node.0, begun, done, wanted, segments, read, repaired, damage, more, gaps }
 }
 
-impl RpcRequest for RecordsRequestV1 {
-    const KIND: u16 = 88;
-    const LANE: Lane = Lane::Bulk;
-    type Response = Option<LeavesV1>;
-    type Feature = AuditStorage;
-
+impl RecordsRequestV1 {
     /// Answers another replica's request for records from this node's own copy, as many as fit into
     /// one answer.
-    async fn handle(self, storage: Arc<AuditStorage>, _: NodeId) -> Option<LeavesV1> {
+    pub(crate) async fn handle(self, storage: Arc<AuditStorage>, _: NodeId) -> Option<LeavesV1> {
         let store = storage.replicas.audit(GroupId(self.group)).filter(|store| store.log().era == self.era)?;
         let count = self.count.min(nethical_audit::tree::TILE_LEAVES);
         let mut records = store.read_within(self.from, count, RECORDS_BYTES_MAX).await.ok()?;

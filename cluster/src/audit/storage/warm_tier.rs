@@ -21,7 +21,6 @@ use nethical_trail::warm::{MOVES_FAILED_TOTAL, TierSums};
 use crate::audit::storage::AuditStorage;
 use crate::audit::storage::messages::{FailedMoveV1, TierV1, TiersRequestV1, TiersResponseV1};
 use crate::decide::replica::PartitionReplica;
-use crate::runtime::rpc::RpcRequest;
 
 pub(crate) use crate::audit::storage::segment_ages::Ages;
 
@@ -141,12 +140,8 @@ fn object_bytes(storage: &AuditStorage) -> u64 {
     storage.replicas.partitions().iter().map(of).sum()
 }
 
-impl RpcRequest for TiersRequestV1 {
-    const KIND: u16 = 97;
-    type Response = TiersResponseV1;
-    type Feature = AuditStorage;
-
-    async fn handle(self, storage: Arc<AuditStorage>, _: NodeId) -> TiersResponseV1 {
+impl TiersRequestV1 {
+    pub(crate) async fn handle(self, storage: Arc<AuditStorage>, _: NodeId) -> TiersResponseV1 {
         report(&storage)
     }
 }

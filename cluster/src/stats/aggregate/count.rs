@@ -23,7 +23,7 @@ use crate::audit::reader::first_at;
 use crate::replicas::leaders::lead_of;
 use crate::rules::tools::canonical_id;
 use crate::rules::view::Tenant;
-use crate::runtime::rpc::{RpcRequest, from_leader};
+use crate::runtime::rpc::from_leader;
 use crate::stats::Stats;
 use crate::stats::messages::{CountRequestV1, CountResponseV1};
 
@@ -147,13 +147,9 @@ fn wide(rule: [u8; 8]) -> [u8; 16] {
     out
 }
 
-impl RpcRequest for CountRequestV1 {
-    const KIND: u16 = 72;
-    type Response = CountResponseV1;
-    type Feature = Stats;
-
+impl CountRequestV1 {
     /// Answers with the counts, if this node leads the group.
-    async fn handle(self, stats: Arc<Stats>, _: NodeId) -> CountResponseV1 {
+    pub(crate) async fn handle(self, stats: Arc<Stats>, _: NodeId) -> CountResponseV1 {
         let group = GroupId(self.group);
         if let Err(hint) = lead_of(&stats.replicas, group) {
             return CountResponseV1::NotLeader(hint);

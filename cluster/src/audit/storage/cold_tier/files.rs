@@ -26,7 +26,7 @@ use crate::audit::storage::messages::{ColdFileV1, ColdFilesRequestV1, ColdFilesR
 use crate::decide::actor::seal;
 use crate::decide::replica::PartitionReplica;
 use crate::replicas::leaders::{ask_leader, confirmed_lead};
-use crate::runtime::rpc::{RpcRequest, from_leader};
+use crate::runtime::rpc::from_leader;
 
 /// Number of cold-file keys given out since the start.
 pub const KEYS_GIVEN_TOTAL: &str = "nethical_audit_cold_keys_given_total";
@@ -74,7 +74,7 @@ pub async fn list(storage: Arc<AuditStorage>, query: ColdQuery) -> Result<ColdLi
 /// `not-found` if there is no such file. `not-ready` while it is being replaced. `no-quorum` if the
 /// leader does not answer.
 pub async fn key(storage: Arc<AuditStorage>, group: GroupId, first: u64) -> Result<ColdKeyView, Problem> {
-    if !group.is_partition() || !storage.topology.groups().any(|known| known == group) {
+    if !storage.topology.has_partition(group) {
         return Err(Problem::new(Code::NotFound, format!("there is no partition group {group}")));
     }
     let ask = ColdFilesRequestV1 { group: group.0, from: first, limit: 1, with_key: true };
@@ -93,13 +93,16 @@ fn view(group: u32, file: ColdFileV1) -> (ColdFileView, Vec<u8>) {
     (ColdFileView { group, first, last, bodies, bytes, object, flaw }, key)
 }
 
-impl RpcRequest for ColdFilesRequestV1 {
-    const KIND: u16 = 98;
-    type Response = ColdFilesResponseV1;
-    type Feature = AuditStorage;
-
-    async fn handle(self, storage: Arc<AuditStorage>, _: NodeId) -> ColdFilesResponseV1 {
-        here(&storage, &self).await
+impl ColdFilesRequestV1 {
+    pub(crate) async fn handle(self, storage: Arc<AuditStorage>, _: NodeId) -> ColdFilesResponseV1 {
+        let replica = match confirmed_lead(&storage.replicas, GroupId(self.group), CONFIRM_PATIENCE).await {
+            Ok((replica, _)) => replica,
+            Err(hint) => return ColdFilesResponseV1::NotLeader(hint),
+        };
+        match self.with_key {
+            true => key_here(&storage, &replica, self.from).await,
+            false => files_here(&storage, &replica, &self),
+        }
     }
 }
 
@@ -107,17 +110,6 @@ from_leader!(ColdFilesResponseV1 => (Vec<ColdFileV1>, bool);
     Files(files, has_more) => Ok((files, has_more)),
     Refused(why) => Err(Problem::new(Code::NotReady, why).retry_after_ms(5_000)),
 );
-
-async fn here(storage: &AuditStorage, ask: &ColdFilesRequestV1) -> ColdFilesResponseV1 {
-    let replica = match confirmed_lead(&storage.replicas, GroupId(ask.group), CONFIRM_PATIENCE).await {
-        Ok((replica, _)) => replica,
-        Err(hint) => return ColdFilesResponseV1::NotLeader(hint),
-    };
-    match ask.with_key {
-        true => key_here(storage, &replica, ask.from).await,
-        false => files_here(storage, &replica, ask),
-    }
-}
 
 fn files_here(storage: &AuditStorage, replica: &PartitionReplica, ask: &ColdFilesRequestV1) -> ColdFilesResponseV1 {
     let limit = ask.limit.clamp(1, FILES_MAX) as usize;
