@@ -70,6 +70,7 @@ impl ControlState {
         self.horizon = self.horizon.max(ControlRevision(self.compacted.0.saturating_sub(retained)));
         let (compacted, horizon) = (self.compacted, self.horizon);
         let covered = self.events.partition_point(|event| event.revision <= compacted);
+        super::credentials::record_adoptions(&mut self.events[..covered]);
         let mut planned = dispositions(&self.events[..covered], horizon, self.now_ns);
         for mut event in std::mem::take(&mut self.events) {
             match planned.pop().unwrap_or(Disposition::Keep) {

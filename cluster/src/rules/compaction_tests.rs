@@ -38,8 +38,16 @@ fn limit(tenant: &str, id: &str, cap: u64) -> LimitSpec {
 fn credential(tenant: &str, id: String, ttl_s: u64, replaces: Option<(String, u64)>) -> AskV1 {
     let (name, tenant, agents, by) = ("ann".to_owned(), tenant.to_owned(), Vec::new(), String::new());
     let (role, mark) = (Role::Operator, Mark::Key([1; 32]));
-    let credential = Credential { id, name, role, tenant, agents, mark, until_ns: 0, since_ns: 0, by };
+    let credential =
+        Credential { id, name, role, tenant, agents, mark, until_ns: 0, since_ns: 0, by, lineage: Default::default() };
     AskV1::PutCredential { credential, ttl_s, replaces }
+}
+
+fn created_by(creator: String, mut change: AskV1) -> AskV1 {
+    if let AskV1::PutCredential { credential, .. } = &mut change {
+        credential.by = creator;
+    }
+    change
 }
 
 /// A change of one of few rules, so that changes often supersede each other.
@@ -53,9 +61,9 @@ fn change(step: usize, kind: u8, pick: u8, known: &[String]) -> AskV1 {
         3 => AskV1::RemoveLimit { tenant: of.into(), id: name },
         4 => AskV1::PlaceHold(HoldSpec { approvers: pick % 3, ttl_s: u64::from(pick % 2) * 900, ..hold }),
         5 => AskV1::LiftHold(HoldSpec { approver: format!("p{}", step % 2), ..hold }),
-        6 => credential(of, format!("k{step}"), 0, None),
+        6 => created_by(old, credential(of, format!("k{step}"), 0, None)),
         7 => credential(of, format!("k{step}"), 0, Some((old, u64::from(pick) * 600))),
-        8 => AskV1::RevokeCredential { id: old },
+        8 => AskV1::RevokeCredential { id: old, keep_children: step.is_multiple_of(2) },
         9 => {
             let (url, audience) = (format!("https://{name}.example"), vec![step.to_string()]);
             AskV1::PutIssuer(IssuerSpec { name, url, audience, ..IssuerSpec::default() })
@@ -92,7 +100,7 @@ fn rules(view: &ControlView, now_ns: u64) -> String {
     let limits: Vec<_> =
         view.limits().map(|(at, spec)| (at, view.limit_number(&spec.tenant, &spec.id), spec)).collect();
     let holds: Vec<_> = view.holds(now_ns).collect();
-    let rest = (view.credentials(), view.issuers(), view.quarantine(), view.ended());
+    let rest = (view.credentials().all().collect::<Vec<_>>(), view.issuers(), view.quarantine(), view.ended());
     format!("{tenants:#?} {limits:#?} {holds:#?} {rest:#?}")
 }
 

@@ -119,6 +119,20 @@ impl Credentials {
     }
 }
 
+/// Writes into the event of each credential the parent that it has after all these events. An
+/// adoption follows from the event of the former parent, which compaction drops.
+pub(super) fn record_adoptions(events: &mut [super::RevisedEventV1]) {
+    let mut current = Credentials::default();
+    events.iter().for_each(|revised| current.fold(&revised.event));
+    for revised in events {
+        if let EventV1::Credential { credential, .. } = &mut revised.event
+            && let Some(held) = current.get(&credential.id)
+        {
+            credential.lineage.parent.clone_from(&held.lineage.parent);
+        }
+    }
+}
+
 /// Returns how a key is recognised.
 pub fn mark_of(key: &str) -> Mark {
     Mark::Key(Sha256::digest(key.as_bytes()).into())

@@ -243,3 +243,19 @@ fn a_caller_tells_when_its_tenant_chose_its_name() {
     let minted_at = |id: &str| caller_of(held.get(id).expect("a key")).authority().minted_at.0;
     assert_eq!(["a", "b", "c", "z", "a2", "z2"].map(minted_at), [0, 4, 5, 0, 0, 8]);
 }
+
+#[test]
+fn children_that_are_kept_stay_below_their_other_ancestors_after_compaction() {
+    for retained in [0, 1_000] {
+        let mut state = family(&[("admin-token", "a"), ("a", "b"), ("b", "c"), ("corp:1f", "d"), ("d", "e")]);
+        for id in ["b", "d"] {
+            assert!(is_accepted(&mut state, "admin-token", revocation(id, true)));
+        }
+        state.compact(state.revision(), retained);
+        assert!(is_accepted(&mut state, "admin-token", revocation("a", false)));
+        assert_eq!(ids(&state), ["e"]);
+        let removal = AskV1::RemoveIssuer { name: "corp".into(), keep_children: false };
+        assert!(is_accepted(&mut state, "admin-token", removal));
+        assert!(ids(&state).is_empty());
+    }
+}
