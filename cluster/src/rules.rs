@@ -305,7 +305,7 @@ impl ControlState {
         self.make_room(event.text().len(), &entry.by);
         let left = match &event {
             EventV1::TenantEnded(ended) => check::ending::left_behind(self, &ended.tenant),
-            EventV1::Credential { credential, .. } => credentials::evictions(self, &credential.tenant),
+            EventV1::Credential { credential, .. } => credentials::evictions(self, credential),
             _ => cascade,
         };
         self.push(event, &entry.by);

@@ -3,7 +3,7 @@
 //! The control group and every node's view build this state from the same events. A door asks its
 //! node's view, so nothing is fetched while a caller waits.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use sha2::{Digest, Sha256};
 
@@ -21,6 +21,8 @@ pub mod issuers;
 const SECOND_NS: u64 = 1_000_000_000;
 /// Number of recent revocations whose cascades are remembered, for their answers and repeats.
 const CASCADES_MAX: usize = 64;
+/// Number of credentials of a tenant, with the expired ones that a cascade passes through.
+const CREDENTIALS_KEPT_MAX: usize = 2 * CREDENTIALS_PER_TENANT_MAX;
 
 /// Credentials that were created and not revoked. Some may have ended since.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -174,6 +176,7 @@ pub(super) fn put(
     let minted_at = minted_at(&held, asked, old.as_deref(), ControlRevision(state.revision().0 + 1));
     let lineage = Lineage { parent: asked.by.clone(), replaces: old, minted_at };
     let credential = Credential { until_ns, since_ns: now_ns, lineage, ..asked.clone() };
+    check_expired(&held, &credential, now_ns)?;
     Ok(Some(EventV1::Credential { credential, replaces }))
 }
 
@@ -199,17 +202,43 @@ fn check_creator(state: &ControlState, by: &str) -> Result<(), Problem> {
     if is_revoked { Err(forbidden(format!("credential {by} has been revoked"))) } else { Ok(()) }
 }
 
-/// Revocations that make room for a new credential of a tenant. Expired credentials stay listed
-/// until the tenant is at its bound; then the one that expired first goes.
-pub(super) fn evictions(state: &ControlState, tenant: &str) -> Vec<EventV1> {
+/// Revocations that make room for a new credential. Expired credentials stay until their tenant is
+/// at its bound.
+pub(super) fn evictions(state: &ControlState, new: &Credential) -> Vec<EventV1> {
     let held = Credentials::of(state);
-    let own: Vec<&Credential> = held.all().filter(|credential| credential.tenant == tenant).collect();
-    if own.len() < CREDENTIALS_PER_TENANT_MAX {
+    if held.all().filter(|other| other.tenant == new.tenant).count() < CREDENTIALS_PER_TENANT_MAX {
         return Vec::new();
     }
-    let expired = own.into_iter().filter(|credential| !credential.is_valid(state.now_ns()));
-    let first = expired.min_by_key(|credential| credential.until_ns);
+    let first = evictable(&held, new, state.now_ns());
     first.map(|credential| EventV1::CredentialRevoked { id: credential.id.clone(), cause: None }).into_iter().collect()
+}
+
+/// Returns the credential of the new one's tenant that expired first, among those that no cascade
+/// passes through: it has no children, and is not in the middle of a chain of rotations.
+fn evictable<'a>(held: &'a Credentials, new: &Credential, now_ns: u64) -> Option<&'a Credential> {
+    let (mut parents, mut replaced) = (BTreeSet::new(), BTreeSet::new());
+    for lineage in held.all().map(|other| &other.lineage).chain([&new.lineage]) {
+        parents.insert(lineage.parent.as_str());
+        replaced.extend(lineage.replaces.as_deref());
+    }
+    let is_needed = |other: &Credential| {
+        let has_predecessor = other.lineage.replaces.as_deref().is_some_and(|old| held.get(old).is_some());
+        parents.contains(other.id.as_str()) || (has_predecessor && replaced.contains(other.id.as_str()))
+    };
+    let expired = held.all().filter(|other| other.tenant == new.tenant && !other.is_valid(now_ns));
+    expired.filter(|other| !is_needed(other)).min_by_key(|other| other.until_ns)
+}
+
+/// Refuses a new credential if its tenant keeps too many expired ones that cannot be evicted.
+fn check_expired(held: &Credentials, new: &Credential, now_ns: u64) -> Result<(), Problem> {
+    let own: Vec<&Credential> = held.all().filter(|other| other.tenant == new.tenant).collect();
+    if own.len() < CREDENTIALS_KEPT_MAX || evictable(held, new, now_ns).is_some() {
+        return Ok(());
+    }
+    let first = own.iter().filter(|other| !other.is_valid(now_ns)).min_by_key(|other| other.until_ns);
+    let id = first.map_or("", |first| first.id.as_str());
+    let next = format!("with an unrelated credential, revoke an expired one such as {id} and keep its children");
+    Err(invalid(format!("{CREDENTIALS_KEPT_MAX} credentials are in force or have descendants; {next}")))
 }
 
 /// Time at which a replaced credential ends.

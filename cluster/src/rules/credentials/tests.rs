@@ -259,3 +259,32 @@ fn children_that_are_kept_stay_below_their_other_ancestors_after_compaction() {
         assert!(ids(&state).is_empty());
     }
 }
+
+#[test]
+fn no_flood_of_keys_evicts_an_expired_key_that_has_descendants() {
+    let mut state = family(&[("admin-token", "a"), ("a", "b")]);
+    create(&mut state, "a", "a2", Some("a"));
+    for turn in 0..CREDENTIALS_PER_TENANT_MAX as u64 {
+        let credential = Credential { by: "b".into(), ..credential(&format!("k{turn}"), Role::Operator, "bank") };
+        let change = AskV1::PutCredential { credential, ttl_s: 1, replaces: None };
+        assert!(matches!(ask(&mut state, 100 + 2 * turn, change), Changed::Revision(_)));
+    }
+    assert_eq!(ids(&state).len(), CREDENTIALS_PER_TENANT_MAX);
+    assert!(is_accepted(&mut state, "admin-token", revocation("a", false)));
+    assert!(ids(&state).is_empty());
+}
+
+#[test]
+fn expired_keys_that_have_descendants_are_bounded() {
+    let (mut state, mut parent) = (zone(), "admin-token".to_owned());
+    for turn in 1..=CREDENTIALS_KEPT_MAX {
+        let (id, until_ns) = (format!("k{turn}"), u64::from(turn < CREDENTIALS_KEPT_MAX));
+        let lineage = Lineage { parent, ..Lineage::default() };
+        let credential = Credential { until_ns, lineage, ..credential(&id, Role::TenantAdmin, "bank") };
+        state.push(EventV1::Credential { credential, replaces: None }, "");
+        parent = id;
+    }
+    assert!(matches!(create(&mut state, &parent, "next", None), Changed::Refused(_)));
+    assert!(is_accepted(&mut state, "admin-token", revocation("k1", true)));
+    assert!(matches!(create(&mut state, &parent, "next", None), Changed::Revision(_)));
+}
