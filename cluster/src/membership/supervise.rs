@@ -91,9 +91,15 @@ pub async fn learn_founding(membership: Arc<Membership>) {
 /// not found a second one. Tries again until it succeeds.
 pub async fn remember_founding(membership: Arc<Membership>) {
     membership.topology.founded().await;
-    while !membership.keyring.founded
-        && let Err(error) = membership.world.keyring.mark_founded().await
-    {
+    if membership.keyring.founded {
+        return;
+    }
+    // A node with the mark creates no group, so its own groups must be durable first.
+    let has_started = || membership.replicas.starting.lock().is_empty();
+    while !has_started() || membership.replicas.wal.flush().await.is_err() {
+        membership.world.clock.sleep(Duration::from_millis(20)).await;
+    }
+    while let Err(error) = membership.world.keyring.mark_founded().await {
         tracing::warn!(%error, "the keyring does not remember the founding yet");
         membership.world.clock.sleep(Duration::from_secs(5)).await;
     }

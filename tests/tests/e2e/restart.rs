@@ -110,3 +110,39 @@ fn nodes_restart_and_join_after_many_large_changes_of_the_rules() {
     assert!(oldest.contains("limit one of bank set") && !oldest.contains("no longer described"), "{oldest}");
     assert_eq!(cluster.cli(2, &["audit", "verify"]).expect("it runs").0, 0);
 }
+
+#[test]
+fn a_node_that_crashes_during_its_first_start_creates_its_remaining_groups() {
+    let arguments = ["--nodes=1", "--partitions=64"];
+    let mut cluster = Cluster::start_with(|_| arguments.map(str::to_owned).to_vec()).expect("a cluster");
+    cluster.stop().expect("it stops");
+    std::fs::remove_dir_all(cluster.data()).and_then(|()| std::fs::create_dir(cluster.data())).expect("it is empty");
+    let port: u16 = cluster.http(1).rsplit(':').next().and_then(|port| port.parse().ok()).expect("a port");
+    let mut dev = nethical()
+        .args(["dev", "--data"])
+        .arg(cluster.data())
+        .args(["--http-base", &(port - 1).to_string(), "--quic-base", &(port + 9).to_string()])
+        .args(arguments)
+        .stdout(std::process::Stdio::null())
+        .stderr(std::process::Stdio::null())
+        .spawn()
+        .expect("it starts");
+    let begun = Instant::now();
+    let wait_until = |is_done: &dyn Fn() -> bool| {
+        while !is_done() && begun.elapsed() < Duration::from_secs(90) {
+            pause(Duration::from_millis(1));
+        }
+        is_done()
+    };
+    // The node is killed at the moment when it notes in its keyring that the cluster exists.
+    let keyring = || std::fs::read(cluster.dir(1).join("keyring")).ok();
+    wait_until(&|| cluster.pid(1).is_ok());
+    let unmarked = keyring();
+    let is_marked = wait_until(&|| keyring() != unmarked);
+    let killed = cluster.kill(1);
+    dev.kill().expect("it is killed");
+    dev.wait().expect("it ends");
+    assert!(is_marked && killed.is_ok(), "{killed:?}");
+    cluster.run_dev().expect("it is ready after the crash");
+    assert_decides(&cluster, 1);
+}
