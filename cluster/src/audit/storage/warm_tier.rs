@@ -91,14 +91,17 @@ async fn look(storage: &AuditStorage, store: &AuditStore) -> bool {
     true
 }
 
-/// First leaves of the hot segments that are old enough to move. `None` if the log has no log time
-/// or if moving is disabled.
+/// First leaves of the hot segments that are old enough to move. Empty if moving is disabled, as
+/// warm segments must still be rewritten. `None` if the log has no log time.
 async fn old(storage: &AuditStorage, store: &AuditStore) -> Option<Vec<u64>> {
     let after_ms = probe::knob("warm.after-ms", storage.options.warm_after_s.saturating_mul(1_000));
-    let replica = storage.replicas.partition(store.log().group).filter(|_| after_ms > 0)?;
+    let replica = storage.replicas.partition(store.log().group)?;
+    if after_ms == 0 {
+        return Some(Vec::new());
+    }
     let now_ns = replica.machine.lock().ledger.now_ns();
     let ages = Ages::hot(&storage.rules.view(), after_ms.saturating_mul(1_000_000));
-    let before_ns = now_ns.checked_sub(ages.least_ns())?;
+    let Some(before_ns) = now_ns.checked_sub(ages.least_ns()) else { return Some(Vec::new()) };
     let due = ages.due(storage, store, now_ns, store.hot_before(before_ns)).await;
     Some(due.into_iter().map(|segment| segment.first).collect())
 }
