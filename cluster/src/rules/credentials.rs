@@ -189,7 +189,9 @@ fn minted_at(held: &Credentials, asked: &Credential, old: Option<&str>, revision
         // The id of a token does not say whether its bearer is bound to the tenant.
         None => asked.by.contains(':') && !asked.tenant.is_empty(),
     };
-    if by_tenant { revision } else { ControlRevision(0) }
+    // A rotation keeps the name, and with it who chose the name.
+    let inherited = old.and_then(|old| held.get(old)).map_or(ControlRevision(0), |old| old.lineage.minted_at);
+    if by_tenant { revision } else { inherited }
 }
 
 /// Refuses a request that was admitted before its sender was revoked. The new credential would

@@ -288,3 +288,12 @@ fn expired_keys_that_have_descendants_are_bounded() {
     assert!(is_accepted(&mut state, "admin-token", revocation("k1", true)));
     assert!(matches!(create(&mut state, &parent, "next", None), Changed::Revision(_)));
 }
+
+#[test]
+fn a_name_that_a_tenant_chose_stays_so_when_an_operator_rotates_the_key() {
+    let mut state = family(&[("admin-token", "a"), ("a", "b")]);
+    create(&mut state, "admin-token", "a2", Some("a"));
+    create(&mut state, "admin-token", "b2", Some("b"));
+    let held = Credentials::of(&state);
+    assert_eq!(["a2", "b2"].map(|id| held.get(id).expect("a key").lineage.minted_at.0), [0, 4]);
+}
