@@ -68,7 +68,7 @@ fn change(step: usize, kind: u8, pick: u8, known: &[String]) -> AskV1 {
             let (url, audience) = (format!("https://{name}.example"), vec![step.to_string()]);
             AskV1::PutIssuer(IssuerSpec { name, url, audience, ..IssuerSpec::default() })
         }
-        10 => AskV1::RemoveIssuer { name },
+        10 => AskV1::RemoveIssuer { name, keep_children: false },
         11 => {
             let when = QuarantineWhen::Elevated { actions: 3 };
             let rule = QuarantineRule { when, effect: Default::default(), ttl_s: 0 };
@@ -183,4 +183,16 @@ fn expired_credentials_do_not_pile_up() {
     }
     let held = Credentials::of(&state);
     assert_eq!((held.all().count(), held.get("k1")), (CREDENTIALS_PER_TENANT_MAX, None));
+}
+
+#[test]
+fn a_tenant_at_its_bound_of_limits_can_change_them_and_add_none() {
+    let mut state = ControlState::default();
+    ask(&mut state, 1, tenant("bank", false));
+    let mut put = |id: usize, cap: u64| {
+        matches!(ask(&mut state, 1, AskV1::PutLimit(limit("bank", &id.to_string(), cap))), Changed::Revision(_))
+    };
+    let most = nethical_protocol::limits::LIMITS_PER_TENANT_MAX;
+    assert_eq!((0..most + 2).filter(|id| put(*id, 1)).count(), most);
+    assert!(put(0, 2));
 }

@@ -47,7 +47,8 @@ pub(super) fn put(state: &ControlState, spec: &LimitSpec) -> Result<Option<Event
         Some((number, _)) => *number,
         None => state.next_limit(),
     };
-    if in_force.keys().filter(|(tenant, _)| *tenant == spec.tenant).count() > LIMITS_PER_TENANT_MAX {
+    let others = in_force.keys().filter(|(tenant, id)| *tenant == spec.tenant && *id != spec.id).count();
+    if others >= LIMITS_PER_TENANT_MAX {
         return Err(bad(format!("a tenant has at most {LIMITS_PER_TENANT_MAX} limits")));
     }
     Ok(Some(EventV1::Limit { number, spec }))
