@@ -29,7 +29,7 @@ pub const FORGET_AFTER_NS: u64 = 7 * 24 * 3_600_000_000_000;
 const MAKES_ROOM_AFTER_NS: u64 = 3_600_000_000_000;
 
 /// Key of an agent in the ledger. The slot comes first, so that a slot is one contiguous range.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct AgentKey {
     /// The slot.
     pub slot: Slot,
@@ -52,7 +52,7 @@ impl Place<AgentEntry> for AgentKey {
 }
 
 /// An agent-scoped hold-order in force.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct AgentHold {
     /// Block or restrict.
     pub effect: HoldEffect,
@@ -65,7 +65,7 @@ pub struct AgentHold {
 }
 
 /// One agent.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct AgentEntry {
     /// Status of the agent.
     pub status: AgentStatus,

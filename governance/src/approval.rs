@@ -33,7 +33,7 @@ pub struct ApprovalKey {
 }
 
 /// One approval.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Approval {
     /// The agent that asked.
     pub agent: AgentKey,

@@ -61,7 +61,7 @@ impl DedupBounds {
 }
 
 /// One executed request.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Record {
     /// HMAC of the request's content.
     pub content: [u8; 8],

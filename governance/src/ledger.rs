@@ -63,7 +63,7 @@ pub use sealing::{person_id, subject_id};
 const FIRST_LEAF: u64 = 1;
 
 /// Policy bundle in force.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct PolicyInForce {
     /// Control revision that activated it or changed its canary.
     pub revision: ControlRevision,

@@ -55,7 +55,7 @@ impl MarksV1 {
 pub type SessionKey = (AgentKey, KeyedId);
 
 /// Marks of the content that a session has seen.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Session {
     /// Log time of the latest content, nanoseconds since 1970.
     pub at_ns: u64,

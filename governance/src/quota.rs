@@ -98,7 +98,7 @@ impl Claim {
 }
 
 /// Key of a counter. The slot comes first, so that a slot is one contiguous range.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct BucketKey {
     /// Slot of the agents that it counts.
     pub slot: Slot,

@@ -40,7 +40,7 @@ pub fn grace_ns() -> u64 {
 }
 
 /// Retention times of one tenant, and the effects of earlier ones.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub(crate) struct Ages {
     pub(crate) ages: RetentionAges,
     /// Log time from which they apply.
@@ -79,7 +79,7 @@ fn edge(now_ns: u64, age: Age) -> u64 {
 }
 
 /// A legal hold as the group applied it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct LegalHold {
     /// Scope of the hold.
     pub fact: LegalHoldFact,

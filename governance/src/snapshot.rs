@@ -1,9 +1,9 @@
 //! Snapshots of a ledger. A restarted or new replica starts from one instead of the whole log.
 //!
-//! The record types here are frozen. A later form gets a new version beside them. Snapshots contain
-//! neither bodies nor state that follows from other state (timers, indexes). The bytes come from
-//! disks and other nodes; invalid ones always give an error. A restored ledger has the same digest
-//! as the original.
+//! Records are the ledger's own types, so a change to one of them changes the format and needs a
+//! new version. Snapshots contain neither bodies nor state that follows from other state (timers,
+//! indexes). The bytes come from disks and other nodes; invalid ones always give an error. A
+//! restored ledger has the same digest as the original.
 //!
 //! Header, little endian, 24 bytes, then the rkyv bytes of `SnapshotV2`:
 //! ```text
@@ -19,30 +19,23 @@ use rkyv::rancor;
 use rkyv::util::AlignedVec;
 
 use nethical_protocol::control::{HoldFact, LimitFact, TenantFact};
-use nethical_protocol::decision::AgentStatus;
-use nethical_protocol::ids::{ControlRevision, KeyedId, LimitNumber, Slot};
+use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::limits::{COSTS_PER_ACTION_MAX, LIMITS_MATCHING_MAX, SNAPSHOT_BYTES_MAX};
 use nethical_protocol::probe;
-use nethical_protocol::settings::quarantine::{HoldEffect, QuarantineFact};
+use nethical_protocol::settings::quarantine::QuarantineFact;
 
-use crate::agent::behaviour::Behaviour;
-use crate::agent::quarantine::Watch;
-use crate::agent::risk::{RECENT_MAX, RiskProfile};
-use crate::agent::{AgentEntry, AgentHold, AgentKey};
-use crate::command::{CostV1, MarksV1};
+use crate::agent::release::Release;
+use crate::agent::{AgentEntry, AgentKey};
+use crate::approval::{Approval, ApprovalKey};
+use crate::command::LeaseKey;
 use crate::ledger::{Ledger, PolicyInForce};
 use crate::origin::{Session, SessionKey};
-use crate::outcome::RuleNumber;
-use crate::policy::canary::Canary;
 use crate::quota::BucketKey;
 use crate::quota::bucket::Bucket;
-use crate::quota::judgement::Hold;
+use crate::quota::lease::{Account, Share};
 use crate::quota::reservation::{Reservation, ReservationKey};
-use crate::quota::rolling::{Cell, Cells};
-use crate::quota::table::Limit;
 
 mod approvals;
-mod leases;
 mod requests;
 mod retention;
 mod subjects;
@@ -76,7 +69,7 @@ pub enum SnapshotError {
     Contents(String),
 }
 
-/// All state of a ledger. Frozen.
+/// All state of a ledger, each table in order of its keys.
 #[derive(Debug, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 struct SnapshotV2 {
     group: u32,
@@ -84,31 +77,31 @@ struct SnapshotV2 {
     next_leaf: u64,
     control_rev: ControlRevision,
     patterns_rev: ControlRevision,
-    policy: Option<(ControlRevision, [u8; 32])>,
-    /// (digest, percent) of the canary.
-    canary: Option<([u8; 32], u8)>,
+    policy: Option<PolicyInForce>,
     tenants: Vec<TenantFact>,
     /// Each limit with the revisions that created it and last changed its amounts.
     limits: Vec<(LimitFact, ControlRevision, ControlRevision)>,
     holds: Vec<HoldFact>,
-    agents: Vec<AgentV1>,
-    agents_swept_to: Option<AgentKeyV1>,
-    buckets: Vec<BucketV1>,
-    buckets_swept_to: Option<BucketKeyV1>,
+    agents: Vec<(AgentKey, AgentEntry)>,
+    agents_swept_to: Option<AgentKey>,
+    buckets: Vec<(BucketKey, Bucket)>,
+    buckets_swept_to: Option<BucketKey>,
     requests: requests::RequestsV1,
     /// Hold-orders and releases of agents.
     orders: requests::RequestsV1,
-    shares: Vec<leases::ShareV1>,
-    accounts: Vec<leases::AccountV1>,
+    shares: Vec<(LeaseKey, Share)>,
+    accounts: Vec<((LeaseKey, u32), Account)>,
     shares_forgotten_ns: u64,
-    reservations: Vec<ReservationV1>,
-    approvals: Vec<approvals::ApprovalV1>,
-    releases: Vec<approvals::ReleaseV1>,
+    /// Each reservation with the leaf of its decision.
+    reservations: Vec<(u64, Reservation)>,
+    /// Each approval with the leaf of its decision.
+    approvals: Vec<(u64, Approval)>,
+    releases: Vec<(AgentKey, Release)>,
     quarantine: Vec<(ControlRevision, QuarantineFact)>,
     subjects: subjects::SubjectsV1,
     retention: retention::RetentionV1,
-    /// Marks of the content that sessions were shown: (agent, session, time, marks).
-    origins: Vec<(AgentKeyV1, KeyedId, u64, MarksV1, Vec<u64>)>,
+    /// Marks of the content that sessions were shown.
+    origins: Vec<(SessionKey, Session)>,
 }
 
 impl SnapshotV2 {
@@ -128,67 +121,6 @@ impl SnapshotV2 {
             self.quarantine.len(),
         ]
     }
-}
-
-type AgentKeyV1 = (Slot, KeyedId, KeyedId);
-type BucketKeyV1 = (Slot, LimitNumber, ControlRevision, KeyedId, KeyedId);
-
-#[derive(Debug, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-struct AgentV1 {
-    key: AgentKeyV1,
-    status: AgentStatus,
-    epoch: u64,
-    hold: Option<(HoldEffect, u64, u64, Option<RuleNumber>)>,
-    risk_score: u16,
-    risk_at_ns: u64,
-    judged: u64,
-    violations: u64,
-    recent_ns: [u64; RECENT_MAX],
-    actions: u64,
-    denied: u64,
-    first_ns: u64,
-    last_ns: u64,
-    shown: u32,
-    behaviour: Behaviour,
-    watch: Watch,
-}
-
-#[derive(Debug, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-struct BucketV1 {
-    key: BucketKeyV1,
-    counter: CounterV1,
-}
-
-#[derive(Debug, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-enum CounterV1 {
-    Rate {
-        at_ns: u64,
-        level: u128,
-        period_ns: u64,
-    },
-    Budget {
-        at_ns: u64,
-        spent: u64,
-    },
-    Lifetime {
-        spent: u64,
-    },
-    Concurrency {
-        live: u64,
-    },
-    /// (time of the latest charge, amount) of each cell.
-    Rolling(Vec<(u64, u64)>),
-}
-
-#[derive(Debug, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-struct ReservationV1 {
-    leaf_index: u64,
-    agent: AgentKeyV1,
-    at_ns: u64,
-    until_ns: u64,
-    costs: Vec<(KeyedId, u64)>,
-    /// Counter, unit, revision of the limit's amounts, units held.
-    holds: Vec<(BucketKeyV1, KeyedId, ControlRevision, u64)>,
 }
 
 impl Ledger {
@@ -226,27 +158,26 @@ impl Ledger {
             next_leaf: self.next_leaf,
             control_rev: self.control_rev,
             patterns_rev: self.patterns_rev,
-            policy: self.policy.map(|policy| (policy.revision, policy.digest)),
-            canary: self.policy.and_then(|policy| policy.canary).map(|canary| (canary.digest, canary.percent)),
+            policy: self.policy,
             tenants: self.tenants.iter().map(|(id, at)| TenantFact { tenant: *id, placement: *at }).collect(),
-            limits: self.quota.limits.iter().map(limit_record).collect(),
+            limits: self.quota.limits.iter().map(|limit| (limit.fact.clone(), limit.born, limit.changed)).collect(),
             holds: self.holds.iter().filter(|_| !probe::planted("holds-not-in-snapshot")).cloned().collect(),
-            agents: self.agents.iter().map(|(key, entry)| agent_record(key, entry)).collect(),
-            agents_swept_to: self.swept_to.map(agent_key_record),
-            buckets: self.quota.buckets.iter().map(|(key, bucket)| bucket_record(key, bucket)).collect(),
-            buckets_swept_to: self.quota.swept_to.map(bucket_key_record),
+            agents: pairs(self.agents.iter()),
+            agents_swept_to: self.swept_to,
+            buckets: pairs(self.quota.buckets.iter()),
+            buckets_swept_to: self.quota.swept_to,
             requests: requests::record(&self.dedup),
             orders: requests::record(&self.orders),
-            shares: self.quota.leases.shares.iter().map(leases::share_record).collect(),
-            accounts: self.quota.leases.accounts.iter().map(leases::account_record).collect(),
+            shares: pairs(self.quota.leases.shares.iter()),
+            accounts: pairs(self.quota.leases.accounts.iter()),
             shares_forgotten_ns: self.quota.leases.forgotten_ns,
-            reservations: self.reservations.iter().map(|(key, held)| reservation_record(key, held)).collect(),
-            approvals: self.approvals.iter().map(approvals::approval_record).collect(),
-            releases: self.releases.iter().map(approvals::release_record).collect(),
+            reservations: self.reservations.iter().map(|(key, held)| (key.leaf_index, held.clone())).collect(),
+            approvals: self.approvals.iter().map(|(key, approval)| (key.leaf_index, *approval)).collect(),
+            releases: pairs(self.releases.iter()),
             quarantine: self.quarantine.iter().collect(),
             subjects: subjects::record(&self.subjects),
             retention: retention::record(&self.retention),
-            origins: self.origins.iter().map(origin_record).collect(),
+            origins: pairs(self.origins.iter()),
         }
     }
 
@@ -259,40 +190,42 @@ impl Ledger {
         ledger.now_ns = record.now_ns;
         ledger.next_leaf = record.next_leaf;
         (ledger.control_rev, ledger.patterns_rev) = (record.control_rev, record.patterns_rev);
-        let canary = record.canary.map(|(digest, percent)| Canary { digest, percent });
-        ledger.policy = record.policy.map(|(revision, digest)| PolicyInForce { revision, digest, canary });
+        ledger.policy = record.policy;
         ledger.tenants = record.tenants.into_iter().map(|fact| (fact.tenant, fact.placement)).collect();
         for (fact, born, changed) in record.limits {
             let placement = ledger.tenants.get(&fact.tenant).copied().unwrap_or_default();
             ledger.quota.limits.restore(fact, born, changed, placement);
         }
         record.holds.into_iter().for_each(|fact| ledger.holds.place(fact));
-        ledger.agents = record.agents.into_iter().map(agent_of).collect();
-        ledger.swept_to = record.agents_swept_to.map(agent_key_of);
-        ledger.quota.buckets = record.buckets.into_iter().map(bucket_of).collect::<Result<_, _>>()?;
-        ledger.quota.swept_to = record.buckets_swept_to.map(bucket_key_of);
+        ledger.agents = record.agents.into_iter().collect();
+        ledger.swept_to = record.agents_swept_to;
+        if record.buckets.iter().any(|(_, bucket)| matches!(bucket, Bucket::Rolling(cells) if !cells.is_valid())) {
+            return Err(contents("the cells of a rolling window are out of order"));
+        }
+        ledger.quota.buckets = record.buckets.into_iter().collect();
+        ledger.quota.swept_to = record.buckets_swept_to;
         (ledger.dedup, ledger.orders) = (requests::read(record.requests)?, requests::read(record.orders)?);
-        ledger.quota.leases.shares = record.shares.into_iter().map(leases::share_of).collect();
-        ledger.quota.leases.accounts = record.accounts.into_iter().map(leases::account_of).collect();
+        ledger.quota.leases.shares = record.shares.into_iter().collect();
+        ledger.quota.leases.accounts = record.accounts.into_iter().collect();
         ledger.quota.leases.forgotten_ns = record.shares_forgotten_ns;
-        for reservation in record.reservations {
-            let (key, held) = reservation_of(reservation)?;
-            ledger.reservations.insert(key, held);
+        for (leaf_index, held) in record.reservations {
+            check_reservation(&held)?;
+            ledger.reservations.insert(ReservationKey { slot: held.agent.slot, leaf_index }, held);
         }
-        for approval in record.approvals {
-            let (key, known) = approvals::approval_of(approval)?;
-            ledger.approvals.insert(key, known);
+        for (leaf_index, approval) in record.approvals {
+            approvals::check_approval(&approval)?;
+            ledger.approvals.insert(ApprovalKey { slot: approval.agent.slot, leaf_index }, approval);
         }
-        ledger.releases = record.releases.into_iter().map(approvals::release_of).collect::<Result<_, _>>()?;
+        record.releases.iter().try_for_each(|(_, release)| approvals::check_release(release))?;
+        ledger.releases = record.releases.into_iter().collect();
         record.quarantine.into_iter().for_each(|(revision, fact)| ledger.quarantine.set(revision, fact));
         ledger.subjects = subjects::read(record.subjects)?;
         ledger.retention = retention::read(record.retention)?;
-        for (agent, session, at_ns, marks, sources) in record.origins {
-            let held = Session { at_ns, marks, sources };
+        for (key, held) in record.origins {
             if !held.is_valid() {
                 return Err(contents("the marks of a session are too many, or lack sources"));
             }
-            ledger.origins.restore((agent_key_of(agent), session), held);
+            ledger.origins.restore(key, held);
         }
         ledger.rearm_all();
         if ledger.counts() == counts { Ok(ledger) } else { Err(contents("a key occurs twice")) }
@@ -343,123 +276,15 @@ fn open(bytes: &[u8]) -> Result<&[u8], SnapshotError> {
     if !is_whole { Err(SnapshotError::Checksum) } else { Ok(body) }
 }
 
-fn origin_record(((agent, session), held): (&SessionKey, &Session)) -> (AgentKeyV1, KeyedId, u64, MarksV1, Vec<u64>) {
-    (agent_key_record(*agent), *session, held.at_ns, held.marks.clone(), held.sources.clone())
+/// Copies the entries of a table.
+fn pairs<'a, K: Copy + 'a, V: Clone + 'a>(entries: impl Iterator<Item = (&'a K, &'a V)>) -> Vec<(K, V)> {
+    entries.map(|(key, value)| (*key, value.clone())).collect()
 }
 
-fn agent_key_record(key: AgentKey) -> AgentKeyV1 {
-    (key.slot, key.tenant, key.agent)
-}
-
-fn agent_key_of((slot, tenant, agent): AgentKeyV1) -> AgentKey {
-    AgentKey { slot, tenant, agent }
-}
-
-fn agent_record(key: &AgentKey, entry: &AgentEntry) -> AgentV1 {
-    AgentV1 {
-        key: agent_key_record(*key),
-        status: entry.status,
-        epoch: entry.epoch,
-        hold: entry.hold.map(|hold| (hold.effect, hold.until_ns, hold.leaf_index, hold.rule)),
-        risk_score: entry.risk.score,
-        risk_at_ns: entry.risk.at_ns,
-        judged: entry.risk.judged,
-        violations: entry.risk.violations,
-        recent_ns: entry.risk.recent_ns,
-        actions: entry.actions,
-        denied: entry.denied,
-        first_ns: entry.first_ns,
-        last_ns: entry.last_ns,
-        shown: entry.shown,
-        behaviour: entry.behaviour,
-        watch: entry.watch,
-    }
-}
-
-fn agent_of(record: AgentV1) -> (AgentKey, AgentEntry) {
-    let risk = RiskProfile {
-        score: record.risk_score,
-        at_ns: record.risk_at_ns,
-        judged: record.judged,
-        violations: record.violations,
-        recent_ns: record.recent_ns,
-    };
-    let entry = AgentEntry {
-        status: record.status,
-        epoch: record.epoch,
-        hold: record.hold.map(|(effect, until_ns, leaf_index, rule)| AgentHold { effect, until_ns, leaf_index, rule }),
-        risk,
-        actions: record.actions,
-        denied: record.denied,
-        first_ns: record.first_ns,
-        last_ns: record.last_ns,
-        shown: record.shown,
-        behaviour: record.behaviour,
-        watch: record.watch,
-    };
-    (agent_key_of(record.key), entry)
-}
-
-fn bucket_key_record(key: BucketKey) -> BucketKeyV1 {
-    (key.slot, key.limit, key.born, key.key, key.tenant)
-}
-
-fn bucket_key_of((slot, limit, born, key, tenant): BucketKeyV1) -> BucketKey {
-    BucketKey { slot, limit, born, key, tenant }
-}
-
-fn bucket_record(key: &BucketKey, bucket: &Bucket) -> BucketV1 {
-    let counter = match bucket {
-        Bucket::Rate { at_ns, level, period_ns } => {
-            CounterV1::Rate { at_ns: *at_ns, level: *level, period_ns: *period_ns }
-        }
-        Bucket::Budget { at_ns, spent } => CounterV1::Budget { at_ns: *at_ns, spent: *spent },
-        Bucket::Lifetime { spent } => CounterV1::Lifetime { spent: *spent },
-        Bucket::Concurrency { live } => CounterV1::Concurrency { live: *live },
-        Bucket::Rolling(cells) => CounterV1::Rolling(cells.iter().map(|cell| (cell.last_ns, cell.amount)).collect()),
-    };
-    BucketV1 { key: bucket_key_record(*key), counter }
-}
-
-fn bucket_of(record: BucketV1) -> Result<(BucketKey, Bucket), SnapshotError> {
-    let bucket = match record.counter {
-        CounterV1::Rate { at_ns, level, period_ns } => Bucket::Rate { at_ns, level, period_ns },
-        CounterV1::Budget { at_ns, spent } => Bucket::Budget { at_ns, spent },
-        CounterV1::Lifetime { spent } => Bucket::Lifetime { spent },
-        CounterV1::Concurrency { live } => Bucket::Concurrency { live },
-        CounterV1::Rolling(cells) => {
-            let cells = cells.into_iter().map(|(last_ns, amount)| Cell { last_ns, amount }).collect();
-            let cells = Cells::restore(cells).ok_or_else(|| contents("the cells of a rolling window are out of order"));
-            Bucket::Rolling(cells?)
-        }
-    };
-    Ok((bucket_key_of(record.key), bucket))
-}
-
-fn limit_record(limit: &Limit) -> (LimitFact, ControlRevision, ControlRevision) {
-    (limit.fact.clone(), limit.born, limit.changed)
-}
-
-fn reservation_record(key: &ReservationKey, held: &Reservation) -> ReservationV1 {
-    let hold = |hold: &Hold| (bucket_key_record(hold.key), hold.unit, hold.changed, hold.amount);
-    ReservationV1 {
-        leaf_index: key.leaf_index,
-        agent: agent_key_record(held.agent),
-        at_ns: held.at_ns,
-        until_ns: held.until_ns,
-        costs: held.costs.iter().map(|cost| (cost.unit, cost.amount)).collect(),
-        holds: held.holds.iter().map(hold).collect(),
-    }
-}
-
-fn reservation_of(record: ReservationV1) -> Result<(ReservationKey, Reservation), SnapshotError> {
-    let ReservationV1 { leaf_index, agent, at_ns, until_ns, costs, holds } = record;
-    if until_ns == 0 || costs.len() > COSTS_PER_ACTION_MAX + 1 || holds.len() > LIMITS_MATCHING_MAX {
+fn check_reservation(reservation: &Reservation) -> Result<(), SnapshotError> {
+    let Reservation { until_ns, costs, holds, .. } = reservation;
+    if *until_ns == 0 || costs.len() > COSTS_PER_ACTION_MAX + 1 || holds.len() > LIMITS_MATCHING_MAX {
         return Err(contents("a reservation is out of its bounds"));
     }
-    let agent = agent_key_of(agent);
-    let costs = costs.into_iter().map(|(unit, amount)| CostV1 { unit, amount, is_reserved: true }).collect();
-    let hold = |(key, unit, changed, amount)| Hold { key: bucket_key_of(key), unit, changed, amount };
-    let holds = holds.into_iter().map(hold).collect();
-    Ok((ReservationKey { slot: agent.slot, leaf_index }, Reservation { agent, at_ns, until_ns, costs, holds }))
+    Ok(())
 }

@@ -110,14 +110,14 @@ pub struct ErasedV1 {
     pub below: u32,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub(crate) struct Entry {
     pub(crate) generation: u32,
     pub(crate) key: Option<WrappedV1>,
 }
 
 /// Ring keys of the group, by number.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub(crate) struct Ring {
     /// Ring key for wrapping.
     pub(crate) current: Option<u64>,

@@ -11,7 +11,7 @@ use nethical_protocol::limits::{HOLD_APPROVER_NAMES_MAX, HOLD_APPROVERS_MAX, TER
 use crate::command::HoldOrderV1;
 
 /// Required approvers and the approvals so far.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Release {
     /// Number of different approvers required. 0 if one caller is enough, and needs no name.
     pub needed: u8,

@@ -35,7 +35,7 @@ const HALVING: [u32; 25] = [
 ];
 
 /// Risk history of an agent, about 120 bytes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct RiskProfile {
     /// Score at its last change, 0..1000.
     pub score: u16,

@@ -9,7 +9,7 @@ use sha2::{Digest, Sha256};
 use nethical_protocol::ids::KeyedId;
 
 /// A candidate bundle that decides for some agents.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Canary {
     /// SHA-256 of its text.
     pub digest: [u8; 32],

@@ -61,7 +61,7 @@ pub enum Meter {
 }
 
 /// A stored counter. A missing counter means no use.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum Bucket {
     /// Counter of a rate.
     Rate {

@@ -48,7 +48,7 @@ pub(super) fn report(item: &Judged) -> QuotaV1 {
 }
 
 /// Units that a reservation holds in one limit's counter.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Hold {
     /// The counter.
     pub key: BucketKey,

@@ -74,7 +74,7 @@ pub fn slot_of_lease(limit: LimitNumber, key: KeyedId) -> Slot {
 }
 
 /// A child's side of a lease.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Share {
     /// Counters of the share.
     pub counters: CountersV1,
@@ -138,7 +138,7 @@ impl Share {
 }
 
 /// The parent's side of a lease, one for each child.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Account {
     /// Total units granted.
     pub granted: u64,
@@ -393,7 +393,7 @@ pub(super) fn granted_of(free: u64, ask: &LeaseAskV1) -> u64 {
 }
 
 /// The parent's last information about the whole limit.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Word {
     /// Units used by all partitions together.
     pub used: u64,

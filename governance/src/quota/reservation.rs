@@ -42,7 +42,7 @@ impl ReservationKey {
 }
 
 /// A live reservation.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Reservation {
     /// The agent that reserved.
     pub agent: AgentKey,

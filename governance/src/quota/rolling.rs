@@ -16,7 +16,7 @@ const SUB_WINDOWS: u64 = 32;
 pub const CELLS_MAX: usize = SUB_WINDOWS as usize + 1;
 
 /// Charges within one sub-window.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Cell {
     /// Log time of its latest charge, nanoseconds.
     pub last_ns: u64,
@@ -35,16 +35,15 @@ impl Cell {
 }
 
 /// The cells of one counter, oldest first.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Cells(Vec<Cell>);
 
 impl Cells {
-    /// Restores cells from a snapshot. `None` if there are too many, one is empty, or they are out
-    /// of order.
-    pub fn restore(cells: Vec<Cell>) -> Option<Self> {
-        let is_sorted = cells.windows(2).all(|pair| pair[0].last_ns < pair[1].last_ns);
-        let is_valid = cells.len() <= CELLS_MAX && is_sorted && cells.iter().all(|cell| cell.amount > 0);
-        is_valid.then_some(Self(cells))
+    /// True if the cells are in order, within their bound, and none is empty. A snapshot may hold
+    /// others.
+    pub fn is_valid(&self) -> bool {
+        let is_sorted = self.0.windows(2).all(|pair| pair[0].last_ns < pair[1].last_ns);
+        self.0.len() <= CELLS_MAX && is_sorted && self.0.iter().all(|cell| cell.amount > 0)
     }
 
     /// All cells, oldest first, including expired ones.
@@ -135,7 +134,7 @@ mod tests {
             for now_ns in (0..400_000).step_by(9) {
                 cells = cells.charged(1, if now_ns < 200_000 { first_ns } else { second_ns }, now_ns);
                 assert!(cells.iter().len() <= CELLS_MAX, "{} cells at {now_ns}", cells.iter().len());
-                assert_eq!(Cells::restore(cells.0.clone()).as_ref(), Some(&cells));
+                assert!(cells.is_valid());
             }
         }
     }
@@ -143,9 +142,9 @@ mod tests {
     #[test]
     fn cells_out_of_order_or_beyond_the_bound_are_refused() {
         let cell = |last_ns| Cell { last_ns, amount: 1 };
-        assert!(Cells::restore(vec![cell(2), cell(2)]).is_none());
-        assert!(Cells::restore(vec![Cell { last_ns: 1, amount: 0 }]).is_none());
-        assert!(Cells::restore((0..33).map(cell).collect()).is_some());
-        assert!(Cells::restore((0..34).map(cell).collect()).is_none());
+        assert!(!Cells(vec![cell(2), cell(2)]).is_valid());
+        assert!(!Cells(vec![Cell { last_ns: 1, amount: 0 }]).is_valid());
+        assert!(Cells((0..33).map(cell).collect()).is_valid());
+        assert!(!Cells((0..34).map(cell).collect()).is_valid());
     }
 }

@@ -1,15 +1,13 @@
-//! Snapshot records of remembered requests, by tenant. Frozen.
+//! Snapshot records of remembered requests, by tenant.
 
-use std::collections::BTreeMap;
-
-use nethical_protocol::ids::{KeyedId, Slot};
+use nethical_protocol::ids::KeyedId;
 use nethical_protocol::probe;
 
-use super::{SnapshotError, contents};
+use super::{SnapshotError, contents, pairs};
 use crate::dedup::{Dedup, DedupBounds, Memory, Record};
 
-/// Id, content, leaf, time of issue, slot.
-type RecordV1 = (KeyedId, [u8; 8], u64, u64, Slot);
+/// A request with its id.
+type RecordV1 = (KeyedId, Record);
 
 #[derive(Debug, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub(super) struct RequestsV1 {
@@ -23,7 +21,7 @@ pub(super) struct RequestsV1 {
 pub(super) fn record(dedup: &Dedup) -> RequestsV1 {
     let of_tenant = |(tenant, memory): (&KeyedId, &Memory)| {
         let kept = memory.records.iter().filter(|_| !probe::planted("requests-not-in-snapshot"));
-        (*tenant, memory.low_water_ms, kept.map(request_record).collect())
+        (*tenant, memory.low_water_ms, pairs(kept))
     };
     RequestsV1 {
         entries_max: dedup.bounds.entries_max as u64,
@@ -41,18 +39,9 @@ pub(super) fn read(record: RequestsV1) -> Result<Dedup, SnapshotError> {
         return Err(contents("the remembered requests are out of order"));
     }
     let memory = |(tenant, low_water_ms, records): (KeyedId, u64, Vec<RecordV1>)| {
-        (tenant, Memory::new(low_water_ms, records.into_iter().map(request_of).collect::<BTreeMap<_, _>>()))
+        (tenant, Memory::new(low_water_ms, records.into_iter().collect()))
     };
     let mut dedup = Dedup::new(DedupBounds { entries_max, window_ms });
     dedup.restore(low_water_ms, tenants.into_iter().map(memory).collect());
     Ok(dedup)
-}
-
-fn request_record((id, record): (&KeyedId, &Record)) -> RecordV1 {
-    let Record { content, leaf_index, issued_at_ms, slot } = *record;
-    (*id, content, leaf_index, issued_at_ms, slot)
-}
-
-fn request_of((id, content, leaf_index, issued_at_ms, slot): RecordV1) -> (KeyedId, Record) {
-    (id, Record { content, leaf_index, issued_at_ms, slot })
 }

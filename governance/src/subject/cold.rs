@@ -33,7 +33,7 @@ pub struct ColdPutV1 {
 }
 
 /// A file of the cold tier.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct ColdFile {
     /// Index of the first leaf.
     pub first: u64,
