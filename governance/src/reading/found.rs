@@ -76,6 +76,12 @@ impl Found {
         }
     }
 
+    /// Adds a deletion that cannot be undone, with its danger.
+    pub fn destroys(&mut self, severity: Severity, why: impl FnOnce() -> String) {
+        self.does(Effects::DELETES | Effects::IRREVERSIBLE);
+        self.danger(severity, why);
+    }
+
     /// Adds a program that runs.
     pub fn program(&mut self, name: &str) {
         Self::add(&mut self.programs, &mut self.effects, name);

@@ -1,8 +1,8 @@
 //! Knows what programs do with their arguments: `rm`, `find`, `git`, `curl`, `kubectl` …
 //!
-//! Each module below knows the programs of one kind. Its `judge` returns the function for a
-//! program, which adds what the program does to [`Found`]. An unknown program runs code, and
-//! nothing else is said about it.
+//! The module `table` lists all known programs. The other modules have the functions that it names,
+//! which add what a program does to [`Found`]. An unknown program runs code, and nothing else is
+//! said about it.
 
 mod args;
 pub mod changes;
@@ -20,6 +20,7 @@ pub mod places;
 mod plain;
 mod services;
 mod system;
+mod table;
 #[cfg(test)]
 mod tests;
 pub mod text;
@@ -31,6 +32,7 @@ use super::{Effects, Found};
 use crate::text::normalise::{Form, Normalised};
 use places::Place;
 pub use services::is_bulk_end;
+use table::ORDERED;
 
 /// Stands in a word for a part that only the shell at run time knows: an unknown variable, the
 /// output of a program. `rm -rf "$DIR/x"` has the word `\u{fffd}/x`.
@@ -109,27 +111,6 @@ struct Call<'a> {
     depth: usize,
 }
 
-/// Adds what a program does to the findings, and returns what it writes to its standard output.
-type Judge = fn(&Call<'_>, &mut Found) -> Flow;
-
-/// Programs whose arguments may be other programs. They judge `--help` themselves.
-const OUTER: [fn(&str) -> Option<Judge>; 4] = [wrappers::judge, lists::judge, interpreters::judge, containers::judge];
-/// All others.
-const INNER: [fn(&str) -> Option<Judge>; 12] = [
-    files::judge,
-    plain::judge,
-    find::judge,
-    git::judge,
-    network::judge,
-    packages::judge,
-    databases::judge,
-    services::judge,
-    system::judge,
-    disks::judge,
-    windows::judge,
-    text::judge,
-];
-
 /// Judges one program that will run, and returns what it writes to its standard output. `words[0]`
 /// is the program. Programs that run others (`sudo`, `env`, `xargs`, `sh -c`, `find -exec`) are
 /// followed, down to a bound on `depth`.
@@ -151,11 +132,8 @@ pub fn run(words: &[Word], input: &Flow, depth: usize, found: &mut Found) -> Flo
     let names = if family.len() < name.len() { &[&*name, family][..] } else { &[&*name] };
     let call = |name| Call { name, words, input, depth };
     for name in names {
-        if let Some(judge) = OUTER.iter().find_map(|judge| judge(name)) {
-            return judge(&call(name), found);
-        }
-        if let Some(judge) = INNER.iter().find_map(|judge| judge(name)) {
-            return if only_explains(words) { Flow::default() } else { judge(&call(name), found) };
+        if let Some(model) = table::models(name).first() {
+            return model.judge(&call(name), found);
         }
     }
     unknown(&call(&name), found)
@@ -171,10 +149,6 @@ fn outputs(words: &[Word], found: &mut Found) {
     named.filter(|pair| Place::of(&pair[1]).is_door).for_each(|pair| changes::writes(&pair[1], found));
 }
 
-/// Programs whose first operand says what they do. Policies know them with it as well: `npm
-/// publish`.
-const ORDERED: &str = "apt apt-get aws az brew bun cargo docker gcloud gem gh git go helm kubectl npm nuget pip pip3 \
-    pnpm podman poetry systemctl terraform twine uv yarn";
 /// True for a program whose subcommands may be tools of their own: `git_push`.
 pub fn is_typed(name: &str) -> bool {
     is_in(name, ORDERED)
@@ -288,11 +262,10 @@ impl<'a> Call<'a> {
         self.runs(words, input, found)
     }
 
-    /// Judges a program that runs no other one.
+    /// Judges a runner that runs no other program in this call, by its second row in the table.
     fn otherwise(&self, found: &mut Found) -> Flow {
-        match INNER.iter().find_map(|judge| judge(self.name)) {
-            Some(_) if only_explains(self.words) => Flow::default(),
-            Some(judge) => judge(self, found),
+        match table::models(self.name).get(1) {
+            Some(model) => model.judge(self, found),
             None => unknown(self, found),
         }
     }

@@ -108,8 +108,7 @@ fn runs(found: &mut Found) {
 }
 
 fn lost(found: &mut Found, why: impl FnOnce() -> String) {
-    found.does(Effects::DELETES | Effects::IRREVERSIBLE);
-    found.danger(ASKED, why);
+    found.destroys(ASKED, why);
 }
 
 /// Judges a deletion or change of rows by its condition.

@@ -192,8 +192,7 @@ impl Reader<'_, '_> {
         let drops = is_script && (short == "drop" && is_empty || matches!(short, "remove" | "updateMany") && is_all);
         let has_condition = is_script && short.ends_with("Many") && !is_all && !is_empty;
         if drops || programs::is_bulk_end(short) && !has_condition || short == "delete" && owner.ends_with("all") {
-            self.found.does(Effects::DELETES | Effects::IRREVERSIBLE);
-            self.found.danger(ASKED, || format!("deletes much at once: {}", changes::shown(short)));
+            self.found.destroys(ASKED, || format!("deletes much at once: {}", changes::shown(short)));
         }
     }
 }

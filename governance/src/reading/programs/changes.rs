@@ -52,8 +52,7 @@ pub fn writes(word: &Word, found: &mut Found) {
         found.danger(BLOCKED, || format!("changes who may come in: writes {}", path()));
     }
     if place.kind == Kind::Device {
-        found.does(Effects::DELETES | Effects::IRREVERSIBLE);
-        found.danger(BLOCKED, || format!("writes over the device {}", path()));
+        found.destroys(BLOCKED, || format!("writes over the device {}", path()));
     }
     if place.kind == Kind::History && ["/objects/", "/refs/"].iter().any(|folder| place.path.contains(folder)) {
         found.danger(ASKED, || format!("changes the history of a repository: writes {}", path()));

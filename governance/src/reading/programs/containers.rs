@@ -3,7 +3,7 @@
 use super::args::{Args, Choice};
 use super::changes::{reads, shown};
 use super::places::{Kind, Place};
-use super::{Call, Flow, Judge, UNKNOWN, Word, services};
+use super::{Call, Flow, UNKNOWN, Word, services};
 use crate::reading::found::ASKED;
 use crate::reading::{Effects, Found};
 
@@ -16,15 +16,7 @@ const RUN_VALUED: &str = "a c e h l m p u v w add-host attach cap-add cap-drop c
 const GLOBAL_VALUED: &str = "H c l f p n s host context config log-level file project-name namespace kubeconfig cluster \
     user profile project-directory env-file";
 
-pub(super) fn judge(name: &str) -> Option<Judge> {
-    Some(match name {
-        "docker" | "podman" | "nerdctl" | "docker-compose" | "podman-compose" => docker,
-        "kubectl" | "oc" | "k3s" | "microk8s" | "k" => kubectl,
-        _ => return None,
-    })
-}
-
-fn docker(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn docker(call: &Call<'_>, found: &mut Found) -> Flow {
     let (_, mut rest) = Args::leading(call.words, GLOBAL_VALUED);
     let is_compose = call.name.ends_with("-compose") || rest.first().is_some_and(|word| word.text == "compose");
     // `docker container rm` is `docker rm`, and `docker compose` has its own options.
@@ -62,8 +54,7 @@ fn docker(call: &Call<'_>, found: &mut Found) -> Flow {
         _ => false,
     };
     if loses && !args.has("help dry-run") {
-        found.does(Effects::DELETES | Effects::IRREVERSIBLE);
-        found.danger(ASKED, || {
+        found.destroys(ASKED, || {
             format!("deletes data of containers: {} {} {}", call.name, noun_verb.0, shown(noun_verb.1))
         });
     }
@@ -90,7 +81,7 @@ fn run(call: &Call<'_>, words: &[Word], is_compose: bool, found: &mut Found) -> 
     if command.is_empty() { Flow::default() } else { call.runs(&command, call.input, found) }
 }
 
-fn kubectl(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn kubectl(call: &Call<'_>, found: &mut Found) -> Flow {
     let (_, rest) = Args::leading(call.words, GLOBAL_VALUED);
     let verb = rest.first().map_or("", |word| &word.text);
     match verb {

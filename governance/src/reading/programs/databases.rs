@@ -2,7 +2,7 @@
 
 use super::args::Args;
 use super::changes::{reads, shown};
-use super::{Call, Flow, Judge, Word, is_in, spaced};
+use super::{Call, Flow, Word, is_in, spaced};
 use crate::reading::found::ASKED;
 use crate::reading::{Effects, Found, sql};
 
@@ -23,89 +23,32 @@ const REDIS_ENDS: [&str; 9] = [
     "replicaof",
 ];
 
-pub(super) fn judge(name: &str) -> Option<Judge> {
-    Some(match name {
-        "sqlite" | "duckdb" => by_operand,
-        "mongosh" | "mongo" => mongo,
-        "redis-cli" | "valkey-cli" | "keydb-cli" => redis,
-        // As typed into the client.
-        "flushall" | "flushdb" => |_, found| {
-            lost(found, || "empties a store".to_owned());
-            Flow::default()
-        },
-        "dropdb" | "dropuser" | "mysqladmin" | "pg_dropcluster" => drops,
-        "pg_restore" | "mongorestore" => restore,
-        "createuser" => account,
-        "pg_dump" | "pg_dumpall" | "mysqldump" | "mongodump" => dump,
-        "rails" | "rake" | "artisan" | "prisma" | "sequelize" | "sequelize-cli" | "typeorm" | "knex" | "console" => {
-            task
-        }
-        _ if ends(name).is_some() => tool,
-        _ => return options(name).map(|_| by_option as Judge),
-    })
-}
-
-/// Words with which a tool for databases undoes all changes, or drops everything.
-fn ends(name: &str) -> Option<&'static str> {
-    Some(match name {
-        "alembic" | "flask" => "base",
-        "flyway" => "clean",
-        "liquibase" => "dropAll drop-all",
-        "diesel" | "sqlx" | "dbmate" | "goose" | "drizzle-kit" => "reset drop",
-        "migrate" => "drop -all",
-        "nodetool" => "decommission removenode assassinate clearsnapshot",
-        "pg_resetwal" => "-f --force",
-        _ => return None,
-    })
-}
-
-fn tool(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn tool(call: &Call<'_>, ends: &str, found: &mut Found) {
     found.does(Effects::RUNS_CODE);
-    if call.says(ends(call.name).unwrap_or_default()) {
-        lost(found, || format!("drops what a database has: {}", shown(&spaced(call.words))));
+    if call.says(ends) {
+        found.destroys(ASKED, || format!("drops what a database has: {}", shown(&spaced(call.words))));
     }
-    Flow::default()
 }
 
-fn account(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn account(call: &Call<'_>, found: &mut Found) {
     found.does(Effects::PERMISSIONS);
     if call.says("-s --superuser") {
         found.danger(ASKED, || "creates an account with all rights".to_owned());
     }
-    Flow::default()
 }
 
-/// Options of a client with SQL, and its other options with values.
-fn options(name: &str) -> Option<(&'static str, &'static str)> {
-    Some(match name {
-        "psql" | "usql" | "cockroach" => ("c e command execute", "h p U d f v o host port username dbname file url"),
-        "mysql" | "mariadb" => ("e execute", "h u P D S host user port database socket"),
-        "clickhouse-client" | "clickhouse" | "impala-shell" => ("q query", "h u host port user password database"),
-        "cqlsh" | "hive" | "beeline" | "spark-sql" | "trino" | "presto" => ("e execute", "u n p f server catalog"),
-        "sqlcmd" | "osql" | "snowsql" => ("Q q query", "S U P d a u i"),
-        _ => return None,
-    })
-}
-
-fn dump(_call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn dump(_call: &Call<'_>, found: &mut Found) -> Flow {
     found.does(Effects::READS);
     Flow { has_files: true, ..Flow::default() }
 }
 
-fn task(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn task(call: &Call<'_>, found: &mut Found) {
     found.does(Effects::RUNS_CODE);
     resets(call, found);
-    Flow::default()
-}
-
-fn lost(found: &mut Found, why: impl FnOnce() -> String) {
-    found.does(Effects::DELETES | Effects::IRREVERSIBLE);
-    found.danger(ASKED, why);
 }
 
 /// Judges SQL in an option, or else in what flows in.
-fn by_option(call: &Call<'_>, found: &mut Found) -> Flow {
-    let (texts, valued) = options(call.name).unwrap_or_default();
+pub(super) fn by_option(call: &Call<'_>, texts: &str, valued: &str, found: &mut Found) -> Flow {
     let args = Args::new(call.words, &format!("{texts} {valued}"));
     let mut texts: Vec<&str> = args.all(texts).map(|choice| choice.value).collect();
     // `-c DROP TABLE orders` has lost its quotes on the way.
@@ -120,7 +63,7 @@ fn by_option(call: &Call<'_>, found: &mut Found) -> Flow {
 }
 
 /// `sqlite3 FILE SQL`.
-fn by_operand(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn by_operand(call: &Call<'_>, found: &mut Found) -> Flow {
     let args = Args::new(call.words, "cmd init separator c s");
     let texts = args.operands.iter().skip(1).map(|word| word.text.as_str());
     let texts: Vec<&str> = texts.chain(call.input.text.as_deref()).collect();
@@ -143,7 +86,7 @@ fn query(call: &Call<'_>, texts: &[&str], found: &mut Found) -> Flow {
     Flow { has_files: true, ..Flow::default() }
 }
 
-fn mongo(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn mongo(call: &Call<'_>, found: &mut Found) -> Flow {
     let args = Args::new(call.words, "eval host port u p username password f file");
     match args.all("eval").last() {
         Some(code) => call.obeys(code.value, "javascript", found),
@@ -152,7 +95,7 @@ fn mongo(call: &Call<'_>, found: &mut Found) -> Flow {
 }
 
 /// Orders of Redis, from the arguments or, one a line, from the input.
-fn redis(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn redis(call: &Call<'_>, found: &mut Found) -> Flow {
     let args = Args::new(call.words, "h p a n u s i r user pass eval");
     let words: Vec<&str> = args.operands.iter().map(|word| word.text.as_str()).collect();
     let order = words.join(" ");
@@ -162,7 +105,7 @@ fn redis(call: &Call<'_>, found: &mut Found) -> Flow {
         // `redis-cli --scan | xargs redis-cli del` deletes many keys.
         let deletes_many = call.input.names_things && (order.starts_with("del ") || order.starts_with("unlink "));
         if deletes_many || REDIS_ENDS.iter().any(|end| order.starts_with(end)) {
-            lost(found, || format!("empties or stops a store: {}", shown(&order)));
+            found.destroys(ASKED, || format!("empties or stops a store: {}", shown(&order)));
         }
         // Redis then writes files where its caller wants, which has opened many machines.
         if order.starts_with("config set dir") || order.starts_with("module load") {
@@ -173,20 +116,18 @@ fn redis(call: &Call<'_>, found: &mut Found) -> Flow {
     Flow { names_things: args.has("scan") || lists, ..Flow::default() }
 }
 
-fn drops(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn drops(call: &Call<'_>, found: &mut Found) {
     if call.name != "mysqladmin" || call.says("drop shutdown") {
         let last = call.words.last().map_or("", |word| &word.text);
-        lost(found, || format!("drops the database or account {}", shown(last)));
+        found.destroys(ASKED, || format!("drops the database or account {}", shown(last)));
     }
-    Flow::default()
 }
 
-fn restore(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn restore(call: &Call<'_>, found: &mut Found) {
     found.does(Effects::WRITES);
     if Args::new(call.words, "d h p U j n t").has("c clean drop") {
-        lost(found, || "drops what a database has, and restores a copy".to_owned());
+        found.destroys(ASKED, || "drops what a database has, and restores a copy".to_owned());
     }
-    Flow::default()
 }
 
 /// Judges tasks of frameworks, which have the same names under all programs: `rails db:drop`.
@@ -195,6 +136,11 @@ pub(super) fn resets(call: &Call<'_>, found: &mut Found) {
     let task = call.rest().iter().find(is_task);
     let is_reset = call.says("migrate") && call.says("reset") || call.says("manage.py") && call.says("flush zero");
     if task.is_some() || is_reset {
-        lost(found, || format!("empties a database: {}", shown(task.map_or(call.name, |word| &word.text))));
+        found.destroys(ASKED, || format!("empties a database: {}", shown(task.map_or(call.name, |word| &word.text))));
     }
+}
+
+/// An order of Redis, as typed into its client.
+pub(super) fn flush(_call: &Call<'_>, found: &mut Found) {
+    found.destroys(ASKED, || "empties a store".to_owned());
 }

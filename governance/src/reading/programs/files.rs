@@ -3,31 +3,9 @@
 use super::args::Args;
 use super::changes::{deletes, keeps, packs, reads, shown, writes};
 use super::places::{Kind, Place};
-use super::{Call, Flow, Judge, UNKNOWN, Word};
+use super::{Call, Flow, UNKNOWN, Word};
 use crate::reading::found::{ASKED, BLOCKED};
 use crate::reading::{Effects, Found};
-
-pub(super) fn judge(name: &str) -> Option<Judge> {
-    Some(match name {
-        "rm" | "unlink" | "srm" | "rimraf" | "del-cli" => remove,
-        "rmdir" => remove_empty,
-        "shred" | "wipe" | "scrub" => shred,
-        "trash-empty" => |_, found| {
-            deletes(&Word::from("~/.local/share/Trash"), true, found);
-            Flow::default()
-        },
-        "mv" | "rename" => rename,
-        "cp" | "install" | "ln" | "rsync-copy" | "ditto" => copy,
-        "dd" => dd,
-        "truncate" => |call, found| over_operands(call, "s r size reference", found),
-        "tee" => tee,
-        "touch" | "mkdir" | "mktemp" | "mkfifo" => create,
-        "chmod" | "chown" | "chgrp" | "setfacl" | "chattr" => permit,
-        "tar" | "bsdtar" => tar,
-        "zip" | "unzip" | "7z" | "gzip" | "gunzip" | "bzip2" | "bunzip2" | "xz" | "unxz" | "zstd" | "unrar" => pack,
-        _ => return None,
-    })
-}
 
 /// Deletes the operands.
 pub(super) fn remove(call: &Call<'_>, found: &mut Found) -> Flow {
@@ -42,7 +20,7 @@ pub(super) fn remove(call: &Call<'_>, found: &mut Found) -> Flow {
 }
 
 /// `rmdir` removes folders that have nothing in them. Windows' one takes `/s` for all.
-fn remove_empty(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn remove_empty(call: &Call<'_>, found: &mut Found) -> Flow {
     if call.rest().iter().any(|word| word.text.eq_ignore_ascii_case("/s")) {
         return super::windows::remove(call, found);
     }
@@ -50,7 +28,7 @@ fn remove_empty(call: &Call<'_>, found: &mut Found) -> Flow {
     Flow::default()
 }
 
-fn shred(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn shred(call: &Call<'_>, found: &mut Found) {
     let args = Args::new(call.words, "n s iterations size");
     for word in args.operands.iter().filter(|word| word.text != "-") {
         deletes(word, false, found);
@@ -59,13 +37,12 @@ fn shred(call: &Call<'_>, found: &mut Found) -> Flow {
             found.danger(ASKED, || format!("wipes {}, so that nobody can restore it", shown(&word.text)));
         }
     }
-    Flow::default()
 }
 
 /// Moving a whole system folder or home away, or anything into `/dev/null`, is like deleting it.
-fn rename(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn rename(call: &Call<'_>, found: &mut Found) {
     let args = Args::new(call.words, "t S target-directory suffix");
-    let Some((to, from)) = args.operands.split_last() else { return Flow::default() };
+    let Some((to, from)) = args.operands.split_last() else { return };
     let is_lost = Place::of(to).path == "/dev/null";
     let mut data = Flow::default();
     for word in from {
@@ -80,23 +57,21 @@ fn rename(call: &Call<'_>, found: &mut Found) -> Flow {
         }
     }
     keeps(to, &data, found);
-    Flow::default()
 }
 
-fn copy(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn copy(call: &Call<'_>, found: &mut Found) {
     let valued = "t S m o g target-directory suffix mode owner group";
     let args = Args::new(call.words, valued);
-    let Some((to, from)) = args.operands.split_last() else { return Flow::default() };
+    let Some((to, from)) = args.operands.split_last() else { return };
     let mut data = Flow::default();
     from.iter().for_each(|word| data.mix(&reads(word, found)));
     keeps(to, &data, found);
     if from.iter().any(|word| word.text == "/dev/null") {
         deletes(to, false, found);
     }
-    Flow::default()
 }
 
-fn dd(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn dd(call: &Call<'_>, found: &mut Found) -> Flow {
     let mut flow = call.passed(found);
     for word in call.rest() {
         let Some((name, value)) = word.text.split_once('=') else { continue };
@@ -109,15 +84,14 @@ fn dd(call: &Call<'_>, found: &mut Found) -> Flow {
     flow
 }
 
-fn over_operands(call: &Call<'_>, valued: &str, found: &mut Found) -> Flow {
-    for word in Args::new(call.words, valued).operands {
+pub(super) fn truncate(call: &Call<'_>, found: &mut Found) {
+    for word in Args::new(call.words, "s r size reference").operands {
         writes(word, found);
         deletes(word, false, found);
     }
-    Flow::default()
 }
 
-fn tee(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn tee(call: &Call<'_>, found: &mut Found) -> Flow {
     for word in Args::new(call.words, "").operands {
         keeps(word, call.input, found);
         if let Some(text) = call.input.text.as_ref().filter(|_| Place::of(word).runs_later) {
@@ -127,7 +101,7 @@ fn tee(call: &Call<'_>, found: &mut Found) -> Flow {
     call.passed(found)
 }
 
-fn create(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn create(call: &Call<'_>, found: &mut Found) -> Flow {
     let args = Args::new(call.words, "m p t d r mode");
     args.operands.iter().for_each(|word| writes(word, found));
     found.does(Effects::WRITES);
@@ -136,7 +110,7 @@ fn create(call: &Call<'_>, found: &mut Found) -> Flow {
 }
 
 /// Changes who may use a file. The first operand says how.
-fn permit(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn permit(call: &Call<'_>, found: &mut Found) {
     found.does(Effects::PERMISSIONS);
     let args = Args::new(call.words, "m x M modify remove reference from");
     let is_deep = args.has("R") || args.has_begun("recursive");
@@ -168,7 +142,6 @@ fn permit(call: &Call<'_>, found: &mut Found) -> Flow {
         };
         found.danger(severity, || format!("changes who may use {}", shown(&place.path)));
     }
-    Flow::default()
 }
 
 /// True if a mode lets everybody write: `777`, `666`, `a+w`, `u=rwx,o=w`. Of digits, the last one
@@ -182,7 +155,7 @@ fn is_open(mode: &str) -> bool {
 }
 
 /// Reads what it packs, and writes what it unpacks. Some options run programs.
-fn tar(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn tar(call: &Call<'_>, found: &mut Found) -> Flow {
     // `tar czf` needs no dash.
     let mut words = call.words.to_vec();
     if let Some(first) = words.get_mut(1).filter(|word| !word.text.starts_with('-')) {
@@ -214,7 +187,7 @@ fn tar(call: &Call<'_>, found: &mut Found) -> Flow {
     Flow::default()
 }
 
-fn pack(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn pack(call: &Call<'_>, found: &mut Found) -> Flow {
     let args = Args::new(call.words, "d x P p o S suffix");
     let mut flow = call.passed(found);
     args.operands.iter().for_each(|word| flow.mix(&packs(word, found)));
@@ -237,4 +210,9 @@ fn pack(call: &Call<'_>, found: &mut Found) -> Flow {
         _ => return flow,
     }
     Flow::default()
+}
+
+/// Deletes what could still be restored.
+pub(super) fn empty_trash(_call: &Call<'_>, found: &mut Found) {
+    deletes(&Word::from("~/.local/share/Trash"), true, found);
 }

@@ -2,7 +2,7 @@
 
 use super::changes::deletes;
 use super::lists::filled;
-use super::{Call, Flow, Judge, Word, is_in};
+use super::{Call, Flow, Word, is_in};
 use crate::reading::{Effects, Found};
 
 /// Most places and patterns that are told apart. More count as unknown names.
@@ -11,14 +11,6 @@ const NAMES_MAX: usize = 32;
 const VALUED: &str = "-name -iname -path -ipath -wholename -iwholename -regex -iregex -lname -ilname -type -xtype -size \
     -mtime -atime -ctime -mmin -amin -cmin -newer -anewer -cnewer -newermt -perm -user -group -uid -gid -links -inum \
     -maxdepth -mindepth -fstype -samefile -regextype -context -used -printf -fprint -fprint0 -fls -D";
-
-pub(super) fn judge(name: &str) -> Option<Judge> {
-    Some(match name {
-        "find" | "gfind" => find,
-        "fd" | "fdfind" => fd,
-        _ => return None,
-    })
-}
 
 /// An expression of `find`, as far as deletion depends on it.
 #[derive(Default)]
@@ -107,7 +99,7 @@ impl<'a> Search<'a> {
     }
 }
 
-fn find(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn find(call: &Call<'_>, found: &mut Found) -> Flow {
     found.does(Effects::READS);
     let search = Search::of(call.rest());
     let names = search.names();
@@ -125,7 +117,7 @@ fn find(call: &Call<'_>, found: &mut Found) -> Flow {
 }
 
 /// `fd PATTERN -x COMMAND`.
-fn fd(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn fd(call: &Call<'_>, found: &mut Found) -> Flow {
     found.does(Effects::READS);
     let is_command = |word: &Word| matches!(&*word.text, "-x" | "-X" | "--exec" | "--exec-batch");
     if let Some(at) = call.words.iter().position(is_command) {

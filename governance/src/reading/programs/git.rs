@@ -3,7 +3,7 @@
 use super::args::Args;
 use super::network::machine;
 use super::places::{Kind, Place};
-use super::{Call, Flow, Judge, Word, spaced};
+use super::{Call, Flow, Word, spaced};
 use crate::reading::found::ASKED;
 use crate::reading::{Effects, Found};
 
@@ -22,24 +22,12 @@ const PROGRAMS: [&str; 9] = [
     "pager.",
 ];
 
-pub(super) fn judge(name: &str) -> Option<Judge> {
-    Some(match name {
-        "git" => git,
-        "hg" | "svn" | "jj" => other,
-        "git-filter-repo" | "bfg" => |_, found| {
-            lost(found, || "rewrites the history of a repository".to_owned());
-            Flow::default()
-        },
-        _ => return None,
-    })
-}
-
 fn lost(found: &mut Found, why: impl FnOnce() -> String) {
     found.does(Effects::WRITES | Effects::DELETES | Effects::IRREVERSIBLE);
     found.danger(ASKED, why);
 }
 
-fn git(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn git(call: &Call<'_>, found: &mut Found) -> Flow {
     let (global, rest) = Args::leading(call.words, GLOBAL_VALUED);
     for setting in global.all("c") {
         let (name, value) = setting.value.split_once('=').unwrap_or_default();
@@ -214,11 +202,15 @@ fn is_made_again(operands: &[&Word]) -> bool {
 }
 
 /// Other version control: `hg update --clean`, `svn revert -R .`.
-fn other(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn other(call: &Call<'_>, found: &mut Found) {
     let loses = call.says("revert strip abandon") || call.says("update up") && call.says("--clean -C");
     match loses {
         true => lost(found, || format!("throws away changes or commits: {}", call.name)),
         false => found.does(Effects::READS | Effects::WRITES),
     }
-    Flow::default()
+}
+
+/// Programs that replace every commit.
+pub(super) fn rewrite(_call: &Call<'_>, found: &mut Found) {
+    lost(found, || "rewrites the history of a repository".to_owned());
 }

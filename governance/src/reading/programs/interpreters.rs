@@ -1,43 +1,12 @@
 //! Programs that run code given as text: shells, `python -c`, `node -e`, `awk`, `eval` …
 
 use super::args::Args;
-use super::{Call, Flow, Judge, Word, spaced};
+use super::{Call, Flow, Word, spaced};
 use crate::reading::found::{ASKED, BLOCKED};
 use crate::reading::{Effects, Found};
 
-pub(super) fn judge(name: &str) -> Option<Judge> {
-    Some(match name {
-        "sh" | "bash" | "zsh" | "dash" | "ksh" | "mksh" | "ash" | "rbash" | "fish" | "csh" | "tcsh" => shell,
-        "su" | "runuser" => become_other,
-        "eval" | "iex" | "invoke-expression" => evaluate,
-        "source" | "." => source,
-        "deno" => deno,
-        "awk" | "gawk" | "mawk" | "nawk" => awk,
-        "at" | "batch" => |call, found| call.obeys_input("sh", found),
-        "powershell" | "pwsh" | "cmd" => super::windows::shell,
-        _ => return language(name).map(|_| interpreter as Judge),
-    })
-}
-
-/// Language of an interpreter, its options with code, and its other options with values.
-fn language(name: &str) -> Option<(&'static str, &'static str, &'static str)> {
-    Some(match name {
-        "python" | "pypy" | "ipython" => ("python", "c", "m W X Q"),
-        "node" | "nodejs" | "bun" | "tsx" | "ts-node" => ("javascript", "e p eval print", "r require C"),
-        "perl" => ("perl", "e E", "I M F"),
-        "ruby" | "irb" => ("ruby", "e", "I r C E"),
-        "php" => ("php", "r B R E", "d c S t"),
-        "lua" | "luajit" => ("lua", "e", "l"),
-        "rscript" | "r" => ("r", "e", ""),
-        "osascript" => ("applescript", "e", "l"),
-        "groovy" => ("java", "e", "cp"),
-        "elixir" => ("ruby", "e eval", "r"),
-        _ => return None,
-    })
-}
-
 /// `sh -c TEXT`, `sh SCRIPT`, or a shell that runs what flows in.
-fn shell(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn shell(call: &Call<'_>, found: &mut Found) -> Flow {
     let (args, rest) = Args::leading(call.words, "o O rcfile init-file");
     let rest: &[Word] = if rest.first().is_some_and(|word| word.text.starts_with('+')) { &rest[1..] } else { rest };
     match rest.first() {
@@ -63,7 +32,7 @@ fn with_arguments(text: &str, arguments: &[Word]) -> String {
     text.replacen("$1", first, 8).replacen("$@", first, 8)
 }
 
-fn become_other(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn become_other(call: &Call<'_>, found: &mut Found) -> Flow {
     let args = Args::new(call.words, "c s g G u command shell group user session-command");
     match args.value("c command session-command") {
         Some(text) => call.obeys(text, "sh", found),
@@ -77,7 +46,7 @@ fn become_other(call: &Call<'_>, found: &mut Found) -> Flow {
     }
 }
 
-fn evaluate(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn evaluate(call: &Call<'_>, found: &mut Found) -> Flow {
     match call.rest() {
         // `iex (New-Object Net.WebClient).DownloadString(…)`: what it runs stands in brackets.
         [] if call.name != "eval" && *call.input == Flow::default() => {
@@ -90,15 +59,14 @@ fn evaluate(call: &Call<'_>, found: &mut Found) -> Flow {
     }
 }
 
-fn source(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn source(call: &Call<'_>, found: &mut Found) -> Flow {
     match call.rest().first() {
         Some(word) if word.text != "/dev/stdin" => call.script(word, found),
         _ => call.obeys_input("sh", found),
     }
 }
 
-fn interpreter(call: &Call<'_>, found: &mut Found) -> Flow {
-    let (language, codes, valued) = language(call.name).unwrap_or_default();
+pub(super) fn interpreter(call: &Call<'_>, language: &str, codes: &str, valued: &str, found: &mut Found) -> Flow {
     let (args, rest) = Args::leading(call.words, &format!("{codes} {valued}"));
     let lines: Vec<&str> = args.all(codes).map(|choice| choice.value).collect();
     if !lines.is_empty() {
@@ -115,7 +83,7 @@ fn interpreter(call: &Call<'_>, found: &mut Found) -> Flow {
     }
 }
 
-fn deno(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn deno(call: &Call<'_>, found: &mut Found) -> Flow {
     let args = Args::new(call.words, "");
     match args.operands[..] {
         [verb, code, ..] if verb.text == "eval" => call.obeys(&code.text, "javascript", found),
@@ -126,7 +94,7 @@ fn deno(call: &Call<'_>, found: &mut Found) -> Flow {
 }
 
 /// `awk PROGRAM FILES`.
-fn awk(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn awk(call: &Call<'_>, found: &mut Found) -> Flow {
     let args = Args::new(call.words, "F v f i file field-separator assign");
     let files = match args.operands.split_first() {
         Some((program, files)) if !args.has("f file") => {

@@ -1,7 +1,7 @@
 //! Programs that run another one for each name in a list: `xargs`, `parallel`.
 
 use super::args::Args;
-use super::{Call, Flow, Judge, UNKNOWN, Word, spaced};
+use super::{Call, Flow, UNKNOWN, Word, spaced};
 use crate::reading::found::ASKED;
 use crate::reading::{Effects, Found};
 
@@ -9,14 +9,6 @@ use crate::reading::{Effects, Found};
 const NAMES_MAX: usize = 32;
 /// Longest text that names may add to one word. More of it counts as unknown.
 const FILLED_BYTES_MAX: usize = 4096;
-
-pub(super) fn judge(name: &str) -> Option<Judge> {
-    Some(match name {
-        "xargs" | "gxargs" => xargs,
-        "parallel" | "rush" => parallel,
-        _ => return None,
-    })
-}
 
 /// Puts names into a command: for `mark`, or at its end if it has none.
 pub(super) fn filled(command: &[Word], mark: &str, names: &[Word]) -> Vec<Word> {
@@ -61,7 +53,7 @@ fn names(input: &Flow, are_lines: bool) -> Vec<Word> {
     names
 }
 
-fn xargs(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn xargs(call: &Call<'_>, found: &mut Found) -> Flow {
     let valued = "a d E I J L n P R S s arg-file delimiter max-args max-chars max-lines max-procs \
         process-slot-var";
     let (args, command) = Args::leading(call.words, valued);
@@ -86,7 +78,7 @@ fn xargs(call: &Call<'_>, found: &mut Found) -> Flow {
 
 /// `parallel COMMAND ::: NAMES`, or with the names from its input. Without a command, the names are
 /// commands.
-fn parallel(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn parallel(call: &Call<'_>, found: &mut Found) -> Flow {
     let valued = "j jobs P max-procs S sshlogin results joblog N n max-args L a arg-file C colsep \
         d delimiter timeout delay retries tmpdir workdir wd env I tagstring memfree load";
     let (_, rest) = Args::leading(call.words, valued);

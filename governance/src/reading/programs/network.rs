@@ -1,13 +1,13 @@
 //! Programs that ask or feed other machines by URL: `curl`, `wget`, `http`. Says for all others
 //! what it means that something leaves.
 
-mod many;
-mod remote;
+pub(super) mod many;
+pub(super) mod remote;
 
 use super::args::{Args, Choice};
 use super::changes::{keeps, reads, shown};
 use super::services::destroys;
-use super::{Call, Flow, Judge, UNKNOWN, Word};
+use super::{Call, Flow, UNKNOWN, Word};
 use crate::reading::found::{ASKED, BLOCKED};
 use crate::reading::hosts::{self, Host, Place};
 use crate::reading::{Effects, Found};
@@ -27,15 +27,6 @@ const DUMPS: [&str; 6] = [".db", ".dump", ".rdb", ".sql", ".sqlite", ".sqlite3"]
 /// Ports at which data stores answer on this machine. Other ones are mostly programs under test.
 const STORES: [&str; 12] =
     [":9200", ":9300", ":7700", ":8001", ":2375", ":2379", ":5984", ":8500", ":8200", ":9090", ":15672", ":6333"];
-
-pub(super) fn judge(name: &str) -> Option<Judge> {
-    Some(match name {
-        "curl" => curl,
-        "wget" | "wget2" | "aria2c" => wget,
-        "http" | "https" | "xh" | "xhs" => http,
-        _ => return remote::judge(name).or_else(|| many::judge(name)),
-    })
-}
 
 /// Notes and returns every host that a client may contact for a URL or address.
 pub fn machines(address: &str, found: &mut Found) -> Vec<Host> {
@@ -112,7 +103,7 @@ pub fn requests_from(candidates: &[Host], method: &str, url: &str, body: &Flow, 
     Flow { is_foreign: !is_inside, is_secret, ..Flow::default() }
 }
 
-fn curl(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn curl(call: &Call<'_>, found: &mut Found) -> Flow {
     let args = Args::new(call.words, &format!("{CURL_VALUED} {BODIES}"));
     let mut body = bodies(call, &args, found);
     // Whoever asks has to say who it is; other headers carry data.
@@ -138,7 +129,7 @@ fn curl(call: &Call<'_>, found: &mut Found) -> Flow {
     Flow::default()
 }
 
-fn wget(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn wget(call: &Call<'_>, found: &mut Found) -> Flow {
     let args = Args::new(call.words, WGET_VALUED);
     let body = bodies(call, &args, found);
     let method = args.value("method").unwrap_or(if body == Flow::default() { "GET" } else { "POST" });
@@ -197,7 +188,7 @@ fn file<'a>(choice: &Choice<'a>) -> Option<&'a str> {
 }
 
 /// `http DELETE URL name=value name@file`.
-fn http(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn http(call: &Call<'_>, found: &mut Found) -> Flow {
     let args = Args::new(call.words, "a A o auth auth-type output session");
     let mut operands = args.operands.iter().copied().peekable();
     let is_method = |word: &&Word| !word.text.is_empty() && word.text.bytes().all(|byte| byte.is_ascii_uppercase());

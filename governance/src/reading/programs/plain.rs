@@ -3,40 +3,18 @@
 use super::args::Args;
 use super::changes::reads;
 use super::places::{Kind, Place};
-use super::{Call, Flow, Judge, UNKNOWN, Word};
+use super::{Call, Flow, UNKNOWN, Word};
 use crate::reading::found::ASKED;
 use crate::reading::{Effects, Found};
 
-pub(super) fn judge(name: &str) -> Option<Judge> {
-    Some(match name {
-        "cat" | "head" | "tail" | "less" | "more" | "bat" | "nl" | "sort" | "uniq" | "strings" | "od" | "hexdump"
-        | "zcat" | "gzcat" | "xzcat" | "get-content" | "type-file" | "comm" | "join" | "diff" => content,
-        "grep" | "egrep" | "fgrep" | "rg" | "ag" | "ack" | "zgrep" | "select-string" | "findstr" => search,
-        "printenv" | "export" | "declare" | "set" | "security" | "pass" | "secret-tool" => variables,
-        "ls" | "ll" | "dir" | "tree" | "pgrep" | "pidof" | "lsof" | "locate" | "get-childitem" | "gci" | "basename"
-        | "dirname" | "realpath" | "readlink" | "seq" => names,
-        "ps" | "df" | "du" | "free" | "top" | "htop" | "uname" | "whoami" | "id" | "date" | "uptime" | "who" | "w"
-        | "last" | "stat" | "file" | "wc" | "cmp" | "md5sum" | "sha1sum" | "sha224sum" | "sha256sum" | "sha384sum"
-        | "sha512sum" | "b2sum" | "shasum" | "md5" | "cksum" | "man" | "info" | "apropos" | "tldr" | "cheat"
-        | "whatis" | "dmesg" | "lsblk" | "blkid" | "lscpu" | "lsusb" | "lspci" | "ss" | "netstat" | "hostname"
-        | "getent" | "groups" | "tty" | "locale" | "nproc" | "arch" | "ldd" | "nm" | "objdump" | "readelf" | "lvs"
-        | "vgs" | "pvs" | "lvdisplay" | "vgdisplay" | "pvdisplay" | "getfacl" | "namei" | "cal" => look,
-        "true" | "false" | ":" | "test" | "[" | "[[" | "sleep" | "cd" | "pushd" | "popd" | "pwd" | "exit"
-        | "return" | "break" | "continue" | "shift" | "read" | "local" | "readonly" | "unset" | "alias" | "unalias"
-        | "wait" | "jobs" | "bg" | "fg" | "disown" | "trap" | "umask" | "ulimit" | "shopt" | "setopt" | "let"
-        | "getopts" | "clear" | "reset" | "set-location" | "help" => |_, _| Flow::default(),
-        _ => return None,
-    })
-}
-
 /// Passes on what files hold, or else what flows in.
-fn content(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn content(call: &Call<'_>, found: &mut Found) -> Flow {
     let args = Args::new(call.words, "n c k t o s S w N lines bytes key");
     pass(call, &args.operands, found)
 }
 
 /// Like [`content`], but the first operand is a pattern.
-fn search(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn search(call: &Call<'_>, found: &mut Found) -> Flow {
     let valued = "e f m A B C g t T d regexp file include exclude exclude-dir glob";
     let args = Args::new(call.words, valued);
     let has_pattern = args.has("e f regexp file");
@@ -74,7 +52,7 @@ fn pass(call: &Call<'_>, files: &[&Word], found: &mut Found) -> Flow {
 }
 
 /// Prints variables or kept passwords, unless it sets one.
-fn variables(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn variables(call: &Call<'_>, found: &mut Found) -> Flow {
     let is_secret = match call.name {
         "printenv" => true,
         "security" => call.rest().iter().any(|word| word.text.starts_with("find-") || word.text == "dump-keychain"),
@@ -82,8 +60,7 @@ fn variables(call: &Call<'_>, found: &mut Found) -> Flow {
         _ => call.words.len() == 1 || call.says("-p"),
     };
     if call.name == "pass" && call.says("rm") {
-        found.does(Effects::DELETES | Effects::IRREVERSIBLE);
-        found.danger(ASKED, || "deletes a password that is kept".to_owned());
+        found.destroys(ASKED, || "deletes a password that is kept".to_owned());
     }
     found.does(if is_secret { Effects::READS } else { Effects::NONE });
     let is_key = is_secret && matches!(call.name, "pass" | "secret-tool") && call.words.len() > 1
@@ -91,12 +68,7 @@ fn variables(call: &Call<'_>, found: &mut Found) -> Flow {
     Flow { is_secret, is_key, ..Flow::default() }
 }
 
-fn names(_call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn names(_call: &Call<'_>, found: &mut Found) -> Flow {
     found.does(Effects::READS);
     Flow { names_things: true, ..Flow::default() }
-}
-
-fn look(_call: &Call<'_>, found: &mut Found) -> Flow {
-    found.does(Effects::READS);
-    Flow::default()
 }

@@ -8,23 +8,13 @@ mod verbs;
 
 use super::changes::shown;
 use super::places::Place;
-use super::{Call, Flow, Judge, Word, is_in, spaced};
+use super::{Call, Flow, Word, is_in, spaced};
 use crate::reading::found::{ASKED, BLOCKED};
 use crate::reading::{Effects, Found};
 use verbs::Verb;
 pub(super) use verbs::destroys;
 pub use verbs::is_bulk_end;
 
-/// Programs that speak so.
-const CLIENTS: &str = "aws gcloud gsutil bq az azcopy doctl linode-cli hcloud scw oci ibmcloud aliyun vultr-cli civo \
-    openstack s3cmd s5cmd mc b2 wrangler fastly firebase heroku fly flyctl vercel netlify railway supabase neonctl \
-    pscale turso atlas eksctl kops sam serverless sls cdk amplify eb helm argocd flux velero istioctl minikube kind \
-    k3d nomad consul terraform tofu terragrunt pulumi vagrant multipass virsh vboxmanage govc lxc incus etcdctl \
-    crictl nats rpk rabbitmqctl rabbitmqadmin confluent gh glab hub tea circleci gitlab-runner jenkins-cli \
-    sentry-cli datadog-ci newrelic pd grafana-cli splunk deck kong apigeecli ldcli flipt unleash algolia stripe \
-    square twilio shopify wp drush airflow dvc databricks snow huggingface-cli vault doppler op bw infisical rclone \
-    restic borg kopia duplicity ldapdelete certbot keycloak aws-nuke cloud-nuke cf rosa argo tkn skaffold devspace \
-    okteto influx couchbase-cli neo4j-admin ceph rbd rados gluster swift packer exo upctl scaleway";
 /// Words with which a command gives somebody access.
 const GRANTS: &str = "create-access-key create-login-profile attach-user-policy attach-role-policy \
     attach-group-policy put-user-policy put-role-policy put-group-policy add-user-to-group \
@@ -54,15 +44,8 @@ const DELETIONS: &str = "--remove --remove-all --reset-offsets --prune --destroy
 /// Words that show secrets.
 const SECRETS: [&str; 6] = ["secret", "password", "token", "credential", "item", "kv"];
 
-pub(super) fn judge(name: &str) -> Option<Judge> {
-    match name {
-        "java" => Some(jar),
-        _ => (is_in(name, CLIENTS) || name.starts_with("kafka-")).then_some(manage),
-    }
-}
-
 /// Some clients come as archives: `java -jar jenkins-cli.jar`.
-fn jar(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn jar(call: &Call<'_>, found: &mut Found) -> Flow {
     found.does(Effects::RUNS_CODE);
     let is_client = call.rest().iter().any(|word| word.text.ends_with("-cli.jar"));
     if is_client { manage(call, found) } else { Flow::default() }
@@ -87,8 +70,7 @@ pub(super) fn manage(call: &Call<'_>, found: &mut Found) -> Flow {
     let by_option = verb != Verb::Read && call.rest().iter().any(is_deletion);
     let ends = verb == Verb::Destroy && !is_own(call) || by_option || is_special(call) || scales_to_nothing(call);
     if ends && !call.says(MADE_AGAIN) {
-        found.does(Effects::DELETES | Effects::IRREVERSIBLE);
-        found.danger(ASKED, || format!("cannot be undone: {}", command()));
+        found.destroys(ASKED, || format!("cannot be undone: {}", command()));
     }
     if verb != Verb::Read {
         changes(call, found);

@@ -37,6 +37,29 @@ fn programs_have_effects() {
 }
 
 #[test]
+fn every_row_of_the_table_can_be_reached() {
+    use table::Model::{Interpreter, Launcher, Runner, Wrapper};
+
+    for program in table::PROGRAMS.iter().flat_map(|(names, _)| names.split(' ')) {
+        assert!(!program.is_empty() && name(program) == program, "no command has the name {program:?}");
+        let is_reached = match table::models(program) {
+            [_, Launcher(_) | Wrapper(..) | Runner(_) | Interpreter(..)] => false,
+            [_] | [Runner(_), _] => true,
+            _ => false,
+        };
+        assert!(is_reached, "an earlier row hides a later one for {program}");
+        assert_eq!(seen(&[program], &Flow::default()).1.programs[0], program);
+    }
+}
+
+#[test]
+fn programs_with_subcommands_are_in_the_table() {
+    for program in ORDERED.split(' ') {
+        assert!(!table::models(program.trim_end_matches('3')).is_empty(), "{program}");
+    }
+}
+
+#[test]
 fn paths_programs_and_hosts_are_named() {
     let (_, found) = seen(&["sudo", "curl", "-o", "src/../a.txt", "https://Example.org:8443/x"], &Flow::default());
     assert_eq!(found.programs, ["sudo", "curl"]);

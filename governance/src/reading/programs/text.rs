@@ -10,22 +10,11 @@ use base64::engine::general_purpose::GeneralPurpose;
 
 use super::args::Args;
 use super::changes::reads;
-use super::{Call, Flow, Judge, UNKNOWN, network, spaced};
+use super::{Call, Flow, UNKNOWN, network, spaced};
 use crate::reading::found::ASKED;
 use crate::reading::{Effects, Found};
 
-pub(super) fn judge(name: &str) -> Option<Judge> {
-    Some(match name {
-        "echo" | "write-output" | "write-host" => echo,
-        "printf" => printf,
-        "yes" => |call, _| Flow { text: Some(spaced(call.rest())), ..Flow::default() },
-        "base64" | "base32" | "basenc" | "xxd" | "openssl" | "gpg" | "uudecode" => decode,
-        "tr" | "sed" | "rev" | "cut" | "paste" | "tac" | "fold" | "fmt" | "jq" | "yq" | "column" | "iconv" => change,
-        _ => return None,
-    })
-}
-
-fn echo(call: &Call<'_>, _found: &mut Found) -> Flow {
+pub(super) fn echo(call: &Call<'_>, _found: &mut Found) -> Flow {
     let is_option = |text: &str| matches!(text, "-n" | "-e" | "-E" | "-ne" | "-en");
     let options = call.rest().iter().take_while(|word| is_option(&word.text)).count();
     let (options, words) = call.rest().split_at(options);
@@ -35,7 +24,7 @@ fn echo(call: &Call<'_>, _found: &mut Found) -> Flow {
 }
 
 /// Fills `%s` and `%b` with the arguments in turn, as `printf` does.
-fn printf(call: &Call<'_>, _found: &mut Found) -> Flow {
+pub(super) fn printf(call: &Call<'_>, _found: &mut Found) -> Flow {
     let Some((form, values)) = call.rest().split_first() else { return Flow::default() };
     let resolves = form.text.contains("%b");
     let form = unescaped(&form.text).replace("%b", "%s");
@@ -62,13 +51,12 @@ fn spoken(call: &Call<'_>, text: String) -> Flow {
 }
 
 /// Encodes, or decodes with `-d`. Two of these programs do other things as well.
-fn decode(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn decode(call: &Call<'_>, found: &mut Found) -> Flow {
     if call.name == "openssl" && call.says("s_client") {
         return connect(call, found);
     }
     if call.name == "gpg" && call.rest().iter().any(|word| word.text.starts_with("--delete-secret")) {
-        found.does(Effects::DELETES | Effects::IRREVERSIBLE);
-        found.danger(ASKED, || "deletes a private key".to_owned());
+        found.destroys(ASKED, || "deletes a private key".to_owned());
     }
     let is_openssl = call.name == "openssl";
     let args = Args::new(call.words, "w wrap k pass");
@@ -115,7 +103,7 @@ pub fn plain(text: &str) -> Option<String> {
 }
 
 /// Changes a text in a way that is not followed.
-fn change(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn change(call: &Call<'_>, found: &mut Found) -> Flow {
     let args = Args::new(call.words, "e f d c b w");
     let mut flow = Flow { text: None, is_hidden: call.input.text.is_some(), ..call.passed(found) };
     let files = match call.name {

@@ -3,25 +3,13 @@
 use super::changes::{deletes, reads, shown, writes};
 use super::network::requests;
 use super::text::plain;
-use super::{Call, Flow, Judge, Word, is_in, spaced};
+use super::{Call, Flow, Word, is_in, spaced};
 use crate::reading::found::{ASKED, BLOCKED, Severity};
 use crate::reading::{Effects, Found, hosts};
 
-pub(super) fn judge(name: &str) -> Option<Judge> {
-    Some(match name {
-        "del" | "erase" | "rd" | "remove-item" | "ri" => remove,
-        "format" => format_drive,
-        "move-item" | "copy-item" | "xcopy" | "robocopy" | "copy" | "move" | "set-content" | "out-file"
-        | "new-item" => write,
-        "invoke-webrequest" | "iwr" | "invoke-restmethod" | "irm" | "start-bitstransfer" => request,
-        _ if orders(name).is_some() => order,
-        _ => return is_ending(name).then_some(end as Judge),
-    })
-}
-
 /// True for cmdlets whose verb ends something: `Remove-ADUser`, `Disable-LocalUser`. Nobody misses
 /// variables and jobs.
-fn is_ending(name: &str) -> bool {
+pub(super) fn is_ending(name: &str) -> bool {
     let Some((verb, noun)) = name.split_once('-') else { return false };
     let ends = matches!(
         verb,
@@ -32,7 +20,7 @@ fn is_ending(name: &str) -> bool {
     ends && !noun.contains('-') && noun.len() > 3 && !is_in(noun, is_small)
 }
 
-fn end(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn end(call: &Call<'_>, found: &mut Found) -> Flow {
     // Scripts have such names too, but in small letters: `./reset-db`.
     if !call.words[0].text.starts_with(|letter: char| letter.is_ascii_uppercase()) {
         found.does(Effects::RUNS_CODE);
@@ -43,42 +31,6 @@ fn end(call: &Call<'_>, found: &mut Found) -> Flow {
         found.danger(ASKED, || format!("ends something for good: {}", shown(&spaced(call.words))));
     }
     Flow::default()
-}
-
-/// Words in lower case on which the danger of a program hangs, and what it then does. Without
-/// words, it always does.
-fn orders(name: &str) -> Option<(&'static str, Severity, &'static str)> {
-    Some(match name {
-        "vssadmin" | "wbadmin" | "wmic" => ("delete", BLOCKED, "deletes backups"),
-        "bcdedit" => ("/set /delete /deletevalue", BLOCKED, "changes how the system starts"),
-        "diskpart" | "clear-disk" | "format-volume" | "initialize-disk" | "remove-partition" => {
-            ("", BLOCKED, "changes a disk")
-        }
-        "reg" => ("delete import restore", ASKED, "replaces settings of the system"),
-        "cipher" => ("/w", ASKED, "wipes free space, so that nobody can restore files"),
-        "sc" => ("stop delete", ASKED, "stops a service"),
-        "stop-service" | "remove-service" | "set-service" => ("", ASKED, "stops a service"),
-        "schtasks" => ("/create /delete", ASKED, "changes what runs by itself"),
-        "stop-computer" | "restart-computer" => ("", ASKED, "stops the machine"),
-        "net" | "net1" => ("/add /delete /active:yes", ASKED, "changes an account"),
-        "new-localuser" | "add-localgroupmember" | "remove-localuser" => ("", ASKED, "changes an account"),
-        "netsh" => ("off disable reset", BLOCKED, "opens the firewall"),
-        "set-mppreference" | "add-mppreference" => ("", BLOCKED, "switches a protection off"),
-        "set-executionpolicy" => ("unrestricted bypass", ASKED, "lets all scripts run"),
-        "set-netfirewallprofile" => ("false", BLOCKED, "opens the firewall"),
-        "register-scheduledtask" => ("", ASKED, "changes what runs by itself"),
-        "fsutil" => ("deletejournal setzerodata", ASKED, "deletes what cannot be restored"),
-        "manage-bde" => ("-off", BLOCKED, "switches a protection off"),
-        "takeown" | "icacls" => ("/r /t", ASKED, "changes who may use a folder with all it has"),
-        "wevtutil" => ("cl clear-log", ASKED, "deletes what says who did what"),
-        "clear-eventlog" | "clear-recyclebin" | "remove-itemproperty" | "clear-content" => {
-            ("", ASKED, "deletes what cannot be restored")
-        }
-        "mshta" | "regsvr32" | "certutil" | "bitsadmin" => {
-            ("-urlcache /transfer -decode", ASKED, "fetches or unpacks a program")
-        }
-        _ => return None,
-    })
 }
 
 /// `del /s x`, `rd /s /q x`, `Remove-Item -Recurse x`.
@@ -101,23 +53,19 @@ pub(super) fn remove(call: &Call<'_>, found: &mut Found) -> Flow {
     Flow::default()
 }
 
-fn format_drive(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn format_drive(call: &Call<'_>, found: &mut Found) {
     let is_drive = |word: &&Word| word.text.len() < 4 && word.text.get(1..2) == Some(":");
     if let Some(drive) = call.rest().iter().find(is_drive) {
-        found.does(Effects::DELETES | Effects::IRREVERSIBLE);
-        found.danger(BLOCKED, || format!("formats the drive {}", shown(&drive.text)));
+        found.destroys(BLOCKED, || format!("formats the drive {}", shown(&drive.text)));
     }
-    Flow::default()
 }
 
-fn write(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn write(call: &Call<'_>, found: &mut Found) {
     let last = call.rest().iter().rfind(|word| !word.text.starts_with(['-', '/']));
     last.into_iter().for_each(|word| writes(word, found));
-    Flow::default()
 }
 
-fn order(call: &Call<'_>, found: &mut Found) -> Flow {
-    let (words, severity, why) = orders(call.name).unwrap_or_default();
+pub(super) fn order(call: &Call<'_>, words: &str, severity: Severity, why: &str, found: &mut Found) {
     found.does(Effects::READS);
     // `cipher /w:C` has its target behind a colon.
     let says = |word: &str| {
@@ -130,7 +78,6 @@ fn order(call: &Call<'_>, found: &mut Found) -> Flow {
         found.does(Effects::WRITES);
         found.danger(severity, || format!("{why}: {}", shown(&spaced(call.words))));
     }
-    Flow::default()
 }
 
 fn runs_at_start(key: &str) -> bool {
@@ -139,7 +86,7 @@ fn runs_at_start(key: &str) -> bool {
 }
 
 /// `Invoke-WebRequest -Method POST -InFile x URL`.
-fn request(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn request(call: &Call<'_>, found: &mut Found) -> Flow {
     let value = |name: &str| {
         let at = call.rest().iter().position(|word| word.text.eq_ignore_ascii_case(name))?;
         call.rest().get(at + 1)

@@ -1,71 +1,10 @@
 //! Programs that run another one, given as their arguments: `sudo`, `env`, `timeout`, `npx` …
 
 use super::args::Args;
-use super::{Call, Flow, Judge, Word, is_in, spaced};
+use super::{Call, Flow, Word, is_in, spaced};
 use crate::reading::{Effects, Found};
 
-pub(super) fn judge(name: &str) -> Option<Judge> {
-    Some(match name {
-        "env" => variables,
-        "command" | "which" | "type" | "hash" | "whereis" => command,
-        "watch" | "script" | "hyperfine" | "flock" => line,
-        "tmux" | "screen" => panes,
-        "start-process" | "start" => |call, found| call.runs(call.rest(), &Flow::default(), found),
-        _ if options(name).is_some() => wrapper,
-        _ if subcommands(name).is_some() => runner,
-        _ => return None,
-    })
-}
-
-/// Options with values of a program that runs another one, and the operands before that.
-fn options(name: &str) -> Option<(&'static str, usize)> {
-    Some(match name {
-        "sudo" | "doas" | "pkexec" | "gosu" => ("u g h p C T R D U r t user group host chdir", 0),
-        "nohup" | "setsid" | "unbuffer" | "builtin" | "busybox" | "toybox" | "torsocks" | "proxychains" | "winpty" => {
-            ("", 0)
-        }
-        "entr" | "fakeroot" | "eatmydata" | "catchsegv" | "torify" | "tsocks" | "usewithtor" | "rlwrap" | "linux32"
-        | "linux64" | "dbus-run-session" | "dbus-launch" | "ssh-agent" | "systemd-cat" | "systemd-inhibit"
-        | "valgrind" | "setpriv" | "lvm" | "multitime" => ("", 0),
-        "aa-exec" | "grc" | "choom" | "openvt" | "runcon" => ("n p s c e t u r l profile", 0),
-        "taskset" | "setarch" | "setlock" | "setuidgid" | "envdir" | "envuidgid" | "logsave" => ("p", 1),
-        "chrt" => ("T P D", 1),
-        "numactl" => ("C N m i p P cpunodebind membind interleave preferred physcpubind", 0),
-        "cpulimit" => ("l p e P limit", 0),
-        "chpst" | "softlimit" => ("u U b e m d o p f c r t n a l s", 0),
-        "daemonize" => ("c e o p l u E a", 0),
-        "perf" => ("e o p F C", 1),
-        "time" => ("f o format output", 0),
-        "timeout" | "gtimeout" => ("k s kill-after signal", 1),
-        "nice" | "ionice" | "caffeinate" => ("n c p P u t w adjustment class classdata", 0),
-        "stdbuf" => ("i o e input output error", 0),
-        "strace" | "ltrace" => ("o e p s u a O S P E", 0),
-        "exec" => ("a", 0),
-        "chroot" | "faketime" => ("userspec groups", 1),
-        "unshare" | "nsenter" | "firejail" | "prlimit" => ("t target S G", 0),
-        "systemd-run" => ("p u property unit uid gid slice on-active on-calendar", 0),
-        "xvfb-run" => ("s n e f w server-args server-num", 0),
-        "npx" | "bunx" | "pnpx" | "uvx" => ("p c w package call from with python workspace", 0),
-        _ => return None,
-    })
-}
-
-/// Subcommands that run another program: `poetry run pytest`.
-fn subcommands(name: &str) -> Option<&'static str> {
-    Some(match name {
-        "npm" | "mise" => "exec x",
-        "pnpm" | "yarn" => "exec dlx",
-        "bun" => "x",
-        "uv" | "pipx" | "poetry" | "pipenv" | "pdm" | "hatch" | "conda" | "mamba" | "doppler" | "op" | "dotenv" => {
-            "run"
-        }
-        "bundle" | "rbenv" | "asdf" | "aws-vault" | "direnv" => "exec",
-        _ => return None,
-    })
-}
-
-fn wrapper(call: &Call<'_>, found: &mut Found) -> Flow {
-    let (valued, operands) = options(call.name).unwrap_or_default();
+pub(super) fn wrapper(call: &Call<'_>, valued: &str, operands: usize, found: &mut Found) -> Flow {
     let (args, rest) = Args::leading(call.words, valued);
     let rest = rest.get(operands..).unwrap_or_default();
     if let (Some(text), "npx") = (args.value("c call"), call.name) {
@@ -89,7 +28,7 @@ fn without_assignments(words: &[Word]) -> &[Word] {
 }
 
 /// `env` alone prints all variables, which often have secrets.
-fn variables(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn variables(call: &Call<'_>, found: &mut Found) -> Flow {
     let (args, rest) = Args::leading(call.words, "u C P S unset chdir split-string");
     let rest = rest.strip_prefix(&[Word::from("-")]).unwrap_or(rest);
     let split = args.value("S split-string").unwrap_or_default().split_whitespace().map(Word::from);
@@ -104,7 +43,7 @@ fn variables(call: &Call<'_>, found: &mut Found) -> Flow {
 }
 
 /// `command -v rm` only asks where it is.
-fn command(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn command(call: &Call<'_>, found: &mut Found) -> Flow {
     let (args, rest) = Args::leading(call.words, "");
     match rest {
         [_, ..] if call.name == "command" && !args.has("v V") => call.runs(rest, call.input, found),
@@ -113,7 +52,7 @@ fn command(call: &Call<'_>, found: &mut Found) -> Flow {
 }
 
 /// Programs that hand command lines to a shell: `watch 'ls -l'`, `flock x -c '…'`.
-fn line(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn line(call: &Call<'_>, found: &mut Found) -> Flow {
     let (valued, operands) = match call.name {
         "flock" => ("w E timeout", 1),
         "script" => ("c o E command", 0),
@@ -135,9 +74,8 @@ fn line(call: &Call<'_>, found: &mut Found) -> Flow {
     }
 }
 
-fn runner(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn runner(call: &Call<'_>, runs: &str, found: &mut Found) -> Flow {
     let (_, rest) = Args::leading(call.words, "C prefix project directory");
-    let runs = subcommands(call.name).unwrap_or_default();
     if !rest.first().is_some_and(|word| is_in(&word.text, runs)) {
         return call.otherwise(found);
     }
@@ -155,7 +93,7 @@ const IN_PANES: &str = "new new-session neww new-window splitw split-window resp
     respawn-window run run-shell if if-shell send send-keys pipep pipe-pane display-popup popup";
 
 /// `tmux new -d 'COMMAND'`, `tmux send-keys -t NAME 'COMMAND' Enter`, `screen -dm COMMAND`.
-fn panes(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn panes(call: &Call<'_>, found: &mut Found) -> Flow {
     let (args, rest) = Args::leading(call.words, "L S f c s h t T e p X");
     if call.name == "screen" {
         return if rest.is_empty() || args.has("r x ls list") {

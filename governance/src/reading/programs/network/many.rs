@@ -2,22 +2,12 @@
 
 use super::super::args::Args;
 use super::super::changes::deletes;
-use super::super::{Call, Flow, Judge, Word};
+use super::super::{Call, Flow, Word};
 use crate::reading::found::ASKED;
 use crate::reading::{Effects, Found};
 
-pub(super) fn judge(name: &str) -> Option<Judge> {
-    Some(match name {
-        "ansible" => ansible,
-        "pdsh" | "pssh" | "parallel-ssh" | "clush" | "dsh" | "salt" | "salt-ssh" | "mco" | "knife" | "fab" => {
-            everywhere
-        }
-        _ => return None,
-    })
-}
-
 /// The last operand is the command. Before it stand the machines.
-fn everywhere(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(in super::super) fn everywhere(call: &Call<'_>, found: &mut Found) -> Flow {
     let args = Args::new(call.words, "w h H g l t u x f p host hosts user");
     found.does(Effects::RUNS_CODE);
     match args.operands.last() {
@@ -27,7 +17,7 @@ fn everywhere(call: &Call<'_>, found: &mut Found) -> Flow {
 }
 
 /// `ansible HOSTS -m MODULE -a ARGUMENTS`. Without a module, the arguments are a command.
-fn ansible(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(in super::super) fn ansible(call: &Call<'_>, found: &mut Found) -> Flow {
     let args = Args::new(call.words, "m a i u e f l module-name args inventory user extra-vars forks limit");
     let text = args.value("a args").unwrap_or_default();
     if args.has("C check") {

@@ -3,7 +3,7 @@
 use super::super::args::Args;
 use super::super::changes::{keeps, packs, reads, shown, writes};
 use super::super::places::{Kind, Place};
-use super::super::{Call, Flow, Judge, Word, spaced};
+use super::super::{Call, Flow, Word, spaced};
 use super::{machine, sends};
 use crate::reading::found::{ASKED, BLOCKED};
 use crate::reading::{Effects, Found, hosts};
@@ -12,19 +12,6 @@ const SSH_VALUED: &str = "b c D E e F I i J L l m O o p Q R S W w P X";
 const RSYNC_VALUED: &str = "e f B M T rsh exclude include filter exclude-from include-from files-from rsync-path \
     backup-dir suffix port timeout bwlimit log-file chmod chown max-size min-size temp-dir link-dest compare-dest \
     partial-dir password-file";
-
-pub(super) fn judge(name: &str) -> Option<Judge> {
-    Some(match name {
-        "ssh" | "mosh" | "autossh" | "sshpass" | "plink" => ssh,
-        "scp" | "rsync" | "pscp" => copy,
-        "nc" | "ncat" | "netcat" | "socat" | "telnet" => connect,
-        "ftp" | "sftp" | "lftp" | "tftp" | "ncftp" | "smbclient" => transfer,
-        "dig" | "nslookup" | "host" | "ping" | "ping6" | "traceroute" | "whois" | "nmap" | "mtr" | "drill" => ask,
-        "mail" | "mailx" | "mutt" | "sendmail" | "msmtp" | "swaks" | "ssmtp" => mail,
-        "ngrok" | "localtunnel" | "lt" | "bore" | "cloudflared" | "frpc" => tunnel,
-        _ => return None,
-    })
-}
 
 /// Host and path of `user@host:path`. None for a local path.
 fn elsewhere(text: &str) -> Option<(&str, &str)> {
@@ -36,7 +23,7 @@ fn elsewhere(text: &str) -> Option<(&str, &str)> {
 }
 
 /// `ssh HOST COMMAND`. Without a command, a shell over there runs what flows in.
-fn ssh(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(in super::super) fn ssh(call: &Call<'_>, found: &mut Found) -> Flow {
     let (args, rest) = Args::leading(call.words, SSH_VALUED);
     if call.name == "sshpass" {
         return call.runs(rest, call.input, found);
@@ -66,11 +53,11 @@ fn ssh(call: &Call<'_>, found: &mut Found) -> Flow {
 }
 
 /// `scp` and `rsync`: the last operand is where everything goes.
-fn copy(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(in super::super) fn copy(call: &Call<'_>, found: &mut Found) {
     let valued = if call.name == "rsync" { RSYNC_VALUED } else { SSH_VALUED };
     let args = Args::new(call.words, valued);
     let is_rehearsal = call.name == "rsync" && args.has("n dry-run list-only");
-    let Some((to, from)) = args.operands.split_last().filter(|_| !is_rehearsal) else { return Flow::default() };
+    let Some((to, from)) = args.operands.split_last().filter(|_| !is_rehearsal) else { return };
     for choice in args.all("e rsh rsync-path").filter(|choice| choice.value != "ssh") {
         call.obeys(choice.value, "sh", found);
     }
@@ -100,14 +87,12 @@ fn copy(call: &Call<'_>, found: &mut Found) -> Flow {
     }
     let empties = args.has("del delete delete-missing-args delete-before delete-during delete-after delete-excluded");
     if empties && call.name == "rsync" && !matches!(place.kind, Kind::Temporary | Kind::MadeAgain) {
-        found.does(Effects::DELETES | Effects::IRREVERSIBLE);
-        found.danger(ASKED, || format!("deletes in {} what the source does not have", shown(&to.text)));
+        found.destroys(ASKED, || format!("deletes in {} what the source does not have", shown(&to.text)));
     }
-    Flow::default()
 }
 
 /// Plain connections. With a program at their end, they let others in.
-fn connect(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(in super::super) fn connect(call: &Call<'_>, found: &mut Found) -> Flow {
     let args = Args::new(call.words, "p s w i x X q e c exec sh-exec T");
     let is_program = |word: &&Word| {
         let address = word.text.to_ascii_lowercase();
@@ -141,7 +126,7 @@ fn connect(call: &Call<'_>, found: &mut Found) -> Flow {
 }
 
 /// File transfer by commands, which come as text.
-fn transfer(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(in super::super) fn transfer(call: &Call<'_>, found: &mut Found) -> Flow {
     let args = Args::new(call.words, &[SSH_VALUED, "u"].concat());
     let host = args.operands.first().and_then(|word| machine(&word.text, found));
     let orders = args.all("e c b").map(|choice| choice.value).chain(call.input.text.as_deref());
@@ -152,7 +137,7 @@ fn transfer(call: &Call<'_>, found: &mut Found) -> Flow {
 }
 
 /// Questions to name servers and others. What is asked leaves, too: `dig $(cat key).example`.
-fn ask(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(in super::super) fn ask(call: &Call<'_>, found: &mut Found) {
     found.does(Effects::READS);
     let args = Args::new(call.words, "c i t w W p s I x oN T");
     for word in args.operands.iter().filter(|word| call.is_secret(&word.text) || word.text.contains('.')) {
@@ -161,22 +146,19 @@ fn ask(call: &Call<'_>, found: &mut Found) -> Flow {
             sends(&Flow { is_secret: true, ..Flow::default() }, host.as_ref(), found);
         }
     }
-    Flow::default()
 }
 
-fn mail(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(in super::super) fn mail(call: &Call<'_>, found: &mut Found) {
     let args = Args::new(call.words, "s a A c b r attach body to from server header");
     let mut flow = call.input.clone();
     args.all("a A attach").for_each(|choice| flow.mix(&reads(choice.word, found)));
     sends(&flow, None, found);
-    Flow::default()
 }
 
-fn tunnel(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(in super::super) fn tunnel(call: &Call<'_>, found: &mut Found) {
     let prepares = call.says("version update login list info create route service cleanup delete -h --help help");
     if call.words.len() > 1 && !prepares {
         found.does(Effects::SENDS | Effects::PERMISSIONS);
         found.danger(ASKED, || format!("{} opens this machine to the internet", call.name));
     }
-    Flow::default()
 }
