@@ -1,6 +1,7 @@
 //! Programs that ask or feed other machines by URL: `curl`, `wget`, `http`. Says for all others
 //! what it means that something leaves.
 
+mod glob;
 pub(super) mod many;
 pub(super) mod remote;
 
@@ -116,7 +117,18 @@ pub(super) fn curl(call: &Call<'_>, found: &mut Found) -> Flow {
     let mut answer = Flow::default();
     for url in args.all("url").map(|choice| choice.word).chain(args.operands.iter().copied()) {
         let body = Flow { is_secret: body.is_secret || call.is_secret(&url.text), ..body.clone() };
+        // The URL also counts as it is written, because `--globoff` may be in force.
         answer.mix(&requests(method, &url.text, &body, found));
+        let Some(expanded) = glob::expand(&url.text) else {
+            found.does(Effects::UNREAD);
+            found.danger(ASKED, || format!("asks hosts that a pattern hides: {}", shown(&url.text)));
+            continue;
+        };
+        for other in expanded.iter().filter(|other| **other != url.text) {
+            if found.pay(other.len()) {
+                answer.mix(&requests(method, other, &body, found));
+            }
+        }
     }
     let Some(file) = args.all("o output").last().filter(|choice| choice.value != "-") else {
         if !args.has("O remote-name") {

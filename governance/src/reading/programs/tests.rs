@@ -68,6 +68,27 @@ fn paths_programs_and_hosts_are_named() {
 }
 
 #[test]
+fn the_globs_of_curl_hide_no_host() {
+    for (url, severity) in [
+        ("http://169.254.169.{254}/", BLOCKED),
+        ("http://169.254.169.[254-254]/", BLOCKED),
+        ("http://169.254.169.[250-255:2]/x[1-999]", BLOCKED),
+        ("http://169.254.169.[0376-0376]/", BLOCKED),
+        ("http://metadat[a-b].google.internal/", BLOCKED),
+        ("{http://example.org/,http://169.254.169.254/}", BLOCKED),
+        ("http://169.254.[0-255].[0-255]/", ASKED),
+        (r"http://169.254.169.{25\4}/", ASKED),
+        ("https://{www,docs}.example.org/page[1-1000].html", 0),
+        ("https://example.org/?ids[]=1&filter={\"a\":{\"b\":1}}", 0),
+        ("http://[::1]:3000/", 0),
+    ] {
+        assert_eq!(seen(&["curl", url], &Flow::default()).1.danger.0, severity, "{url}");
+    }
+    let padded = format!("http://169.254.169.{}{{254}}/", "{}".repeat(100));
+    assert_eq!(seen(&["curl", padded.as_str()], &Flow::default()).1.danger.0, ASKED);
+}
+
+#[test]
 fn relative_paths_begin_in_the_present_folder() {
     let mut found = Found::default();
     found.folder.push_str("build");

@@ -1,0 +1,56 @@
+//! Expands the URL globs of curl: `{a,b}`, `[1-9]`, `[001-100:2]` and `[a-z]`.
+//!
+//! See <https://everything.curl.dev/cmdline/urls/globbing.html>. The step of a range is ignored,
+//! which can only add URLs.
+
+/// Most URLs that one URL is expanded to.
+const URLS_MAX: usize = 16;
+/// Most globs of one URL that are expanded.
+const GLOBS_MAX: usize = 16;
+const OPENERS: [char; 2] = ['{', '['];
+
+/// Returns the URLs that curl requests for `url`. Globs beyond the bounds stay as they are in a
+/// path or query. Returns None if such a glob may change the host.
+pub(super) fn expand(url: &str) -> Option<Vec<String>> {
+    let (mut urls, mut rest) = (vec![String::new()], url);
+    for _ in 0..GLOBS_MAX {
+        let Some(at) = rest.find(OPENERS) else { break };
+        let (front, glob) = rest.split_at(at);
+        let fitting = alternatives(glob).filter(|(texts, _)| texts.len() * urls.len() <= URLS_MAX);
+        let Some((texts, behind)) = fitting else { break };
+        urls = urls.iter().flat_map(|url| texts.iter().map(move |text| format!("{url}{front}{text}"))).collect();
+        rest = behind;
+    }
+    let is_host_known =
+        rest.find(OPENERS).is_none_or(|at| urls.iter().all(|url| ends_authority(&format!("{url}{}", &rest[..at]))));
+    is_host_known.then(|| urls.into_iter().map(|url| url + rest).collect())
+}
+
+/// Returns what the glob at the start of `text` stands for, up to one more than [`URLS_MAX`], and
+/// the text behind it. Returns None for a set with escapes or without an end.
+fn alternatives(text: &str) -> Option<(Vec<String>, &str)> {
+    if let Some(set) = text.strip_prefix('{') {
+        let (set, behind) = set.split_once('}').filter(|(set, _)| !set.contains(['\\', '{']))?;
+        return Some((set.split(',').take(URLS_MAX + 1).map(str::to_owned).collect(), behind));
+    }
+    let inner = text.strip_prefix('[')?;
+    let expanded = inner.split_once(']').and_then(|(bounds, behind)| Some((range(bounds)?, behind)));
+    // Other brackets are text: `[::1]`, `?ids[]=1`.
+    Some(expanded.unwrap_or_else(|| (vec!["[".to_owned()], inner)))
+}
+
+fn range(bounds: &str) -> Option<Vec<String>> {
+    let (first, last) = bounds.split(':').next()?.split_once('-')?;
+    if let (Ok(from), Ok(to)) = (first.parse::<u64>(), last.trim_start().parse::<u64>()) {
+        let width = if first.starts_with('0') { first.len().min(usize::from(u8::MAX)) } else { 0 };
+        return Some((from..=to).take(URLS_MAX + 1).map(|number| format!("{number:0width$}")).collect());
+    }
+    let (from, to) = (first.parse::<char>().ok()?, last.parse::<char>().ok()?);
+    Some((from..=to).take(URLS_MAX + 1).map(String::from).collect())
+}
+
+/// True if the beginning of a URL has its whole authority, so that what follows is no part of it.
+fn ends_authority(front: &str) -> bool {
+    let rest = front.split_once(":/").map_or(front, |(_, rest)| rest);
+    rest.trim_start_matches('/').contains(['/', '?', '#'])
+}
