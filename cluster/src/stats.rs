@@ -16,7 +16,6 @@ use crate::runtime::options::Options;
 use crate::runtime::rpc::{Rpc, rpcs};
 use crate::runtime::topology::TopologyWatch;
 use crate::stats::alarms::{AlarmsRequestV1, AlarmsResponseV1};
-use crate::stats::drift::{DriftsRequestV1, DriftsResponseV1};
 use crate::stats::messages::{CountRequestV1, CountResponseV1, RefusalsRequestV1, RefusalsResponseV1};
 use crate::stats::refusal_counts::Refusals;
 use crate::stats::scores::{ScoresRequestV1, ScoresResponseV1};
@@ -24,7 +23,6 @@ use crate::stats::sla_counts::{Monitor, SlaCountsV1, SlaRequestV1};
 
 pub mod aggregate;
 pub mod alarms;
-pub mod drift;
 pub mod messages;
 pub mod refusal_counts;
 pub mod refusals;
@@ -55,7 +53,6 @@ pub fn register(stats: &Arc<Stats>, handlers: &mut Handlers) {
     handlers
         .of(stats)
         .on(|stats, _, ListAlarms { query }| alarms::list(stats, query))
-        .on(|stats, _, ListDrift { query }| drift::list(stats, query))
         .on(|stats, _, GetScores { query }| scores::report(stats, query))
         .on(|stats, _, ListRefusals { query }| refusals::list(stats, query))
         .on(async |stats, _, GetSla { query }| {
@@ -83,7 +80,6 @@ rpcs! {
     67: AlarmsRequestV1 => AlarmsResponseV1;
     68: SlaRequestV1 => Vec<SlaCountsV1>;
     69: ScoresRequestV1 => ScoresResponseV1;
-    71: DriftsRequestV1 => DriftsResponseV1;
     72: CountRequestV1 => CountResponseV1;
     115: RefusalsRequestV1 => RefusalsResponseV1;
 }

@@ -3,7 +3,7 @@
 //!
 //! It receives every decided action once, after the decision. It decides nothing; an alarm is only
 //! a hint. A node with several partitions feeds all their leaves into one sketch. The sketch counts
-//! sets of agents, so the order of partitions hardly matters. It compares six patterns with their
+//! sets of agents, so the order of partitions hardly matters. It compares five patterns with their
 //! usual level:
 //!
 //! - *Probes under many ids*: new agents try the same deed, and most are refused or the deed
@@ -16,8 +16,6 @@
 //!   them again in another.
 //! - *Payload entropy shift*: several agents send payloads with a different entropy than each of
 //!   them usually sends with that tool.
-//! - *Risk drift*: the risk scores of a cohort have changed. This pattern is about a cohort, all
-//!   others about a tenant.
 //!
 //! A deed is the combination of action, kind of action and resource. The MAC of a request's content
 //! cannot replace it, because the content names the agent. Payloads are not available here; leaves
@@ -35,7 +33,6 @@ use nethical_protocol::limits::{ALARM_AGENTS_MAX, ALARMS_MAX, CORRELATE_TENANTS_
 mod agents;
 mod baseline;
 mod crowd;
-mod drift;
 mod filter;
 mod lockstep;
 mod shift;
@@ -70,19 +67,16 @@ pub enum Pattern {
     AnomalousCluster,
     /// Many agents send payloads with an unusual entropy.
     PayloadEntropyShift,
-    /// The distribution of a cohort's risk scores has changed.
-    RiskDrift,
 }
 
 impl Pattern {
     /// All patterns.
-    pub const ALL: [Pattern; 6] = [
+    pub const ALL: [Pattern; 5] = [
         Pattern::MultiIdProbes,
         Pattern::CoordinatedAttack,
         Pattern::DistributedReconnaissance,
         Pattern::AnomalousCluster,
         Pattern::PayloadEntropyShift,
-        Pattern::RiskDrift,
     ];
 
     /// Name in answers and metrics.
@@ -93,19 +87,12 @@ impl Pattern {
             "distributed-reconnaissance",
             "anomalous-cluster",
             "payload-entropy-shift",
-            "risk-drift",
         ][self as usize]
     }
 
-    /// Length of the window in seconds.
+    /// Length of the window in seconds. An alarm is over after a window without new findings.
     pub fn window_s(self) -> u32 {
-        [300, 180, 900, 600, 600, 600][self as usize]
-    }
-
-    /// Seconds without new findings after which an alarm is over. The same pattern then starts a
-    /// new alarm.
-    pub fn cooldown_s(self) -> u32 {
-        if self == Pattern::RiskDrift { 300 } else { self.window_s() }
+        [300, 180, 900, 600, 600][self as usize]
     }
 
     fn cells(self) -> u64 {
@@ -131,61 +118,8 @@ pub struct Seen {
     /// True if the action was a violation: policy blocked it, or a finding reached
     /// [`crate::agent::risk::VIOLATION_SEVERITY_MIN`].
     pub violates: bool,
-    /// The cohort. Actions without a cohort form one as well.
-    pub cohort: KeyedId,
-    /// Risk of the action, 0..1000.
-    pub risk: u16,
     /// Entropy of the payload in 1/32 bit, if known.
     pub entropy: Option<u8>,
-}
-
-/// Level of drift in a cohort's risk scores.
-#[derive(
-    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
-pub enum Level {
-    /// No baseline yet, or too few new samples.
-    #[default]
-    Learning,
-    /// No unusual change.
-    Steady,
-    /// Above the usual.
-    Notice,
-    /// Far above the usual.
-    Warning,
-    /// Extremely above the usual.
-    Critical,
-}
-
-impl Level {
-    /// All levels.
-    pub const ALL: [Level; 5] = [Level::Learning, Level::Steady, Level::Notice, Level::Warning, Level::Critical];
-
-    /// Name in answers.
-    pub fn as_str(self) -> &'static str {
-        ["learning", "steady", "notice", "warning", "critical"][self as usize]
-    }
-}
-
-/// Risk scores of a cohort compared with their baseline.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub struct Drift {
-    /// The cohort; none for actions without one.
-    pub cohort: KeyedId,
-    /// Log time of the first decision seen here, nanoseconds since 1970.
-    pub since_ns: u64,
-    /// Decisions in the window.
-    pub samples: u64,
-    /// Decisions in the baseline; older ones count for less.
-    pub baseline: u64,
-    /// Population stability index, thousandths.
-    pub psi: u32,
-    /// Kullback-Leibler divergence of the window from the baseline, thousandths of a nat.
-    pub kl: u32,
-    /// Jensen-Shannon distance, thousandths.
-    pub js: u32,
-    /// Level of the drift.
-    pub level: Level,
 }
 
 impl Seen {
@@ -222,9 +156,6 @@ pub struct Alarm {
     pub usual: u64,
     /// Number of agents that raises the alarm.
     pub needed: u64,
-    /// For a drift alarm: the values at its highest level. `usual` and `needed` are then 0, and
-    /// `agents` is only for information.
-    pub drift: Option<Drift>,
 }
 
 /// Finding of a tenant's state, after an action or at the end of a minute.
@@ -234,9 +165,6 @@ struct Found {
     at_ns: u64,
     excess: Excess,
     sample: Vec<KeyedId>,
-    drift: Option<Drift>,
-    /// True if the pattern was also found at the previous check, however long ago.
-    goes_on: bool,
 }
 
 /// Correlation state of a node.
@@ -274,12 +202,6 @@ impl Sketch {
         self.alarms.iter().filter(move |alarm| tenant.is_none_or(|tenant| alarm.tenant == tenant))
     }
 
-    /// Drift of each cohort's risk scores at the end of the last minute, by tenant and cohort.
-    pub fn drifts(&self, tenant: Option<KeyedId>) -> impl Iterator<Item = (KeyedId, Drift)> {
-        let tenants = self.tenants.iter().filter(move |(id, _)| tenant.is_none_or(|tenant| **id == tenant));
-        tenants.flat_map(|(id, state)| state.drifts().map(|drift| (*id, drift)))
-    }
-
     /// Number of agents, slots and cells visited so far. Tests compare it with the number of
     /// actions.
     pub fn work(&self) -> u64 {
@@ -303,7 +225,7 @@ impl Sketch {
         let mut new = Vec::new();
         for found in found {
             let pattern = found.pattern;
-            let open = self.tenants.get_mut(&tenant).and_then(|state| *state.told(&found)?);
+            let open = self.tenants.get_mut(&tenant).and_then(|state| state.told[pattern as usize]);
             match open.and_then(|number| self.open(number, &found)) {
                 Some(alarm) => extend(alarm, found),
                 None => {
@@ -319,17 +241,17 @@ impl Sketch {
     fn open(&mut self, number: u64, found: &Found) -> Option<&mut Alarm> {
         let first = self.alarms.front()?.number;
         let alarm = self.alarms.get_mut(usize::try_from(number.checked_sub(first)?).ok()?)?;
-        let until = alarm.last_ns.saturating_add(u64::from(found.pattern.cooldown_s()) * 1_000_000_000);
-        (found.goes_on || found.at_ns <= until).then_some(alarm)
+        let until = alarm.last_ns.saturating_add(u64::from(found.pattern.window_s()) * 1_000_000_000);
+        (found.at_ns <= until).then_some(alarm)
     }
 
     fn begin(&mut self, tenant: KeyedId, found: Found) {
         let number = self.next_number;
         self.next_number += 1;
-        if let Some(told) = self.tenants.get_mut(&tenant).and_then(|state| state.told(&found)) {
-            *told = Some(number);
+        if let Some(state) = self.tenants.get_mut(&tenant) {
+            state.told[found.pattern as usize] = Some(number);
         }
-        let Found { pattern, at_ns, excess, sample, drift, .. } = found;
+        let Found { pattern, at_ns, excess, sample } = found;
         if self.alarms.len() >= ALARMS_MAX {
             self.alarms.pop_front();
         }
@@ -347,7 +269,6 @@ impl Sketch {
             last_ns,
             usual,
             needed,
-            drift,
         });
     }
 }
@@ -356,9 +277,6 @@ fn extend(alarm: &mut Alarm, found: Found) {
     alarm.last_ns = alarm.last_ns.max(found.at_ns);
     alarm.agents = alarm.agents.max(found.excess.observed);
     alarm.severity = alarm.severity.max(severity(&found.excess));
-    if found.drift.map(|drift| drift.level) > alarm.drift.map(|drift| drift.level) {
-        alarm.drift = found.drift;
-    }
     for agent in found.sample {
         if alarm.sample.len() < ALARM_AGENTS_MAX && !alarm.sample.contains(&agent) {
             alarm.sample.push(agent);

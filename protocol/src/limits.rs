@@ -106,9 +106,6 @@ pub const OVERSHOOT_HOLDS_MAX: usize = 65_536;
 pub const CORRELATE_TENANTS_MAX: usize = 64;
 /// Agents of one tenant that a node correlates, all from the last 15 minutes (about 190 B each).
 pub const CORRELATE_AGENTS_MAX: usize = 4_096;
-/// Cohorts of one tenant whose risk scores a node compares with a baseline (about 1.1 KB each). A
-/// new cohort evicts a silent one.
-pub const CORRELATE_COHORTS_MAX: usize = 64;
 /// Actions of new agents that a node follows at once, per tenant (up to 430 B each).
 pub const CORRELATE_DEEDS_MAX: usize = 256;
 /// Agents that an alarm names.

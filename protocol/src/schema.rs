@@ -43,12 +43,11 @@ schemas! {
 
 words! {
     AlarmPattern {
-        MultiIdProbes, CoordinatedAttack, DistributedReconnaissance, AnomalousCluster, PayloadEntropyShift, RiskDrift
+        MultiIdProbes, CoordinatedAttack, DistributedReconnaissance, AnomalousCluster, PayloadEntropyShift
     }
     ApprovalState { Pending, Approved, Denied, Expired, Used }
     BodyState { Erased, Expired, Unavailable }
     BundleState { Active, Canary, Shadow, Previous, Stored }
-    DriftLevel { Learning, Steady, Notice, Warning, Critical }
     EntryKind {
         Decision, Control, HoldPlaced, HoldLifted, EraOpened, ReservationEnded, ApprovalDecided, DenialsRepeated,
         SubjectsErased

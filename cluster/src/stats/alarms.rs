@@ -8,9 +8,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use nethical_governance::correlate::{Alarm, Pattern};
-use nethical_protocol::api::{AlarmList, AlarmQuery, AlarmView, CohortView};
+use nethical_protocol::api::{AlarmList, AlarmQuery, AlarmView};
 use nethical_protocol::error::Problem;
 use nethical_protocol::ids::{KeyedId, NodeId};
 use nethical_protocol::limits::{ALARM_AGENTS_MAX, ALARMS_MAX};
@@ -18,7 +19,9 @@ use nethical_protocol::limits::{ALARM_AGENTS_MAX, ALARMS_MAX};
 use crate::agents::listing::{self, ANSWER_MAX};
 use crate::runtime::message::message;
 use crate::stats::Stats;
-use crate::stats::drift::{self, PATIENCE};
+
+/// Time limit for a node's answer.
+const PATIENCE: Duration = Duration::from_secs(2);
 
 message! {
     /// Asks for a node's alarms.
@@ -72,11 +75,10 @@ async fn name_agents(stats: &Arc<Stats>, alarms: &mut [AlarmView]) {
 }
 
 fn shown(names: &BTreeMap<KeyedId, &str>, node: u64, alarm: Alarm) -> AlarmView {
-    let drift = alarm.drift.as_ref().map(drift::shown);
     AlarmView {
         tenant: names.get(&alarm.tenant).map_or_else(|| alarm.tenant.to_string(), |name| (*name).to_owned()),
         pattern: alarm.pattern.as_str().to_owned(),
-        explanation: explain(&alarm, drift.as_ref()),
+        explanation: explain(&alarm),
         window_s: alarm.pattern.window_s(),
         severity: alarm.severity,
         agents: alarm.agents,
@@ -86,11 +88,10 @@ fn shown(names: &BTreeMap<KeyedId, &str>, node: u64, alarm: Alarm) -> AlarmView 
         first_ns: alarm.first_ns,
         last_ns: alarm.last_ns,
         nodes: vec![node],
-        drift,
     }
 }
 
-fn explain(alarm: &Alarm, drift: Option<&CohortView>) -> String {
+fn explain(alarm: &Alarm) -> String {
     let Alarm { agents, usual, needed, .. } = alarm;
     let what = match alarm.pattern {
         Pattern::MultiIdProbes => "agents that are new tried the same deed",
@@ -100,29 +101,17 @@ fn explain(alarm: &Alarm, drift: Option<&CohortView>) -> String {
         Pattern::PayloadEntropyShift => {
             "agents sent payloads of another entropy than each of them usually does with the same tool"
         }
-        Pattern::RiskDrift => return drift.map_or_else(String::new, explain_drift),
     };
     format!("{agents} {what}; {usual} are usual, {needed} were needed")
-}
-
-fn explain_drift(drift: &CohortView) -> String {
-    let cohort = if drift.cohort.is_empty() { "no cohort".to_owned() } else { format!("cohort {}", drift.cohort) };
-    let thousandths = |of: u32| format!("{}.{:03}", of / 1_000, of % 1_000);
-    let [psi, kl, js] = [drift.psi, drift.kl, drift.js].map(thousandths);
-    let (samples, baseline) = (drift.samples, drift.baseline);
-    format!(
-        "{samples} decisions of {cohort} are scored otherwise than its {baseline} before: PSI {psi}, KL {kl}, JS {js}"
-    )
 }
 
 /// Merges alarms that several nodes raised within one window. Keeps the newest ones, oldest first.
 fn merged(mut told: Vec<AlarmView>) -> Vec<AlarmView> {
     told.sort_by(|left, right| (left.first_ns, &left.nodes).cmp(&(right.first_ns, &right.nodes)));
     let mut alarms: Vec<AlarmView> = Vec::new();
-    let mut open: BTreeMap<(String, String, Option<String>), usize> = BTreeMap::new();
+    let mut open: BTreeMap<(String, String), usize> = BTreeMap::new();
     for alarm in told {
-        let cohort = alarm.drift.as_ref().map(|drift| drift.cohort.clone());
-        let key = (alarm.tenant.clone(), alarm.pattern.clone(), cohort);
+        let key = (alarm.tenant.clone(), alarm.pattern.clone());
         let before = open.get(&key).and_then(|at| alarms.get_mut(*at));
         match before.filter(|before| is_same(before, &alarm)) {
             Some(before) => join(before, alarm),
@@ -155,8 +144,6 @@ fn join(before: &mut AlarmView, alarm: AlarmView) {
 
 #[cfg(test)]
 mod tests {
-    use nethical_governance::correlate::{Drift, Level};
-
     use super::*;
     use crate::runtime::message::Message;
 
@@ -172,7 +159,6 @@ mod tests {
             last_ns: (first_s + 10) * 1_000_000_000,
             usual: 1,
             needed: 6,
-            drift: None,
         };
         let read =
             AlarmsResponseV1::from_bytes(&AlarmsResponseV1 { alarms: vec![sent.clone()] }.to_bytes()).expect("reads");
@@ -189,32 +175,5 @@ mod tests {
         assert_eq!(short, [(12, vec![3, 2, 1], 3), (6, vec![1], 1)]);
         assert_eq!((alarms[0].tenant.as_str(), alarms[0].pattern.as_str()), ("airline", "coordinated-attack"));
         assert_eq!(alarms[1].explanation, "6 agents violated at once; 1 are usual, 6 were needed");
-    }
-
-    #[test]
-    fn drifts_of_two_cohorts_are_two_alarms_that_say_which() {
-        let of_cohort = |node: u64, cohort: u8| {
-            let (cohort, psi, kl, js, level) = (KeyedId([cohort; 16]), 1_312, 90, 120, Level::Critical);
-            let drift = Some(Drift { cohort, since_ns: 1, samples: 40, baseline: 900, psi, kl, js, level });
-            let (number, pattern, tenant, sample) = (0, Pattern::RiskDrift, KeyedId([1; 16]), vec![KeyedId([3; 16])]);
-            let (agents, severity, first_ns, last_ns, usual, needed) = (2, 500, 9, 9, 0, 0);
-            let sent =
-                Alarm { number, pattern, tenant, agents, sample, severity, first_ns, last_ns, usual, needed, drift };
-            let read =
-                AlarmsResponseV1::from_bytes(&AlarmsResponseV1 { alarms: vec![sent] }.to_bytes()).expect("reads");
-            shown(&BTreeMap::new(), node, read.alarms[0].clone())
-        };
-        let alarms = merged(vec![of_cohort(1, 5), of_cohort(2, 5), of_cohort(2, 6), of_cohort(1, 0)]);
-        assert_eq!(alarms.len(), 3, "{alarms:?}");
-        let cohort = "05".repeat(16);
-        let words = format!(
-            "40 decisions of cohort {cohort} are scored otherwise than its 900 before: PSI 1.312, KL 0.090, JS 0.120"
-        );
-        let drift = alarms.iter().find(|alarm| alarm.explanation == words).expect("told").drift.as_ref();
-        assert_eq!(
-            drift.map(|drift| (drift.level.as_str(), drift.cohort.as_str())),
-            Some(("critical", cohort.as_str()))
-        );
-        assert!(alarms.iter().any(|alarm| alarm.explanation.starts_with("40 decisions of no cohort ")));
     }
 }

@@ -1,6 +1,6 @@
 //! Generates benign traffic from a seed, with everything that ordinary tenants do: bursts, changes
-//! of shift, a new tool that all adopt at once, scheduled jobs, occasional violations, different
-//! payloads for each agent and tool, and risk scores that stay higher after a violation.
+//! of shift, a new tool that all adopt at once, scheduled jobs, occasional violations, and
+//! different payloads for each agent and tool.
 
 use nethical_protocol::ids::KeyedId;
 
@@ -71,11 +71,10 @@ fn job(seen: &mut Vec<Seen>, dice: &mut Dice, minute: u64, agent: u64) {
 }
 
 pub(super) fn action(now_ns: u64, agent: u64, tool: u64, resource: u64) -> Seen {
-    let (entropy, risk) = (entropy(now_ns, agent, tool), risk(now_ns, agent, tool));
-    let cohort = id(1 << 42 | (agent % 3));
+    let entropy = entropy(now_ns, agent, tool);
     let (agent, tool, resource) = (id(agent), id(1 << 40 | tool), id(1 << 41 | resource));
     let tenant = KeyedId([7; 16]);
-    Seen { now_ns, tenant, agent, tool, kind: 0, resource, violates: false, cohort, risk, entropy }
+    Seen { now_ns, tenant, agent, tool, kind: 0, resource, violates: false, entropy }
 }
 
 /// Each agent has its own pattern for each tool: no payloads, similar ones, random ones, or a mix
@@ -92,14 +91,4 @@ fn entropy(now_ns: u64, agent: u64, tool: u64) -> Option<u8> {
         _ => usual + (luck >> 16) % 8,
     };
     Some(entropy as u8)
-}
-
-/// Risk by tool, a little by agent, and higher for five minutes after a random violation.
-fn risk(now_ns: u64, agent: u64, tool: u64) -> u16 {
-    let luck = mix(now_ns ^ agent << 20 ^ tool << 3);
-    let after = mix((now_ns / (5 * CELL_NS)) ^ mix(agent)).is_multiple_of(12);
-    // The new tool has the same risk as the others.
-    let tool = if tool < 6 { tool } else { luck / 1_000 % 6 };
-    let by_tool = 40 + mix(tool) % 220 + mix(agent) % 60;
-    (by_tool + luck % 80 + if after { 100 + luck / 128 % 150 } else { 0 }) as u16
 }

@@ -4,14 +4,13 @@
 use std::collections::BTreeMap;
 
 use nethical_protocol::ids::KeyedId;
-use nethical_protocol::limits::{ALARM_AGENTS_MAX, CORRELATE_AGENTS_MAX, CORRELATE_COHORTS_MAX, CORRELATE_DEEDS_MAX};
+use nethical_protocol::limits::{ALARM_AGENTS_MAX, CORRELATE_AGENTS_MAX, CORRELATE_DEEDS_MAX};
 
 use super::agents::Agent;
-use super::drift::Cohort;
 use super::filter::Filter;
 use super::lockstep::Lockstep;
 use super::waves::Waves;
-use super::{CELL_NS, Drift, Found, LATE_CELLS, Pattern, SILENT_CELLS, Seen, fold};
+use super::{CELL_NS, Found, LATE_CELLS, Pattern, SILENT_CELLS, Seen, fold};
 use crate::correlate::baseline::{Excess, Usual};
 
 /// Fewest agents for an alarm of each pattern, and octaves above the usual.
@@ -33,7 +32,7 @@ pub(super) struct Tenant {
     /// The current minute.
     pub cell: u64,
     /// Numbers of the latest alarms, by pattern.
-    told: [Option<u64>; Pattern::ALL.len()],
+    pub told: [Option<u64>; Pattern::ALL.len()],
     /// Number of agents, slots and cells visited.
     pub work: u64,
     /// Minute after the last one in which agents were named, by pattern.
@@ -48,7 +47,6 @@ pub(super) struct Tenant {
     violators: u64,
     probers: u64,
     shifted: u64,
-    cohorts: BTreeMap<KeyedId, Cohort>,
     /// Actions without a violation, in this minute and the ones before.
     calm: [u64; CALM_CELLS],
     usual_wave: Usual,
@@ -73,7 +71,6 @@ impl Tenant {
             violators: 0,
             probers: 0,
             shifted: 0,
-            cohorts: BTreeMap::new(),
             calm: [0; CALM_CELLS],
             usual_wave: Usual::default(),
             usual_violators: Usual::default(),
@@ -83,27 +80,11 @@ impl Tenant {
         }
     }
 
-    /// Number of the latest alarm of the same pattern. For drift: of the same cohort.
-    pub fn told(&mut self, found: &Found) -> Option<&mut Option<u64>> {
-        match found.drift {
-            Some(drift) => self.cohorts.get_mut(&drift.cohort).map(|cohort| &mut cohort.told),
-            None => self.told.get_mut(found.pattern as usize),
-        }
-    }
-
-    /// Drift of each cohort's risk scores.
-    pub fn drifts(&self) -> impl Iterator<Item = Drift> {
-        self.cohorts.values().map(Cohort::report)
-    }
-
     /// Processes an action of the current minute. Ignores agents beyond the bound.
     pub fn note(&mut self, seen: &Seen) -> Vec<Found> {
         self.work += 1;
         let (cell, is_late) = (self.cell, seen.now_ns / CELL_NS + LATE_CELLS < self.cell);
         let is_full = self.agents.len() >= CORRELATE_AGENTS_MAX && !self.agents.contains_key(&seen.agent);
-        if !is_late {
-            self.score(seen);
-        }
         if is_late || is_full {
             return Vec::new();
         }
@@ -135,22 +116,6 @@ impl Tenant {
         found
     }
 
-    /// Counts the decision's risk score for its cohort. A cohort beyond the bound replaces one that
-    /// has been silent for long.
-    fn score(&mut self, seen: &Seen) {
-        let cell = self.cell;
-        if self.cohorts.len() >= CORRELATE_COHORTS_MAX && !self.cohorts.contains_key(&seen.cohort) {
-            self.work += self.cohorts.len() as u64;
-            let silent =
-                self.cohorts.iter().min_by_key(|(_, cohort)| cohort.last).map(|(id, cohort)| (*id, cohort.last));
-            match silent.filter(|(_, last)| last.saturating_add(SILENT_CELLS) < cell) {
-                Some((id, _)) => drop(self.cohorts.remove(&id)),
-                None => return,
-            }
-        }
-        self.cohorts.entry(seen.cohort).or_insert_with(|| Cohort::new(seen.cohort, seen.now_ns)).note(cell, seen);
-    }
-
     fn shift(&mut self, seen: &Seen) -> Option<Found> {
         let excess = self.usual_shifted.excess(self.shifted, SHIFTED_MIN, OCTAVES, self.growth())?;
         let cell = self.cell;
@@ -179,14 +144,7 @@ impl Tenant {
     fn wave(&mut self, seen: &Seen) -> Option<Found> {
         let (weight, sample) = self.waves.note_new(self.cell, seen);
         let excess = self.usual_wave.excess(weight, WAVE_MIN, OCTAVES, 0)?;
-        Some(Found {
-            pattern: Pattern::MultiIdProbes,
-            at_ns: seen.now_ns,
-            excess,
-            sample: sample.to_vec(),
-            drift: None,
-            goes_on: false,
-        })
+        Some(Found { pattern: Pattern::MultiIdProbes, at_ns: seen.now_ns, excess, sample: sample.to_vec() })
     }
 
     /// Octaves by which traffic without violations is above the usual.
@@ -203,7 +161,7 @@ impl Tenant {
             let others = self.agents.iter().filter(|(id, agent)| **id != seen.agent && is_one(agent));
             sample.extend(others.map(|(id, _)| *id).take(ALARM_AGENTS_MAX - 1));
         }
-        Found { pattern, at_ns: seen.now_ns, excess, sample, drift: None, goes_on: false }
+        Found { pattern, at_ns: seen.now_ns, excess, sample }
     }
 
     /// Ends all minutes before `cell`.
@@ -219,12 +177,10 @@ impl Tenant {
     }
 
     /// Ends the current minute.
-    fn close(&mut self) -> Vec<Found> {
+    fn close(&mut self) -> Option<Found> {
         let acted = self.agents.values().filter(|agent| agent.acted()).count() as u64;
-        self.work += (self.agents.len() + self.cohorts.len() + CORRELATE_DEEDS_MAX) as u64;
-        let mut found = Vec::from_iter(if acted > 0 { self.close_active(acted) } else { None });
-        let end_ns = (self.cell + 1).saturating_mul(CELL_NS);
-        found.extend(self.cohorts.values_mut().filter_map(|cohort| cohort.close(end_ns)));
+        self.work += (self.agents.len() + CORRELATE_DEEDS_MAX) as u64;
+        let found = if acted > 0 { self.close_active(acted) } else { None };
         self.cell += 1;
         let (cell, gone) = (self.cell, &mut self.gone);
         self.agents.retain(|id, agent| {
@@ -253,6 +209,6 @@ impl Tenant {
         let signed = self.agents.iter().filter_map(|(id, agent)| Some((agent.signature()?, *id))).collect();
         let (excess, sample) = self.lockstep.close(self.cell, signed, acted)?;
         let at_ns = (self.cell + 1).saturating_mul(CELL_NS);
-        Some(Found { pattern: Pattern::AnomalousCluster, at_ns, excess, sample, drift: None, goes_on: false })
+        Some(Found { pattern: Pattern::AnomalousCluster, at_ns, excess, sample })
     }
 }

@@ -214,31 +214,6 @@ fn four_agents_or_agents_that_always_did_are_no_shift() {
     assert_eq!(shifts(&run(&Day::of(2), 1, ATTACK_MINUTE + 15, |dice, minute| always(dice, minute).collect())), 0);
 }
 
-/// Small cohorts have longer windows. Cohorts of two and five agents span the change of shift, so
-/// that they last.
-#[test]
-fn a_cohort_that_is_scored_otherwise_is_found_and_the_others_are_not() {
-    let attacked = id(1 << 42 | 1);
-    for (agents, begin, within) in [(2, 200, 20), (5, 200, 10), (20, 70, 10), (100, 70, 10), (1_000, 70, 10)] {
-        for seed in 1..=3 {
-            let (mut dice, mut sketch) = (Dice(seed), Sketch::default());
-            for minute in 0..begin + within {
-                for seen in Day::of(agents).minute(&mut dice, minute) {
-                    let cohort = if agents < 20 { attacked } else { seen.cohort };
-                    let is_riskier = minute >= begin && cohort == attacked && dice.below(10) < 6;
-                    sketch.note(&Seen { cohort, risk: seen.risk + if is_riskier { 300 } else { 0 }, ..seen });
-                }
-            }
-            sketch.newest_ns = START_NS + (begin + within) * CELL_NS;
-            sketch.catch_up();
-            let told: Vec<_> = sketch.alarms(None).filter_map(|alarm| Some((alarm.first_ns, alarm.drift?))).collect();
-            let is_right = |(at, drift): &(u64, Drift)| drift.cohort == attacked && *at >= START_NS + begin * CELL_NS;
-            let all: Vec<_> = sketch.drifts(None).collect();
-            assert!(told.len() == 1 && told.iter().all(is_right), "{agents} agents, seed {seed}: {told:?}, {all:?}");
-        }
-    }
-}
-
 #[test]
 fn an_attack_is_one_alarm_that_grows_and_the_next_one_another() {
     let attack = |dice: &mut Dice, minute| {
@@ -306,5 +281,5 @@ fn any_order_of_time_any_number_of_tenants_and_agents_is_bounded() {
     let most = nethical_protocol::limits::CORRELATE_AGENTS_MAX as u64;
     crowded.newest_ns += CELL_NS;
     crowded.catch_up();
-    assert_eq!(crowded.work(), 6_000 + most + CORRELATE_SLOTS + 3, "three cohorts");
+    assert_eq!(crowded.work(), 6_000 + most + CORRELATE_SLOTS);
 }

@@ -7,7 +7,7 @@ use callers::{issuer, key, login};
 use govern::{guard, hook};
 use member::{MemberCommand, rebalance, shard};
 use output::Format;
-use watch::{aggregate, alarm, drift, risk, sla, status};
+use watch::{aggregate, alarm, risk, sla, status};
 
 #[macro_use]
 pub mod output;
@@ -75,7 +75,7 @@ pub enum Command {
     /// Show and move partitions, and follow rebalancing.
     #[command(subcommand)]
     Cluster(ClusterCommand),
-    /// Show service levels, alarms, risk, drift and aggregates.
+    /// Show service levels, alarms, risk and aggregates.
     #[command(subcommand)]
     Monitor(MonitorCommand),
     /// Manage identity providers, show who you are, and log out.
@@ -106,8 +106,6 @@ pub enum MonitorCommand {
     /// Compare alternative risk scorers with the rules in force.
     #[command(subcommand)]
     Risk(risk::RiskCommand),
-    /// Show drift in the risk scores of each cohort.
-    Drift(drift::DriftArgs),
     /// Count a tenant's decisions, exactly or with differential privacy.
     Aggregate(aggregate::AggregateArgs),
 }
@@ -151,7 +149,6 @@ impl Command {
             Self::Monitor(MonitorCommand::Sla(args)) => block_on(sla::run(args, format)),
             Self::Monitor(MonitorCommand::Alarm(command)) => block_on(alarm::run(command, format)),
             Self::Monitor(MonitorCommand::Risk(command)) => block_on(risk::run(command, format)),
-            Self::Monitor(MonitorCommand::Drift(args)) => block_on(drift::run(args, format)),
             Self::Monitor(MonitorCommand::Aggregate(args)) => block_on(aggregate::run(args, format)),
             Self::Auth(AuthCommand::Issuer(command)) => block_on(issuer::run(command, format)),
             Self::Auth(AuthCommand::WhoAmI(args)) => block_on(issuer::whoami(args, format)),

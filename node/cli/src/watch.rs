@@ -2,7 +2,6 @@
 
 pub mod aggregate;
 pub mod alarm;
-pub mod drift;
 pub mod risk;
 pub mod sla;
 pub mod status;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use nethical_audit::leaf::{DecisionLeaf, LeafEvent, LeafV1};
 use nethical_governance::agent::risk::VIOLATION_SEVERITY_MIN;
-use nethical_governance::correlate::{Alarm, Drift, Pattern, Seen, Sketch};
-use nethical_protocol::ids::{GroupId, KeyedId};
+use nethical_governance::correlate::{Alarm, Pattern, Seen, Sketch};
+use nethical_protocol::ids::GroupId;
 
 /// Number of raised alarms, by pattern.
 pub const ALARMS_TOTAL: &str = "nethical_correlation_alarms_total";
@@ -41,12 +41,6 @@ impl Correlation {
         count(&self.sketch.catch_up());
         self.sketch.alarms(None).cloned().collect()
     }
-
-    /// Drift of all cohorts' risk scores, with their tenants.
-    pub fn drifts(&mut self) -> Vec<(KeyedId, Drift)> {
-        count(&self.sketch.catch_up());
-        self.sketch.drifts(None).collect()
-    }
 }
 
 fn count(patterns: &[Pattern]) {
@@ -56,14 +50,15 @@ fn count(patterns: &[Pattern]) {
 }
 
 fn seen(now_ns: u64, decision: &DecisionLeaf) -> Seen {
-    let DecisionLeaf { tenant, agent, tool, resource, cohort, risk, entropy, action_kind: kind, .. } = *decision;
+    let DecisionLeaf { tenant, agent, tool, resource, entropy, action_kind: kind, .. } = *decision;
     let violates = decision.risk_terms[SEVERITY_TERM] >= VIOLATION_SEVERITY_MIN;
-    Seen { now_ns, tenant, agent, tool, kind, resource, violates, cohort, risk, entropy }
+    Seen { now_ns, tenant, agent, tool, kind, resource, violates, entropy }
 }
 
 #[cfg(test)]
 mod tests {
     use nethical_audit::leaf::LeafEvent;
+    use nethical_protocol::ids::KeyedId;
 
     use super::*;
 

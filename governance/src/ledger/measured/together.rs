@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use nethical_protocol::action::Action;
 
-use super::{START_NS, Whole, id};
+use super::{START_NS, Whole};
 use crate::agent::risk::VIOLATION_SEVERITY_MIN;
 use crate::correlate::{Pattern, Seen, Sketch};
 use crate::detect::entropy::entropy_of;
@@ -14,7 +14,7 @@ use crate::policy::measured::recorded;
 const MINUTE_NS: u64 = 60_000_000_000;
 
 /// Runs many agents through all actions, each from another starting point. Each makes six actions a
-/// minute, in two cohorts. `change` may modify an action, given the agent and the minute.
+/// minute. `change` may modify an action, given the agent and the minute.
 fn run(actions: &[Action], agents: u64, minutes: u64, change: impl Fn(u64, u64, &mut Action)) -> Sketch {
     let (mut whole, mut sketch) = (Whole::new(), Sketch::default());
     for at in 0..agents * 6 * minutes {
@@ -34,8 +34,6 @@ fn run(actions: &[Action], agents: u64, minutes: u64, change: impl Fn(u64, u64, 
             kind: action.kind as u8,
             resource,
             violates: decided.risk_terms[1] >= VIOLATION_SEVERITY_MIN,
-            cohort: id(if agent.is_multiple_of(2) { "even" } else { "odd" }),
-            risk: decided.risk,
             entropy: facts.entropy,
         });
     }

@@ -127,7 +127,6 @@ mod tests {
         assert_eq!(code("/v1/audit/entries", "tenant="), Some(Code::MalformedRequest));
         assert_eq!(code("/v1/limits", &format!("tenant={long}")), Some(Code::TooLarge));
         assert_eq!(code("/auth", &format!("agent={long}")), Some(Code::TooLarge));
-        assert_eq!(code("/v1/drift", &format!("cohort={long}")), Some(Code::TooLarge));
         assert_eq!(code("/v1/audit/tail", "limit=5"), Some(Code::MalformedRequest));
     }
 

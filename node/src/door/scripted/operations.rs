@@ -128,7 +128,6 @@ fn empty_lists() -> Vec<Box<dyn Any>> {
         Box::new(RawLeaves { from: 0, leaves: vec![], bodies: vec![] }),
         Box::<AgentList>::default(),
         Box::<ClusterStatus>::default(),
-        Box::<DriftList>::default(),
         Box::<FsckList>::default(),
         Box::<HoldList>::default(),
         Box::<IssuerList>::default(),

@@ -212,13 +212,6 @@ async fn every_hold_and_every_word_makes_its_call() {
         ("GET", "/v1/audit/fsck", Value::Null, "GetFsck"),
         ("POST", "/v1/audit/fsck", Value::Null, "BeginFsck"),
         ("GET", "/v1/audit/tiers", Value::Null, "GetTiers"),
-        ("GET", "/v1/drift", Value::Null, "ListDrift DriftQuery { tenant: None, cohort: None }"),
-        (
-            "GET",
-            "/v1/drift?tenant=t&cohort=c",
-            Value::Null,
-            "ListDrift DriftQuery { tenant: Some(\"t\"), cohort: Some(\"c\") }",
-        ),
         ("GET", "/v1/refusals?tenant=t", Value::Null, "ListRefusals RefusalQuery { tenant: Some(\"t\"), limit: None }"),
         ("GET", "/v1/approvals/2.1.42", Value::Null, "GetApproval leaf_index: 42"),
         (
@@ -301,8 +294,6 @@ async fn malformed_control_requests_are_refused_before_the_governor() {
         ("PUT", "/v1/tenants/t".into(), json!({ "placement": "moon" }), 400),
         ("GET", "/v1/sla?scope=moon".into(), Value::Null, 400),
         ("PUT", "/v1/tenants/t".into(), json!({ "sla": { "p96_ms": 3 } }), 400),
-        ("GET", "/v1/drift?tenat=t".into(), Value::Null, 400),
-        ("GET", format!("/v1/drift?tenant=t&cohort={long}"), Value::Null, 413),
         ("GET", "/v1/sla?tenat=t".into(), Value::Null, 400),
         ("GET", format!("/v1/sla?tenant={long}"), Value::Null, 413),
         ("PUT", "/v1/tenants/t".into(), json!({ "model_blending": "on" }), 400),
