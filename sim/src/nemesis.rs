@@ -6,9 +6,9 @@ use std::time::Duration;
 use rand::RngExt;
 use rand_chacha::ChaCha12Rng;
 
+use nethical_fakes::MemoryDisk;
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::sometimes;
-use nethical_world::memory::MemoryDisk;
 
 use crate::engine::dice;
 use crate::plan::Plan;

@@ -16,10 +16,10 @@ use nethical_audit::keys::Keyring;
 use nethical_cluster::rules::compiled::Prepared;
 use nethical_cluster::service::ClusterService;
 use nethical_cluster::start;
+use nethical_fakes::{DiskLatency, MemoryDisk, MemoryKv};
 use nethical_host::presence::PresenceTable;
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::sometimes;
-use nethical_world::memory::{DiskLatency, MemoryDisk, MemoryKv};
 use nethical_world::{Clock, Scope, Wire, World};
 
 use crate::engine::clock::SimClock;

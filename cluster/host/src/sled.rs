@@ -124,7 +124,7 @@ fn is_not_damage(error: &io::Error) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use nethical_world::memory::MemoryKv;
+    use nethical_fakes::MemoryKv;
 
     use super::*;
 

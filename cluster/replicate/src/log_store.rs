@@ -346,9 +346,9 @@ impl RaftLogStorage<Types> for LogStore {
 
 #[cfg(test)]
 mod tests {
+    use nethical_fakes::MemoryDisk;
     use nethical_world::Scope;
     use nethical_world::clock::RealClock;
-    use nethical_world::memory::MemoryDisk;
 
     use super::*;
     use crate::types::Payload;

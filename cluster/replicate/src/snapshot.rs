@@ -146,7 +146,7 @@ fn decode(bytes: &[u8]) -> Result<Found, String> {
 mod tests {
     use std::time::Duration;
 
-    use nethical_world::memory::MemoryDisk;
+    use nethical_fakes::MemoryDisk;
 
     use super::*;
     use crate::types::{StoredMembership, log_id};

@@ -1,7 +1,7 @@
 //! Tests that late ring keys are refused: a node that reported having none must not accept them
 //! afterwards.
 
-use nethical_world::memory::MemoryDisk;
+use nethical_fakes::MemoryDisk;
 
 use super::*;
 

@@ -3,7 +3,7 @@
 use nethical_audit::checkpoint::Checkpoint;
 use nethical_audit::note::Signer;
 use nethical_audit::tree::{leaf_hash, root_of};
-use nethical_world::memory::MemoryDisk;
+use nethical_fakes::MemoryDisk;
 
 use super::*;
 

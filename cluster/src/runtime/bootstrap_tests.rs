@@ -1,9 +1,9 @@
 //! Tests that a configuration for a different cluster is refused, and so is its keyring.
 
+use nethical_fakes::MemoryDisk;
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::ring::RingNode;
 use nethical_replicate::group::Timing;
-use nethical_world::memory::MemoryDisk;
 
 use super::*;
 use crate::runtime::options::Options;

@@ -192,7 +192,7 @@ impl Identity {
 
 #[cfg(test)]
 mod tests {
-    use nethical_world::memory::MemoryDisk;
+    use nethical_fakes::MemoryDisk;
 
     use super::*;
 

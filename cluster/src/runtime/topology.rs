@@ -217,7 +217,7 @@ impl TopologyWatch {
 
 #[cfg(test)]
 mod tests {
-    use nethical_world::memory::MemoryDisk;
+    use nethical_fakes::MemoryDisk;
 
     use super::*;
 

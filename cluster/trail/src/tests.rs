@@ -1,8 +1,8 @@
 //! Tests of the recovery of audit segments at start.
 
 use nethical_audit::segment::SegmentRules;
+use nethical_fakes::MemoryDisk;
 use nethical_protocol::ids::GroupId;
-use nethical_world::memory::MemoryDisk;
 
 use super::*;
 use crate::drop_rule::Rule;

@@ -17,7 +17,6 @@ use nethical_protocol::ids::NodeId;
 use nethical_protocol::probe::{self, Point};
 
 pub mod clock;
-pub mod memory;
 pub mod scope;
 
 pub use clock::RealClock;

@@ -10,9 +10,9 @@ use parking_lot::Mutex;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha12Rng;
 
+use nethical_fakes::{DiskImage, DiskLatency, MemoryDisk};
 use nethical_protocol::ids::GroupId;
 use nethical_world::clock::RealClock;
-use nethical_world::memory::{DiskImage, DiskLatency, MemoryDisk};
 use nethical_world::{Clock, Scope};
 
 use super::model::{Driver, History, State, Step, open, random_step, read_state, small_options};

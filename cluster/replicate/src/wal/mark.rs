@@ -129,7 +129,7 @@ impl Marker {
 
 #[cfg(test)]
 mod tests {
-    use nethical_world::memory::{DiskImage, MemoryDisk};
+    use nethical_fakes::{DiskImage, MemoryDisk};
 
     use super::*;
 

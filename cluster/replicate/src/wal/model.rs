@@ -7,10 +7,10 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use rand::{Rng, RngExt};
 
+use nethical_fakes::MemoryDisk;
 use nethical_protocol::ids::GroupId;
 use nethical_world::Scope;
 use nethical_world::clock::RealClock;
-use nethical_world::memory::MemoryDisk;
 
 use super::{Done, Recovered, Wal, WalEntry, WalOptions};
 

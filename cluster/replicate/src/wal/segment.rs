@@ -148,7 +148,7 @@ impl Pool {
 
 #[cfg(test)]
 mod tests {
-    use nethical_world::memory::MemoryDisk;
+    use nethical_fakes::MemoryDisk;
 
     use super::*;
 

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use nethical_fakes::{DiskLatency, MemoryDisk};
 use nethical_host::disk::RealDisk;
 use nethical_world::clock::RealClock;
-use nethical_world::memory::{DiskLatency, MemoryDisk};
 use nethical_world::read_all;
 
 use super::model::{open, small_options};

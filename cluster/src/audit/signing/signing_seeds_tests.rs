@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use rand::SeedableRng;
 use rand_chacha::ChaCha12Rng;
 
-use nethical_world::memory::{DiskImage, MemoryDisk};
+use nethical_fakes::{DiskImage, MemoryDisk};
 
 use super::*;
 

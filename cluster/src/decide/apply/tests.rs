@@ -2,11 +2,11 @@
 //! every replica, after replay and after a snapshot.
 
 use nethical_audit::leaf::{LeafEvent, LeafV1};
+use nethical_fakes::MemoryDisk;
 use nethical_governance::command::*;
 use nethical_protocol::action::ActionKind;
 use nethical_protocol::control::*;
 use nethical_protocol::ids::{GroupId, KeyedId, LimitNumber, Slot};
-use nethical_world::memory::MemoryDisk;
 
 use super::*;
 

@@ -185,7 +185,7 @@ fn key_in(bytes: &[u8]) -> Option<AgentKey> {
 
 #[cfg(test)]
 mod tests {
-    use nethical_world::memory::MemoryKv;
+    use nethical_fakes::MemoryKv;
 
     use super::*;
 

@@ -241,7 +241,7 @@ fn unpack(bytes: &[u8]) -> Option<Fetched> {
 
 #[cfg(test)]
 mod tests {
-    use nethical_world::memory::MemoryDisk;
+    use nethical_fakes::MemoryDisk;
 
     use super::*;
 

@@ -7,9 +7,9 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
 
 use nethical_audit::segment::SegmentRules;
+use nethical_fakes::MemoryDisk;
 use nethical_protocol::ids::{GroupId, LogId};
 use nethical_world::clock::RealClock;
-use nethical_world::memory::MemoryDisk;
 use nethical_world::{Disk, read_all};
 
 use super::*;

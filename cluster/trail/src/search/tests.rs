@@ -5,8 +5,8 @@ use proptest::prelude::*;
 
 use nethical_audit::leaf::{DecisionLeaf, LeafEvent, LeafV1};
 use nethical_audit::segment::{SegmentFooter, SegmentMeta, SegmentRules, SegmentWriter};
+use nethical_fakes::MemoryDisk;
 use nethical_protocol::ids::{GroupId, KeyedId, LogId};
-use nethical_world::memory::MemoryDisk;
 
 use super::*;
 use crate::tail::Record;

@@ -7,9 +7,9 @@ use nethical_audit::keys::BodyKeys;
 use nethical_audit::leaf::{DecisionLeaf, LeafEvent, LeafV1};
 use nethical_audit::publish::Resource;
 use nethical_audit::segment::SegmentRules;
+use nethical_fakes::MemoryDisk;
 use nethical_protocol::ids::{GroupId, KeyedId};
 use nethical_world::clock::RealClock;
-use nethical_world::memory::MemoryDisk;
 
 use super::*;
 use crate::search::{Order, Search};

@@ -1,8 +1,8 @@
 //! Tests of the crash model's guarantees.
 
-use super::super::{read_all, replace};
+use nethical_world::{RealClock, read_all, replace};
+
 use super::*;
-use crate::clock::RealClock;
 
 async fn file(disk: &MemoryDisk, path: &str) -> Arc<dyn File> {
     disk.open(path, true).await.unwrap()
