@@ -21,6 +21,7 @@ pub mod scenario;
 pub mod workload;
 
 // The evaluation of runs.
+pub mod catalog;
 pub mod check;
 pub mod findings;
 pub mod history;

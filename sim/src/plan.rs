@@ -395,7 +395,7 @@ impl Plan {
             entry.check(self).with_context(|| format!("fault {}", entry.id))?;
         }
         if let Some(bug) = &self.planted {
-            let known = nethical_protocol::probe::PLANTED.iter().any(|(name, _)| name == bug);
+            let known = crate::catalog::PLANTED.iter().any(|(name, _)| name == bug);
             ensure!(known, "no planted bug is called {bug:?}; `nethical-sim mutants --list` names them");
         }
         Ok(())

@@ -250,7 +250,7 @@ mod tests {
                 }
             }
             for knob in plan.knobs.keys() {
-                let is_known = nethical_protocol::probe::KNOBS.iter().any(|(name, _)| name == knob);
+                let is_known = crate::catalog::KNOBS.iter().any(|(name, _)| name == knob);
                 assert!(is_known, "{}: {knob}", scenario.name);
             }
         }

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use comfy_table::{ContentArrangement, Table, presets};
 
-use nethical_protocol::probe::SOMETIMES;
+use nethical_sim::catalog::SOMETIMES;
 use nethical_sim::check::sometimes::GOALS;
 
 use super::fuzz::{progress, seeds, sweep};

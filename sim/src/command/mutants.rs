@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use comfy_table::{ContentArrangement, Table, presets};
 use serde::Serialize;
 
-use nethical_protocol::probe::PLANTED;
+use nethical_sim::catalog::PLANTED;
 use nethical_sim::plan::Plan;
 use nethical_sim::run::Report;
 use nethical_sim::runner;
