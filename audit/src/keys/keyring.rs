@@ -2,9 +2,7 @@
 //! under the operator's key-encryption key.
 //!
 //! All members of a cluster need its keys, and no two clusters share them. The cluster's id is
-//! therefore here, and tells apart two clusters of the same name. Versions before 3 have no id.
-//! Then HKDF-SHA-256 derives it from the ring key with the smallest id, so that all nodes of an old
-//! cluster find the same one. The next writing stores it.
+//! therefore here, and tells apart two clusters of the same name.
 //!
 //! These keys are stored nowhere else. This module handles bytes only. The caller writes two slots
 //! and replaces them in place. It never copies the keys into a log or a snapshot (ARCHITECTURE 4).
@@ -20,18 +18,13 @@
 
 use std::collections::BTreeMap;
 
-use super::{KEY_BYTES, NonceBytes, TenantKeys, open_copy, seal_onto};
+use super::{KEY_BYTES, NonceBytes, open_copy, seal_onto};
 use crate::reader::Reader;
 
 /// First bytes of a keyring.
 pub const MAGIC: [u8; 8] = *b"NTHLKEYS";
-/// The layout written here. Version 1, without a cosigning seed and the cluster's id, and version
-/// 2, without the id, can also be read.
+/// Version of the layout.
 pub const VERSION: u16 = 3;
-const WITHOUT_COSIGNER: u16 = 1;
-const WITHOUT_ID: u16 = 2;
-/// Purpose for deriving the id of a cluster whose keyring has none.
-const DERIVED_ID: &[u8] = b"nethical cluster id 1";
 /// Ring keys in one keyring. More than two exist only while keys are rewrapped after an erasure.
 pub const RING_KEYS_MAX: usize = 4_096;
 /// Bytes of a cluster's name.
@@ -93,13 +86,6 @@ impl Keyring {
         out
     }
 
-    /// True for a file whose layout has a place for the cosigning seed. If that seed is missing, it
-    /// was removed.
-    pub fn has_room_for_cosigner(bytes: &[u8]) -> bool {
-        let mut reader = Reader::new(bytes);
-        reader.array() == Some(MAGIC) && reader.u16().is_some_and(|version| version > WITHOUT_COSIGNER)
-    }
-
     /// Decodes the file.
     pub fn decode_sealed(kek: &[u8; KEY_BYTES], bytes: &[u8]) -> Result<Self, KeyringError> {
         let (body, checksum) = bytes.split_last_chunk::<4>().ok_or(KeyringError::Malformed)?;
@@ -111,7 +97,7 @@ impl Keyring {
         let (Some(version), Some(nonce), Some(length)) = (reader.u16(), reader.array(), reader.u32()) else {
             return Err(KeyringError::Malformed);
         };
-        if !(WITHOUT_COSIGNER..=VERSION).contains(&version) {
+        if version != VERSION {
             return Err(KeyringError::Version(version));
         }
         if sealed.len() != length as usize {
@@ -121,7 +107,7 @@ impl Keyring {
             return Err(KeyringError::Checksum);
         }
         let contents = open_copy(kek, nonce, head, sealed).ok_or(KeyringError::Sealed)?;
-        Self::from_contents(&contents, version).ok_or(KeyringError::Contents)
+        Self::from_contents(&contents).ok_or(KeyringError::Contents)
     }
 
     /// Layout: name with u16 length, the cluster's id, ring keys with u16 count as {id u32, key},
@@ -146,11 +132,11 @@ impl Keyring {
         out
     }
 
-    fn from_contents(contents: &[u8], version: u16) -> Option<Self> {
+    fn from_contents(contents: &[u8]) -> Option<Self> {
         let mut reader = Reader::new(contents);
         let name_bytes = usize::from(reader.u16()?);
         let cluster = String::from_utf8(reader.take(name_bytes)?.to_vec()).ok()?;
-        let stored_id = if version <= WITHOUT_ID { None } else { Some(reader.array()?) };
+        let cluster_id = reader.array()?;
         let count = reader.u16()?;
         let mut ring_keys = BTreeMap::new();
         for _ in 0..count {
@@ -160,17 +146,10 @@ impl Keyring {
             }
         }
         let signing_seed = read_seed(&mut reader)?;
-        let cosigning_seed = if version == WITHOUT_COSIGNER { None } else { read_seed(&mut reader)? };
-        let founded = version > WITHOUT_ID && reader.u8()? != 0;
-        let cluster_id = stored_id.unwrap_or_else(|| derived_id(&ring_keys));
+        let cosigning_seed = read_seed(&mut reader)?;
+        let founded = reader.u8()? != 0;
         reader.is_empty().then_some(Self { cluster, cluster_id, ring_keys, signing_seed, cosigning_seed, founded })
     }
-}
-
-/// Id of a cluster whose keyring is older than ids. Zeros if there is no ring key.
-fn derived_id(ring_keys: &BTreeMap<u32, [u8; KEY_BYTES]>) -> [u8; 32] {
-    let first = ring_keys.first_key_value();
-    first.map(|(_, key)| TenantKeys::new(key).derive(DERIVED_ID, b"")).unwrap_or_default()
 }
 
 fn read_seed(reader: &mut Reader<'_>) -> Option<Option<[u8; KEY_BYTES]>> {
@@ -207,14 +186,6 @@ mod tests {
         Keyring { cluster: "demo".into(), cluster_id: [7; 32], ring_keys, signing_seed, cosigning_seed, founded: false }
     }
 
-    /// The contents as layouts before version 3 have them.
-    fn contents_without_id() -> Vec<u8> {
-        let mut contents = keyring().contents();
-        contents.drain(6..38);
-        contents.pop();
-        contents
-    }
-
     #[test]
     fn a_keyring_reads_back_as_written() {
         for keyring in [keyring(), Keyring { founded: true, ..keyring() }, Keyring::default()] {
@@ -223,39 +194,6 @@ mod tests {
         }
         let bytes = keyring().encode_sealed(&KEK, [5; 12]);
         assert_eq!(hex::encode(&bytes[..26]), "4e54484c4b4559530300050505050505050505050505c3000000");
-    }
-
-    #[test]
-    fn a_keyring_of_the_first_version_is_read_and_has_no_cosigner() {
-        let contents = contents_without_id();
-        let (old, _) = contents.split_at(contents.len() - 1 - KEY_BYTES);
-        let read = Keyring::from_contents(old, WITHOUT_COSIGNER).expect("readable");
-        assert_eq!(read, Keyring { cosigning_seed: None, cluster_id: read.cluster_id, ..keyring() });
-        assert_eq!(Keyring::from_contents(old, WITHOUT_ID), None);
-        assert_eq!(Keyring::from_contents(old, VERSION), None);
-        assert_eq!(Keyring::from_contents(&contents, WITHOUT_COSIGNER), None);
-    }
-
-    #[test]
-    fn all_nodes_of_an_old_cluster_derive_the_same_id_and_the_next_writing_keeps_it() {
-        let read = Keyring::from_contents(&contents_without_id(), WITHOUT_ID).expect("readable");
-        let derived = TenantKeys::new(&[2; 32]).derive(b"nethical cluster id 1", b"");
-        assert_eq!(read, Keyring { cluster_id: derived, ..keyring() });
-        // Another node has other seeds, and may have other ring keys after the first.
-        assert_eq!(derived_id(&BTreeMap::from([(1, [2; 32])])), derived);
-        assert_ne!(derived_id(&BTreeMap::from([(1, [3; 32])])), derived);
-        let written = read.encode_sealed(&KEK, [5; 12]);
-        assert_eq!(Keyring::decode_sealed(&KEK, &written), Ok(read));
-    }
-
-    #[test]
-    fn a_missing_cosigning_seed_was_removed_unless_the_layout_has_no_place_for_it() {
-        let mut bytes = keyring().encode_sealed(&KEK, [5; 12]);
-        for (version, has_room) in [(1, false), (2, true), (3, true)] {
-            bytes[8] = version;
-            assert_eq!(Keyring::has_room_for_cosigner(&bytes), has_room, "version {version}");
-        }
-        assert!(!Keyring::has_room_for_cosigner(b"NTHL"));
     }
 
     #[test]

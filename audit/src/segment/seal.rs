@@ -10,8 +10,7 @@ use crate::reader::Reader;
 use crate::tree::{Hash, TILE_LEAVES};
 use nethical_protocol::limits::SEGMENT_LEAVES_MAX;
 
-/// First bytes of a seal. Seals of an earlier release, without body roots, start with other bytes
-/// and are skipped.
+/// First bytes of a seal.
 const MAGIC: [u8; 4] = *b"SEA2";
 /// First bytes of the record for a segment that moved to the warm tier.
 const WARM_MAGIC: [u8; 4] = *b"WAR2";

@@ -103,8 +103,7 @@ pub fn seal(zone: &Keyring, kek: [u8; KEY_BYTES]) -> anyhow::Result<Sealed> {
     Ok(Sealed { keyring: own.encode_sealed(&kek, random()?), kek })
 }
 
-/// Writes the keyring, sealed with the node's own key, if the node has none or one without a
-/// cosigning seed.
+/// Writes the keyring, sealed with the node's own key, if the node has none.
 pub fn keep_keyring(dir: &Path, zone: &Keyring) -> anyhow::Result<()> {
     let (keyring_path, kek_path) = (dir.join("keyring"), dir.join("kek"));
     let kek = match std::fs::read_to_string(&kek_path) {
@@ -112,11 +111,8 @@ pub fn keep_keyring(dir: &Path, zone: &Keyring) -> anyhow::Result<()> {
         Err(_) => random()?,
     };
     if let Ok(sealed) = std::fs::read(&keyring_path) {
-        let kept = Keyring::decode_sealed(&kek, &sealed).with_context(|| keyring_path.display().to_string())?;
-        // A keyring with room for a seed that it lacks belongs to a node whose keys were rotated.
-        if kept.cosigning_seed.is_some() || Keyring::has_room_for_cosigner(&sealed) {
-            return Ok(());
-        }
+        Keyring::decode_sealed(&kek, &sealed).with_context(|| keyring_path.display().to_string())?;
+        return Ok(());
     }
     write(dir, &seal(zone, kek)?)
 }
