@@ -8,6 +8,7 @@
 pub mod body;
 pub mod checkpoint;
 pub mod cluster;
+mod field;
 pub mod filter;
 pub mod keys;
 pub mod leaf;

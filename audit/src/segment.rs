@@ -16,6 +16,7 @@ use nethical_protocol::ids::LogId;
 use nethical_protocol::limits::{ENTRY_BYTES_MAX, LEAF_BYTES_MAX, SEGMENT_LEAVES_MAX, SEGMENT_RAW_BYTES_MAX};
 use nethical_protocol::probe;
 
+use crate::field::{Field, put};
 use crate::reader::Reader;
 use crate::tree::{Hash, TILE_LEAVES};
 
@@ -151,16 +152,12 @@ impl SegmentMeta {
     pub fn encode(&self) -> [u8; HEADER_BYTES] {
         let mut out = Vec::with_capacity(HEADER_BYTES);
         out.extend_from_slice(&MAGIC);
-        out.extend_from_slice(&VERSION.to_le_bytes());
+        put!(&mut out, VERSION);
         out.extend_from_slice(&[0, 0]);
-        out.extend_from_slice(&self.log.group.0.to_le_bytes());
-        out.extend_from_slice(&self.log.era.to_le_bytes());
-        out.extend_from_slice(&self.rules.frame_raw_bytes.to_le_bytes());
-        out.extend_from_slice(&self.first_index.to_le_bytes());
-        out.extend_from_slice(&self.rules.segment_raw_bytes.to_le_bytes());
-        out.extend_from_slice(&self.rules.segment_leaves.to_le_bytes());
+        put!(&mut out, self.log.group.0, self.log.era, self.rules.frame_raw_bytes, self.first_index);
+        put!(&mut out, self.rules.segment_raw_bytes, self.rules.segment_leaves);
         out.extend_from_slice(&self.cluster_hash);
-        out.extend_from_slice(&crc32c::crc32c(&out).to_le_bytes());
+        put!(&mut out, crc32c::crc32c(&out));
         out.try_into().expect("the fields above take 80 bytes")
     }
 
@@ -201,10 +198,9 @@ fn put_record(out: &mut Vec<u8>, leaf: &[u8], body: &[u8]) {
     assert!((1..=LEAF_BYTES_MAX).contains(&leaf.len()), "a leaf's encoding is bounded by its lists");
     assert!(body.len() <= BODY_BYTES_MAX, "an entry's bound holds for the bodies in it");
     let start = out.len();
-    out.extend_from_slice(&(leaf.len() as u32).to_le_bytes());
-    out.extend_from_slice(&(body.len() as u32).to_le_bytes());
+    put!(out, leaf.len() as u32, body.len() as u32);
     let checksum = record_checksum(&out[start..], leaf, body);
-    out.extend_from_slice(&checksum.to_le_bytes());
+    put!(out, checksum);
     out.extend_from_slice(leaf);
     out.extend_from_slice(body);
 }

@@ -4,6 +4,7 @@
 //! key.
 
 use super::{KEY_BYTES, NonceBytes, TAG_BYTES, open_copy, seal_onto};
+use crate::field::{Field, put};
 use crate::reader::Reader;
 
 const HEAD_BYTES: usize = 34;
@@ -21,13 +22,12 @@ pub struct Kind {
 pub fn seal(kind: Kind, sequence: u64, at_rest: &[u8; KEY_BYTES], nonce: NonceBytes, contents: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(HEAD_BYTES + contents.len() + TAG_BYTES + 4);
     out.extend_from_slice(&kind.magic);
-    out.extend_from_slice(&kind.version.to_le_bytes());
-    out.extend_from_slice(&sequence.to_le_bytes());
+    put!(&mut out, kind.version, sequence);
     out.extend_from_slice(&nonce);
-    out.extend_from_slice(&((contents.len() + TAG_BYTES) as u32).to_le_bytes());
+    put!(&mut out, (contents.len() + TAG_BYTES) as u32);
     let head = out.clone();
     seal_onto(&mut out, at_rest, nonce, &head, contents);
-    out.extend_from_slice(&crc32c::crc32c(&out).to_le_bytes());
+    put!(&mut out, crc32c::crc32c(&out));
     out
 }
 

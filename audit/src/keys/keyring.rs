@@ -19,6 +19,7 @@
 use std::collections::BTreeMap;
 
 use super::{KEY_BYTES, NonceBytes, open_copy, seal_onto};
+use crate::field::{Field, put};
 use crate::reader::Reader;
 
 /// First bytes of a keyring.
@@ -77,12 +78,12 @@ impl Keyring {
         let contents = self.contents();
         let mut out = Vec::with_capacity(HEAD_BYTES + contents.len() + 20);
         out.extend_from_slice(&MAGIC);
-        out.extend_from_slice(&VERSION.to_le_bytes());
+        put!(&mut out, VERSION);
         out.extend_from_slice(&nonce);
-        out.extend_from_slice(&((contents.len() + super::TAG_BYTES) as u32).to_le_bytes());
+        put!(&mut out, (contents.len() + super::TAG_BYTES) as u32);
         let head = out.clone();
         seal_onto(&mut out, kek, nonce, &head, &contents);
-        out.extend_from_slice(&crc32c::crc32c(&out).to_le_bytes());
+        put!(&mut out, crc32c::crc32c(&out));
         out
     }
 
@@ -116,12 +117,12 @@ impl Keyring {
         assert!(self.cluster.len() <= CLUSTER_NAME_BYTES_MAX, "the configuration bounds the cluster's name");
         assert!(self.ring_keys.len() <= RING_KEYS_MAX, "old ring keys are destroyed after an erasure");
         let mut out = Vec::new();
-        out.extend_from_slice(&(self.cluster.len() as u16).to_le_bytes());
+        put!(&mut out, self.cluster.len() as u16);
         out.extend_from_slice(self.cluster.as_bytes());
         out.extend_from_slice(&self.cluster_id);
-        out.extend_from_slice(&(self.ring_keys.len() as u16).to_le_bytes());
+        put!(&mut out, self.ring_keys.len() as u16);
         for (id, key) in &self.ring_keys {
-            out.extend_from_slice(&id.to_le_bytes());
+            put!(&mut out, id);
             out.extend_from_slice(key);
         }
         for seed in [&self.signing_seed, &self.cosigning_seed] {

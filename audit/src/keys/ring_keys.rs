@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 
 use super::KEY_BYTES;
+use crate::field::{Field, layout, put};
 use crate::keys::key_slot::Kind;
 use crate::reader::Reader;
 
@@ -27,6 +28,8 @@ pub struct RingKey {
     /// The key.
     pub key: [u8; KEY_BYTES],
 }
+
+layout!(RingKey: group, order, key);
 
 impl std::fmt::Debug for RingKey {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -48,15 +51,10 @@ impl Rings {
     pub fn encode(&self) -> Vec<u8> {
         assert!(self.keys.len() <= RING_KEYS_MAX, "the caller bounds the keys that it takes");
         let mut contents = (self.keys.len() as u32).to_le_bytes().to_vec();
-        for RingKey { group, order, key } in &self.keys {
-            contents.extend_from_slice(&group.to_le_bytes());
-            contents.extend_from_slice(&order.to_le_bytes());
-            contents.extend_from_slice(key);
-        }
-        contents.extend_from_slice(&(self.promised.len() as u32).to_le_bytes());
+        self.keys.iter().for_each(|key| key.write_to(&mut contents));
+        put!(&mut contents, self.promised.len() as u32);
         for (group, order) in &self.promised {
-            contents.extend_from_slice(&group.to_le_bytes());
-            contents.extend_from_slice(&order.to_le_bytes());
+            put!(&mut contents, group, order);
         }
         contents
     }
@@ -64,11 +62,8 @@ impl Rings {
     /// Decodes the contents. `None` if they are invalid.
     pub fn decode(contents: &[u8]) -> Option<Self> {
         let mut reader = Reader::new(contents);
-        let one = |reader: &mut Reader<'_>| {
-            Some(RingKey { group: reader.u32()?, order: reader.u64()?, key: reader.array()? })
-        };
         let count = reader.u32()? as usize;
-        let keys = (0..count.min(RING_KEYS_MAX + 1)).map(|_| one(&mut reader)).collect::<Option<Vec<_>>>()?;
+        let keys = reader.list::<RingKey>(count.min(RING_KEYS_MAX + 1))?;
         let count = reader.u32()?;
         let promised = (0..count).map(|_| Some((reader.u32()?, reader.u64()?))).collect::<Option<_>>()?;
         (reader.is_empty() && keys.len() <= RING_KEYS_MAX).then_some(Self { keys, promised })

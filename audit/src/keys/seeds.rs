@@ -13,6 +13,7 @@
 //! ```
 
 use super::{KEY_BYTES, Keyring, TenantKeys};
+use crate::field::{Field, layout, put};
 use crate::keys::key_slot::Kind;
 use crate::reader::Reader;
 use crate::signing_keys::{GENERATIONS_MAX, Generation, Generations};
@@ -49,6 +50,9 @@ pub struct OwnSeed {
     pub seed: [u8; KEY_BYTES],
 }
 
+layout!(ZoneSeed: generation, term, seed);
+layout!(OwnSeed: generation, seed);
+
 /// Contents of the file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Seeds {
@@ -80,39 +84,23 @@ impl Seeds {
         let Self { zone, own, published: Generations(published), least } = self;
         assert!(zone.len() <= SEEDS_MAX && own.len() <= SEEDS_MAX, "the caller bounds the seeds that it takes");
         assert!(published.len() <= GENERATIONS_MAX, "the control group bounds generations");
-        let mut out = vec![zone.len() as u8];
-        for ZoneSeed { generation, term, seed } in zone {
-            out.extend_from_slice(&generation.to_le_bytes());
-            out.extend_from_slice(&term.to_le_bytes());
-            out.extend_from_slice(seed);
-        }
-        out.push(own.len() as u8);
-        for OwnSeed { generation, seed } in own {
-            out.extend_from_slice(&generation.to_le_bytes());
-            out.extend_from_slice(seed);
-        }
-        out.extend_from_slice(&(published.len() as u16).to_le_bytes());
+        let mut out = Vec::new();
+        put!(&mut out, zone, own, published.len() as u16);
         for Generation { number, public, since_leaf, until_leaf } in published {
-            out.extend_from_slice(&number.to_le_bytes());
-            out.extend_from_slice(public);
-            out.extend_from_slice(&since_leaf.to_le_bytes());
-            out.extend_from_slice(&until_leaf.unwrap_or(IN_FORCE).to_le_bytes());
+            put!(&mut out, number, public, since_leaf, until_leaf.unwrap_or(IN_FORCE));
         }
-        out.extend_from_slice(&least.to_le_bytes());
+        least.write_to(&mut out);
         out
     }
 
     /// Decodes the contents. `None` if they are invalid.
     pub fn decode(contents: &[u8]) -> Option<Self> {
         let mut reader = Reader::new(contents);
-        let counted = |count: usize, most: usize| (count <= most).then_some(count);
-        let zone = (0..counted(usize::from(reader.u8()?), SEEDS_MAX)?)
-            .map(|_| Some(ZoneSeed { generation: reader.u32()?, term: reader.u64()?, seed: reader.array()? }));
-        let zone = zone.collect::<Option<Vec<_>>>()?;
-        let own = (0..counted(usize::from(reader.u8()?), SEEDS_MAX)?)
-            .map(|_| Some(OwnSeed { generation: reader.u32()?, seed: reader.array()? }));
-        let own = own.collect::<Option<Vec<_>>>()?;
-        let published = (0..counted(usize::from(reader.u16()?), GENERATIONS_MAX)?).map(|_| {
+        let (zone, own, count): (Vec<ZoneSeed>, Vec<OwnSeed>, u16) = reader.field()?;
+        if zone.len() > SEEDS_MAX || own.len() > SEEDS_MAX || usize::from(count) > GENERATIONS_MAX {
+            return None;
+        }
+        let published = (0..count).map(|_| {
             let (number, public, since_leaf) = (reader.u32()?, reader.array()?, reader.u64()?);
             let until_leaf = Some(reader.u64()?).filter(|until| *until != IN_FORCE);
             Some(Generation { number, public, since_leaf, until_leaf })

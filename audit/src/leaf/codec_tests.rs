@@ -1,9 +1,9 @@
 //! Tests of the leaf encoding: pinned bytes, decoding, and refusal of all other bytes.
 
+use nethical_protocol::ids::KeyedId;
 use proptest::prelude::*;
 
 use super::*;
-use crate::leaf::ErasedLeaf;
 
 fn id(byte: u8) -> KeyedId {
     KeyedId([byte; 16])

@@ -5,6 +5,7 @@
 //! unchecked.
 
 use super::SegmentError;
+use crate::field::{Field, layout, put};
 use crate::reader::Reader;
 use crate::tree::{Hash, TILE_LEAVES};
 
@@ -40,6 +41,9 @@ pub struct IndexPlace {
     pub dictionary: u32,
 }
 
+layout!(FrameStart: offset, first_index);
+layout!(IndexPlace: offset, length, dictionary);
+
 /// A footer's contents.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SegmentFooter {
@@ -58,9 +62,22 @@ pub struct SegmentFooter {
 /// Returns the footer's length, from the last [`END_BYTES`] bytes of a file. The caller then reads
 /// that many bytes from the end.
 pub fn footer_bytes(end: &[u8; END_BYTES]) -> Option<usize> {
-    let mut reader = Reader::new(end);
-    let (length, _checksum, magic) = (reader.u32()?, reader.u32()?, reader.array()?);
-    (magic == END_MAGIC && length as usize >= FIXED_BYTES).then_some(length as usize)
+    length_in(end, END_MAGIC).filter(|length| *length >= FIXED_BYTES)
+}
+
+/// Returns the length in the last bytes of a footer, if they end with `magic`.
+pub(super) fn length_in(end: &[u8; END_BYTES], magic: [u8; 8]) -> Option<usize> {
+    Reader::new(end).u32().filter(|_| end.ends_with(&magic)).map(|length| length as usize)
+}
+
+/// Appends the last bytes of a footer: its length, its checksum and `magic`.
+pub(super) fn put_end(out: &mut Vec<u8>, magic: [u8; 8]) {
+    put!(out, (out.len() + END_BYTES) as u32, crc32c::crc32c(out), magic);
+}
+
+/// True if the checksum in the last bytes of a footer matches the bytes before it.
+pub(super) fn is_intact(footer: &[u8]) -> bool {
+    footer.split_last_chunk::<12>().is_some_and(|(covered, end)| crc32c::crc32c(covered).to_le_bytes() == end[..4])
 }
 
 /// Returns the offset of a tile's leaf hashes in the file. `tile` counts from the segment's start.
@@ -74,26 +91,13 @@ pub fn tile_offset(footer_offset: u64, frames: usize, tile: u64) -> u64 {
 impl SegmentFooter {
     /// Encodes the footer.
     pub fn encode(&self) -> Vec<u8> {
-        let length = FIXED_BYTES
-            + self.frames.len() * FRAME_BYTES
-            + (self.leaf_hashes.len() + self.tile_hashes.len()) * HASH_BYTES;
-        let mut out = Vec::with_capacity(length);
-        out.extend_from_slice(&MAGIC);
-        for count in [self.leaf_hashes.len(), self.frames.len(), self.tile_hashes.len()] {
-            out.extend_from_slice(&(count as u32).to_le_bytes());
-        }
-        out.extend_from_slice(&self.content_digest);
-        out.extend_from_slice(&self.index.offset.to_le_bytes());
-        out.extend_from_slice(&self.index.length.to_le_bytes());
-        out.extend_from_slice(&self.index.dictionary.to_le_bytes());
-        for frame in &self.frames {
-            out.extend_from_slice(&frame.offset.to_le_bytes());
-            out.extend_from_slice(&frame.first_index.to_le_bytes());
-        }
-        self.leaf_hashes.iter().chain(&self.tile_hashes).for_each(|hash| out.extend_from_slice(hash));
-        out.extend_from_slice(&(length as u32).to_le_bytes());
-        out.extend_from_slice(&crc32c::crc32c(&out).to_le_bytes());
-        out.extend_from_slice(&END_MAGIC);
+        let mut out = MAGIC.to_vec();
+        put!(&mut out, self.leaf_hashes.len() as u32, self.frames.len() as u32, self.tile_hashes.len() as u32);
+        put!(&mut out, self.content_digest, self.index);
+        self.frames.iter().for_each(|frame| frame.write_to(&mut out));
+        out.extend_from_slice(self.leaf_hashes.as_flattened());
+        out.extend_from_slice(self.tile_hashes.as_flattened());
+        put_end(&mut out, END_MAGIC);
         out
     }
 
@@ -103,8 +107,7 @@ impl SegmentFooter {
         let length = footer_bytes(end).ok_or(SegmentError::NoFooter)?;
         let start = bytes.len().checked_sub(length).ok_or(SegmentError::NoFooter)?;
         let footer = &bytes[start..];
-        let (covered, tail) = footer.split_at(length - 12);
-        if crc32c::crc32c(covered).to_le_bytes() != tail[..4] {
+        if !is_intact(footer) {
             return Err(SegmentError::FooterChecksum);
         }
         Self::read_fields(footer).ok_or(SegmentError::Footer)
@@ -122,13 +125,12 @@ impl SegmentFooter {
         if wanted != footer.len() || tiles != leaves / TILE_LEAVES as usize {
             return None;
         }
-        let content_digest = reader.array()?;
-        let (offset, length, dictionary) = (reader.u64()?, reader.u32()?, reader.u32()?);
-        let index = IndexPlace { offset, length, dictionary };
-        let frame = |reader: &mut Reader<'_>| Some(FrameStart { offset: reader.u64()?, first_index: reader.u64()? });
-        let frames = (0..frames).map(|_| frame(&mut reader)).collect::<Option<Vec<_>>>()?;
-        let leaf_hashes = (0..leaves).map(|_| reader.array()).collect::<Option<Vec<_>>>()?;
-        let tile_hashes = (0..tiles).map(|_| reader.array()).collect::<Option<Vec<_>>>()?;
-        Some(Self { content_digest, index, frames, leaf_hashes, tile_hashes })
+        Some(Self {
+            content_digest: reader.field()?,
+            index: reader.field()?,
+            frames: reader.list(frames)?,
+            leaf_hashes: reader.list(leaves)?,
+            tile_hashes: reader.list(tiles)?,
+        })
     }
 }

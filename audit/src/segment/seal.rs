@@ -6,6 +6,7 @@
 //! say if the file is still intact.
 
 use super::{HEADER_BYTES, SegmentFooter, SegmentMeta};
+use crate::field::{Field, layout, put};
 use crate::reader::Reader;
 use crate::tree::{Hash, TILE_LEAVES};
 use nethical_protocol::limits::SEGMENT_LEAVES_MAX;
@@ -50,26 +51,19 @@ pub struct WarmSeal {
     pub away: u32,
 }
 
+layout!(WarmSeal: digest, erased, expired, away);
+
 impl WarmSeal {
     /// Encodes the record for the manifest. It follows the seal of the segment that starts at
     /// `first_index`.
     pub fn encode(&self, first_index: u64) -> Vec<u8> {
         let mut out = Vec::with_capacity(WARM_BYTES);
-        out.extend_from_slice(&WARM_MAGIC);
-        out.extend_from_slice(&first_index.to_le_bytes());
-        out.extend_from_slice(&self.digest);
-        out.extend_from_slice(&self.erased.to_le_bytes());
-        out.extend_from_slice(&self.expired.to_le_bytes());
-        out.extend_from_slice(&self.away.to_le_bytes());
-        out.extend_from_slice(&crc32c::crc32c(&out).to_le_bytes());
+        put!(&mut out, WARM_MAGIC, first_index, self, crc32c::crc32c(&out));
         out
     }
 
     fn decode(bytes: &[u8]) -> Option<(u64, Self)> {
-        let mut reader = Reader::new(checked(bytes)?.get(4..)?);
-        let first_index = reader.u64()?;
-        let (digest, erased, expired) = (reader.array()?, reader.u32()?, reader.u32()?);
-        Some((first_index, Self { digest, erased, expired, away: reader.u32()? }))
+        Reader::new(checked(bytes)?.get(4..)?).field()
     }
 }
 
@@ -93,11 +87,11 @@ impl SegmentSeal {
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(FIXED_BYTES + self.tile_hashes.len() * TILE_BYTES + WARM_BYTES);
         out.extend_from_slice(&MAGIC);
-        out.extend_from_slice(&((self.tile_hashes.len() as u64 * TILE_LEAVES) as u32).to_le_bytes());
+        put!(&mut out, (self.tile_hashes.len() as u64 * TILE_LEAVES) as u32);
         out.extend_from_slice(&self.meta.encode());
         out.extend_from_slice(&self.content_digest);
         self.tile_hashes.iter().chain(&self.body_hashes).for_each(|hash| out.extend_from_slice(hash));
-        out.extend_from_slice(&crc32c::crc32c(&out).to_le_bytes());
+        put!(&mut out, crc32c::crc32c(&out));
         out.extend(self.warm.iter().flat_map(|warm| warm.encode(self.meta.first_index)));
         out
     }
@@ -124,8 +118,7 @@ impl SegmentSeal {
         let meta = SegmentMeta::decode(reader.take(HEADER_BYTES)?).ok()?;
         let content_digest = reader.array()?;
         let tiles = (bytes.len() - FIXED_BYTES) / TILE_BYTES;
-        let tile_hashes = (0..tiles).map(|_| reader.array()).collect::<Option<_>>()?;
-        let body_hashes = (0..tiles).map(|_| reader.array()).collect::<Option<_>>()?;
+        let (tile_hashes, body_hashes) = (reader.list(tiles)?, reader.list(tiles)?);
         Some(Self { meta, content_digest, tile_hashes, body_hashes, warm: None })
     }
 }

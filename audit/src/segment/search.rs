@@ -10,6 +10,7 @@ use roaring::RoaringBitmap;
 use nethical_protocol::ids::KeyedId;
 
 use super::footer::FrameStart;
+use crate::field::{Field, put};
 use crate::filter::Filter;
 use crate::reader::Reader;
 
@@ -90,16 +91,13 @@ pub fn encode(rows: &Rows, first_index: u64, frames: &[FrameStart]) -> Vec<u8> {
     let presence = Presence::of(&keys);
     let mut out = Vec::with_capacity(HEAD_BYTES_MAX + bodies.iter().map(Vec::len).sum::<usize>());
     out.extend_from_slice(&MAGIC);
-    out.extend_from_slice(&(rows.len() as u32).to_le_bytes());
-    out.extend_from_slice(&(frames.len() as u32).to_le_bytes());
-    out.extend_from_slice(&(presence.bytes().len() as u32).to_le_bytes());
+    put!(&mut out, rows.len() as u32, frames.len() as u32, presence.bytes().len() as u32);
     rows.zone(0..rows.len()).put(&mut out);
     for body in &bodies {
-        out.extend_from_slice(&(body.len() as u32).to_le_bytes());
-        out.extend_from_slice(&crc32c::crc32c(body).to_le_bytes());
+        put!(&mut out, body.len() as u32, crc32c::crc32c(body));
     }
     out.extend_from_slice(presence.bytes());
-    out.extend_from_slice(&crc32c::crc32c(&out).to_le_bytes());
+    put!(&mut out, crc32c::crc32c(&out));
     bodies.iter().for_each(|body| out.extend_from_slice(body));
     out
 }

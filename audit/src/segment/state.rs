@@ -11,6 +11,7 @@ use super::footer::{FrameStart, IndexPlace, SegmentFooter};
 use super::search::{self, Rows};
 use super::{HEADER_BYTES, MARK_BYTES, SegmentMeta};
 use crate::body::DICTIONARY;
+use crate::field::{Field, put};
 use crate::tree::{Hash, TILE_LEAVES, root_of};
 
 /// First bytes of a frame's end mark. No record starts with them, because they would be an invalid
@@ -114,11 +115,9 @@ impl State {
         let first_index = self.frames.last().map_or(self.meta.first_index, |frame| frame.first_index);
         let mut out = Vec::with_capacity(MARK_BYTES);
         out.extend_from_slice(&MARK_MAGIC);
-        out.extend_from_slice(&self.frame.count.to_le_bytes());
-        out.extend_from_slice(&first_index.to_le_bytes());
-        out.extend_from_slice(&self.frame.raw_bytes.to_le_bytes());
+        put!(&mut out, self.frame.count, first_index, self.frame.raw_bytes);
         let checksum = crc32c::crc32c_append(self.frame.checksum, &out);
-        out.extend_from_slice(&checksum.to_le_bytes());
+        put!(&mut out, checksum);
         out.try_into().expect("the fields above take 24 bytes")
     }
 

@@ -1,7 +1,7 @@
 //! Bounds of lists and ranges of numbers in leaves. Checked before encoding and after decoding.
 
-use super::{COSTS_MAX, DETECTIONS_MAX, FLAGS_KNOWN, LeafError, QUOTA_MAX, RULES_MAX};
-use crate::leaf::{ApprovalLeaf, DecisionLeaf, HoldLeaf, ReservationLeaf};
+use super::{COSTS_MAX, DETECTIONS_MAX, ERASED_MAX, FLAGS_KNOWN, LeafError, QUOTA_MAX, RULES_MAX};
+use crate::leaf::{ApprovalLeaf, DecisionLeaf, ErasedLeaf, HoldLeaf, ReservationLeaf};
 use nethical_protocol::limits::REASONS_MAX;
 
 pub(super) fn check_decision(decision: &DecisionLeaf) -> Result<(), LeafError> {
@@ -47,5 +47,13 @@ pub(super) fn check_hold(hold: &HoldLeaf) -> Result<(), LeafError> {
         (false, _) => Err(LeafError::Range("effect")),
         (_, false) => Err(LeafError::Range("status")),
         _ => Ok(()),
+    }
+}
+
+pub(super) fn check_erased(erased: &[ErasedLeaf]) -> Result<(), LeafError> {
+    match (erased.len(), erased.iter().all(|one| one.below > 0)) {
+        (1..=ERASED_MAX, true) => Ok(()),
+        (1..=ERASED_MAX, false) => Err(LeafError::Range("generation")),
+        _ => Err(LeafError::List("erased")),
     }
 }

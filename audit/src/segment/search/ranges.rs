@@ -1,5 +1,6 @@
 //! Zone maps: range of log times and risks in each frame. They allow skipping whole frames.
 
+use crate::field::{Field, put};
 use crate::filter::Filter;
 use crate::reader::Reader;
 
@@ -41,10 +42,7 @@ impl Zone {
     }
 
     pub(super) fn put(&self, out: &mut Vec<u8>) {
-        out.extend_from_slice(&self.first_ns.to_le_bytes());
-        out.extend_from_slice(&self.last_ns.to_le_bytes());
-        out.extend_from_slice(&self.risk_min.to_le_bytes());
-        out.extend_from_slice(&self.risk_max.to_le_bytes());
+        put!(out, self.first_ns, self.last_ns, self.risk_min, self.risk_max);
     }
 
     pub(super) fn read(reader: &mut Reader<'_>) -> Option<Self> {

@@ -4,8 +4,9 @@
 
 use super::{WarmError, WarmHeader};
 use crate::body::{DICTIONARY, Dropped, Reason};
+use crate::field::{Field, layout, put};
 use crate::reader::Reader;
-use crate::segment::footer::{END_BYTES, FrameStart, IndexPlace};
+use crate::segment::footer::{END_BYTES, FrameStart, IndexPlace, is_intact, length_in, put_end};
 use crate::segment::{SegmentIndex, SegmentSeal, WarmSeal};
 use crate::tree::{Hash, TILE_LEAVES};
 
@@ -64,6 +65,9 @@ pub struct WarmSpan {
     pub checksum: u32,
 }
 
+layout!(WarmSums: leaf_bytes, body_bytes, freed_bytes, packed_bytes, erased, expired, away);
+layout!(WarmSpan: offset, first_index, packed_bytes, checksum);
+
 /// A footer's contents.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WarmFooter {
@@ -85,9 +89,7 @@ pub struct WarmFooter {
 
 /// Returns the footer's length, from the last [`END_BYTES`] bytes of a file.
 pub fn warm_footer_bytes(end: &[u8; END_BYTES]) -> Option<usize> {
-    let mut reader = Reader::new(end);
-    let (length, _checksum, magic) = (reader.u32()?, reader.u32()?, reader.array()?);
-    (magic == END_MAGIC && length as usize >= FIXED_BYTES).then_some(length as usize)
+    length_in(end, END_MAGIC).filter(|length| *length >= FIXED_BYTES)
 }
 
 impl WarmFooter {
@@ -100,32 +102,13 @@ impl WarmFooter {
 
     /// Encodes the footer.
     pub fn encode(&self) -> Vec<u8> {
-        let hashes = self.tile_hashes.len() + self.body_hashes.len();
-        let length = FIXED_BYTES + self.frames.len() * FRAME_BYTES + hashes * HASH_BYTES;
-        let mut out = Vec::with_capacity(length);
-        out.extend_from_slice(&MAGIC);
-        for count in [self.leaves, self.frames.len() as u32, self.tile_hashes.len() as u32] {
-            out.extend_from_slice(&count.to_le_bytes());
-        }
-        let sums = &self.sums;
-        for sum in [sums.leaf_bytes, sums.body_bytes, sums.freed_bytes, sums.packed_bytes] {
-            out.extend_from_slice(&sum.to_le_bytes());
-        }
-        [sums.erased, sums.expired, sums.away].iter().for_each(|count| out.extend_from_slice(&count.to_le_bytes()));
-        out.extend_from_slice(&self.content_digest);
-        out.extend_from_slice(&self.index.offset.to_le_bytes());
-        out.extend_from_slice(&self.index.length.to_le_bytes());
-        out.extend_from_slice(&self.index.dictionary.to_le_bytes());
-        for frame in &self.frames {
-            out.extend_from_slice(&frame.offset.to_le_bytes());
-            out.extend_from_slice(&frame.first_index.to_le_bytes());
-            out.extend_from_slice(&frame.packed_bytes.to_le_bytes());
-            out.extend_from_slice(&frame.checksum.to_le_bytes());
-        }
-        self.tile_hashes.iter().chain(&self.body_hashes).for_each(|hash| out.extend_from_slice(hash));
-        out.extend_from_slice(&(length as u32).to_le_bytes());
-        out.extend_from_slice(&crc32c::crc32c(&out).to_le_bytes());
-        out.extend_from_slice(&END_MAGIC);
+        let mut out = MAGIC.to_vec();
+        put!(&mut out, self.leaves, self.frames.len() as u32, self.tile_hashes.len() as u32);
+        put!(&mut out, self.sums, self.content_digest, self.index);
+        self.frames.iter().for_each(|frame| frame.write_to(&mut out));
+        out.extend_from_slice(self.tile_hashes.as_flattened());
+        out.extend_from_slice(self.body_hashes.as_flattened());
+        put_end(&mut out, END_MAGIC);
         out
     }
 
@@ -134,8 +117,7 @@ impl WarmFooter {
         let length = bytes.last_chunk::<END_BYTES>().and_then(warm_footer_bytes).ok_or(WarmError::Footer)?;
         let start = bytes.len().checked_sub(length).ok_or(WarmError::Footer)?;
         let footer = &bytes[start..];
-        let (covered, tail) = footer.split_at(length - 12);
-        if crc32c::crc32c(covered).to_le_bytes() != tail[..4] {
+        if !is_intact(footer) {
             return Err(WarmError::Footer);
         }
         Self::read_fields(footer).ok_or(WarmError::Footer)
@@ -153,23 +135,15 @@ impl WarmFooter {
         if wanted != footer.len() || frames == 0 || tiles as u64 * TILE_LEAVES != u64::from(leaves) {
             return None;
         }
-        let (leaf_bytes, body_bytes) = (reader.u64()?, reader.u64()?);
-        let (freed_bytes, packed_bytes) = (reader.u64()?, reader.u64()?);
-        let (erased, expired, away) = (reader.u32()?, reader.u32()?, reader.u32()?);
-        let sums = WarmSums { leaf_bytes, body_bytes, erased, expired, away, freed_bytes, packed_bytes };
-        let content_digest = reader.array()?;
-        let index = IndexPlace { offset: reader.u64()?, length: reader.u32()?, dictionary: reader.u32()? };
-        let frames = (0..frames).map(|_| WarmSpan::read(&mut reader)).collect::<Option<Vec<_>>>()?;
-        let tile_hashes = (0..tiles).map(|_| reader.array()).collect::<Option<Vec<_>>>()?;
-        let body_hashes = (0..tiles).map(|_| reader.array()).collect::<Option<Vec<_>>>()?;
-        Some(Self { leaves, sums, content_digest, index, frames, tile_hashes, body_hashes })
-    }
-}
-
-impl WarmSpan {
-    fn read(reader: &mut Reader<'_>) -> Option<Self> {
-        let (offset, first_index) = (reader.u64()?, reader.u64()?);
-        Some(Self { offset, first_index, packed_bytes: reader.u32()?, checksum: reader.u32()? })
+        Some(Self {
+            leaves,
+            sums: reader.field()?,
+            content_digest: reader.field()?,
+            index: reader.field()?,
+            frames: reader.list(frames)?,
+            tile_hashes: reader.list(tiles)?,
+            body_hashes: reader.list(tiles)?,
+        })
     }
 }
 
