@@ -46,11 +46,11 @@ impl Files {
     /// # Errors
     /// Names the file that does not read.
     pub fn read(config: &NodeConfig) -> anyhow::Result<Self> {
-        let pair = |(cert, key): &(PathBuf, PathBuf)| Ok::<_, anyhow::Error>((read(cert)?, read(key)?));
+        let pair = |(cert, key): (&PathBuf, &PathBuf)| Ok::<_, anyhow::Error>((read(cert)?, read(key)?));
         Ok(Self {
             authority: read(&config.ca_path)?,
             node: (read(&config.cert_path)?, read(&config.key_path)?),
-            http: config.http_identity.as_ref().map(pair).transpose()?,
+            http: config.http_cert_path.as_ref().zip(config.http_key_path.as_ref()).map(pair).transpose()?,
             clients: config.client_ca_path.as_deref().map(read).transpose()?,
         })
     }

@@ -2,17 +2,13 @@
 //! once.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
 
 use nethical_cluster::rules::contact::admission_bound;
-use nethical_cluster::runtime::options::Witness;
-use nethical_host::objects::Place;
 use nethical_protocol::ids::NodeId;
 
 use super::file::{PEER_FIELDS, RawPeer, Setting};
 use super::keys::{self, KEYS, Kind};
-use super::networks::Network;
-use super::{ConfigProblem, LogFormat, NodeConfig, Origin, PeerConfig, Severity, region};
+use super::{ConfigProblem, NodeConfig, Origin, PeerConfig, Severity, region};
 
 /// Length below which an admin token is weak. Random hex digits of this length have 96 bits.
 const TOKEN_CHARS_MIN: usize = 24;
@@ -25,7 +21,9 @@ pub fn build(effective: &[Setting], raw: &[RawPeer], problems: &mut Vec<ConfigPr
     let sound = all_there(effective, problems);
     let peers = members(raw, problems);
     region_fits_residency(effective, problems);
-    let config = Values { effective }.config(peers)?;
+    let partitions_left_out =
+        find(effective, "cluster.partitions").is_none_or(|setting| setting.origin == Origin::Default);
+    let config = NodeConfig::parse(|path| text_or_substitute(effective, path), peers, partitions_left_out)?;
     contradictions(&config, effective, problems);
     sound.then_some(config)
 }
@@ -34,7 +32,7 @@ pub fn build(effective: &[Setting], raw: &[RawPeer], problems: &mut Vec<ConfigPr
 fn all_there(effective: &[Setting], problems: &mut Vec<ConfigProblem>) -> bool {
     let mut sound = effective.iter().all(is_sound);
     for key in KEYS.iter().filter(|key| key.required) {
-        if !effective.iter().any(|setting| setting.key == key) {
+        if find(effective, key.path).is_none() {
             let message = format!("{} is missing: {} Or set ${}.", key.path, key.meaning, key.variable());
             problems.push(ConfigProblem::of_whole(Severity::Error, message));
             sound = false;
@@ -50,8 +48,9 @@ fn is_sound(setting: &Setting) -> bool {
 /// Checks that the residency policy allows the node's own region. A missing policy is reported
 /// elsewhere.
 pub fn region_fits_residency(effective: &[Setting], problems: &mut Vec<ConfigProblem>) {
-    let find = |path: &str| effective.iter().find(|setting| setting.key.path == path);
-    let (Some(region), Some(policy)) = (find("node.region"), find("cluster.residency")) else { return };
+    let (Some(region), Some(policy)) = (find(effective, "node.region"), find(effective, "cluster.residency")) else {
+        return;
+    };
     let Some(rule) = region::residency(&policy.value) else { return };
     if region::REGIONS.contains(&region.value.as_str()) && !rule.allows(&region.value) {
         let message =
@@ -115,7 +114,7 @@ fn contradictions(config: &NodeConfig, effective: &[Setting], problems: &mut Vec
     // Missing and invalid settings are already reported. Contradictions with their substitutes are
     // noise.
     let mut complain = |severity, path: &str, message: String| {
-        if let Some(setting) = effective.iter().find(|setting| setting.key.path == path && is_sound(setting)) {
+        if let Some(setting) = find(effective, path).filter(|setting| is_sound(setting)) {
             problems.push(ConfigProblem::at(severity, &setting.origin, message));
         }
     };
@@ -164,14 +163,11 @@ fn contradictions(config: &NodeConfig, effective: &[Setting], problems: &mut Vec
     if config.quic_listen == config.peer_listen {
         complain(Severity::Error, "listen.peer", "listen.quic and listen.peer are the same address".to_owned());
     }
-    if config.has_http_tls && one_of_two(effective) {
+    if config.has_http_tls && find(effective, "tls.http_cert").is_some() != find(effective, "tls.http_key").is_some() {
         complain(Severity::Error, "tls.http", "set both tls.http_cert and tls.http_key, or neither".to_owned());
     }
     // The environment of a service may have the token that its file lacks.
-    if let Some((path, message)) = open_door(config) {
-        complain(Severity::Warning, path, message);
-    }
-    for (path, message) in exposed_credentials(config) {
+    for (path, message) in open_door(config).into_iter().chain(exposed_credentials(config)) {
         complain(Severity::Warning, path, message);
     }
 }
@@ -195,12 +191,6 @@ pub fn token_weakness(token: &str) -> Option<String> {
     })
 }
 
-/// True if the HTTP door's own certificate has no key, or the key no certificate.
-fn one_of_two(effective: &[Setting]) -> bool {
-    let is_set = |path: &str| effective.iter().any(|setting| setting.key.path == path);
-    is_set("tls.http_cert") != is_set("tls.http_key")
-}
-
 /// Finds a door that other machines reach, although the cluster has no token of administrators. A
 /// node refuses to start like this. Returns the setting, and the reason with advice.
 pub fn open_door(config: &NodeConfig) -> Option<(&'static str, String)> {
@@ -212,93 +202,22 @@ pub fn open_door(config: &NodeConfig) -> Option<(&'static str, String)> {
     config.admin_token.is_none().then_some((path, message))
 }
 
-struct Values<'s> {
-    effective: &'s [Setting],
-}
-
-/// Typed access to settings. A missing or invalid value gets a substitute, so that the others can
-/// still be checked. `build` then returns no configuration.
-impl Values<'_> {
-    fn text(&self, path: &str) -> Option<String> {
-        let said = self.effective.iter().find(|setting| setting.key.path == path && is_sound(setting));
-        said.map(|setting| setting.value.clone()).or_else(|| stand_in(keys::key(path)?))
+/// Returns the text of a setting. A missing or invalid value gets a substitute, so that the others
+/// can still be checked. [`build`] then returns no configuration.
+fn text_or_substitute(effective: &[Setting], path: &str) -> Option<String> {
+    if let Some(setting) = find(effective, path).filter(|setting| is_sound(setting)) {
+        return Some(setting.value.clone());
     }
-
-    /// Returns true if no layer sets this path, so that the default applies.
-    fn is_left_out(&self, path: &str) -> bool {
-        !self.effective.iter().any(|setting| setting.key.path == path && setting.origin != Origin::Default)
-    }
-
-    fn parse<T: std::str::FromStr>(&self, path: &str) -> Option<T> {
-        self.text(path)?.parse().ok()
-    }
-
-    fn config(&self, peers: Vec<PeerConfig>) -> Option<NodeConfig> {
-        Some(NodeConfig {
-            cluster: self.text("cluster.name")?,
-            node: self.parse("node.id")?,
-            region: self.text("node.region")?,
-            zone: self.text("cluster.zone")?,
-            residency: region::residency(&self.text("cluster.residency")?)?,
-            data_dir: self.path("node.data_dir")?,
-            ballast_bytes: self.parse("node.ballast_bytes")?,
-            undrain: self.parse("node.undrain")?,
-            http_listen: self.parse("listen.http")?,
-            quic_listen: self.parse("listen.quic")?,
-            peer_listen: self.parse("listen.peer")?,
-            health_listen: self.parse("listen.health"),
-            peers,
-            partitions: self.parse("cluster.partitions")?,
-            partitions_left_out: self.is_left_out("cluster.partitions"),
-            replicas: self.parse("cluster.replicas")?,
-            heartbeat_ms: self.parse("raft.heartbeat_ms")?,
-            election_min_ms: self.parse("raft.election_min_ms")?,
-            election_max_ms: self.parse("raft.election_max_ms")?,
-            body_bytes_max: self.parse("door.body_bytes_max")?,
-            actions_per_second: self.parse("door.actions_per_second")?,
-            requests_per_second: self.parse("door.requests_per_second")?,
-            flood_percent: self.parse("door.flood_percent")?,
-            ca_path: self.path("tls.ca")?,
-            cert_path: self.path("tls.cert")?,
-            key_path: self.path("tls.key")?,
-            has_http_tls: self.parse("tls.http")?,
-            http_identity: self.optional_path("tls.http_cert").zip(self.optional_path("tls.http_key")),
-            client_ca_path: self.optional_path("tls.client_ca"),
-            keyring_path: self.path("keys.keyring")?,
-            kek_path: self.path("keys.kek")?,
-            log_level: self.text("log.level")?,
-            log_format: if self.text("log.format")? == "json" { LogFormat::Json } else { LogFormat::Text },
-            otlp_url: self.text("traces.otlp_url").filter(|url| !url.is_empty()),
-            joined: self.parse("cluster.joined")?,
-            bootstrap: self.parse("cluster.bootstrap")?,
-            admin_token: self.text("door.admin_token").filter(|token| !token.is_empty()),
-            proxies: Network::parse_list(&self.text("door.proxies")?).ok()?,
-            witnesses: Witness::parse_list(&self.text("audit.witnesses")?).ok()?,
-            warm_after_s: self.parse("audit.warm_after_s")?,
-            cold: Place::parse(&self.text("audit.cold_url")?).ok(),
-            cold_after_s: self.parse("audit.cold_after_s")?,
-            promoted_bytes: self.parse("audit.promoted_bytes")?,
-            copy_bytes_per_s: self.parse("audit.copy_bytes_per_s")?,
-            taxonomy_path: self.optional_path("taxonomy.file"),
-        })
-    }
-
-    fn path(&self, path: &str) -> Option<PathBuf> {
-        self.text(path).map(PathBuf::from)
-    }
-
-    fn optional_path(&self, path: &str) -> Option<PathBuf> {
-        self.path(path).filter(|path| !path.as_os_str().is_empty())
-    }
-}
-
-fn stand_in(key: &keys::Key) -> Option<String> {
-    let text = match (key.default, key.kind) {
+    let key = keys::key(path)?;
+    Some(match (key.default, key.kind) {
         (Some(default), _) => default.to_owned(),
         (None, Kind::Integer(from, _)) => from.to_string(),
         (None, Kind::Residency) => "GLOBAL_DEFAULT".to_owned(),
         (None, Kind::Region) => region::REGIONS[0].to_owned(),
         (None, _) => String::new(),
-    };
-    Some(text)
+    })
+}
+
+fn find<'s>(effective: &'s [Setting], path: &str) -> Option<&'s Setting> {
+    effective.iter().find(|setting| setting.key.path == path)
 }

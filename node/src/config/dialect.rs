@@ -20,96 +20,124 @@ pub enum Meaning {
 
 use Meaning::{AlwaysOn, NoEffect, Sets};
 
-const REDIS: Meaning = NoEffect("there is no Redis here: quotas live in the cluster's own replicated ledger");
-const LIMITS: Meaning = NoEffect("capacity is given by limits: use `nethical limit set`");
-const OTLP: Meaning = NoEffect("metrics are at /metrics, and traces go to traces.otlp_url");
-const TIERING: Meaning =
-    NoEffect("audit segments move by age: audit.warm_after_s, audit.cold_url and audit.cold_after_s");
-const PRIVACY: Meaning = NoEffect("bodies are always sealed before they are replicated; privacy modes come later");
-const SCORING: Meaning =
-    NoEffect("detectors and risk are integers fixed per release; blending and shadow scoring come later");
-const WATCHED: Meaning = NoEffect("what is usual for an agent is always watched (docs/behaviour.md)");
-const TAXONOMY: Meaning = NoEffect("there always is a taxonomy; taxonomy.file names another one than the built-in");
-const SIZING: Meaning = NoEffect("pools, caches and threads size themselves here");
-const FAILOVER: Meaning = NoEffect("failover is by quorum among [[peers]], never by a list of other regions");
-
-/// The keys of both dialects, in the order of the older system's documentation.
-pub const DIALECT: &[(&str, Meaning)] = &[
-    ("NETHICAL_REGION_ID", Sets("node.region")),
-    ("NETHICAL_STORAGE_DIR", Sets("node.data_dir")),
-    ("NETHICAL_MAX_PAYLOAD_BYTES", Sets("door.body_bytes_max")),
-    ("NETHICAL_DATA_RESIDENCY_POLICY", Sets("cluster.residency")),
-    ("LOG_LEVEL", Sets("log.level")),
-    ("LOG_FORMAT", Sets("log.format")),
-    ("NETHICAL_LOGICAL_DOMAIN", NoEffect("domains are tenants here: use `nethical tenant put`")),
-    ("NETHICAL_REQUESTS_PER_SECOND", LIMITS),
-    ("NETHICAL_PEAK_REQUESTS_PER_SECOND", LIMITS),
-    ("NETHICAL_MAX_CONCURRENT_AGENTS", LIMITS),
-    ("NETHICAL_MAX_ACTIONS_STORED", TIERING),
-    ("NETHICAL_ENABLE_QUOTA", AlwaysOn("limits")),
-    ("NETHICAL_ENABLE_QUARANTINE", AlwaysOn("hold-orders")),
-    ("NETHICAL_ENABLE_MERKLE", AlwaysOn("the Merkle log")),
-    ("NETHICAL_ENABLE_MERKLE_ANCHORING", AlwaysOn("the Merkle log")),
-    ("NETHICAL_METRICS_ENABLED", AlwaysOn("/metrics")),
-    ("NETHICAL_HEALTH_CHECK_ENABLED", AlwaysOn("/livez and /readyz")),
-    ("NETHICAL_ENABLE_ENCRYPTION", AlwaysOn("TLS between nodes and sealing of bodies")),
-    ("NETHICAL_ENABLE_OTEL", OTLP),
-    ("NETHICAL_ENABLE_PERFORMANCE_OPTIMIZATION", SIZING),
-    ("NETHICAL_ENABLE_ANOMALY_DETECTION", WATCHED),
-    ("NETHICAL_ENABLE_SLA_MONITORING", NoEffect("latency and availability are metrics; SLA reports come later")),
-    ("NETHICAL_ENABLE_COMPRESSION", TIERING),
-    ("NETHICAL_COMPRESSION_LEVEL", TIERING),
-    ("NETHICAL_ENABLE_ML_BLENDING", SCORING),
-    ("NETHICAL_ENABLE_ML_SHADOW", SCORING),
-    ("NETHICAL_ENABLE_SHADOW_MODE", SCORING),
-    ("NETHICAL_ENABLE_ETHICAL_TAXONOMY", TAXONOMY),
-    ("NETHICAL_ENABLE_TAXONOMY", TAXONOMY),
-    ("NETHICAL_AUTO_ESCALATE_ON_BLOCK", NoEffect("escalation is a policy's @verdict(\"escalate\")")),
-    ("NETHICAL_AUTO_ESCALATE_ON_LOW_CONFIDENCE", NoEffect("escalation is a policy's @verdict(\"escalate\")")),
-    ("NETHICAL_ENABLE_AUTO_ESCALATION", NoEffect("escalation is a policy's @verdict(\"escalate\")")),
-    ("NETHICAL_ENABLE_POLICY_DIFF", NoEffect("policies are content-addressed; compare the texts")),
-    ("NETHICAL_PRIVACY_MODE", PRIVACY),
-    ("NETHICAL_EPSILON", PRIVACY),
-    ("NETHICAL_REDACTION_POLICY", PRIVACY),
-    ("NETHICAL_ENABLE_ENHANCED_REDACTION", PRIVACY),
-    ("NETHICAL_ENABLE_DIFFERENTIAL_PRIVACY", PRIVACY),
-    ("NETHICAL_ENABLE_RTBF", PRIVACY),
-    ("NETHICAL_ENABLE_DSR", PRIVACY),
-    ("NETHICAL_ENABLE_DATA_MINIMIZATION", PRIVACY),
-    ("NETHICAL_ENABLE_PIA_LOGGING", PRIVACY),
-    ("NETHICAL_COMPLIANCE_REQUIREMENTS", NoEffect("compliance follows from the residency policy")),
-    ("NETHICAL_RISK_DECAY_RATE", SCORING),
-    ("NETHICAL_RULE_WEIGHT", SCORING),
-    ("NETHICAL_ML_WEIGHT", SCORING),
-    ("NETHICAL_LOW_CONFIDENCE_THRESHOLD", SCORING),
-    ("NETHICAL_ANOMALY_SEQUENCE_THRESHOLD", SCORING),
-    ("NETHICAL_ANOMALY_WINDOW_SIZE", SCORING),
-    ("NETHICAL_HOT_STORAGE_DAYS", TIERING),
-    ("NETHICAL_WARM_STORAGE_DAYS", TIERING),
-    ("NETHICAL_COLD_STORAGE_DAYS", TIERING),
-    ("NETHICAL_ENABLE_STORAGE_TIERING", TIERING),
-    ("NETHICAL_HEALTH_CHECK_INTERVAL", NoEffect("health is computed when it is asked")),
-    ("HEALTH_CHECK_INTERVAL_SECONDS", NoEffect("health is computed when it is asked")),
-    ("NETHICAL_METRICS_PORT", NoEffect("metrics are served by the HTTP door")),
-    ("NETHICAL_REDIS_URL", REDIS),
-    ("NETHICAL_REDIS_MAX_CONNECTIONS", REDIS),
-    ("NETHICAL_REDIS_TIMEOUT", REDIS),
-    ("REDIS_HOST", REDIS),
-    ("REDIS_PORT", REDIS),
-    ("REDIS_DB", REDIS),
-    ("REDIS_TTL_SECONDS", REDIS),
-    ("NETHICAL_WORKER_THREADS", SIZING),
-    ("NETHICAL_DB_POOL_SIZE", SIZING),
-    ("NETHICAL_CACHE_SIZE_MB", SIZING),
-    ("NETHICAL_BATCH_SIZE", SIZING),
-    ("OTEL_EXPORTER", OTLP),
-    ("OTEL_EXPORTER_OTLP_ENDPOINT", OTLP),
-    ("OTEL_SERVICE_NAME", OTLP),
-    ("OTEL_RESOURCE_ATTRIBUTES", OTLP),
-    ("LOG_DESTINATION", NoEffect("logs go to standard error; let the service manager keep them")),
-    ("LOG_FILE", NoEffect("logs go to standard error; let the service manager keep them")),
-    ("ENABLE_FAILOVER", AlwaysOn("failover")),
-    ("FAILOVER_REGIONS", FAILOVER),
+/// The keys of both dialects, grouped by their meaning.
+pub const DIALECT: &[(&[&str], Meaning)] = &[
+    (&["NETHICAL_REGION_ID"], Sets("node.region")),
+    (&["NETHICAL_STORAGE_DIR"], Sets("node.data_dir")),
+    (&["NETHICAL_MAX_PAYLOAD_BYTES"], Sets("door.body_bytes_max")),
+    (&["NETHICAL_DATA_RESIDENCY_POLICY"], Sets("cluster.residency")),
+    (&["LOG_LEVEL"], Sets("log.level")),
+    (&["LOG_FORMAT"], Sets("log.format")),
+    (&["NETHICAL_LOGICAL_DOMAIN"], NoEffect("domains are tenants here: use `nethical tenant put`")),
+    (
+        &["NETHICAL_REQUESTS_PER_SECOND", "NETHICAL_PEAK_REQUESTS_PER_SECOND", "NETHICAL_MAX_CONCURRENT_AGENTS"],
+        NoEffect("capacity is given by limits: use `nethical limit set`"),
+    ),
+    (
+        &[
+            "NETHICAL_MAX_ACTIONS_STORED",
+            "NETHICAL_ENABLE_COMPRESSION",
+            "NETHICAL_COMPRESSION_LEVEL",
+            "NETHICAL_HOT_STORAGE_DAYS",
+            "NETHICAL_WARM_STORAGE_DAYS",
+            "NETHICAL_COLD_STORAGE_DAYS",
+            "NETHICAL_ENABLE_STORAGE_TIERING",
+        ],
+        NoEffect("audit segments move by age: audit.warm_after_s, audit.cold_url and audit.cold_after_s"),
+    ),
+    (&["NETHICAL_ENABLE_QUOTA"], AlwaysOn("limits")),
+    (&["NETHICAL_ENABLE_QUARANTINE"], AlwaysOn("hold-orders")),
+    (&["NETHICAL_ENABLE_MERKLE", "NETHICAL_ENABLE_MERKLE_ANCHORING"], AlwaysOn("the Merkle log")),
+    (&["NETHICAL_METRICS_ENABLED"], AlwaysOn("/metrics")),
+    (&["NETHICAL_HEALTH_CHECK_ENABLED"], AlwaysOn("/livez and /readyz")),
+    (&["NETHICAL_ENABLE_ENCRYPTION"], AlwaysOn("TLS between nodes and sealing of bodies")),
+    (
+        &[
+            "NETHICAL_ENABLE_OTEL",
+            "OTEL_EXPORTER",
+            "OTEL_EXPORTER_OTLP_ENDPOINT",
+            "OTEL_SERVICE_NAME",
+            "OTEL_RESOURCE_ATTRIBUTES",
+        ],
+        NoEffect("metrics are at /metrics, and traces go to traces.otlp_url"),
+    ),
+    (
+        &[
+            "NETHICAL_ENABLE_PERFORMANCE_OPTIMIZATION",
+            "NETHICAL_WORKER_THREADS",
+            "NETHICAL_DB_POOL_SIZE",
+            "NETHICAL_CACHE_SIZE_MB",
+            "NETHICAL_BATCH_SIZE",
+        ],
+        NoEffect("pools, caches and threads size themselves here"),
+    ),
+    (
+        &["NETHICAL_ENABLE_ANOMALY_DETECTION"],
+        NoEffect("what is usual for an agent is always watched (docs/behaviour.md)"),
+    ),
+    (&["NETHICAL_ENABLE_SLA_MONITORING"], NoEffect("latency and availability are metrics; SLA reports come later")),
+    (
+        &[
+            "NETHICAL_ENABLE_ML_BLENDING",
+            "NETHICAL_ENABLE_ML_SHADOW",
+            "NETHICAL_ENABLE_SHADOW_MODE",
+            "NETHICAL_RISK_DECAY_RATE",
+            "NETHICAL_RULE_WEIGHT",
+            "NETHICAL_ML_WEIGHT",
+            "NETHICAL_LOW_CONFIDENCE_THRESHOLD",
+            "NETHICAL_ANOMALY_SEQUENCE_THRESHOLD",
+            "NETHICAL_ANOMALY_WINDOW_SIZE",
+        ],
+        NoEffect("detectors and risk are integers fixed per release; blending and shadow scoring come later"),
+    ),
+    (
+        &["NETHICAL_ENABLE_ETHICAL_TAXONOMY", "NETHICAL_ENABLE_TAXONOMY"],
+        NoEffect("there always is a taxonomy; taxonomy.file names another one than the built-in"),
+    ),
+    (
+        &[
+            "NETHICAL_AUTO_ESCALATE_ON_BLOCK",
+            "NETHICAL_AUTO_ESCALATE_ON_LOW_CONFIDENCE",
+            "NETHICAL_ENABLE_AUTO_ESCALATION",
+        ],
+        NoEffect("escalation is a policy's @verdict(\"escalate\")"),
+    ),
+    (&["NETHICAL_ENABLE_POLICY_DIFF"], NoEffect("policies are content-addressed; compare the texts")),
+    (
+        &[
+            "NETHICAL_PRIVACY_MODE",
+            "NETHICAL_EPSILON",
+            "NETHICAL_REDACTION_POLICY",
+            "NETHICAL_ENABLE_ENHANCED_REDACTION",
+            "NETHICAL_ENABLE_DIFFERENTIAL_PRIVACY",
+            "NETHICAL_ENABLE_RTBF",
+            "NETHICAL_ENABLE_DSR",
+            "NETHICAL_ENABLE_DATA_MINIMIZATION",
+            "NETHICAL_ENABLE_PIA_LOGGING",
+        ],
+        NoEffect("bodies are always sealed before they are replicated; privacy modes come later"),
+    ),
+    (&["NETHICAL_COMPLIANCE_REQUIREMENTS"], NoEffect("compliance follows from the residency policy")),
+    (
+        &["NETHICAL_HEALTH_CHECK_INTERVAL", "HEALTH_CHECK_INTERVAL_SECONDS"],
+        NoEffect("health is computed when it is asked"),
+    ),
+    (&["NETHICAL_METRICS_PORT"], NoEffect("metrics are served by the HTTP door")),
+    (
+        &[
+            "NETHICAL_REDIS_URL",
+            "NETHICAL_REDIS_MAX_CONNECTIONS",
+            "NETHICAL_REDIS_TIMEOUT",
+            "REDIS_HOST",
+            "REDIS_PORT",
+            "REDIS_DB",
+            "REDIS_TTL_SECONDS",
+        ],
+        NoEffect("there is no Redis here: quotas live in the cluster's own replicated ledger"),
+    ),
+    (&["LOG_DESTINATION", "LOG_FILE"], NoEffect("logs go to standard error; let the service manager keep them")),
+    (&["ENABLE_FAILOVER"], AlwaysOn("failover")),
+    (&["FAILOVER_REGIONS"], NoEffect("failover is by quorum among [[peers]], never by a list of other regions")),
 ];
 
 /// Variables of the command line, which are no settings of a node.
@@ -131,7 +159,7 @@ impl Variables {
             self.settings.push(Setting { key, value: value.to_owned(), origin });
             return;
         }
-        let meaning = DIALECT.iter().find(|(known, _)| *known == name).map(|(_, meaning)| *meaning);
+        let meaning = DIALECT.iter().find(|(known, _)| known.contains(&name)).map(|(_, meaning)| *meaning);
         let text = match meaning {
             Some(Sets(path)) => return self.map(path, name, value, origin),
             Some(AlwaysOn(_)) if value.eq_ignore_ascii_case("true") => return,
@@ -199,8 +227,10 @@ mod tests {
     #[test]
     fn the_dialect_maps_to_real_settings_and_names_each_key_once() {
         let mut seen = std::collections::BTreeSet::new();
-        for (name, meaning) in DIALECT {
-            assert!(seen.insert(name), "{name} twice");
+        for (names, meaning) in DIALECT {
+            for name in *names {
+                assert!(seen.insert(name), "{name} twice");
+            }
             if let Sets(path) = meaning {
                 assert!(keys::key(path).is_some(), "{path}");
             }

@@ -1,12 +1,18 @@
-//! The table of all settings: path, kind, default and meaning. Files, environment, flags, `config
-//! print` and the reference file all use it.
+//! The table of all settings: field, path, kind, default and meaning. [`NodeConfig`], files,
+//! environment, flags, `config print` and the reference all follow from it.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
 
 use nethical_cluster::runtime::options::Witness;
 use nethical_host::objects::Place;
+use nethical_protocol::ids::NodeId;
 use nethical_protocol::members::edits;
 
 use super::networks::Network;
-use super::region;
+use super::region::{self, ResidencyPolicy};
+use super::{LogFormat, PeerConfig};
+use Kind::{Flag, Integer, Listen, Networks, Objects, Path, Region, Residency, Text, Url, Witnesses, Word};
 
 /// The kind of a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,148 +68,171 @@ impl Key {
     }
 }
 
-const fn set(path: &'static str, kind: Kind, default: &'static str, meaning: &'static str) -> Key {
-    Key { path, kind, default: Some(default), required: false, secret: false, meaning }
+const OPTIONAL: Key = Key { path: "", kind: Text, default: None, required: false, secret: false, meaning: "" };
+const REQUIRED: Key = Key { required: true, ..OPTIONAL };
+const SECRET: Key = Key { secret: true, ..OPTIONAL };
+
+const fn default(value: &'static str) -> Key {
+    Key { default: Some(value), ..OPTIONAL }
 }
 
-const fn must(path: &'static str, kind: Kind, meaning: &'static str) -> Key {
-    Key { path, kind, default: None, required: true, secret: false, meaning }
+/// Declares [`KEYS`], [`NodeConfig`] and its parser from one row for each setting:
+/// `field: Type = "path", kind, presence, "meaning";`.
+macro_rules! declare_settings {
+    ($($field:ident: $type:ty = $path:literal, $kind:expr, $presence:expr, $meaning:literal;)+) => {
+        /// All settings except the list of members (`[[peers]]`), in the order of the reference.
+        pub const KEYS: &[Key] = &[$(Key { path: $path, kind: $kind, meaning: $meaning, ..$presence }),+];
+
+        /// The checked configuration of a node. No path is opened yet.
+        #[allow(rustdoc::bare_urls, reason = "the meanings are also printed as plain text")]
+        #[derive(Debug, Clone)]
+        pub struct NodeConfig {
+            $(#[doc = $meaning] pub $field: $type,)+
+            /// Members of the cluster including this node, sorted by id: the initial ones, or those
+            /// of the time when this node was invited.
+            pub peers: Vec<PeerConfig>,
+            /// True if no layer sets the number of partitions. An existing cluster then keeps its
+            /// own.
+            pub partitions_left_out: bool,
+        }
+
+        impl NodeConfig {
+            /// Parses every field from the text that `text_of` returns for its path.
+            pub(super) fn parse(
+                text_of: impl Fn(&str) -> Option<String>,
+                peers: Vec<PeerConfig>,
+                partitions_left_out: bool,
+            ) -> Option<Self> {
+                Some(Self { $($field: FromSetting::from_setting(&text_of($path)?)?,)+ peers, partitions_left_out })
+            }
+        }
+    };
 }
 
-/// All settings except the list of members (`[[peers]]`), in the order of the reference file.
-pub const KEYS: &[Key] = &[
-    must("cluster.name", Kind::Text, "The cluster's name, in every audit log's origin. Never changes."),
-    set("cluster.zone", Kind::Text, "global", "The residency zone that this cluster's members form."),
-    must("cluster.residency", Kind::Residency, "Which regions the zone's data may be in. Unknown names are refused."),
-    set("cluster.partitions", Kind::Integer(1, 1024), "12", "Partition groups. Fixed when the cluster is initialised."),
-    set("cluster.replicas", Kind::Integer(1, 7), "3", "Voters of each group, as soon as there are as many members."),
-    set(
-        "cluster.bootstrap",
-        Kind::Flag,
-        "false",
-        "These nodes may initialise the cluster when their folders are empty.",
-    ),
-    set("cluster.joined", Kind::Flag, "false", "This node was invited into an existing cluster."),
-    must("node.id", Kind::Integer(1, u64::MAX), "This node's id, unique for ever."),
-    must("node.region", Kind::Region, "The region that this node stands in. Unknown names are refused."),
-    must("node.data_dir", Kind::Path, "Log, snapshots and audit segments."),
-    set(
-        "node.ballast_bytes",
-        Kind::Integer(0, 1 << 40),
-        "67108864",
-        "Bytes that this node holds in reserve on its disk. Below four times as many free ones, groups decide nothing; 0 for none.",
-    ),
-    set("node.undrain", Kind::Flag, "false", "This node ends its own drain whenever it starts."),
-    set("listen.http", Kind::Listen, "127.0.0.1:8000", "HTTP door."),
-    set("listen.quic", Kind::Listen, "127.0.0.1:9000", "QUIC door for clients (UDP)."),
-    set("listen.peer", Kind::Listen, "127.0.0.1:9100", "QUIC endpoint for other nodes (UDP, mutual TLS)."),
-    Key {
-        required: false,
-        ..must(
-            "listen.health",
-            Kind::Listen,
-            "Port for /livez, /readyz and /metrics alone, where they wait for no client; absent for none.",
-        )
-    },
-    set("raft.heartbeat_ms", Kind::Integer(20, 10_000), "200", "Heartbeat interval."),
-    set("raft.election_min_ms", Kind::Integer(50, 60_000), "600", "Lower bound of the election timeout."),
-    set(
-        "raft.election_max_ms",
-        Kind::Integer(60, 60_000),
-        "900",
-        "Upper bound of the election timeout; the leader lease.",
-    ),
-    set("door.body_bytes_max", Kind::Integer(1_024, 2_097_152), "1048576", "The largest HTTP body accepted."),
-    set("door.actions_per_second", Kind::Integer(0, 10_000_000), "0", "Rate of each tenant at this node; 0 for any."),
-    set("door.requests_per_second", Kind::Integer(0, 10_000_000), "0", "Rate of each address at this node; 0 for any."),
-    set("door.flood_percent", Kind::Integer(1, 100), "5", "Part of its rate that a flood keeps beside others."),
-    Key {
-        secret: true,
-        required: false,
-        ..must("door.admin_token", Kind::Text, "Bearer token of administrators; absent leaves administration open.")
-    },
-    set(
-        "door.proxies",
-        Kind::Networks,
-        "",
-        "Proxies in front of the doors, as 10.0.0.7 or 10.0.0.0/8, with commas between several: they are never banned.",
-    ),
-    must("tls.ca", Kind::Path, "The cluster's certificate authority, PEM."),
-    must("tls.cert", Kind::Path, "This node's certificate, PEM."),
-    must("tls.key", Kind::Path, "This node's private key, PEM."),
-    set("tls.http", Kind::Flag, "false", "The HTTP door speaks TLS 1.3 alone."),
-    Key {
-        required: false,
-        ..must("tls.http_cert", Kind::Path, "The HTTP door's own certificate, PEM; absent takes tls.cert.")
-    },
-    Key { required: false, ..must("tls.http_key", Kind::Path, "The private key of tls.http_cert, PEM.") },
-    Key {
-        required: false,
-        ..must(
-            "tls.client_ca",
-            Kind::Path,
-            "An authority of clients' certificates, PEM, beside tls.ca; absent for none.",
-        )
-    },
-    must("keys.keyring", Kind::Path, "Ring and signing keys, sealed. Back it up apart from the data."),
-    must(
-        "keys.kek",
-        Kind::Path,
-        "64 hex digits: the key under which the keyring is sealed. Keep it apart from the keyring.",
-    ),
-    Key {
-        required: false,
-        ..must(
-            "taxonomy.file",
-            Kind::Path,
-            "The ethical taxonomy that explains decisions; absent takes the built-in one.",
-        )
-    },
-    set(
-        "audit.witnesses",
-        Kind::Witnesses,
-        "",
-        "Who is shown the cluster log's checkpoints: `URL VKEY`, with commas between several. The same on every node.",
-    ),
-    set(
-        "audit.warm_after_s",
-        Kind::Integer(0, 1 << 40),
-        "604800",
-        "Audit segments whose newest entry is older than this many seconds are moved to the warm tier; 0 never moves one.",
-    ),
-    set(
-        "audit.cold_url",
-        Kind::Objects,
-        "",
-        "Object store of the cold tier: file:///FOLDER, s3://, gs:// or az://BUCKET/PREFIX; empty for none. The same on every node.",
-    ),
-    set(
-        "audit.cold_after_s",
-        Kind::Integer(0, 1 << 40),
-        "2592000",
-        "Warm segments whose newest entry is older than this many seconds are moved to audit.cold_url; 0 never moves one.",
-    ),
-    set(
-        "audit.promoted_bytes",
-        Kind::Integer(0, 1 << 50),
-        "1073741824",
-        "Bytes of this node's disk for parts of cold files that were read again; 0 keeps none.",
-    ),
-    set(
-        "audit.copy_bytes_per_s",
-        Kind::Integer(1, 1 << 40),
-        "67108864",
-        "Bytes per second at which this node copies audit segments from others, when it gets new groups.",
-    ),
-    set(
-        "traces.otlp_url",
-        Kind::Url,
-        "",
-        "Collector of OpenTelemetry that gets a span of each decision, as http://127.0.0.1:4318/v1/traces; empty for none.",
-    ),
-    set("log.level", Kind::Text, "info", "error, warn, info, debug, trace, or a tracing filter."),
-    set("log.format", Kind::Word(&["text", "json"]), "text", "How log lines look."),
-];
+declare_settings! {
+    cluster: String = "cluster.name", Text, REQUIRED,
+        "The cluster's name, in every audit log's origin. Never changes.";
+    zone: String = "cluster.zone", Text, default("global"),
+        "The residency zone that this cluster's members form.";
+    residency: &'static ResidencyPolicy = "cluster.residency", Residency, REQUIRED,
+        "Which regions the zone's data may be in. Unknown names are refused.";
+    partitions: u32 = "cluster.partitions", Integer(1, 1024), default("12"),
+        "Partition groups. Fixed when the cluster is initialised.";
+    replicas: u32 = "cluster.replicas", Integer(1, 7), default("3"),
+        "Voters of each group, as soon as there are as many members.";
+    bootstrap: bool = "cluster.bootstrap", Flag, default("false"),
+        "These nodes may initialise the cluster when their folders are empty.";
+    joined: bool = "cluster.joined", Flag, default("false"),
+        "This node was invited into an existing cluster.";
+    node: NodeId = "node.id", Integer(1, u64::MAX), REQUIRED,
+        "This node's id, unique for ever.";
+    region: String = "node.region", Region, REQUIRED,
+        "The region that this node stands in. Unknown names are refused.";
+    data_dir: PathBuf = "node.data_dir", Path, REQUIRED,
+        "Log, snapshots and audit segments.";
+    ballast_bytes: u64 = "node.ballast_bytes", Integer(0, 1 << 40), default("67108864"),
+        "Bytes that this node holds in reserve on its disk. Below four times as many free ones, groups decide nothing; 0 for none.";
+    undrain: bool = "node.undrain", Flag, default("false"),
+        "This node ends its own drain whenever it starts.";
+    http_listen: SocketAddr = "listen.http", Listen, default("127.0.0.1:8000"),
+        "HTTP door.";
+    quic_listen: SocketAddr = "listen.quic", Listen, default("127.0.0.1:9000"),
+        "QUIC door for clients (UDP).";
+    peer_listen: SocketAddr = "listen.peer", Listen, default("127.0.0.1:9100"),
+        "QUIC endpoint for other nodes (UDP, mutual TLS).";
+    health_listen: Option<SocketAddr> = "listen.health", Listen, OPTIONAL,
+        "Port for /livez, /readyz and /metrics alone, where they wait for no client; absent for none.";
+    heartbeat_ms: u64 = "raft.heartbeat_ms", Integer(20, 10_000), default("200"),
+        "Heartbeat interval.";
+    election_min_ms: u64 = "raft.election_min_ms", Integer(50, 60_000), default("600"),
+        "Lower bound of the election timeout.";
+    election_max_ms: u64 = "raft.election_max_ms", Integer(60, 60_000), default("900"),
+        "Upper bound of the election timeout; the leader lease.";
+    body_bytes_max: usize = "door.body_bytes_max", Integer(1_024, 2_097_152), default("1048576"),
+        "The largest HTTP body accepted.";
+    actions_per_second: u32 = "door.actions_per_second", Integer(0, 10_000_000), default("0"),
+        "Rate of each tenant at this node; 0 for any.";
+    requests_per_second: u32 = "door.requests_per_second", Integer(0, 10_000_000), default("0"),
+        "Rate of each address at this node; 0 for any.";
+    flood_percent: u64 = "door.flood_percent", Integer(1, 100), default("5"),
+        "Part of its rate that a flood keeps beside others.";
+    admin_token: Option<String> = "door.admin_token", Text, SECRET,
+        "Bearer token of administrators; absent leaves administration open.";
+    proxies: Vec<Network> = "door.proxies", Networks, default(""),
+        "Proxies in front of the doors, as 10.0.0.7 or 10.0.0.0/8, with commas between several: they are never banned.";
+    ca_path: PathBuf = "tls.ca", Path, REQUIRED,
+        "The cluster's certificate authority, PEM.";
+    cert_path: PathBuf = "tls.cert", Path, REQUIRED,
+        "This node's certificate, PEM.";
+    key_path: PathBuf = "tls.key", Path, REQUIRED,
+        "This node's private key, PEM.";
+    has_http_tls: bool = "tls.http", Flag, default("false"),
+        "The HTTP door speaks TLS 1.3 alone.";
+    http_cert_path: Option<PathBuf> = "tls.http_cert", Path, OPTIONAL,
+        "The HTTP door's own certificate, PEM; absent takes tls.cert.";
+    http_key_path: Option<PathBuf> = "tls.http_key", Path, OPTIONAL,
+        "The private key of tls.http_cert, PEM.";
+    client_ca_path: Option<PathBuf> = "tls.client_ca", Path, OPTIONAL,
+        "An authority of clients' certificates, PEM, beside tls.ca; absent for none.";
+    keyring_path: PathBuf = "keys.keyring", Path, REQUIRED,
+        "Ring and signing keys, sealed. Back it up apart from the data.";
+    kek_path: PathBuf = "keys.kek", Path, REQUIRED,
+        "64 hex digits: the key under which the keyring is sealed. Keep it apart from the keyring.";
+    taxonomy_path: Option<PathBuf> = "taxonomy.file", Path, OPTIONAL,
+        "The ethical taxonomy that explains decisions; absent takes the built-in one.";
+    witnesses: Vec<Witness> = "audit.witnesses", Witnesses, default(""),
+        "Who is shown the cluster log's checkpoints: `URL VKEY`, with commas between several. The same on every node.";
+    warm_after_s: u64 = "audit.warm_after_s", Integer(0, 1 << 40), default("604800"),
+        "Audit segments whose newest entry is older than this many seconds are moved to the warm tier; 0 never moves one.";
+    cold: Option<Place> = "audit.cold_url", Objects, default(""),
+        "Object store of the cold tier: file:///FOLDER, s3://, gs:// or az://BUCKET/PREFIX; empty for none. The same on every node.";
+    cold_after_s: u64 = "audit.cold_after_s", Integer(0, 1 << 40), default("2592000"),
+        "Warm segments whose newest entry is older than this many seconds are moved to audit.cold_url; 0 never moves one.";
+    promoted_bytes: u64 = "audit.promoted_bytes", Integer(0, 1 << 50), default("1073741824"),
+        "Bytes of this node's disk for parts of cold files that were read again; 0 keeps none.";
+    copy_bytes_per_s: u64 = "audit.copy_bytes_per_s", Integer(1, 1 << 40), default("67108864"),
+        "Bytes per second at which this node copies audit segments from others, when it gets new groups.";
+    otlp_url: Option<String> = "traces.otlp_url", Url, default(""),
+        "Collector of OpenTelemetry that gets a span of each decision, as http://127.0.0.1:4318/v1/traces; empty for none.";
+    log_level: String = "log.level", Text, default("info"),
+        "error, warn, info, debug, trace, or a tracing filter.";
+    log_format: LogFormat = "log.format", Word(&["text", "json"]), default("text"),
+        "How log lines look.";
+}
+
+/// The type of a field of [`NodeConfig`].
+trait FromSetting: Sized {
+    /// Parses a text that is valid for the setting's [`Kind`].
+    fn from_setting(text: &str) -> Option<Self>;
+}
+
+/// Implements [`FromSetting`] for groups of types, each with its parser.
+macro_rules! parsers {
+    ($text:ident; $($($type:ty),+ => $parse:expr;)+) => {$($(
+        impl FromSetting for $type {
+            fn from_setting($text: &str) -> Option<Self> {
+                $parse
+            }
+        }
+    )+)+};
+}
+
+parsers! {
+    text;
+    bool, u32, u64, usize, String, PathBuf, SocketAddr, NodeId => text.parse().ok();
+    Vec<Network> => Network::parse_list(text).ok();
+    Vec<Witness> => Witness::parse_list(text).ok();
+    Place => Place::parse(text).ok();
+    &'static ResidencyPolicy => region::residency(text);
+    LogFormat => Some(if text == "json" { LogFormat::Json } else { LogFormat::Text });
+}
+
+/// An optional setting is absent if its text is empty.
+impl<T: FromSetting> FromSetting for Option<T> {
+    fn from_setting(text: &str) -> Option<Self> {
+        if text.is_empty() { Some(None) } else { T::from_setting(text).map(Some) }
+    }
+}
 
 /// Finds the setting with this path.
 pub fn key(path: &str) -> Option<&'static Key> {
@@ -230,35 +259,35 @@ pub fn nearest(path: &str) -> Option<&'static str> {
 pub fn fault(kind: Kind, value: &str) -> Option<String> {
     let one_of = |what: &str, words: &[&str]| Some(format!("{value:?} is no {what}; known are {}", words.join(", ")));
     match kind {
-        Kind::Text | Kind::Path if value.trim().is_empty() => Some("must not be empty".to_owned()),
-        Kind::Text if value.len() > 256 => Some("has more than 256 bytes".to_owned()),
-        Kind::Text | Kind::Path => None,
-        Kind::Listen => value
-            .parse::<std::net::SocketAddr>()
+        Text | Path if value.trim().is_empty() => Some("must not be empty".to_owned()),
+        Text if value.len() > 256 => Some("has more than 256 bytes".to_owned()),
+        Text | Path => None,
+        Listen => value
+            .parse::<SocketAddr>()
             .err()
             .map(|_| format!("{value:?} is no address to bind; write ip:port, as in 127.0.0.1:8000")),
-        Kind::Integer(from, to) => match value.parse::<u64>() {
+        Integer(from, to) => match value.parse::<u64>() {
             Ok(number) if (from..=to).contains(&number) => None,
             _ if to == u64::MAX => Some(format!("{value:?} is no integer from {from} up")),
             _ => Some(format!("{value:?} is no integer from {from} to {to}")),
         },
-        Kind::Witnesses => Witness::parse_list(value).err(),
-        Kind::Objects if value.is_empty() => None,
-        Kind::Objects => Place::parse(value).err(),
-        Kind::Url if value.is_empty() => None,
-        Kind::Url => match value.parse::<reqwest::Url>() {
+        Witnesses => Witness::parse_list(value).err(),
+        Objects if value.is_empty() => None,
+        Objects => Place::parse(value).err(),
+        Url if value.is_empty() => None,
+        Url => match value.parse::<reqwest::Url>() {
             Ok(url) if matches!(url.scheme(), "http" | "https") => None,
             _ => Some(format!("{value:?} is no URL; write it as http://127.0.0.1:4318/v1/traces")),
         },
-        Kind::Networks => Network::parse_list(value).err(),
-        Kind::Flag if value == "true" || value == "false" => None,
-        Kind::Flag => Some(format!("{value:?} is neither true nor false")),
-        Kind::Word(words) if words.contains(&value) => None,
-        Kind::Word(words) => one_of("known word", words),
-        Kind::Region if region::REGIONS.contains(&value) => None,
-        Kind::Region => one_of("known region", &region::REGIONS),
-        Kind::Residency if region::residency(value).is_some() => None,
-        Kind::Residency => {
+        Networks => Network::parse_list(value).err(),
+        Flag if value == "true" || value == "false" => None,
+        Flag => Some(format!("{value:?} is neither true nor false")),
+        Word(words) if words.contains(&value) => None,
+        Word(words) => one_of("known word", words),
+        Region if region::REGIONS.contains(&value) => None,
+        Region => one_of("known region", &region::REGIONS),
+        Residency if region::residency(value).is_some() => None,
+        Residency => {
             one_of("known residency policy", &region::POLICIES.iter().map(|policy| policy.name).collect::<Vec<_>>())
         }
     }
