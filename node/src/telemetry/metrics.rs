@@ -9,7 +9,7 @@ use std::sync::Once;
 use std::time::{Duration, Instant};
 
 use Kind::{Counter, Gauge, Histogram};
-use metrics::{counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram};
+use metrics::{Label, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram};
 
 use nethical_cluster::audit::proofs::witness::{CONFLICTS_TOTAL, COSIGNED_TOTAL};
 use nethical_cluster::audit::sealer::correlation::ALARMS_TOTAL;
@@ -39,35 +39,6 @@ use nethical_trail::damage::{DAMAGED_LEAVES, REPAIRED_LEAVES_TOTAL, SCRUBBED_BYT
 use nethical_trail::search::INDEXES_REBUILT;
 use nethical_trail::text::file::DAMAGED_TOTAL as TEXT_DAMAGED_TOTAL;
 use nethical_trail::warm::{DROPPED_TOTAL, MOVES_FAILED_TOTAL, MOVES_TOTAL};
-
-/// Bytes that are free on the disk of the data folder.
-pub const FREE_BYTES: &str = "nethical_storage_free_bytes";
-/// 1 if the disk of the data folder is nearly full.
-pub const SHORT: &str = "nethical_storage_short";
-/// Time until a certificate ends, by its use; negative afterwards.
-pub const SECONDS_LEFT: &str = "nethical_certificate_seconds_left";
-/// Addresses that are banned now.
-pub const BANNED: &str = "nethical_door_banned_addresses";
-/// Requests that may lead to a ban, by reason.
-pub const BAD_TOTAL: &str = "nethical_door_bad_requests_total";
-/// Requests that were refused because their callers had used up their CPU time.
-pub const THROTTLED_TOTAL: &str = "nethical_door_throttled_total";
-/// Connections that were ended because others needed their places, by door.
-pub const TAKEN_TOTAL: &str = "nethical_door_places_taken_total";
-/// Actions decided, by verdict and door.
-pub const ACTIONS_TOTAL: &str = "nethical_actions_total";
-/// Peeks answered, by verdict and door. They decide nothing.
-pub const PEEKS_TOTAL: &str = "nethical_peeks_total";
-/// Agents whose actor is on this node.
-pub const ACTIVE_AGENTS: &str = "nethical_active_agents";
-/// Bytes in the node's data folder.
-pub const STORAGE_BYTES: &str = "nethical_storage_bytes";
-/// Time from decoding a request to its answer, by door.
-pub const LATENCY_SECONDS: &str = "nethical_latency_seconds";
-/// Problems answered, by code.
-pub const ERRORS_TOTAL: &str = "nethical_errors_total";
-/// CPU usage of the process since the last scrape; 100 is one core.
-pub const CPU_USAGE_PERCENT: &str = "nethical_cpu_usage_percent";
 
 /// Metrics that `/metrics` always lists.
 #[cfg(test)]
@@ -124,76 +95,113 @@ pub enum Kind {
     Histogram,
 }
 
-/// The table of metrics: type, name and meaning, which becomes the `# HELP` line at `/metrics`.
-/// [`WireCounts::METRICS`] lists those of the wire. A test fails for a metric that is in neither
-/// table.
-pub const METRICS: &[(Kind, &str, &str)] = &[
-    (Counter, ACTIONS_TOTAL, "Actions decided, by verdict and door"),
-    (Counter, PEEKS_TOTAL, "Questions answered without a decision, by verdict and door"),
-    (Gauge, ACTIVE_AGENTS, "Agents whose actor lives on this node"),
-    (Gauge, STORAGE_BYTES, "Bytes in the node's data folder"),
-    (Gauge, FREE_BYTES, "Bytes that are free on the disk of the node's data folder"),
-    (Gauge, SHORT, "1 if that disk is nearly full; most nodes of a group like this decide nothing"),
-    (Gauge, SECONDS_LEFT, "Time until a certificate of this node ends, by its use"),
-    (Gauge, BANNED, "Addresses that the doors ignore at present"),
-    (Gauge, "nethical_door_slowed_tenants", "Tenants whose flood the doors slow at present"),
-    (Counter, THROTTLED_TOTAL, "Requests refused because their callers had used up their CPU time"),
-    (Counter, BAD_TOTAL, "Requests that may lead to a ban of their address, by reason"),
-    (Counter, TAKEN_TOTAL, "Connections that were ended because others needed their places, by door"),
-    (Histogram, LATENCY_SECONDS, "From a request's decoding to its answer, by door"),
-    (Counter, ERRORS_TOTAL, "Problems answered, by code"),
-    (Gauge, CPU_USAGE_PERCENT, "CPU used by the process since the last scrape; 100 is one core"),
-    (Gauge, WITHOUT_LEADER, "Groups with a replica on this node that have no leader: their agents wait"),
-    (Gauge, UNDER_REPLICATED, "Groups led by this node with too few copies on nodes that can be reached"),
-    (Gauge, REPLICAS_BEHIND, "Entries that the slowest replica has lacked for seconds, of groups led by this node"),
-    (Gauge, MEMBERS, "Members of the cluster, by state"),
-    (Gauge, MOVES_OPEN, "Groups that are on their way to other nodes"),
-    (Gauge, CONTROL_SILENT_SECONDS, "Time since this node reached the control group; from 10 on it decides nothing"),
-    (Counter, OVERSHOOT_TOTAL, "Units let through beyond limits, added up from sealed leaves; must stay 0"),
-    (Gauge, DAMAGED_LEAVES, "Audit entries whose copy on this node is damaged; must go back to 0"),
-    (Counter, REPAIRED_LEAVES_TOTAL, "Audit entries put back into damaged segments"),
-    (Counter, SCRUBBED_BYTES_TOTAL, "Bytes of closed audit segments that were read again"),
-    (Gauge, TIER_BYTES, "Bytes in files of closed audit segments, by tier"),
-    (Gauge, TIER_SEGMENTS, "Closed audit segments, by tier"),
-    (Counter, MOVES_TOTAL, "Audit segments moved to the warm tier, or made anew there"),
-    (Counter, MOVES_FAILED_TOTAL, "Moves to the warm tier that failed; they are tried again"),
-    (Counter, DROPPED_TOTAL, "Bodies dropped from this node's audit segments"),
-    (Counter, PUTS_TOTAL, "Files stored in the cold tier, or made anew there"),
-    (Counter, FAILED_TOTAL, "Moves to or from the object store that failed; they are tried again"),
-    (Counter, KEYS_GIVEN_TOTAL, "Keys of cold files that were given out"),
-    (Gauge, PROMOTED_BYTES, "Bytes of parts of cold files on this node's disk, since they were read again"),
-    (Counter, PROMOTED_TOTAL, "Parts of cold files that were kept on this node's disk"),
-    (Counter, HITS_TOTAL, "Reads of a part of a cold file that this node's disk answered"),
-    (Gauge, TEXT_BYTES, "Bytes of text indexes on this node"),
-    (Counter, TEXT_DAMAGED_TOTAL, "Text indexes that did not read; they are made again"),
-    (Counter, TEXT_FAILED_TOTAL, "Tries to make a text index that failed; they are repeated"),
-    (Counter, INDEXED_TOTAL, "Bodies whose words were indexed"),
-    (Counter, ALARMS_TOTAL, "Alarms about what many agents do together, by pattern"),
-    (Counter, INDEXES_REBUILT, "Damaged search indexes of audit segments that were made again in memory"),
-    (Counter, COSIGNED_TOTAL, "Cosignatures of the cluster log by witnesses that this node kept"),
-    (Counter, CONFLICTS_TOTAL, "Witnesses that saw another history of the cluster log; must stay 0"),
-    (Counter, SCORES_TOTAL, "Scores held against the rules', by scorer and whether they agree within 100"),
-    (Histogram, "nethical_entry_commands", "Commands in one entry of a partition's log"),
-    (Counter, "nethical_repeated_denials_total", "Denials by limits that were repeated from memory"),
-    (Counter, "nethical_policy_memo_total", "Evaluations of policy, by whether memory had the result"),
-    (Counter, "nethical_stale_evaluations_total", "Evaluations made again because policy or the agent had changed"),
-    (Counter, "nethical_canary_verdicts_total", "Decisions under a canary, by the bundle that decided and verdict"),
-    (
-        Counter,
-        "nethical_shadow_verdicts_total",
-        "Decisions by verdict of the policy in force and of the one in its shadow",
-    ),
-    (Gauge, "nethical_sla_budget_used_permille", "Error budget used by the tenant that has used most of its own"),
-    (Gauge, "nethical_sla_status", "Tenants, by how the promises made to them stand"),
-    (Counter, "nethical_sla_uncounted_total", "Answers that were counted for no tenant, for want of room"),
-    (Counter, NAMES_DROPPED_TOTAL, "Names of agents that the directory did not take, for want of room in its queue"),
-    (Counter, ACTOR_PANICS_TOTAL, "Panics of agents' actors; each has failed one action"),
-    (Counter, PANICS_TOTAL, "Panics and other failures of background tasks, which were started again"),
-    (Counter, "nethical_peer_messages_ignored_total", "Messages of other nodes that this one did not understand"),
-    (Gauge, "nethical_log_live_segments", "Segments of the write-ahead log that are needed"),
-    (Counter, "nethical_log_syncs_total", "Batches of the write-ahead log made durable, one sync each"),
-    (Counter, "nethical_log_written_bytes_total", "Bytes written to the write-ahead log"),
-];
+/// Declares [`METRICS`] and [`touch`] from one row for each metric: `Kind NAME, "meaning";`.
+///
+/// `NAME = "text"` also defines the constant. A row that ends in `zero("label" => values, …)` has
+/// its series from the start, one for each combination of the labels' values.
+macro_rules! declare_metrics {
+    ($($kind:ident $name:tt $(= $text:literal)?, $meaning:literal $(, zero($($label:literal => $values:expr),*))?;)+) => {
+        $($(#[doc = $meaning] pub const $name: &str = $text;)?)+
+
+        /// The table of metrics: type, name and meaning, which becomes the `# HELP` line at
+        /// `/metrics`. [`WireCounts::METRICS`] lists those of the wire. A test fails for a metric
+        /// that is in neither table.
+        pub const METRICS: &[(Kind, &str, &str)] = &[$(($kind, $name, $meaning)),+];
+
+        /// Creates all promised series, so that rates start at zero and alerts resolve.
+        pub fn touch() {
+            $($(create_series(&$kind, $name, Vec::new(), &[$(($label, $values.as_slice())),*]);)?)+
+        }
+    };
+}
+
+declare_metrics! {
+    Counter ACTIONS_TOTAL = "nethical_actions_total",
+        "Actions decided, by verdict and door",
+        zero("verdict" => Verdict::ALL.map(Verdict::as_str), "door" => ["http", "quic"]);
+    Counter PEEKS_TOTAL = "nethical_peeks_total", "Questions answered without a decision, by verdict and door";
+    Gauge ACTIVE_AGENTS = "nethical_active_agents", "Agents whose actor lives on this node", zero();
+    Gauge STORAGE_BYTES = "nethical_storage_bytes", "Bytes in the node's data folder", zero();
+    Gauge FREE_BYTES = "nethical_storage_free_bytes",
+        "Bytes that are free on the disk of the node's data folder",
+        zero();
+    Gauge SHORT = "nethical_storage_short",
+        "1 if that disk is nearly full; most nodes of a group like this decide nothing",
+        zero();
+    Gauge SECONDS_LEFT = "nethical_certificate_seconds_left", "Time until a certificate of this node ends, by its use";
+    Gauge BANNED = "nethical_door_banned_addresses", "Addresses that the doors ignore at present", zero();
+    Gauge "nethical_door_slowed_tenants", "Tenants whose flood the doors slow at present";
+    Counter THROTTLED_TOTAL = "nethical_door_throttled_total",
+        "Requests refused because their callers had used up their CPU time";
+    Counter BAD_TOTAL = "nethical_door_bad_requests_total",
+        "Requests that may lead to a ban of their address, by reason",
+        zero("why" => ["credential", "size", "protocol"]);
+    Counter TAKEN_TOTAL = "nethical_door_places_taken_total",
+        "Connections that were ended because others needed their places, by door",
+        zero("door" => ["http", "quic", "health"]);
+    Histogram LATENCY_SECONDS = "nethical_latency_seconds", "From a request's decoding to its answer, by door";
+    Counter ERRORS_TOTAL = "nethical_errors_total",
+        "Problems answered, by code",
+        zero("code" => [Code::Overloaded.as_str()]);
+    Gauge CPU_USAGE_PERCENT = "nethical_cpu_usage_percent",
+        "CPU used by the process since the last scrape; 100 is one core",
+        zero();
+    Gauge WITHOUT_LEADER, "Groups with a replica on this node that have no leader: their agents wait", zero();
+    Gauge UNDER_REPLICATED, "Groups led by this node with too few copies on nodes that can be reached", zero();
+    Gauge REPLICAS_BEHIND,
+        "Entries that the slowest replica has lacked for seconds, of groups led by this node",
+        zero();
+    Gauge MEMBERS, "Members of the cluster, by state", zero("state" => MemberState::ALL.map(MemberState::as_str));
+    Gauge MOVES_OPEN, "Groups that are on their way to other nodes", zero();
+    Gauge CONTROL_SILENT_SECONDS,
+        "Time since this node reached the control group; from 10 on it decides nothing",
+        zero();
+    Counter OVERSHOOT_TOTAL, "Units let through beyond limits, added up from sealed leaves; must stay 0", zero();
+    Gauge DAMAGED_LEAVES, "Audit entries whose copy on this node is damaged; must go back to 0", zero();
+    Counter REPAIRED_LEAVES_TOTAL, "Audit entries put back into damaged segments", zero();
+    Counter SCRUBBED_BYTES_TOTAL, "Bytes of closed audit segments that were read again", zero();
+    Gauge TIER_BYTES, "Bytes in files of closed audit segments, by tier", zero("tier" => ["hot", "warm", "cold"]);
+    Gauge TIER_SEGMENTS, "Closed audit segments, by tier", zero("tier" => ["hot", "warm", "cold"]);
+    Counter MOVES_TOTAL, "Audit segments moved to the warm tier, or made anew there", zero();
+    Counter MOVES_FAILED_TOTAL, "Moves to the warm tier that failed; they are tried again", zero();
+    Counter DROPPED_TOTAL, "Bodies dropped from this node's audit segments", zero();
+    Counter PUTS_TOTAL, "Files stored in the cold tier, or made anew there", zero();
+    Counter FAILED_TOTAL, "Moves to or from the object store that failed; they are tried again", zero();
+    Counter KEYS_GIVEN_TOTAL, "Keys of cold files that were given out", zero();
+    Gauge PROMOTED_BYTES, "Bytes of parts of cold files on this node's disk, since they were read again";
+    Counter PROMOTED_TOTAL, "Parts of cold files that were kept on this node's disk";
+    Counter HITS_TOTAL, "Reads of a part of a cold file that this node's disk answered";
+    Gauge TEXT_BYTES, "Bytes of text indexes on this node", zero();
+    Counter TEXT_DAMAGED_TOTAL, "Text indexes that did not read; they are made again", zero();
+    Counter TEXT_FAILED_TOTAL, "Tries to make a text index that failed; they are repeated", zero();
+    Counter INDEXED_TOTAL, "Bodies whose words were indexed", zero();
+    Counter ALARMS_TOTAL,
+        "Alarms about what many agents do together, by pattern",
+        zero("pattern" => Pattern::ALL.map(Pattern::as_str));
+    Counter INDEXES_REBUILT, "Damaged search indexes of audit segments that were made again in memory";
+    Counter COSIGNED_TOTAL, "Cosignatures of the cluster log by witnesses that this node kept", zero();
+    Counter CONFLICTS_TOTAL, "Witnesses that saw another history of the cluster log; must stay 0", zero();
+    Counter SCORES_TOTAL,
+        "Scores held against the rules', by scorer and whether they agree within 100",
+        zero("scorer" => SCORERS, "agrees" => ["true", "false"]);
+    Histogram "nethical_entry_commands", "Commands in one entry of a partition's log";
+    Counter "nethical_repeated_denials_total", "Denials by limits that were repeated from memory";
+    Counter "nethical_policy_memo_total", "Evaluations of policy, by whether memory had the result";
+    Counter "nethical_stale_evaluations_total", "Evaluations made again because policy or the agent had changed";
+    Counter "nethical_canary_verdicts_total", "Decisions under a canary, by the bundle that decided and verdict";
+    Counter "nethical_shadow_verdicts_total",
+        "Decisions by verdict of the policy in force and of the one in its shadow";
+    Gauge "nethical_sla_budget_used_permille", "Error budget used by the tenant that has used most of its own";
+    Gauge "nethical_sla_status", "Tenants, by how the promises made to them stand";
+    Counter "nethical_sla_uncounted_total", "Answers that were counted for no tenant, for want of room";
+    Counter NAMES_DROPPED_TOTAL, "Names of agents that the directory did not take, for want of room in its queue";
+    Counter ACTOR_PANICS_TOTAL, "Panics of agents' actors; each has failed one action", zero();
+    Counter PANICS_TOTAL, "Panics and other failures of background tasks, which were started again", zero();
+    Counter "nethical_peer_messages_ignored_total", "Messages of other nodes that this one did not understand";
+    Gauge "nethical_log_live_segments", "Segments of the write-ahead log that are needed";
+    Counter "nethical_log_syncs_total", "Batches of the write-ahead log made durable, one sync each";
+    Counter "nethical_log_written_bytes_total", "Bytes written to the write-ahead log";
+}
 
 /// Buckets from half a millisecond to the longest deadline. Alerts use the thresholds 0.2 and 0.5.
 pub const LATENCY_BUCKETS_SECONDS: [f64; 14] =
@@ -246,58 +254,16 @@ pub fn count_problem(code: Code) {
     counter!(ERRORS_TOTAL, "code" => code.as_str()).increment(1);
 }
 
-/// Creates all promised series, so that rates start at zero and alerts resolve.
-pub fn touch() {
-    for door in ["http", "quic"] {
-        for verdict in Verdict::ALL {
-            counter!(ACTIONS_TOTAL, "verdict" => verdict.as_str(), "door" => door).increment(0);
+/// Creates the series that have the labels `chosen`, and any of the values of each label in `open`.
+fn create_series(kind: &Kind, name: &'static str, chosen: Vec<Label>, open: &[(&'static str, &[&'static str])]) {
+    match (open, kind) {
+        ([(label, values), rest @ ..], _) => {
+            for value in *values {
+                create_series(kind, name, [chosen.clone(), vec![Label::new(*label, *value)]].concat(), rest);
+            }
         }
-    }
-    for door in ["http", "quic", "health"] {
-        counter!(TAKEN_TOTAL, "door" => door).increment(0);
-    }
-    for why in ["credential", "size", "protocol"] {
-        counter!(BAD_TOTAL, "why" => why).increment(0);
-    }
-    for name in [FREE_BYTES, SHORT, BANNED] {
-        gauge!(name).increment(0.0);
-    }
-    counter!(ERRORS_TOTAL, "code" => Code::Overloaded.as_str()).increment(0);
-    gauge!(ACTIVE_AGENTS).increment(0.0);
-    gauge!(STORAGE_BYTES).increment(0.0);
-    gauge!(CPU_USAGE_PERCENT).increment(0.0);
-    for name in [WITHOUT_LEADER, UNDER_REPLICATED, REPLICAS_BEHIND, MOVES_OPEN, CONTROL_SILENT_SECONDS] {
-        gauge!(name).increment(0.0);
-    }
-    for state in MemberState::ALL {
-        gauge!(MEMBERS, "state" => state.as_str()).increment(0.0);
-    }
-    counter!(OVERSHOOT_TOTAL).increment(0);
-    counter!(ACTOR_PANICS_TOTAL).increment(0);
-    counter!(PANICS_TOTAL).increment(0);
-    gauge!(DAMAGED_LEAVES).increment(0.0);
-    counter!(REPAIRED_LEAVES_TOTAL).increment(0);
-    counter!(SCRUBBED_BYTES_TOTAL).increment(0);
-    for tier in ["hot", "warm", "cold"] {
-        gauge!(TIER_BYTES, "tier" => tier).increment(0.0);
-        gauge!(TIER_SEGMENTS, "tier" => tier).increment(0.0);
-    }
-    for total in [MOVES_TOTAL, MOVES_FAILED_TOTAL, DROPPED_TOTAL, PUTS_TOTAL, FAILED_TOTAL, KEYS_GIVEN_TOTAL] {
-        counter!(total).increment(0);
-    }
-    gauge!(TEXT_BYTES).increment(0.0);
-    for total in [TEXT_DAMAGED_TOTAL, TEXT_FAILED_TOTAL, INDEXED_TOTAL] {
-        counter!(total).increment(0);
-    }
-    for pattern in Pattern::ALL {
-        counter!(ALARMS_TOTAL, "pattern" => pattern.as_str()).increment(0);
-    }
-    counter!(COSIGNED_TOTAL).increment(0);
-    counter!(CONFLICTS_TOTAL).increment(0);
-    for scorer in SCORERS {
-        for agrees in ["true", "false"] {
-            counter!(SCORES_TOTAL, "scorer" => scorer, "agrees" => agrees).increment(0);
-        }
+        ([], Counter) => counter!(name, chosen).increment(0),
+        ([], _) => gauge!(name, chosen).increment(0.0),
     }
 }
 
