@@ -1,7 +1,6 @@
 //! `nethical agent`: lists, shows, quarantines and releases agents.
 
-use clap::builder::PossibleValuesParser;
-use clap::{Args, Subcommand, ValueEnum};
+use clap::{Args, Subcommand};
 
 use nethical_protocol::api::{
     AgentHoldRequest, AgentQuery, AgentSort, GetAgent, HoldView, ListAgents, ListedAgent, QuarantineAgent, ReleaseAgent,
@@ -12,8 +11,8 @@ use nethical_protocol::settings::quarantine::HoldEffect;
 
 use crate::connect::endpoint::{EndpointArgs, PageArgs};
 use crate::output::{self, Exit, Format, require_acknowledged, stop};
-use crate::when;
 use crate::when::time;
+use crate::{one_of, when};
 
 /// List, show, quarantine and release agents.
 #[derive(Debug, Subcommand)]
@@ -48,11 +47,11 @@ pub enum AgentCommand {
 #[derive(Debug, Args)]
 pub struct ListArgs {
     /// List only the agents in this state.
-    #[arg(long, value_parser = PossibleValuesParser::new(AgentStatus::ALL.map(AgentStatus::as_str)))]
-    pub state: Option<String>,
+    #[arg(long, value_parser = one_of(AgentStatus::ALL, AgentStatus::as_str))]
+    pub state: Option<AgentStatus>,
     /// Order: highest risk, most denied actions or latest action first, or by name.
-    #[arg(long, default_value = "risk", value_parser = PossibleValuesParser::new(AgentSort::ALL.map(AgentSort::as_str)))]
-    pub sort: String,
+    #[arg(long, default_value = "risk", value_parser = one_of(AgentSort::ALL, AgentSort::as_str))]
+    pub sort: AgentSort,
     #[command(flatten)]
     pub page: PageArgs,
 }
@@ -92,8 +91,8 @@ pub struct OrderArgs {
     #[arg(long = "ttl", alias = "ttl-s", default_value = "0", value_name = "TIME", value_parser = when::seconds)]
     pub ttl_s: u64,
     /// Effect on actions in the hold's scope.
-    #[arg(long, value_enum, default_value_t = Effect::Block)]
-    pub effect: Effect,
+    #[arg(long, default_value = "block", value_parser = one_of(HoldEffect::ALL, HoldEffect::as_str))]
+    pub effect: HoldEffect,
     /// Number of different approvers that must ask for the release.
     #[arg(long, default_value_t = 0, value_name = "N")]
     pub approvers: u8,
@@ -111,18 +110,6 @@ pub struct ReleaseArgs {
     pub approver: String,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Effect {
-    Block,
-    Restrict,
-}
-
-impl From<Effect> for HoldEffect {
-    fn from(effect: Effect) -> Self {
-        if effect == Effect::Restrict { Self::Restrict } else { Self::Block }
-    }
-}
-
 /// Runs the command.
 pub async fn run(command: AgentCommand, format: Format) -> anyhow::Result<()> {
     match command {
@@ -131,7 +118,7 @@ pub async fn run(command: AgentCommand, format: Format) -> anyhow::Result<()> {
         AgentCommand::Quarantine(QuarantineArgs { agent: AgentArgs { tenant, agent, endpoint }, order }) => {
             let what = format!("quarantine of {tenant}/{agent}");
             let OrderArgs { reason, by, unseen, ttl_s, effect, approvers, approver_names } = order;
-            let (effect, approver) = (effect.into(), String::new());
+            let approver = String::new();
             let body = AgentHoldRequest { reason, ttl_s, effect, approvers, approver_names, approver, by, unseen };
             report(&endpoint.call(QuarantineAgent { tenant, agent, body }).await?, &what, format)
         }
@@ -147,8 +134,7 @@ pub async fn run(command: AgentCommand, format: Format) -> anyhow::Result<()> {
 
 async fn list(args: ListArgs, format: Format) -> anyhow::Result<()> {
     let ListArgs { state, sort, page: PageArgs { tenant, cursor, limit, endpoint } } = args;
-    let (state, sort) =
-        (state.as_deref().and_then(AgentStatus::from_word), AgentSort::from_word(&sort).unwrap_or_default());
+
     let query = AgentQuery { tenant, state, sort, cursor, limit: Some(limit as usize) };
     let found = endpoint.call(ListAgents { query }).await?;
     let header = ["TENANT", "AGENT", "STATE", "RISK", "ACTIONS", "DENIED", "LAST"];

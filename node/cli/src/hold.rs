@@ -85,7 +85,7 @@ pub async fn run(command: HoldCommand, format: Format) -> anyhow::Result<()> {
     match command {
         HoldCommand::Place(args) => {
             let body = HoldSpec {
-                effect: args.order.effect.into(),
+                effect: args.order.effect,
                 reason: args.order.reason,
                 ttl_s: args.order.ttl_s,
                 approvers: args.order.approvers,

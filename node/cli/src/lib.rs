@@ -1,6 +1,7 @@
 //! Commands that are clients of a cluster. A change here does not compile the cluster again.
 
 use clap::Subcommand;
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 
 use callers::{issuer, key, login};
 
@@ -167,4 +168,14 @@ pub fn run_member(command: MemberCommand, format: Format) -> anyhow::Result<()> 
 pub fn block_on(work: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     runtime.block_on(work)
+}
+
+/// Returns the parser of a flag that takes one of `values`, each written as `word` names it.
+fn one_of<T: Copy + Send + Sync + 'static, const N: usize>(
+    values: [T; N],
+    word: fn(T) -> &'static str,
+) -> impl TypedValueParser<Value = T> {
+    PossibleValuesParser::new(values.map(word)).map(move |typed: String| {
+        values.into_iter().find(|value| word(*value) == typed).expect("clap accepts only these words")
+    })
 }

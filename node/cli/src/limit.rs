@@ -11,7 +11,7 @@ use nethical_protocol::decision::{LimitMode, RESET_NEVER_S};
 
 use crate::connect::endpoint::{EndpointArgs, TenantArgs};
 use crate::output::{self, Exit, Format, report, stop};
-use crate::{settle, when};
+use crate::{one_of, settle, when};
 
 /// Set, list and remove limits, and show what is left of them.
 #[derive(Debug, Subcommand)]
@@ -81,12 +81,12 @@ pub struct SetArgs {
     pub key: Vec<KeyArg>,
     /// Treatment of actions beyond the limit: refuse them (enforce), let them go ahead without
     /// charging them (shadow), or let them go ahead and charge them (soft).
-    #[arg(long, value_enum, default_value_t = ModeArg::Enforce)]
-    pub mode: ModeArg,
+    #[arg(long, default_value = "enforce", value_parser = one_of(LimitMode::ALL, LimitMode::as_str))]
+    pub mode: LimitMode,
     /// Treatment of usage beyond the reserved amount: charge it and let later actions wait (debt),
     /// or only report it (cap).
-    #[arg(long, value_enum, default_value_t = OverrunArg::Debt)]
-    pub overrun: OverrunArg,
+    #[arg(long, default_value = "debt", value_parser = one_of(Overrun::ALL, Overrun::as_str))]
+    pub overrun: Overrun,
     /// Units that are reserved for critical actions (`options.priority`).
     #[arg(long, value_name = "N", default_value = "0")]
     pub reserve: String,
@@ -166,19 +166,6 @@ impl WindowArg {
     }
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum ModeArg {
-    Enforce,
-    Shadow,
-    Soft,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum OverrunArg {
-    Debt,
-    Cap,
-}
-
 #[derive(Debug, Args)]
 pub struct UsageArgs {
     /// Tenant of the agent.
@@ -207,11 +194,8 @@ impl SetArgs {
         Ok(LimitSpec {
             unit: money::counted(&self.unit).into_owned(),
             key: self.key.iter().filter_map(|part| part.part()).collect(),
-            mode: self.mode.mode(),
-            overrun: match self.overrun {
-                OverrunArg::Debt => Overrun::Debt,
-                OverrunArg::Cap => Overrun::Cap,
-            },
+            mode: self.mode,
+            overrun: self.overrun,
             reserve: self.amount(&self.reserve)?,
             agent: self.agent.clone(),
             tools: self.tool.clone(),
@@ -249,16 +233,6 @@ impl SetArgs {
                 LimitKind::Budget { cap: self.amount(budget.as_deref().unwrap_or("0"))?, window_s }
             }
         })
-    }
-}
-
-impl ModeArg {
-    fn mode(self) -> LimitMode {
-        match self {
-            ModeArg::Enforce => LimitMode::Enforce,
-            ModeArg::Shadow => LimitMode::Shadow,
-            ModeArg::Soft => LimitMode::Soft,
-        }
     }
 }
 

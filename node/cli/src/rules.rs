@@ -8,10 +8,9 @@ use clap::Args;
 use nethical_protocol::api::{ListQuarantineRules, PutQuarantineRules};
 use nethical_protocol::settings::quarantine::{HoldEffect, QuarantineRule, QuarantineSpec, QuarantineWhen};
 
-use super::agent::Effect;
 use crate::connect::endpoint::EndpointArgs;
 use crate::output::{self, Format, report};
-use crate::when;
+use crate::{one_of, when};
 
 pub const HELP: &str = "The rules replace the tenant's earlier ones. Without any rule, automatic quarantine ends.\n\n\
     The action that triggers a rule is itself blocked or restricted. `nethical agent release` ends \
@@ -39,8 +38,8 @@ pub struct PutRulesArgs {
     #[arg(long, value_name = "DETECTOR:SEVERITY")]
     pub finding: Vec<Finding>,
     /// Effect on the agent's actions.
-    #[arg(long, value_enum, default_value_t = Effect::Block)]
-    pub effect: Effect,
+    #[arg(long, default_value = "block", value_parser = one_of(HoldEffect::ALL, HoldEffect::as_str))]
+    pub effect: HoldEffect,
     /// Time until the quarantine ends by itself, such as 90s, 30m or 7d; 0 for never.
     #[arg(long = "ttl", alias = "ttl-s", default_value = "0", value_name = "TIME", value_parser = when::seconds)]
     pub ttl_s: u64,
@@ -96,8 +95,7 @@ fn spec_of(args: &PutRulesArgs) -> QuarantineSpec {
         .finding
         .iter()
         .map(|Finding(name, severity)| QuarantineWhen::Finding { finding: name.clone(), severity: *severity });
-    let effect = HoldEffect::from(args.effect);
-    let rule = |when| QuarantineRule { when, effect, ttl_s: args.ttl_s };
+    let rule = |when| QuarantineRule { when, effect: args.effect, ttl_s: args.ttl_s };
     let rules = finding.chain(violations).chain(elevated).map(rule).collect();
     QuarantineSpec { tenant: args.tenant.clone().unwrap_or_default(), rules }
 }

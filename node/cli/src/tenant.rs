@@ -15,7 +15,7 @@ use super::rules;
 use crate::audit::erase;
 use crate::connect::endpoint::EndpointArgs;
 use crate::output::{self, Exit, Format, report, stop};
-use crate::when;
+use crate::{one_of, when};
 
 /// Create, list and delete tenants, and set their rules for automatic quarantine.
 #[derive(Debug, Subcommand)]
@@ -66,11 +66,11 @@ pub struct PutArgs {
     /// Name of the tenant.
     pub tenant: String,
     /// Placement of the tenant's agents: over all partitions or in one. Fixed at creation.
-    #[arg(long, value_enum, default_value_t = PlacementArg::Spread)]
-    pub placement: PlacementArg,
+    #[arg(long, default_value = "spread", value_parser = one_of([Placement::Spread, Placement::Single], Placement::as_str))]
+    pub placement: Placement,
     /// Personal data to cut out of actions before they are sealed into the audit trail.
-    #[arg(long, value_enum, value_name = "POLICY")]
-    pub storage_redaction: Option<RedactionArg>,
+    #[arg(long, value_parser = one_of(Redaction::ALL, Redaction::as_str), value_name = "POLICY")]
+    pub storage_redaction: Option<Redaction>,
     /// Detectors to ignore for this tenant, separated by commas; '' for none.
     #[arg(long, value_name = "NAMES")]
     pub detectors_off: Option<String>,
@@ -79,12 +79,12 @@ pub struct PutArgs {
     #[arg(long, value_parser = crate::watch::sla::targets, value_name = "PERCENT,P95,P99")]
     pub sla: Option<SlaTargets>,
     /// Use of risk scores that callers' models provide, in the gray zone.
-    #[arg(long, value_enum, value_name = "SETTING")]
-    pub model_blending: Option<BlendingArg>,
+    #[arg(long, value_parser = one_of(ModelBlending::ALL, ModelBlending::as_str), value_name = "SETTING")]
+    pub model_blending: Option<ModelBlending>,
     /// Mode of aggregate exports: exact, or with noise that is charged to a limit in
     /// epsilon_micros.
-    #[arg(long, value_enum, value_name = "MODE")]
-    pub privacy_mode: Option<PrivacyArg>,
+    #[arg(long, value_parser = one_of(PrivacyMode::ALL, PrivacyMode::as_str), value_name = "MODE")]
+    pub privacy_mode: Option<PrivacyMode>,
     /// Retention time of bodies by class: routine, notable, administrative; 1h to 100y, or forever.
     #[arg(long, value_parser = retention, value_name = "CLASS=AGE,…")]
     pub retention: Option<RetentionSpec>,
@@ -125,36 +125,9 @@ pub struct DeleteArgs {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum PrivacyArg {
-    Standard,
-    Differential,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum SwitchArg {
     Off,
     On,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum PlacementArg {
-    Spread,
-    Single,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum RedactionArg {
-    None,
-    Minimal,
-    Standard,
-    Aggressive,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum BlendingArg {
-    Off,
-    Shadow,
-    Enforce,
 }
 
 fn alias(text: &str) -> Result<(String, String), &'static str> {
@@ -174,23 +147,16 @@ pub async fn run(command: TenantCommand, format: Format) -> anyhow::Result<()> {
 }
 
 async fn put(args: PutArgs, format: Format) -> anyhow::Result<()> {
-    let placement = match args.placement {
-        PlacementArg::Single => Placement::Single,
-        PlacementArg::Spread => Placement::Spread,
-    };
     let names =
         |list: &String| list.split(',').map(str::trim).filter(|name| !name.is_empty()).map(str::to_owned).collect();
     let body = TenantSpec {
         tenant: args.tenant.clone(),
-        placement,
-        storage_redaction: args.storage_redaction.map(|policy| Redaction::ALL[policy as usize]),
+        placement: args.placement,
+        storage_redaction: args.storage_redaction,
         detectors_off: args.detectors_off.as_ref().map(names),
         sla: args.sla,
-        model_blending: args.model_blending.map(|setting| ModelBlending::ALL[setting as usize]),
-        privacy_mode: args.privacy_mode.map(|mode| match mode {
-            PrivacyArg::Standard => PrivacyMode::Standard,
-            PrivacyArg::Differential => PrivacyMode::Differential,
-        }),
+        model_blending: args.model_blending,
+        privacy_mode: args.privacy_mode,
         retention: args.retention,
         text_search: args.text_search.map(|setting| setting == SwitchArg::On),
         tier_ages: args.tier_ages,

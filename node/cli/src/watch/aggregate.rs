@@ -1,7 +1,7 @@
 //! `nethical monitor aggregate`: counts a tenant's decisions, exactly or with noise. Each export is
 //! decided and charged like an action.
 
-use clap::{Args, ValueEnum};
+use clap::Args;
 use reqwest::Method;
 use serde_json::json;
 use uuid::Uuid;
@@ -12,6 +12,7 @@ use nethical_protocol::settings::privacy::{AggregateBy, AggregateView, EPSILON_U
 use nethical_protocol::time::rfc3339;
 
 use crate::connect::endpoint::EndpointArgs;
+use crate::one_of;
 use crate::output::{self, Exit, Format, exit_code, stop};
 use crate::when::{Moment, now_ns};
 
@@ -35,8 +36,8 @@ pub struct AggregateArgs {
     #[arg(long)]
     pub tenant: String,
     /// Property to count by.
-    #[arg(long, value_enum)]
-    pub by: ByArg,
+    #[arg(long, value_parser = one_of(AggregateBy::ALL, AggregateBy::as_str))]
+    pub by: AggregateBy,
     /// Tool, cohort, region or rule to count separately; may be repeated. All others are counted
     /// together.
     #[arg(long = "cell", value_name = "NAME")]
@@ -66,20 +67,6 @@ pub struct AggregateArgs {
     pub endpoint: EndpointArgs,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum ByArg {
-    Verdict,
-    Kind,
-    Tier,
-    Risk,
-    Status,
-    Detector,
-    Rule,
-    Tool,
-    Cohort,
-    Region,
-}
-
 /// Runs the command.
 pub async fn run(args: AggregateArgs, format: Format) -> anyhow::Result<()> {
     let settled_ns = now_ns().saturating_sub((AGGREGATE_CLOSED_AFTER_MS + CLOCKS_APART_MS) * 1_000_000);
@@ -90,7 +77,7 @@ pub async fn run(args: AggregateArgs, format: Format) -> anyhow::Result<()> {
     let request_id = args.request_id.clone().unwrap_or_else(|| Uuid::now_v7().to_string());
     let mut body = json!({
         "tenant": args.tenant,
-        "by": AggregateBy::ALL[args.by as usize],
+        "by": args.by,
         "cells": args.cells,
         "from_ns": since,
         "to_ns": until,
@@ -215,14 +202,6 @@ mod tests {
             assert!(micros(wrong).is_err(), "{wrong}");
         }
         assert_eq!(epsilon(0), "0");
-    }
-
-    #[test]
-    fn words_of_the_command_line_are_those_of_the_protocol() {
-        for (place, by) in ByArg::value_variants().iter().enumerate() {
-            let word = by.to_possible_value().expect("none is hidden").get_name().to_owned();
-            assert_eq!(word, AggregateBy::ALL[place].as_str());
-        }
     }
 
     #[test]
