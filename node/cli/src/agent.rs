@@ -158,21 +158,11 @@ fn row(listed: &ListedAgent) -> [String; 7] {
 
 async fn show(args: AgentArgs, format: Format) -> anyhow::Result<()> {
     let view = args.endpoint.call(GetAgent { tenant: args.tenant, agent: args.agent }).await?;
-    if format == Format::Json {
-        return output::print_json(&view);
-    }
-    let mut table = output::table(&["TENANT", "AGENT", "STATE", "RISK", "ACTIONS", "DENIED", "VIOLATIONS"]);
-    table.add_row(row![
-        view.tenant,
-        view.agent,
-        view.state.as_str(),
-        format!("{} {}", view.risk, view.tier),
-        view.actions,
-        view.denied,
-        view.violations
-    ]);
-    output::print_table(&table, "")?;
-    if !view.known {
+    let header = ["TENANT", "AGENT", "STATE", "RISK", "ACTIONS", "DENIED", "VIOLATIONS"];
+    let risk = format!("{} {}", view.risk, view.tier);
+    let row = row![view.tenant, view.agent, view.state.as_str(), risk, view.actions, view.denied, view.violations];
+    format.list(&view, &header, [row], "")?;
+    if !view.known && format == Format::Table {
         output::remark("nothing is known of this agent yet: it has not acted and no order names it");
     }
     Ok(())

@@ -10,7 +10,7 @@ use nethical_protocol::control::{CalendarWindow, KeyPart, LimitKind, LimitSpec, 
 use nethical_protocol::decision::{LimitMode, RESET_NEVER_S};
 
 use crate::connect::endpoint::{EndpointArgs, TenantArgs};
-use crate::output::{self, Exit, Format, report, stop};
+use crate::output::{Exit, Format, report, stop};
 use crate::{one_of, settle, when};
 
 /// Set, list and remove limits, and show what is left of them.
@@ -295,35 +295,21 @@ fn describe(limit: &LimitSpec) -> String {
 }
 
 fn print_limits(limits: &[LimitSpec], format: Format) -> anyhow::Result<()> {
-    if format == Format::Json {
-        return output::print_json(&limits);
-    }
-    let mut table = output::table(&["TENANT", "LIMIT", "UNIT", "AMOUNT", "KEY", "ONLY", "MODE"]);
-    for limit in limits {
-        let key: Vec<String> = limit.key.iter().map(|part| format!("{part:?}").to_lowercase()).collect();
+    let rows = limits.iter().map(|limit| {
+        let key: Vec<&str> = limit.key.iter().map(|part| part.as_str()).collect();
         let only = [&limit.agent, &limit.cohort].into_iter().filter(|name| !name.is_empty()).chain(limit.tools_named());
         let only: Vec<&str> = only.map(String::as_str).collect();
-        table.add_row([
-            limit.tenant.as_str(),
-            &limit.id,
-            money::written(&limit.unit, 0).1,
-            &describe(limit),
-            &key.join(","),
-            &only.join(" "),
-            limit.mode.as_str(),
-        ]);
-    }
-    output::print_table(&table, "no limits; set one with `nethical limit set`")
+        let unit = money::written(&limit.unit, 0).1;
+        row![limit.tenant, limit.id, unit, describe(limit), key.join(","), only.join(" "), limit.mode.as_str()]
+    });
+    let header = ["TENANT", "LIMIT", "UNIT", "AMOUNT", "KEY", "ONLY", "MODE"];
+    format.list(&limits, &header, rows, "no limits; set one with `nethical limit set`")
 }
 
 fn print_usage(usage: &[LimitUsage], format: Format) -> anyhow::Result<()> {
-    if format == Format::Json {
-        return output::print_json(&usage);
-    }
-    let mut table = output::table(&["LIMIT", "UNIT", "AMOUNT", "USED", "LEFT", "WHOLE AGAIN IN"]);
-    for entry in usage {
+    let rows = usage.iter().map(|entry| {
         let counted: Vec<String> = entry.counted.iter().map(|(part, name)| format!(" {part}={name}")).collect();
-        table.add_row(row![
+        row![
             format!("{}{}", entry.limit.id, counted.concat()),
             money::written(&entry.limit.unit, 0).1,
             describe(&entry.limit),
@@ -333,9 +319,14 @@ fn print_usage(usage: &[LimitUsage], format: Format) -> anyhow::Result<()> {
                 RESET_NEVER_S => "never".to_owned(),
                 reset_s => format!("{reset_s} s"),
             }
-        ]);
-    }
-    output::print_table(&table, "no limit binds this tenant")
+        ]
+    });
+    format.list(
+        &usage,
+        &["LIMIT", "UNIT", "AMOUNT", "USED", "LEFT", "WHOLE AGAIN IN"],
+        rows,
+        "no limit binds this tenant",
+    )
 }
 
 /// Fails if a partition did not answer, because its share of the usage is then missing.

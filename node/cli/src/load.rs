@@ -340,10 +340,7 @@ pub async fn run(args: LoadArgs, format: Format) -> anyhow::Result<()> {
         rows.finish()?;
     }
     let report = report(driven, args.rps);
-    match format {
-        Format::Json => output::print_json(&report)?,
-        Format::Table => print(&report)?,
-    }
+    format.print(&report, || print(&report))?;
     if let Some(hint) = held_back(&report, in_flight) {
         output::remark(&hint);
     }
@@ -384,16 +381,14 @@ fn held_back(report: &LoadReport, in_flight: u64) -> Option<String> {
 }
 
 fn print(report: &LoadReport) -> anyhow::Result<()> {
-    let mut table = output::table(&["", ""]);
-    table.add_rows(latency::rows(&report.summary).into_iter().map(|(name, value)| [name, value]));
-    table.add_row(["elapsed s".to_owned(), format!("{:.1}", report.elapsed_s)]);
-    table.add_row([
-        "actions/s target/achieved".to_owned(),
-        format!("{:.1} / {:.1}", report.target_rps, report.achieved_rps),
-    ]);
-    table.add_row(["error rate %".to_owned(), format!("{:.3}", report.error_rate * 100.0)]);
-    table.add_row(["result".to_owned(), if report.pass { "PASS" } else { "FAIL" }.to_owned()]);
-    output::print_table(&table, "")
+    let totals = [
+        row!["elapsed s", format!("{:.1}", report.elapsed_s)],
+        row!["actions/s target/achieved", format!("{:.1} / {:.1}", report.target_rps, report.achieved_rps)],
+        row!["error rate %", format!("{:.3}", report.error_rate * 100.0)],
+        row!["result", if report.pass { "PASS" } else { "FAIL" }],
+    ];
+    let rows = latency::rows(&report.summary).into_iter().map(|(name, value)| [name, value]);
+    output::print_rows(&["", ""], rows.chain(totals), "")
 }
 
 #[cfg(test)]

@@ -174,8 +174,7 @@ fn print(found: &MemberList) -> anyhow::Result<()> {
             (false, _) => "NO",
         };
         let address = if member.addresses.http.is_empty() { "-" } else { &member.addresses.http };
-        let (node, replicas) = (member.node.to_string(), replicas.to_string());
-        table.add_row([&node, &member.region, member.state.as_str(), present, &replicas, address]);
+        table.add_row(row![member.node, member.region, member.state.as_str(), present, replicas, address]);
     }
     output::print_table(&table, "no members")?;
     if found.moves.is_empty() {

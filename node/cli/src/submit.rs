@@ -169,14 +169,8 @@ pub async fn run(args: SubmitArgs, format: Format) -> anyhow::Result<()> {
     args.target.create_tenants(&tenants, args.create_tenants).await?;
     let decider = args.target.connect().await?;
     let summary = send_all(decider, actions, args.target.batch as usize, args.concurrency as usize).await?;
-    match format {
-        Format::Json => output::print_json(&summary)?,
-        Format::Table => {
-            let mut table = output::table(&["", ""]);
-            table.add_rows(latency::rows(&summary).into_iter().map(|(name, value)| [name, value]));
-            output::print_table(&table, "")?;
-        }
-    }
+    let rows = latency::rows(&summary).into_iter().map(|(name, value)| [name, value]);
+    format.list(&summary, &["", ""], rows, "")?;
     verdict_of(&summary)
 }
 

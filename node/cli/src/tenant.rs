@@ -192,20 +192,18 @@ fn confirm(tenant: &str) -> anyhow::Result<()> {
 
 async fn list(endpoint: EndpointArgs, format: Format) -> anyhow::Result<()> {
     let tenants = endpoint.call(ListTenants {}).await?;
-    if format == Format::Json {
-        return output::print_json(&tenants);
-    }
-    let mut table =
-        output::table(&["TENANT", "PLACEMENT", "STORAGE REDACTION", "BLENDING", "PRIVACY", "DETECTORS OFF"]);
-    for tenant in &tenants {
-        let placement = if tenant.placement == Placement::Single { "single" } else { "spread" };
-        let redaction = tenant.storage_redaction.unwrap_or_default().as_str();
-        let off = tenant.detectors_off.iter().flatten().cloned().collect::<Vec<_>>().join(", ");
-        let blending = tenant.model_blending.unwrap_or_default().as_str();
-        let privacy = tenant.privacy_mode.unwrap_or_default().as_str();
-        table.add_row([tenant.tenant.as_str(), placement, redaction, blending, privacy, &off]);
-    }
-    output::print_table(&table, "no tenants yet; create one with `nethical tenant put NAME`")
+    let header = ["TENANT", "PLACEMENT", "STORAGE REDACTION", "BLENDING", "PRIVACY", "DETECTORS OFF"];
+    let rows = tenants.iter().map(|tenant| {
+        row![
+            tenant.tenant,
+            tenant.placement.as_str(),
+            tenant.storage_redaction.unwrap_or_default().as_str(),
+            tenant.model_blending.unwrap_or_default().as_str(),
+            tenant.privacy_mode.unwrap_or_default().as_str(),
+            tenant.detectors_off.iter().flatten().cloned().collect::<Vec<_>>().join(", ")
+        ]
+    });
+    format.list(&tenants, &header, rows, "no tenants yet; create one with `nethical tenant put NAME`")
 }
 
 /// Parses retention times such as `routine=30d,notable=7y`.

@@ -106,17 +106,17 @@ fn check(args: &CheckArgs, format: Format) -> anyhow::Result<()> {
     }
     let worst = problems.iter().map(|problem| problem.severity).max();
     let ok = worst.is_none_or(|worst| worst == Severity::Warning);
-    match format {
-        Format::Json => output::print_json(&CheckReport { ok, files: args.files.len(), problems })?,
-        Format::Table => {
-            let mut table = output::table(&["SEVERITY", "WHERE", "WHAT"]);
-            for problem in &problems {
-                let place = problem.line.map_or(problem.place.clone(), |line| format!("{}:{line}", problem.place));
-                table.add_row([format!("{:?}", problem.severity).to_lowercase(), place, problem.message.clone()]);
-            }
-            output::print_table(&table, &format!("{} files, no problems", args.files.len()))?;
-        }
-    }
+    let report = CheckReport { ok, files: args.files.len(), problems };
+    let rows = report.problems.iter().map(|problem| {
+        let place = problem.line.map_or(problem.place.clone(), |line| format!("{}:{line}", problem.place));
+        [format!("{:?}", problem.severity).to_lowercase(), place, problem.message.clone()]
+    });
+    format.list(&report, &["SEVERITY", "WHERE", "WHAT"], rows, &format!("{} files, no problems", report.files))?;
+    require_usable(worst)
+}
+
+/// Fails if a node would not start with a problem of this severity.
+fn require_usable(worst: Option<Severity>) -> anyhow::Result<()> {
     match worst {
         Some(Severity::Refusal) => Err(stop(Exit::Refused, "a safety check refuses this configuration")),
         Some(Severity::Error) => Err(stop(Exit::Failed, "a node would not start from this configuration")),
@@ -146,24 +146,13 @@ fn print(args: &NodeArgs, format: Format) -> anyhow::Result<()> {
         let fields: Vec<String> = peer.fields.iter().map(|(name, value, _)| format!("{name}={value}")).collect();
         rows.push(Printed { path: "peers", value: fields.join(" "), from: peer.origin.to_string() });
     }
-    match format {
-        Format::Json => output::print_json(&serde_json::json!({ "settings": rows, "problems": loaded.problems }))?,
-        Format::Table => {
-            let mut table = output::table(&["SETTING", "VALUE", "FROM"]);
-            for row in &rows {
-                table.add_row([row.path, &row.value, &row.from]);
-            }
-            output::print_table(&table, "nothing is set")?;
-        }
-    }
+    let report = serde_json::json!({ "settings": rows, "problems": loaded.problems });
+    let cells = rows.iter().map(|row| [row.path, row.value.as_str(), row.from.as_str()]);
+    format.list(&report, &["SETTING", "VALUE", "FROM"], cells, "nothing is set")?;
     for problem in &loaded.problems {
         output::remark(&format!("{:?}: {problem}", problem.severity).to_lowercase());
     }
-    match loaded.worst() {
-        Some(Severity::Refusal) => Err(stop(Exit::Refused, "a safety check refuses this configuration")),
-        Some(Severity::Error) => Err(stop(Exit::Failed, "a node would not start from this configuration")),
-        _ => Ok(()),
-    }
+    require_usable(loaded.worst())
 }
 
 #[cfg(test)]

@@ -127,7 +127,7 @@ pub fn run(args: InitArgs, format: Format) -> anyhow::Result<()> {
         nodes: members.iter().map(|member| reported(&dir, member)).collect(),
         dir,
     };
-    if format == Format::Json { output::print_json(&report) } else { print(&report) }
+    format.print(&report, || print(&report))
 }
 
 fn reported(dir: &Path, member: &PeerConfig) -> NodeReport {

@@ -95,13 +95,11 @@ pub async fn list(args: ErasuresArgs, format: Format) -> anyhow::Result<()> {
 }
 
 fn print(found: &[ErasureView]) -> anyhow::Result<()> {
-    let mut table = output::table(&["ID", "TENANT", "KIND", "SUBJECT", "ASKED", "STATE", "AWAITS"]);
-    for view in found {
+    let rows = found.iter().map(|view| {
         let subject: String = view.subject.chars().take(16).collect();
-        let row = [view.id.to_string(), view.tenant.clone(), view.kind.clone(), subject, time(view.at_ns)];
-        table.add_row(row.into_iter().chain([view.state.clone(), awaited(view)]));
-    }
-    output::print_table(&table, "nothing was erased")
+        row![view.id, view.tenant, view.kind, subject, time(view.at_ns), view.state, awaited(view)]
+    });
+    output::print_rows(&["ID", "TENANT", "KIND", "SUBJECT", "ASKED", "STATE", "AWAITS"], rows, "nothing was erased")
 }
 
 fn awaited(view: &ErasureView) -> String {

@@ -91,27 +91,23 @@ async fn passed(admin: &Admin, wait: Duration) -> anyhow::Result<FsckList> {
 }
 
 fn print(found: &FsckList) -> anyhow::Result<()> {
-    let mut table =
-        output::table(&["NODE", "SEGMENTS", "READ", "PASSES", "REPAIRED ENTRIES", "DAMAGED SEGMENTS", "WHOLE"]);
-    for node in &found.nodes {
+    let header = ["NODE", "SEGMENTS", "READ", "PASSES", "REPAIRED ENTRIES", "DAMAGED SEGMENTS", "WHOLE"];
+    let rows = found.nodes.iter().map(|node| {
         let damaged = node.damage.len() as u64 + node.more;
-        let counts = [node.node, node.segments, node.read, node.done, node.repaired, damaged];
         let whole = if node.is_whole() { "yes" } else { "NO" };
-        table.add_row(counts.iter().map(u64::to_string).chain([whole.to_owned()]));
-    }
-    output::print_table(&table, "no nodes")?;
+        row![node.node, node.segments, node.read, node.done, node.repaired, damaged, whole]
+    });
+    output::print_rows(&header, rows, "no nodes")?;
     let mut table = output::table(&["NODE", "GROUP", "SEGMENT", "ENTRIES", "WHAT", "WHY NOT MENDED"]);
     for node in &found.nodes {
         for damage in &node.damage {
-            let (id, group) = (node.node.to_string(), damage.group.to_string());
             let entries = format!("{}..{}", damage.first, damage.last);
             let tried = if damage.tried.is_empty() { "not tried yet" } else { &damage.tried };
-            table.add_row([&id, &group, &damage.segment, &entries, &damage.why, tried]);
+            table.add_row(row![node.node, damage.group, damage.segment, entries, damage.why, tried]);
         }
         for gap in &node.gaps {
-            let (id, group) = (node.node.to_string(), gap.group.to_string());
             let entries = format!("{}..{}", gap.first, gap.last);
-            table.add_row([&id, &group, "-", &entries, "not here yet", "being fetched"]);
+            table.add_row(row![node.node, gap.group, "-", entries, "not here yet", "being fetched"]);
         }
     }
     if table.is_empty() { Ok(()) } else { output::print_table(&table, "") }

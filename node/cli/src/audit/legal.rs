@@ -129,12 +129,9 @@ pub async fn retention(args: RetentionArgs, format: Format) -> anyhow::Result<()
     if format == Format::Json {
         return output::print_json(&view);
     }
-    let mut table = output::table(&["CLASS", "KEPT", "OF"]);
-    for (class, of) in RetentionClass::ALL.into_iter().zip(["allowed actions", "all other actions", "what people did"])
-    {
-        table.add_row(row![class.as_str(), view.ages.of(class), of]);
-    }
-    output::print_table(&table, "")?;
+    let classes = RetentionClass::ALL.into_iter().zip(["allowed actions", "all other actions", "what people did"]);
+    let rows = classes.map(|(class, of)| row![class.as_str(), view.ages.of(class), of]);
+    output::print_rows(&["CLASS", "KEPT", "OF"], rows, "")?;
     match view.legal_holds.as_slice() {
         [] => output::print_line("no legal hold stands"),
         holds => print(holds),
@@ -153,15 +150,16 @@ fn report(view: &LegalHoldView, format: Format) -> anyhow::Result<()> {
 }
 
 fn print(found: &[LegalHoldView]) -> anyhow::Result<()> {
-    let mut table = output::table(&["ID", "TENANT", "SCOPE", "RECORDS", "SET", "STATE", "REASON"]);
-    for view in found {
+    let rows = found.iter().map(|view| {
         let subject = view.subject.iter().map(|subject| subject.chars().take(16).collect::<String>());
         let scope = [view.scope.clone()].into_iter().chain(subject).collect::<Vec<_>>().join(" ");
-        let set = said(view.set_at_ns, &view.set_by);
-        let row = [view.id.to_string(), view.tenant.clone(), scope, range(view), set, state(view), view.reason.clone()];
-        table.add_row(row);
-    }
-    output::print_table(&table, "no legal hold was ever set")
+        row![view.id, view.tenant, scope, range(view), said(view.set_at_ns, &view.set_by), state(view), view.reason]
+    });
+    output::print_rows(
+        &["ID", "TENANT", "SCOPE", "RECORDS", "SET", "STATE", "REASON"],
+        rows,
+        "no legal hold was ever set",
+    )
 }
 
 fn state(view: &LegalHoldView) -> String {

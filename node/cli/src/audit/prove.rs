@@ -59,11 +59,8 @@ pub async fn run(args: ProveArgs, format: Format) -> anyhow::Result<()> {
         hashes.len(),
         checkpoint.trim_end()
     ))?;
-    let mut table = output::table(&["HELD DURABLY BY", "AT"]);
-    for voucher in vouched {
-        table.add_row([&voucher.name, &voucher.at]);
-    }
-    output::print_table(&table, "no replica has vouched for the checkpoint")?;
+    let rows = vouched.iter().map(|voucher| [&voucher.name, &voucher.at]);
+    output::print_rows(&["HELD DURABLY BY", "AT"], rows, "no replica has vouched for the checkpoint")?;
     match &proven.cluster {
         Some(cluster) => print_cluster(cluster),
         None => output::print_line("\nthe cluster log does not cover this checkpoint yet"),
@@ -78,12 +75,13 @@ fn print_cluster(cluster: &ProvenCluster) -> anyhow::Result<()> {
         hashes.len(),
         checkpoint.trim_end()
     ))?;
-    let mut table = output::table(&["VOUCHED FOR BY", "AS", "AT"]);
-    let rows = vouched.iter().map(|voucher| (voucher, "replica"));
-    for (voucher, role) in rows.chain(witnessed.iter().map(|voucher| (voucher, "witness"))) {
-        table.add_row([&voucher.name, role, &voucher.at]);
-    }
-    output::print_table(&table, "nobody has vouched for the cluster log's checkpoint")
+    let replicas = vouched.iter().map(|voucher| row![voucher.name, "replica", voucher.at]);
+    let witnesses = witnessed.iter().map(|voucher| row![voucher.name, "witness", voucher.at]);
+    output::print_rows(
+        &["VOUCHED FOR BY", "AS", "AT"],
+        replicas.chain(witnesses),
+        "nobody has vouched for the cluster log's checkpoint",
+    )
 }
 
 /// The output of `audit prove -o json`.

@@ -201,9 +201,7 @@ pub fn complete(page: &EntryPage) -> anyhow::Result<()> {
 }
 
 fn print(page: &EntryPage, filter: FilterArgs) -> anyhow::Result<()> {
-    let mut table = output::table(&COLUMNS);
-    table.add_rows(page.entries.iter().map(cells));
-    output::print_table(&table, "no entries")?;
+    output::print_rows(&COLUMNS, page.entries.iter().map(cells), "no entries")?;
     if page.more {
         output::remark(&format!("more: {}", filter.going_on(&page.cursor)));
     }

@@ -39,12 +39,9 @@ fn print(found: &TierList) -> anyhow::Result<()> {
         let words = format!("{} of objects are on nodes' disks, too, because they were read again", bytes(promoted));
         output::print_line(&words)?;
     }
-    let mut table = output::table(&["NODE", "GROUP", "FROM ENTRY", "WHY THE MOVE FAILED"]);
-    for failed in &found.failed {
-        let numbers = [failed.node, u64::from(failed.group), failed.first];
-        table.add_row(numbers.iter().map(u64::to_string).chain([failed.why.clone()]));
-    }
-    if found.failed.is_empty() { Ok(()) } else { output::print_table(&table, "") }
+    let header = ["NODE", "GROUP", "FROM ENTRY", "WHY THE MOVE FAILED"];
+    let rows = found.failed.iter().map(|failed| row![failed.node, failed.group, failed.first, failed.why]);
+    if found.failed.is_empty() { Ok(()) } else { output::print_rows(&header, rows, "") }
 }
 
 fn row_of(tier: &TierView) -> [String; 10] {

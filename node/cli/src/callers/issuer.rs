@@ -127,16 +127,13 @@ async fn put(args: PutArgs, format: Format) -> anyhow::Result<()> {
 
 async fn list(endpoint: &EndpointArgs, format: Format) -> anyhow::Result<()> {
     let found = endpoint.call(ListIssuers {}).await?;
-    if format == Format::Json {
-        return output::print_json(&found);
-    }
-    let mut table = output::table(&["NAME", "ISSUER", "AUDIENCE", "KEYS", "GRANTS"]);
-    for IssuerView { spec, keys, problem } in &found.issuers {
+    let rows = found.issuers.iter().map(|IssuerView { spec, keys, problem }| {
         let keys = problem.as_ref().map_or(keys.to_string(), |why| format!("{keys}; {why}"));
         let grants: Vec<String> = spec.grants.iter().map(grant::shown).collect();
-        table.add_row([&spec.name, &spec.url, &spec.audience.join(", "), &keys, &grants.join("\n")]);
-    }
-    output::print_table(&table, "no issuers yet; declare one with `nethical auth issuer put NAME --url URL`")
+        row![spec.name, spec.url, spec.audience.join(", "), keys, grants.join("\n")]
+    });
+    let header = ["NAME", "ISSUER", "AUDIENCE", "KEYS", "GRANTS"];
+    format.list(&found, &header, rows, "no issuers yet; declare one with `nethical auth issuer put NAME --url URL`")
 }
 
 /// Shows who the caller is for the cluster.

@@ -180,5 +180,5 @@ fn row(one: &KeyView) -> [String; 7] {
     let agents = if one.agents.is_empty() { "all".to_owned() } else { one.agents.join(", ") };
     let ends = one.until_ns.map_or("never".to_owned(), when::time);
     let tenant = one.tenant.clone().unwrap_or_else(|| "all".to_owned());
-    [one.id.clone(), one.name.clone(), one.role.as_str().to_owned(), tenant, agents, one.by.clone(), ends]
+    row![one.id, one.name, one.role.as_str(), tenant, agents, one.by, ends]
 }

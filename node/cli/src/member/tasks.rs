@@ -23,7 +23,7 @@ pub async fn list(endpoint: &EndpointArgs, format: Format) -> anyhow::Result<()>
     }
     let mut table = output::table(&["NODE", "TASK", "RESTARTS", "LAST REASON"]);
     for TaskView { node, name, restarts, reason } in &found.tasks {
-        table.add_row([&node.to_string(), name, &restarts.to_string(), reason.as_deref().unwrap_or("-")]);
+        table.add_row(row![node, name, restarts, reason.as_deref().unwrap_or("-")]);
     }
     output::print_table(&table, "no tasks")?;
     found.missing.iter().for_each(|why| output::remark(why));
@@ -34,8 +34,5 @@ pub async fn list(endpoint: &EndpointArgs, format: Format) -> anyhow::Result<()>
 pub async fn restart(args: &RestartArgs, format: Format) -> anyhow::Result<()> {
     let body = RestartTaskRequest { task: args.task.clone() };
     let task = send(&args.endpoint.connect()?, RestartTask { node: NodeId(args.id), body }).await?;
-    match format {
-        Format::Json => output::print_json(&task),
-        Format::Table => output::print_line(&format!("node {} starts `{}` again", task.node, task.name)),
-    }
+    format.line(&task, &format!("node {} starts `{}` again", task.node, task.name))
 }

@@ -133,11 +133,8 @@ pub async fn list(endpoint: EndpointArgs, format: Format) -> anyhow::Result<()> 
 fn print_agreement(found: &Agreement) -> anyhow::Result<()> {
     let Agreement { digest, decisions, agreed, pairs } = found;
     output::print_line(&format!("\nshadow {}: agrees in {agreed} of {decisions} decisions", short(digest)))?;
-    let mut table = output::table(&["IN FORCE", "SHADOW", "DECISIONS"]);
-    for pair in pairs {
-        table.add_row(row![pair.enforced.as_str(), pair.shadow.as_str(), pair.count]);
-    }
-    output::print_table(&table, "nothing was decided yet since it was set")
+    let rows = pairs.iter().map(|pair| row![pair.enforced.as_str(), pair.shadow.as_str(), pair.count]);
+    output::print_rows(&["IN FORCE", "SHADOW", "DECISIONS"], rows, "nothing was decided yet since it was set")
 }
 
 pub async fn show(args: ShowArgs, format: Format) -> anyhow::Result<()> {

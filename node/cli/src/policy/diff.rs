@@ -3,7 +3,7 @@
 use clap::Args;
 use serde::Serialize;
 
-use nethical_governance::policy::{BundleDiff, DiffError, RuleView, diff, digest_of};
+use nethical_governance::policy::{BundleDiff, DiffError, diff, digest_of};
 use nethical_protocol::api::GetPolicy;
 
 use super::{bundles, validate};
@@ -67,14 +67,8 @@ pub async fn text_of(named: &str, endpoint: &EndpointArgs) -> anyhow::Result<Str
 
 fn print(found: &BundleDiff) -> anyhow::Result<()> {
     let mut table = output::table(&["CHANGE", "RULE", "VERDICT", "WHAT"]);
-    let row = |change: &str, view: &RuleView| {
-        [change.to_owned(), view.rule.clone(), view.verdict.as_str().to_owned(), view.reason.clone()]
-    };
-    for view in &found.added {
-        table.add_row(row("added", view));
-    }
-    for view in &found.removed {
-        table.add_row(row("removed", view));
+    for (change, views) in [("added", &found.added), ("removed", &found.removed)] {
+        table.add_rows(views.iter().map(|view| row![change, view.rule, view.verdict.as_str(), view.reason]));
     }
     for change in &found.changed {
         let (before, after) = (change.before.verdict.as_str(), change.after.verdict.as_str());

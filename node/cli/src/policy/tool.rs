@@ -190,16 +190,13 @@ async fn list(args: ListArgs, format: Format) -> anyhow::Result<()> {
     let tools = declared(&text(args.bundle.as_deref(), &args.endpoint).await?)?;
     let is_shown = |tenant: &str| tenant.is_empty() || args.tenant.as_ref().is_none_or(|wanted| wanted == tenant);
     let shown: Vec<_> = tools.iter().filter(|tool| is_shown(&tool.tenant)).collect();
-    if format == Format::Json {
-        return output::print_json(&shown);
-    }
-    let mut table = output::table(&["TENANT", "TOOL", "ARGUMENTS"]);
-    for tool in shown {
+    let rows = shown.iter().map(|tool| {
         let args: Vec<String> = tool.args.iter().map(|(name, arg)| described(name, arg)).collect();
         let tenant = if tool.tenant.is_empty() { "all" } else { &tool.tenant };
-        table.add_row([tenant, &tool.name, &args.join(", ")]);
-    }
-    output::print_table(&table, "no types yet; import them with `nethical policy tool import FILE`")
+        row![tenant, tool.name, args.join(", ")]
+    });
+    let header = ["TENANT", "TOOL", "ARGUMENTS"];
+    format.list(&shown, &header, rows, "no types yet; import them with `nethical policy tool import FILE`")
 }
 
 /// An argument in a table: `amount: number`, `visibility: text = "public"`.

@@ -32,9 +32,8 @@ pub async fn run(command: RiskCommand, format: Format) -> anyhow::Result<()> {
 }
 
 fn print(report: &ScoreReport) -> anyhow::Result<()> {
-    let mut table = output::table(&["SCORER", "SAMPLES", "AGREES", "GRAY", "TP/FP/FN/TN", "RULES", "ECE", "GATE"]);
-    table.add_rows(report.scorers.iter().map(row));
-    output::print_table(&table, "nothing was counted")?;
+    let header = ["SCORER", "SAMPLES", "AGREES", "GRAY", "TP/FP/FN/TN", "RULES", "ECE", "GATE"];
+    output::print_rows(&header, report.scorers.iter().map(row), "nothing was counted")?;
     report.scorers.iter().filter(|scorer| scorer.samples > 0).try_for_each(print_scorer)
 }
 

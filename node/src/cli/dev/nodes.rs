@@ -76,18 +76,14 @@ pub async fn run(command: DevCommand, format: Format) -> anyhow::Result<()> {
             until_ready(&done, Duration::from_secs(of.wait)).await?;
             let place = &done.place;
             let (id, region, http) = (place.id, &place.region, place.url());
-            told(&done, format, &format!("node {id} is ready: {region}, {http}, log in {}", place.dir.display()))
+            format.line(&done.place, &format!("node {id} is ready: {region}, {http}, log in {}", place.dir.display()))
         }
         DevCommand::RemoveNode(RemoveNodeArgs { id, of }) => {
             let done = ask(&of.data, &Order::Remove(id)).await?;
             let admin = done.place.admin(of.token)?.of_other(&done.door);
-            told(&done, format, &member::until_left(admin, NodeId(id), Duration::from_secs(of.wait)).await?)
+            format.line(&done.place, &member::until_left(admin, NodeId(id), Duration::from_secs(of.wait)).await?)
         }
     }
-}
-
-fn told(done: &Done, format: Format, sentence: &str) -> anyhow::Result<()> {
-    if format == Format::Json { output::print_json(&done.place) } else { output::print_line(sentence) }
 }
 
 async fn until_ready(done: &Done, wait: Duration) -> anyhow::Result<()> {

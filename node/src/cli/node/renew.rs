@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use serde::Serialize;
 
-use nethical_cli::output::{self, Exit, Format, stop};
+use nethical_cli::output::{Exit, Format, stop};
 
 use crate::certs;
 use crate::config::Layers;
@@ -40,14 +40,9 @@ struct Renewed {
 /// Runs the command.
 pub fn run(args: &RenewArgs, format: Format) -> anyhow::Result<()> {
     let all = renew(&args.cluster, &args.ids)?;
-    if format == Format::Json {
-        return output::print_json(&all);
-    }
-    let mut table = output::table(&["NODE", "CERTIFICATE", "KEY"]);
-    for node in &all {
-        table.add_row([node.id.to_string(), node.cert.display().to_string(), node.key.display().to_string()]);
-    }
-    output::print_table(&table, "no node has a folder here")
+    let rows =
+        all.iter().map(|node| [node.id.to_string(), node.cert.display().to_string(), node.key.display().to_string()]);
+    format.list(&all, &["NODE", "CERTIFICATE", "KEY"], rows, "no node has a folder here")
 }
 
 fn renew(cluster: &Path, ids: &[u64]) -> anyhow::Result<Vec<Renewed>> {
