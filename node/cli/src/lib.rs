@@ -19,6 +19,7 @@ pub mod audit;
 pub mod callers;
 pub mod connect;
 pub mod detect;
+pub mod files;
 pub mod govern;
 pub mod hold;
 pub mod limit;

@@ -10,6 +10,7 @@ use std::path::Path;
 use anyhow::Context;
 use serde::{Deserialize, Serialize};
 
+use nethical_cli::files::read_text_if_exists;
 use nethical_cli::output::{Exit, stop};
 
 use super::folder::Folder;
@@ -52,17 +53,12 @@ impl Shape {
     pub fn keep(dir: &Path, options: &DevOptions) -> anyhow::Result<Self> {
         let (nodes, partitions) = (options.nodes, options.partitions);
         let path = dir.join(FILE);
-        let found = match std::fs::read_to_string(&path) {
-            Ok(text) => {
-                serde_json::from_str::<Self>(&text).with_context(|| format!("{} is damaged", path.display()))?
-            }
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-                let new = Self { nodes, partitions, joined: BTreeMap::new(), left: BTreeSet::new() };
-                new.save(dir)?;
-                return Ok(new);
-            }
-            Err(error) => return Err(error).with_context(|| format!("reading {}", path.display())),
+        let Some(text) = read_text_if_exists(&path)? else {
+            let new = Self { nodes, partitions, joined: BTreeMap::new(), left: BTreeSet::new() };
+            new.save(dir)?;
+            return Ok(new);
         };
+        let found: Self = serde_json::from_str(&text).with_context(|| format!("{} is damaged", path.display()))?;
         if (found.nodes, found.partitions) == (nodes, partitions) {
             return Ok(found);
         }

@@ -1,13 +1,14 @@
 //! Writes files that only their owner can read, and refuses folders that are in use.
 #![allow(clippy::disallowed_methods, reason = "these folders are made before a node runs in them")]
 
-use std::io::{ErrorKind, Write as _};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::io::ErrorKind;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use ring::rand::{SecureRandom, SystemRandom};
 
+use nethical_cli::files::replace_durably;
 use nethical_cli::output::{Exit, stop};
 
 /// Returns random bytes for a key.
@@ -19,15 +20,7 @@ pub fn random<const BYTES: usize>() -> anyhow::Result<[u8; BYTES]> {
 
 /// Replaces a file atomically. Only the owner can read it.
 pub fn replace(path: &Path, bytes: &[u8]) -> anyhow::Result<()> {
-    let aside = path.with_extension("tmp");
-    let write = || -> std::io::Result<()> {
-        let mut options = std::fs::OpenOptions::new();
-        let mut file = options.create(true).truncate(true).write(true).mode(0o600).open(&aside)?;
-        file.write_all(bytes)?;
-        file.sync_all()?;
-        std::fs::rename(&aside, path)
-    };
-    write().with_context(|| format!("writing {}", path.display()))
+    replace_durably(path, bytes, 0o600).with_context(|| format!("writing {}", path.display()))
 }
 
 /// Creates a folder with its parents, if it is missing. Only the owner can open it.

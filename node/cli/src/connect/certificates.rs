@@ -1,9 +1,11 @@
 //! Reads certificates from PEM files, and says whom commands trust.
 #![allow(clippy::disallowed_methods, reason = "the command line reads certificate files and the environment")]
 
-use anyhow::{Context, anyhow, ensure};
+use anyhow::{anyhow, ensure};
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject as _;
+
+use crate::files::read_text;
 
 /// Returns the certificates of a PEM text, in order. Fails if there are none.
 pub fn load_certificates(pem: &str) -> anyhow::Result<Vec<CertificateDer<'static>>> {
@@ -39,5 +41,5 @@ pub fn trusted() -> anyhow::Result<Vec<CertificateDer<'static>>> {
 
 /// Reads the authorities in a PEM file.
 pub(super) fn in_file(path: &std::path::Path) -> anyhow::Result<Vec<CertificateDer<'static>>> {
-    load_certificates(&std::fs::read_to_string(path).with_context(|| format!("reading {}", path.display()))?)
+    load_certificates(&read_text(path)?)
 }

@@ -6,7 +6,7 @@
 #![allow(clippy::disallowed_methods, reason = "the command line keeps its settings in files")]
 
 use std::fs::{File, OpenOptions};
-use std::io::{ErrorKind, Write};
+use std::io::Write;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::PathBuf;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -18,6 +18,7 @@ use oauth2::TokenResponse;
 use serde::{Deserialize, Serialize};
 
 use crate::connect::provider::{Provider, Tokens};
+use crate::files::read_text_if_exists;
 use crate::output::{Exit, remark, stop};
 
 /// Name of the file with the logins.
@@ -73,11 +74,8 @@ fn folder() -> anyhow::Result<PathBuf> {
 
 fn load() -> anyhow::Result<Vec<Login>> {
     let path = folder()?.join(FILE);
-    match std::fs::read_to_string(&path) {
-        Ok(text) => serde_json::from_str(&text).with_context(|| format!("{} is damaged; remove it", path.display())),
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
-        Err(error) => Err(error).with_context(|| format!("reading {}", path.display())),
-    }
+    let Some(text) = read_text_if_exists(&path)? else { return Ok(Vec::new()) };
+    serde_json::from_str(&text).with_context(|| format!("{} is damaged; remove it", path.display()))
 }
 
 /// Changes the logins while no other command does.

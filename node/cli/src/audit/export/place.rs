@@ -4,13 +4,14 @@
 //! and keep the place afterwards.
 #![allow(clippy::disallowed_methods, reason = "the command line writes the file that its user named")]
 
-use std::fs::{self, File};
-use std::io::{ErrorKind, Write};
+use std::fs;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use serde::{Deserialize, Serialize};
 
+use crate::files::replace_durably;
 use crate::output::{Exit, stop};
 
 /// The query and the format of the entries, as pairs of name and value.
@@ -73,16 +74,7 @@ impl Place {
 
 /// Writes a file atomically: writes a temporary file, syncs it and renames it.
 pub fn put(path: &Path, bytes: &[u8]) -> anyhow::Result<()> {
-    let aside = with_suffix(path, ".tmp");
-    let written = || {
-        let mut file = File::create(&aside)?;
-        file.write_all(bytes)?;
-        file.sync_all()?;
-        fs::rename(&aside, path)?;
-        let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
-        File::open(folder)?.sync_all()
-    };
-    written().with_context(|| unwritten(path))
+    replace_durably(path, bytes, 0o666).with_context(|| unwritten(path))
 }
 
 /// Explains a failed write: nothing recorded is lost, and the same command continues the export.

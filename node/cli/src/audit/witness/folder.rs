@@ -5,8 +5,7 @@
 #![allow(clippy::disallowed_methods, reason = "a process of its own, which reads and writes its folder")]
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::io;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
@@ -17,6 +16,7 @@ use nethical_audit::checkpoint::Checkpoint;
 use nethical_audit::note::cosign::Cosigner;
 use nethical_audit::witness::Seen;
 
+use crate::files::{read_text_if_exists, replace_durably};
 use crate::output::{Exit, stop};
 
 /// File with the key's name and seed, one a line.
@@ -44,11 +44,9 @@ impl Folder {
 
     /// Returns the key, which the first start creates. A name can only be given then.
     pub fn cosigner(&self, name: Option<&str>) -> anyhow::Result<Cosigner> {
-        let path = self.dir.join(KEY_FILE);
-        let text = match fs::read_to_string(&path) {
-            Ok(text) => text,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => self.make_key(name.unwrap_or(NAME_DEFAULT))?,
-            Err(error) => return Err(error).with_context(|| format!("reading {}", path.display())),
+        let text = match read_text_if_exists(&self.dir.join(KEY_FILE))? {
+            Some(text) => text,
+            None => self.make_key(name.unwrap_or(NAME_DEFAULT))?,
         };
         let (known, seed) = text.trim_end().split_once('\n').context("the key's file is not a name and a seed")?;
         let seed: [u8; 32] = hex::decode(seed).ok().and_then(|seed| seed.try_into().ok()).context("the key's seed")?;
@@ -72,11 +70,7 @@ impl Folder {
     /// error, because starting anew could sign another history.
     pub fn seen(&self, origin: &str) -> anyhow::Result<Seen> {
         let path = self.dir.join(name_of(origin));
-        let note = match fs::read_to_string(&path) {
-            Ok(note) => note,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Seen::nothing()),
-            Err(error) => return Err(error).with_context(|| format!("reading {}", path.display())),
-        };
+        let Some(note) = read_text_if_exists(&path)? else { return Ok(Seen::nothing()) };
         let checkpoint = Checkpoint::parse_unverified(&note).with_context(|| format!("reading {}", path.display()))?;
         anyhow::ensure!(checkpoint.origin == origin, "{} is of {:?}", path.display(), checkpoint.origin);
         Ok(Seen { size: checkpoint.size, root: checkpoint.root })
@@ -101,12 +95,7 @@ impl Folder {
 
     /// Replaces a file atomically.
     fn replace(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
-        let aside = self.dir.join(format!("{name}.tmp"));
-        let mut file = OpenOptions::new().create(true).truncate(true).write(true).mode(0o600).open(&aside)?;
-        file.write_all(bytes)?;
-        file.sync_all()?;
-        fs::rename(&aside, self.dir.join(name))?;
-        File::open(&self.dir)?.sync_all()
+        replace_durably(&self.dir.join(name), bytes, 0o600)
     }
 }
 
