@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use serde::Serialize;
-use serde_json::Value;
 use serde_json::value::RawValue;
+use serde_json::{Value, json};
 use utoipa::ToSchema;
 
 use nethical_client::request::json::malformed;
@@ -223,71 +223,18 @@ struct Older<'a> {
     quota_allowed: bool,
     blocked_by_quota: bool,
     #[schema(value_type = Object)]
-    quota_enforcement: QuotaEnforcement<'a>,
+    quota_enforcement: Value,
     #[schema(value_type = Object)]
-    pii_detection: PiiDetection<'a>,
+    pii_detection: Value,
     #[schema(value_type = Object)]
-    phase3: Phase3<'a>,
+    phase3: Value,
     #[schema(value_type = Object)]
-    phase4: Phase4<'a>,
+    phase4: Value,
     audit_id: String,
     #[schema(value_type = Object)]
-    audit: OlderAudit<'a>,
+    audit: Value,
     latency_ms: f64,
     details: &'a Decision,
-}
-
-#[derive(Serialize)]
-struct QuotaEnforcement<'a> {
-    allowed: bool,
-    decision: &'static str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    reason: Option<&'a str>,
-    usage: BTreeMap<&'a str, Usage<'a>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    retry_after_ms: Option<u64>,
-}
-
-#[derive(Serialize)]
-struct Usage<'a> {
-    unit: &'a str,
-    limit: u64,
-    remaining: u64,
-    utilization: f64,
-}
-
-#[derive(Serialize)]
-struct PiiDetection<'a> {
-    pii_risk_score: f64,
-    pii_types: Vec<&'a str>,
-}
-
-#[derive(Serialize)]
-struct Phase3<'a> {
-    risk_score: f64,
-    risk_tier: &'a str,
-}
-
-#[derive(Serialize)]
-struct Phase4<'a> {
-    quarantined: bool,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    quarantine_reason: Option<&'a str>,
-    merkle: Merkle<'a>,
-    latency_ms: f64,
-}
-
-#[derive(Serialize)]
-struct Merkle<'a> {
-    chunk_id: &'a str,
-    event_count: u64,
-}
-
-#[derive(Serialize)]
-struct OlderAudit<'a> {
-    seq: u64,
-    chunk: &'a str,
-    leaf_hash: &'a str,
 }
 
 fn older(decision: &Decision, [tenant, agent, region]: &[String; 3], latency_ms: f64) -> Value {
@@ -318,43 +265,51 @@ fn older(decision: &Decision, [tenant, agent, region]: &[String; 3], latency_ms:
         blocked_by_quota: !quota_allowed && !decision.allowed,
         quota_enforcement: quota_enforcement(decision, quota_allowed, reason_of("quota-exceeded")),
         pii_detection: pii_detection(decision),
-        phase3: Phase3 { risk_score, risk_tier },
-        phase4: Phase4 {
-            quarantined,
-            quarantine_reason: quarantined.then(|| reason_of("agent-state").or(reason_of("hold-order"))).flatten(),
-            merkle: Merkle { chunk_id: &audit.log, event_count: audit.leaf_index + 1 },
-            latency_ms,
-        },
+        phase3: json!({ "risk_score": risk_score, "risk_tier": risk_tier }),
+        phase4: without_nulls(json!({
+            "quarantined": quarantined,
+            "quarantine_reason": reason_of("agent-state").or(reason_of("hold-order")).filter(|_| quarantined),
+            "merkle": { "chunk_id": audit.log, "event_count": audit.leaf_index + 1 },
+            "latency_ms": latency_ms,
+        })),
         audit_id: decision.decision_id.to_string(),
-        audit: OlderAudit { seq: audit.leaf_index, chunk: &audit.log, leaf_hash: &audit.leaf_hash },
+        audit: json!({ "seq": audit.leaf_index, "chunk": audit.log, "leaf_hash": audit.leaf_hash }),
         latency_ms,
         details: decision,
     };
     serde_json::to_value(&older).expect("a struct of texts and numbers serialises")
 }
 
-fn quota_enforcement<'a>(decision: &'a Decision, allowed: bool, reason: Option<&'a str>) -> QuotaEnforcement<'a> {
+fn quota_enforcement(decision: &Decision, allowed: bool, reason: Option<&str>) -> Value {
     let usage = decision.quota.iter().map(|quota| {
         let used = quota.cap.saturating_sub(quota.remaining) as f64;
         let utilization = if quota.cap == 0 { 1.0 } else { used / quota.cap as f64 };
-        (quota.limit.as_str(), Usage { unit: &quota.unit, limit: quota.cap, remaining: quota.remaining, utilization })
+        let usage =
+            json!({ "unit": quota.unit, "limit": quota.cap, "remaining": quota.remaining, "utilization": utilization });
+        (quota.limit.as_str(), usage)
     });
-    QuotaEnforcement {
-        allowed,
-        decision: if allowed { "ALLOW" } else { "BLOCK" },
-        reason,
-        usage: usage.collect(),
-        retry_after_ms: decision.retry_after_ms,
+    without_nulls(json!({
+        "allowed": allowed,
+        "decision": if allowed { "ALLOW" } else { "BLOCK" },
+        "reason": reason,
+        "usage": usage.collect::<BTreeMap<_, _>>(),
+        "retry_after_ms": decision.retry_after_ms,
+    }))
+}
+
+fn without_nulls(mut value: Value) -> Value {
+    if let Value::Object(members) = &mut value {
+        members.retain(|_, member| !member.is_null());
     }
+    value
 }
 
 /// Summarises the risk factors about personal data.
-fn pii_detection(decision: &Decision) -> PiiDetection<'_> {
+fn pii_detection(decision: &Decision) -> Value {
     let factors = || decision.risk.factors.iter().filter(|factor| factor.name.starts_with("pii"));
-    PiiDetection {
-        pii_risk_score: f64::from(factors().map(|factor| factor.points).max().unwrap_or(0)) / 1_000.0,
-        pii_types: factors().map(|factor| factor.name.as_str()).collect(),
-    }
+    let points = factors().map(|factor| factor.points).max().unwrap_or(0);
+    let types: Vec<&str> = factors().map(|factor| factor.name.as_str()).collect();
+    json!({ "pii_risk_score": f64::from(points) / 1_000.0, "pii_types": types })
 }
 
 fn timestamp(at_ns: u64) -> String {
