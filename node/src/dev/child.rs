@@ -4,7 +4,7 @@
 
 use std::fs::OpenOptions;
 use std::io::{Read, Seek, SeekFrom};
-use std::process::{ExitStatus, Stdio};
+use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
@@ -76,7 +76,7 @@ impl NodeProcess {
 
     /// Returns the exit status of a node that has ended.
     pub fn ended(&mut self) -> Option<String> {
-        self.child.try_wait().ok().flatten().map(|status| describe(&status))
+        self.child.try_wait().ok().flatten().map(|status| status.to_string())
     }
 
     /// Sends SIGTERM. Does nothing if the process has ended, because its id may belong to another
@@ -105,10 +105,6 @@ impl NodeProcess {
             }
         }
     }
-}
-
-fn describe(status: &ExitStatus) -> String {
-    status.to_string()
 }
 
 /// Returns the end of a node's log.

@@ -14,7 +14,7 @@ pub async fn until<O: Operation + Clone>(
     until: Instant,
     why: impl Fn(&O::Response) -> Option<String>,
 ) -> anyhow::Result<O::Response> {
-    let mut told = Told::default();
+    let mut told = String::new();
     loop {
         let why = match doors.call(operation.clone()).await {
             Ok(found) => match why(&found) {
@@ -23,7 +23,16 @@ pub async fn until<O: Operation + Clone>(
             },
             Err(error) => error.to_string(),
         };
-        told.pause(why, until).await?;
+        if Instant::now() > until {
+            let message =
+                format!("not done yet: {why}. The cluster continues; `nethical node list` shows how far it is");
+            return Err(stop(Exit::Unhealthy, message));
+        }
+        if told != why {
+            output::remark(&format!("waiting: {why}"));
+            told = why;
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
     }
 }
 
@@ -77,28 +86,4 @@ pub fn held(found: &MemberList, node: NodeId) -> Option<String> {
     let own = found.moves.iter().find(|one| one.from.contains(&node));
     let why = own.map_or("its next move begins soon".to_owned(), |one| format!("group {}: {}", one.group, one.waits));
     Some(format!("node {node} still holds {left} groups; {why}"))
-}
-
-/// The last reason that was told.
-#[derive(Default)]
-struct Told(String);
-
-impl Told {
-    /// Tells a new reason and pauses.
-    ///
-    /// # Errors
-    /// Fails with exit code 10 after `until`.
-    async fn pause(&mut self, why: String, until: Instant) -> anyhow::Result<()> {
-        if Instant::now() > until {
-            let message =
-                format!("not done yet: {why}. The cluster continues; `nethical node list` shows how far it is");
-            return Err(stop(Exit::Unhealthy, message));
-        }
-        if self.0 != why {
-            output::remark(&format!("waiting: {why}"));
-            self.0 = why;
-        }
-        tokio::time::sleep(LOOK_EVERY).await;
-        Ok(())
-    }
 }
