@@ -61,6 +61,9 @@ impl Api {
         if !tenant.is_empty() {
             spec["tenant"] = tenant.into();
         }
+        if role == "agent" {
+            spec["agents"] = json!(["bot"]);
+        }
         self.administer("POST", "/v1/keys", &spec)
     }
 
@@ -68,7 +71,8 @@ impl Api {
     fn target(&self, method: &str, path: &str, operation: &Value) -> String {
         let mut target = path.to_owned();
         if path.starts_with("/v1/keys/") {
-            target = target.replace("{id}", self.create_key("auditor", OWN)["id"].as_str().expect("an id"));
+            target =
+                target.replace("{id}", self.create_key("auditor", OWN)["credential"]["id"].as_str().expect("an id"));
         }
         let tenant = if method == "DELETE" && path == "/v1/tenants/{tenant}" { "nobody" } else { OWN };
         let rest = if path.starts_with("/log") { "entries/000" } else { "nethical/allow" };
@@ -98,7 +102,12 @@ impl Api {
     fn outcome(&self, key: &str, method: &str, path: &str, operation: &Value) -> char {
         let target = self.target(method, path, operation);
         let (status, answer) = self.send(key, method, &target, &body_of(method, path));
-        let has = |code: &str| answer.contains(&format!(r#""code":"{code}""#)) || answer.contains(&format!("{code}:"));
+        // Adapters and batches name a problem inside a 200. The list of refusals has those of others.
+        let has = |code: &str| {
+            answer.contains(code)
+                && (status != 200
+                    || !["/v1/refusals", "/metrics", "/openapi.json"].contains(&path) && !path.starts_with("/v1/audit"))
+        };
         assert!(status != 400, "{method} {target} never reaches the check of its tenant: {answer}");
         match status {
             _ if status == 401 || has("unauthenticated") => 'U',
@@ -132,7 +141,7 @@ fn body_of(method: &str, path: &str) -> Value {
         "/v1/batch/data/{path}" => json!({ "inputs": { "a": action } }),
         "/request" => json!({ "body": { "messages": [{ "role": "user", "content": "hello" }] } }),
         "/response" => json!({ "body": { "choices": [{ "message": { "role": "assistant", "content": "hello" } }] } }),
-        "/process_action" | "/evaluate" => json!({ "agent_id": "bot", "action": "search", "tenant_id": OWN }),
+        "/process_action" | "/evaluate" => json!({ "agent_id": "bot", "action": "search", "tenant": OWN }),
         _ if path.starts_with("/hooks") => {
             json!({ "hook_event_name": "PreToolUse", "session_id": "s", "tool_name": "Read", "tool_input": {} })
         }
