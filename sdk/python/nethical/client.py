@@ -13,8 +13,8 @@ from . import tracing
 from .asynchronous import AsyncNethical
 from .backoff import pauses
 from .cluster import Cluster
-from .decision import Decision, Unreadable, read, repeated
-from .errors import Denied, Misconfigured, NethicalError, Refused, Withheld
+from .decision import Decision, Denied, Unreadable, read, repeated
+from .errors import Misconfigured, NethicalError, Refused, Withheld
 from .node import Reply
 from .permit import Permit
 from .request import Options, action, new_id, parts, plain
