@@ -53,11 +53,11 @@ const SECURITY_HEADERS: [(&str, &str); 6] = [
 /// Wraps a route's handler in all layers.
 pub fn around(handler: MethodRouter, door: &Arc<Door>, route: &'static Route) -> MethodRouter {
     let routed = Routed::new(door.clone(), route);
-    let worth_it = DefaultPredicate::new().and(SizeAbove::new(COMPRESSED_BYTES_MIN.into()));
+    let worth_it = DefaultPredicate::new().and(SizeAbove::new(COMPRESSED_BYTES_MIN));
     let compression = CompressionLayer::new().quality(CompressionLevel::Fastest).compress_when(worth_it);
-    let handler: MethodRouter = handler.route_layer(from_fn_with_state(routed.clone(), read));
-    let handler: MethodRouter = handler.route_layer(RequestDecompressionLayer::new().pass_through_unaccepted(true));
-    handler.route_layer((from_fn_with_state(routed, admit), compression))
+    let handler: MethodRouter = handler.layer(from_fn_with_state(routed.clone(), read));
+    let handler: MethodRouter = handler.layer(RequestDecompressionLayer::new().pass_through_unaccepted(true));
+    handler.layer((from_fn_with_state(routed, admit), compression))
 }
 
 /// Turns a handler's result into a response, for the layers around it.
