@@ -26,7 +26,7 @@ mod open;
 mod place;
 mod transport;
 
-pub use place::Place;
+pub use place::StoreLocation;
 
 /// Maximum number of calls at a time. Others wait within their own time limit. Each call holds at
 /// most one object in memory.
@@ -69,11 +69,15 @@ impl StoreObjects {
     ///
     /// # Errors
     /// Returns a sentence that says what to do if the place cannot be used.
-    pub fn open(place: &Place, environment: &[(String, String)], clock: Arc<dyn Clock>) -> Result<Self, String> {
+    pub fn open(
+        place: &StoreLocation,
+        environment: &[(String, String)],
+        clock: Arc<dyn Clock>,
+    ) -> Result<Self, String> {
         let (store, prefix) = open::open(place, environment)?;
         let folder = match place {
-            Place::Folder(folder) => Some(folder.clone()),
-            Place::Bucket { .. } => None,
+            StoreLocation::Folder(folder) => Some(folder.clone()),
+            StoreLocation::Bucket { .. } => None,
         };
         let inner = Inner { clock, store, folder, prefix, calls: Semaphore::new(CALLS_MAX) };
         Ok(Self { inner: Arc::new(inner) })

@@ -65,7 +65,7 @@ mod twin;
 mod warnings;
 
 use accept::Home;
-pub use addresses::{Found, Resolve};
+pub use addresses::{Resolution, Resolve};
 pub use counters::{WireCounters, WireCounts};
 pub use ground::Ground;
 use peer::Peer;
@@ -273,7 +273,7 @@ impl Wire for QuicWire {
 
     fn serve(&self, service: Arc<dyn Service>) {
         assert!(self.service.set(service.clone()).is_ok(), "Wire::serve is called once");
-        let door = accept::Door::new(
+        let door = accept::PeerAcceptor::new(
             self.scope.clone(),
             self.clock.clone(),
             self.home.clone(),

@@ -23,7 +23,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 
-use nethical_host::objects::{Place, StoreObjects};
+use nethical_host::objects::{StoreLocation, StoreObjects};
 use nethical_world::clock::RealClock;
 use nethical_world::{ObjectError, Objects};
 
@@ -36,7 +36,7 @@ const LARGE_BYTES: usize = 9 * 1024 * 1024 + 17;
 #[ignore = "needs NETHICAL_TEST_S3: the URL of a bucket"]
 async fn a_real_store_keeps_its_promises() {
     let place = std::env::var("NETHICAL_TEST_S3").expect("NETHICAL_TEST_S3 names a store");
-    let place = Place::parse(&place).expect("NETHICAL_TEST_S3 is a place");
+    let place = StoreLocation::parse(&place).expect("NETHICAL_TEST_S3 is a place");
     let environment: Vec<_> = std::env::vars().collect();
     let store = StoreObjects::open(&place, &environment, Arc::new(RealClock::new())).expect("the store opens");
     let folder = format!("nethical-test-{}", std::process::id());
@@ -49,10 +49,13 @@ async fn a_real_store_keeps_its_promises() {
 }
 
 /// A missing bucket must not look like an empty one.
-async fn no_bucket(place: &Place, environment: &[(String, String)]) {
-    let Place::Bucket { kind, prefix, .. } = place else { return };
-    let wrong =
-        Place::Bucket { kind: *kind, bucket: "nethical-test-no-such-bucket".to_owned(), prefix: prefix.clone() };
+async fn no_bucket(place: &StoreLocation, environment: &[(String, String)]) {
+    let StoreLocation::Bucket { kind, prefix, .. } = place else { return };
+    let wrong = StoreLocation::Bucket {
+        kind: *kind,
+        bucket: "nethical-test-no-such-bucket".to_owned(),
+        prefix: prefix.clone(),
+    };
     let store = StoreObjects::open(&wrong, environment, Arc::new(RealClock::new())).expect("the store opens");
     for told in [
         store.put("a", Bytes::new()).await.expect_err("no bucket"),

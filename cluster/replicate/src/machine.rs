@@ -154,7 +154,7 @@ impl openraft::storage::RaftSnapshotBuilder<Types> for Builder {
 
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
         let body = self.body.clone().map_err(stop)?;
-        let found = snapshot::Found { meta: self.meta.clone(), body };
+        let found = snapshot::LoadedSnapshot { meta: self.meta.clone(), body };
         self.keeper.save(&found, self.leaves).await?;
         Ok(Snapshot { meta: found.meta, snapshot: found.body })
     }

@@ -26,7 +26,7 @@ pub type SealBarrier = Arc<dyn Fn(u64) -> BoxFuture<'static, io::Result<()>> + S
 
 /// A snapshot in memory.
 #[derive(Clone)]
-pub struct Found {
+pub struct LoadedSnapshot {
     /// Metadata of the covered log.
     pub meta: SnapshotMeta,
     /// State of the machine in bytes.
@@ -60,7 +60,7 @@ impl SnapshotKeeper {
     }
 
     /// Saves a local snapshot after audit segments cover its `leaves`.
-    pub async fn save(&self, found: &Found, leaves: u64) -> io::Result<()> {
+    pub async fn save(&self, found: &LoadedSnapshot, leaves: u64) -> io::Result<()> {
         (self.barrier)(leaves).await?;
         self.write(found).await?;
         sometimes!(true, "a snapshot was written");
@@ -71,12 +71,12 @@ impl SnapshotKeeper {
     /// the replica's audit log is incomplete.
     pub async fn installed(&self, meta: &SnapshotMeta, body: SnapshotData) -> io::Result<()> {
         nethical_world::pass(&*self.clock, "snapshot.install").await;
-        self.write(&Found { meta: meta.clone(), body }).await
+        self.write(&LoadedSnapshot { meta: meta.clone(), body }).await
     }
 
     /// Writes a snapshot unless a newer one exists. While a local snapshot waits for the sealer, a
     /// leader's newer one may arrive, and the log before that one is gone.
-    async fn write(&self, found: &Found) -> io::Result<()> {
+    async fn write(&self, found: &LoadedSnapshot) -> io::Result<()> {
         let mut newest = self.newest.lock().await;
         if *newest > found.meta.last_log_id {
             sometimes!(true, "a snapshot came too late to be the newest");
@@ -100,7 +100,7 @@ impl SnapshotKeeper {
 
     /// Loads the newest snapshot, if there is one. A damaged file is an error: the replica is lost,
     /// not empty.
-    pub async fn load(&self) -> io::Result<Option<Found>> {
+    pub async fn load(&self) -> io::Result<Option<LoadedSnapshot>> {
         if !self.disk.list("snap").await?.contains(&self.name()) {
             return Ok(None);
         }
@@ -123,7 +123,7 @@ impl SnapshotKeeper {
     }
 }
 
-fn decode(bytes: &[u8]) -> Result<Found, String> {
+fn decode(bytes: &[u8]) -> Result<LoadedSnapshot, String> {
     let (header, meta, end) = frame::decode(bytes).map_err(|error| error.to_string())?;
     if header.kind != KIND_META {
         return Err(format!("frame kind {}", header.kind));
@@ -139,7 +139,7 @@ fn decode(bytes: &[u8]) -> Result<Found, String> {
         return Err("its digest does not match".to_owned());
     }
     let meta = SnapshotMeta::try_from(&meta).map_err(|error| error.to_string())?;
-    Ok(Found { meta, body: Arc::new(body.to_vec()) })
+    Ok(LoadedSnapshot { meta, body: Arc::new(body.to_vec()) })
 }
 
 #[cfg(test)]
@@ -167,9 +167,9 @@ mod tests {
         }
     }
 
-    fn of(index: u64) -> Found {
+    fn of(index: u64) -> LoadedSnapshot {
         let meta = SnapshotMeta { last_log_id: Some(log_id(1, index)), last_membership: StoredMembership::default() };
-        Found { meta, body: Arc::new(index.to_le_bytes().to_vec()) }
+        LoadedSnapshot { meta, body: Arc::new(index.to_le_bytes().to_vec()) }
     }
 
     #[tokio::test]

@@ -59,7 +59,7 @@ pub(super) async fn check_file(
 }
 
 /// Result of a check. Describes the damage, if there is any.
-type Found = Result<(), (Fault, String)>;
+type ScrubResult = Result<(), (Fault, String)>;
 
 impl AuditStore {
     /// First leaves of the closed segments, in order.
@@ -112,7 +112,7 @@ impl AuditStore {
     }
 
     /// Reads and checks the whole file. Any read error counts as damage, because the data is lost.
-    async fn examine(&self, target: &Target, rule: &Rule, pace: &Pace<'_>) -> (u64, Found) {
+    async fn examine(&self, target: &Target, rule: &Rule, pace: &Pace<'_>) -> (u64, ScrubResult) {
         let (first, last) = (target.seal.meta.first_index, target.seal.next_index() - 1);
         let all = |flaw, why| (0, Err((Fault { first, last, flaw }, why)));
         let file = match self.open_closed(&target.segment).await {

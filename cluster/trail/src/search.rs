@@ -78,7 +78,7 @@ pub struct Hit {
 
 /// Result of a search.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Found {
+pub struct SearchResult {
     /// Matching entries in the requested order.
     pub hits: Vec<Hit>,
     /// Position to continue from: the next [`Search::from`].
@@ -155,7 +155,7 @@ struct Walk<'a> {
     text_bytes: usize,
     /// True after enough text indexes were used. The search then ends after the current segment.
     has_asked: bool,
-    found: Found,
+    found: SearchResult,
     size: u64,
     frames: usize,
     segments: usize,
@@ -168,7 +168,7 @@ impl AuditStore {
     /// # Errors
     /// Fails if a segment is damaged or unreadable, or if leaves are still being fetched. Another
     /// replica may have them.
-    pub async fn search(&self, cache: &IndexCache, search: &Search) -> io::Result<Found> {
+    pub async fn search(&self, cache: &IndexCache, search: &Search) -> io::Result<SearchResult> {
         self.search_with(cache, search, None).await
     }
 
@@ -182,7 +182,7 @@ impl AuditStore {
         cache: &IndexCache,
         search: &Search,
         look_for: Option<Look<'_>>,
-    ) -> io::Result<Found> {
+    ) -> io::Result<SearchResult> {
         let size = self.trail.end();
         if search.order == Order::Descending && search.from.is_some_and(|from| from > size) {
             return Err(late());
@@ -396,7 +396,7 @@ impl<'a> Walk<'a> {
             Order::Descending => search.from.unwrap_or(size).min(size),
         };
         let reached_ns = if search.order == Order::Ascending { 0 } else { u64::MAX };
-        let found = Found { reached, reached_ns, ..Found::default() };
+        let found = SearchResult { reached, reached_ns, ..SearchResult::default() };
         let mut walk =
             Self { search, look: None, text_bytes: 0, has_asked: false, found, size, frames: 0, segments: 0, bytes: 0 };
         walk.note_end();

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use nethical_cluster::runtime::options::Witness;
-use nethical_host::objects::Place;
+use nethical_host::objects::StoreLocation;
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::members::edits;
 
@@ -184,7 +184,7 @@ declare_settings! {
         "Who is shown the cluster log's checkpoints: `URL VKEY`, with commas between several. The same on every node.";
     warm_after_s: u64 = "audit.warm_after_s", Integer(0, 1 << 40), default("604800"),
         "Audit segments whose newest entry is older than this many seconds are moved to the warm tier; 0 never moves one.";
-    cold: Option<Place> = "audit.cold_url", Objects, default(""),
+    cold: Option<StoreLocation> = "audit.cold_url", Objects, default(""),
         "Object store of the cold tier: file:///FOLDER, s3://, gs:// or az://BUCKET/PREFIX; empty for none. The same on every node.";
     cold_after_s: u64 = "audit.cold_after_s", Integer(0, 1 << 40), default("2592000"),
         "Warm segments whose newest entry is older than this many seconds are moved to audit.cold_url; 0 never moves one.";
@@ -222,7 +222,7 @@ parsers! {
     bool, u32, u64, usize, String, PathBuf, SocketAddr, NodeId => text.parse().ok();
     Vec<Network> => Network::parse_list(text).ok();
     Vec<Witness> => Witness::parse_list(text).ok();
-    Place => Place::parse(text).ok();
+    StoreLocation => StoreLocation::parse(text).ok();
     &'static ResidencyPolicy => region::residency(text);
     LogFormat => Some(if text == "json" { LogFormat::Json } else { LogFormat::Text });
 }
@@ -273,7 +273,7 @@ pub fn fault(kind: Kind, value: &str) -> Option<String> {
         },
         Witnesses => Witness::parse_list(value).err(),
         Objects if value.is_empty() => None,
-        Objects => Place::parse(value).err(),
+        Objects => StoreLocation::parse(value).err(),
         Url if value.is_empty() => None,
         Url => match value.parse::<reqwest::Url>() {
             Ok(url) if matches!(url.scheme(), "http" | "https") => None,

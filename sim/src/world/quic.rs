@@ -16,7 +16,7 @@ use rcgen::{
 };
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 
-use nethical_host::quic::{Found, Ground, QueueBounds, QuicError, QuicOptions, QuicWire};
+use nethical_host::quic::{Ground, QueueBounds, QuicError, QuicOptions, QuicWire, Resolution};
 use nethical_protocol::ids::NodeId;
 use nethical_world::{Clock, Scope};
 
@@ -105,7 +105,7 @@ impl QuicNetwork {
 }
 
 /// Refuses every name: the simulated network knows nodes by their addresses.
-fn no_names(name: &str) -> BoxFuture<'static, Found> {
+fn no_names(name: &str) -> BoxFuture<'static, Resolution> {
     let error = io::Error::new(io::ErrorKind::NotFound, format!("{name} is no address"));
     futures::future::ready(Err(error)).boxed()
 }

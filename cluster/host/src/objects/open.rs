@@ -12,7 +12,7 @@ use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::{BackoffConfig, ObjectStore, RetryConfig};
 
-use super::place::{Kind, Place};
+use super::place::{Kind, StoreLocation};
 use super::transport::Transport;
 
 /// Maximum number of retries after a failed request. Callers try again later anyway.
@@ -23,10 +23,10 @@ const RETRY_PATIENCE: Duration = Duration::from_secs(20);
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(2));
 
 /// Opens the store. Also returns the prefix of all its names.
-pub fn open(place: &Place, environment: &[(String, String)]) -> Result<(Box<dyn ObjectStore>, Path), String> {
+pub fn open(place: &StoreLocation, environment: &[(String, String)]) -> Result<(Box<dyn ObjectStore>, Path), String> {
     let (kind, bucket, prefix) = match place {
-        Place::Folder(path) => return Ok((folder(path)?, Path::default())),
-        Place::Bucket { kind, bucket, prefix } => (*kind, bucket, prefix),
+        StoreLocation::Folder(path) => return Ok((folder(path)?, Path::default())),
+        StoreLocation::Bucket { kind, bucket, prefix } => (*kind, bucket, prefix),
     };
     let prefix = Path::parse(prefix).map_err(|error| error.to_string())?;
     let transport = Transport::new()?;

@@ -24,7 +24,7 @@ pub enum Kind {
 
 /// Location of an object store.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Place {
+pub enum StoreLocation {
     /// A folder. It must exist.
     Folder(PathBuf),
     /// A bucket of a service.
@@ -38,7 +38,7 @@ pub enum Place {
     },
 }
 
-impl Place {
+impl StoreLocation {
     /// Reads a URL, or a plain absolute path.
     ///
     /// # Errors
@@ -76,7 +76,7 @@ impl Place {
     }
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for StoreLocation {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Folder(path) => write!(out, "file://{}", path.display()),
@@ -94,13 +94,13 @@ impl fmt::Display for Place {
 }
 
 /// Parses an absolute path literally; it has no escape sequences.
-fn folder(text: &str, path: &str) -> Result<Place, String> {
+fn folder(text: &str, path: &str) -> Result<StoreLocation, String> {
     let folder = PathBuf::from(path);
     let is_plain = folder.components().all(|part| matches!(part, Component::Normal(_) | Component::RootDir));
     if !folder.is_absolute() || !is_plain || folder.parent().is_none() {
         return Err(format!("{text:?} is no absolute path of a folder; {FORMS}"));
     }
-    Ok(Place::Folder(folder))
+    Ok(StoreLocation::Folder(folder))
 }
 
 fn is_bucket(name: &str) -> bool {
@@ -124,9 +124,9 @@ mod tests {
             ("gs://bucket_1/audit/", "gs://bucket_1/audit"),
             ("az://container/audit", "az://container/audit"),
         ] {
-            let place = Place::parse(text).unwrap_or_else(|error| panic!("{text}: {error}"));
+            let place = StoreLocation::parse(text).unwrap_or_else(|error| panic!("{text}: {error}"));
             assert_eq!(place.to_string(), written, "{text}");
-            assert_eq!(Place::parse(&place.to_string()), Ok(place), "{text}");
+            assert_eq!(StoreLocation::parse(&place.to_string()), Ok(place), "{text}");
         }
     }
 
@@ -157,10 +157,10 @@ mod tests {
             "s3://bucket/a?b",
             "gs://bu cket",
         ] {
-            let told = Place::parse(text).expect_err(text);
+            let told = StoreLocation::parse(text).expect_err(text);
             assert!(told.contains("s3://BUCKET/PREFIX"), "{text}: {told}");
         }
-        let told = Place::parse("https://example.org/bucket").expect_err("an endpoint");
+        let told = StoreLocation::parse("https://example.org/bucket").expect_err("an endpoint");
         assert!(told.contains("AWS_ENDPOINT"), "{told}");
     }
 }

@@ -11,7 +11,7 @@ use super::*;
 
 fn folder() -> (TempDir, StoreObjects) {
     let folder = tempfile::tempdir().unwrap();
-    let place = Place::parse(folder.path().to_str().unwrap()).unwrap();
+    let place = StoreLocation::parse(folder.path().to_str().unwrap()).unwrap();
     let store = StoreObjects::open(&place, &[], Arc::new(RealClock::new())).unwrap();
     (folder, store)
 }
@@ -104,7 +104,7 @@ async fn a_store_that_is_away_is_unavailable_soon_and_says_why() {
         ("AWS_PROFILE", "not for us"),
     ];
     let environment = environment.map(|(name, value)| (name.to_owned(), value.to_owned()));
-    let place = Place::parse("s3://bucket/prefix").unwrap();
+    let place = StoreLocation::parse("s3://bucket/prefix").unwrap();
     let store = StoreObjects::open(&place, &environment, Arc::new(RealClock::new())).unwrap();
     let Err(ObjectError::Unavailable(why)) = store.get("a", 0..1).await else { panic!("somebody listens") };
     assert!(why.contains("refused"), "{why}");
@@ -144,7 +144,7 @@ fn what_cannot_be_opened_says_what_to_do() {
     let open = |text: &str, environment: &[(&str, &str)]| {
         let environment: Vec<_> =
             environment.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-        let place = Place::parse(text).unwrap();
+        let place = StoreLocation::parse(text).unwrap();
         StoreObjects::open(&place, &environment, Arc::new(RealClock::new())).err()
     };
     assert!(open("/no/such/folder", &[]).unwrap().contains("make it, or mount"));

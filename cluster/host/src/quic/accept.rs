@@ -30,7 +30,7 @@ const CONNECTIONS_MAX: usize = 512;
 
 /// Everything needed to serve peers.
 #[derive(Clone)]
-pub(super) struct Door {
+pub(super) struct PeerAcceptor {
     scope: Scope,
     clock: Arc<dyn Clock>,
     service: Arc<dyn Service>,
@@ -51,7 +51,7 @@ pub(super) struct Home {
     pub(super) members: Arc<Members>,
 }
 
-impl Door {
+impl PeerAcceptor {
     pub(super) fn new(
         scope: Scope,
         clock: Arc<dyn Clock>,

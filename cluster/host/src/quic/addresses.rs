@@ -23,13 +23,13 @@ const ADDRESSES_MAX: usize = 16;
 
 /// Looks up the present addresses of `host:port`, the best ones first. It never gets an IP address.
 /// It may take its time: the dialer bounds its own wait, and asks one question at a time.
-pub type Resolve = dyn Fn(&str) -> BoxFuture<'static, Found> + Send + Sync;
+pub type Resolve = dyn Fn(&str) -> BoxFuture<'static, Resolution> + Send + Sync;
 
 /// Addresses behind a name, or the resolver's error.
-pub type Found = io::Result<Vec<SocketAddr>>;
+pub type Resolution = io::Result<Vec<SocketAddr>>;
 
 /// Asks the operating system.
-pub(super) fn ask_system(name: &str) -> BoxFuture<'static, Found> {
+pub(super) fn ask_system(name: &str) -> BoxFuture<'static, Resolution> {
     let name = name.to_owned();
     async move { Ok(tokio::net::lookup_host(name).await?.collect()) }.boxed()
 }
@@ -41,7 +41,7 @@ pub(super) struct Addresses {
     resolve: Arc<Resolve>,
     /// A name, and the resolver's answer to come. The question outlives the dial that asked it, so
     /// a slow resolver never has more than one of a dialer.
-    asked: Option<(String, JoinHandle<Found>)>,
+    asked: Option<(String, JoinHandle<Resolution>)>,
     turns: Turns,
 }
 

@@ -45,7 +45,8 @@ impl LaneQueue {
 
     /// Queues a call. Returns the reason if the queue has no room.
     pub(super) fn push(&self, kind: u16, body: Bytes) -> Result<Waiting, &'static str> {
-        let room = Room::take(&self.bytes, body.len(), self.bytes_max).ok_or("the lane's queue is full of bytes")?;
+        let room =
+            BytePermit::take(&self.bytes, body.len(), self.bytes_max).ok_or("the lane's queue is full of bytes")?;
         let (sender, answer) = oneshot::channel();
         let ticket = Arc::new(Ticket::default());
         let queued = Queued { kind, body, ticket: ticket.clone(), answer: sender, _room: room };
@@ -63,16 +64,16 @@ pub(super) struct Queued {
     pub(super) body: Bytes,
     pub(super) ticket: Arc<Ticket>,
     pub(super) answer: oneshot::Sender<Answer>,
-    _room: Room,
+    _room: BytePermit,
 }
 
 /// Share of a queue's byte limit. Released when dropped.
-struct Room {
+struct BytePermit {
     bytes: Arc<AtomicUsize>,
     taken: usize,
 }
 
-impl Room {
+impl BytePermit {
     fn take(bytes: &Arc<AtomicUsize>, taken: usize, most: usize) -> Option<Self> {
         let before = bytes.fetch_add(taken, Ordering::Relaxed);
         let room = Self { bytes: bytes.clone(), taken };
@@ -80,7 +81,7 @@ impl Room {
     }
 }
 
-impl Drop for Room {
+impl Drop for BytePermit {
     fn drop(&mut self) {
         self.bytes.fetch_sub(self.taken, Ordering::Relaxed);
     }

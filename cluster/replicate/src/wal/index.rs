@@ -23,7 +23,7 @@ pub(super) struct Location {
 
 /// Location of an entry's bytes.
 #[derive(Debug, Clone)]
-pub(super) enum Place {
+pub(super) enum PayloadSource {
     /// Not durable yet. The ticket distinguishes entries that were queued at the same index one
     /// after the other.
     Queued { ticket: u64, payload: Bytes },
@@ -34,14 +34,14 @@ pub(super) enum Place {
 #[derive(Debug, Clone)]
 struct Slot {
     term: u64,
-    place: Place,
+    place: PayloadSource,
 }
 
 impl Slot {
     fn bytes(&self) -> u64 {
         match &self.place {
-            Place::Queued { payload, .. } => record_bytes(payload.len()) as u64,
-            Place::Written(location) => u64::from(location.bytes),
+            PayloadSource::Queued { payload, .. } => record_bytes(payload.len()) as u64,
+            PayloadSource::Written(location) => u64::from(location.bytes),
         }
     }
 }
@@ -106,10 +106,10 @@ pub(super) struct Bounds {
 }
 
 /// An entry found in the index.
-pub(super) struct Found {
+pub(super) struct IndexedEntry {
     pub(super) index: u64,
     pub(super) term: u64,
-    pub(super) place: Place,
+    pub(super) place: PayloadSource,
 }
 
 /// Entries of all groups.
@@ -121,7 +121,7 @@ pub(super) struct Index {
 impl Index {
     /// Adds an entry. If it would leave a gap or an overlap, refuses it and returns the expected
     /// index.
-    pub(super) fn push(&mut self, group: GroupId, index: u64, term: u64, place: Place) -> Result<(), u64> {
+    pub(super) fn push(&mut self, group: GroupId, index: u64, term: u64, place: PayloadSource) -> Result<(), u64> {
         let entries = self.groups.entry(group).or_default();
         match entries.next() {
             Some(next) if next != index => Err(next),
@@ -134,7 +134,7 @@ impl Index {
 
     /// Adds a recovered entry. A group's first entries may have been in a recycled segment. In that
     /// case a later purge covers them; the caller checks this at the end.
-    pub(super) fn restore(&mut self, group: GroupId, index: u64, term: u64, place: Place) -> Result<(), u64> {
+    pub(super) fn restore(&mut self, group: GroupId, index: u64, term: u64, place: PayloadSource) -> Result<(), u64> {
         let entries = self.groups.entry(group).or_default();
         match entries.next() {
             Some(next) if index < next || (index > next && !entries.slots.is_empty()) => Err(next),
@@ -172,21 +172,21 @@ impl Index {
         let Some(entries) = self.groups.get_mut(&group) else { return };
         let position = index.checked_sub(entries.first).and_then(|position| usize::try_from(position).ok());
         if let Some(slot) = position.and_then(|position| entries.slots.get_mut(position))
-            && matches!(slot.place, Place::Queued { ticket, .. } if ticket == queued)
+            && matches!(slot.place, PayloadSource::Queued { ticket, .. } if ticket == queued)
         {
-            slot.place = Place::Written(location);
+            slot.place = PayloadSource::Written(location);
         }
     }
 
     /// Existing entries of `range`.
-    pub(super) fn find(&self, group: GroupId, range: Range<u64>) -> Vec<Found> {
+    pub(super) fn find(&self, group: GroupId, range: Range<u64>) -> Vec<IndexedEntry> {
         let Some(entries) = self.groups.get(&group) else { return Vec::new() };
         let (from, to) = (range.start.max(entries.first), range.end.min(entries.end()));
         let indexes = from..to.max(from);
         indexes
             .filter_map(|index| {
                 let slot = entries.slots.get(usize::try_from(index - entries.first).ok()?)?;
-                Some(Found { index, term: slot.term, place: slot.place.clone() })
+                Some(IndexedEntry { index, term: slot.term, place: slot.place.clone() })
             })
             .collect()
     }
@@ -239,8 +239,8 @@ impl Index {
 /// none is.
 fn front_epoch(entries: &Entries) -> Option<u64> {
     match entries.slots.front()?.place {
-        Place::Queued { .. } => None,
-        Place::Written(location) => Some(location.epoch),
+        PayloadSource::Queued { .. } => None,
+        PayloadSource::Written(location) => Some(location.epoch),
     }
 }
 
@@ -250,8 +250,8 @@ mod tests {
 
     const GROUP: GroupId = GroupId(4);
 
-    fn written(epoch: u64) -> Place {
-        Place::Written(Location { epoch, offset: 0, bytes: 100 })
+    fn written(epoch: u64) -> PayloadSource {
+        PayloadSource::Written(Location { epoch, offset: 0, bytes: 100 })
     }
 
     fn filled(indexes: Range<u64>) -> Index {
@@ -296,7 +296,7 @@ mod tests {
     #[test]
     fn only_the_entry_that_was_written_is_settled() {
         let mut index = Index::default();
-        let queued = |ticket| Place::Queued { ticket, payload: Bytes::from_static(b"x") };
+        let queued = |ticket| PayloadSource::Queued { ticket, payload: Bytes::from_static(b"x") };
         index.push(GROUP, 1, 1, queued(10)).unwrap();
         index.truncate(GROUP, None);
         index.push(GROUP, 1, 2, queued(11)).unwrap();

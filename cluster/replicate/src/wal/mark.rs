@@ -21,7 +21,7 @@ const PATHS: [&str; 2] = ["wal/mark.0", "wal/mark.1"];
 
 /// Content of the mark files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Mark {
+pub(super) enum MarkState {
     /// The files do not exist.
     Absent,
     /// Files exist, but none is valid. A crash cannot cause this: one file is durable before the
@@ -38,8 +38,8 @@ fn bytes_of(sequence: u64) -> Bytes {
 }
 
 /// Reads both files. `names` lists the files in the log's folder.
-pub(super) async fn read(disk: &dyn Disk, names: &[String]) -> io::Result<Mark> {
-    let mut mark = Mark::Absent;
+pub(super) async fn read(disk: &dyn Disk, names: &[String]) -> io::Result<MarkState> {
+    let mut mark = MarkState::Absent;
     for (slot, path) in PATHS.into_iter().enumerate() {
         if !names.iter().any(|name| path.ends_with(name.as_str())) {
             continue;
@@ -49,9 +49,9 @@ pub(super) async fn read(disk: &dyn Disk, names: &[String]) -> io::Result<Mark> 
         let bytes = file.read_at(0, HEADER_BYTES).await?;
         let found = decode(&bytes, Seed::OPEN).filter(|record| record.header.kind == Kind::Mark);
         match (found.map(|record| record.header.index), mark) {
-            (Some(sequence), Mark::At { sequence: other, .. }) if other >= sequence => {}
-            (Some(sequence), _) => mark = Mark::At { sequence, slot },
-            (None, Mark::Absent) => mark = Mark::Unreadable,
+            (Some(sequence), MarkState::At { sequence: other, .. }) if other >= sequence => {}
+            (Some(sequence), _) => mark = MarkState::At { sequence, slot },
+            (None, MarkState::Absent) => mark = MarkState::Unreadable,
             (None, _) => {}
         }
     }
@@ -82,10 +82,15 @@ impl Wanted {
 
 impl Marker {
     /// Opens the files and creates missing ones. If neither is valid, writes `sequence` to both.
-    pub(super) async fn open(disk: &dyn Disk, mark: Mark, sequence: u64, wanted: Arc<Wanted>) -> io::Result<Marker> {
+    pub(super) async fn open(
+        disk: &dyn Disk,
+        mark: MarkState,
+        sequence: u64,
+        wanted: Arc<Wanted>,
+    ) -> io::Result<Marker> {
         let files = [disk.open(PATHS[0], true).await?, disk.open(PATHS[1], true).await?];
         let slot = match mark {
-            Mark::At { slot, .. } => {
+            MarkState::At { slot, .. } => {
                 // A killed process may have left its last mark only in the page cache. If a crash
                 // then tore the next write too, no valid mark would remain.
                 for file in &files {
@@ -93,7 +98,7 @@ impl Marker {
                 }
                 slot
             }
-            Mark::Absent | Mark::Unreadable => {
+            MarkState::Absent | MarkState::Unreadable => {
                 for file in &files {
                     file.write_and_sync(0, bytes_of(sequence)).await?;
                 }
@@ -133,7 +138,7 @@ mod tests {
 
     use super::*;
 
-    async fn found(disk: &MemoryDisk) -> Mark {
+    async fn found(disk: &MemoryDisk) -> MarkState {
         read(disk, &disk.list(FOLDER).await.unwrap()).await.unwrap()
     }
 
@@ -150,7 +155,7 @@ mod tests {
     async fn check_crashes(images: &[DiskImage], sequence: u64) {
         for image in images.iter().flat_map(DiskImage::crashes) {
             let mark = found(&MemoryDisk::from_image(image)).await;
-            let Mark::At { sequence: found, .. } = mark else { panic!("no mark is left of {sequence}") };
+            let MarkState::At { sequence: found, .. } = mark else { panic!("no mark is left of {sequence}") };
             assert!(found == sequence || found + 1 == sequence, "{found} after {sequence}");
         }
     }
@@ -158,8 +163,8 @@ mod tests {
     async fn started() -> (MemoryDisk, Marker) {
         let disk = MemoryDisk::new();
         disk.create_dir(FOLDER).await.unwrap();
-        assert_eq!(found(&disk).await, Mark::Absent);
-        let marker = Marker::open(&disk, Mark::Absent, 0, Arc::default()).await.unwrap();
+        assert_eq!(found(&disk).await, MarkState::Absent);
+        let marker = Marker::open(&disk, MarkState::Absent, 0, Arc::default()).await.unwrap();
         (disk, marker)
     }
 
@@ -170,11 +175,11 @@ mod tests {
             let images = write_watched(&disk, &mut marker, sequence).await;
             check_crashes(&images, sequence).await;
         }
-        assert!(matches!(found(&disk).await, Mark::At { sequence: 19, .. }));
+        assert!(matches!(found(&disk).await, MarkState::At { sequence: 19, .. }));
         assert!(disk.flip("wal/mark.0", 9, 1));
-        assert_eq!(found(&disk).await, Mark::At { sequence: 18, slot: 1 });
+        assert_eq!(found(&disk).await, MarkState::At { sequence: 18, slot: 1 });
         assert!(disk.flip("wal/mark.1", 9, 1));
-        assert_eq!(found(&disk).await, Mark::Unreadable);
+        assert_eq!(found(&disk).await, MarkState::Unreadable);
     }
 
     #[tokio::test]

@@ -9,9 +9,9 @@ use nethical_protocol::sometimes;
 use nethical_world::{Disk, Scope};
 
 use super::index::Index;
-use super::mark::{Mark, Marker, Wanted};
+use super::mark::{MarkState, Marker, Wanted};
 use super::queue::{Closed, SegmentFile, Shared};
-use super::recover::{self, End, Found, Heads};
+use super::recover::{self, End, Heads, RecoveredLog};
 use super::segment::{FOLDER, FreeFile, Pool};
 use super::writer::{Current, Writer};
 use super::{Recovered, RecoveredGroup, Wal, WalError, WalOptions};
@@ -48,7 +48,7 @@ async fn start(
     disk: Arc<dyn Disk>,
     scope: Scope,
     options: WalOptions,
-    found: Found,
+    found: RecoveredLog,
     shared: Arc<Shared>,
     wal: &Wal,
 ) -> Result<(), WalError> {
@@ -85,7 +85,7 @@ fn build(
     disk: Arc<dyn Disk>,
     scope: Scope,
     options: WalOptions,
-    mut found: Found,
+    mut found: RecoveredLog,
     shared: Arc<Shared>,
     mark: Arc<Wanted>,
 ) -> Writer {
@@ -119,8 +119,8 @@ fn build(
 }
 
 /// Drops the recovered state, except the sequence and epoch numbers that must not be reused.
-fn drop_everything(found: &mut Found, segment_bytes: u64) {
-    let marked = if let Mark::At { sequence, .. } = found.mark { sequence } else { 0 };
+fn drop_everything(found: &mut RecoveredLog, segment_bytes: u64) {
+    let marked = if let MarkState::At { sequence, .. } = found.mark { sequence } else { 0 };
     let sequence = found.end.map_or(0, |end| end.sequence).max(marked);
     found.end = Some(End { sequence, epoch: 0, position: 0, oldest_epoch: 0 });
     found.index = Index::default();
@@ -132,12 +132,12 @@ fn drop_everything(found: &mut Found, segment_bytes: u64) {
     (found.lost_tail, found.rot, found.torn_bytes) = (false, None, 0);
 }
 
-fn readable(found: &Found) -> BTreeMap<u64, SegmentFile> {
+fn readable(found: &RecoveredLog) -> BTreeMap<u64, SegmentFile> {
     let file = |segment: &recover::Segment| SegmentFile { file: segment.file.clone(), seed: segment.head.seed() };
     found.chain.iter().map(|segment| (segment.head.epoch, file(segment))).collect()
 }
 
-fn describe(found: &Found) -> Recovered {
+fn describe(found: &RecoveredLog) -> Recovered {
     let mut groups: BTreeMap<GroupId, RecoveredGroup> = BTreeMap::new();
     for (group, Heads { vote, committed, purged }) in &found.heads {
         let entry = groups.entry(*group).or_default();

@@ -16,7 +16,7 @@ use nethical_protocol::buggify;
 use nethical_protocol::ids::GroupId;
 use nethical_world::File;
 
-use super::index::{Index, Location, Place};
+use super::index::{Index, Location, PayloadSource};
 use super::record::{Seed, record_bytes};
 use super::{Done, WalEntry, WalStats};
 
@@ -337,7 +337,7 @@ impl State {
     ) {
         let ticket = self.next_ticket;
         for entry in &entries {
-            let place = Place::Queued { ticket: self.next_ticket, payload: entry.payload.clone() };
+            let place = PayloadSource::Queued { ticket: self.next_ticket, payload: entry.payload.clone() };
             self.next_ticket += 1;
             self.index.push(group, entry.index, entry.term, place).expect("check_order has passed these entries");
         }

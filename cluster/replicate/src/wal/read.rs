@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 use nethical_protocol::ids::GroupId;
 
 use super::WalEntry;
-use super::index::{Found, Location, Place};
+use super::index::{IndexedEntry, Location, PayloadSource};
 use super::queue::{SegmentFile, Shared};
 use super::record::{self, Kind};
 
@@ -71,10 +71,10 @@ fn plan(shared: &Shared, group: GroupId, range: Range<u64>) -> io::Result<(Vec<W
     let state = shared.state.lock();
     let mut entries = Vec::new();
     let mut runs: Vec<Run> = Vec::new();
-    for Found { index, term, place } in state.index.find(group, range) {
+    for IndexedEntry { index, term, place } in state.index.find(group, range) {
         let payload = match place {
-            Place::Queued { payload, .. } => payload,
-            Place::Written(location) => {
+            PayloadSource::Queued { payload, .. } => payload,
+            PayloadSource::Written(location) => {
                 let position = entries.len();
                 match runs.last_mut() {
                     Some(run) if run.takes(location) => {

@@ -17,8 +17,8 @@ use nethical_protocol::probe;
 use nethical_world::{Disk, File};
 
 use super::WalError;
-use super::index::{Index, Location, Place};
-use super::mark::{self, Mark};
+use super::index::{Index, Location, PayloadSource};
+use super::mark::{self, MarkState};
 use super::record::{self, BatchMark, FLAG_ALL, Kind, Record, Seed, SegmentHead, newer_version};
 use super::segment::{FOLDER, FreeFile, number_of, path_of};
 
@@ -48,7 +48,7 @@ pub(super) struct End {
 }
 
 /// Result of reading the log.
-pub(super) struct Found {
+pub(super) struct RecoveredLog {
     pub(super) heads: BTreeMap<GroupId, Heads>,
     pub(super) index: Index,
     /// Needed segments, oldest first. The last one is the current segment.
@@ -59,17 +59,17 @@ pub(super) struct Found {
     /// Epochs found in more than one file.
     doubles: BTreeSet<u64>,
     pub(super) next_number: u64,
-    pub(super) mark: Mark,
+    pub(super) mark: MarkState,
     pub(super) lost_tail: bool,
     pub(super) torn_bytes: u64,
     pub(super) rot: Option<String>,
 }
 
 /// Reads the whole log without changing it. Everything read is durable afterwards.
-pub(super) async fn recover(disk: &dyn Disk, segment_bytes: u64) -> Result<Found, WalError> {
+pub(super) async fn recover(disk: &dyn Disk, segment_bytes: u64) -> Result<RecoveredLog, WalError> {
     let names = disk.list(FOLDER).await?;
     let mark = mark::read(disk, &names).await?;
-    let mut found = Found {
+    let mut found = RecoveredLog {
         heads: BTreeMap::new(),
         index: Index::default(),
         chain: Vec::new(),
@@ -99,7 +99,7 @@ pub(super) async fn recover(disk: &dyn Disk, segment_bytes: u64) -> Result<Found
     Ok(found)
 }
 
-impl Found {
+impl RecoveredLog {
     /// Opens all files. Returns those with a valid head, by epoch.
     async fn open_all(
         &mut self,
@@ -215,7 +215,7 @@ impl Found {
         let payload = || Bytes::copy_from_slice(&record.payload);
         match header.kind {
             Kind::Entry => {
-                let pushed = self.index.restore(group, header.index, header.term, Place::Written(location));
+                let pushed = self.index.restore(group, header.index, header.term, PayloadSource::Written(location));
                 pushed
                     .map_err(|expected| format!("group {group} has entry {} in place of {expected}", header.index))?;
             }
@@ -253,11 +253,11 @@ impl Found {
         }
         let last = self.end.map_or(0, |end| end.sequence);
         match self.mark {
-            Mark::At { sequence, .. } => self.lost_tail = sequence > last,
-            Mark::Absent | Mark::Unreadable if last > 0 => {
+            MarkState::At { sequence, .. } => self.lost_tail = sequence > last,
+            MarkState::Absent | MarkState::Unreadable if last > 0 => {
                 self.rot.get_or_insert("the log has batches and no valid mark".to_owned());
             }
-            Mark::Absent | Mark::Unreadable => {}
+            MarkState::Absent | MarkState::Unreadable => {}
         }
     }
 }

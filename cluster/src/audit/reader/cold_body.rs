@@ -14,7 +14,7 @@ use nethical_protocol::ids::LogId;
 use nethical_protocol::sometimes;
 use nethical_trail::cold::cache::{Fetched, HITS_TOTAL};
 use nethical_trail::cold::file::{self, Body, Footer, Tail};
-use nethical_trail::cold::parts::Part;
+use nethical_trail::cold::parts::BodyChunk;
 use nethical_world::{Objects, heavy};
 
 use crate::audit::reader::AuditReader;
@@ -59,7 +59,7 @@ struct Wanted {
 impl Wanted {
     /// Reads the part from the disk cache if it is there and decrypts. Otherwise fetches it from
     /// the store.
-    async fn read(&self, reader: &AuditReader, replica: &PartitionReplica) -> Result<Part, String> {
+    async fn read(&self, reader: &AuditReader, replica: &PartitionReplica) -> Result<BodyChunk, String> {
         let key = (self.file.object, self.group);
         if let Some(kept) = reader.promoted.get(key).await {
             if let Ok(part) = self.open(reader, kept).await {
@@ -89,7 +89,7 @@ impl Wanted {
         Ok(Fetched { tail, part })
     }
 
-    async fn open(&self, reader: &AuditReader, Fetched { tail, part }: Fetched) -> Result<Part, String> {
+    async fn open(&self, reader: &AuditReader, Fetched { tail, part }: Fetched) -> Result<BodyChunk, String> {
         let (bytes, group, opens) = (self.file.bytes, self.group, self.opens);
         let read = move || match file::footer(&tail, bytes, &opens)? {
             Tail::Read(footer) if group < footer.groups() => footer.read_whole(group, &part).map(Some),

@@ -21,7 +21,7 @@ use nethical_protocol::decision::Verdict;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::limits::{NAME_BYTES_MAX, SEARCH_BYTES_MAX, SEARCH_PAGE_MAX};
-use nethical_trail::search::{Found, Hit, Look, Order, Search};
+use nethical_trail::search::{Hit, Look, Order, Search, SearchResult};
 use nethical_trail::text::words::TextQuery;
 use nethical_world::timeout;
 
@@ -150,13 +150,13 @@ async fn end(reader: &Arc<AuditReader>, groups: &[GroupId], ascending: bool, que
     };
     let answers = all(reader, groups.iter().map(newest).collect()).await;
     // If nothing was found, there is no entry from the reached position on.
-    let behind = |found: Found| found.hits.first().map_or(found.reached, |hit| hit.leaf_index.saturating_add(1));
+    let behind = |found: SearchResult| found.hits.first().map_or(found.reached, |hit| hit.leaf_index.saturating_add(1));
     let positions = answers.into_iter().filter_map(|(group, found)| Some((group, behind(found?)))).collect();
     Ok(Cursor { ascending, question, since_ns, positions })
 }
 
 /// Asks every group, several at a time.
-async fn all(reader: &Arc<AuditReader>, asks: Vec<SearchRequestV1>) -> Vec<(u32, Option<Found>)> {
+async fn all(reader: &Arc<AuditReader>, asks: Vec<SearchRequestV1>) -> Vec<(u32, Option<SearchResult>)> {
     let mut answers = Vec::with_capacity(asks.len());
     for some in asks.chunks(GROUPS_AT_ONCE) {
         let found = join_all(some.iter().map(|ask| anywhere(reader, ask.clone()))).await;
@@ -250,7 +250,7 @@ fn kind_of(word: &str) -> Result<u8, Problem> {
 
 /// Asks this node, then the other replicas, until one has the whole range. Replicas answer only
 /// from their own data, so no two ask each other in a loop. `None` if none answered.
-async fn anywhere(reader: &Arc<AuditReader>, ask: SearchRequestV1) -> Option<Found> {
+async fn anywhere(reader: &Arc<AuditReader>, ask: SearchRequestV1) -> Option<SearchResult> {
     if let Some(found) = here(reader, &ask).await {
         return Some(found);
     }
@@ -263,16 +263,16 @@ async fn anywhere(reader: &Arc<AuditReader>, ask: SearchRequestV1) -> Option<Fou
     None
 }
 
-async fn there(reader: &AuditReader, node: NodeId, ask: &SearchRequestV1) -> Option<Found> {
+async fn there(reader: &AuditReader, node: NodeId, ask: &SearchRequestV1) -> Option<SearchResult> {
     let answer = reader.rpc.call(node, ask, SEARCH_PATIENCE).await.ok()??;
     let SearchResponseV1::Found { hits, reached, reached_ns, is_end } = answer else { return None };
     let hit = |HitV1 { leaf_index, at_ns, leaf, body }| Hit { leaf_index, at_ns, leaf, body };
-    let found = Found { hits: hits.into_iter().map(hit).collect(), reached, reached_ns, is_end };
+    let found = SearchResult { hits: hits.into_iter().map(hit).collect(), reached, reached_ns, is_end };
     (found.hits.len() <= ask.limit as usize).then_some(found)
 }
 
 /// Searches this node's replica. `None` if there is none or if it is incomplete.
-async fn here(reader: &AuditReader, ask: &SearchRequestV1) -> Option<Found> {
+async fn here(reader: &AuditReader, ask: &SearchRequestV1) -> Option<SearchResult> {
     let replica = reader.replicas.partition(GroupId(ask.group))?;
     let order = if ask.ascending { Order::Ascending } else { Order::Descending };
     let limit = (ask.limit as usize).clamp(1, SEARCH_PAGE_MAX);
@@ -296,7 +296,7 @@ async fn here(reader: &AuditReader, ask: &SearchRequestV1) -> Option<Found> {
 impl SearchRequestV1 {
     pub(crate) async fn handle(self, reader: Arc<AuditReader>, _: NodeId) -> SearchResponseV1 {
         let Some(found) = here(&reader, &self).await else { return SearchResponseV1::Absent };
-        let Found { hits, reached, reached_ns, is_end } = found;
+        let SearchResult { hits, reached, reached_ns, is_end } = found;
         let hit = |Hit { leaf_index, at_ns, leaf, body }| HitV1 { leaf_index, at_ns, leaf, body };
         SearchResponseV1::Found { hits: hits.into_iter().map(hit).collect(), reached, reached_ns, is_end }
     }

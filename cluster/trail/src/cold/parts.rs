@@ -13,17 +13,17 @@ use crate::cold::cache::PartKey;
 const PARTS_MAX: u64 = 3;
 
 /// Bodies of one part of a file, by place.
-pub type Part = Arc<Vec<Option<Vec<u8>>>>;
+pub type BodyChunk = Arc<Vec<Option<Vec<u8>>>>;
 
 /// The most recently read parts. The key includes the object, so a rewritten file is never answered
 /// from here.
 #[derive(Default)]
 pub struct ColdParts {
-    held: Mutex<VecDeque<(PartKey, Part)>>,
+    held: Mutex<VecDeque<(PartKey, BodyChunk)>>,
 }
 
 impl ColdParts {
-    pub fn get(&self, key: PartKey) -> Option<Part> {
+    pub fn get(&self, key: PartKey) -> Option<BodyChunk> {
         let mut held = self.held.lock();
         let at = held.iter().position(|(known, _)| *known == key)?;
         let found = held.remove(at)?;
@@ -32,7 +32,7 @@ impl ColdParts {
         Some(part)
     }
 
-    pub fn put(&self, key: PartKey, part: Part) {
+    pub fn put(&self, key: PartKey, part: BodyChunk) {
         let mut held = self.held.lock();
         held.push_front((key, part));
         held.truncate(probe::knob("cold.parts", PARTS_MAX) as usize);

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use nethical_trail::search::{Found, Hit};
+use nethical_trail::search::{Hit, SearchResult};
 
 /// One page of matches.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -20,7 +20,7 @@ pub(super) struct Merged {
 }
 
 /// Merges the results of groups. Each was asked for `limit` entries.
-pub(super) fn merge(ascending: bool, limit: usize, parts: BTreeMap<u32, Found>) -> Merged {
+pub(super) fn merge(ascending: bool, limit: usize, parts: BTreeMap<u32, SearchResult>) -> Merged {
     // A replica that stopped early, before finding a full page, may have more entries from there
     // on.
     let early = parts.values().filter(|found| !found.is_end && found.hits.len() < limit).map(|found| found.reached_ns);

@@ -9,10 +9,10 @@ use super::*;
 type Logs = BTreeMap<u32, Vec<(u64, bool)>>;
 
 /// Result of a replica that checks at most `budget` leaves.
-fn search(log: &[(u64, bool)], ascending: bool, from: Option<u64>, limit: usize, budget: usize) -> Found {
+fn search(log: &[(u64, bool)], ascending: bool, from: Option<u64>, limit: usize, budget: usize) -> SearchResult {
     let size = log.len() as u64;
     let mut reached = from.unwrap_or(if ascending { 0 } else { size });
-    let mut found = Found { reached_ns: if ascending { 0 } else { u64::MAX }, ..Found::default() };
+    let mut found = SearchResult { reached_ns: if ascending { 0 } else { u64::MAX }, ..SearchResult::default() };
     for _ in 0..budget {
         let next = if ascending { (reached < size).then_some(reached) } else { reached.checked_sub(1) };
         let Some(at) = next.filter(|_| found.hits.len() < limit) else { break };
@@ -24,7 +24,7 @@ fn search(log: &[(u64, bool)], ascending: bool, from: Option<u64>, limit: usize,
         found.reached_ns = at_ns;
     }
     let is_end = if ascending { reached >= size } else { reached == 0 };
-    Found { reached, is_end, ..found }
+    SearchResult { reached, is_end, ..found }
 }
 
 fn logs() -> impl Strategy<Value = Logs> {
@@ -56,7 +56,7 @@ proptest! {
             let found = |(group, log): (&u32, &Vec<(u64, bool)>)| {
                 (*group, search(log, ascending, positions.get(group).copied(), limit, budget))
             };
-            let parts: BTreeMap<u32, Found> = asked.map(found).collect();
+            let parts: BTreeMap<u32, SearchResult> = asked.map(found).collect();
             let is_whole = parts.len() == grown.len();
             let merged = merge(ascending, limit, parts);
             prop_assert!(merged.hits.len() <= limit);

@@ -10,7 +10,7 @@ use super::schema::{Column, Kind};
 
 /// Part of a leaf.
 #[derive(Clone, Copy)]
-enum Part {
+enum ColumnMapping {
     /// A value of fixed size.
     Field(Column),
     /// A one-byte count and that number of fixed-size items. The column contains the items.
@@ -21,9 +21,9 @@ enum Part {
     Rest(Column),
 }
 
-use Part::{Field, List, Maybe, Rest};
+use ColumnMapping::{Field, List, Maybe, Rest};
 
-const HEAD: &[Part] = &[
+const HEAD: &[ColumnMapping] = &[
     Field(Column::LogGroup),
     Field(Column::Era),
     Field(Column::LeafIndex),
@@ -32,7 +32,7 @@ const HEAD: &[Part] = &[
     Field(Column::BodyCommitment),
 ];
 
-const DECISION: &[Part] = &[
+const DECISION: &[ColumnMapping] = &[
     Field(Column::RequestKeyed),
     Field(Column::RequestContent),
     Field(Column::IssuedAt),
@@ -71,7 +71,7 @@ const DECISION: &[Part] = &[
     Maybe(Column::Entropy),
 ];
 
-const HOLD: &[Part] = &[
+const HOLD: &[ColumnMapping] = &[
     Field(Column::RequestKeyed),
     Field(Column::Slot),
     Field(Column::TenantKeyed),
@@ -79,7 +79,7 @@ const HOLD: &[Part] = &[
     Rest(Column::Event),
 ];
 
-const ABOUT_A_DECISION: &[Part] = &[
+const ABOUT_A_DECISION: &[ColumnMapping] = &[
     Field(Column::Slot),
     Field(Column::TenantKeyed),
     Field(Column::AgentKeyed),
@@ -87,10 +87,10 @@ const ABOUT_A_DECISION: &[Part] = &[
     Rest(Column::Event),
 ];
 
-const OTHER: &[Part] = &[Rest(Column::Event)];
+const OTHER: &[ColumnMapping] = &[Rest(Column::Event)];
 
 /// Parts of an event, by its kind byte.
-fn event(kind: u64) -> &'static [Part] {
+fn event(kind: u64) -> &'static [ColumnMapping] {
     match kind {
         1 => DECISION,
         3 | 4 => HOLD,
@@ -112,7 +112,7 @@ pub(super) fn split<'a>(leaf: &'a [u8], row: &mut Row<'a>) -> Option<()> {
     rest.is_empty().then_some(())
 }
 
-fn take<'a>(part: Part, rest: &'a [u8], row: &mut Row<'a>) -> Option<&'a [u8]> {
+fn take<'a>(part: ColumnMapping, rest: &'a [u8], row: &mut Row<'a>) -> Option<&'a [u8]> {
     let (column, length, rest) = match part {
         Field(column) => (column, column.spec().kind.bytes()?, rest),
         List(column, item) => {
@@ -154,7 +154,7 @@ pub(super) fn join(row: &Row<'_>) -> Option<Vec<u8>> {
     Some(out)
 }
 
-fn give(part: Part, row: &Row<'_>, out: &mut Vec<u8>) -> Option<()> {
+fn give(part: ColumnMapping, row: &Row<'_>, out: &mut Vec<u8>) -> Option<()> {
     match part {
         Field(column) => match column.spec().kind {
             Kind::Fixed(_) => out.extend_from_slice(row.bytes(column)?),

@@ -64,7 +64,8 @@ impl Opener {
         while !rest.is_empty() {
             let kinds =
                 if is_dictionary { (DICTIONARY_PAGE_HEADER, DICTIONARY_PAGE) } else { (DATA_PAGE_HEADER, DATA_PAGE) };
-            let place = Place { group: group as i16, column: column as i16, page: (!is_dictionary).then_some(page) };
+            let place =
+                PagePosition { group: group as i16, column: column as i16, page: (!is_dictionary).then_some(page) };
             let (header, after) = cut(rest)?;
             let header =
                 self.open(header, &place.of(kinds.0)).ok_or_else(|| damaged("a page's header does not open"))?;
@@ -94,13 +95,13 @@ impl Opener {
 }
 
 /// Position of a page's module.
-struct Place {
+struct PagePosition {
     group: i16,
     column: i16,
     page: Option<i16>,
 }
 
-impl Place {
+impl PagePosition {
     fn of(&self, kind: u8) -> Vec<u8> {
         let mut out = vec![kind];
         out.extend_from_slice(&self.group.to_le_bytes());
