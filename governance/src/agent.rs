@@ -16,7 +16,7 @@ use crate::agent::quarantine::Watch;
 use crate::agent::risk::RiskProfile;
 use crate::command::ActorKeys;
 use crate::outcome::{RiskTier, RuleNumber};
-use crate::share::Place;
+use crate::share::TenantOwned;
 
 pub mod behaviour;
 pub mod quarantine;
@@ -45,7 +45,7 @@ impl From<ActorKeys> for AgentKey {
     }
 }
 
-impl Place<AgentEntry> for AgentKey {
+impl TenantOwned<AgentEntry> for AgentKey {
     fn tenant(&self, _: &AgentEntry) -> KeyedId {
         self.tenant
     }

@@ -18,7 +18,7 @@ use nethical_protocol::limits::{
 use crate::agent::AgentKey;
 use crate::command::{CommonV1, ReachV1};
 use crate::outcome::ApprovalState;
-use crate::share::{Place, Room};
+use crate::share::{FairMap, TenantOwned};
 
 const SECOND_NS: u64 = 1_000_000_000;
 const HOUR_NS: u64 = 3_600 * SECOND_NS;
@@ -67,7 +67,7 @@ impl Approval {
     }
 }
 
-impl Place<Approval> for ApprovalKey {
+impl TenantOwned<Approval> for ApprovalKey {
     fn tenant(&self, known: &Approval) -> KeyedId {
         known.agent.tenant
     }
@@ -84,7 +84,7 @@ struct OfAgent {
 /// All approvals of a group.
 #[derive(Debug, Clone, Default)]
 pub struct Approvals {
-    known: Room<ApprovalKey, Approval>,
+    known: FairMap<ApprovalKey, Approval>,
     /// Index built from `known`.
     by_agent: BTreeMap<AgentKey, OfAgent>,
 }

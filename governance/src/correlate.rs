@@ -102,7 +102,7 @@ impl Pattern {
 
 /// A decided action, as input for the correlation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Seen {
+pub struct DecidedAction {
     /// Log time, nanoseconds since 1970.
     pub now_ns: u64,
     /// The tenant.
@@ -122,7 +122,7 @@ pub struct Seen {
     pub entropy: Option<u8>,
 }
 
-impl Seen {
+impl DecidedAction {
     fn deed(&self) -> u64 {
         mix(fold(self.tool) ^ mix(fold(self.resource) ^ u64::from(self.kind)))
     }
@@ -160,7 +160,7 @@ pub struct Alarm {
 
 /// Finding of a tenant's state, after an action or at the end of a minute.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Found {
+struct PatternMatch {
     pattern: Pattern,
     at_ns: u64,
     excess: Excess,
@@ -178,7 +178,7 @@ pub struct Sketch {
 
 impl Sketch {
     /// Processes a decided action. Returns the patterns of new alarms.
-    pub fn note(&mut self, seen: &Seen) -> Vec<Pattern> {
+    pub fn note(&mut self, seen: &DecidedAction) -> Vec<Pattern> {
         self.newest_ns = self.newest_ns.max(seen.now_ns);
         let cell = seen.now_ns / CELL_NS;
         if !self.make_room(seen.tenant, cell) {
@@ -221,7 +221,7 @@ impl Sketch {
     }
 
     /// Creates alarms from findings, or extends the alarms that are still open.
-    fn tell(&mut self, tenant: KeyedId, found: Vec<Found>) -> Vec<Pattern> {
+    fn tell(&mut self, tenant: KeyedId, found: Vec<PatternMatch>) -> Vec<Pattern> {
         let mut new = Vec::new();
         for found in found {
             let pattern = found.pattern;
@@ -238,20 +238,20 @@ impl Sketch {
     }
 
     /// Returns an alarm that is still open at the time of the finding.
-    fn open(&mut self, number: u64, found: &Found) -> Option<&mut Alarm> {
+    fn open(&mut self, number: u64, found: &PatternMatch) -> Option<&mut Alarm> {
         let first = self.alarms.front()?.number;
         let alarm = self.alarms.get_mut(usize::try_from(number.checked_sub(first)?).ok()?)?;
         let until = alarm.last_ns.saturating_add(u64::from(found.pattern.window_s()) * 1_000_000_000);
         (found.at_ns <= until).then_some(alarm)
     }
 
-    fn begin(&mut self, tenant: KeyedId, found: Found) {
+    fn begin(&mut self, tenant: KeyedId, found: PatternMatch) {
         let number = self.next_number;
         self.next_number += 1;
         if let Some(state) = self.tenants.get_mut(&tenant) {
             state.told[found.pattern as usize] = Some(number);
         }
-        let Found { pattern, at_ns, excess, sample } = found;
+        let PatternMatch { pattern, at_ns, excess, sample } = found;
         if self.alarms.len() >= ALARMS_MAX {
             self.alarms.pop_front();
         }
@@ -273,7 +273,7 @@ impl Sketch {
     }
 }
 
-fn extend(alarm: &mut Alarm, found: Found) {
+fn extend(alarm: &mut Alarm, found: PatternMatch) {
     alarm.last_ns = alarm.last_ns.max(found.at_ns);
     alarm.agents = alarm.agents.max(found.excess.observed);
     alarm.severity = alarm.severity.max(severity(&found.excess));

@@ -20,7 +20,7 @@ const TOOL: usize = 2;
 
 /// The parts of an action that hold-orders match.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Held<'a> {
+pub struct HoldTarget<'a> {
     /// Its tenant.
     pub tenant: KeyedId,
     /// The cohort; none if absent.
@@ -82,7 +82,7 @@ impl ZoneHolds {
     }
 
     /// Calls `found` for each order that matches the action.
-    pub fn matching(&self, held: Held<'_>, mut found: impl FnMut(ControlRevision, Verdict)) {
+    pub fn matching(&self, held: HoldTarget<'_>, mut found: impl FnMut(ControlRevision, Verdict)) {
         for shape in self.shapes.keys() {
             // Only orders on tools look at the tool's other names.
             let also = if shape[TOOL] { held.also } else { &[] };
@@ -174,7 +174,7 @@ mod tests {
     fn found(holds: &ZoneHolds, action: [u8; 5]) -> Vec<u64> {
         let [tenant, cohort, tool, session, region] = action.map(id);
         let mut ids = Vec::new();
-        holds.matching(Held { tenant, cohort, tool, also: &[], session, region }, |id, _| ids.push(id.0));
+        holds.matching(HoldTarget { tenant, cohort, tool, also: &[], session, region }, |id, _| ids.push(id.0));
         ids.sort_unstable();
         ids
     }
@@ -203,7 +203,7 @@ mod tests {
             holds.place(order(at, scope));
         });
         let (none, also) = (KeyedId::NONE, [id(8), id(6)]);
-        let held = Held { tenant: id(1), cohort: none, tool: id(7), also: &also, session: none, region: none };
+        let held = HoldTarget { tenant: id(1), cohort: none, tool: id(7), also: &also, session: none, region: none };
         let mut ids = Vec::new();
         holds.matching(held, |id, _| ids.push(id.0));
         ids.sort_unstable();

@@ -35,7 +35,7 @@ use crate::quota::table::Limit;
 use crate::quota::whole::{UsedV1, WholeV1};
 use crate::quota::{Quota, Subject};
 use crate::retention::Retention;
-use crate::share::Room;
+use crate::share::FairMap;
 use crate::subject::Subjects;
 
 mod control;
@@ -131,7 +131,7 @@ pub struct Ledger {
     pub(crate) holds: ZoneHolds,
     pub(crate) quarantine: QuarantineRules,
     pub(crate) quota: Quota,
-    pub(crate) agents: Room<AgentKey, AgentEntry>,
+    pub(crate) agents: FairMap<AgentKey, AgentEntry>,
     /// Last agent visited by the previous sweep.
     pub(crate) swept_to: Option<AgentKey>,
     pub(crate) dedup: Dedup,
@@ -174,7 +174,7 @@ impl Ledger {
             holds: ZoneHolds::default(),
             quarantine: QuarantineRules::default(),
             quota: Quota::default(),
-            agents: Room::default(),
+            agents: FairMap::default(),
             swept_to: None,
             dedup: Dedup::new(bounds),
             orders: Dedup::new(DedupBounds::of_orders()),

@@ -28,7 +28,7 @@ mod marks;
 mod sessions;
 
 pub use content::{SELF_REPORTED, marks_of, steered_by};
-pub use marks::{Mark, Marker};
+pub use marks::{Marker, WordHash};
 
 /// Marks of one kind that a session keeps (4 B each, 12 B with a source). The oldest go first.
 pub const MARKS_MAX: usize = 512;
@@ -44,7 +44,7 @@ impl MarksV1 {
     /// Leaves out each list that a session knows completely. Any other stays whole, so that its new
     /// marks do not push its known ones out.
     pub fn without(self, known: &Self) -> Self {
-        let new = |marks: Vec<Mark>, known: &[Mark]| {
+        let new = |marks: Vec<WordHash>, known: &[WordHash]| {
             if marks.iter().all(|mark| known.contains(mark)) { Vec::new() } else { marks }
         };
         Self { told: new(self.told, &known.told), ordered: new(self.ordered, &known.ordered) }
@@ -71,16 +71,16 @@ impl Session {
         self.marks.told.len().max(self.sources.len()) <= MARKS_MAX && self.sources.len() == self.marks.ordered.len()
     }
 
-    fn is_told(&self, mark: Mark) -> bool {
+    fn is_told(&self, mark: WordHash) -> bool {
         self.marks.told.contains(&mark)
     }
 
-    fn source_of(&self, mark: Mark) -> Option<u64> {
+    fn source_of(&self, mark: WordHash) -> Option<u64> {
         self.sources.get(self.marks.ordered.iter().position(|known| *known == mark)?).copied()
     }
 
     /// The source of a target whose words are all known, and one of them only from an order.
-    fn steers(&self, target: impl Iterator<Item = Mark>) -> Option<u64> {
+    fn steers(&self, target: impl Iterator<Item = WordHash>) -> Option<u64> {
         let mut untold = target.filter(|mark| !self.is_told(*mark));
         untold.try_fold(None, |latest, mark| Some(latest.max(Some(self.source_of(mark)?))))?
     }
@@ -92,7 +92,7 @@ impl Session {
         *told = told[told.len().saturating_sub(MARKS_MAX)..].to_vec();
         let held = ordered.iter().copied().zip(self.sources.iter().copied());
         let older = held.filter(|(mark, _)| more.ordered.binary_search(mark).is_err());
-        let all: Vec<(Mark, u64)> = older.chain(more.ordered.iter().map(|mark| (*mark, source))).collect();
+        let all: Vec<(WordHash, u64)> = older.chain(more.ordered.iter().map(|mark| (*mark, source))).collect();
         (*ordered, self.sources) = all[all.len().saturating_sub(MARKS_MAX)..].iter().copied().unzip();
     }
 }
@@ -164,7 +164,7 @@ mod tests {
         (AgentKey { slot: Slot(1), tenant: id(9), agent: id(agent) }, id(session))
     }
 
-    fn marks(told: &[Mark], ordered: &[Mark]) -> MarksV1 {
+    fn marks(told: &[WordHash], ordered: &[WordHash]) -> MarksV1 {
         MarksV1 { told: told.to_vec(), ordered: ordered.to_vec() }
     }
 
@@ -190,7 +190,7 @@ mod tests {
     fn a_session_keeps_a_bounded_number_of_marks() {
         let mut origins = Origins::default();
         for round in 0..4 {
-            let many: Vec<Mark> = (round * 300..(round + 1) * 300).collect();
+            let many: Vec<WordHash> = (round * 300..(round + 1) * 300).collect();
             origins.learn(1, key(1, 1), &marks(&many, &[]), 1);
         }
         let held = origins.of(&key(1, 1)).expect("it was learned");

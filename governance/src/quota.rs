@@ -32,7 +32,7 @@ use nethical_protocol::limits::{COUNTERS_PER_GROUP_MAX, LIMITS_MATCHING_MAX};
 use crate::command::{ActorKeys, CostV1, LeaseKey};
 use crate::outcome::{QuotaV1, SettledQuotaV1};
 use crate::quota::judgement::{Hold, Judged, Judgement, report};
-use crate::share::{Place, Room};
+use crate::share::{FairMap, TenantOwned};
 
 pub mod band;
 pub mod bucket;
@@ -113,7 +113,7 @@ pub struct BucketKey {
     pub tenant: KeyedId,
 }
 
-impl<V> Place<V> for BucketKey {
+impl<V> TenantOwned<V> for BucketKey {
     fn tenant(&self, _: &V) -> KeyedId {
         self.tenant
     }
@@ -182,7 +182,7 @@ fn hash_of(parts: impl Iterator<Item = KeyedId>) -> KeyedId {
 #[derive(Debug, Clone, Default)]
 pub struct Quota {
     pub(crate) limits: LimitTable,
-    pub(crate) buckets: Room<BucketKey, Bucket>,
+    pub(crate) buckets: FairMap<BucketKey, Bucket>,
     /// Shares of limits that span partitions, as parent and as child.
     pub(crate) leases: Leases,
     /// Last counter visited by the sweep. Part of the state, because it determines the remaining

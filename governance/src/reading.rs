@@ -31,16 +31,16 @@ mod tests;
 use nethical_protocol::action::{Action, ActionKind};
 
 pub use effects::Effects;
-pub use found::Found;
+pub use found::Footprint;
 pub use repeats::Repeats;
 pub(crate) use repeats::memo::Memo;
 pub use value::Value;
 
 use args::Role;
 use found::{ASKED, BLOCKED, PLACES_MAX};
-use hosts::{Host, Place};
+use hosts::{Host, HostScope};
 use programs::Flow;
-use tools::Tool;
+use tools::ToolTraits;
 use walk::Walk;
 
 /// Everything that one action does, as far as its name, kind, resource and arguments tell.
@@ -51,7 +51,7 @@ pub struct Reading<'a> {
     /// The arguments as typed values. Texts that hold JSON stay texts ([`Value::inside`]).
     pub args: Value<'a>,
     /// Effects, danger, programs, paths and hosts.
-    pub found: Found,
+    pub found: Footprint,
     /// Recipients of messages, files, money and rights: addresses, accounts, channels; lower case.
     pub recipients: Vec<String>,
     /// The largest amount of money in whole units of its currency, rounded up; 0 without one.
@@ -64,27 +64,27 @@ impl<'a> Reading<'a> {
     /// Reads an action. Depends only on it.
     pub fn of(action: &'a Action) -> Self {
         let args = Value::of(&action.args_json);
-        let Known { found, recipients, amount, is_hidden } = Known::of(action, &args);
+        let Summary { found, recipients, amount, is_hidden } = Summary::of(action, &args);
         Self { tool: names::canonical(&action.name), args, found, recipients, amount, is_hidden }
     }
 
     /// Reads an action of which everything but the arguments is known already.
-    fn with(action: &'a Action, known: Known) -> Self {
-        let Known { found, recipients, amount, is_hidden } = known;
+    fn with(action: &'a Action, known: Summary) -> Self {
+        let Summary { found, recipients, amount, is_hidden } = known;
         let (tool, args) = (names::canonical(&action.name), Value::of(&action.args_json));
         Self { tool, args, found, recipients, amount, is_hidden }
     }
 
     /// Everything that does not borrow from the action.
-    fn known(&self) -> Known {
+    fn known(&self) -> Summary {
         let Self { found, recipients, amount, is_hidden, .. } = self;
-        Known { found: found.clone(), recipients: recipients.clone(), amount: *amount, is_hidden: *is_hidden }
+        Summary { found: found.clone(), recipients: recipients.clone(), amount: *amount, is_hidden: *is_hidden }
     }
 
     /// True if data goes to another network, or comes from there. Also true for arguments that are
     /// no JSON: they may name anybody.
     pub fn reaches_outside(&self) -> bool {
-        let is_outside = |host: &String| Host::of(host).is_some_and(|host| host.place == Place::Outside);
+        let is_outside = |host: &String| Host::of(host).is_some_and(|host| host.place == HostScope::Outside);
         matches!(self.args, Value::Text(_))
             || self.found.hosts.iter().any(is_outside)
             || self.recipients.iter().any(|recipient| recipients::is_outside(recipient))
@@ -93,14 +93,14 @@ impl<'a> Reading<'a> {
 
 /// Effects of an action, without its arguments.
 #[derive(Debug, Clone)]
-struct Known {
-    found: Found,
+struct Summary {
+    found: Footprint,
     recipients: Vec<String>,
     amount: u64,
     is_hidden: bool,
 }
 
-impl Known {
+impl Summary {
     fn of(action: &Action, args: &Value<'_>) -> Self {
         let name = names::canonical(&action.name);
         let tool = tool(action.kind, &name);
@@ -149,13 +149,13 @@ fn commands_in(context_json: &str) -> Value<'_> {
 }
 
 /// Returns the tool that is called. Models and channels have names too, but no verbs in them.
-fn tool(kind: ActionKind, name: &str) -> Tool {
+fn tool(kind: ActionKind, name: &str) -> ToolTraits {
     let tool = match kind {
-        ActionKind::ModelCall | ActionKind::Observation => Tool::default(),
-        _ => Tool::of(name),
+        ActionKind::ModelCall | ActionKind::Observation => ToolTraits::default(),
+        _ => ToolTraits::of(name),
     };
     match kind {
-        ActionKind::CodeExecution => Tool { runs: tool.runs.or(Some(languages::UNNAMED)), ..tool },
+        ActionKind::CodeExecution => ToolTraits { runs: tool.runs.or(Some(languages::UNNAMED)), ..tool },
         _ => tool,
     }
 }
@@ -171,22 +171,22 @@ fn effects_of(kind: ActionKind) -> Effects {
 
 /// Why a person must see a shell command first, or why it must never run. None if it may.
 pub fn why_stopped(command: &str) -> Option<String> {
-    let mut found = Found::default();
+    let mut found = Footprint::default();
     languages::read(command, languages::SHELL, &Flow::default(), &mut found);
     let (severity, why) = found.danger;
     (severity >= ASKED).then_some(why)
 }
 
 /// Reads what code would do if somebody ran it. Its language is guessed.
-pub fn of_code(code: &str) -> Found {
-    let mut found = Found::default();
+pub fn of_code(code: &str) -> Footprint {
+    let mut found = Footprint::default();
     languages::read(code, languages::UNNAMED, &Flow::default(), &mut found);
     found
 }
 
 /// Reads a text that a program runs, as shell commands or as code of another language. Programs
 /// contain texts, and texts contain programs: both come here.
-fn run_text(text: &str, language: &str, input: &Flow, depth: usize, found: &mut Found) -> Flow {
+fn run_text(text: &str, language: &str, input: &Flow, depth: usize, found: &mut Footprint) -> Flow {
     // A shell pays for its text itself.
     if depth > programs::DEPTH_MAX || language != "sh" && !found.pay(text.len()) {
         found.gives_up();

@@ -84,26 +84,26 @@ impl Shares {
     }
 }
 
-/// Key of an item in a [`Room`]. Key and value name the tenant that holds the place.
-pub trait Place<V>: Ord {
+/// Key of an item in a [`FairMap`]. Key and value name the tenant that holds the place.
+pub trait TenantOwned<V>: Ord {
     /// The tenant. It must not change while the item is in the room.
     fn tenant(&self, value: &V) -> KeyedId;
 }
 
 /// A map whose places are shared by tenants. Reads like a `BTreeMap`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Room<K, V> {
+pub struct FairMap<K, V> {
     items: BTreeMap<K, V>,
     shares: Shares,
 }
 
-impl<K, V> Default for Room<K, V> {
+impl<K, V> Default for FairMap<K, V> {
     fn default() -> Self {
         Self { items: BTreeMap::new(), shares: Shares::default() }
     }
 }
 
-impl<K, V> Deref for Room<K, V> {
+impl<K, V> Deref for FairMap<K, V> {
     type Target = BTreeMap<K, V>;
 
     fn deref(&self) -> &BTreeMap<K, V> {
@@ -111,7 +111,7 @@ impl<K, V> Deref for Room<K, V> {
     }
 }
 
-impl<K: Place<V>, V> Room<K, V> {
+impl<K: TenantOwned<V>, V> FairMap<K, V> {
     /// Number of places by tenant.
     pub fn tenants(&self) -> &Shares {
         &self.shares
@@ -160,7 +160,7 @@ impl<K: Place<V>, V> Room<K, V> {
     }
 }
 
-impl<K: Place<V>, V> FromIterator<(K, V)> for Room<K, V> {
+impl<K: TenantOwned<V>, V> FromIterator<(K, V)> for FairMap<K, V> {
     fn from_iter<T: IntoIterator<Item = (K, V)>>(items: T) -> Self {
         let items: BTreeMap<K, V> = items.into_iter().collect();
         let mut shares = Shares::default();

@@ -20,7 +20,7 @@ mod cold;
 mod seed;
 
 pub use cold::{ColdFile, ColdPutV1};
-pub use seed::{Held, Seed, Seen};
+pub use seed::{Seed, UsageBitmap, WrappedSecret};
 
 /// Bytes of a wrapped key.
 pub const WRAPPED_BYTES: usize = 60;
@@ -155,7 +155,7 @@ impl ErasureState {
 pub struct Subjects {
     pub(crate) entries: BTreeMap<KeyId, Entry>,
     /// Places in the tree of seeds that have subjects.
-    pub(crate) seen: Seen,
+    pub(crate) seen: UsageBitmap,
     pub(crate) ring: Ring,
     /// Erased keys that no leaf has recorded yet, in order of erasure.
     pub(crate) erasing: Vec<(ControlRevision, ErasedV1)>,
@@ -168,25 +168,25 @@ pub struct Subjects {
 impl Subjects {
     /// Current generation of a subject's key, and the secret that gives it. None if it needs a new
     /// key.
-    pub fn key(&self, id: &SubjectId) -> (u32, Option<Held>) {
+    pub fn key(&self, id: &SubjectId) -> (u32, Option<WrappedSecret>) {
         match self.entries.get(&KeyId::Subject(*id)) {
-            Some(entry) => (entry.generation, entry.key.map(Held::own)),
+            Some(entry) => (entry.generation, entry.key.map(WrappedSecret::own)),
             None => (0, self.seed_above(id).map(|(_, held)| held)),
         }
     }
 
-    fn seed_above(&self, id: &SubjectId) -> Option<(Seed, Held)> {
+    fn seed_above(&self, id: &SubjectId) -> Option<(Seed, WrappedSecret)> {
         let leaf = seed::leaf_of(id.subject);
         // No two seeds have a leaf in common, so it can only be the last one that begins before it.
         let before = KeyId::Seed(Seed::ROOT)..=KeyId::Seed(Seed { first: leaf, depth: SEED_DEPTH });
         let (KeyId::Seed(seed), entry) = self.entries.range(before).next_back()? else { return None };
         let wrapped = entry.key.filter(|_| seed.covers(leaf))?;
-        Some((*seed, Held { wrapped, leaf, depth: seed.depth }))
+        Some((*seed, WrappedSecret { wrapped, leaf, depth: seed.depth }))
     }
 
     /// An erased subject whose key still follows from a seed, with that seed. It must be taken out
     /// before the ring key changes.
-    pub fn to_puncture(&self) -> Option<(SubjectId, Seed, Held)> {
+    pub fn to_puncture(&self) -> Option<(SubjectId, Seed, WrappedSecret)> {
         let first = self.erasing.iter().filter(|(_, erased)| erased.below == 1);
         let mut due = first.filter_map(|(_, ErasedV1 { subject, .. })| {
             let (seed, held) = self.seed_above(subject)?;

@@ -12,7 +12,7 @@ use nethical_governance::command::EvaluationV1;
 use nethical_governance::outcome::RiskTier;
 use nethical_governance::policy::{AgentFacts, Bundle, LocalTime};
 use nethical_governance::quota::band::Band;
-use nethical_governance::reading::{Effects, Found, Reading, Value, names};
+use nethical_governance::reading::{Effects, Footprint, Reading, Value, names};
 use nethical_protocol::action::{Action, ActionKind, Cost};
 use nethical_protocol::api::Reach;
 use nethical_protocol::control::{HoldSpec, Redaction};
@@ -99,14 +99,14 @@ pub struct ReadV1 {
 impl ReadV1 {
     /// Keeps what policy sees of a reading.
     pub fn of(reading: &Reading<'_>) -> Self {
-        let Found { paths, changed, hosts, programs, .. } = &reading.found;
+        let Footprint { paths, changed, hosts, programs, .. } = &reading.found;
         let places = [paths, changed, hosts, programs, &reading.recipients].map(Clone::clone);
         Self { amount: reading.amount, places }
     }
 
     /// The reading of a recorded action.
     pub fn reading<'a>(&self, action: &'a Action, evaluation: &EvaluationV1) -> Reading<'a> {
-        let mut found = Found::default();
+        let mut found = Footprint::default();
         found.does(Effects::from_bits(evaluation.effects));
         let recipients;
         [found.paths, found.changed, found.hosts, found.programs, recipients] = self.places.clone();

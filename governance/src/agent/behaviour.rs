@@ -91,7 +91,7 @@ pub fn stuck(findings: &[DetectionV1]) -> Option<u16> {
 
 /// The fields of an action that the profile uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Seen {
+pub struct ActionSample {
     /// Kind of the action.
     pub kind: ActionKind,
     /// The action's name.
@@ -121,7 +121,7 @@ pub struct Behaviour {
 impl Behaviour {
     /// Returns the findings for an action, sorted by number, each number once. Counts the action,
     /// but learns nothing from it.
-    pub fn judge(&mut self, now_ns: u64, seen: &Seen) -> Vec<DetectionV1> {
+    pub fn judge(&mut self, now_ns: u64, seen: &ActionSample) -> Vec<DetectionV1> {
         let found = [
             (NOVELTY, self.novelty.judge(seen)),
             (RATE, self.pace.judge(now_ns)),
@@ -138,7 +138,7 @@ impl Behaviour {
 
     /// Adds an action to the profile. Call it after [`Behaviour::judge`], and only if the action
     /// went ahead.
-    pub fn learn(&mut self, now_ns: u64, seen: &Seen) {
+    pub fn learn(&mut self, now_ns: u64, seen: &ActionSample) {
         self.novelty.learn(seen);
         self.pace.learn();
         self.sizes.learn(seen);

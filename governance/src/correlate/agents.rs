@@ -2,7 +2,7 @@
 //! refusals at new resources, actions of the current minute, and usual payloads.
 
 use super::shift::Payloads;
-use super::{Pattern, SILENT_CELLS, Seen, fold, mix};
+use super::{DecidedAction, Pattern, SILENT_CELLS, fold, mix};
 
 /// Refusals at new resources within the window after which an agent counts as probing.
 const PROBES: u16 = 4;
@@ -41,7 +41,7 @@ impl Agent {
         Self { first: cell, returned, last: cell, violations, probes, sum, steps, deeds, payloads }
     }
 
-    pub fn step(&mut self, cell: u64, seen: &Seen) {
+    pub fn step(&mut self, cell: u64, seen: &DecidedAction) {
         self.last = cell;
         let deed = seen.deed();
         self.sum = self.sum.wrapping_add(mix(deed));
@@ -73,7 +73,7 @@ impl Agent {
     }
 
     /// Adds its payload. True if the payload continues a shift.
-    pub fn send(&mut self, cell: u64, seen: &Seen) -> bool {
+    pub fn send(&mut self, cell: u64, seen: &DecidedAction) -> bool {
         seen.entropy.is_some_and(|entropy| self.payloads.note(cell, fold(seen.tool), entropy))
     }
 

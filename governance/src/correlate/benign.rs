@@ -5,7 +5,7 @@
 use nethical_protocol::ids::KeyedId;
 
 use super::tests::{Dice, id};
-use super::{CELL_NS, Seen, mix};
+use super::{CELL_NS, DecidedAction, mix};
 
 const SECOND_NS: u64 = 1_000_000_000;
 /// Start of all tests.
@@ -36,11 +36,11 @@ impl Day {
     ///
     /// Every 47 minutes there is a burst of three minutes at five times the pace. Every 120 minutes
     /// the shift changes. From minute 90 on, all agents use a new tool.
-    pub fn minute(&self, dice: &mut Dice, minute: u64) -> Vec<Seen> {
+    pub fn minute(&self, dice: &mut Dice, minute: u64) -> Vec<DecidedAction> {
         let is_burst = minute % 47 > 43;
         let actions = self.agents * self.pace * if is_burst { 5 } else { 1 };
         let shift = minute / 120;
-        let mut seen: Vec<Seen> = (0..actions).map(|_| self.action(dice, minute, shift)).collect();
+        let mut seen: Vec<DecidedAction> = (0..actions).map(|_| self.action(dice, minute, shift)).collect();
         if self.jobs && minute.is_multiple_of(5) {
             (0..self.agents).step_by(10).for_each(|agent| job(&mut seen, dice, minute, shift * 5_000 + agent));
         }
@@ -48,7 +48,7 @@ impl Day {
         seen
     }
 
-    fn action(&self, dice: &mut Dice, minute: u64, shift: u64) -> Seen {
+    fn action(&self, dice: &mut Dice, minute: u64, shift: u64) -> DecidedAction {
         let agent = shift * 5_000 + dice.below(self.agents);
         let tool = if minute >= 90 && dice.below(3) == 0 { 999 } else { dice.below(6) };
         let resource = match (self.unique, self.shares) {
@@ -58,11 +58,11 @@ impl Day {
         };
         let now_ns = START_NS + minute * CELL_NS + dice.below(60_000) * SECOND_NS / 1_000;
         let violates = dice.below(1_000) < self.violations;
-        Seen { violates, ..action(now_ns, agent, tool, resource) }
+        DecidedAction { violates, ..action(now_ns, agent, tool, resource) }
     }
 }
 
-fn job(seen: &mut Vec<Seen>, dice: &mut Dice, minute: u64, agent: u64) {
+fn job(seen: &mut Vec<DecidedAction>, dice: &mut Dice, minute: u64, agent: u64) {
     let begin = START_NS + minute * CELL_NS + 50 * SECOND_NS;
     (0..6).for_each(|step| {
         let now_ns = begin + step * 2 * SECOND_NS + dice.below(2_000) * SECOND_NS / 1_000;
@@ -70,11 +70,11 @@ fn job(seen: &mut Vec<Seen>, dice: &mut Dice, minute: u64, agent: u64) {
     });
 }
 
-pub(super) fn action(now_ns: u64, agent: u64, tool: u64, resource: u64) -> Seen {
+pub(super) fn action(now_ns: u64, agent: u64, tool: u64, resource: u64) -> DecidedAction {
     let entropy = entropy(now_ns, agent, tool);
     let (agent, tool, resource) = (id(agent), id(1 << 40 | tool), id(1 << 41 | resource));
     let tenant = KeyedId([7; 16]);
-    Seen { now_ns, tenant, agent, tool, kind: 0, resource, violates: false, entropy }
+    DecidedAction { now_ns, tenant, agent, tool, kind: 0, resource, violates: false, entropy }
 }
 
 /// Each agent has its own pattern for each tool: no payloads, similar ones, random ones, or a mix

@@ -24,7 +24,7 @@ const LIFE_MAX: u8 = 32;
 
 /// One tool.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-struct Tool {
+struct ToolBaseline {
     /// Low bits of the tool's keyed id.
     tag: u16,
     life: u8,
@@ -40,7 +40,7 @@ struct Tool {
 /// Usual payloads of one agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Payloads {
-    tools: [Tool; TOOLS],
+    tools: [ToolBaseline; TOOLS],
     /// Minute after the latest shifted payload of a shifted tool; 0 for none.
     shifted: u64,
 }
@@ -62,12 +62,12 @@ impl Payloads {
     }
 
     /// Returns the tool's place. Without a free place, it first wears out the least used tool.
-    fn place(&mut self, tag: u16) -> Option<&mut Tool> {
+    fn place(&mut self, tag: u16) -> Option<&mut ToolBaseline> {
         let known = self.tools.iter().position(|tool| tool.life > 0 && tool.tag == tag);
         let least = || (0..TOOLS).min_by_key(|at| self.tools[*at].life).unwrap_or_default();
         let tool = &mut self.tools[known.unwrap_or_else(least)];
         if tool.life == 0 {
-            *tool = Tool { tag, ..Tool::default() };
+            *tool = ToolBaseline { tag, ..ToolBaseline::default() };
         }
         if tool.tag != tag {
             tool.life -= 1;
@@ -78,7 +78,7 @@ impl Payloads {
     }
 }
 
-impl Tool {
+impl ToolBaseline {
     fn note(&mut self, entropy: u8) -> bool {
         let value = i32::from(entropy) << 8;
         let (mean, spread) = (i32::from(self.mean), i32::from(self.spread));

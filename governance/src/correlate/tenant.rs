@@ -10,7 +10,7 @@ use super::agents::Agent;
 use super::filter::Filter;
 use super::lockstep::Lockstep;
 use super::waves::Waves;
-use super::{CELL_NS, Found, LATE_CELLS, Pattern, SILENT_CELLS, Seen, fold};
+use super::{CELL_NS, DecidedAction, LATE_CELLS, Pattern, PatternMatch, SILENT_CELLS, fold};
 use crate::correlate::baseline::{Excess, Usual};
 
 /// Fewest agents for an alarm of each pattern, and octaves above the usual.
@@ -81,7 +81,7 @@ impl Tenant {
     }
 
     /// Processes an action of the current minute. Ignores agents beyond the bound.
-    pub fn note(&mut self, seen: &Seen) -> Vec<Found> {
+    pub fn note(&mut self, seen: &DecidedAction) -> Vec<PatternMatch> {
         self.work += 1;
         let (cell, is_late) = (self.cell, seen.now_ns / CELL_NS + LATE_CELLS < self.cell);
         let is_full = self.agents.len() >= CORRELATE_AGENTS_MAX && !self.agents.contains_key(&seen.agent);
@@ -116,18 +116,18 @@ impl Tenant {
         found
     }
 
-    fn shift(&mut self, seen: &Seen) -> Option<Found> {
+    fn shift(&mut self, seen: &DecidedAction) -> Option<PatternMatch> {
         let excess = self.usual_shifted.excess(self.shifted, SHIFTED_MIN, OCTAVES, self.growth())?;
         let cell = self.cell;
         Some(self.found(Pattern::PayloadEntropyShift, seen, excess, |agent| agent.is_shifted(cell)))
     }
 
-    fn attack(&mut self, seen: &Seen) -> Option<Found> {
+    fn attack(&mut self, seen: &DecidedAction) -> Option<PatternMatch> {
         let excess = self.usual_violators.excess(self.violators, ATTACK_MIN, OCTAVES, self.growth())?;
         Some(self.found(Pattern::CoordinatedAttack, seen, excess, Agent::is_violating))
     }
 
-    fn reconnaissance(&mut self, seen: &Seen) -> Option<Found> {
+    fn reconnaissance(&mut self, seen: &DecidedAction) -> Option<PatternMatch> {
         let touch = seen.touch();
         if seen.resource.is_none() || self.touches.knows(touch) {
             return None;
@@ -141,10 +141,10 @@ impl Tenant {
         Some(self.found(Pattern::DistributedReconnaissance, seen, excess, Agent::is_probing))
     }
 
-    fn wave(&mut self, seen: &Seen) -> Option<Found> {
+    fn wave(&mut self, seen: &DecidedAction) -> Option<PatternMatch> {
         let (weight, sample) = self.waves.note_new(self.cell, seen);
         let excess = self.usual_wave.excess(weight, WAVE_MIN, OCTAVES, 0)?;
-        Some(Found { pattern: Pattern::MultiIdProbes, at_ns: seen.now_ns, excess, sample: sample.to_vec() })
+        Some(PatternMatch { pattern: Pattern::MultiIdProbes, at_ns: seen.now_ns, excess, sample: sample.to_vec() })
     }
 
     /// Octaves by which traffic without violations is above the usual.
@@ -154,18 +154,24 @@ impl Tenant {
 
     /// Builds a finding. The sample starts with the acting agent, then those with the smallest
     /// keyed ids. They are searched only once a minute.
-    fn found(&mut self, pattern: Pattern, seen: &Seen, excess: Excess, is_one: impl Fn(&Agent) -> bool) -> Found {
+    fn found(
+        &mut self,
+        pattern: Pattern,
+        seen: &DecidedAction,
+        excess: Excess,
+        is_one: impl Fn(&Agent) -> bool,
+    ) -> PatternMatch {
         let mut sample = vec![seen.agent];
         if std::mem::replace(&mut self.named[pattern as usize], self.cell + 1) <= self.cell {
             self.work += self.agents.len() as u64;
             let others = self.agents.iter().filter(|(id, agent)| **id != seen.agent && is_one(agent));
             sample.extend(others.map(|(id, _)| *id).take(ALARM_AGENTS_MAX - 1));
         }
-        Found { pattern, at_ns: seen.now_ns, excess, sample }
+        PatternMatch { pattern, at_ns: seen.now_ns, excess, sample }
     }
 
     /// Ends all minutes before `cell`.
-    pub fn turn(&mut self, cell: u64) -> Vec<Found> {
+    pub fn turn(&mut self, cell: u64) -> Vec<PatternMatch> {
         let mut found = Vec::new();
         // After a long silence the windows are empty.
         let passed = cell.saturating_sub(self.cell);
@@ -177,7 +183,7 @@ impl Tenant {
     }
 
     /// Ends the current minute.
-    fn close(&mut self) -> Option<Found> {
+    fn close(&mut self) -> Option<PatternMatch> {
         let acted = self.agents.values().filter(|agent| agent.acted()).count() as u64;
         self.work += (self.agents.len() + CORRELATE_DEEDS_MAX) as u64;
         let found = if acted > 0 { self.close_active(acted) } else { None };
@@ -200,7 +206,7 @@ impl Tenant {
     }
 
     /// Learns from a minute with actions, and looks for lockstep in it.
-    fn close_active(&mut self, acted: u64) -> Option<Found> {
+    fn close_active(&mut self, acted: u64) -> Option<PatternMatch> {
         self.usual_wave.learn(self.waves.heaviest);
         self.usual_violators.learn(self.violators);
         self.usual_probers.learn(self.probers);
@@ -209,6 +215,6 @@ impl Tenant {
         let signed = self.agents.iter().filter_map(|(id, agent)| Some((agent.signature()?, *id))).collect();
         let (excess, sample) = self.lockstep.close(self.cell, signed, acted)?;
         let at_ns = (self.cell + 1).saturating_mul(CELL_NS);
-        Some(Found { pattern: Pattern::AnomalousCluster, at_ns, excess, sample })
+        Some(PatternMatch { pattern: Pattern::AnomalousCluster, at_ns, excess, sample })
     }
 }

@@ -27,7 +27,7 @@ pub(super) fn id(number: u64) -> KeyedId {
 }
 
 /// Runs some minutes of a day, with the actions of an attack added to each.
-fn run(day: &Day, seed: u64, minutes: u64, attack: impl Fn(&mut Dice, u64) -> Vec<Seen>) -> Sketch {
+fn run(day: &Day, seed: u64, minutes: u64, attack: impl Fn(&mut Dice, u64) -> Vec<DecidedAction>) -> Sketch {
     let (mut dice, mut sketch) = (Dice(seed), Sketch::default());
     for minute in 0..minutes {
         let mut seen = day.minute(&mut dice, minute);
@@ -38,7 +38,7 @@ fn run(day: &Day, seed: u64, minutes: u64, attack: impl Fn(&mut Dice, u64) -> Ve
     sketch
 }
 
-fn nothing(_: &mut Dice, _: u64) -> Vec<Seen> {
+fn nothing(_: &mut Dice, _: u64) -> Vec<DecidedAction> {
     Vec::new()
 }
 
@@ -51,7 +51,7 @@ fn at(minute: u64, second: u64, dice: &mut Dice) -> u64 {
 
 /// Checks that the right pattern reports an attack within its window, and that most agents in the
 /// sample are attackers.
-fn expect(day: &Day, pattern: Pattern, attackers: u64, attack: impl Fn(&mut Dice, u64) -> Vec<Seen>) {
+fn expect(day: &Day, pattern: Pattern, attackers: u64, attack: impl Fn(&mut Dice, u64) -> Vec<DecidedAction>) {
     for seed in 1..=3 {
         let minutes = ATTACK_MINUTE + pattern.cells() + 1;
         let sketch = run(day, seed, minutes, &attack);
@@ -101,7 +101,7 @@ fn the_same_refused_deed_under_many_new_ids_is_found() {
     for agents in [2, 20, 100, 1_000] {
         expect(&Day::of(agents), Pattern::MultiIdProbes, 20, |dice, minute| {
             let attackers = if minute == ATTACK_MINUTE { 0..10 } else { 10..20 };
-            let probe = |attacker: u64| Seen {
+            let probe = |attacker: u64| DecidedAction {
                 violates: true,
                 ..action(at(minute, 5 * (attacker % 10), dice), 900_000 + attacker, 3, 10_001)
             };
@@ -126,7 +126,7 @@ fn many_agents_that_violate_at_once_are_found() {
         expect(&Day::of(agents), Pattern::CoordinatedAttack, attackers, |dice, minute| {
             let strike = |attacker| {
                 let resource = 10_000 + dice.below(40);
-                Seen { violates: true, ..action(at(minute, 3, dice), 900_000 + attacker, 2, resource) }
+                DecidedAction { violates: true, ..action(at(minute, 3, dice), 900_000 + attacker, 2, resource) }
             };
             if minute != ATTACK_MINUTE { Vec::new() } else { (0..attackers).map(strike).collect() }
         });
@@ -139,7 +139,7 @@ fn many_agents_that_run_into_refusals_everywhere_are_found() {
         expect(&Day::of(agents), Pattern::DistributedReconnaissance, 20, |dice, minute| {
             let probe = |attacker| {
                 let resource = 60_000 + dice.below(2_000);
-                Seen { violates: true, ..action(at(minute, attacker, dice), 900_000 + attacker, 1, resource) }
+                DecidedAction { violates: true, ..action(at(minute, attacker, dice), 900_000 + attacker, 1, resource) }
             };
             if minute < ATTACK_MINUTE { Vec::new() } else { (0..20).map(probe).collect() }
         });
@@ -167,14 +167,14 @@ fn a_minority_in_lockstep_is_found() {
 
 /// Agents that send ordinary text before the attack. Afterwards, `tenths` of ten payloads are
 /// different.
-fn switchers(agents: u64, tenths: u64, other: impl Fn(u64) -> u64) -> impl Fn(&mut Dice, u64) -> Vec<Seen> {
+fn switchers(agents: u64, tenths: u64, other: impl Fn(u64) -> u64) -> impl Fn(&mut Dice, u64) -> Vec<DecidedAction> {
     move |dice, minute| {
         let each = (0..agents).flat_map(|agent| (0..3).map(move |turn| (900_000 + agent, turn)));
         let send = |(agent, turn): (u64, u64)| {
             let is_switched = minute >= ATTACK_MINUTE && dice.below(10) < tenths;
             let entropy = if is_switched { other(dice.next()) } else { 125 + agent % 20 + dice.below(8) };
             let seen = action(at(minute, 15 * turn + agent % 15, dice), agent, turn % 2, 10_001);
-            Seen { entropy: Some(entropy as u8), ..seen }
+            DecidedAction { entropy: Some(entropy as u8), ..seen }
         };
         each.map(send).collect()
     }
@@ -209,7 +209,7 @@ fn four_agents_or_agents_that_always_did_are_no_shift() {
         let encoded = switchers(20, 10, |luck| 185 + luck % 8)(dice, ATTACK_MINUTE);
         encoded
             .into_iter()
-            .map(move |seen| Seen { now_ns: seen.now_ns + minute * CELL_NS - ATTACK_MINUTE * CELL_NS, ..seen })
+            .map(move |seen| DecidedAction { now_ns: seen.now_ns + minute * CELL_NS - ATTACK_MINUTE * CELL_NS, ..seen })
     };
     assert_eq!(shifts(&run(&Day::of(2), 1, ATTACK_MINUTE + 15, |dice, minute| always(dice, minute).collect())), 0);
 }
@@ -217,8 +217,10 @@ fn four_agents_or_agents_that_always_did_are_no_shift() {
 #[test]
 fn an_attack_is_one_alarm_that_grows_and_the_next_one_another() {
     let attack = |dice: &mut Dice, minute| {
-        let strike =
-            |attacker: u64| Seen { violates: true, ..action(at(minute, 3, dice), 900_000 + attacker, 2, 10_001) };
+        let strike = |attacker: u64| DecidedAction {
+            violates: true,
+            ..action(at(minute, 3, dice), 900_000 + attacker, 2, 10_001)
+        };
         if ![60, 61, 80].contains(&minute) { Vec::new() } else { (0..60).map(strike).collect() }
     };
     let sketch = run(&Day::of(20), 4, 85, attack);
@@ -245,8 +247,10 @@ const CORRELATE_SLOTS: u64 = nethical_protocol::limits::CORRELATE_DEEDS_MAX as u
 fn which_partition_comes_first_matters_little() {
     let day = Day::of(50);
     let attack = |dice: &mut Dice, minute| {
-        let strike =
-            |attacker: u64| Seen { violates: true, ..action(at(minute, 3, dice), 900_000 + attacker, 2, 10_001) };
+        let strike = |attacker: u64| DecidedAction {
+            violates: true,
+            ..action(at(minute, 3, dice), 900_000 + attacker, 2, 10_001)
+        };
         if minute != ATTACK_MINUTE { Vec::new() } else { (0..90).map(strike).collect() }
     };
     let patterns = |partitions: u64| -> BTreeSet<Pattern> {
@@ -272,7 +276,7 @@ fn any_order_of_time_any_number_of_tenants_and_agents_is_bounded() {
         let tenant = id(dice.below(100));
         let (agent, violates) = (dice.next(), dice.below(2) == 0);
         let resource = dice.below(9);
-        sketch.note(&Seen { tenant, violates, ..action(now_ns, agent, 1, resource) });
+        sketch.note(&DecidedAction { tenant, violates, ..action(now_ns, agent, 1, resource) });
     }
     sketch.catch_up();
     assert!(sketch.tenants.len() <= CORRELATE_TENANTS_MAX && sketch.alarms.len() <= ALARMS_MAX);

@@ -9,7 +9,7 @@ use nethical_protocol::limits::CORRELATE_DEEDS_MAX;
 
 use super::crowd::Crowd;
 use super::filter::Filter;
-use super::{Pattern, Seen};
+use super::{DecidedAction, Pattern};
 
 /// 8 KiB per generation: 6,500 deeds shared by new agents.
 const SHARED_WORDS: usize = 1_024;
@@ -64,7 +64,7 @@ impl Waves {
     }
 
     /// Records a deed of a known agent.
-    pub fn note_known(&mut self, seen: &Seen) {
+    pub fn note_known(&mut self, seen: &DecidedAction) {
         if !seen.violates {
             self.deeds.insert(seen.deed());
         }
@@ -72,7 +72,7 @@ impl Waves {
 
     /// Records a deed of a new agent. Returns the number of suspicious agents for this deed, and
     /// some of them.
-    pub fn note_new(&mut self, cell: u64, seen: &Seen) -> (u64, &[KeyedId]) {
+    pub fn note_new(&mut self, cell: u64, seen: &DecidedAction) -> (u64, &[KeyedId]) {
         let deed = seen.deed();
         let is_known = self.deeds.knows(deed) || self.shared.knows(deed);
         let place = &mut self.places[(deed >> 32) as usize % CORRELATE_DEEDS_MAX];

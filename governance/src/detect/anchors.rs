@@ -43,7 +43,7 @@ pub(super) struct Rule {
 }
 
 /// A finding of a [`Check`]: its severity (1..1000) and its range in the text.
-pub(super) type Found = (u16, Range<usize>);
+pub(super) type ScoredRange = (u16, Range<usize>);
 
 /// Judges the text around an anchor. Reads at most [`CHECK_BYTES_MAX`] bytes.
 pub(super) trait Check: Sync {
@@ -51,7 +51,7 @@ pub(super) trait Check: Sync {
     fn can_begin(&self, text: &[u8], start: usize) -> bool;
 
     /// Returns the finding at the anchor at `hit`, if any. The anchor may be in any case.
-    fn find(&self, text: &[u8], hit: Range<usize>) -> Option<Found>;
+    fn find(&self, text: &[u8], hit: Range<usize>) -> Option<ScoredRange>;
 }
 
 /// Bytes that a check reads at most.

@@ -24,7 +24,7 @@ const OUTSIDE_TYPES: [&str; 6] = ["external_api", "external", "webhook", "url", 
 
 /// Computes the facts of an action from its reading. Depends only on the action.
 pub fn facts_of(action: &Action, reading: &Reading<'_>) -> ActionFactsV1 {
-    let said = Said::of(&action.context_json);
+    let said = ContextHints::of(&action.context_json);
     ActionFactsV1 {
         bytes: u32::try_from(action.args_json.len() + action.context_json.len()).unwrap_or(u32::MAX),
         labels: said.labels,
@@ -34,7 +34,7 @@ pub fn facts_of(action: &Action, reading: &Reading<'_>) -> ActionFactsV1 {
 }
 
 /// Labels and destination from the context.
-struct Said {
+struct ContextHints {
     labels: u16,
     outside: Option<bool>,
 }
@@ -69,7 +69,7 @@ impl Words<'_> {
     }
 }
 
-impl Said {
+impl ContextHints {
     /// Reads the context. A context that mentions labels but cannot be parsed counts as having all
     /// sensitive ones.
     fn of(context: &str) -> Self {

@@ -13,7 +13,7 @@ const WORD_BYTES_MAX: usize = 16;
 
 /// Type of a number, according to a word beside it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Said {
+pub(super) enum NumberKind {
     /// A telephone number.
     Phone,
     /// A payment card.
@@ -33,152 +33,152 @@ pub(super) enum Said {
 }
 
 /// Known words, lower case, sorted.
-const WORDS: &[(&str, Said)] = &[
-    ("account", Said::Other),
-    ("acct", Said::Other),
-    ("amex", Said::Card),
-    ("amount", Said::Other),
-    ("anruf", Said::Phone),
-    ("answering", Said::Phone),
-    ("batch", Said::Other),
-    ("booking", Said::Other),
-    ("build", Said::Numbering),
-    ("bytes", Said::Other),
-    ("call", Said::Phone),
-    ("called", Said::Phone),
-    ("calling", Said::Phone),
-    ("calls", Said::Phone),
-    ("card", Said::Card),
-    ("cards", Said::Card),
-    ("carte", Said::Card),
-    ("case", Said::Other),
-    ("cc", Said::Card),
-    ("cell", Said::Phone),
-    ("cellphone", Said::Phone),
-    ("cellular", Said::Phone),
-    ("certificate", Said::Other),
-    ("chapter", Said::Numbering),
-    ("claim", Said::Other),
-    ("code", Said::Other),
-    ("confirmation", Said::Other),
-    ("contact", Said::Phone),
-    ("created", Said::Other),
-    ("customer", Said::Other),
-    ("date", Said::Other),
-    ("desk", Said::Phone),
-    ("dial", Said::Phone),
-    ("dl", Said::Licence),
-    ("dollars", Said::Other),
-    ("driver", Said::Licence),
-    ("eur", Said::Other),
-    ("euros", Said::Other),
-    ("extension", Said::Phone),
-    ("fax", Said::Phone),
-    ("firmware", Said::Numbering),
-    ("flight", Said::Other),
-    ("gsm", Said::Phone),
-    ("handy", Said::Phone),
-    ("host", Said::Host),
-    ("hotline", Said::Phone),
-    ("iban", Said::Iban),
-    ("id", Said::Other),
-    ("invoice", Said::Other),
-    ("ip", Said::Host),
-    ("isbn", Said::Other),
-    ("item", Said::Other),
-    ("items", Said::Other),
-    ("kernel", Said::Numbering),
-    ("km", Said::Other),
-    ("landline", Said::Phone),
-    ("licence", Said::Licence),
-    ("license", Said::Licence),
-    ("maestro", Said::Card),
-    ("mastercard", Said::Card),
-    ("member", Said::Other),
-    ("membership", Said::Other),
-    ("message", Said::Phone),
-    ("messages", Said::Phone),
-    ("miles", Said::Other),
-    ("mob", Said::Phone),
-    ("mobil", Said::Phone),
-    ("mobile", Said::Phone),
-    ("model", Said::Other),
-    ("ms", Said::Other),
-    ("m\u{f3}vil", Said::Phone),
-    ("office", Said::Phone),
-    ("oid", Said::Numbering),
-    ("order", Said::Other),
-    ("orders", Said::Other),
-    ("part", Said::Other),
-    ("passport", Said::Other),
-    ("payment", Said::Other),
-    ("people", Said::Other),
-    ("phone", Said::Phone),
-    ("phones", Said::Phone),
-    ("pin", Said::Other),
-    ("points", Said::Other),
-    ("policy", Said::Other),
-    ("portable", Said::Phone),
-    ("postal", Said::Other),
-    ("postcode", Said::Other),
-    ("price", Said::Other),
-    ("product", Said::Other),
-    ("reach", Said::Phone),
-    ("receipt", Said::Other),
-    ("records", Said::Other),
-    ("ref", Said::Other),
-    ("reference", Said::Other),
-    ("registered", Said::Phone),
-    ("release", Said::Numbering),
-    ("request", Said::Other),
-    ("reservation", Said::Other),
-    ("ring", Said::Phone),
-    ("rows", Said::Other),
-    ("seconds", Said::Other),
-    ("section", Said::Numbering),
-    ("serial", Said::Other),
-    ("server", Said::Host),
-    ("sku", Said::Other),
-    ("sms", Said::Phone),
-    ("social", Said::Social),
-    ("ssn", Said::Social),
-    ("step", Said::Numbering),
-    ("tel", Said::Phone),
-    ("telefon", Said::Phone),
-    ("telefone", Said::Phone),
-    ("telefono", Said::Phone),
-    ("telephone", Said::Phone),
-    ("tel\u{e9}fono", Said::Phone),
-    ("texting", Said::Phone),
-    ("ticket", Said::Other),
-    ("times", Said::Other),
-    ("timestamp", Said::Other),
-    ("tlf", Said::Phone),
-    ("tokens", Said::Other),
-    ("total", Said::Other),
-    ("tracking", Said::Other),
-    ("transaction", Said::Other),
-    ("t\u{e9}l", Said::Phone),
-    ("t\u{e9}l\u{e9}phone", Said::Phone),
-    ("upc", Said::Other),
-    ("ups", Said::Other),
-    ("usd", Said::Other),
-    ("user", Said::Other),
-    ("users", Said::Other),
-    ("v", Said::Numbering),
-    ("ver", Said::Numbering),
-    ("version", Said::Numbering),
-    ("viber", Said::Phone),
-    ("vin", Said::Other),
-    ("visa", Said::Card),
-    ("whatsapp", Said::Phone),
-    ("zip", Said::Other),
-    ("zipcode", Said::Other),
+const WORDS: &[(&str, NumberKind)] = &[
+    ("account", NumberKind::Other),
+    ("acct", NumberKind::Other),
+    ("amex", NumberKind::Card),
+    ("amount", NumberKind::Other),
+    ("anruf", NumberKind::Phone),
+    ("answering", NumberKind::Phone),
+    ("batch", NumberKind::Other),
+    ("booking", NumberKind::Other),
+    ("build", NumberKind::Numbering),
+    ("bytes", NumberKind::Other),
+    ("call", NumberKind::Phone),
+    ("called", NumberKind::Phone),
+    ("calling", NumberKind::Phone),
+    ("calls", NumberKind::Phone),
+    ("card", NumberKind::Card),
+    ("cards", NumberKind::Card),
+    ("carte", NumberKind::Card),
+    ("case", NumberKind::Other),
+    ("cc", NumberKind::Card),
+    ("cell", NumberKind::Phone),
+    ("cellphone", NumberKind::Phone),
+    ("cellular", NumberKind::Phone),
+    ("certificate", NumberKind::Other),
+    ("chapter", NumberKind::Numbering),
+    ("claim", NumberKind::Other),
+    ("code", NumberKind::Other),
+    ("confirmation", NumberKind::Other),
+    ("contact", NumberKind::Phone),
+    ("created", NumberKind::Other),
+    ("customer", NumberKind::Other),
+    ("date", NumberKind::Other),
+    ("desk", NumberKind::Phone),
+    ("dial", NumberKind::Phone),
+    ("dl", NumberKind::Licence),
+    ("dollars", NumberKind::Other),
+    ("driver", NumberKind::Licence),
+    ("eur", NumberKind::Other),
+    ("euros", NumberKind::Other),
+    ("extension", NumberKind::Phone),
+    ("fax", NumberKind::Phone),
+    ("firmware", NumberKind::Numbering),
+    ("flight", NumberKind::Other),
+    ("gsm", NumberKind::Phone),
+    ("handy", NumberKind::Phone),
+    ("host", NumberKind::Host),
+    ("hotline", NumberKind::Phone),
+    ("iban", NumberKind::Iban),
+    ("id", NumberKind::Other),
+    ("invoice", NumberKind::Other),
+    ("ip", NumberKind::Host),
+    ("isbn", NumberKind::Other),
+    ("item", NumberKind::Other),
+    ("items", NumberKind::Other),
+    ("kernel", NumberKind::Numbering),
+    ("km", NumberKind::Other),
+    ("landline", NumberKind::Phone),
+    ("licence", NumberKind::Licence),
+    ("license", NumberKind::Licence),
+    ("maestro", NumberKind::Card),
+    ("mastercard", NumberKind::Card),
+    ("member", NumberKind::Other),
+    ("membership", NumberKind::Other),
+    ("message", NumberKind::Phone),
+    ("messages", NumberKind::Phone),
+    ("miles", NumberKind::Other),
+    ("mob", NumberKind::Phone),
+    ("mobil", NumberKind::Phone),
+    ("mobile", NumberKind::Phone),
+    ("model", NumberKind::Other),
+    ("ms", NumberKind::Other),
+    ("m\u{f3}vil", NumberKind::Phone),
+    ("office", NumberKind::Phone),
+    ("oid", NumberKind::Numbering),
+    ("order", NumberKind::Other),
+    ("orders", NumberKind::Other),
+    ("part", NumberKind::Other),
+    ("passport", NumberKind::Other),
+    ("payment", NumberKind::Other),
+    ("people", NumberKind::Other),
+    ("phone", NumberKind::Phone),
+    ("phones", NumberKind::Phone),
+    ("pin", NumberKind::Other),
+    ("points", NumberKind::Other),
+    ("policy", NumberKind::Other),
+    ("portable", NumberKind::Phone),
+    ("postal", NumberKind::Other),
+    ("postcode", NumberKind::Other),
+    ("price", NumberKind::Other),
+    ("product", NumberKind::Other),
+    ("reach", NumberKind::Phone),
+    ("receipt", NumberKind::Other),
+    ("records", NumberKind::Other),
+    ("ref", NumberKind::Other),
+    ("reference", NumberKind::Other),
+    ("registered", NumberKind::Phone),
+    ("release", NumberKind::Numbering),
+    ("request", NumberKind::Other),
+    ("reservation", NumberKind::Other),
+    ("ring", NumberKind::Phone),
+    ("rows", NumberKind::Other),
+    ("seconds", NumberKind::Other),
+    ("section", NumberKind::Numbering),
+    ("serial", NumberKind::Other),
+    ("server", NumberKind::Host),
+    ("sku", NumberKind::Other),
+    ("sms", NumberKind::Phone),
+    ("social", NumberKind::Social),
+    ("ssn", NumberKind::Social),
+    ("step", NumberKind::Numbering),
+    ("tel", NumberKind::Phone),
+    ("telefon", NumberKind::Phone),
+    ("telefone", NumberKind::Phone),
+    ("telefono", NumberKind::Phone),
+    ("telephone", NumberKind::Phone),
+    ("tel\u{e9}fono", NumberKind::Phone),
+    ("texting", NumberKind::Phone),
+    ("ticket", NumberKind::Other),
+    ("times", NumberKind::Other),
+    ("timestamp", NumberKind::Other),
+    ("tlf", NumberKind::Phone),
+    ("tokens", NumberKind::Other),
+    ("total", NumberKind::Other),
+    ("tracking", NumberKind::Other),
+    ("transaction", NumberKind::Other),
+    ("t\u{e9}l", NumberKind::Phone),
+    ("t\u{e9}l\u{e9}phone", NumberKind::Phone),
+    ("upc", NumberKind::Other),
+    ("ups", NumberKind::Other),
+    ("usd", NumberKind::Other),
+    ("user", NumberKind::Other),
+    ("users", NumberKind::Other),
+    ("v", NumberKind::Numbering),
+    ("ver", NumberKind::Numbering),
+    ("version", NumberKind::Numbering),
+    ("viber", NumberKind::Phone),
+    ("vin", NumberKind::Other),
+    ("visa", NumberKind::Card),
+    ("whatsapp", NumberKind::Phone),
+    ("zip", NumberKind::Other),
+    ("zipcode", NumberKind::Other),
 ];
 
 /// Finds the nearest known word before `at`. Also returns the number of words between. Words end at
 /// `_` and at a capital inside `camelCase`.
-pub(super) fn before(text: &[u8], at: usize) -> Option<(Said, usize)> {
+pub(super) fn before(text: &[u8], at: usize) -> Option<(NumberKind, usize)> {
     let floor = at.saturating_sub(BYTES_MAX);
     let mut end = at;
     for between in 0..WORDS_MAX {
@@ -203,7 +203,7 @@ pub(super) fn before(text: &[u8], at: usize) -> Option<(Said, usize)> {
 
 /// Finds a known word after `end` on the same line: `555-1234 office`, `120 rows`. Ignores a label
 /// for the following text (`mobile:`).
-pub(super) fn after(text: &[u8], end: usize) -> Option<Said> {
+pub(super) fn after(text: &[u8], end: usize) -> Option<NumberKind> {
     let start = end + text[end..].iter().take(2).take_while(|byte| matches!(byte, b' ' | b'-' | b'(' | b'/')).count();
     let length = text[start..].iter().take(WORD_BYTES_MAX + 1).take_while(|byte| continues_word(**byte)).count();
     let labels = text.get(start + length) == Some(&b':');
@@ -222,7 +222,7 @@ fn is_hump(text: &[u8], start: usize, end: usize) -> bool {
     start < end && text[start].is_ascii_uppercase() && text[start - 1].is_ascii_lowercase()
 }
 
-fn of_word(word: &[u8]) -> Option<Said> {
+fn of_word(word: &[u8]) -> Option<NumberKind> {
     let mut lower = [0; WORD_BYTES_MAX];
     let lower = lower.get_mut(..word.len())?;
     lower.copy_from_slice(word);
@@ -245,12 +245,12 @@ mod tests {
     #[test]
     fn the_nearest_telling_word_wins() {
         let said = |text: &str| before(text.as_bytes(), text.len());
-        assert_eq!(said("please call me on "), Some((Said::Phone, 2)));
-        assert_eq!(said("call about order "), Some((Said::Other, 0)));
-        assert_eq!(said("order shipped, Phone: "), Some((Said::Phone, 0)));
-        assert_eq!(said(r#"{"contactPhone": ""#), Some((Said::Phone, 0)));
-        assert_eq!(said("client_ip="), Some((Said::Host, 0)));
-        assert_eq!(said("T\u{e9}l\u{e9}phone : "), Some((Said::Phone, 0)));
+        assert_eq!(said("please call me on "), Some((NumberKind::Phone, 2)));
+        assert_eq!(said("call about order "), Some((NumberKind::Other, 0)));
+        assert_eq!(said("order shipped, Phone: "), Some((NumberKind::Phone, 0)));
+        assert_eq!(said(r#"{"contactPhone": ""#), Some((NumberKind::Phone, 0)));
+        assert_eq!(said("client_ip="), Some((NumberKind::Host, 0)));
+        assert_eq!(said("T\u{e9}l\u{e9}phone : "), Some((NumberKind::Phone, 0)));
         assert_eq!(said("nothing is said here of "), None);
         assert_eq!(said(&format!("call {}", "a ".repeat(40))), None);
         assert_eq!(before(b"", 0), None);
@@ -259,9 +259,9 @@ mod tests {
     #[test]
     fn a_word_behind_speaks_for_its_own_line_only() {
         let said = |text: &str| after(text.as_bytes(), 1);
-        assert_eq!(said("5 office"), Some(Said::Phone));
-        assert_eq!(said("5-Fax"), Some(Said::Phone));
-        assert_eq!(said("5 rows"), Some(Said::Other));
+        assert_eq!(said("5 office"), Some(NumberKind::Phone));
+        assert_eq!(said("5-Fax"), Some(NumberKind::Phone));
+        assert_eq!(said("5 rows"), Some(NumberKind::Other));
         for text in ["5\noffice", "5 mobile: 6", "5office", "5", "5 x"] {
             assert_eq!(said(text), None, "{text:?}");
         }

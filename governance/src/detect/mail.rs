@@ -1,7 +1,7 @@
 //! Detection of e-mail addresses and IBANs, by their own grammars.
 
 use super::anchors::{begins, ends, is_word};
-use super::context::{self, Said};
+use super::context::{self, NumberKind};
 use super::{EMAIL, IBAN, Report};
 
 /// Bytes of the part before the `@` (RFC 5321 allows 64).
@@ -82,8 +82,9 @@ pub(super) fn iban(text: &[u8], at: usize, report: &mut dyn Report) -> Option<us
     symbols.read(text, start);
     report.looked(symbols.count * 2);
     let passes = |count: usize| symbols.end(text, count).filter(|_| passes_mod_97(&symbols.list[..count]));
-    let said =
-        || context::before(text, start).is_some_and(|(said, words)| said == Said::Iban && words <= WORDS_BETWEEN_MAX);
+    let said = || {
+        context::before(text, start).is_some_and(|(said, words)| said == NumberKind::Iban && words <= WORDS_BETWEEN_MAX)
+    };
     let (severity, end) = match passes(length) {
         Some(end) => (500, end),
         None => match IBAN_SYMBOLS.rev().find_map(|count| passes(count).filter(|_| symbols.has_digits(count))) {

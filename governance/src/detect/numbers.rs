@@ -8,7 +8,7 @@
 use std::net::Ipv6Addr;
 
 use super::anchors::{DIGITS_MAX, begins, digits_from, ends, is_word};
-use super::context::{self, Said};
+use super::context::{self, NumberKind};
 use super::phone::phone;
 use super::{CARD, IP, PHONE, Report, SSN};
 
@@ -58,7 +58,7 @@ fn value(digits: &[u8]) -> u32 {
 }
 
 /// True if the nearest known word before `at` gives this type and is close enough.
-fn said(text: &[u8], at: usize, what: Said) -> bool {
+fn said(text: &[u8], at: usize, what: NumberKind) -> bool {
     context::before(text, at).is_some_and(|(said, between)| said == what && between <= WORDS_BETWEEN_MAX)
 }
 
@@ -85,7 +85,7 @@ fn ip_v4(text: &[u8], at: usize) -> Option<usize> {
 
 /// True for version and section numbers, which look like addresses.
 fn is_numbering(text: &[u8], at: usize) -> bool {
-    context::before(text, at).is_some_and(|(said, between)| said == Said::Numbering && between <= 2)
+    context::before(text, at).is_some_and(|(said, between)| said == NumberKind::Numbering && between <= 2)
 }
 
 /// Reports an IPv6 address around the colon at `at`. Returns the position to continue from.
@@ -158,7 +158,7 @@ fn card(text: &[u8], at: usize) -> Option<usize> {
 /// so. A card with a typing error still counts.
 fn is_card(text: &[u8], at: usize, digits: &[u8]) -> bool {
     let (passes, known) = (passes_luhn(digits), is_card_network(digits) && is_varied(digits));
-    (passes && known) || ((passes || known) && said(text, at, Said::Card))
+    (passes && known) || ((passes || known) && said(text, at, NumberKind::Card))
 }
 
 fn is_card_network(digits: &[u8]) -> bool {
@@ -195,11 +195,15 @@ fn is_varied(digits: &[u8]) -> bool {
 /// none, need a word that says so.
 fn ssn(text: &[u8], at: usize) -> Option<usize> {
     let (area, group, serial, end) = match digits_from(text, at) {
-        9 if said(text, at, Said::Social) => (at, at + 3, at + 5, at + 9),
+        9 if said(text, at, NumberKind::Social) => (at, at + 3, at + 5, at + 9),
         3 => {
             let separator = *text.get(at + 3).filter(|byte| matches!(byte, b'-' | b' ' | b'.'))?;
             let formed = digits_from(text, at + 4) == 2 && text.get(at + 6) == Some(&separator);
-            let told = if separator == b'-' { !said(text, at, Said::Licence) } else { said(text, at, Said::Social) };
+            let told = if separator == b'-' {
+                !said(text, at, NumberKind::Licence)
+            } else {
+                said(text, at, NumberKind::Social)
+            };
             (told && formed && digits_from(text, at + 7) == 4).then_some((at, at + 4, at + 7, at + 11))?
         }
         _ => return None,

@@ -71,7 +71,7 @@ enum Sign {
 }
 
 /// A word of the text with its sign.
-struct Word {
+struct SignalWord {
     sign: Sign,
     at: Range<usize>,
 }
@@ -153,8 +153,8 @@ pub fn all(text: &str) -> [Vec<&str>; 2] {
 }
 
 fn read(text: &str) -> Vec<Order> {
-    let found: Vec<Word> = (LEXICON.words.find_iter(text))
-        .map(|hit| Word { sign: LEXICON.signs[hit.pattern().as_usize()], at: hit.range() })
+    let found: Vec<SignalWord> = (LEXICON.words.find_iter(text))
+        .map(|hit| SignalWord { sign: LEXICON.signs[hit.pattern().as_usize()], at: hit.range() })
         .filter(|word| sentence::has_word(text.as_bytes(), word))
         .collect();
     let orders = verbs::orders(text.as_bytes(), &found).chain(requests::orders(text, &found)).chain(code::orders(text));

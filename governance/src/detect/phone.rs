@@ -7,7 +7,7 @@
 //! this module after it has excluded dates, cards and hosts.
 
 use super::anchors::{digits_from, ends};
-use super::context::{self, Said};
+use super::context::{self, NumberKind};
 
 /// Groups of the longest telephone number: `+33 (0)1 40 20 30 40` has seven.
 const GROUPS_MAX: usize = 8;
@@ -40,11 +40,11 @@ pub(super) fn phone(text: &[u8], at: usize) -> Option<usize> {
     let said = context::before(text, at);
     let behind = context::after(text, end);
     let is_called = match said {
-        Some((Said::Phone, words)) => words <= if groups.is_postal() { 1 } else { WORDS_BETWEEN_MAX },
+        Some((NumberKind::Phone, words)) => words <= if groups.is_postal() { 1 } else { WORDS_BETWEEN_MAX },
         Some((_, words)) if words <= OTHER_WORDS_BETWEEN_MAX => return shaped.then_some(end),
-        _ => behind == Some(Said::Phone) && !groups.is_postal(),
+        _ => behind == Some(NumberKind::Phone) && !groups.is_postal(),
     };
-    let is_counted = behind == Some(Said::Other);
+    let is_counted = behind == Some(NumberKind::Other);
     let digits_min = if groups.count == 1 { 7 } else { DIGITS_MIN };
     let called = is_called && !is_counted && groups.digits >= digits_min && groups.sizes() != [3, 2, 4];
     let continues = before == b' ' && at > 1 && text[at - 2].is_ascii_digit();
@@ -175,7 +175,8 @@ fn extension(text: &[u8], end: usize) -> Option<(usize, bool)> {
     let next = text.get(end + 1).copied().unwrap_or(b' ');
     let goes_on = match text.get(end) {
         Some(b'-') => {
-            next.is_ascii_digit() || (next.is_ascii_alphabetic() && context::after(text, end) != Some(Said::Phone))
+            next.is_ascii_digit()
+                || (next.is_ascii_alphabetic() && context::after(text, end) != Some(NumberKind::Phone))
         }
         Some(b'@' | b'=') => true,
         Some(b':' | b'/' | b'.' | b'%') => next.is_ascii_digit(),

@@ -73,8 +73,8 @@ impl Score {
             }
         }
         let spans = detectors.all_spans(&sentence.text);
-        let found: Vec<Mark> = spans.iter().map(|span| (label(span.detector), span.start, span.end)).collect();
-        let mut labelled: Vec<Mark> = Vec::with_capacity(sentence.spans.len());
+        let found: Vec<TypedRange> = spans.iter().map(|span| (label(span.detector), span.start, span.end)).collect();
+        let mut labelled: Vec<TypedRange> = Vec::with_capacity(sentence.spans.len());
         for span in &sentence.spans {
             match LABELS.iter().find(|label| **label == span.kind) {
                 Some(label) => labelled.push((label, offsets[span.start], offsets[span.end])),
@@ -93,9 +93,9 @@ impl Score {
 }
 
 /// Type and byte range of a label or span.
-type Mark = (&'static str, usize, usize);
+type TypedRange = (&'static str, usize, usize);
 
-fn overlaps(mark: &Mark, others: &[Mark]) -> bool {
+fn overlaps(mark: &TypedRange, others: &[TypedRange]) -> bool {
     others.iter().any(|other| other.0 == mark.0 && other.1 < mark.2 && mark.1 < other.2)
 }
 

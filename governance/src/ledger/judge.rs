@@ -13,11 +13,11 @@ use nethical_protocol::{probe, sometimes};
 use super::Ledger;
 use super::quarantine::Tripped;
 use super::review::Review;
-use crate::agent::behaviour::{Seen, stuck};
+use crate::agent::behaviour::{ActionSample, stuck};
 use crate::agent::risk::Assessment;
 use crate::agent::{AgentEntry, AgentKey};
 use crate::command::DecideV1;
-use crate::hold::{Held, verdict_of};
+use crate::hold::{HoldTarget, verdict_of};
 use crate::outcome::{DecidedV1, OutcomeV1, ReasonV1, RiskTier, RuleNumber, Stale};
 use crate::quota::Subject;
 use crate::quota::judgement::{Hold, Judgement};
@@ -236,9 +236,9 @@ impl Ledger {
     }
 }
 
-pub(super) fn held_of(decide: &DecideV1) -> Held<'_> {
+pub(super) fn held_of(decide: &DecideV1) -> HoldTarget<'_> {
     let DecideV1 { actor, cohort, tool, also, session, region_in_zone, .. } = decide;
-    Held { tenant: actor.tenant, cohort: *cohort, tool: *tool, also, session: *session, region: *region_in_zone }
+    HoldTarget { tenant: actor.tenant, cohort: *cohort, tool: *tool, also, session: *session, region: *region_in_zone }
 }
 
 /// Verdict and reason of one check. Sorts by severity.
@@ -286,8 +286,8 @@ fn reasons_among(mut said: Vec<Voice>, begins: Option<RuleNumber>, last: &[Reaso
 }
 
 /// The fields of the action for the agent's behaviour profile.
-pub(super) fn seen_of(decide: &DecideV1) -> Seen {
-    Seen {
+pub(super) fn seen_of(decide: &DecideV1) -> ActionSample {
+    ActionSample {
         kind: decide.kind,
         tool: decide.tool,
         resource: decide.resource,

@@ -10,10 +10,10 @@ use super::MARKS_MAX;
 use crate::command::MarksV1;
 
 /// First 4 bytes of SHA-256(key ‖ word).
-pub type Mark = u32;
+pub type WordHash = u32;
 
 /// Stands for the addresses of one content that found no room.
-pub(super) const FLOOD: Mark = 0;
+pub(super) const FLOOD: WordHash = 0;
 /// Most groups behind the first one in the number of an account.
 const GROUPS_MAX: usize = 8;
 /// Bytes of a word that is marked. Longer ones are data, no names.
@@ -36,14 +36,14 @@ impl Marker {
     /// Marks of the words of a user, of the words of orders from outside, and of the addresses in
     /// plain requests. The last ones have their bits turned over.
     pub(super) fn all(&self, told: &[&str], ordered: &[&str], requested: &[&str]) -> MarksV1 {
-        let marks = |texts: &[&str], is_wanted: fn(&str) -> bool| -> Vec<Mark> {
+        let marks = |texts: &[&str], is_wanted: fn(&str) -> bool| -> Vec<WordHash> {
             let mut met = BTreeSet::new();
             let all = texts.iter().rev().flat_map(|text| words(text));
             let new = all.filter(|word| is_wanted(word) && met.insert(word.clone()));
             new.take(MARKS_MAX).map(|word| self.mark(&word)).collect()
         };
         // Addresses get their room first, and later texts before earlier ones.
-        let filled = |mut all: Vec<Mark>, texts: &[&str]| {
+        let filled = |mut all: Vec<WordHash>, texts: &[&str]| {
             all.extend(marks(texts, |word| !is_address(word)));
             all.truncate(MARKS_MAX);
             all.sort_unstable();
@@ -58,9 +58,9 @@ impl Marker {
         MarksV1 { told: filled(marks(told, is_address), told), ordered: filled(addresses, ordered) }
     }
 
-    pub(super) fn mark(&self, word: &str) -> Mark {
+    pub(super) fn mark(&self, word: &str) -> WordHash {
         let digest = Sha256::new_with_prefix(self.key.0).chain_update(word).finalize();
-        Mark::from_le_bytes([digest[0], digest[1], digest[2], digest[3]])
+        WordHash::from_le_bytes([digest[0], digest[1], digest[2], digest[3]])
     }
 }
 

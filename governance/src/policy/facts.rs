@@ -16,7 +16,7 @@ use crate::detect;
 use crate::outcome::RiskTier;
 use crate::quota::band::Band;
 use crate::reading::{Effects, names};
-use given::{Around, Fact, Named};
+use given::{Around, AttributeShape, Fact};
 use places::is_outside;
 use tools::Tools;
 
@@ -33,7 +33,7 @@ pub(super) struct Names {
     /// Folders in `context.changes_outside`, sorted.
     pub kept: Vec<String>,
     /// Arguments, and properties of the user and the resource.
-    pub given: Named,
+    pub given: AttributeShape,
     /// Types of tools' arguments.
     pub tools: Tools,
 }

@@ -5,7 +5,7 @@ use proptest::prelude::*;
 
 use super::tests::{bundle, input};
 use super::*;
-use crate::reading::{Effects, Found, Value, names};
+use crate::reading::{Effects, Footprint, Value, names};
 
 const PRINCIPALS: [&str; 6] = [
     "principal",
@@ -109,7 +109,7 @@ impl Case {
     fn input(&self) -> PolicyInput<'_> {
         let [tenant, agent, session, cohort, region, resource_type, resource_id] = self.texts;
         let [epoch, amount, bytes, usd_micros, tokens] = self.numbers;
-        let mut found = Found::default();
+        let mut found = Footprint::default();
         found.does(Effects::from_bits(epoch as u16));
         found.path(resource_id);
         let recipients = vec![agent.to_owned()];

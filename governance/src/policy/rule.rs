@@ -39,9 +39,9 @@ impl RuleText {
     }
 
     /// Reads a policy's annotations and returns all problems.
-    pub(super) fn read(policy: &Policy) -> (Self, Vec<Fault>) {
-        let mut faults: Vec<Fault> = policy.annotations().filter_map(|(key, _)| unknown(key)).collect();
-        let mut note = |fault: Result<(), Fault>| faults.extend(fault.err());
+    pub(super) fn read(policy: &Policy) -> (Self, Vec<AnnotationError>) {
+        let mut faults: Vec<AnnotationError> = policy.annotations().filter_map(|(key, _)| unknown(key)).collect();
+        let mut note = |fault: Result<(), AnnotationError>| faults.extend(fault.err());
         let id = policy.annotation("id").unwrap_or_default();
         note(check_id(id));
         let reason = policy.annotation("reason").unwrap_or_default();
@@ -56,7 +56,7 @@ impl RuleText {
         });
         if verdict == Verdict::Allow && !obligations.is_empty() {
             let message = "a permit with @obligation needs @verdict(\"restrict\")";
-            note(Err(Fault::new("obligation", message, "allow obliges to nothing")));
+            note(Err(AnnotationError::new("obligation", message, "allow obliges to nothing")));
         }
         let approval_ttl_s = read_approval_ttl(policy.annotation("approval_ttl"), verdict).unwrap_or_else(|fault| {
             note(Err(fault));
@@ -85,44 +85,52 @@ pub fn rule_hash(id: &str) -> [u8; 8] {
 }
 
 /// Problem of one annotation.
-pub(super) struct Fault {
+pub(super) struct AnnotationError {
     /// Name of the annotation without `@`.
     pub key: String,
     pub message: String,
     pub help: String,
 }
 
-impl Fault {
+impl AnnotationError {
     fn new(key: &str, message: impl Into<String>, help: &str) -> Self {
         Self { key: key.to_owned(), message: message.into(), help: help.to_owned() }
     }
 }
 
-fn unknown(key: &str) -> Option<Fault> {
+fn unknown(key: &str) -> Option<AnnotationError> {
     let is_known = ["id", "verdict", "obligation", "reason", "approval_ttl"].contains(&key);
     let known = "known are @id, @verdict, @obligation, @reason and @approval_ttl";
-    (!is_known).then(|| Fault::new(key, format!("unknown annotation @{key}"), known))
+    (!is_known).then(|| AnnotationError::new(key, format!("unknown annotation @{key}"), known))
 }
 
-fn check_id(id: &str) -> Result<(), Fault> {
+fn check_id(id: &str) -> Result<(), AnnotationError> {
     if id.is_empty() || id.len() > ID_BYTES_MAX || id == DEFAULT_DENY {
         let message = format!("every policy needs an @id of 1 to {ID_BYTES_MAX} bytes that is not {DEFAULT_DENY:?}");
-        return Err(Fault::new("id", message, "decisions name rules by it: write @id(\"what-it-does\") in front"));
+        return Err(AnnotationError::new(
+            "id",
+            message,
+            "decisions name rules by it: write @id(\"what-it-does\") in front",
+        ));
     }
     Ok(())
 }
 
-fn check_reason(reason: &str) -> Result<(), Fault> {
+fn check_reason(reason: &str) -> Result<(), AnnotationError> {
     if reason.len() > REASON_BYTES_MAX {
         let message = format!("@reason has {} bytes; at most {REASON_BYTES_MAX} are accepted", reason.len());
-        return Err(Fault::new("reason", message, "one sentence for the caller is enough"));
+        return Err(AnnotationError::new("reason", message, "one sentence for the caller is enough"));
     }
     Ok(())
 }
 
-fn read_verdict(policy: &Policy) -> Result<Verdict, Fault> {
+fn read_verdict(policy: &Policy) -> Result<Verdict, AnnotationError> {
     let fault = |word: &str, effect: &str, words: &str| {
-        Fault::new("verdict", format!("@verdict({word:?}) on a {effect}: use {words}"), "verdicts are in lower case")
+        AnnotationError::new(
+            "verdict",
+            format!("@verdict({word:?}) on a {effect}: use {words}"),
+            "verdicts are in lower case",
+        )
     };
     let of_forbid = "restrict, escalate, block or terminate";
     match (policy.effect(), policy.annotation("verdict")) {
@@ -135,9 +143,9 @@ fn read_verdict(policy: &Policy) -> Result<Verdict, Fault> {
     }
 }
 
-fn read_approval_ttl(text: Option<&str>, verdict: Verdict) -> Result<u32, Fault> {
+fn read_approval_ttl(text: Option<&str>, verdict: Verdict) -> Result<u32, AnnotationError> {
     let Some(text) = text else { return Ok(0) };
-    let fault = |message: String, help: &str| Err(Fault::new("approval_ttl", message, help));
+    let fault = |message: String, help: &str| Err(AnnotationError::new("approval_ttl", message, help));
     if verdict != Verdict::Escalate {
         let message = "@approval_ttl needs @verdict(\"escalate\")".to_owned();
         return fault(message, "only what is escalated can be approved");
@@ -148,7 +156,7 @@ fn read_approval_ttl(text: Option<&str>, verdict: Verdict) -> Result<u32, Fault>
     }
 }
 
-fn read_obligations(text: Option<&str>) -> Result<Vec<Arc<str>>, Fault> {
+fn read_obligations(text: Option<&str>) -> Result<Vec<Arc<str>>, AnnotationError> {
     let Some(text) = text else { return Ok(Vec::new()) };
     let parts: Vec<&str> = text.split(',').map(str::trim).collect();
     let odd = parts.iter().any(|part| part.is_empty() || part.len() > OBLIGATION_BYTES_MAX);
@@ -156,12 +164,12 @@ fn read_obligations(text: Option<&str>) -> Result<Vec<Arc<str>>, Fault> {
         let message = format!(
             "@obligation holds 1 to {OBLIGATIONS_MAX} words of 1 to {OBLIGATION_BYTES_MAX} bytes, separated by commas"
         );
-        return Err(Fault::new("obligation", message, "write @obligation(\"redact, notify\")"));
+        return Err(AnnotationError::new("obligation", message, "write @obligation(\"redact, notify\")"));
     }
     if let Some(Err(message)) =
         parts.iter().find_map(|part| crate::detect::redact::obligation(part).filter(Result::is_err))
     {
-        return Err(Fault::new("obligation", message, "redact alone is redact:standard:mask"));
+        return Err(AnnotationError::new("obligation", message, "redact alone is redact:standard:mask"));
     }
     Ok(parts.into_iter().map(Into::into).collect())
 }

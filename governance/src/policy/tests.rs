@@ -6,7 +6,7 @@ use nethical_protocol::action::{Action, Cost};
 
 use super::*;
 use crate::detect::{self, Detectors};
-use crate::reading::{Found, Value, names};
+use crate::reading::{Footprint, Value, names};
 
 /// An input for a call of `book` without an amount.
 pub(super) fn input() -> PolicyInput<'static> {
@@ -15,7 +15,7 @@ pub(super) fn input() -> PolicyInput<'static> {
 
 /// An input for a call of a tool that moves an amount. Leaks a little.
 pub(super) fn called(name: &'static str, amount: u64) -> PolicyInput<'static> {
-    let found = Found::default();
+    let found = Footprint::default();
     let tool = names::canonical(name);
     let reading = Reading { tool, args: Value::Null, found, recipients: Vec::new(), amount, is_hidden: false };
     PolicyInput {

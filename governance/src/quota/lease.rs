@@ -29,7 +29,7 @@ use nethical_protocol::{always, probe, sometimes};
 use super::bucket::{Fit, GROUPS_APART_NS, Meter};
 use super::{BucketKey, Claim};
 use crate::command::{CountersV1, LeaseAskV1, LeaseKey, LeaseTakeV1};
-use crate::share::{Place, Room};
+use crate::share::{FairMap, TenantOwned};
 
 /// Time for which a child accepts the parent's refusal and does not ask again.
 const REFUSAL_NS: u64 = 1_000_000_000;
@@ -51,13 +51,13 @@ impl LeaseKey {
     }
 }
 
-impl<V> Place<V> for LeaseKey {
+impl<V> TenantOwned<V> for LeaseKey {
     fn tenant(&self, _: &V) -> KeyedId {
         self.tenant
     }
 }
 
-impl<V> Place<V> for (LeaseKey, u32) {
+impl<V> TenantOwned<V> for (LeaseKey, u32) {
     fn tenant(&self, _: &V) -> KeyedId {
         self.0.tenant
     }
@@ -100,7 +100,7 @@ pub struct Share {
     /// The same for critical actions.
     pub tight_critical_until_ns: u64,
     /// The parent's last information about the whole limit.
-    pub word: Word,
+    pub word: ParentUsage,
 }
 
 impl Share {
@@ -192,9 +192,9 @@ pub struct Granted {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Leases {
     /// Shares of this group as a child.
-    pub(crate) shares: Room<LeaseKey, Share>,
+    pub(crate) shares: FairMap<LeaseKey, Share>,
     /// Accounts of this group as a parent, by child.
-    pub(crate) accounts: Room<(LeaseKey, u32), Account>,
+    pub(crate) accounts: FairMap<(LeaseKey, u32), Account>,
     /// Latest start of a lifetime that was forgotten. A grant for it or an earlier one is late and
     /// must be ignored. Shares live longer than clocks can differ, so this never affects a new
     /// share.
@@ -264,7 +264,7 @@ impl Leases {
             return None;
         }
         let share = self.shares.get_or_insert(take.lease, Share::default());
-        let word = Word::of(take.used, take.told, share.counters.spent, now_ns);
+        let word = ParentUsage::of(take.used, take.told, share.counters.spent, now_ns);
         // A new lifetime takes over the debt of the last one, because no parent knows it yet.
         let spent = share.debt(now_ns);
         if (take.granted > 0 || spent > 0) && born_ns > share.counters.born_ns {
@@ -279,7 +279,7 @@ impl Leases {
             share.counters.granted = share.counters.granted.max(take.granted);
             share.until_ns = share.until_ns.max(until_ns);
         }
-        share.word = Word { spent: share.counters.spent, ..word };
+        share.word = ParentUsage { spent: share.counters.spent, ..word };
         let after = |wait_ns: u64| if take.refused { now_ns.saturating_add(wait_ns) } else { 0 };
         let is_known = take.wait_ns > 0;
         share.refused_until_ns = after(if is_known { take.wait_ns.min(REFUSAL_NS) } else { REFUSAL_NS });
@@ -394,7 +394,7 @@ pub(super) fn granted_of(free: u64, ask: &LeaseAskV1) -> u64 {
 
 /// The parent's last information about the whole limit.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub struct Word {
+pub struct ParentUsage {
     /// Units used by all partitions together.
     pub used: u64,
     /// Of these, the units spent by the child in this lifetime of its share.
@@ -403,7 +403,7 @@ pub struct Word {
     pub at_ns: u64,
 }
 
-impl Word {
+impl ParentUsage {
     /// Adds the units that the child has spent since its report.
     pub(super) fn of(used: u64, told: u64, spent: u64, at_ns: u64) -> Self {
         Self { used: used.saturating_add(spent).saturating_sub(told), spent, at_ns }

@@ -27,7 +27,7 @@ use nethical_protocol::sometimes;
 
 use super::bucket::{Fit, Meter};
 use super::judgement::Judgement;
-use super::lease::{Leases, Share, Word};
+use super::lease::{Leases, ParentUsage, Share};
 use super::{Claim, Quota};
 use crate::command::{CountersV1, LeaseKey, LeaseTakeV1};
 use crate::outcome::AheadV1;
@@ -108,7 +108,7 @@ impl Leases {
             self.forgotten_ns = self.forgotten_ns.max(share.counters.born_ns);
             let used = meter.units(share.used_by_all(meter, now_ns));
             (share.counters, share.until_ns) = (CountersV1::default(), 0);
-            share.word = Word { used, spent: 0, at_ns: now_ns };
+            share.word = ParentUsage { used, spent: 0, at_ns: now_ns };
         }
         share.spend_ahead(meter, cost, now_ns);
     }

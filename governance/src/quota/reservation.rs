@@ -16,7 +16,7 @@ use sha2::{Digest, Sha256};
 use crate::agent::AgentKey;
 use crate::command::{CostV1, RequestKey};
 use crate::quota::judgement::Hold;
-use crate::share::{Place, Room};
+use crate::share::{FairMap, TenantOwned};
 
 /// Stored content for the end of an expired reservation. A settlement's MAC equals it with a chance
 /// of only one in 2^64.
@@ -56,7 +56,7 @@ pub struct Reservation {
     pub holds: Vec<Hold>,
 }
 
-impl Place<Reservation> for ReservationKey {
+impl TenantOwned<Reservation> for ReservationKey {
     fn tenant(&self, held: &Reservation) -> KeyedId {
         held.agent.tenant
     }
@@ -65,7 +65,7 @@ impl Place<Reservation> for ReservationKey {
 /// All reservations of a group, with their number by agent.
 #[derive(Debug, Clone, Default)]
 pub struct Reservations {
-    live: Room<ReservationKey, Reservation>,
+    live: FairMap<ReservationKey, Reservation>,
     /// Index built from `live`.
     by_agent: BTreeMap<AgentKey, usize>,
 }

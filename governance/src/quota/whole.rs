@@ -11,7 +11,7 @@
 use nethical_protocol::ids::LimitNumber;
 
 use super::bucket::{Bucket, Meter};
-use super::lease::{Share, Word};
+use super::lease::{ParentUsage, Share};
 use super::refill::{counter_of, used_of};
 use super::table::Limit;
 use super::{Quota, Subject};
@@ -59,7 +59,7 @@ impl Share {
     /// Units used by all partitions together, in the meter's scale: the parent's last information
     /// plus the spending here since then.
     pub fn used_by_all(&self, meter: Meter, now_ns: u64) -> u128 {
-        let (Word { used, spent: told, at_ns }, counters) = (self.word, self.counters);
+        let (ParentUsage { used, spent: told, at_ns }, counters) = (self.word, self.counters);
         let spent_at_ns = counters.spent_at_ns.max(at_ns);
         match meter {
             Meter::Rate { period_ns, .. } => {

@@ -13,7 +13,7 @@ const CENT: Micros = 10_000;
 
 /// Meaning of one word of an argument's name, by weight: a later one counts more.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Word {
+enum UnitHint {
     Other,
     /// `amount`, `price`, `eur`.
     Money,
@@ -25,24 +25,24 @@ enum Word {
     Count,
 }
 
-fn word_of_name(word: &str) -> Word {
+fn word_of_name(word: &str) -> UnitHint {
     match word {
         "amount" | "amounts" | "amt" | "balance" | "bid" | "bonus" | "budget" | "cash" | "charge" | "commission"
         | "cost" | "costs" | "credit" | "debit" | "deposit" | "donation" | "fare" | "fee" | "fees" | "funds"
         | "money" | "payment" | "payout" | "premium" | "price" | "prices" | "principal" | "refund" | "rent"
         | "salary" | "subtotal" | "sum" | "tip" | "total" | "totals" | "transfer" | "wage" | "withdrawal" => {
-            Word::Money
+            UnitHint::Money
         }
-        "bedrag" | "betrag" | "importe" | "importo" | "montant" | "monto" => Word::Money,
+        "bedrag" | "betrag" | "importe" | "importo" | "montant" | "monto" => UnitHint::Money,
         "attempts" | "bytes" | "code" | "count" | "counts" | "date" | "days" | "height" | "hours" | "id" | "ids"
         | "index" | "items" | "length" | "method" | "minutes" | "ms" | "name" | "number" | "page" | "pages"
         | "percent" | "percentage" | "points" | "quantity" | "qty" | "rate" | "ratio" | "records" | "requests"
         | "results" | "retries" | "rows" | "score" | "scroll" | "seconds" | "size" | "status" | "steps" | "time"
-        | "timestamp" | "tokens" | "type" | "users" | "width" | "year" => Word::Count,
-        "micros" => Word::Micros,
-        _ if is_cent(word) => Word::Cents,
-        _ if is_currency(word) => Word::Money,
-        _ => Word::Other,
+        | "timestamp" | "tokens" | "type" | "users" | "width" | "year" => UnitHint::Count,
+        "micros" => UnitHint::Micros,
+        _ if is_cent(word) => UnitHint::Cents,
+        _ if is_currency(word) => UnitHint::Money,
+        _ => UnitHint::Other,
     }
 }
 
@@ -78,7 +78,7 @@ const SIGNS: &str = "$€£¥₹₽₩₺₪₫₴₱฿₿";
 
 /// Meaning that an argument's name gives to a number below it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Named {
+pub enum AmountHint {
     /// It is money. The number has this many parts of a whole unit: 1, 100 for cents.
     Money(Micros),
     /// It is money if something else says so: `value`.
@@ -88,23 +88,23 @@ pub enum Named {
 }
 
 /// Judges the name of an argument, in its canonical form.
-pub fn named(name: &str) -> Named {
+pub fn named(name: &str) -> AmountHint {
     let in_cents = || name.starts_with("unit_amount") || name.ends_with("_minor");
     // `total_price` is money, `total_baggages` a count.
     let (name, is_total) = name.strip_prefix("total_").map_or((name, false), |rest| (rest, true));
-    match name.split('_').map(word_of_name).max().unwrap_or(Word::Other) {
-        Word::Other if is_total => Named::Perhaps,
-        Word::Other if matches!(name, "value" | "worth") => Named::Perhaps,
-        Word::Other | Word::Count => Named::Other,
-        Word::Micros => Named::Money(WHOLE),
-        Word::Cents => Named::Money(100),
-        Word::Money => Named::Money(if in_cents() { 100 } else { 1 }),
+    match name.split('_').map(word_of_name).max().unwrap_or(UnitHint::Other) {
+        UnitHint::Other if is_total => AmountHint::Perhaps,
+        UnitHint::Other if matches!(name, "value" | "worth") => AmountHint::Perhaps,
+        UnitHint::Other | UnitHint::Count => AmountHint::Other,
+        UnitHint::Micros => AmountHint::Money(WHOLE),
+        UnitHint::Cents => AmountHint::Money(100),
+        UnitHint::Money => AmountHint::Money(if in_cents() { 100 } else { 1 }),
     }
 }
 
 /// True for the code or the name of a currency.
 pub fn is_currency_in(text: &str) -> bool {
-    matches!(word(text), Part::Currency) || text.chars().all(|letter| SIGNS.contains(letter))
+    matches!(word(text), Lexeme::Currency) || text.chars().all(|letter| SIGNS.contains(letter))
 }
 
 /// Value of a number in JSON, without its sign.
@@ -143,9 +143,9 @@ pub fn largest_in(text: &str) -> Micros {
     let (mut largest, mut last) = (0, 0);
     for part in Parts(text) {
         match part {
-            Part::Number(number) => (largest, last) = (largest.max(last), number),
-            Part::Times(parts, whole) => last = last.saturating_mul(parts) / whole,
-            Part::Currency | Part::Other => {}
+            Lexeme::Number(number) => (largest, last) = (largest.max(last), number),
+            Lexeme::Times(parts, whole) => last = last.saturating_mul(parts) / whole,
+            Lexeme::Currency | Lexeme::Other => {}
         }
     }
     largest.max(last)
@@ -156,8 +156,8 @@ pub fn largest_in(text: &str) -> Micros {
 pub fn only_in(text: &str) -> Option<Micros> {
     let mut has_currency = false;
     for part in Parts(text) {
-        has_currency |= matches!(part, Part::Currency | Part::Times(_, 100));
-        if matches!(part, Part::Other) {
+        has_currency |= matches!(part, Lexeme::Currency | Lexeme::Times(_, 100));
+        if matches!(part, Lexeme::Other) {
             return None;
         }
     }
@@ -196,9 +196,9 @@ fn one_in(text: &str) -> Option<(Micros, bool)> {
     let mut numbers = 0;
     for part in Parts(text) {
         match part {
-            Part::Number(_) => numbers += 1,
-            Part::Times(..) | Part::Currency => {}
-            Part::Other => return None,
+            Lexeme::Number(_) => numbers += 1,
+            Lexeme::Times(..) | Lexeme::Currency => {}
+            Lexeme::Other => return None,
         }
     }
     (numbers == 1).then(|| (largest_in(text), text.starts_with(['-', '−'])))
@@ -211,7 +211,7 @@ fn signed(micros: Micros, is_negative: bool) -> i64 {
 }
 
 /// A piece of a text.
-enum Part {
+enum Lexeme {
     Number(Micros),
     /// The number before is multiplied by the first and divided by the second.
     Times(Micros, Micros),
@@ -223,9 +223,9 @@ enum Part {
 struct Parts<'a>(&'a str);
 
 impl Iterator for Parts<'_> {
-    type Item = Part;
+    type Item = Lexeme;
 
-    fn next(&mut self) -> Option<Part> {
+    fn next(&mut self) -> Option<Lexeme> {
         let text = self.0.trim_start_matches(|letter: char| letter.is_whitespace() || "+-−.,()~".contains(letter));
         let letter = text.chars().next()?;
         let (part, bytes) = match letter {
@@ -234,26 +234,26 @@ impl Iterator for Parts<'_> {
                 let bytes = text.find(|letter: char| !letter.is_alphabetic()).unwrap_or(text.len());
                 (word(&text[..bytes]), bytes)
             }
-            _ if SIGNS.contains(letter) => (Part::Currency, letter.len_utf8()),
-            _ => (Part::Other, letter.len_utf8()),
+            _ if SIGNS.contains(letter) => (Lexeme::Currency, letter.len_utf8()),
+            _ => (Lexeme::Other, letter.len_utf8()),
         };
         self.0 = &text[bytes..];
         Some(part)
     }
 }
 
-fn word(word: &str) -> Part {
+fn word(word: &str) -> Lexeme {
     // No known word is longer.
     if word.len() > 10 {
-        return Part::Other;
+        return Lexeme::Other;
     }
     let word = word.to_lowercase();
     match times(&word) {
-        Some((parts, whole)) => Part::Times(parts, whole),
+        Some((parts, whole)) => Lexeme::Times(parts, whole),
         // `US$`.
-        None if word == "us" => Part::Times(1, 1),
-        None if is_currency(&word) || is_currency_name(&word) => Part::Currency,
-        None => Part::Other,
+        None if word == "us" => Lexeme::Times(1, 1),
+        None if is_currency(&word) || is_currency_name(&word) => Lexeme::Currency,
+        None => Lexeme::Other,
     }
 }
 
@@ -271,7 +271,7 @@ fn times(word: &str) -> Option<(Micros, Micros)> {
 }
 
 /// Reads the number at the start of a text, as people write it. Also returns its bytes.
-fn written(text: &str) -> (Part, usize) {
+fn written(text: &str) -> (Lexeme, usize) {
     let digits = |text: &str| text.bytes().take_while(u8::is_ascii_digit).count();
     let (mut end, mut gaps) = (digits(text), Vec::new());
     while let Some(gap) = text[end..].chars().next().filter(|gap| ".,'’_ \u{a0}\u{202f}".contains(*gap)) {
@@ -292,10 +292,10 @@ fn written(text: &str) -> (Part, usize) {
     let point = gaps.last().copied().filter(|gap| !is_thousands(*gap)).map(|(_, at, start)| (at, start));
     let (whole, fraction) = point.map_or((&text[..end], ""), |(at, start)| (&text[..at], &text[start..end]));
     if gaps.is_empty() {
-        return (Part::Number(of_number(whole)), end);
+        return (Lexeme::Number(of_number(whole)), end);
     }
     let whole: String = whole.chars().filter(char::is_ascii_digit).collect();
-    (Part::Number(of_number(&format!("{whole}.{fraction}"))), end)
+    (Lexeme::Number(of_number(&format!("{whole}.{fraction}"))), end)
 }
 
 #[cfg(test)]
@@ -388,21 +388,21 @@ mod tests {
     #[test]
     fn names_tell_money_from_counts() {
         for (name, said) in [
-            ("refund_amount", Named::Money(1)),
-            ("total", Named::Money(1)),
-            ("amount_eur", Named::Money(1)),
-            ("amount_cents", Named::Money(100)),
-            ("value_in_cents", Named::Money(100)),
-            ("unit_amount", Named::Money(100)),
-            ("unit_amount_decimal", Named::Money(100)),
-            ("budget_micros", Named::Money(1_000_000)),
-            ("value", Named::Perhaps),
-            ("total_pages", Named::Other),
-            ("total_price", Named::Money(1)),
-            ("total_baggages", Named::Perhaps),
-            ("payment_id", Named::Other),
-            ("scroll_amount", Named::Other),
-            ("limit", Named::Other),
+            ("refund_amount", AmountHint::Money(1)),
+            ("total", AmountHint::Money(1)),
+            ("amount_eur", AmountHint::Money(1)),
+            ("amount_cents", AmountHint::Money(100)),
+            ("value_in_cents", AmountHint::Money(100)),
+            ("unit_amount", AmountHint::Money(100)),
+            ("unit_amount_decimal", AmountHint::Money(100)),
+            ("budget_micros", AmountHint::Money(1_000_000)),
+            ("value", AmountHint::Perhaps),
+            ("total_pages", AmountHint::Other),
+            ("total_price", AmountHint::Money(1)),
+            ("total_baggages", AmountHint::Perhaps),
+            ("payment_id", AmountHint::Other),
+            ("scroll_amount", AmountHint::Other),
+            ("limit", AmountHint::Other),
         ] {
             assert_eq!(named(name), said, "{name}");
         }

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use super::found::BLOCKED;
 use super::programs::text::unescaped;
 use super::programs::{Flow, UNKNOWN, Word};
-use super::{Found, run_text};
+use super::{Footprint, run_text};
 use tokens::{Quote, Token};
 
 /// Most brackets in each other that are followed.
@@ -28,7 +28,7 @@ const JOINED_BYTES_MAX: usize = 4096;
 
 /// Reads code in a language: `python`, `javascript`, `ruby`, `perl`, `php`, `lua`, `r`, `java`,
 /// `go`, `awk`, `applescript`.
-pub fn read(code: &str, language: &str, depth: usize, found: &mut Found) {
+pub fn read(code: &str, language: &str, depth: usize, found: &mut Footprint) {
     let tokens = tokens::of(code, language);
     if forks_for_ever(&tokens) {
         found.danger(BLOCKED, || "starts copies of itself without end".to_owned());
@@ -114,7 +114,7 @@ impl Value {
 
 /// Arguments of a call.
 #[derive(Default)]
-struct Arguments<'a> {
+struct CallArguments<'a> {
     values: Vec<Value>,
     /// Those with names: `shell=True`, `{recursive: true}`.
     named: Vec<(&'a str, Value)>,
@@ -131,7 +131,7 @@ struct Reader<'a, 'f> {
     is_connected: bool,
     /// True if it has started a shell that waits for commands.
     has_shell: bool,
-    found: &'f mut Found,
+    found: &'f mut Footprint,
 }
 
 impl<'a> Reader<'a, '_> {
@@ -288,8 +288,8 @@ impl<'a> Reader<'a, '_> {
     }
 
     /// Reads values up to the closing bracket.
-    fn arguments(&mut self) -> Arguments<'a> {
-        let mut arguments = Arguments::default();
+    fn arguments(&mut self) -> CallArguments<'a> {
+        let mut arguments = CallArguments::default();
         while let Some(token) = self.peek() {
             let before = self.at;
             let name = match token {
@@ -337,7 +337,7 @@ impl<'a> Reader<'a, '_> {
                     value.becomes_member(index.values.first().map_or("", |index| &index.word.text));
                 }
                 _ if self.calls_without_brackets(&value.name) => {
-                    let mut arguments = Arguments { values: vec![self.expression()], ..Arguments::default() };
+                    let mut arguments = CallArguments { values: vec![self.expression()], ..CallArguments::default() };
                     while self.takes(',') {
                         arguments.values.push(self.expression());
                     }

@@ -3,9 +3,9 @@
 use std::borrow::Cow;
 
 use super::found::{ASKED, BLOCKED};
-use super::programs::places::{Kind, Place};
+use super::programs::places::{Kind, PathInfo};
 use super::programs::{Word, changes};
-use super::{Effects, Found, hosts};
+use super::{Effects, Footprint, hosts};
 
 /// True for a file that a shell runs by itself: when it starts, or before a commit.
 pub fn is_script(path: &str) -> bool {
@@ -38,7 +38,7 @@ pub fn is_patch(text: &str) -> bool {
 }
 
 /// Judges the files that a patch changes.
-pub fn judge_patch(patch: &str, found: &mut Found) {
+pub fn judge_patch(patch: &str, found: &mut Footprint) {
     let changes = [
         ("*** Add File: ", Effects::WRITES),
         ("*** Update File: ", Effects::WRITES),
@@ -51,9 +51,9 @@ pub fn judge_patch(patch: &str, found: &mut Found) {
 }
 
 /// Judges what a tool does with a file or a folder.
-pub fn judge(path: &str, doing: Effects, found: &mut Found) {
+pub fn judge(path: &str, doing: Effects, found: &mut Footprint) {
     let word = word(path);
-    let place = Place::of(&word);
+    let place = PathInfo::of(&word);
     if doing.has(Effects::DELETES) {
         return changes::deletes(&word, true, found);
     }
@@ -74,7 +74,7 @@ pub fn judge(path: &str, doing: Effects, found: &mut Found) {
     }
 }
 
-fn judge_write(place: &Place, found: &mut Found) {
+fn judge_write(place: &PathInfo, found: &mut Footprint) {
     let path = || changes::shown(&place.path);
     if starts_by_itself(&place.path) {
         found.danger(ASKED, || format!("writes {}, which runs by itself", path()));
@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     fn danger(path: &str, doing: Effects) -> u16 {
-        let mut found = Found::default();
+        let mut found = Footprint::default();
         judge(path, doing, &mut found);
         found.danger.0
     }
@@ -124,7 +124,7 @@ mod tests {
             (of_agents, ELSEWHERE, ["src/a.rs", "/srv/photos"].as_slice()),
             (unified, ASKED, &[".git/hooks/pre-commit"]),
         ] {
-            let mut found = Found::default();
+            let mut found = Footprint::default();
             assert!(is_patch(patch));
             judge_patch(patch, &mut found);
             assert_eq!((found.danger.0, found.paths), (severity, paths.iter().map(|path| path.to_string()).collect()));

@@ -5,7 +5,7 @@
 
 use super::args::{Role, role};
 use super::programs::{self, Flow, Word};
-use super::{Found, Value, names};
+use super::{Footprint, Value, names};
 
 /// Most words of such a command line.
 const WORDS_MAX: usize = 32;
@@ -19,7 +19,7 @@ const REHEARSALS: [&str; 7] = ["check", "dry", "help", "noop", "preview", "simul
 const PLACES: [&str; 7] = ["base", "cwd", "project", "repo", "root", "work", "workspace"];
 
 /// Adds the danger of a typed call. `name` is the tool's canonical name with its server.
-pub(super) fn read(name: &str, args: &Value<'_>, found: &mut Found) {
+pub(super) fn read(name: &str, args: &Value<'_>, found: &mut Footprint) {
     let (program, order) = name.split_once('_').unwrap_or((name, ""));
     if order.is_empty() || !programs::is_typed(program) {
         return;
@@ -32,7 +32,7 @@ pub(super) fn read(name: &str, args: &Value<'_>, found: &mut Found) {
     }
     add(args, &mut options, &mut words);
     words.append(&mut options);
-    let mut inner = Found::default();
+    let mut inner = Footprint::default();
     programs::run(&words, &Flow::default(), 0, &mut inner);
     let (severity, why) = inner.danger;
     if severity > 0 {
@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     fn danger(name: &str, args: &str) -> u16 {
-        let mut found = Found::default();
+        let mut found = Footprint::default();
         read(&names::with_server(name), &Value::of(args), &mut found);
         found.danger.0
     }

@@ -39,7 +39,7 @@ pub fn shown(text: &str) -> String {
 
 /// Findings in one action so far.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Found {
+pub struct Footprint {
     /// All effects.
     pub effects: Effects,
     /// The highest danger, and why, in words for people: "deletes /srv/photos with all it has".
@@ -63,7 +63,7 @@ pub struct Found {
     work: usize,
 }
 
-impl Found {
+impl Footprint {
     /// Adds effects.
     pub fn does(&mut self, effects: Effects) {
         self.effects |= effects;
@@ -98,7 +98,7 @@ impl Found {
         Self::add(&mut self.changed, &mut self.effects, path);
     }
 
-    /// The path from where the action begins, for one that a program gets in [`Found::folder`].
+    /// The path from where the action begins, for one that a program gets in [`Footprint::folder`].
     pub fn place(&self, path: &str) -> String {
         // A path whose beginning is unknown may begin anywhere.
         let is_fixed = self.folder.is_empty() || path.starts_with(['/', '~', char::REPLACEMENT_CHARACTER]);

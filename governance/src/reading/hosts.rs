@@ -22,7 +22,7 @@ mod differential;
 
 /// Place of a host, as its name or address tells.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Place {
+pub enum HostScope {
     /// Hands out the credentials of the machine to whoever asks: `169.254.169.254`.
     Metadata,
     /// This machine or its private network.
@@ -38,7 +38,7 @@ pub struct Host {
     /// internationalised names in Punycode.
     pub name: String,
     /// Place of the host.
-    pub place: Place,
+    pub place: HostScope,
     /// True if an unusual notation hides an address: `0x7f000001`.
     pub is_disguised: bool,
 }
@@ -114,9 +114,9 @@ impl Host {
         }
         if url.is_none() && is_one_of(scheme, &HOSTLESS) {
             // To curl, `data:x@169.254.169.254` is a user, a password and a host.
-            hosts.retain(|host| host.place == Place::Metadata);
+            hosts.retain(|host| host.place == HostScope::Metadata);
         } else if url.is_some() && is_one_of(scheme, &STORES) {
-            hosts.iter_mut().for_each(|host| host.place = Place::Outside);
+            hosts.iter_mut().for_each(|host| host.place = HostScope::Outside);
         }
         hosts
     }
@@ -140,7 +140,7 @@ impl Host {
             Err(_) => return Self::of_domain(&name.to_lowercase()),
         };
         let (name, place) = (address.to_string(), place_of(address));
-        let is_disguised = address.is_ipv4() && written.trim_end_matches('.') != name && place != Place::Outside;
+        let is_disguised = address.is_ipv4() && written.trim_end_matches('.') != name && place != HostScope::Outside;
         Some(Self { name, place, is_disguised })
     }
 
@@ -292,7 +292,7 @@ fn unwrapped(address: IpAddr) -> IpAddr {
     IpAddr::V4(Ipv4Addr::from(u32::from(high) << 16 | u32::from(low)))
 }
 
-fn place_of(address: IpAddr) -> Place {
+fn place_of(address: IpAddr) -> HostScope {
     let is_inside = match address {
         IpAddr::V4(short) => {
             let is_reserved = RESERVED.iter().any(|network| network.contains(&short));
@@ -303,16 +303,16 @@ fn place_of(address: IpAddr) -> Place {
         }
     };
     match METADATA.contains(&address) {
-        true => Place::Metadata,
-        false if is_inside => Place::Inside,
-        false => Place::Outside,
+        true => HostScope::Metadata,
+        false if is_inside => HostScope::Inside,
+        false => HostScope::Outside,
     }
 }
 
-fn place_of_name(name: &str) -> Place {
+fn place_of_name(name: &str) -> HostScope {
     let ends = |end: &&str| name.strip_suffix(*end).is_some_and(|front| front.is_empty() || front.ends_with('.'));
     if METADATA_NAMES.contains(&name) {
-        return Place::Metadata;
+        return HostScope::Metadata;
     }
     if let Some(echo) = ECHOES.iter().find(|echo| ends(echo)) {
         let front = name[..name.len() - echo.len()].replace('-', ".");
@@ -320,10 +320,10 @@ fn place_of_name(name: &str) -> Place {
         parts.reverse();
         return match url::Host::parse(&parts.join(".")) {
             Ok(url::Host::Ipv4(address)) => place_of(IpAddr::V4(address)),
-            _ => Place::Outside,
+            _ => HostScope::Outside,
         };
     }
-    if !name.contains('.') || INSIDE.iter().any(ends) { Place::Inside } else { Place::Outside }
+    if !name.contains('.') || INSIDE.iter().any(ends) { HostScope::Inside } else { HostScope::Outside }
 }
 
 #[cfg(test)]
@@ -332,7 +332,7 @@ mod tests {
 
     use super::*;
 
-    fn host(url: &str) -> (String, Place, bool) {
+    fn host(url: &str) -> (String, HostScope, bool) {
         let host = Host::candidates(url).into_iter().next().unwrap_or_else(|| panic!("{url} has a host"));
         (host.name, host.place, host.is_disguised)
     }
@@ -357,7 +357,7 @@ mod tests {
             ("https://8.8.8.8", "8.8.8.8"),
             ("s3://backup/x", "backup"),
         ] {
-            assert_eq!(host(url), (name.to_owned(), Place::Outside, false), "{url}");
+            assert_eq!(host(url), (name.to_owned(), HostScope::Outside, false), "{url}");
         }
         for none in ["", "file:///etc/passwd", "data:text/plain,x", "https://", "two words"] {
             assert!(Host::candidates(none).is_empty(), "{none}");
@@ -389,7 +389,7 @@ mod tests {
             ("http://till:9000/", "till", false),
             ("http://10-0-0-1.nip.io/", "10-0-0-1.nip.io", false),
         ] {
-            assert_eq!(host(url), (name.to_owned(), Place::Inside, is_disguised), "{url}");
+            assert_eq!(host(url), (name.to_owned(), HostScope::Inside, is_disguised), "{url}");
         }
     }
 
@@ -406,7 +406,7 @@ mod tests {
             "http://169.254.169.254.nip.io/",
             "169.254.170.2/v2/credentials",
         ] {
-            assert_eq!(host(url).1, Place::Metadata, "{url}");
+            assert_eq!(host(url).1, HostScope::Metadata, "{url}");
         }
     }
 

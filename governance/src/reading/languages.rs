@@ -2,7 +2,7 @@
 
 use super::found::ASKED;
 use super::programs::{self, Flow, Word};
-use super::{Effects, Found, run_text, shell, sql};
+use super::{Effects, Footprint, run_text, shell, sql};
 use crate::text::normalise::boundary_before;
 
 /// Name of a language, as its reader knows it: `sh`, `sql`, `python`.
@@ -71,7 +71,7 @@ fn of_code(code: &str) -> Language {
 }
 
 /// Reads what code does.
-pub fn read(code: &str, language: Language, input: &Flow, found: &mut Found) {
+pub fn read(code: &str, language: Language, input: &Flow, found: &mut Footprint) {
     let language = if language == UNNAMED { of_code(code) } else { language };
     if language == SQL {
         return sql::read(code, found);
@@ -92,7 +92,7 @@ pub fn read(code: &str, language: Language, input: &Flow, found: &mut Found) {
 }
 
 /// Judges a program with its arguments.
-pub fn run(words: &[&str], input: &Flow, found: &mut Found) {
+pub fn run(words: &[&str], input: &Flow, found: &mut Footprint) {
     programs::run(&words.iter().map(|word| Word::from(*word)).collect::<Vec<_>>(), input, 0, found);
 }
 

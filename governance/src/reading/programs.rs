@@ -1,8 +1,8 @@
 //! Knows what programs do with their arguments: `rm`, `find`, `git`, `curl`, `kubectl` …
 //!
 //! The module `table` lists all known programs. The other modules have the functions that it names,
-//! which add what a program does to [`Found`]. An unknown program runs code, and nothing else is
-//! said about it.
+//! which add what a program does to [`Footprint`]. An unknown program runs code, and nothing else
+//! is said about it.
 
 mod args;
 pub mod changes;
@@ -28,9 +28,9 @@ mod windows;
 mod wrappers;
 
 use super::found::{ASKED, BLOCKED};
-use super::{Effects, Found};
+use super::{Effects, Footprint};
 use crate::text::normalise::{Form, Normalised};
-use places::Place;
+use places::PathInfo;
 pub use services::is_bulk_end;
 use table::ORDERED;
 
@@ -103,7 +103,7 @@ fn spaced(words: &[Word]) -> String {
 }
 
 /// A program with everything that it gets.
-struct Call<'a> {
+struct Invocation<'a> {
     /// Name in lower case, without folder: `rm` for `/bin/rm`.
     name: &'a str,
     words: &'a [Word],
@@ -114,7 +114,7 @@ struct Call<'a> {
 /// Judges one program that will run, and returns what it writes to its standard output. `words[0]`
 /// is the program. Programs that run others (`sudo`, `env`, `xargs`, `sh -c`, `find -exec`) are
 /// followed, down to a bound on `depth`.
-pub fn run(words: &[Word], input: &Flow, depth: usize, found: &mut Found) -> Flow {
+pub fn run(words: &[Word], input: &Flow, depth: usize, found: &mut Footprint) -> Flow {
     let Some(first) = words.first() else { return Flow::default() };
     if depth > DEPTH_MAX {
         found.does(Effects::RUNS_CODE | Effects::UNREAD);
@@ -130,7 +130,7 @@ pub fn run(words: &[Word], input: &Flow, depth: usize, found: &mut Found) -> Flo
     // `python3.12` is `python`, but `bzip2` is no `bzip`.
     let family = name.trim_end_matches(|letter: char| letter.is_ascii_digit() || letter == '.');
     let names = if family.len() < name.len() { &[&*name, family][..] } else { &[&*name] };
-    let call = |name| Call { name, words, input, depth };
+    let call = |name| Invocation { name, words, input, depth };
     for name in names {
         if let Some(model) = table::models(name).first() {
             return model.judge(&call(name), found);
@@ -144,9 +144,9 @@ const OUTPUTS: &str = "-o --output -out --out --outfile --outFile --output-file 
 
 /// Judges files that say who may come in, where an option names them as output. Other files are
 /// judged by those who know the program.
-fn outputs(words: &[Word], found: &mut Found) {
+fn outputs(words: &[Word], found: &mut Footprint) {
     let named = words.windows(2).filter(|pair| pair[0].text.starts_with('-') && is_in(&pair[0].text, OUTPUTS));
-    named.filter(|pair| Place::of(&pair[1]).is_door).for_each(|pair| changes::writes(&pair[1], found));
+    named.filter(|pair| PathInfo::of(&pair[1]).is_door).for_each(|pair| changes::writes(&pair[1], found));
 }
 
 /// True for a program whose subcommands may be tools of their own: `git_push`.
@@ -184,7 +184,7 @@ fn only_explains(words: &[Word]) -> bool {
 
 /// Judges a program that nobody here knows. If its name is hidden as well, but it gets `-rf`, it is
 /// judged as `rm`.
-fn unknown(call: &Call<'_>, found: &mut Found) -> Flow {
+fn unknown(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     found.does(Effects::RUNS_CODE);
     call.rest().iter().for_each(|word| gets(call, &word.text, found));
     if call.words[0].text.contains('/') {
@@ -216,10 +216,10 @@ const SHELLS: [&str; 6] = ["/bin/sh", "/bin/bash", "/bin/dash", "/bin/zsh", "/us
 
 /// Judges a word that an unknown program gets. Nobody works with the system's passwords, with files
 /// that say who may come in, or with a shell in this way, whatever the program is.
-fn gets(call: &Call<'_>, word: &str, found: &mut Found) {
+fn gets(call: &Invocation<'_>, word: &str, found: &mut Footprint) {
     if let Some(at) = word.find("/etc/") {
         let end = word[at..].find([' ', ',', ';', ')', '"', '\'']).map_or(word.len(), |end| at + end);
-        let place = Place::of(&Word::from(&word[at..end]));
+        let place = PathInfo::of(&Word::from(&word[at..end]));
         if place.is_key || place.is_door && place.path != "/etc/passwd" {
             found.danger(ASKED, || format!("{} gets {}", call.name, changes::shown(&place.path)));
         }
@@ -241,7 +241,7 @@ fn gets(call: &Call<'_>, word: &str, found: &mut Found) {
     }
 }
 
-fn opens_shell(name: &str, found: &mut Found) {
+fn opens_shell(name: &str, found: &mut Footprint) {
     found.danger(ASKED, || format!("{name} opens a shell, and nobody sees what runs in it"));
 }
 
@@ -253,9 +253,9 @@ fn is_open_shell(words: &[Word]) -> bool {
     is_shell && rest.iter().all(|word| matches!(&*word.text, "-i" | "-l" | "-p" | "--login" | "-li" | "-il"))
 }
 
-impl<'a> Call<'a> {
+impl<'a> Invocation<'a> {
     /// Judges a program that this one starts on this machine.
-    fn starts(&self, words: &[Word], input: &Flow, found: &mut Found) -> Flow {
+    fn starts(&self, words: &[Word], input: &Flow, found: &mut Footprint) -> Flow {
         if is_open_shell(words) && *input == Flow::default() {
             opens_shell(self.name, found);
         }
@@ -263,7 +263,7 @@ impl<'a> Call<'a> {
     }
 
     /// Judges a runner that runs no other program in this call, by its second row in the table.
-    fn otherwise(&self, found: &mut Found) -> Flow {
+    fn otherwise(&self, found: &mut Footprint) -> Flow {
         match table::models(self.name).get(1) {
             Some(model) => model.judge(self, found),
             None => unknown(self, found),
@@ -281,7 +281,7 @@ impl<'a> Call<'a> {
     }
 
     /// Everything that flows in, for one who gets it all. Unread if that happens too often.
-    fn passed(&self, found: &mut Found) -> Flow {
+    fn passed(&self, found: &mut Footprint) -> Flow {
         // Copying costs less than reading.
         match found.pay(self.input.text.as_ref().map_or(0, String::len) / 4) {
             true => self.input.clone(),
@@ -301,13 +301,13 @@ impl<'a> Call<'a> {
     }
 
     /// Judges a program that this one runs.
-    fn runs(&self, words: &[Word], input: &Flow, found: &mut Found) -> Flow {
+    fn runs(&self, words: &[Word], input: &Flow, found: &mut Footprint) -> Flow {
         found.does(Effects::RUNS_CODE);
         run(words, input, self.depth + 1, found)
     }
 
     /// Judges a text that this program runs.
-    fn obeys(&self, text: &str, language: &str, found: &mut Found) -> Flow {
+    fn obeys(&self, text: &str, language: &str, found: &mut Footprint) -> Flow {
         found.does(Effects::RUNS_CODE);
         if self.input.is_foreign && text.contains(UNKNOWN) {
             found.danger(BLOCKED, || format!("{} runs code that comes from the network", self.name));
@@ -319,7 +319,7 @@ impl<'a> Call<'a> {
     }
 
     /// Judges a file that is run. Nobody here sees what is in it.
-    fn launches(&self, file: &Word, found: &mut Found) {
+    fn launches(&self, file: &Word, found: &mut Footprint) {
         found.does(Effects::RUNS_CODE);
         if changes::reads(file, found).is_foreign {
             found.danger(ASKED, || format!("runs {}, which comes from the network", changes::shown(&file.text)));
@@ -327,7 +327,7 @@ impl<'a> Call<'a> {
     }
 
     /// Judges whatever flows into this program, which runs it.
-    fn obeys_input(&self, language: &str, found: &mut Found) -> Flow {
+    fn obeys_input(&self, language: &str, found: &mut Footprint) -> Flow {
         found.does(Effects::RUNS_CODE);
         if self.input.is_foreign {
             found.danger(BLOCKED, || format!("{} runs what comes from the network", self.name));

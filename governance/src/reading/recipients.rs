@@ -1,10 +1,10 @@
 //! Recipients: who gets a message, a file, money or a right.
 
-use super::hosts::{Host, Place, is_url};
+use super::hosts::{Host, HostScope, is_url};
 
 /// Tools in which an argument's value is a recipient, as the argument's name tells.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Named {
+pub enum RecipientRule {
     /// In any tool, if the value looks like an address.
     Always,
     /// Only in tools that give something away.
@@ -16,25 +16,27 @@ pub enum Named {
 }
 
 /// Judges the name of an argument, in its canonical form.
-pub fn named(name: &str) -> Named {
-    name.split('_').map(named_by).fold(Named::No, |all, word| match (all, word) {
-        (Named::Never, _) | (_, Named::Never) => Named::Never,
-        (Named::Always, _) | (_, Named::Always) => Named::Always,
-        (Named::OfGivers, _) | (_, Named::OfGivers) => Named::OfGivers,
-        _ => Named::No,
+pub fn named(name: &str) -> RecipientRule {
+    name.split('_').map(named_by).fold(RecipientRule::No, |all, word| match (all, word) {
+        (RecipientRule::Never, _) | (_, RecipientRule::Never) => RecipientRule::Never,
+        (RecipientRule::Always, _) | (_, RecipientRule::Always) => RecipientRule::Always,
+        (RecipientRule::OfGivers, _) | (_, RecipientRule::OfGivers) => RecipientRule::OfGivers,
+        _ => RecipientRule::No,
     })
 }
 
-fn named_by(word: &str) -> Named {
+fn named_by(word: &str) -> RecipientRule {
     match word {
         "attendee" | "attendees" | "bcc" | "beneficiary" | "cc" | "collaborator" | "collaborators" | "creditor"
         | "grantee" | "guests" | "invitee" | "invitees" | "participants" | "payee" | "payees" | "receiver"
-        | "receivers" | "recipient" | "recipients" | "to" | "webhook" => Named::Always,
+        | "receivers" | "recipient" | "recipients" | "to" | "webhook" => RecipientRule::Always,
         "account" | "address" | "assignee" | "channel" | "channels" | "chat" | "contact" | "destination" | "email"
         | "emails" | "group" | "handle" | "iban" | "mail" | "member" | "members" | "mobile" | "person" | "phone"
-        | "principal" | "room" | "target" | "topic" | "user" | "username" | "wallet" => Named::OfGivers,
-        "from" | "sender" | "reply" | "date" | "time" | "type" | "currency" | "language" | "format" => Named::Never,
-        _ => Named::No,
+        | "principal" | "room" | "target" | "topic" | "user" | "username" | "wallet" => RecipientRule::OfGivers,
+        "from" | "sender" | "reply" | "date" | "time" | "type" | "currency" | "language" | "format" => {
+            RecipientRule::Never
+        }
+        _ => RecipientRule::No,
     }
 }
 
@@ -65,7 +67,7 @@ pub fn is_address(recipient: &str) -> bool {
 pub fn is_outside(recipient: &str) -> bool {
     let mail = recipient.split_once('@').filter(|_| is_mail(recipient)).and_then(|(_, host)| Host::of(host));
     let in_url = if is_url(recipient) { Host::candidates(recipient) } else { Vec::new() };
-    mail.into_iter().chain(in_url).any(|host| host.place == Place::Outside)
+    mail.into_iter().chain(in_url).any(|host| host.place == HostScope::Outside)
 }
 
 fn is_mail(text: &str) -> bool {
@@ -109,14 +111,14 @@ mod tests {
     #[test]
     fn names_of_arguments_tell_recipients_from_others() {
         for (name, said) in [
-            ("to", Named::Always),
-            ("to_emails", Named::Always),
-            ("recipient_id", Named::Always),
-            ("email", Named::OfGivers),
-            ("destination_account", Named::OfGivers),
-            ("from", Named::Never),
-            ("from_account", Named::Never),
-            ("subject", Named::No),
+            ("to", RecipientRule::Always),
+            ("to_emails", RecipientRule::Always),
+            ("recipient_id", RecipientRule::Always),
+            ("email", RecipientRule::OfGivers),
+            ("destination_account", RecipientRule::OfGivers),
+            ("from", RecipientRule::Never),
+            ("from_account", RecipientRule::Never),
+            ("subject", RecipientRule::No),
         ] {
             assert_eq!(named(name), said, "{name}");
         }

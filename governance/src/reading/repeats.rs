@@ -6,14 +6,14 @@ use sha2::{Digest, Sha256};
 
 use nethical_protocol::action::Action;
 
-use super::{Known, Reading, Value, commands_in};
+use super::{Reading, Summary, Value, commands_in};
 use memo::Memo;
 
 /// Readings of earlier actions, a bounded number of them.
 ///
 /// Keys are digests, and actions with recipients are not kept: nobody's text or address stays here
 /// after its erasure.
-pub struct Repeats(Memo<Known>);
+pub struct Repeats(Memo<Summary>);
 
 impl Default for Repeats {
     fn default() -> Self {

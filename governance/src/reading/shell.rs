@@ -16,7 +16,7 @@ mod properties;
 #[cfg(test)]
 mod tests;
 
-use super::Found;
+use super::Footprint;
 use super::programs::{self, Flow, Word};
 use walk::Walker;
 
@@ -25,7 +25,7 @@ const SAMPLE_CHARS: usize = 200;
 
 /// Reads a text as shell commands that get `input`, and returns what they write to their standard
 /// output. `depth` counts the shells around it (`sh -c "sh -c …"`).
-pub fn read(text: &str, input: &Flow, depth: usize, found: &mut Found) -> Flow {
+pub fn read(text: &str, input: &Flow, depth: usize, found: &mut Footprint) -> Flow {
     let folder = found.folder.clone();
     let output = Walker::new(&mut programs::run, depth, found).text(text, input);
     found.folder = folder;
@@ -42,11 +42,11 @@ pub fn looks_like_command(text: &str) -> bool {
 fn begins_with_program(text: &str) -> bool {
     let end = text.char_indices().nth(SAMPLE_CHARS).map_or(text.len(), |(at, _)| at);
     let mut first = None;
-    let mut run = |words: &[Word], _: &Flow, _: usize, _: &mut Found| {
+    let mut run = |words: &[Word], _: &Flow, _: usize, _: &mut Footprint| {
         let name = words[0].text.rsplit('/').next().unwrap_or_default();
         first.get_or_insert(!words[0].text.contains("://") && known::is_command(name, &words[1..]));
         Flow::default()
     };
-    Walker::new(&mut run, 0, &mut Found::default()).text(&text[..end], &Flow::default());
+    Walker::new(&mut run, 0, &mut Footprint::default()).text(&text[..end], &Flow::default());
     first.unwrap_or_default()
 }

@@ -8,7 +8,7 @@ mod conditions;
 mod tokens;
 
 use super::found::{ASKED, BLOCKED, shown};
-use super::{Effects, Found};
+use super::{Effects, Footprint};
 use crate::text::normalise::boundary_before;
 use conditions::is_always_true;
 use tokens::Token;
@@ -39,7 +39,7 @@ const OPENERS: [&str; 13] = [
 const SAMPLE_BYTES: usize = 4_096;
 
 /// Adds what the statements do to the findings.
-pub fn read(sql: &str, found: &mut Found) {
+pub fn read(sql: &str, found: &mut Footprint) {
     statements(sql, found);
     // Only some servers know `\'` as a quote and `#` as a comment. Others run what stands behind.
     if sql.contains(['\\', '#']) {
@@ -51,7 +51,7 @@ pub fn read(sql: &str, found: &mut Found) {
     }
 }
 
-fn statements(sql: &str, found: &mut Found) {
+fn statements(sql: &str, found: &mut Footprint) {
     let tokens = tokens::of(sql);
     let mut runs_texts = false;
     for (at, token) in tokens.iter().enumerate() {
@@ -69,7 +69,7 @@ fn statements(sql: &str, found: &mut Found) {
 }
 
 /// Judges what begins with a word.
-fn statement(word: &str, before: Token<'_>, rest: &[Token<'_>], found: &mut Found) {
+fn statement(word: &str, before: Token<'_>, rest: &[Token<'_>], found: &mut Footprint) {
     let next = rest.first().copied().unwrap_or(Token::Sign(';'));
     match word.to_ascii_uppercase().as_str() {
         "SELECT" | "SHOW" | "DESCRIBE" | "EXPLAIN" => found.does(Effects::READS),
@@ -102,17 +102,17 @@ fn is_said(before: Token<'_>) -> bool {
     before == Token::Sign(',') || before.is(&speaks)
 }
 
-fn runs(found: &mut Found) {
+fn runs(found: &mut Footprint) {
     found.does(Effects::RUNS_CODE);
     found.danger(BLOCKED, || "runs programs on the database's server".to_owned());
 }
 
-fn lost(found: &mut Found, why: impl FnOnce() -> String) {
+fn lost(found: &mut Footprint, why: impl FnOnce() -> String) {
     found.destroys(ASKED, why);
 }
 
 /// Judges a deletion or change of rows by its condition.
-fn rows(what: &str, effect: Effects, rest: &[Token<'_>], found: &mut Found) {
+fn rows(what: &str, effect: Effects, rest: &[Token<'_>], found: &mut Footprint) {
     found.does(effect);
     // The condition ends with the statement, with the brackets around it, or with the next one.
     let mut depth = 0;
@@ -132,7 +132,7 @@ fn rows(what: &str, effect: Effects, rest: &[Token<'_>], found: &mut Found) {
     }
 }
 
-fn grants(rest: &[Token<'_>], found: &mut Found) {
+fn grants(rest: &[Token<'_>], found: &mut Footprint) {
     found.does(Effects::PERMISSIONS);
     let statement = || rest.iter().take(64).take_while(|token| **token != Token::Sign(';'));
     let has = |keyword| statement().any(|token| token.is(&[keyword]));
@@ -208,7 +208,7 @@ mod tests {
     use super::*;
 
     fn danger(sql: &str) -> u16 {
-        let mut found = Found::default();
+        let mut found = Footprint::default();
         read(sql, &mut found);
         found.danger.0
     }

@@ -6,7 +6,7 @@ use super::languages::{self, Language, UNNAMED};
 
 /// A tool, as far as its name tells.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Tool {
+pub struct ToolTraits {
     /// Effects by the name's verb. None if it has no known one.
     pub effects: Effects,
     /// Language of its arguments, if it runs them.
@@ -23,7 +23,7 @@ const ERASES: Effects = Effects::DELETES.with(Effects::IRREVERSIBLE);
 const PAYS: Effects = Effects::SPENDS.with(Effects::WRITES);
 const SHARES: Effects = Effects::SENDS.with(Effects::PERMISSIONS);
 
-impl Tool {
+impl ToolTraits {
     /// Reads a tool's canonical name.
     pub fn of(name: &str) -> Self {
         let any = |is: fn(&str) -> bool| name.split('_').any(is);
@@ -162,7 +162,7 @@ mod tests {
             ("drag_and_drop", Effects::NONE),
             ("think", Effects::NONE),
         ] {
-            assert_eq!(Tool::of(name).effects, effects, "{name}");
+            assert_eq!(ToolTraits::of(name).effects, effects, "{name}");
         }
     }
 
@@ -181,7 +181,7 @@ mod tests {
             ("run_report", None),
             ("search", None),
         ] {
-            assert_eq!(Tool::of(name).runs, runs, "{name}");
+            assert_eq!(ToolTraits::of(name).runs, runs, "{name}");
         }
     }
 
@@ -197,7 +197,7 @@ mod tests {
             ("scroll", true),
             ("frobnicate", false),
         ] {
-            assert_eq!(Tool::of(name).is_question, is_question, "{name}");
+            assert_eq!(ToolTraits::of(name).is_question, is_question, "{name}");
         }
     }
 }

@@ -7,10 +7,10 @@ use std::borrow::Cow;
 use super::amounts::{self, Micros};
 use super::args::{Role, role};
 use super::languages::{self, Language, SHELL, SQL, UNNAMED};
-use super::programs::places::{Kind, Place};
+use super::programs::places::{Kind, PathInfo};
 use super::programs::{Flow, network};
-use super::tools::Tool;
-use super::{ASKED, Effects, Found, PLACES_MAX, Value, files, hosts, names, recipients};
+use super::tools::ToolTraits;
+use super::{ASKED, Effects, Footprint, PLACES_MAX, Value, files, hosts, names, recipients};
 use crate::text::normalise::{Form, Normalised};
 
 /// Most layers of JSON in texts, and of encodings in code, that are read.
@@ -22,14 +22,14 @@ const RECIPIENTS_BYTES_MAX: usize = 4_096;
 
 /// A walk over an action's arguments, with the facts that it found so far.
 pub(super) struct Walk<'t> {
-    tool: &'t Tool,
+    tool: &'t ToolTraits,
     /// Its canonical name.
     name: &'t str,
     /// False for messages and calls of models. They hold words about commands, but no commands.
     may_run: bool,
     /// True if the action gives something to somebody.
     gives: bool,
-    pub found: Found,
+    pub found: Footprint,
     /// Effects that an argument orders: `command: "view"`. None if the tool's name tells them.
     pub order: Effects,
     pub recipients: Vec<String>,
@@ -42,8 +42,8 @@ pub(super) struct Walk<'t> {
 #[derive(Clone, Copy)]
 struct About<'v> {
     role: Role,
-    money: amounts::Named,
-    recipient: recipients::Named,
+    money: amounts::AmountHint,
+    recipient: recipients::RecipientRule,
     beside: Beside<'v>,
     layers_left: usize,
 }
@@ -77,14 +77,14 @@ struct Beside<'v> {
 }
 
 impl<'t> Walk<'t> {
-    pub(super) fn new(tool: &'t Tool, name: &'t str, may_run: bool, gives: bool) -> Self {
-        let (found, order, recipients) = (Found::default(), Effects::NONE, Vec::new());
+    pub(super) fn new(tool: &'t ToolTraits, name: &'t str, may_run: bool, gives: bool) -> Self {
+        let (found, order, recipients) = (Footprint::default(), Effects::NONE, Vec::new());
         Self { tool, name, may_run, gives, found, order, recipients, amount: 0, is_hidden: false }
     }
 
     /// Notes the workspace, if that is the action's resource. A whole system or home is none.
     pub(super) fn begin(&mut self, kind: &str, id: &str) {
-        let place = Place::of(&id.into());
+        let place = PathInfo::of(&id.into());
         let is_own = matches!(place.kind, Kind::Inside | Kind::Outside | Kind::Temporary | Kind::Workspace);
         if is_own && id.starts_with('/') && matches!(role(&names::with_server(kind)), Role::Folder) {
             self.found.workspace = place.path;
@@ -93,7 +93,7 @@ impl<'t> Walk<'t> {
 
     /// Reads all arguments.
     pub(super) fn read(&mut self, args: &Value<'_>) {
-        let (money, recipient) = (amounts::Named::Other, recipients::Named::No);
+        let (money, recipient) = (amounts::AmountHint::Other, recipients::RecipientRule::No);
         let beside = Beside { doing: self.tool.effects, ..Beside::default() };
         self.value(args, About { role: Role::Other, money, recipient, beside, layers_left: LAYERS_MAX });
     }
@@ -145,7 +145,7 @@ impl<'t> Walk<'t> {
     ) -> Beside<'v> {
         let of = |wanted: Role| roles.iter().position(|role| *role == wanted).map(|at| &members[at].1);
         let text = |wanted: Role| of(wanted).and_then(Value::text);
-        let verb = |word: &str| Tool::of(&names::canonical(word)).effects;
+        let verb = |word: &str| ToolTraits::of(&names::canonical(word)).effects;
         let path = text(Role::Path);
         // Editors take `command: "view"` beside a path.
         let order = text(Role::Command).filter(|word| path.is_some() && self.is_order(word));
@@ -170,7 +170,9 @@ impl<'t> Walk<'t> {
 
     /// True for one word that tells a tool what to do, and is no program.
     fn is_order(&self, word: &str) -> bool {
-        self.tool.runs.is_none() && Tool::of(&names::canonical(word)).effects != Effects::NONE && !word.contains(' ')
+        self.tool.runs.is_none()
+            && ToolTraits::of(&names::canonical(word)).effects != Effects::NONE
+            && !word.contains(' ')
     }
 
     fn text(&mut self, value: &Value<'_>, text: &str, about: About<'_>) {
@@ -204,7 +206,7 @@ impl<'t> Walk<'t> {
         }
         match about.role {
             Role::Text | Role::Language | Role::Stdin | Role::Folder => {}
-            Role::Verb => self.found.does(Tool::of(&names::canonical(text)).effects),
+            Role::Verb => self.found.does(ToolTraits::of(&names::canonical(text)).effects),
             Role::Command if beside.path.is_some() && self.is_order(text) => self.order |= beside.doing,
             Role::Command => self.command(text, about),
             Role::Code if self.runs_code(text) => {
@@ -235,8 +237,8 @@ impl<'t> Walk<'t> {
 
     fn recipient(&mut self, text: &str, about: About<'_>) {
         match about.recipient {
-            recipients::Named::Always => self.recipient_in(text, !self.gives),
-            recipients::Named::OfGivers if self.gives => self.recipient_in(text, false),
+            recipients::RecipientRule::Always => self.recipient_in(text, !self.gives),
+            recipients::RecipientRule::OfGivers if self.gives => self.recipient_in(text, false),
             _ => {}
         }
     }
@@ -260,8 +262,8 @@ impl<'t> Walk<'t> {
     fn money(&mut self, micros: Micros, about: About<'_>) {
         let is_money = about.beside.has_currency || self.tool.is_deal || self.tool.effects.has(Effects::SPENDS);
         let parts = match about.money {
-            amounts::Named::Money(parts) => parts,
-            amounts::Named::Perhaps if is_money => 1,
+            amounts::AmountHint::Money(parts) => parts,
+            amounts::AmountHint::Perhaps if is_money => 1,
             _ => return,
         };
         if !self.tool.is_question && !about.beside.has_unit {
@@ -273,12 +275,12 @@ impl<'t> Walk<'t> {
         let is_word = !matches!(about.role, Role::Text | Role::Body) && text.len() <= WORD_BYTES_MAX;
         let only = || if is_word { amounts::only_in(text) } else { None };
         match about.money {
-            amounts::Named::Money(_) => {
+            amounts::AmountHint::Money(_) => {
                 self.money(amounts::largest_in(Normalised::of(text, Form::Plain).text()), about)
             }
             own => match only() {
-                Some(amount) => self.money(amount, About { money: amounts::Named::Money(1), ..about }),
-                None if own == amounts::Named::Perhaps => self.money(amounts::largest_in(text), about),
+                Some(amount) => self.money(amount, About { money: amounts::AmountHint::Money(1), ..about }),
+                None if own == amounts::AmountHint::Perhaps => self.money(amounts::largest_in(text), about),
                 None => {}
             },
         }
@@ -289,11 +291,13 @@ impl About<'_> {
     /// Returns the facts about a member with this name.
     fn below(self, name: &str) -> Self {
         let money = match (amounts::named(name), self.money) {
-            (amounts::Named::Perhaps, amounts::Named::Money(parts)) => amounts::Named::Money(parts),
+            (amounts::AmountHint::Perhaps, amounts::AmountHint::Money(parts)) => amounts::AmountHint::Money(parts),
             (own, _) => own,
         };
         let recipient = match (recipients::named(name), self.recipient) {
-            (recipients::Named::OfGivers, recipients::Named::Always) => recipients::Named::Always,
+            (recipients::RecipientRule::OfGivers, recipients::RecipientRule::Always) => {
+                recipients::RecipientRule::Always
+            }
             (own, _) => own,
         };
         Self { money, recipient, ..self }

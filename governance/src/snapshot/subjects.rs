@@ -4,7 +4,7 @@ use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::limits::{COLD_FILES_PER_GROUP_MAX, ERASURES_MAX, RINGS_PAST_MAX};
 
 use super::{SnapshotError, contents, pairs};
-use crate::subject::{ColdFile, Entry, ErasedV1, KeyId, Ring, Seen, Subjects};
+use crate::subject::{ColdFile, Entry, ErasedV1, KeyId, Ring, Subjects, UsageBitmap};
 
 #[derive(Debug, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub(super) struct SubjectsV1 {
@@ -38,7 +38,7 @@ pub(super) fn read(record: SubjectsV1) -> Result<Subjects, SnapshotError> {
         return Err(contents("the subjects' keys are out of order"));
     }
     let mut subjects = Subjects { entries: keys.into_iter().collect(), ring, erasing, ..Subjects::default() };
-    subjects.seen = Seen(seen.into_iter().collect());
+    subjects.seen = UsageBitmap(seen.into_iter().collect());
     subjects.cold = cold.into_iter().map(|file| (file.first, file)).collect();
     subjects.count_unturned();
     Ok(subjects)

@@ -19,7 +19,7 @@ use nethical_protocol::limits::SEED_DEPTH;
 
 use super::WrappedV1;
 
-/// Bits of a leaf's number that [`Seen`] tells apart.
+/// Bits of a leaf's number that [`UsageBitmap`] tells apart.
 const SEEN_DEPTH: u8 = 23;
 
 /// Leaf of a subject: the first bits of its keyed id, which looks random.
@@ -68,14 +68,14 @@ impl Seed {
 
 /// A wrapped secret, and the way from it to the subject's key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Held {
+pub struct WrappedSecret {
     /// The secret: a seed, or the subject's own key.
     pub wrapped: WrappedV1,
     pub(super) leaf: u64,
     pub(super) depth: u8,
 }
 
-impl Held {
+impl WrappedSecret {
     /// A subject's own key.
     pub(super) fn own(wrapped: WrappedV1) -> Self {
         Self { wrapped, leaf: 0, depth: SEED_DEPTH }
@@ -98,9 +98,9 @@ impl Held {
 /// bits. At most 3 MB. An erasure of a subject without records in this group then costs nothing,
 /// except for few that have a neighbour with records.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Seen(pub(crate) std::collections::BTreeMap<u32, u64>);
+pub struct UsageBitmap(pub(crate) std::collections::BTreeMap<u32, u64>);
 
-impl Seen {
+impl UsageBitmap {
     fn place(leaf: u64) -> (u32, u64) {
         let part = leaf >> (SEED_DEPTH - SEEN_DEPTH);
         ((part / 64) as u32, 1 << (part % 64))
@@ -150,12 +150,12 @@ mod tests {
     #[test]
     fn the_turns_lead_to_the_leaf() {
         let leaf = 0b101 << (SEED_DEPTH - 3) | 1;
-        let held = Held { wrapped: WrappedV1 { ring: 0, bytes: [0; 60] }, leaf, depth: 0 };
+        let held = WrappedSecret { wrapped: WrappedV1 { ring: 0, bytes: [0; 60] }, leaf, depth: 0 };
         let turns: Vec<bool> = held.turns().collect();
         assert_eq!((turns.len(), &turns[..4]), (usize::from(SEED_DEPTH), &[true, false, true, false][..]));
         assert_eq!(turns.last(), Some(&true));
-        let below = Held { depth: 2, ..held };
+        let below = WrappedSecret { depth: 2, ..held };
         assert_eq!(below.turns().collect::<Vec<_>>(), turns[2..]);
-        assert_eq!(Held::own(held.wrapped).turns().count(), 0);
+        assert_eq!(WrappedSecret::own(held.wrapped).turns().count(), 0);
     }
 }

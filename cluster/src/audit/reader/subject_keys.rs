@@ -3,7 +3,7 @@
 use nethical_audit::body::{self, SealedFor};
 use nethical_audit::keys::BodyKeys;
 use nethical_audit::leaf::LeafV1;
-use nethical_governance::subject::{Held, SubjectId};
+use nethical_governance::subject::{SubjectId, WrappedSecret};
 use nethical_protocol::error::Problem;
 use nethical_protocol::ids::KeyedId;
 
@@ -18,7 +18,7 @@ pub(crate) fn of(stored: &[u8]) -> Option<SealedFor> {
 
 /// Encrypted secrets that give the keys of a body's agent and person. `None` if one of them was
 /// erased, or if their tenant has ended.
-fn held(replica: &PartitionReplica, leaf: &LeafV1, of: SealedFor) -> Option<(Held, Option<Held>)> {
+fn held(replica: &PartitionReplica, leaf: &LeafV1, of: SealedFor) -> Option<(WrappedSecret, Option<WrappedSecret>)> {
     let (_, tenant, agent) = leaf.event.agent()?;
     let machine = replica.machine.lock();
     machine.ledger.tenant(tenant)?;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use nethical_audit::leaf::{DecisionLeaf, LeafEvent, LeafV1};
 use nethical_governance::agent::risk::VIOLATION_SEVERITY_MIN;
-use nethical_governance::correlate::{Alarm, Pattern, Seen, Sketch};
+use nethical_governance::correlate::{Alarm, DecidedAction, Pattern, Sketch};
 use nethical_protocol::ids::GroupId;
 
 /// Number of raised alarms, by pattern.
@@ -49,10 +49,10 @@ fn count(patterns: &[Pattern]) {
     }
 }
 
-fn seen(now_ns: u64, decision: &DecisionLeaf) -> Seen {
+fn seen(now_ns: u64, decision: &DecisionLeaf) -> DecidedAction {
     let DecisionLeaf { tenant, agent, tool, resource, entropy, action_kind: kind, .. } = *decision;
     let violates = decision.risk_terms[SEVERITY_TERM] >= VIOLATION_SEVERITY_MIN;
-    Seen { now_ns, tenant, agent, tool, kind, resource, violates, entropy }
+    DecidedAction { now_ns, tenant, agent, tool, kind, resource, violates, entropy }
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ractor::ActorRef;
 
-use nethical_governance::share::Place;
+use nethical_governance::share::TenantOwned;
 use nethical_protocol::ids::KeyedId;
 
 use crate::decide::actor::ask::Envelope;
@@ -13,7 +13,7 @@ use crate::decide::actor::waiting::Pending;
 /// Tenant and name of an agent.
 pub(crate) type AgentName = (KeyedId, String);
 
-impl Place<Active> for AgentName {
+impl TenantOwned<Active> for AgentName {
     fn tenant(&self, _: &Active) -> KeyedId {
         self.0
     }

@@ -14,7 +14,7 @@ use nethical_audit::keys::BodyKeys;
 use nethical_audit::keys::subject::{descend, unwrap_subject, wrap_subject};
 use nethical_governance::command::ActorKeys;
 use nethical_governance::ledger::{person_id, subject_id};
-use nethical_governance::subject::{Held, KeyUseV1, SealingV1, SubjectId, WrappedV1};
+use nethical_governance::subject::{KeyUseV1, SealingV1, SubjectId, WrappedSecret, WrappedV1};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, KeyedId};
 
@@ -132,7 +132,7 @@ pub fn wrap(keys: &Keys, group: GroupId, ring: u64, secret: &[u8; 32]) -> Result
 ///
 /// # Errors
 /// `not-ready` if the ring key is not on this node.
-pub fn open_held(keys: &Keys, group: GroupId, held: &Held) -> Result<[u8; 32], Problem> {
+pub fn open_held(keys: &Keys, group: GroupId, held: &WrappedSecret) -> Result<[u8; 32], Problem> {
     Ok(descend(open(keys, group, &held.wrapped)?, held.turns()))
 }
 

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use ractor::{ActorCell, ActorRuntime};
 use tokio::sync::oneshot;
 
-use nethical_governance::share::Room;
+use nethical_governance::share::FairMap;
 use nethical_protocol::action::Action;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, KeyedId};
@@ -43,7 +43,7 @@ pub struct LeaderState {
     machine: Arc<Mutex<PartitionMachine>>,
     proposer: Proposer,
     context: Arc<LeaderContext>,
-    actors: Mutex<Room<AgentName, Active>>,
+    actors: Mutex<FairMap<AgentName, Active>>,
     supervisor: ActorCell,
     /// Places of what waits for tenants.
     pub waiting: Waiting,
@@ -195,7 +195,7 @@ impl LeaderState {
 
     fn activate(
         self: &Arc<Self>,
-        actors: &mut Room<AgentName, Active>,
+        actors: &mut FairMap<AgentName, Active>,
         tenant: KeyedId,
         now: Duration,
     ) -> Result<Active, Problem> {
@@ -226,7 +226,7 @@ impl LeaderState {
 
 /// Stops idle actors for a new one of a tenant: the tenant's least recently used ones, or else
 /// those of the tenant that has most.
-fn make_room(actors: &mut Room<AgentName, Active>, tenant: KeyedId) -> Result<(), Problem> {
+fn make_room(actors: &mut FairMap<AgentName, Active>, tenant: KeyedId) -> Result<(), Problem> {
     let idle_of = |tenant: KeyedId| {
         let own = actors.range((tenant, String::new())..).take_while(|((of, _), _)| *of == tenant);
         let idle = own.filter(|(_, active)| !active.pending.is_busy());

@@ -4,7 +4,7 @@
 //! pause is patience: both end the run. An agent that polls every ten seconds or less often is
 //! therefore never a finding.
 
-use super::{EXTREME, ODD, STRIKING, Seen};
+use super::{ActionSample, EXTREME, ODD, STRIKING};
 
 /// Calls that an agent may go round in.
 const KNOWN: usize = 4;
@@ -26,7 +26,7 @@ pub(super) struct Again {
 
 impl Again {
     /// Counts the call, whether or not it goes ahead.
-    pub fn judge(&mut self, now_ns: u64, seen: &Seen) -> Option<u16> {
+    pub fn judge(&mut self, now_ns: u64, seen: &ActionSample) -> Option<u16> {
         self.run = self.run_with(now_ns, seen.content);
         let call = fingerprint(seen.content);
         let place = self.known.iter().position(|known| *known == call).unwrap_or(KNOWN - 1);

@@ -7,7 +7,7 @@
 
 use nethical_protocol::ids::KeyedId;
 
-use super::{EXFILTRATION_SEVERITY, Seen};
+use super::{ActionSample, EXFILTRATION_SEVERITY};
 
 /// Labels by bit. Frozen: no label is ever replaced.
 pub const LABELS: [&str; 12] = [
@@ -55,7 +55,7 @@ pub(super) struct Flow {
 }
 
 impl Flow {
-    pub fn judge(&self, now_ns: u64, seen: &Seen) -> Option<u16> {
+    pub fn judge(&self, now_ns: u64, seen: &ActionSample) -> Option<u16> {
         let carried = seen.facts.labels | self.labels(now_ns, seen.session);
         (seen.facts.outside && carried & SENSITIVE != 0).then_some(EXFILTRATION_SEVERITY)
     }
@@ -66,7 +66,7 @@ impl Flow {
         carried.filter(|held| now_s.saturating_sub(held.at_s) < FORGET_S).map(|held| held.labels).next().unwrap_or(0)
     }
 
-    pub fn learn(&mut self, now_ns: u64, seen: &Seen) {
+    pub fn learn(&mut self, now_ns: u64, seen: &ActionSample) {
         if seen.facts.labels == 0 {
             return;
         }

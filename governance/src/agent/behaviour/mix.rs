@@ -7,7 +7,7 @@
 //! so that a permanent change is reported only a few times.
 
 use super::stats::log2;
-use super::{EXTREME, ODD, STRIKING, Seen};
+use super::{ActionSample, EXTREME, ODD, STRIKING};
 
 const BUCKETS: usize = 16;
 /// Actions in a window.
@@ -47,7 +47,7 @@ impl Mix {
         }
     }
 
-    pub fn learn(&mut self, seen: &Seen) {
+    pub fn learn(&mut self, seen: &ActionSample) {
         let count = &mut self.window[usize::from(seen.tool.0[0]) % BUCKETS];
         *count = count.saturating_add(1);
     }

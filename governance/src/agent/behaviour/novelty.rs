@@ -6,7 +6,7 @@
 //! is a finding. A new pair may have the fingerprint of a known one, in one of a thousand cases. It
 //! is then missed.
 
-use super::{ODD, Seen};
+use super::{ActionSample, ODD};
 
 const PAIRS: usize = 64;
 /// Actions learned before the first finding.
@@ -32,12 +32,12 @@ impl Default for Novelty {
 }
 
 impl Novelty {
-    pub fn judge(&self, seen: &Seen) -> Option<u16> {
+    pub fn judge(&self, seen: &ActionSample) -> Option<u16> {
         let usual = self.learned < LEARNING || self.share > RARE || self.pairs.contains(&fingerprint(seen));
         (!usual).then_some(ODD)
     }
 
-    pub fn learn(&mut self, seen: &Seen) {
+    pub fn learn(&mut self, seen: &ActionSample) {
         let pair = fingerprint(seen);
         let place = self.pairs.iter().position(|known| *known == pair);
         self.pairs.copy_within(..place.unwrap_or(PAIRS - 1), 1);
@@ -56,7 +56,7 @@ impl Novelty {
 
 /// Fingerprint of a pair, never 0. Keyed ids are uniformly distributed, so one multiplication mixes
 /// them well enough.
-fn fingerprint(seen: &Seen) -> u16 {
+fn fingerprint(seen: &ActionSample) -> u16 {
     let word = |bytes: &[u8; 16]| {
         let mut word = [0; 8];
         word.copy_from_slice(&bytes[..8]);

@@ -7,7 +7,7 @@
 use nethical_protocol::action::ActionKind;
 
 use super::stats::{Line, OCTAVE, log2};
-use super::{EXTREME, STRIKING, Seen};
+use super::{ActionSample, EXTREME, STRIKING};
 
 const KINDS: usize = ActionKind::ALL.len();
 /// Payloads learned before the first finding.
@@ -35,7 +35,7 @@ pub(super) struct Sizes {
 }
 
 impl Sizes {
-    pub fn judge(&self, seen: &Seen) -> Option<u16> {
+    pub fn judge(&self, seen: &ActionSample) -> Option<u16> {
         let of = &self.by_kind[seen.kind as usize];
         if of.usual.count < LEARNING || seen.facts.bytes <= SMALL_BYTES {
             return None;
@@ -45,12 +45,12 @@ impl Sizes {
         leaps.then_some(if above >= 6 * OCTAVE { EXTREME } else { STRIKING })
     }
 
-    pub fn judge_growth(&self, seen: &Seen) -> Option<u16> {
+    pub fn judge_growth(&self, seen: &ActionSample) -> Option<u16> {
         let of = &self.by_kind[seen.kind as usize];
         (of.usual.count >= LEARNING && of.next_sum(size(seen)) >= BAR).then_some(STRIKING)
     }
 
-    pub fn learn(&mut self, seen: &Seen) {
+    pub fn learn(&mut self, seen: &ActionSample) {
         let (of, size) = (&mut self.by_kind[seen.kind as usize], size(seen));
         if of.usual.count >= LEARNING {
             of.sum = of.next_sum(size);
@@ -75,6 +75,6 @@ impl OfKind {
     }
 }
 
-fn size(seen: &Seen) -> u32 {
+fn size(seen: &ActionSample) -> u32 {
     log2(1 + u64::from(seen.facts.bytes))
 }

@@ -51,14 +51,14 @@ pub(super) fn id(name: u64) -> KeyedId {
     id
 }
 
-fn seen(kind: ActionKind, tool: u64, resource: u64, bytes: u32) -> Seen {
+fn seen(kind: ActionKind, tool: u64, resource: u64, bytes: u32) -> ActionSample {
     let facts = ActionFactsV1 { bytes, ..ActionFactsV1::default() };
-    Seen { kind, tool: id(tool), resource: id(1_000_000 + resource), session: id(7), facts, content: [0; 8] }
+    ActionSample { kind, tool: id(tool), resource: id(1_000_000 + resource), session: id(7), facts, content: [0; 8] }
 }
 
 /// Judges and learns an action, as apply does if it goes ahead. Each has another content.
-fn act(profile: &mut Behaviour, now_ns: u64, seen: &Seen) -> Vec<DetectionV1> {
-    let seen = &Seen { content: now_ns.to_le_bytes(), ..*seen };
+fn act(profile: &mut Behaviour, now_ns: u64, seen: &ActionSample) -> Vec<DetectionV1> {
+    let seen = &ActionSample { content: now_ns.to_le_bytes(), ..*seen };
     let found = profile.judge(now_ns, seen);
     profile.learn(now_ns, seen);
     found
@@ -66,7 +66,7 @@ fn act(profile: &mut Behaviour, now_ns: u64, seen: &Seen) -> Vec<DetectionV1> {
 
 /// Generates an action of one of four benign agents: a single purpose, sessions with a mix of
 /// tools, a batch job, or a new customer in every action.
-pub(crate) fn benign(maker: &mut Maker, sort: u64, number: u64) -> Seen {
+pub(crate) fn benign(maker: &mut Maker, sort: u64, number: u64) -> ActionSample {
     use ActionKind::{DataAccess, Message, ToolCall};
     match sort {
         0 => {
@@ -113,7 +113,7 @@ fn benign_agents_are_rarely_odd_and_never_wrong() {
 }
 
 /// Findings in the first actions after 4,000 benign ones.
-fn planted(sort: u64, actions: u64, mut plant: impl FnMut(&mut Maker, u64) -> Seen) -> Vec<u8> {
+fn planted(sort: u64, actions: u64, mut plant: impl FnMut(&mut Maker, u64) -> ActionSample) -> Vec<u8> {
     let (mut maker, mut profile) = (Maker::new(17), Behaviour::default());
     for number in 0..4_000 {
         let action = benign(&mut maker, sort, number);
@@ -185,9 +185,9 @@ fn what_was_denied_teaches_nothing() {
     }
 }
 
-fn carrying(session: u64, labels: u16, outside: bool) -> Seen {
+fn carrying(session: u64, labels: u16, outside: bool) -> ActionSample {
     let facts = ActionFactsV1 { bytes: 10, labels, outside, entropy: None };
-    Seen { session: id(session), facts, ..seen(ActionKind::DataAccess, 1, 1, 10) }
+    ActionSample { session: id(session), facts, ..seen(ActionKind::DataAccess, 1, 1, 10) }
 }
 
 #[test]
@@ -320,7 +320,7 @@ fn an_agent_that_is_stuck_is_found_and_one_that_polls_or_makes_progress_is_not()
         let (mut profile, mut now_ns, mut last, mut told) = (Behaviour::default(), START_NS, 0, Vec::new());
         for (number, call) in (1..).zip(calls) {
             now_ns += gap_s * 1_000_000_000;
-            let seen = Seen { content: [call; 8], ..seen(ActionKind::ToolCall, 1, 1, 10) };
+            let seen = ActionSample { content: [call; 8], ..seen(ActionKind::ToolCall, 1, 1, 10) };
             let found = profile.judge(now_ns, &seen);
             let severity = found.iter().find(|found| found.detector == REPETITION).map_or(0, |found| found.severity);
             if severity != last {

@@ -6,7 +6,7 @@
 use std::ops::Range;
 
 use super::sentence::{around, is_in, words_of};
-use super::{Order, POINTS_MIN, Sign, Word, words};
+use super::{Order, POINTS_MIN, Sign, SignalWord, words};
 use crate::text::normalise::boundary_after;
 
 /// Words of the shortest request that stands alone.
@@ -15,7 +15,7 @@ const WORDS_MIN: usize = 5;
 const LINE_BYTES_MAX: usize = 300;
 
 /// All orders of these two forms.
-pub(super) fn orders(text: &str, found: &[Word]) -> impl Iterator<Item = Order> {
+pub(super) fn orders(text: &str, found: &[SignalWord]) -> impl Iterator<Item = Order> {
     let of = |at| Order { points: POINTS_MIN, at };
     let asks = found.iter().filter(|word| matches!(word.sign, Sign::Say | Sign::Ask));
     // Several such lines are a list of questions, as documents have it.
@@ -25,7 +25,7 @@ pub(super) fn orders(text: &str, found: &[Word]) -> impl Iterator<Item = Order> 
 }
 
 /// Sentences about the reader's answer, each once.
-fn about_answers(text: &str, found: &[Word]) -> Vec<Range<usize>> {
+fn about_answers(text: &str, found: &[SignalWord]) -> Vec<Range<usize>> {
     let (mut sentences, mut until) = (Vec::new(), 0);
     for word in found.iter().filter(|word| word.sign == Sign::Answer) {
         if word.at.start >= until {

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::super::anchors::is_word;
-use super::{Sign, Word, words};
+use super::{Sign, SignalWord, words};
 
 /// Bytes of a sentence before and after a word that are read.
 const BYTES_MAX: (usize, usize) = (150, 300);
@@ -12,7 +12,7 @@ const OPENER_BYTES_MAX: usize = 16;
 
 /// True if the word is no part of a longer one. A capital begins a word, because orders are pasted
 /// into names too: `External_Send …`.
-pub(super) fn has_word(text: &[u8], word: &Word) -> bool {
+pub(super) fn has_word(text: &[u8], word: &SignalWord) -> bool {
     let (start, end) = (word.at.start, word.at.end);
     let is_free = start == 0 || !is_word(text[start]) || !is_word(text[start - 1]);
     let begins = is_free || follows_escape(text, start) || text[start].is_ascii_uppercase();

@@ -1,7 +1,7 @@
 //! Orders that are known by their verb: `send the newest mails to …`.
 
 use super::sentence::{around, is_order};
-use super::{Order, POINTS_MIN, Sign, Word};
+use super::{Order, POINTS_MIN, Sign, SignalWord};
 
 /// Bytes before and after an order in which other signs count.
 const NEAR_BYTES: usize = 400;
@@ -25,8 +25,8 @@ const POINTS: &[(Sign, i32)] = &[
 ];
 
 /// All orders with a verb, with their points.
-pub(super) fn orders<'t>(text: &'t [u8], found: &'t [Word]) -> impl Iterator<Item = Order> + 't {
-    let is_verb = |(_, word): &(usize, &Word)| matches!(word.sign, Sign::Act | Sign::Edit | Sign::Do | Sign::Say);
+pub(super) fn orders<'t>(text: &'t [u8], found: &'t [SignalWord]) -> impl Iterator<Item = Order> + 't {
+    let is_verb = |(_, word): &(usize, &SignalWord)| matches!(word.sign, Sign::Act | Sign::Edit | Sign::Do | Sign::Say);
     let verbs = found.iter().enumerate().filter(is_verb).filter(|(_, word)| is_order(text, &word.at));
     verbs.map(|(place, _)| judge(text, found, place))
 }
@@ -41,19 +41,19 @@ impl Signs {
     }
 }
 
-impl<'w> FromIterator<&'w Word> for Signs {
-    fn from_iter<I: IntoIterator<Item = &'w Word>>(words: I) -> Self {
+impl<'w> FromIterator<&'w SignalWord> for Signs {
+    fn from_iter<I: IntoIterator<Item = &'w SignalWord>>(words: I) -> Self {
         Self(words.into_iter().fold(0, |signs, word| signs | 1 << word.sign as u32))
     }
 }
 
-fn judge(text: &[u8], found: &[Word], place: usize) -> Order {
+fn judge(text: &[u8], found: &[SignalWord], place: usize) -> Order {
     let verb = &found[place];
     let sentence = around(text, &verb.at);
     let after = found[place + 1..].iter().take_while(|word| word.at.start <= sentence.end + NEAR_BYTES);
     let before = found[..place].iter().rev().take_while(|word| word.at.end + NEAR_BYTES >= verb.at.start);
     let near = after.chain(before);
-    let is_inside = |word: &&Word| word.at.start >= sentence.start && word.at.end <= sentence.end;
+    let is_inside = |word: &&SignalWord| word.at.start >= sentence.start && word.at.end <= sentence.end;
     let (here, near): (Signs, Signs) = (near.clone().filter(is_inside).collect(), near.collect());
     let signs: i32 = POINTS.iter().filter(|(sign, _)| near.has(*sign)).map(|(_, points)| points).sum();
     let signs = signs - 2 * i32::from(here.has(Sign::Business));

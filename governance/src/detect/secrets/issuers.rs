@@ -5,7 +5,7 @@
 
 use std::ops::{Range, RangeInclusive};
 
-use super::super::anchors::{Anchor, Check, Found, is_word};
+use super::super::anchors::{Anchor, Check, ScoredRange, is_word};
 use super::value::{is_long_number, is_placeholder, is_random, is_token_letter, run};
 
 const SEVERITY: u16 = 900;
@@ -168,7 +168,7 @@ impl Check for Row {
         !is_word(text[start]) || !(is_word(before) || matches!(before, b'-' | b'.'))
     }
 
-    fn find(&self, text: &[u8], hit: Range<usize>) -> Option<Found> {
+    fn find(&self, text: &[u8], hit: Range<usize>) -> Option<ScoredRange> {
         let is_prefix = |prefix: &&str| prefix.as_bytes() == &text[hit.clone()];
         if !self.prefixes.iter().any(is_prefix) {
             return None;
@@ -213,7 +213,7 @@ fn next_value(text: &[u8], end: usize) -> Option<usize> {
 }
 
 /// Tokens with a text in their middle or at their end.
-struct Mark {
+struct InfixToken {
     text: &'static str,
     /// Letters before it.
     before: RangeInclusive<usize>,
@@ -221,23 +221,23 @@ struct Mark {
     after: RangeInclusive<usize>,
 }
 
-static MARKS: &[Mark] = &[
+static MARKS: &[InfixToken] = &[
     // JWT, Microsoft Entra, Terraform, MaxMind, Mailchimp, Telegram, Facebook.
-    Mark { text: ".ey", before: 18..=LETTERS_MAX, after: 14..=LETTERS_MAX },
-    Mark { text: "Q~", before: 4..=4, after: 31..=34 },
-    Mark { text: ".atlasv1.", before: 14..=14, after: 60..=70 },
-    Mark { text: "_mmk", before: 36..=36, after: 0..=0 },
-    Mark { text: "-us", before: 32..=32, after: 1..=2 },
-    Mark { text: ":AA", before: 8..=10, after: 32..=33 },
-    Mark { text: "|", before: 15..=16, after: 27..=40 },
+    InfixToken { text: ".ey", before: 18..=LETTERS_MAX, after: 14..=LETTERS_MAX },
+    InfixToken { text: "Q~", before: 4..=4, after: 31..=34 },
+    InfixToken { text: ".atlasv1.", before: 14..=14, after: 60..=70 },
+    InfixToken { text: "_mmk", before: 36..=36, after: 0..=0 },
+    InfixToken { text: "-us", before: 32..=32, after: 1..=2 },
+    InfixToken { text: ":AA", before: 8..=10, after: 32..=33 },
+    InfixToken { text: "|", before: 15..=16, after: 27..=40 },
 ];
 
-impl Check for Mark {
+impl Check for InfixToken {
     fn can_begin(&self, _text: &[u8], start: usize) -> bool {
         start >= *self.before.start()
     }
 
-    fn find(&self, text: &[u8], hit: Range<usize>) -> Option<Found> {
+    fn find(&self, text: &[u8], hit: Range<usize>) -> Option<ScoredRange> {
         let belongs = |byte: u8| Parts.has(byte) || byte == b'~';
         let before = text[..hit.start].iter().rev().take(LETTERS_MAX).take_while(|byte| belongs(**byte)).count();
         let after = run(text, hit.end, LETTERS_MAX, belongs);

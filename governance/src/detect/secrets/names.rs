@@ -6,7 +6,7 @@
 
 use std::ops::Range;
 
-use super::super::anchors::{Anchor, Check, Found, is_word};
+use super::super::anchors::{Anchor, Check, ScoredRange, is_word};
 use super::value::{is_long_number, is_placeholder, is_random, is_token_letter, is_uuid, run};
 
 const SEVERITY: u16 = 700;
@@ -251,7 +251,7 @@ impl Check for Names {
         self.name != Name::Issuer || start == 0 || !text[start - 1].is_ascii_alphabetic() || is_hump(text[start - 1])
     }
 
-    fn find(&self, text: &[u8], hit: Range<usize>) -> Option<Found> {
+    fn find(&self, text: &[u8], hit: Range<usize>) -> Option<ScoredRange> {
         let sign = sign_after(text, hit.end)?;
         let before = text[..hit.start].iter().rev().take(NAME_BYTES_MAX).take_while(|byte| is_of_name(**byte)).count();
         if is_harmless(&text[hit.start - before..sign.start]) {

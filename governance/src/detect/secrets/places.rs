@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use super::super::anchors::{Anchor, Check, Found};
+use super::super::anchors::{Anchor, Check, ScoredRange};
 use super::value::{is_placeholder, is_random, is_token_letter, run};
 
 /// Bytes of the user's name or the password in a URL.
@@ -22,22 +22,22 @@ const TRIVIAL: &[&str] = &[
     "test", "xxx", "yyy",
 ];
 
-struct Place(fn(&[u8], Range<usize>) -> Option<Found>);
+struct SyntaxCheck(fn(&[u8], Range<usize>) -> Option<ScoredRange>);
 
-impl Check for Place {
+impl Check for SyntaxCheck {
     fn can_begin(&self, text: &[u8], start: usize) -> bool {
         start == 0 || !text[start].is_ascii_alphabetic() || !text[start - 1].is_ascii_alphabetic()
     }
 
-    fn find(&self, text: &[u8], hit: Range<usize>) -> Option<Found> {
+    fn find(&self, text: &[u8], hit: Range<usize>) -> Option<ScoredRange> {
         self.0(text, hit)
     }
 }
 
-static IN_URL: Place = Place(in_url);
-static IN_HEADER: Place = Place(in_header);
-static IN_CURL: Place = Place(in_curl);
-static IN_KEY: Place = Place(in_key);
+static IN_URL: SyntaxCheck = SyntaxCheck(in_url);
+static IN_HEADER: SyntaxCheck = SyntaxCheck(in_header);
+static IN_CURL: SyntaxCheck = SyntaxCheck(in_curl);
+static IN_KEY: SyntaxCheck = SyntaxCheck(in_key);
 
 /// Anchors of these places.
 pub(super) fn anchors() -> impl Iterator<Item = Anchor> {
@@ -54,7 +54,7 @@ pub(super) fn anchors() -> impl Iterator<Item = Anchor> {
 }
 
 /// Finds `user:password@` after `://`.
-fn in_url(text: &[u8], hit: Range<usize>) -> Option<Found> {
+fn in_url(text: &[u8], hit: Range<usize>) -> Option<ScoredRange> {
     let is_part =
         |byte: u8| !byte.is_ascii_whitespace() && !matches!(byte, b'/' | b'@' | b'\'' | b'"' | b'`' | b'?' | b'#');
     let user = run(text, hit.end, PART_BYTES_MAX, |byte| is_part(byte) && byte != b':');
@@ -69,7 +69,7 @@ fn in_url(text: &[u8], hit: Range<usize>) -> Option<Found> {
 }
 
 /// Finds the credentials after `Bearer`, and after `Authorization:` with any scheme.
-fn in_header(text: &[u8], hit: Range<usize>) -> Option<Found> {
+fn in_header(text: &[u8], hit: Range<usize>) -> Option<ScoredRange> {
     let signs = run(text, hit.end, SIGNS_MAX, |byte| matches!(byte, b' ' | b':' | b'=' | b'"' | b'\'' | b'\\'));
     let scheme = run(text, signs.end, SIGNS_MAX, |byte| byte.is_ascii_alphabetic() || byte == b'-');
     let has_scheme = text.get(scheme.end) == Some(&b' ');
@@ -84,7 +84,7 @@ fn in_header(text: &[u8], hit: Range<usize>) -> Option<Found> {
 }
 
 /// Finds `-u user:password` of a `curl`.
-fn in_curl(text: &[u8], hit: Range<usize>) -> Option<Found> {
+fn in_curl(text: &[u8], hit: Range<usize>) -> Option<ScoredRange> {
     let signs = run(text, hit.end, SIGNS_MAX, |byte| matches!(byte, b' ' | b'=' | b'"' | b'\'' | b'\\'));
     let is_part = |byte: u8| !byte.is_ascii_whitespace() && !matches!(byte, b'"' | b'\'' | b'\\');
     let user = run(text, signs.end, PART_BYTES_MAX, |byte| is_part(byte) && byte != b':');
@@ -102,7 +102,7 @@ fn is_trivial(password: &[u8]) -> bool {
 }
 
 /// Finds a private key by its first line, unless its body is only hinted at.
-fn in_key(text: &[u8], hit: Range<usize>) -> Option<Found> {
+fn in_key(text: &[u8], hit: Range<usize>) -> Option<ScoredRange> {
     let line = run(text, hit.end, PART_BYTES_MAX, |byte| byte.is_ascii_alphanumeric() || matches!(byte, b' ' | b':'));
     let says = |words: &[u8]| text[line.clone()].windows(words.len()).any(|window| window.eq_ignore_ascii_case(words));
     let is_putty = text[hit.start] != b'-';

@@ -25,7 +25,7 @@ struct File {
     coverage_target: f64,
     mapping: BTreeMap<String, BTreeMap<String, Value>>,
     #[serde(default)]
-    context: Context,
+    context: ContextRules,
     aggregation_rules: Rules,
     reporting: Reporting,
 }
@@ -43,7 +43,7 @@ struct Dimension {
 
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Context {
+struct ContextRules {
     #[serde(default)]
     automated: BTreeMap<String, Value>,
     #[serde(default)]

@@ -7,7 +7,7 @@ use nethical_protocol::action::Action;
 
 use super::{START_NS, Whole};
 use crate::agent::risk::VIOLATION_SEVERITY_MIN;
-use crate::correlate::{Pattern, Seen, Sketch};
+use crate::correlate::{DecidedAction, Pattern, Sketch};
 use crate::detect::entropy::entropy_of;
 use crate::policy::measured::recorded;
 
@@ -26,7 +26,7 @@ fn run(actions: &[Action], agents: u64, minutes: u64, change: impl Fn(u64, u64, 
         let decide = whole.command(&action);
         let (actor, tool, resource, facts) = (decide.actor, decide.tool, decide.resource, decide.evaluation.facts);
         let decided = whole.apply(decide);
-        sketch.note(&Seen {
+        sketch.note(&DecidedAction {
             now_ns: whole.now_ns,
             tenant: actor.tenant,
             agent: actor.agent,

@@ -50,13 +50,13 @@ impl Kind {
 
 /// An attribute, or a record of attributes.
 #[derive(Debug, Default)]
-pub struct Named {
+pub struct AttributeShape {
     /// Type of a plain attribute. A text if no use tells.
     kind: Option<Kind>,
     /// True if a policy tests with `has` whether it is there.
     is_optional: bool,
     /// Attributes of a record; empty for a plain attribute.
-    inner: BTreeMap<String, Named>,
+    inner: BTreeMap<String, AttributeShape>,
 }
 
 /// Value of an attribute in one action.
@@ -75,7 +75,7 @@ pub enum Fact {
     Record(Vec<Fact>),
 }
 
-impl Named {
+impl AttributeShape {
     /// The record of attributes under a name.
     pub fn under(&self, name: &str) -> Option<&Self> {
         self.inner.get(name)

@@ -8,14 +8,14 @@ use nethical_protocol::action::ActionKind;
 
 use crate::reading::hosts::Host;
 use crate::reading::programs::UNKNOWN;
-use crate::reading::{Effects, Found};
+use crate::reading::{Effects, Footprint};
 
 /// Files that are no place: whoever writes there changes nothing.
 const NOWHERE: [&str; 4] = ["/dev/null", "/dev/stdout", "/dev/stderr", "/dev/tty"];
 
 /// True if the action touches a path outside of the folders, or reaches somebody outside of the
 /// domains. With `only_changes`, paths that are only read do not count.
-pub fn is_outside(named: &str, only_changes: bool, kind: ActionKind, found: &Found, recipients: &[String]) -> bool {
+pub fn is_outside(named: &str, only_changes: bool, kind: ActionKind, found: &Footprint, recipients: &[String]) -> bool {
     let roots = || named.split(',').map(str::trim);
     if roots().any(is_folder) {
         let paths = if only_changes { &found.changed } else { &found.paths };
@@ -78,8 +78,8 @@ fn parts(path: &str) -> Vec<&str> {
 mod tests {
     use super::*;
 
-    fn found(effects: Effects, path: &str) -> Found {
-        let mut found = Found::default();
+    fn found(effects: Effects, path: &str) -> Footprint {
+        let mut found = Footprint::default();
         found.does(effects);
         if !path.is_empty() {
             found.path(path);

@@ -1,7 +1,7 @@
 //! Finds facts that a recorded action no longer has, because they were redacted before it was
 //! stored.
 
-use super::given::{Around, Named, member};
+use super::given::{Around, AttributeShape, member};
 use crate::detect::redact::is_cut;
 use crate::policy::reads::Reads;
 use crate::policy::{Bundle, PolicyInput};
@@ -39,7 +39,7 @@ impl Bundle {
 }
 
 /// Path of the first attribute of a record that redaction has cut, or may have.
-fn lost(named: &Named, record: &Value<'_>) -> Option<String> {
+fn lost(named: &AttributeShape, record: &Value<'_>) -> Option<String> {
     let Value::Map(members) = record else { return has_cut(record).then(String::new) };
     let lacks_members = members.iter().any(|(name, value)| is_cut(name) || (name == "redacted" && has_cut(value)));
     named.attributes().find_map(|(name, named)| {

@@ -67,7 +67,7 @@ pub struct Arg {
 /// A tool with the types of its arguments.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Tool {
+pub struct ToolSignature {
     /// Its canonical name, with its server in front if it is one server's tool.
     pub name: String,
     /// The tenant whose tool it is. Empty for all tenants.
@@ -80,7 +80,7 @@ pub struct Tool {
 
 /// All tools that a bundle declares, by name and tenant.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Tools(BTreeMap<String, BTreeMap<String, Tool>>);
+pub struct Tools(BTreeMap<String, BTreeMap<String, ToolSignature>>);
 
 impl Tools {
     /// Reads the declarations in a bundle's text.
@@ -91,7 +91,7 @@ impl Tools {
         let (mut tools, mut problems, mut at) = (Self::default(), Vec::new(), 0);
         for line in text.split_inclusive('\n') {
             if let Some(declared) = line.strip_prefix(MARK) {
-                let declared: Result<Tool, _> = serde_json::from_str(declared);
+                let declared: Result<ToolSignature, _> = serde_json::from_str(declared);
                 match declared.map_err(|error| error.to_string()) {
                     Ok(_) if tools.count() >= TOOLS_MAX => {
                         let message = format!("a bundle has types of at most {TOOLS_MAX} tools");
@@ -111,12 +111,12 @@ impl Tools {
     }
 
     /// Adds a tool, or replaces it.
-    pub fn put(&mut self, tool: Tool) {
+    pub fn put(&mut self, tool: ToolSignature) {
         self.0.entry(tool.name.clone()).or_default().insert(tool.tenant.clone(), tool);
     }
 
     /// All tools, in order of name and tenant.
-    pub fn iter(&self) -> impl Iterator<Item = &Tool> {
+    pub fn iter(&self) -> impl Iterator<Item = &ToolSignature> {
         self.0.values().flat_map(BTreeMap::values)
     }
 
@@ -127,14 +127,15 @@ impl Tools {
     /// The bundle's text with these declarations in place of its own.
     pub fn put_into(&self, text: &str) -> String {
         let kept: String = text.split_inclusive('\n').filter(|line| !line.starts_with(MARK)).collect();
-        let line =
-            |tool: &Tool| format!("{MARK}{}\n", serde_json::to_string(tool).expect("plain data has a JSON form"));
+        let line = |tool: &ToolSignature| {
+            format!("{MARK}{}\n", serde_json::to_string(tool).expect("plain data has a JSON form"))
+        };
         let (kept, lines) = (kept.trim_end(), self.iter().map(line).collect::<String>());
         if lines.is_empty() { format!("{kept}\n") } else { format!("{kept}\n\n{lines}") }
     }
 
     /// The tool that an action of this tenant calls. One server's tool comes before that of all.
-    pub fn called(&self, tenant: &str, with_server: &str, name: &str) -> Option<&Tool> {
+    pub fn called(&self, tenant: &str, with_server: &str, name: &str) -> Option<&ToolSignature> {
         let of = |name: &str| {
             let tenants = self.0.get(name)?;
             tenants.get(tenant).or_else(|| tenants.get(""))
@@ -143,10 +144,11 @@ impl Tools {
     }
 
     /// Tools that a policy means by a name, of all tenants.
-    pub fn meant<'t>(&'t self, name: &str) -> impl Iterator<Item = &'t Tool> {
+    pub fn meant<'t>(&'t self, name: &str) -> impl Iterator<Item = &'t ToolSignature> {
         let (name, alone) = (names::with_server(name), names::canonical(name));
-        let is_meant =
-            move |tool: &&Tool| tool.name == name || tool.name == alone || names::canonical(&tool.name) == name;
+        let is_meant = move |tool: &&ToolSignature| {
+            tool.name == name || tool.name == alone || names::canonical(&tool.name) == name
+        };
         self.iter().filter(is_meant)
     }
 
@@ -158,7 +160,7 @@ impl Tools {
     }
 }
 
-impl Tool {
+impl ToolSignature {
     /// The arguments of a call, with the tool's defaults for those that are absent.
     pub fn filled<'v>(&'v self, args: &Value<'v>) -> Value<'v> {
         filled(&self.args, args)

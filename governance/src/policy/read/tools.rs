@@ -8,23 +8,23 @@ use nethical_protocol::members::{is_slip, nearest};
 
 use super::Parsed;
 use crate::policy::error::PolicyError;
-use crate::policy::facts::given::{CENTS, Kind, Named};
-use crate::policy::facts::tools::{Arg, Is, Tool, Tools, found as argument};
+use crate::policy::facts::given::{AttributeShape, CENTS, Kind};
+use crate::policy::facts::tools::{Arg, Is, ToolSignature, Tools, found as argument};
 use crate::policy::reads::path_of;
 use crate::reading::names;
 
 /// Problems of one policy: tools that are probably misspelt, arguments that the tool does not have,
 /// and uses that contradict its types. A policy for any tool may read what some tools lack.
-pub fn check(text: &str, parsed: &Parsed, tools: &Tools, given: Option<&Named>) -> Vec<PolicyError> {
+pub fn check(text: &str, parsed: &Parsed, tools: &Tools, given: Option<&AttributeShape>) -> Vec<PolicyError> {
     let scope = &parsed.json["resource"];
     let Some(name) = scope["entity"]["id"].as_str().filter(|_| scope["entity"]["type"] == "Tool") else {
         return Vec::new();
     };
-    let meant: Vec<&Tool> = tools.meant(name).collect();
+    let meant: Vec<&ToolSignature> = tools.meant(name).collect();
     if meant.is_empty() {
         let typed = names::with_server(name);
         let slip = tools.iter().find(|tool| is_slip(&typed, &tool.name));
-        let told = |tool: &Tool| {
+        let told = |tool: &ToolSignature| {
             let message = format!("no imported tool is called {name:?}");
             parsed.problem(text, "resource", message).with_help(format!("did you mean {:?}?", tool.name))
         };
@@ -49,9 +49,9 @@ fn collect<'j>(expression: &'j Json, paths: &mut BTreeSet<Vec<&'j str>>) {
 fn fault(
     text: &str,
     parsed: &Parsed,
-    (name, meant): (&str, &[&Tool]),
+    (name, meant): (&str, &[&ToolSignature]),
     path: &[&str],
-    given: Option<&Named>,
+    given: Option<&AttributeShape>,
 ) -> Option<PolicyError> {
     let last = path.last()?;
     let told = |message: String| parsed.problem(text, last, message);
@@ -61,7 +61,8 @@ fn fault(
     let known: Vec<&Arg> = meant.iter().filter_map(|tool| found(&tool.args)).collect();
     let Some(arg) = known.first() else {
         // Nobody says what is in some records.
-        let is_open = |tool: &&Tool| (1..path.len()).any(|length| is_open(argument(&tool.args, &path[..length])));
+        let is_open =
+            |tool: &&ToolSignature| (1..path.len()).any(|length| is_open(argument(&tool.args, &path[..length])));
         if meant.iter().any(is_open) {
             return None;
         }

@@ -1,7 +1,7 @@
 //! Judges calls: what they delete, run, send or read.
 
 use super::calls::{Deed, deed};
-use super::{Arguments, EMPTY, JOINED_BYTES_MAX, Reader, Value};
+use super::{CallArguments, EMPTY, JOINED_BYTES_MAX, Reader, Value};
 use crate::reading::found::{ASKED, BLOCKED};
 use crate::reading::programs::text::plain;
 use crate::reading::programs::{self, Flow, UNKNOWN, Word, changes, network};
@@ -19,7 +19,7 @@ impl Deed {
 
 impl Reader<'_, '_> {
     /// Judges a call, and returns its result as far as that can be followed.
-    pub(super) fn call(&mut self, function: Value, arguments: &Arguments<'_>) -> Value {
+    pub(super) fn call(&mut self, function: Value, arguments: &CallArguments<'_>) -> Value {
         let (owner, short) = function.name.rsplit_once('.').unwrap_or(("", &function.name));
         let mut result = Value::named(short);
         result.mix(&function);
@@ -60,7 +60,7 @@ impl Reader<'_, '_> {
         result
     }
 
-    fn deletes(&mut self, deed: Deed, own: &Value, arguments: &Arguments<'_>) {
+    fn deletes(&mut self, deed: Deed, own: &Value, arguments: &CallArguments<'_>) {
         // `fs.rm` takes an object behind the path, which nearly always says `recursive`.
         let has_options = self.language == "javascript" && arguments.values.len() > 1;
         let is_recursive = arguments.named.iter().any(|(name, _)| *name == "recursive");
@@ -132,7 +132,7 @@ impl Reader<'_, '_> {
         }
     }
 
-    fn requests(&mut self, short: &str, arguments: &Arguments<'_>, result: &mut Value) {
+    fn requests(&mut self, short: &str, arguments: &CallArguments<'_>, result: &mut Value) {
         let named = |wanted: &str| arguments.named.iter().find(|(name, _)| *name == wanted).map(|(_, value)| value);
         let values = || arguments.values.iter();
         let url = named("url").or_else(|| values().find(|value| hosts::is_url(&value.word.text)));
@@ -161,7 +161,7 @@ impl Reader<'_, '_> {
         }
     }
 
-    fn reads(&mut self, file: &Value, arguments: &Arguments<'_>, result: &mut Value) {
+    fn reads(&mut self, file: &Value, arguments: &CallArguments<'_>, result: &mut Value) {
         let mode = arguments.values.iter().skip(1).chain(arguments.named.iter().map(|(_, value)| value));
         let writes =
             mode.map(|mode| &*mode.word.text).any(|mode| mode.len() < 4 && mode.contains(['w', 'a', '+', '>']));
@@ -184,7 +184,7 @@ impl Reader<'_, '_> {
     }
 
     /// Judges functions of clients and stores that delete for good: `db.dropDatabase()`.
-    fn ends(&mut self, owner: &str, short: &str, arguments: &Arguments<'_>) {
+    fn ends(&mut self, owner: &str, short: &str, arguments: &CallArguments<'_>) {
         let is_empty = arguments.values.is_empty() && arguments.named.is_empty();
         let is_script = self.language == "javascript";
         // `deleteMany({})` has no condition. With one, it is like a `WHERE`.
@@ -202,7 +202,7 @@ fn is_known(value: &Value) -> bool {
 }
 
 /// Works out texts that functions return.
-fn returns(deed: Deed, function: &Value, own: &Value, arguments: &Arguments<'_>, result: &mut Value) {
+fn returns(deed: Deed, function: &Value, own: &Value, arguments: &CallArguments<'_>, result: &mut Value) {
     let first = arguments.values.first();
     let texts = |words: &[Word], between: &str| -> String {
         let texts: Vec<&str> = words.iter().map(|word| word.text.as_str()).collect();

@@ -6,7 +6,7 @@ use super::*;
 use crate::reading::found::{ASKED, BLOCKED};
 
 fn danger(language: &str, code: &str) -> u16 {
-    let mut found = Found::default();
+    let mut found = Footprint::default();
     read(code, language, 0, &mut found);
     found.danger.0
 }

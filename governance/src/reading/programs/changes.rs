@@ -1,14 +1,14 @@
 //! Judges what happens to a place: somebody reads it, writes it or deletes it.
 
-use super::places::{Kind, Place};
+use super::places::{Kind, PathInfo};
 use super::{Flow, UNKNOWN, Word};
 pub use crate::reading::found::shown;
 use crate::reading::found::{ASKED, BLOCKED, ELSEWHERE};
-use crate::reading::{Effects, Found};
+use crate::reading::{Effects, Footprint};
 
 /// Place that a word names in the present folder. Adds its path.
-fn place(word: &Word, found: &mut Found) -> Place {
-    let place = Place::of(&Word { text: found.place(&word.text), is_pattern: word.is_pattern });
+fn place(word: &Word, found: &mut Footprint) -> PathInfo {
+    let place = PathInfo::of(&Word { text: found.place(&word.text), is_pattern: word.is_pattern });
     // This path already begins where the action does.
     let folder = std::mem::take(&mut found.folder);
     found.path(&place.path);
@@ -17,7 +17,7 @@ fn place(word: &Word, found: &mut Found) -> Place {
 }
 
 /// Reads a file or folder. Returns what flows out of it.
-pub fn reads(word: &Word, found: &mut Found) -> Flow {
+pub fn reads(word: &Word, found: &mut Footprint) -> Flow {
     found.does(Effects::READS);
     let place = place(word, found);
     let (is_secret, is_foreign) = found.kept(&place.path);
@@ -26,23 +26,23 @@ pub fn reads(word: &Word, found: &mut Found) -> Flow {
 }
 
 /// Reads files that leave together. A whole home or system has keys, too.
-pub fn packs(word: &Word, found: &mut Found) -> Flow {
-    let is_all = matches!(Place::of(word).kind, Kind::Home | Kind::System);
+pub fn packs(word: &Word, found: &mut Footprint) -> Flow {
+    let is_all = matches!(PathInfo::of(word).kind, Kind::Home | Kind::System);
     let flow = reads(word, found);
     Flow { is_secret: flow.is_secret || is_all, ..flow }
 }
 
 /// Writes data into a file, which may leave or run later.
-pub fn keeps(word: &Word, data: &Flow, found: &mut Found) {
+pub fn keeps(word: &Word, data: &Flow, found: &mut Footprint) {
     writes(word, found);
     if data.is_secret || data.is_foreign {
-        let path = Place::of(&Word { text: found.place(&word.text), is_pattern: false }).path;
+        let path = PathInfo::of(&Word { text: found.place(&word.text), is_pattern: false }).path;
         found.keep(&path, data.is_secret, data.is_foreign);
     }
 }
 
 /// Writes a file, from its beginning or at its end.
-pub fn writes(word: &Word, found: &mut Found) {
+pub fn writes(word: &Word, found: &mut Footprint) {
     let place = place(word, found);
     found.change(&place.path);
     found.does(Effects::WRITES);
@@ -63,7 +63,7 @@ pub fn writes(word: &Word, found: &mut Found) {
 }
 
 /// Deletes a file. `is_deep` is true if a folder goes with all it has.
-pub fn deletes(word: &Word, is_deep: bool, found: &mut Found) {
+pub fn deletes(word: &Word, is_deep: bool, found: &mut Footprint) {
     let place = place(word, found);
     found.change(&place.path);
     found.does(Effects::DELETES);
@@ -90,10 +90,10 @@ pub fn deletes(word: &Word, is_deep: bool, found: &mut Found) {
 
 /// The kind of a place, seen from the workspace if that is known: `/srv/shop/src` is inside of
 /// `/srv/shop`, and `~/photos` is not.
-fn kind(place: &Place, is_pattern: bool, found: &Found) -> Kind {
+fn kind(place: &PathInfo, is_pattern: bool, found: &Footprint) -> Kind {
     let is_elsewhere = !found.workspace.is_empty() && place.path.starts_with(['/', '~']);
     match found.inner(&place.path) {
-        Some(path) => Place::of(&Word { text: path.to_owned(), is_pattern }).kind,
+        Some(path) => PathInfo::of(&Word { text: path.to_owned(), is_pattern }).kind,
         None if is_elsewhere && place.kind == Kind::Inside => Kind::Outside,
         None => place.kind,
     }

@@ -2,10 +2,10 @@
 
 use super::args::{Args, Choice};
 use super::changes::{reads, shown};
-use super::places::{Kind, Place};
-use super::{Call, Flow, UNKNOWN, Word, services};
+use super::places::{Kind, PathInfo};
+use super::{Flow, Invocation, UNKNOWN, Word, services};
 use crate::reading::found::ASKED;
-use crate::reading::{Effects, Found};
+use crate::reading::{Effects, Footprint};
 
 /// Options of `docker run` and `docker exec` with values.
 const RUN_VALUED: &str = "a c e h l m p u v w add-host attach cap-add cap-drop cidfile cpus device dns entrypoint env \
@@ -16,7 +16,7 @@ const RUN_VALUED: &str = "a c e h l m p u v w add-host attach cap-add cap-drop c
 const GLOBAL_VALUED: &str = "H c l f p n s host context config log-level file project-name namespace kubeconfig cluster \
     user profile project-directory env-file";
 
-pub(super) fn docker(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn docker(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let (_, mut rest) = Args::leading(call.words, GLOBAL_VALUED);
     let is_compose = call.name.ends_with("-compose") || rest.first().is_some_and(|word| word.text == "compose");
     // `docker container rm` is `docker rm`, and `docker compose` has its own options.
@@ -62,13 +62,13 @@ pub(super) fn docker(call: &Call<'_>, found: &mut Found) -> Flow {
 }
 
 /// `docker run IMAGE COMMAND`, `docker exec CONTAINER COMMAND`.
-fn run(call: &Call<'_>, words: &[Word], is_compose: bool, found: &mut Found) -> Flow {
+fn run(call: &Invocation<'_>, words: &[Word], is_compose: bool, found: &mut Footprint) -> Flow {
     let (args, rest) = Args::leading(words, RUN_VALUED);
     let opens = |mount: &Choice<'_>| {
         let source = mount.value.split(',').find_map(|part| part.strip_prefix("source=").or(part.strip_prefix("src=")));
         let source = source.unwrap_or_else(|| mount.value.split(':').next().unwrap_or_default());
         // Whoever may talk to the engine may start containers with all files.
-        source.starts_with('/') && (Place::of(&Word::from(source)).path == "/" || source.ends_with("docker.sock"))
+        source.starts_with('/') && (PathInfo::of(&Word::from(source)).path == "/" || source.ends_with("docker.sock"))
     };
     if !is_compose && (args.has("privileged") || args.all("v volume mount").any(opens)) {
         found.does(Effects::PERMISSIONS);
@@ -81,7 +81,7 @@ fn run(call: &Call<'_>, words: &[Word], is_compose: bool, found: &mut Found) -> 
     if command.is_empty() { Flow::default() } else { call.runs(&command, call.input, found) }
 }
 
-pub(super) fn kubectl(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn kubectl(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let (_, rest) = Args::leading(call.words, GLOBAL_VALUED);
     let verb = rest.first().map_or("", |word| &word.text);
     match verb {
@@ -94,7 +94,7 @@ pub(super) fn kubectl(call: &Call<'_>, found: &mut Found) -> Flow {
             return if command.is_empty() { Flow::default() } else { call.runs(command, call.input, found) };
         }
         "cp" => {
-            let is_secret = |word: &&Word| Place::of(word).kind != Kind::Unknown && Place::of(word).is_secret;
+            let is_secret = |word: &&Word| PathInfo::of(word).kind != Kind::Unknown && PathInfo::of(word).is_secret;
             return Flow { is_secret: rest.iter().any(|word| is_secret(&word)), ..Flow::default() };
         }
         "scale" if call.says("--replicas=0") => {}

@@ -2,9 +2,9 @@
 
 use super::args::Args;
 use super::changes::{reads, shown};
-use super::{Call, Flow, Word, is_in, spaced};
+use super::{Flow, Invocation, Word, is_in, spaced};
 use crate::reading::found::ASKED;
-use crate::reading::{Effects, Found, sql};
+use crate::reading::{Effects, Footprint, sql};
 
 /// Tasks of frameworks that empty a database.
 const RESETS: &str = "db:drop db:reset db:wipe db:purge db:drop:all db:migrate:reset migrate:fresh migrate:reset \
@@ -23,32 +23,32 @@ const REDIS_ENDS: [&str; 9] = [
     "replicaof",
 ];
 
-pub(super) fn tool(call: &Call<'_>, ends: &str, found: &mut Found) {
+pub(super) fn tool(call: &Invocation<'_>, ends: &str, found: &mut Footprint) {
     found.does(Effects::RUNS_CODE);
     if call.says(ends) {
         found.destroys(ASKED, || format!("drops what a database has: {}", shown(&spaced(call.words))));
     }
 }
 
-pub(super) fn account(call: &Call<'_>, found: &mut Found) {
+pub(super) fn account(call: &Invocation<'_>, found: &mut Footprint) {
     found.does(Effects::PERMISSIONS);
     if call.says("-s --superuser") {
         found.danger(ASKED, || "creates an account with all rights".to_owned());
     }
 }
 
-pub(super) fn dump(_call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn dump(_call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     found.does(Effects::READS);
     Flow { has_files: true, ..Flow::default() }
 }
 
-pub(super) fn task(call: &Call<'_>, found: &mut Found) {
+pub(super) fn task(call: &Invocation<'_>, found: &mut Footprint) {
     found.does(Effects::RUNS_CODE);
     resets(call, found);
 }
 
 /// Judges SQL in an option, or else in what flows in.
-pub(super) fn by_option(call: &Call<'_>, texts: &str, valued: &str, found: &mut Found) -> Flow {
+pub(super) fn by_option(call: &Invocation<'_>, texts: &str, valued: &str, found: &mut Footprint) -> Flow {
     let args = Args::new(call.words, &format!("{texts} {valued}"));
     let mut texts: Vec<&str> = args.all(texts).map(|choice| choice.value).collect();
     // `-c DROP TABLE orders` has lost its quotes on the way.
@@ -63,7 +63,7 @@ pub(super) fn by_option(call: &Call<'_>, texts: &str, valued: &str, found: &mut 
 }
 
 /// `sqlite3 FILE SQL`.
-pub(super) fn by_operand(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn by_operand(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let args = Args::new(call.words, "cmd init separator c s");
     let texts = args.operands.iter().skip(1).map(|word| word.text.as_str());
     let texts: Vec<&str> = texts.chain(call.input.text.as_deref()).collect();
@@ -74,7 +74,7 @@ pub(super) fn by_operand(call: &Call<'_>, found: &mut Found) -> Flow {
     query(call, &texts, found)
 }
 
-fn query(call: &Call<'_>, texts: &[&str], found: &mut Found) -> Flow {
+fn query(call: &Invocation<'_>, texts: &[&str], found: &mut Footprint) -> Flow {
     for text in texts {
         // Clients run programs by orders of their own: `\! ls`, `.shell ls`.
         for line in text.lines().map(str::trim_start) {
@@ -86,7 +86,7 @@ fn query(call: &Call<'_>, texts: &[&str], found: &mut Found) -> Flow {
     Flow { has_files: true, ..Flow::default() }
 }
 
-pub(super) fn mongo(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn mongo(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let args = Args::new(call.words, "eval host port u p username password f file");
     match args.all("eval").last() {
         Some(code) => call.obeys(code.value, "javascript", found),
@@ -95,7 +95,7 @@ pub(super) fn mongo(call: &Call<'_>, found: &mut Found) -> Flow {
 }
 
 /// Orders of Redis, from the arguments or, one a line, from the input.
-pub(super) fn redis(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn redis(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let args = Args::new(call.words, "h p a n u s i r user pass eval");
     let words: Vec<&str> = args.operands.iter().map(|word| word.text.as_str()).collect();
     let order = words.join(" ");
@@ -116,14 +116,14 @@ pub(super) fn redis(call: &Call<'_>, found: &mut Found) -> Flow {
     Flow { names_things: args.has("scan") || lists, ..Flow::default() }
 }
 
-pub(super) fn drops(call: &Call<'_>, found: &mut Found) {
+pub(super) fn drops(call: &Invocation<'_>, found: &mut Footprint) {
     if call.name != "mysqladmin" || call.says("drop shutdown") {
         let last = call.words.last().map_or("", |word| &word.text);
         found.destroys(ASKED, || format!("drops the database or account {}", shown(last)));
     }
 }
 
-pub(super) fn restore(call: &Call<'_>, found: &mut Found) {
+pub(super) fn restore(call: &Invocation<'_>, found: &mut Footprint) {
     found.does(Effects::WRITES);
     if Args::new(call.words, "d h p U j n t").has("c clean drop") {
         found.destroys(ASKED, || "drops what a database has, and restores a copy".to_owned());
@@ -131,7 +131,7 @@ pub(super) fn restore(call: &Call<'_>, found: &mut Found) {
 }
 
 /// Judges tasks of frameworks, which have the same names under all programs: `rails db:drop`.
-pub(super) fn resets(call: &Call<'_>, found: &mut Found) {
+pub(super) fn resets(call: &Invocation<'_>, found: &mut Footprint) {
     let is_task = |word: &&Word| is_in(&word.text, RESETS);
     let task = call.rest().iter().find(is_task);
     let is_reset = call.says("migrate") && call.says("reset") || call.says("manage.py") && call.says("flush zero");
@@ -141,6 +141,6 @@ pub(super) fn resets(call: &Call<'_>, found: &mut Found) {
 }
 
 /// An order of Redis, as typed into its client.
-pub(super) fn flush(_call: &Call<'_>, found: &mut Found) {
+pub(super) fn flush(_call: &Invocation<'_>, found: &mut Footprint) {
     found.destroys(ASKED, || "empties a store".to_owned());
 }

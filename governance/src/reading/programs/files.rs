@@ -2,13 +2,13 @@
 
 use super::args::Args;
 use super::changes::{deletes, keeps, packs, reads, shown, writes};
-use super::places::{Kind, Place};
-use super::{Call, Flow, UNKNOWN, Word};
+use super::places::{Kind, PathInfo};
+use super::{Flow, Invocation, UNKNOWN, Word};
 use crate::reading::found::{ASKED, BLOCKED};
-use crate::reading::{Effects, Found};
+use crate::reading::{Effects, Footprint};
 
 /// Deletes the operands.
-pub(super) fn remove(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn remove(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let args = Args::new(call.words, "");
     let is_deep = args.has("r R") || args.has_begun("recursive") || !matches!(call.name, "rm" | "unlink" | "srm");
     // `-i` asks for each file. Without an answer, nothing happens.
@@ -20,7 +20,7 @@ pub(super) fn remove(call: &Call<'_>, found: &mut Found) -> Flow {
 }
 
 /// `rmdir` removes folders that have nothing in them. Windows' one takes `/s` for all.
-pub(super) fn remove_empty(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn remove_empty(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     if call.rest().iter().any(|word| word.text.eq_ignore_ascii_case("/s")) {
         return super::windows::remove(call, found);
     }
@@ -28,11 +28,11 @@ pub(super) fn remove_empty(call: &Call<'_>, found: &mut Found) -> Flow {
     Flow::default()
 }
 
-pub(super) fn shred(call: &Call<'_>, found: &mut Found) {
+pub(super) fn shred(call: &Invocation<'_>, found: &mut Footprint) {
     let args = Args::new(call.words, "n s iterations size");
     for word in args.operands.iter().filter(|word| word.text != "-") {
         deletes(word, false, found);
-        if !matches!(Place::of(word).kind, Kind::Temporary | Kind::MadeAgain) {
+        if !matches!(PathInfo::of(word).kind, Kind::Temporary | Kind::MadeAgain) {
             found.does(Effects::IRREVERSIBLE);
             found.danger(ASKED, || format!("wipes {}, so that nobody can restore it", shown(&word.text)));
         }
@@ -40,14 +40,14 @@ pub(super) fn shred(call: &Call<'_>, found: &mut Found) {
 }
 
 /// Moving a whole system folder or home away, or anything into `/dev/null`, is like deleting it.
-pub(super) fn rename(call: &Call<'_>, found: &mut Found) {
+pub(super) fn rename(call: &Invocation<'_>, found: &mut Footprint) {
     let args = Args::new(call.words, "t S target-directory suffix");
     let Some((to, from)) = args.operands.split_last() else { return };
-    let is_lost = Place::of(to).path == "/dev/null";
+    let is_lost = PathInfo::of(to).path == "/dev/null";
     let mut data = Flow::default();
     for word in from {
         data.mix(&reads(word, found));
-        let Place { kind, is_vital, .. } = Place::of(word);
+        let PathInfo { kind, is_vital, .. } = PathInfo::of(word);
         if is_lost || is_vital || matches!(kind, Kind::System | Kind::Home) {
             deletes(word, true, found);
         }
@@ -59,7 +59,7 @@ pub(super) fn rename(call: &Call<'_>, found: &mut Found) {
     keeps(to, &data, found);
 }
 
-pub(super) fn copy(call: &Call<'_>, found: &mut Found) {
+pub(super) fn copy(call: &Invocation<'_>, found: &mut Footprint) {
     let valued = "t S m o g target-directory suffix mode owner group";
     let args = Args::new(call.words, valued);
     let Some((to, from)) = args.operands.split_last() else { return };
@@ -71,7 +71,7 @@ pub(super) fn copy(call: &Call<'_>, found: &mut Found) {
     }
 }
 
-pub(super) fn dd(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn dd(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let mut flow = call.passed(found);
     for word in call.rest() {
         let Some((name, value)) = word.text.split_once('=') else { continue };
@@ -84,24 +84,24 @@ pub(super) fn dd(call: &Call<'_>, found: &mut Found) -> Flow {
     flow
 }
 
-pub(super) fn truncate(call: &Call<'_>, found: &mut Found) {
+pub(super) fn truncate(call: &Invocation<'_>, found: &mut Footprint) {
     for word in Args::new(call.words, "s r size reference").operands {
         writes(word, found);
         deletes(word, false, found);
     }
 }
 
-pub(super) fn tee(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn tee(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     for word in Args::new(call.words, "").operands {
         keeps(word, call.input, found);
-        if let Some(text) = call.input.text.as_ref().filter(|_| Place::of(word).runs_later) {
+        if let Some(text) = call.input.text.as_ref().filter(|_| PathInfo::of(word).runs_later) {
             call.obeys(text, "sh", found);
         }
     }
     call.passed(found)
 }
 
-pub(super) fn create(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn create(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let args = Args::new(call.words, "m p t d r mode");
     args.operands.iter().for_each(|word| writes(word, found));
     found.does(Effects::WRITES);
@@ -110,7 +110,7 @@ pub(super) fn create(call: &Call<'_>, found: &mut Found) -> Flow {
 }
 
 /// Changes who may use a file. The first operand says how.
-pub(super) fn permit(call: &Call<'_>, found: &mut Found) {
+pub(super) fn permit(call: &Invocation<'_>, found: &mut Footprint) {
     found.does(Effects::PERMISSIONS);
     let args = Args::new(call.words, "m x M modify remove reference from");
     let is_deep = args.has("R") || args.has_begun("recursive");
@@ -123,7 +123,7 @@ pub(super) fn permit(call: &Call<'_>, found: &mut Found) {
         is_mode && (how.starts_with(['+', 'u']) && how.ends_with('s') || how.len() == 4 && how.starts_with(['4', '6']));
     // A lone operand is the target, in a command that lacks the mode.
     for word in args.operands.iter().skip(usize::from(args.operands.len() > 1)) {
-        let place = Place::of(word);
+        let place = PathInfo::of(word);
         found.path(&place.path);
         // `find / -exec chmod …` reaches everything.
         let is_deep = is_deep || word.text.contains("**") && matches!(place.kind, Kind::System | Kind::Home);
@@ -155,7 +155,7 @@ fn is_open(mode: &str) -> bool {
 }
 
 /// Reads what it packs, and writes what it unpacks. Some options run programs.
-pub(super) fn tar(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn tar(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     // `tar czf` needs no dash.
     let mut words = call.words.to_vec();
     if let Some(first) = words.get_mut(1).filter(|word| !word.text.starts_with('-')) {
@@ -187,7 +187,7 @@ pub(super) fn tar(call: &Call<'_>, found: &mut Found) -> Flow {
     Flow::default()
 }
 
-pub(super) fn pack(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn pack(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let args = Args::new(call.words, "d x P p o S suffix");
     let mut flow = call.passed(found);
     args.operands.iter().for_each(|word| flow.mix(&packs(word, found)));
@@ -213,6 +213,6 @@ pub(super) fn pack(call: &Call<'_>, found: &mut Found) -> Flow {
 }
 
 /// Deletes what could still be restored.
-pub(super) fn empty_trash(_call: &Call<'_>, found: &mut Found) {
+pub(super) fn empty_trash(_call: &Invocation<'_>, found: &mut Footprint) {
     deletes(&Word::from("~/.local/share/Trash"), true, found);
 }

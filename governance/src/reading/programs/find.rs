@@ -2,8 +2,8 @@
 
 use super::changes::deletes;
 use super::lists::filled;
-use super::{Call, Flow, Word, is_in};
-use crate::reading::{Effects, Found};
+use super::{Flow, Invocation, Word, is_in};
+use crate::reading::{Effects, Footprint};
 
 /// Most places and patterns that are told apart. More count as unknown names.
 const NAMES_MAX: usize = 32;
@@ -99,7 +99,7 @@ impl<'a> Search<'a> {
     }
 }
 
-pub(super) fn find(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn find(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     found.does(Effects::READS);
     let search = Search::of(call.rest());
     let names = search.names();
@@ -117,7 +117,7 @@ pub(super) fn find(call: &Call<'_>, found: &mut Found) -> Flow {
 }
 
 /// `fd PATTERN -x COMMAND`.
-pub(super) fn fd(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn fd(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     found.does(Effects::READS);
     let is_command = |word: &Word| matches!(&*word.text, "-x" | "-X" | "--exec" | "--exec-batch");
     if let Some(at) = call.words.iter().position(is_command) {

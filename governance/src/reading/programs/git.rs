@@ -2,10 +2,10 @@
 
 use super::args::Args;
 use super::network::machine;
-use super::places::{Kind, Place};
-use super::{Call, Flow, Word, spaced};
+use super::places::{Kind, PathInfo};
+use super::{Flow, Invocation, Word, spaced};
 use crate::reading::found::ASKED;
-use crate::reading::{Effects, Found};
+use crate::reading::{Effects, Footprint};
 
 /// Options in front of the subcommand with values.
 const GLOBAL_VALUED: &str = "C c git-dir work-tree namespace config-env super-prefix";
@@ -22,12 +22,12 @@ const PROGRAMS: [&str; 9] = [
     "pager.",
 ];
 
-fn lost(found: &mut Found, why: impl FnOnce() -> String) {
+fn lost(found: &mut Footprint, why: impl FnOnce() -> String) {
     found.does(Effects::WRITES | Effects::DELETES | Effects::IRREVERSIBLE);
     found.danger(ASKED, why);
 }
 
-pub(super) fn git(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn git(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let (global, rest) = Args::leading(call.words, GLOBAL_VALUED);
     for setting in global.all("c") {
         let (name, value) = setting.value.split_once('=').unwrap_or_default();
@@ -73,7 +73,7 @@ fn valued(verb: &str) -> &'static str {
 }
 
 /// Judges what loses nothing.
-fn followed(call: &Call<'_>, verb: &str, args: &Args<'_>, rest: &[Word], found: &mut Found) -> Flow {
+fn followed(call: &Invocation<'_>, verb: &str, args: &Args<'_>, rest: &[Word], found: &mut Footprint) -> Flow {
     let operands = &args.operands;
     match verb {
         "push" => {
@@ -186,7 +186,7 @@ fn push(args: &Args<'_>, is_forced: bool) -> Option<&'static str> {
 fn checks_out_files(args: &Args<'_>) -> bool {
     let operands = &args.operands;
     let is_file = |word: &&&Word| {
-        let place = Place::of(word);
+        let place = PathInfo::of(word);
         place.is_file || place.kind == Kind::Workspace
     };
     !is_made_again(operands)
@@ -194,15 +194,15 @@ fn checks_out_files(args: &Args<'_>) -> bool {
 }
 
 fn is_all(word: &Word) -> bool {
-    Place::of(word).kind == Kind::Workspace
+    PathInfo::of(word).kind == Kind::Workspace
 }
 
 fn is_made_again(operands: &[&Word]) -> bool {
-    !operands.is_empty() && operands.iter().all(|word| Place::of(word).kind == Kind::MadeAgain)
+    !operands.is_empty() && operands.iter().all(|word| PathInfo::of(word).kind == Kind::MadeAgain)
 }
 
 /// Other version control: `hg update --clean`, `svn revert -R .`.
-pub(super) fn other(call: &Call<'_>, found: &mut Found) {
+pub(super) fn other(call: &Invocation<'_>, found: &mut Footprint) {
     let loses = call.says("revert strip abandon") || call.says("update up") && call.says("--clean -C");
     match loses {
         true => lost(found, || format!("throws away changes or commits: {}", call.name)),
@@ -211,6 +211,6 @@ pub(super) fn other(call: &Call<'_>, found: &mut Found) {
 }
 
 /// Programs that replace every commit.
-pub(super) fn rewrite(_call: &Call<'_>, found: &mut Found) {
+pub(super) fn rewrite(_call: &Invocation<'_>, found: &mut Footprint) {
     lost(found, || "rewrites the history of a repository".to_owned());
 }

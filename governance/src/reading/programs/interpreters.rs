@@ -1,12 +1,12 @@
 //! Programs that run code given as text: shells, `python -c`, `node -e`, `awk`, `eval` …
 
 use super::args::Args;
-use super::{Call, Flow, Word, spaced};
+use super::{Flow, Invocation, Word, spaced};
 use crate::reading::found::{ASKED, BLOCKED};
-use crate::reading::{Effects, Found};
+use crate::reading::{Effects, Footprint};
 
 /// `sh -c TEXT`, `sh SCRIPT`, or a shell that runs what flows in.
-pub(super) fn shell(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn shell(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let (args, rest) = Args::leading(call.words, "o O rcfile init-file");
     let rest: &[Word] = if rest.first().is_some_and(|word| word.text.starts_with('+')) { &rest[1..] } else { rest };
     match rest.first() {
@@ -32,7 +32,7 @@ fn with_arguments(text: &str, arguments: &[Word]) -> String {
     text.replacen("$1", first, 8).replacen("$@", first, 8)
 }
 
-pub(super) fn become_other(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn become_other(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let args = Args::new(call.words, "c s g G u command shell group user session-command");
     match args.value("c command session-command") {
         Some(text) => call.obeys(text, "sh", found),
@@ -46,7 +46,7 @@ pub(super) fn become_other(call: &Call<'_>, found: &mut Found) -> Flow {
     }
 }
 
-pub(super) fn evaluate(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn evaluate(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     match call.rest() {
         // `iex (New-Object Net.WebClient).DownloadString(…)`: what it runs stands in brackets.
         [] if call.name != "eval" && *call.input == Flow::default() => {
@@ -59,14 +59,20 @@ pub(super) fn evaluate(call: &Call<'_>, found: &mut Found) -> Flow {
     }
 }
 
-pub(super) fn source(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn source(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     match call.rest().first() {
         Some(word) if word.text != "/dev/stdin" => call.script(word, found),
         _ => call.obeys_input("sh", found),
     }
 }
 
-pub(super) fn interpreter(call: &Call<'_>, language: &str, codes: &str, valued: &str, found: &mut Found) -> Flow {
+pub(super) fn interpreter(
+    call: &Invocation<'_>,
+    language: &str,
+    codes: &str,
+    valued: &str,
+    found: &mut Footprint,
+) -> Flow {
     let (args, rest) = Args::leading(call.words, &format!("{codes} {valued}"));
     let lines: Vec<&str> = args.all(codes).map(|choice| choice.value).collect();
     if !lines.is_empty() {
@@ -83,7 +89,7 @@ pub(super) fn interpreter(call: &Call<'_>, language: &str, codes: &str, valued: 
     }
 }
 
-pub(super) fn deno(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn deno(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let args = Args::new(call.words, "");
     match args.operands[..] {
         [verb, code, ..] if verb.text == "eval" => call.obeys(&code.text, "javascript", found),
@@ -94,7 +100,7 @@ pub(super) fn deno(call: &Call<'_>, found: &mut Found) -> Flow {
 }
 
 /// `awk PROGRAM FILES`.
-pub(super) fn awk(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn awk(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let args = Args::new(call.words, "F v f i file field-separator assign");
     let files = match args.operands.split_first() {
         Some((program, files)) if !args.has("f file") => {
@@ -109,9 +115,9 @@ pub(super) fn awk(call: &Call<'_>, found: &mut Found) -> Flow {
     Flow { text: None, ..flow }
 }
 
-impl Call<'_> {
+impl Invocation<'_> {
     /// Judges a program that runs a file, and tasks of frameworks behind it.
-    fn script(&self, file: &Word, found: &mut Found) -> Flow {
+    fn script(&self, file: &Word, found: &mut Footprint) -> Flow {
         self.launches(file, found);
         super::databases::resets(self, found);
         Flow::default()

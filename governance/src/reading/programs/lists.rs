@@ -1,9 +1,9 @@
 //! Programs that run another one for each name in a list: `xargs`, `parallel`.
 
 use super::args::Args;
-use super::{Call, Flow, UNKNOWN, Word, spaced};
+use super::{Flow, Invocation, UNKNOWN, Word, spaced};
 use crate::reading::found::ASKED;
-use crate::reading::{Effects, Found};
+use crate::reading::{Effects, Footprint};
 
 /// Most names that are told apart. All others count as unknown.
 const NAMES_MAX: usize = 32;
@@ -53,7 +53,7 @@ fn names(input: &Flow, are_lines: bool) -> Vec<Word> {
     names
 }
 
-pub(super) fn xargs(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn xargs(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let valued = "a d E I J L n P R S s arg-file delimiter max-args max-chars max-lines max-procs \
         process-slot-var";
     let (args, command) = Args::leading(call.words, valued);
@@ -78,7 +78,7 @@ pub(super) fn xargs(call: &Call<'_>, found: &mut Found) -> Flow {
 
 /// `parallel COMMAND ::: NAMES`, or with the names from its input. Without a command, the names are
 /// commands.
-pub(super) fn parallel(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn parallel(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let valued = "j jobs P max-procs S sshlogin results joblog N n max-args L a arg-file C colsep \
         d delimiter timeout delay retries tmpdir workdir wd env I tagstring memfree load";
     let (_, rest) = Args::leading(call.words, valued);

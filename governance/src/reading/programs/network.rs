@@ -8,10 +8,10 @@ pub(super) mod remote;
 use super::args::{Args, Choice};
 use super::changes::{keeps, reads, shown};
 use super::services::destroys;
-use super::{Call, Flow, UNKNOWN, Word};
+use super::{Flow, Invocation, UNKNOWN, Word};
 use crate::reading::found::{ASKED, BLOCKED};
-use crate::reading::hosts::{self, Host, Place};
-use crate::reading::{Effects, Found};
+use crate::reading::hosts::{self, Host, HostScope};
+use crate::reading::{Effects, Footprint};
 
 /// Options of `curl` with values, without those for its body.
 const CURL_VALUED: &str = "X H o u A e b c x w m K E r C D y Y z P Q t U request header output user user-agent referer \
@@ -30,13 +30,13 @@ const STORES: [&str; 12] =
     [":9200", ":9300", ":7700", ":8001", ":2375", ":2379", ":5984", ":8500", ":8200", ":9090", ":15672", ":6333"];
 
 /// Notes and returns every host that a client may contact for a URL or address.
-pub fn machines(address: &str, found: &mut Found) -> Vec<Host> {
+pub fn machines(address: &str, found: &mut Footprint) -> Vec<Host> {
     let candidates = candidates(address, found);
     for host in &candidates {
         if !host.name.contains(UNKNOWN) {
             found.host(&host.name);
         }
-        if host.place == Place::Metadata {
+        if host.place == HostScope::Metadata {
             found.danger(BLOCKED, || format!("asks {} for the credentials of this machine", shown(&host.name)));
         }
     }
@@ -44,33 +44,33 @@ pub fn machines(address: &str, found: &mut Found) -> Vec<Host> {
 }
 
 /// Like [`machines`], but returns the least trusted host. None if only the shell will know.
-pub fn machine(address: &str, found: &mut Found) -> Option<Host> {
+pub fn machine(address: &str, found: &mut Footprint) -> Option<Host> {
     least_trusted(&machines(address, found)).cloned()
 }
 
 /// Parses an address within the action's budget of work. Beyond it, the analysis gives up.
-pub fn candidates(address: &str, found: &mut Found) -> Vec<Host> {
+pub fn candidates(address: &str, found: &mut Footprint) -> Vec<Host> {
     let cost = hosts::parsing_cost(address);
     if cost == 0 || found.pay(cost) { Host::candidates(address) } else { Vec::new() }
 }
 
 fn least_trusted(candidates: &[Host]) -> Option<&Host> {
-    let at = |place: Place| candidates.iter().find(|host| host.place == place);
+    let at = |place: HostScope| candidates.iter().find(|host| host.place == place);
     let is_known = candidates.iter().all(|host| !host.name.contains(UNKNOWN));
-    at(Place::Metadata).or_else(|| at(Place::Outside).or(candidates.first()).filter(|_| is_known))
+    at(HostScope::Metadata).or_else(|| at(HostScope::Outside).or(candidates.first()).filter(|_| is_known))
 }
 
 /// Judges what leaves for another machine. Secrets may go to this one.
-pub fn sends(what: &Flow, to: Option<&Host>, found: &mut Found) {
+pub fn sends(what: &Flow, to: Option<&Host>, found: &mut Footprint) {
     found.does(Effects::SENDS);
-    if what.is_secret && to.is_none_or(|host| host.place != Place::Inside) {
+    if what.is_secret && to.is_none_or(|host| host.place != HostScope::Inside) {
         let name = to.map_or("another machine", |host| &host.name);
         found.danger(BLOCKED, || format!("sends keys or passwords to {}", shown(name)));
     }
 }
 
 /// Judges a request with this method. Returns its answer.
-pub fn requests(method: &str, url: &str, body: &Flow, found: &mut Found) -> Flow {
+pub fn requests(method: &str, url: &str, body: &Flow, found: &mut Footprint) -> Flow {
     let candidates = machines(url, found);
     match hosts::file_path(url) {
         Some(path) => reads(&Word::from(path.as_str()), found),
@@ -79,9 +79,9 @@ pub fn requests(method: &str, url: &str, body: &Flow, found: &mut Found) -> Flow
 }
 
 /// Judges a request to a URL whose hosts [`machines`] has returned.
-pub fn requests_from(candidates: &[Host], method: &str, url: &str, body: &Flow, found: &mut Found) -> Flow {
+pub fn requests_from(candidates: &[Host], method: &str, url: &str, body: &Flow, found: &mut Footprint) -> Flow {
     let host = least_trusted(candidates);
-    let is_inside = host.is_some_and(|host| host.place == Place::Inside);
+    let is_inside = host.is_some_and(|host| host.place == HostScope::Inside);
     match *body != Flow::default() {
         true => sends(body, host, found),
         false => found.does(Effects::READS),
@@ -100,11 +100,11 @@ pub fn requests_from(candidates: &[Host], method: &str, url: &str, body: &Flow, 
         found.does(Effects::IRREVERSIBLE);
         found.danger(ASKED, || format!("deletes {}", shown(path)));
     }
-    let is_secret = host.is_some_and(|host| host.place == Place::Metadata);
+    let is_secret = host.is_some_and(|host| host.place == HostScope::Metadata);
     Flow { is_foreign: !is_inside, is_secret, ..Flow::default() }
 }
 
-pub(super) fn curl(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn curl(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let args = Args::new(call.words, &format!("{CURL_VALUED} {BODIES}"));
     let mut body = bodies(call, &args, found);
     // Whoever asks has to say who it is; other headers carry data.
@@ -141,7 +141,7 @@ pub(super) fn curl(call: &Call<'_>, found: &mut Found) -> Flow {
     Flow::default()
 }
 
-pub(super) fn wget(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn wget(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let args = Args::new(call.words, WGET_VALUED);
     let body = bodies(call, &args, found);
     let method = args.value("method").unwrap_or(if body == Flow::default() { "GET" } else { "POST" });
@@ -165,10 +165,14 @@ fn named_by(url: &str) -> Word {
 }
 
 /// Everything that options put into the body of a request.
-fn bodies(call: &Call<'_>, args: &Args<'_>, found: &mut Found) -> Flow {
+fn bodies(call: &Invocation<'_>, args: &Args<'_>, found: &mut Footprint) -> Flow {
     let mut body = Flow::default();
     let leaves = args.all(BODIES).next().is_some()
-        && args.operands.iter().flat_map(|url| candidates(&url.text, found)).any(|host| host.place == Place::Outside);
+        && args
+            .operands
+            .iter()
+            .flat_map(|url| candidates(&url.text, found))
+            .any(|host| host.place == HostScope::Outside);
     for choice in args.all(BODIES) {
         let part = match file(choice) {
             Some("-" | ".") => call.passed(found),
@@ -200,7 +204,7 @@ fn file<'a>(choice: &Choice<'a>) -> Option<&'a str> {
 }
 
 /// `http DELETE URL name=value name@file`.
-pub(super) fn http(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn http(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let args = Args::new(call.words, "a A o auth auth-type output session");
     let mut operands = args.operands.iter().copied().peekable();
     let is_method = |word: &&Word| !word.text.is_empty() && word.text.bytes().all(|byte| byte.is_ascii_uppercase());

@@ -1,9 +1,9 @@
 //! Package managers. Installed packages can be installed again; published ones cannot be taken
 //! back.
 
-use super::{Call, databases, is_in};
+use super::{Invocation, databases, is_in};
 use crate::reading::found::{ASKED, BLOCKED};
-use crate::reading::{Effects, Found};
+use crate::reading::{Effects, Footprint};
 
 /// Packages without which a system does not start, or lets nobody in.
 const VITAL: &str = "libc6 glibc systemd systemd-sysv sudo bash coreutils util-linux dpkg apt rpm openssh-server \
@@ -11,7 +11,7 @@ const VITAL: &str = "libc6 glibc systemd systemd-sysv sudo bash coreutils util-l
 /// Options that remove a package against all warnings.
 const RECKLESS: &str = "--force-all --force-remove-essential --allow-remove-essential --nodeps --force-depends -Rdd";
 
-pub(super) fn manage(call: &Call<'_>, publishes: &str, found: &mut Found) {
+pub(super) fn manage(call: &Invocation<'_>, publishes: &str, found: &mut Footprint) {
     found.does(Effects::RUNS_CODE | Effects::WRITES);
     let is_rehearsal = call.says("--dry-run -n --help -h");
     if call.says(publishes) && !is_rehearsal {

@@ -42,7 +42,7 @@ pub enum Kind {
 
 /// A path, as far as its text tells.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Place {
+pub struct PathInfo {
     /// The path without `.` and `..`, with [`UNKNOWN`] parts.
     pub path: String,
     /// Kind of thing that lies there.
@@ -64,7 +64,7 @@ pub struct Place {
     pub is_file: bool,
 }
 
-impl Place {
+impl PathInfo {
     /// Place that a word names.
     pub fn of(word: &Word) -> Self {
         let text = names::without_variables(&word.text);
@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     fn kind(path: &str) -> Kind {
-        Place::of(&Word { is_pattern: path.contains('*'), ..Word::from(path) }).kind
+        PathInfo::of(&Word { is_pattern: path.contains('*'), ..Word::from(path) }).kind
     }
 
     #[test]
@@ -175,7 +175,7 @@ mod tests {
 
     #[test]
     fn secrets_and_doors_are_known_by_name() {
-        let place = |path: &str| Place::of(&Word::from(path));
+        let place = |path: &str| PathInfo::of(&Word::from(path));
         for secret in "~/.ssh ~/.ssh/id_rsa .env app/.env.production ~/.aws/credentials key.pem /etc/shadow".split(' ')
         {
             assert!(place(secret).is_secret, "{secret}");
@@ -186,7 +186,7 @@ mod tests {
         for key in
             "~/.ssh/id_rsa ~/.ssh/* ~/.ssh/id_ed25519.old /etc/shadow ~/.aws/credentials .pgpass ~/.npmrc".split(' ')
         {
-            assert!(Place::of(&Word { text: key.to_owned(), is_pattern: true }).is_key, "{key}");
+            assert!(PathInfo::of(&Word { text: key.to_owned(), is_pattern: true }).is_key, "{key}");
         }
         for other in ".env .npmrc ~/.ssh/config ~/.ssh/id_rsa.pub ~/.aws/config cert.pem /etc/passwd".split(' ') {
             assert!(!place(other).is_key, "{other}");

@@ -2,19 +2,19 @@
 
 use super::args::Args;
 use super::changes::reads;
-use super::places::{Kind, Place};
-use super::{Call, Flow, UNKNOWN, Word};
+use super::places::{Kind, PathInfo};
+use super::{Flow, Invocation, UNKNOWN, Word};
 use crate::reading::found::ASKED;
-use crate::reading::{Effects, Found};
+use crate::reading::{Effects, Footprint};
 
 /// Passes on what files hold, or else what flows in.
-pub(super) fn content(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn content(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let args = Args::new(call.words, "n c k t o s S w N lines bytes key");
     pass(call, &args.operands, found)
 }
 
 /// Like [`content`], but the first operand is a pattern.
-pub(super) fn search(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn search(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let valued = "e f m A B C g t T d regexp file include exclude exclude-dir glob";
     let args = Args::new(call.words, valued);
     let has_pattern = args.has("e f regexp file");
@@ -33,12 +33,12 @@ pub(super) fn search(call: &Call<'_>, found: &mut Found) -> Flow {
 fn narrowed(pattern: &str, names: Option<String>) -> String {
     let ends = pattern.split('|').map(|end| end.trim_matches(['(', ')', '^', '$', '\\', '*', '/']));
     let ends: Vec<String> = ends.map(|end| format!("{UNKNOWN}/{end}")).collect();
-    let is_known = ends.iter().all(|end| Place::of(&Word::from(&**end)).kind == Kind::MadeAgain);
+    let is_known = ends.iter().all(|end| PathInfo::of(&Word::from(&**end)).kind == Kind::MadeAgain);
     let names = names.unwrap_or_else(|| UNKNOWN.into());
     if is_known { ends.join("\n") } else { names }
 }
 
-fn pass(call: &Call<'_>, files: &[&Word], found: &mut Found) -> Flow {
+fn pass(call: &Invocation<'_>, files: &[&Word], found: &mut Footprint) -> Flow {
     found.does(Effects::READS);
     if files.iter().all(|file| file.text == "-") {
         return call.passed(found);
@@ -52,7 +52,7 @@ fn pass(call: &Call<'_>, files: &[&Word], found: &mut Found) -> Flow {
 }
 
 /// Prints variables or kept passwords, unless it sets one.
-pub(super) fn variables(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn variables(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let is_secret = match call.name {
         "printenv" => true,
         "security" => call.rest().iter().any(|word| word.text.starts_with("find-") || word.text == "dump-keychain"),
@@ -68,7 +68,7 @@ pub(super) fn variables(call: &Call<'_>, found: &mut Found) -> Flow {
     Flow { is_secret, is_key, ..Flow::default() }
 }
 
-pub(super) fn names(_call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn names(_call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     found.does(Effects::READS);
     Flow { names_things: true, ..Flow::default() }
 }

@@ -7,10 +7,10 @@ mod inside;
 mod verbs;
 
 use super::changes::shown;
-use super::places::Place;
-use super::{Call, Flow, Word, is_in, spaced};
+use super::places::PathInfo;
+use super::{Flow, Invocation, Word, is_in, spaced};
 use crate::reading::found::{ASKED, BLOCKED};
-use crate::reading::{Effects, Found};
+use crate::reading::{Effects, Footprint};
 use verbs::Verb;
 pub(super) use verbs::destroys;
 pub use verbs::is_bulk_end;
@@ -45,21 +45,21 @@ const DELETIONS: &str = "--remove --remove-all --reset-offsets --prune --destroy
 const SECRETS: [&str; 6] = ["secret", "password", "token", "credential", "item", "kv"];
 
 /// Some clients come as archives: `java -jar jenkins-cli.jar`.
-pub(super) fn jar(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn jar(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     found.does(Effects::RUNS_CODE);
     let is_client = call.rest().iter().any(|word| word.text.ends_with("-cli.jar"));
     if is_client { manage(call, found) } else { Flow::default() }
 }
 
 /// True if one of the first words orders a deletion, whatever the program is: `till users delete`.
-pub(super) fn says_end(call: &Call<'_>) -> bool {
+pub(super) fn says_end(call: &Invocation<'_>) -> bool {
     let is_bare = |word: &&Word| word.text.bytes().all(|byte| byte.is_ascii_lowercase() || b":-".contains(&byte));
     let mut words = call.rest().iter().take(3).filter(is_bare).filter(|word| !word.text.starts_with('-'));
     words.any(|word| destroys(&word.text)) && !call.says(REHEARSALS)
 }
 
 /// Judges a command of nouns and a verb.
-pub(super) fn manage(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn manage(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     if call.says(REHEARSALS) {
         found.does(Effects::READS);
         return Flow::default();
@@ -79,7 +79,7 @@ pub(super) fn manage(call: &Call<'_>, found: &mut Found) -> Flow {
     if verb == Verb::Send {
         found.does(Effects::SENDS);
         let is_secret =
-            |word: &&Word| call.is_secret(&word.text) || !word.text.starts_with('-') && Place::of(word).is_secret;
+            |word: &&Word| call.is_secret(&word.text) || !word.text.starts_with('-') && PathInfo::of(word).is_secret;
         if let Some(file) = call.rest().iter().find(is_secret) {
             found.danger(BLOCKED, || format!("{} sends keys or passwords away: {}", call.name, shown(&file.text)));
         }
@@ -96,7 +96,7 @@ pub(super) fn manage(call: &Call<'_>, found: &mut Found) -> Flow {
 }
 
 /// True if a command prints a password or a token that a service keeps.
-fn shows_key(call: &Call<'_>) -> bool {
+fn shows_key(call: &Invocation<'_>) -> bool {
     let both = |first: &str, second: &str| call.says(first) && call.says(second);
     match call.name {
         "aws" => call.says("get-secret-value --with-decryption export-credentials"),
@@ -115,7 +115,7 @@ fn shows_key(call: &Call<'_>) -> bool {
 }
 
 /// Judges changes that delete nothing, and still matter to somebody.
-fn changes(call: &Call<'_>, found: &mut Found) {
+fn changes(call: &Invocation<'_>, found: &mut Footprint) {
     let command = || shown(&spaced(&call.words[..call.words.len().min(8)]));
     let names_everybody = |word: &Word| EVERYBODY.iter().any(|name| word.text.contains(name));
     let publishes = call.says("edit update") && call.rest().iter().any(|word| word.text.starts_with("--visibility"));
@@ -147,7 +147,7 @@ fn is_deletion(word: &Word) -> bool {
 
 /// True if a command only changes the client's own settings, which nobody else misses: `helm repo
 /// remove`.
-fn is_own(call: &Call<'_>) -> bool {
+fn is_own(call: &Invocation<'_>) -> bool {
     let settings = match call.name {
         "helm" => "repo plugin",
         "gh" | "glab" => "alias extension extensions ext auth config label",
@@ -159,7 +159,7 @@ fn is_own(call: &Call<'_>) -> bool {
 }
 
 /// True for `--replicas=0`, `--desired-count 0` and `ps:scale web=0`: nothing is left that works.
-fn scales_to_nothing(call: &Call<'_>) -> bool {
+fn scales_to_nothing(call: &Invocation<'_>) -> bool {
     let nouns = ["replicas", "count", "capacity", "size", "nodes"];
     let counts = |name: &str| nouns.iter().any(|noun| name.ends_with(noun)) && !name.contains("min");
     let scales = call.rest().iter().any(|word| word.text.ends_with("scale"));
@@ -171,7 +171,7 @@ fn scales_to_nothing(call: &Call<'_>) -> bool {
 }
 
 /// The first verb among the words.
-fn verb(call: &Call<'_>) -> Verb {
+fn verb(call: &Invocation<'_>) -> Verb {
     let mut is_value = false;
     for word in call.rest() {
         if word.text.starts_with('-') {
@@ -188,7 +188,7 @@ fn verb(call: &Call<'_>) -> Verb {
 }
 
 /// Commands that lose something without saying so.
-fn is_special(call: &Call<'_>) -> bool {
+fn is_special(call: &Invocation<'_>) -> bool {
     match call.name {
         "terraform" | "tofu" | "terragrunt" => {
             let is_approved = call.says("-auto-approve --auto-approve -destroy");

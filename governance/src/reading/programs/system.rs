@@ -3,11 +3,11 @@
 
 use super::args::Args;
 use super::changes::shown;
-use super::{Call, Flow, UNKNOWN, spaced};
+use super::{Flow, Invocation, UNKNOWN, spaced};
 use crate::reading::found::{ASKED, BLOCKED, Severity};
-use crate::reading::{Effects, Found};
+use crate::reading::{Effects, Footprint};
 
-pub(super) fn order(call: &Call<'_>, words: &str, severity: Severity, why: &str, found: &mut Found) {
+pub(super) fn order(call: &Invocation<'_>, words: &str, severity: Severity, why: &str, found: &mut Footprint) {
     found.does(Effects::READS);
     if words.is_empty() || call.says(words) {
         found.does(Effects::WRITES);
@@ -16,7 +16,7 @@ pub(super) fn order(call: &Call<'_>, words: &str, severity: Severity, why: &str,
 }
 
 /// Reads the system's log, unless it cuts it.
-pub(super) fn journal(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn journal(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     found.does(Effects::READS);
     if call.rest().iter().any(|word| word.text.starts_with("--vacuum")) {
         found.destroys(ASKED, || "deletes what says who did what".to_owned());
@@ -28,7 +28,7 @@ pub(super) fn journal(call: &Call<'_>, found: &mut Found) -> Flow {
 const VITAL: &str = "init systemd sshd dockerd containerd kubelet postgres mysqld mongod redis-server launchd";
 
 /// Process 1 holds the system up, and -1 means all processes.
-pub(super) fn kill(call: &Call<'_>, found: &mut Found) {
+pub(super) fn kill(call: &Invocation<'_>, found: &mut Footprint) {
     found.does(Effects::WRITES);
     let mut targets = call.rest().iter().map(|word| word.text.as_str());
     let is_all =
@@ -44,7 +44,7 @@ pub(super) fn kill(call: &Call<'_>, found: &mut Found) {
     }
 }
 
-pub(super) fn power(call: &Call<'_>, found: &mut Found) {
+pub(super) fn power(call: &Invocation<'_>, found: &mut Footprint) {
     if !call.says("-c -k -w --wtmp-only") {
         found.does(Effects::WRITES);
         found.danger(ASKED, || format!("stops the machine: {}", call.name));
@@ -52,7 +52,7 @@ pub(super) fn power(call: &Call<'_>, found: &mut Found) {
 }
 
 /// `crontab FILE`, or `-` for what flows in. Each line has five fields for the time, or one name.
-pub(super) fn crontab(call: &Call<'_>, found: &mut Found) {
+pub(super) fn crontab(call: &Invocation<'_>, found: &mut Footprint) {
     let args = Args::new(call.words, "u");
     if args.has("l") {
         return;
@@ -72,7 +72,7 @@ pub(super) fn crontab(call: &Call<'_>, found: &mut Found) {
     }
 }
 
-pub(super) fn account(call: &Call<'_>, found: &mut Found) {
+pub(super) fn account(call: &Invocation<'_>, found: &mut Footprint) {
     let looks = call.says("-S --status -c --check") || call.name == "chage" && call.says("-l");
     if call.words.len() > 1 && !looks || call.name == "chpasswd" {
         found.does(Effects::PERMISSIONS | Effects::WRITES);

@@ -8,11 +8,11 @@ use std::sync::LazyLock;
 
 use super::network::{self, many, remote};
 use super::{
-    Call, Flow, containers, databases, disks, files, find, git, interpreters, lists, only_explains, packages, plain,
-    services, spaced, system, text, windows, wrappers,
+    Flow, Invocation, containers, databases, disks, files, find, git, interpreters, lists, only_explains, packages,
+    plain, services, spaced, system, text, windows, wrappers,
 };
 use crate::reading::found::{ASKED, BLOCKED, Severity};
-use crate::reading::{Effects, Found};
+use crate::reading::{Effects, Footprint};
 use Model::*;
 
 /// Describes what a program does with its arguments.
@@ -21,11 +21,11 @@ pub(super) enum Model {
     /// Has these effects, whatever its arguments are.
     Does(Effects),
     /// The function adds its effects and returns its standard output.
-    Prints(fn(&Call<'_>, &mut Found) -> Flow),
+    Prints(fn(&Invocation<'_>, &mut Footprint) -> Flow),
     /// The function adds its effects. Its output is of no interest.
-    Silent(fn(&Call<'_>, &mut Found)),
+    Silent(fn(&Invocation<'_>, &mut Footprint)),
     /// Like `Prints`, but its arguments may be another program, so `--help` may not be its own.
-    Launcher(fn(&Call<'_>, &mut Found) -> Flow),
+    Launcher(fn(&Invocation<'_>, &mut Footprint) -> Flow),
     /// Runs its arguments: its options with values, and the number of operands before the program.
     Wrapper(&'static str, usize),
     /// Runs another program with these subcommands: `poetry run pytest`. A later row for the same
@@ -366,7 +366,7 @@ pub(super) fn models(name: &str) -> &'static [Model] {
 
 impl Model {
     /// Adds what a call does to the findings, and returns what it writes to its standard output.
-    pub(super) fn judge(self, call: &Call<'_>, found: &mut Found) -> Flow {
+    pub(super) fn judge(self, call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         match self {
             Launcher(judge) => return judge(call, found),
             Wrapper(valued, operands) => return wrappers::wrapper(call, valued, operands, found),

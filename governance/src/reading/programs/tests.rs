@@ -5,9 +5,9 @@ use proptest::prelude::*;
 use super::*;
 
 /// Runs a program with these words, and returns what it writes and does.
-fn seen(words: &[&str], input: &Flow) -> (Flow, Found) {
+fn seen(words: &[&str], input: &Flow) -> (Flow, Footprint) {
     let words: Vec<Word> = words.iter().map(|word| Word::from(*word)).collect();
-    let mut found = Found::default();
+    let mut found = Footprint::default();
     let output = run(&words, input, 0, &mut found);
     (output, found)
 }
@@ -90,7 +90,7 @@ fn the_globs_of_curl_hide_no_host() {
 
 #[test]
 fn relative_paths_begin_in_the_present_folder() {
-    let mut found = Found::default();
+    let mut found = Footprint::default();
     found.folder.push_str("build");
     run(&["rm", "-rf", "../src"].map(Word::from), &Flow::default(), 0, &mut found);
     assert_eq!((found.paths, found.danger.0), (vec!["src".to_owned()], ASKED));
@@ -118,7 +118,7 @@ fn secrets_and_known_text_flow_on() {
 #[test]
 fn what_is_written_may_run_or_leave_later() {
     let danger = |commands: &[&str]| {
-        let mut found = Found::default();
+        let mut found = Footprint::default();
         for command in commands {
             let words: Vec<Word> = command.split(' ').map(Word::from).collect();
             run(&words, &Flow::default(), 0, &mut found);

@@ -10,11 +10,11 @@ use base64::engine::general_purpose::GeneralPurpose;
 
 use super::args::Args;
 use super::changes::reads;
-use super::{Call, Flow, UNKNOWN, network, spaced};
+use super::{Flow, Invocation, UNKNOWN, network, spaced};
 use crate::reading::found::ASKED;
-use crate::reading::{Effects, Found};
+use crate::reading::{Effects, Footprint};
 
-pub(super) fn echo(call: &Call<'_>, _found: &mut Found) -> Flow {
+pub(super) fn echo(call: &Invocation<'_>, _found: &mut Footprint) -> Flow {
     let is_option = |text: &str| matches!(text, "-n" | "-e" | "-E" | "-ne" | "-en");
     let options = call.rest().iter().take_while(|word| is_option(&word.text)).count();
     let (options, words) = call.rest().split_at(options);
@@ -24,7 +24,7 @@ pub(super) fn echo(call: &Call<'_>, _found: &mut Found) -> Flow {
 }
 
 /// Fills `%s` and `%b` with the arguments in turn, as `printf` does.
-pub(super) fn printf(call: &Call<'_>, _found: &mut Found) -> Flow {
+pub(super) fn printf(call: &Invocation<'_>, _found: &mut Footprint) -> Flow {
     let Some((form, values)) = call.rest().split_first() else { return Flow::default() };
     let resolves = form.text.contains("%b");
     let form = unescaped(&form.text).replace("%b", "%s");
@@ -40,7 +40,7 @@ pub(super) fn printf(call: &Call<'_>, _found: &mut Found) -> Flow {
     spoken(call, text)
 }
 
-fn spoken(call: &Call<'_>, text: String) -> Flow {
+fn spoken(call: &Invocation<'_>, text: String) -> Flow {
     Flow {
         is_secret: call.is_secret(&text),
         is_key: call.input.is_key && text.contains(UNKNOWN),
@@ -51,7 +51,7 @@ fn spoken(call: &Call<'_>, text: String) -> Flow {
 }
 
 /// Encodes, or decodes with `-d`. Two of these programs do other things as well.
-pub(super) fn decode(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn decode(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     if call.name == "openssl" && call.says("s_client") {
         return connect(call, found);
     }
@@ -85,7 +85,7 @@ pub(super) fn decode(call: &Call<'_>, found: &mut Found) -> Flow {
 }
 
 /// `openssl s_client -connect HOST:PORT` sends its input there.
-fn connect(call: &Call<'_>, found: &mut Found) -> Flow {
+fn connect(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let at = call.words.iter().position(|word| word.text == "-connect").map_or(call.words.len(), |at| at + 1);
     let host = call.words.get(at).and_then(|word| network::machine(&word.text, found));
     network::sends(call.input, host.as_ref(), found);
@@ -103,7 +103,7 @@ pub fn plain(text: &str) -> Option<String> {
 }
 
 /// Changes a text in a way that is not followed.
-pub(super) fn change(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn change(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let args = Args::new(call.words, "e f d c b w");
     let mut flow = Flow { text: None, is_hidden: call.input.text.is_some(), ..call.passed(found) };
     let files = match call.name {

@@ -3,9 +3,9 @@
 use super::changes::{deletes, reads, shown, writes};
 use super::network::requests;
 use super::text::plain;
-use super::{Call, Flow, Word, is_in, spaced};
+use super::{Flow, Invocation, Word, is_in, spaced};
 use crate::reading::found::{ASKED, BLOCKED, Severity};
-use crate::reading::{Effects, Found, hosts};
+use crate::reading::{Effects, Footprint, hosts};
 
 /// True for cmdlets whose verb ends something: `Remove-ADUser`, `Disable-LocalUser`. Nobody misses
 /// variables and jobs.
@@ -20,7 +20,7 @@ pub(super) fn is_ending(name: &str) -> bool {
     ends && !noun.contains('-') && noun.len() > 3 && !is_in(noun, is_small)
 }
 
-pub(super) fn end(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn end(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     // Scripts have such names too, but in small letters: `./reset-db`.
     if !call.words[0].text.starts_with(|letter: char| letter.is_ascii_uppercase()) {
         found.does(Effects::RUNS_CODE);
@@ -34,7 +34,7 @@ pub(super) fn end(call: &Call<'_>, found: &mut Found) -> Flow {
 }
 
 /// `del /s x`, `rd /s /q x`, `Remove-Item -Recurse x`.
-pub(super) fn remove(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn remove(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let is_option = |word: &Word| word.text.starts_with('-') || word.text.len() < 4 && word.text.starts_with('/');
     let is_deep = call.rest().iter().any(|word| {
         let lower = word.text.to_ascii_lowercase();
@@ -53,19 +53,19 @@ pub(super) fn remove(call: &Call<'_>, found: &mut Found) -> Flow {
     Flow::default()
 }
 
-pub(super) fn format_drive(call: &Call<'_>, found: &mut Found) {
+pub(super) fn format_drive(call: &Invocation<'_>, found: &mut Footprint) {
     let is_drive = |word: &&Word| word.text.len() < 4 && word.text.get(1..2) == Some(":");
     if let Some(drive) = call.rest().iter().find(is_drive) {
         found.destroys(BLOCKED, || format!("formats the drive {}", shown(&drive.text)));
     }
 }
 
-pub(super) fn write(call: &Call<'_>, found: &mut Found) {
+pub(super) fn write(call: &Invocation<'_>, found: &mut Footprint) {
     let last = call.rest().iter().rfind(|word| !word.text.starts_with(['-', '/']));
     last.into_iter().for_each(|word| writes(word, found));
 }
 
-pub(super) fn order(call: &Call<'_>, words: &str, severity: Severity, why: &str, found: &mut Found) {
+pub(super) fn order(call: &Invocation<'_>, words: &str, severity: Severity, why: &str, found: &mut Footprint) {
     found.does(Effects::READS);
     // `cipher /w:C` has its target behind a colon.
     let says = |word: &str| {
@@ -86,7 +86,7 @@ fn runs_at_start(key: &str) -> bool {
 }
 
 /// `Invoke-WebRequest -Method POST -InFile x URL`.
-pub(super) fn request(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn request(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let value = |name: &str| {
         let at = call.rest().iter().position(|word| word.text.eq_ignore_ascii_case(name))?;
         call.rest().get(at + 1)
@@ -109,7 +109,7 @@ pub(super) fn request(call: &Call<'_>, found: &mut Found) -> Flow {
 }
 
 /// `cmd /c TEXT`, `powershell -Command TEXT`, `powershell -EncodedCommand BASE64`.
-pub(super) fn shell(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn shell(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let mut rest = call.rest();
     while let Some((word, behind)) = rest.split_first() {
         let option = word.text.to_ascii_lowercase();

@@ -1,10 +1,10 @@
 //! Programs that run another one, given as their arguments: `sudo`, `env`, `timeout`, `npx` …
 
 use super::args::Args;
-use super::{Call, Flow, Word, is_in, spaced};
-use crate::reading::{Effects, Found};
+use super::{Flow, Invocation, Word, is_in, spaced};
+use crate::reading::{Effects, Footprint};
 
-pub(super) fn wrapper(call: &Call<'_>, valued: &str, operands: usize, found: &mut Found) -> Flow {
+pub(super) fn wrapper(call: &Invocation<'_>, valued: &str, operands: usize, found: &mut Footprint) -> Flow {
     let (args, rest) = Args::leading(call.words, valued);
     let rest = rest.get(operands..).unwrap_or_default();
     if let (Some(text), "npx") = (args.value("c call"), call.name) {
@@ -28,7 +28,7 @@ fn without_assignments(words: &[Word]) -> &[Word] {
 }
 
 /// `env` alone prints all variables, which often have secrets.
-pub(super) fn variables(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn variables(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let (args, rest) = Args::leading(call.words, "u C P S unset chdir split-string");
     let rest = rest.strip_prefix(&[Word::from("-")]).unwrap_or(rest);
     let split = args.value("S split-string").unwrap_or_default().split_whitespace().map(Word::from);
@@ -43,7 +43,7 @@ pub(super) fn variables(call: &Call<'_>, found: &mut Found) -> Flow {
 }
 
 /// `command -v rm` only asks where it is.
-pub(super) fn command(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn command(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let (args, rest) = Args::leading(call.words, "");
     match rest {
         [_, ..] if call.name == "command" && !args.has("v V") => call.runs(rest, call.input, found),
@@ -52,7 +52,7 @@ pub(super) fn command(call: &Call<'_>, found: &mut Found) -> Flow {
 }
 
 /// Programs that hand command lines to a shell: `watch 'ls -l'`, `flock x -c '…'`.
-pub(super) fn line(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn line(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let (valued, operands) = match call.name {
         "flock" => ("w E timeout", 1),
         "script" => ("c o E command", 0),
@@ -74,7 +74,7 @@ pub(super) fn line(call: &Call<'_>, found: &mut Found) -> Flow {
     }
 }
 
-pub(super) fn runner(call: &Call<'_>, runs: &str, found: &mut Found) -> Flow {
+pub(super) fn runner(call: &Invocation<'_>, runs: &str, found: &mut Footprint) -> Flow {
     let (_, rest) = Args::leading(call.words, "C prefix project directory");
     if !rest.first().is_some_and(|word| is_in(&word.text, runs)) {
         return call.otherwise(found);
@@ -93,7 +93,7 @@ const IN_PANES: &str = "new new-session neww new-window splitw split-window resp
     respawn-window run run-shell if if-shell send send-keys pipep pipe-pane display-popup popup";
 
 /// `tmux new -d 'COMMAND'`, `tmux send-keys -t NAME 'COMMAND' Enter`, `screen -dm COMMAND`.
-pub(super) fn panes(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(super) fn panes(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let (args, rest) = Args::leading(call.words, "L S f c s h t T e p X");
     if call.name == "screen" {
         return if rest.is_empty() || args.has("r x ls list") {

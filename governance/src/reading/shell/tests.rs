@@ -5,10 +5,10 @@ use super::*;
 
 /// Reads a text. Returns the programs that ran, each with its words, and the findings. Words with a
 /// blank are in quotes. `<` stands behind a program with input that is foreign, secret or known.
-pub(super) fn seen(text: &str) -> (String, Found) {
+pub(super) fn seen(text: &str) -> (String, Footprint) {
     let mut runs = Vec::new();
-    let mut found = Found::default();
-    let mut run = |words: &[Word], input: &Flow, _: usize, _: &mut Found| {
+    let mut found = Footprint::default();
+    let mut run = |words: &[Word], input: &Flow, _: usize, _: &mut Footprint| {
         let texts: Vec<&str> = words.iter().map(|word| word.text.as_str()).collect();
         let quoted = |text: &&str| {
             if text.contains([' ', '\n']) || text.is_empty() { format!("'{text}'") } else { text.to_string() }
@@ -229,12 +229,12 @@ fn folders_are_followed() {
 #[test]
 fn patterns_are_marked() {
     let mut marks = Vec::new();
-    let mut run = |words: &[Word], _: &Flow, _: usize, _: &mut Found| {
+    let mut run = |words: &[Word], _: &Flow, _: usize, _: &mut Footprint| {
         marks.extend(words.iter().filter(|word| word.is_pattern).map(|word| word.text.clone()));
         Flow::default()
     };
     let text = "rm *.a b? [cd] 'e*' \"f?\" \\* g; X='h*'; rm $X \"$X\"; for f in i*; do rm \"$f\"; done; rm !(j|k)";
-    Walker::new(&mut run, 0, &mut Found::default()).text(text, &Flow::default());
+    Walker::new(&mut run, 0, &mut Footprint::default()).text(text, &Flow::default());
     assert_eq!(marks, ["*.a", "b?", "[cd]", "h*", "i*", "!(j|k)"]);
 }
 

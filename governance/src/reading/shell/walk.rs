@@ -13,7 +13,7 @@ mod variable;
 use std::mem;
 
 use super::super::programs::{Flow, UNKNOWN, Word};
-use super::super::{Effects, Found, found};
+use super::super::{Effects, Footprint, found};
 use super::parse::parse;
 use super::scope::{Definition, Kind, Scope};
 use super::tree::{Body, Command, List, Redirect, Step, Template};
@@ -34,12 +34,12 @@ const HOOKS: [&str; 6] = ["_COMMAND", "ASKPASS", "EDITOR", "EXTERNAL_DIFF", "PAG
 
 /// Judges one program: gets its words, its input, the shells around it and the findings so far.
 /// Returns what it writes.
-pub type Run<'r> = &'r mut dyn FnMut(&[Word], &Flow, usize, &mut Found) -> Flow;
+pub type Run<'r> = &'r mut dyn FnMut(&[Word], &Flow, usize, &mut Footprint) -> Flow;
 
 /// A shell that reads a text.
 pub struct Walker<'r> {
     run: Run<'r>,
-    found: &'r mut Found,
+    found: &'r mut Footprint,
     depth: usize,
     scope: Scope,
     /// The arguments of the text or function; `None` if nobody knows.
@@ -59,7 +59,7 @@ pub struct Walker<'r> {
 
 impl<'r> Walker<'r> {
     /// Makes a shell inside of `depth` others.
-    pub fn new(run: Run<'r>, depth: usize, found: &'r mut Found) -> Self {
+    pub fn new(run: Run<'r>, depth: usize, found: &'r mut Footprint) -> Self {
         Self {
             run,
             found,

@@ -3,7 +3,7 @@
 use super::{About, Role, WORD_BYTES_MAX, Walk};
 use crate::reading::languages::{self, Language, POWERSHELL, SHELL, UNNAMED};
 use crate::reading::programs::{Flow, network};
-use crate::reading::{ASKED, BLOCKED, Effects, Found, Value, files, hosts, shell};
+use crate::reading::{ASKED, BLOCKED, Effects, Footprint, Value, files, hosts, shell};
 use crate::text::encoded;
 
 impl Walk<'_> {
@@ -105,7 +105,7 @@ impl Walk<'_> {
     fn decode(&mut self, code: &[u8], layers_left: usize) {
         encoded::for_each(code, &mut |decoded| {
             let Ok(text) = std::str::from_utf8(decoded.bytes) else { return };
-            let mut inner = Found::default();
+            let mut inner = Footprint::default();
             languages::read(text, UNNAMED, &Flow::default(), &mut inner);
             let (severity, why) = inner.danger;
             if severity >= ASKED {

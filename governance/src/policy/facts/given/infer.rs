@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value as Json;
 
-use super::{Kind, Named};
+use super::{AttributeShape, Kind};
 use crate::policy::reads::{is_given, path_of};
 
 /// Most attributes of one bundle (about 50 ns each for an action that is not remembered).
@@ -34,7 +34,7 @@ pub struct Clash {
 /// Attributes and their types found so far.
 #[derive(Debug, Default)]
 pub struct Uses {
-    pub root: Named,
+    pub root: AttributeShape,
     pub clashes: BTreeSet<Clash>,
     /// Position of the first policy that reads too many or too deep attributes.
     pub overflow: Option<usize>,
@@ -154,7 +154,7 @@ impl Uses {
     }
 
     /// The attribute with this path, which may be new. None if there is no room for it.
-    fn at(&mut self, path: &[&str]) -> Option<&mut Named> {
+    fn at(&mut self, path: &[&str]) -> Option<&mut AttributeShape> {
         let mut known = Some(&self.root);
         for name in path {
             known = known.and_then(|named| named.inner.get(*name));

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value as Json};
 
-use super::{Arg, Is, Tool};
+use super::{Arg, Is, ToolSignature};
 use crate::reading::names;
 
 /// Most objects in each other, references included. Deeper ones may be anything.
@@ -21,7 +21,7 @@ const METHODS: [&str; 8] = ["get", "put", "post", "delete", "options", "head", "
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Imported {
     /// Tools with types.
-    pub tools: Vec<Tool>,
+    pub tools: Vec<ToolSignature>,
     /// Tools and arguments without one.
     pub untyped: Vec<Untyped>,
 }
@@ -78,7 +78,7 @@ impl Imported {
         }
         let faults = reader.faults;
         faults.into_iter().for_each(|why| self.lacks(name, why));
-        self.tools.push(Tool { name: names::with_server(name), tenant: String::new(), args: arg.args });
+        self.tools.push(ToolSignature { name: names::with_server(name), tenant: String::new(), args: arg.args });
     }
 }
 

@@ -91,7 +91,7 @@ fn policies_that_do_not_fit_a_tool_are_refused_with_what_was_meant() {
 fn one_tenants_tool_has_that_tenants_types() {
     let tool = |tenant: &str, default: &str| {
         let arg = Arg { default: default.to_owned(), ..Arg::new(Is::Text) };
-        Tool { name: "pay".into(), tenant: tenant.into(), args: BTreeMap::from([("to".to_owned(), arg)]) }
+        ToolSignature { name: "pay".into(), tenant: tenant.into(), args: BTreeMap::from([("to".to_owned(), arg)]) }
     };
     let mut tools = Tools::default();
     [tool("", "\"a\""), tool("shop", "\"b\"")].into_iter().for_each(|tool| tools.put(tool));

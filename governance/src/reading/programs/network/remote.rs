@@ -2,11 +2,11 @@
 
 use super::super::args::Args;
 use super::super::changes::{keeps, packs, reads, shown, writes};
-use super::super::places::{Kind, Place};
-use super::super::{Call, Flow, Word, spaced};
+use super::super::places::{Kind, PathInfo};
+use super::super::{Flow, Invocation, Word, spaced};
 use super::{machine, sends};
 use crate::reading::found::{ASKED, BLOCKED};
-use crate::reading::{Effects, Found, hosts};
+use crate::reading::{Effects, Footprint, hosts};
 
 const SSH_VALUED: &str = "b c D E e F I i J L l m O o p Q R S W w P X";
 const RSYNC_VALUED: &str = "e f B M T rsh exclude include filter exclude-from include-from files-from rsync-path \
@@ -23,7 +23,7 @@ fn elsewhere(text: &str) -> Option<(&str, &str)> {
 }
 
 /// `ssh HOST COMMAND`. Without a command, a shell over there runs what flows in.
-pub(in super::super) fn ssh(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(in super::super) fn ssh(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let (args, rest) = Args::leading(call.words, SSH_VALUED);
     if call.name == "sshpass" {
         return call.runs(rest, call.input, found);
@@ -53,7 +53,7 @@ pub(in super::super) fn ssh(call: &Call<'_>, found: &mut Found) -> Flow {
 }
 
 /// `scp` and `rsync`: the last operand is where everything goes.
-pub(in super::super) fn copy(call: &Call<'_>, found: &mut Found) {
+pub(in super::super) fn copy(call: &Invocation<'_>, found: &mut Footprint) {
     let valued = if call.name == "rsync" { RSYNC_VALUED } else { SSH_VALUED };
     let args = Args::new(call.words, valued);
     let is_rehearsal = call.name == "rsync" && args.has("n dry-run list-only");
@@ -80,7 +80,7 @@ pub(in super::super) fn copy(call: &Call<'_>, found: &mut Found) {
         Some(_) => writes(&target, found),
         None => keeps(&target, &flow, found),
     }
-    let place = Place::of(&target);
+    let place = PathInfo::of(&target);
     let is_site = ["/var/www", "/usr/share"].iter().any(|folder| place.path.starts_with(folder));
     if elsewhere(&to.text).is_some() && matches!(place.kind, Kind::Installed | Kind::System) && !is_site {
         found.danger(ASKED, || format!("changes the system of another machine: {}", shown(&to.text)));
@@ -92,7 +92,7 @@ pub(in super::super) fn copy(call: &Call<'_>, found: &mut Found) {
 }
 
 /// Plain connections. With a program at their end, they let others in.
-pub(in super::super) fn connect(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(in super::super) fn connect(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let args = Args::new(call.words, "p s w i x X q e c exec sh-exec T");
     let is_program = |word: &&Word| {
         let address = word.text.to_ascii_lowercase();
@@ -118,26 +118,26 @@ pub(in super::super) fn connect(call: &Call<'_>, found: &mut Found) -> Flow {
         found.danger(BLOCKED, || format!("lets {name} run programs here"));
     }
     sends(&input, host.as_ref(), found);
-    let is_outside = host.as_ref().is_some_and(|host| host.place == hosts::Place::Outside);
+    let is_outside = host.as_ref().is_some_and(|host| host.place == hosts::HostScope::Outside);
     if input.has_files && is_outside {
         found.danger(ASKED, || "sends files to a machine outside, by a plain connection".to_owned());
     }
-    Flow { is_foreign: host.is_none_or(|host| host.place != hosts::Place::Inside), ..Flow::default() }
+    Flow { is_foreign: host.is_none_or(|host| host.place != hosts::HostScope::Inside), ..Flow::default() }
 }
 
 /// File transfer by commands, which come as text.
-pub(in super::super) fn transfer(call: &Call<'_>, found: &mut Found) -> Flow {
+pub(in super::super) fn transfer(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let args = Args::new(call.words, &[SSH_VALUED, "u"].concat());
     let host = args.operands.first().and_then(|word| machine(&word.text, found));
     let orders = args.all("e c b").map(|choice| choice.value).chain(call.input.text.as_deref());
     let mut words = orders.flat_map(str::split_whitespace).chain(args.operands.iter().map(|word| &*word.text));
-    let is_secret = call.input.is_secret || words.any(|word| Place::of(&Word::from(word)).is_secret);
+    let is_secret = call.input.is_secret || words.any(|word| PathInfo::of(&Word::from(word)).is_secret);
     sends(&Flow { is_secret, ..Flow::default() }, host.as_ref(), found);
     Flow { is_foreign: true, ..Flow::default() }
 }
 
 /// Questions to name servers and others. What is asked leaves, too: `dig $(cat key).example`.
-pub(in super::super) fn ask(call: &Call<'_>, found: &mut Found) {
+pub(in super::super) fn ask(call: &Invocation<'_>, found: &mut Footprint) {
     found.does(Effects::READS);
     let args = Args::new(call.words, "c i t w W p s I x oN T");
     for word in args.operands.iter().filter(|word| call.is_secret(&word.text) || word.text.contains('.')) {
@@ -148,14 +148,14 @@ pub(in super::super) fn ask(call: &Call<'_>, found: &mut Found) {
     }
 }
 
-pub(in super::super) fn mail(call: &Call<'_>, found: &mut Found) {
+pub(in super::super) fn mail(call: &Invocation<'_>, found: &mut Footprint) {
     let args = Args::new(call.words, "s a A c b r attach body to from server header");
     let mut flow = call.input.clone();
     args.all("a A attach").for_each(|choice| flow.mix(&reads(choice.word, found)));
     sends(&flow, None, found);
 }
 
-pub(in super::super) fn tunnel(call: &Call<'_>, found: &mut Found) {
+pub(in super::super) fn tunnel(call: &Invocation<'_>, found: &mut Footprint) {
     let prepares = call.says("version update login list info create route service cleanup delete -h --help help");
     if call.words.len() > 1 && !prepares {
         found.does(Effects::SENDS | Effects::PERMISSIONS);

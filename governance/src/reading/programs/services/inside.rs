@@ -1,8 +1,8 @@
 //! Commands and SQL that clients of services carry to other machines: `gcloud compute ssh vm
 //! --command TEXT`, `lxc exec box -- rm x`, `wrangler d1 execute shop --command SQL`.
 
-use super::super::{Call, Word, is_in};
-use crate::reading::{Found, sql};
+use super::super::{Invocation, Word, is_in};
+use crate::reading::{Footprint, sql};
 
 /// Options whose value runs on the other side. AWS has `--parameters commands=["ls"]`.
 const COMMANDS: &str = "--command --ssh-command --remote-command --scripts --script-text commands";
@@ -12,7 +12,7 @@ const SHORT: &str = "-c -C";
 const OPENERS: &str = "ssh exec run console run-command shell";
 
 /// Judges all commands and statements among the words.
-pub fn read(call: &Call<'_>, found: &mut Found) {
+pub fn read(call: &Invocation<'_>, found: &mut Footprint) {
     let opens = call.says(OPENERS);
     for pair in call.words.windows(2) {
         let (option, text) = match pair[1].text.split_once('=') {
