@@ -32,7 +32,7 @@ pub mod warm;
 pub mod writer;
 
 pub use bodies::{BodyRoots, may_be_bodies};
-pub use check::{Fault, Flaw, SegmentCheck, check_file};
+pub use check::{Flaw, SegmentCheck, SegmentDefect, check_file};
 pub use footer::{SegmentFooter, footer_bytes};
 pub use index::{FrameSpan, SegmentIndex};
 pub use scan::{Damage, ScanEnd, SegmentScan};

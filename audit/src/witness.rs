@@ -69,14 +69,14 @@ impl Submission {
 
 /// The newest tree of a log that a witness signed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Seen {
+pub struct CosignedTree {
     /// Number of leaves.
     pub size: u64,
     /// Its root.
     pub root: Hash,
 }
 
-impl Seen {
+impl CosignedTree {
     /// The state before the first signature for a log.
     pub fn nothing() -> Self {
         Self { size: 0, root: tree::empty_root() }
@@ -146,7 +146,7 @@ pub fn trusted(submission: &Submission, keys: &[VerifierKey]) -> Result<Checkpoi
 ///
 /// # Errors
 /// [`Refusal::Malformed`], [`Refusal::Conflict`], [`Refusal::Inconsistent`].
-pub fn judge(submission: &Submission, checkpoint: &Checkpoint, seen: Seen) -> Result<Seen, Refusal> {
+pub fn judge(submission: &Submission, checkpoint: &Checkpoint, seen: CosignedTree) -> Result<CosignedTree, Refusal> {
     if submission.old > checkpoint.size {
         return Err(Refusal::Malformed("the old size is above the checkpoint's"));
     }
@@ -155,7 +155,7 @@ pub fn judge(submission: &Submission, checkpoint: &Checkpoint, seen: Seen) -> Re
         return Err(Refusal::Conflict { size: seen.size });
     }
     match tree::verify_consistency(seen.size, checkpoint.size, &submission.proof, &seen.root, &checkpoint.root) {
-        true => Ok(Seen { size: checkpoint.size, root: checkpoint.root }),
+        true => Ok(CosignedTree { size: checkpoint.size, root: checkpoint.root }),
         false => Err(Refusal::Inconsistent),
     }
 }

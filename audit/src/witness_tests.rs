@@ -26,13 +26,13 @@ fn submission(tree: &TileTree, old: u64) -> Submission {
     Submission { old, proof, checkpoint: checkpoint(tree).sign(&signer()) }
 }
 
-fn decide(submission: &Submission, seen: Seen) -> Result<Seen, Refusal> {
+fn decide(submission: &Submission, seen: CosignedTree) -> Result<CosignedTree, Refusal> {
     let checkpoint = trusted(submission, &[signer().verifier_key()])?;
     judge(submission, &checkpoint, seen)
 }
 
-fn seen(tree: &TileTree) -> Seen {
-    Seen { size: tree.size(), root: tree.root() }
+fn seen(tree: &TileTree) -> CosignedTree {
+    CosignedTree { size: tree.size(), root: tree.root() }
 }
 
 #[test]
@@ -56,7 +56,7 @@ fn a_submission_reads_back_as_written() {
 #[test]
 fn what_extends_is_let_pass_also_for_a_second_time() {
     let (five, nine) = (tree(5, None), tree(9, None));
-    assert_eq!(decide(&submission(&five, 0), Seen::nothing()), Ok(seen(&five)));
+    assert_eq!(decide(&submission(&five, 0), CosignedTree::nothing()), Ok(seen(&five)));
     assert_eq!(decide(&submission(&nine, 5), seen(&five)), Ok(seen(&nine)));
     assert_eq!(decide(&submission(&nine, 9), seen(&nine)), Ok(seen(&nine)));
 }
@@ -70,10 +70,10 @@ fn refusals_are_those_of_the_specification() {
     assert_eq!(decide(&submission(&other, 9), seen(&nine)), Err(Refusal::Conflict { size: 9 }), "another root");
     assert_eq!(decide(&submission(&other, 5), seen(&five)), Err(Refusal::Inconsistent), "another history");
     let above = Submission { old: 10, ..submission(&nine, 5) };
-    assert_eq!(decide(&above, Seen { size: 10, ..seen(&nine) }).map_err(|refusal| refusal.status()), Err(400));
+    assert_eq!(decide(&above, CosignedTree { size: 10, ..seen(&nine) }).map_err(|refusal| refusal.status()), Err(400));
     let proof = vec![[0; 32]];
     let needless = Submission { proof, ..submission(&five, 0) };
-    assert_eq!(decide(&needless, Seen::nothing()), Err(Refusal::Inconsistent), "a proof from nothing is empty");
+    assert_eq!(decide(&needless, CosignedTree::nothing()), Err(Refusal::Inconsistent), "a proof from nothing is empty");
     let sent = submission(&nine, 5);
     let stranger = Signer::from_seed("other/cluster/1", &[7; 32]).expect("a good name").verifier_key();
     assert_eq!(trusted(&sent, &[stranger]).map_err(|refusal| refusal.status()), Err(404));

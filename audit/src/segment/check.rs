@@ -40,7 +40,7 @@ impl fmt::Display for Flaw {
 
 /// A defect and the leaves that it affects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Fault {
+pub struct SegmentDefect {
     /// First affected leaf.
     pub first: u64,
     /// Last affected leaf.
@@ -55,7 +55,7 @@ pub struct SegmentCheck<'a> {
     /// Produces the expected bytes. `None` after an unreadable record.
     writer: Option<SegmentWriter>,
     hashes: Vec<Option<Hash>>,
-    fault: Option<Fault>,
+    fault: Option<SegmentDefect>,
 }
 
 impl<'a> SegmentCheck<'a> {
@@ -94,11 +94,11 @@ impl<'a> SegmentCheck<'a> {
     /// result.
     ///
     /// The affected leaves and the first defect.
-    pub fn finish(mut self, behind: &[u8]) -> Result<(), Fault> {
+    pub fn finish(mut self, behind: &[u8]) -> Result<(), SegmentDefect> {
         let (first, last) = (self.seal.meta.first_index, self.seal.next_index() - 1);
         self.check_leaves();
         let Some(writer) = self.writer.take().filter(|writer| writer.is_full()) else {
-            return Err(self.fault.unwrap_or(Fault { first, last, flaw: Flaw::Bytes(Damage::Footer) }));
+            return Err(self.fault.unwrap_or(SegmentDefect { first, last, flaw: Flaw::Bytes(Damage::Footer) }));
         };
         let (ending, wanted) = writer.close();
         if ending != behind {
@@ -125,7 +125,7 @@ impl<'a> SegmentCheck<'a> {
     }
 
     fn note(&mut self, first: u64, last: u64, flaw: Flaw) {
-        let held = self.fault.get_or_insert(Fault { first, last, flaw });
+        let held = self.fault.get_or_insert(SegmentDefect { first, last, flaw });
         (held.first, held.last) = (held.first.min(first), held.last.max(last));
     }
 }
@@ -134,9 +134,9 @@ impl<'a> SegmentCheck<'a> {
 ///
 /// # Errors
 /// As [`SegmentCheck::finish`]. Covers the whole segment if the footer is unreadable.
-pub fn check_file(seal: &SegmentSeal, bytes: &[u8]) -> Result<(), Fault> {
+pub fn check_file(seal: &SegmentSeal, bytes: &[u8]) -> Result<(), SegmentDefect> {
     let first = seal.meta.first_index;
-    let all = |flaw| Fault { first, last: seal.next_index() - 1, flaw };
+    let all = |flaw| SegmentDefect { first, last: seal.next_index() - 1, flaw };
     let footer = SegmentFooter::decode_end(bytes).map_err(|_| all(Flaw::Bytes(Damage::Footer)))?;
     let index = SegmentIndex::from_footer(&footer, first);
     let part = |from: u64, length: u64| {

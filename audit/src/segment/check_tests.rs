@@ -25,7 +25,7 @@ fn closed(body: u8) -> (Vec<u8>, SegmentSeal, SegmentIndex) {
     (file, SegmentSeal::of(meta, &footer, bodies).expect("full tiles"), index)
 }
 
-fn examine(file: &[u8], seal: &SegmentSeal, index: &SegmentIndex) -> Result<(), Fault> {
+fn examine(file: &[u8], seal: &SegmentSeal, index: &SegmentIndex) -> Result<(), SegmentDefect> {
     let part = |from: u64, length: u64| {
         let (from, length) = (from as usize, length as usize);
         file.get(from.min(file.len())..(from + length).min(file.len())).unwrap_or_default()
@@ -48,7 +48,7 @@ fn a_whole_file_passes_and_changed_bytes_are_found_everywhere() {
         bad[at] ^= 0x40;
         assert!(check_file(&seal, &bad).is_err(), "byte {at}");
         let found = examine(&bad, &seal, &index);
-        let fits = |fault: &Fault| FIRST <= fault.first && fault.last < FIRST + 256;
+        let fits = |fault: &SegmentDefect| FIRST <= fault.first && fault.last < FIRST + 256;
         assert!(found.as_ref().is_err_and(fits), "byte {at}: {found:?}");
     }
     for cut in (0..file.len()).step_by(101) {
@@ -78,7 +78,7 @@ fn each_kind_of_byte_is_named_with_the_leaves_that_it_concerns() {
     for (what, at, flaw, (first, last)) in cases {
         let mut bad = file.clone();
         bad[at] ^= 1;
-        assert_eq!(examine(&bad, &seal, &index), Err(Fault { first, last, flaw }), "{what}");
+        assert_eq!(examine(&bad, &seal, &index), Err(SegmentDefect { first, last, flaw }), "{what}");
     }
     // A damaged record also affects the records after it in its frame.
     let mut bad = file.clone();
@@ -93,7 +93,7 @@ fn a_file_whose_checksums_were_all_made_to_fit_is_found_by_the_tree_and_by_the_s
     let (other, other_seal, other_index) = closed(8);
     assert_eq!(examine(&other, &other_seal, &other_index), Ok(()));
     let fault = examine(&other, &seal, &other_index).expect_err("other bodies under the same leaves");
-    assert_eq!(fault, Fault { first: FIRST, last: FIRST + 255, flaw: Flaw::Content });
+    assert_eq!(fault, SegmentDefect { first: FIRST, last: FIRST + 255, flaw: Flaw::Content });
     let tree = SegmentSeal { tile_hashes: vec![[1; 32]], ..other_seal };
     let fault = examine(&other, &tree, &other_index).expect_err("other leaves");
     assert_eq!(fault.flaw, Flaw::Leaves);

@@ -35,14 +35,14 @@ pub const HEAD_BYTES_MAX: usize = FIXED_BYTES + bloom::BYTES_MAX + 4;
 
 /// One part of an index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Part {
+pub enum IndexSection {
     /// Zone maps of the frames.
     Zones,
     /// Postings of a dimension.
     Postings(Dimension),
 }
 
-impl Part {
+impl IndexSection {
     fn number(self) -> usize {
         match self {
             Self::Zones => 0,
@@ -144,7 +144,7 @@ impl SearchHead {
     }
 
     /// Position of a part.
-    pub fn span(&self, part: Part) -> PartSpan {
+    pub fn span(&self, part: IndexSection) -> PartSpan {
         self.parts[part.number()]
     }
 

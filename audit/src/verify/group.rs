@@ -14,7 +14,8 @@ use crate::body::{self, BodyError};
 use crate::leaf::{LeafEvent, LeafV1};
 use crate::segment::warm::check_warm;
 use crate::segment::{
-    Fault, Record, ScanEnd, SegmentError, SegmentFooter, SegmentMeta, SegmentScan, SegmentSeal, WarmFooter, WarmHeader,
+    Record, ScanEnd, SegmentDefect, SegmentError, SegmentFooter, SegmentMeta, SegmentScan, SegmentSeal, WarmFooter,
+    WarmHeader,
 };
 use crate::tree::{self, Frontier, Hash};
 
@@ -184,7 +185,7 @@ impl<'a> GroupCheck<'a> {
         if let Some(bad) = bad {
             return Err(bad);
         }
-        let told = |fault: Fault| self.bad(fault.first, fault.flaw);
+        let told = |fault: SegmentDefect| self.bad(fault.first, fault.flaw);
         checked.map(drop).map_err(told)?;
         self.last_is_closed = true;
         Ok(())

@@ -13,7 +13,7 @@ use nethical_audit::body::{self, SealedFor};
 use nethical_audit::checkpoint::Checkpoint;
 use nethical_audit::keys::BodyKeys;
 use nethical_audit::note::Signer;
-use nethical_audit::segment::search::{Dimension, Part, SearchHead};
+use nethical_audit::segment::search::{Dimension, IndexSection, SearchHead};
 use nethical_audit::segment::{SegmentFooter, SegmentMeta, SegmentWriter};
 use nethical_audit::tree::Frontier;
 use nethical_protocol::ids::LogId;
@@ -59,7 +59,7 @@ impl Written {
         let before = ending.len() - footer.encode().len() - footer.index.length as usize;
         let head = SearchHead::decode(&ending[before..]).expect("own index");
         self.index_bytes += u64::from(footer.index.length);
-        let parts = [Part::Zones].into_iter().chain(Dimension::ALL.map(Part::Postings));
+        let parts = [IndexSection::Zones].into_iter().chain(Dimension::ALL.map(IndexSection::Postings));
         self.part_bytes.iter_mut().zip(parts).for_each(|(sum, part)| *sum += u64::from(head.span(part).length));
     }
 }

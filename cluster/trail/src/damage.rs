@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
-use nethical_audit::segment::{Fault, Flaw};
+use nethical_audit::segment::{Flaw, SegmentDefect};
 
 use super::AuditStore;
 
@@ -66,7 +66,7 @@ impl AuditStore {
     }
 
     /// Records the result of checking a closed segment. Replaces its earlier entry.
-    pub(super) fn note_fault(&self, segment_first: u64, fault: &Fault, why: &str) {
+    pub(super) fn note_fault(&self, segment_first: u64, fault: &SegmentDefect, why: &str) {
         let tried = self.inner.lock().damages.remove(&segment_first).map(|old| old.tried).unwrap_or_default();
         self.note(segment_first, fault.first, fault.last, why, fault.flaw == Flaw::Content);
         if let Some(noted) = self.inner.lock().damages.get_mut(&segment_first) {

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use nethical_audit::segment::warm::{WARM_HEADER_BYTES, check_warm, warm_footer_bytes};
-use nethical_audit::segment::{Damage as Bad, Fault, Flaw, HEADER_BYTES, ScanEnd, SegmentScan, WarmHeader};
+use nethical_audit::segment::{Damage as Bad, Flaw, HEADER_BYTES, ScanEnd, SegmentDefect, SegmentScan, WarmHeader};
 use nethical_protocol::sometimes;
 use nethical_world;
 
@@ -135,7 +135,7 @@ impl Start<'_> {
                     let warm = seal.warm.filter(|_| !self.files.contains_key(&first));
                     let seal = SegmentSeal { warm, ..seal };
                     // If file and seal differ, the scrubber finds out which leaves are lost.
-                    let fault = Fault { first, last: seal.next_index() - 1, flaw: Flaw::Bytes(Bad::Footer) };
+                    let fault = SegmentDefect { first, last: seal.next_index() - 1, flaw: Flaw::Bytes(Bad::Footer) };
                     let why = match self.files.contains_key(&first) {
                         true => fault.flaw.to_string(),
                         false => "the file is missing".to_owned(),
@@ -162,7 +162,7 @@ impl Start<'_> {
         }));
     }
 
-    fn note(&mut self, fault: Fault, why: String) {
+    fn note(&mut self, fault: SegmentDefect, why: String) {
         sometimes!(true, "a start found a damaged audit segment");
         let is_warm = self.inner.closed.last().is_some_and(|segment| segment.warm.is_some());
         let segment = format!("{:020}{}", fault.first, if is_warm { WARM_ENDING } else { ENDING });
@@ -234,7 +234,7 @@ impl Start<'_> {
         let Some(mut seal) = self.seals.remove(&first) else { return Ok(false) };
         let nothing = WarmSeal { digest: [0; 32], erased: 0, expired: 0, away: 0 };
         seal.warm = Some(seal.warm.unwrap_or(nothing));
-        let fault = Fault { first, last: seal.next_index() - 1, flaw: Flaw::Bytes(Bad::Footer) };
+        let fault = SegmentDefect { first, last: seal.next_index() - 1, flaw: Flaw::Bytes(Bad::Footer) };
         self.push(&seal, None);
         self.note(fault, fault.flaw.to_string());
         Ok(true)

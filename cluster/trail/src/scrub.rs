@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 use nethical_audit::body::dropped;
 use nethical_audit::leaf::LeafV1;
 use nethical_audit::segment::warm::{WARM_HEADER_BYTES, WarmCheck};
-use nethical_audit::segment::{Damage as Bad, Fault, Flaw, HEADER_BYTES, SegmentCheck};
+use nethical_audit::segment::{Damage as Bad, Flaw, HEADER_BYTES, SegmentCheck, SegmentDefect};
 use nethical_protocol::sometimes;
 use nethical_world::Clock;
 
@@ -51,7 +51,7 @@ pub(super) async fn check_file(
     places: &Places,
     rule: &Rule,
     pace: &Pace<'_>,
-) -> (u64, Result<(), Fault>) {
+) -> (u64, Result<(), SegmentDefect>) {
     match &places.warm {
         None => examine_hot(file, seal, places, pace).await,
         Some(warm) => examine_warm(file, seal, (places, warm), rule, pace).await,
@@ -59,7 +59,7 @@ pub(super) async fn check_file(
 }
 
 /// Result of a check. Describes the damage, if there is any.
-type ScrubResult = Result<(), (Fault, String)>;
+type ScrubResult = Result<(), (SegmentDefect, String)>;
 
 impl AuditStore {
     /// First leaves of the closed segments, in order.
@@ -114,7 +114,7 @@ impl AuditStore {
     /// Reads and checks the whole file. Any read error counts as damage, because the data is lost.
     async fn examine(&self, target: &Target, rule: &Rule, pace: &Pace<'_>) -> (u64, ScrubResult) {
         let (first, last) = (target.seal.meta.first_index, target.seal.next_index() - 1);
-        let all = |flaw, why| (0, Err((Fault { first, last, flaw }, why)));
+        let all = |flaw, why| (0, Err((SegmentDefect { first, last, flaw }, why)));
         let file = match self.open_closed(&target.segment).await {
             Ok(Some(file)) => file,
             Ok(None) => return (0, Ok(())),
@@ -133,7 +133,7 @@ async fn examine_hot(
     seal: &SegmentSeal,
     places: &Places,
     pace: &Pace<'_>,
-) -> (u64, Result<(), Fault>) {
+) -> (u64, Result<(), SegmentDefect>) {
     let header = file.read_at(0, HEADER_BYTES).await.unwrap_or_default();
     let mut check = SegmentCheck::begin(seal, &header);
     let mut bytes = header.len() as u64;
@@ -154,7 +154,7 @@ async fn examine_warm(
     (places, warm): (&Places, &Warm),
     rule: &Rule,
     pace: &Pace<'_>,
-) -> (u64, Result<(), Fault>) {
+) -> (u64, Result<(), SegmentDefect>) {
     let header = file.read_at(0, WARM_HEADER_BYTES).await.unwrap_or_default();
     let mut check = WarmCheck::begin(seal, &warm.footer, &header);
     let (mut bytes, mut unexplained) = (header.len() as u64, None);
@@ -172,7 +172,7 @@ async fn examine_warm(
     pace.spend(behind.len()).await;
     let found = check.finish(&behind).map(drop);
     let found = found.and_then(|()| match unexplained {
-        Some(index) if rule.is_current() => Err(Fault { first: index, last: index, flaw: Flaw::Dropped }),
+        Some(index) if rule.is_current() => Err(SegmentDefect { first: index, last: index, flaw: Flaw::Dropped }),
         _ => Ok(()),
     });
     (bytes + behind.len() as u64, found)

@@ -17,7 +17,7 @@ use roaring::RoaringBitmap;
 use nethical_audit::filter::Filter;
 use nethical_audit::segment::SegmentIndex;
 use nethical_audit::segment::footer::IndexPlace;
-use nethical_audit::segment::search::{self, DamagedIndex, Dimension, HEAD_BYTES_MAX, Part, SearchHead, Zone};
+use nethical_audit::segment::search::{self, DamagedIndex, Dimension, HEAD_BYTES_MAX, IndexSection, SearchHead, Zone};
 use nethical_protocol::ids::KeyedId;
 use nethical_protocol::limits::{SEARCH_BYTES_MAX, SEARCH_FRAMES_MAX, SEARCH_SEGMENTS_MAX, SEARCH_TEXT_BYTES_MAX};
 use nethical_protocol::sometimes;
@@ -268,7 +268,7 @@ impl AuditStore {
         let filter = &walk.search.filter;
         walk.segments += 1;
         let wanted = search::wanted(filter);
-        let parts = wanted.iter().map(|(dimension, _)| Part::Postings(*dimension)).chain([Part::Zones]);
+        let parts = wanted.iter().map(|(dimension, _)| IndexSection::Postings(*dimension)).chain([IndexSection::Zones]);
         let loaded = self.load(cache, segment, searchable, parts.collect(), file).await?;
         let leaves = (segment.next - segment.first()) as u32;
         let left = walk.left();
@@ -331,10 +331,10 @@ impl AuditStore {
         cache: &IndexCache,
         segment: &Closed,
         searchable: &Searchable,
-        parts: Vec<Part>,
+        parts: Vec<IndexSection>,
         file: &dyn File,
     ) -> io::Result<Vec<Loaded>> {
-        let key = |part: Part| (self.log, segment.first(), segment.turn, part);
+        let key = |part: IndexSection| (self.log, segment.first(), segment.turn, part);
         let held: Option<Vec<Loaded>> = parts.iter().map(|part| cache.get(key(*part))).collect();
         if let Some(held) = held {
             return Ok(held);
@@ -358,7 +358,7 @@ impl AuditStore {
         cache: &IndexCache,
         segment: &Closed,
         searchable: &Searchable,
-        parts: &[Part],
+        parts: &[IndexSection],
         file: &dyn File,
     ) -> io::Result<Vec<Loaded>> {
         let name = &segment.file_name();
@@ -475,7 +475,11 @@ impl<'a> Walk<'a> {
     }
 }
 
-async fn read_part(file: &dyn File, searchable: &Searchable, part: Part) -> io::Result<Result<Loaded, DamagedIndex>> {
+async fn read_part(
+    file: &dyn File,
+    searchable: &Searchable,
+    part: IndexSection,
+) -> io::Result<Result<Loaded, DamagedIndex>> {
     let Some(head) = searchable.head.get() else { return Ok(Err(DamagedIndex)) };
     let span = head.span(part);
     let at = searchable.place.offset.saturating_add(span.offset);
@@ -483,11 +487,11 @@ async fn read_part(file: &dyn File, searchable: &Searchable, part: Part) -> io::
     Ok(decode_part(head, part, bytes))
 }
 
-fn decode_part(head: &SearchHead, part: Part, bytes: Bytes) -> Result<Loaded, DamagedIndex> {
+fn decode_part(head: &SearchHead, part: IndexSection, bytes: Bytes) -> Result<Loaded, DamagedIndex> {
     let span = head.span(part);
     Ok(match part {
-        Part::Zones => Loaded::Zones(Arc::new(span.zones(&bytes)?)),
-        Part::Postings(_) => Loaded::Postings(Arc::new(span.postings(bytes.into())?)),
+        IndexSection::Zones => Loaded::Zones(Arc::new(span.zones(&bytes)?)),
+        IndexSection::Postings(_) => Loaded::Postings(Arc::new(span.postings(bytes.into())?)),
     })
 }
 

@@ -17,7 +17,7 @@ use nethical_audit::body::dropped::split;
 use nethical_audit::body::{Reason, away_of, drop_body, sealed_for};
 use nethical_audit::leaf::LeafV1;
 use nethical_audit::segment::warm::{WARM_HEADER_BYTES, WarmCheck};
-use nethical_audit::segment::{Fault, SegmentScan, WarmHeader, WarmWriter};
+use nethical_audit::segment::{SegmentDefect, SegmentScan, WarmHeader, WarmWriter};
 use nethical_protocol::{probe, sometimes};
 use nethical_world;
 use nethical_world::Clock;
@@ -306,7 +306,7 @@ impl AuditStore {
         }
         let rest = file.len().await.map_err(told)?.saturating_sub(index.frames_end());
         let behind = file.read_at(index.frames_end(), rest as usize).await.map_err(told)?;
-        let wrong = |fault: Fault| format!("the new file is not what was sealed: {}", fault.flaw);
+        let wrong = |fault: SegmentDefect| format!("the new file is not what was sealed: {}", fault.flaw);
         check.finish(&behind).map(drop).map_err(wrong)
     }
 

@@ -14,7 +14,7 @@ use rand_chacha::ChaCha12Rng;
 use nethical_audit::note::cosign::Cosigner;
 use nethical_audit::note::{Signer, VerifierKey};
 use nethical_audit::tree::Hash;
-use nethical_audit::witness::{self, Refusal, Seen, Submission};
+use nethical_audit::witness::{self, CosignedTree, Refusal, Submission};
 use nethical_cluster::runtime::options::Witness;
 use nethical_protocol::ids::{GroupId, LogId};
 use nethical_world::{Clock, Outside, Posted};
@@ -47,7 +47,7 @@ struct State {
     /// Keys of the log that it watches.
     keys: Vec<VerifierKey>,
     dice: ChaCha12Rng,
-    seen: Seen,
+    seen: CosignedTree,
     signed: Vec<(u64, Hash)>,
 }
 
@@ -58,8 +58,12 @@ impl SimWitness {
         let log = Signer::from_seed(&origin, &dice::seed_of(seed, "signing seed")).expect("a good name").verifier_key();
         let cosigner =
             Cosigner::from_seed("witness.simulated/1", &dice::seed_of(seed, "witness")).expect("a good name");
-        let state =
-            State { keys: vec![log], dice: dice::fork(seed, "witness"), seen: Seen::nothing(), signed: Vec::new() };
+        let state = State {
+            keys: vec![log],
+            dice: dice::fork(seed, "witness"),
+            seen: CosignedTree::nothing(),
+            signed: Vec::new(),
+        };
         Self { inner: Arc::new(Inner { clock, cosigner, state: Mutex::new(state) }) }
     }
 

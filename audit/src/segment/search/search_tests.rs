@@ -79,13 +79,13 @@ fn candidates(index: &[u8], filter: &Filter) -> Vec<u32> {
         let span = head.span(part);
         (span, index[span.offset as usize..][..span.length as usize].to_vec())
     };
-    let (span, zones) = bytes(Part::Zones);
+    let (span, zones) = bytes(IndexSection::Zones);
     let zones = span.zones(&zones).expect("own zones");
     assert_eq!(zones.len(), head.frames as usize);
     let mut places = RoaringBitmap::new();
     places.insert_range(0..head.leaves);
     for (dimension, keys) in wanted(filter) {
-        let (span, postings) = bytes(Part::Postings(dimension));
+        let (span, postings) = bytes(IndexSection::Postings(dimension));
         places &= places_of(&span.postings(postings).expect("own postings"), &keys).expect("they read");
     }
     places.iter().filter(|place| zones[*place as usize / FRAME].admits(filter)).collect()
@@ -181,7 +181,7 @@ fn a_dimension_with_a_key_for_every_leaf_takes_four_bytes_a_leaf_and_finds_them_
     let leaves: Vec<LeafV1> = (512..).zip(&draws).map(|(index, draw)| leaf(draw, index)).collect();
     let index = encode(&rows_of(&leaves), 512, &frames_of(&leaves));
     let head = SearchHead::decode(&index).expect("own head");
-    let span = head.span(Part::Postings(Dimension::Session));
+    let span = head.span(IndexSection::Postings(Dimension::Session));
     assert!(span.length as usize <= 4 * leaves.len() + 1_100, "{} bytes", span.length);
     let bytes = index[span.offset as usize..][..span.length as usize].to_vec();
     let postings = span.postings(bytes).expect("own postings");
@@ -214,23 +214,24 @@ fn every_changed_byte_of_an_index_is_found_in_its_own_part() {
     let leaves: Vec<LeafV1> = (512..).zip(&draws).map(|(index, draw)| leaf(draw, index)).collect();
     let index = encode(&rows_of(&leaves), 512, &frames_of(&leaves));
     let good = SearchHead::decode(&index).expect("own head");
-    let parts: Vec<Part> = [Part::Zones].into_iter().chain(Dimension::ALL.map(Part::Postings)).collect();
+    let parts: Vec<IndexSection> =
+        [IndexSection::Zones].into_iter().chain(Dimension::ALL.map(IndexSection::Postings)).collect();
     for at in 0..index.len() {
         let mut bad = index.clone();
         bad[at] ^= 0x10;
         let Ok(head) = SearchHead::decode(&bad) else {
-            assert!((at as u64) < good.span(Part::Zones).offset, "byte {at} is not of the head");
+            assert!((at as u64) < good.span(IndexSection::Zones).offset, "byte {at} is not of the head");
             continue;
         };
-        let reads = |part: &Part| {
+        let reads = |part: &IndexSection| {
             let span = head.span(*part);
             let bytes = bad[span.offset as usize..][..span.length as usize].to_vec();
             match part {
-                Part::Zones => span.zones(&bytes).is_ok(),
-                Part::Postings(_) => span.postings(bytes).is_ok(),
+                IndexSection::Zones => span.zones(&bytes).is_ok(),
+                IndexSection::Postings(_) => span.postings(bytes).is_ok(),
             }
         };
-        let damaged: Vec<&Part> = parts.iter().filter(|part| !reads(part)).collect();
+        let damaged: Vec<&IndexSection> = parts.iter().filter(|part| !reads(part)).collect();
         assert_eq!(damaged.len(), 1, "byte {at}: {damaged:?}");
         let span = head.span(*damaged[0]);
         assert!((span.offset..span.offset + u64::from(span.length)).contains(&(at as u64)), "byte {at}");

@@ -14,7 +14,7 @@ use crate::body::dropped;
 use crate::segment::bodies::BodyRoots;
 use crate::segment::footer::FrameStart;
 use crate::segment::search::{self, Rows};
-use crate::segment::{Damage, Fault, Flaw, FrameSpan, SegmentSeal};
+use crate::segment::{Damage, Flaw, FrameSpan, SegmentDefect, SegmentSeal};
 use crate::tree::{Hash, TILE_LEAVES, leaf_hash, root_of};
 
 /// Progress of a check.
@@ -27,7 +27,7 @@ pub struct WarmCheck<'a> {
     sums: WarmSums,
     hashes: Vec<Option<Hash>>,
     bodies: BodyRoots,
-    fault: Option<Fault>,
+    fault: Option<SegmentDefect>,
 }
 
 impl<'a> WarmCheck<'a> {
@@ -83,7 +83,7 @@ impl<'a> WarmCheck<'a> {
     ///
     /// # Errors
     /// The affected leaves and the first defect.
-    pub fn finish(mut self, behind: &[u8]) -> Result<WarmSums, Fault> {
+    pub fn finish(mut self, behind: &[u8]) -> Result<WarmSums, SegmentDefect> {
         let (first, last) = (self.seal.meta.first_index, self.seal.next_index() - 1);
         self.check_roots();
         if self.fault.is_none() {
@@ -105,7 +105,7 @@ impl<'a> WarmCheck<'a> {
             };
             wanted.extend_from_slice(&footer.encode());
             if wanted != behind {
-                self.fault = Some(Fault { first, last, flaw: Flaw::Bytes(Damage::Footer) });
+                self.fault = Some(SegmentDefect { first, last, flaw: Flaw::Bytes(Damage::Footer) });
             }
         }
         self.fault.map_or(Ok(self.sums), Err)
@@ -143,7 +143,7 @@ impl<'a> WarmCheck<'a> {
     }
 
     fn note(&mut self, first: u64, last: u64, flaw: Flaw) {
-        let held = self.fault.get_or_insert(Fault { first, last, flaw });
+        let held = self.fault.get_or_insert(SegmentDefect { first, last, flaw });
         (held.first, held.last) = (held.first.min(first), held.last.max(last));
     }
 }
@@ -156,9 +156,9 @@ pub fn check_warm(
     seal: &SegmentSeal,
     bytes: &[u8],
     mut each: impl FnMut(u64, &[u8], &[u8]),
-) -> Result<WarmSums, Fault> {
+) -> Result<WarmSums, SegmentDefect> {
     let first = seal.meta.first_index;
-    let all = |flaw| Fault { first, last: seal.next_index() - 1, flaw };
+    let all = |flaw| SegmentDefect { first, last: seal.next_index() - 1, flaw };
     let footer = WarmFooter::decode_end(bytes).map_err(|_| all(Flaw::Bytes(Damage::Footer)))?;
     let index = footer.frame_index(first);
     let part = |from: u64, length: u64| {

@@ -74,7 +74,7 @@ fn warm(seal: &SegmentSeal, records: &[(Vec<u8>, Vec<u8>)], drops: impl Fn(u64) 
 
 type Read = (u64, Vec<u8>, Vec<u8>);
 
-fn read(seal: &SegmentSeal, file: &[u8]) -> (Vec<Read>, Result<WarmSums, crate::segment::Fault>) {
+fn read(seal: &SegmentSeal, file: &[u8]) -> (Vec<Read>, Result<WarmSums, crate::segment::SegmentDefect>) {
     let mut records = Vec::new();
     let checked = check_warm(seal, file, |index, leaf, body| records.push((index, leaf.to_vec(), body.to_vec())));
     (records, checked)

@@ -8,12 +8,12 @@ use std::sync::Arc;
 use lru::LruCache;
 use parking_lot::Mutex;
 
-use nethical_audit::segment::search::{Part, Postings, Zone};
+use nethical_audit::segment::search::{IndexSection, Postings, Zone};
 use nethical_protocol::ids::LogId;
 
 /// Key of an index part: the log, the segment's first leaf, the number of rewrites of its file, and
 /// the part.
-pub(super) type PartKey = (LogId, u64, u64, Part);
+pub(super) type PartKey = (LogId, u64, u64, IndexSection);
 
 /// A decoded and checked part.
 #[derive(Debug, Clone)]
@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     fn key(first: u64) -> PartKey {
-        (LogId { group: GroupId(2), era: 1 }, first, 0, Part::Zones)
+        (LogId { group: GroupId(2), era: 1 }, first, 0, IndexSection::Zones)
     }
 
     fn zones(count: usize) -> Loaded {

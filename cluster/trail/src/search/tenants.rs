@@ -18,7 +18,7 @@ impl AuditStore {
             return Ok(known.clone());
         }
         let Some(file) = self.open_closed(&segment).await? else { return Ok(None) };
-        let parts = vec![Part::Postings(Dimension::Tenant)];
+        let parts = vec![IndexSection::Postings(Dimension::Tenant)];
         let loaded = self.load(cache, &segment, &places.search, parts, &*file).await?;
         let found = loaded.into_iter().find_map(|part| match part {
             Loaded::Postings(postings) => Some(search::tenants(&postings)),

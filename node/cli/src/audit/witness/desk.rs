@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 
 use nethical_audit::note::VerifierKey;
 use nethical_audit::note::cosign::Cosigner;
-use nethical_audit::witness::{self, Refusal, Seen, Submission};
+use nethical_audit::witness::{self, CosignedTree, Refusal, Submission};
 
 use super::folder::Folder;
 
@@ -36,7 +36,7 @@ struct Inner {
     cosigner: Cosigner,
     keys: Vec<VerifierKey>,
     /// The last signed checkpoint by origin; locked while a submission is checked and stored.
-    seen: BTreeMap<String, Mutex<Seen>>,
+    seen: BTreeMap<String, Mutex<CosignedTree>>,
 }
 
 impl Desk {

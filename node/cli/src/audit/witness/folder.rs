@@ -14,7 +14,7 @@ use sha2::{Digest, Sha256};
 
 use nethical_audit::checkpoint::Checkpoint;
 use nethical_audit::note::cosign::Cosigner;
-use nethical_audit::witness::Seen;
+use nethical_audit::witness::CosignedTree;
 
 use crate::files::{read_text_if_exists, replace_durably};
 use crate::output::{Exit, stop};
@@ -68,12 +68,12 @@ impl Folder {
 
     /// Returns the last signed checkpoint of a log; empty if there is none. Unreadable text is an
     /// error, because starting anew could sign another history.
-    pub fn seen(&self, origin: &str) -> anyhow::Result<Seen> {
+    pub fn seen(&self, origin: &str) -> anyhow::Result<CosignedTree> {
         let path = self.dir.join(name_of(origin));
-        let Some(note) = read_text_if_exists(&path)? else { return Ok(Seen::nothing()) };
+        let Some(note) = read_text_if_exists(&path)? else { return Ok(CosignedTree::nothing()) };
         let checkpoint = Checkpoint::parse_unverified(&note).with_context(|| format!("reading {}", path.display()))?;
         anyhow::ensure!(checkpoint.origin == origin, "{} is of {:?}", path.display(), checkpoint.origin);
-        Ok(Seen { size: checkpoint.size, root: checkpoint.root })
+        Ok(CosignedTree { size: checkpoint.size, root: checkpoint.root })
     }
 
     /// Stores a checkpoint durably before it is signed.
