@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use nethical_protocol::api::{KeyList, KeySpec, KeyView, NewKey, Revocation, RotateKeySpec};
 use nethical_protocol::control::caller::Caller;
-use nethical_protocol::control::{ControlAck, Credential, KEY_PREFIX, Lineage, Mark, Proof};
+use nethical_protocol::control::{ControlAck, Credential, CredentialMatch, KEY_PREFIX, Lineage, Proof};
 use nethical_protocol::error::{Code, Problem};
 
 use crate::auth::Auth;
@@ -73,7 +73,7 @@ pub async fn create(auth: Arc<Auth>, by: &str, spec: KeySpec) -> Result<NewKey, 
     let KeySpec { name, role, tenant, agents, ttl_s, certificate } = spec;
     let (id, key) = fresh(&auth);
     let (mark, key) = match certificate {
-        Some(name) => (Mark::Certificate(name), None),
+        Some(name) => (CredentialMatch::Certificate(name), None),
         None => (mark_of(&key), Some(key)),
     };
     let (by_text, lineage) = (by.to_owned(), Lineage::default());
@@ -87,7 +87,7 @@ pub async fn rotate(auth: Arc<Auth>, by: &str, old: String, spec: RotateKeySpec)
     let view = auth.rules.view();
     let none = || Problem::new(Code::NotFound, format!("there is no credential {old:?}"));
     let held = view.credentials().get(&old).ok_or_else(none)?.clone();
-    if let Mark::Certificate(name) = &held.mark {
+    if let CredentialMatch::Certificate(name) = &held.mark {
         let detail = format!("credential {old} stands for the certificate {name:?}, which is renewed by its issuer");
         return Err(Problem::new(Code::InvalidControl, detail));
     }

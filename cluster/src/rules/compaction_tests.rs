@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use nethical_audit::keys::{Keyring, wrap};
 use nethical_protocol::control::caller::Role;
 use nethical_protocol::control::{
-    Credential, HoldScope, HoldSpec, IssuerSpec, KeyPart, LimitKind, LimitSpec, Mark, TenantSpec,
+    Credential, CredentialMatch, HoldScope, HoldSpec, IssuerSpec, KeyPart, LimitKind, LimitSpec, TenantSpec,
 };
 use nethical_protocol::ids::KeyedId;
 use nethical_protocol::limits::{CREDENTIALS_PER_TENANT_MAX, LIMIT_NAMES_MAX, NAME_BYTES_MAX};
@@ -37,7 +37,7 @@ fn limit(tenant: &str, id: &str, cap: u64) -> LimitSpec {
 
 fn credential(tenant: &str, id: String, ttl_s: u64, replaces: Option<(String, u64)>) -> AskV1 {
     let (name, tenant, agents, by) = ("ann".to_owned(), tenant.to_owned(), Vec::new(), String::new());
-    let (role, mark) = (Role::Operator, Mark::Key([1; 32]));
+    let (role, mark) = (Role::Operator, CredentialMatch::Key([1; 32]));
     let credential =
         Credential { id, name, role, tenant, agents, mark, until_ns: 0, since_ns: 0, by, lineage: Default::default() };
     AskV1::PutCredential { credential, ttl_s, replaces }

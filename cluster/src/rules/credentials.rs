@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use sha2::{Digest, Sha256};
 
 use nethical_protocol::control::caller::{Caller, Role, Verb, forbidden};
-use nethical_protocol::control::{Credential, KEY_PREFIX, Lineage, Mark, Placement, Proof};
+use nethical_protocol::control::{Credential, CredentialMatch, KEY_PREFIX, Lineage, Placement, Proof};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::limits::{CREDENTIAL_AGENTS_MAX, CREDENTIALS_PER_TENANT_MAX, KEY_OVERLAP_S_MAX, NAME_BYTES_MAX};
@@ -50,7 +50,7 @@ impl Credentials {
                 {
                     held.until_ns = *until_ns;
                 }
-                if let Mark::Certificate(name) = &credential.mark {
+                if let CredentialMatch::Certificate(name) = &credential.mark {
                     self.certificates.insert(name.clone(), credential.id.clone());
                 }
                 self.held.insert(credential.id.clone(), credential.clone());
@@ -136,8 +136,8 @@ pub(super) fn record_adoptions(events: &mut [super::RevisedEventV1]) {
 }
 
 /// Returns how a key is recognised.
-pub fn mark_of(key: &str) -> Mark {
-    Mark::Key(Sha256::digest(key.as_bytes()).into())
+pub fn mark_of(key: &str) -> CredentialMatch {
+    CredentialMatch::Key(Sha256::digest(key.as_bytes()).into())
 }
 
 /// Returns the caller that a credential stands for.
@@ -164,7 +164,7 @@ pub(super) fn put(
     if of_tenant.count() >= CREDENTIALS_PER_TENANT_MAX {
         return Err(invalid(format!("{CREDENTIALS_PER_TENANT_MAX} credentials are in force; revoke one first")));
     }
-    if let Mark::Certificate(name) = &asked.mark
+    if let CredentialMatch::Certificate(name) = &asked.mark
         && let Some(other) = held.proven(&Proof::Certificate(vec![name.clone()]))
         && other.is_valid(now_ns)
     {
@@ -264,7 +264,7 @@ fn check(state: &ControlState, asked: &Credential) -> Result<(), Problem> {
     if asked.agents.len() > CREDENTIAL_AGENTS_MAX {
         return Err(invalid(format!("a credential names at most {CREDENTIAL_AGENTS_MAX} agents or patterns")));
     }
-    if let Mark::Certificate(name) = &asked.mark {
+    if let CredentialMatch::Certificate(name) = &asked.mark {
         check_name("the certificate's name", name)?;
     }
     asked.agents.iter().try_for_each(|agent| check_name("an agent's name", agent))

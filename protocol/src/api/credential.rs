@@ -5,7 +5,7 @@ use utoipa::ToSchema;
 
 use super::{TenantQuery, TenantScope};
 use crate::control::caller::{Caller, Role, Verb};
-use crate::control::{ControlAck, Credential, IssuerSpec, Mark};
+use crate::control::{ControlAck, Credential, CredentialMatch, IssuerSpec};
 use crate::error::Problem;
 
 operations! {
@@ -144,8 +144,8 @@ pub struct KeyView {
 impl From<Credential> for KeyView {
     fn from(of: Credential) -> Self {
         let certificate = match of.mark {
-            Mark::Key(_) => None,
-            Mark::Certificate(name) => Some(name),
+            CredentialMatch::Key(_) => None,
+            CredentialMatch::Certificate(name) => Some(name),
         };
         let Credential { id, name, role, tenant, agents, until_ns, since_ns, by, .. } = of;
         let (tenant, until_ns) =

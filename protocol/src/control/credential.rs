@@ -22,7 +22,7 @@ pub const KEY_PREFIX: &str = "nth_";
 /// Mark by which a credential is recognised.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Mark {
+pub enum CredentialMatch {
     /// SHA-256 of a key. A random key of 256 bits needs no slow hash.
     Key([u8; 32]),
     /// A URI or DNS name in a client certificate.
@@ -43,7 +43,7 @@ pub struct Credential {
     /// Agents for which it may ask; empty for all of its tenant. `*` stands for any text.
     pub agents: Vec<String>,
     /// Mark by which it is recognised.
-    pub mark: Mark,
+    pub mark: CredentialMatch,
     /// Time from which it is worth nothing, nanoseconds since 1970; 0 for never.
     pub until_ns: u64,
     /// Time at which it was created, nanoseconds since 1970.

@@ -12,7 +12,7 @@ use crate::limits::DATA_SUBJECT_BYTES_MAX;
 const FIELD: &str = "data_subject";
 
 #[derive(Deserialize)]
-struct Context {
+struct DataSubjectField {
     data_subject: Option<serde_json::Value>,
 }
 
@@ -26,7 +26,7 @@ pub fn person_in(context_json: &str) -> Result<Option<String>, Problem> {
         return Ok(None);
     }
     let refuse = |why: String| Problem::new(Code::MalformedRequest, format!("context.{FIELD}: {why}"));
-    let context: Context = serde_json::from_str(context_json).map_err(|error| refuse(error.to_string()))?;
+    let context: DataSubjectField = serde_json::from_str(context_json).map_err(|error| refuse(error.to_string()))?;
     match context.data_subject {
         None | Some(serde_json::Value::Null) => Ok(None),
         Some(serde_json::Value::String(name)) if name.len() <= DATA_SUBJECT_BYTES_MAX => {
@@ -40,7 +40,7 @@ pub fn person_in(context_json: &str) -> Result<Option<String>, Problem> {
 /// neither.
 pub fn user_in(context_json: &str) -> Option<String> {
     #[derive(Deserialize)]
-    struct Context<'a> {
+    struct UserField<'a> {
         #[serde(borrow)]
         user: Option<&'a RawValue>,
     }
@@ -53,7 +53,7 @@ pub fn user_in(context_json: &str) -> Option<String> {
     if !["\"user\"", "\\"].iter().any(|mark| context_json.contains(mark)) {
         return None;
     }
-    let said = serde_json::from_str::<Context<'_>>(context_json).ok()?.user?;
+    let said = serde_json::from_str::<UserField<'_>>(context_json).ok()?.user?;
     let id = match said.get().starts_with('{') {
         true => serde_json::from_str::<User<'_>>(said.get()).ok()?.id.get(),
         false => said.get(),

@@ -34,7 +34,7 @@ impl ModelBlending {
 }
 
 #[derive(Deserialize)]
-struct Context<'a> {
+struct ModelFields<'a> {
     #[serde(borrow)]
     model_score: Option<&'a RawValue>,
     #[serde(borrow)]
@@ -58,7 +58,7 @@ pub fn score_in(context_json: &str) -> Result<Option<u16>, Problem> {
     if !["_score", "\\"].iter().any(|mark| context_json.contains(mark)) {
         return Ok(None);
     }
-    let context: Context<'_> = serde_json::from_str(context_json).map_err(|error| refusal("context", &error))?;
+    let context: ModelFields<'_> = serde_json::from_str(context_json).map_err(|error| refusal("context", &error))?;
     let own = context.model_score.map(whole).transpose()?;
     // Other types of `features` belong to the caller and are ignored.
     let features = context.features.filter(|raw| raw.get().starts_with('{'));

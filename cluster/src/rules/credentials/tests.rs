@@ -103,7 +103,7 @@ fn an_old_key_stays_for_the_overlap_and_no_longer_than_its_own_end() {
 fn a_certificate_stands_for_one_credential() {
     let mut state = zone();
     let named = |id: &str| Credential {
-        mark: Mark::Certificate("spiffe://bank/gateway".into()),
+        mark: CredentialMatch::Certificate("spiffe://bank/gateway".into()),
         ..credential(id, Role::Gateway, "bank")
     };
     assert!(matches!(put(&mut state, named("c1")), Changed::Revision(_)));
@@ -118,7 +118,8 @@ fn a_certificate_stands_for_one_credential() {
 fn a_certificate_is_free_again_once_its_credential_has_ended() {
     let mut state = zone();
     for (id, now_s) in [("c1", 1), ("c2", 99)] {
-        let credential = Credential { mark: Mark::Certificate("gate".into()), ..credential(id, Role::Gateway, "bank") };
+        let credential =
+            Credential { mark: CredentialMatch::Certificate("gate".into()), ..credential(id, Role::Gateway, "bank") };
         let change = AskV1::PutCredential { credential, ttl_s: 9, replaces: None };
         assert!(matches!(ask(&mut state, now_s, change), Changed::Revision(_)), "{id}");
     }

@@ -1,7 +1,7 @@
 //! Tests the end of a tenant: who may cause it, and what goes with it.
 
 use nethical_protocol::control::caller::Role;
-use nethical_protocol::control::{Credential, HoldScope, Mark, TenantSpec};
+use nethical_protocol::control::{Credential, CredentialMatch, HoldScope, TenantSpec};
 use nethical_protocol::ids::KeyedId;
 use nethical_protocol::settings::retention::LegalScope;
 
@@ -23,7 +23,7 @@ fn zone() -> ControlState {
         let scope = HoldScope::Tenant { tenant: tenant.into() };
         ask(&mut state, AskV1::PlaceHold(HoldSpec::new(scope)));
         let (name, agents, by) = ("ann".to_owned(), Vec::new(), String::new());
-        let (id, role, mark) = (tenant.to_owned(), Role::Operator, Mark::Key([tenant.len() as u8; 32]));
+        let (id, role, mark) = (tenant.to_owned(), Role::Operator, CredentialMatch::Key([tenant.len() as u8; 32]));
         let (until_ns, since_ns, lineage) = Default::default();
         let credential =
             Credential { id, name, role, tenant: tenant.into(), agents, mark, until_ns, since_ns, by, lineage };
