@@ -35,11 +35,11 @@ pub(super) struct Reply {
 /// A handle of a stream, which ends with its connection.
 #[derive(Clone)]
 pub(super) struct Stream {
-    calls: mpsc::Sender<Call>,
+    calls: mpsc::Sender<QueuedRequest>,
     shared: Arc<Shared>,
 }
 
-struct Call {
+struct QueuedRequest {
     kind: u16,
     body: Vec<u8>,
     ticket: Arc<Ticket>,
@@ -60,8 +60,8 @@ impl Stream {
     pub(super) async fn call(&self, kind: u16, body: Vec<u8>, until: Instant) -> Result<Reply, ClientError> {
         let (reply, answer) = oneshot::channel();
         let ticket = Arc::new(Ticket::default());
-        let call = Call { kind, body, ticket: ticket.clone(), reply };
-        let refuse = |error: mpsc::error::TrySendError<Call>| match error {
+        let call = QueuedRequest { kind, body, ticket: ticket.clone(), reply };
+        let refuse = |error: mpsc::error::TrySendError<QueuedRequest>| match error {
             mpsc::error::TrySendError::Full(_) => ClientError::NotSent("too many calls wait on this stream".into()),
             mpsc::error::TrySendError::Closed(_) => ClientError::NotSent("the connection broke".into()),
         };
@@ -152,7 +152,7 @@ impl Shared {
     }
 
     /// Encodes the calls that are still wanted; none once the stream has ended.
-    fn encode(&self, calls: &mut Vec<Call>) -> Vec<Bytes> {
+    fn encode(&self, calls: &mut Vec<QueuedRequest>) -> Vec<Bytes> {
         let mut table = self.table();
         let (mut writes, mut out) = (Vec::new(), Vec::new());
         if table.over {
@@ -182,7 +182,7 @@ impl Shared {
     }
 }
 
-async fn write_calls(shared: Arc<Shared>, mut send: SendStream, mut queue: mpsc::Receiver<Call>) {
+async fn write_calls(shared: Arc<Shared>, mut send: SendStream, mut queue: mpsc::Receiver<QueuedRequest>) {
     let mut taken = Vec::new();
     loop {
         tokio::select! {

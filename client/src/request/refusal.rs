@@ -31,7 +31,7 @@ pub struct Refusal {
 impl Refusal {
     /// Adds whom the text of a refused request names, if it is JSON.
     pub fn naming(self, text: &str) -> Self {
-        let named: Named = serde_json::from_str(text).unwrap_or_default();
+        let named: ClaimedIdentity = serde_json::from_str(text).unwrap_or_default();
         let subject = named.subject;
         let first = |one: &Value, other: &Value| one.as_str().or(other.as_str()).unwrap_or_default().to_owned();
         let tenant = first(&named.tenant, &subject["properties"]["tenant"]);
@@ -42,7 +42,7 @@ impl Refusal {
 /// The members of a request that name tenant and agent, whatever they hold.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Named {
+struct ClaimedIdentity {
     tenant: Value,
     agent_id: Value,
     subject: Value,

@@ -23,11 +23,11 @@ const APPROVALS_MAX: usize = 4_096;
 /// Approvals that actions wait for. Bounded for each tenant and in all.
 #[derive(Debug, Default)]
 pub struct Waiting {
-    held: Mutex<VecDeque<Held>>,
+    held: Mutex<VecDeque<AwaitedApproval>>,
 }
 
 #[derive(Debug)]
-struct Held {
+struct AwaitedApproval {
     tenant: String,
     content: u64,
     approval: DecisionId,
@@ -55,23 +55,23 @@ impl Waiting {
         let mut held = self.held();
         held.retain(|held| !held.is(&asked.tenant, content));
         let approval = opened.filter(|_| decision.verdict == Verdict::Escalate)?;
-        keep(&mut held, Held { tenant: asked.tenant.clone(), content, approval });
+        keep(&mut held, AwaitedApproval { tenant: asked.tenant.clone(), content, approval });
         (decision.replayed && asked.approval.is_empty()).then(|| naming(asked.clone(), approval))
     }
 
-    fn held(&self) -> MutexGuard<'_, VecDeque<Held>> {
+    fn held(&self) -> MutexGuard<'_, VecDeque<AwaitedApproval>> {
         self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Held {
+impl AwaitedApproval {
     fn is(&self, tenant: &str, content: u64) -> bool {
         self.content == content && self.tenant == tenant
     }
 }
 
-fn keep(held: &mut VecDeque<Held>, new: Held) {
-    let is_own = |held: &Held| held.tenant == new.tenant;
+fn keep(held: &mut VecDeque<AwaitedApproval>, new: AwaitedApproval) {
+    let is_own = |held: &AwaitedApproval| held.tenant == new.tenant;
     let oldest = match held.iter().filter(|held| is_own(held)).count() >= APPROVALS_PER_TENANT_MAX {
         true => held.iter().position(is_own),
         false => (held.len() >= APPROVALS_MAX).then_some(0),
