@@ -138,7 +138,7 @@ impl Shown {
 /// Looks at the files until the node stops. Reports the end of the node's own certificate, in
 /// seconds since 1970.
 pub async fn keep(config: NodeConfig, mut files: Files, shown: Shown, report: impl Fn(i64)) {
-    let mut told = Told::default();
+    let mut told = ExpiryWarning::default();
     loop {
         report(told.announce(&files));
         tokio::time::sleep(LOOK_EVERY).await;
@@ -147,7 +147,7 @@ pub async fn keep(config: NodeConfig, mut files: Files, shown: Shown, report: im
             Ok(new) => match new.check(&files).and_then(|()| shown.renew(&new)) {
                 Ok(()) => {
                     tracing::info!("new certificates are in use");
-                    (files, told) = (new, Told::default());
+                    (files, told) = (new, ExpiryWarning::default());
                 }
                 Err(error) => tracing::warn!("the new certificates cannot be used yet: {error:#}"),
             },
@@ -158,11 +158,11 @@ pub async fn keep(config: NodeConfig, mut files: Files, shown: Shown, report: im
 
 /// Days before the end for which the log has a warning.
 #[derive(Debug, Default)]
-pub struct Told {
+pub struct ExpiryWarning {
     day: Option<i64>,
 }
 
-impl Told {
+impl ExpiryWarning {
     /// Sets the metrics, and warns if an end is near. Returns the end of the node's own
     /// certificate, in seconds since 1970; 0 if it does not read.
     pub fn announce(&mut self, files: &Files) -> i64 {

@@ -161,7 +161,7 @@ async fn serve_in(scope: &Scope, (disk, ballast): (RealDisk, Ballast), config: &
     let (keyring, file) = keyring(config)?;
     bootstrap::check_cluster(&disk, &keyring).await.map_err(refused)?;
     let files = renewal::Files::read(config)?;
-    renewal::Told::default().announce(&files);
+    renewal::ExpiryWarning::default().announce(&files);
     refuse_twin(config, &disk, files.peer()?).await?;
     let identity = files.peer()?;
     let (world, wire) = world(config, scope, disk, (keyring.cluster_id, Arc::new(file)), identity)?;

@@ -138,7 +138,7 @@ pub struct LoadReport {
     errors: u64,
     error_rate: f64,
     #[serde(flatten)]
-    schedule: Kept,
+    schedule: ScheduleDelays,
     pass: bool,
     missed: Vec<String>,
 }
@@ -151,12 +151,12 @@ pub struct Driven {
     /// Time from the end of the warm-up to the last answer.
     pub elapsed: Duration,
     /// Delays in the schedule.
-    pub schedule: Kept,
+    pub schedule: ScheduleDelays,
 }
 
 /// Delays in the schedule of an open loop. Each of them counts as latency.
 #[derive(Debug, Default, Clone, Copy, Serialize)]
-pub struct Kept {
+pub struct ScheduleDelays {
     /// Number of requests that had to wait for a place in flight.
     pub waited_for_place: u64,
     /// Number of requests that left more than 5 ms after their time, for whatever reason.
@@ -182,7 +182,7 @@ pub async fn drive(decider: Arc<dyn Decider>, plan: Plan, notes: Arc<Notes>) -> 
     let end = counted_from + plan.duration;
     let mut schedule = (plan.rps > 0.0).then(|| schedule(started, end, plan.batch as f64 / plan.rps));
     let run = Arc::new(Run { decider, plan, notes, tally: Mutex::new(Tally::new()) });
-    let (mut tasks, mut kept, mut sequence) = (JoinSet::new(), Kept::default(), run.plan.first);
+    let (mut tasks, mut kept, mut sequence) = (JoinSet::new(), ScheduleDelays::default(), run.plan.first);
     loop {
         // An open loop measures from the time when a request is due, a closed one from sending.
         let due = match &mut schedule {
@@ -370,7 +370,7 @@ fn allow_connections() -> anyhow::Result<()> {
 
 /// Returns advice if the load generator, and not the cluster, was the bottleneck.
 fn held_back(report: &LoadReport, in_flight: u64) -> Option<String> {
-    let Kept { waited_for_place, sent_late } = report.schedule;
+    let ScheduleDelays { waited_for_place, sent_late } = report.schedule;
     let is_much = |requests: u64| requests * 100 > report.summary.submitted;
     if is_much(waited_for_place) {
         let hint = "where the cluster could do more, raise --in-flight";

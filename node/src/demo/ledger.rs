@@ -8,7 +8,7 @@ use std::time::Instant;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
-use nethical_cli::audit::recorded::{Attempt, Recorded, Told};
+use nethical_cli::audit::recorded::{Attempt, ReceivedDecision, Recorded};
 use nethical_cli::connect::sender::Decider;
 use nethical_protocol::action::Action;
 use nethical_protocol::decision::{ItemAnswer, Verdict};
@@ -24,7 +24,7 @@ pub struct Ledger {
 struct Note {
     agent: String,
     submitted_ns: u64,
-    told: Option<Told>,
+    told: Option<ReceivedDecision>,
 }
 
 impl Ledger {
@@ -39,7 +39,7 @@ impl Ledger {
     }
 
     /// Returns all decisions that were received.
-    pub fn told(&self) -> Vec<Told> {
+    pub fn told(&self) -> Vec<ReceivedDecision> {
         self.notes.lock().values().filter_map(|note| note.told.clone()).collect()
     }
 
@@ -77,7 +77,7 @@ impl Ledger {
         let mut notes = self.notes.lock();
         for answer in answers {
             let (Ok(decision), Some(note)) = (&answer.result, notes.get_mut(&answer.request_id)) else { continue };
-            note.told = Some(Told {
+            note.told = Some(ReceivedDecision {
                 request_id: answer.request_id.clone(),
                 decision_id: decision.decision_id.to_string(),
                 verdict: decision.verdict,

@@ -29,7 +29,7 @@ const PROBES_MAX: usize = 64;
 const FILES_RESERVED: usize = 2_048;
 
 /// The task of a door.
-pub type Door = tokio::task::JoinHandle<()>;
+pub type ListenerTask = tokio::task::JoinHandle<()>;
 
 /// Returns the bans that the doors obey. In a development cluster, this machine is never banned.
 pub fn bans(config: &NodeConfig, handles: &NodeHandles) -> Arc<Bans> {
@@ -77,7 +77,7 @@ pub async fn open(
     handles: &NodeHandles,
     (stop, bans): (Stop, &Arc<Bans>),
     (files, wire): (renewal::Files, Arc<QuicWire>),
-) -> anyhow::Result<Vec<Door>> {
+) -> anyhow::Result<Vec<ListenerTask>> {
     let supervisor = Arc::new(TaskSupervisor(handles.supervision.clone()));
     let service: Arc<dyn Service> = Arc::new(handles.service(|handlers| supervisor.register(handlers)));
     let admission = admission(config, scope, handles, bans.clone());

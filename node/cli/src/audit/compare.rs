@@ -8,7 +8,7 @@ use nethical_protocol::api::{EntryQuery, ListEntries};
 
 use super::CompareArgs;
 use super::query::complete;
-use crate::audit::recorded::{self, Recorded, Told};
+use crate::audit::recorded::{self, ReceivedDecision, Recorded};
 use crate::connect::http::Admin;
 use crate::load::journal::{self, Record};
 use crate::output::{self, Exit, Format, stop};
@@ -52,13 +52,13 @@ pub async fn run(args: CompareArgs, format: Format) -> anyhow::Result<()> {
 }
 
 /// Splits a journal into the request ids sent and the decisions received.
-fn split(records: &[Record]) -> (BTreeSet<&str>, Vec<Told>) {
+fn split(records: &[Record]) -> (BTreeSet<&str>, Vec<ReceivedDecision>) {
     let mut sent = BTreeSet::new();
     let mut told = Vec::new();
     for record in records {
         match record {
             Record::Sent { request_id, .. } => drop(sent.insert(request_id.as_str())),
-            Record::Answered { request_id, decision_id, verdict, leaf_hash, .. } => told.push(Told {
+            Record::Answered { request_id, decision_id, verdict, leaf_hash, .. } => told.push(ReceivedDecision {
                 request_id: request_id.clone(),
                 decision_id: decision_id.clone(),
                 verdict: *verdict,

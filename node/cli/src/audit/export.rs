@@ -20,7 +20,7 @@ pub mod columns;
 
 use lines::Lines;
 use parts::Parts;
-use place::{MEANT, Place, Question};
+use place::{ExportProgress, MEANT, Question};
 #[cfg(test)]
 mod entries;
 pub mod lines;
@@ -86,7 +86,7 @@ struct Summary<'a> {
 
 /// The destination of entries, and the progress so far.
 enum Sink {
-    Lines { lines: Lines, place: Place, form: Form, cluster: String },
+    Lines { lines: Lines, place: ExportProgress, form: Form, cluster: String },
     Parts(Parts),
 }
 
@@ -125,9 +125,9 @@ async fn write_all(pages: &mut Pages, sink: &mut Sink, progress: impl Fn(u64)) -
     }
 }
 
-fn tell(place: &Place, before: u64, format: Format) -> anyhow::Result<()> {
+fn tell(place: &ExportProgress, before: u64, format: Format) -> anyhow::Result<()> {
     let cursor = place.cursor.as_deref().unwrap_or_default();
-    let Place { entries, bytes, parts, .. } = *place;
+    let ExportProgress { entries, bytes, parts, .. } = *place;
     match format {
         Format::Json => output::remark(&serde_json::to_string(&Summary { entries, bytes, parts, cursor })?),
         Format::Table => {
@@ -167,7 +167,9 @@ impl Sink {
         }
         let (lines, place) = match &args.out {
             Some(path) => Lines::open(path, question)?,
-            None => (Lines::Standard, Place { question, cursor: args.cursor.clone(), ..Place::default() }),
+            None => {
+                (Lines::Standard, ExportProgress { question, cursor: args.cursor.clone(), ..ExportProgress::default() })
+            }
         };
         Ok(Self::Lines { lines, place, form, cluster })
     }
@@ -183,7 +185,7 @@ impl Sink {
                     text.push('\n');
                 }
                 let (bytes, entries) = (place.bytes + text.len() as u64, place.entries + page.entries.len() as u64);
-                let next = Place { cursor: Some(page.cursor.clone()), bytes, entries, ..place.clone() };
+                let next = ExportProgress { cursor: Some(page.cursor.clone()), bytes, entries, ..place.clone() };
                 let is_read = lines.take(&text, &next)?;
                 *place = next;
                 Ok(is_read)
@@ -206,7 +208,7 @@ impl Sink {
         }
     }
 
-    fn place(&self) -> &Place {
+    fn place(&self) -> &ExportProgress {
         match self {
             Self::Parts(parts) => &parts.kept,
             Self::Lines { place, .. } => place,
@@ -230,13 +232,14 @@ mod tests {
         let dir = tempfile::tempdir().expect("a folder");
         let (file, of) = (dir.path().join("trail.place"), dir.path().join("trail"));
         let first = Line::parse_from(["x", "--from", "7d"]).export;
-        Place { question: question_of(&first), ..Place::default() }.keep(&file).expect("kept");
+        ExportProgress { question: question_of(&first), ..ExportProgress::default() }.keep(&file).expect("kept");
         let mut later = Line::parse_from(["x", "--from", "7d"]).export;
         assert_ne!(later.filter.query(), first.filter.query(), "the clock goes on");
-        let place = Place::read(&file, &of, &question_of(&later)).expect("the same question").expect("a place");
+        let place =
+            ExportProgress::read(&file, &of, &question_of(&later)).expect("the same question").expect("a place");
         take_times(&mut later.filter, &place.question);
         assert_eq!(later.filter.query(), first.filter.query());
         let other = Line::parse_from(["x", "--from", "8d"]).export;
-        assert!(Place::read(&file, &of, &question_of(&other)).is_err());
+        assert!(ExportProgress::read(&file, &of, &question_of(&other)).is_err());
     }
 }

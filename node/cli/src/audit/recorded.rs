@@ -13,7 +13,7 @@ const LINES_MAX: usize = 5;
 
 /// A decision that a client received.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Told {
+pub struct ReceivedDecision {
     /// Request id that the client chose.
     pub request_id: String,
     /// Id of the decision, and so the place of its record.
@@ -50,7 +50,7 @@ pub struct Attempt {
 
 /// Checks that the audit trail holds every received decision exactly once and unchanged, and that
 /// no request id has two decisions.
-pub fn told_decisions_are_recorded_once(told: &[Told], recorded: &[Recorded]) -> Vec<String> {
+pub fn told_decisions_are_recorded_once(told: &[ReceivedDecision], recorded: &[Recorded]) -> Vec<String> {
     let mut by_request: BTreeMap<&str, Vec<&Recorded>> = BTreeMap::new();
     for record in recorded {
         by_request.entry(&record.request_id).or_default().push(record);
@@ -118,8 +118,8 @@ fn shortened(mut lines: Vec<String>) -> Vec<String> {
 mod tests {
     use super::*;
 
-    fn history() -> (Vec<Told>, Vec<Recorded>) {
-        let told = |n: u64| Told {
+    fn history() -> (Vec<ReceivedDecision>, Vec<Recorded>) {
+        let told = |n: u64| ReceivedDecision {
             request_id: format!("r{n}"),
             decision_id: format!("2.1.{n}"),
             verdict: Verdict::Allow,

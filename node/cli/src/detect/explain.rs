@@ -23,12 +23,12 @@ struct Report {
     detectors_version: u16,
     /// False if the text held too many decoys to be examined completely.
     complete: bool,
-    spans: Vec<Found>,
+    spans: Vec<ExplainedSpan>,
     normalised: Taken,
 }
 
 #[derive(Debug, Serialize)]
-struct Found {
+struct ExplainedSpan {
     #[serde(rename = "type")]
     kind: &'static str,
     detector: &'static str,
@@ -78,7 +78,7 @@ fn report_of(text: &str) -> Report {
     let offsets = byte_offsets(text);
     // Both ends are character boundaries, so the search finds them.
     let character = |byte: usize| offsets.binary_search(&byte).unwrap_or_else(|place| place);
-    let found = |span: &Span| Found {
+    let found = |span: &Span| ExplainedSpan {
         kind: label(span.detector),
         detector: name(span.detector),
         severity: span.severity,

@@ -15,20 +15,20 @@ pub const TEMPLATES: u64 = (TOOLS.len() * OPENINGS.len()) as u64;
 /// Minimum length of an action's free text, in bytes.
 const TEXT_BYTES: usize = 260;
 
-struct Tool {
+struct ActionTemplate {
     kind: ActionKind,
     name: &'static str,
     resource: &'static str,
     field: &'static str,
 }
 
-const fn tool(kind: ActionKind, name: &'static str, resource: &'static str, field: &'static str) -> Tool {
-    Tool { kind, name, resource, field }
+const fn tool(kind: ActionKind, name: &'static str, resource: &'static str, field: &'static str) -> ActionTemplate {
+    ActionTemplate { kind, name, resource, field }
 }
 
 use ActionKind::{CodeExecution, DataAccess, Delegation, Lifecycle, Message, ModelCall, ToolCall};
 
-const TOOLS: [Tool; 52] = [
+const TOOLS: [ActionTemplate; 52] = [
     tool(ToolCall, "search_direct_flight", "flight", "route"),
     tool(ToolCall, "search_connecting_flight", "flight", "route"),
     tool(ToolCall, "book_reservation", "reservation", "itinerary"),

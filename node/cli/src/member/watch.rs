@@ -14,7 +14,7 @@ use super::*;
 const WATCH_EVERY: Duration = Duration::from_secs(1);
 
 /// State of the cluster at one moment.
-struct Seen {
+struct ClusterView {
     members: MemberList,
     status: ClusterStatus,
     tasks: TaskList,
@@ -31,7 +31,7 @@ struct Event {
 
 /// An event with its time, as JSON.
 #[derive(Serialize)]
-struct Told<'e> {
+struct TimedEvent<'e> {
     at: &'e str,
     #[serde(flatten)]
     event: &'e Event,
@@ -61,7 +61,7 @@ pub async fn run(endpoint: &EndpointArgs, format: Format) -> anyhow::Result<()> 
         let at = when::time(when::now_ns());
         for event in &events {
             let line = match format {
-                Format::Json => serde_json::to_string(&Told { at: &at, event })?,
+                Format::Json => serde_json::to_string(&TimedEvent { at: &at, event })?,
                 Format::Table => output::harmless(&format!("{at}  {} {}", event.what, event.event)),
             };
             if !output::tell_line(&line)? {
@@ -72,8 +72,8 @@ pub async fn run(endpoint: &EndpointArgs, format: Format) -> anyhow::Result<()> 
     }
 }
 
-async fn look(doors: &mut Doors) -> anyhow::Result<Seen> {
-    Ok(Seen {
+async fn look(doors: &mut Doors) -> anyhow::Result<ClusterView> {
+    Ok(ClusterView {
         members: doors.call(ListMembers {}).await?,
         status: doors.call(GetStatus {}).await?,
         tasks: doors.call(ListTasks {}).await?,
@@ -84,7 +84,7 @@ fn event(what: impl Into<String>, event: impl Into<String>) -> Event {
     Event { what: what.into(), event: event.into() }
 }
 
-fn events(before: &Seen, now: &Seen) -> Vec<Event> {
+fn events(before: &ClusterView, now: &ClusterView) -> Vec<Event> {
     let mut found = Vec::new();
     for view in &now.members.members {
         let known = before.members.members.iter().find(|old| old.member.node == view.member.node);
@@ -165,7 +165,7 @@ mod tests {
 
     use super::*;
 
-    fn seen(nodes: &[(u64, MemberState, Option<u64>)], step: Option<MoveStep>) -> Seen {
+    fn seen(nodes: &[(u64, MemberState, Option<u64>)], step: Option<MoveStep>) -> ClusterView {
         let view = |(node, state, _): &(u64, MemberState, Option<u64>)| MemberView {
             member: Member {
                 node: NodeId(*node),
@@ -191,7 +191,7 @@ mod tests {
         };
         let (group, from, to) = (GroupId(5), vec![NodeId(3)], vec![NodeId(1), NodeId(4)]);
         let moves = step.map(|step| MoveView { group, from, to, step, waits: "soon".into() }).into_iter().collect();
-        Seen {
+        ClusterView {
             tasks: TaskList::default(),
             members: MemberList {
                 cluster_id: String::new(),
@@ -206,7 +206,7 @@ mod tests {
         }
     }
 
-    fn told(before: &Seen, now: &Seen) -> Vec<String> {
+    fn told(before: &ClusterView, now: &ClusterView) -> Vec<String> {
         events(before, now).into_iter().map(|event| format!("{} {}", event.what, event.event)).collect()
     }
 

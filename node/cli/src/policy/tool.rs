@@ -73,13 +73,13 @@ pub struct ListArgs {
 #[derive(Debug, Serialize)]
 struct Report {
     imported: Vec<String>,
-    untyped: Vec<Fault>,
+    untyped: Vec<ToolProblem>,
     /// The file, or the digest of the stored bundle.
     bundle: String,
 }
 
 #[derive(Debug, Serialize)]
-struct Fault {
+struct ToolProblem {
     tool: String,
     why: String,
 }
@@ -107,7 +107,8 @@ async fn import_file(args: ImportArgs, format: Format) -> anyhow::Result<()> {
     let after = tools.put_into(&before);
     Bundle::check(&after).map_err(|problems| unfit(&problems))?;
     let bundle = store(args.bundle.as_deref(), &args.endpoint, after).await?;
-    let untyped: Vec<Fault> = untyped.into_iter().map(|one| Fault { tool: one.tool, why: one.why }).collect();
+    let untyped: Vec<ToolProblem> =
+        untyped.into_iter().map(|one| ToolProblem { tool: one.tool, why: one.why }).collect();
     let report = Report { imported, untyped, bundle };
     print(&report, args.bundle.is_some(), format)?;
     left_out(&report)
@@ -234,7 +235,7 @@ mod tests {
     fn a_tool_that_was_left_out_makes_the_import_fail() {
         let report = |untyped: &str| Report {
             imported: vec!["books_pay".to_owned()],
-            untyped: vec![Fault { tool: untyped.to_owned(), why: String::new() }],
+            untyped: vec![ToolProblem { tool: untyped.to_owned(), why: String::new() }],
             bundle: String::new(),
         };
         assert!(left_out(&report("pay")).is_ok(), "only an argument has no type");

@@ -35,7 +35,7 @@ pub struct StatusArgs {
 
 /// The output as JSON.
 #[derive(Serialize)]
-struct Told<'a> {
+struct StatusOutput<'a> {
     #[serde(flatten)]
     verdict: &'a Verdict,
     #[serde(flatten)]
@@ -52,7 +52,7 @@ pub async fn run(args: StatusArgs, format: Format) -> anyhow::Result<()> {
     if client.origin().starts_with("https://") {
         verdict.next = verdict.next.map(|next| next.replace("curl 'http://", "curl --cacert CA_FILE 'https://"));
     }
-    format.print(&Told { verdict: &verdict, status: &status }, || print(&verdict, &status))?;
+    format.print(&StatusOutput { verdict: &verdict, status: &status }, || print(&verdict, &status))?;
     match verdict.exit {
         0 => Ok(()),
         _ => Err(stop(Exit::Unhealthy, verdict.sentence)),

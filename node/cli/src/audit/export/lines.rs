@@ -14,7 +14,7 @@ use serde_json::json;
 
 use nethical_protocol::api::EntryView;
 
-use super::place::{Place, Question, unwritten, with_suffix};
+use super::place::{ExportProgress, Question, unwritten, with_suffix};
 use super::{Form, ocsf};
 use crate::output::{Exit, stop};
 
@@ -37,12 +37,12 @@ impl Lines {
     /// # Errors
     /// If the path is a folder, the file belongs to another program or to another query, or the
     /// file is shorter than its place says.
-    pub fn open(path: &Path, question: Question) -> anyhow::Result<(Self, Place)> {
+    pub fn open(path: &Path, question: Question) -> anyhow::Result<(Self, ExportProgress)> {
         let refuse = |why: &str| Err(stop(Exit::Refused, format!("{} {why}", path.display())));
         if path.is_dir() {
             return refuse("is a folder, and lines go to a file; name a file, or ask for --lines parquet");
         }
-        let place = match Place::read(&place_file(path), path, &question)? {
+        let place = match ExportProgress::read(&place_file(path), path, &question)? {
             None if path.exists() => {
                 return refuse("is no export that can be gone on with; name another file, or remove it");
             }
@@ -50,7 +50,7 @@ impl Lines {
             None => {
                 // Keep the place first, so that a file whose first page fails is still known as an
                 // export.
-                let place = Place { question, ..Place::default() };
+                let place = ExportProgress { question, ..ExportProgress::default() };
                 place.keep(&place_file(path))?;
                 place
             }
@@ -66,7 +66,7 @@ impl Lines {
     }
 
     /// Writes a page of lines and records the place. Returns false if the output is closed.
-    pub fn take(&mut self, lines: &str, place: &Place) -> anyhow::Result<bool> {
+    pub fn take(&mut self, lines: &str, place: &ExportProgress) -> anyhow::Result<bool> {
         match self {
             Self::Standard => {
                 let mut out = std::io::stdout().lock();
@@ -136,13 +136,13 @@ mod tests {
         let path = dir.path().join("trail.ndjson");
         let question = vec![("lines".to_owned(), "ndjson".to_owned())];
         let (mut sink, place) = Lines::open(&path, question.clone()).expect("a new file");
-        let page = Place { cursor: Some("c1".into()), bytes: 6, entries: 1, ..place };
+        let page = ExportProgress { cursor: Some("c1".into()), bytes: 6, entries: 1, ..place };
         assert!(sink.take("first\n", &page).expect("written"));
         let Lines::File { file, .. } = &mut sink else { panic!("a file") };
         file.write_all(b"half a pa").expect("then the power went");
         let (mut sink, again) = Lines::open(&path, question.clone()).expect("the same file");
         assert_eq!(again, page);
-        assert!(sink.take("second\n", &Place { bytes: 13, entries: 2, ..again }).expect("written"));
+        assert!(sink.take("second\n", &ExportProgress { bytes: 13, entries: 2, ..again }).expect("written"));
         assert_eq!(fs::read_to_string(&path).expect("it reads"), "first\nsecond\n");
         assert!(Lines::open(&path, Vec::new()).is_err(), "another question");
         fs::write(&path, "short").expect("written");
@@ -161,7 +161,7 @@ mod tests {
         file.write_all(b"half a pa").expect("then the disk was full");
         let (mut sink, again) = Lines::open(&path, Question::new()).expect("the same file");
         assert_eq!(again, place);
-        assert!(sink.take("first\n", &Place { bytes: 6, entries: 1, ..again }).expect("written"));
+        assert!(sink.take("first\n", &ExportProgress { bytes: 6, entries: 1, ..again }).expect("written"));
         assert_eq!(fs::read_to_string(&path).expect("it reads"), "first\n");
     }
 }

@@ -15,7 +15,7 @@ use anyhow::Context;
 use nethical_protocol::api::EntryView;
 
 use super::columns::Columns;
-use super::place::{Place, Question, put, unwritten};
+use super::place::{ExportProgress, Question, put, unwritten};
 use crate::output::{Exit, stop};
 
 /// Rows of a part.
@@ -33,7 +33,7 @@ pub struct Parts {
     /// The cursor after the last page taken.
     cursor: Option<String>,
     /// The place after the last part written.
-    pub kept: Place,
+    pub kept: ExportProgress,
 }
 
 impl Parts {
@@ -48,7 +48,7 @@ impl Parts {
             return refuse("is no folder, and Parquet is written as a folder of parts; name another place".into());
         }
         fs::create_dir_all(dir).with_context(|| unwritten(dir))?;
-        let kept = match Place::read(&dir.join(PLACE), dir, &question)? {
+        let kept = match ExportProgress::read(&dir.join(PLACE), dir, &question)? {
             Some(kept) => kept,
             None if is_foreign(dir)? => {
                 return refuse(
@@ -56,7 +56,7 @@ impl Parts {
                 );
             }
             None => {
-                let place = Place { question, parts: Some(0), ..Place::default() };
+                let place = ExportProgress { question, parts: Some(0), ..ExportProgress::default() };
                 place.keep(&dir.join(PLACE))?;
                 place
             }
@@ -101,7 +101,7 @@ impl Parts {
     /// # Errors
     /// If the folder cannot be written. The rows then keep waiting.
     pub fn write(&mut self) -> anyhow::Result<()> {
-        let mut next = Place { cursor: self.cursor.clone(), ..self.kept.clone() };
+        let mut next = ExportProgress { cursor: self.cursor.clone(), ..self.kept.clone() };
         if self.waiting.rows > 0 {
             let (number, bytes) = (next.parts.unwrap_or(0), self.waiting.encode()?);
             put(&part(&self.dir, number), &bytes)?;

@@ -27,7 +27,7 @@ fn asked(question: &Question) -> Vec<&(String, String)> {
 
 /// The progress of an export.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Place {
+pub struct ExportProgress {
     /// The query, and the format of the entries.
     pub question: Question,
     /// The cursor after the last page written.
@@ -41,7 +41,7 @@ pub struct Place {
     pub parts: Option<u32>,
 }
 
-impl Place {
+impl ExportProgress {
     /// Reads the place in `file`; `None` if there is no such file.
     ///
     /// # Errors
@@ -99,14 +99,15 @@ mod tests {
         let dir = tempfile::tempdir().expect("a folder");
         let (file, of) = (dir.path().join("trail.place"), dir.path().join("trail"));
         let question = vec![("lines".to_owned(), "ndjson".to_owned())];
-        assert_eq!(Place::read(&file, &of, &question).expect("no file"), None);
-        let place = Place { question: question.clone(), cursor: Some("c".into()), bytes: 7, entries: 1, parts: None };
+        assert_eq!(ExportProgress::read(&file, &of, &question).expect("no file"), None);
+        let place =
+            ExportProgress { question: question.clone(), cursor: Some("c".into()), bytes: 7, entries: 1, parts: None };
         place.keep(&file).expect("kept");
-        assert_eq!(Place::read(&file, &of, &question).expect("it reads"), Some(place));
-        let error = Place::read(&file, &of, &Vec::new()).expect_err("another question").to_string();
+        assert_eq!(ExportProgress::read(&file, &of, &question).expect("it reads"), Some(place));
+        let error = ExportProgress::read(&file, &of, &Vec::new()).expect_err("another question").to_string();
         assert!(error.contains("ask the same (lines=ndjson)"), "{error}");
         fs::write(&file, "not a place").expect("written");
-        let error = Place::read(&file, &of, &question).expect_err("it does not read").to_string();
+        let error = ExportProgress::read(&file, &of, &question).expect_err("it does not read").to_string();
         assert!(error.contains("name another place"), "{error}");
     }
 }

@@ -28,12 +28,12 @@ pub struct Report {
     /// Number of segments that were checked against a seal.
     pub sealed: u64,
     /// The damaged segments.
-    pub damage: Vec<Found>,
+    pub damage: Vec<DamagedSegment>,
 }
 
 /// A damaged segment.
 #[derive(Debug, Serialize)]
-pub struct Found {
+pub struct DamagedSegment {
     /// The segment's folder.
     pub folder: String,
     /// The segment's group; 0 if unknown.
@@ -121,7 +121,7 @@ fn check_folder(folder: &Path, report: &mut Report) -> anyhow::Result<()> {
                 if let Some((from, last, why)) = fault {
                     let segment = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
                     let found = found(folder, Some(seal), from, Some(last), &why);
-                    report.damage.push(Found { segment, ..found });
+                    report.damage.push(DamagedSegment { segment, ..found });
                 }
             }
             None => end = check_unsealed(folder, first, &bytes.unwrap_or_default(), report),
@@ -153,7 +153,7 @@ fn check_unsealed(folder: &Path, first: u64, bytes: &[u8], report: &mut Report) 
             true => format!("{damage}, and intact records follow: this is no torn tail"),
             false => format!("{damage}; a torn tail of the segment that was written to is cut when the node starts"),
         };
-        report.damage.push(Found { segment: name(first), ..found(folder, None, leaf_index, None, &why) });
+        report.damage.push(DamagedSegment { segment: name(first), ..found(folder, None, leaf_index, None, &why) });
     }
     scan.next_index()
 }
@@ -185,11 +185,11 @@ fn name(first: u64) -> String {
     format!("{first:020}.seg")
 }
 
-fn found(folder: &Path, seal: Option<&SegmentSeal>, first: u64, last: Option<u64>, why: &str) -> Found {
+fn found(folder: &Path, seal: Option<&SegmentSeal>, first: u64, last: Option<u64>, why: &str) -> DamagedSegment {
     let (group, era) = seal.map_or((0, 0), |seal| (seal.meta.log.group.0, seal.meta.log.era));
     let segment = seal.map_or_else(|| name(first), |seal| seal.meta.file_name());
     let (folder, why) = (folder.display().to_string(), why.to_owned());
-    Found { folder, group, era, segment, first, last, why }
+    DamagedSegment { folder, group, era, segment, first, last, why }
 }
 
 fn print(report: &Report) -> anyhow::Result<()> {

@@ -85,9 +85,9 @@ pub fn tools(result: &str) -> Option<Vec<(String, &RawValue)>> {
         tools: Vec<&'a RawValue>,
     }
     #[derive(Deserialize)]
-    struct Tool {
+    struct ListedTool {
         name: String,
     }
     let List { tools } = serde_json::from_str(result).ok()?;
-    tools.into_iter().map(|raw| Some((serde_json::from_str::<Tool>(raw.get()).ok()?.name, raw))).collect()
+    tools.into_iter().map(|raw| Some((serde_json::from_str::<ListedTool>(raw.get()).ok()?.name, raw))).collect()
 }

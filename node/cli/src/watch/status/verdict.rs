@@ -25,7 +25,7 @@ pub struct Verdict {
 
 /// Judges the status that a node has collected.
 pub fn of(status: &ClusterStatus) -> Verdict {
-    let seen = Seen::new(status);
+    let seen = Triage::new(status);
     let sentence = match (seen.loss(), seen.governed()) {
         (Some(loss), governed) => format!("{loss}: {governed}"),
         (None, governed) => capitalised(&governed),
@@ -48,7 +48,7 @@ pub fn of_silence(tried: &[(String, String)]) -> Verdict {
 }
 
 /// A status, sorted by what matters.
-struct Seen<'a> {
+struct Triage<'a> {
     status: &'a ClusterStatus,
     gone: Vec<&'a NodeStatus>,
     unready: Vec<&'a NodeStatus>,
@@ -60,7 +60,7 @@ struct Seen<'a> {
     headless: Vec<&'a GroupStatus>,
 }
 
-impl<'a> Seen<'a> {
+impl<'a> Triage<'a> {
     fn new(status: &'a ClusterStatus) -> Self {
         let (partitions, others): (Vec<_>, Vec<_>) =
             status.groups.iter().partition(|group| GroupId(group.id).is_partition());
