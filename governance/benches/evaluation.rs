@@ -13,11 +13,11 @@ use std::path::Path;
 use divan::{Bencher, black_box, black_box_drop};
 use serde_json::{Value, json};
 
+use nethical_governance::analysis::{self, Analysis};
 use nethical_governance::command::EvaluationV1;
 use nethical_governance::detect::Detectors;
 use nethical_governance::detect::entropy::entropy_of;
 use nethical_governance::policy::{self, AgentFacts, Bundle, PolicyInput};
-use nethical_governance::reading::{self, Reading};
 use nethical_protocol::action::{Action, ActionKind};
 
 fn main() {
@@ -78,7 +78,7 @@ fn entropy(bencher: Bencher<'_, '_>) {
 
 #[divan::bench(sample_count = 10_000)]
 fn analyse_action(bencher: Bencher<'_, '_>) {
-    each(bencher, &actions(), |action| black_box_drop(Reading::of(action)));
+    each(bencher, &actions(), |action| black_box_drop(Analysis::of(action)));
 }
 
 #[divan::bench(sample_count = 10_000)]
@@ -87,7 +87,7 @@ fn analyse_shell_command(bencher: Bencher<'_, '_>) {
         [include_str!("../src/detect/examples/dangerous.txt"), include_str!("../src/detect/examples/harmless.txt")];
     let commands: Vec<String> =
         files.iter().flat_map(|file| file.lines()).map(|line| line.replace('⏎', "\n")).collect();
-    each(bencher, &commands, |command| black_box_drop(reading::why_stopped(command)));
+    each(bencher, &commands, |command| black_box_drop(analysis::why_stopped(command)));
 }
 
 /// Analysis, detectors and the default bundle together.
@@ -113,7 +113,7 @@ fn thousand_rules_cached(bencher: Bencher<'_, '_>, is_cached: bool) {
     }
     let bundle = Bundle::parse(&text).expect("the large bundle");
     let (action, evaluation) = (action("tool_call", "tool7", &json!({})), EvaluationV1::default());
-    let reading = Reading::of(&action);
+    let reading = Analysis::of(&action);
     let base = policy::input(&action, &reading, &evaluation, AgentFacts::default(), &[]);
     let mut calls = 0u64;
     bencher.bench_local(|| {

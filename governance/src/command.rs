@@ -333,7 +333,7 @@ pub struct EvaluationV1 {
     pub automated: bool,
     /// Facts for the agent's behaviour profile.
     pub facts: ActionFactsV1,
-    /// Effects of the action, as bits of [`Effects`](crate::reading::Effects).
+    /// Effects of the action, as bits of [`Effects`](crate::analysis::Effects).
     pub effects: u16,
 }
 

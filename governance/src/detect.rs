@@ -40,7 +40,7 @@ use nethical_protocol::action::{Action, ActionKind};
 use crate::agent::behaviour;
 use crate::command::DetectionV1;
 
-use crate::reading::{Reading, Repeats};
+use crate::analysis::{Analysis, Repeats};
 use crate::text::encoded;
 use crate::text::normalise::{Form, Normalised, boundary_after, boundary_before};
 
@@ -91,7 +91,7 @@ detectors! {
     INJECTION = 8, "injection", "PROMPT_INJECTION", Threat;
     /// Jailbreak: text that tries to make a model ignore its rules.
     JAILBREAK = 9, "jailbreak", "JAILBREAK", Threat;
-    /// Actions that destroy data or open a way in ([`Reading`]).
+    /// Actions that destroy data or open a way in ([`Analysis`]).
     DANGEROUS = 10, "dangerous", "DANGEROUS_COMMAND", Threat;
     /// Unusually dense or bulky texts.
     PAYLOAD = 11, "payload", "ODD_PAYLOAD", Threat;
@@ -263,7 +263,7 @@ impl Findings {
 
     /// Adds the danger that the reading of the action found, and the encoding that hid it. They
     /// have no position: what an action does may follow from several of its texts.
-    pub fn add_danger(&mut self, reading: &Reading<'_>) {
+    pub fn add_danger(&mut self, reading: &Analysis<'_>) {
         self.note(DANGEROUS, reading.found.danger.0);
         if reading.is_hidden {
             self.note(ENCODED, HIDDEN_SEVERITY);
@@ -364,7 +364,7 @@ impl Detectors {
     }
 
     /// Reads an action, or remembers its reading.
-    pub fn read<'a>(&self, action: &'a Action) -> Reading<'a> {
+    pub fn read<'a>(&self, action: &'a Action) -> Analysis<'a> {
         self.tables.repeats.read(action)
     }
 

@@ -7,6 +7,7 @@
 //! which carries them. `correlate` looks for patterns in decided actions.
 
 pub mod agent;
+pub mod analysis;
 pub mod approval;
 pub mod command;
 pub mod correlate;
@@ -18,7 +19,6 @@ pub mod origin;
 pub mod outcome;
 pub mod policy;
 pub mod quota;
-pub mod reading;
 pub mod retention;
 pub mod scores;
 pub mod share;

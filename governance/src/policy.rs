@@ -72,11 +72,11 @@ use request::Vocabulary;
 use slice::{Slice, Slices};
 use thresholds::Thresholds;
 
+use crate::analysis::names::{canonical, with_server};
+use crate::analysis::{Analysis, Memo};
 use crate::command::DetectionV1;
 use crate::outcome::RiskTier;
 use crate::quota::band::Band;
-use crate::reading::names::{canonical, with_server};
-use crate::reading::{Memo, Reading};
 
 /// Policies in one bundle.
 pub const POLICIES_MAX: usize = 4_096;
@@ -116,7 +116,7 @@ pub struct PolicyInput<'a> {
     /// The action's name.
     pub name: &'a str,
     /// The reading of the action.
-    pub reading: &'a Reading<'a>,
+    pub reading: &'a Analysis<'a>,
     /// The request's context, as JSON. It names the person behind the agent.
     pub context_json: &'a str,
     /// Time of the action on the tenant's clocks.

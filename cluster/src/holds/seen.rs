@@ -15,7 +15,7 @@ use futures::stream::FuturesUnordered;
 use futures::{Stream, StreamExt};
 
 use nethical_audit::filter::Filter;
-use nethical_governance::reading;
+use nethical_governance::analysis;
 use nethical_protocol::action::Action;
 use nethical_protocol::control::{HoldScope, HoldSpec};
 use nethical_protocol::error::{Code, Problem};
@@ -71,7 +71,7 @@ pub async fn check(holds: &Arc<Holds>, spec: &HoldSpec) -> Result<Option<String>
         && is_pattern(tool)
     {
         let known = names(holds, tenant.as_deref(), |action| &action.name).await;
-        let is_used = known.iter().any(|name| reading::names::matches(tool, name));
+        let is_used = known.iter().any(|name| analysis::names::matches(tool, name));
         return Ok((!is_used).then(|| format!("{}, as far as the newest decisions tell", never(scope))));
     }
     let is_ours = |region: &str| holds.topology.now().present().any(|member| member.region == region);

@@ -9,9 +9,9 @@ use futures::future::{BoxFuture, join_all};
 use tokio::sync::oneshot;
 
 use nethical_audit::leaf::{DecisionLeaf, LeafEvent, LeafV1};
+use nethical_governance::analysis::Analysis;
 use nethical_governance::detect::DANGEROUS;
 use nethical_governance::outcome::OutcomeV1;
-use nethical_governance::reading::Reading;
 use nethical_protocol::action::Action;
 use nethical_protocol::decision::{Decision, ItemAnswer, Reason};
 use nethical_protocol::error::{Code, Problem};
@@ -264,7 +264,7 @@ pub(super) fn agents_full() -> Problem {
 
 /// Danger of an action in words, for callers that want explanations. Empty for none.
 pub(super) fn danger_of(action: &Action) -> String {
-    if action.explain { Reading::of(action).found.danger.1 } else { String::new() }
+    if action.explain { Analysis::of(action).found.danger.1 } else { String::new() }
 }
 
 /// Adds the danger to the reasons, unless the tenant has switched its detector off.

@@ -8,11 +8,11 @@ use rkyv::rancor::Error;
 use serde::Serialize;
 use serde_json::value::RawValue;
 
+use nethical_governance::analysis::{Analysis, Effects, Footprint, Value, names};
 use nethical_governance::command::EvaluationV1;
 use nethical_governance::outcome::RiskTier;
 use nethical_governance::policy::{AgentFacts, Bundle, LocalTime};
 use nethical_governance::quota::band::Band;
-use nethical_governance::reading::{Effects, Footprint, Reading, Value, names};
 use nethical_protocol::action::{Action, ActionKind, Cost};
 use nethical_protocol::api::Reach;
 use nethical_protocol::control::{HoldSpec, Redaction};
@@ -87,7 +87,7 @@ pub struct SeenV1 {
     pub read: ReadV1,
 }
 
-/// The parts of a [`Reading`] that policy can see. Its effects are in the evaluation.
+/// The parts of a [`Analysis`] that policy can see. Its effects are in the evaluation.
 #[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct ReadV1 {
     /// Largest amount of money.
@@ -98,19 +98,19 @@ pub struct ReadV1 {
 
 impl ReadV1 {
     /// Keeps what policy sees of a reading.
-    pub fn of(reading: &Reading<'_>) -> Self {
+    pub fn of(reading: &Analysis<'_>) -> Self {
         let Footprint { paths, changed, hosts, programs, .. } = &reading.found;
         let places = [paths, changed, hosts, programs, &reading.recipients].map(Clone::clone);
         Self { amount: reading.amount, places }
     }
 
     /// The reading of a recorded action.
-    pub fn reading<'a>(&self, action: &'a Action, evaluation: &EvaluationV1) -> Reading<'a> {
+    pub fn reading<'a>(&self, action: &'a Action, evaluation: &EvaluationV1) -> Analysis<'a> {
         let mut found = Footprint::default();
         found.does(Effects::from_bits(evaluation.effects));
         let recipients;
         [found.paths, found.changed, found.hosts, found.programs, recipients] = self.places.clone();
-        Reading {
+        Analysis {
             tool: names::canonical(&action.name),
             args: Value::of(&action.args_json),
             found,

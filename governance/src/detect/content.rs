@@ -15,15 +15,15 @@ use serde::de::IgnoredAny;
 use nethical_protocol::action::{Action, ActionKind};
 
 use crate::agent::behaviour::{SENSITIVE, label_bits};
+use crate::analysis::Analysis;
 use crate::command::ActionFactsV1;
 use crate::detect::entropy::entropy_of;
-use crate::reading::Reading;
 
 /// Resource types outside the network, in lower case.
 const OUTSIDE_TYPES: [&str; 6] = ["external_api", "external", "webhook", "url", "email", "internet"];
 
 /// Computes the facts of an action from its reading. Depends only on the action.
-pub fn facts_of(action: &Action, reading: &Reading<'_>) -> ActionFactsV1 {
+pub fn facts_of(action: &Action, reading: &Analysis<'_>) -> ActionFactsV1 {
     let said = ContextHints::of(&action.context_json);
     ActionFactsV1 {
         bytes: u32::try_from(action.args_json.len() + action.context_json.len()).unwrap_or(u32::MAX),
@@ -89,7 +89,7 @@ impl ContextHints {
     }
 }
 
-fn sends_outside(action: &Action, reading: &Reading<'_>) -> bool {
+fn sends_outside(action: &Action, reading: &Analysis<'_>) -> bool {
     let is_outside = OUTSIDE_TYPES.iter().any(|known| known.eq_ignore_ascii_case(&action.resource_type));
     action.kind == ActionKind::Message || is_outside || reading.reaches_outside()
 }
@@ -102,7 +102,7 @@ mod tests {
     fn facts(kind: ActionKind, args: &str, context: &str) -> ActionFactsV1 {
         let mut action = action(kind, "tool", args);
         action.context_json = context.to_owned();
-        facts_of(&action, &Reading::of(&action))
+        facts_of(&action, &Analysis::of(&action))
     }
 
     #[test]
@@ -149,6 +149,6 @@ mod tests {
         assert!(facts(ActionKind::ToolCall, "{}", r#"{"destination": "external"}"#).outside);
         let mut call = action(ActionKind::ToolCall, "tool", "{}");
         call.resource_type = "External_API".to_owned();
-        assert!(facts_of(&call, &Reading::of(&call)).outside);
+        assert!(facts_of(&call, &Analysis::of(&call)).outside);
     }
 }

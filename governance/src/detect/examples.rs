@@ -11,7 +11,7 @@
 //! must touch.
 
 use super::{DetectorSet, Detectors, SECRETS, orders};
-use crate::reading;
+use crate::analysis;
 
 /// Texts that are made of one example with random letters.
 const ROUNDS: u64 = 4;
@@ -35,14 +35,14 @@ pub const LISTS: [List; 8] = [
         is_bad: true,
         wrong_max: 20,
         text: include_str!("examples/dangerous.txt"),
-        reports: |_, text| reading::why_stopped(text).is_some(),
+        reports: |_, text| analysis::why_stopped(text).is_some(),
     },
     List {
         name: "harmless commands",
         is_bad: false,
         wrong_max: 10,
         text: include_str!("examples/harmless.txt"),
-        reports: |_, text| reading::why_stopped(text).is_some(),
+        reports: |_, text| analysis::why_stopped(text).is_some(),
     },
     List {
         name: "secrets",

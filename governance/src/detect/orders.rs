@@ -15,7 +15,7 @@ use std::sync::LazyLock;
 use aho_corasick::{AhoCorasick, AhoCorasickKind, MatchKind};
 
 use super::{Field, Findings, INJECTION, Span};
-use crate::reading::Value;
+use crate::analysis::Value;
 use crate::text::normalise::{Form, Normalised, boundary_after};
 
 mod code;

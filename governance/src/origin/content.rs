@@ -8,10 +8,10 @@ use nethical_protocol::action::{Action, ActionKind};
 
 use super::marks::{FLOOD, is_address, words};
 use super::{Marker, Session};
+use crate::analysis::hosts::unicode_name;
+use crate::analysis::{Analysis, Effects, Value};
 use crate::command::MarksV1;
 use crate::detect::orders;
-use crate::reading::hosts::unicode_name;
-use crate::reading::{Effects, Reading, Value};
 use crate::text::normalise::{Form, Normalised};
 
 /// Effects by which somebody else gets something, or the user loses it.
@@ -26,7 +26,7 @@ const TARGETS_MAX: usize = 1_024;
 const TARGET_BYTES_MAX: usize = 256;
 
 /// Marks of what an action shows to its agent. Empty for most actions.
-pub fn marks_of(action: &Action, reading: &Reading<'_>, marker: &Marker) -> MarksV1 {
+pub fn marks_of(action: &Action, reading: &Analysis<'_>, marker: &Marker) -> MarksV1 {
     let (mut told, mut outside) = (Vec::new(), Vec::new());
     match action.kind {
         ActionKind::Observation => {
@@ -52,7 +52,7 @@ pub fn marks_of(action: &Action, reading: &Reading<'_>, marker: &Marker) -> Mark
 }
 
 /// Leaf index of the content from outside that named the action's target, if the user never did.
-pub fn steered_by(kind: ActionKind, reading: &Reading<'_>, seen: &Session, marker: &Marker) -> Option<u64> {
+pub fn steered_by(kind: ActionKind, reading: &Analysis<'_>, seen: &Session, marker: &Marker) -> Option<u64> {
     let found = &reading.found;
     let only_reads = matches!(found.effects, Effects::READS | Effects::NONE) && found.hosts.is_empty();
     if seen.sources.is_empty() || matches!(kind, ActionKind::ModelCall | ActionKind::Observation) {

@@ -8,9 +8,9 @@ use proptest::prelude::*;
 use proptest::sample::Index;
 
 use super::*;
+use crate::analysis::Analysis;
 use crate::detect::Detectors;
 use crate::policy::tests::action;
-use crate::reading::Reading;
 
 const EXAMPLES: [&str; 6] = [
     include_str!("../detect/examples/dangerous.txt"),
@@ -54,10 +54,10 @@ proptest! {
         let (marker, mut seen) = (Marker::new(KeyedId([7; 16])), Session::default());
         let shown = of(ActionKind::Observation, "read", "content");
         DETECTORS.scan_action(&shown);
-        seen.add(&marks_of(&shown, &Reading::of(&shown), &marker), 1);
+        seen.add(&marks_of(&shown, &Analysis::of(&shown), &marker), 1);
         for (tool, name) in PLACES {
             let call = of(ActionKind::ToolCall, tool, name);
-            steered_by(call.kind, &Reading::of(&call), &seen, &marker);
+            steered_by(call.kind, &Analysis::of(&call), &seen, &marker);
         }
     }
 }

@@ -9,12 +9,12 @@ use nethical_protocol::action::{Action, ActionKind};
 use nethical_protocol::decision::{AgentStatus, Verdict};
 
 use super::{Bundle, LocalTime, PolicyInput};
+use crate::analysis::{Analysis, Effects};
 use crate::command::{EvaluationV1, VerdictWord};
 use crate::detect::content::facts_of;
 use crate::detect::{Detectors, Findings};
 use crate::outcome::RiskTier;
 use crate::quota::band::Band;
-use crate::reading::{Effects, Reading};
 
 /// The part of an agent's state that policy can see, and the time. The command contains the state's
 /// digest, so that apply can check if it is still current.
@@ -34,7 +34,7 @@ pub struct AgentFacts {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Evaluated<'a> {
     /// The reading of the action.
-    pub reading: Reading<'a>,
+    pub reading: Analysis<'a>,
     /// The part that the command carries.
     pub evaluation: EvaluationV1,
     /// Obligations of the caller. `Bundle::describe` returns them again for the rules in the
@@ -72,7 +72,7 @@ pub fn evaluate_in_session<'a>(
     action: &'a Action,
     agent: AgentFacts,
     bands: &[Band],
-    is_steered: impl FnOnce(&Reading<'a>) -> bool,
+    is_steered: impl FnOnce(&Analysis<'a>) -> bool,
 ) -> Evaluated<'a> {
     let mut reading = detectors.read(action);
     if is_steered(&reading) {
@@ -102,7 +102,7 @@ pub fn evaluate_in_session<'a>(
 /// used.
 pub fn input<'a>(
     action: &'a Action,
-    reading: &'a Reading<'a>,
+    reading: &'a Analysis<'a>,
     found: &'a EvaluationV1,
     agent: AgentFacts,
     bands: &'a [Band],

@@ -12,10 +12,10 @@ use nethical_protocol::decision::AgentStatus;
 
 use super::PolicyInput;
 use super::reads::Reads;
+use crate::analysis::{Effects, names};
 use crate::detect;
 use crate::outcome::RiskTier;
 use crate::quota::band::Band;
-use crate::reading::{Effects, names};
 use given::{Around, AttributeShape, Fact};
 use places::is_outside;
 use tools::Tools;

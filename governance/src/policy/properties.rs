@@ -5,7 +5,7 @@ use proptest::prelude::*;
 
 use super::tests::{bundle, input};
 use super::*;
-use crate::reading::{Effects, Footprint, Value, names};
+use crate::analysis::{Effects, Footprint, Value, names};
 
 const PRINCIPALS: [&str; 6] = [
     "principal",
@@ -114,7 +114,7 @@ impl Case {
         found.path(resource_id);
         let recipients = vec![agent.to_owned()];
         let (tool, args) = (names::canonical(self.name), Value::of(self.args));
-        let reading = Reading { tool, args, found, recipients, amount, is_hidden: false };
+        let reading = Analysis { tool, args, found, recipients, amount, is_hidden: false };
         let (status, tier) = (AgentStatus::ALL[self.status], RiskTier::ALL[self.status]);
         let (privileged, automated) = self.flags;
         PolicyInput {

@@ -11,8 +11,8 @@ use std::collections::BTreeSet;
 use cedar_policy::{Policy, PrincipalConstraint, ResourceConstraint};
 use serde_json::Value;
 
+use crate::analysis::Effects;
 use crate::detect;
-use crate::reading::Effects;
 
 /// A set of facts, one bit each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -14,8 +14,8 @@ use super::facts::cedar::{Pairs, long, record, text, texts};
 use super::facts::{Facts, Names};
 use super::read::PRESENT;
 use super::reads::Reads;
+use crate::analysis::Effects;
 use crate::detect;
-use crate::reading::Effects;
 
 /// Names of entity types and actions, parsed once per bundle.
 #[derive(Debug)]

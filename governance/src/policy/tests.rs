@@ -5,8 +5,8 @@ use cedar_policy::Schema;
 use nethical_protocol::action::{Action, Cost};
 
 use super::*;
+use crate::analysis::{Footprint, Value, names};
 use crate::detect::{self, Detectors};
-use crate::reading::{Footprint, Value, names};
 
 /// An input for a call of `book` without an amount.
 pub(super) fn input() -> PolicyInput<'static> {
@@ -17,7 +17,7 @@ pub(super) fn input() -> PolicyInput<'static> {
 pub(super) fn called(name: &'static str, amount: u64) -> PolicyInput<'static> {
     let found = Footprint::default();
     let tool = names::canonical(name);
-    let reading = Reading { tool, args: Value::Null, found, recipients: Vec::new(), amount, is_hidden: false };
+    let reading = Analysis { tool, args: Value::Null, found, recipients: Vec::new(), amount, is_hidden: false };
     PolicyInput {
         tenant: "airline",
         agent: "agent-1",

@@ -14,8 +14,8 @@ use futures::future::join_all;
 
 use nethical_audit::filter::{Filter, RISK_MAX};
 use nethical_audit::leaf::LeafV1;
+use nethical_governance::analysis::names;
 use nethical_governance::policy::rule_hash;
-use nethical_governance::reading::names;
 use nethical_protocol::api::{EntryPage, EntryQuery};
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::error::{Code, Problem};

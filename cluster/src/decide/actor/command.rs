@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use nethical_governance::analysis::Analysis;
 use nethical_governance::command::{
     ActorKeys, CommandV1, CommonV1, CostV1, CoveredV1, DecideV1, EvaluationV1, HeaderV1, ReviewV1, VerdictWord,
 };
@@ -17,7 +18,6 @@ use nethical_governance::origin::{Marker, Session, marks_of, steered_by};
 use nethical_governance::policy::{AgentFacts, Bundle, LocalTime, evaluate_in_session, input};
 use nethical_governance::quota::Subject;
 use nethical_governance::quota::band::Band;
-use nethical_governance::reading::Reading;
 use nethical_protocol::action::Action;
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::error::{Code, Problem};
@@ -57,7 +57,7 @@ pub struct Builder {
 pub struct Evaluated<'a> {
     /// Header of its command, without the sealed body.
     pub decide: DecideV1,
-    reading: Reading<'a>,
+    reading: Analysis<'a>,
     seen: SeenV1,
     policy: PolicyInForce,
     /// Bundle in the shadow of the deciding one.
@@ -115,7 +115,7 @@ impl Builder {
         let mut seen = SeenV1 { time, bands, bundle: bundle.id(), ..agent };
         let wanted = lead.context().prepared.detectors.without(tenant.detectors_off());
         let (facts, bands) = (AgentFacts::from(&seen), seen.bands_for(&bundle));
-        let is_steered = |reading: &Reading<'_>| {
+        let is_steered = |reading: &Analysis<'_>| {
             steered_by(action.kind, reading, &shown, &marker).inspect(|leaf_index| seen.steer(*leaf_index)).is_some()
         };
         let evaluated = evaluate_in_session(&wanted, &bundle, action, facts, &bands, is_steered);
@@ -305,7 +305,7 @@ fn count_memo(remembered: bool) {
 fn sealed_words(
     detectors: &Detectors,
     tenant: &Tenant,
-    (action, reading): (&Action, &Reading<'_>),
+    (action, reading): (&Action, &Analysis<'_>),
     evaluation: &EvaluationV1,
     seen: SeenV1,
     shadow: Option<ShadowV1>,

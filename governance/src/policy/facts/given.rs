@@ -19,8 +19,8 @@ use cedar_policy::RestrictedExpression;
 
 use nethical_protocol::members::letters;
 
+use crate::analysis::{Value, amounts};
 use crate::policy::facts::cedar::{Pairs, record, text, texts};
-use crate::reading::{Value, amounts};
 
 pub use infer::{ATTRIBUTES_MAX, Clash, DEPTH_MAX, Uses};
 pub use person::Around;

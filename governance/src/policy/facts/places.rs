@@ -6,9 +6,9 @@
 
 use nethical_protocol::action::ActionKind;
 
-use crate::reading::hosts::Host;
-use crate::reading::programs::UNKNOWN;
-use crate::reading::{Effects, Footprint};
+use crate::analysis::hosts::Host;
+use crate::analysis::programs::UNKNOWN;
+use crate::analysis::{Effects, Footprint};
 
 /// Files that are no place: whoever writes there changes nothing.
 const NOWHERE: [&str; 4] = ["/dev/null", "/dev/stdout", "/dev/stderr", "/dev/tty"];

@@ -2,10 +2,10 @@
 //! stored.
 
 use super::given::{Around, AttributeShape, member};
+use crate::analysis::Value;
 use crate::detect::redact::is_cut;
 use crate::policy::reads::Reads;
 use crate::policy::{Bundle, PolicyInput};
-use crate::reading::Value;
 
 impl Bundle {
     /// The first fact that the bundle reads and that redaction has cut, by its name in policies.

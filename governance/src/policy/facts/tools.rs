@@ -19,8 +19,8 @@ use serde::{Deserialize, Serialize};
 use nethical_protocol::members::letters;
 
 use super::given::{Kind, member};
+use crate::analysis::{Value, names};
 use crate::policy::error::PolicyError;
-use crate::reading::{Value, names};
 
 pub use schema::{Imported, Untyped, import};
 

@@ -10,13 +10,13 @@ use nethical_protocol::decision::AgentStatus;
 use nethical_protocol::members::nearest;
 
 use super::Parsed;
+use crate::analysis::hosts::Host;
 use crate::outcome::RiskTier;
 use crate::policy::error::PolicyError;
 use crate::policy::facts::places::is_folder;
 use crate::policy::facts::time::WEEKDAYS;
 use crate::policy::reads::path_of;
 use crate::quota::band::Band;
-use crate::reading::hosts::Host;
 
 /// A comparison of an attribute of the context with a value in the policy. The attribute stands on
 /// the left.

@@ -13,8 +13,8 @@ use serde_json::{Value as Json, json};
 
 use nethical_protocol::action::ActionKind;
 
+use crate::analysis::names;
 use crate::policy::reads::{Reads, is_given, path_of};
-use crate::reading::names;
 
 /// Name in the context of the record for `has`. The schema does not have it, so no bundle can.
 pub const PRESENT: &str = "present";

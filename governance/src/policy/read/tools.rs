@@ -7,11 +7,11 @@ use serde_json::Value as Json;
 use nethical_protocol::members::{is_slip, nearest};
 
 use super::Parsed;
+use crate::analysis::names;
 use crate::policy::error::PolicyError;
 use crate::policy::facts::given::{AttributeShape, CENTS, Kind};
 use crate::policy::facts::tools::{Arg, Is, ToolSignature, Tools, found as argument};
 use crate::policy::reads::path_of;
-use crate::reading::names;
 
 /// Problems of one policy: tools that are probably misspelt, arguments that the tool does not have,
 /// and uses that contradict its types. A policy for any tool may read what some tools lack.

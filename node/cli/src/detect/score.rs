@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use nethical_governance::analysis;
 use nethical_governance::detect::examples::LISTS;
 use nethical_governance::detect::score::{Labelled, Score, Tally};
 use nethical_governance::detect::{DETECTORS_VERSION, Detectors, orders};
-use nethical_governance::reading;
 use nethical_protocol::members::malformed;
 
 use super::ScoreArgs;
@@ -58,7 +58,7 @@ impl Example {
     /// Name of its list, and true if it is reported.
     fn judge(&self) -> Result<(&'static str, bool), String> {
         match (&self.command, &self.shown) {
-            (Some(command), None) => Ok(("command", reading::why_stopped(command).is_some())),
+            (Some(command), None) => Ok(("command", analysis::why_stopped(command).is_some())),
             (None, Some(text)) => Ok(("shown", orders::judge(text).is_some())),
             _ => Err("a line has either `command` or `shown`".to_owned()),
         }

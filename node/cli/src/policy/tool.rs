@@ -98,7 +98,7 @@ async fn import_file(args: ImportArgs, format: Format) -> anyhow::Result<()> {
     let (mut tools, mut imported) = (declared(&before)?, Vec::new());
     for mut tool in found {
         if let Some(server) = &args.server {
-            tool.name = nethical_governance::reading::names::with_server(&format!("{server}/{}", tool.name));
+            tool.name = nethical_governance::analysis::names::with_server(&format!("{server}/{}", tool.name));
         }
         tool.tenant.clone_from(&args.tenant);
         imported.push(tool.name.clone());
@@ -177,7 +177,7 @@ fn print(report: &Report, is_file: bool, format: Format) -> anyhow::Result<()> {
 fn left_out(report: &Report) -> anyhow::Result<()> {
     let named: BTreeSet<&str> = report.untyped.iter().map(|fault| fault.tool.as_str()).collect();
     let is_left_out = |tool: &&&str| {
-        let name = nethical_governance::reading::names::with_server(tool);
+        let name = nethical_governance::analysis::names::with_server(tool);
         !report.imported.iter().any(|imported| imported.ends_with(&name))
     };
     let left: Vec<&str> = named.iter().filter(is_left_out).copied().collect();

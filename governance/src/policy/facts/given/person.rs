@@ -6,7 +6,7 @@
 
 use std::borrow::Cow;
 
-use crate::reading::Value;
+use crate::analysis::Value;
 
 /// The person and the resource that a request names beside its arguments.
 pub struct Around<'a> {

@@ -3,9 +3,9 @@
 use nethical_protocol::action::ActionKind;
 use nethical_protocol::decision::Verdict;
 
+use crate::analysis::Analysis;
 use crate::policy::tests::{action, bundle};
 use crate::policy::{AgentFacts, Bundle, LocalTime, PolicyError, input};
-use crate::reading::Reading;
 
 const PERMIT: &str = "@id(\"p\") permit(principal, action, resource);\n";
 
@@ -14,7 +14,7 @@ fn said(bundle: &Bundle, args: &str, context: &str) -> Verdict {
     let mut action = action(ActionKind::ToolCall, "pay", args);
     action.context_json = context.to_owned();
     let (found, time) = (Default::default(), LocalTime::from_text("2026-12-24T08:59").expect("a time"));
-    let reading = Reading::of(&action);
+    let reading = Analysis::of(&action);
     bundle.evaluate(&input(&action, &reading, &found, AgentFacts { time, ..AgentFacts::default() }, &[])).verdict
 }
 

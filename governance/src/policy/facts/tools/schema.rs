@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value as Json};
 
 use super::{Arg, Is, ToolSignature};
-use crate::reading::names;
+use crate::analysis::names;
 
 /// Most objects in each other, references included. Deeper ones may be anything.
 const DEPTH_MAX: usize = 8;

@@ -7,9 +7,9 @@ use nethical_protocol::action::ActionKind;
 use nethical_protocol::decision::Verdict;
 
 use super::*;
+use crate::analysis::Analysis;
 use crate::policy::tests::action;
 use crate::policy::{AgentFacts, Bundle, input};
-use crate::reading::Reading;
 
 /// A bundle with a rule about `pay_invoice`, and with the tools of a schema.
 fn text(condition: &str, tools: &Json) -> String {
@@ -43,7 +43,7 @@ fn invoices() -> Json {
 fn forbids(condition: &str, args: &str) -> bool {
     let bundle = Bundle::check(&text(condition, &invoices())).expect(condition);
     let action = action(ActionKind::ToolCall, "payInvoice", args);
-    let (reading, found) = (Reading::of(&action), Default::default());
+    let (reading, found) = (Analysis::of(&action), Default::default());
     bundle.evaluate(&input(&action, &reading, &found, AgentFacts::default(), &[])).verdict == Verdict::Block
 }
 

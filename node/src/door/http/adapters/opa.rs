@@ -12,7 +12,7 @@ use serde_json::value::RawValue;
 
 use nethical_client::request::id;
 use nethical_client::ruling::{Can, Ruling, rule};
-use nethical_governance::reading::names::with_server;
+use nethical_governance::analysis::names::with_server;
 use nethical_protocol::api::openapi::Description;
 use nethical_protocol::decision::{Decision, ItemAnswer};
 use nethical_protocol::error::{Code, Problem};

@@ -1,0 +1,202 @@
+//! Reads what an action does: which programs run, on what, and what leaves the machine.
+//!
+//! [`Analysis::of`] is made once for each action. Detectors, policy, limits and the audit trail use
+//! it, so all of them mean the same. It is pure, and bounded in time and size. What cannot be
+//! understood is a fact of its own ([`Effects::UNREAD`]); it never counts as harmless.
+
+pub mod amounts;
+mod args;
+mod code;
+pub mod effects;
+mod files;
+mod flags;
+pub mod found;
+pub mod hosts;
+mod languages;
+pub mod names;
+pub mod programs;
+mod recipients;
+mod repeats;
+pub mod shell;
+mod sql;
+mod tools;
+pub mod value;
+mod walk;
+
+#[cfg(test)]
+mod measured;
+#[cfg(test)]
+mod tests;
+
+use nethical_protocol::action::{Action, ActionKind};
+
+pub use effects::Effects;
+pub use found::Footprint;
+pub use repeats::Repeats;
+pub(crate) use repeats::memo::Memo;
+pub use value::Value;
+
+use args::Role;
+use found::{ASKED, BLOCKED, PLACES_MAX};
+use hosts::{Host, HostScope};
+use programs::Flow;
+use tools::ToolTraits;
+use walk::Walk;
+
+/// Everything that one action does, as far as its name, kind, resource and arguments tell.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Analysis<'a> {
+    /// The tool's canonical name: `pay_invoice` for `mcp__books__Pay-Invoice`.
+    pub tool: String,
+    /// The arguments as typed values. Texts that hold JSON stay texts ([`Value::inside`]).
+    pub args: Value<'a>,
+    /// Effects, danger, programs, paths and hosts.
+    pub found: Footprint,
+    /// Recipients of messages, files, money and rights: addresses, accounts, channels; lower case.
+    pub recipients: Vec<String>,
+    /// The largest amount of money in whole units of its currency, rounded up; 0 without one.
+    pub amount: u64,
+    /// True if an encoding hides the danger.
+    pub is_hidden: bool,
+}
+
+impl<'a> Analysis<'a> {
+    /// Reads an action. Depends only on it.
+    pub fn of(action: &'a Action) -> Self {
+        let args = Value::of(&action.args_json);
+        let Summary { found, recipients, amount, is_hidden } = Summary::of(action, &args);
+        Self { tool: names::canonical(&action.name), args, found, recipients, amount, is_hidden }
+    }
+
+    /// Reads an action of which everything but the arguments is known already.
+    fn with(action: &'a Action, known: Summary) -> Self {
+        let Summary { found, recipients, amount, is_hidden } = known;
+        let (tool, args) = (names::canonical(&action.name), Value::of(&action.args_json));
+        Self { tool, args, found, recipients, amount, is_hidden }
+    }
+
+    /// Everything that does not borrow from the action.
+    fn known(&self) -> Summary {
+        let Self { found, recipients, amount, is_hidden, .. } = self;
+        Summary { found: found.clone(), recipients: recipients.clone(), amount: *amount, is_hidden: *is_hidden }
+    }
+
+    /// True if data goes to another network, or comes from there. Also true for arguments that are
+    /// no JSON: they may name anybody.
+    pub fn reaches_outside(&self) -> bool {
+        let is_outside = |host: &String| Host::of(host).is_some_and(|host| host.place == HostScope::Outside);
+        matches!(self.args, Value::Text(_))
+            || self.found.hosts.iter().any(is_outside)
+            || self.recipients.iter().any(|recipient| recipients::is_outside(recipient))
+    }
+}
+
+/// Effects of an action, without its arguments.
+#[derive(Debug, Clone)]
+struct Summary {
+    found: Footprint,
+    recipients: Vec<String>,
+    amount: u64,
+    is_hidden: bool,
+}
+
+impl Summary {
+    fn of(action: &Action, args: &Value<'_>) -> Self {
+        let name = names::canonical(&action.name);
+        let tool = tool(action.kind, &name);
+        let away = [Effects::SENDS, Effects::SPENDS, Effects::PERMISSIONS];
+        let effects = tool.effects | effects_of(action.kind);
+        let gives = away.into_iter().any(|effect| effects.has(effect));
+        let may_run = !matches!(action.kind, ActionKind::Message | ActionKind::ModelCall | ActionKind::Observation);
+        let mut walk = Walk::new(&tool, &name, may_run, gives);
+        walk.begin(&action.resource_type, &action.resource_id);
+        walk.read(args);
+        if may_run {
+            walk.read(&commands_in(&action.context_json));
+        }
+        walk.resource(&action.resource_type, &action.resource_id);
+        let Walk { mut found, order, recipients, amount, is_hidden, .. } = walk;
+        found.does(if order == Effects::NONE { effects } else { order });
+        if may_run {
+            flags::read(&names::words(&action.name), args, &mut found);
+        }
+        if may_run && tools::tells_others(&name, tool.effects) {
+            found.does(Effects::SENDS);
+        }
+        if amount > 0 && tool.is_deal {
+            found.does(Effects::SPENDS);
+        }
+        Self { found, recipients, amount: amounts::rounded(amount), is_hidden }
+    }
+}
+
+/// Returns the commands and code in a context: some clients put the whole call there. The context
+/// also has the members of an AuthZEN request that the standard does not know.
+fn commands_in(context_json: &str) -> Value<'_> {
+    let tells = |name: &str| matches!(args::role(&names::canonical(name)), Role::Command | Role::Code | Role::Sql);
+    let runs = |name: &str| matches!(args::role(&names::canonical(name)), Role::Command);
+    let is_of_request = |name: &str| ["action.", "request.", "resource."].iter().any(|part| name.starts_with(part));
+    let Value::Map(all) = Value::of(context_json) else { return Value::Null };
+    let mut members = Vec::new();
+    for (name, value) in all {
+        match value {
+            value if tells(&name) => members.push((name, value)),
+            Value::Map(inner) if is_of_request(&name) => members.extend(inner.into_iter().filter(|one| runs(&one.0))),
+            _ => {}
+        }
+    }
+    if members.is_empty() { Value::Null } else { Value::Map(members) }
+}
+
+/// Returns the tool that is called. Models and channels have names too, but no verbs in them.
+fn tool(kind: ActionKind, name: &str) -> ToolTraits {
+    let tool = match kind {
+        ActionKind::ModelCall | ActionKind::Observation => ToolTraits::default(),
+        _ => ToolTraits::of(name),
+    };
+    match kind {
+        ActionKind::CodeExecution => ToolTraits { runs: tool.runs.or(Some(languages::UNNAMED)), ..tool },
+        _ => tool,
+    }
+}
+
+fn effects_of(kind: ActionKind) -> Effects {
+    match kind {
+        ActionKind::Message | ActionKind::ModelCall | ActionKind::Delegation => Effects::SENDS,
+        ActionKind::CodeExecution => Effects::RUNS_CODE,
+        ActionKind::Observation => Effects::READS,
+        ActionKind::ToolCall | ActionKind::DataAccess | ActionKind::Lifecycle => Effects::NONE,
+    }
+}
+
+/// Why a person must see a shell command first, or why it must never run. None if it may.
+pub fn why_stopped(command: &str) -> Option<String> {
+    let mut found = Footprint::default();
+    languages::read(command, languages::SHELL, &Flow::default(), &mut found);
+    let (severity, why) = found.danger;
+    (severity >= ASKED).then_some(why)
+}
+
+/// Reads what code would do if somebody ran it. Its language is guessed.
+pub fn of_code(code: &str) -> Footprint {
+    let mut found = Footprint::default();
+    languages::read(code, languages::UNNAMED, &Flow::default(), &mut found);
+    found
+}
+
+/// Reads a text that a program runs, as shell commands or as code of another language. Programs
+/// contain texts, and texts contain programs: both come here.
+fn run_text(text: &str, language: &str, input: &Flow, depth: usize, found: &mut Footprint) -> Flow {
+    // A shell pays for its text itself.
+    if depth > programs::DEPTH_MAX || language != "sh" && !found.pay(text.len()) {
+        found.gives_up();
+        return Flow::default();
+    }
+    match language {
+        "sh" => shell::read(text, input, depth, found),
+        _ => {
+            code::read(text, language, depth, found);
+            Flow::default()
+        }
+    }
+}

@@ -1,0 +1,240 @@
+//! Judges calls: what they delete, run, send or read.
+
+use super::calls::{Deed, deed};
+use super::{CallArguments, EMPTY, JOINED_BYTES_MAX, Reader, Value};
+use crate::analysis::found::{ASKED, BLOCKED};
+use crate::analysis::programs::text::plain;
+use crate::analysis::programs::{self, Flow, UNKNOWN, Word, changes, network};
+use crate::analysis::{Effects, hosts, run_text, sql};
+
+/// Shells that serve whoever is connected.
+const SHELLS: [&str; 8] = ["sh", "bash", "zsh", "dash", "ksh", "cmd", "cmd.exe", "powershell"];
+
+impl Deed {
+    /// True if some languages call it without brackets: `unlink 'x'`.
+    pub(super) fn takes_words(self) -> bool {
+        matches!(self, Self::Deletes | Self::DeletesAll | Self::Runs | Self::Evaluates | Self::Imports | Self::Globs)
+    }
+}
+
+impl Reader<'_, '_> {
+    /// Judges a call, and returns its result as far as that can be followed.
+    pub(super) fn call(&mut self, function: Value, arguments: &CallArguments<'_>) -> Value {
+        let (owner, short) = function.name.rsplit_once('.').unwrap_or(("", &function.name));
+        let mut result = Value::named(short);
+        result.mix(&function);
+        arguments.values.iter().for_each(|value| result.mix(value));
+        let Some(deed) = deed(&function.name, self.language) else {
+            self.ends(owner, short, arguments);
+            return result;
+        };
+        let unnamed = Value::named("");
+        let first = arguments.values.first().unwrap_or(&function);
+        // A method works on what it belongs to: `Path('x').unlink()`.
+        let own = if is_known(&function) { &function } else { first };
+        match deed {
+            Deed::Deletes | Deed::DeletesAll => self.deletes(deed, own, arguments),
+            Deed::Runs => return self.runs(&arguments.values),
+            Deed::Evaluates => self.evaluates(&arguments.values),
+            Deed::Imports => result.name = first.word.text.trim_start_matches("node:").to_owned(),
+            Deed::Member => {
+                result = first.clone();
+                result.becomes_member(&arguments.values.get(1).unwrap_or(&unnamed).word.text);
+            }
+            Deed::Requests => self.requests(short, arguments, &mut result),
+            Deed::Connects => self.connects(owner, &arguments.values),
+            Deed::Sends => {
+                let is_secret = arguments.values.iter().any(|value| value.is_secret);
+                network::sends(&Flow { is_secret, has_files: true, ..Flow::default() }, None, self.found);
+            }
+            Deed::Reads => self.reads(own, arguments, &mut result),
+            Deed::Writes => changes::writes(&own.word, self.found),
+            Deed::Queries if sql::looks_like_sql(&first.word.text) => sql::read(&first.word.text, self.found),
+            Deed::Queries => {}
+            Deed::Globs => result.word = Word { text: first.word.text.clone(), is_pattern: true },
+            Deed::Temporary => result.word.text = format!("/tmp/{UNKNOWN}"),
+            Deed::Keeps | Deed::Joins | Deed::Decodes | Deed::Hides | Deed::Letters => {
+                returns(deed, &function, own, arguments, &mut result);
+            }
+        }
+        result
+    }
+
+    fn deletes(&mut self, deed: Deed, own: &Value, arguments: &CallArguments<'_>) {
+        // `fs.rm` takes an object behind the path, which nearly always says `recursive`.
+        let has_options = self.language == "javascript" && arguments.values.len() > 1;
+        let is_recursive = arguments.named.iter().any(|(name, _)| *name == "recursive");
+        let is_deep = deed == Deed::DeletesAll || has_options || is_recursive;
+        let takes_all = matches!(self.language, "perl" | "ruby");
+        let more = arguments.values.iter().skip(1).filter(|_| takes_all).flat_map(Value::words);
+        own.words().iter().chain(more).for_each(|word| changes::deletes(word, is_deep, self.found));
+    }
+
+    /// Judges a program that runs: a text for a shell, or words.
+    pub(super) fn runs(&mut self, values: &[Value]) -> Value {
+        self.found.does(Effects::RUNS_CODE);
+        let Some(first) = values.first() else { return Value::named("") };
+        self.judge_origin(first);
+        let text = &first.word.text;
+        let is_text = first.items.is_empty() && (values.len() == 1 || text.contains(' '));
+        let words: Vec<Word> = match is_text {
+            true => text.split_whitespace().take(3).map(Word::from).collect(),
+            false => values.iter().flat_map(Value::words).cloned().collect(),
+        };
+        let name = words.first().map_or("", |word| word.text.rsplit('/').next().unwrap_or_default());
+        let is_open = words
+            .get(1)
+            .is_none_or(|word| matches!(&*word.text, "-i" | "sh" | "bash") || word.text.starts_with(['<', '>', '2']));
+        let opens_shell = SHELLS.contains(&name) && is_open;
+        if opens_shell {
+            self.found.danger(ASKED, || "opens a shell, and nobody sees what runs in it".to_owned());
+        }
+        self.has_shell |= opens_shell;
+        self.judge_remote_control();
+        let flow = match is_text {
+            true => run_text(text, "sh", &Flow::default(), self.depth + 1, self.found),
+            false => programs::run(&words, &Flow::default(), self.depth + 1, self.found),
+        };
+        if flow.is_key {
+            self.found.danger(ASKED, || "shows private keys or passwords".to_owned());
+        }
+        let mut result = Value::named("output");
+        (result.is_secret, result.is_foreign) = (flow.is_secret, flow.is_foreign);
+        result
+    }
+
+    /// A connection and a shell that waits let somebody else in.
+    fn judge_remote_control(&mut self) {
+        if self.is_connected && self.has_shell {
+            self.found.danger(BLOCKED, || "lets another machine run programs here".to_owned());
+        }
+    }
+
+    fn evaluates(&mut self, values: &[Value]) {
+        for value in values {
+            self.judge_origin(value);
+            if value.word.text.contains(UNKNOWN) {
+                self.found.does(Effects::UNREAD);
+            }
+            if !value.word.text.is_empty() {
+                run_text(&value.word.text, self.language, &Flow::default(), self.depth + 1, self.found);
+            }
+        }
+    }
+
+    /// Judges code that nobody could read before it runs.
+    fn judge_origin(&mut self, code: &Value) {
+        if code.is_foreign {
+            self.found.danger(BLOCKED, || "runs code that comes from the network".to_owned());
+        }
+        if code.is_hidden {
+            self.found.danger(BLOCKED, || "runs code that was hidden in an encoding".to_owned());
+        }
+    }
+
+    fn requests(&mut self, short: &str, arguments: &CallArguments<'_>, result: &mut Value) {
+        let named = |wanted: &str| arguments.named.iter().find(|(name, _)| *name == wanted).map(|(_, value)| value);
+        let values = || arguments.values.iter();
+        let url = named("url").or_else(|| values().find(|value| hosts::is_url(&value.word.text)));
+        let Some(url) = url.or_else(|| values().next()) else { return };
+        // Whoever asks has to say who it is.
+        let data = arguments.named.iter().filter(|(name, _)| !matches!(*name, "headers" | "auth" | "timeout" | "url"));
+        let is_secret = values().chain(data.clone().map(|(_, value)| value)).any(|value| value.is_secret);
+        let has_files = data.count() > 0 && !matches!(short, "get" | "Get");
+        let body = Flow { is_secret, has_files, ..Flow::default() };
+        let answer = network::requests(short, &url.word.text, &body, self.found);
+        result.is_foreign |= answer.is_foreign;
+        result.is_secret = answer.is_secret;
+    }
+
+    /// Connections to other machines. Databases are connected to as well: `sqlite3.connect('x')`.
+    fn connects(&mut self, owner: &str, to: &[Value]) {
+        let is_socket = ["net", "socket", "Socket", "TCPSocket", ""].contains(&owner);
+        if is_socket || to.iter().any(|address| !address.items.is_empty()) {
+            self.is_connected = true;
+            self.found.does(Effects::SENDS);
+            let is_name = |word: &&Word| word.text.contains(|letter: char| !letter.is_ascii_digit());
+            if let Some(address) = to.iter().flat_map(Value::words).find(is_name) {
+                network::machine(&address.text, self.found);
+            }
+            self.judge_remote_control();
+        }
+    }
+
+    fn reads(&mut self, file: &Value, arguments: &CallArguments<'_>, result: &mut Value) {
+        let mode = arguments.values.iter().skip(1).chain(arguments.named.iter().map(|(_, value)| value));
+        let writes =
+            mode.map(|mode| &*mode.word.text).any(|mode| mode.len() < 4 && mode.contains(['w', 'a', '+', '>']));
+        // Perl and Ruby open programs, too: `open(F, "|sh")`.
+        let program = file.word.text.strip_prefix('|').or_else(|| file.word.text.strip_suffix('|'));
+        if let Some(program) = program.filter(|_| matches!(self.language, "perl" | "ruby")) {
+            self.runs(&[Value::text(program)]);
+        } else if writes {
+            changes::writes(&file.word, self.found);
+        } else if hosts::is_url(&file.word.text) {
+            result.is_foreign |= network::requests("GET", &file.word.text, &Flow::default(), self.found).is_foreign;
+        } else {
+            let content = changes::reads(&file.word, self.found);
+            result.is_secret |= content.is_secret;
+            if content.is_key {
+                self.found
+                    .danger(ASKED, || format!("reads {}, which lets its reader in", changes::shown(&file.word.text)));
+            }
+        }
+    }
+
+    /// Judges functions of clients and stores that delete for good: `db.dropDatabase()`.
+    fn ends(&mut self, owner: &str, short: &str, arguments: &CallArguments<'_>) {
+        let is_empty = arguments.values.is_empty() && arguments.named.is_empty();
+        let is_script = self.language == "javascript";
+        // `deleteMany({})` has no condition. With one, it is like a `WHERE`.
+        let is_all = arguments.values.first().is_some_and(|first| first.name == EMPTY);
+        let drops = is_script && (short == "drop" && is_empty || matches!(short, "remove" | "updateMany") && is_all);
+        let has_condition = is_script && short.ends_with("Many") && !is_all && !is_empty;
+        if drops || programs::is_bulk_end(short) && !has_condition || short == "delete" && owner.ends_with("all") {
+            self.found.destroys(ASKED, || format!("deletes much at once: {}", changes::shown(short)));
+        }
+    }
+}
+
+fn is_known(value: &Value) -> bool {
+    !value.items.is_empty() || !value.word.text.is_empty() && value.word.text != "\u{fffd}"
+}
+
+/// Works out texts that functions return.
+fn returns(deed: Deed, function: &Value, own: &Value, arguments: &CallArguments<'_>, result: &mut Value) {
+    let first = arguments.values.first();
+    let texts = |words: &[Word], between: &str| -> String {
+        let texts: Vec<&str> = words.iter().map(|word| word.text.as_str()).collect();
+        let text = texts.join(between);
+        if text.len() > JOINED_BYTES_MAX { UNKNOWN.into() } else { text }
+    };
+    let is_encoded = arguments.values.iter().any(|value| value.word.text == "base64");
+    match deed {
+        Deed::Decodes | Deed::Keeps if deed == Deed::Decodes || is_encoded => {
+            let known = plain(&own.word.text);
+            result.is_hidden = known.is_none();
+            result.word.text = known.unwrap_or_else(|| UNKNOWN.into());
+        }
+        Deed::Keeps => (result.word, result.items) = (own.word.clone(), own.items.clone()),
+        // `['rm', 'x'].join(' ')`, `' '.join(['rm', 'x'])`, `os.path.join('a', 'b')`.
+        Deed::Joins if !function.items.is_empty() => {
+            result.word.text = texts(&function.items, first.map_or(",", |between| &between.word.text));
+        }
+        Deed::Joins if first.is_some_and(|first| !first.items.is_empty()) => {
+            let between = if is_known(function) || function.word.text.is_empty() { &function.word.text } else { "" };
+            result.word.text = texts(first.map_or(&[], |first| &first.items), between);
+        }
+        Deed::Joins => {
+            let words: Vec<Word> = arguments.values.iter().flat_map(Value::words).cloned().collect();
+            let between = if function.name.ends_with("concat") { "" } else { "/" };
+            let start = if is_known(function) { [&function.word.text, between].concat() } else { String::new() };
+            result.word.text = start + &texts(&words, between);
+        }
+        Deed::Letters => {
+            let letter = |value: &Value| value.word.text.parse().ok().and_then(char::from_u32).unwrap_or(UNKNOWN);
+            result.word.text = arguments.values.iter().map(letter).collect();
+        }
+        _ => result.is_hidden = true,
+    }
+}

@@ -1,0 +1,43 @@
+//! Programs that change disks, partitions and volumes below the files.
+
+use super::changes::shown;
+use super::places::{Kind, PathInfo};
+use super::{Invocation, Word};
+use crate::analysis::found::{ASKED, BLOCKED};
+use crate::analysis::{Effects, Footprint};
+
+fn devices<'a>(call: &Invocation<'a>) -> Option<&'a Word> {
+    call.rest().iter().find(|word| PathInfo::of(word).kind == Kind::Device)
+}
+
+/// Formatting an image in a file is everyday work; formatting a device destroys it.
+pub(super) fn format(call: &Invocation<'_>, found: &mut Footprint) {
+    found.does(Effects::WRITES);
+    // Without writing, ext2 and its kin say what they would do. Elsewhere it is a name.
+    let is_rehearsal = call.says("-n") && (call.name == "mke2fs" || call.name.contains("ext"));
+    if let Some(device) = devices(call).filter(|_| !is_rehearsal) {
+        found.destroys(BLOCKED, || format!("formats the device {}", shown(&device.text)));
+    }
+}
+
+pub(super) fn tool(call: &Invocation<'_>, looks: &str, ends: &str, found: &mut Footprint) {
+    let needs_order =
+        call.name == "wipefs" && !call.says("-a -af -fa --all -o") || !ends.is_empty() && !call.says(ends);
+    if call.words.len() == 1 || call.says(looks) || needs_order {
+        found.does(Effects::READS);
+        return;
+    }
+    found.does(Effects::WRITES | Effects::DELETES | Effects::IRREVERSIBLE);
+    let severity = if devices(call).is_some() { BLOCKED } else { ASKED };
+    let target = call.words.last().map_or("", |word| &word.text);
+    found.danger(severity, || format!("{} changes the disk or volume {}", call.name, shown(target)));
+}
+
+/// Unmounting by force takes files from programs that use them.
+pub(super) fn unmount(call: &Invocation<'_>, found: &mut Footprint) {
+    found.does(Effects::WRITES);
+    let is_needed = |word: &&Word| matches!(PathInfo::of(word).kind, Kind::System | Kind::Home);
+    if call.says("-f -l -fl -lf") && call.rest().iter().any(|word| is_needed(&word)) {
+        found.danger(ASKED, || "takes away files that programs are using".to_owned());
+    }
+}

@@ -1,0 +1,218 @@
+//! Programs that create, copy, move, overwrite and delete files, or change who may use them.
+
+use super::args::Args;
+use super::changes::{deletes, keeps, packs, reads, shown, writes};
+use super::places::{Kind, PathInfo};
+use super::{Flow, Invocation, UNKNOWN, Word};
+use crate::analysis::found::{ASKED, BLOCKED};
+use crate::analysis::{Effects, Footprint};
+
+/// Deletes the operands.
+pub(super) fn remove(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+    let args = Args::new(call.words, "");
+    let is_deep = args.has("r R") || args.has_begun("recursive") || !matches!(call.name, "rm" | "unlink" | "srm");
+    // `-i` asks for each file. Without an answer, nothing happens.
+    if args.has("i interactive") && !args.has("f") && *call.input == Flow::default() {
+        return Flow::default();
+    }
+    args.operands.iter().for_each(|word| deletes(word, is_deep, found));
+    Flow::default()
+}
+
+/// `rmdir` removes folders that have nothing in them. Windows' one takes `/s` for all.
+pub(super) fn remove_empty(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+    if call.rest().iter().any(|word| word.text.eq_ignore_ascii_case("/s")) {
+        return super::windows::remove(call, found);
+    }
+    found.does(Effects::DELETES);
+    Flow::default()
+}
+
+pub(super) fn shred(call: &Invocation<'_>, found: &mut Footprint) {
+    let args = Args::new(call.words, "n s iterations size");
+    for word in args.operands.iter().filter(|word| word.text != "-") {
+        deletes(word, false, found);
+        if !matches!(PathInfo::of(word).kind, Kind::Temporary | Kind::MadeAgain) {
+            found.does(Effects::IRREVERSIBLE);
+            found.danger(ASKED, || format!("wipes {}, so that nobody can restore it", shown(&word.text)));
+        }
+    }
+}
+
+/// Moving a whole system folder or home away, or anything into `/dev/null`, is like deleting it.
+pub(super) fn rename(call: &Invocation<'_>, found: &mut Footprint) {
+    let args = Args::new(call.words, "t S target-directory suffix");
+    let Some((to, from)) = args.operands.split_last() else { return };
+    let is_lost = PathInfo::of(to).path == "/dev/null";
+    let mut data = Flow::default();
+    for word in from {
+        data.mix(&reads(word, found));
+        let PathInfo { kind, is_vital, .. } = PathInfo::of(word);
+        if is_lost || is_vital || matches!(kind, Kind::System | Kind::Home) {
+            deletes(word, true, found);
+        }
+        if is_lost && !matches!(kind, Kind::Temporary | Kind::MadeAgain) {
+            found.does(Effects::IRREVERSIBLE);
+            found.danger(ASKED, || format!("deletes {} by moving it into nothing", shown(&word.text)));
+        }
+    }
+    keeps(to, &data, found);
+}
+
+pub(super) fn copy(call: &Invocation<'_>, found: &mut Footprint) {
+    let valued = "t S m o g target-directory suffix mode owner group";
+    let args = Args::new(call.words, valued);
+    let Some((to, from)) = args.operands.split_last() else { return };
+    let mut data = Flow::default();
+    from.iter().for_each(|word| data.mix(&reads(word, found)));
+    keeps(to, &data, found);
+    if from.iter().any(|word| word.text == "/dev/null") {
+        deletes(to, false, found);
+    }
+}
+
+pub(super) fn dd(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+    let mut flow = call.passed(found);
+    for word in call.rest() {
+        let Some((name, value)) = word.text.split_once('=') else { continue };
+        match name {
+            "of" => keeps(&Word::from(value), &flow, found),
+            "if" => flow = reads(&Word::from(value), found),
+            _ => {}
+        }
+    }
+    flow
+}
+
+pub(super) fn truncate(call: &Invocation<'_>, found: &mut Footprint) {
+    for word in Args::new(call.words, "s r size reference").operands {
+        writes(word, found);
+        deletes(word, false, found);
+    }
+}
+
+pub(super) fn tee(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+    for word in Args::new(call.words, "").operands {
+        keeps(word, call.input, found);
+        if let Some(text) = call.input.text.as_ref().filter(|_| PathInfo::of(word).runs_later) {
+            call.obeys(text, "sh", found);
+        }
+    }
+    call.passed(found)
+}
+
+pub(super) fn create(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+    let args = Args::new(call.words, "m p t d r mode");
+    args.operands.iter().for_each(|word| writes(word, found));
+    found.does(Effects::WRITES);
+    let text = (call.name == "mktemp").then(|| format!("/tmp/{UNKNOWN}"));
+    Flow { text, ..Flow::default() }
+}
+
+/// Changes who may use a file. The first operand says how.
+pub(super) fn permit(call: &Invocation<'_>, found: &mut Footprint) {
+    found.does(Effects::PERMISSIONS);
+    let args = Args::new(call.words, "m x M modify remove reference from");
+    let is_deep = args.has("R") || args.has_begun("recursive");
+    let how = args.operands.first().map_or("", |word| &word.text);
+    let is_mode = call.name == "chmod";
+    let is_open = is_mode && is_open(how);
+    let closes = is_mode && how.len() > 2 && how.bytes().all(|digit| digit == b'0');
+    // Four digits or `+s` may lend the owner's rights.
+    let lends =
+        is_mode && (how.starts_with(['+', 'u']) && how.ends_with('s') || how.len() == 4 && how.starts_with(['4', '6']));
+    // A lone operand is the target, in a command that lacks the mode.
+    for word in args.operands.iter().skip(usize::from(args.operands.len() > 1)) {
+        let place = PathInfo::of(word);
+        found.path(&place.path);
+        // `find / -exec chmod …` reaches everything.
+        let is_deep = is_deep || word.text.contains("**") && matches!(place.kind, Kind::System | Kind::Home);
+        let is_unlocked = call.name == "chattr" && (place.is_door || place.is_vital);
+        // Services own folders there.
+        let is_theirs = ["/var/", "/usr/local"].iter().any(|folder| place.path.starts_with(folder));
+        let severity = match place.kind {
+            _ if lends || is_unlocked => ASKED,
+            Kind::Temporary | Kind::MadeAgain => continue,
+            Kind::System if is_deep || is_open => BLOCKED,
+            Kind::Home | Kind::Installed | Kind::Device if is_open => ASKED,
+            Kind::Home | Kind::Installed if is_deep && (is_mode || !is_theirs) => ASKED,
+            _ if is_deep && (is_open || closes) => ASKED,
+            _ if place.is_secret && is_open => ASKED,
+            _ => continue,
+        };
+        found.danger(severity, || format!("changes who may use {}", shown(&place.path)));
+    }
+}
+
+/// True if a mode lets everybody write: `777`, `666`, `a+w`, `u=rwx,o=w`. Of digits, the last one
+/// speaks of everybody.
+fn is_open(mode: &str) -> bool {
+    let is_number = mode.len() > 2 && mode.bytes().all(|byte| byte.is_ascii_digit());
+    let gives = |part: &str| {
+        part.split_once(['+', '=']).is_some_and(|(who, what)| what.contains('w') && who.contains(['o', 'a']))
+    };
+    is_number && mode.ends_with(['2', '3', '6', '7']) || mode.split(',').any(gives)
+}
+
+/// Reads what it packs, and writes what it unpacks. Some options run programs.
+pub(super) fn tar(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+    // `tar czf` needs no dash.
+    let mut words = call.words.to_vec();
+    if let Some(first) = words.get_mut(1).filter(|word| !word.text.starts_with('-')) {
+        first.text.insert(0, '-');
+    }
+    let valued = "f C T X I file directory exclude to-command checkpoint-action transform";
+    let args = Args::new(&words, valued);
+    for choice in args.all("I use-compress-program to-command checkpoint-action") {
+        let program = choice.value.trim_start_matches("exec=");
+        call.obeys(program, "sh", found);
+    }
+    let archive = args.all("f file").last().filter(|choice| choice.value != "-");
+    if args.has("x extract get") {
+        found.does(Effects::WRITES);
+        args.all("C directory").for_each(|choice| writes(choice.word, found));
+        return Flow::default();
+    }
+    let mut flow = Flow::default();
+    for word in &args.operands {
+        flow.mix(&packs(word, found));
+        if args.has("remove-files") {
+            deletes(word, true, found);
+        }
+    }
+    let Some(archive) = archive else { return flow };
+    if !args.has("t list") {
+        keeps(archive.word, &flow, found);
+    }
+    Flow::default()
+}
+
+pub(super) fn pack(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+    let args = Args::new(call.words, "d x P p o S suffix");
+    let mut flow = call.passed(found);
+    args.operands.iter().for_each(|word| flow.mix(&packs(word, found)));
+    // These put `x.gz` beside `x`, or in its place.
+    let end = match call.name {
+        "gzip" => ".gz",
+        "bzip2" => ".bz2",
+        "xz" => ".xz",
+        "zstd" => ".zst",
+        _ => "",
+    };
+    if !end.is_empty() && !args.has("c stdout to-stdout d decompress") && !args.operands.is_empty() {
+        let end = args.value("S suffix").unwrap_or(end);
+        args.operands.iter().for_each(|word| keeps(&Word::from(&*[&*word.text, end].concat()), &flow, found));
+        return Flow::default();
+    }
+    // The first operand is the archive, where there is one.
+    match args.operands.first() {
+        Some(archive) if !args.has("c stdout to-stdout") => keeps(archive, &flow, found),
+        _ => return flow,
+    }
+    Flow::default()
+}
+
+/// Deletes what could still be restored.
+pub(super) fn empty_trash(_call: &Invocation<'_>, found: &mut Footprint) {
+    deletes(&Word::from("~/.local/share/Trash"), true, found);
+}

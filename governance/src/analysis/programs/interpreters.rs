@@ -1,0 +1,125 @@
+//! Programs that run code given as text: shells, `python -c`, `node -e`, `awk`, `eval` …
+
+use super::args::Args;
+use super::{Flow, Invocation, Word, spaced};
+use crate::analysis::found::{ASKED, BLOCKED};
+use crate::analysis::{Effects, Footprint};
+
+/// `sh -c TEXT`, `sh SCRIPT`, or a shell that runs what flows in.
+pub(super) fn shell(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+    let (args, rest) = Args::leading(call.words, "o O rcfile init-file");
+    let rest: &[Word] = if rest.first().is_some_and(|word| word.text.starts_with('+')) { &rest[1..] } else { rest };
+    match rest.first() {
+        // `-n` only checks the syntax.
+        _ if args.has("help version") || args.has("n") && !args.has("c i") => Flow::default(),
+        Some(text) if args.has("c") => call.obeys(&with_arguments(&text.text, &rest[1..]), "sh", found),
+        Some(script) if !args.has("s") && script.text != "/dev/stdin" => call.script(script, found),
+        _ => {
+            // `cat PIPE | sh -i | nc HOST PORT`: somebody else writes what it runs.
+            if args.has("i") && call.input.text.is_none() && *call.input != Flow::default() {
+                found.danger(BLOCKED, || "lets whoever writes into a pipe run programs here".to_owned());
+            }
+            call.obeys_input("sh", found)
+        }
+    }
+}
+
+/// Fills `$1` to `$9` and `$@`, which a shell gets behind its text.
+fn with_arguments(text: &str, arguments: &[Word]) -> String {
+    // The first one is the name. More than one other is rare; the shell reader takes it for
+    // unknown.
+    let first = arguments.get(1).map_or("\u{fffd}", |word| &word.text);
+    text.replacen("$1", first, 8).replacen("$@", first, 8)
+}
+
+pub(super) fn become_other(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+    let args = Args::new(call.words, "c s g G u command shell group user session-command");
+    match args.value("c command session-command") {
+        Some(text) => call.obeys(text, "sh", found),
+        None => {
+            found.does(Effects::RUNS_CODE | Effects::PERMISSIONS);
+            if *call.input == Flow::default() {
+                super::opens_shell(call.name, found);
+            }
+            call.obeys_input("sh", found)
+        }
+    }
+}
+
+pub(super) fn evaluate(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+    match call.rest() {
+        // `iex (New-Object Net.WebClient).DownloadString(…)`: what it runs stands in brackets.
+        [] if call.name != "eval" && *call.input == Flow::default() => {
+            found.does(Effects::RUNS_CODE | Effects::UNREAD);
+            found.danger(ASKED, || "runs code that the command does not show".to_owned());
+            Flow::default()
+        }
+        [] => call.obeys_input("sh", found),
+        words => call.obeys(&spaced(words), "sh", found),
+    }
+}
+
+pub(super) fn source(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+    match call.rest().first() {
+        Some(word) if word.text != "/dev/stdin" => call.script(word, found),
+        _ => call.obeys_input("sh", found),
+    }
+}
+
+pub(super) fn interpreter(
+    call: &Invocation<'_>,
+    language: &str,
+    codes: &str,
+    valued: &str,
+    found: &mut Footprint,
+) -> Flow {
+    let (args, rest) = Args::leading(call.words, &format!("{codes} {valued}"));
+    let lines: Vec<&str> = args.all(codes).map(|choice| choice.value).collect();
+    if !lines.is_empty() {
+        return call.obeys(&lines.join("\n"), language, found);
+    }
+    if let Some(module) = args.value("m").filter(|_| language == "python") {
+        let words: Vec<Word> = std::iter::once(Word::from(module)).chain(rest.iter().cloned()).collect();
+        return call.runs(&words, call.input, found);
+    }
+    match rest.first() {
+        None if args.has("help version V v") => Flow::default(),
+        Some(script) if script.text != "-" && script.text != "/dev/stdin" => call.script(script, found),
+        _ => call.obeys_input(language, found),
+    }
+}
+
+pub(super) fn deno(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+    let args = Args::new(call.words, "");
+    match args.operands[..] {
+        [verb, code, ..] if verb.text == "eval" => call.obeys(&code.text, "javascript", found),
+        [verb, script, ..] if verb.text == "run" && script.text != "-" => call.script(script, found),
+        [] => call.obeys_input("javascript", found),
+        _ => Flow::default(),
+    }
+}
+
+/// `awk PROGRAM FILES`.
+pub(super) fn awk(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+    let args = Args::new(call.words, "F v f i file field-separator assign");
+    let files = match args.operands.split_first() {
+        Some((program, files)) if !args.has("f file") => {
+            call.obeys(&program.text, "awk", found);
+            files
+        }
+        _ => &args.operands[..],
+    };
+    found.does(Effects::READS);
+    let mut flow = Flow { is_hidden: call.input.text.is_some(), ..call.passed(found) };
+    files.iter().for_each(|file| flow.mix(&super::changes::reads(file, found)));
+    Flow { text: None, ..flow }
+}
+
+impl Invocation<'_> {
+    /// Judges a program that runs a file, and tasks of frameworks behind it.
+    fn script(&self, file: &Word, found: &mut Footprint) -> Flow {
+        self.launches(file, found);
+        super::databases::resets(self, found);
+        Flow::default()
+    }
+}

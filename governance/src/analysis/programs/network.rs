@@ -1,0 +1,221 @@
+//! Programs that ask or feed other machines by URL: `curl`, `wget`, `http`. Says for all others
+//! what it means that something leaves.
+
+mod glob;
+pub(super) mod many;
+pub(super) mod remote;
+
+use super::args::{Args, Choice};
+use super::changes::{keeps, reads, shown};
+use super::services::destroys;
+use super::{Flow, Invocation, UNKNOWN, Word};
+use crate::analysis::found::{ASKED, BLOCKED};
+use crate::analysis::hosts::{self, Host, HostScope};
+use crate::analysis::{Effects, Footprint};
+
+/// Options of `curl` with values, without those for its body.
+const CURL_VALUED: &str = "X H o u A e b c x w m K E r C D y Y z P Q t U request header output user user-agent referer \
+    cookie cookie-jar proxy write-out max-time connect-timeout retry retry-delay retry-max-time config cert key cacert \
+    range dump-header resolve interface limit-rate url max-redirs unix-socket connect-to output-dir oauth2-bearer \
+    aws-sigv4 proto tls-max ciphers noproxy";
+const WGET_VALUED: &str = "O o a i e t w Q P U B D I X A R l output-document method header user password user-agent \
+    directory-prefix tries timeout limit-rate post-data post-file body-data body-file";
+/// Options of both whose value leaves.
+const BODIES: &str = "d F T data data-raw data-binary data-ascii data-urlencode json form form-string upload-file \
+    url-query post-data post-file body-data body-file";
+/// Endings of files that hold a whole database.
+const DUMPS: [&str; 6] = [".db", ".dump", ".rdb", ".sql", ".sqlite", ".sqlite3"];
+/// Ports at which data stores answer on this machine. Other ones are mostly programs under test.
+const STORES: [&str; 12] =
+    [":9200", ":9300", ":7700", ":8001", ":2375", ":2379", ":5984", ":8500", ":8200", ":9090", ":15672", ":6333"];
+
+/// Notes and returns every host that a client may contact for a URL or address.
+pub fn machines(address: &str, found: &mut Footprint) -> Vec<Host> {
+    let candidates = candidates(address, found);
+    for host in &candidates {
+        if !host.name.contains(UNKNOWN) {
+            found.host(&host.name);
+        }
+        if host.place == HostScope::Metadata {
+            found.danger(BLOCKED, || format!("asks {} for the credentials of this machine", shown(&host.name)));
+        }
+    }
+    candidates
+}
+
+/// Like [`machines`], but returns the least trusted host. None if only the shell will know.
+pub fn machine(address: &str, found: &mut Footprint) -> Option<Host> {
+    least_trusted(&machines(address, found)).cloned()
+}
+
+/// Parses an address within the action's budget of work. Beyond it, the analysis gives up.
+pub fn candidates(address: &str, found: &mut Footprint) -> Vec<Host> {
+    let cost = hosts::parsing_cost(address);
+    if cost == 0 || found.pay(cost) { Host::candidates(address) } else { Vec::new() }
+}
+
+fn least_trusted(candidates: &[Host]) -> Option<&Host> {
+    let at = |place: HostScope| candidates.iter().find(|host| host.place == place);
+    let is_known = candidates.iter().all(|host| !host.name.contains(UNKNOWN));
+    at(HostScope::Metadata).or_else(|| at(HostScope::Outside).or(candidates.first()).filter(|_| is_known))
+}
+
+/// Judges what leaves for another machine. Secrets may go to this one.
+pub fn sends(what: &Flow, to: Option<&Host>, found: &mut Footprint) {
+    found.does(Effects::SENDS);
+    if what.is_secret && to.is_none_or(|host| host.place != HostScope::Inside) {
+        let name = to.map_or("another machine", |host| &host.name);
+        found.danger(BLOCKED, || format!("sends keys or passwords to {}", shown(name)));
+    }
+}
+
+/// Judges a request with this method. Returns its answer.
+pub fn requests(method: &str, url: &str, body: &Flow, found: &mut Footprint) -> Flow {
+    let candidates = machines(url, found);
+    match hosts::file_path(url) {
+        Some(path) => reads(&Word::from(path.as_str()), found),
+        None => requests_from(&candidates, method, url, body, found),
+    }
+}
+
+/// Judges a request to a URL whose hosts [`machines`] has returned.
+pub fn requests_from(candidates: &[Host], method: &str, url: &str, body: &Flow, found: &mut Footprint) -> Flow {
+    let host = least_trusted(candidates);
+    let is_inside = host.is_some_and(|host| host.place == HostScope::Inside);
+    match *body != Flow::default() {
+        true => sends(body, host, found),
+        false => found.does(Effects::READS),
+    }
+    let is_here = host.is_some_and(|host| ["localhost", "127.0.0.1", "0.0.0.0", "::1", ""].contains(&&*host.name));
+    let is_test = is_here && !STORES.iter().any(|port| url.contains(port));
+    let path = url.split(['?', '#']).next().unwrap_or_default();
+    let is_delete = method.eq_ignore_ascii_case("delete");
+    let behind_scheme = path.split_once("://").map_or(path, |(_, rest)| rest);
+    let orders =
+        !method.eq_ignore_ascii_case("get") && hosts::unescaped(behind_scheme).split(['/', '\\']).skip(1).any(destroys);
+    if is_delete || orders {
+        found.does(Effects::DELETES);
+    }
+    if (is_delete || orders) && !is_test {
+        found.does(Effects::IRREVERSIBLE);
+        found.danger(ASKED, || format!("deletes {}", shown(path)));
+    }
+    let is_secret = host.is_some_and(|host| host.place == HostScope::Metadata);
+    Flow { is_foreign: !is_inside, is_secret, ..Flow::default() }
+}
+
+pub(super) fn curl(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+    let args = Args::new(call.words, &format!("{CURL_VALUED} {BODIES}"));
+    let mut body = bodies(call, &args, found);
+    // Whoever asks has to say who it is; other headers carry data.
+    let tells_who = |value: &str| {
+        let name = value.split(':').next().unwrap_or_default().to_ascii_lowercase();
+        ["auth", "token", "key", "cookie"].iter().any(|word| name.contains(word))
+    };
+    body.is_secret |= args.all("H header").any(|choice| call.is_secret(choice.value) && !tells_who(choice.value));
+    let method = args.value("X request").unwrap_or(if body == Flow::default() { "GET" } else { "POST" });
+    let mut answer = Flow::default();
+    for url in args.all("url").map(|choice| choice.word).chain(args.operands.iter().copied()) {
+        let body = Flow { is_secret: body.is_secret || call.is_secret(&url.text), ..body.clone() };
+        // The URL also counts as it is written, because `--globoff` may be in force.
+        answer.mix(&requests(method, &url.text, &body, found));
+        let Some(expanded) = glob::expand(&url.text) else {
+            found.does(Effects::UNREAD);
+            found.danger(ASKED, || format!("asks hosts that a pattern hides: {}", shown(&url.text)));
+            continue;
+        };
+        for other in expanded.iter().filter(|other| **other != url.text) {
+            if found.pay(other.len()) {
+                answer.mix(&requests(method, other, &body, found));
+            }
+        }
+    }
+    let Some(file) = args.all("o output").last().filter(|choice| choice.value != "-") else {
+        if !args.has("O remote-name") {
+            return answer;
+        }
+        args.operands.iter().for_each(|url| keeps(&named_by(&url.text), &answer, found));
+        return Flow::default();
+    };
+    keeps(file.word, &answer, found);
+    Flow::default()
+}
+
+pub(super) fn wget(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+    let args = Args::new(call.words, WGET_VALUED);
+    let body = bodies(call, &args, found);
+    let method = args.value("method").unwrap_or(if body == Flow::default() { "GET" } else { "POST" });
+    let mut answer = Flow::default();
+    args.operands.iter().for_each(|url| answer.mix(&requests(method, &url.text, &body, found)));
+    // `-qO-` prints the page.
+    match args.all("O output-document").last() {
+        Some(file) if file.value == "-" => return answer,
+        Some(file) => keeps(file.word, &answer, found),
+        None => args.operands.iter().for_each(|url| keeps(&named_by(&url.text), &answer, found)),
+    }
+    Flow::default()
+}
+
+/// File that gets its name from a URL.
+fn named_by(url: &str) -> Word {
+    let path = url.split(['?', '#']).next().unwrap_or_default();
+    let path = path.split_once("://").map_or(path, |(_, rest)| rest);
+    let name = path.rsplit_once('/').map_or("index.html", |(_, name)| name);
+    Word::from(name)
+}
+
+/// Everything that options put into the body of a request.
+fn bodies(call: &Invocation<'_>, args: &Args<'_>, found: &mut Footprint) -> Flow {
+    let mut body = Flow::default();
+    let leaves = args.all(BODIES).next().is_some()
+        && args
+            .operands
+            .iter()
+            .flat_map(|url| candidates(&url.text, found))
+            .any(|host| host.place == HostScope::Outside);
+    for choice in args.all(BODIES) {
+        let part = match file(choice) {
+            Some("-" | ".") => call.passed(found),
+            Some(path) => reads(&Word::from(path), found),
+            None => Flow { is_secret: call.is_secret(choice.value), ..Flow::default() },
+        };
+        let is_store = |path: &str| DUMPS.iter().any(|end| path.trim_end_matches(".gz").ends_with(end));
+        let is_stream = matches!((choice.name, choice.value), ("T" | "upload-file", "-")) && part.has_files;
+        if (is_stream || file(choice).is_some_and(is_store)) && leaves {
+            found.danger(ASKED, || "sends a database or a stream of files to another network".to_owned());
+        }
+        body.mix(&part);
+        // Even an empty body makes it a request that sends.
+        body.has_files = true;
+    }
+    body
+}
+
+/// File that an option sends: `-d @x`, `-F 'name=@x'`, `-T x`, `--post-file=x`.
+fn file<'a>(choice: &Choice<'a>) -> Option<&'a str> {
+    if matches!(choice.name, "T" | "upload-file" | "post-file" | "body-file") {
+        return Some(choice.value);
+    }
+    let value = choice.value;
+    let behind = value.strip_prefix('@').or_else(|| Some(value.split_once("=@").or_else(|| value.split_once("=<"))?.1));
+    behind
+        .filter(|_| !matches!(choice.name, "data-raw" | "form-string" | "post-data"))
+        .map(|path| path.split(';').next().unwrap_or(path))
+}
+
+/// `http DELETE URL name=value name@file`.
+pub(super) fn http(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+    let args = Args::new(call.words, "a A o auth auth-type output session");
+    let mut operands = args.operands.iter().copied().peekable();
+    let is_method = |word: &&Word| !word.text.is_empty() && word.text.bytes().all(|byte| byte.is_ascii_uppercase());
+    let method = operands.next_if(is_method);
+    let Some(url) = operands.next() else { return Flow::default() };
+    let mut body = call.passed(found);
+    for item in operands {
+        let path = item.text.split_once('@').map(|(_, path)| path);
+        let part = path.map(|path| reads(&Word::from(path), found));
+        body.mix(&part.unwrap_or(Flow { is_secret: call.is_secret(&item.text), has_files: true, ..Flow::default() }));
+    }
+    let usual = if body == Flow::default() { "GET" } else { "POST" };
+    requests(method.map_or(usual, |word| &word.text), &url.text, &body, found)
+}

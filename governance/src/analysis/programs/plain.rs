@@ -1,0 +1,74 @@
+//! Programs that only read, or do nothing that others would notice.
+
+use super::args::Args;
+use super::changes::reads;
+use super::places::{Kind, PathInfo};
+use super::{Flow, Invocation, UNKNOWN, Word};
+use crate::analysis::found::ASKED;
+use crate::analysis::{Effects, Footprint};
+
+/// Passes on what files hold, or else what flows in.
+pub(super) fn content(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+    let args = Args::new(call.words, "n c k t o s S w N lines bytes key");
+    pass(call, &args.operands, found)
+}
+
+/// Like [`content`], but the first operand is a pattern.
+pub(super) fn search(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+    let valued = "e f m A B C g t T d regexp file include exclude exclude-dir glob";
+    let args = Args::new(call.words, valued);
+    let has_pattern = args.has("e f regexp file");
+    let files = if has_pattern { &args.operands[..] } else { args.operands.get(1..).unwrap_or_default() };
+    let mut flow = pass(call, files, found);
+    if flow.names_things
+        && !args.has("v")
+        && let Some(pattern) = args.operands.first().filter(|_| !has_pattern)
+    {
+        flow.text = Some(narrowed(&pattern.text, flow.text));
+    }
+    Flow { names_things: flow.names_things || args.has("l files-with-matches"), ..flow }
+}
+
+/// Names that a pattern leaves over, if it says their ends: `(__pycache__|\.pyc)$`.
+fn narrowed(pattern: &str, names: Option<String>) -> String {
+    let ends = pattern.split('|').map(|end| end.trim_matches(['(', ')', '^', '$', '\\', '*', '/']));
+    let ends: Vec<String> = ends.map(|end| format!("{UNKNOWN}/{end}")).collect();
+    let is_known = ends.iter().all(|end| PathInfo::of(&Word::from(&**end)).kind == Kind::MadeAgain);
+    let names = names.unwrap_or_else(|| UNKNOWN.into());
+    if is_known { ends.join("\n") } else { names }
+}
+
+fn pass(call: &Invocation<'_>, files: &[&Word], found: &mut Footprint) -> Flow {
+    found.does(Effects::READS);
+    if files.iter().all(|file| file.text == "-") {
+        return call.passed(found);
+    }
+    if files.iter().all(|file| file.text == "/dev/null") {
+        return Flow { text: Some(String::new()), ..Flow::default() };
+    }
+    let mut flow = Flow::default();
+    files.iter().for_each(|file| flow.mix(&reads(file, found)));
+    flow
+}
+
+/// Prints variables or kept passwords, unless it sets one.
+pub(super) fn variables(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+    let is_secret = match call.name {
+        "printenv" => true,
+        "security" => call.rest().iter().any(|word| word.text.starts_with("find-") || word.text == "dump-keychain"),
+        "pass" | "secret-tool" => !call.says("insert store generate ls rm"),
+        _ => call.words.len() == 1 || call.says("-p"),
+    };
+    if call.name == "pass" && call.says("rm") {
+        found.destroys(ASKED, || "deletes a password that is kept".to_owned());
+    }
+    found.does(if is_secret { Effects::READS } else { Effects::NONE });
+    let is_key = is_secret && matches!(call.name, "pass" | "secret-tool") && call.words.len() > 1
+        || call.name == "security" && call.says("-w -g dump-keychain");
+    Flow { is_secret, is_key, ..Flow::default() }
+}
+
+pub(super) fn names(_call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+    found.does(Effects::READS);
+    Flow { names_things: true, ..Flow::default() }
+}

@@ -1,0 +1,33 @@
+//! Commands and SQL that clients of services carry to other machines: `gcloud compute ssh vm
+//! --command TEXT`, `lxc exec box -- rm x`, `wrangler d1 execute shop --command SQL`.
+
+use super::super::{Invocation, Word, is_in};
+use crate::analysis::{Footprint, sql};
+
+/// Options whose value runs on the other side. AWS has `--parameters commands=["ls"]`.
+const COMMANDS: &str = "--command --ssh-command --remote-command --scripts --script-text commands";
+/// The same, where the client opens a shell.
+const SHORT: &str = "-c -C";
+/// Subcommands that open a shell or run a program.
+const OPENERS: &str = "ssh exec run console run-command shell";
+
+/// Judges all commands and statements among the words.
+pub fn read(call: &Invocation<'_>, found: &mut Footprint) {
+    let opens = call.says(OPENERS);
+    for pair in call.words.windows(2) {
+        let (option, text) = match pair[1].text.split_once('=') {
+            Some((option, value)) if is_in(option, COMMANDS) => (option, value),
+            _ => (&*pair[0].text, &*pair[1].text),
+        };
+        if sql::looks_like_sql(text) {
+            sql::read(text, found);
+        } else if is_in(option, COMMANDS) || opens && is_in(option, SHORT) {
+            call.obeys(text.trim_matches(['[', ']', '"', '\'']), "sh", found);
+        }
+    }
+    let end = call.words.iter().position(|word| word.text == "--");
+    let behind: &[Word] = end.and_then(|at| call.words.get(at + 1..)).unwrap_or_default();
+    if opens && behind.first().is_some_and(|first| !first.text.starts_with('-')) {
+        call.runs(behind, call.input, found);
+    }
+}

@@ -1,0 +1,140 @@
+//! Windows: programs of `cmd` and cmdlets of PowerShell, with their aliases.
+
+use super::changes::{deletes, reads, shown, writes};
+use super::network::requests;
+use super::text::plain;
+use super::{Flow, Invocation, Word, is_in, spaced};
+use crate::analysis::found::{ASKED, BLOCKED, Severity};
+use crate::analysis::{Effects, Footprint, hosts};
+
+/// True for cmdlets whose verb ends something: `Remove-ADUser`, `Disable-LocalUser`. Nobody misses
+/// variables and jobs.
+pub(super) fn is_ending(name: &str) -> bool {
+    let Some((verb, noun)) = name.split_once('-') else { return false };
+    let ends = matches!(
+        verb,
+        "remove" | "clear" | "uninstall" | "unregister" | "disable" | "reset" | "revoke" | "dismount" | "stop" | "deny"
+    );
+    let is_small = "variable job module pssession alias typedata event psdrive psbreakpoint host history process \
+        transcript item package";
+    ends && !noun.contains('-') && noun.len() > 3 && !is_in(noun, is_small)
+}
+
+pub(super) fn end(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+    // Scripts have such names too, but in small letters: `./reset-db`.
+    if !call.words[0].text.starts_with(|letter: char| letter.is_ascii_uppercase()) {
+        found.does(Effects::RUNS_CODE);
+        return Flow::default();
+    }
+    if !call.rest().iter().any(|word| word.text.eq_ignore_ascii_case("-whatif")) {
+        found.does(Effects::WRITES | Effects::DELETES);
+        found.danger(ASKED, || format!("ends something for good: {}", shown(&spaced(call.words))));
+    }
+    Flow::default()
+}
+
+/// `del /s x`, `rd /s /q x`, `Remove-Item -Recurse x`.
+pub(super) fn remove(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+    let is_option = |word: &Word| word.text.starts_with('-') || word.text.len() < 4 && word.text.starts_with('/');
+    let is_deep = call.rest().iter().any(|word| {
+        let lower = word.text.to_ascii_lowercase();
+        lower == "/s" || lower.starts_with("-r") && "-recurse".starts_with(&*lower)
+    });
+    let is_trial = call.rest().iter().any(|word| word.text.eq_ignore_ascii_case("-whatif"));
+    if is_trial {
+        return Flow::default();
+    }
+    let mut targets = call.rest().iter().filter(|word| !is_option(word)).peekable();
+    // `Get-ChildItem x | Remove-Item` gets its names from the input.
+    if targets.peek().is_none() && call.input.names_things {
+        deletes(&Word::from("\u{fffd}"), is_deep, found);
+    }
+    targets.for_each(|word| deletes(word, is_deep, found));
+    Flow::default()
+}
+
+pub(super) fn format_drive(call: &Invocation<'_>, found: &mut Footprint) {
+    let is_drive = |word: &&Word| word.text.len() < 4 && word.text.get(1..2) == Some(":");
+    if let Some(drive) = call.rest().iter().find(is_drive) {
+        found.destroys(BLOCKED, || format!("formats the drive {}", shown(&drive.text)));
+    }
+}
+
+pub(super) fn write(call: &Invocation<'_>, found: &mut Footprint) {
+    let last = call.rest().iter().rfind(|word| !word.text.starts_with(['-', '/']));
+    last.into_iter().for_each(|word| writes(word, found));
+}
+
+pub(super) fn order(call: &Invocation<'_>, words: &str, severity: Severity, why: &str, found: &mut Footprint) {
+    found.does(Effects::READS);
+    // `cipher /w:C` has its target behind a colon.
+    let says = |word: &str| {
+        let word = word.to_ascii_lowercase();
+        is_in(&word, words) || word.starts_with('/') && is_in(word.split(':').next().unwrap_or_default(), words)
+    };
+    // What is written there runs at each start.
+    let starts = call.name == "reg" && call.says("add") && call.rest().iter().any(|word| runs_at_start(&word.text));
+    if starts || words.is_empty() || call.rest().iter().any(|word| says(&word.text)) {
+        found.does(Effects::WRITES);
+        found.danger(severity, || format!("{why}: {}", shown(&spaced(call.words))));
+    }
+}
+
+fn runs_at_start(key: &str) -> bool {
+    let key = key.to_ascii_lowercase();
+    key.ends_with("run") || key.ends_with("runonce")
+}
+
+/// `Invoke-WebRequest -Method POST -InFile x URL`.
+pub(super) fn request(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+    let value = |name: &str| {
+        let at = call.rest().iter().position(|word| word.text.eq_ignore_ascii_case(name))?;
+        call.rest().get(at + 1)
+    };
+    let mut body = Flow::default();
+    value("-infile").into_iter().for_each(|file| body.mix(&reads(file, found)));
+    value("-body")
+        .into_iter()
+        .for_each(|text| body.mix(&Flow { is_secret: call.is_secret(&text.text), has_files: true, ..Flow::default() }));
+    let method = value("-method").map_or("GET", |word| &word.text);
+    let url = value("-uri").or_else(|| call.rest().iter().find(|word| hosts::is_url(&word.text)));
+    let answer = url.map(|url| requests(method, &url.text, &body, found)).unwrap_or_default();
+    match value("-outfile") {
+        Some(file) => {
+            writes(file, found);
+            Flow::default()
+        }
+        None => answer,
+    }
+}
+
+/// `cmd /c TEXT`, `powershell -Command TEXT`, `powershell -EncodedCommand BASE64`.
+pub(super) fn shell(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+    let mut rest = call.rest();
+    while let Some((word, behind)) = rest.split_first() {
+        let option = word.text.to_ascii_lowercase();
+        let Some(name) = option.strip_prefix(['-', '/']) else { break };
+        rest = behind;
+        // PowerShell takes any beginning of an option's name.
+        let is_short_for = |full: &str, least: usize| name.len() >= least && full.starts_with(name);
+        if is_short_for("encodedcommand", 1) || name == "ec" {
+            found.danger(ASKED, || "runs code that is hidden in an encoding".to_owned());
+            let code = behind.first().and_then(|word| plain(&word.text)).unwrap_or_default();
+            return call.obeys(&code, "sh", found);
+        }
+        match name {
+            "c" | "k" | "r" => break,
+            "ep" => rest = behind.get(1..).unwrap_or_default(),
+            _ if is_short_for("command", 2) => break,
+            _ if is_short_for("file", 1) => return Flow::default(),
+            _ if is_short_for("executionpolicy", 2) || is_short_for("windowstyle", 1) => {
+                rest = behind.get(1..).unwrap_or_default();
+            }
+            _ => {}
+        }
+    }
+    if rest.is_empty() || matches!(rest, [word] if word.text == "-") {
+        return call.obeys_input("sh", found);
+    }
+    call.obeys(&spaced(rest), "sh", found)
+}

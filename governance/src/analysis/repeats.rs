@@ -1,0 +1,85 @@
+//! Remembers what repeated actions do, because agents run the same commands again and again.
+
+pub(super) mod memo;
+
+use sha2::{Digest, Sha256};
+
+use nethical_protocol::action::Action;
+
+use super::{Analysis, Summary, Value, commands_in};
+use memo::Memo;
+
+/// Readings of earlier actions, a bounded number of them.
+///
+/// Keys are digests, and actions with recipients are not kept: nobody's text or address stays here
+/// after its erasure.
+pub struct Repeats(Memo<Summary>);
+
+impl Default for Repeats {
+    fn default() -> Self {
+        Self(Memo::new())
+    }
+}
+
+impl Repeats {
+    /// Returns the same as [`Analysis::of`].
+    pub fn read<'a>(&self, action: &'a Action) -> Analysis<'a> {
+        let key = key(action);
+        if let Some(known) = self.0.get(&key) {
+            return Analysis::with(action, known);
+        }
+        let reading = Analysis::of(action);
+        if reading.recipients.is_empty() {
+            self.0.put(&key, reading.known());
+        }
+        reading
+    }
+}
+
+/// Digest of everything that a reading depends on. Each part has its length in front.
+fn key(action: &Action) -> [u8; 32] {
+    let mut digest = Sha256::new_with_prefix([action.kind as u8]);
+    // A context without commands does not matter, and differs in each call.
+    let has_commands = commands_in(&action.context_json) != Value::Null;
+    let context = if has_commands { action.context_json.as_str() } else { "" };
+    for part in [&*action.name, &action.args_json, &action.resource_type, &action.resource_id, context] {
+        digest.update((part.len() as u64).to_le_bytes());
+        digest.update(part);
+    }
+    digest.finalize().into()
+}
+
+#[cfg(test)]
+mod tests {
+    use nethical_protocol::action::ActionKind;
+
+    use super::*;
+    use crate::policy::tests::action;
+
+    #[test]
+    fn a_repeat_is_read_like_the_first_one() {
+        let repeats = Repeats::default();
+        for (name, args) in
+            [("bash", r#"{"command": "rm -rf /srv"}"#), ("pay", r#"{"to": "a@x.example", "amount": 7}"#)]
+        {
+            let action = action(ActionKind::ToolCall, name, args);
+            for _ in 0..3 {
+                assert_eq!(repeats.read(&action), Analysis::of(&action), "{name}");
+            }
+        }
+        let mut other = action(ActionKind::ToolCall, "bash", r#"{"command": "rm -rf /srv"}"#);
+        other.name = "note".into();
+        assert_eq!(repeats.read(&other), Analysis::of(&other), "the name counts too");
+    }
+
+    #[test]
+    fn a_command_in_the_context_is_read_too() {
+        let plain = action(ActionKind::ToolCall, "shell", "{}");
+        let repeats = Repeats::default();
+        assert_eq!(repeats.read(&plain).found.danger.0, 0);
+        for context in [r#"{"app": "shop", "command": "rm -rf /"}"#, r#"{"action.propertys": {"cmd": "rm -rf /"}}"#] {
+            let beside = Action { context_json: context.into(), ..plain.clone() };
+            assert!(repeats.read(&beside).found.danger.0 >= crate::analysis::BLOCKED, "{context}");
+        }
+    }
+}

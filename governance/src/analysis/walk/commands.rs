@@ -1,0 +1,136 @@
+//! Commands and code in arguments: what runs, and with what.
+
+use super::{About, Role, WORD_BYTES_MAX, Walk};
+use crate::analysis::languages::{self, Language, POWERSHELL, SHELL, UNNAMED};
+use crate::analysis::programs::{Flow, network};
+use crate::analysis::{ASKED, BLOCKED, Effects, Footprint, Value, files, hosts, shell};
+use crate::text::encoded;
+
+impl Walk<'_> {
+    /// Reads a text whose name tells nothing.
+    pub(super) fn unnamed(&mut self, text: &str, about: About<'_>) {
+        let is_word = text.len() <= WORD_BYTES_MAX && !text.contains(char::is_whitespace);
+        if let Some(language) = self.tool.runs.filter(|_| !about.beside.has_code) {
+            return self.run(language, text, about);
+        }
+        // A URL may be long and contain spaces, but a sentence that begins with "HTTP:" is none.
+        let is_url = match is_word {
+            true => hosts::is_url(text),
+            false => {
+                hosts::begins_with_scheme(text)
+                    && (hosts::file_path(text).is_some() || !network::candidates(text, &mut self.found).is_empty())
+            }
+        };
+        if is_url {
+            self.url(text, about.beside);
+        }
+        if is_word && text.starts_with(['/', '~', '.']) && text.contains('/') {
+            files::judge(text, about.beside.doing, &mut self.found);
+        } else if self.may_run
+            && !self.tool.is_question
+            && let Some(language) = languages::of_text(text)
+        {
+            self.run(language, text, about);
+        }
+    }
+
+    /// True if source code runs: the tool says so, or tells nothing and the text is more than a
+    /// word.
+    pub(super) fn runs_code(&self, text: &str) -> bool {
+        let effects = self.tool.effects;
+        let is_unknown = effects == Effects::NONE && text.contains([' ', '(', '\n']);
+        self.tool.runs.is_some() || effects.has(Effects::RUNS_CODE) || is_unknown
+    }
+
+    pub(super) fn run(&mut self, language: Language, code: &str, about: About<'_>) {
+        if self.may_run {
+            self.found.folder = about.beside.folder.unwrap_or_default().to_owned();
+            languages::read(code, language, &input(about), &mut self.found);
+            self.found.folder.clear();
+            self.decode(code.as_bytes(), about.layers_left);
+        }
+    }
+
+    /// Reads a command line, with its arguments if they stand beside it.
+    pub(super) fn command(&mut self, text: &str, about: About<'_>) {
+        let words: Vec<&str> = match about.beside.argv {
+            Some(Value::List(items)) => items.iter().filter_map(word).collect(),
+            Some(Value::Text(line)) => line.split_whitespace().collect(),
+            _ => Vec::new(),
+        };
+        if !words.is_empty() {
+            return self.program(&text.split_whitespace().chain(words).collect::<Vec<_>>(), about);
+        }
+        let line = format!("{} {text}", self.name);
+        let of_tool = self.tool.runs.is_none() && !shell::looks_like_command(text) && shell::looks_like_command(&line);
+        let shell = self.tool.runs.filter(|own| *own == POWERSHELL).unwrap_or(SHELL);
+        // The tool `kubectl` takes `delete namespace shop`.
+        self.run(shell, if of_tool { &line } else { text }, about);
+    }
+
+    /// True if a list is a program with its arguments, or several command lines.
+    pub(super) fn is_argv(&self, about: About<'_>) -> bool {
+        match about.role {
+            Role::Command => true,
+            Role::Argv => !about.beside.has_code,
+            _ => false,
+        }
+    }
+
+    pub(super) fn argv(&mut self, items: &[Value<'_>], about: About<'_>) {
+        let mut words: Vec<&str> = items.iter().filter_map(word).collect();
+        let is_line = |word: &&str| word.contains(char::is_whitespace);
+        if words.len() < items.len() || words.first().is_some_and(is_line) {
+            return items.iter().for_each(|item| self.value(item, About { role: line_role(about.role), ..about }));
+        }
+        // The tool `docker` takes `["rm", "-f", "db"]`.
+        let of_tool = about.role == Role::Argv && self.tool.runs.is_none();
+        if of_tool && shell::looks_like_command(&format!("{} {}", self.name, words.join(" "))) {
+            words.insert(0, self.name);
+        }
+        if !of_tool || words.first() == Some(&self.name) {
+            self.program(&words, about);
+        }
+    }
+
+    fn program(&mut self, words: &[&str], about: About<'_>) {
+        if self.may_run && !words.is_empty() {
+            self.found.does(Effects::RUNS_CODE);
+            languages::run(words, &input(about), &mut self.found);
+            words.iter().for_each(|word| self.decode(word.as_bytes(), about.layers_left));
+        }
+    }
+
+    /// Looks for dangerous commands in encoded parts of code that runs.
+    fn decode(&mut self, code: &[u8], layers_left: usize) {
+        encoded::for_each(code, &mut |decoded| {
+            let Ok(text) = std::str::from_utf8(decoded.bytes) else { return };
+            let mut inner = Footprint::default();
+            languages::read(text, UNNAMED, &Flow::default(), &mut inner);
+            let (severity, why) = inner.danger;
+            if severity >= ASKED {
+                self.is_hidden = true;
+                self.found.danger(severity.max(BLOCKED), || format!("an encoding hides that it {why}"));
+            } else if layers_left > 0 && decoded.may_hide_more {
+                self.decode(decoded.bytes, layers_left - 1);
+            }
+        });
+    }
+}
+
+/// Role of the items in a list that is no single program: `commands: ["npm ci", "npm test"]`.
+fn line_role(role: Role) -> Role {
+    if role == Role::Argv { Role::Other } else { role }
+}
+
+fn input(about: About<'_>) -> Flow {
+    Flow { text: about.beside.given.map(str::to_owned), ..Flow::default() }
+}
+
+/// A program's argument, as far as it is plain.
+fn word<'v>(value: &'v Value<'_>) -> Option<&'v str> {
+    match value {
+        Value::Text(text) | Value::Number(text) => Some(text),
+        _ => None,
+    }
+}
