@@ -87,7 +87,7 @@ pub struct AgentEntry {
     pub first_ns: u64,
     /// Log time of its last decision or hold-order, nanoseconds.
     pub last_ns: u64,
-    /// Number of times that the agent was shown content with new marks ([`crate::origin`]).
+    /// Number of times that the agent was shown content with new marks ([`crate::taint`]).
     pub shown: u32,
 }
 

@@ -257,7 +257,7 @@ pub struct DecideV1 {
 }
 
 /// Marks of content that an agent was shown: short keyed digests of its words, sorted, each once
-/// (`origin` makes and compares them).
+/// (`taint` makes and compares them).
 #[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct MarksV1 {
     /// Words of the user.

@@ -25,7 +25,6 @@ use crate::command::{
 };
 use crate::dedup::{Dedup, DedupBounds};
 use crate::hold::ZoneHolds;
-use crate::origin::{Origins, Session};
 use crate::outcome::{OutcomeV1, ReviewedV1, SettledV1, Stale};
 use crate::policy::canary::Canary;
 use crate::quota::band::Band;
@@ -37,6 +36,7 @@ use crate::quota::{Quota, Subject};
 use crate::retention::Retention;
 use crate::share::FairMap;
 use crate::subject::Subjects;
+use crate::taint::{Origins, Session};
 
 mod control;
 mod decide;

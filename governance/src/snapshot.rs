@@ -29,11 +29,11 @@ use crate::agent::{AgentEntry, AgentKey};
 use crate::approval::{Approval, ApprovalKey};
 use crate::command::LeaseKey;
 use crate::ledger::{Ledger, PolicyInForce};
-use crate::origin::{Session, SessionKey};
 use crate::quota::BucketKey;
 use crate::quota::bucket::Bucket;
 use crate::quota::lease::{Account, Share};
 use crate::quota::reservation::{Reservation, ReservationKey};
+use crate::taint::{Session, SessionKey};
 
 mod approvals;
 mod requests;

@@ -27,7 +27,7 @@ impl Effects {
     pub const IRREVERSIBLE: Self = Self(1 << 7);
     /// Could not be understood completely.
     pub const UNREAD: Self = Self(1 << 8);
-    /// Its target came from an order in content from outside ([`crate::origin`]).
+    /// Its target came from an order in content from outside ([`crate::taint`]).
     pub const STEERED: Self = Self(1 << 9);
 
     /// Names by bit, as policies see them. New ones are appended.

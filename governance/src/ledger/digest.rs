@@ -19,7 +19,6 @@ use crate::approval::{Approval, ApprovalKey};
 use crate::command::{CountersV1, LeaseKey, MarksV1};
 use crate::dedup::{Dedup, Memory, Record};
 use crate::ledger::Ledger;
-use crate::origin::{Session, SessionKey};
 use crate::quota::bucket::Bucket;
 use crate::quota::lease::{Account, Share};
 use crate::quota::reservation::{Reservation, ReservationKey};
@@ -27,6 +26,7 @@ use crate::quota::table::Limit;
 use crate::quota::{BucketKey, Quota};
 use crate::retention::{Ages, LegalHold, Retention};
 use crate::subject::{ColdFile, Entry, ErasedV1, KeyId, Ring, Seed, SubjectId};
+use crate::taint::{Session, SessionKey};
 
 impl Ledger {
     /// Digest of the ledger. Equal on all replicas that have applied the same entries, with or

@@ -14,10 +14,10 @@ use nethical_governance::command::{
 use nethical_governance::detect::{DETECTORS_VERSION, Detectors};
 use nethical_governance::hold::region_id;
 use nethical_governance::ledger::PolicyInForce;
-use nethical_governance::origin::{Marker, Session, marks_of, steered_by};
 use nethical_governance::policy::{AgentFacts, Bundle, LocalTime, evaluate_in_session, input};
 use nethical_governance::quota::Subject;
 use nethical_governance::quota::band::Band;
+use nethical_governance::taint::{Marker, Session, marks_of, steered_by};
 use nethical_protocol::action::Action;
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::error::{Code, Problem};

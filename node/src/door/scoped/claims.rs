@@ -3,7 +3,7 @@
 
 use std::borrow::Cow;
 
-use nethical_governance::origin::SELF_REPORTED;
+use nethical_governance::taint::SELF_REPORTED;
 use nethical_protocol::action::{Action, ActionKind, Cost};
 use nethical_protocol::control::caller::forbidden;
 use nethical_protocol::error::Problem;
