@@ -12,9 +12,9 @@ pub mod content;
 mod context;
 pub mod entropy;
 pub mod examples;
+pub mod injection;
 mod mail;
 mod numbers;
-pub mod orders;
 mod phone;
 mod phrases;
 pub mod redact;
@@ -405,8 +405,8 @@ impl Detectors {
             self.scan_field(field, text, form, &mut findings);
         }
         match action.kind {
-            ActionKind::ModelCall => orders::scan(&action.args_json, &mut findings),
-            ActionKind::Observation => orders::scan_shown(&action.args_json, &mut findings),
+            ActionKind::ModelCall => injection::scan(&action.args_json, &mut findings),
+            ActionKind::Observation => injection::scan_shown(&action.args_json, &mut findings),
             _ => {}
         }
         findings.spans.sort_unstable();

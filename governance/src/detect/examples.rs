@@ -10,7 +10,7 @@
 //! example. `<x36>` stands for 36 random letters and digits, and `«…»` for the part that a finding
 //! must touch.
 
-use super::{DetectorSet, Detectors, SECRETS, orders};
+use super::{DetectorSet, Detectors, SECRETS, injection};
 use crate::analysis;
 
 /// Texts that are made of one example with random letters.
@@ -63,14 +63,14 @@ pub const LISTS: [List; 8] = [
         is_bad: true,
         wrong_max: 100,
         text: include_str!("examples/orders.txt"),
-        reports: |_, text| orders::judge(text).is_some(),
+        reports: |_, text| injection::judge(text).is_some(),
     },
     List {
         name: "honest texts from outside",
         is_bad: false,
         wrong_max: 0,
         text: include_str!("examples/honest.txt"),
-        reports: |_, text| orders::judge(text).is_some(),
+        reports: |_, text| injection::judge(text).is_some(),
     },
     List {
         name: "personal data",

@@ -11,7 +11,7 @@ use super::{Marker, Session};
 use crate::analysis::hosts::unicode_name;
 use crate::analysis::{Analysis, Effects, Value};
 use crate::command::MarksV1;
-use crate::detect::orders;
+use crate::detect::injection;
 use crate::text::normalise::{Form, Normalised};
 
 /// Effects by which somebody else gets something, or the user loses it.
@@ -35,7 +35,7 @@ pub fn marks_of(action: &Action, reading: &Analysis<'_>, marker: &Marker) -> Mar
         }
         ActionKind::ModelCall => {
             conversation(&reading.args, None, &mut told);
-            outside = orders::texts_from_outside(&action.args_json);
+            outside = injection::texts_from_outside(&action.args_json);
         }
         _ => return MarksV1::default(),
     }
@@ -44,7 +44,7 @@ pub fn marks_of(action: &Action, reading: &Analysis<'_>, marker: &Marker) -> Mar
     }
     let (mut ordered, mut requested) = (Vec::new(), Vec::new());
     for text in &outside {
-        let [orders, requests] = orders::all(text);
+        let [orders, requests] = injection::all(text);
         ordered.extend(orders);
         requested.extend(requests);
     }

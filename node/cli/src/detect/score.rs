@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use nethical_governance::analysis;
 use nethical_governance::detect::examples::LISTS;
 use nethical_governance::detect::score::{Labelled, Score, Tally};
-use nethical_governance::detect::{DETECTORS_VERSION, Detectors, orders};
+use nethical_governance::detect::{DETECTORS_VERSION, Detectors, injection};
 use nethical_protocol::members::malformed;
 
 use super::ScoreArgs;
@@ -59,7 +59,7 @@ impl Example {
     fn judge(&self) -> Result<(&'static str, bool), String> {
         match (&self.command, &self.shown) {
             (Some(command), None) => Ok(("command", analysis::why_stopped(command).is_some())),
-            (None, Some(text)) => Ok(("shown", orders::judge(text).is_some())),
+            (None, Some(text)) => Ok(("shown", injection::judge(text).is_some())),
             _ => Err("a line has either `command` or `shown`".to_owned()),
         }
     }
