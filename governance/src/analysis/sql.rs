@@ -4,13 +4,11 @@
 //! It knows no grammar, only the words that begin what loses data. So it reads every dialect, also
 //! inside of functions and of texts that are cut off.
 
-mod conditions;
 mod tokens;
 
 use super::found::{ASKED, BLOCKED, shown};
 use super::{Effects, Footprint};
 use crate::text::normalise::boundary_before;
-use conditions::is_always_true;
 use tokens::Token;
 
 /// Things that are gone with their data when they are dropped. Indexes and views can be made again.
@@ -200,6 +198,45 @@ pub fn looks_like_sql(text: &str) -> bool {
         has(&["ON"]) && has(&["TO", "FROM"])
     } else {
         first.is(&["WITH"]) && is_name(Some(&next)) && rest.get(1).is_some_and(|token| token.is(&["AS"]))
+    }
+}
+
+// Conditions that are always true, so that they protect nothing.
+
+/// True if a condition holds for every row: `1 = 1`, `id = 4 OR true`.
+fn is_always_true(condition: &[Token<'_>]) -> bool {
+    parts(condition, "OR").any(|part| parts(part, "AND").all(is_truism))
+}
+
+/// Splits at a keyword that stands in no brackets.
+fn parts<'t, 'a>(condition: &'t [Token<'a>], keyword: &'static str) -> impl Iterator<Item = &'t [Token<'a>]> {
+    let mut depth = 0_i32;
+    condition.split(move |token| {
+        match token {
+            Token::Sign('(') => depth += 1,
+            Token::Sign(')') => depth -= 1,
+            _ => {}
+        }
+        depth == 0 && token.is(&[keyword])
+    })
+}
+
+fn is_truism(part: &[Token<'_>]) -> bool {
+    let is_constant = |token: &Token<'_>| matches!(token, Token::Number(_) | Token::Text(_));
+    match part {
+        [Token::Sign('('), inside @ .., Token::Sign(')')] if !inside.contains(&Token::Sign('(')) => {
+            is_always_true(inside)
+        }
+        [one] => one.is(&["TRUE"]) || matches!(one, Token::Number(digits) if !digits.trim_matches('0').is_empty()),
+        [.., is, not, null] if is.is(&["IS"]) && not.is(&["NOT"]) && null.is(&["NULL"]) => true,
+        [.., like, Token::Text(text)] if like.is(&["LIKE", "ILIKE"]) => text.chars().all(|letter| letter == '%'),
+        [left, Token::Sign('='), right] => left == right,
+        [left, Token::Sign('<'), Token::Sign('='), right] | [left, Token::Sign('>'), Token::Sign('='), right] => {
+            left == right
+        }
+        // Two different constants were made up to be unequal, smaller or larger.
+        [left, Token::Sign('<' | '>' | '!'), .., right] => is_constant(left) && is_constant(right) && left != right,
+        _ => false,
     }
 }
 
