@@ -10,7 +10,7 @@ from functools import cache
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-CRATES = ["protocol", "cluster", "governance", "audit"]
+CRATES = ["protocol", "cluster"]
 CLIENT_KINDS = {1: "DecideV1", 4: "SettleV1", 6: "IdentifyV1"}
 RAFT_KINDS = {16: "AppendV1", 17: "AskVoteV1", 18: "AskVoteV1", 19: "TransferV1", 20: "ChunkV1"}
 

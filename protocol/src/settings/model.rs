@@ -1,7 +1,8 @@
 //! Risk scores from callers' own models: their place in the context, and the tenant's setting for
 //! their use.
 //!
-//! This module only reads and checks. The ledger uses the score (`governance/src/scores.rs`).
+//! This module only reads and checks. The ledger uses the score
+//! (`cluster/governance/src/scores.rs`).
 
 use serde::Deserialize;
 use serde_json::value::RawValue;

@@ -1,6 +1,7 @@
 //! `nethical policy tool`: makes the types of tools' arguments known to policies, and lists them.
 //!
-//! Types are part of a policy bundle (`governance/src/policy/tools.rs`), in a file or in a cluster.
+//! Types are part of a policy bundle (`cluster/governance/src/policy/tools.rs`), in a file or in a
+//! cluster.
 #![allow(clippy::disallowed_methods, reason = "the command line reads and writes the files that its user names")]
 
 use std::collections::BTreeSet;

@@ -95,7 +95,7 @@ pub fn rule_count(text: &str) -> usize {
 
 /// Bundle of a new zone.
 pub fn default_bundle_text() -> &'static str {
-    include_str!("../../config/policies/default.cedar")
+    include_str!("../../../config/policies/default.cedar")
 }
 
 /// All facts about an action and its agent that policy can use.

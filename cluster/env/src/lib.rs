@@ -1,6 +1,6 @@
 //! Interfaces through which the cluster reaches time, randomness, network, disk and tasks.
 //!
-//! Production implements them in `cluster/host/`. The simulator implements the same traits in a
+//! Production implements them in `cluster/os/`. The simulator implements the same traits in a
 //! fake world. Cluster code must not bypass them: clippy's disallowed methods refuse
 //! `Instant::now`, `SystemTime::now`, `tokio::spawn`, `std::fs` and similar calls everywhere else.
 

@@ -28,7 +28,7 @@ pub type Scores = [u16; DIMENSIONS.len()];
 
 /// Text of the built-in taxonomy, which the project ships as a file.
 pub fn default_text() -> &'static str {
-    include_str!("../../../config/taxonomy.json")
+    include_str!("../../../../config/taxonomy.json")
 }
 
 /// All violation types: detectors of text and behaviour, and policy.
