@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use nethical_world::World;
+use nethical_env::World;
 
 use crate::admission::bans::{Bans, BansV1};
 use crate::admission::fairness::CrowdRequestV1;

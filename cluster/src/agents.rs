@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use nethical_env::World;
 use nethical_protocol::api::*;
 use nethical_protocol::error::Problem;
-use nethical_world::World;
 
 use crate::agents::messages::{AgentRequestV1, AgentResponseV1, AgentsRequestV1, AgentsResponseV1};
 use crate::api::Handlers;

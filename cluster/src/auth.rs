@@ -3,11 +3,11 @@
 
 use std::sync::Arc;
 
+use nethical_env::World;
 use nethical_protocol::api::*;
 use nethical_protocol::control::caller::{Caller, Role, Verb, forbidden};
 use nethical_protocol::control::{ControlAck, IssuerSpec};
 use nethical_protocol::error::{Code, Problem};
-use nethical_world::World;
 
 use crate::api::Handlers;
 use crate::auth::credentials::issuers;

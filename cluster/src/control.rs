@@ -6,8 +6,8 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use nethical_audit::keys::Keyring;
+use nethical_env::World;
 use nethical_protocol::ids::NodeId;
-use nethical_world::World;
 
 use crate::control::leader_memory::Heard;
 use crate::control::messages::{

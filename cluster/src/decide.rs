@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use nethical_env::World;
 use nethical_protocol::error::Problem;
-use nethical_world::World;
 
 use crate::decide::keys::Keys;
 use crate::decide::observers::Observers;

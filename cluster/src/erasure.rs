@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
+use nethical_env::World;
 use nethical_protocol::api::*;
 use nethical_protocol::control::caller::Caller;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::limits::{DATA_SUBJECT_BYTES_MAX, NAME_BYTES_MAX};
 use nethical_protocol::settings::retention::LegalHoldSpec;
 use nethical_protocol::time;
-use nethical_world::World;
 
 use crate::agents::Agents;
 use crate::api::Handlers;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use nethical_env::World;
 use nethical_protocol::api::*;
 use nethical_protocol::control::caller::Caller;
 use nethical_protocol::control::{AckState, ControlAck, HoldScope, HoldSpec, TenantSpec};
@@ -9,7 +10,6 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::limits::NAME_BYTES_MAX;
 use nethical_protocol::settings::quarantine::QuarantineSpec;
-use nethical_world::World;
 
 use crate::api::Handlers;
 use crate::audit::reader::AuditReader;

@@ -1,7 +1,7 @@
 //! Decides actions of agents in a cluster. Each action passes through these steps: **route → actor
 //! → propose → replicate → apply → reply**.
 //!
-//! The crate accesses arguments, environment, time and randomness only through `nethical_world`.
+//! The crate accesses arguments, environment, time and randomness only through `nethical_env`.
 //! Doors call [`api::Governor`]; the crate never calls a door.
 
 pub mod admission;

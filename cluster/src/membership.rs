@@ -8,12 +8,12 @@ use futures::FutureExt;
 use tokio::sync::watch;
 
 use nethical_audit::keys::Keyring;
+use nethical_env::World;
 use nethical_protocol::api::*;
 use nethical_protocol::control::caller::Caller;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::topology::Topology;
-use nethical_world::World;
 
 use crate::api::Handlers;
 use crate::audit::signing::CheckpointSigner;

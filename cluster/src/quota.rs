@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use nethical_env::World;
 use nethical_protocol::api::*;
 use nethical_protocol::control::LimitSpec;
 use nethical_protocol::decision::{ActionOutcome, Settlement};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::DecisionId;
-use nethical_world::World;
 
 use crate::api::Handlers;
 use crate::audit::reader::AuditReader;

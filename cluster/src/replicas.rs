@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use parking_lot::{Mutex, RwLock};
 
+use nethical_audit_store::AuditStore;
+use nethical_audit_store::drop_rule::Rule;
+use nethical_env::World;
 use nethical_protocol::control::TenantSpec;
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::slot::slot_of;
-use nethical_replicate::group::{Group, Progress};
-use nethical_replicate::wal::Wal;
-use nethical_trail::AuditStore;
-use nethical_trail::drop_rule::Rule;
-use nethical_world::World;
+use nethical_raft::group::{Group, Progress};
+use nethical_raft::wal::Wal;
 
 use crate::decide::actor::term::LeaderState;
 use crate::decide::replica::PartitionReplica;
@@ -55,14 +55,14 @@ pub struct LocalReplicas {
 }
 
 /// Replica of a group that is not a partition.
-pub struct Plain<M: nethical_replicate::machine::Machine> {
+pub struct Plain<M: nethical_raft::machine::Machine> {
     /// Raft group of the replica.
     pub group: Group,
     /// State of the group.
     pub machine: Arc<Mutex<M>>,
 }
 
-impl<M: nethical_replicate::machine::Machine> Clone for Plain<M> {
+impl<M: nethical_raft::machine::Machine> Clone for Plain<M> {
     fn clone(&self) -> Self {
         Self { group: self.group.clone(), machine: self.machine.clone() }
     }

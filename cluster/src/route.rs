@@ -15,6 +15,7 @@ use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
 use tracing::Instrument as _;
 
+use nethical_env::{Lane, WireError, World};
 use nethical_protocol::action::Action;
 use nethical_protocol::control::Placement;
 use nethical_protocol::decision::ItemAnswer;
@@ -24,7 +25,6 @@ use nethical_protocol::limits::{FRAME_BYTES_MAX, MESSAGE_PAGE_BYTES_MAX};
 use nethical_protocol::size::page_len;
 use nethical_protocol::slot::slot_of;
 use nethical_protocol::{buggify, probe, sometimes};
-use nethical_world::{Lane, WireError, World};
 
 use crate::audit::proofs::Proofs;
 use crate::audit::reader::AuditReader;

@@ -13,18 +13,18 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
 use nethical_audit::keys::Keyring;
+use nethical_audit_store::AuditStore;
+use nethical_audit_store::cold::cache::Promoted;
+use nethical_audit_store::text::file::Texts;
+use nethical_env::{Fault, Objects, World};
 use nethical_protocol::ids::{GroupId, LogId, ReplicaId};
 use nethical_protocol::sometimes;
 use nethical_protocol::topology::{Placement, Topology};
-use nethical_replicate::group::{Group, GroupParts};
-use nethical_replicate::log_store::LogStore;
-use nethical_replicate::machine::Machine;
-use nethical_replicate::snapshot::{SealBarrier, SnapshotKeeper};
-use nethical_replicate::wal::{OnFatal, Recovered, Wal, WalOptions};
-use nethical_trail::AuditStore;
-use nethical_trail::cold::cache::Promoted;
-use nethical_trail::text::file::Texts;
-use nethical_world::{Fault, Objects, World};
+use nethical_raft::group::{Group, GroupParts};
+use nethical_raft::log_store::LogStore;
+use nethical_raft::machine::Machine;
+use nethical_raft::snapshot::{SealBarrier, SnapshotKeeper};
+use nethical_raft::wal::{OnFatal, Recovered, Wal, WalOptions};
 
 use crate::admission::gossip;
 use crate::agents::names;
@@ -203,7 +203,7 @@ async fn first_topology(world: &World, founding: Option<&FoundingV3>, options: &
 /// Opens the write-ahead log. If it has lost acknowledged changes, starts it over and marks every
 /// replica as lost.
 async fn open_log(world: &World, identity: &mut Identity, on_fatal: OnFatal) -> Result<(Wal, Recovered), Fault> {
-    let fault = |error: nethical_replicate::wal::WalError| Fault(format!("the write-ahead log: {error}"));
+    let fault = |error: nethical_raft::wal::WalError| Fault(format!("the write-ahead log: {error}"));
     let options = WalOptions::new(on_fatal, world.clock.clone());
     let (wal, recovered) = Wal::open(world.disk.clone(), world.scope.clone(), options.clone()).await.map_err(fault)?;
     if !recovered.has_lost() {

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use nethical_env::World;
 use nethical_protocol::api::{Answered, RefusedCall, *};
-use nethical_world::World;
 
 use crate::agents::Agents;
 use crate::api::Handlers;

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use nethical_env::World;
 use nethical_protocol::api::*;
 use nethical_protocol::control::TenantSpec;
 use nethical_protocol::error::{Code, Problem};
-use nethical_world::World;
 
 use crate::api::Handlers;
 use crate::audit::reader::AuditReader;

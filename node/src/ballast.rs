@@ -1,7 +1,7 @@
 //! Keeps room on the data disk: measures what is free, and holds a file of zeros in reserve.
 //!
 //! Whenever a write finds the disk full, the file becomes smaller by a part
-//! ([`nethical_host::disk::RealDisk::with_reserve`]). A node can therefore take orders, start and
+//! ([`nethical_os::disk::RealDisk::with_reserve`]). A node can therefore take orders, start and
 //! delete old records on a full disk. Below four times the file's size, the cluster records no new
 //! decisions; what is left is for everything else. The file comes back once there is room for it.
 
@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use metrics::gauge;
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 
-use nethical_host::disk::give_up_part;
+use nethical_os::disk::give_up_part;
 
 use crate::telemetry::metrics::{FREE_BYTES, SHORT};
 

@@ -130,7 +130,7 @@ pub fn load_key(pem: &str) -> anyhow::Result<PrivateKeyDer<'static>> {
 
 #[cfg(test)]
 mod tests {
-    use nethical_host::quic::node_of_certificate;
+    use nethical_os::quic::node_of_certificate;
     use nethical_protocol::ids::NodeId;
     use std::sync::Arc;
 

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use ring::rand::{SecureRandom, SystemRandom};
 
 use nethical_audit::keys::{KEY_BYTES, Keyring};
-use nethical_world::{KeyringFile, KeyringSeed};
+use nethical_env::{KeyringFile, KeyringSeed};
 
 /// The keyring's file, and the key that opens it.
 #[derive(Clone)]

@@ -16,7 +16,7 @@ use rustls_pki_types::UnixTime;
 use tokio::sync::watch;
 
 use nethical_cli::connect::certificates::load_certificates;
-use nethical_host::quic::QuicWire;
+use nethical_os::quic::QuicWire;
 
 use crate::certs::{Identity, load_key};
 use crate::config::NodeConfig;

@@ -26,19 +26,19 @@ use nethical_cluster::runtime::bootstrap::{self, Refusal};
 use nethical_cluster::runtime::options::Options;
 use nethical_cluster::runtime::topology;
 use nethical_cluster::start::handles::NodeHandles;
+use nethical_env::clock::RealClock;
+use nethical_env::{Clock, KeyringFile, Objects, Scope, World};
 use nethical_governance::policy::default_bundle_text;
-use nethical_host::disk::RealDisk;
-use nethical_host::http::HttpOutside;
-use nethical_host::objects::StoreObjects;
-use nethical_host::presence::PresenceTable;
-use nethical_host::quic::{Ground, QuicOptions, QuicWire, find_twin};
-use nethical_host::sled::SledKv;
+use nethical_os::disk::RealDisk;
+use nethical_os::http::HttpOutside;
+use nethical_os::objects::StoreObjects;
+use nethical_os::presence::PresenceTable;
+use nethical_os::quic::{Ground, QuicOptions, QuicWire, find_twin};
+use nethical_os::sled::SledKv;
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::ring::RingNode;
 use nethical_protocol::topology::Addresses;
-use nethical_replicate::group::Timing;
-use nethical_world::clock::RealClock;
-use nethical_world::{Clock, KeyringFile, Objects, Scope, World};
+use nethical_raft::group::Timing;
 
 use crate::ballast::{self, Ballast};
 use crate::certs::Identity;
@@ -187,7 +187,7 @@ async fn serve_in(scope: &Scope, (disk, ballast): (RealDisk, Ballast), config: &
     tracing::info!(node = %config.node, region = %config.region, zone = %config.zone, http = %config.http_listen, quic = %config.quic_listen, "doors are open");
     let (mut refusal, clock) = (handles.membership.refusal.subscribe(), handles.world.clock.clone());
     let ended = tokio::select! {
-        Some(words) = nethical_world::timeout(&*clock, TWIN_WAIT, wire.refused_as_twin()) => Err(twin(&words)),
+        Some(words) = nethical_env::timeout(&*clock, TWIN_WAIT, wire.refused_as_twin()) => Err(twin(&words)),
         asked = wait_for_signal() => asked.map(|()| Ended::Stopped),
         refusal = refusal.wait_for(Option::is_some) => match refusal.ok().and_then(|refusal| refusal.clone()) {
             Some(Refusal::StartAgain) => Ok(Ended::StartAgain),
@@ -259,7 +259,7 @@ fn world(
     let directory = Arc::new(PresenceTable::new(config.node, clock.clone()));
     let (disk, kv) = (Arc::new(disk), Arc::new(kv));
     let outside = Arc::new(HttpOutside::new().context("the client for witnesses")?);
-    let heavy = Arc::new(nethical_host::disk::Aside::default());
+    let heavy = Arc::new(nethical_os::disk::Aside::default());
     let objects = objects(config, &clock)?;
     let (scope, seen) = (scope.clone(), wire.clone());
     Ok((World { clock, scope, wire, outside, disk, keyring, kv, directory, heavy, objects }, seen))

@@ -80,7 +80,7 @@ mod tests {
     use std::collections::BTreeSet;
     use std::path::{Path, PathBuf};
 
-    use nethical_host::quic::WireCounts;
+    use nethical_os::quic::WireCounts;
 
     use super::*;
 

@@ -12,10 +12,10 @@ use nethical_audit::tree::{Frontier, leaf_hash};
 use nethical_cluster::api::Service;
 use nethical_cluster::control::pump::FactsV2;
 use nethical_cluster::start::handles::NodeHandles;
+use nethical_env::Clock;
 use nethical_protocol::api::*;
 use nethical_protocol::control::RevisedFact;
 use nethical_protocol::ids::{DecisionId, GroupId, KeyedId, NodeId};
-use nethical_world::Clock;
 
 use crate::administrator::Execute;
 use crate::check::retention::Kept;

@@ -196,7 +196,7 @@ struct Show {
     #[arg(long, short, value_enum, default_value_t = Output::Text)]
     output: Output,
     /// Print the nodes' logs to standard error with simulated times. Takes a filter: `warn`,
-    /// `info,nethical_replicate=debug` …
+    /// `info,nethical_raft=debug` …
     #[arg(long, value_name = "FILTER")]
     log: Option<String>,
 }

@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use nethical_env::Clock;
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::topology::{MemberState, Placement, Topology};
-use nethical_replicate::group::Leadership;
-use nethical_replicate::machine::Machine;
-use nethical_world::Clock;
+use nethical_raft::group::Leadership;
+use nethical_raft::machine::Machine;
 
 use crate::trace::Field;
 use crate::world::{Fleet, Living};

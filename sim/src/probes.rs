@@ -12,9 +12,9 @@ use parking_lot::Mutex;
 use rand::RngExt;
 use rand_chacha::ChaCha12Rng;
 
+use nethical_env::Scope;
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::probe::{Point, Probes};
-use nethical_world::Scope;
 
 use crate::engine::clock::SimClock;
 use crate::engine::dice;

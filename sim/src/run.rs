@@ -14,10 +14,10 @@ use tokio::task::JoinHandle;
 
 use nethical_cluster::audit::storage::messages::FsckResponseV1;
 use nethical_cluster::audit::storage::scrub;
+use nethical_env::{Clock, Scope, timeout};
 use nethical_protocol::decision::ItemAnswer;
 use nethical_protocol::error::Code;
 use nethical_protocol::ids::{GroupId, NodeId};
-use nethical_world::{Clock, Scope, timeout};
 
 use crate::check::{Findings, sometimes};
 use crate::engine::clock::SimClock;

@@ -11,6 +11,7 @@ use rand::{Rng, RngExt};
 use rand_chacha::ChaCha12Rng;
 
 use nethical_cluster::api::Service;
+use nethical_env::Clock;
 use nethical_protocol::action::{Action, ActionKind, Cost};
 use nethical_protocol::api::*;
 use nethical_protocol::control::{AckState, ControlAck, KeyPart, LimitKind, LimitSpec, Placement, TenantSpec};
@@ -21,7 +22,6 @@ use nethical_protocol::probe;
 use nethical_protocol::settings::model::ModelBlending;
 use nethical_protocol::settings::retention::Age;
 use nethical_protocol::settings::tiers::TierAges;
-use nethical_world::Clock;
 
 use crate::administrator::Execute;
 use crate::engine::dice;

@@ -16,11 +16,11 @@ use nethical_audit::keys::Keyring;
 use nethical_cluster::rules::compiled::Prepared;
 use nethical_cluster::service::ClusterService;
 use nethical_cluster::start;
+use nethical_env::{Clock, Scope, Wire, World};
 use nethical_fakes::{DiskLatency, MemoryDisk, MemoryKv};
-use nethical_host::presence::PresenceTable;
+use nethical_os::presence::PresenceTable;
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::sometimes;
-use nethical_world::{Clock, Scope, Wire, World};
 
 use crate::engine::clock::SimClock;
 use crate::engine::dice;
@@ -471,7 +471,7 @@ impl Fleet {
             kv: machine.kv.clone(),
             directory: Arc::new(PresenceTable::new(node, clock)),
             objects: Some(self.inner.objects.attach(node, scope.clone())),
-            heavy: Arc::new(nethical_world::AtOnce),
+            heavy: Arc::new(nethical_env::AtOnce),
         };
         (world, scope)
     }

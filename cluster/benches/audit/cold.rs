@@ -8,9 +8,9 @@ use bytes::Bytes;
 use nethical_audit::body::{self, dropped};
 use nethical_audit::keys::BodyKeys;
 use nethical_audit::segment::SegmentScan;
+use nethical_audit_store::cold::file::{self, Body, Record, Tail};
+use nethical_audit_store::dir_of;
 use nethical_protocol::ids::LogId;
-use nethical_trail::cold::file::{self, Body, Record, Tail};
-use nethical_trail::dir_of;
 
 use crate::prove::on_core_ns;
 

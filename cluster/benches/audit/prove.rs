@@ -9,9 +9,9 @@ use nethical_audit::note::Signer;
 use nethical_audit::signing_keys::Generations;
 use nethical_audit::tree::{Frontier, leaf_hash};
 use nethical_audit::verify::{GroupLog, Report, Verifier};
-use nethical_host::read_ahead::read_ahead;
+use nethical_audit_store::dir_of;
+use nethical_os::read_ahead::read_ahead;
 use nethical_protocol::ids::LogId;
-use nethical_trail::dir_of;
 
 use crate::traffic::Traffic;
 use crate::{CLUSTER, SEED};

@@ -10,15 +10,15 @@ use futures::future::join_all;
 use rand::RngExt;
 
 use nethical_audit::filter::Filter;
-use nethical_host::disk::RealDisk;
+use nethical_audit_store::drop_rule::Rule;
+use nethical_audit_store::scrub::Pace;
+use nethical_audit_store::search::{Order, Search};
+use nethical_audit_store::warm::TierSums;
+use nethical_audit_store::{AuditStore, IndexCache};
+use nethical_env::clock::RealClock;
+use nethical_os::disk::RealDisk;
 use nethical_protocol::ids::LogId;
 use nethical_protocol::limits::{INDEX_CACHE_BYTES_MAX, SEARCH_BYTES_MAX};
-use nethical_trail::drop_rule::Rule;
-use nethical_trail::scrub::Pace;
-use nethical_trail::search::{Order, Search};
-use nethical_trail::warm::TierSums;
-use nethical_trail::{AuditStore, IndexCache};
-use nethical_world::clock::RealClock;
 
 use crate::CLUSTER;
 use crate::traffic::{AGENTS, RULES, START_NS, TENANTS, Traffic};

@@ -4,11 +4,11 @@
 use std::path::Path;
 
 use nethical_audit::leaf::LeafV1;
+use nethical_audit_store::body::BodyV1;
+use nethical_audit_store::cold::file::{Body, Record};
+use nethical_audit_store::text::index::{Doc, TextIndex};
+use nethical_audit_store::text::words::{TextQuery, words_in};
 use nethical_protocol::ids::LogId;
-use nethical_trail::body::BodyV1;
-use nethical_trail::cold::file::{Body, Record};
-use nethical_trail::text::index::{Doc, TextIndex};
-use nethical_trail::text::words::{TextQuery, words_in};
 
 use crate::cold;
 use crate::prove::on_core_ns;

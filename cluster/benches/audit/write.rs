@@ -16,8 +16,8 @@ use nethical_audit::note::Signer;
 use nethical_audit::segment::search::{Dimension, IndexSection, SearchHead};
 use nethical_audit::segment::{SegmentFooter, SegmentMeta, SegmentWriter};
 use nethical_audit::tree::Frontier;
+use nethical_audit_store::dir_of;
 use nethical_protocol::ids::LogId;
-use nethical_trail::dir_of;
 
 use crate::made_up::Prose;
 use crate::traffic::Traffic;

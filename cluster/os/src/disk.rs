@@ -15,7 +15,7 @@ use std::{fs, io};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 
-use nethical_world::{Disk, File};
+use nethical_env::{Disk, File};
 
 /// Permissions of files: the log has names of tenants and rules in clear.
 const FILE_MODE: u32 = 0o600;
@@ -125,7 +125,7 @@ impl Default for Aside {
     }
 }
 
-impl nethical_world::Heavy for Aside {
+impl nethical_env::Heavy for Aside {
     fn run(&self, work: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()> {
         let permits = self.permits.clone();
         Box::pin(async move {
@@ -338,7 +338,7 @@ mod tests {
         }
         let disk = RealDisk::new(folder.path()).unwrap();
         assert_eq!(disk.list("a/b").await.unwrap(), ["one"]);
-        assert_eq!(nethical_world::read_all(&disk, "a/b/one").await.unwrap(), &b"\0\0\0words"[..]);
+        assert_eq!(nethical_env::read_all(&disk, "a/b/one").await.unwrap(), &b"\0\0\0words"[..]);
         let file = disk.open("a/b/one", false).await.unwrap();
         assert_eq!(file.read_at(6, 100).await.unwrap(), &b"ds"[..], "a read past the end is short");
         file.set_len(4).await.unwrap();

@@ -10,7 +10,7 @@ use bytes::{Bytes, BytesMut};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
-use nethical_world::{Outside, POSTED_BYTES_MAX, Posted};
+use nethical_env::{Outside, POSTED_BYTES_MAX, Posted};
 
 /// Maximum time for making a connection.
 const CONNECT_PATIENCE: Duration = Duration::from_secs(3);

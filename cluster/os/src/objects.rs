@@ -18,7 +18,7 @@ use object_store::path::Path;
 use object_store::{Error, GetOptions, GetRange, GetResultPayload, ObjectStore, ObjectStoreExt, PutPayload};
 use tokio::sync::Semaphore;
 
-use nethical_world::{Clock, ObjectError, ObjectInfo, Objects, timeout};
+use nethical_env::{Clock, ObjectError, ObjectInfo, Objects, timeout};
 
 use crate::disk;
 

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use nethical_env::{Clock, Directory};
 use nethical_protocol::ids::NodeId;
-use nethical_world::{Clock, Directory};
 
 /// A node that stays silent for longer is absent.
 pub const PRESENT_FOR: Duration = Duration::from_secs(3);
@@ -54,7 +54,7 @@ impl Directory for PresenceTable {
 
 #[cfg(test)]
 mod tests {
-    use nethical_world::clock::RealClock;
+    use nethical_env::clock::RealClock;
 
     use super::*;
 

@@ -41,9 +41,9 @@ use rustls::crypto::CryptoProvider;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use tokio::sync::watch;
 
+use nethical_env::{Clock, Lane, Scope, Service, Wire, WireError};
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::limits::FRAME_BYTES_MAX;
-use nethical_world::{Clock, Lane, Scope, Service, Wire, WireError};
 
 mod accept;
 mod addresses;
@@ -191,7 +191,7 @@ impl QuicWire {
     /// seconds.
     pub async fn close(&self) {
         self.endpoint.close(transport::CLOSE_STOPPING, b"the node stops");
-        nethical_world::timeout(&*self.clock, transport::IDLE_TIMEOUT, self.endpoint.wait_idle()).await;
+        nethical_env::timeout(&*self.clock, transport::IDLE_TIMEOUT, self.endpoint.wait_idle()).await;
     }
 
     /// Waits until a peer says that another process runs as this node. Returns its words.

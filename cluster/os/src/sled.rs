@@ -9,7 +9,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use nethical_world::Kv;
+use nethical_env::Kv;
 
 /// Bytes of pages that sled keeps in memory.
 const CACHE_BYTES: u64 = 32 * 1024 * 1024;

@@ -1,4 +1,4 @@
-//! Tests a real object store through [`Objects`](nethical_world::Objects): put, ranged reads, a
+//! Tests a real object store through [`Objects`](nethical_env::Objects): put, ranged reads, a
 //! listing of several pages and removal.
 //!
 //! `NETHICAL_TEST_S3` names the store. The bucket must exist and may hold other objects. After a
@@ -11,7 +11,7 @@
 //! $ export AWS_ENDPOINT=http://127.0.0.1:5123 AWS_ALLOW_HTTP=true
 //! $ export AWS_ACCESS_KEY_ID=any AWS_SECRET_ACCESS_KEY=any
 //! $ export NETHICAL_TEST_S3=s3://cold/zone
-//! $ cargo test -p nethical-host --test objects_s3 -- --ignored
+//! $ cargo test -p nethical-os --test objects_s3 -- --ignored
 //! ```
 //!
 //! The same test runs on `gs://` and `az://` places with their own variables.
@@ -23,9 +23,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 
-use nethical_host::objects::{StoreLocation, StoreObjects};
-use nethical_world::clock::RealClock;
-use nethical_world::{ObjectError, Objects};
+use nethical_env::clock::RealClock;
+use nethical_env::{ObjectError, Objects};
+use nethical_os::objects::{StoreLocation, StoreObjects};
 
 /// More objects than stores list per request.
 const MANY: usize = 1_003;

@@ -18,10 +18,10 @@ use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 use tokio::sync::{mpsc, oneshot, watch};
 
+use nethical_env::{Fault, Lane, Scope, World};
 use nethical_protocol::ids::{GroupId, NodeId, ReplicaId};
 use nethical_protocol::limits::SNAPSHOT_BYTES_MAX;
 use nethical_protocol::probe;
-use nethical_world::{Fault, Lane, Scope, World};
 
 use super::codec::{self, AppendAnswerV1, AskVoteV1, ChunkAnswerV1, ChunkV1, TransferV1, VoteAnswerV1};
 use super::leadership::follow_leadership;

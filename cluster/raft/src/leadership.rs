@@ -10,9 +10,9 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::{Raft, ServerState};
 use tokio::sync::watch;
 
+use nethical_env::Scope;
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::probe;
-use nethical_world::Scope;
 
 use super::machine::Adapter;
 use super::types::Types;

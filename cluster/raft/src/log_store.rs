@@ -16,10 +16,10 @@ use bytes::{BufMut, Bytes, BytesMut};
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use parking_lot::Mutex;
 
+use nethical_env;
 use nethical_protocol::ids::{GroupId, ReplicaId};
 use nethical_protocol::limits::{ENTRY_BYTES_MAX, FRAME_BYTES_MAX};
 use nethical_protocol::{always, buggify, probe, sometimes};
-use nethical_world;
 
 use super::codec::{LogIdV1, VoteV1, decode_payload, encode_payload};
 use super::types::{Entry, LogId, Types, Vote, log_id, term_of};
@@ -260,7 +260,7 @@ impl RaftLogStorage<Types> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
-        nethical_world::pass(self.wal.clock(), "vote.before").await;
+        nethical_env::pass(self.wal.clock(), "vote.before").await;
         let saved = self.wal.save_vote(self.group, VoteV1::from(*vote).to_bytes());
         if !probe::planted("vote-not-synced") {
             saved.await?;
@@ -270,7 +270,7 @@ impl RaftLogStorage<Types> for LogStore {
         always!(rises, "vote-rises", "group {}: vote {vote} after {before:?}", self.group);
         // Facts: group, term, replica voted for.
         probe::observe("vote.saved", &[u64::from(self.group.0), term, vote.leader_id.voted_for]);
-        nethical_world::pass(self.wal.clock(), "vote.after").await;
+        nethical_env::pass(self.wal.clock(), "vote.after").await;
         Ok(())
     }
 
@@ -346,9 +346,9 @@ impl RaftLogStorage<Types> for LogStore {
 
 #[cfg(test)]
 mod tests {
+    use nethical_env::Scope;
+    use nethical_env::clock::RealClock;
     use nethical_fakes::MemoryDisk;
-    use nethical_world::Scope;
-    use nethical_world::clock::RealClock;
 
     use super::*;
     use crate::types::Payload;

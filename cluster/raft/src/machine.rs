@@ -11,9 +11,9 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use parking_lot::Mutex;
 
+use nethical_env;
+use nethical_env::Fault;
 use nethical_protocol::{always, sometimes};
-use nethical_world;
-use nethical_world::Fault;
 
 use super::snapshot::{self, SnapshotKeeper};
 use super::types::{
@@ -111,7 +111,7 @@ impl openraft::storage::RaftStateMachine<Types> for Adapter {
             let (entry, responder) = next?;
             let reply = self.apply_one(entry.log_id, &entry.payload, responder.is_some()).map_err(stop)?;
             if let Some(responder) = responder {
-                nethical_world::pass(self.keeper.clock(), "apply.reply").await;
+                nethical_env::pass(self.keeper.clock(), "apply.reply").await;
                 responder.send(reply);
             }
         }

@@ -20,10 +20,10 @@ use openraft::raft::{
 };
 use sha2::{Digest, Sha256};
 
+use nethical_env::{Lane, Wire};
 use nethical_protocol::buggify;
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::limits::SNAPSHOT_CHUNK_BYTES;
-use nethical_world::{Lane, Wire};
 
 use super::codec::{self, AppendAnswerV1, ChunkAnswerV1, ChunkV1, SnapshotMetaV1, VoteAnswerV1};
 use super::types::{Site, Snapshot, SnapshotData, Types, Vote};

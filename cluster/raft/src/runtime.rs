@@ -14,7 +14,7 @@ use openraft::type_config::AsyncRuntime;
 use rand::{SeedableRng, TryRng};
 use rand_chacha::ChaCha12Rng;
 
-use nethical_world::Scope;
+use nethical_env::Scope;
 
 type Inner = TokioRuntime;
 

@@ -10,11 +10,11 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use sha2::{Digest, Sha256};
 
+use nethical_env;
+use nethical_env::{Clock, Disk};
 use nethical_protocol::ids::GroupId;
 use nethical_protocol::limits::SNAPSHOT_BYTES_MAX;
 use nethical_protocol::{frame, probe, sometimes};
-use nethical_world;
-use nethical_world::{Clock, Disk};
 
 use super::codec::SnapshotMetaV1;
 use super::types::{LogId, SnapshotData, SnapshotMeta};
@@ -70,7 +70,7 @@ impl SnapshotKeeper {
     /// Saves a snapshot received from a leader. Its audit leaves are copied separately; until then
     /// the replica's audit log is incomplete.
     pub async fn installed(&self, meta: &SnapshotMeta, body: SnapshotData) -> io::Result<()> {
-        nethical_world::pass(&*self.clock, "snapshot.install").await;
+        nethical_env::pass(&*self.clock, "snapshot.install").await;
         self.write(&LoadedSnapshot { meta: meta.clone(), body }).await
     }
 
@@ -82,7 +82,7 @@ impl SnapshotKeeper {
             sometimes!(true, "a snapshot came too late to be the newest");
             return Ok(());
         }
-        nethical_world::pass(&*self.clock, "snapshot.write").await;
+        nethical_env::pass(&*self.clock, "snapshot.write").await;
         let meta = SnapshotMetaV1::from(&found.meta).to_bytes();
         let mut bytes = Vec::with_capacity(meta.len() + found.body.len() + 128);
         frame::encode_into(&mut bytes, KIND_META, 0, &meta);
@@ -90,11 +90,11 @@ impl SnapshotKeeper {
         bytes.extend_from_slice(&Sha256::digest(found.body.as_slice()));
         bytes.extend_from_slice(&found.body);
         self.disk.create_dir("snap").await?;
-        nethical_world::write_aside(&*self.disk, "snap", &self.name(), Bytes::from(bytes)).await?;
-        nethical_world::pass(&*self.clock, "snapshot.rename").await;
-        nethical_world::put_in_place(&*self.disk, "snap", &self.name()).await?;
+        nethical_env::write_aside(&*self.disk, "snap", &self.name(), Bytes::from(bytes)).await?;
+        nethical_env::pass(&*self.clock, "snapshot.rename").await;
+        nethical_env::put_in_place(&*self.disk, "snap", &self.name()).await?;
         *newest = found.meta.last_log_id;
-        nethical_world::pass(&*self.clock, "snapshot.written").await;
+        nethical_env::pass(&*self.clock, "snapshot.written").await;
         Ok(())
     }
 
@@ -104,7 +104,7 @@ impl SnapshotKeeper {
         if !self.disk.list("snap").await?.contains(&self.name()) {
             return Ok(None);
         }
-        let bytes = nethical_world::read_all(&*self.disk, &format!("snap/{}", self.name())).await?;
+        let bytes = nethical_env::read_all(&*self.disk, &format!("snap/{}", self.name())).await?;
         decode(&bytes).map(Some).map_err(|why| {
             io::Error::new(io::ErrorKind::InvalidData, format!("snapshot of group {} is damaged: {why}", self.group))
         })
@@ -179,7 +179,7 @@ mod tests {
         let keeper = SnapshotKeeper::new(disk.clone(), Arc::new(NoClock), GroupId(4), barrier);
         disk.create_dir("snap").await.expect("a folder");
         for name in ["4.snap", "14.snap"] {
-            nethical_world::write_aside(&*disk, "snap", name, Bytes::from_static(b"half")).await.expect("room");
+            nethical_env::write_aside(&*disk, "snap", name, Bytes::from_static(b"half")).await.expect("room");
         }
         keeper.forget().await.expect("it is gone");
         assert_eq!(disk.list("snap").await.expect("the folder"), ["14.snap.tmp"]);
@@ -198,7 +198,7 @@ mod tests {
         });
         let keeper = SnapshotKeeper::new(Arc::new(MemoryDisk::new()), Arc::new(NoClock), GroupId(3), barrier);
         let late = keeper.clone();
-        let saving = nethical_world::Scope::new([1; 32]).spawn(async move { late.save(&of(86), 80).await });
+        let saving = nethical_env::Scope::new([1; 32]).spawn(async move { late.save(&of(86), 80).await });
         let installed = of(89);
         keeper.installed(&installed.meta, installed.body).await.expect("it is written");
         sealed.notify_one();

@@ -42,10 +42,10 @@ use queue::{Change, Closed, Op, Shared};
 use record::record_bytes;
 use tokio::sync::oneshot;
 
+use nethical_env::{Clock, Disk, Scope};
 use nethical_protocol::ids::GroupId;
 use nethical_protocol::limits::WAL_SEGMENT_BYTES;
 use nethical_protocol::probe;
-use nethical_world::{Clock, Disk, Scope};
 
 #[cfg(test)]
 mod crash_tests;

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 
+use nethical_env::timeout;
 use nethical_protocol::ids::NodeId;
-use nethical_world::timeout;
 
 use crate::admission::AdmissionState;
 use crate::admission::bans::BansV1;

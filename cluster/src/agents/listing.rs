@@ -11,12 +11,12 @@ use std::time::Duration;
 
 use futures::future::join_all;
 
+use nethical_env::heavy;
 use nethical_governance::agent::{AgentFacts, AgentKey};
 use nethical_protocol::api::{AgentList, AgentQuery, AgentSort, ListedAgent};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, KeyedId, NodeId};
 use nethical_protocol::limits::AGENTS_PAGE_MAX;
-use nethical_world::heavy;
 
 use crate::agents::Agents;
 use crate::agents::agent::{report, shown};

@@ -12,14 +12,14 @@ use std::time::Duration;
 use nethical_audit::body::{self, SealedFor};
 use nethical_audit::keys::BodyKeys;
 use nethical_audit::leaf::{LeafEvent, LeafV1};
+use nethical_audit_store::body::BodyV1;
+use nethical_env::heavy;
 use nethical_governance::agent::AgentKey;
 use nethical_governance::subject::SubjectId;
 use nethical_protocol::control::HoldScope;
 use nethical_protocol::ids::{KeyedId, Slot};
 use nethical_protocol::limits::AGENTS_PER_GROUP_MAX;
 use nethical_protocol::sometimes;
-use nethical_trail::body::BodyV1;
-use nethical_world::heavy;
 
 use crate::agents::Agents;
 use crate::audit::reader::open_body::{self, Opened};

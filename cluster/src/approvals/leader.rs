@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use nethical_audit::leaf::{ApprovalLeaf, DecisionLeaf, LeafEvent, LeafV1};
+use nethical_audit_store::body::{BodyV1, WordsV1};
 use nethical_governance::approval::{Approval, ApprovalKey};
 use nethical_governance::command::{ActorKeys, CommonV1, HeaderV1, ReachV1, WordV1};
 use nethical_governance::outcome::{ApprovalState, OutcomeV1};
@@ -16,7 +17,6 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{DecisionId, GroupId, KeyedId, LogId, NodeId, Slot};
 use nethical_protocol::limits::{APPROVAL_ANY_MAX, APPROVALS_PAGE_MAX};
 use nethical_protocol::members::{Members, unknown};
-use nethical_trail::body::{BodyV1, WordsV1};
 
 use crate::approvals::Approvals;
 use crate::approvals::messages::{

@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use futures::future::join_all;
 
+use nethical_audit_store::body::BodyV1;
 use nethical_governance::outcome::ApprovalState;
 use nethical_protocol::api::{ApprovalList, ApprovalQuery, ApprovalView, ApprovalWord};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{DecisionId, GroupId, KeyedId, LogId};
 use nethical_protocol::limits::APPROVALS_PAGE_MAX;
-use nethical_trail::body::BodyV1;
 
 use crate::approvals::messages::{ApprovalV1, ApprovalsRequestV1, ReviewRequestV1};
 use crate::approvals::{Approvals, leader};

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use nethical_env::World;
 use nethical_protocol::api::*;
-use nethical_world::World;
 
 use crate::api::Handlers;
 use crate::audit::proofs::messages::{

@@ -4,17 +4,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nethical_audit::leaf::LeafV1;
+use nethical_audit_store::IndexCache;
+use nethical_audit_store::body::BodyV1;
+use nethical_audit_store::cold::cache::Promoted;
+use nethical_audit_store::cold::parts::ColdParts;
+use nethical_audit_store::text::file::Texts;
+use nethical_env::World;
 use nethical_protocol::action::Action;
 use nethical_protocol::api::*;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{DecisionId, GroupId, NodeId};
 use nethical_protocol::limits::FRAME_BYTES_MAX;
-use nethical_trail::IndexCache;
-use nethical_trail::body::BodyV1;
-use nethical_trail::cold::cache::Promoted;
-use nethical_trail::cold::parts::ColdParts;
-use nethical_trail::text::file::Texts;
-use nethical_world::World;
 
 use crate::api::Handlers;
 use crate::audit::reader::messages::{

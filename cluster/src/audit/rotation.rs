@@ -20,6 +20,8 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 
 use nethical_audit::keys::seeds::{OwnSeed, ZoneSeed};
+use nethical_audit_store::checkpoint::Public;
+use nethical_env::{self, World, timeout};
 use nethical_protocol::api::{VerifierKeys, *};
 use nethical_protocol::control::ControlAck;
 use nethical_protocol::control::caller::Caller;
@@ -27,8 +29,6 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, LogId, NodeId};
 use nethical_protocol::ring::RingNode;
 use nethical_protocol::{probe, sometimes};
-use nethical_trail::checkpoint::Public;
-use nethical_world::{self, World, timeout};
 
 use crate::api::Handlers;
 use crate::audit::proofs::Proofs;
@@ -225,7 +225,7 @@ async fn destroy(rotation: &KeyRotation, signing: &Signing) -> Result<(), Proble
     if rotation.signer.seeds.destroy(zone_goes, own_goes).await.map_err(broken)? {
         sometimes!(true, "a signing seed was destroyed");
         tracing::info!("a signing seed was destroyed");
-        nethical_world::pass(&*rotation.world.clock, "seeds.destroyed").await;
+        nethical_env::pass(&*rotation.world.clock, "seeds.destroyed").await;
     }
     Ok(())
 }
@@ -271,7 +271,7 @@ async fn turn(rotation: &Arc<KeyRotation>, control: &Plain<ControlMachine>, sign
         Some(made) => made,
         None => make(rotation, generation, term).await?,
     };
-    nethical_world::pass(&*rotation.world.clock, "seeds.made").await;
+    nethical_env::pass(&*rotation.world.clock, "seeds.made").await;
     let peers = signing_peers(rotation);
     let (signing_nodes, ask) = (peers.len() + 1, SeedsRequestV1::Put { generation, term, seed: made.seed });
     let answers = join_all(peers.iter().map(|node| call(rotation, *node, &ask))).await;
@@ -284,7 +284,7 @@ async fn turn(rotation: &Arc<KeyRotation>, control: &Plain<ControlMachine>, sign
     if !is_quorum || !rotation.topology.groups().filter(|group| rotation.topology.has_audit(*group)).all(has_holder) {
         return Err(Problem::new(Code::NoQuorum, "too few nodes hold the new signing seed"));
     }
-    nethical_world::pass(&*rotation.world.clock, "seeds.held").await;
+    nethical_env::pass(&*rotation.world.clock, "seeds.held").await;
     let public = public_of(&made.seed);
     propose(rotation, control, SigningAskV1::Turn { generation, public, before, term }).await?;
     sometimes!(true, "the zone turned to a new signing key");
@@ -341,7 +341,7 @@ async fn settle(
         rotation.world.clock.sleep(LOOK_EVERY).await;
         return Ok(());
     }
-    nethical_world::pass(&*rotation.world.clock, "seeds.settled").await;
+    nethical_env::pass(&*rotation.world.clock, "seeds.settled").await;
     for key in retiring {
         propose(rotation, control, SigningAskV1::Destroyed { generation: key.generation.number }).await?;
     }
@@ -468,7 +468,7 @@ async fn turn_own_here(rotation: &Arc<KeyRotation>, by: &str, reason: String) ->
             public_of(&seed)
         }
     };
-    nethical_world::pass(&*rotation.world.clock, "seeds.own").await;
+    nethical_env::pass(&*rotation.world.clock, "seeds.own").await;
     change::change_by(&rotation.control, by, ChangeRulesV1::TurnKey(TurnKeyV1::Node { node, before, public, reason }))
         .await
 }

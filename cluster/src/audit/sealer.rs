@@ -11,14 +11,14 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
 use nethical_audit::tree::Hash;
+use nethical_audit_store::AuditStore;
+use nethical_audit_store::host::{Host, Offer, Pair, Replicas};
+use nethical_audit_store::sealer::copy::Throttle;
+use nethical_audit_store::tail::Record;
+use nethical_env::{Clock, World};
 use nethical_protocol::ids::{GroupId, LogId, NodeId};
 use nethical_protocol::{always, buggify};
-use nethical_replicate::wal::OnFatal;
-use nethical_trail::AuditStore;
-use nethical_trail::host::{Host, Offer, Pair, Replicas};
-use nethical_trail::sealer::copy::Throttle;
-use nethical_trail::tail::Record;
-use nethical_world::{Clock, World};
+use nethical_raft::wal::OnFatal;
 
 use crate::audit::reader::messages::{LeavesRequestV1, LeavesV1, RecordsRequestV1};
 use crate::audit::sealer::correlation::Correlation;

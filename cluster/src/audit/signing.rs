@@ -9,11 +9,11 @@ use nethical_audit::note::cosign::Cosigner;
 use nethical_audit::note::{KeyKind, Signer, VerifierKey};
 use nethical_audit::signing_keys::Generations;
 use nethical_audit::tree::Hash;
+use nethical_audit_store::AuditStore;
+use nethical_audit_store::checkpoint::{Public, Signers};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::sometimes;
-use nethical_trail::AuditStore;
-use nethical_trail::checkpoint::{Public, Signers};
 
 use crate::audit::signing::signing_seeds::SigningSeeds;
 use crate::rules::cache::Rules;

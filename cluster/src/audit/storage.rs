@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use nethical_audit_store::scrub::Fsck;
+use nethical_env::World;
 use nethical_protocol::api::*;
-use nethical_trail::scrub::Fsck;
-use nethical_world::World;
 
 use crate::api::Handlers;
 use crate::audit::reader::AuditReader;

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use serde_json::Value;
 
+use nethical_env::{Outside, timeout};
 use nethical_protocol::limits::JWKS_BYTES_MAX;
-use nethical_world::{Outside, timeout};
 
 use crate::auth::Auth;
 use crate::auth::tokens::{ASK_AGAIN, IssuerKeys};

@@ -13,11 +13,11 @@ use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 use tokio::sync::{Notify, watch};
 
+use nethical_env::Clock;
 use nethical_protocol::control::IssuerSpec;
 use nethical_protocol::control::caller::{Caller, Token, fits};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::ControlRevision;
-use nethical_world::Clock;
 
 use crate::auth::tokens::jwt::{Claimed, Key};
 use crate::rules::credentials::issuers::Declared;

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use sha2::{Digest, Sha256};
 
 use nethical_audit::keys;
+use nethical_env::{Lane, WireError, timeout};
 use nethical_governance::policy::Bundle;
 use nethical_protocol::control::caller::Caller;
 use nethical_protocol::control::{AckState, ControlAck, EraseSpec};
@@ -23,7 +24,6 @@ use nethical_protocol::probe;
 use nethical_protocol::settings::retention::{LegalHoldSpec, LegalScope};
 use nethical_protocol::size::encoded_bytes;
 use nethical_protocol::topology::Topology;
-use nethical_world::{Lane, WireError, timeout};
 
 use crate::control::ControlClient;
 use crate::control::messages::{ChangeRequestV1, ChangeResponseV1, ChangeRulesV1, KIND_NUDGE, TurnKeyV1};

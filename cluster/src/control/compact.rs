@@ -4,9 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use nethical_env::timeout;
 use nethical_protocol::limits::CONTROL_REVISIONS_RETAINED;
 use nethical_protocol::probe;
-use nethical_world::timeout;
 
 use crate::control::ControlClient;
 use crate::replicas::leaders::{CALL_PATIENCE, control_here};

@@ -9,9 +9,9 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use nethical_audit::note::Note;
+use nethical_audit_store::checkpoint::{Announced, Public};
 use nethical_protocol::ids::{ControlRevision, GroupId, LogId, NodeId};
 use nethical_protocol::limits::CLOCK_ERROR_MS_MAX;
-use nethical_trail::checkpoint::{Announced, Public};
 
 use crate::rules::contact::{admission_bound, revocation_bound};
 

@@ -8,13 +8,13 @@ use rkyv::rancor::Error;
 use sha2::{Digest, Sha256};
 
 use nethical_audit::body;
+use nethical_env::timeout;
 use nethical_governance::command::{ApplyControlV1, HeaderV1};
 use nethical_protocol::control::{RevisedFact, TenantSpec};
 use nethical_protocol::ids::{ControlRevision, GroupId, NodeId};
 use nethical_protocol::limits::{ENTRY_BYTES_MAX, FRAME_BYTES_MAX};
 use nethical_protocol::probe;
 use nethical_protocol::size::page_len;
-use nethical_world::timeout;
 
 use crate::control::ControlClient;
 use crate::control::change::{change, propose_here};

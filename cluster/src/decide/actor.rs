@@ -17,7 +17,7 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{DecisionId, Slot};
 use nethical_protocol::limits::STALE_RETRIES_MAX;
 use nethical_protocol::sometimes;
-use nethical_replicate::group::ProposeError;
+use nethical_raft::group::ProposeError;
 
 use crate::decide::actor::ask::{Ask, Envelope, Settled};
 use crate::decide::actor::command::Observations;

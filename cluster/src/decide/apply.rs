@@ -12,21 +12,21 @@ use tokio::sync::watch;
 
 use nethical_audit::leaf::LeafV1;
 use nethical_audit::tree::Frontier;
+use nethical_audit_store::AuditStore;
+use nethical_audit_store::tail::{Record, Trail};
+use nethical_env::Fault;
 use nethical_governance::command::{CommandV1, EntryV1};
 use nethical_governance::ledger::{Applied, Lapsed, Ledger};
 use nethical_governance::outcome::OutcomeV1;
 use nethical_protocol::ids::{ControlRevision, LogId};
 use nethical_protocol::{always, probe};
-use nethical_replicate::machine::Machine;
-use nethical_replicate::types::Reply;
-use nethical_trail::AuditStore;
-use nethical_trail::tail::{Record, Trail};
-use nethical_world::Fault;
+use nethical_raft::machine::Machine;
+use nethical_raft::types::Reply;
 
 pub mod leaf;
 pub mod proofs;
 
-pub use nethical_trail::append::Growth;
+pub use nethical_audit_store::append::Growth;
 pub use proofs::Proofs;
 
 /// Result for the proposer of an entry.

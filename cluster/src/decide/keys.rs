@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use nethical_audit::body::{COMMAND_ID_BYTES, command_id};
-use nethical_world::World;
+use nethical_env::World;
 
 use crate::decide::ring_keys::RingKeys;
 use crate::runtime::options::Options;

@@ -17,13 +17,13 @@ use futures::stream::FuturesOrdered;
 use rkyv::rancor::Error;
 use tokio::sync::mpsc;
 
+use nethical_env::{self, Clock, Scope};
 use nethical_governance::command::{APPLY_VERSION, CommandV1, EntryV1};
 use nethical_protocol::limits::{ENTRIES_IN_FLIGHT_MAX, ENTRY_BYTES_MAX, ENTRY_COMMANDS_MAX, WAITING_PER_GROUP_MAX};
 use nethical_protocol::size::encoded_bytes;
 use nethical_protocol::{buggify, probe, sometimes};
-use nethical_replicate::group::{Group, ProposeError};
-use nethical_replicate::types::Reply;
-use nethical_world::{self, Clock, Scope};
+use nethical_raft::group::{Group, ProposeError};
+use nethical_raft::types::Reply;
 
 use crate::decide::apply::AppliedEntry;
 use crate::decide::propose::queue::Queue;
@@ -135,7 +135,7 @@ impl Batcher {
         let bytes = rkyv::api::high::to_bytes_in::<_, Error>(&entry, room).expect("encoding into memory cannot fail");
         metrics::histogram!("nethical_entry_commands").record(entry.commands.len() as f64);
         sometimes!(entry.commands.len() > 1, "an entry held several commands");
-        nethical_world::pass(&*self.clock, "propose.before").await;
+        nethical_env::pass(&*self.clock, "propose.before").await;
         let dones = batch.dones;
         match self.group.propose(Bytes::from(bytes)).await {
             Ok(reply) => Box::pin(async move { (reply.await, dones) }),

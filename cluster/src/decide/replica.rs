@@ -8,14 +8,14 @@ use std::time::Duration;
 use futures::future::join_all;
 use parking_lot::{Mutex, RwLock};
 
+use nethical_audit_store::cold::state::ColdState;
+use nethical_audit_store::{AuditStore, drop_rule};
+use nethical_env::{self, timeout};
 use nethical_governance::command::{CommandV1, HeaderV1};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{NodeId, ReplicaId};
 use nethical_protocol::sometimes;
-use nethical_replicate::group::{Group, Leadership};
-use nethical_trail::cold::state::ColdState;
-use nethical_trail::{AuditStore, drop_rule};
-use nethical_world::{self, timeout};
+use nethical_raft::group::{Group, Leadership};
 
 use crate::decide::LeaderContext;
 use crate::decide::actor::term::LeaderState;
@@ -148,7 +148,7 @@ impl PartitionReplica {
         // before that.
         let confirmed = timeout(&*self.context.world.clock, CONFIRM_PATIENCE, self.group.confirm()).await;
         confirmed.ok_or(())?.map_err(|_| ())?;
-        nethical_world::pass(&*self.context.world.clock, "lead.begin").await;
+        nethical_env::pass(&*self.context.world.clock, "lead.begin").await;
         let lead = LeaderState::begin(self.context.clone(), self.group.clone(), self.machine.clone(), term);
         let lead = lead.map_err(|problem| tracing::warn!(group = %self.group.id(), %problem, "cannot lead yet"))?;
         *self.lead.write() = Some(lead);
@@ -165,7 +165,7 @@ impl PartitionReplica {
             }
             let Some(lead) = self.lead() else { continue };
             if lead.passivate_idle() > 0 {
-                nethical_world::pass(&*self.context.world.clock, "actor.passivate").await;
+                nethical_env::pass(&*self.context.world.clock, "actor.passivate").await;
             }
             // Proposes all at once. One after the other, the notes of many runaway agents would
             // delay log time for all others.
@@ -208,10 +208,10 @@ impl PartitionReplica {
         let unknown = || Problem::new(Code::OutcomeUnknown, "the group did not answer in time");
         match timeout(&*self.context.world.clock, wait, rx).await {
             Some(Ok(Ok(applied))) => Ok(applied),
-            Some(Ok(Err(nethical_replicate::group::ProposeError::NotLeader))) => {
+            Some(Ok(Err(nethical_raft::group::ProposeError::NotLeader))) => {
                 Err(Problem::new(Code::NotLeader, "leadership moved"))
             }
-            Some(Ok(Err(nethical_replicate::group::ProposeError::Refused(problem)))) => Err(problem),
+            Some(Ok(Err(nethical_raft::group::ProposeError::Refused(problem)))) => Err(problem),
             _ => Err(unknown()),
         }
     }

@@ -13,8 +13,8 @@ use parking_lot::{Mutex, RwLock};
 use nethical_audit::keys::ring_keys::{self, RING_KEYS_MAX, RingKey, Rings};
 use nethical_audit::keys::subject::ring_number;
 use nethical_audit::keys::{Keyring, TenantKeys};
+use nethical_env::{Disk, Scope};
 use nethical_protocol::ids::{GroupId, NodeId};
-use nethical_world::{Disk, Scope};
 
 use crate::runtime::key_file::Slots;
 

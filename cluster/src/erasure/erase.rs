@@ -17,6 +17,7 @@ use futures::future::join_all;
 
 use nethical_audit::keys::ring_keys::RingKey;
 use nethical_audit::keys::subject::{descend, ring_number};
+use nethical_env;
 use nethical_governance::command::HeaderV1;
 use nethical_governance::outcome::OutcomeV1;
 use nethical_governance::subject::{ErasureState, KeyId, PunctureV1, RewrapV1, TurnV1, WrappedV1};
@@ -24,7 +25,6 @@ use nethical_protocol::api::{ErasureAwaits, ErasureView};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, GroupId, NodeId};
 use nethical_protocol::{probe, sometimes};
-use nethical_world;
 
 use crate::agents::names;
 use crate::audit::storage::{cold_tier, text_index};
@@ -187,7 +187,7 @@ async fn turn(erasure: &Erasure, replica: &PartitionReplica, lead: &LeaderState)
         Some(made) => made,
         None => make(erasure, group, order).await?,
     };
-    nethical_world::pass(&*erasure.world.clock, "ring.made").await;
+    nethical_env::pass(&*erasure.world.clock, "ring.made").await;
     let (own, placed) = (erasure.options.node, erasure.topology.placed(group));
     let ask = RingKeyRequestV1::Put { group: group.0, order, key };
     let others = placed.iter().filter(|node| **node != own);
@@ -196,7 +196,7 @@ async fn turn(erasure: &Erasure, replica: &PartitionReplica, lead: &LeaderState)
     if holders <= placed.len() / 2 {
         return Err(Problem::new(Code::NoQuorum, "too few nodes hold the new ring key"));
     }
-    nethical_world::pass(&*erasure.world.clock, "ring.held").await;
+    nethical_env::pass(&*erasure.world.clock, "ring.held").await;
     let turn = TurnV1 { ring: ring_number(&key), root: root(erasure, replica, ring_number(&key))? };
     replica.propose(lead, HeaderV1::TurnRing(turn), Vec::new(), PATIENCE).await?;
     Ok(())
@@ -242,7 +242,7 @@ async fn rewrap(erasure: &Erasure, replica: &PartitionReplica, lead: &LeaderStat
         from = Some(*last);
         let keys = old.iter().map(|held| anew(erasure, group, ring, held)).collect::<Result<_, _>>()?;
         replica.propose(lead, HeaderV1::Rewrap(RewrapV1 { keys }), Vec::new(), PATIENCE).await?;
-        nethical_world::pass(&*erasure.world.clock, "ring.rewrapped").await;
+        nethical_env::pass(&*erasure.world.clock, "ring.rewrapped").await;
     }
 }
 
@@ -289,7 +289,7 @@ async fn settle(
         erasure.world.clock.sleep(LOOK_EVERY).await;
         return Ok(());
     }
-    nethical_world::pass(&*erasure.world.clock, "ring.destroyed").await;
+    nethical_env::pass(&*erasure.world.clock, "ring.destroyed").await;
     replica.propose(lead, HeaderV1::SettleErasures(past), Vec::new(), PATIENCE).await?;
     Ok(())
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nethical_audit::leaf::{LeafEvent, LeafV1};
+use nethical_audit_store::body::BodyV1;
 use nethical_governance::agent::release::Release;
 use nethical_governance::command::{HeaderV1, HoldOrderV1, RequestKey};
 use nethical_governance::outcome::OutcomeV1;
@@ -12,7 +13,6 @@ use nethical_protocol::control::caller::forbidden;
 use nethical_protocol::decision::AgentStatus;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{DecisionId, NodeId};
-use nethical_trail::body::BodyV1;
 
 use crate::decide::actor::command::actor_keys;
 use crate::decide::actor::seal::Sealer;

@@ -11,13 +11,13 @@ use std::time::Duration;
 use futures::future::join_all;
 
 use nethical_audit::leaf::LeafV1;
+use nethical_audit_store::body::BodyV1;
 use nethical_governance::outcome::RuleNumber;
 use nethical_protocol::api::{HeldView, HoldList, HoldQuery};
 use nethical_protocol::control::{ControlAck, HoldScope, HoldSpec};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId, KeyedId, LogId, NodeId};
 use nethical_protocol::limits::{HOLDS_MAX, HOLDS_PAGE_MAX};
-use nethical_trail::body::BodyV1;
 
 use crate::audit::reader::entry::{self, StoredRecord};
 use crate::audit::reader::open_body::Opened;

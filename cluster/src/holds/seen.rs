@@ -15,15 +15,15 @@ use futures::stream::FuturesUnordered;
 use futures::{Stream, StreamExt};
 
 use nethical_audit::filter::Filter;
+use nethical_audit_store::body::BodyV1;
+use nethical_audit_store::search::{Order, Search};
+use nethical_env::timeout;
 use nethical_governance::analysis;
 use nethical_protocol::action::Action;
 use nethical_protocol::control::{HoldScope, HoldSpec};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::sometimes;
-use nethical_trail::body::BodyV1;
-use nethical_trail::search::{Order, Search};
-use nethical_world::timeout;
 
 use crate::audit::reader::open_body::Opened;
 use crate::audit::reader::{entry, query};

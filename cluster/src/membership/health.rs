@@ -11,7 +11,7 @@ use metrics::gauge;
 
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::topology::MemberState;
-use nethical_replicate::group::{Group, Progress};
+use nethical_raft::group::{Group, Progress};
 
 use crate::membership::Membership;
 

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use nethical_env::timeout;
 use nethical_protocol::ids::{GroupId, NodeId, ReplicaId};
-use nethical_replicate::group::Progress;
-use nethical_world::timeout;
+use nethical_raft::group::Progress;
 
 use crate::membership::Membership;
 use crate::membership::messages::{HelloRequestV1, HelloResponseV1, JoinRequestV2, JoinResponseV2};

@@ -14,7 +14,7 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::probe;
 use nethical_protocol::topology::{Change, Member, MemberState, Placement, Topology};
-use nethical_replicate::group::{Group, Progress};
+use nethical_raft::group::{Group, Progress};
 
 use crate::control::change::change_by;
 use crate::control::messages::ChangeRulesV1;

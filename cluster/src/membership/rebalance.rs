@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use nethical_env::timeout;
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::sometimes;
 use nethical_protocol::topology::{Addresses, Change, MemberState, Topology};
-use nethical_world::timeout;
 
 use crate::control::change::{change, propose_here};
 use crate::control::messages::{ChangeResponseV1, ChangeRulesV1};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nethical_protocol::ids::NodeId;
-use nethical_replicate::group::{Group, Progress};
+use nethical_raft::group::{Group, Progress};
 
 use crate::audit::signing;
 use crate::membership::Membership;

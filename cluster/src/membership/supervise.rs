@@ -8,12 +8,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::join_all;
 
+use nethical_env::{Lane, timeout};
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::limits::{SNAPSHOT_LOG_BYTES, WAL_PINNED_SEGMENTS_MAX};
 use nethical_protocol::topology::MemberState;
 use nethical_protocol::{buggify, probe, sometimes};
-use nethical_replicate::group::{Group, Progress};
-use nethical_world::{Lane, timeout};
+use nethical_raft::group::{Group, Progress};
 
 use crate::membership::Membership;
 use crate::membership::messages::{KIND_FOUNDING, KIND_PROBE};

@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use nethical_env::{Fault, timeout};
 use nethical_protocol::ids::{GroupId, NodeId, ReplicaId};
 use nethical_protocol::topology::{Change, Placement};
 use nethical_protocol::{probe, sometimes};
-use nethical_replicate::group::{Group, Progress};
-use nethical_world::{Fault, timeout};
+use nethical_raft::group::{Group, Progress};
 
 use crate::control::change::change;
 use crate::control::messages::ChangeRulesV1;
@@ -73,7 +73,7 @@ async fn step(membership: &Arc<Membership>, group: &Group) -> Result<(), Fault> 
         sometimes!(true, "the voters of a group were changed");
         tracing::info!(group = %id, ?voters, former = ?votes_now, "the group gets other voters");
         report(group, &voters, &progress);
-        nethical_world::pass(&*membership.world.clock, "members.change").await;
+        nethical_env::pass(&*membership.world.clock, "members.change").await;
         let has_lost = |replica: &u64| {
             let node = progress.replicas.get(replica);
             !votes_now.contains(replica) && progress.voting.values().any(|of| Some(of) == node)
@@ -108,7 +108,7 @@ fn report(group: &Group, voters: &BTreeSet<u64>, progress: &Progress) {
 /// first confirm this: only then may former nodes delete their data.
 async fn confirm(membership: &Arc<Membership>, group: &Group, placement: &Placement) -> Result<(), Fault> {
     group.confirm().await.map_err(|error| Fault(error.to_string()))?;
-    nethical_world::pass(&*membership.world.clock, "members.confirmed").await;
+    nethical_env::pass(&*membership.world.clock, "members.confirmed").await;
     let settled = Change::Settled { group: group.id(), nodes: placement.wanted.clone() };
     change(&membership.control, ChangeRulesV1::Topology(settled))
         .await

@@ -10,13 +10,13 @@ use std::sync::Arc;
 
 use nethical_audit::leaf::codec::FLAG_CANARY;
 use nethical_audit::leaf::{DecisionLeaf, LeafEvent, LeafV1};
+use nethical_audit_store::body::BodyV1;
 use nethical_governance::policy::{AgentFacts, Bundle, input};
 use nethical_protocol::api::{Flip, Lacking, ReplayPage, ReplayQuery};
 use nethical_protocol::control::Redaction;
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{DecisionId, GroupId, LogId};
-use nethical_trail::body::BodyV1;
 
 use crate::audit::reader::first_at;
 use crate::audit::reader::open_body::{self, Opened};

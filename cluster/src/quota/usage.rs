@@ -12,6 +12,9 @@ use futures::future::join_all;
 
 use nethical_audit::filter::Filter;
 use nethical_audit::leaf::{DecisionLeaf, LeafEvent, LeafV1};
+use nethical_audit_store::body::BodyV1;
+use nethical_audit_store::search::{Order, Search};
+use nethical_env::timeout;
 use nethical_governance::command::{ActorKeys, CountersV1, LeaseKey};
 use nethical_governance::quota::Subject;
 use nethical_governance::quota::lease::Share;
@@ -23,9 +26,6 @@ use nethical_protocol::error::Problem;
 use nethical_protocol::ids::{DecisionId, GroupId, NodeId};
 use nethical_protocol::limits::MESSAGE_PAGE_BYTES_MAX;
 use nethical_protocol::size::page_len;
-use nethical_trail::body::BodyV1;
-use nethical_trail::search::{Order, Search};
-use nethical_world::timeout;
 
 use crate::audit::reader::entry;
 use crate::decide::actor::command::actor_keys;

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use nethical_env::timeout;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};
-use nethical_replicate::group::Group;
-use nethical_world::timeout;
+use nethical_raft::group::Group;
 
 use crate::decide::actor::term::LeaderState;
 use crate::decide::replica::PartitionReplica;

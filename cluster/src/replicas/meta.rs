@@ -3,10 +3,10 @@
 
 use bytes::Bytes;
 
+use nethical_env::Fault;
 use nethical_protocol::ids::GroupId;
-use nethical_replicate::machine::Machine;
-use nethical_replicate::types::Reply;
-use nethical_world::Fault;
+use nethical_raft::machine::Machine;
+use nethical_raft::types::Reply;
 
 use crate::runtime::bootstrap::FoundingV3;
 

@@ -9,6 +9,7 @@ use futures::future::{BoxFuture, join_all};
 use tokio::sync::oneshot;
 
 use nethical_audit::leaf::{DecisionLeaf, LeafEvent, LeafV1};
+use nethical_env::{self, timeout};
 use nethical_governance::analysis::Analysis;
 use nethical_governance::detect::DANGEROUS;
 use nethical_governance::outcome::OutcomeV1;
@@ -17,7 +18,6 @@ use nethical_protocol::decision::{Decision, ItemAnswer, Reason};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::sometimes;
-use nethical_world::{self, timeout};
 
 use crate::audit::proofs::publish;
 use crate::audit::signing;
@@ -177,7 +177,7 @@ async fn applied(
     (entry, at): (&AppliedEntry, usize),
     until: Duration,
 ) -> Result<Decision, Problem> {
-    nethical_world::pass(&*router.world.clock, "reply.before").await;
+    nethical_env::pass(&*router.world.clock, "reply.before").await;
     // After the revocation bound, a verdict must not be returned (ARCHITECTURE 2).
     if lead.check_contact().is_err() {
         sometimes!(true, "a verdict was withheld because contact to the control group was lost");

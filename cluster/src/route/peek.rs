@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 
+use nethical_env::timeout;
 use nethical_governance::ledger::Unfit;
 use nethical_protocol::action::Action;
 use nethical_protocol::decision::peek::{Peek, PeekAnswer};
@@ -16,7 +17,6 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::limits::{MESSAGE_PAGE_BYTES_MAX, STALE_RETRIES_MAX};
 use nethical_protocol::size::page_len;
-use nethical_world::timeout;
 
 use crate::decide::actor::command::Builder;
 use crate::decide::actor::term::LeaderState;

@@ -6,11 +6,11 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
 use nethical_audit::keys::Keyring;
+use nethical_env::World;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::limits::TENANTS_OPEN_MAX;
 use nethical_protocol::members::is_slip;
-use nethical_world::World;
 
 use crate::rules::RulesPageV1;
 use crate::rules::compiled::Prepared;

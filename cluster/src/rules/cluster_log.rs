@@ -12,11 +12,11 @@ use bytes::Bytes;
 use nethical_audit::cluster::ClusterLeaf;
 use nethical_audit::signing_keys::Generations;
 use nethical_audit::tree::Hash;
+use nethical_audit_store::AuditStore;
+use nethical_audit_store::append::Growth;
+use nethical_audit_store::tail::Record;
+use nethical_env::Fault;
 use nethical_protocol::ids::{GroupId, LogId};
-use nethical_trail::AuditStore;
-use nethical_trail::append::Growth;
-use nethical_trail::tail::Record;
-use nethical_world::Fault;
 
 /// Maximum number of checkpoints in one entry. Equals the maximum number of partitions.
 pub const CHECKPOINTS_MAX: usize = 1_024;

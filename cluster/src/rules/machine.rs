@@ -3,10 +3,10 @@
 use bytes::Bytes;
 use rkyv::rancor::Error;
 
+use nethical_env::Fault;
 use nethical_protocol::sometimes;
-use nethical_replicate::machine::Machine;
-use nethical_replicate::types::Reply;
-use nethical_world::Fault;
+use nethical_raft::machine::Machine;
+use nethical_raft::types::Reply;
 
 use super::{ControlEntryV1, ControlState};
 use crate::rules::cluster_log::{ClusterLog, ClusterLogV1};

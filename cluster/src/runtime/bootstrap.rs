@@ -13,9 +13,9 @@ use bytes::Bytes;
 use rkyv::rancor::Error;
 
 use nethical_audit::keys::Keyring;
+use nethical_env::Disk;
 use nethical_protocol::ring::fill_slots;
 use nethical_protocol::{frame, sometimes};
-use nethical_world::Disk;
 
 use crate::runtime::identity::{Identity, Owner, UNKNOWN, another_cluster, short};
 use crate::runtime::message::{Message, message};
@@ -233,7 +233,7 @@ async fn read(disk: &dyn Disk) -> io::Result<Option<FoundingV3>> {
     if !disk.list(DIR).await?.iter().any(|name| name == NAME) {
         return Ok(None);
     }
-    let bytes = nethical_world::read_all(disk, &format!("{DIR}/{NAME}")).await?;
+    let bytes = nethical_env::read_all(disk, &format!("{DIR}/{NAME}")).await?;
     let record = FoundingV3::from_frame(&bytes);
     Ok(record.inspect_err(|error| tracing::warn!(%error, "the copy of the founding record is damaged")).ok())
 }
@@ -241,7 +241,7 @@ async fn read(disk: &dyn Disk) -> io::Result<Option<FoundingV3>> {
 /// Saves this node's copy durably.
 pub async fn save(disk: &Arc<dyn Disk>, record: &FoundingV3) -> io::Result<()> {
     disk.create_dir(DIR).await?;
-    nethical_world::replace(&**disk, DIR, NAME, record.to_bytes()).await
+    nethical_env::replace(&**disk, DIR, NAME, record.to_bytes()).await
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use nethical_fakes::MemoryDisk;
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::ring::RingNode;
-use nethical_replicate::group::Timing;
+use nethical_raft::group::Timing;
 
 use super::*;
 use crate::runtime::options::Options;

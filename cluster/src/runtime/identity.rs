@@ -17,9 +17,9 @@ use bytes::Bytes;
 use rkyv::rancor::Error;
 
 use nethical_audit::keys::Keyring;
+use nethical_env::Disk;
 use nethical_protocol::ids::{GroupId, NodeId, ReplicaId};
 use nethical_protocol::{frame, probe};
-use nethical_world::Disk;
 
 const KIND_WITHOUT_ID: u16 = 61;
 const KIND_IDENTITY: u16 = 107;
@@ -71,7 +71,7 @@ async fn read(disk: &dyn Disk) -> io::Result<Option<IdentityV2>> {
     if !disk.list(DIR).await?.iter().any(|name| name == NAME) {
         return Ok(None);
     }
-    let bytes = nethical_world::read_all(disk, &format!("{DIR}/{NAME}")).await?;
+    let bytes = nethical_env::read_all(disk, &format!("{DIR}/{NAME}")).await?;
     let (header, body, _) = frame::decode(&bytes).map_err(|error| bad(error.to_string()))?;
     let found = match header.kind {
         KIND_IDENTITY => rkyv::from_bytes::<IdentityV2, Error>(body),
@@ -186,7 +186,7 @@ impl Identity {
         let content = IdentityV2 { of_node, cluster_id: self.cluster_id };
         let body = rkyv::to_bytes::<Error>(&content).expect("encoding into memory cannot fail");
         disk.create_dir(DIR).await?;
-        nethical_world::replace(&**disk, DIR, NAME, Bytes::from(frame::encode(KIND_IDENTITY, 0, &body))).await
+        nethical_env::replace(&**disk, DIR, NAME, Bytes::from(frame::encode(KIND_IDENTITY, 0, &body))).await
     }
 }
 
@@ -219,7 +219,7 @@ mod tests {
         let body = rkyv::to_bytes::<Error>(&old).expect("encoded");
         disk.create_dir(DIR).await.expect("made");
         let bytes = Bytes::from(frame::encode(KIND_WITHOUT_ID, 0, &body));
-        nethical_world::replace(&*disk, DIR, NAME, bytes).await.expect("written");
+        nethical_env::replace(&*disk, DIR, NAME, bytes).await.expect("written");
         let owner = || async { Identity::owner(&*disk).await.expect("readable").expect("there") };
         assert_eq!(owner().await, Owner { node: NodeId(2), cluster: "bank".to_owned(), cluster_id: UNKNOWN });
         let identity = Identity::load(&disk, NodeId(2), &keyring(1)).await.expect("it may be its own");

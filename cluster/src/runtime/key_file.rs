@@ -11,7 +11,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use nethical_audit::keys::key_slot::{self, Kind};
-use nethical_world::{Disk, Scope, read_all};
+use nethical_env::{Disk, Scope, read_all};
 
 /// Two slots of one kind.
 pub struct Slots {

@@ -11,11 +11,11 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use nethical_env::Clock;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::limits::CLOCK_ERROR_MS_MAX;
 use nethical_protocol::{probe, sometimes};
-use nethical_world::Clock;
 
 /// Maximum adjustment towards the wall clock, in parts per million of elapsed time.
 const SLEW_PPM: u128 = 500;

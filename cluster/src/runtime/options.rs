@@ -4,7 +4,7 @@ use nethical_audit::note::{KeyKind, VerifierKey};
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::ring::RingNode;
 use nethical_protocol::topology::Addresses;
-use nethical_replicate::group::Timing;
+use nethical_raft::group::Timing;
 
 /// Options of a node in a cluster.
 #[derive(Debug, Clone)]

@@ -11,9 +11,9 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 
+use nethical_env::{Lane, WireError, World};
 use nethical_protocol::error::Problem;
 use nethical_protocol::ids::NodeId;
-use nethical_world::{Lane, WireError, World};
 
 use crate::runtime::message::Message;
 use crate::runtime::options::Options;
@@ -57,7 +57,7 @@ macro_rules! rpcs {
     ) => {
         $(impl $crate::runtime::rpc::RpcRequest for $request {
             const KIND: u16 = $kind;
-            $(const LANE: nethical_world::Lane = nethical_world::Lane::$lane;)?
+            $(const LANE: nethical_env::Lane = nethical_env::Lane::$lane;)?
             type Response = $response;
             type Feature = $feature;
 

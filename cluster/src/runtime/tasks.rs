@@ -15,11 +15,11 @@ use parking_lot::Mutex;
 use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, ActorRuntime, SupervisionEvent};
 
 use nethical_audit::keys::Keyring;
+use nethical_env::{Clock, Scope, World};
 use nethical_protocol::api::TaskView;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::members::unknown;
-use nethical_world::{Clock, Scope, World};
 
 use crate::runtime::options::Options;
 use crate::runtime::topology::TopologyWatch;
@@ -230,7 +230,7 @@ pub enum NoMessage {}
 mod tests {
     use futures::FutureExt;
 
-    use nethical_world::RealClock;
+    use nethical_env::RealClock;
 
     use super::*;
 

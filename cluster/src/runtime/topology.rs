@@ -9,11 +9,11 @@ use bytes::Bytes;
 use rkyv::rancor::Error;
 use tokio::sync::watch;
 
+use nethical_env::Disk;
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::ring::RingNode;
 use nethical_protocol::topology::{Member, MemberState, Topology};
 use nethical_protocol::{frame, probe};
-use nethical_world::Disk;
 
 use crate::runtime::bootstrap::FoundingV3;
 use crate::runtime::options::Options;
@@ -127,7 +127,7 @@ pub async fn load(disk: &dyn Disk) -> io::Result<Option<Topology>> {
     if !disk.list(DIR).await?.iter().any(|name| name == NAME) {
         return Ok(None);
     }
-    let bytes = nethical_world::read_all(disk, &format!("{DIR}/{NAME}")).await?;
+    let bytes = nethical_env::read_all(disk, &format!("{DIR}/{NAME}")).await?;
     let read = frame::decode(&bytes).ok().filter(|(header, ..)| header.kind == KIND_TOPOLOGY);
     let topology = read.and_then(|(_, body, _)| rkyv::from_bytes::<Topology, Error>(body).ok());
     if topology.is_none() {
@@ -140,7 +140,7 @@ pub async fn load(disk: &dyn Disk) -> io::Result<Option<Topology>> {
 pub async fn save(disk: &Arc<dyn Disk>, topology: &Topology) -> io::Result<()> {
     let body = rkyv::to_bytes::<Error>(topology).expect("encoding into memory cannot fail");
     disk.create_dir(DIR).await?;
-    nethical_world::replace(&**disk, DIR, NAME, Bytes::from(frame::encode(KIND_TOPOLOGY, 0, &body))).await?;
+    nethical_env::replace(&**disk, DIR, NAME, Bytes::from(frame::encode(KIND_TOPOLOGY, 0, &body))).await?;
     probe::observe("topology.saved", &[topology.epoch]);
     Ok(())
 }
@@ -232,7 +232,7 @@ mod tests {
         assert_eq!(load(&*disk).await.expect("a disk"), None);
         save(&disk, &topology(3, 2)).await.expect("a disk");
         assert_eq!(load(&*disk).await.expect("a disk"), Some(topology(3, 2)));
-        nethical_world::replace(&*disk, DIR, NAME, Bytes::from_static(b"torn")).await.expect("a disk");
+        nethical_env::replace(&*disk, DIR, NAME, Bytes::from_static(b"torn")).await.expect("a disk");
         assert_eq!(load(&*disk).await.expect("a disk"), None);
     }
 

@@ -9,7 +9,7 @@ use nethical_protocol::decision::ItemAnswer;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::message as client;
-use nethical_replicate::codec;
+use nethical_raft::codec;
 
 use crate::admission::bans::{BanV1, BansV1};
 use crate::agents::messages::{AgentRequestV1, AgentsRequestV1};

@@ -8,9 +8,9 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
+use nethical_env::{Lane, Service};
 use nethical_protocol::ids::{GroupId, NodeId};
-use nethical_replicate::codec;
-use nethical_world::{Lane, Service};
+use nethical_raft::codec;
 
 use crate::control::messages::KIND_NUDGE;
 use crate::membership::messages::StandingRequestV1;

@@ -5,15 +5,15 @@ use std::sync::{Arc, OnceLock};
 use tokio::sync::watch;
 
 use nethical_audit::keys::Keyring;
+use nethical_audit_store::IndexCache;
+use nethical_audit_store::cold::cache::Promoted;
+use nethical_audit_store::sealer::copy::Throttle;
+use nethical_audit_store::text::file::Texts;
+use nethical_env::World;
 use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::limits::INDEX_CACHE_BYTES_MAX;
 use nethical_protocol::topology::Topology;
-use nethical_replicate::wal::{OnFatal, Wal};
-use nethical_trail::IndexCache;
-use nethical_trail::cold::cache::Promoted;
-use nethical_trail::sealer::copy::Throttle;
-use nethical_trail::text::file::Texts;
-use nethical_world::World;
+use nethical_raft::wal::{OnFatal, Wal};
 
 use crate::admission::{self, AdmissionState};
 use crate::agents::{self, Agents};

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use futures::future::join_all;
 
+use nethical_env::Fault;
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::{probe, sometimes};
-use nethical_replicate::group::{Group, Progress};
-use nethical_world::Fault;
+use nethical_raft::group::{Group, Progress};
 
 use crate::membership::messages::{HelloRequestV1, JoinRequestV2, JoinResponseV2};
 use crate::runtime::identity::replica_id;

@@ -7,10 +7,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use nethical_env::{Fault, timeout};
 use nethical_protocol::ids::{GroupId, LogId};
 use nethical_protocol::topology::{Change, Placement, Topology};
 use nethical_protocol::{probe, sometimes};
-use nethical_world::{Fault, timeout};
 
 use crate::control::change::change;
 use crate::control::messages::ChangeRulesV1;
@@ -142,18 +142,18 @@ impl Starter {
         identity.lose(group);
         identity.save(&handles.world.disk).await.map_err(io)?;
         drop(identity);
-        nethical_world::pass(&*handles.world.clock, "leave.lost").await;
+        nethical_env::pass(&*handles.world.clock, "leave.lost").await;
         handles.replicas.wal.forget_group(group);
         handles.replicas.wal.flush().await.map_err(io)?;
         self.forgotten.lock().insert(group);
         self.keeper(group, no_barrier()).forget().await.map_err(io)?;
         match store {
             Some(store) => store.delete().await.map_err(io)?,
-            None => nethical_trail::remove(&*handles.world.disk, log).await.map_err(io)?,
+            None => nethical_audit_store::remove(&*handles.world.disk, log).await.map_err(io)?,
         }
         handles.reader.texts.remove_log(log).await.map_err(io)?;
         handles.keys.ring_keys.forget(group).await.map_err(io)?;
-        nethical_world::pass(&*handles.world.clock, "leave.deleted").await;
+        nethical_env::pass(&*handles.world.clock, "leave.deleted").await;
         let wiped = Change::Wiped { group, node: handles.options.node };
         change(&handles.control, ChangeRulesV1::Topology(wiped)).await.map_err(|problem| Fault(problem.detail))?;
         sometimes!(true, "a node deleted a group that had moved away");

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use nethical_trail::cold::file::{self, ColdError, Footer, Record, Tail};
+use nethical_audit_store::cold::file::{self, ColdError, Footer, Record, Tail};
 
 #[path = "../../benches/audit/traffic.rs"]
 #[allow(dead_code, reason = "the bench asks for more of it")]

@@ -10,10 +10,10 @@ use rand::seq::IndexedRandom;
 use rand::{Rng, RngExt};
 use serde_json::{Map, Value, json};
 
+use nethical_audit_store::body::{BodyV1, SeenV1};
 use nethical_governance::command::EvaluationV1;
 use nethical_protocol::action::{Action, ActionKind, Cost};
 use nethical_protocol::control::Redaction;
-use nethical_trail::body::{BodyV1, SeenV1};
 
 /// Tools with the names of their arguments.
 const TOOLS: [(&str, ActionKind, &[&str]); 12] = [

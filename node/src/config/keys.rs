@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use nethical_cluster::runtime::options::Witness;
-use nethical_host::objects::StoreLocation;
+use nethical_os::objects::StoreLocation;
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::members::edits;
 

@@ -14,10 +14,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nethical_cluster::admission::floods::Floods;
+use nethical_env::Clock;
 use nethical_protocol::control::caller::{Caller, Role};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::limits::BODIES_BYTES_MAX;
-use nethical_world::Clock;
 
 use super::bans::Bans;
 use super::budget::{Budget, holder_of};
@@ -86,7 +86,7 @@ impl Admission {
     /// Creates admission control that shares nothing with other nodes.
     #[cfg(test)]
     pub fn standalone(settings: Settings) -> Arc<Self> {
-        Self::new(settings, Arc::default(), Arc::default(), Arc::new(nethical_world::clock::RealClock::new()))
+        Self::new(settings, Arc::default(), Arc::default(), Arc::new(nethical_env::clock::RealClock::new()))
     }
 
     /// Counts a request against the rate limit of its address, which allows a burst of one second.

@@ -11,9 +11,9 @@ use metrics::{counter, gauge};
 
 use nethical_cluster::admission::AdmissionState;
 use nethical_cluster::admission::bans::{BAD_MAX, Bans as Table};
+use nethical_env::Clock;
+use nethical_env::clock::RealClock;
 use nethical_protocol::error::Code;
-use nethical_world::Clock;
-use nethical_world::clock::RealClock;
 
 use crate::config::networks::{Network, client_of};
 use crate::telemetry::metrics::{BAD_TOTAL, BANNED};

@@ -29,7 +29,7 @@ use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 use tower::ServiceExt;
 
-use nethical_world::Scope;
+use nethical_env::Scope;
 
 use super::bans::{Bad, Bans};
 use super::places::{Buffered, Place, Places};

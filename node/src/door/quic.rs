@@ -19,11 +19,11 @@ use quinn::{Connection, ConnectionError, Endpoint, Incoming, VarInt};
 use rustls_pki_types::CertificateDer;
 
 use nethical_cluster::api::Service;
+use nethical_env::Scope;
 use nethical_protocol::control::Proof;
 use nethical_protocol::control::caller::{Caller, Role};
 use nethical_protocol::error::{Class, Problem};
 use nethical_protocol::message::ALPN_CLIENT;
-use nethical_world::Scope;
 
 use super::admission::Admission;
 use super::bans::{Bad, Bans};

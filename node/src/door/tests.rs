@@ -8,9 +8,9 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 
 use nethical_client::{Client, Protocol};
+use nethical_env::Scope;
 use nethical_protocol::action::{Action, ActionKind, Cost};
 use nethical_protocol::error::{Code, Problem};
-use nethical_world::Scope;
 
 use super::scripted::{Scripted, action, admission, over_quota, overloaded};
 use super::{http, listen, quic};

@@ -9,7 +9,7 @@ use rustls_pki_types::CertificateDer;
 use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use nethical_host::quic::node_of_certificate;
+use nethical_os::quic::node_of_certificate;
 
 use crate::certs::Identity;
 

@@ -11,8 +11,8 @@ use tokio::sync::watch;
 use nethical_cluster::admission::fairness;
 use nethical_cluster::api::Service;
 use nethical_cluster::start::handles::NodeHandles;
-use nethical_host::quic::QuicWire;
-use nethical_world::Scope;
+use nethical_env::Scope;
+use nethical_os::quic::QuicWire;
 
 use crate::config::NodeConfig;
 use crate::config::networks::Network;

@@ -16,8 +16,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf};
 use tokio::sync::mpsc;
 
 use nethical_cluster::runtime::tasks::Supervision;
+use nethical_env::{Lane, Service, Wire, WireError, World, timeout};
 use nethical_protocol::ids::NodeId;
-use nethical_world::{Lane, Service, Wire, WireError, World, timeout};
 
 /// Message kind, far above those of the cluster.
 const KIND: u16 = 0xFF00;

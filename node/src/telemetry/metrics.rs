@@ -11,6 +11,12 @@ use std::time::{Duration, Instant};
 use Kind::{Counter, Gauge, Histogram};
 use metrics::{Label, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram};
 
+use nethical_audit_store::cold::cache::{BYTES as PROMOTED_BYTES, HITS_TOTAL, PROMOTED_TOTAL};
+use nethical_audit_store::cold::state::FAILED_TOTAL;
+use nethical_audit_store::damage::{DAMAGED_LEAVES, REPAIRED_LEAVES_TOTAL, SCRUBBED_BYTES_TOTAL};
+use nethical_audit_store::search::INDEXES_REBUILT;
+use nethical_audit_store::text::file::DAMAGED_TOTAL as TEXT_DAMAGED_TOTAL;
+use nethical_audit_store::warm::{DROPPED_TOTAL, MOVES_FAILED_TOTAL, MOVES_TOTAL};
 use nethical_cluster::audit::proofs::witness::{CONFLICTS_TOTAL, COSIGNED_TOTAL};
 use nethical_cluster::audit::sealer::correlation::ALARMS_TOTAL;
 use nethical_cluster::audit::sealer::overshoot::OVERSHOOT_TOTAL;
@@ -28,17 +34,11 @@ use nethical_cluster::membership::health::{
 };
 use nethical_cluster::runtime::tasks::PANICS_TOTAL;
 use nethical_governance::correlate::Pattern;
-use nethical_host::quic::WireCounts;
+use nethical_os::quic::WireCounts;
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::error::Code;
 use nethical_protocol::request::Mode;
 use nethical_protocol::topology::MemberState;
-use nethical_trail::cold::cache::{BYTES as PROMOTED_BYTES, HITS_TOTAL, PROMOTED_TOTAL};
-use nethical_trail::cold::state::FAILED_TOTAL;
-use nethical_trail::damage::{DAMAGED_LEAVES, REPAIRED_LEAVES_TOTAL, SCRUBBED_BYTES_TOTAL};
-use nethical_trail::search::INDEXES_REBUILT;
-use nethical_trail::text::file::DAMAGED_TOTAL as TEXT_DAMAGED_TOTAL;
-use nethical_trail::warm::{DROPPED_TOTAL, MOVES_FAILED_TOTAL, MOVES_TOTAL};
 
 /// Metrics that `/metrics` always lists.
 #[cfg(test)]

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use rand::{Rng, RngExt, SeedableRng};
 use rand_chacha::ChaCha12Rng;
 
-use nethical_world::{Clock, Disk, File, Kv};
+use nethical_env::{Clock, Disk, File, Kv};
 
 mod faults;
 mod image;

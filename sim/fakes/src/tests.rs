@@ -1,6 +1,6 @@
 //! Tests of the crash model's guarantees.
 
-use nethical_world::{RealClock, read_all, replace};
+use nethical_env::{RealClock, read_all, replace};
 
 use super::*;
 

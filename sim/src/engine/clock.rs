@@ -14,7 +14,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use nethical_world::Clock;
+use nethical_env::Clock;
 
 /// Start of every run: 2026-01-01T00:00:00Z. It is the start of a UTC day, so that a daily budget
 /// has only one window in a run.

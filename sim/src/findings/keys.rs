@@ -7,9 +7,9 @@ use nethical_audit::signing_keys::generations_of;
 use nethical_cluster::api::Service;
 use nethical_cluster::audit::signing;
 use nethical_cluster::audit::signing::signing_seeds::{SigningSeeds, public_of};
+use nethical_env::Clock;
 use nethical_protocol::api::*;
 use nethical_protocol::ids::{GroupId, LogId, NodeId};
-use nethical_world::Clock;
 
 use crate::administrator::Execute;
 use crate::check::trail::signing::Keys;

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use nethical_audit::filter::{Filter, owner_of};
 use nethical_audit::leaf::{LeafEvent, LeafV1};
+use nethical_audit_store::search::{Order, Search};
 use nethical_cluster::start::handles::NodeHandles;
 use nethical_protocol::ids::{GroupId, NodeId};
-use nethical_trail::search::{Order, Search};
 
 use crate::check::Log;
 use crate::check::trail::search::Searched;

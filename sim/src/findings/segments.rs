@@ -9,12 +9,12 @@ use sha2::{Digest, Sha256};
 use nethical_audit::body::{dropped, sealed_for, stored_hash};
 use nethical_audit::leaf::LeafV1;
 use nethical_audit::tree::leaf_hash;
+use nethical_audit_store::AuditStore;
+use nethical_audit_store::drop_rule::Rule;
 use nethical_cluster::audit::storage::{cold_tier, warm_tier};
 use nethical_cluster::start::handles::NodeHandles;
+use nethical_env::{Clock, read_all};
 use nethical_protocol::settings::retention::Age;
-use nethical_trail::AuditStore;
-use nethical_trail::drop_rule::Rule;
-use nethical_world::{Clock, read_all};
 
 use crate::check::{Copy, Segments};
 use crate::world::Fleet;

@@ -2,7 +2,7 @@
 //! have at that moment.
 
 use nethical_protocol::ids::{GroupId, NodeId};
-use nethical_replicate::group::Group;
+use nethical_raft::group::Group;
 
 use crate::world::Fleet;
 

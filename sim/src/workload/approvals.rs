@@ -10,11 +10,11 @@ use std::time::Duration;
 use rand::RngExt;
 use rand_chacha::ChaCha12Rng;
 
+use nethical_env::Clock;
 use nethical_protocol::action::{Action, ActionKind};
 use nethical_protocol::api::*;
 use nethical_protocol::error::Code;
 use nethical_protocol::ids::DecisionId;
-use nethical_world::Clock;
 
 use super::{Stage, agent_name, request_id};
 use crate::administrator::Execute;

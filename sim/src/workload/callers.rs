@@ -12,12 +12,12 @@ use parking_lot::Mutex;
 use rand_chacha::ChaCha12Rng;
 
 use nethical_cluster::api::Service;
+use nethical_env::Clock;
 use nethical_protocol::api::*;
 use nethical_protocol::control::Proof;
 use nethical_protocol::control::caller::Role;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::sometimes;
-use nethical_world::Clock;
 
 use super::{Stage, in_force};
 use crate::administrator::Execute;

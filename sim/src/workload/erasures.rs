@@ -6,16 +6,16 @@ use std::time::Duration;
 
 use rand_chacha::ChaCha12Rng;
 
+use nethical_audit_store::text::file::Texts;
 use nethical_cluster::audit::storage::text_index::read_subject;
 use nethical_cluster::decide::ring_keys::RingKeys;
+use nethical_env::Clock;
 use nethical_governance::subject::SubjectId;
 use nethical_protocol::api::*;
 use nethical_protocol::control::EraseSpec;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{DecisionId, GroupId, KeyedId, LogId, NodeId};
 use nethical_protocol::sometimes;
-use nethical_trail::text::file::Texts;
-use nethical_world::Clock;
 
 use super::Stage;
 use crate::administrator::Execute;

@@ -14,10 +14,10 @@ use nethical_audit::signing_keys::{Generation, Generations};
 use nethical_cluster::api::Service;
 use nethical_cluster::rules::contact::revocation_bound;
 use nethical_cluster::rules::signing_keys::Signing;
+use nethical_env::Clock;
 use nethical_protocol::api::*;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, LogId};
-use nethical_world::Clock;
 
 use super::Stage;
 use crate::administrator::Execute;

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use rand_chacha::ChaCha12Rng;
 
+use nethical_audit_store::dir_of;
+use nethical_env::{Clock, Disk};
 use nethical_protocol::api::*;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, LogId, NodeId};
 use nethical_protocol::sometimes;
 use nethical_protocol::topology::MemberState;
-use nethical_trail::dir_of;
-use nethical_world::{Clock, Disk};
 
 use super::Stage;
 use crate::administrator::Execute;

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use rand_chacha::ChaCha12Rng;
 
+use nethical_env::Clock;
 use nethical_governance::policy::digest_of;
 use nethical_protocol::api::*;
 use nethical_protocol::control::{HoldScope, HoldSpec};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::settings::quarantine::{HoldEffect, QuarantineRule, QuarantineSpec, QuarantineWhen};
 use nethical_protocol::sometimes;
-use nethical_world::Clock;
 
 use super::{CLOCK_ERROR, Stage, agent_name, approvals, in_force};
 use crate::administrator::Execute;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rand_chacha::ChaCha12Rng;
 
-use nethical_world::Clock;
+use nethical_env::Clock;
 
 use super::Stage;
 use nethical_protocol::api::*;

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use rand_chacha::ChaCha12Rng;
 
+use nethical_env::Clock;
 use nethical_protocol::api::*;
 use nethical_protocol::control::{Placement, TenantSpec};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::settings::retention::{Age, RetentionSpec};
-use nethical_world::Clock;
 
 use super::{Stage, in_force};
 use crate::administrator::Execute;

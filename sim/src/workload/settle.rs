@@ -7,11 +7,11 @@ use rand::RngExt;
 use rand_chacha::ChaCha12Rng;
 
 use nethical_cluster::api::Service;
+use nethical_env::Clock;
 use nethical_protocol::action::Cost;
 use nethical_protocol::decision::{ActionOutcome, Decision};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::DecisionId;
-use nethical_world::Clock;
 
 use super::{Stage, may_try_again};
 use crate::trace::Field;

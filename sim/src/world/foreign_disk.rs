@@ -7,9 +7,9 @@ use futures::FutureExt;
 
 use nethical_audit::keys::Keyring;
 use nethical_cluster::runtime::identity::Identity;
+use nethical_env::Disk;
 use nethical_fakes::MemoryDisk;
 use nethical_protocol::ids::{GroupId, NodeId};
-use nethical_world::Disk;
 
 use crate::world::{CLUSTER, Fleet};
 

@@ -10,8 +10,8 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
 use nethical_audit::keys::Keyring;
+use nethical_env::{Clock, KeyringFile, KeyringSeed};
 use nethical_protocol::ids::NodeId;
-use nethical_world::{Clock, KeyringFile, KeyringSeed};
 
 use crate::engine::clock::SimClock;
 use crate::engine::dice;

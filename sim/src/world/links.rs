@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use nethical_env::Clock;
 use nethical_protocol::ids::NodeId;
-use nethical_world::Clock;
 
 use crate::engine::clock::SimClock;
 use crate::plan::FleetSpec;

@@ -16,8 +16,8 @@ use parking_lot::Mutex;
 use rand::RngExt;
 use rand_chacha::ChaCha12Rng;
 
+use nethical_env::{Clock, ObjectError, ObjectInfo, Objects, Scope, timeout};
 use nethical_protocol::ids::NodeId;
-use nethical_world::{Clock, ObjectError, ObjectInfo, Objects, Scope, timeout};
 
 use crate::engine::clock::SimClock;
 use crate::engine::dice;

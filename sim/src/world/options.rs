@@ -5,7 +5,7 @@ use nethical_governance::policy::default_bundle_text;
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::ring::RingNode;
 use nethical_protocol::topology::Addresses;
-use nethical_replicate::group::Timing;
+use nethical_raft::group::Timing;
 
 use super::{CLUSTER, Fleet, udp};
 

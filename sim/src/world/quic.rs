@@ -16,9 +16,9 @@ use rcgen::{
 };
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 
-use nethical_host::quic::{Ground, QueueBounds, QuicError, QuicOptions, QuicWire, Resolution};
+use nethical_env::{Clock, Scope};
+use nethical_os::quic::{Ground, QueueBounds, QuicError, QuicOptions, QuicWire, Resolution};
 use nethical_protocol::ids::NodeId;
-use nethical_world::{Clock, Scope};
 
 use crate::engine::clock::{EPOCH_NS, SimClock};
 use crate::engine::dice;

@@ -23,8 +23,8 @@ use rand::RngExt;
 use rand_chacha::ChaCha12Rng;
 use tokio::time::{Sleep, sleep_until};
 
+use nethical_env::Scope;
 use nethical_protocol::ids::NodeId;
-use nethical_world::Scope;
 
 use crate::engine::clock::SimClock;
 use crate::trace::{Field, Trace};

@@ -18,8 +18,8 @@ use rand::RngExt;
 use rand_chacha::ChaCha12Rng;
 use tokio::sync::{mpsc, oneshot};
 
+use nethical_env::{Clock, Lane, Scope, Service, Wire, WireError};
 use nethical_protocol::ids::NodeId;
-use nethical_world::{Clock, Lane, Scope, Service, Wire, WireError};
 
 use crate::engine::clock::SimClock;
 use crate::trace::{Field, Trace};
@@ -350,7 +350,7 @@ impl SimWire {
         };
         let (work, clock) = (service.handle(to, lane, kind, body), self.network.inner.clock.clone());
         async move {
-            let answer = nethical_world::timeout(&clock, deadline, work).await;
+            let answer = nethical_env::timeout(&clock, deadline, work).await;
             answer.ok_or_else(|| WireError::Lost { to, why: "the deadline ran out".to_owned() })
         }
         .boxed()
@@ -380,7 +380,7 @@ impl Wire for SimWire {
                 }
             };
             let begun = clock.now();
-            match nethical_world::timeout(&clock, deadline, answer).await {
+            match nethical_env::timeout(&clock, deadline, answer).await {
                 Some(Ok(answer)) => return Ok(answer),
                 Some(Err(_)) => clock.sleep(patience.saturating_sub(clock.now().saturating_sub(begun))).await,
                 None => {}

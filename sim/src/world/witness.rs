@@ -16,8 +16,8 @@ use nethical_audit::note::{Signer, VerifierKey};
 use nethical_audit::tree::Hash;
 use nethical_audit::witness::{self, CosignedTree, Refusal, Submission};
 use nethical_cluster::runtime::options::Witness;
+use nethical_env::{Clock, Outside, Posted};
 use nethical_protocol::ids::{GroupId, LogId};
-use nethical_world::{Clock, Outside, Posted};
 
 use crate::engine::clock::SimClock;
 use crate::engine::dice;

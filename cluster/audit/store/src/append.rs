@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use nethical_audit::tree::{Frontier, Hash};
-use nethical_world::Fault;
+use nethical_env::Fault;
 
 use crate::AuditStore;
 use crate::tail::Record;

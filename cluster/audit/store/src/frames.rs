@@ -11,7 +11,7 @@ use bytes::Bytes;
 use nethical_audit::segment::warm::{WarmFrame, WarmLeaves, WarmSpan};
 use nethical_audit::segment::{FrameSpan, HEADER_BYTES, MARK_BYTES, RECORD_HEAD_BYTES};
 use nethical_audit::tree::Hash;
-use nethical_world::File;
+use nethical_env::File;
 
 use super::Places;
 

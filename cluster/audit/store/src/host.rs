@@ -10,8 +10,8 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 
 use nethical_audit::tree::Hash;
+use nethical_env::Clock;
 use nethical_protocol::ids::{LogId, NodeId};
-use nethical_world::Clock;
 
 use super::AuditStore;
 use crate::tail::Record;

@@ -20,8 +20,8 @@ use nethical_audit::segment::{
     SegmentFooter, SegmentIndex, SegmentMeta, SegmentSeal, SegmentWriter, WarmFooter, WarmSeal, footer_bytes,
 };
 use nethical_audit::tree::{Hash, TILE_LEAVES, TileTree};
+use nethical_env::{Disk, File};
 use nethical_protocol::ids::LogId;
-use nethical_world::{Disk, File};
 
 use crate::checkpoint::{Announced, Signers};
 use crate::tail::Trail;

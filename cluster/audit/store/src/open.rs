@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use nethical_audit::segment::warm::{WARM_HEADER_BYTES, check_warm, warm_footer_bytes};
 use nethical_audit::segment::{Damage as Bad, Flaw, HEADER_BYTES, ScanEnd, SegmentDefect, SegmentScan, WarmHeader};
+use nethical_env;
 use nethical_protocol::sometimes;
-use nethical_world;
 
 use super::damage::Damage;
 use super::*;
@@ -65,7 +65,7 @@ pub(super) async fn recover(disk: &dyn Disk, cluster: &str, log: LogId) -> io::R
     }
     let wanted: Vec<u8> = inner.closed.iter().flat_map(|segment| inner.seal_of(segment).encode()).collect();
     if manifest.as_deref() != Some(&wanted[..]) {
-        nethical_world::replace(disk, &dir_of(log), MANIFEST, Bytes::from(wanted.clone())).await?;
+        nethical_env::replace(disk, &dir_of(log), MANIFEST, Bytes::from(wanted.clone())).await?;
     }
     inner.manifest_bytes = wanted.len() as u64;
     Ok(inner)
@@ -87,7 +87,7 @@ async fn read_manifest(disk: &dyn Disk, cluster: &str, log: LogId, dir: &str) ->
     }
     let path = format!("{dir}/{MANIFEST}");
     disk.open(&path, false).await?.settle().await?;
-    let bytes = nethical_world::read_all(disk, &path).await?;
+    let bytes = nethical_env::read_all(disk, &path).await?;
     let own = SegmentMeta::new(cluster, log, 0).cluster_hash;
     let seals = SegmentSeal::decode_all(&bytes).into_iter();
     let seals = seals.filter(|seal| seal.meta.log == log && seal.meta.cluster_hash == own);
@@ -295,7 +295,7 @@ impl Start<'_> {
         let path = self.path(first);
         let file = self.disk.open(&path, false).await?;
         file.settle().await?;
-        let mut bytes = nethical_world::read_all(self.disk, &path).await?.to_vec();
+        let mut bytes = nethical_env::read_all(self.disk, &path).await?.to_vec();
         let own = SegmentMeta::new(self.cluster, self.log, first);
         let found = SegmentMeta::decode(&bytes).ok();
         let is_ours =
@@ -356,7 +356,7 @@ impl Start<'_> {
 
 /// Body roots of a file. `None` unless every byte is valid, footer included.
 async fn body_roots(disk: &dyn Disk, path: &str) -> io::Result<Option<Vec<Hash>>> {
-    let bytes = nethical_world::read_all(disk, path).await?;
+    let bytes = nethical_env::read_all(disk, path).await?;
     let Ok(mut scan) = SegmentScan::new(&bytes) else { return Ok(None) };
     Ok((scan.finish() == ScanEnd::Closed).then(|| scan.body_roots().to_vec()))
 }

@@ -10,9 +10,9 @@ use std::collections::BTreeMap;
 
 use nethical_audit::segment::{SegmentScan, may_be_bodies};
 use nethical_audit::tree::{leaf_hash, root_of};
+use nethical_env::read_all;
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::{always, probe, sometimes};
-use nethical_world::read_all;
 
 use super::host::{Others, Replicas};
 use super::scrub::{Pace, Target, may_be_stored};

@@ -10,8 +10,8 @@ use nethical_audit::body::dropped;
 use nethical_audit::leaf::LeafV1;
 use nethical_audit::segment::warm::{WARM_HEADER_BYTES, WarmCheck};
 use nethical_audit::segment::{Damage as Bad, Flaw, HEADER_BYTES, SegmentCheck, SegmentDefect};
+use nethical_env::Clock;
 use nethical_protocol::sometimes;
-use nethical_world::Clock;
 
 use super::*;
 use crate::drop_rule::Rule;

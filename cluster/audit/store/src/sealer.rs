@@ -15,9 +15,9 @@ use bytes::Bytes;
 
 use nethical_audit::segment::SegmentWriter;
 use nethical_audit::tree::{Hash, TILE_LEAVES};
+use nethical_env;
+use nethical_env::{Clock, timeout};
 use nethical_protocol::{always, buggify, probe, sometimes};
-use nethical_world;
-use nethical_world::{Clock, timeout};
 
 use super::host::{Host, Pair};
 use super::open::MANIFEST;
@@ -122,11 +122,11 @@ impl AuditStore {
             if let Some(writer) = chunk.full {
                 // This takes a while for a full segment, so it runs without a lock.
                 let (closed, ending) = close(writer);
-                nethical_world::pass(clock, "seal.ending").await;
+                nethical_env::pass(clock, "seal.ending").await;
                 file.write_at(ending_at, Bytes::from(ending)).await?;
-                nethical_world::pass(clock, "seal.before").await;
+                nethical_env::pass(clock, "seal.before").await;
                 file.sync().await?;
-                nethical_world::pass(clock, "seal.after").await;
+                nethical_env::pass(clock, "seal.after").await;
                 sometimes!(true, "an audit segment was closed");
                 self.write_seal(&closed).await?;
                 let open = create(&*self.disk, &self.cluster, self.log, chunk.next).await?;
@@ -192,14 +192,14 @@ impl AuditStore {
             (file, inner.tree.size(), inner.tree.root())
         };
         let clock = host.clock();
-        nethical_world::pass(clock, "seal.before").await;
+        nethical_env::pass(clock, "seal.before").await;
         file.sync().await?;
-        nethical_world::pass(clock, "seal.after").await;
+        nethical_env::pass(clock, "seal.after").await;
         self.sealed.send_modify(|sealed| sealed.durable = sealed.durable.max(size));
         let sealed = *self.sealed.borrow();
         always!(sealed.durable <= sealed.written, "sealed-durable-is-written", "{sealed:?}");
         let Some(note) = host.sign(self, size, root) else { return Ok(()) };
-        nethical_world::replace(&*self.disk, &dir_of(self.log), "checkpoint", Bytes::from(note)).await
+        nethical_env::replace(&*self.disk, &dir_of(self.log), "checkpoint", Bytes::from(note)).await
     }
 
     /// Seals everything applied so far and signs its checkpoint. Used for an orderly stop.
@@ -214,7 +214,7 @@ impl AuditStore {
     async fn fill_gap(&self, host: &dyn Host) -> io::Result<()> {
         let has_gap = self.gap().is_some();
         while self.next_index() < self.trail.first() && !self.retired.load(Ordering::SeqCst) {
-            nethical_world::pass(host.clock(), "copy.leaves").await;
+            nethical_env::pass(host.clock(), "copy.leaves").await;
             self.fetched.fetch_max(self.trail.first(), Ordering::SeqCst);
             if self.copy_segment(host).await? {
                 continue;

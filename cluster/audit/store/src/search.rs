@@ -18,10 +18,10 @@ use nethical_audit::filter::Filter;
 use nethical_audit::segment::SegmentIndex;
 use nethical_audit::segment::footer::IndexPlace;
 use nethical_audit::segment::search::{self, DamagedIndex, Dimension, HEAD_BYTES_MAX, IndexSection, SearchHead, Zone};
+use nethical_env::{Clock, Disk, File};
 use nethical_protocol::ids::KeyedId;
 use nethical_protocol::limits::{SEARCH_BYTES_MAX, SEARCH_FRAMES_MAX, SEARCH_SEGMENTS_MAX, SEARCH_TEXT_BYTES_MAX};
 use nethical_protocol::sometimes;
-use nethical_world::{Clock, Disk, File};
 
 use super::{AuditStore, Closed, IndexCache, damaged, dir_of};
 use crate::search::cache::Loaded;

@@ -58,7 +58,7 @@ async fn a_segment_that_was_full_before_its_footer_was_written_is_closed_by_the_
     let footer = footer_bytes(end).expect("a footer's end");
     let store = opened(&whole[..whole.len() - footer], &name).await;
     assert_eq!(store.stored().0, 256, "every record is there");
-    let clock = nethical_world::clock::RealClock::new();
+    let clock = nethical_env::clock::RealClock::new();
     let records: Vec<(&[u8], &[u8])> = vec![(&[1; 8], &[2; 8]), (&[3; 8], &[])];
     store.write_pairs(&records, &clock).await.expect("it is written");
     assert_eq!(store.stored().0, 258);
@@ -70,7 +70,7 @@ async fn a_segment_that_was_full_before_its_footer_was_written_is_closed_by_the_
 async fn leaves_that_a_snapshot_covers_count_only_once_they_are_synced() {
     let store = AuditStore::open(Arc::new(MemoryDisk::new()), "test", LOG).await.expect("it opens");
     let mut growth = crate::append::Growth::new(store.clone());
-    let clock = nethical_world::clock::RealClock::new();
+    let clock = nethical_env::clock::RealClock::new();
     store.write_pairs(&[(&[1; 8], &[2; 8])], &clock).await.expect("it is written");
     assert_eq!(store.durable_gap(), None, "the log can replay the leaf");
     growth.restore(1, vec![store.stored().1]).expect("one leaf has one hash");
@@ -86,7 +86,7 @@ async fn furnished() -> (Arc<MemoryDisk>, (u64, Hash)) {
         put(&*disk, &name, &bytes).await;
     }
     let store = AuditStore::open(disk.clone(), "test", LOG).await.expect("it opens");
-    let clock = nethical_world::clock::RealClock::new();
+    let clock = nethical_env::clock::RealClock::new();
     store.write_pairs(&[(&[1; 8], &[2; 8]), (&[3; 8], &[])], &clock).await.expect("it is written");
     assert_eq!((store.stored().0, store.damages()), (770, Vec::new()));
     let file = store.inner.lock().open.as_ref().expect("an open segment").file.clone();
@@ -151,15 +151,15 @@ async fn a_start_keeps_a_damaged_or_missing_segment_as_a_hole_and_has_the_whole_
 async fn without_a_manifest_footers_are_enough_and_without_both_what_is_behind_is_set_aside() {
     let (disk, stored) = furnished().await;
     let manifest = format!("{}/manifest", dir_of(LOG));
-    let whole = nethical_world::read_all(&*disk, &manifest).await.expect("a manifest");
+    let whole = nethical_env::read_all(&*disk, &manifest).await.expect("a manifest");
     disk.remove(&manifest).await.expect("removed");
     let store = again(&disk).await;
     assert_eq!((store.stored(), store.damages()), (stored, Vec::new()));
-    assert_eq!(nethical_world::read_all(&*disk, &manifest).await.expect("it is back"), whole);
+    assert_eq!(nethical_env::read_all(&*disk, &manifest).await.expect("it is back"), whole);
     for at in [10, 100, 200] {
         assert!(disk.flip(&manifest, at, 1));
         assert_eq!(again(&disk).await.stored(), stored);
-        assert_eq!(nethical_world::read_all(&*disk, &manifest).await.expect("it is mended"), whole);
+        assert_eq!(nethical_env::read_all(&*disk, &manifest).await.expect("it is mended"), whole);
     }
     disk.remove(&manifest).await.expect("removed");
     disk.remove(&format!("{}/{}", dir_of(LOG), closed_at(256).0)).await.expect("removed");
@@ -176,7 +176,7 @@ async fn rot_is_noted_by_reads_and_by_the_scrubber_and_a_false_alarm_is_taken_ba
     let (name, bytes) = closed_at(256);
     let path = format!("{}/{name}", dir_of(LOG));
     let store = again(&disk).await;
-    let clock = nethical_world::clock::RealClock::new();
+    let clock = nethical_env::clock::RealClock::new();
     let pace = scrub::Pace { clock: &clock, bytes_per_s: u64::MAX };
     assert_eq!(store.closed_segments(), [0, 256, 512]);
     assert_eq!(store.scrub(256, &Rule::default(), &pace).await, Some((bytes.len() as u64, true)));

@@ -7,7 +7,7 @@ use std::ops::Range;
 use nethical_audit::publish::{Resource, bundle};
 use nethical_audit::segment::footer::tile_offset;
 use nethical_audit::tree::{Hash, TILE_LEAVES, leaf_hash, root_of};
-use nethical_world::File;
+use nethical_env::File;
 
 use super::{AuditStore, Closed, Places, damaged, dir_of};
 

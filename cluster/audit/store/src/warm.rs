@@ -18,9 +18,9 @@ use nethical_audit::body::{Reason, away_of, drop_body, sealed_for};
 use nethical_audit::leaf::LeafV1;
 use nethical_audit::segment::warm::{WARM_HEADER_BYTES, WarmCheck};
 use nethical_audit::segment::{SegmentDefect, SegmentScan, WarmHeader, WarmWriter};
+use nethical_env;
+use nethical_env::Clock;
 use nethical_protocol::{probe, sometimes};
-use nethical_world;
-use nethical_world::Clock;
 
 use super::host::Others;
 use super::open::BODIES_UNKNOWN;
@@ -179,7 +179,7 @@ impl AuditStore {
             return Ok(None);
         }
         // The entries that permit dropping bodies must be durable first.
-        let durable = nethical_world::timeout(pace.clock, BARRIER_PATIENCE, self.barrier(self.trail.end())).await;
+        let durable = nethical_env::timeout(pace.clock, BARRIER_PATIENCE, self.barrier(self.trail.end())).await;
         durable.ok_or("the newest leaves are not in segments yet")?.map_err(told)?;
         self.moves.lock().under_way = Some(first);
         let moved = self.rewrite(&target, Rewrite { rule, away: None, pace, others: None }).await;
@@ -271,12 +271,12 @@ impl AuditStore {
         let (ending, footer) = writer.close();
         let file_bytes = at + ending.len() as u64;
         file.write_at(at, Bytes::from(ending)).await.map_err(told)?;
-        nethical_world::pass(pace.clock, "warm.written").await;
+        nethical_env::pass(pace.clock, "warm.written").await;
         if !probe::planted("source-goes-before-its-copy-is-durable") {
             file.sync().await.map_err(told)?;
             self.verify_aside(target, &*file, &footer, pace).await?;
         }
-        nethical_world::pass(pace.clock, "warm.verified").await;
+        nethical_env::pass(pace.clock, "warm.verified").await;
         let search = Searchable::read(&*self.disk, &path, footer.index).await.map_err(told)?;
         let header = WarmHeader::new(target.seal.meta, target.seal.content_digest);
         let warm = Some(WarmSeal::of(&footer));
@@ -328,9 +328,9 @@ impl AuditStore {
             }
             self.moves.lock().unfinished.insert(first);
         }
-        nethical_world::pass(clock, "warm.renamed").await;
+        nethical_env::pass(clock, "warm.renamed").await;
         self.finish_move(first, clock).await?;
-        nethical_world::pass(clock, "warm.finished").await;
+        nethical_env::pass(clock, "warm.finished").await;
         Ok(())
     }
 
@@ -349,7 +349,7 @@ impl AuditStore {
         };
         let Some((warm, hot)) = warm else { return Ok(()) };
         self.append_to_manifest(warm.encode(first)).await?;
-        nethical_world::pass(clock, "warm.noted").await;
+        nethical_env::pass(clock, "warm.noted").await;
         // Every reader that looked up the old file has opened it by now.
         drop(self.files.write().await);
         if self.disk.list(&dir).await?.contains(&hot) {

@@ -5,7 +5,7 @@ use std::fs;
 
 use tempfile::TempDir;
 
-use nethical_world::clock::RealClock;
+use nethical_env::clock::RealClock;
 
 use super::*;
 

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use quinn::{Endpoint, Incoming};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use nethical_env;
+use nethical_env::{Clock, Scope, Service};
 use nethical_protocol::ids::NodeId;
-use nethical_world;
-use nethical_world::{Clock, Scope, Service};
 
 use super::answer::Stream;
 use super::counters::WireCounters;
@@ -103,7 +103,7 @@ impl PeerAcceptor {
 
     async fn connection(self, incoming: Incoming, order: u64, handshake: OwnedSemaphorePermit) {
         let address = incoming.remote_address();
-        let Some(Ok(connection)) = nethical_world::timeout(&*self.clock, IDLE_TIMEOUT, incoming.into_future()).await
+        let Some(Ok(connection)) = nethical_env::timeout(&*self.clock, IDLE_TIMEOUT, incoming.into_future()).await
         else {
             self.counters.refused();
             return tracing::debug!(%address, "a handshake of a peer failed");

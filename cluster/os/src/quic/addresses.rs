@@ -12,7 +12,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio::task::JoinHandle;
 
-use nethical_world::{Clock, Scope};
+use nethical_env::{Clock, Scope};
 
 /// Time that a dial waits for the resolver.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -84,7 +84,7 @@ impl Addresses {
         self.asked.take_if(|(asked, _)| asked != name);
         let ask = || (name.to_owned(), self.scope.spawn((self.resolve)(name)));
         let (_, answer) = self.asked.get_or_insert_with(ask);
-        let found = nethical_world::timeout(&*self.clock, RESOLVE_TIMEOUT, answer).await;
+        let found = nethical_env::timeout(&*self.clock, RESOLVE_TIMEOUT, answer).await;
         let found = found.ok_or_else(|| format!("no answer within {} s", RESOLVE_TIMEOUT.as_secs()))?;
         self.asked = None;
         found.map_err(|_| "the lookup was broken off".to_owned())?.map_err(|error| error.to_string())
@@ -124,7 +124,7 @@ impl Turns {
 mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
-    use nethical_world::clock::RealClock;
+    use nethical_env::clock::RealClock;
 
     use super::*;
 

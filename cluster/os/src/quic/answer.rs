@@ -12,10 +12,10 @@ use futures::FutureExt as _;
 use quinn::{Connection, RecvStream, SendStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
+use nethical_env::{Lane, Scope, Service};
 use nethical_protocol::frame;
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::limits::FRAME_BYTES_MAX;
-use nethical_world::{Lane, Scope, Service};
 
 use super::counters::WireCounters;
 use super::framing::{Frame, FrameReader};

@@ -13,9 +13,9 @@ use rand::RngExt as _;
 use rand_chacha::ChaCha12Rng;
 use tokio::sync::watch;
 
+use nethical_env;
+use nethical_env::{Clock, Scope};
 use nethical_protocol::ids::NodeId;
-use nethical_world;
-use nethical_world::{Clock, Scope};
 
 use super::addresses::{Addresses, Resolve};
 use super::counters::WireCounters;
@@ -152,7 +152,7 @@ impl Dialer {
     async fn connect(&self, address: SocketAddr) -> Result<Connection, Setback> {
         let (client, name) = (self.client.read().clone(), tls::name_of_node(self.to));
         let connecting = self.endpoint.connect_with(client, address, &name).map_err(failed)?;
-        let connected = nethical_world::timeout(&*self.clock, DIAL_TIMEOUT, connecting).await;
+        let connected = nethical_env::timeout(&*self.clock, DIAL_TIMEOUT, connecting).await;
         let connection =
             connected.ok_or_else(|| failed("nobody answers"))?.map_err(|error| setback(&error, SetbackKind::Failed))?;
         match tls::node_of_connection(&connection) {

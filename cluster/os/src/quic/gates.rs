@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use nethical_env::Lane;
 use nethical_protocol::ids::NodeId;
-use nethical_world::Lane;
 
 /// Order number of the connection that currently serves a lane.
 type Holder = Arc<Mutex<u64>>;

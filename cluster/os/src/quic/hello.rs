@@ -3,8 +3,8 @@
 
 use bytes::Bytes;
 
+use nethical_env::Lane;
 use nethical_protocol::frame;
-use nethical_world::Lane;
 
 use super::framing::Frame;
 

@@ -13,9 +13,9 @@ use parking_lot::Mutex;
 use quinn::{Connection, RecvStream, SendStream};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 
+use nethical_env::{Clock, Lane, Scope, WireError};
 use nethical_protocol::frame;
 use nethical_protocol::ids::NodeId;
-use nethical_world::{Clock, Lane, Scope, WireError};
 
 use super::counters::WireCounters;
 use super::dial::{Dialer, Link};

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
-use nethical_world::Lane;
+use nethical_env::Lane;
 
 use super::dial::{Dialer, Link};
 use super::lane::LaneTask;

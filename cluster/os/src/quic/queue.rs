@@ -8,8 +8,8 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use tokio::sync::{mpsc, oneshot};
 
+use nethical_env::WireError;
 use nethical_protocol::ids::NodeId;
-use nethical_world::WireError;
 
 /// Bounds of one lane's queue to one peer. A call that exceeds them is answered `NotSent` at once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -12,7 +12,7 @@ use std::time::Instant;
 
 use quinn::{AsyncTimer, AsyncUdpSocket, Runtime, TokioRuntime};
 
-use nethical_world::Scope;
+use nethical_env::Scope;
 
 /// tokio's runtime, with tasks that belong to a scope.
 pub(super) struct ScopeRuntime {

@@ -7,7 +7,7 @@ use quinn::Connection;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use tokio::sync::{mpsc, oneshot};
 
-use nethical_world::clock::RealClock;
+use nethical_env::clock::RealClock;
 
 use super::*;
 

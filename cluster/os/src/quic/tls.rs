@@ -19,9 +19,9 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
+use nethical_env::Clock;
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::message::ALPN_PEER;
-use nethical_world::Clock;
 
 use super::QuicError;
 

@@ -16,7 +16,7 @@ use rand_chacha::ChaCha12Rng;
 use ring::{hkdf, hmac};
 use rustls_pki_types::PrivateKeyDer;
 
-use nethical_world::{Lane, Scope};
+use nethical_env::{Lane, Scope};
 
 use super::runtime::ScopeRuntime;
 

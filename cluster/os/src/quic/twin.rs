@@ -12,8 +12,8 @@ use futures::future::join_all;
 use quinn::{ClientConfig, Connection, ConnectionError, Endpoint};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
+use nethical_env::{Clock, timeout};
 use nethical_protocol::ids::NodeId;
-use nethical_world::{Clock, timeout};
 
 use super::transport::{CLOSE_TWIN, KEEP_ALIVE};
 use super::{QuicError, addresses, tls};

@@ -10,10 +10,10 @@ use parking_lot::Mutex;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha12Rng;
 
+use nethical_env::clock::RealClock;
+use nethical_env::{Clock, Scope};
 use nethical_fakes::{DiskImage, DiskLatency, MemoryDisk};
 use nethical_protocol::ids::GroupId;
-use nethical_world::clock::RealClock;
-use nethical_world::{Clock, Scope};
 
 use super::model::{Driver, History, State, Step, open, random_step, read_state, small_options};
 use super::{WalEntry, WalOptions};

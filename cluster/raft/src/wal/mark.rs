@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::{Bytes, BytesMut};
 use tokio::sync::Notify;
 
-use nethical_world::{Disk, File};
+use nethical_env::{Disk, File};
 
 use super::record::{HEADER_BYTES, Header, Kind, Seed, decode, encode};
 use super::segment::FOLDER;

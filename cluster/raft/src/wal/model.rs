@@ -7,10 +7,10 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use rand::{Rng, RngExt};
 
+use nethical_env::Scope;
+use nethical_env::clock::RealClock;
 use nethical_fakes::MemoryDisk;
 use nethical_protocol::ids::GroupId;
-use nethical_world::Scope;
-use nethical_world::clock::RealClock;
 
 use super::{Done, Recovered, Wal, WalEntry, WalOptions};
 

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Weak};
 
+use nethical_env::{Disk, Scope};
 use nethical_protocol::ids::GroupId;
 use nethical_protocol::sometimes;
-use nethical_world::{Disk, Scope};
 
 use super::index::Index;
 use super::mark::{MarkState, Marker, Wanted};

@@ -12,9 +12,9 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
+use nethical_env::File;
 use nethical_protocol::buggify;
 use nethical_protocol::ids::GroupId;
-use nethical_world::File;
 
 use super::index::{Index, Location, PayloadSource};
 use super::record::{Seed, record_bytes};

@@ -12,9 +12,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use nethical_env::{Disk, File};
 use nethical_protocol::ids::GroupId;
 use nethical_protocol::probe;
-use nethical_world::{Disk, File};
 
 use super::WalError;
 use super::index::{Index, Location, PayloadSource};

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::task::JoinHandle;
 
+use nethical_env::{Disk, File, Scope};
 use nethical_protocol::sometimes;
-use nethical_world::{Disk, File, Scope};
 
 /// Folder of the log.
 pub(super) const FOLDER: &str = "wal";

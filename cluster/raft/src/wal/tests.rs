@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use nethical_env::clock::RealClock;
+use nethical_env::read_all;
 use nethical_fakes::{DiskLatency, MemoryDisk};
-use nethical_host::disk::RealDisk;
-use nethical_world::clock::RealClock;
-use nethical_world::read_all;
+use nethical_os::disk::RealDisk;
 
 use super::model::{open, small_options};
 use super::*;

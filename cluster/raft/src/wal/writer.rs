@@ -12,10 +12,10 @@ use bytes::{Bytes, BytesMut};
 use rand::Rng;
 use rand_chacha::ChaCha12Rng;
 
+use nethical_env;
+use nethical_env::{File, Scope};
 use nethical_protocol::ids::GroupId;
 use nethical_protocol::probe;
-use nethical_world;
-use nethical_world::{File, Scope};
 
 use super::WalOptions;
 use super::index::Location;
@@ -78,9 +78,9 @@ impl Writer {
             }
             match result {
                 Ok(placed) => {
-                    nethical_world::pass(&*self.options.clock, "append.acknowledge").await;
+                    nethical_env::pass(&*self.options.clock, "append.acknowledge").await;
                     self.finish(ops, &placed, floor);
-                    nethical_world::pass(&*self.options.clock, "append.acknowledged").await;
+                    nethical_env::pass(&*self.options.clock, "append.acknowledged").await;
                     if let Some(current) = self.current.as_ref().filter(|_| probe::planted("acknowledge-before-sync")) {
                         let _ = current.file.sync().await;
                     }
@@ -134,12 +134,12 @@ impl Writer {
     async fn write(&mut self, encoded: Encoded) -> io::Result<Vec<Placed>> {
         let current = self.current.as_mut().ok_or_else(|| io::Error::other("a batch needs a segment"))?;
         let bytes = encoded.bytes.len() as u64;
-        nethical_world::pass(&*self.options.clock, "wal.sync.before").await;
+        nethical_env::pass(&*self.options.clock, "wal.sync.before").await;
         match probe::planted("acknowledge-before-sync") {
             true => current.file.write_at(encoded.at, encoded.bytes).await?,
             false => current.file.write_and_sync(encoded.at, encoded.bytes).await?,
         }
-        nethical_world::pass(&*self.options.clock, "wal.sync.after").await;
+        nethical_env::pass(&*self.options.clock, "wal.sync.after").await;
         current.end = encoded.at + bytes;
         let (sequence, epoch, position) = (self.end.sequence + 1, current.epoch, current.end);
         self.end = End { sequence, epoch, position, oldest_epoch: self.floor };

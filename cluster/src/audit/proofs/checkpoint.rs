@@ -7,12 +7,12 @@ use futures::future::join_all;
 
 use nethical_audit::checkpoint::Checkpoint;
 use nethical_audit::tree::Hash;
+use nethical_audit_store::AuditStore;
+use nethical_audit_store::checkpoint::Announced;
+use nethical_env::timeout;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::{always, sometimes};
-use nethical_trail::AuditStore;
-use nethical_trail::checkpoint::Announced;
-use nethical_world::timeout;
 
 use crate::audit::proofs::Proofs;
 use crate::audit::proofs::messages::{VouchRequestV1, VouchResponseV1};

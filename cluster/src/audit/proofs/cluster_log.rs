@@ -15,11 +15,11 @@ use nethical_audit::checkpoint::{Checkpoint, CheckpointError};
 use nethical_audit::cluster::{ClusterLeaf, ClusterLeafError};
 use nethical_audit::note::NoteError;
 use nethical_audit::publish::Resource;
+use nethical_audit_store::AuditStore;
+use nethical_env::timeout;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, LogId};
 use nethical_protocol::{probe, sometimes};
-use nethical_trail::AuditStore;
-use nethical_world::timeout;
 
 use crate::audit::proofs::cover::{is_vouched, newest, partitions};
 use crate::audit::proofs::{Proofs, publish};

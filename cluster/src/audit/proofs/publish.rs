@@ -15,12 +15,12 @@ use bytes::Bytes;
 use nethical_audit::checkpoint::Checkpoint;
 use nethical_audit::proof::Proof;
 use nethical_audit::publish::Resource;
+use nethical_audit_store::AuditStore;
+use nethical_env::timeout;
 use nethical_protocol::always;
 use nethical_protocol::api::{ClusterProofView, ReceiptView};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{DecisionId, GroupId, NodeId};
-use nethical_trail::AuditStore;
-use nethical_world::timeout;
 
 use crate::audit::proofs::checkpoint::{announced, broken, shown};
 use crate::audit::proofs::messages::{PublishedRequestV1, PublishedResponseV1};

@@ -13,11 +13,11 @@ use bytes::Bytes;
 
 use nethical_audit::tree::leaf_hash;
 use nethical_audit::witness::{self, ADD_CHECKPOINT, Submission};
+use nethical_audit_store::AuditStore;
+use nethical_audit_store::checkpoint::Announced;
+use nethical_env::timeout;
 use nethical_protocol::ids::GroupId;
 use nethical_protocol::{always, probe, sometimes};
-use nethical_trail::AuditStore;
-use nethical_trail::checkpoint::Announced;
-use nethical_world::timeout;
 
 use crate::audit::proofs::{Proofs, checkpoint};
 use crate::audit::signing;

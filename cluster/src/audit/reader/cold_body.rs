@@ -3,19 +3,19 @@
 //!
 //! Reads one part of a file at a time and keeps it briefly, because readers usually want
 //! neighbouring bodies too. A part that is fetched again is cached on disk
-//! ([`nethical_trail::cold::cache`]). The caller checks each body against its leaf.
+//! ([`nethical_audit_store::cold::cache`]). The caller checks each body against its leaf.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 
+use nethical_audit_store::cold::cache::{Fetched, HITS_TOTAL};
+use nethical_audit_store::cold::file::{self, Body, Footer, Tail};
+use nethical_audit_store::cold::parts::BodyChunk;
+use nethical_env::{Objects, heavy};
 use nethical_governance::subject::{ColdFile, WrappedV1};
 use nethical_protocol::ids::LogId;
 use nethical_protocol::sometimes;
-use nethical_trail::cold::cache::{Fetched, HITS_TOTAL};
-use nethical_trail::cold::file::{self, Body, Footer, Tail};
-use nethical_trail::cold::parts::BodyChunk;
-use nethical_world::{Objects, heavy};
 
 use crate::audit::reader::AuditReader;
 use crate::decide::actor::seal;

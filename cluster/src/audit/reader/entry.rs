@@ -9,12 +9,12 @@ use serde_json::json;
 
 use nethical_audit::leaf::{LeafEvent, LeafV1};
 use nethical_audit::tree::leaf_hash;
+use nethical_audit_store::body::BodyV1;
 use nethical_protocol::api::{EntryView, RawLeaves};
 use nethical_protocol::decision::Decision;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{DecisionId, GroupId, LogId};
 use nethical_protocol::json::Json;
-use nethical_trail::body::BodyV1;
 
 use crate::audit::reader::AuditReader;
 use crate::audit::reader::open_body::{self, Opened};

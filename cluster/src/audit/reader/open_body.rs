@@ -12,11 +12,11 @@ use std::time::Duration;
 use nethical_audit::body::{self, Dropped};
 use nethical_audit::keys::BodyKeys;
 use nethical_audit::leaf::LeafV1;
+use nethical_audit_store::body::BodyV1;
+use nethical_audit_store::expiry;
 use nethical_governance::command::HeaderV1;
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::{always, sometimes};
-use nethical_trail::body::BodyV1;
-use nethical_trail::expiry;
 
 use crate::audit::reader::messages::{OpenBodiesRequestV1, OpenBodiesResponseV1, OpenedBodyV1};
 use crate::audit::reader::subject_keys::{has_keys, keys_for, of};

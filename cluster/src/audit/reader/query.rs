@@ -1,9 +1,9 @@
 //! Queries over the audit trails of all groups: asks the replicas and combines their answers into
 //! pages with cursors.
 //!
-//! One replica of each group searches its own segments ([`nethical_trail::search`]). Only pages are
-//! sent between nodes, never whole logs. If no replica of a group answers, the page names that
-//! group. This node converts names to keyed ids; the replicas search only by these.
+//! One replica of each group searches its own segments ([`nethical_audit_store::search`]). Only
+//! pages are sent between nodes, never whole logs. If no replica of a group answers, the page names
+//! that group. This node converts names to keyed ids; the replicas search only by these.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,6 +14,9 @@ use futures::future::join_all;
 
 use nethical_audit::filter::{Filter, RISK_MAX};
 use nethical_audit::leaf::LeafV1;
+use nethical_audit_store::search::{Hit, Look, Order, Search, SearchResult};
+use nethical_audit_store::text::words::TextQuery;
+use nethical_env::timeout;
 use nethical_governance::analysis::names;
 use nethical_governance::policy::rule_hash;
 use nethical_protocol::api::{EntryPage, EntryQuery};
@@ -21,9 +24,6 @@ use nethical_protocol::decision::Verdict;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::limits::{NAME_BYTES_MAX, SEARCH_BYTES_MAX, SEARCH_PAGE_MAX};
-use nethical_trail::search::{Hit, Look, Order, Search, SearchResult};
-use nethical_trail::text::words::TextQuery;
-use nethical_world::timeout;
 
 use crate::audit::reader::messages::{HitV1, SearchRequestV1, SearchResponseV1};
 use crate::audit::reader::{AuditReader, entry};

@@ -14,8 +14,8 @@ use nethical_audit::keys::seeds::{DIR, KIND, OwnSeed, SEEDS_MAX, SLOTS, Seeds, Z
 use nethical_audit::keys::{KEY_BYTES, Keyring};
 use nethical_audit::note::Signer;
 use nethical_audit::signing_keys::Generations;
-use nethical_trail::checkpoint::Public;
-use nethical_world::{Disk, KeyringFile, KeyringSeed, Scope};
+use nethical_audit_store::checkpoint::Public;
+use nethical_env::{Disk, KeyringFile, KeyringSeed, Scope};
 
 use crate::runtime::key_file::Slots;
 

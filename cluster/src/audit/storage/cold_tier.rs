@@ -22,17 +22,17 @@ use nethical_audit::body::dropped::split;
 use nethical_audit::body::{away_of, commitment_to, sealed_for};
 use nethical_audit::keys::subject::wrap_subject;
 use nethical_audit::leaf::LeafV1;
+use nethical_audit_store::Aged;
+use nethical_audit_store::cold::file::{self, Body, Record};
+use nethical_audit_store::cold::state::Try;
+use nethical_audit_store::drop_rule::Rule;
+use nethical_audit_store::scrub::Pace;
+use nethical_env::{self, Clock, Objects, heavy};
 use nethical_governance::command::HeaderV1;
 use nethical_governance::outcome::OutcomeV1;
 use nethical_governance::subject::{ColdFile, ColdPutV1, WrappedV1};
 use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::{probe, sometimes};
-use nethical_trail::Aged;
-use nethical_trail::cold::file::{self, Body, Record};
-use nethical_trail::cold::state::Try;
-use nethical_trail::drop_rule::Rule;
-use nethical_trail::scrub::Pace;
-use nethical_world::{self, Clock, Objects, heavy};
 
 use crate::audit::reader::cold_body::{file_with, object_name};
 use crate::audit::reader::subject_keys::keys_for;
@@ -48,7 +48,7 @@ mod records;
 mod repair;
 mod sweep;
 
-pub use nethical_trail::cold::state::ColdState;
+pub use nethical_audit_store::cold::state::ColdState;
 pub use repair::{Flaw, flaws, inspect};
 pub use sweep::examine;
 
@@ -238,7 +238,7 @@ impl Tier<'_> {
     /// Checks that the store answers, before preparing a file that could not be stored.
     async fn reach(&self) -> Result<(), String> {
         match self.objects.get(&self.name(u64::MAX, &[0; 32]), 0..1).await {
-            Ok(_) | Err(nethical_world::ObjectError::Missing) => Ok(()),
+            Ok(_) | Err(nethical_env::ObjectError::Missing) => Ok(()),
             Err(error) => Err(error.to_string()),
         }
     }
@@ -269,10 +269,10 @@ impl Tier<'_> {
         let bytes = Bytes::from(encoded.ok_or("packing it did not end")?.map_err(|error| error.to_string())?);
         let object: [u8; 32] = Sha256::digest(&bytes).into();
         let name = self.name(first, &object);
-        nethical_world::pass(self.clock(), "cold.encoded").await;
-        let told = |error: nethical_world::ObjectError| error.to_string();
+        nethical_env::pass(self.clock(), "cold.encoded").await;
+        let told = |error: nethical_env::ObjectError| error.to_string();
         self.objects.put(&name, bytes.clone()).await.map_err(told)?;
-        nethical_world::pass(self.clock(), "cold.put").await;
+        nethical_env::pass(self.clock(), "cold.put").await;
         let length = bytes.len() as u64;
         let read = self.objects.get(&name, 0..length + 1).await.map_err(told)?;
         if read != bytes {
@@ -294,7 +294,7 @@ impl Tier<'_> {
             let _ = self.objects.remove(&name).await;
             return Err("what is erased, or the ring key, changed meanwhile".to_owned());
         }
-        nethical_world::pass(self.clock(), "cold.noted").await;
+        nethical_env::pass(self.clock(), "cold.noted").await;
         self.replica.cold.note_flaw(first, Ok(()));
         metrics::counter!(PUTS_TOTAL).increment(1);
         sometimes!(true, "a segment's bodies went to the object store");
@@ -468,9 +468,9 @@ impl Tier<'_> {
             self.note_idle(first);
             return Ok(());
         }
-        nethical_world::pass(self.clock(), "cold.checked").await;
+        nethical_env::pass(self.clock(), "cold.checked").await;
         self.replica.store.send_away(first, &places, &rule, &pace).await?;
-        nethical_world::pass(self.clock(), "cold.dropped").await;
+        nethical_env::pass(self.clock(), "cold.dropped").await;
         sometimes!(true, "a replica dropped bodies that a cold file has");
         Ok(())
     }

@@ -8,16 +8,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use nethical_audit_store::AuditStore;
+use nethical_audit_store::damage::DAMAGED_LEAVES;
+use nethical_audit_store::drop_rule::Rule;
+use nethical_audit_store::scrub::Pace;
+use nethical_env::timeout;
 use nethical_protocol::api::{FsckDamage, FsckGap, FsckList, FsckNode};
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::limits::MESSAGE_PAGE_BYTES_MAX;
 use nethical_protocol::size::page_len;
 use nethical_protocol::{buggify, probe};
-use nethical_trail::AuditStore;
-use nethical_trail::damage::DAMAGED_LEAVES;
-use nethical_trail::drop_rule::Rule;
-use nethical_trail::scrub::Pace;
-use nethical_world::timeout;
 
 use crate::audit::reader::messages::{LeavesV1, RecordsRequestV1};
 use crate::audit::storage::AuditStorage;

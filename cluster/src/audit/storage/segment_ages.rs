@@ -9,9 +9,9 @@
 use std::collections::BTreeMap;
 
 use nethical_audit::segment::search::tenant_key;
+use nethical_audit_store::{Aged, AuditStore};
 use nethical_protocol::settings::tiers::TierAges;
 use nethical_protocol::{probe, sometimes};
-use nethical_trail::{Aged, AuditStore};
 
 use crate::audit::storage::AuditStorage;
 use crate::rules::view::ControlView;

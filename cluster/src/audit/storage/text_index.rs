@@ -14,17 +14,17 @@ use roaring::RoaringBitmap;
 use nethical_audit::body::{self, SealedFor, away_of, sealed_for};
 use nethical_audit::leaf::LeafV1;
 use nethical_audit::reader::Reader;
+use nethical_audit_store::body::BodyV1;
+use nethical_audit_store::cold::file::Body;
+use nethical_audit_store::drop_rule::Rule;
+use nethical_audit_store::scrub::Pace;
+use nethical_audit_store::text::file::{Covers, FileKey, TextState};
+use nethical_audit_store::text::index::{Builder, Doc, IndexError, TextIndex};
+use nethical_audit_store::text::words::words_in;
+use nethical_env::heavy;
 use nethical_governance::subject::SubjectId;
 use nethical_protocol::ids::KeyedId;
 use nethical_protocol::{probe, sometimes};
-use nethical_trail::body::BodyV1;
-use nethical_trail::cold::file::Body;
-use nethical_trail::drop_rule::Rule;
-use nethical_trail::scrub::Pace;
-use nethical_trail::text::file::{Covers, FileKey, TextState};
-use nethical_trail::text::index::{Builder, Doc, IndexError, TextIndex};
-use nethical_trail::text::words::words_in;
-use nethical_world::heavy;
 
 use crate::audit::reader::subject_keys::keys_for;
 use crate::audit::storage::{AuditStorage, cold_tier};
@@ -260,7 +260,7 @@ impl<'a> Tend<'a> {
     async fn cold_bodies(&self, first: u64) -> Result<BTreeMap<u32, Vec<u8>>, String> {
         let records = cold_tier::whole(self.storage, self.replica, first).await?;
         sometimes!(true, "bodies were indexed from the cold tier");
-        let clear = |(place, record): (usize, nethical_trail::cold::file::Record)| match record.body {
+        let clear = |(place, record): (usize, nethical_audit_store::cold::file::Record)| match record.body {
             Body::Clear { plaintext, .. } => Some((place as u32, plaintext)),
             Body::Stored(_) => None,
         };

@@ -3,20 +3,20 @@
 //! at a bounded rate.
 //!
 //! A failure is logged, shown in the status and retried later. It never delays sealing or
-//! decisions. [`nethical_trail::warm`] moves the segments, and [`Rule`] decides which bodies may be
-//! dropped. The cluster log always stays hot, because it is short and has no log time.
+//! decisions. [`nethical_audit_store::warm`] moves the segments, and [`Rule`] decides which bodies
+//! may be dropped. The cluster log always stays hot, because it is short and has no log time.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use nethical_audit_store::AuditStore;
+use nethical_audit_store::scrub::Pace;
+use nethical_audit_store::warm::{MOVES_FAILED_TOTAL, TierSums};
 use nethical_protocol::api::{FailedMove, TierList, TierView};
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::limits::MESSAGE_PAGE_BYTES_MAX;
 use nethical_protocol::probe;
 use nethical_protocol::size::page_len;
-use nethical_trail::AuditStore;
-use nethical_trail::scrub::Pace;
-use nethical_trail::warm::{MOVES_FAILED_TOTAL, TierSums};
 
 use crate::audit::storage::AuditStorage;
 use crate::audit::storage::messages::{FailedMoveV1, TierV1, TiersRequestV1, TiersResponseV1};
@@ -24,7 +24,7 @@ use crate::decide::replica::PartitionReplica;
 
 pub(crate) use crate::audit::storage::segment_ages::Ages;
 
-pub use nethical_trail::drop_rule::Rule;
+pub use nethical_audit_store::drop_rule::Rule;
 
 /// Bytes of a tier's files on this node.
 pub const TIER_BYTES: &str = "nethical_audit_tier_bytes";

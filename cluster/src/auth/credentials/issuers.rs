@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use nethical_env::timeout;
 use nethical_protocol::api::{IssuerList, IssuerView, LoginOffer, LoginOffers};
 use nethical_protocol::control::caller::Caller;
 use nethical_protocol::control::{IssuerSpec, Proof};
 use nethical_protocol::error::{Code, Problem};
-use nethical_world::timeout;
 
 use crate::auth::Auth;
 use crate::auth::credentials::identify;

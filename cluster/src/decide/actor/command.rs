@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use nethical_audit_store::body::{BodyV1, ReadV1, SeenV1, ShadowV1};
 use nethical_governance::analysis::Analysis;
 use nethical_governance::command::{
     ActorKeys, CommandV1, CommonV1, CostV1, CoveredV1, DecideV1, EvaluationV1, HeaderV1, ReviewV1, VerdictWord,
@@ -27,7 +28,6 @@ use nethical_protocol::request::{person_in, user_in};
 use nethical_protocol::settings::model::score_in;
 use nethical_protocol::slot::slot_of;
 use nethical_protocol::{buggify, probe};
-use nethical_trail::body::{BodyV1, ReadV1, SeenV1, ShadowV1};
 
 use crate::decide::actor::ask::Ask;
 use crate::decide::actor::content::{common_digest, request_key};

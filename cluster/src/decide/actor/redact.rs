@@ -4,6 +4,7 @@
 //! result depends only on the arguments and the obligations. A repeated request with the same
 //! arguments therefore gets the same result.
 
+use nethical_audit_store::body::ReadV1;
 use nethical_governance::detect::Detectors;
 use nethical_governance::detect::redact::{Mode, ModeName, Redactor, obligation};
 use nethical_governance::text::normalise::Form;
@@ -11,7 +12,6 @@ use nethical_protocol::action::Action;
 use nethical_protocol::control::Redaction;
 use nethical_protocol::decision::{Decision, Transform, TransformSpan};
 use nethical_protocol::limits::TRANSFORM_SPANS_MAX;
-use nethical_trail::body::ReadV1;
 
 use crate::rules::view::Tenant;
 

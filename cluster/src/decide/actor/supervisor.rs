@@ -59,10 +59,10 @@ mod tests {
     use tokio::sync::oneshot;
 
     use nethical_audit::keys::TenantKeys;
+    use nethical_env::{Clock, RealClock};
     use nethical_protocol::action::Action;
     use nethical_protocol::control::TenantSpec;
     use nethical_protocol::ids::KeyedId;
-    use nethical_world::{Clock, RealClock};
 
     use super::*;
     use crate::decide::actor::ask::Ask;

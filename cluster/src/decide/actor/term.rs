@@ -19,7 +19,7 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, KeyedId};
 use nethical_protocol::limits::{ACTOR_IDLE_MS, ACTORS_PER_GROUP_MAX};
 use nethical_protocol::{buggify, probe, sometimes};
-use nethical_replicate::group::Group;
+use nethical_raft::group::Group;
 
 use crate::decide::LeaderContext;
 use crate::decide::actor::agents::{Active, AgentName, is_alive};

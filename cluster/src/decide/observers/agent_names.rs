@@ -14,11 +14,11 @@ use tokio::sync::Notify;
 use nethical_audit::leaf::LeafV1;
 use nethical_audit::reader::Reader;
 use nethical_audit::retention::class_of;
+use nethical_env::Kv;
 use nethical_governance::agent::AgentKey;
 use nethical_governance::retention::BodyFacts;
 use nethical_protocol::ids::{GroupId, KeyedId, Slot};
 use nethical_protocol::settings::retention::RetentionClass;
-use nethical_world::Kv;
 
 /// Number of names that were not written, because the writer was behind.
 pub const DROPPED_TOTAL: &str = "nethical_agent_names_dropped_total";

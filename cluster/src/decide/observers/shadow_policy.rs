@@ -6,9 +6,9 @@
 
 use parking_lot::Mutex;
 
+use nethical_audit_store::body::ShadowV1;
 use nethical_governance::policy::{Bundle, PolicyInput};
 use nethical_protocol::decision::Verdict;
-use nethical_trail::body::ShadowV1;
 
 use crate::runtime::report::{PairV1, ShadowReportV1};
 

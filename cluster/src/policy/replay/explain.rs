@@ -3,12 +3,12 @@
 
 use std::sync::Arc;
 
+use nethical_audit_store::body::BodyV1;
 use nethical_governance::policy::{AgentFacts, Explained, PolicyError, explain as explained, input};
 use nethical_protocol::api::{ExplainedFact, ExplainedRule, Explanation};
 use nethical_protocol::decision::Reason;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, DecisionId};
-use nethical_trail::body::BodyV1;
 
 use crate::audit::reader::entry::recorded;
 use crate::policy::Policies;

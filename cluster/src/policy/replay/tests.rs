@@ -1,10 +1,10 @@
 //! Tests the replay of single decisions: same verdict, changed verdict and incomplete body.
 
+use nethical_audit_store::body::{ReadV1, SeenV1};
 use nethical_governance::command::{DetectionV1, EvaluationV1, VerdictWord};
 use nethical_governance::quota::band::Band;
 use nethical_protocol::action::Action;
 use nethical_protocol::control::Redaction;
-use nethical_trail::body::{ReadV1, SeenV1};
 
 use super::*;
 

@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use nethical_trail::cold::file::{self, ColdError, Tail};
+use nethical_audit_store::cold::file::{self, ColdError, Tail};
 
 use super::size::traffic;
 use super::{KEY, decoded, encoded, footer_of, part};

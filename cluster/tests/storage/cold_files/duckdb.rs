@@ -43,8 +43,8 @@ fn duckdb_finds_in_a_cold_file_what_was_written_and_refuses_a_changed_one() {
 /// The same records with new indexes.
 fn records_from(
     first: u64,
-    mut records: Vec<nethical_trail::cold::file::Record>,
-) -> Vec<nethical_trail::cold::file::Record> {
+    mut records: Vec<nethical_audit_store::cold::file::Record>,
+) -> Vec<nethical_audit_store::cold::file::Record> {
     for (index, record) in (first..).zip(&mut records) {
         let mut leaf = LeafV1::decode(&record.leaf).expect("a leaf");
         leaf.leaf_index = index;

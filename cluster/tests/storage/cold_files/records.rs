@@ -9,14 +9,14 @@ use nethical_audit::keys::BodyKeys;
 use nethical_audit::leaf::{
     ApprovalLeaf, DecisionLeaf, ErasedLeaf, HoldLeaf, LeafEvent, LeafV1, QuotaLeaf, RepeatsLeaf, ReservationLeaf,
 };
+use nethical_audit_store::body::{BodyV1, SeenV1, ShadowV1, WordsV1};
+use nethical_audit_store::cold::file::{Body, Record};
 use nethical_governance::command::{DetectionV1, EvaluationV1};
 use nethical_governance::quota::band::Band;
 use nethical_protocol::action::{Action, ActionKind, Cost};
 use nethical_protocol::control::Redaction;
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::ids::KeyedId;
-use nethical_trail::body::{BodyV1, SeenV1, ShadowV1, WordsV1};
-use nethical_trail::cold::file::{Body, Record};
 
 fn any_id() -> impl Strategy<Value = KeyedId> {
     prop_oneof![Just(KeyedId::NONE), any::<[u8; 16]>().prop_map(KeyedId)]

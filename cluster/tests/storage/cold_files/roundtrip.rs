@@ -10,7 +10,9 @@ use proptest::strategy::ValueTree;
 use proptest::test_runner::TestRunner;
 use sha2::{Digest, Sha256};
 
-use nethical_trail::cold::file::{self, Body, ColdError, GROUP_LEAVES, RAW_BYTES_MAX, RECORD_BYTES_MAX, Record, Tail};
+use nethical_audit_store::cold::file::{
+    self, Body, ColdError, GROUP_LEAVES, RAW_BYTES_MAX, RECORD_BYTES_MAX, Record, Tail,
+};
 
 use super::records::{any_record, renumbered};
 use super::size::traffic;

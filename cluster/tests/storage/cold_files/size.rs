@@ -6,7 +6,7 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 
 use nethical_audit::body::command_id;
-use nethical_trail::cold::file::{Body, Record};
+use nethical_audit_store::cold::file::{Body, Record};
 
 use super::traffic::Traffic;
 use super::{decoded, encoded, footer_of};

@@ -22,9 +22,9 @@ use std::time::Duration;
 use rustix::time::{ClockId, clock_gettime};
 
 use nethical_cluster::admission::floods::Floods;
+use nethical_env::Clock;
 use nethical_protocol::control::caller::{Caller, Role, Verb};
 use nethical_protocol::error::{Code, Problem};
-use nethical_world::Clock;
 
 use super::gcra::Gcra;
 use crate::config::networks::client_of;
@@ -137,7 +137,7 @@ pub async fn measure<T>(used: &mut Duration, work: impl Future<Output = T>) -> T
 
 #[cfg(test)]
 mod tests {
-    use nethical_world::clock::RealClock;
+    use nethical_env::clock::RealClock;
 
     use super::*;
 

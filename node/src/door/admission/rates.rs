@@ -15,11 +15,11 @@ use parking_lot::Mutex;
 use tokio::task::coop::unconstrained;
 
 use nethical_cluster::admission::floods::{Floods, ROUND, weight};
+use nethical_env::{Clock, timeout};
 use nethical_protocol::action::Action;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::limits::BATCH_ACTIONS_MAX;
 use nethical_protocol::request::Mode;
-use nethical_world::{Clock, timeout};
 
 use crate::door::submit::Answer;
 

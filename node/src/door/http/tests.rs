@@ -9,8 +9,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
+use nethical_env::Scope;
 use nethical_protocol::error::{Code, Problem};
-use nethical_world::Scope;
 
 use super::{Door, Options, routes};
 use crate::door::admission::Admission;

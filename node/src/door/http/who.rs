@@ -158,7 +158,7 @@ mod tests {
             names: Vec::new().into(),
             is_banned: false,
             has_tls: false,
-            scope: nethical_world::Scope::new([7; 32]),
+            scope: nethical_env::Scope::new([7; 32]),
             stop: tokio::sync::watch::channel(false).1,
         });
         caller(&door, &request).map(|caller| caller.name).map_err(|problem| problem.code)

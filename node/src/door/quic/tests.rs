@@ -9,6 +9,8 @@ use rustls_pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use tokio::sync::watch;
 
 use nethical_cluster::admission::floods::Floods;
+use nethical_env::clock::RealClock;
+use nethical_env::{Clock, Scope};
 use nethical_protocol::action::Action;
 use nethical_protocol::control::caller::Caller;
 use nethical_protocol::decision::ActionOutcome;
@@ -16,8 +18,6 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::frame::{self, HEADER_BYTES, decode_header};
 use nethical_protocol::limits::{BATCH_ACTIONS_MAX, FRAME_BYTES_MAX};
 use nethical_protocol::message::*;
-use nethical_world::clock::RealClock;
-use nethical_world::{Clock, Scope};
 
 use super::{Options, bind, serve};
 use crate::certs::Identity;

@@ -13,7 +13,7 @@ use tokio_rustls::TlsConnector;
 use nethical_cli::connect::certificates::load_certificates;
 use nethical_client::quic::{ClientIdentity, Credential, QuicDoor};
 use nethical_client::tls::trusting;
-use nethical_world::Scope;
+use nethical_env::Scope;
 
 use super::*;
 use crate::certs::{CaFiles, issue_node, load_key, make_ca};

@@ -13,7 +13,7 @@ use rustls::crypto::{
 use rustls::ffdhe_groups::FfdheGroup;
 use rustls::{Error, NamedGroup, PeerMisbehaved};
 
-use nethical_world::Scope;
+use nethical_env::Scope;
 
 /// Returns ring's provider with seeded random numbers.
 pub(super) fn seeded() -> Arc<CryptoProvider> {

@@ -5,7 +5,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
-use nethical_world::{Lane, Service, Wire, WireError};
+use nethical_env::{Lane, Service, Wire, WireError};
 
 use super::*;
 use crate::engine::clock::SimClock;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use nethical_world::{Clock, timeout};
+use nethical_env::{Clock, timeout};
 
 use super::*;
 use crate::engine::dice;

@@ -17,9 +17,9 @@ use bytes::Bytes;
 use lru::LruCache;
 use parking_lot::Mutex;
 
+use nethical_env;
+use nethical_env::Disk;
 use nethical_protocol::sometimes;
-use nethical_world;
-use nethical_world::Disk;
 
 /// Number of cold-file parts stored on this node's disk since the start.
 pub const PROMOTED_TOTAL: &str = "nethical_audit_promoted_total";
@@ -103,7 +103,7 @@ impl Promoted {
         if !self.inner.lock().kept.promote(&key) {
             return None;
         }
-        let read = nethical_world::read_all(&*self.disk, &path_of(key)).await;
+        let read = nethical_env::read_all(&*self.disk, &path_of(key)).await;
         let fetched = read.ok().and_then(|bytes| unpack(&bytes));
         if fetched.is_none() {
             self.forget(key).await;

@@ -22,9 +22,9 @@ use parking_lot::Mutex;
 use nethical_audit::segment::warm::WARM_HEADER_BYTES;
 use nethical_audit::segment::{SegmentMeta, SegmentSeal, SegmentWriter, WarmHeader};
 use nethical_audit::tree::{Hash, TILE_LEAVES, verify_consistency};
+use nethical_env::{Clock, File};
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::{probe, sometimes};
-use nethical_world::{Clock, File};
 
 use crate::drop_rule::Rule;
 use crate::host::{Host, Offer};
@@ -176,7 +176,7 @@ impl AuditStore {
                 return Ok(None);
             }
             file.write_and_sync(at, part).await?;
-            nethical_world::pass(host.clock(), "copy.part").await;
+            nethical_env::pass(host.clock(), "copy.part").await;
         }
         let closed = self.check_copy(&*file, &path, seal, host.clock()).await?;
         if closed.is_none() {
@@ -237,7 +237,7 @@ impl AuditStore {
             }
         }
         self.disk.sync_dir(&dir).await?;
-        nethical_world::pass(clock, "copy.placed").await;
+        nethical_env::pass(clock, "copy.placed").await;
         self.append_to_manifest(seal.encode()).await?;
         let open = create(&*self.disk, &self.cluster, self.log, next).await?;
         {

@@ -7,10 +7,10 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
 
 use nethical_audit::segment::SegmentRules;
+use nethical_env::clock::RealClock;
+use nethical_env::{Disk, read_all};
 use nethical_fakes::MemoryDisk;
 use nethical_protocol::ids::{GroupId, LogId};
-use nethical_world::clock::RealClock;
-use nethical_world::{Disk, read_all};
 
 use super::*;
 use crate::host::{Pair, Replicas};

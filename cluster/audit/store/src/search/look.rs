@@ -8,7 +8,7 @@ use nethical_audit::filter::Filter;
 use nethical_audit::leaf::LeafV1;
 use nethical_audit::segment::search::Zone;
 use nethical_audit::segment::{FrameSpan, SegmentIndex};
-use nethical_world::File;
+use nethical_env::File;
 
 use super::{Hit, Judged, Walk};
 use crate::frames::{Frame, FramePlace};

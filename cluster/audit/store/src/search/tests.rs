@@ -69,7 +69,7 @@ async fn rig() -> Rig {
         file.write_and_sync(0, Bytes::from(bytes)).await.expect("written");
     }
     let store = AuditStore::open(disk.clone(), "test", LOG).await.expect("it opens");
-    let clock = nethical_world::clock::RealClock::new();
+    let clock = nethical_env::clock::RealClock::new();
     let open: Vec<(Vec<u8>, Vec<u8>)> =
         (CLOSED..CLOSED + OPEN).map(|index| (leaf(index).encode(), vec![index as u8; 20])).collect();
     let pairs: Vec<(&[u8], &[u8])> = open.iter().map(|(leaf, body)| (&leaf[..], &body[..])).collect();
@@ -165,7 +165,7 @@ async fn a_search_finds_what_a_reader_of_every_leaf_finds() {
 #[tokio::test]
 async fn a_damaged_index_is_made_again_and_finds_the_same() {
     let name = format!("{}/{:020}.seg", dir_of(LOG), 256);
-    let whole = nethical_world::read_all(&*rig().await.disk, &name).await.expect("it is there");
+    let whole = nethical_env::read_all(&*rig().await.disk, &name).await.expect("it is there");
     let place = SegmentFooter::decode_end(&whole).expect("closed").index;
     for inside in [0, 40, u64::from(place.length) / 2, u64::from(place.length) - 1] {
         let rig = rig().await;

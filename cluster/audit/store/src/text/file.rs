@@ -23,10 +23,10 @@ use parking_lot::Mutex;
 use nethical_audit::keys::key_slot::{self, Kind};
 use nethical_audit::keys::{Keyring, TenantKeys};
 use nethical_audit::reader::Reader;
+use nethical_env;
+use nethical_env::{Clock, Disk, Heavy, Scope, heavy};
 use nethical_protocol::ids::{ControlRevision, GroupId, KeyedId, LogId, NodeId};
 use nethical_protocol::sometimes;
-use nethical_world;
-use nethical_world::{Clock, Disk, Heavy, Scope, heavy};
 
 use super::index::TextIndex;
 
@@ -179,7 +179,7 @@ impl Texts {
             return Ok(None);
         }
         let path = format!("{DIR}/{}", name_of(key));
-        let read = nethical_world::read_all(&*self.disk, &path).await;
+        let read = nethical_env::read_all(&*self.disk, &path).await;
         if read.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
             drop(held);
             self.remove(key).await?;
@@ -238,16 +238,16 @@ impl Texts {
         let sealed = heavy(&*self.heavy, move || seal_all(&head, nonces, &at_rest, key.1, &index)).await;
         let bytes = Bytes::from(sealed.ok_or_else(|| io::Error::other("packing a text index did not end"))?);
         let length = bytes.len() as u64;
-        nethical_world::write_aside(&*self.disk, DIR, &name, bytes).await?;
-        nethical_world::pass(clock, "text.written").await;
+        nethical_env::write_aside(&*self.disk, DIR, &name, bytes).await?;
+        nethical_env::pass(clock, "text.written").await;
         let _alone = self.files.write().await;
         self.forget(key);
         if self.disk.list(DIR).await?.contains(&name) {
             self.overwrite(&format!("{DIR}/{name}")).await?;
         }
-        nethical_world::pass(clock, "text.overwritten").await;
-        nethical_world::put_in_place(&*self.disk, DIR, &name).await?;
-        nethical_world::pass(clock, "text.placed").await;
+        nethical_env::pass(clock, "text.overwritten").await;
+        nethical_env::put_in_place(&*self.disk, DIR, &name).await?;
+        nethical_env::pass(clock, "text.placed").await;
         self.known.lock().insert(key, (covers, length));
         sometimes!(true, "a text index was written");
         Ok(())
@@ -339,7 +339,7 @@ impl Texts {
         let (at_rest, mut found) = (at_rest(keyring, node)?, Vec::new());
         for name in disk.list(DIR).await? {
             let Some((log, _)) = key_of(name.trim_end_matches(".tmp")) else { continue };
-            let bytes = nethical_world::read_all(disk, &format!("{DIR}/{name}")).await?;
+            let bytes = nethical_env::read_all(disk, &format!("{DIR}/{name}")).await?;
             let Some(index) = open_all(&bytes, &at_rest) else { continue };
             found.extend(index.subjects().into_iter().map(|subject| (log, subject)));
         }

@@ -7,9 +7,9 @@ use nethical_audit::keys::BodyKeys;
 use nethical_audit::leaf::{DecisionLeaf, LeafEvent, LeafV1};
 use nethical_audit::publish::Resource;
 use nethical_audit::segment::SegmentRules;
+use nethical_env::clock::RealClock;
 use nethical_fakes::MemoryDisk;
 use nethical_protocol::ids::{GroupId, KeyedId};
-use nethical_world::clock::RealClock;
 
 use super::*;
 use crate::search::{Order, Search};
@@ -188,7 +188,7 @@ async fn bodies_that_may_go_are_dropped_by_a_move_and_from_warm_segments_later()
     reads_as_written(&again, 512).await;
     // No byte of the dropped bodies is left in any file.
     for name in names(&disk).await.into_iter().filter(|name| name.ends_with("warm")) {
-        let bytes = nethical_world::read_all(&*disk, &format!("{}/{name}", dir_of(LOG))).await.expect("it reads");
+        let bytes = nethical_env::read_all(&*disk, &format!("{}/{name}", dir_of(LOG))).await.expect("it reads");
         let has = |index: u64| {
             let body = stored(index);
             bytes.windows(30).any(|window| window == &body[60..90])

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use nethical_trail::search::{Hit, SearchResult};
+use nethical_audit_store::search::{Hit, SearchResult};
 
 /// One page of matches.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

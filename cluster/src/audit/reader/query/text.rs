@@ -10,11 +10,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use nethical_audit_store::text::words::TextQuery;
 use nethical_protocol::api::{EntryPage, EntryQuery};
 use nethical_protocol::error::Problem;
 use nethical_protocol::limits::{SEARCH_PAGE_MAX, TEXT_BODIES_MAX};
 use nethical_protocol::sometimes;
-use nethical_trail::text::words::TextQuery;
 
 use crate::audit::reader::AuditReader;
 use crate::audit::reader::entry::{self, StoredRecord};
@@ -109,7 +109,7 @@ pub(super) async fn page(
 /// Opens candidates in order until `limit` of them match.
 async fn judge(
     reader: &Arc<AuditReader>,
-    hits: &[(u32, nethical_trail::search::Hit)],
+    hits: &[(u32, nethical_audit_store::search::Hit)],
     text: &TextQuery,
     limit: usize,
 ) -> Result<Round, Problem> {
@@ -136,7 +136,7 @@ async fn judge(
     Ok(round)
 }
 
-fn cursors_of(cursor: &Cursor, hits: &[(u32, nethical_trail::search::Hit)], matching: &[usize]) -> Vec<String> {
+fn cursors_of(cursor: &Cursor, hits: &[(u32, nethical_audit_store::search::Hit)], matching: &[usize]) -> Vec<String> {
     let all = cursor.behind_each(hits.iter().map(|(group, hit)| (*group, hit.leaf_index)));
     matching.iter().filter_map(|at| all.get(*at).cloned()).collect()
 }

@@ -16,8 +16,8 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
 use nethical_audit::keys::Keyring;
+use nethical_env::{Clock, ObjectError, ObjectInfo, Objects};
 use nethical_protocol::sometimes;
-use nethical_world::{Clock, ObjectError, ObjectInfo, Objects};
 
 /// Time after which the owner is read again. Two clusters that write first at the same moment both
 /// take the store for theirs for at most that long.
@@ -136,7 +136,7 @@ impl Objects for OwnObjects {
 mod tests {
     use std::collections::BTreeMap;
 
-    use nethical_world::RealClock;
+    use nethical_env::RealClock;
 
     use super::*;
 

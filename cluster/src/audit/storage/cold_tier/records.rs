@@ -4,8 +4,8 @@
 use nethical_audit::body::dropped::split;
 use nethical_audit::body::{self, SealedFor, sealed_for};
 use nethical_audit::leaf::LeafV1;
-use nethical_trail::cold::file::{self, Body, Record};
-use nethical_trail::drop_rule::Rule;
+use nethical_audit_store::cold::file::{self, Body, Record};
+use nethical_audit_store::drop_rule::Rule;
 
 use crate::audit::reader::subject_keys::keys_for;
 use crate::audit::storage::cold_tier::{READ_LEAVES, Tier};

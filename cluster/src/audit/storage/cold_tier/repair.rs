@@ -2,10 +2,10 @@
 //! them from bodies that are still on this node. If no replica has the bodies any more, the object
 //! store had the only copy, and the loss can only be reported.
 
+use nethical_audit_store::cold::state::Wrong;
 use nethical_governance::subject::ColdFile;
 use nethical_protocol::ids::LogId;
 use nethical_protocol::sometimes;
-use nethical_trail::cold::state::Wrong;
 
 use crate::audit::reader::cold_body::{file_with, object_name};
 use crate::audit::storage::AuditStorage;

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 
 use nethical_audit::body::{away_of, sealed_for};
 use nethical_audit::leaf::LeafV1;
+use nethical_audit_store::cold::file::Body;
+use nethical_env::ObjectError;
 use nethical_governance::command::HeaderV1;
 use nethical_governance::subject::ColdFile;
 use nethical_protocol::sometimes;
-use nethical_trail::cold::file::Body;
-use nethical_world::ObjectError;
 
 use crate::audit::reader::cold_body::folder;
 use crate::audit::storage::AuditStorage;

@@ -23,7 +23,7 @@ use nethical_audit::signing_keys::Generations;
 use nethical_audit::tree::{Frontier, Hash};
 use nethical_audit::verify::cluster::{Claim, Claims, Unheld};
 use nethical_audit::verify::{BadEntry, Checked, GroupLog, Verifier};
-use nethical_host::read_ahead::read_ahead;
+use nethical_os::read_ahead::read_ahead;
 use nethical_protocol::ids::{GroupId, LogId};
 
 use crate::audit::{LogReport, VerifyReport};
