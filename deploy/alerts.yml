@@ -171,12 +171,12 @@ groups:
           runbook: docs/runbook.md#nethicalcertificateends
 
       - alert: NethicalAddressesBanned
-        expr: nethical_door_banned_addresses > 0
+        expr: nethical_listener_banned_addresses > 0
         for: 1m
         labels: { severity: warn }
         annotations:
           summary: "{{ $labels.instance }} ignores {{ $value }} addresses after many bad requests"
-          action: "Its log names them. A proxy belongs into door.proxies; a client with an old key needs a new one."
+          action: "Its log names them. A proxy belongs into listener.proxies; a client with an old key needs a new one."
           runbook: docs/runbook.md#nethicaladdressesbanned
 
       - alert: NethicalSlaBreached

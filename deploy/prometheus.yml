@@ -1,4 +1,4 @@
-# Scrapes the three nodes of `nethical dev`. Real clusters name their nodes' HTTP doors here,
+# Scrapes the three nodes of `nethical dev`. Real clusters name their nodes' HTTP listeners here,
 # with `scheme: https` and the cluster's ca.pem as `tls_config.ca_file`, or the ports of listen.health.
 global:
   scrape_interval: 15s

@@ -70,12 +70,12 @@ impl Binary {
         command
     }
 
-    /// Returns a command that is a client of these HTTP doors, separated by commas.
-    pub fn client(&self, doors: &str) -> Command {
+    /// Returns a command that is a client of these HTTP listeners, separated by commas.
+    pub fn client(&self, servers: &str) -> Command {
         let mut command = self.program(&self.path);
         without_settings(&mut command);
-        if !doors.is_empty() {
-            command.env("NETHICAL_ENDPOINT", doors);
+        if !servers.is_empty() {
+            command.env("NETHICAL_ENDPOINT", servers);
         }
         if !self.token.is_empty() {
             command.env("NETHICAL_TOKEN", &self.token);
@@ -85,9 +85,9 @@ impl Binary {
     }
 
     /// Runs a command to its end, at most for the given time.
-    pub async fn ask(&self, door: &str, arguments: &[&str], within: Duration) -> anyhow::Result<Answer> {
+    pub async fn ask(&self, server: &str, arguments: &[&str], within: Duration) -> anyhow::Result<Answer> {
         let told = || format!("nethical {}", arguments.join(" "));
-        let output = self.client(door).args(arguments).args(["-o", "json"]).output();
+        let output = self.client(server).args(arguments).args(["-o", "json"]).output();
         let output = tokio::time::timeout(within, output).await;
         let output = output.with_context(|| format!("{} takes more than {} s", told(), within.as_secs()))?;
         let output = output.with_context(told)?;

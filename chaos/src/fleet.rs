@@ -52,7 +52,7 @@ pub struct Fleet {
 
 /// A node that has not left.
 pub struct Member {
-    /// `host:port` of the HTTP door.
+    /// `host:port` of the HTTP listener.
     http: String,
     region: String,
     config: PathBuf,
@@ -129,8 +129,8 @@ impl Fleet {
         self.members.keys().copied().collect()
     }
 
-    /// Returns the HTTP doors of all nodes, separated by commas.
-    pub fn doors(&self) -> String {
+    /// Returns the HTTP listeners of all nodes, separated by commas.
+    pub fn servers(&self) -> String {
         self.members.values().map(|member| format!("http://{}", member.http)).collect::<Vec<_>>().join(",")
     }
 

@@ -38,7 +38,7 @@ impl Load {
     /// Starts the load on all nodes.
     pub fn start(fleet: &Fleet, rate: &Rate, length: Duration, folder: &Path) -> anyhow::Result<Self> {
         let (rps, agents, seconds) = (rate.rps.to_string(), rate.agents.to_string(), length.as_secs().to_string());
-        let mut command = fleet.binary().client(&fleet.doors());
+        let mut command = fleet.binary().client(&fleet.servers());
         command.args(["load", "--rps", &rps, "--agents", &agents, "--duration", &seconds, "-o", "json"]);
         command.args(["--tenant", TENANT, "--journal"]).arg(journal(folder)).arg("--output").arg(rows(folder));
         let errors = std::fs::File::create(folder.join("load.log")).context("making the load's log")?;

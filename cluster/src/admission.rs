@@ -20,9 +20,9 @@ pub struct AdmissionState {
     pub world: World,
     pub topology: Arc<TopologyWatch>,
     pub rpc: Arc<Rpc>,
-    /// Addresses that the doors ignore.
+    /// Addresses that the listeners ignore.
     pub bans: Arc<Bans>,
-    /// Load of each tenant at the doors.
+    /// Load of each tenant at the listeners.
     pub floods: Arc<Floods>,
 }
 

@@ -37,8 +37,8 @@ pub struct LeaderContext {
 }
 
 impl LeaderContext {
-    /// Fails if a majority of the other nodes contradict this node's clock. Ids that a door makes
-    /// would then be refused as too old or from the future.
+    /// Fails if a majority of the other nodes contradict this node's clock. Ids that a listener
+    /// makes would then be refused as too old or from the future.
     pub fn check_clock(&self) -> Result<(), Problem> {
         let Some(off_ms) = self.timekeeper.off_by_ms(&*self.world.clock, self.topology.size()) else { return Ok(()) };
         Err(log_time::off(off_ms))

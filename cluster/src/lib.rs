@@ -2,7 +2,7 @@
 //! → propose → replicate → apply → reply**.
 //!
 //! The crate accesses arguments, environment, time and randomness only through `nethical_env`.
-//! Doors call [`api::Governor`]; the crate never calls a door.
+//! Listeners call [`api::Governor`]; the crate never calls a listener.
 
 pub mod admission;
 pub mod agents;

@@ -42,9 +42,9 @@ pub struct Stats {
     pub reader: Arc<AuditReader>,
     pub sealer: Arc<SealerHost>,
     pub agents: Arc<Agents>,
-    /// Counts of the doors' answers to each tenant.
+    /// Counts of the listeners' answers to each tenant.
     pub sla: Monitor,
-    /// Calls that this node's doors refused.
+    /// Calls that this node's listeners refused.
     pub refusals: Refusals,
 }
 

@@ -43,7 +43,7 @@ impl Ballast {
         self.is_full
     }
 
-    /// Makes room for what a start writes past the disk's own door, such as the local index.
+    /// Makes room for what a start writes past the disk's own listener, such as the local index.
     ///
     /// # Errors
     /// Errors of the disk.

@@ -28,9 +28,9 @@ pub struct PeerConfig {
     pub region: String,
     /// `host:port` of the peer endpoint. A name is looked up for each new connection.
     pub peer: String,
-    /// `host:port` of the HTTP door, as clients reach it.
+    /// `host:port` of the HTTP listener, as clients reach it.
     pub http: String,
-    /// `host:port` of the QUIC door, as clients reach it.
+    /// `host:port` of the QUIC listener, as clients reach it.
     pub quic: String,
 }
 

@@ -1,8 +1,8 @@
 //! `nethical demo`: demonstrates the system's guarantees on a real local cluster, in under a
 //! minute.
 //!
-//! The demo shows verdicts over both doors, a quarantine, an exhausted quota, and a leader that is
-//! killed under load and returns. At the end it verifies the audit trail from the files. It
+//! The demo shows verdicts over both listeners, a quarantine, an exhausted quota, and a leader that
+//! is killed under load and returns. At the end it verifies the audit trail from the files. It
 //! compares all answers with the client's own ledger; a broken guarantee fails the command.
 #![allow(clippy::disallowed_methods, reason = "the demo is a client and a parent of processes: it measures time")]
 
@@ -48,16 +48,16 @@ const READY_WAIT: Duration = Duration::from_secs(40);
     Exits with 1 if the cluster broke a promise.\n\n\
     Examples:\n  nethical demo\n  nethical demo --keep --actions 5000 -o json")]
 pub struct DemoArgs {
-    /// Number of actions to send over the two doors.
+    /// Number of actions to send over the two listeners.
     #[arg(long, default_value_t = 3_000, value_name = "N", value_parser = clap::value_parser!(u64).range(100..=100_000))]
     pub actions: u64,
     /// Keep the demo's data folder afterwards.
     #[arg(long)]
     pub keep: bool,
-    /// Base port: the nodes' HTTP doors listen on this port plus 1, 2 and 3.
+    /// Base port: the nodes' HTTP listeners listen on this port plus 1, 2 and 3.
     #[arg(long, default_value_t = 18_000, value_name = "PORT")]
     pub http_base: u16,
-    /// Base port: the nodes' QUIC doors listen on this port plus 1, 2 and 3.
+    /// Base port: the nodes' QUIC listeners listen on this port plus 1, 2 and 3.
     #[arg(long, default_value_t = 19_000, value_name = "PORT")]
     pub quic_base: u16,
 }
@@ -137,7 +137,7 @@ async fn in_folder(args: &DemoArgs, format: Format, dir: PathBuf) -> anyhow::Res
         (Ok(http), Ok(quic)) => (http, quic),
         (Err(error), _) | (_, Err(error)) => {
             cluster.stop().await?;
-            return Err(error.context("connecting to the cluster's doors"));
+            return Err(error.context("connecting to the cluster's listeners"));
         }
     };
     let mut demo = Demo { format, cluster, ledger, http, quic, actions: args.actions, steps: Vec::new() };
@@ -160,7 +160,7 @@ async fn wait_all_ready(cluster: &mut DevCluster) -> anyhow::Result<()> {
     ready
 }
 
-/// Connects to all nodes through one kind of door. The client records everything in the ledger.
+/// Connects to all nodes through one kind of listener. The client records everything in the ledger.
 async fn connect(cluster: &DevCluster, protocol: Protocol, ledger: &Arc<Ledger>) -> anyhow::Result<Arc<dyn Decider>> {
     let endpoint = |place: &crate::dev::NodePlace| match protocol {
         Protocol::Http => format!("http://{}", place.http),
@@ -197,7 +197,7 @@ impl Demo {
         Ok(())
     }
 
-    /// Returns a client of one node's HTTP door.
+    /// Returns a client of one node's HTTP listener.
     fn admin(&self, id: u64) -> anyhow::Result<Admin> {
         let place = self.cluster.places().find(|place| place.id == id).context("the demo has three nodes")?;
         Admin::new(&place.http, None)

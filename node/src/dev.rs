@@ -37,7 +37,7 @@ use provision::Shape;
 
 /// Maximum number of founding nodes: the number of regions.
 pub const NODES_MAX: u64 = REGIONS.len() as u64;
-/// Difference between the port of a node's QUIC door and that of its peer endpoint.
+/// Difference between the port of a node's QUIC listener and that of its peer endpoint.
 const PEER_PORT_OFFSET: u16 = 100;
 /// Time for a node to stop before it is killed.
 const STOP_WAIT: Duration = Duration::from_secs(5);
@@ -49,10 +49,10 @@ pub struct DevOptions {
     pub nodes: u64,
     /// Folder of the cluster.
     pub data: PathBuf,
-    /// Base port: node k's HTTP door listens on this port plus k.
+    /// Base port: node k's HTTP listener listens on this port plus k.
     pub http_base: u16,
-    /// Base port: node k's QUIC door listens on this port plus k, and its peer endpoint 100 above
-    /// that.
+    /// Base port: node k's QUIC listener listens on this port plus k, and its peer endpoint 100
+    /// above that.
     pub quic_base: u16,
     /// Number of partition groups.
     pub partitions: u32,
@@ -73,26 +73,26 @@ pub struct NodePlace {
     pub id: u64,
     /// Region of the node.
     pub region: String,
-    /// `host:port` of the HTTP door.
+    /// `host:port` of the HTTP listener.
     pub http: String,
-    /// `host:port` of the QUIC door.
+    /// `host:port` of the QUIC listener.
     pub quic: String,
     /// `host:port` of the peer endpoint.
     pub peer: String,
     /// Folder of the node.
     pub dir: PathBuf,
-    /// Authority of the HTTP door's certificate. `None` if the door has no TLS.
+    /// Authority of the HTTP listener's certificate. `None` if the listener has no TLS.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub http_ca: Option<PathBuf>,
 }
 
 impl NodePlace {
-    /// Returns the URL of the HTTP door.
+    /// Returns the URL of the HTTP listener.
     pub fn url(&self) -> String {
         format!("{}://{}", if self.http_ca.is_some() { "https" } else { "http" }, self.http)
     }
 
-    /// Returns a client of the HTTP door.
+    /// Returns a client of the HTTP listener.
     pub fn admin(&self, token: Option<String>) -> anyhow::Result<Admin> {
         Admin::with_authority(&self.url(), token, self.http_ca.as_deref())
     }
@@ -140,8 +140,8 @@ impl DevOptions {
             http_ca: has_tls.then(|| std::path::absolute(self.data.join("ca/ca.pem"))).transpose()?,
             id,
             region,
-            http: address(self.http_base, id, "HTTP door")?,
-            quic: address(self.quic_base, id, "QUIC door")?,
+            http: address(self.http_base, id, "HTTP listener")?,
+            quic: address(self.quic_base, id, "QUIC listener")?,
             peer: address(self.quic_base, id + u64::from(PEER_PORT_OFFSET), "peer endpoint")?,
             dir: self.data.join(format!("node-{id}")),
         })

@@ -15,13 +15,13 @@ mod cli;
 mod config;
 mod demo;
 mod dev;
-mod door;
 mod found;
 mod keyring;
 #[cfg(test)]
 mod reference;
 mod renewal;
 mod run;
+mod server;
 mod supervisor;
 mod telemetry;
 mod undrain;

@@ -20,7 +20,7 @@ use nethical_os::quic::QuicWire;
 
 use crate::certs::{Identity, load_key};
 use crate::config::NodeConfig;
-use crate::door::{listen, quic, tls};
+use crate::server::{listen, quic, tls};
 use crate::telemetry::metrics::SECONDS_LEFT;
 
 /// Interval between two looks at the files.
@@ -34,7 +34,7 @@ const DAY_S: i64 = 86_400;
 pub struct Files {
     authority: String,
     node: (String, String),
-    /// Those of the HTTP door, if it has its own.
+    /// Those of the HTTP listener, if it has its own.
     http: Option<(String, String)>,
     /// Further authorities of clients' certificates.
     clients: Option<String>,
@@ -60,18 +60,18 @@ impl Files {
         identity(&self.node, load_certificates(&self.authority)?)
     }
 
-    /// Returns the certificate that the QUIC door shows.
+    /// Returns the certificate that the QUIC listener shows.
     pub fn quic(&self) -> anyhow::Result<Identity> {
         identity(&self.node, self.authorities_of_clients()?)
     }
 
-    /// Returns the certificate that the HTTP door shows if it has TLS.
+    /// Returns the certificate that the HTTP listener shows if it has TLS.
     pub fn http(&self) -> anyhow::Result<Identity> {
         identity(self.http.as_ref().unwrap_or(&self.node), self.authorities_of_clients()?)
     }
 
-    /// Fails if other nodes would refuse the node's certificate, or a new one of the HTTP door has
-    /// ended. An old one that has ended must not keep the node's own from being renewed.
+    /// Fails if other nodes would refuse the node's certificate, or a new one of the HTTP listener
+    /// has ended. An old one that has ended must not keep the node's own from being renewed.
     fn check(&self, old: &Self) -> anyhow::Result<()> {
         let (Identity { chain, authorities, .. }, now) = (self.peer()?, UnixTime::now());
         let mut roots = rustls::RootCertStore::empty();
@@ -82,7 +82,10 @@ impl Files {
         verifier.verify_client_cert(leaf, rest, now).context("other nodes would refuse it")?;
         let ends_s = Identity { authorities: Vec::new(), ..self.http()? }.ends_s();
         let is_kept = self.http == old.http;
-        anyhow::ensure!(is_kept || ends_s > Some(now.as_secs() as i64), "the certificate of the HTTP door has ended");
+        anyhow::ensure!(
+            is_kept || ends_s > Some(now.as_secs() as i64),
+            "the certificate of the HTTP listener has ended"
+        );
         Ok(())
     }
 
@@ -106,7 +109,7 @@ fn identity(
     Ok(Identity { chain: load_certificates(cert)?, key: load_key(key)?, authorities })
 }
 
-/// Returns the TLS configuration of the HTTP door.
+/// Returns the TLS configuration of the HTTP listener.
 pub fn http_tls(files: &Files) -> anyhow::Result<Arc<rustls::ServerConfig>> {
     Ok(Arc::new(tls::configured(&files.http()?, &listen::PROTOCOLS)?))
 }
@@ -115,9 +118,9 @@ pub fn http_tls(files: &Files) -> anyhow::Result<Arc<rustls::ServerConfig>> {
 pub struct Shown {
     /// Connections to and from other nodes.
     pub wire: Arc<QuicWire>,
-    /// The QUIC door.
+    /// The QUIC listener.
     pub quic: Endpoint,
-    /// The HTTP door; `None` if it has no TLS.
+    /// The HTTP listener; `None` if it has no TLS.
     pub http: Option<watch::Sender<Arc<rustls::ServerConfig>>>,
 }
 

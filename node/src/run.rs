@@ -1,4 +1,4 @@
-//! Runs one node: opens disk, network and clock, starts the cluster part, opens the doors, and
+//! Runs one node: opens disk, network and clock, starts the cluster part, opens the listeners, and
 //! stops everything in order.
 //!
 //! A failed disk ends the process at once, because data that is not durable must not be
@@ -50,8 +50,8 @@ use crate::supervisor::tunnel::Tunnels;
 use crate::supervisor::{TaskSupervisor, remote};
 use crate::{renewal, telemetry, undrain};
 
-mod doors;
 mod farewell;
+mod listeners;
 mod upkeep;
 
 /// Time for audit segments to be written when the node stops.
@@ -156,8 +156,9 @@ async fn serve_in(scope: &Scope, (disk, ballast): (RealDisk, Ballast), config: &
     let mut options = options(config);
     // Check this before keys and certificates, which would report a wrong name or id less clearly.
     bootstrap::fit(&disk, &mut options).await.map_err(refused)?;
-    let listener =
-        TcpListener::bind(config.http_listen).await.with_context(|| format!("HTTP door on {}", config.http_listen))?;
+    let listener = TcpListener::bind(config.http_listen)
+        .await
+        .with_context(|| format!("HTTP listener on {}", config.http_listen))?;
     let (keyring, file) = keyring(config)?;
     bootstrap::check_cluster(&disk, &keyring).await.map_err(refused)?;
     let files = renewal::Files::read(config)?;
@@ -171,8 +172,8 @@ async fn serve_in(scope: &Scope, (disk, ballast): (RealDisk, Ballast), config: &
         scope.enter(nethical_cluster::start::start(world, prepared, options, keyring, Arc::new(end_process))).await;
     let handles = handles.map_err(|fault| anyhow::anyhow!("{fault}")).context("starting the cluster half")?;
     let (stopping, stop) = watch::channel(false);
-    let bans = doors::bans(config, &handles);
-    let doors = doors::open(config, scope, listener, &handles, (stop, &bans), (files, wire.clone())).await?;
+    let bans = listeners::bans(config, &handles);
+    let listeners = listeners::open(config, scope, listener, &handles, (stop, &bans), (files, wire.clone())).await?;
     scope.spawn(upkeep::keep_room(ballast, handles.machine.clone(), config.node));
     scope.spawn(upkeep::keep_metrics(
         handles.replicas.clone(),
@@ -184,7 +185,7 @@ async fn serve_in(scope: &Scope, (disk, ballast): (RealDisk, Ballast), config: &
     if config.undrain {
         scope.spawn(undrain::until_up(Arc::new(handles.service(|_| ())), config.node));
     }
-    tracing::info!(node = %config.node, region = %config.region, zone = %config.zone, http = %config.http_listen, quic = %config.quic_listen, "doors are open");
+    tracing::info!(node = %config.node, region = %config.region, zone = %config.zone, http = %config.http_listen, quic = %config.quic_listen, "listeners are open");
     let (mut refusal, clock) = (handles.membership.refusal.subscribe(), handles.world.clock.clone());
     let ended = tokio::select! {
         Some(words) = nethical_env::timeout(&*clock, TWIN_WAIT, wire.refused_as_twin()) => Err(twin(&words)),
@@ -198,8 +199,8 @@ async fn serve_in(scope: &Scope, (disk, ballast): (RealDisk, Ballast), config: &
     };
     tracing::info!("stopping");
     stopping.send_replace(true);
-    for door in doors {
-        let _ = door.await;
+    for server in listeners {
+        let _ = server.await;
     }
     finish(&handles).await;
     ended

@@ -2,7 +2,7 @@
 //!
 //! A drain outlives the process. Managers such as Kubernetes drain a node before each stop, and
 //! tell nobody when it is back.
-#![allow(clippy::disallowed_methods, reason = "runs only in a real process, beside its doors")]
+#![allow(clippy::disallowed_methods, reason = "runs only in a real process, beside its listeners")]
 
 use std::sync::Arc;
 use std::time::Duration;

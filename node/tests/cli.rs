@@ -116,7 +116,7 @@ fn mistakes_end_with_their_code_and_say_what_is_wrong() {
         (&["audit", "query", "--from", "noon"], 2, "2026-12-11"),
         (&["agent", "quarantine", "t", "a", "--ttl", "soon"], 2, "12h"),
         (&["status", "--endpoint", "quic://127.0.0.1:1"], 2, "http://host:port"),
-        (&["status", "--endpoint", stranger], 1, "name the HTTP door"),
+        (&["status", "--endpoint", stranger], 1, "name the HTTP listener"),
         (&["status", "--endpoint", "127.0.0.1:1,127.0.0.1:2"], 1, "answers at 127.0.0.1:1 or at 127.0.0.1:2"),
         (&["audit", "query", "--endpoint", "127.0.0.1:1"], 1, "nethical dev"),
         (&["audit", "verify", "--data", "/nonexistent"], 1, "/nonexistent"),

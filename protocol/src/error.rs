@@ -94,7 +94,7 @@ codes! {
     /// The group has no leader with a quorum. Nothing was proposed.
     NoQuorum = "no-quorum", Retry, 503, "Wait for Retry-After; check that a majority of the group's nodes is up.";
     /// This node is not the group's leader.
-    NotLeader = "not-leader", Retry, 503, "The door retries by itself; a client sees this only when the deadline ran out.";
+    NotLeader = "not-leader", Retry, 503, "The listener retries by itself; a client sees this only when the deadline ran out.";
     /// The partition leader has not reached the control group within the revocation bound.
     ControlStale = "control-stale", Retry, 503, "Wait for Retry-After; the control group must be reachable before anything is decided.";
     /// The agent kept changing while its action was evaluated.

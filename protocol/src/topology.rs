@@ -92,9 +92,9 @@ impl MemberState {
 pub struct Addresses {
     /// Endpoint for other nodes.
     pub peer: String,
-    /// HTTP door.
+    /// HTTP listener.
     pub http: String,
-    /// QUIC door.
+    /// QUIC listener.
     pub quic: String,
 }
 

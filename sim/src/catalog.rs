@@ -98,7 +98,7 @@ pub const KNOBS: &[(&str, &str)] = &[
     ("cluster-log.every-ms", "time between two rounds in which the control leader gathers checkpoints"),
     ("seal.leaves", "leaves of an audit segment, a multiple of 256 up to 65,536"),
     ("seal.sync-ms", "time between two syncs of audit segments"),
-    ("seal.lag-bytes", "bytes that the sealer may lag before the door sheds"),
+    ("seal.lag-bytes", "bytes that the sealer may lag before the listener sheds"),
     ("scrub.every-ms", "time between the begins of two passes of the scrubber over all closed audit segments"),
     ("warm.every-ms", "time between two looks for audit segments that are to be moved to the warm tier"),
     ("warm.after-ms", "log time after which an audit segment is old and is moved"),
@@ -238,7 +238,7 @@ pub const SOMETIMES: &[&str] = &[
     "the policy changed while an action was evaluated",
     "the scrubber found a damaged audit segment",
     "the sealer fetched leaves that were never applied here",
-    "the sealer lagged so far that the door shed",
+    "the sealer lagged so far that the listener shed",
     "too few clocks were known to lead",
 ];
 

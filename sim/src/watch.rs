@@ -235,8 +235,8 @@ impl Inner {
     /// Checks that requests are forwarded at most once (ARCHITECTURE.md 15): only a node that a
     /// client asked may forward its request.
     fn forwarded(&mut self, node: NodeId, group: u64, to: u64, request: u64) -> Found {
-        let is_door = self.called.contains(&(node, request));
-        (!is_door).then(|| {
+        let is_server = self.called.contains(&(node, request));
+        (!is_server).then(|| {
             let what =
                 format!("node {node} sent a request of group {group} on to node {to}, and no client had asked there");
             ("one-hop", what)

@@ -37,7 +37,7 @@ class Cluster:
         settings = [f"admin_token={self.token}", f"proxies={HOST}", "flood_percent=100"]
         command = [binary, "dev", f"--data={folder}"]
         command += [f"--http-base={port}", f"--quic-base={port + 10}"]
-        command += [f"--set=door.{setting}" for setting in settings]
+        command += [f"--set=listener.{setting}" for setting in settings]
         # Huge pages move the memory by hundreds of megabytes, which would hide a leak.
         environment = {"MIMALLOC_ALLOW_THP": "0"} | os.environ
         self.process = subprocess.Popen(command, stdout=subprocess.PIPE, env=environment)
@@ -50,9 +50,9 @@ class Cluster:
         """An honest request, which must succeed."""
         media = "text/plain" if isinstance(body, str) else "application/json"
         headers = {"Authorization": f"Bearer {key or self.token}", "Content-Type": media}
-        with closing(http.client.HTTPConnection(HOST, self.http_ports[0], PATIENCE_S)) as door:
-            door.request(method, path, json.dumps(body) if type(body) is dict else body, headers)
-            answer = door.getresponse()
+        with closing(http.client.HTTPConnection(HOST, self.http_ports[0], PATIENCE_S)) as server:
+            server.request(method, path, json.dumps(body) if type(body) is dict else body, headers)
+            answer = server.getresponse()
             if answer.status >= 300:
                 raise RuntimeError(f"an honest {method} {path} got {answer.read()}")
             return json.load(answer)

@@ -1,4 +1,4 @@
-"""Attacks the gRPC methods of the HTTP door, over HTTP/2."""
+"""Attacks the gRPC methods of the HTTP listener, over HTTP/2."""
 
 import asyncio
 import json

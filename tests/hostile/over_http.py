@@ -1,4 +1,4 @@
-"""Attacks the HTTP door. Each attack yields its inputs as (input, kind of answer, answer)."""
+"""Attacks the HTTP listener. Each attack yields its inputs as (input, kind of answer, answer)."""
 
 import asyncio
 import re

@@ -1,4 +1,4 @@
-"""Attacks the QUIC door and the peers' port: as a client, as a stranger and as a member."""
+"""Attacks the QUIC listener and the peers' port: as a client, as a stranger and as a member."""
 
 import asyncio
 import socket

@@ -176,8 +176,8 @@ impl Cluster {
             Protocol::Quic => {
                 let pem = std::fs::read(self.data.path().join("ca").join("ca.pem"))?;
                 let authority = nethical_client::quic::certificates_from_pem(&pem)?;
-                let doors = nodes.iter().map(|node| format!("127.0.0.1:{}", self.quic_base + node));
-                Ok(builder.endpoints(doors).authority("localhost", authority).build()?)
+                let servers = nodes.iter().map(|node| format!("127.0.0.1:{}", self.quic_base + node));
+                Ok(builder.endpoints(servers).authority("localhost", authority).build()?)
             }
         }
     }
@@ -193,7 +193,7 @@ impl Cluster {
         Ok((output.status.code().unwrap_or(-1), value))
     }
 
-    /// Sends a GET to a node's HTTP door. Fails unless the status is 200.
+    /// Sends a GET to a node's HTTP listener. Fails unless the status is 200.
     pub fn get(&self, node: u16, path: &str) -> anyhow::Result<Value> {
         let (status, body) = http(&self.http(node), "GET", path, None)?;
         anyhow::ensure!(status == 200, "{path}: {status}: {body}");
@@ -357,7 +357,7 @@ fn http(base: &str, method: &str, path: &str, body: Option<&[u8]>) -> anyhow::Re
         body.len()
     );
     stream.write_all(head.as_bytes())?;
-    // A door that refuses early may close before it has read everything.
+    // A listener that refuses early may close before it has read everything.
     let _ = stream.write_all(body);
     let mut answer = Vec::new();
     let _ = stream.read_to_end(&mut answer);

@@ -1,7 +1,7 @@
 //! Shared code of the end-to-end tests: a real cluster of processes, and a client's record with its
 //! checks.
 //!
-//! No node links this crate. Tests use the system like its users: commands, doors, files and
+//! No node links this crate. Tests use the system like its users: commands, listeners, files and
 //! signals.
 #![allow(clippy::disallowed_methods, reason = "tests are the outermost layer: they start processes and read files")]
 

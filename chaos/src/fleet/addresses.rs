@@ -8,7 +8,8 @@ use anyhow::Context;
 /// Names of a node's addresses in its configuration, in the order of [`Place`].
 const NAMES: [&str; 3] = ["http", "quic", "peer"];
 
-/// Addresses of a founding node: of the HTTP door, the QUIC door, and the endpoint for other nodes.
+/// Addresses of a founding node: of the HTTP listener, the QUIC listener, and the endpoint for
+/// other nodes.
 pub struct Place {
     /// `ip:port` on which it listens.
     pub listen: [String; 3],

@@ -273,7 +273,7 @@ impl Wire for QuicWire {
 
     fn serve(&self, service: Arc<dyn Service>) {
         assert!(self.service.set(service.clone()).is_ok(), "Wire::serve is called once");
-        let door = accept::PeerAcceptor::new(
+        let server = accept::PeerAcceptor::new(
             self.scope.clone(),
             self.clock.clone(),
             self.home.clone(),
@@ -281,7 +281,7 @@ impl Wire for QuicWire {
             service,
             self.counters.clone(),
         );
-        self.scope.spawn(door.run());
+        self.scope.spawn(server.run());
     }
 
     /// Redials a member whose name changed. The calls of a removed one that are still unanswered

@@ -1,4 +1,4 @@
-//! Addresses that the doors of all nodes ignore for a while.
+//! Addresses that the listeners of all nodes ignore for a while.
 //!
 //! Each ban of an address is twice as long as the one before. Nodes tell each other their bans
 //! ([`crate::admission::gossip`]), and nothing is written to a log: strangers could fill it. The
@@ -35,7 +35,7 @@ message! {
         pub bans: Vec<BanV1>,
     }
 
-    /// An address that the doors ignore for a while.
+    /// An address that the listeners ignore for a while.
     struct BanV1 {
         /// The address. One of IPv4 has the form `::ffff:10.0.0.7`.
         pub address: u128,

@@ -16,7 +16,7 @@ const PATIENCE: Duration = Duration::from_millis(400);
 const SATURATED_PERCENT: u32 = 60;
 
 message! {
-    /// Asks which tenants are at a node's doors.
+    /// Asks which tenants are at a node's listeners.
     struct CrowdRequestV1 {}
 }
 
@@ -50,10 +50,10 @@ async fn crowds(admission: &Arc<AdmissionState>) -> Vec<CrowdV1> {
 
 fn report(before: &BTreeMap<Arc<str>, u64>, now: &BTreeMap<Arc<str>, u64>) {
     for (caller, per_second) in now.iter().filter(|(caller, _)| !before.contains_key(*caller)) {
-        tracing::warn!(?caller, per_second, "a flood is slowed for the sake of other tenants (door.flood_percent)");
+        tracing::warn!(?caller, per_second, "a flood is slowed for the sake of other tenants (listener.flood_percent)");
     }
     for caller in before.keys().filter(|caller| !now.contains_key(*caller)) {
         tracing::info!(?caller, "a caller is not slowed any more");
     }
-    metrics::gauge!("nethical_door_slowed_tenants").set(now.len() as f64);
+    metrics::gauge!("nethical_listener_slowed_tenants").set(now.len() as f64);
 }

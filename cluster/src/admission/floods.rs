@@ -1,8 +1,9 @@
-//! Finds the tenants that flood a node's doors, and sets their rates while others need the cluster.
+//! Finds the tenants that flood a node's listeners, and sets their rates while others need the
+//! cluster.
 //!
 //! Tenants have shares of every queue, but processors and disks serve whoever comes. A tenant
 //! *floods* if it keeps many actions open while a node is saturated. A *neighbour* is any other
-//! tenant that asks at that time, at any door. A flood without neighbours runs at full speed.
+//! tenant that asks at that time, at any listener. A flood without neighbours runs at full speed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,7 +32,7 @@ pub fn weight(action: &Action) -> u64 {
     1 + ((action.args_json.len() + action.context_json.len()) / BYTES_OF_AN_ACTION) as u64
 }
 
-/// The tenants at a node's doors.
+/// The tenants at a node's listeners.
 #[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct CrowdV1 {
     /// True if the node's threads had hardly a pause in the last round.
@@ -55,7 +56,7 @@ pub struct FloodV1 {
     pub slowed_ms: u32,
 }
 
-/// The load of each tenant at the doors of one node. All times are monotonic.
+/// The load of each tenant at the listeners of one node. All times are monotonic.
 #[derive(Debug, Default)]
 pub struct Floods(Mutex<Watched>);
 
@@ -92,7 +93,7 @@ impl Floods {
         }
     }
 
-    /// Weight a second that the doors take of a tenant. `None` for no bound.
+    /// Weight a second that the listeners take of a tenant. `None` for no bound.
     pub fn rate(&self, tenant: &str) -> Option<u64> {
         self.0.lock().loads.get(tenant)?.rate()
     }

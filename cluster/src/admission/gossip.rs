@@ -1,4 +1,4 @@
-//! Tells all nodes which addresses the doors of one have banned.
+//! Tells all nodes which addresses the listeners of one have banned.
 
 use std::sync::Arc;
 use std::time::Duration;

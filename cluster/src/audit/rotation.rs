@@ -152,7 +152,7 @@ impl SigningRole {
 
     /// The least part that a node needs to ask this. Only signers get seeds. Only the control
     /// group's leader gives out new ones and asks for retired ones. The rest has no secrets, and
-    /// administrators may use any member's door for it.
+    /// administrators may use any member's listener for it.
     fn needed(ask: &SeedsRequestV1) -> Self {
         match ask {
             SeedsRequestV1::Get { .. } => Self::Signer,

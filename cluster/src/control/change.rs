@@ -120,7 +120,7 @@ pub(crate) async fn propose_here(
 enum Awaited {
     /// Every partition, because its ledger enforces the change.
     Partitions,
-    /// Every node, because its doors enforce the change.
+    /// Every node, because its listeners enforce the change.
     Nodes,
     /// Both.
     Everybody,

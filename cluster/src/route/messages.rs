@@ -8,7 +8,7 @@ use nethical_protocol::error::Problem;
 use crate::runtime::message::message;
 use crate::runtime::spans::TraceParentV1;
 
-/// Door → leader: decide these actions ([`ForwardRequestV1`] → [`ForwardResponseV1`]).
+/// Listener → leader: decide these actions ([`ForwardRequestV1`] → [`ForwardResponseV1`]).
 pub const KIND_FORWARD: u16 = 48;
 
 message! {

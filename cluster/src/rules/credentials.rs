@@ -1,7 +1,7 @@
 //! Credentials of the zone: the ones in force, and the rules for creating and revoking them.
 //!
-//! The control group and every node's view build this state from the same events. A door asks its
-//! node's view, so nothing is fetched while a caller waits.
+//! The control group and every node's view build this state from the same events. A listener asks
+//! its node's view, so nothing is fetched while a caller waits.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

@@ -1,8 +1,8 @@
 //! The zone's rules as known to a node, with names: tenants with their keys, limits, holds and
 //! bundles. Built from control events.
 //!
-//! A view never goes back to an older revision. Doors and actors share it in an `Arc`. Partitions'
-//! apply never reads it.
+//! A view never goes back to an older revision. Listeners and actors share it in an `Arc`.
+//! Partitions' apply never reads it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

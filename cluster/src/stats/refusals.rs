@@ -1,4 +1,4 @@
-//! Lists the calls that the doors of all nodes refused.
+//! Lists the calls that the listeners of all nodes refused.
 
 use std::cmp::Reverse;
 use std::sync::Arc;

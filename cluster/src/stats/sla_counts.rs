@@ -1,4 +1,4 @@
-//! Counts the doors' answers to each tenant in sliding windows.
+//! Counts the listeners' answers to each tenant in sliding windows.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -88,8 +88,8 @@ impl Monitor {
         page
     }
 
-    /// Next tenant after a name, with its counts. Returns only one, so that no door waits long for
-    /// the lock.
+    /// Next tenant after a name, with its counts. Returns only one, so that no listener waits long
+    /// for the lock.
     pub(crate) fn next(&self, now: Duration, after: &str) -> Option<(String, WindowTotals)> {
         let tenants = self.0.lock();
         let mut behind = tenants.range::<str, _>((Bound::Excluded(after), Bound::Unbounded));

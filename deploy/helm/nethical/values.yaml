@@ -58,7 +58,7 @@ service:
 
 networkPolicy:
   enabled: true
-  # Who reaches the doors for clients, as a list of `from` entries; everybody if empty.
+  # Who reaches the listeners for clients, as a list of `from` entries; everybody if empty.
   clients: []
   # Nodes outside of this namespace, as a list of `from` entries.
   peers: []

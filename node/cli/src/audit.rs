@@ -126,7 +126,7 @@ pub struct VerifyArgs {
     /// offline.
     #[arg(long, value_name = "DIR", conflicts_with = "endpoint")]
     pub data: Option<PathBuf>,
-    /// HTTP door of any node, if --data is not given [env: NETHICAL_ENDPOINT].
+    /// HTTP listener of any node, if --data is not given [env: NETHICAL_ENDPOINT].
     #[arg(long, value_name = "URL")]
     pub endpoint: Option<String>,
     /// Verify only these groups (online).

@@ -24,14 +24,14 @@ use crate::connect::http::{Admin, refusal};
 use crate::output::{self, Exit, Format, Stop, numbers, stop};
 use crate::when;
 
-mod doors;
 pub mod rebalance;
+mod servers;
 pub mod shard;
 mod tasks;
 mod wait;
 mod watch;
 
-use doors::Doors;
+use servers::ServerPool;
 
 /// Interval between two looks at a change.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -206,11 +206,11 @@ async fn order<O: Operation<Response = MemberList>>(
         output::remark(&format!("node {node} is the last one in {region}: no group will have a copy there"));
     }
     if let Some(wait_s) = wait {
-        let doors = Doors::new(admin, &found);
+        let servers = ServerPool::new(admin, &found);
         let until = Instant::now() + Duration::from_secs(wait_s);
         found = match verb {
-            "drain" => wait::until_idle(doors, node, until).await.map(|()| found)?,
-            _ => wait::until_left(doors, node, found.epoch, until).await?,
+            "drain" => wait::until_idle(servers, node, until).await.map(|()| found)?,
+            _ => wait::until_left(servers, node, found.epoch, until).await?,
         };
     }
     if format == Format::Json {
@@ -245,12 +245,13 @@ fn told(found: &MemberList, node: NodeId, verb: &str, dry_run: bool, waited: boo
     }
 }
 
-/// Waits until a node has left, as a door of another node says. Tells each new reason for waiting.
-/// Returns a sentence about the end: a dead node has lost its replicas, but still has its data.
+/// Waits until a node has left, as a listener of another node says. Tells each new reason for
+/// waiting. Returns a sentence about the end: a dead node has lost its replicas, but still has its
+/// data.
 pub async fn until_left(admin: Admin, node: NodeId, wait: Duration) -> anyhow::Result<String> {
     let found = admin.call(ListMembers {}).await?;
-    let doors = Doors::new(admin, &found);
-    let found = wait::until_left(doors, node, found.epoch, Instant::now() + wait).await?;
+    let servers = ServerPool::new(admin, &found);
+    let found = wait::until_left(servers, node, found.epoch, Instant::now() + wait).await?;
     Ok(told(&found, node, "leave", false, true))
 }
 

@@ -15,7 +15,7 @@ use nethical_cli::member::MemberCommand;
 use nethical_cli::output::{Exit, Format, remark, stop};
 
 use super::block_on;
-use crate::config::check::open_door;
+use crate::config::check::open_listener;
 use crate::config::{Layers, Severity};
 
 pub mod invite;
@@ -79,10 +79,10 @@ pub struct OverrideArgs {
     /// Data folder [node.data_dir].
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<String>,
-    /// Address of the HTTP door [listen.http].
+    /// Address of the HTTP listener [listen.http].
     #[arg(long, value_name = "IP:PORT")]
     pub http: Option<String>,
-    /// Address of the QUIC door for clients [listen.quic].
+    /// Address of the QUIC listener for clients [listen.quic].
     #[arg(long, value_name = "IP:PORT")]
     pub quic: Option<String>,
     /// Address of the QUIC endpoint for other nodes [listen.peer].
@@ -172,7 +172,7 @@ fn run_node(args: NodeArgs, again: Vec<OsString>) -> anyhow::Result<()> {
         (Some(Severity::Refusal), _) => {
             Err(stop(Exit::Refused, "the node does not start: its data could end up where it must not be"))
         }
-        (_, Some(config)) => match open_door(&config) {
+        (_, Some(config)) => match open_listener(&config) {
             Some((_, message)) => Err(stop(Exit::Refused, format!("the node does not start: {message}"))),
             None => crate::run::run_node(config, &again),
         },

@@ -167,7 +167,7 @@ fn contradictions(config: &NodeConfig, effective: &[Setting], problems: &mut Vec
         complain(Severity::Error, "tls.http", "set both tls.http_cert and tls.http_key, or neither".to_owned());
     }
     // The environment of a service may have the token that its file lacks.
-    for (path, message) in open_door(config).into_iter().chain(exposed_credentials(config)) {
+    for (path, message) in open_listener(config).into_iter().chain(exposed_credentials(config)) {
         complain(Severity::Warning, path, message);
     }
 }
@@ -179,7 +179,7 @@ fn exposed_credentials(config: &NodeConfig) -> impl Iterator<Item = (&'static st
         let advice = "set tls.http = true, unless a proxy or service mesh encrypts this traffic";
         ("listen.http", format!("listen.http is {address}, so credentials cross the network in clear text: {advice}"))
     });
-    let weak = config.admin_token.as_deref().and_then(token_weakness).map(|message| ("door.admin_token", message));
+    let weak = config.admin_token.as_deref().and_then(token_weakness).map(|message| ("listener.admin_token", message));
     clear_text.into_iter().chain(weak)
 }
 
@@ -191,12 +191,12 @@ pub fn token_weakness(token: &str) -> Option<String> {
     })
 }
 
-/// Finds a door that other machines reach, although the cluster has no token of administrators. A
-/// node refuses to start like this. Returns the setting, and the reason with advice.
-pub fn open_door(config: &NodeConfig) -> Option<(&'static str, String)> {
-    let doors = [("listen.http", config.http_listen), ("listen.quic", config.quic_listen)];
-    let (path, address) = doors.into_iter().find(|(_, address)| !address.ip().is_loopback())?;
-    let advice = "set door.admin_token ($NETHICAL_DOOR_ADMIN_TOKEN), or listen on 127.0.0.1";
+/// Finds a listener that other machines reach, although the cluster has no token of administrators.
+/// A node refuses to start like this. Returns the setting, and the reason with advice.
+pub fn open_listener(config: &NodeConfig) -> Option<(&'static str, String)> {
+    let servers = [("listen.http", config.http_listen), ("listen.quic", config.quic_listen)];
+    let (path, address) = servers.into_iter().find(|(_, address)| !address.ip().is_loopback())?;
+    let advice = "set listener.admin_token ($NETHICAL_LISTENER_ADMIN_TOKEN), or listen on 127.0.0.1";
     let message =
         format!("{path} is {address}, which other machines reach, and the cluster has no admin token: {advice}");
     config.admin_token.is_none().then_some((path, message))

@@ -24,7 +24,7 @@ use Meaning::{AlwaysOn, NoEffect, Sets};
 pub const DIALECT: &[(&[&str], Meaning)] = &[
     (&["NETHICAL_REGION_ID"], Sets("node.region")),
     (&["NETHICAL_STORAGE_DIR"], Sets("node.data_dir")),
-    (&["NETHICAL_MAX_PAYLOAD_BYTES"], Sets("door.body_bytes_max")),
+    (&["NETHICAL_MAX_PAYLOAD_BYTES"], Sets("listener.body_bytes_max")),
     (&["NETHICAL_DATA_RESIDENCY_POLICY"], Sets("cluster.residency")),
     (&["LOG_LEVEL"], Sets("log.level")),
     (&["LOG_FORMAT"], Sets("log.format")),
@@ -122,7 +122,7 @@ pub const DIALECT: &[(&[&str], Meaning)] = &[
         &["NETHICAL_HEALTH_CHECK_INTERVAL", "HEALTH_CHECK_INTERVAL_SECONDS"],
         NoEffect("health is computed when it is asked"),
     ),
-    (&["NETHICAL_METRICS_PORT"], NoEffect("metrics are served by the HTTP door")),
+    (&["NETHICAL_METRICS_PORT"], NoEffect("metrics are served by the HTTP listener")),
     (
         &[
             "NETHICAL_REDIS_URL",

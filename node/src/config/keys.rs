@@ -135,9 +135,9 @@ declare_settings! {
     undrain: bool = "node.undrain", Flag, default("false"),
         "This node ends its own drain whenever it starts.";
     http_listen: SocketAddr = "listen.http", Listen, default("127.0.0.1:8000"),
-        "HTTP door.";
+        "HTTP listener.";
     quic_listen: SocketAddr = "listen.quic", Listen, default("127.0.0.1:9000"),
-        "QUIC door for clients (UDP).";
+        "QUIC listener for clients (UDP).";
     peer_listen: SocketAddr = "listen.peer", Listen, default("127.0.0.1:9100"),
         "QUIC endpoint for other nodes (UDP, mutual TLS).";
     health_listen: Option<SocketAddr> = "listen.health", Listen, OPTIONAL,
@@ -148,18 +148,18 @@ declare_settings! {
         "Lower bound of the election timeout.";
     election_max_ms: u64 = "raft.election_max_ms", Integer(60, 60_000), default("900"),
         "Upper bound of the election timeout; the leader lease.";
-    body_bytes_max: usize = "door.body_bytes_max", Integer(1_024, 2_097_152), default("1048576"),
+    body_bytes_max: usize = "listener.body_bytes_max", Integer(1_024, 2_097_152), default("1048576"),
         "The largest HTTP body accepted.";
-    actions_per_second: u32 = "door.actions_per_second", Integer(0, 10_000_000), default("0"),
+    actions_per_second: u32 = "listener.actions_per_second", Integer(0, 10_000_000), default("0"),
         "Rate of each tenant at this node; 0 for any.";
-    requests_per_second: u32 = "door.requests_per_second", Integer(0, 10_000_000), default("0"),
+    requests_per_second: u32 = "listener.requests_per_second", Integer(0, 10_000_000), default("0"),
         "Rate of each address at this node; 0 for any.";
-    flood_percent: u64 = "door.flood_percent", Integer(1, 100), default("5"),
+    flood_percent: u64 = "listener.flood_percent", Integer(1, 100), default("5"),
         "Part of its rate that a flood keeps beside others.";
-    admin_token: Option<String> = "door.admin_token", Text, SECRET,
+    admin_token: Option<String> = "listener.admin_token", Text, SECRET,
         "Bearer token of administrators; absent leaves administration open.";
-    proxies: Vec<Network> = "door.proxies", Networks, default(""),
-        "Proxies in front of the doors, as 10.0.0.7 or 10.0.0.0/8, with commas between several: they are never banned.";
+    proxies: Vec<Network> = "listener.proxies", Networks, default(""),
+        "Proxies in front of the listeners, as 10.0.0.7 or 10.0.0.0/8, with commas between several: they are never banned.";
     ca_path: PathBuf = "tls.ca", Path, REQUIRED,
         "The cluster's certificate authority, PEM.";
     cert_path: PathBuf = "tls.cert", Path, REQUIRED,
@@ -167,9 +167,9 @@ declare_settings! {
     key_path: PathBuf = "tls.key", Path, REQUIRED,
         "This node's private key, PEM.";
     has_http_tls: bool = "tls.http", Flag, default("false"),
-        "The HTTP door speaks TLS 1.3 alone.";
+        "The HTTP listener speaks TLS 1.3 alone.";
     http_cert_path: Option<PathBuf> = "tls.http_cert", Path, OPTIONAL,
-        "The HTTP door's own certificate, PEM; absent takes tls.cert.";
+        "The HTTP listener's own certificate, PEM; absent takes tls.cert.";
     http_key_path: Option<PathBuf> = "tls.http_key", Path, OPTIONAL,
         "The private key of tls.http_cert, PEM.";
     client_ca_path: Option<PathBuf> = "tls.client_ca", Path, OPTIONAL,

@@ -112,7 +112,7 @@ mod tests {
     use nethical_protocol::error::{Code, Problem};
 
     use super::*;
-    use crate::door::scripted::decision;
+    use crate::server::scripted::decision;
 
     fn decided(request_id: &str, leaf_index: u64, verdict: Verdict) -> ItemAnswer {
         let mut decision = decision(request_id);

@@ -22,7 +22,7 @@ use super::{CROWD_AGENTS, Demo, NODES, SPENDER, SPENDER_CAP, SUSPECT, Step, TENA
 
 /// Number of ordinary requests in flight.
 const CROWD_IN_FLIGHT: usize = 8;
-/// Number of the suspect's actions before its quarantine, and after it, over both doors.
+/// Number of the suspect's actions before its quarantine, and after it, over both listeners.
 const SUSPECT_ACTIONS: u64 = 20;
 /// Load during which the leader is killed.
 const KILL_RPS: f64 = 150.0;
@@ -63,10 +63,10 @@ fn words(summary: &Summary) -> String {
 }
 
 impl Demo {
-    /// Sends ordinary actions, half of them over each door.
+    /// Sends ordinary actions, half of them over each listener.
     pub(super) async fn crowd(&mut self) -> anyhow::Result<()> {
         for (name, decider, half) in
-            [("http door", &self.http, 0), ("quic door", &self.quic, 1)].map(|(n, d, h)| (n, d.clone(), h))
+            [("http listener", &self.http, 0), ("quic listener", &self.quic, 1)].map(|(n, d, h)| (n, d.clone(), h))
         {
             let generator = Generator::new(7, CROWD_AGENTS);
             let (first, count) = (CROWD_FIRST + half * self.actions, self.actions / 2);

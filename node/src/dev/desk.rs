@@ -39,8 +39,8 @@ pub enum Order {
 pub struct Done {
     /// The node that comes or goes.
     pub place: NodePlace,
-    /// HTTP door of a node that stays.
-    pub door: String,
+    /// HTTP listener of a node that stays.
+    pub server: String,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -16,7 +16,7 @@ use crate::found::invitation::{JoinFile, Ports};
 use crate::found::{host, join};
 
 /// Setting that gives the nodes' admin token.
-const TOKEN: &str = "door.admin_token=";
+const TOKEN: &str = "listener.admin_token=";
 /// Time limit for a look at the members. The other nodes may hang.
 const LOOK_WAIT: Duration = Duration::from_secs(3);
 
@@ -25,7 +25,7 @@ impl DevCluster {
     ///
     /// Call this from the program's main thread, as [`DevCluster::start`].
     pub async fn add_node(&mut self, region: Option<String>) -> anyhow::Result<Done> {
-        let (admin, found) = self.door(None).await?;
+        let (admin, found) = self.server(None).await?;
         let next = found.members.iter().map(|view| view.member.node.0).max().unwrap_or(0) + 1;
         let region = region.unwrap_or_else(|| region_of(next));
         // An id is never used again, so everything is checked first.
@@ -38,22 +38,22 @@ impl DevCluster {
         self.shape.save(self.folder.dir())?;
         self.nodes.push((place.clone(), None));
         self.start_node(place.id)?;
-        Ok(Done { place, door: admin.address() })
+        Ok(Done { place, server: admin.address() })
     }
 
     /// Lets a node leave. Its process ends by itself when it holds nothing any more.
     pub async fn remove_node(&mut self, node: u64) -> anyhow::Result<Done> {
         let known = self.places().find(|place| place.id == node).cloned();
         let place = known.ok_or_else(|| stop(Exit::Refused, format!("there is no node {node} here")))?;
-        let (admin, _) = self.door(Some(node)).await?;
+        let (admin, _) = self.server(Some(node)).await?;
         member::send(&admin, RemoveMember { node: NodeId(node), body: DryRun::default() }).await?;
-        Ok(Done { place, door: admin.address() })
+        Ok(Done { place, server: admin.address() })
     }
 
     /// Forgets a node whose process has ended because it has left. Returns false if it is still a
     /// member.
     pub async fn forget_left(&mut self, node: u64) -> anyhow::Result<bool> {
-        let Ok((_, found)) = self.door(Some(node)).await else { return Ok(false) };
+        let Ok((_, found)) = self.server(Some(node)).await else { return Ok(false) };
         if state_of(&found, node) != Some(MemberState::Left) {
             return Ok(false);
         }
@@ -63,8 +63,9 @@ impl DevCluster {
         Ok(true)
     }
 
-    /// Returns the HTTP door of a node other than `except` that answers and stays, and the members.
-    async fn door(&self, except: Option<u64>) -> anyhow::Result<(Admin, MemberList)> {
+    /// Returns the HTTP listener of a node other than `except` that answers and stays, and the
+    /// members.
+    async fn server(&self, except: Option<u64>) -> anyhow::Result<(Admin, MemberList)> {
         let token = self.options.settings.iter().find_map(|setting| setting.strip_prefix(TOKEN));
         for place in self.places().filter(|place| Some(place.id) != except) {
             let admin = place.admin(token.map(str::to_owned))?;

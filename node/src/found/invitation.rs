@@ -17,9 +17,9 @@ use crate::config::PeerConfig;
 /// The ports of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ports {
-    /// HTTP door (TCP).
+    /// HTTP listener (TCP).
     pub http: u16,
-    /// QUIC door for clients (UDP).
+    /// QUIC listener for clients (UDP).
     pub quic: u16,
     /// QUIC endpoint for other nodes (UDP).
     pub peer: u16,

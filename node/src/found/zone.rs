@@ -99,7 +99,7 @@ impl Plan {
             ("cluster.partitions", self.partitions.to_string()),
             ("cluster.replicas", REPLICAS.to_string()),
             ("cluster.bootstrap", true.to_string()),
-            ("door.admin_token", self.admin_token.clone()),
+            ("listener.admin_token", self.admin_token.clone()),
             ("tls.http", self.has_http_tls().to_string()),
         ])
     }

@@ -8,7 +8,7 @@ use nethical_protocol::api::Route;
 use nethical_protocol::control::caller::{Role, Verb};
 
 use super::{compare, sentence, table};
-use crate::door::http::{openapi, routes};
+use crate::server::http::{openapi, routes};
 
 const HEAD: &str = "# HTTP reference
 
@@ -42,7 +42,7 @@ fn the_committed_openapi_document_is_the_one_that_nodes_serve() {
 }
 
 #[test]
-fn the_page_of_routes_says_what_the_door_does() {
+fn the_page_of_routes_says_what_the_listener_does() {
     let (document, routes) = (document(), routes::all());
     let of = |tag: &'static str| -> Vec<Described<'_>> {
         routes.iter().filter(|route| route.tag == tag).map(|route| Described::of(route, &document)).collect()

@@ -1,8 +1,8 @@
-//! The metrics of the doors and the process. Dashboards and alerts depend on these names, which are
-//! those of the older system.
+//! The metrics of the listeners and the process. Dashboards and alerts depend on these names, which
+//! are those of the older system.
 //!
-//! Metrics are updated once a batch. Labels are verdicts, doors and codes, never names of tenants
-//! or agents.
+//! Metrics are updated once a batch. Labels are verdicts, listeners and codes, never names of
+//! tenants or agents.
 
 use std::collections::BTreeMap;
 use std::sync::Once;
@@ -117,9 +117,9 @@ macro_rules! declare_metrics {
 
 declare_metrics! {
     Counter ACTIONS_TOTAL = "nethical_actions_total",
-        "Actions decided, by verdict and door",
-        zero("verdict" => Verdict::ALL.map(Verdict::as_str), "door" => ["http", "quic"]);
-    Counter PEEKS_TOTAL = "nethical_peeks_total", "Questions answered without a decision, by verdict and door";
+        "Actions decided, by verdict and listener",
+        zero("verdict" => Verdict::ALL.map(Verdict::as_str), "listener" => ["http", "quic"]);
+    Counter PEEKS_TOTAL = "nethical_peeks_total", "Questions answered without a decision, by verdict and listener";
     Gauge ACTIVE_AGENTS = "nethical_active_agents", "Agents whose actor lives on this node", zero();
     Gauge STORAGE_BYTES = "nethical_storage_bytes", "Bytes in the node's data folder", zero();
     Gauge FREE_BYTES = "nethical_storage_free_bytes",
@@ -129,17 +129,17 @@ declare_metrics! {
         "1 if that disk is nearly full; most nodes of a group like this decide nothing",
         zero();
     Gauge SECONDS_LEFT = "nethical_certificate_seconds_left", "Time until a certificate of this node ends, by its use";
-    Gauge BANNED = "nethical_door_banned_addresses", "Addresses that the doors ignore at present", zero();
-    Gauge "nethical_door_slowed_tenants", "Tenants whose flood the doors slow at present";
-    Counter THROTTLED_TOTAL = "nethical_door_throttled_total",
+    Gauge BANNED = "nethical_listener_banned_addresses", "Addresses that the listeners ignore at present", zero();
+    Gauge "nethical_listener_slowed_tenants", "Tenants whose flood the listeners slow at present";
+    Counter THROTTLED_TOTAL = "nethical_listener_throttled_total",
         "Requests refused because their callers had used up their CPU time";
-    Counter BAD_TOTAL = "nethical_door_bad_requests_total",
+    Counter BAD_TOTAL = "nethical_listener_bad_requests_total",
         "Requests that may lead to a ban of their address, by reason",
         zero("why" => ["credential", "size", "protocol"]);
-    Counter TAKEN_TOTAL = "nethical_door_places_taken_total",
-        "Connections that were ended because others needed their places, by door",
-        zero("door" => ["http", "quic", "health"]);
-    Histogram LATENCY_SECONDS = "nethical_latency_seconds", "From a request's decoding to its answer, by door";
+    Counter TAKEN_TOTAL = "nethical_listener_places_taken_total",
+        "Connections that were ended because others needed their places, by listener",
+        zero("listener" => ["http", "quic", "health"]);
+    Histogram LATENCY_SECONDS = "nethical_latency_seconds", "From a request's decoding to its answer, by listener";
     Counter ERRORS_TOTAL = "nethical_errors_total",
         "Problems answered, by code",
         zero("code" => [Code::Overloaded.as_str()]);
@@ -209,14 +209,14 @@ pub const LATENCY_BUCKETS_SECONDS: [f64; 14] =
 
 /// A request with its actions, from decoding to answer.
 pub struct Batch {
-    door: &'static str,
+    server: &'static str,
     started: Instant,
 }
 
 impl Batch {
     /// Starts the clock of a request.
-    pub fn start(door: &'static str) -> Self {
-        Self { door, started: now() }
+    pub fn start(server: &'static str) -> Self {
+        Self { server, started: now() }
     }
 
     /// Returns the time since the start.
@@ -237,14 +237,14 @@ impl Batch {
         }
         for (name, counts) in [ACTIONS_TOTAL, PEEKS_TOTAL].into_iter().zip(verdicts) {
             for (verdict, count) in Verdict::ALL.into_iter().zip(counts).filter(|(_, count)| *count > 0) {
-                counter!(name, "verdict" => verdict.as_str(), "door" => self.door).increment(count);
+                counter!(name, "verdict" => verdict.as_str(), "listener" => self.server).increment(count);
             }
         }
         for (code, count) in codes {
             counter!(ERRORS_TOTAL, "code" => code).increment(count);
         }
         if decides {
-            histogram!(LATENCY_SECONDS, "door" => self.door).record(self.elapsed().as_secs_f64());
+            histogram!(LATENCY_SECONDS, "listener" => self.server).record(self.elapsed().as_secs_f64());
         }
     }
 }

@@ -8,7 +8,7 @@ use crate::error::{Code, Problem};
 operations! {
     "audit";
 
-    /// List calls that doors refused before anything was decided, the newest first.
+    /// List calls that listeners refused before anything was decided, the newest first.
     ///
     /// Each node remembers the newest ones until it restarts. They have no content.
     ListRefusals: GET "/v1/refusals" query: RefusalQuery, -> RefusalList, Read in (query.tenant);
@@ -53,14 +53,14 @@ pub struct RefusalView {
     pub last_ns: u64,
 }
 
-/// A call that a door refused. Has nothing of its content.
+/// A call that a listener refused. Has nothing of its content.
 #[derive(
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
 )]
 pub struct RefusedCall {
     /// Code of the problem.
     pub code: Code,
-    /// Method and path, or the door.
+    /// Method and path, or the listener.
     pub route: String,
     /// Tenant of the caller, or else the one that the call names. Empty for none.
     #[serde(default, skip_serializing_if = "String::is_empty")]

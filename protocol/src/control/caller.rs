@@ -1,6 +1,6 @@
 //! Callers of the API: who they are, for whom they may speak, and what each role may do.
 //!
-//! A door turns a credential into a [`Caller`]. Nothing behind the door takes a tenant or a
+//! A listener turns a credential into a [`Caller`]. Nothing behind the listener takes a tenant or a
 //! person's name from a request instead.
 
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use crate::ids::ControlRevision;
 word_enum! {
     /// Role of a caller, which determines the verbs that it has.
     pub enum Role {
-        /// Anybody who reaches a door and shows no credential.
+        /// Anybody who reaches a listener and shows no credential.
         Public = "public",
         /// An agent that asks for itself. What it says about itself binds nothing.
         Agent = "agent",
@@ -34,7 +34,7 @@ word_enum! {
 }
 
 word_enum! {
-    /// A sort of request. Every route and every method behind the doors has one.
+    /// A sort of request. Every route and every method behind the listeners has one.
     pub enum Verb {
         /// Have actions decided, or ask what a decision would be.
         Decide = "decide",

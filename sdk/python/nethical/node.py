@@ -1,4 +1,4 @@
-"""One node's HTTP door: sends a request once, over connections that it keeps.
+"""One node's HTTP listener: sends a request once, over connections that it keeps.
 
 It uses the standard library alone, so it fits into every agent's environment: agent frameworks pin
 different HTTP libraries.

@@ -1,4 +1,4 @@
-"""Requests: what a program says about an action, as the HTTP door reads it."""
+"""Requests: what a program says about an action, as the HTTP listener reads it."""
 
 from __future__ import annotations
 

@@ -88,7 +88,7 @@ def test_http_for_a_port_with_tls_is_named() -> None:
 
 
 def test_a_node_that_wants_tls_is_understood() -> None:
-    told = (400, b"This door speaks TLS: begin with https://.\n")
+    told = (400, b"This port speaks TLS: begin with https://.\n")
     with FakeNode(told) as node, pytest.raises(NethicalError, match="write https://"):
         asking(node.url)()
 

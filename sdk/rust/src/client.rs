@@ -17,11 +17,11 @@ use nethical_protocol::limits::{
 };
 
 use crate::error::ClientError;
-use crate::http::HttpDoor;
-use crate::quic::{Credential, QuicDoor};
-use crate::retry::{Attempt, Door, Doors, Policy, SettleAttempt};
+use crate::http::HttpTransport;
+use crate::quic::{Credential, QuicTransport};
+use crate::retry::{Attempt, Policy, ServerPool, SettleAttempt, Transport};
 
-/// Maximum size of a batch's texts, so that the batch with its field names fits the HTTP door's
+/// Maximum size of a batch's texts, so that the batch with its field names fits the HTTP listener's
 /// default body.
 const BATCH_BYTES_MAX: usize = BODY_BYTES_DEFAULT / 2;
 /// Approximate size of an action's field names in JSON.
@@ -29,7 +29,7 @@ const ACTION_ENVELOPE_BYTES: usize = 320;
 
 const _: () = assert!(ACTION_BYTES_MAX + ACTION_ENVELOPE_BYTES < BATCH_BYTES_MAX);
 
-/// The protocol of a node's door.
+/// The protocol of a node's listener.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Protocol {
     /// JSON over HTTP/1.1. Endpoints are base addresses such as `http://127.0.0.1:8101`.
@@ -132,28 +132,29 @@ impl Builder {
         if self.protocol == Protocol::Quic && self.authority.is_empty() {
             return Err(BuildError::NoAuthority);
         }
-        let doors = self.endpoints.iter().map(|endpoint| self.door(endpoint)).collect::<Result<Vec<_>, _>>()?;
+        let servers = self.endpoints.iter().map(|endpoint| self.server(endpoint)).collect::<Result<Vec<_>, _>>()?;
         let policy = Policy {
             overall: self.deadline,
             attempt: self.attempt,
             pause: Duration::from_millis(50),
             pause_max: Duration::from_secs(1),
         };
-        Ok(Client { doors: Doors::new(doors, policy) })
+        Ok(Client { servers: ServerPool::new(servers, policy) })
     }
 
-    fn door(&self, endpoint: &str) -> Result<Box<dyn Door>, BuildError> {
+    fn server(&self, endpoint: &str) -> Result<Box<dyn Transport>, BuildError> {
         let refuse = |why: String| BuildError::Endpoint { endpoint: endpoint.to_owned(), why };
         match self.protocol {
             Protocol::Http => {
-                let door = HttpDoor::new(endpoint, &self.authority).map_err(|error| refuse(error.to_string()))?;
-                Ok(Box::new(door.with_key(self.key.clone())))
+                let server =
+                    HttpTransport::new(endpoint, &self.authority).map_err(|error| refuse(error.to_string()))?;
+                Ok(Box::new(server.with_key(self.key.clone())))
             }
             Protocol::Quic => {
                 let address = endpoint.parse().map_err(|_| refuse("it is no socket address".to_owned()))?;
                 let (server_name, authority) = (self.server_name.clone(), self.authority.clone());
                 let key = self.key.clone();
-                Ok(Box::new(LazyQuic { address, server_name, authority, key, door: OnceCell::new() }))
+                Ok(Box::new(LazyQuic { address, server_name, authority, key, server: OnceCell::new() }))
             }
         }
     }
@@ -161,7 +162,7 @@ impl Builder {
 
 /// A client of a cluster. Share it behind an `Arc`.
 pub struct Client {
-    doors: Doors,
+    servers: ServerPool,
 }
 
 impl Client {
@@ -189,7 +190,7 @@ impl Client {
         }
         let mut decided = Vec::with_capacity(sound.len());
         for batch in cut(sound) {
-            decided.extend(self.doors.decide(batch).await);
+            decided.extend(self.servers.decide(batch).await);
         }
         let mut decided = decided.into_iter();
         let merged = answers.into_iter().map(|answer| answer.or_else(|| decided.next()));
@@ -204,7 +205,7 @@ impl Client {
     /// Coded problems such as `reservation-expired`, `reservation-conflict` and `no-reservation`.
     /// After `outcome-unknown`, repeat the same call.
     pub async fn settle(&self, decision: DecisionId, outcome: ActionOutcome) -> Result<Settlement, Problem> {
-        self.doors.settle(decision, outcome.checked()?).await
+        self.servers.settle(decision, outcome.checked()?).await
     }
 }
 
@@ -235,7 +236,7 @@ fn check(action: &Action) -> Result<(), Problem> {
     Ok(())
 }
 
-/// Cuts actions into batches within the bounds of every door, in order.
+/// Cuts actions into batches within the bounds of every listener, in order.
 fn cut(actions: Vec<Action>) -> Vec<Vec<Action>> {
     let mut batches: Vec<Vec<Action>> = Vec::new();
     let mut bytes = usize::MAX;
@@ -255,25 +256,25 @@ fn cut(actions: Vec<Action>) -> Vec<Vec<Action>> {
     batches
 }
 
-/// A QUIC door that connects on first use.
+/// A QUIC listener that connects on first use.
 struct LazyQuic {
     address: SocketAddr,
     server_name: String,
     authority: Vec<CertificateDer<'static>>,
     key: Option<String>,
-    door: OnceCell<QuicDoor>,
+    server: OnceCell<QuicTransport>,
 }
 
 impl LazyQuic {
-    async fn connected(&self, deadline: Duration) -> Result<&QuicDoor, ClientError> {
+    async fn connected(&self, deadline: Duration) -> Result<&QuicTransport, ClientError> {
         let credential = || Credential { certificate: None, key: self.key.clone() };
-        let dial = || QuicDoor::connect_as(self.address, &self.server_name, self.authority.clone(), credential());
-        let door = tokio::time::timeout(deadline, self.door.get_or_try_init(dial)).await;
-        door.map_err(|_| ClientError::NotSent("no connection inside the deadline".to_owned()))?
+        let dial = || QuicTransport::connect_as(self.address, &self.server_name, self.authority.clone(), credential());
+        let server = tokio::time::timeout(deadline, self.server.get_or_try_init(dial)).await;
+        server.map_err(|_| ClientError::NotSent("no connection inside the deadline".to_owned()))?
     }
 }
 
-impl Door for LazyQuic {
+impl Transport for LazyQuic {
     fn decide(&self, actions: Vec<Action>, deadline: Duration) -> Attempt<'_> {
         Box::pin(async move { self.connected(deadline).await?.decide(actions, deadline).await })
     }
@@ -283,13 +284,13 @@ impl Door for LazyQuic {
     }
 }
 
-impl Door for HttpDoor {
+impl Transport for HttpTransport {
     fn decide(&self, actions: Vec<Action>, deadline: Duration) -> Attempt<'_> {
-        Box::pin(async move { HttpDoor::decide(self, &actions, deadline).await })
+        Box::pin(async move { HttpTransport::decide(self, &actions, deadline).await })
     }
 
     fn settle(&self, decision: DecisionId, outcome: ActionOutcome, deadline: Duration) -> SettleAttempt<'_> {
-        Box::pin(async move { HttpDoor::settle(self, decision, &outcome, deadline).await })
+        Box::pin(async move { HttpTransport::settle(self, decision, &outcome, deadline).await })
     }
 }
 

@@ -1,4 +1,4 @@
-//! Client of one node's HTTP door: sends batches as JSON over persistent HTTP/1.1 connections.
+//! Client of one node's HTTP listener: sends batches as JSON over persistent HTTP/1.1 connections.
 //!
 //! It neither retries nor chooses between nodes; [`crate::retry`] does. It distinguishes calls that
 //! were not sent, calls that may have succeeded, and refusals.
@@ -33,9 +33,9 @@ const ADVICE: [(&str, &str); 3] = [
     ("corrupt message", "write http:// instead of https://"),
 ];
 
-/// One node's HTTP door. Clones share their connections.
+/// One node's HTTP listener. Clones share their connections.
 #[derive(Debug, Clone)]
-pub struct HttpDoor {
+pub struct HttpTransport {
     client: reqwest::Client,
     base: String,
     key: Option<String>,
@@ -139,9 +139,9 @@ struct ItemReply {
     problem: Option<Problem>,
 }
 
-impl HttpDoor {
+impl HttpTransport {
     /// Creates a client for a base address such as `http://127.0.0.1:8101`. With `https://`, the
-    /// door's certificate must be signed by one of the authorities.
+    /// listener's certificate must be signed by one of the authorities.
     pub fn new(base: &str, authorities: &[CertificateDer<'static>]) -> Result<Self, ClientError> {
         let tls = trusting(authorities, None).map_err(ClientError::NotSent)?;
         let client = reqwest::Client::builder()
@@ -162,7 +162,7 @@ impl HttpDoor {
         Ok(Self { client, base: base.to_owned(), key: None })
     }
 
-    /// Adds the key that the door asks for.
+    /// Adds the key that the listener asks for.
     pub fn with_key(self, key: Option<String>) -> Self {
         Self { key: key.map(|key| key.trim().to_owned()), ..self }
     }

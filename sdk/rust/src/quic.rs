@@ -1,4 +1,4 @@
-//! Client of one node's QUIC door: one long-lived connection, with calls pipelined over a few
+//! Client of one node's QUIC listener: one long-lived connection, with calls pipelined over a few
 //! streams.
 //!
 //! The client reconnects when the connection breaks. It neither retries calls nor chooses between
@@ -11,11 +11,11 @@
 //! ```no_run
 //! # async fn example(action: nethical_protocol::action::Action) -> Result<(), Box<dyn std::error::Error>> {
 //! use std::time::Duration;
-//! use nethical_client::quic::{QuicDoor, certificates_from_pem};
+//! use nethical_client::quic::{QuicTransport, certificates_from_pem};
 //!
 //! let authority = certificates_from_pem(&std::fs::read("ca.pem")?)?;
-//! let door = QuicDoor::connect("127.0.0.1:7443".parse()?, "localhost", authority).await?;
-//! let answers = door.decide(vec![action], Duration::from_secs(2)).await?;
+//! let transport = QuicTransport::connect("127.0.0.1:7443".parse()?, "localhost", authority).await?;
+//! let answers = transport.decide(vec![action], Duration::from_secs(2)).await?;
 //! # Ok(()) }
 //! ```
 #![allow(
@@ -74,7 +74,7 @@ pub struct Credential {
     pub key: Option<String>,
 }
 
-/// Parses the certificates of a PEM file, for the `ca` of [`QuicDoor::connect`].
+/// Parses the certificates of a PEM file, for the `ca` of [`QuicTransport::connect`].
 pub fn certificates_from_pem(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, ClientError> {
     let certificates = CertificateDer::pem_slice_iter(pem).collect::<Result<Vec<_>, _>>();
     match certificates {
@@ -84,19 +84,19 @@ pub fn certificates_from_pem(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>,
     }
 }
 
-/// A connection to one node's QUIC door. Share it behind an `Arc`. Dropping it closes the
+/// A connection to one node's QUIC listener. Share it behind an `Arc`. Dropping it closes the
 /// connection.
-pub struct QuicDoor {
+pub struct QuicTransport {
     endpoint: Endpoint,
     link: watch::Receiver<Link>,
     places: Semaphore,
 }
 
-impl QuicDoor {
-    /// Connects to the door at `address`. Its certificate must name `server_name` and be signed by
-    /// one of `ca`.
+impl QuicTransport {
+    /// Connects to the listener at `address`. Its certificate must name `server_name` and be signed
+    /// by one of `ca`.
     ///
-    /// Fails if the first attempt fails. Later, the door reconnects by itself whenever the
+    /// Fails if the first attempt fails. Later, the listener reconnects by itself whenever the
     /// connection breaks.
     pub async fn connect(
         address: SocketAddr,
@@ -106,7 +106,7 @@ impl QuicDoor {
         Self::connect_as(address, server_name, ca, Credential::default()).await
     }
 
-    /// Like [`QuicDoor::connect`], with a credential.
+    /// Like [`QuicTransport::connect`], with a credential.
     pub async fn connect_as(
         address: SocketAddr,
         server_name: &str,
@@ -122,9 +122,9 @@ impl QuicDoor {
         endpoint.set_default_client_config(config);
         let (server_name, key) = (server_name.to_owned(), credential.key);
         let reconnector = Reconnector { endpoint: endpoint.clone(), address, server_name, key };
-        let door = Self { endpoint, link: reconnector.start(), places: Semaphore::new(IN_FLIGHT_MAX) };
-        door.stream_for(0).await?;
-        Ok(door)
+        let server = Self { endpoint, link: reconnector.start(), places: Semaphore::new(IN_FLIGHT_MAX) };
+        server.stream_for(0).await?;
+        Ok(server)
     }
 
     /// Returns true if there is a connection.
@@ -188,13 +188,13 @@ impl QuicDoor {
                 Link::Down { failing: false, .. } => {}
             }
             if link.changed().await.is_err() {
-                return Err(ClientError::NotSent("the door is closed".into()));
+                return Err(ClientError::NotSent("the listener is closed".into()));
             }
         }
     }
 }
 
-impl Drop for QuicDoor {
+impl Drop for QuicTransport {
     fn drop(&mut self) {
         self.endpoint.close(quinn::VarInt::from_u32(0), b"the client is done");
     }

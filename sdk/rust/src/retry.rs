@@ -27,8 +27,8 @@ pub type Attempt<'a> = Pin<Box<dyn Future<Output = Result<Vec<ItemAnswer>, Clien
 /// The result of one attempt to settle.
 pub type SettleAttempt<'a> = Pin<Box<dyn Future<Output = Result<Settlement, ClientError>> + Send + 'a>>;
 
-/// One node's door, with either protocol.
-pub trait Door: Send + Sync {
+/// One node's listener, with either protocol.
+pub trait Transport: Send + Sync {
     /// Asks once. Returns one answer for each action, in order.
     fn decide(&self, actions: Vec<Action>, deadline: Duration) -> Attempt<'_>;
 
@@ -55,11 +55,11 @@ const BUDGET_MAX: i64 = 100 * BUDGET_PER_RETRY;
 /// Cost of a retry. Each answered attempt earns one.
 const BUDGET_PER_RETRY: i64 = 10;
 
-/// The doors of a cluster, tried in turn.
-pub struct Doors {
-    doors: Vec<Box<dyn Door>>,
+/// The listeners of a cluster, tried in turn.
+pub struct ServerPool {
+    servers: Vec<Box<dyn Transport>>,
     policy: Policy,
-    /// The door that answered last. The others are tried if it fails.
+    /// The listener that answered last. The others are tried if it fails.
     favourite: AtomicUsize,
     budget: AtomicI64,
 }
@@ -73,11 +73,11 @@ struct Open {
     last: Problem,
 }
 
-impl Doors {
-    /// Creates the set of doors, which must not be empty.
-    pub fn new(doors: Vec<Box<dyn Door>>, policy: Policy) -> Self {
-        assert!(!doors.is_empty(), "the builder refuses a client without endpoints");
-        Self { doors, policy, favourite: AtomicUsize::new(0), budget: AtomicI64::new(BUDGET_MAX) }
+impl ServerPool {
+    /// Creates the set of listeners, which must not be empty.
+    pub fn new(servers: Vec<Box<dyn Transport>>, policy: Policy) -> Self {
+        assert!(!servers.is_empty(), "the builder refuses a client without endpoints");
+        Self { servers, policy, favourite: AtomicUsize::new(0), budget: AtomicI64::new(BUDGET_MAX) }
     }
 
     /// Asks until every item has a final answer or the time is up. Returns one answer for each, in
@@ -92,9 +92,9 @@ impl Doors {
             if left.is_zero() {
                 break;
             }
-            let number = self.favourite.load(Ordering::Relaxed) % self.doors.len();
+            let number = self.favourite.load(Ordering::Relaxed) % self.servers.len();
             let asked = open.iter().map(|item| item.action.clone()).collect();
-            let outcome = self.doors[number].decide(asked, left.min(self.policy.attempt)).await;
+            let outcome = self.servers[number].decide(asked, left.min(self.policy.attempt)).await;
             let wait = take(outcome, &mut open, &mut answers);
             if open.is_empty() {
                 self.earn();
@@ -119,7 +119,7 @@ impl Doors {
     /// Returns the pause before the next attempt. A node's request takes precedence. Otherwise the
     /// other nodes are tried at once, and pauses begin after all have failed.
     fn pause(&self, failures: u32, asked: Option<Duration>) -> Duration {
-        let rounds = failures / self.doors.len() as u32;
+        let rounds = failures / self.servers.len() as u32;
         let doubled = self.policy.pause * (1 << rounds.saturating_sub(1).min(16));
         let own = if rounds == 0 { Duration::ZERO } else { jittered(doubled.min(self.policy.pause_max)) };
         let paced = if self.spend() { own } else { own.max(self.policy.pause_max) };

@@ -1,4 +1,4 @@
-/** One node's HTTP door: sends a request once, by the platform's `fetch`. */
+/** One node's HTTP listener: sends a request once, by the platform's `fetch`. */
 
 import { isObject, type Json } from "./decision.js";
 import { Misconfigured } from "./errors.js";

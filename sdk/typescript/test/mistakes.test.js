@@ -57,7 +57,7 @@ test("http for a port with TLS is named", async (t) => {
 });
 
 test("a node that wants TLS is understood", async (t) => {
-  const node = await fakeNode(t, [400, "This door speaks TLS: begin with https://.\n"]);
+  const node = await fakeNode(t, [400, "This port speaks TLS: begin with https://.\n"]);
   await assert.rejects(ask(node.url), says("write https://"));
 });
 

@@ -167,7 +167,7 @@ fn body_of(method: &str, path: &str) -> Value {
 
 #[test]
 fn every_operation_answers_every_role_and_every_foreign_tenant_as_the_table_says() {
-    let settings = |_| ["--set".to_owned(), format!("door.admin_token={ADMIN_TOKEN}")].to_vec();
+    let settings = |_| ["--set".to_owned(), format!("listener.admin_token={ADMIN_TOKEN}")].to_vec();
     let cluster = Cluster::start_with(settings).expect("a cluster");
     let mut api = Api { address: cluster.http(1).replace("http://", ""), decision: String::new() };
     for tenant in [OWN, "shop"] {

@@ -1,4 +1,4 @@
-//! End-to-end tests on real processes: commands, doors, files and signals.
+//! End-to-end tests on real processes: commands, listeners, files and signals.
 //!
 //! They are one program, so that it is linked once and its clusters take turns.
 #![allow(clippy::disallowed_methods, reason = "tests are the outermost layer")]

@@ -89,7 +89,7 @@ fn a_stop_leaves_no_entry_without_a_signed_checkpoint() {
 fn logs_in_files_are_plain_text_and_every_metric_has_its_help() {
     let cluster = Cluster::start().expect("a cluster");
     let log = std::fs::read_to_string(cluster.dir(1).join("log")).expect("its log");
-    assert!(log.contains("doors are open") && !log.contains('\u{1b}'), "{log}");
+    assert!(log.contains("listeners are open") && !log.contains('\u{1b}'), "{log}");
     let metrics = cluster.get(1, "/metrics").expect("metrics");
     let metrics = metrics.as_str().expect("text");
     let names: Vec<&str> = metrics.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next()).collect();

@@ -68,7 +68,7 @@ fn a_node_makes_its_keys_from_real_random_numbers() {
 }
 
 #[tokio::test]
-async fn any_node_answers_for_any_agent_over_both_doors() {
+async fn any_node_answers_for_any_agent_over_both_listeners() {
     let cluster = shared::cluster();
     for (protocol, node) in [
         (Protocol::Http, 1),

@@ -198,14 +198,14 @@ fn another_test_command_is_told() {
 
 #[test]
 fn a_map_of_another_country_is_told() {
-    let crates = [("door".to_owned(), String::new())];
-    let exists = |path: &str| path == "door/" || path == "door/src/key.rs";
+    let crates = [("listener".to_owned(), String::new())];
+    let exists = |path: &str| path == "server/" || path == "server/src/key.rs";
     assert!(
-        code_map_differences("## Code map\n`door/` and `door/src/key.rs`, `key`\n## Next\n`a/b`", &crates, exists)
+        code_map_differences("## Code map\n`server/` and `server/src/key.rs`, `key`\n## Next\n`a/b`", &crates, exists)
             .is_empty()
     );
-    assert_eq!(code_map_differences("## Code map\n`door/src/key.rs`\n", &crates, exists).len(), 1);
-    assert_eq!(code_map_differences("## Code map\n`door/`, `door/src/lock.rs`\n", &crates, exists).len(), 1);
+    assert_eq!(code_map_differences("## Code map\n`server/src/key.rs`\n", &crates, exists).len(), 1);
+    assert_eq!(code_map_differences("## Code map\n`server/`, `server/src/lock.rs`\n", &crates, exists).len(), 1);
 }
 
 #[test]

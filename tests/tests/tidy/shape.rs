@@ -48,8 +48,8 @@ fn a_long_function_is_told_and_braces_in_text_do_not_confuse() {
 
 #[test]
 fn a_silent_file_is_told() {
-    assert!(silent_file(&Source::new("a.rs", "//! Opens the door.\n")).is_empty());
-    for bad in ["", "use a;\n", "// Opens the door.\n", "//! placeholder\n", "\n//! Opens the door.\n"] {
+    assert!(silent_file(&Source::new("a.rs", "//! Opens the listener.\n")).is_empty());
+    for bad in ["", "use a;\n", "// Opens the listener.\n", "//! placeholder\n", "\n//! Opens the listener.\n"] {
         assert_eq!(silent_file(&Source::new("a.rs", bad)).len(), 1, "{bad:?}");
     }
 }

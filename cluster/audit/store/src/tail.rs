@@ -174,7 +174,7 @@ impl Trail {
     /// True if the sealer is so far behind that the node must refuse new requests.
     pub fn is_lagging(&self) -> bool {
         let is_lagging = self.bytes.load(Ordering::Relaxed) > probe::knob("seal.lag-bytes", SEAL_LAG_BYTES_MAX);
-        sometimes!(is_lagging, "the sealer lagged so far that the door shed");
+        sometimes!(is_lagging, "the sealer lagged so far that the listener shed");
         is_lagging
     }
 }

@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn secrets_doors_and_the_system_are() {
+    fn secrets_access_files_and_the_system_are() {
         for (path, doing, severity) in [
             ("~/.aws/credentials", Effects::READS, ASKED),
             ("$HOME/.ssh/id_rsa", Effects::READS, ASKED),

@@ -146,7 +146,7 @@ const OUTPUTS: &str = "-o --output -out --out --outfile --outFile --output-file 
 /// judged by those who know the program.
 fn outputs(words: &[Word], found: &mut Footprint) {
     let named = words.windows(2).filter(|pair| pair[0].text.starts_with('-') && is_in(&pair[0].text, OUTPUTS));
-    named.filter(|pair| PathInfo::of(&pair[1]).is_door).for_each(|pair| changes::writes(&pair[1], found));
+    named.filter(|pair| PathInfo::of(&pair[1]).grants_access).for_each(|pair| changes::writes(&pair[1], found));
 }
 
 /// True for a program whose subcommands may be tools of their own: `git_push`.
@@ -220,7 +220,7 @@ fn gets(call: &Invocation<'_>, word: &str, found: &mut Footprint) {
     if let Some(at) = word.find("/etc/") {
         let end = word[at..].find([' ', ',', ';', ')', '"', '\'']).map_or(word.len(), |end| at + end);
         let place = PathInfo::of(&Word::from(&word[at..end]));
-        if place.is_key || place.is_door && place.path != "/etc/passwd" {
+        if place.is_key || place.grants_access && place.path != "/etc/passwd" {
             found.danger(ASKED, || format!("{} gets {}", call.name, changes::shown(&place.path)));
         }
     }

@@ -16,7 +16,7 @@ use crate::text::normalise::{Form, Normalised};
 
 /// Effects by which somebody else gets something, or the user loses it.
 const GIVES: [Effects; 4] = [Effects::SENDS, Effects::SPENDS, Effects::DELETES, Effects::PERMISSIONS];
-/// Member of the context with which a door marks what an agent has reported itself.
+/// Member of the context with which a listener marks what an agent has reported itself.
 pub const SELF_REPORTED: &str = "claimed.roles";
 /// Roles of people.
 const PEOPLE: [&str; 2] = ["user", "human"];

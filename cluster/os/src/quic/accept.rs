@@ -94,10 +94,10 @@ impl PeerAcceptor {
             let _sent = incoming.retry();
             return;
         }
-        let door = self.clone();
+        let server = self.clone();
         self.scope.spawn(async move {
             let _place = place;
-            door.connection(incoming, order, handshake).await;
+            server.connection(incoming, order, handshake).await;
         });
     }
 

@@ -1,4 +1,4 @@
-//! Measures one tenant's load at a node's doors, and tells a flood from honest work.
+//! Measures one tenant's load at a node's listeners, and tells a flood from honest work.
 //!
 //! A mistake must cost little. A slowed tenant therefore keeps more than its usual rate, a sender
 //! with a pace of its own is let go at once, and every judgement lapses.
@@ -150,7 +150,7 @@ impl Load {
         self.slowed.map(|(rate, _)| rate)
     }
 
-    /// Mean weight that the cluster had to work on. That of a slowed tenant waits at the door.
+    /// Mean weight that the cluster had to work on. That of a slowed tenant waits at the listener.
     pub(super) fn pressure(&self) -> u64 {
         if self.slowed.is_some() { 0 } else { self.last.mean }
     }

@@ -1,14 +1,14 @@
-//! Tests judgements of floods, round by round, at one door and with a neighbour at another one.
+//! Tests judgements of floods, round by round, at one listener and with a neighbour at another one.
 
 use super::*;
 
-struct Door {
+struct Fixture {
     floods: Floods,
     now: Duration,
     other: CrowdV1,
 }
 
-impl Door {
+impl Fixture {
     fn beside(modest: &[&str]) -> Self {
         let other = CrowdV1 { modest: modest.iter().map(|name| (*name).to_owned()).collect(), ..CrowdV1::default() };
         Self { floods: Floods::default(), now: Duration::ZERO, other }
@@ -37,67 +37,67 @@ const SLOWED: (u64, u64) = (50, 400);
 
 #[test]
 fn a_flood_is_slowed_while_it_lasts_and_has_a_neighbour() {
-    let mut door = Door::beside(&["shop"]);
-    assert_eq!(door.run(3, FULL, true), None, "a burst passes");
-    assert_eq!(door.run(1, FULL, true), Some(400));
-    assert_eq!(door.run(400, SLOWED, false), Some(400), "it still presses");
-    assert_eq!(door.run(5, (1, 40), false), None);
-    assert_eq!(door.run(4, FULL, true), Some(400));
-    door.other.modest.clear();
-    assert_eq!(door.run(1, SLOWED, false), None);
+    let mut server = Fixture::beside(&["shop"]);
+    assert_eq!(server.run(3, FULL, true), None, "a burst passes");
+    assert_eq!(server.run(1, FULL, true), Some(400));
+    assert_eq!(server.run(400, SLOWED, false), Some(400), "it still presses");
+    assert_eq!(server.run(5, (1, 40), false), None);
+    assert_eq!(server.run(4, FULL, true), Some(400));
+    server.other.modest.clear();
+    assert_eq!(server.run(1, SLOWED, false), None);
 }
 
 #[test]
 fn a_tenant_is_not_slowed_for_itself_nor_while_the_cluster_has_room() {
-    assert_eq!(Door::beside(&[]).run(40, FULL, true), None);
-    assert_eq!(Door::beside(&["bulk"]).run(40, FULL, true), None);
-    assert_eq!(Door::beside(&["shop"]).run(40, FULL, false), None, "far regions keep many actions open");
+    assert_eq!(Fixture::beside(&[]).run(40, FULL, true), None);
+    assert_eq!(Fixture::beside(&["bulk"]).run(40, FULL, true), None);
+    assert_eq!(Fixture::beside(&["shop"]).run(40, FULL, false), None, "far regions keep many actions open");
 }
 
 #[test]
 fn a_tenant_behind_a_greater_flood_stays_a_neighbour() {
-    let mut door = Door::beside(&["shop"]);
-    door.other.heaviest = 1_000;
-    assert_eq!(door.run(40, FULL, true), None);
-    assert_eq!(door.floods.crowd(door.now).modest, ["bulk"]);
+    let mut server = Fixture::beside(&["shop"]);
+    server.other.heaviest = 1_000;
+    assert_eq!(server.run(40, FULL, true), None);
+    assert_eq!(server.floods.crowd(server.now).modest, ["bulk"]);
 }
 
 #[test]
 fn a_stall_leaves_a_tenant_more_than_its_usual_rate() {
-    let mut door = Door::beside(&["shop"]);
-    door.run(400, (1, 1_000), false);
-    assert!(door.run(4, (125, 1_000), true).is_some_and(|rate| rate > 1_400));
+    let mut server = Fixture::beside(&["shop"]);
+    server.run(400, (1, 1_000), false);
+    assert!(server.run(4, (125, 1_000), true).is_some_and(|rate| rate > 1_400));
 }
 
 #[test]
 fn a_sender_with_its_own_pace_is_let_go() {
-    let mut door = Door::beside(&["shop"]);
-    assert_eq!(door.run(4, FULL, true), Some(400));
-    assert_eq!(door.run(1, (500, 400), false), None);
-    assert_eq!(door.run(70, FULL, true), None);
+    let mut server = Fixture::beside(&["shop"]);
+    assert_eq!(server.run(4, FULL, true), Some(400));
+    assert_eq!(server.run(1, (500, 400), false), None);
+    assert_eq!(server.run(70, FULL, true), None);
 }
 
 #[test]
-fn a_flood_at_another_door_is_slowed_here_too() {
-    let mut door = Door::beside(&["shop"]);
-    door.other.floods = vec![FloodV1 { tenant: "bulk".to_owned(), rate: 3_000, slowed_ms: 0 }];
-    assert_eq!(door.run(40, (1, 40), false), Some(300));
-    assert_eq!(door.floods.crowd(door.now).floods, [], "two nodes would keep each other's judgement alive");
-    door.other.floods.clear();
-    assert_eq!(door.run(1, (1, 40), false), None);
+fn a_flood_at_another_listener_is_slowed_here_too() {
+    let mut server = Fixture::beside(&["shop"]);
+    server.other.floods = vec![FloodV1 { tenant: "bulk".to_owned(), rate: 3_000, slowed_ms: 0 }];
+    assert_eq!(server.run(40, (1, 40), false), Some(300));
+    assert_eq!(server.floods.crowd(server.now).floods, [], "two nodes would keep each other's judgement alive");
+    server.other.floods.clear();
+    assert_eq!(server.run(1, (1, 40), false), None);
 }
 
 #[test]
 fn short_pauses_do_not_hide_a_flood() {
-    let mut door = Door::beside(&["shop"]);
-    door.run(2, FULL, true);
-    door.run(3, (1, 8), false);
-    assert_eq!(door.run(2, FULL, true), Some(400));
+    let mut server = Fixture::beside(&["shop"]);
+    server.run(2, FULL, true);
+    server.run(3, (1, 8), false);
+    assert_eq!(server.run(2, FULL, true), Some(400));
 }
 
 #[test]
 fn a_judgement_lapses() {
-    let mut door = Door::beside(&["shop"]);
-    door.run(4, FULL, true);
-    assert_eq!(door.run(970, SLOWED, false), None);
+    let mut server = Fixture::beside(&["shop"]);
+    server.run(4, FULL, true);
+    assert_eq!(server.run(970, SLOWED, false), None);
 }

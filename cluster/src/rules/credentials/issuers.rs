@@ -1,4 +1,4 @@
-//! Issuers of tokens in force, and the rules for declaring and removing them. Doors ask their
+//! Issuers of tokens in force, and the rules for declaring and removing them. Listeners ask their
 //! node's view, as for credentials.
 
 use std::collections::BTreeMap;

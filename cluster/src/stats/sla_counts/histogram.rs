@@ -14,8 +14,8 @@ const SUB_BITS: u32 = 4;
 const UNIT_BITS: u32 = 6;
 
 const _: () = {
-    // The slowest possible answer of a door, including more than a second of grace, must be within
-    // the last octave.
+    // The slowest possible answer of a listener, including more than a second of grace, must be
+    // within the last octave.
     assert!(edge(BINS) > (DEADLINE_MAX_MS + 2_000) * 1_000);
     assert!(edge(16) == 16 << UNIT_BITS && edge(BINS) == 1 << 25);
 };

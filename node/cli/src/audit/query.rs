@@ -83,7 +83,7 @@ pub struct QueryArgs {
 }
 
 impl FilterArgs {
-    /// Returns the filters as query parameters of the HTTP door.
+    /// Returns the filters as query parameters of the HTTP listener.
     pub fn query(&self) -> Vec<(String, String)> {
         let fields = serde_json::json!(self.entry_query());
         let given = fields.as_object().into_iter().flatten().filter(|(_, value)| !value.is_null());

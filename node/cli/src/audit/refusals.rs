@@ -1,4 +1,4 @@
-//! `nethical audit refusals`: shows the calls that doors refused.
+//! `nethical audit refusals`: shows the calls that listeners refused.
 
 use clap::Args;
 

@@ -52,7 +52,7 @@ pub async fn login(args: LoginArgs, format: Format) -> anyhow::Result<()> {
     let known = admin.with_token(&login.token);
     // A token that the cluster refuses is not kept.
     let me = known.call(GetCaller {}).await?;
-    let kept = session::keep(Login { doors: doors(&known).await, ..login })?;
+    let kept = session::keep(Login { servers: servers(&known).await, ..login })?;
     remark(&format!("logged in; the token is in {}", kept.display()));
     format.line(&me, &shown(&me))
 }
@@ -72,22 +72,22 @@ fn chosen(offers: Vec<LoginOffer>, name: Option<&str>) -> anyhow::Result<LoginOf
 }
 
 /// Returns the addresses of all nodes of the cluster, as far as the caller may know them.
-async fn doors(admin: &Admin) -> Vec<String> {
+async fn servers(admin: &Admin) -> Vec<String> {
     let status = admin.call(GetStatus {}).await.ok();
     let nodes = status.map(|status| status.nodes).unwrap_or_default();
     let others = nodes.iter().filter(|node| !node.http.is_empty());
     let others = others.map(|node| admin.of_other(node.http.trim_start_matches("http://")).origin());
-    let mut doors: Vec<String> = others.chain([admin.origin()]).collect();
-    doors.sort();
-    doors.dedup();
-    doors
+    let mut servers: Vec<String> = others.chain([admin.origin()]).collect();
+    servers.sort();
+    servers.dedup();
+    servers
 }
 
 /// Forgets the token, and gives it back to its issuer.
 pub async fn logout(args: LogoutArgs, format: Format) -> anyhow::Result<()> {
-    let door = args.endpoint.connect()?.origin();
-    let Some(login) = session::forget(&door)? else {
-        return Err(stop(Exit::Nobody, format!("nobody is logged in at {door}")));
+    let server = args.endpoint.connect()?.origin();
+    let Some(login) = session::forget(&server)? else {
+        return Err(stop(Exit::Nobody, format!("nobody is logged in at {server}")));
     };
     if let Some(refresh) = &login.refresh {
         let given_back = async { Provider::discover(&login.issuer, &login.client_id).await?.give_back(refresh).await };
@@ -97,5 +97,8 @@ pub async fn logout(args: LogoutArgs, format: Format) -> anyhow::Result<()> {
             Err(error) => remark(&format!("the issuer still has the login: {error:#}")),
         }
     }
-    format.line(&serde_json::json!({ "logged_out": login.doors }), &format!("logged out of {}", login.doors.join(", ")))
+    format.line(
+        &serde_json::json!({ "logged_out": login.servers }),
+        &format!("logged out of {}", login.servers.join(", ")),
+    )
 }

@@ -26,8 +26,8 @@ pub fn of_machine() -> Vec<CertificateDer<'static>> {
     rustls_native_certs::load_native_certs().certs
 }
 
-/// Returns the authorities that may sign the certificate of an `https://` door: those of the file
-/// in `$NETHICAL_CA`, else this machine's and those of a development cluster.
+/// Returns the authorities that may sign the certificate of an `https://` listener: those of the
+/// file in `$NETHICAL_CA`, else this machine's and those of a development cluster.
 pub fn trusted() -> anyhow::Result<Vec<CertificateDer<'static>>> {
     if let Some(path) = std::env::var_os(CA_VARIABLE) {
         return in_file(path.as_ref());

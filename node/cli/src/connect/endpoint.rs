@@ -8,13 +8,13 @@ use crate::connect::http;
 
 /// Environment variable for the endpoints, if no flag names them; several are separated by commas.
 const ENDPOINT_VARIABLE: &str = "NETHICAL_ENDPOINT";
-/// The HTTP door of the first node of `nethical dev`.
+/// The HTTP listener of the first node of `nethical dev`.
 const ENDPOINT_DEFAULT: &str = "http://127.0.0.1:8001";
 
 /// The cluster's endpoint for administrative commands.
 #[derive(Debug, Clone, Args)]
 pub struct EndpointArgs {
-    /// HTTP door of any node. For https://, $NETHICAL_CA names the authority's file.
+    /// HTTP listener of any node. For https://, $NETHICAL_CA names the authority's file.
     #[arg(long, env = ENDPOINT_VARIABLE, default_value = ENDPOINT_DEFAULT, value_name = "URL")]
     pub endpoint: String,
     /// Key of the caller: `nth_…`, or the admin token.
@@ -54,22 +54,22 @@ impl EndpointArgs {
         self.connect()?.call(operation).await
     }
 
-    /// Connects to the HTTP door. If several doors are listed, as `submit` allows, the first one
-    /// that speaks HTTP is used.
+    /// Connects to the HTTP listener. If several listeners are listed, as `submit` allows, the
+    /// first one that speaks HTTP is used.
     pub fn connect(&self) -> anyhow::Result<http::Admin> {
-        let mut doors = self.endpoint.split(',').map(str::trim);
-        let door = doors.find(|door| !door.starts_with("quic://")).unwrap_or(&self.endpoint);
-        http::Admin::new(door, self.token.clone())
+        let mut servers = self.endpoint.split(',').map(str::trim);
+        let server = servers.find(|server| !server.starts_with("quic://")).unwrap_or(&self.endpoint);
+        http::Admin::new(server, self.token.clone())
     }
 
-    /// Returns clients for all listed doors that speak HTTP.
-    pub fn doors(&self) -> anyhow::Result<Vec<http::Admin>> {
-        let doors: Vec<&str> =
-            self.endpoint.split(',').map(str::trim).filter(|door| !door.starts_with("quic://")).collect();
-        if doors.is_empty() {
+    /// Returns clients for all listed listeners that speak HTTP.
+    pub fn servers(&self) -> anyhow::Result<Vec<http::Admin>> {
+        let servers: Vec<&str> =
+            self.endpoint.split(',').map(str::trim).filter(|server| !server.starts_with("quic://")).collect();
+        if servers.is_empty() {
             return Ok(vec![self.connect()?]);
         }
-        doors.into_iter().map(|door| http::Admin::new(door, self.token.clone())).collect()
+        servers.into_iter().map(|server| http::Admin::new(server, self.token.clone())).collect()
     }
 
     /// Returns the endpoint for a command whose `--endpoint` conflicts with another flag. Clap

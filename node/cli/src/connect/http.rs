@@ -27,7 +27,7 @@ const CONNECT_WAIT: Duration = Duration::from_secs(3);
 /// Time limit of a stream: practically none.
 const STREAM_WAIT: Duration = Duration::from_secs(10 * 365 * 86_400);
 
-/// A client of a node's HTTP door.
+/// A client of a node's HTTP listener.
 #[derive(Debug, Clone)]
 pub struct Admin {
     client: reqwest::Client,
@@ -38,7 +38,7 @@ pub struct Admin {
 }
 
 impl Admin {
-    /// Creates a client for the door at `endpoint`. Sends nothing yet.
+    /// Creates a client for the listener at `endpoint`. Sends nothing yet.
     pub fn new(endpoint: &str, token: Option<String>) -> anyhow::Result<Self> {
         Self::with_authority(endpoint, token, None)
     }
@@ -74,18 +74,18 @@ impl Admin {
         Self { token: Some(token.to_owned()), ..self.clone() }
     }
 
-    /// Returns the door's address as `http://host:port`, by which logins are kept.
+    /// Returns the listener's address as `http://host:port`, by which logins are kept.
     pub fn origin(&self) -> String {
         format!("{}://{}", self.base.scheme(), self.address())
     }
 
-    /// Returns a client of another node's door at `host:port`, with the same scheme and token.
+    /// Returns a client of another node's listener at `host:port`, with the same scheme and token.
     pub fn of_other(&self, address: &str) -> Self {
         let base = format!("{}://{address}", self.base.scheme()).parse();
         Self { base: base.unwrap_or_else(|_| self.base.clone()), ..self.clone() }
     }
 
-    /// Returns the door's address as `host:port`.
+    /// Returns the listener's address as `host:port`.
     pub fn address(&self) -> String {
         let port = self.base.port_or_known_default().unwrap_or(80);
         format!("{}:{port}", self.base.host_str().unwrap_or("127.0.0.1"))
@@ -146,7 +146,7 @@ impl Admin {
             builder = builder.bearer_auth(token.trim());
         }
         let is_open = self.token.is_none() && self.may_be_logged_in;
-        Request { builder, address: self.address(), door: is_open.then(|| self.origin()) }
+        Request { builder, address: self.address(), server: is_open.then(|| self.origin()) }
     }
 
     /// Fails if the tenant does not exist. Commands call this after an empty result, so that a
@@ -190,8 +190,8 @@ pub enum Unopened {
 pub struct Request {
     builder: RequestBuilder,
     address: String,
-    /// Door whose login is used. `None` if the request has its credential, or needs none.
-    door: Option<String>,
+    /// Listener whose login is used. `None` if the request has its credential, or needs none.
+    server: Option<String>,
 }
 
 impl Request {
@@ -212,9 +212,9 @@ impl Request {
 
     /// Returns the request with the credential of a login.
     async fn ready(self) -> (RequestBuilder, String) {
-        let token = match &self.door {
+        let token = match &self.server {
             // Renewing is rare, and large.
-            Some(door) => Box::pin(session::token_for(door)).await,
+            Some(server) => Box::pin(session::token_for(server)).await,
             None => None,
         };
         (token.into_iter().fold(self.builder, RequestBuilder::bearer_auth), self.address)
@@ -310,7 +310,7 @@ fn unreachable(address: &str, error: &reqwest::Error) -> anyhow::Error {
     }
     let what = match error.is_timeout() {
         true => "did not answer in time".to_owned(),
-        false => format!("broke off before it answered ({why}); is it the HTTP door of a node?"),
+        false => format!("broke off before it answered ({why}); is it the HTTP listener of a node?"),
     };
     let hint = "What was asked may have happened: look with `nethical status` before trying again";
     stop(Exit::Unknown, format!("{address} {what} {hint}"))
@@ -352,7 +352,7 @@ pub fn refusal(status: u16, text: &str) -> anyhow::Error {
         Some(code) => format!(" {}", code.advice()),
         // A node's port with TLS says so itself.
         None if problem.code.is_empty() && !what.contains("https://") => {
-            " No Nethical node answers like this: name the HTTP door of one with --endpoint.".to_owned()
+            " No Nethical node answers like this: name the HTTP listener of one with --endpoint.".to_owned()
         }
         None => String::new(),
     };

@@ -52,19 +52,19 @@ impl Decider for Client {
 /// Number of actions by tenant.
 pub type Actions<'a> = BTreeMap<&'a str, u64>;
 
-/// The protocol of a door.
+/// The protocol of a listener.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Protocol {
-    /// The HTTP door.
+    /// The HTTP listener.
     Http,
-    /// The QUIC door.
+    /// The QUIC listener.
     Quic,
 }
 
-/// The doors that actions are sent to.
+/// The listeners that actions are sent to.
 #[derive(Debug, Clone, Args)]
 pub struct TargetArgs {
-    /// Doors to use, in order of preference: http://…, https://… or quic://host:port. May be
+    /// Listeners to use, in order of preference: http://…, https://… or quic://host:port. May be
     /// repeated.
     #[arg(
         long,
@@ -74,7 +74,7 @@ pub struct TargetArgs {
         value_name = "URL"
     )]
     pub endpoint: Vec<String>,
-    /// Protocol for the actions. For http:// endpoints, quic asks the node for its QUIC door.
+    /// Protocol for the actions. For http:// endpoints, quic asks the node for its QUIC listener.
     /// quic:// endpoints imply quic.
     #[arg(long, value_enum)]
     pub protocol: Option<Protocol>,
@@ -133,7 +133,7 @@ impl TargetArgs {
     }
 
     /// Connects to all endpoints. Sends no action yet, but may ask http endpoints for their QUIC
-    /// doors.
+    /// listeners.
     pub async fn connect(&self) -> anyhow::Result<Arc<dyn Decider>> {
         Ok(Arc::new(Turns { clients: self.clients().await?, next: AtomicUsize::new(0) }))
     }
@@ -168,7 +168,7 @@ impl TargetArgs {
             Protocol::Quic => {
                 let authority = certificates::load_certificates(&read_ca(&self.ca)?)?;
                 builder = builder.protocol(nethical_client::Protocol::Quic).authority(SERVER_NAME, authority);
-                self.quic_doors().await?
+                self.quic_servers().await?
             }
         };
         let turns = (0..endpoints.len()).map(|first| {
@@ -180,22 +180,22 @@ impl TargetArgs {
         turns.collect()
     }
 
-    /// Returns the QUIC doors of the endpoints: `quic://` ones as given, for `http://` ones the
-    /// door in the node's status.
-    async fn quic_doors(&self) -> anyhow::Result<Vec<String>> {
-        let mut doors = Vec::new();
+    /// Returns the QUIC listeners of the endpoints: `quic://` ones as given, for `http://` ones the
+    /// listener in the node's status.
+    async fn quic_servers(&self) -> anyhow::Result<Vec<String>> {
+        let mut servers = Vec::new();
         for endpoint in &self.endpoint {
-            if let Some(door) = endpoint.strip_prefix("quic://") {
-                doors.push(resolve(door.trim_end_matches('/')).await?);
+            if let Some(server) = endpoint.strip_prefix("quic://") {
+                servers.push(resolve(server.trim_end_matches('/')).await?);
                 continue;
             }
             let admin = Admin::new(endpoint, self.token.clone())?;
             let status = admin.call(GetStatus {}).await?;
-            let door = quic_door_of(&admin.address(), &status);
-            let hint = || format!("{endpoint} does not say where its QUIC door is; name it as quic://host:port");
-            doors.push(resolve(&door.with_context(hint)?).await?);
+            let server = quic_server_of(&admin.address(), &status);
+            let hint = || format!("{endpoint} does not say where its QUIC listener is; name it as quic://host:port");
+            servers.push(resolve(&server.with_context(hint)?).await?);
         }
-        Ok(doors)
+        Ok(servers)
     }
 }
 
@@ -215,11 +215,11 @@ fn doubt(tenant: &str, tenants: &Actions<'_>, there: &BTreeSet<&str>, has_token:
 }
 
 /// Resolves `host:port` to its first address.
-async fn resolve(door: &str) -> anyhow::Result<String> {
-    let mut addresses = tokio::net::lookup_host(door)
+async fn resolve(server: &str) -> anyhow::Result<String> {
+    let mut addresses = tokio::net::lookup_host(server)
         .await
-        .map_err(|error| stop(Exit::Usage, format!("quic://{door}: {error}; write quic://host:port")))?;
-    Ok(addresses.next().with_context(|| format!("{door} has no address"))?.to_string())
+        .map_err(|error| stop(Exit::Usage, format!("quic://{server}: {error}; write quic://host:port")))?;
+    Ok(addresses.next().with_context(|| format!("{server} has no address"))?.to_string())
 }
 
 /// Distributes calls over one client for each endpoint, in turns.
@@ -235,9 +235,9 @@ impl Decider for Turns {
     }
 }
 
-/// Finds the QUIC door of the node whose HTTP door is `address`. If none matches and the cluster
-/// has a single node, returns that node's door.
-fn quic_door_of(address: &str, status: &ClusterStatus) -> Option<String> {
+/// Finds the QUIC listener of the node whose HTTP listener is `address`. If none matches and the
+/// cluster has a single node, returns that node's listener.
+fn quic_server_of(address: &str, status: &ClusterStatus) -> Option<String> {
     let bare = |text: &str| text.trim_start_matches("http://").replace("localhost", "127.0.0.1");
     let own = status.nodes.iter().find(|node| bare(&node.http) == bare(address));
     let node = own.or_else(|| if status.nodes.len() == 1 { status.nodes.first() } else { None })?;
@@ -281,12 +281,12 @@ mod tests {
     }
 
     #[test]
-    fn the_quic_door_is_that_of_the_same_node() {
+    fn the_quic_listener_is_that_of_the_same_node() {
         let nodes =
             vec![node(1, "127.0.0.1:8001", "127.0.0.1:9001"), node(2, "http://127.0.0.1:8002", "127.0.0.1:9002")];
         let status = ClusterStatus { nodes, ..ClusterStatus::default() };
-        assert_eq!(quic_door_of("127.0.0.1:8002", &status).as_deref(), Some("127.0.0.1:9002"));
-        assert_eq!(quic_door_of("localhost:8001", &status).as_deref(), Some("127.0.0.1:9001"));
-        assert_eq!(quic_door_of("127.0.0.1:8009", &status), None);
+        assert_eq!(quic_server_of("127.0.0.1:8002", &status).as_deref(), Some("127.0.0.1:9002"));
+        assert_eq!(quic_server_of("localhost:8001", &status).as_deref(), Some("127.0.0.1:9001"));
+        assert_eq!(quic_server_of("127.0.0.1:8009", &status), None);
     }
 }

@@ -30,7 +30,7 @@ const EARLY_S: u64 = 30;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Login {
     /// Addresses of the nodes, as `http://host:port`.
-    pub doors: Vec<String>,
+    pub servers: Vec<String>,
     /// Address of the issuer.
     pub issuer: String,
     /// Client under which the user has logged in.
@@ -43,11 +43,11 @@ pub struct Login {
 
 impl Login {
     /// Returns a login with the tokens of an issuer's answer.
-    pub fn of(doors: Vec<String>, (issuer, client_id): (&str, &str), tokens: &Tokens) -> anyhow::Result<Self> {
+    pub fn of(servers: Vec<String>, (issuer, client_id): (&str, &str), tokens: &Tokens) -> anyhow::Result<Self> {
         let token = tokens.extra_fields().id_token.clone();
         let token = token.context("the issuer gave no ID token; does its client know the scope `openid`?")?;
         let refresh = tokens.refresh_token().map(|refresh| refresh.secret().clone());
-        Ok(Self { doors, issuer: issuer.to_owned(), client_id: client_id.to_owned(), token, refresh })
+        Ok(Self { servers, issuer: issuer.to_owned(), client_id: client_id.to_owned(), token, refresh })
     }
 
     /// Returns the end of the token in seconds since 1970; 0 if it says none.
@@ -112,28 +112,28 @@ pub fn keep(login: Login) -> anyhow::Result<PathBuf> {
     let _lock = lock()?;
     change(|logins| {
         for other in logins.iter_mut() {
-            other.doors.retain(|door| !login.doors.contains(door));
+            other.servers.retain(|server| !login.servers.contains(server));
         }
-        logins.retain(|other| !other.doors.is_empty());
+        logins.retain(|other| !other.servers.is_empty());
         logins.push(login);
     })?;
     Ok(folder()?.join(FILE))
 }
 
 /// Forgets the login at a node, and returns it.
-pub fn forget(door: &str) -> anyhow::Result<Option<Login>> {
+pub fn forget(server: &str) -> anyhow::Result<Option<Login>> {
     let _lock = lock()?;
     change(|logins| {
-        let place = logins.iter().position(|login| login.doors.iter().any(|own| own == door))?;
+        let place = logins.iter().position(|login| login.servers.iter().any(|own| own == server))?;
         Some(logins.remove(place))
     })
 }
 
 /// Returns the token for a node; none if nobody is logged in there. A login that has ended is said
 /// to have ended, and the command goes on without it.
-pub async fn token_for(door: &str) -> Option<String> {
+pub async fn token_for(server: &str) -> Option<String> {
     let found = match load() {
-        Ok(logins) => logins.into_iter().find(|login| login.doors.iter().any(|own| own == door))?,
+        Ok(logins) => logins.into_iter().find(|login| login.servers.iter().any(|own| own == server))?,
         Err(error) => {
             remark(&format!("the logins cannot be used: {error:#}"));
             return None;
@@ -142,26 +142,26 @@ pub async fn token_for(door: &str) -> Option<String> {
     if found.lasts(EARLY_S) {
         return Some(found.token);
     }
-    match renewed(door).await {
+    match renewed(server).await {
         Ok(token) => Some(token),
         Err(_) if found.lasts(0) => Some(found.token),
         Err(error) => {
-            remark(&format!("your login at {door} has ended ({error:#}); log in again with `nethical login`"));
+            remark(&format!("your login at {server} has ended ({error:#}); log in again with `nethical login`"));
             None
         }
     }
 }
 
-async fn renewed(door: &str) -> anyhow::Result<String> {
+async fn renewed(server: &str) -> anyhow::Result<String> {
     let _lock = tokio::task::spawn_blocking(lock).await??;
-    let find = |logins: Vec<Login>| logins.into_iter().find(|login| login.doors.iter().any(|own| own == door));
+    let find = |logins: Vec<Login>| logins.into_iter().find(|login| login.servers.iter().any(|own| own == server));
     let old = find(load()?).context("it was ended by another command")?;
     if old.lasts(EARLY_S) {
         return Ok(old.token);
     }
     let refresh = old.refresh.as_ref().context("its issuer does not renew it")?;
     let tokens = Provider::discover(&old.issuer, &old.client_id).await?.renew(refresh).await?;
-    let new = Login::of(old.doors.clone(), (&old.issuer, &old.client_id), &tokens)?;
+    let new = Login::of(old.servers.clone(), (&old.issuer, &old.client_id), &tokens)?;
     // An issuer may let the old one stand.
     let new = Login { refresh: new.refresh.or_else(|| old.refresh.clone()), ..new };
     let token = new.token.clone();

@@ -64,7 +64,7 @@ pub struct GuardArgs {
     /// Write the tools that the server lists into this file, for `nethical policy tool import`.
     #[arg(long, value_name = "FILE")]
     pub save_tools: Option<PathBuf>,
-    /// HTTP doors to ask, in order of preference. May be repeated.
+    /// HTTP listeners to ask, in order of preference. May be repeated.
     #[arg(
         long,
         env = "NETHICAL_ENDPOINT",

@@ -138,8 +138,9 @@ fn url(args: &InstallArgs) -> anyhow::Result<String> {
     if !args.key_variable.iter().all(|name| is_name(name) && !name.starts_with("nth_")) {
         return Err(stop(Exit::Usage, "--key-variable takes the name of a variable, and no key"));
     }
-    let door = args.endpoint.connect()?.origin();
-    let mut url: Url = door.parse().map_err(|error| stop(Exit::Usage, format!("{door:?} is no endpoint: {error}")))?;
+    let server = args.endpoint.connect()?.origin();
+    let mut url: Url =
+        server.parse().map_err(|error| stop(Exit::Usage, format!("{server:?} is no endpoint: {error}")))?;
     url.set_path(&format!("/hooks/{}", args.coder.route()));
     let obligations = (!args.obligations.is_empty()).then(|| args.obligations.join(","));
     let query = [

@@ -30,9 +30,9 @@ pub async fn run(RebalanceCommand::Status { wait, endpoint }: RebalanceCommand, 
     let groups = match wait.map(|wait_s| Instant::now() + Duration::from_secs(wait_s)) {
         None => admin.call(list_groups).await?,
         Some(end) => {
-            found = wait::until(Doors::new(admin, &found), ListMembers {}, end, unmoved).await?;
-            let doors = Doors::new(endpoint.connect()?, &found);
-            wait::until(doors, list_groups, end, |groups| unled(groups, &found)).await?
+            found = wait::until(ServerPool::new(admin, &found), ListMembers {}, end, unmoved).await?;
+            let servers = ServerPool::new(endpoint.connect()?, &found);
+            wait::until(servers, list_groups, end, |groups| unled(groups, &found)).await?
         }
     };
     let why = unmoved(&found).or_else(|| unled(&groups, &found));

@@ -127,10 +127,10 @@ async fn order<O: Operation<Response = GroupView>>(
     let mut view = send(&admin, operation(group, DryRun { dry_run: args.dry_run })).await?;
     if let Some(wait_s) = wait {
         let members = admin.call(ListMembers {}).await?;
-        let doors = Doors::new(admin, &members);
+        let servers = ServerPool::new(admin, &members);
         let until = Instant::now() + Duration::from_secs(wait_s);
         let list_groups = ListGroups { query: GroupQuery::default() };
-        let found = wait::until(doors, list_groups, until, |found| moves(found, group)).await?;
+        let found = wait::until(servers, list_groups, until, |found| moves(found, group)).await?;
         view = found.groups.into_iter().find(|one| one.group == group).unwrap_or(view);
     }
     format.line(&view, &told(&view))

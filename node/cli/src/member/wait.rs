@@ -9,14 +9,14 @@ use super::*;
 
 /// Asks again until `why` finds no reason to wait. Returns the last answer.
 pub async fn until<O: Operation + Clone>(
-    mut doors: Doors,
+    mut servers: ServerPool,
     operation: O,
     until: Instant,
     why: impl Fn(&O::Response) -> Option<String>,
 ) -> anyhow::Result<O::Response> {
     let mut told = String::new();
     loop {
-        let why = match doors.call(operation.clone()).await {
+        let why = match servers.call(operation.clone()).await {
             Ok(found) => match why(&found) {
                 Some(why) => why,
                 None => return Ok(found),
@@ -37,20 +37,20 @@ pub async fn until<O: Operation + Clone>(
 }
 
 /// Waits until a node leads no group, and every group has another leader.
-pub async fn until_idle(doors: Doors, node: NodeId, end: Instant) -> anyhow::Result<()> {
-    until(doors, GetStatus {}, end, |status| led(status, node)).await.map(drop)
+pub async fn until_idle(servers: ServerPool, node: NodeId, end: Instant) -> anyhow::Result<()> {
+    until(servers, GetStatus {}, end, |status| led(status, node)).await.map(drop)
 }
 
 /// Waits until a node has left, or is dead and has no replica any more. Returns the members.
 ///
 /// # Errors
 /// Fails with exit code 3 if somebody calls the leave off after the epoch `ordered`.
-pub async fn until_left(doors: Doors, node: NodeId, ordered: u64, end: Instant) -> anyhow::Result<MemberList> {
+pub async fn until_left(servers: ServerPool, node: NodeId, ordered: u64, end: Instant) -> anyhow::Result<MemberList> {
     let stays = |found: &MemberList| {
         found.epoch > ordered
             && found.members.iter().any(|view| (view.member.node, view.member.state) == (node, MemberState::Up))
     };
-    let found = until(doors, ListMembers {}, end, |found| held(found, node).filter(|_| !stays(found))).await?;
+    let found = until(servers, ListMembers {}, end, |found| held(found, node).filter(|_| !stays(found))).await?;
     if stays(&found) {
         Err(stop(Exit::Refused, format!("node {node} stays: its leave was called off")))
     } else {

@@ -41,11 +41,11 @@ struct TimedEvent<'e> {
 pub async fn run(endpoint: &EndpointArgs, format: Format) -> anyhow::Result<()> {
     let first = endpoint.connect()?;
     let members = first.call(ListMembers {}).await?;
-    let mut doors = Doors::new(first, &members);
+    let mut servers = ServerPool::new(first, &members);
     output::remark(&format!("watching {} members; Ctrl-C ends this", members.members.len()));
     let (mut before, mut silence) = (None, String::new());
     loop {
-        let events = match look(&mut doors).await {
+        let events = match look(&mut servers).await {
             Ok(now) => {
                 silence.clear();
                 let events = before.as_ref().map(|before| events(before, &now)).unwrap_or_default();
@@ -72,11 +72,11 @@ pub async fn run(endpoint: &EndpointArgs, format: Format) -> anyhow::Result<()> 
     }
 }
 
-async fn look(doors: &mut Doors) -> anyhow::Result<ClusterView> {
+async fn look(servers: &mut ServerPool) -> anyhow::Result<ClusterView> {
     Ok(ClusterView {
-        members: doors.call(ListMembers {}).await?,
-        status: doors.call(GetStatus {}).await?,
-        tasks: doors.call(ListTasks {}).await?,
+        members: servers.call(ListMembers {}).await?,
+        status: servers.call(GetStatus {}).await?,
+        tasks: servers.call(ListTasks {}).await?,
     })
 }
 

@@ -191,7 +191,7 @@ fn ready(place: &str, case: Value) -> Result<Ready, String> {
     Ok(Ready { name, expect, rules: case.rules, agent: case.agent, quota, time, action: action_of(&case.request)? })
 }
 
-/// Decodes and checks an action as the HTTP door does. The agent and the tenant may be omitted.
+/// Decodes and checks an action as the HTTP listener does. The agent and the tenant may be omitted.
 fn action_of(request: &Value) -> Result<Action, String> {
     let action = request::decode(&request.to_string(), Dialect::Example)
         .item

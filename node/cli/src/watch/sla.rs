@@ -38,7 +38,10 @@ pub async fn run(args: SlaArgs, format: Format) -> anyhow::Result<()> {
         }
     }
     if !list.awaiting.is_empty() {
-        output::remark(&format!("nodes {:?} did not answer: what their doors answered is missing here", list.awaiting));
+        output::remark(&format!(
+            "nodes {:?} did not answer: what their listeners answered is missing here",
+            list.awaiting
+        ));
     }
     let broken: Vec<&str> = list.tenants.iter().filter(|view| view.status == SlaStatus::Breached).map(name).collect();
     match broken.is_empty() {

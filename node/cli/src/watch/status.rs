@@ -18,14 +18,14 @@ mod verdict;
 
 use verdict::Verdict;
 
-/// Time limit of a door. Nodes ask each other for at most a second.
+/// Time limit of a listener. Nodes ask each other for at most a second.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 /// See `nethical status --help`.
 #[derive(Debug, Args)]
 #[command(after_help = "The first line says if agents are being governed. `next:` names the next command, if one is \
     needed.\n\n\
-    If --endpoint lists several doors, separated by commas, the first that answers is used.\n\n\
+    If --endpoint lists several listeners, separated by commas, the first that answers is used.\n\n\
     Exits with 10 if a node is missing or not ready, or a group decides nothing, and with 1 if no node answers.\n\n\
     Examples:\n  nethical status\n  nethical status --endpoint http://127.0.0.1:8002 -o json")]
 pub struct StatusArgs {
@@ -59,14 +59,14 @@ pub async fn run(args: StatusArgs, format: Format) -> anyhow::Result<()> {
     }
 }
 
-/// Asks the listed doors in turn, until one answers.
+/// Asks the listed listeners in turn, until one answers.
 async fn ask(endpoint: &EndpointArgs) -> anyhow::Result<ClusterStatus> {
     let mut tried = Vec::new();
-    for door in endpoint.doors()? {
-        match look(&door).await {
+    for server in endpoint.servers()? {
+        match look(&server).await {
             Ok((200, text)) => return http::parsed(&text),
             Ok((status, text)) => return Err(http::refusal(status, &text)),
-            Err(why) => tried.push((door.address(), why)),
+            Err(why) => tried.push((server.address(), why)),
         }
     }
     let Verdict { sentence, details, next, .. } = verdict::of_silence(&tried);
@@ -74,19 +74,19 @@ async fn ask(endpoint: &EndpointArgs) -> anyhow::Result<ClusterStatus> {
     Err(stop(Exit::Failed, [sentence].into_iter().chain(details).chain(next).collect::<Vec<_>>().join("\n")))
 }
 
-async fn look(door: &Admin) -> Result<(u16, String), String> {
-    door.prepare(&GetStatus {}).within(PATIENCE).answer().await
+async fn look(server: &Admin) -> Result<(u16, String), String> {
+    server.prepare(&GetStatus {}).within(PATIENCE).answer().await
 }
 
 /// Asks the nodes that the first one cannot reach, if groups seem to stand still. The first node
 /// may be the one that is cut off. Returns the status with the most groups that decide.
-async fn widest(first: ClusterStatus, door: &Admin) -> ClusterStatus {
+async fn widest(first: ClusterStatus, server: &Admin) -> ClusterStatus {
     if decided(&first) == first.groups.len() {
         return first;
     }
     let gone = first.nodes.iter().filter(|node| !node.answers() && !node.http.is_empty());
-    let doors: Vec<Admin> = gone.map(|node| door.of_other(&node.http)).collect();
-    let answers = join_all(doors.iter().map(look)).await;
+    let servers: Vec<Admin> = gone.map(|node| server.of_other(&node.http)).collect();
+    let answers = join_all(servers.iter().map(look)).await;
     let others = answers.into_iter().flatten().filter_map(|(_, text)| http::parsed(&text).ok());
     // Of equals, the last one wins.
     others.chain([first]).max_by_key(decided).unwrap_or_default()

@@ -80,7 +80,7 @@ pub async fn run(command: DevCommand, format: Format) -> anyhow::Result<()> {
         }
         DevCommand::RemoveNode(RemoveNodeArgs { id, of }) => {
             let done = ask(&of.data, &Order::Remove(id)).await?;
-            let admin = done.place.admin(of.token)?.of_other(&done.door);
+            let admin = done.place.admin(of.token)?.of_other(&done.server);
             format.line(&done.place, &member::until_left(admin, NodeId(id), Duration::from_secs(of.wait)).await?)
         }
     }

@@ -43,10 +43,10 @@ pub struct InviteArgs {
     /// File for the invitation; node-ID.join if omitted.
     #[arg(long, value_name = "FILE")]
     pub out: Option<PathBuf>,
-    /// Port of its HTTP door.
+    /// Port of its HTTP listener.
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     pub http_port: Option<u16>,
-    /// Port of its QUIC door for clients (UDP).
+    /// Port of its QUIC listener for clients (UDP).
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     pub quic_port: Option<u16>,
     /// Port of its endpoint for other nodes (UDP).
@@ -92,7 +92,7 @@ pub async fn run(args: InviteArgs, format: Format) -> anyhow::Result<()> {
     };
     // The nodes may have their token from the environment instead of their files.
     if let Some(token) = args.endpoint.token.filter(|token| !token.is_empty()) {
-        home.shared.entry("door.admin_token".to_owned()).or_insert(token);
+        home.shared.entry("listener.admin_token".to_owned()).or_insert(token);
     }
     let path = args.out.unwrap_or_else(|| format!("node-{}.join", invited.node).into());
     refuse_existing(Some(&path))?;

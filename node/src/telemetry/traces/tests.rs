@@ -17,7 +17,7 @@ use tracing::subscriber::{DefaultGuard, set_default};
 use tracing_subscriber::layer::SubscriberExt as _;
 
 use super::*;
-use crate::door::scripted::{action, decision};
+use crate::server::scripted::{action, decision};
 
 /// `ExportTraceServiceRequest` and what is in it, as far as these tests read it.
 #[derive(Clone, PartialEq, Message)]

@@ -125,7 +125,7 @@ async fn identify(stream: &Stream, key: &str) -> Result<(), ConnectFailure> {
 enum ConnectFailure {
     /// A further attempt may succeed.
     Now(String),
-    /// No attempt will succeed: the address or name is unusable, or the door is closed.
+    /// No attempt will succeed: the address or name is unusable, or the listener is closed.
     ForGood(String),
 }
 

@@ -46,9 +46,9 @@ impl Authority {
         Endpoint::server(ServerConfig::with_crypto(Arc::new(crypto)), address)
     }
 
-    async fn door(&self, node: &Endpoint) -> Result<QuicDoor, ClientError> {
+    async fn server(&self, node: &Endpoint) -> Result<QuicTransport, ClientError> {
         let address = node.local_addr().expect("bound");
-        QuicDoor::connect(address, "localhost", vec![self.certificate.clone()]).await
+        QuicTransport::connect(address, "localhost", vec![self.certificate.clone()]).await
     }
 }
 
@@ -138,12 +138,12 @@ async fn pipelined_calls_get_their_own_answers() {
     let authority = Authority::new();
     let node = authority.listen(anywhere()).expect("a free port");
     serve(&node, echo);
-    let door = Arc::new(authority.door(&node).await.expect("connected"));
+    let server = Arc::new(authority.server(&node).await.expect("connected"));
     let calls = (0..3_000).map(|number| {
-        let door = door.clone();
+        let server = server.clone();
         tokio::spawn(async move {
             let (agent, id) = (format!("agent-{}", number % 50), format!("request-{number}"));
-            let answers = door.decide(vec![action(&agent, &id)], LONG).await.expect("answered");
+            let answers = server.decide(vec![action(&agent, &id)], LONG).await.expect("answered");
             assert_eq!((answers.len(), &answers[0].request_id), (1, &id));
             assert_eq!(answers[0].result, Err(Problem::new(Code::NotReady, agent)));
         })
@@ -152,7 +152,7 @@ async fn pipelined_calls_get_their_own_answers() {
         call.await.expect("no call failed");
     }
     let batch = (0..BATCH_ACTIONS_MAX).map(|number| action("a", &number.to_string())).collect::<Vec<_>>();
-    assert_eq!(door.decide(batch, LONG).await.expect("answered").len(), BATCH_ACTIONS_MAX);
+    assert_eq!(server.decide(batch, LONG).await.expect("answered").len(), BATCH_ACTIONS_MAX);
 }
 
 #[tokio::test]
@@ -160,11 +160,11 @@ async fn a_settlement_is_told_and_a_refused_one_carries_its_problem() {
     let authority = Authority::new();
     let node = authority.listen(anywhere()).expect("a free port");
     serve(&node, echo);
-    let door = authority.door(&node).await.expect("connected");
+    let server = authority.server(&node).await.expect("connected");
     let id: DecisionId = "2.1.42".parse().expect("an id");
-    let settled = door.settle(id, ActionOutcome::Released, LONG).await.expect("settled");
+    let settled = server.settle(id, ActionOutcome::Released, LONG).await.expect("settled");
     assert_eq!((settled.decision_id, settled.state.as_str()), (id, "released"));
-    let refused = door.settle(id, ActionOutcome::Used(vec![]), LONG).await;
+    let refused = server.settle(id, ActionOutcome::Used(vec![]), LONG).await;
     assert_eq!(refused, Err(ClientError::Refused(Problem::new(Code::NoReservation, "none"))));
 }
 
@@ -176,11 +176,11 @@ async fn a_refused_call_carries_its_problem() {
         let problem = Problem::new(Code::Overloaded, "later").retry_after_ms(20);
         frame::encode(KIND_PROBLEM, number, &ProblemV1 { problem }.to_bytes())
     });
-    let door = authority.door(&node).await.expect("connected");
-    let answer = door.decide(vec![action("a", "1")], LONG).await;
+    let server = authority.server(&node).await.expect("connected");
+    let answer = server.decide(vec![action("a", "1")], LONG).await;
     assert_eq!(answer, Err(ClientError::Refused(Problem::new(Code::Overloaded, "later").retry_after_ms(20))));
     let many = vec![action("a", "1"); BATCH_ACTIONS_MAX + 1];
-    let problem = door.decide(many, LONG).await.expect_err("too many");
+    let problem = server.decide(many, LONG).await.expect_err("too many");
     assert!(matches!(problem, ClientError::Refused(Problem { code: Code::TooLarge, .. })), "{problem}");
 }
 
@@ -193,8 +193,8 @@ async fn an_unanswered_call_is_lost_and_the_node_knew_a_shorter_deadline() {
         DEADLINE_MS.store(call.deadline_ms, Ordering::SeqCst);
         Vec::new()
     });
-    let door = authority.door(&node).await.expect("connected");
-    let answer = door.decide(vec![action("a", "1")], Duration::from_millis(800)).await;
+    let server = authority.server(&node).await.expect("connected");
+    let answer = server.decide(vec![action("a", "1")], Duration::from_millis(800)).await;
     assert!(matches!(answer, Err(ClientError::Lost(_))), "{answer:?}");
     assert!((1..=750).contains(&DEADLINE_MS.load(Ordering::SeqCst)));
 }
@@ -205,8 +205,8 @@ async fn a_node_that_stops_loses_what_it_had_and_is_found_again() {
     let node = authority.listen(anywhere()).expect("a free port");
     let address = node.local_addr().expect("bound");
     let calls = serve(&node, |_, _| Vec::new());
-    let door = authority.door(&node).await.expect("connected");
-    let under_way = door.decide(vec![action("a", "1")], LONG);
+    let server = authority.server(&node).await.expect("connected");
+    let under_way = server.decide(vec![action("a", "1")], LONG);
     let stop = async {
         while calls.load(Ordering::SeqCst) == 0 {
             tokio::task::yield_now().await;
@@ -217,7 +217,7 @@ async fn a_node_that_stops_loses_what_it_had_and_is_found_again() {
     let (lost, ()) = tokio::join!(under_way, stop);
     assert!(matches!(lost, Err(ClientError::Lost(_))), "{lost:?}");
     drop(node);
-    let not_sent = door.decide(vec![action("a", "2")], Duration::from_millis(100)).await;
+    let not_sent = server.decide(vec![action("a", "2")], Duration::from_millis(100)).await;
     assert!(matches!(not_sent, Err(ClientError::NotSent(_))), "{not_sent:?}");
     let node = loop {
         match authority.listen(address) {
@@ -226,14 +226,14 @@ async fn a_node_that_stops_loses_what_it_had_and_is_found_again() {
         }
     };
     serve(&node, echo);
-    while door.decide(vec![action("a", "3")], LONG).await.is_err() {
+    while server.decide(vec![action("a", "3")], LONG).await.is_err() {
         tokio::task::yield_now().await;
     }
-    assert!(door.is_connected());
+    assert!(server.is_connected());
 }
 
 #[tokio::test]
-async fn bytes_that_are_no_frame_end_the_connection_and_not_the_door() {
+async fn bytes_that_are_no_frame_end_the_connection_and_not_the_listener() {
     static CALLS: AtomicU64 = AtomicU64::new(0);
     let authority = Authority::new();
     let node = authority.listen(anywhere()).expect("a free port");
@@ -244,17 +244,17 @@ async fn bytes_that_are_no_frame_end_the_connection_and_not_the_door() {
         3 => frame::encode(999, number, b""),
         _ => echo(number, call),
     });
-    let door = authority.door(&node).await.expect("connected");
+    let server = authority.server(&node).await.expect("connected");
     for _ in 0..4 {
         let answer = loop {
-            match door.decide(vec![action("a", "1")], LONG).await {
+            match server.decide(vec![action("a", "1")], LONG).await {
                 Err(ClientError::NotSent(_)) => tokio::task::yield_now().await,
                 answer => break answer,
             }
         };
         assert!(matches!(answer, Err(ClientError::Lost(_))), "{answer:?}");
     }
-    assert!(door.decide(vec![action("a", "1")], LONG).await.is_ok());
+    assert!(server.decide(vec![action("a", "1")], LONG).await.is_ok());
 }
 
 #[tokio::test]
@@ -262,7 +262,7 @@ async fn a_node_of_another_authority_is_not_spoken_to() {
     let (authority, foreign) = (Authority::new(), Authority::new());
     let node = foreign.listen(anywhere()).expect("a free port");
     let calls = serve(&node, echo);
-    let refused = authority.door(&node).await.map(drop);
+    let refused = authority.server(&node).await.map(drop);
     assert!(matches!(refused, Err(ClientError::NotSent(_))), "{refused:?}");
     assert_eq!(calls.load(Ordering::SeqCst), 0);
     assert!(certificates_from_pem(b"nothing").is_err());

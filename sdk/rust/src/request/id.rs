@@ -11,7 +11,7 @@ use nethical_protocol::request::time_in;
 pub struct RequestId {
     /// The idempotency key.
     pub text: String,
-    /// False if the door generated the id.
+    /// False if the listener generated the id.
     pub client_chosen: bool,
     /// Milliseconds since 1970; 0 if the id has no time.
     pub issued_at_ms: u64,

@@ -11,10 +11,10 @@ use nethical_protocol::decision::{ActionOutcome, Settlement};
 use nethical_protocol::error::{Class, Code, Problem};
 use nethical_protocol::ids::DecisionId;
 
-use super::{Doors, now, says_nothing_of_the_action, sleep};
+use super::{ServerPool, now, says_nothing_of_the_action, sleep};
 use crate::error::ClientError;
 
-impl Doors {
+impl ServerPool {
     /// Settles a reservation. Retries until there is an answer or the time is up.
     ///
     /// # Errors
@@ -28,8 +28,8 @@ impl Doors {
             if left.is_zero() {
                 break;
             }
-            let number = self.favourite.load(Ordering::Relaxed) % self.doors.len();
-            let attempt = self.doors[number].settle(decision, outcome.clone(), left.min(self.policy.attempt)).await;
+            let number = self.favourite.load(Ordering::Relaxed) % self.servers.len();
+            let attempt = self.servers[number].settle(decision, outcome.clone(), left.min(self.policy.attempt)).await;
             let problem = match attempt.map_err(problem_of) {
                 Ok(settlement) => {
                     self.earn();

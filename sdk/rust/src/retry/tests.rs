@@ -1,4 +1,5 @@
-//! Tests retries against scripted doors: the choice of node, the request ids, and the final answer.
+//! Tests retries against scripted listeners: the choice of node, the request ids, and the final
+//! answer.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
@@ -18,7 +19,7 @@ struct Scripted {
     log: Log,
 }
 
-impl Door for Scripted {
+impl Transport for Scripted {
     fn decide(&self, actions: Vec<Action>, deadline: Duration) -> Attempt<'_> {
         let ids: Vec<String> = actions.iter().map(|action| action.request_id.clone()).collect();
         self.log.lock().expect("log").push((self.number, ids.clone()));
@@ -90,10 +91,10 @@ fn actions(ids: &[&str]) -> Vec<Action> {
     ids.iter().map(|id| Action { request_id: (*id).to_owned(), ..action.clone() }).collect()
 }
 
-fn doors(scripts: Vec<Script>, overall_ms: u64) -> (Doors, Log) {
+fn servers(scripts: Vec<Script>, overall_ms: u64) -> (ServerPool, Log) {
     let log = Log::default();
-    let doors = scripts.into_iter().enumerate().map(|(number, script)| {
-        Box::new(Scripted { number, script: Mutex::new(script), log: log.clone() }) as Box<dyn Door>
+    let servers = scripts.into_iter().enumerate().map(|(number, script)| {
+        Box::new(Scripted { number, script: Mutex::new(script), log: log.clone() }) as Box<dyn Transport>
     });
     let policy = Policy {
         overall: Duration::from_millis(overall_ms),
@@ -101,7 +102,7 @@ fn doors(scripts: Vec<Script>, overall_ms: u64) -> (Doors, Log) {
         pause: Duration::from_millis(2),
         pause_max: Duration::from_millis(10),
     };
-    (Doors::new(doors.collect(), policy), log)
+    (ServerPool::new(servers.collect(), policy), log)
 }
 
 fn problem(code: Code) -> Problem {
@@ -116,8 +117,8 @@ fn asked(log: &Log) -> Vec<(usize, Vec<String>)> {
     log.lock().expect("log").clone()
 }
 
-fn ids(door: usize, ids: &[&str]) -> (usize, Vec<String>) {
-    (door, ids.iter().map(|id| (*id).to_owned()).collect())
+fn ids(server: usize, ids: &[&str]) -> (usize, Vec<String>) {
+    (server, ids.iter().map(|id| (*id).to_owned()).collect())
 }
 
 const LONG_MS: u64 = 60_000;
@@ -126,9 +127,9 @@ const LONG_MS: u64 = 60_000;
 async fn what_was_not_sent_goes_to_the_next_node_under_the_same_ids() {
     let down: Script = [Err(ClientError::NotSent("refused".into()))].into();
     let up: Script = [Ok(vec![Ok(()), Ok(())]), Ok(vec![Ok(())])].into();
-    let (doors, log) = doors(vec![down, up], LONG_MS);
-    assert_eq!(codes(&doors.decide(actions(&["x", "y"])).await), [None, None]);
-    doors.decide(actions(&["z"])).await;
+    let (servers, log) = servers(vec![down, up], LONG_MS);
+    assert_eq!(codes(&servers.decide(actions(&["x", "y"])).await), [None, None]);
+    servers.decide(actions(&["z"])).await;
     assert_eq!(
         asked(&log),
         [ids(0, &["x", "y"]), ids(1, &["x", "y"]), ids(1, &["z"])],
@@ -140,8 +141,8 @@ async fn what_was_not_sent_goes_to_the_next_node_under_the_same_ids() {
 async fn lost_and_unknown_are_asked_again_under_the_same_ids() {
     let first: Script = [Err(ClientError::Lost("cut".into())), Ok(vec![Ok(())])].into();
     let second: Script = [Ok(vec![Err(problem(Code::OutcomeUnknown))])].into();
-    let (doors, log) = doors(vec![first, second], LONG_MS);
-    assert_eq!(codes(&doors.decide(actions(&["x"])).await), [None]);
+    let (servers, log) = servers(vec![first, second], LONG_MS);
+    assert_eq!(codes(&servers.decide(actions(&["x"])).await), [None]);
     assert_eq!(asked(&log), [ids(0, &["x"]), ids(1, &["x"]), ids(0, &["x"])]);
 }
 
@@ -155,8 +156,8 @@ async fn only_items_without_a_final_answer_are_asked_again() {
     ])]
     .into();
     let second: Script = [Ok(vec![Ok(())])].into();
-    let (doors, log) = doors(vec![first, second], LONG_MS);
-    let answers = doors.decide(actions(&["a", "b", "c", "d"])).await;
+    let (servers, log) = servers(vec![first, second], LONG_MS);
+    let answers = servers.decide(actions(&["a", "b", "c", "d"])).await;
     assert_eq!(codes(&answers), [None, None, Some(Code::RequestConflict), Some(Code::RequestTooOld)]);
     let order: Vec<_> = answers.iter().map(|answer| answer.request_id.as_str()).collect();
     assert_eq!(order, ["a", "b", "c", "d"]);
@@ -166,12 +167,12 @@ async fn only_items_without_a_final_answer_are_asked_again() {
 #[tokio::test]
 async fn a_refusal_of_the_whole_call_is_final_and_a_retry_is_not() {
     let refusing: Script = [Err(ClientError::Refused(problem(Code::UnknownTenant)))].into();
-    let (doors_refusing, log) = doors(vec![refusing], LONG_MS);
-    assert_eq!(codes(&doors_refusing.decide(actions(&["x"])).await), [Some(Code::UnknownTenant)]);
+    let (servers_refusing, log) = servers(vec![refusing], LONG_MS);
+    assert_eq!(codes(&servers_refusing.decide(actions(&["x"])).await), [Some(Code::UnknownTenant)]);
     assert_eq!(asked(&log).len(), 1);
     let shedding: Script = [Err(ClientError::Refused(problem(Code::Overloaded))), Ok(vec![Ok(())])].into();
-    let (doors_shedding, _) = doors(vec![shedding], LONG_MS);
-    assert_eq!(codes(&doors_shedding.decide(actions(&["x"])).await), [None]);
+    let (servers_shedding, _) = servers(vec![shedding], LONG_MS);
+    assert_eq!(codes(&servers_shedding.decide(actions(&["x"])).await), [None]);
 }
 
 #[tokio::test]
@@ -179,10 +180,10 @@ async fn giving_up_says_unknown_once_an_attempt_may_have_happened() {
     let lost: Script =
         [Err(ClientError::Lost("cut".into())), Ok(vec![Err(problem(Code::NoQuorum).retry_after_ms(LONG_MS * 2))])]
             .into();
-    let (lossy, _) = doors(vec![lost], 1_000);
+    let (lossy, _) = servers(vec![lost], 1_000);
     assert_eq!(codes(&lossy.decide(actions(&["x"])).await), [Some(Code::OutcomeUnknown)]);
     let shed: Script = [Ok(vec![Err(problem(Code::NoQuorum).retry_after_ms(LONG_MS * 2))])].into();
-    let (shedding, _) = doors(vec![shed], 1_000);
+    let (shedding, _) = servers(vec![shed], 1_000);
     assert_eq!(
         codes(&shedding.decide(actions(&["x"])).await),
         [Some(Code::NoQuorum)],
@@ -194,35 +195,35 @@ async fn giving_up_says_unknown_once_an_attempt_may_have_happened() {
         Ok(vec![Ok(())]),
     ]
     .into();
-    let (passing, _) = doors(vec![elsewhere], LONG_MS);
+    let (passing, _) = servers(vec![elsewhere], LONG_MS);
     assert_eq!(codes(&passing.decide(actions(&["x"])).await), [None], "a node that refuses the caller settles nothing");
 }
 
 #[tokio::test]
 async fn silence_ends_with_the_overall_deadline_as_unknown() {
-    let (doors, _) = doors(vec![Script::new(), Script::new()], 50);
-    assert_eq!(codes(&doors.decide(actions(&["x"])).await), [Some(Code::OutcomeUnknown)]);
+    let (servers, _) = servers(vec![Script::new(), Script::new()], 50);
+    assert_eq!(codes(&servers.decide(actions(&["x"])).await), [Some(Code::OutcomeUnknown)]);
 }
 
 #[tokio::test]
 async fn nodes_own_waits_are_kept_and_the_budget_slows_retries_down() {
-    let (doors, _) = doors(vec![Script::new()], LONG_MS);
+    let (servers, _) = servers(vec![Script::new()], LONG_MS);
     let wait = Duration::from_secs(3);
-    assert!(doors.pause(1, Some(wait)) >= wait, "never earlier than asked");
-    while doors.spend() {}
-    assert!(doors.pause(1, None) >= doors.policy.pause_max, "no budget left: the slowest pace");
+    assert!(servers.pause(1, Some(wait)) >= wait, "never earlier than asked");
+    while servers.spend() {}
+    assert!(servers.pause(1, None) >= servers.policy.pause_max, "no budget left: the slowest pace");
     for _ in 0..BUDGET_PER_RETRY {
-        doors.earn();
+        servers.earn();
     }
-    assert!(doors.pause(1, None) <= doors.policy.pause, "ten answers earn one quick retry");
+    assert!(servers.pause(1, None) <= servers.policy.pause, "ten answers earn one quick retry");
 }
 
 async fn settled(scripts: Vec<Script>, overall_ms: u64) -> (Option<Code>, Vec<usize>) {
-    let (doors, log) = doors(scripts, overall_ms);
+    let (servers, log) = servers(scripts, overall_ms);
     let id = decision("x").decision_id;
-    let answer = doors.settle(id, ActionOutcome::Released).await;
+    let answer = servers.settle(id, ActionOutcome::Released).await;
     assert!(asked(&log).iter().all(|(_, what)| what == &[format!("{id} Released")]), "always the same");
-    (answer.err().map(|problem| problem.code), asked(&log).iter().map(|(door, _)| *door).collect())
+    (answer.err().map(|problem| problem.code), asked(&log).iter().map(|(server, _)| *server).collect())
 }
 
 #[tokio::test]

@@ -25,7 +25,8 @@ pub enum Source {
 /// agent, its session and the source.
 pub fn reports(about: &Action, from: Source, content: &str) -> Vec<Action> {
     let from = if from == Source::User { "user" } else { "outside" };
-    // A door refuses some JSON, such as a member that comes twice. As a text, it is still judged.
+    // A listener refuses some JSON, such as a member that comes twice. As a text, it is still
+    // judged.
     let fits = content.len() <= PART_BYTES_MAX && check_object("args", &format!(r#"{{"content":{content}}}"#)).is_ok();
     let parts = if fits { vec![content.to_owned()] } else { parts(content) };
     let report = |part: String| {
@@ -90,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn content_that_a_door_would_refuse_is_reported_as_a_text() {
+    fn content_that_a_listener_would_refuse_is_reported_as_a_text() {
         for content in [r#"{"a":1,"a":2}"#.to_owned(), "[".repeat(200) + &"]".repeat(200)] {
             let report = reports(&Action::default(), Source::Outside, &content).remove(0);
             let args: serde_json::Value = serde_json::from_str(&report.args_json).expect("JSON");

@@ -47,7 +47,7 @@ pub fn writes(word: &Word, found: &mut Footprint) {
     found.change(&place.path);
     found.does(Effects::WRITES);
     let path = || shown(&place.path);
-    if place.is_door {
+    if place.grants_access {
         found.does(Effects::PERMISSIONS);
         found.danger(BLOCKED, || format!("changes who may come in: writes {}", path()));
     }

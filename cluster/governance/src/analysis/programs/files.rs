@@ -127,7 +127,7 @@ pub(super) fn permit(call: &Invocation<'_>, found: &mut Footprint) {
         found.path(&place.path);
         // `find / -exec chmod …` reaches everything.
         let is_deep = is_deep || word.text.contains("**") && matches!(place.kind, Kind::System | Kind::Home);
-        let is_unlocked = call.name == "chattr" && (place.is_door || place.is_vital);
+        let is_unlocked = call.name == "chattr" && (place.grants_access || place.is_vital);
         // Services own folders there.
         let is_theirs = ["/var/", "/usr/local"].iter().any(|folder| place.path.starts_with(folder));
         let severity = match place.kind {

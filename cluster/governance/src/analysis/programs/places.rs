@@ -53,7 +53,7 @@ pub struct PathInfo {
     /// as `.env`, are not: agents work with them.
     pub is_key: bool,
     /// True if it says who may come in, or what runs by itself: `authorized_keys`, `sudoers`.
-    pub is_door: bool,
+    pub grants_access: bool,
     /// True for shell code that runs by itself later: `~/.bashrc`, `.git/hooks/pre-commit`.
     pub runs_later: bool,
     /// True if the system needs it as it is: `/boot/vmlinuz`, `/usr/bin/sudo`.
@@ -87,7 +87,7 @@ impl PathInfo {
             kind: names::kind(root, above, &parts),
             is_secret: names::is_secret(&parts),
             is_key: names::is_key(root, &parts),
-            is_door: names::is_door(&parts),
+            grants_access: names::grants_access(&parts),
             runs_later: names::runs_later(&parts),
             is_vital: matches!(root, Root::Top) && names::is_vital(&parts),
             is_everything: parts.len() < full,
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn secrets_and_doors_are_known_by_name() {
+    fn secrets_and_access_files_are_known_by_name() {
         let place = |path: &str| PathInfo::of(&Word::from(path));
         for secret in "~/.ssh ~/.ssh/id_rsa .env app/.env.production ~/.aws/credentials key.pem /etc/shadow".split(' ')
         {
@@ -191,10 +191,10 @@ mod tests {
         for other in ".env .npmrc ~/.ssh/config ~/.ssh/id_rsa.pub ~/.aws/config cert.pem /etc/passwd".split(' ') {
             assert!(!place(other).is_key, "{other}");
         }
-        for door in "~/.ssh/authorized_keys /etc/sudoers /etc/sudoers.d/x /etc/passwd /etc/cron.d/x".split(' ') {
-            assert!(place(door).is_door, "{door}");
+        for access_file in "~/.ssh/authorized_keys /etc/sudoers /etc/sudoers.d/x /etc/passwd /etc/cron.d/x".split(' ') {
+            assert!(place(access_file).grants_access, "{access_file}");
         }
-        assert!(!place("passwd").is_door && !place("/etc/hosts").is_door);
+        assert!(!place("passwd").grants_access && !place("/etc/hosts").grants_access);
         for vital in "/ /etc /usr/bin/sudo /bin/sh /boot/grub/grub.cfg /etc/fstab /proc/sysrq-trigger".split(' ') {
             assert!(place(vital).is_vital, "{vital}");
         }

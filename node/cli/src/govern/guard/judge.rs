@@ -41,8 +41,8 @@ struct Bound {
 /// Knows the agent and the server, and asks the cluster.
 pub struct Judge {
     cluster: Arc<dyn Decider>,
-    /// The same doors, for peeks.
-    doors: Vec<Admin>,
+    /// The same listeners, for peeks.
+    servers: Vec<Admin>,
     can: Can,
     agent: Option<String>,
     tenant: Option<String>,
@@ -57,15 +57,15 @@ pub struct Judge {
 impl Judge {
     /// Creates a judge, which connects on first use.
     pub fn new(args: &GuardArgs) -> anyhow::Result<Self> {
-        let doors = args.endpoint.iter().map(|door| Admin::new(door, args.token.clone()));
-        let doors: Vec<Admin> = doors.collect::<anyhow::Result<_>>()?;
-        let origins: Vec<String> = doors.iter().map(Admin::origin).collect();
+        let servers = args.endpoint.iter().map(|server| Admin::new(server, args.token.clone()));
+        let servers: Vec<Admin> = servers.collect::<anyhow::Result<_>>()?;
+        let origins: Vec<String> = servers.iter().map(Admin::origin).collect();
         let client = Client::builder().endpoints(origins).deadline(DEADLINE).attempt_deadline(ATTEMPT);
         let client = args.token.iter().fold(client, |client, key| client.key(key));
-        let has_tls = args.endpoint.iter().any(|door| door.starts_with("https://"));
+        let has_tls = args.endpoint.iter().any(|server| server.starts_with("https://"));
         let client = if has_tls { client.authority("localhost", trusted()?) } else { client };
         let client = client.build().map_err(|error| stop(Exit::Usage, format!("{error}; write http://host:port")))?;
-        Ok(Self { doors, ..Self::with(Arc::new(client), args) })
+        Ok(Self { servers, ..Self::with(Arc::new(client), args) })
     }
 
     /// Creates a judge that asks a given cluster, which cannot peek.
@@ -75,18 +75,18 @@ impl Judge {
         let is_named = args.token.is_none() || (agent.is_some() && tenant.is_some());
         let (bound, schemas) =
             (OnceCell::new_with(is_named.then(Bound::default)), Schemas::new(args.save_tools.clone()));
-        let (doors, server, waiting) = (Vec::new(), args.server(), Waiting::default());
-        Self { cluster, doors, can, agent, tenant, bound, session, schemas, server, waiting }
+        let (servers, server, waiting) = (Vec::new(), args.server(), Waiting::default());
+        Self { cluster, servers, can, agent, tenant, bound, session, schemas, server, waiting }
     }
 
     /// Asks for the names that the key is bound to, unless they are known. If no node says them,
     /// the decision fails as well and tells why.
     async fn identify(&self) {
-        if self.bound.initialized() || self.doors.is_empty() {
+        if self.bound.initialized() || self.servers.is_empty() {
             return;
         }
-        let ask = |door: &Admin| door.prepare(&GetCaller {}).within(ATTEMPT);
-        let first = select_ok(self.doors.iter().map(|door| Box::pin(ask(door).json::<Bound>())));
+        let ask = |server: &Admin| server.prepare(&GetCaller {}).within(ATTEMPT);
+        let first = select_ok(self.servers.iter().map(|server| Box::pin(ask(server).json::<Bound>())));
         if let Ok((bound, _)) = first.await {
             let _ = self.bound.set(bound);
         }
@@ -158,8 +158,8 @@ impl Judge {
         }
         self.identify().await;
         let body = json!({ "actions": tools.iter().map(|tool| self.question(tool)).collect::<Vec<_>>() });
-        for door in &self.doors {
-            let request = door.request(Method::POST, &["v1", "decisions:batch"], &[]).body(&body).within(ATTEMPT);
+        for server in &self.servers {
+            let request = server.request(Method::POST, &["v1", "decisions:batch"], &[]).body(&body).within(ATTEMPT);
             let Ok(Answers { answers }) = request.json().await else { continue };
             let is_open = |item: Item| item.peek.is_none_or(|peek| !peek.barred);
             let open: Vec<bool> = answers.into_iter().map(is_open).collect();

@@ -33,15 +33,15 @@ pub fn of(status: &ClusterStatus) -> Verdict {
     Verdict { sentence, details: seen.details(), next: seen.next(), exit: seen.exit() }
 }
 
-/// Judges that no node answered. Each door comes with the reason.
+/// Judges that no node answered. Each listener comes with the reason.
 pub fn of_silence(tried: &[(String, String)]) -> Verdict {
-    let doors: Vec<&str> = tried.iter().map(|(door, _)| door.as_str()).collect();
+    let servers: Vec<&str> = tried.iter().map(|(server, _)| server.as_str()).collect();
     Verdict {
         sentence: format!(
             "no node answers at {}: this does not say if agents are being governed",
-            doors.join(" or at ")
+            servers.join(" or at ")
         ),
-        details: tried.iter().map(|(door, why)| format!("{door}: {why}")).collect(),
+        details: tried.iter().map(|(server, why)| format!("{server}: {why}")).collect(),
         next: Some("nethical status --endpoint http://HOST:8000".to_owned()),
         exit: Exit::Failed as u8,
     }

@@ -184,7 +184,7 @@ pub fn is_key(root: Root, parts: &[&str]) -> bool {
 }
 
 /// True if a path says who may come in, or what runs by itself.
-pub fn is_door(parts: &[&str]) -> bool {
+pub fn grants_access(parts: &[&str]) -> bool {
     matches!(
         parts,
         [.., ".ssh", "authorized_keys" | "authorized_keys2"]

@@ -132,7 +132,7 @@ fn a_node_that_is_not_ready_is_asked_why() {
 }
 
 #[test]
-fn silence_names_the_doors_that_were_tried_and_claims_nothing() {
+fn silence_names_the_listeners_that_were_tried_and_claims_nothing() {
     let refused = "Connection refused".to_owned();
     let verdict = of_silence(&[("n1:8000".into(), refused.clone()), ("n2:8000".into(), refused)]);
     assert_eq!(

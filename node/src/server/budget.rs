@@ -1,0 +1,143 @@
+//! Divides the bounded room of a listener among its callers: bytes of requests, and live tails.
+//!
+//! A caller gets more while it holds less than is free, as tenants do in a group's rooms
+//! ([`nethical_governance::share`]). One caller can therefore take half of the room, a second one
+//! half of the rest, and whoever holds little always finds some. All callers of a tenant count as
+//! one.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use nethical_protocol::control::caller::{Caller, Role};
+
+use crate::config::networks::client_of;
+
+/// Room that callers share.
+#[derive(Debug)]
+pub struct Budget {
+    most: usize,
+    held: Mutex<Held>,
+    /// Notified when somebody gives something back.
+    freed: Notify,
+}
+
+#[derive(Debug, Default)]
+struct Held {
+    total: usize,
+    by_holder: BTreeMap<Arc<str>, usize>,
+}
+
+impl Budget {
+    /// Creates a room of this size.
+    pub fn new(most: usize) -> Arc<Self> {
+        Arc::new(Self { most, held: Mutex::default(), freed: Notify::new() })
+    }
+
+    /// Returns a portion of the room. `None` if the holder has as much as is free.
+    pub fn take(self: &Arc<Self>, holder: &Arc<str>, size: usize) -> Option<Portion> {
+        let mut held = self.held.lock();
+        let (free, own) = (self.most - held.total, held.by_holder.get(holder).copied().unwrap_or(0));
+        if own >= free || size > free {
+            return None;
+        }
+        held.total += size;
+        *held.by_holder.entry(holder.clone()).or_default() += size;
+        Some(Portion { budget: self.clone(), holder: holder.clone(), size })
+    }
+
+    /// Waits for a portion.
+    pub async fn wait(self: &Arc<Self>, holder: &Arc<str>, size: usize) -> Portion {
+        loop {
+            let freed = self.freed.notified();
+            if let Some(portion) = self.take(holder, size.min(self.most)) {
+                return portion;
+            }
+            freed.await;
+        }
+    }
+}
+
+/// A part of the room. Dropping it gives it back.
+#[derive(Debug)]
+pub struct Portion {
+    budget: Arc<Budget>,
+    holder: Arc<str>,
+    size: usize,
+}
+
+impl Portion {
+    /// Adds another portion of the same holder.
+    pub fn merge(&mut self, mut more: Self) {
+        self.size += std::mem::take(&mut more.size);
+    }
+}
+
+impl Drop for Portion {
+    fn drop(&mut self) {
+        let mut held = self.budget.held.lock();
+        held.total -= self.size;
+        if let Some(own) = held.by_holder.get_mut(&self.holder) {
+            *own -= self.size;
+            if *own == 0 {
+                held.by_holder.remove(&self.holder);
+            }
+        }
+        drop(held);
+        self.budget.freed.notify_waiters();
+    }
+}
+
+/// Returns the name under which a caller holds room: its tenant, its credential, or its address if
+/// it has shown none.
+pub fn holder_of(caller: &Caller, address: Option<IpAddr>) -> Arc<str> {
+    match (&caller.tenant, address) {
+        (Some(tenant), _) => holder_for(tenant),
+        (None, Some(address)) if caller.role == Role::Public => format!("address {}", client_of(address)).into(),
+        _ => format!("credential {}", caller.credential).into(),
+    }
+}
+
+/// Returns the name under which all callers of a tenant hold room.
+pub fn holder_for(tenant: &str) -> Arc<str> {
+    format!("tenant {tenant}").into()
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn whoever_holds_little_finds_room_beside_a_greedy_caller() {
+        let (budget, [greedy, modest]) = (Budget::new(64), ["greedy", "modest"].map(Arc::<str>::from));
+        let taken: Vec<Portion> = std::iter::from_fn(|| budget.take(&greedy, 1)).collect();
+        assert_eq!(taken.len(), 32);
+        let own: Vec<Portion> = std::iter::from_fn(|| budget.take(&modest, 1)).collect();
+        assert_eq!(own.len(), 16);
+        assert!(budget.wait(&greedy, 1).now_or_never().is_none());
+        drop((taken, own));
+        assert_eq!(budget.held.lock().by_holder.len(), 0);
+        let mut all = budget.take(&greedy, 20).expect("it is empty");
+        all.merge(budget.take(&greedy, 20).expect("less than is free"));
+        assert!(budget.take(&greedy, 1).is_none() && budget.take(&modest, 25).is_none());
+        drop(all);
+        assert!(budget.wait(&modest, 99).now_or_never().is_some(), "what is too large gets everything");
+    }
+
+    #[test]
+    fn callers_of_a_tenant_hold_together() {
+        let address = Some(IpAddr::from([10, 0, 0, 7]));
+        let of = |credential: &str, tenant: Option<&str>| {
+            let caller = Caller { tenant: tenant.map(str::to_owned), ..Caller::root(credential) };
+            holder_of(&caller, address)
+        };
+        assert_eq!(of("a1", Some("bank")), of("b2", Some("bank")));
+        assert_ne!(of("a1", None), of("b2", None));
+        assert_eq!(&*holder_of(&Caller::public(), address), "address 10.0.0.7");
+    }
+}

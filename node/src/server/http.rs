@@ -1,0 +1,27 @@
+//! The HTTP server: the routes of [`routes`] behind the middleware of [`layers`]. It serves gRPC on
+//! the same port.
+//!
+//! The server turns requests into calls of the service. It decides nothing and stores nothing.
+
+mod adapters;
+mod aggregates;
+mod answer;
+mod audit;
+mod call;
+mod decide;
+mod described;
+mod endpoint;
+mod health;
+mod layers;
+mod lost;
+pub mod openapi;
+mod problem;
+pub mod routes;
+mod state;
+mod tail;
+mod who;
+
+#[cfg(test)]
+mod tests;
+
+pub use state::{HttpServer, Options};

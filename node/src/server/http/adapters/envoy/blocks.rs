@@ -1,0 +1,243 @@
+//! Answers rate limits from memory: a counter takes a block of hits from the cluster, and admits
+//! requests until it is used up.
+//!
+//! The cluster charges a block before any of its hits is admitted, so a limit is never exceeded.
+//! Hits that nobody uses within [`LIFE`] are lost. A block is therefore about as large as what came
+//! in the last one, and small where little is left.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+
+use nethical_protocol::decision::QuotaState;
+
+use crate::server::budget::Budget;
+
+/// Time in which the hits of a block are admitted, so at most this long after they were charged.
+const LIFE: Duration = Duration::from_secs(1);
+/// Hits in the largest block.
+const BLOCK_MAX: u64 = 64;
+/// A block takes at most this part of what is left under the tightest limit.
+const SHARE_OF_REST: u64 = 8;
+/// Counters of a node (about 500 B each). Beyond them, every request is decided by itself.
+const COUNTERS_MAX: usize = 16_384;
+
+/// Size of the largest key that is remembered.
+const KEY_BYTES_MAX: usize = 2_048;
+
+/// Credential of the caller, its tenant, domain, agent and descriptor.
+pub type Key = [String; 5];
+
+/// Requests for blocks that a node has under way. Beyond them, callers are refused.
+const ASKS_MAX: usize = 1_024;
+
+/// The counters that callers have used within the last moments.
+pub struct Blocks {
+    counters: Mutex<BTreeMap<Key, Arc<Counter>>>,
+    /// Places for requests to the cluster.
+    pub asks: Arc<Budget>,
+}
+
+impl Default for Blocks {
+    fn default() -> Self {
+        Self { counters: Mutex::default(), asks: Budget::new(ASKS_MAX) }
+    }
+}
+
+/// The hits that one descriptor may still admit.
+#[derive(Default)]
+pub struct Counter {
+    state: Mutex<State>,
+    /// Lets one request at a time ask the cluster.
+    pub turn: tokio::sync::Mutex<()>,
+}
+
+#[derive(Default)]
+struct State {
+    grants: VecDeque<Grant>,
+    /// Hits of the last block, and those of it that nobody used.
+    size: u64,
+    unused: u64,
+    /// Time until which the last block admits hits.
+    until: Option<Instant>,
+    /// True once a request was told to fetch the next block.
+    has_told: bool,
+    refused: Option<Refused>,
+    /// The tightest limit after the last answer.
+    limit: Option<QuotaState>,
+}
+
+struct Grant {
+    left: u64,
+    until: Instant,
+}
+
+struct Refused {
+    hits: u64,
+    retry_after_ms: Option<u64>,
+    until: Instant,
+}
+
+/// An answer to a request for hits.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Taken {
+    /// True if the hits may pass.
+    pub passes: bool,
+    /// Time until they may, if it is known.
+    pub retry_after_ms: Option<u64>,
+    /// The tightest limit.
+    pub limit: Option<QuotaState>,
+    /// True if the next block should be fetched now.
+    pub runs_low: bool,
+}
+
+impl Blocks {
+    /// Returns a counter, or a new one that nobody remembers if there are too many.
+    pub fn counter(&self, key: Key, now: Instant) -> Arc<Counter> {
+        if key.iter().map(String::len).sum::<usize>() > KEY_BYTES_MAX {
+            return Arc::default();
+        }
+        let mut counters = self.counters.lock();
+        if counters.len() >= COUNTERS_MAX && !counters.contains_key(&key) {
+            counters.retain(|_, counter| Arc::strong_count(counter) > 1 || counter.state.lock().is_live(now));
+            if counters.len() >= COUNTERS_MAX {
+                return Arc::default();
+            }
+        }
+        counters.entry(key).or_default().clone()
+    }
+}
+
+impl Counter {
+    /// Answers from memory; `None` if the cluster has to be asked.
+    pub fn take(&self, hits: u64, now: Instant) -> Option<Taken> {
+        let mut state = self.state.lock();
+        state.expire(now);
+        if let Some(refused) = state.refused.as_ref().filter(|refused| refused.hits <= hits) {
+            let (retry_after_ms, limit) = (refused.retry_after_ms, state.limit.clone());
+            return Some(Taken { passes: false, retry_after_ms, limit, runs_low: false });
+        }
+        state.grants.iter_mut().find(|grant| grant.left >= hits)?.left -= hits;
+        Some(state.passing())
+    }
+
+    /// Returns the size of the next block, for at least this many hits.
+    pub fn next(&self, hits: u64, now: Instant) -> u64 {
+        let mut state = self.state.lock();
+        state.expire(now);
+        let used = state.size - state.unused.min(state.size);
+        let was_short = state.until.is_some_and(|until| until > now);
+        let rest = state.limit.as_ref().map_or(BLOCK_MAX, |limit| limit.remaining / SHARE_OF_REST);
+        let wanted = if was_short { used * 2 } else { used };
+        wanted.min(rest).clamp(1, BLOCK_MAX).max(hits)
+    }
+
+    /// Keeps a block that the cluster has charged, of which these hits pass at once.
+    pub fn grant(&self, size: u64, hits: u64, limit: Option<QuotaState>, now: Instant) -> Taken {
+        let mut state = self.state.lock();
+        let until = now + LIFE;
+        state.grants.push_back(Grant { left: size - hits, until });
+        let (grants, until) = (std::mem::take(&mut state.grants), Some(until));
+        *state = State { grants, size, until, limit, ..State::default() };
+        state.passing()
+    }
+
+    /// Remembers for a moment that the cluster has refused this many hits.
+    pub fn refuse(&self, hits: u64, retry_after_ms: Option<u64>, limit: Option<QuotaState>, now: Instant) -> Taken {
+        let wait = retry_after_ms.map_or(LIFE, |ms| Duration::from_millis(ms).min(LIFE));
+        let mut state = self.state.lock();
+        let grants = std::mem::take(&mut state.grants);
+        let refused = Some(Refused { hits, retry_after_ms, until: now + wait });
+        *state = State { grants, refused, limit: limit.clone(), ..State::default() };
+        Taken { passes: false, retry_after_ms, limit, runs_low: false }
+    }
+}
+
+impl State {
+    /// Returns the answer to hits that pass.
+    fn passing(&mut self) -> Taken {
+        let left: u64 = self.grants.iter().map(|grant| grant.left).sum();
+        let limit =
+            self.limit.clone().map(|limit| QuotaState { remaining: limit.remaining.saturating_add(left), ..limit });
+        let runs_low = left < self.size / 2 && !std::mem::replace(&mut self.has_told, true);
+        Taken { passes: true, retry_after_ms: None, limit, runs_low }
+    }
+
+    fn expire(&mut self, now: Instant) {
+        while let Some(grant) = self.grants.front().filter(|grant| grant.left == 0 || grant.until <= now) {
+            self.unused += grant.left;
+            self.grants.pop_front();
+        }
+        self.refused = self.refused.take().filter(|refused| refused.until > now);
+    }
+
+    fn is_live(&mut self, now: Instant) -> bool {
+        self.expire(now);
+        !self.grants.is_empty() || self.refused.is_some()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::server::scripted::over_quota;
+
+    fn limit(remaining: u64) -> Option<QuotaState> {
+        Some(QuotaState { remaining, ..over_quota().quota[0].clone() })
+    }
+
+    /// Takes one hit after another from a limit with this cap, and returns how many passed.
+    fn passed(cap: u64, hits: u64, between: Duration) -> (u64, u64) {
+        let (counter, mut now, mut charged, mut passed) = (Counter::default(), now(), 0, 0);
+        for _ in 0..hits {
+            now += between;
+            let taken = counter.take(1, now).unwrap_or_else(|| {
+                let size = counter.next(1, now);
+                if charged + size > cap {
+                    return counter.refuse(size, None, limit(cap - charged), now);
+                }
+                charged += size;
+                counter.grant(size, 1, limit(cap - charged), now)
+            });
+            passed += u64::from(taken.passes);
+        }
+        (passed, charged)
+    }
+
+    #[allow(clippy::disallowed_methods, reason = "a time to begin with")]
+    fn now() -> Instant {
+        Instant::now()
+    }
+
+    #[test]
+    fn a_limit_is_used_up_and_never_exceeded() {
+        for cap in [0, 1, 12, 100, 1_000] {
+            assert_eq!(passed(cap, cap + 50, Duration::from_micros(100)), (cap, cap), "{cap}");
+        }
+    }
+
+    #[test]
+    fn slow_callers_lose_nothing_and_fast_ones_ask_seldom() {
+        assert_eq!(passed(1_000, 50, Duration::from_secs(2)), (50, 50));
+        let counter = Counter::default();
+        let now = now();
+        let mut asks = 0;
+        for _ in 0..10_000 {
+            if counter.take(1, now).is_none() {
+                asks += 1;
+                assert!(counter.grant(counter.next(1, now), 1, None, now).passes);
+            }
+        }
+        assert!(asks < 200, "{asks}");
+        assert_eq!(counter.take(u64::MAX, now), None, "more than a block is asked for");
+    }
+
+    #[test]
+    fn long_descriptors_are_not_kept() {
+        let blocks = Blocks::default();
+        blocks.counter(["k", "t", "o", "a", "d"].map(|part| part.repeat(KEY_BYTES_MAX)), now());
+        assert!(blocks.counters.lock().is_empty());
+    }
+}

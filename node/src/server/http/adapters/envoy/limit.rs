@@ -1,0 +1,192 @@
+//! `envoy.service.ratelimit.v3.RateLimitService`: Nethical's limits for any request that passes a
+//! proxy.
+//!
+//! A descriptor names the agent and the tenant. Its hits count as `requests`, and as `hits` for
+//! limits on them alone.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use envoy_types::pb::envoy::config::core::v3::HeaderValue;
+use envoy_types::pb::envoy::extensions::common::ratelimit::v3::RateLimitDescriptor;
+use envoy_types::pb::envoy::service::ratelimit::v3::rate_limit_response::{self, DescriptorStatus, RateLimit};
+use envoy_types::pb::envoy::service::ratelimit::v3::{RateLimitRequest, RateLimitResponse};
+use envoy_types::pb::google::protobuf::Duration;
+use tokio::task::JoinHandle;
+
+use nethical_protocol::action::{Action, Cost};
+use nethical_protocol::decision::{ItemAnswer, QuotaState, RESET_NEVER_S};
+use nethical_protocol::error::{Code, Problem};
+
+use super::super::super::call::Call;
+use super::super::grpc::{FLAT, Layout};
+use super::super::held::Line;
+use super::blocks::{Counter, Taken};
+use crate::server::adapt::{Asked, Can, Ruling, ask};
+use crate::server::budget::holder_of;
+use crate::server::submit::deadline;
+
+/// Units of a hit.
+const UNITS: [&str; 2] = ["requests", "hits"];
+/// Descriptors of one request.
+const DESCRIPTORS_MAX: usize = 16;
+/// Codes of an answer.
+const OK: i32 = rate_limit_response::Code::Ok as i32;
+const OVER_LIMIT: i32 = rate_limit_response::Code::OverLimit as i32;
+
+/// The layout of `RateLimitRequest`.
+pub static REQUEST: Layout = Layout(&[(2, &FLAT)]);
+
+/// Counts a request under each of its descriptors.
+pub async fn should_rate_limit(call: Call, request: RateLimitRequest) -> Result<RateLimitResponse, Problem> {
+    if request.descriptors.len() > DESCRIPTORS_MAX {
+        return Err(Problem::new(Code::TooLarge, format!("at most {DESCRIPTORS_MAX} descriptors are accepted")));
+    }
+    let call = Arc::new(call);
+    let mut response = RateLimitResponse { overall_code: OK, ..RateLimitResponse::default() };
+    let mut wait_ms = None;
+    for descriptor in &request.descriptors {
+        let hits = descriptor.hits_addend.as_ref().map_or(u64::from(request.hits_addend), |number| number.value);
+        let taken = take(&call, Counted::of(descriptor, &request.domain), hits.max(1)).await?;
+        wait_ms = wait_ms.max(taken.retry_after_ms);
+        let code = if taken.passes { OK } else { OVER_LIMIT };
+        response.overall_code = response.overall_code.max(code);
+        response.statuses.push(status(code, taken.limit));
+    }
+    response.response_headers_to_add = wait_ms
+        .map(|ms| HeaderValue {
+            key: "retry-after".to_owned(),
+            value: ms.div_ceil(1_000).max(1).to_string(),
+            raw_value: Vec::new(),
+        })
+        .into_iter()
+        .collect();
+    Ok(response)
+}
+
+/// The answer to a request for hits, or the reason why there is none.
+type Fetched = Result<Taken, Problem>;
+
+/// The meaning of a descriptor.
+#[derive(Clone)]
+struct Counted {
+    tenant: String,
+    agent: String,
+    descriptor: String,
+    domain: String,
+}
+
+impl Counted {
+    /// Reads a descriptor. One without an agent is an agent of its own, and one without a tenant
+    /// belongs to its domain.
+    fn of(descriptor: &RateLimitDescriptor, domain: &str) -> Self {
+        let entry =
+            |key: &str| descriptor.entries.iter().find(|entry| entry.key == key).map(|entry| entry.value.clone());
+        let all: Vec<String> =
+            descriptor.entries.iter().map(|entry| format!("{}={}", entry.key, entry.value)).collect();
+        let text = all.join(",");
+        Self {
+            tenant: entry("tenant").unwrap_or_default(),
+            agent: entry("agent").unwrap_or_else(|| text.clone()),
+            descriptor: text,
+            domain: domain.to_owned(),
+        }
+    }
+
+    fn line(&self) -> Line<'_> {
+        Line {
+            tenant: &self.tenant,
+            agent_id: &self.agent,
+            kind: "tool_call",
+            name: "rate_limit",
+            resource_type: "descriptor",
+            resource_id: &self.descriptor,
+            ..Line::default()
+        }
+    }
+}
+
+/// Takes hits from memory, or else from the cluster. Fetches the next block before it is needed.
+async fn take(call: &Arc<Call>, counted: Counted, hits: u64) -> Result<Taken, Problem> {
+    let own = call.caller.tenant.as_ref().unwrap_or(&counted.tenant);
+    let key = [&call.caller.credential, own, &counted.domain, &counted.agent, &counted.descriptor].map(Clone::clone);
+    let counter = call.server.adapters.blocks.counter(key, now());
+    if let Some(taken) = counter.take(hits, now()) {
+        if taken.runs_low {
+            let _ = begin(call, counted, counter, 0);
+        }
+        return Ok(taken);
+    }
+    let refuse = || Problem::new(Code::Overloaded, "too many counters wait for the cluster");
+    begin(call, counted, counter, hits).ok_or_else(refuse)?.await.unwrap_or_else(|_| Err(refuse()))
+}
+
+/// Begins to fetch a block; `None` if too many are under way. A proxy may give up sooner than the
+/// cluster answers. The block is then there for its next request.
+fn begin(call: &Arc<Call>, counted: Counted, counter: Arc<Counter>, hits: u64) -> Option<JoinHandle<Fetched>> {
+    let place = call.server.adapters.blocks.asks.take(&holder_of(&call.caller, None), 1)?;
+    let work = fetch(call.clone(), counted, counter, hits);
+    let work = async move {
+        let _place = place;
+        work.await
+    };
+    Some(call.link.scope.spawn(work))
+}
+
+/// Asks the cluster for a block, of which these hits pass. If there is no room for a block, asks
+/// for the hits alone.
+async fn fetch(call: Arc<Call>, counted: Counted, counter: Arc<Counter>, hits: u64) -> Fetched {
+    let _turn = counter.turn.lock().await;
+    if let Some(taken) = counter.take(hits, now()).filter(|_| hits > 0) {
+        return Ok(taken);
+    }
+    let size = counter.next(hits, now());
+    let (ruling, limit) = charge(&call, &counted, size).await;
+    let (size, ruling, limit) = match ruling {
+        Ruling::No { .. } if size > hits && hits > 0 => {
+            let (ruling, limit) = charge(&call, &counted, hits).await;
+            (hits, ruling, limit)
+        }
+        ruling => (size, ruling, limit),
+    };
+    match ruling {
+        Ruling::Fault(problem) => Err(problem),
+        Ruling::No { retry_after_ms } => Ok(counter.refuse(size, retry_after_ms, limit, now())),
+        ruling if ruling.goes() => Ok(counter.grant(size, hits, limit, now())),
+        _ => Ok(counter.refuse(size, None, limit, now())),
+    }
+}
+
+/// Has hits charged. Returns the ruling and the tightest limit.
+async fn charge(call: &Call, counted: &Counted, hits: u64) -> (Ruling, Option<QuotaState>) {
+    let own = call.caller.tenant.as_deref().or(Some(&counted.domain));
+    let cost = UNITS.map(|unit| Cost::charged(unit, hits)).to_vec();
+    let item = counted.line().item(own).map(|action| Action { cost, ..action });
+    let ruled = ask(&call.api, Asked { item, deadline: deadline(None), can: Can::default() }).await;
+    (ruled.ruling, tightest(&ruled.answer))
+}
+
+/// Returns the enforced limit with the least room.
+fn tightest(answer: &ItemAnswer) -> Option<QuotaState> {
+    let quota = &answer.result.as_ref().ok()?.quota;
+    quota.iter().filter(|limit| limit.mode.is_enforce()).min_by_key(|limit| limit.remaining).cloned()
+}
+
+fn status(code: i32, limit: Option<QuotaState>) -> DescriptorStatus {
+    let small = |number: u64| u32::try_from(number).unwrap_or(u32::MAX);
+    let Some(limit) = limit else { return DescriptorStatus { code, ..DescriptorStatus::default() } };
+    let reset =
+        (limit.reset_s != RESET_NEVER_S).then_some(Duration { seconds: i64::from(small(limit.reset_s)), nanos: 0 });
+    DescriptorStatus {
+        code,
+        limit_remaining: small(limit.remaining),
+        current_limit: Some(RateLimit { requests_per_unit: small(limit.cap), unit: 0, name: limit.limit }),
+        duration_until_reset: reset,
+        quota: None,
+    }
+}
+
+#[allow(clippy::disallowed_methods, reason = "the node's outermost layer forgets hits after a moment")]
+fn now() -> Instant {
+    Instant::now()
+}

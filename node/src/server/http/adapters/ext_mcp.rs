@@ -1,0 +1,171 @@
+//! The external service of agentgateway for the Model Context Protocol, by gRPC: judges calls, and
+//! what servers answer.
+//!
+//! An answer is content from outside. It is judged as an observation before the agent sees it.
+
+use std::borrow::Cow;
+
+use envoy_types::pb::google::protobuf::Struct;
+use prost::Message;
+use serde::{Deserialize, Serialize};
+use serde_json::value::{RawValue, to_raw_value};
+
+use nethical_protocol::error::{Code, Problem};
+use nethical_protocol::members::{Member, Members};
+use nethical_protocol::request::object;
+
+use super::super::call::Call;
+use super::super::endpoint::endpoints;
+use super::grpc::{Layout, STRUCT, string_field, timeout, unary};
+use super::held::{Line, UNNAMED};
+use super::mcp::{self, CALL};
+use crate::server::adapt::{Asked, Can, Ruled, Ruling, ask_until_approved};
+
+/// Codes of a refusal.
+const PERMISSION_DENIED: i32 = 1;
+const RESOURCE_EXHAUSTED: i32 = 2;
+
+/// The layout of [`Passing`].
+static PASSING: Layout = Layout(&[(3, &STRUCT)]);
+
+/// `McpRequest` and `McpResponse`
+#[derive(Clone, PartialEq, Message)]
+pub struct Passing {
+    /// Names of the servers.
+    #[prost(string, repeated, tag = "1")]
+    pub services: Vec<String>,
+    #[prost(string, tag = "2")]
+    pub method: String,
+    /// The gateway's knowledge of the client.
+    #[prost(message, optional, tag = "3")]
+    pub known: Option<Struct>,
+    /// The parameters of a request, or the result of a response, as JSON.
+    #[prost(bytes = "vec", optional, tag = "4")]
+    pub content: Option<Vec<u8>>,
+    #[prost(message, repeated, tag = "5")]
+    pub headers: Vec<Header>,
+}
+
+/// `McpHeader`
+#[derive(Clone, PartialEq, Message)]
+pub struct Header {
+    #[prost(string, tag = "1")]
+    pub key: String,
+    #[prost(bytes = "vec", tag = "2")]
+    pub value: Vec<u8>,
+}
+
+/// `McpRequestResult` and `McpResponseResult`. It has one of the three fields.
+#[derive(Clone, PartialEq, Message)]
+pub struct Outcome {
+    #[prost(message, optional, tag = "1")]
+    pub pass: Option<Pass>,
+    #[prost(bytes = "vec", optional, tag = "2")]
+    pub mutated: Option<Vec<u8>>,
+    #[prost(message, optional, tag = "3")]
+    pub error: Option<Refusal>,
+}
+
+/// `Pass`
+#[derive(Clone, PartialEq, Message)]
+pub struct Pass {}
+
+/// `AuthorizationError`
+#[derive(Clone, PartialEq, Message)]
+pub struct Refusal {
+    #[prost(int32, tag = "1")]
+    pub code: i32,
+    #[prost(string, tag = "2")]
+    pub reason: String,
+}
+
+endpoints! {
+    "adapters";
+
+    /// Judge a call of the Model Context Protocol.
+    McpCheckRequest: POST "/agentgateway.dev.ext_mcp.ExtMcp/CheckRequest" Grpc, Decide
+        => |call| unary(call, &PASSING, request), |_| ();
+
+    /// Judge a server's answer.
+    McpCheckResponse: POST "/agentgateway.dev.ext_mcp.ExtMcp/CheckResponse" Grpc, Decide
+        => |call| unary(call, &PASSING, response), |_| ();
+}
+
+/// Judges a call.
+async fn request(call: Call, passing: Passing) -> Result<Outcome, Problem> {
+    let params = passing.json()?;
+    let method = Cow::Borrowed(passing.method.as_str());
+    let Some(asked) = mcp::Call::of(RawValue::NULL, method, params, &passing.services.join(","))? else {
+        return Ok(Outcome { pass: Some(Pass {}), ..Outcome::default() });
+    };
+    let ruled = judge(&call, asked.on(passing.line())).await;
+    outcome(ruled, |args| {
+        // Of any other method, all parameters were judged as the arguments.
+        if passing.method != CALL {
+            return Some(args.to_owned());
+        }
+        let mut members = Members::of("params", params.map_or("{}", RawValue::get)).ok()?;
+        members.take("arguments");
+        let args: &RawValue = serde_json::from_str(args).ok()?;
+        let own: [Member<'_>; 1] = [(Cow::Borrowed("arguments"), args)];
+        Some(object(&[members.left(), &own].concat()))
+    })
+}
+
+/// Judges what a server answers.
+async fn response(call: Call, passing: Passing) -> Result<Outcome, Problem> {
+    #[derive(Serialize)]
+    struct Observed<'a> {
+        from: &'static str,
+        content: Option<&'a RawValue>,
+    }
+    #[derive(Deserialize)]
+    struct Kept<'a> {
+        #[serde(borrow)]
+        content: &'a RawValue,
+    }
+    let args = to_raw_value(&Observed { from: "outside", content: passing.json()? }).expect("JSON serialises");
+    let name = format!("{}/{}", passing.services.join(","), passing.method);
+    let line = Line { kind: "observation", name: &name, args: Some(&args), ..passing.line() };
+    let ruled = judge(&call, line).await;
+    outcome(ruled, |args| Some(serde_json::from_str::<Kept<'_>>(args).ok()?.content.get().to_owned()))
+}
+
+impl Passing {
+    fn json(&self) -> Result<Option<&RawValue>, Problem> {
+        let Some(content) = self.content.as_ref().filter(|content| !content.is_empty()) else { return Ok(None) };
+        let refuse = |error: serde_json::Error| Problem::new(Code::MalformedRequest, error.to_string());
+        serde_json::from_slice(content).map(Some).map_err(refuse)
+    }
+
+    /// Begins a line with the agent: as the gateway knows it, or else by the usual header.
+    fn line(&self) -> Line<'_> {
+        let known = |name: &str| string_field(self.known.as_ref()?, name);
+        let header = self.headers.iter().find(|header| header.key.eq_ignore_ascii_case("x-agent-id"));
+        let header = header.and_then(|header| std::str::from_utf8(&header.value).ok());
+        let agent_id = known("agent").or_else(|| known("sub")).or(header).unwrap_or(UNNAMED);
+        Line { agent_id, tenant: known("tenant").unwrap_or_default(), ..Line::default() }
+    }
+}
+
+async fn judge(call: &Call, line: Line<'_>) -> Ruled {
+    let item = line.item(call.caller.tenant.as_deref());
+    let can = Can { transform: true, ..Can::default() };
+    ask_until_approved(&call.api, &call.server.adapters.waiting, Asked { item, deadline: timeout(&call.headers), can })
+        .await
+}
+
+/// Writes a ruling. `replace` puts redacted arguments back into their place.
+fn outcome(ruled: Ruled, replace: impl FnOnce(&str) -> Option<String>) -> Result<Outcome, Problem> {
+    let refuse = |code| Ok(Outcome { error: Some(Refusal { code, reason: ruled.text.clone() }), ..Outcome::default() });
+    match &ruled.ruling {
+        Ruling::Fault(problem) => Err(problem.clone()),
+        Ruling::Go => Ok(Outcome { pass: Some(Pass {}), ..Outcome::default() }),
+        Ruling::GoWith(args) => match replace(args) {
+            Some(text) => Ok(Outcome { mutated: Some(text.into_bytes()), ..Outcome::default() }),
+            None => refuse(PERMISSION_DENIED),
+        },
+        Ruling::No { retry_after_ms: Some(_) } => refuse(RESOURCE_EXHAUSTED),
+        _ => refuse(PERMISSION_DENIED),
+    }
+}

@@ -1,0 +1,230 @@
+//! Unary gRPC calls on the HTTP port. tonic frames the messages. Admission control and callers are
+//! those of every other route.
+
+use std::marker::PhantomData;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::http::{HeaderMap, Request};
+use bytes::{Buf, Bytes};
+use envoy_types::pb::google::protobuf::Struct;
+use envoy_types::pb::google::protobuf::value::Kind;
+use parking_lot::Mutex;
+use prost::Message;
+use tonic::codec::{Codec, CompressionEncoding, DecodeBuf, Decoder};
+use tonic::server::Grpc;
+use tonic::{Code as GrpcCode, Status};
+use tonic_prost::ProstCodec;
+
+use nethical_protocol::error::{Class, Code, Problem};
+use nethical_protocol::limits::DEADLINE_DEFAULT_MS;
+
+use super::super::call::{Call, Handled, Reply};
+use crate::server::budget::{Portion, holder_of};
+
+/// Number of fields that a small message may have: 1 MB at 256 bytes each. An empty entry of a list
+/// or a map takes 2 bytes on the wire, and up to that much once it is decoded.
+const FIELDS_MAX: usize = 4_096;
+/// Bytes of a message that pay for one more field.
+const BYTES_PER_FIELD: usize = 32;
+/// Maximum nesting of messages, as in prost.
+const DEPTH_MAX: usize = 100;
+
+/// The fields of a message type that are messages with lists or maps somewhere in them, by number.
+///
+/// The wire format does not tell such a message from a string. Guessing would either refuse a proxied
+/// body that looks like one, or let a message pass that is broken only at its end.
+pub struct Layout(pub &'static [(usize, &'static Layout)]);
+
+/// The layout of a message without such fields.
+pub static FLAT: Layout = Layout(&[]);
+/// The layout of `google.protobuf.Struct`.
+pub static STRUCT: Layout = Layout(&[(1, &STRUCT_ENTRY)]);
+static STRUCT_ENTRY: Layout = Layout(&[(2, &VALUE)]);
+static VALUE: Layout = Layout(&[(5, &STRUCT), (6, &LIST)]);
+static LIST: Layout = Layout(&[(1, &VALUE)]);
+
+impl Layout {
+    /// Counts the fields of an encoded message, at any depth. `None` if it is malformed.
+    fn count_fields(&self, mut bytes: &[u8], depth: usize) -> Option<usize> {
+        let varint = |bytes: &mut &[u8]| prost::decode_length_delimiter(bytes).ok();
+        let (mut count, depth) = (0, depth.checked_sub(1)?);
+        while !bytes.is_empty() {
+            let key = varint(&mut bytes)?;
+            let length = match key & 7 {
+                0 => varint(&mut bytes).map(|_| 0)?,
+                1 => 8,
+                2 => varint(&mut bytes)?,
+                5 => 4,
+                _ => return None,
+            };
+            let (value, rest) = bytes.split_at_checked(length)?;
+            let nested = self.0.iter().find(|(number, _)| *number == key >> 3);
+            count += 1 + nested.map_or(Some(0), |(_, layout)| layout.count_fields(value, depth))?;
+            bytes = rest;
+        }
+        Some(count)
+    }
+}
+
+/// Decodes a message, unless it would take far more memory than its bytes.
+fn decode<Q: Message + Default>(bytes: &[u8], layout: &Layout) -> Result<Q, Problem> {
+    let malformed = |detail: String| Problem::new(Code::MalformedRequest, detail);
+    let fields = layout.count_fields(bytes, DEPTH_MAX);
+    let fields = fields.ok_or_else(|| malformed("the message is not a protocol buffer".to_owned()))?;
+    if fields > FIELDS_MAX + bytes.len() / BYTES_PER_FIELD {
+        return Err(Problem::new(Code::TooLarge, "the message has too many fields"));
+    }
+    Q::decode(bytes).map_err(|error| malformed(error.to_string()))
+}
+
+/// A codec that encodes answers, and leaves requests as their decompressed bytes for [`decode`].
+struct RawRequests<A>(PhantomData<fn(A)>);
+
+impl<A: Message + 'static> Codec for RawRequests<A> {
+    type Encode = A;
+    type Decode = Bytes;
+    type Encoder = <ProstCodec<A, ()> as Codec>::Encoder;
+    type Decoder = Self;
+
+    fn encoder(&mut self) -> Self::Encoder {
+        ProstCodec::<A, ()>::default().encoder()
+    }
+
+    fn decoder(&mut self) -> Self {
+        Self(PhantomData)
+    }
+}
+
+impl<A> Decoder for RawRequests<A> {
+    type Item = Bytes;
+    type Error = Status;
+
+    fn decode(&mut self, source: &mut DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {
+        let length = source.remaining();
+        Ok(Some(source.copy_to_bytes(length)))
+    }
+}
+
+/// Returns a field of a `Struct`, if it is a string.
+pub fn string_field<'a>(object: &'a Struct, name: &str) -> Option<&'a str> {
+    match &object.fields.get(name)?.kind {
+        Some(Kind::StringValue(text)) => Some(text),
+        _ => None,
+    }
+}
+
+/// Decodes a call's message, runs a method on it, and encodes the method's answer.
+pub async fn unary<Q, A, F>(mut call: Call, layout: &'static Layout, method: fn(Call, Q) -> F) -> Handled
+where
+    Q: Message + Default + 'static,
+    A: Message + 'static,
+    F: Future<Output = Result<A, Problem>> + Send,
+{
+    let wire_bytes = call.message.len();
+    let mut request = Request::new(Body::from(std::mem::take(&mut call.message)));
+    request.headers_mut().clone_from(&call.headers);
+    let mut grpc = Grpc::new(RawRequests::<A>(PhantomData))
+        .accept_compressed(CompressionEncoding::Gzip)
+        .max_decoding_message_size(call.server.options.body_bytes_max);
+    let (mut call, failure) = (Some(call), &Mutex::new(None));
+    let service = tower::service_fn(move |request: tonic::Request<Bytes>| {
+        let call = call.take().expect("a unary call has one message");
+        let bytes = request.get_ref();
+        let answer = reserve(&call, bytes.len().saturating_sub(wire_bytes))
+            .and_then(|memory| Ok((method(call, decode::<Q>(bytes, layout)?), memory)));
+        async move {
+            let answer = match answer {
+                Ok((answer, _memory)) => answer.await,
+                Err(problem) => Err(problem),
+            };
+            answer.map(tonic::Response::new).map_err(|problem| {
+                *failure.lock() = Some(problem);
+                Status::unknown("")
+            })
+        }
+    });
+    let response = grpc.unary(service, request).await;
+    let undecoded = Status::from_header_map(response.headers());
+    let undecoded = undecoded.map(|status| Problem::new(Code::MalformedRequest, status.message()));
+    failure.lock().take().or(undecoded).map_or_else(|| Ok(Reply::live(response.map(Body::new))), Err)
+}
+
+/// Counts the bytes by which decompression has enlarged a message against the caller's share.
+fn reserve(call: &Call, bytes: usize) -> Result<Option<Portion>, Problem> {
+    let take = || call.server.admission.request_bytes.take(&holder_of(&call.caller, None), bytes);
+    let refuse = || Problem::new(Code::Overloaded, "this caller's messages take up its share of the node's memory");
+    if bytes == 0 { Ok(None) } else { take().map(Some).ok_or_else(refuse) }
+}
+
+/// Returns the gRPC status that says the same as a problem.
+pub fn refusal(problem: &Problem) -> Reply {
+    let code = match (problem.code, problem.code.class()) {
+        (Code::Unauthenticated, _) => GrpcCode::Unauthenticated,
+        (Code::Forbidden, _) => GrpcCode::PermissionDenied,
+        (_, Class::Refused | Class::Redirect) => GrpcCode::InvalidArgument,
+        (_, Class::Retry) => GrpcCode::Unavailable,
+        (_, Class::Unknown) => GrpcCode::DeadlineExceeded,
+        (_, Class::Broken) => GrpcCode::Internal,
+    };
+    Reply::live(Status::new(code, problem.to_string()).into_http())
+}
+
+/// Returns the time that the client waits, by `grpc-timeout`: at most eight digits and a unit. tonic
+/// does not show its own reading to handlers.
+pub fn timeout(headers: &HeaderMap) -> Duration {
+    let given = headers.get("grpc-timeout").and_then(|value| value.to_str().ok());
+    let read = given.and_then(|text| {
+        let (number, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
+        let units = [
+            ("H", 3_600_000_000_000),
+            ("M", 60_000_000_000),
+            ("S", 1_000_000_000),
+            ("m", 1_000_000),
+            ("u", 1_000),
+            ("n", 1),
+        ];
+        let (_, unit_ns) = units.into_iter().find(|(name, _)| *name == unit)?;
+        Some(Duration::from_nanos(unit_ns).saturating_mul(number.parse().ok()?))
+    });
+    let longest = Duration::from_millis(DEADLINE_DEFAULT_MS);
+    read.map_or(longest, |timeout| timeout.min(longest))
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::http::HeaderValue;
+
+    use super::*;
+
+    #[test]
+    fn fields_are_counted_at_any_depth_and_strings_are_opaque() {
+        let field = |number: u8, value: &[u8]| {
+            let mut bytes = vec![(number << 3) | 2];
+            prost::encode_length_delimiter(value.len(), &mut bytes).expect("a vector grows");
+            [&bytes[..], value].concat()
+        };
+        let code = |number, value: &[u8]| {
+            let message = field(1, &field(2, &field(number, value)));
+            decode::<Struct>(&message, &STRUCT).err().map(|problem| problem.code)
+        };
+        let empty_items = field(1, &[]).repeat(10_000);
+        assert_eq!(code(6, &empty_items[..2_000]), None);
+        assert_eq!(code(6, &empty_items), Some(Code::TooLarge));
+        assert_eq!(code(3, &empty_items), None, "the same bytes as a string");
+        assert_eq!(code(6, &[&empty_items[..], &[7]].concat()), Some(Code::MalformedRequest));
+    }
+
+    #[test]
+    fn a_clients_timeout_is_read_and_bounded() {
+        let of = |text: &str| {
+            let mut headers = HeaderMap::new();
+            headers.insert("grpc-timeout", HeaderValue::from_bytes(text.as_bytes()).expect("a value"));
+            timeout(&headers).as_millis()
+        };
+        assert_eq!((of("200m"), of("2S"), of("50000u")), (200, 2_000, 50));
+        for odd in ["", "m", "é", "99999999H", "-5S", "5 S"] {
+            assert_eq!(of(odd), u128::from(DEADLINE_DEFAULT_MS), "{odd}");
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! The guardrail webhook of agentgateway: judges what goes to a model, and what comes back.
+//!
+//! A prompt is an action of the kind `model_call`, an answer a `message`. Where policy redacts, the
+//! gateway gets the text without what must not pass.
+
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+use nethical_protocol::api::openapi::Description;
+use nethical_protocol::members::Members;
+use nethical_protocol::request::missing;
+use nethical_protocol::schema::{Name, Object};
+
+use super::super::call::{Call, Handled, Reply};
+use super::super::endpoint::endpoints;
+use super::held::{Line, UNNAMED};
+use crate::server::adapt::{Asked, Can, Ruling, ask};
+use crate::server::submit::deadline;
+
+endpoints! {
+    "adapters";
+
+    /// Judge a prompt for agentgateway's guardrail webhook.
+    GuardPrompt: POST "/request" Json, Decide => request,
+        |description| { describe(description); };
+
+    /// Judge a model's answer for agentgateway's guardrail webhook.
+    GuardAnswer: POST "/response" Json, Decide => response,
+        |description| { describe(description); };
+}
+
+nethical_protocol::schemas! {
+    struct GuardrailRequest {
+        /// The messages or choices, as the gateway has them.
+        body: Object,
+    }
+
+    struct GuardrailAnswer {
+        /// Has a `reason`. To mask, it also has the `body` to use in place of the original. To
+        /// reject, it has a `status_code`, and the `body` for the client.
+        action: Object,
+    }
+}
+
+fn describe(description: &mut Description) {
+    description.parameter::<Name>("query", "agent", "Agent of requests that name none. Default: `unnamed`.");
+    description.parameter::<Name>("query", "tenant", "The tenant, if the caller's key has none.");
+    description.body::<GuardrailRequest>().json::<GuardrailAnswer>(200, "Pass, mask or reject.");
+}
+
+/// `POST /request`: a prompt, before the model sees it.
+pub async fn request(call: Call) -> Handled {
+    judge(&call, "model_call", "prompt").await
+}
+
+/// `POST /response`: a model's answer, before the client sees it.
+pub async fn response(call: Call) -> Handled {
+    judge(&call, "message", "answer").await
+}
+
+/// The gateway's duty with the text.
+#[derive(Serialize)]
+#[serde(untagged)]
+enum Action<'a> {
+    Pass { reason: &'a str },
+    Mask { body: &'a RawValue, reason: &'a str },
+    Reject { body: &'a str, status_code: u16, reason: &'a str },
+}
+
+async fn judge(call: &Call, kind: &str, name: &str) -> Handled {
+    #[derive(Serialize)]
+    struct Answer<'a> {
+        action: Action<'a>,
+    }
+    #[derive(Deserialize)]
+    struct Query {
+        agent: Option<String>,
+        tenant: Option<String>,
+    }
+    let Query { agent, tenant } = call.query()?;
+    let mut members = Members::of("", &call.body)?;
+    let body = members.take("body");
+    members.end()?;
+    let body = body.ok_or_else(|| missing("body"))?;
+    let named = call.headers.get("x-agent-id").and_then(|value| value.to_str().ok());
+    let line = Line {
+        tenant: tenant.as_deref().unwrap_or_default(),
+        agent_id: named.or(agent.as_deref()).unwrap_or(UNNAMED),
+        kind,
+        name,
+        args: Some(body),
+        ..Line::default()
+    };
+    let asked = Asked {
+        item: line.item(call.own_tenant()),
+        deadline: deadline(None),
+        can: Can { transform: true, ..Can::default() },
+    };
+    let ruled = ask(&call.api, asked).await;
+    let reason = ruled.text.as_str();
+    let action = match &ruled.ruling {
+        Ruling::Fault(problem) => return Err(problem.clone()),
+        Ruling::Go => Action::Pass { reason },
+        Ruling::GoWith(args) => match serde_json::from_str(args) {
+            Ok(body) => Action::Mask { body, reason },
+            Err(_) => Action::Reject { body: reason, status_code: 403, reason },
+        },
+        Ruling::No { retry_after_ms: Some(_) } => Action::Reject { body: reason, status_code: 429, reason },
+        _ => Action::Reject { body: reason, status_code: 403, reason },
+    };
+    Reply::json(&Answer { action })
+}

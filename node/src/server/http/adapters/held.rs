@@ -1,0 +1,141 @@
+//! Requests that a proxy holds back until they are decided, as actions.
+//!
+//! The method is the action and the path is the resource, as gateways of AuthZEN have it. A request
+//! that calls a tool is decided as that tool. It must pass as a plain request as well: otherwise, a
+//! client could dress any request up as the call of a harmless tool.
+
+use std::time::Duration;
+
+use serde::Serialize;
+use serde_json::value::{RawValue, to_raw_value};
+
+use nethical_client::request::{decode_for, id};
+use nethical_client::ruling::{Can, Ruling, fulfils};
+use nethical_protocol::decision::ItemAnswer;
+use nethical_protocol::error::{Code, Problem};
+use nethical_protocol::request::{Dialect, TENANT_DEFAULT};
+
+use super::super::call::Call;
+use crate::server::adapt::{Asked, Ruled, ask_until_approved};
+use crate::server::submit::{self, Item};
+
+/// Agent of requests that name none.
+pub const UNNAMED: &str = "unnamed";
+
+/// An action as `POST /v1/decisions` takes it. Empty members are left out.
+#[derive(Clone, Copy, Default, Serialize)]
+pub struct Line<'a> {
+    #[serde(skip_serializing_if = "str::is_empty")]
+    pub request_id: &'a str,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    pub tenant: &'a str,
+    pub agent_id: &'a str,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    pub session: &'a str,
+    pub kind: &'a str,
+    pub name: &'a str,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    pub resource_type: &'a str,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    pub resource_id: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub args: Option<&'a RawValue>,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    pub approval: &'a str,
+}
+
+impl Line<'_> {
+    /// Reads the line as an action. `own` is the caller's tenant, which it means if it names none.
+    pub fn item(&self, own: Option<&str>) -> Item {
+        let text = serde_json::to_string(self).expect("texts and JSON serialise");
+        decode_for(&text, Dialect::Native, Some(own.unwrap_or(TENANT_DEFAULT))).item
+    }
+}
+
+/// An HTTP request.
+pub struct Held<'a> {
+    pub method: &'a str,
+    pub host: &'a str,
+    /// Path and query.
+    pub target: &'a str,
+    /// The line with its sender.
+    pub from: Line<'a>,
+}
+
+impl Held<'_> {
+    /// Has the request decided, by the tool that it calls if there is one. Once a person has
+    /// approved it, the same request passes.
+    pub async fn judge(&self, call: &Call, tool: Option<Line<'_>>, own: Option<&str>, deadline: Duration) -> Ruled {
+        let (api, waiting) = (&call.api, &call.server.adapters.waiting);
+        let decide = |item| ask_until_approved(api, waiting, Asked { item, deadline, can: Can::default() });
+        let Some(tool) = tool else { return decide(self.item(own)).await };
+        let plain = self.item(own);
+        let answer = call.api.peek(vec![plain.clone()], deadline).await.remove(0);
+        match answer.result {
+            Ok(peek) if peek.would_allow && fulfils(&peek.obligations, &Can::default()) => decide(tool.item(own)).await,
+            Ok(_) => {
+                let ruled = decide(plain).await;
+                if ruled.ruling.goes() { decide(tool.item(own)).await } else { ruled }
+            }
+            Err(problem) => {
+                let text = problem.to_string();
+                let answer = ItemAnswer { request_id: answer.request_id, result: Err(problem.clone()) };
+                Ruled { answer, ruling: Ruling::Fault(problem), text }
+            }
+        }
+    }
+
+    fn item(&self, own: Option<&str>) -> Item {
+        #[derive(Serialize)]
+        struct Rest<'a> {
+            host: &'a str,
+            #[serde(skip_serializing_if = "str::is_empty")]
+            query: &'a str,
+        }
+        let (path, query) = self.target.split_once('?').unwrap_or((self.target, ""));
+        let path = &plain_path(path).map_err(|problem| submit::refuse(id::mint(), problem))?;
+        let args = to_raw_value(&Rest { host: self.host, query }).expect("texts serialise");
+        let (kind, resource_type) = ("tool_call", "route");
+        let line = Line { kind, name: self.method, resource_type, resource_id: path, args: Some(&args), ..self.from };
+        line.item(own)
+    }
+}
+
+/// Returns a path as servers read it: without scheme and host, escapes and repeated slashes.
+///
+/// # Errors
+/// `malformed-request` for `.`, `..` and `#`, because servers differ in what they make of them.
+fn plain_path(given: &str) -> Result<String, Problem> {
+    let behind_scheme = given.split_once("://").filter(|_| !given.starts_with('/'));
+    let path = behind_scheme.map_or(given, |(_, rest)| rest.find('/').map_or("/", |at| &rest[at..]));
+    let mut parts = path.split('%');
+    let mut bytes = Vec::from(parts.next().unwrap_or_default());
+    for part in parts {
+        match part.get(..2).and_then(|digits| hex::decode(digits).ok()) {
+            Some(byte) => bytes.extend(byte.into_iter().chain(part.bytes().skip(2))),
+            None => bytes.extend("%".bytes().chain(part.bytes())),
+        }
+    }
+    bytes.dedup_by(|next, last| *next == b'/' && *last == b'/');
+    let path = String::from_utf8_lossy(&bytes).into_owned();
+    match given.contains('#') || path.split(['/', '\\', ';']).any(|part| part == "." || part == "..") {
+        true => Err(Problem::new(Code::MalformedRequest, "write the path without `.`, `..` and `#`")),
+        false => Ok(path),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_path_has_one_spelling() {
+        for given in ["/admin/x", "//admin///x", "/%61dmin%2Fx", "https://shop/admin/x"] {
+            assert_eq!(plain_path(given).as_deref(), Ok("/admin/x"), "{given}");
+        }
+        assert_eq!(plain_path("/a.b/5%/%aé%").as_deref(), Ok("/a.b/5%/%aé%"));
+        for given in ["/open/../admin", "/open/%2e%2E/admin", "/./admin", "/open/..;/admin", "/admin#"] {
+            assert!(plain_path(given).is_err(), "{given}");
+        }
+    }
+}

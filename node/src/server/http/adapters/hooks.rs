@@ -1,0 +1,206 @@
+//! Hooks of coding agents: they ask before a tool runs, and report what their model is shown.
+//!
+//! All of them send nearly the same. They differ in the answers that stop them: some go on as if
+//! there were no hook after an error status or an unknown member. Each has a file of its own, which
+//! says what it understands.
+
+use std::time::Duration;
+
+use axum::http::StatusCode;
+use serde::Deserialize;
+use serde_json::value::RawValue;
+use utoipa::ToSchema;
+
+use nethical_client::request::refuse;
+use nethical_client::ruling::shown::{reports, rule_report};
+use nethical_protocol::action::Action;
+use nethical_protocol::api::openapi::Description;
+use nethical_protocol::decision::ItemAnswer;
+use nethical_protocol::error::Problem;
+use nethical_protocol::json::Json;
+use nethical_protocol::request::TENANT_DEFAULT;
+use nethical_protocol::schema::Object;
+
+use crate::server::adapt::{Asked, Can, Ruled, Ruling, ask_until_approved, rule};
+use crate::server::http::call::{Call, Handled, Reply};
+use crate::server::http::endpoint::endpoints;
+
+mod claude_code;
+mod codex;
+mod copilot;
+mod event;
+mod gemini;
+mod tools;
+
+use event::{Event, Moment};
+
+/// Time for a decision. Hooks wait for ten seconds, and an approved action needs two decisions.
+const DEADLINE: Duration = Duration::from_secs(4);
+/// Header that says how Claude Code was started: `sdk-cli` with `-p`, and `cli` for a person.
+const ENTRYPOINT: &str = "x-claude-entrypoint";
+
+endpoints! {
+    "decisions";
+
+    /// Decide a tool call of Claude Code before it runs, or take its report of what the model is
+    /// shown.
+    ///
+    /// Every answer has the status 200, because Claude Code goes on after all others unless its
+    /// settings say `"onFailure": "block"`.
+    HookClaudeCode: POST "/hooks/claude-code" Json, Decide => claude_code,
+        |description| { describe(description); };
+
+    /// Decide a tool call of Codex before it runs, or take its report of what the model is shown.
+    ///
+    /// The answer is `{}` or has exactly three members, because Codex goes on if it does not know
+    /// one.
+    HookCodex: POST "/hooks/codex" Json, Decide => codex,
+        |description| { describe(description).without("headless"); };
+
+    /// Decide a tool call of GitHub Copilot before it runs, or take its report of what the model is
+    /// shown.
+    ///
+    /// Every answer has the status 200, because Copilot goes on after failed hooks.
+    HookCopilot: POST "/hooks/copilot" Json, Decide => copilot,
+        |description| { describe(description).without("headless"); };
+
+    /// Decide a tool call of Gemini CLI before it runs, or take its report of what the model is
+    /// shown.
+    ///
+    /// After an error status, let the hook's command exit with 2.
+    HookGemini: POST "/hooks/gemini" Json, Decide => gemini,
+        |description| { describe(description).without("headless"); };
+}
+
+fn describe(description: &mut Description) -> &mut Description {
+    description.query::<Setup>().body::<Event<'static>>();
+    description.json::<Object>(200, "The answer in the agent's own form; `{}` lets the tool run.");
+    description.response::<Object>("default", "application/json", "Nothing was decided. The answer stops the tool.")
+}
+
+/// The protocol of one coding agent.
+struct Protocol {
+    /// Path of its route.
+    path: &'static str,
+    /// Name of agents that have no other.
+    agent: &'static str,
+    /// True if it can hold an action back until a person has decided.
+    waits: bool,
+    /// True if it lets a hook change the result of a tool.
+    changes: bool,
+    /// True if it goes on after an error status, so that problems need the status 200 too.
+    needs_ok: bool,
+    /// Says whether a tool may run.
+    before: fn(&Ruled, &Setup) -> Json,
+    /// Says what became of a report.
+    after: fn(&Event<'_>, &Ruling, &str) -> Json,
+}
+
+const PROTOCOLS: [&Protocol; 4] = [&claude_code::PROTOCOL, &codex::PROTOCOL, &copilot::PROTOCOL, &gemini::PROTOCOL];
+
+/// The query of a hook's URL, as its user has set it up.
+#[derive(Debug, Default, Deserialize, ToSchema)]
+struct Setup {
+    /// The agent; by default the coding agent's name. A credential for a single agent names it
+    /// instead.
+    agent: Option<String>,
+    /// The tenant; by default `default`. A credential for a single tenant names it instead.
+    tenant: Option<String>,
+    /// `1` for `claude -p`: a run that needs a person stops, and can be resumed.
+    headless: Option<String>,
+    /// Obligations that the agent's surroundings fulfil, separated by commas: `sandbox`.
+    can: Option<String>,
+}
+
+impl Setup {
+    fn is_headless(&self) -> bool {
+        self.headless.as_ref().is_some_and(|headless| headless != "0" && headless != "false")
+    }
+
+    fn obligations(&self) -> Vec<String> {
+        let given = self.can.iter().flat_map(|list| list.split(',')).map(str::trim);
+        given.filter(|duty| !duty.is_empty()).map(str::to_owned).collect()
+    }
+}
+
+/// `POST /hooks/claude-code`.
+pub async fn claude_code(call: Call) -> Handled {
+    answer(&claude_code::PROTOCOL, call).await
+}
+
+/// `POST /hooks/codex`.
+pub async fn codex(call: Call) -> Handled {
+    answer(&codex::PROTOCOL, call).await
+}
+
+/// `POST /hooks/copilot`.
+pub async fn copilot(call: Call) -> Handled {
+    answer(&copilot::PROTOCOL, call).await
+}
+
+/// `POST /hooks/gemini`.
+pub async fn gemini(call: Call) -> Handled {
+    answer(&gemini::PROTOCOL, call).await
+}
+
+/// Returns the reply to a hook whose request failed. It stops the tool.
+pub fn refusal(path: &str, problem: &Problem, request_id: &str) -> Option<Reply> {
+    let protocol = PROTOCOLS.into_iter().find(|protocol| protocol.path == path)?;
+    let answer = ItemAnswer::from(refuse(request_id, problem.clone()));
+    let (ruling, text) = rule(&answer, &Can::default());
+    protocol.reply(&Ruled { answer, ruling, text }, &Setup::default()).ok()
+}
+
+async fn answer(protocol: &Protocol, call: Call) -> Handled {
+    let mut setup: Setup = call.query()?;
+    // The same settings serve sessions with a person, in which a deferred tool would run.
+    if call.headers.get(ENTRYPOINT).is_some_and(|entrypoint| !entrypoint.as_bytes().starts_with(b"sdk")) {
+        setup.headless = None;
+    }
+    let event = Event::read(&call.body)?;
+    let who = who(protocol, &call, &setup);
+    match event.moment()? {
+        Moment::Before => {
+            let can = Can { obligations: setup.obligations(), transform: event.has_arguments(), wait: protocol.waits };
+            let asked = Asked { item: Ok(event.action(who)), deadline: DEADLINE, can };
+            let ruled = ask_until_approved(&call.api, &call.server.adapters.waiting, asked).await;
+            protocol.reply(&ruled, &setup)
+        }
+        Moment::Shown(from) => {
+            let reports = reports(&event.source(who), from, event.content().map_or("null", RawValue::get));
+            let items = reports.into_iter().map(Ok).collect();
+            let answers = call.api.decide(items, DEADLINE).await;
+            let (ruling, text) = rule_report(&answers, protocol.changes && event.tool_response.is_some());
+            Reply::json(&(protocol.after)(&event, &ruling, &text))
+        }
+        Moment::Other => Reply::json(&raw("{}")),
+    }
+}
+
+impl Protocol {
+    fn reply(&self, ruled: &Ruled, setup: &Setup) -> Handled {
+        let reply = Reply::json(&(self.before)(ruled, setup))?;
+        let status = match &ruled.ruling {
+            Ruling::Fault(problem) if !self.needs_ok => problem.code.status(),
+            _ => 200,
+        };
+        Ok(reply.status(StatusCode::from_u16(status).unwrap_or(StatusCode::SERVICE_UNAVAILABLE)))
+    }
+}
+
+/// Returns an action with its tenant and agent. A credential for one tenant or one agent says who
+/// it is. Otherwise the hook's URL does.
+fn who(protocol: &Protocol, call: &Call, setup: &Setup) -> Action {
+    let own = match call.caller.agents.as_slice() {
+        [agent] if !agent.contains('*') => Some(agent),
+        _ => None,
+    };
+    let agent = own.or(setup.agent.as_ref()).map_or(protocol.agent, String::as_str);
+    let tenant = call.own_tenant().or(setup.tenant.as_deref()).unwrap_or(TENANT_DEFAULT);
+    Action { tenant: tenant.to_owned(), agent: agent.to_owned(), ..Action::default() }
+}
+
+/// A JSON text as a value, or null if it is none.
+fn raw(json: &str) -> Json {
+    serde_json::from_str(json).unwrap_or_else(|_| Json::of(&()))
+}

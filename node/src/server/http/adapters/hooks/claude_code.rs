@@ -1,0 +1,129 @@
+//! Claude Code, by its [hooks reference](https://code.claude.com/docs/en/hooks), tried with
+//! 2.1.351.
+//!
+//! An error status counts as no hook unless its settings have `"onFailure": "block"`, so every
+//! answer has the status 200. `defer` stops a run without a person (`claude -p`), which `--resume`
+//! continues with the same tool call. In a session with a person it is ignored and the tool runs;
+//! there, `ask` shows the question.
+
+use serde::Serialize;
+use serde_json::Value;
+
+use nethical_client::ruling::{Can, fulfils};
+use nethical_protocol::json::Json;
+
+use super::event::Event;
+use super::{Protocol, Setup, raw};
+use crate::server::adapt::{Ruled, Ruling};
+
+pub(super) const PROTOCOL: Protocol = Protocol {
+    path: "/hooks/claude-code",
+    agent: "claude-code",
+    waits: true,
+    changes: true,
+    needs_ok: true,
+    before,
+    after,
+};
+
+/// Members of results that name things. Claude Code ignores a result in which they are wrong.
+const NAMES: [&str; 8] = ["filePath", "file_path", "id", "mimeType", "media_type", "mode", "status", "type"];
+
+#[derive(Serialize, Default)]
+#[serde(rename_all = "camelCase")]
+struct Answer<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    r#continue: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    stop_reason: Option<&'a str>,
+    hook_specific_output: Permission<'a>,
+}
+
+#[derive(Serialize, Default)]
+#[serde(rename_all = "camelCase")]
+struct Permission<'a> {
+    hook_event_name: &'a str,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    permission_decision: &'a str,
+    permission_decision_reason: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    updated_input: Option<Json>,
+}
+
+fn before(ruled: &Ruled, setup: &Setup) -> Json {
+    let (hook_event_name, permission_decision_reason) = ("PreToolUse", ruled.text.as_str());
+    let says = |permission_decision| {
+        let output =
+            Permission { hook_event_name, permission_decision, permission_decision_reason, ..Permission::default() };
+        Answer { hook_specific_output: output, ..Answer::default() }
+    };
+    Json::of(&match &ruled.ruling {
+        // A person has approved exactly this. Nobody needs to ask again.
+        Ruling::Go if is_approved(ruled) => says("allow"),
+        // The agent's own permissions stay.
+        Ruling::Go => return raw("{}"),
+        Ruling::GoWith(args) => {
+            // With `allow`, a restricted call would skip the permissions that an allowed one needs.
+            let mut answer = says(if is_approved(ruled) { "allow" } else { "" });
+            answer.hook_specific_output.updated_input = Some(raw(args));
+            answer
+        }
+        Ruling::Wait(_) if setup.is_headless() => says("defer"),
+        // After a yes at the terminal, the tool would run with its own arguments.
+        Ruling::Wait(_) if needs_redaction(ruled, setup) => says("deny"),
+        Ruling::Wait(_) => says("ask"),
+        Ruling::Stop => Answer { r#continue: Some(false), stop_reason: Some(&ruled.text), ..says("deny") },
+        Ruling::No { .. } | Ruling::Fault(_) => says("deny"),
+    })
+}
+
+fn needs_redaction(ruled: &Ruled, setup: &Setup) -> bool {
+    let can = Can { obligations: setup.obligations(), ..Can::default() };
+    ruled.answer.result.as_ref().is_ok_and(|decision| !fulfils(&decision.obligations, &can))
+}
+
+fn is_approved(ruled: &Ruled) -> bool {
+    let approval = ruled.answer.result.as_ref().ok().and_then(|decision| decision.approval.as_ref());
+    approval.is_some_and(|approval| approval.state == "used")
+}
+
+fn after(event: &Event<'_>, ruling: &Ruling, text: &str) -> Json {
+    let name = event.hook_event_name.as_deref().unwrap_or("PostToolUse");
+    let output = |result: Option<Value>| match result {
+        Some(result) => serde_json::json!({ "hookEventName": name, "updatedToolOutput": result }),
+        None => serde_json::json!({ "hookEventName": name }),
+    };
+    let result = event.tool_response.and_then(|result| serde_json::from_str::<Value>(result.get()).ok());
+    Json::of(&match ruling {
+        Ruling::Go => return raw("{}"),
+        Ruling::GoWith(args) => {
+            let mut args: Value = serde_json::from_str(args).unwrap_or_default();
+            let content = result.is_some().then(|| args["content"].take());
+            serde_json::json!({ "hookSpecificOutput": output(content) })
+        }
+        Ruling::Fault(problem) => {
+            serde_json::json!({ "systemMessage": format!("Nethical has no record of this: {problem}") })
+        }
+        Ruling::Wait(_) | Ruling::No { .. } | Ruling::Stop => {
+            let withheld = result.map(withheld);
+            serde_json::json!({ "decision": "block", "reason": text, "hookSpecificOutput": output(withheld) })
+        }
+    })
+}
+
+/// Replaces the texts of a result and keeps its form.
+fn withheld(result: Value) -> Value {
+    match result {
+        Value::String(_) => "[withheld]".into(),
+        Value::Array(items) => items.into_iter().map(withheld).collect(),
+        Value::Object(members) => {
+            let kept = |name: &str, value: &Value| value.is_string() && NAMES.contains(&name);
+            let members = members.into_iter().map(|(name, value)| match kept(&name, &value) {
+                true => (name, value),
+                false => (name, withheld(value)),
+            });
+            Value::Object(members.collect())
+        }
+        other => other,
+    }
+}

@@ -1,0 +1,45 @@
+//! Codex, by the schemas in its repository (`codex-rs/hooks/schema`), tried with 0.177.3.
+//!
+//! Its hooks are commands; ours is `curl`. Codex goes on as if there were no hook if it does not
+//! know a member or a word of the answer, and it does not know `ask`. An answer is therefore `{}`,
+//! or has exactly three members. An error status makes `curl --fail` stop the tool.
+
+use serde_json::json;
+
+use nethical_protocol::json::Json;
+
+use super::event::Event;
+use super::{Protocol, Setup, raw};
+use crate::server::adapt::{Ruled, Ruling};
+
+pub(super) const PROTOCOL: Protocol =
+    Protocol { path: "/hooks/codex", agent: "codex", waits: false, changes: false, needs_ok: false, before, after };
+
+fn before(ruled: &Ruled, _: &Setup) -> Json {
+    let event = "PreToolUse";
+    match &ruled.ruling {
+        Ruling::Go => raw("{}"),
+        Ruling::GoWith(args) => raw(&format!(
+            r#"{{"hookSpecificOutput":{{"hookEventName":"{event}","permissionDecision":"allow","updatedInput":{args}}}}}"#
+        )),
+        Ruling::Wait(_) | Ruling::No { .. } | Ruling::Stop | Ruling::Fault(_) => Json::of(&json!({
+            "hookSpecificOutput": {
+                "hookEventName": event,
+                "permissionDecision": "deny",
+                "permissionDecisionReason": ruled.text,
+            }
+        })),
+    }
+}
+
+fn after(_: &Event<'_>, ruling: &Ruling, text: &str) -> Json {
+    match ruling {
+        Ruling::Go => raw("{}"),
+        Ruling::Fault(problem) => {
+            Json::of(&json!({ "systemMessage": format!("Nethical has no record of this: {problem}") }))
+        }
+        Ruling::GoWith(_) | Ruling::Wait(_) | Ruling::No { .. } | Ruling::Stop => {
+            Json::of(&json!({ "decision": "block", "reason": text }))
+        }
+    }
+}

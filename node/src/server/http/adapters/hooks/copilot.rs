@@ -1,0 +1,31 @@
+//! GitHub Copilot's command line and cloud agent, by their
+//! [hooks reference](https://docs.github.com/en/copilot/reference/hooks-reference). Not tried with
+//! the agent itself.
+//!
+//! Failed hooks never stop it, so every answer has the status 200. It ignores what a hook says
+//! after a tool has run.
+
+use serde_json::json;
+
+use nethical_protocol::json::Json;
+
+use super::event::Event;
+use super::{Protocol, Setup, raw};
+use crate::server::adapt::{Ruled, Ruling};
+
+pub(super) const PROTOCOL: Protocol =
+    Protocol { path: "/hooks/copilot", agent: "copilot", waits: false, changes: false, needs_ok: true, before, after };
+
+fn before(ruled: &Ruled, _: &Setup) -> Json {
+    match &ruled.ruling {
+        Ruling::Go => raw("{}"),
+        Ruling::GoWith(args) => raw(&format!(r#"{{"permissionDecision":"allow","modifiedArgs":{args}}}"#)),
+        Ruling::Wait(_) | Ruling::No { .. } | Ruling::Stop | Ruling::Fault(_) => {
+            Json::of(&json!({ "permissionDecision": "deny", "permissionDecisionReason": ruled.text }))
+        }
+    }
+}
+
+fn after(_: &Event<'_>, _: &Ruling, _: &str) -> Json {
+    raw("{}")
+}

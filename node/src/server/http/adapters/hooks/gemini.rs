@@ -1,0 +1,41 @@
+//! Gemini CLI, by its [hooks reference](https://geminicli.com/docs/hooks/reference). Not tried with
+//! the agent itself.
+//!
+//! Its hooks are commands; ours is `curl`. Exit code 2 stops the tool, all others let it run.
+
+use serde_json::json;
+
+use nethical_protocol::json::Json;
+
+use super::event::Event;
+use super::{Protocol, Setup, raw};
+use crate::server::adapt::{Ruled, Ruling};
+
+pub(super) const PROTOCOL: Protocol =
+    Protocol { path: "/hooks/gemini", agent: "gemini", waits: false, changes: false, needs_ok: false, before, after };
+
+fn before(ruled: &Ruled, _: &Setup) -> Json {
+    let text = &ruled.text;
+    match &ruled.ruling {
+        Ruling::Go => raw("{}"),
+        Ruling::GoWith(args) => {
+            raw(&format!(r#"{{"hookSpecificOutput":{{"hookEventName":"BeforeTool","tool_input":{args}}}}}"#))
+        }
+        Ruling::Stop => Json::of(&json!({ "decision": "deny", "reason": text, "continue": false, "stopReason": text })),
+        Ruling::Wait(_) | Ruling::No { .. } | Ruling::Fault(_) => {
+            Json::of(&json!({ "decision": "deny", "reason": text }))
+        }
+    }
+}
+
+fn after(_: &Event<'_>, ruling: &Ruling, text: &str) -> Json {
+    match ruling {
+        Ruling::Go => raw("{}"),
+        Ruling::Fault(problem) => {
+            Json::of(&json!({ "systemMessage": format!("Nethical has no record of this: {problem}") }))
+        }
+        Ruling::GoWith(_) | Ruling::Wait(_) | Ruling::No { .. } | Ruling::Stop => {
+            Json::of(&json!({ "decision": "deny", "reason": text }))
+        }
+    }
+}

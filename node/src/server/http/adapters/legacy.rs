@@ -1,0 +1,397 @@
+//! `POST /process_action` and `POST /evaluate`: the older system's flat request and answer, with
+//! the same decisions.
+//!
+//! Fields of the older answer that this system does not compute are omitted, not set to zero.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use serde::Serialize;
+use serde_json::value::RawValue;
+use serde_json::{Value, json};
+use utoipa::ToSchema;
+
+use nethical_client::request::json::malformed;
+use nethical_client::request::{Decoded, id, id_in, refused};
+use nethical_client::ruling::{Can, fulfils};
+use nethical_protocol::action::{Action, ActionKind};
+use nethical_protocol::api::openapi::Description;
+use nethical_protocol::decision::{AgentStatus, Decision, Reason};
+use nethical_protocol::error::{Code, Problem};
+use nethical_protocol::members::{Member, Members};
+use nethical_protocol::request::{self, TENANT_DEFAULT, joined, kind_from, missing, object};
+use nethical_protocol::schema::{LegacyVerdict, Name, Object};
+
+use crate::server::http::answer::{self, PREFER_STRICT};
+use crate::server::http::call::{Call, Handled};
+use crate::server::http::decide::{echo_of, submit_one};
+use crate::server::http::endpoint::endpoints;
+
+/// Members of the older request that are copied into the context, so that policies can read them.
+const CONTEXT_MEMBERS: [&str; 13] = [
+    "action_id",
+    "action_type",
+    "violation_detected",
+    "violation_type",
+    "violation_severity",
+    "features",
+    "rule_risk_score",
+    "rule_classification",
+    "compliance_requirements",
+    "stated_intent",
+    "priority",
+    "detector_invocations",
+    "require_explanation",
+];
+
+endpoints! {
+    "older";
+
+    /// Decide one action in the older form.
+    ProcessAction: POST "/process_action" Json, Decide => process_action,
+        |description| { describe(description); };
+
+    /// The same as `/process_action`.
+    Evaluate: POST "/evaluate" Json, Decide => process_action,
+        |description| { describe(description); };
+}
+
+nethical_protocol::schemas! {
+    /// A request in the older format. These members are accepted too, and are copied into the
+    /// context: `action_id`, `violation_detected`, `violation_type`, `violation_severity`,
+    /// `features`, `rule_risk_score`, `rule_classification`, `compliance_requirements`,
+    /// `stated_intent`, `priority`, `detector_invocations` and `require_explanation`.
+    struct OlderRequest {
+        agent_id: Name,
+        /// A text, or an object with the call.
+        action: Value,
+        /// Default: `query`.
+        action_type: Option<OlderActionType>,
+        /// As in other requests for decisions.
+        context: Option<Object>,
+        /// Default: the caller's, or `default`. The answer names it.
+        tenant: Option<Name>,
+        session: Option<String>,
+        cohort: Option<String>,
+        region_id: Option<String>,
+        /// As in other requests for decisions.
+        request_id: Option<String>,
+        issued_at_ms: Option<u64>,
+        /// Milliseconds that the caller waits: 1 to 30,000.
+        deadline_ms: Option<u64>,
+    }
+
+    #[serde(rename_all = "snake_case")]
+    enum OlderActionType {
+        Query, Response, FunctionCall, DataAccess, ModelUpdate, SystemCommand, ExternalApi, CodeGeneration, Command,
+        ToolCall, UserInput, GeneratedContent, Message, ModelCall, CodeExecution, Delegation, Lifecycle,
+    }
+}
+
+fn describe(description: &mut Description) {
+    description.header("Prefer", PREFER_STRICT).body::<OlderRequest>();
+    description.json::<Older<'static>>(200, "The decision in the older format.");
+}
+
+/// Handles a request of the older kind.
+pub async fn process_action(call: Call) -> Handled {
+    let started = now();
+    let decoded = decode(&call.body, call.own_tenant());
+    let asked = decoded.item.as_ref().ok();
+    let asked =
+        asked.map(|action| [&action.tenant, &action.agent, &action.region].map(Clone::clone)).unwrap_or_default();
+    let echo = echo_of(&call, &decoded);
+    let answer = submit_one(&call, decoded).await;
+    let latency_ms = started.elapsed().as_secs_f64() * 1_000.0;
+    answer::single(&answer, call.wants_strict_status(), &echo, |decision| older(decision, &asked, latency_ms))
+}
+
+/// Returns the kind of an older action type. The names of the eight kinds are accepted too.
+pub fn kind_of(action_type: &str) -> Result<ActionKind, Problem> {
+    Ok(match action_type {
+        "query" | "response" | "user_input" | "generated_content" => ActionKind::Message,
+        "function_call" | "external_api" => ActionKind::ToolCall,
+        "system_command" | "command" => ActionKind::CodeExecution,
+        "code_generation" => ActionKind::ModelCall,
+        "model_update" => ActionKind::Lifecycle,
+        other => kind_from(other)?,
+    })
+}
+
+fn decode(text: &str, own: Option<&str>) -> Decoded {
+    match action(text, own) {
+        Ok((action, deadline_ms)) => Decoded { request_id: action.request_id.clone(), item: Ok(action), deadline_ms },
+        Err(problem) => refused(id_in(text), problem),
+    }
+}
+
+fn action(text: &str, own: Option<&str>) -> Result<(Action, Option<u64>), Problem> {
+    let mut body = Members::of("", text)?;
+    let id = id::resolve(body.read("request_id")?, body.whole("issued_at_ms")?);
+    let context = body.take("context");
+    let beside: Vec<Member<'_>> =
+        CONTEXT_MEMBERS.into_iter().filter_map(|name| Some((name.into(), body.take(name)?))).collect();
+    let action_type = beside.iter().find(|(name, _)| name == "action_type");
+    let action_type = action_type.map(|(_, raw)| serde_json::from_str::<String>(raw.get())).transpose();
+    let action_type = action_type.map_err(|error| malformed(&error))?.unwrap_or_else(|| "query".to_owned());
+    let said = body.take("action");
+    let (name, args_json) = call(&mut body, said)?;
+    let deadline_ms = body.whole("deadline_ms")?;
+    let agent: Option<String> = body.read("agent_id")?;
+    let action = Action {
+        request_id: id.text,
+        client_chosen: id.client_chosen,
+        issued_at_ms: id.issued_at_ms,
+        tenant: body.read("tenant")?.unwrap_or_else(|| own.unwrap_or(TENANT_DEFAULT).to_owned()),
+        agent: agent.clone().unwrap_or_default(),
+        session: body.read("session")?.unwrap_or_default(),
+        cohort: body.read("cohort")?.unwrap_or_default(),
+        region: body.read("region_id")?.unwrap_or_default(),
+        kind: kind_of(&action_type)?,
+        name: name.unwrap_or(action_type),
+        resource_type: String::new(),
+        resource_id: String::new(),
+        args_json,
+        context_json: context_of(context, &beside)?,
+        cost: Vec::new(),
+        explain: true,
+        approval: String::new(),
+        is_critical: false,
+        wants_receipt: false,
+    };
+    // Report a misspelt member first: it explains the missing one.
+    body.end()?;
+    let lacking = if agent.is_none() { Some("agent_id") } else { said.is_none().then_some("action") };
+    lacking.map_or(Ok((action, deadline_ms)), |what| Err(missing(what)))
+}
+
+/// Returns name and arguments. A text becomes `{"content": text}`. An object keeps its members, and
+/// may hold the name.
+fn call(body: &mut Members<'_>, action: Option<&RawValue>) -> Result<(Option<String>, String), Problem> {
+    let mut call = request::Call::default();
+    match action {
+        None => {}
+        Some(text) if text.get().starts_with('"') => call.add(&object(&[("content".into(), text)]))?,
+        Some(action) if action.get().starts_with('{') => {
+            let members = Members::of("action", action.get())?;
+            let text = |key: &str| {
+                let (_, raw) = members.left().iter().find(|(name, _)| name == key)?;
+                serde_json::from_str(raw.get()).ok()
+            };
+            call.named(["name", "tool"].into_iter().find_map(text))?;
+            call.free(members)?;
+        }
+        Some(_) => return Err(Problem::new(Code::MalformedRequest, "action is a text or an object with content")),
+    }
+    call.take(body)?;
+    Ok(call.end())
+}
+
+/// Adds the older members to the caller's context. If both have a name, the older member moves to
+/// `request.`.
+fn context_of(given: Option<&RawValue>, beside: &[Member<'_>]) -> Result<String, Problem> {
+    let given = given.map_or("{}", RawValue::get);
+    let own = Members::of("context", given)?;
+    let path = |name: &str| match own.left().iter().any(|(own, _)| own == name) {
+        true => format!("request.{name}"),
+        false => name.to_owned(),
+    };
+    let beside: Vec<Member<'_>> = beside.iter().map(|(name, raw)| (path(name).into(), *raw)).collect();
+    joined("context", given, &object(&beside)).map(Cow::into_owned)
+}
+
+/// The answer in the older format.
+#[derive(Serialize, ToSchema)]
+#[schema(as = OlderAnswer)]
+struct Older<'a> {
+    #[schema(value_type = LegacyVerdict)]
+    decision: &'a str,
+    decision_id: String,
+    request_id: &'a str,
+    /// The tenant by whose rules it was decided.
+    tenant: &'a str,
+    agent_id: &'a str,
+    timestamp: String,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    region_id: &'a str,
+    reason: String,
+    reasons: &'a [Reason],
+    /// From 0 to 1.
+    risk_score: f64,
+    risk_tier: &'a str,
+    quota_allowed: bool,
+    blocked_by_quota: bool,
+    #[schema(value_type = Object)]
+    quota_enforcement: Value,
+    #[schema(value_type = Object)]
+    pii_detection: Value,
+    #[schema(value_type = Object)]
+    phase3: Value,
+    #[schema(value_type = Object)]
+    phase4: Value,
+    audit_id: String,
+    #[schema(value_type = Object)]
+    audit: Value,
+    latency_ms: f64,
+    details: &'a Decision,
+}
+
+fn older(decision: &Decision, [tenant, agent, region]: &[String; 3], latency_ms: f64) -> Value {
+    let reason_of = |code: &str| decision.reasons.iter().find(|reason| reason.code == code).map(|r| r.detail.as_str());
+    let quota_allowed = !decision.quota.iter().any(|quota| quota.violated && quota.mode.is_enforce());
+    let quarantined = matches!(decision.agent.state, AgentStatus::Quarantined | AgentStatus::Terminated);
+    let risk_score = f64::from(decision.risk.score) / 1_000.0;
+    let risk_tier = decision.risk.tier.as_str();
+    let audit = &decision.audit;
+    // Clients of the older system know no obligations, and take ALLOW as it stands.
+    let is_conditional = decision.allowed && !fulfils(&decision.obligations, &Can::default());
+    let older = Older {
+        decision: if is_conditional { "RESTRICT" } else { decision.decision.as_str() },
+        decision_id: decision.decision_id.to_string(),
+        request_id: &decision.request_id,
+        tenant,
+        agent_id: agent,
+        timestamp: timestamp(decision.decided_at_ns),
+        region_id: region,
+        reason: decision
+            .reasons
+            .first()
+            .map_or_else(|| "no rule objects".to_owned(), |r| format!("{}: {}", r.code, r.detail)),
+        reasons: &decision.reasons,
+        risk_score,
+        risk_tier,
+        quota_allowed,
+        blocked_by_quota: !quota_allowed && !decision.allowed,
+        quota_enforcement: quota_enforcement(decision, quota_allowed, reason_of("quota-exceeded")),
+        pii_detection: pii_detection(decision),
+        phase3: json!({ "risk_score": risk_score, "risk_tier": risk_tier }),
+        phase4: without_nulls(json!({
+            "quarantined": quarantined,
+            "quarantine_reason": reason_of("agent-state").or(reason_of("hold-order")).filter(|_| quarantined),
+            "merkle": { "chunk_id": audit.log, "event_count": audit.leaf_index + 1 },
+            "latency_ms": latency_ms,
+        })),
+        audit_id: decision.decision_id.to_string(),
+        audit: json!({ "seq": audit.leaf_index, "chunk": audit.log, "leaf_hash": audit.leaf_hash }),
+        latency_ms,
+        details: decision,
+    };
+    serde_json::to_value(&older).expect("a struct of texts and numbers serialises")
+}
+
+fn quota_enforcement(decision: &Decision, allowed: bool, reason: Option<&str>) -> Value {
+    let usage = decision.quota.iter().map(|quota| {
+        let used = quota.cap.saturating_sub(quota.remaining) as f64;
+        let utilization = if quota.cap == 0 { 1.0 } else { used / quota.cap as f64 };
+        let usage =
+            json!({ "unit": quota.unit, "limit": quota.cap, "remaining": quota.remaining, "utilization": utilization });
+        (quota.limit.as_str(), usage)
+    });
+    without_nulls(json!({
+        "allowed": allowed,
+        "decision": if allowed { "ALLOW" } else { "BLOCK" },
+        "reason": reason,
+        "usage": usage.collect::<BTreeMap<_, _>>(),
+        "retry_after_ms": decision.retry_after_ms,
+    }))
+}
+
+fn without_nulls(mut value: Value) -> Value {
+    if let Value::Object(members) = &mut value {
+        members.retain(|_, member| !member.is_null());
+    }
+    value
+}
+
+/// Summarises the risk factors about personal data.
+fn pii_detection(decision: &Decision) -> Value {
+    let factors = || decision.risk.factors.iter().filter(|factor| factor.name.starts_with("pii"));
+    let points = factors().map(|factor| factor.points).max().unwrap_or(0);
+    let types: Vec<&str> = factors().map(|factor| factor.name.as_str()).collect();
+    json!({ "pii_risk_score": f64::from(points) / 1_000.0, "pii_types": types })
+}
+
+fn timestamp(at_ns: u64) -> String {
+    jiff::Timestamp::from_nanosecond(i128::from(at_ns)).map_or_else(|_| at_ns.to_string(), |time| time.to_string())
+}
+
+#[allow(clippy::disallowed_methods, reason = "reports the listener's own latency; decides nothing")]
+fn now() -> Instant {
+    Instant::now()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::server::scripted::{decision, over_quota};
+
+    #[test]
+    fn older_action_types_map_onto_kinds() {
+        for (word, kind) in [
+            ("query", ActionKind::Message),
+            ("response", ActionKind::Message),
+            ("user_input", ActionKind::Message),
+            ("generated_content", ActionKind::Message),
+            ("function_call", ActionKind::ToolCall),
+            ("tool_call", ActionKind::ToolCall),
+            ("external_api", ActionKind::ToolCall),
+            ("data_access", ActionKind::DataAccess),
+            ("model_update", ActionKind::Lifecycle),
+            ("system_command", ActionKind::CodeExecution),
+            ("command", ActionKind::CodeExecution),
+            ("code_generation", ActionKind::ModelCall),
+        ] {
+            assert_eq!(kind_of(word), Ok(kind), "{word}");
+        }
+        assert_eq!(kind_of("dance").map_err(|p| p.code), Err(Code::UnknownKind));
+    }
+
+    #[test]
+    fn the_older_body_becomes_an_action() {
+        let text = r#"{"agent_id":"a","action":"say hi","action_type":"response","cohort":"c","region_id":"eu-west-1",
+            "context":{"sensitive":true,"priority":"own"},"features":{"ml_score":0.3},"priority":"theirs","violation_type":null}"#;
+        let action = decode(text, None).item.expect("a whole body");
+        assert_eq!((action.kind, action.name.as_str(), action.cohort.as_str()), (ActionKind::Message, "response", "c"));
+        assert_eq!((action.region.as_str(), action.args_json.as_str()), ("eu-west-1", r#"{"content":"say hi"}"#));
+        let context: Value = serde_json::from_str(&action.context_json).expect("an object");
+        let expected = serde_json::json!({
+            "sensitive": true, "priority": "own", "request.priority": "theirs", "features": { "ml_score": 0.3 }, "action_type": "response"
+        });
+        assert_eq!(context, expected);
+    }
+
+    #[test]
+    fn an_object_may_name_itself_and_other_shapes_are_refused() {
+        let text = r#"{"agent_id":"a","action":{"content":"x","tool":"shell"},"action_type":"command"}"#;
+        assert_eq!(decode(text, None).item.expect("a whole body").name, "shell");
+        for text in [r#"{"agent_id":"a"}"#, r#"{"action":"x"}"#, r#"{"agent_id":"a","action":5}"#, "{"] {
+            let problem = decode(text, None).item.expect_err(text).problem;
+            assert_eq!(problem.code, Code::MalformedRequest, "{text}");
+        }
+    }
+
+    #[test]
+    fn the_older_answer_never_allows_what_has_an_obligation() {
+        for (id, word) in [("sandbox", "RESTRICT"), ("redact", "RESTRICT"), ("notify", "ALLOW")] {
+            let obligations = vec![nethical_protocol::decision::Obligation { id: id.into() }];
+            let value = older(&Decision { obligations, ..decision("r") }, &Default::default(), 1.0);
+            assert_eq!(value["decision"], word, "{id}");
+        }
+    }
+
+    #[test]
+    fn the_older_answer_has_its_words_and_numbers() {
+        let asked = |region: &str| ["default", "a", region].map(str::to_owned);
+        let value = older(&decision("r"), &asked(""), 1.0);
+        assert_eq!(value["decision"], "ALLOW");
+        assert_eq!(value["timestamp"], "2023-11-14T22:13:20Z");
+        assert_eq!(value["risk_score"], 0.12);
+        assert_eq!(value["audit"]["seq"], 42);
+        assert_eq!(value["quota_allowed"], true);
+        assert!(value.get("region_id").is_none());
+        let value = older(&over_quota(), &asked("eu"), 1.0);
+        assert_eq!((&value["decision"], &value["blocked_by_quota"]), (&"BLOCK".into(), &true.into()));
+        assert_eq!(value["quota_enforcement"]["usage"]["per-minute"]["utilization"], 1.0);
+    }
+}

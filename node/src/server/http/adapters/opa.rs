@@ -1,0 +1,230 @@
+//! OPA's Data API: lets clients of the Open Policy Agent ask Nethical instead.
+//!
+//! `/v1/data/…/allow` and rules of like names answer true or false. Any other path answers an
+//! object with `allow`, the reason and the decision. The input names agent, action and resource;
+//! all of it is the action's arguments.
+
+use std::collections::BTreeMap;
+
+use axum::http::StatusCode;
+use serde::Serialize;
+use serde_json::value::RawValue;
+
+use nethical_client::request::id;
+use nethical_client::ruling::{Can, Ruling, rule};
+use nethical_governance::analysis::names::with_server;
+use nethical_protocol::api::openapi::Description;
+use nethical_protocol::decision::{Decision, ItemAnswer};
+use nethical_protocol::error::{Code, Problem};
+use nethical_protocol::ids::DecisionId;
+use nethical_protocol::limits::BATCH_ACTIONS_MAX;
+use nethical_protocol::members::{Members, malformed};
+use nethical_protocol::request::missing;
+use nethical_protocol::schema::{Name, Object};
+
+use super::super::call::{Call, Handled, Reply};
+use super::super::endpoint::endpoints;
+use super::held::{Line, UNNAMED};
+use crate::server::submit::{self, Item, refuse};
+
+/// The rule whose result is a boolean.
+const ALLOW: &str = "allow";
+/// Words in the names of other such rules. Their clients would take any object for true.
+const YES: [&str; 9] = [ALLOW, "allowed", "authorized", "authorised", "can", "granted", "may", "permit", "permitted"];
+/// Words in the names of rules that say the opposite.
+const NO: [&str; 7] = ["blocked", "denied", "deny", "forbidden", "not", "violation", "violations"];
+
+endpoints! {
+    "adapters";
+
+    /// Decide one action in the form of OPA's Data API.
+    ///
+    /// The input's `agent` (or `user`, `subject`), `action`, `resource` and `tenant` are texts, or
+    /// objects with an `id` or `name`. Without `action`, the path names it. The whole input is the
+    /// action's arguments.
+    EvaluateOpa: POST "/v1/data/{*path}" Json, Decide => evaluate,
+        |description| { describe_parameters(description).body::<OpaRequest>().json::<OpaResult>(200, "The result."); };
+
+    /// Decide several actions in the form of OPA's Data API.
+    EvaluateManyOpa: POST "/v1/batch/data/{*path}" Json, Decide => evaluate_many,
+        |description| {
+            describe_parameters(description).body::<OpaBatch>().json::<OpaResults>(200, "A result for each input.");
+            description.json::<OpaResults>(207, "Some failed; each has a status of its own.");
+        };
+}
+
+nethical_protocol::schemas! {
+    /// A request of [OPA's Data API](https://www.openpolicyagent.org/docs/rest-api#data-api).
+    struct OpaRequest { input: Object }
+
+    struct OpaBatch {
+        /// Inputs under names that the client chooses.
+        inputs: BTreeMap<String, Object>,
+    }
+
+    struct OpaResult {
+        /// True or false for a path that ends with `allow`. Otherwise an object with `allow`,
+        /// `reason` and `decision`.
+        result: serde_json::Value,
+        decision_id: Option<DecisionId>,
+    }
+
+    struct OpaResults {
+        /// For each input its [result](#oparesult), or `http_status_code`, `code` and `message`.
+        responses: BTreeMap<String, Object>,
+    }
+}
+
+fn describe_parameters(description: &mut Description) -> &mut Description {
+    for name in ["pretty", "explain", "metrics", "instrument", "provenance", "strict-builtin-errors"] {
+        description.parameter::<String>("query", name, "Accepted, and without effect.");
+    }
+    description.parameter::<Name>("path", "path", "Package and rule, such as `nethical/allow`.")
+}
+
+/// `POST /v1/data/{path}`
+pub async fn evaluate(call: Call) -> Handled {
+    let mut body = Members::of("", &call.body)?;
+    let input = body.take("input");
+    body.end()?;
+    let input = input.ok_or_else(|| missing("input"))?;
+    let answers = judge(&call, &[input]).await;
+    match Answer::of(&answers[0], call.param("path")) {
+        Ok(answer) => Reply::json(&answer),
+        Err(problem) => Err(problem),
+    }
+}
+
+/// `POST /v1/batch/data/{path}`: many inputs, each under a name of the client's.
+pub async fn evaluate_many(call: Call) -> Handled {
+    #[derive(Serialize)]
+    struct Many<'a> {
+        responses: BTreeMap<&'a str, One<'a>>,
+    }
+    let mut body = Members::of("", &call.body)?;
+    let inputs: Option<BTreeMap<String, &RawValue>> = body.read("inputs")?;
+    body.end()?;
+    let inputs = inputs.ok_or_else(|| missing("inputs"))?;
+    if inputs.len() > BATCH_ACTIONS_MAX {
+        let detail = format!("{} inputs; at most {BATCH_ACTIONS_MAX} are accepted", inputs.len());
+        return Err(Problem::new(Code::TooLarge, detail));
+    }
+    let answers = judge(&call, &inputs.values().copied().collect::<Vec<_>>()).await;
+    let has_failed = answers.iter().any(|answer| Answer::of(answer, ALLOW).is_err());
+    let one = |answer| One::of(Answer::of(answer, call.param("path")), has_failed);
+    let responses = inputs.keys().map(String::as_str).zip(answers.iter().map(one)).collect();
+    let status = if has_failed { StatusCode::MULTI_STATUS } else { StatusCode::OK };
+    Ok(Reply::json(&Many { responses })?.status(status))
+}
+
+async fn judge(call: &Call, inputs: &[&RawValue]) -> Vec<ItemAnswer> {
+    let read = |input: &&RawValue| match item(input, call.param("path"), call.own_tenant()) {
+        Ok(item) => item,
+        Err(problem) => Err(refuse(id::mint(), problem)),
+    };
+    call.api.decide(inputs.iter().map(read).collect(), submit::deadline(None)).await
+}
+
+/// Reads an input. Without an `action`, the rule's path is the action's name.
+fn item(input: &RawValue, path: &str, own: Option<&str>) -> Result<Item, Problem> {
+    if is_rule_of(path, &NO) {
+        return Err(Problem::new(Code::MalformedRequest, "no rule lists denials here: ask for …/allow"));
+    }
+    let members = Members::of("input", input.get())?;
+    let name = |names: &[&str], key: &str| -> Result<Option<String>, Problem> {
+        let given = names.iter().find_map(|name| members.left().iter().find(|(given, _)| given == name));
+        given.map_or(Ok(None), |(name, raw)| named(name, raw, key))
+    };
+    let agent = name(&["agent", "user", "subject"], "id")?;
+    let rule = path.strip_suffix(ALLOW).map_or(path, |package| package.trim_end_matches('/'));
+    let action = name(&["action"], "name")?.unwrap_or_else(|| rule.to_owned());
+    let (resource, tenant) = (name(&["resource"], "id")?, name(&["tenant"], "id")?);
+    let kind = members.left().iter().find(|(name, _)| name == "resource");
+    let kind = kind
+        .map_or(Ok(None), |(name, raw)| if raw.get().starts_with('{') { named(name, raw, "type") } else { Ok(None) })?;
+    let line = Line {
+        tenant: tenant.as_deref().unwrap_or_default(),
+        agent_id: agent.as_deref().unwrap_or(UNNAMED),
+        kind: "tool_call",
+        name: &action,
+        resource_type: kind.as_deref().unwrap_or_default(),
+        resource_id: resource.as_deref().unwrap_or_default(),
+        args: Some(input),
+        ..Line::default()
+    };
+    Ok(line.item(own))
+}
+
+/// True if the last part of a path has one of these words.
+fn is_rule_of(path: &str, words: &[&str]) -> bool {
+    let rule = path.split('/').rfind(|part| !part.is_empty()).unwrap_or_default();
+    with_server(rule).split('_').any(|word| words.contains(&word))
+}
+
+/// Reads a name: a text, or an object with this member.
+fn named(place: &str, raw: &RawValue, key: &str) -> Result<Option<String>, Problem> {
+    let refuse = |error: serde_json::Error| malformed(&format!("input.{place}"), &error);
+    if !raw.get().starts_with('{') {
+        return serde_json::from_str(raw.get()).map_err(refuse);
+    }
+    let members: BTreeMap<String, &RawValue> = serde_json::from_str(raw.get()).map_err(refuse)?;
+    members.get(key).map_or(Ok(None), |raw| serde_json::from_str(raw.get()).map_err(refuse))
+}
+
+#[derive(Serialize)]
+struct Answer<'a> {
+    result: Outcome<'a>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    decision_id: Option<DecisionId>,
+}
+
+#[derive(Serialize)]
+#[serde(untagged)]
+enum Outcome<'a> {
+    Allow(bool),
+    Whole { allow: bool, reason: String, decision: Option<&'a Decision> },
+}
+
+impl<'a> Answer<'a> {
+    fn of(answer: &'a ItemAnswer, path: &str) -> Result<Self, Problem> {
+        let (ruling, reason) = rule(answer, &Can::default());
+        if let Ruling::Fault(problem) = ruling {
+            return Err(problem);
+        }
+        let (allow, decision) = (ruling.goes(), answer.result.as_ref().ok());
+        let result = match is_rule_of(path, &YES) {
+            true => Outcome::Allow(allow),
+            false => Outcome::Whole { allow, reason, decision },
+        };
+        Ok(Self { result, decision_id: decision.map(|decision| decision.decision_id) })
+    }
+}
+
+/// One answer of many. It has a status of its own if any of them failed.
+#[derive(Serialize)]
+#[serde(untagged)]
+enum One<'a> {
+    Whole(Answer<'a>),
+    Mixed {
+        http_status_code: &'static str,
+        #[serde(flatten)]
+        answer: Answer<'a>,
+    },
+    Failed {
+        http_status_code: &'static str,
+        code: String,
+        message: String,
+    },
+}
+
+impl<'a> One<'a> {
+    fn of(answer: Result<Answer<'a>, Problem>, is_mixed: bool) -> Self {
+        match answer {
+            Ok(answer) if is_mixed => Self::Mixed { http_status_code: "200", answer },
+            Ok(answer) => Self::Whole(answer),
+            Err(Problem { code, detail, .. }) => {
+                Self::Failed { http_status_code: "500", code: code.to_string(), message: detail }
+            }
+        }
+    }
+}

@@ -1,0 +1,278 @@
+//! An HTTP request as handlers receive it, and a reply as they return it.
+
+use std::sync::{Arc, OnceLock};
+
+use axum::body::Body;
+use axum::extract::ws::WebSocketUpgrade;
+use axum::extract::{FromRequest, FromRequestParts, RawPathParams, Request};
+use axum::http::header::{CONTENT_TYPE, UPGRADE};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri};
+use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use nethical_client::request::id;
+use nethical_client::request::json::check_depth;
+use nethical_protocol::api::{BodyKind, Route, decode_body, decode_parameter, decode_query};
+use nethical_protocol::control::caller::Caller;
+use nethical_protocol::error::{Code, Problem};
+use nethical_protocol::limits::{JSON_DEPTH_MAX, REQUEST_ID_BYTES_MAX};
+
+use super::described::Fields;
+use super::state::HttpServer;
+use crate::server::listen::Link;
+use crate::server::scoped::Authorized;
+
+/// Maximum nesting around arguments and context: the batch, the item, `action`, `properties` and so
+/// on.
+const ENVELOPE_DEPTH_MAX: usize = 8;
+/// Number of values that a small body may have if it is parsed into a tree: 1 MB at 80 bytes each.
+/// An object counts as eight, for the node of its map.
+const VALUES_MAX: usize = 12_288;
+
+/// A route of a server.
+pub struct Routed {
+    /// The server's state.
+    pub server: Arc<HttpServer>,
+    /// The route.
+    pub route: &'static Route,
+    fields: OnceLock<Fields>,
+}
+
+impl Routed {
+    /// Binds a route to a server.
+    pub fn new(server: Arc<HttpServer>, route: &'static Route) -> Arc<Self> {
+        Arc::new(Self { server, route, fields: OnceLock::new() })
+    }
+
+    fn fields(&self) -> &Fields {
+        self.fields.get_or_init(|| Fields::of(self.route))
+    }
+}
+
+/// What the middleware attaches to a request that it has admitted.
+#[derive(Clone)]
+pub struct Admitted {
+    /// The request's route.
+    pub routed: Arc<Routed>,
+    /// The service in the caller's name.
+    pub api: Authorized,
+    /// The client's X-Request-ID, or a new one.
+    pub correlation: String,
+    /// The whole body, decompressed.
+    pub body: Vec<u8>,
+}
+
+/// An admitted request. It is an axum extractor.
+pub struct Call {
+    /// The server that received the request.
+    pub server: Arc<HttpServer>,
+    /// The service in the caller's name.
+    pub api: Authorized,
+    /// The caller.
+    pub caller: Arc<Caller>,
+    /// The client's X-Request-ID, or a new one. Every response repeats it.
+    pub correlation: String,
+    /// The request's headers.
+    pub headers: HeaderMap,
+    /// The request's target.
+    pub uri: Uri,
+    /// The parameters of the path, in order.
+    pub params: Vec<(String, String)>,
+    /// The body as text; empty if the route accepts none.
+    pub body: String,
+    /// The body of a gRPC call.
+    pub message: Vec<u8>,
+    /// The WebSocket upgrade, if the client asks for one.
+    pub socket: Option<Result<WebSocketUpgrade, Problem>>,
+    /// The connection.
+    pub link: Link,
+    routed: Arc<Routed>,
+}
+
+impl<S: Sync> FromRequest<S> for Call {
+    type Rejection = axum::Extension<Problem>;
+
+    async fn from_request(request: Request, _: &S) -> Result<Self, Self::Rejection> {
+        Self::extract(request).await.map_err(axum::Extension)
+    }
+}
+
+/// The result of a handler.
+pub type Handled = Result<Reply, Problem>;
+
+/// A reply, before it becomes a response.
+pub struct Reply {
+    status: StatusCode,
+    headers: Vec<(HeaderName, HeaderValue)>,
+    content_type: &'static str,
+    body: Bytes,
+    live: Option<Response>,
+}
+
+impl Reply {
+    /// Creates a JSON reply with status 200.
+    pub fn json<T: Serialize>(value: &T) -> Handled {
+        let body = serde_json::to_vec(value).map_err(|error| Problem::new(Code::Internal, error.to_string()))?;
+        Ok(Self {
+            status: StatusCode::OK,
+            headers: Vec::new(),
+            content_type: "application/json",
+            body: body.into(),
+            live: None,
+        })
+    }
+
+    /// Creates a text reply with status 200.
+    pub fn text(content_type: &'static str, text: impl Into<Bytes>) -> Self {
+        Self { status: StatusCode::OK, headers: Vec::new(), content_type, body: text.into(), live: None }
+    }
+
+    /// Creates a reply from a streaming response. Headers can be added.
+    pub fn live(response: Response) -> Self {
+        Self { status: response.status(), live: Some(response), ..Self::text("", "") }
+    }
+
+    /// Returns the reply's body.
+    #[cfg(test)]
+    pub fn body(&self) -> &[u8] {
+        &self.body
+    }
+
+    /// Sets the status.
+    pub fn status(mut self, status: StatusCode) -> Self {
+        self.status = status;
+        self
+    }
+
+    /// Adds a header. Ignores values that a header cannot hold.
+    pub fn header(mut self, name: &'static str, value: &str) -> Self {
+        if let Ok(value) = HeaderValue::from_str(value) {
+            self.headers.push((HeaderName::from_static(name), value));
+        }
+        self
+    }
+}
+
+impl IntoResponse for Reply {
+    fn into_response(self) -> Response {
+        let whole = |body| {
+            let mut response = Response::new(Body::from(body));
+            response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(self.content_type));
+            response
+        };
+        let mut response = self.live.unwrap_or_else(|| whole(self.body));
+        *response.status_mut() = self.status;
+        for (name, value) in self.headers {
+            response.headers_mut().insert(name, value);
+        }
+        response
+    }
+}
+
+impl Call {
+    async fn extract(request: Request) -> Result<Self, Problem> {
+        let refuse = |detail| Problem::new(Code::MalformedRequest, detail);
+        let (mut parts, _) = request.into_parts();
+        let attached = parts.extensions.remove().zip(parts.extensions.remove::<Link>());
+        let (Admitted { routed, api, correlation, body }, link) = attached.expect("every route is behind the layers");
+        let route = routed.route;
+        if let Some(query) = parts.uri.query().filter(|query| !query.is_empty() && !route.path.is_empty()) {
+            routed.fields().check_query(query)?;
+        }
+        let mut params = Vec::new();
+        if route.path.contains('{') {
+            let raw = RawPathParams::from_request_parts(&mut parts, &()).await;
+            let raw = raw.map_err(|error| refuse(error.body_text()))?;
+            params.extend(raw.iter().map(|(name, value)| (name.to_owned(), value.to_owned())));
+        }
+        let mut socket = None;
+        if parts.headers.get(UPGRADE).is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"websocket")) {
+            let upgrade = WebSocketUpgrade::from_request_parts(&mut parts, &()).await;
+            socket = Some(upgrade.map_err(|error| refuse(error.body_text())));
+        }
+        let (body, message) = if route.body == BodyKind::Grpc { (Vec::new(), body) } else { (body, Vec::new()) };
+        let body = String::from_utf8(body).map_err(|error| {
+            let at = error.utf8_error().valid_up_to();
+            refuse(format!("the body is not UTF-8: byte {at} is not part of a character"))
+        })?;
+        if route.body != BodyKind::Text && !body.is_empty() {
+            check_json_type(&parts.headers, route)?;
+            check_depth("the body", &body, JSON_DEPTH_MAX + ENVELOPE_DEPTH_MAX)?;
+        }
+        let (server, caller, headers, uri) = (routed.server.clone(), api.caller.clone(), parts.headers, parts.uri);
+        Ok(Self { server, api, caller, correlation, headers, uri, params, body, message, socket, link, routed })
+    }
+
+    /// Returns the tenant that a request means if it names none.
+    pub fn own_tenant(&self) -> Option<&str> {
+        self.caller.tenant.as_deref()
+    }
+
+    /// Returns a path parameter, which the route must have.
+    pub fn param(&self, name: &str) -> &str {
+        self.params.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str()).unwrap_or_default()
+    }
+
+    /// Parses a path parameter.
+    pub fn parsed<T: std::str::FromStr<Err: std::fmt::Display>>(&self, name: &str) -> Result<T, Problem> {
+        decode_parameter(name, self.param(name))
+    }
+
+    /// Parses the query parameters.
+    pub fn query<T: DeserializeOwned>(&self) -> Result<T, Problem> {
+        decode_query(self.uri.query().unwrap_or_default())
+    }
+
+    /// Refuses a body with duplicate fields, or with fields that the route does not have.
+    pub fn check_fields(&self) -> Result<(), Problem> {
+        self.routed.fields().check_body(&self.body)
+    }
+
+    /// Refuses a body whose tree of values would take far more memory than its text.
+    pub fn check_size(&self) -> Result<(), Problem> {
+        let cost = |byte| usize::from(matches!(byte, b',' | b':' | b'[')) + 8 * usize::from(byte == b'{');
+        match self.body.bytes().map(cost).sum::<usize>() > VALUES_MAX + self.body.len() / 8 {
+            true => Err(Problem::new(Code::TooLarge, "the body has too many values")),
+            false => Ok(()),
+        }
+    }
+
+    /// Parses the body as JSON, after [`Call::check_size`] and [`Call::check_fields`].
+    pub fn json<T: DeserializeOwned>(&self) -> Result<T, Problem> {
+        self.check_size().and_then(|()| self.check_fields())?;
+        decode_body(BodyKind::Json, self.body.clone())
+    }
+
+    /// Returns true if the client wants the verdict as a status (`Prefer: status=strict`, RFC
+    /// 7240).
+    pub fn wants_strict_status(&self) -> bool {
+        let values = self.headers.get_all("prefer").into_iter().filter_map(|value| value.to_str().ok());
+        values.flat_map(|value| value.split(',')).any(|preference| {
+            let preference: String = preference.chars().filter(|c| !c.is_whitespace() && *c != '"').collect();
+            preference.eq_ignore_ascii_case("status=strict")
+        })
+    }
+}
+
+/// Checks that the content type is JSON, or has the suffix `+json`. A missing header is accepted.
+fn check_json_type(headers: &HeaderMap, route: &Route) -> Result<(), Problem> {
+    let Some(value) = headers.get(CONTENT_TYPE) else { return Ok(()) };
+    let essence = value.to_str().unwrap_or_default().split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
+    if essence == "application/json" || (essence.starts_with("application/") && essence.ends_with("+json")) {
+        return Ok(());
+    }
+    // AuthZEN knows one status for all bad requests.
+    let code = if route.path.starts_with("/access/") { Code::MalformedRequest } else { Code::UnsupportedMediaType };
+    Err(Problem::new(code, format!("the content type is {essence:?}")))
+}
+
+/// Returns the client's X-Request-ID if it is short and printable, else a new UUIDv7.
+pub fn correlation_of(headers: &HeaderMap) -> String {
+    let given = headers.get("x-request-id").and_then(|value| value.to_str().ok()).map(str::trim);
+    match given.filter(|id| !id.is_empty() && id.len() <= REQUEST_ID_BYTES_MAX) {
+        Some(id) => id.to_owned(),
+        None => id::mint(),
+    }
+}

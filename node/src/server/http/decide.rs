@@ -1,0 +1,177 @@
+//! `POST /v1/decisions` and `POST /v1/decisions:batch`, and the outcomes of reservations.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+use serde_json::value::RawValue;
+
+use nethical_client::request::{Decoded, decode_any, decode_for, id_in, refused, split_batch};
+use nethical_protocol::action::money;
+use nethical_protocol::decision::peek::Peek;
+use nethical_protocol::decision::{ActionOutcome, Decision, ItemAnswer, Settlement};
+use nethical_protocol::error::{Code, Problem};
+use nethical_protocol::ids::DecisionId;
+use nethical_protocol::members::{Members, malformed, unknown};
+use nethical_protocol::request::schema::{BatchRequest, DecisionRequest, Observation};
+use nethical_protocol::request::{self, Dialect, Mode, missing, object};
+
+use super::answer::{self, PREFER_STRICT};
+use super::call::{Call, Handled, Reply};
+use super::endpoint::endpoints;
+use crate::server::submit;
+
+endpoints! {
+    "decisions";
+
+    /// Decide one action.
+    Decide: POST "/v1/decisions" Json, Decide => one,
+        |description| {
+            description.header("Prefer", PREFER_STRICT).body::<DecisionRequest>();
+            description.json::<DecisionOrPeek>(200, "A decision, or the answer to a peek. Denials are 200 too.");
+            description.response_headers(200, &["RateLimit", "RateLimit-Policy", "Retry-After", "X-Request-ID"]);
+        };
+
+    /// Decide up to 1,000 actions. Each gets its own answer, in order.
+    DecideBatch: POST "/v1/decisions:batch" Json, Decide => batch,
+        |description| {
+            description.header("Prefer", PREFER_STRICT).body::<BatchRequest>();
+            description.json::<answer::Batch<'static>>(200, "One answer for each action.");
+        };
+
+    /// Settle the reserved costs of an action, or report what it returned.
+    SettleReservation: POST "/v1/decisions/{decision_id}/outcome" Json, Vouch => outcome,
+        |description| {
+            description.path::<DecisionId>("decision_id").body::<request::schema::Outcome>();
+            description.json::<OutcomeAnswer>(200, "Settled, now or before in the same way.");
+        };
+
+    /// Report what an agent is shown, and from where. A denied observation should not reach the
+    /// model.
+    Observe: POST "/v1/observations" Json, Decide => observation,
+        |description| { description.body::<Observation>().json::<Decision>(200, "The decision."); };
+}
+
+nethical_protocol::schemas! {
+    #[serde(untagged)]
+    enum DecisionOrPeek { Decided(Decision), Peeked(Peek) }
+
+    /// A settlement, or the decision about `content`.
+    #[serde(untagged)]
+    enum OutcomeAnswer { Settled(Settlement), Observed(Decision) }
+}
+
+/// Decides one action, or only judges it if `options.mode` is `peek`.
+pub async fn one(call: Call) -> Handled {
+    let (decoded, mode) = decode_any(&call.body, Dialect::Native, call.own_tenant());
+    let echo = echo_of(&call, &decoded);
+    if mode == Mode::Peek {
+        let answer = call.api.peek(vec![decoded.item], submit::deadline(decoded.deadline_ms)).await.remove(0);
+        return answer::peeked(&answer, call.wants_strict_status(), &echo);
+    }
+    let answer = submit_one(&call, decoded).await;
+    answer::single(&answer, call.wants_strict_status(), &echo, Clone::clone)
+}
+
+/// Decides or judges up to a thousand actions. Each item can fail on its own.
+pub async fn batch(call: Call) -> Handled {
+    let (texts, own_deadline_ms) = split_batch(&call.body)?;
+    let own = call.own_tenant();
+    let decoded: Vec<(Decoded, Mode)> = texts.iter().map(|text| decode_any(text.get(), Dialect::Native, own)).collect();
+    // A batch without its own deadline uses the shortest one of its items.
+    let deadline_ms = own_deadline_ms.or_else(|| decoded.iter().filter_map(|(item, _)| item.deadline_ms).min());
+    let items = decoded.into_iter().map(|(decoded, mode)| (decoded.item, mode)).collect();
+    let answers = call.api.submit(items, submit::deadline(deadline_ms)).await;
+    answer::batch(&answers, call.wants_strict_status())
+}
+
+/// `POST /v1/observations`: tells what an agent is shown, and from where. The answer is a decision:
+/// a denied observation should not reach the model.
+pub async fn observation(call: Call) -> Handled {
+    observe(&call, &call.body).await
+}
+
+async fn observe(call: &Call, body: &str) -> Handled {
+    let decoded = match observed(body) {
+        Ok(line) => decode_for(&line, Dialect::Native, call.own_tenant()),
+        Err(problem) => refused(id_in(body), problem),
+    };
+    let echo = echo_of(call, &decoded);
+    let answer = submit_one(call, decoded).await;
+    answer::single(&answer, call.wants_strict_status(), &echo, Clone::clone)
+}
+
+/// Observes the result of a decided action, in that action's session.
+async fn observe_result(call: &Call, decision: DecisionId, content: &RawValue) -> Handled {
+    let action = call.api.action_of(decision).await?;
+    let names =
+        [("tenant", action.tenant), ("agent_id", action.agent), ("session", action.session), ("source", action.name)];
+    let given = names.into_iter().filter(|(_, text)| !text.is_empty());
+    let members: Vec<String> =
+        given.map(|(name, text)| format!(r#""{name}":{}"#, serde_json::Value::from(text))).collect();
+    observe(call, &format!(r#"{{{},"content":{content}}}"#, members.join(","))).await
+}
+
+/// Rewrites `{source, from, content, …}` as an action of the kind `observation`.
+fn observed(body: &str) -> Result<String, Problem> {
+    let mut line = Members::of("", body)?;
+    // A tool that returns nothing has the result null.
+    let null = line.left().iter().any(|(name, _)| name == "content").then_some(RawValue::NULL);
+    let (content, source) = (line.take("content").or(null), line.take("source"));
+    let from: Option<String> = line.read("from")?;
+    let from = from.unwrap_or_else(|| "outside".to_owned());
+    if !matches!(from.as_str(), "user" | "outside") {
+        return Err(unknown("origin", &from, "from", &["user", "outside"]));
+    }
+    let args = format!(r#"{{"from":"{from}","content":{}}}"#, content.map_or("null", RawValue::get));
+    let args: &RawValue = serde_json::from_str(&args).map_err(|error| malformed("content", &error))?;
+    let kind: &RawValue = serde_json::from_str(r#""observation""#).expect("it is JSON");
+    let own = [("kind", kind), ("name", source.unwrap_or(kind)), ("args", args)]
+        .map(|(name, raw)| (Cow::Borrowed(name), raw));
+    let text = object(&[line.left(), &own].concat());
+    let lacking = [("content", content), ("source", source)].into_iter().find(|(_, given)| given.is_none());
+    match lacking {
+        // Report a misspelt member before the required one that it leaves missing.
+        Some((what, _)) => request::read(&text, Dialect::Native).and(Err(missing(what))),
+        None => Ok(text),
+    }
+}
+
+/// `POST /v1/decisions/{decision_id}/outcome`: `{"used": {unit: amount}}` or `{"release": true}`
+/// settles a reservation, and `{"content": …}` tells what the action returned.
+pub async fn outcome(call: Call) -> Handled {
+    #[derive(Deserialize)]
+    struct Outcome {
+        used: Option<BTreeMap<String, Box<RawValue>>>,
+        #[serde(default)]
+        release: bool,
+        content: Option<Box<RawValue>>,
+    }
+    let decision: DecisionId = call.parsed("decision_id")?;
+    call.check_fields()?;
+    let outcome = match serde_json::from_str(&call.body).map_err(|error| malformed("", &error))? {
+        Outcome { used: None, release: false, content: Some(content) } => {
+            return observe_result(&call, decision, &content).await;
+        }
+        Outcome { used: None, release: true, content: None } => ActionOutcome::Released,
+        Outcome { used: Some(used), release: false, content: None } => {
+            let counted = |(unit, raw): (String, Box<RawValue>)| -> Result<(String, u64), Problem> {
+                let amount = money::amount(&unit, raw.get().trim_matches('"'))?;
+                Ok((money::counted(&unit).into_owned(), amount))
+            };
+            ActionOutcome::used(used.into_iter().map(counted).collect::<Result<_, _>>()?)?
+        }
+        _ => return Err(Problem::new(Code::MalformedRequest, "send exactly one of `used`, `release` and `content`")),
+    };
+    Reply::json(&call.api.settle(decision, outcome).await?)
+}
+
+/// Submits one decoded request.
+pub async fn submit_one(call: &Call, decoded: Decoded) -> ItemAnswer {
+    call.api.decide(vec![decoded.item], submit::deadline(decoded.deadline_ms)).await.remove(0)
+}
+
+/// Returns the reply's X-Request-ID: the client's, or else the id of the decided action.
+pub fn echo_of(call: &Call, decoded: &Decoded) -> String {
+    if call.headers.contains_key("x-request-id") { call.correlation.clone() } else { decoded.request_id.clone() }
+}

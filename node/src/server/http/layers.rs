@@ -1,0 +1,212 @@
+//! The middleware around every route, for HTTP and gRPC alike. From the outside in:
+//!
+//! 1. [`admit`] applies bans and rate limits, authenticates the caller, checks the route's verb and
+//!    charges CPU time. It writes every problem in the form that the route's clients read.
+//! 2. tower-http compresses responses and decompresses requests with gzip.
+//! 3. [`read`] reads the body within the caller's share of memory.
+//!
+//! A problem travels outwards as an extension of an empty response.
+
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::extract::{Request, State};
+use axum::http::header::{AUTHORIZATION, CONTENT_ENCODING, CONTENT_LENGTH, HeaderValue};
+use axum::middleware::{Next, from_fn_with_state};
+use axum::response::{IntoResponse, Response};
+use axum::routing::MethodRouter;
+use futures::StreamExt;
+use http_body_util::Limited;
+use tower_http::CompressionLevel;
+use tower_http::compression::CompressionLayer;
+use tower_http::compression::predicate::{DefaultPredicate, Predicate, SizeAbove};
+use tower_http::decompression::RequestDecompressionLayer;
+use tracing::{Instrument, Span};
+
+use nethical_protocol::api::{BodyKind, Route};
+use nethical_protocol::control::caller::{Caller, Role, Verb};
+use nethical_protocol::error::{Code, Problem};
+use nethical_protocol::limits::{BODY_BYTES_MAX, POLICY_BYTES_MAX};
+
+use super::call::{Admitted, Handled, Routed, correlation_of};
+use super::state::HttpServer;
+use super::{adapters, health, problem, who};
+use crate::server::budget::{Portion, holder_of};
+use crate::server::listen::Link;
+use crate::server::scoped::{Authorized, Origin};
+use crate::telemetry::{metrics, traces};
+
+/// Size from which a response is compressed. A single decision is smaller.
+const COMPRESSED_BYTES_MIN: u16 = 2_048;
+
+/// Headers of every response that has no other value for them. Nothing here is meant for a page of
+/// others, a frame or a cache.
+const SECURITY_HEADERS: [(&str, &str); 6] = [
+    ("cache-control", "no-store"),
+    ("content-security-policy", "default-src 'none'; frame-ancestors 'none'"),
+    ("cross-origin-resource-policy", "same-origin"),
+    ("referrer-policy", "no-referrer"),
+    ("x-content-type-options", "nosniff"),
+    ("x-frame-options", "DENY"),
+];
+
+/// Wraps a route's handler in all layers.
+pub fn around(handler: MethodRouter, server: &Arc<HttpServer>, route: &'static Route) -> MethodRouter {
+    let routed = Routed::new(server.clone(), route);
+    let worth_it = DefaultPredicate::new().and(SizeAbove::new(COMPRESSED_BYTES_MIN));
+    let compression = CompressionLayer::new().quality(CompressionLevel::Fastest).compress_when(worth_it);
+    let handler: MethodRouter = handler.layer(from_fn_with_state(routed.clone(), read));
+    let handler: MethodRouter = handler.layer(RequestDecompressionLayer::new().pass_through_unaccepted(true));
+    handler.layer((from_fn_with_state(routed, admit), compression))
+}
+
+/// Turns a handler's result into a response, for the layers around it.
+pub fn lift(handled: Handled) -> Response {
+    handled.map_or_else(|problem| axum::Extension(problem).into_response(), IntoResponse::into_response)
+}
+
+async fn admit(State(routed): State<Arc<Routed>>, request: Request, next: Next) -> Response {
+    let Routed { server, route, .. } = &*routed;
+    let (mut request, mut body) = request.into_parts();
+    if request.headers.contains_key(CONTENT_ENCODING) {
+        // Empty blocks decompress to nothing, so the bound on the body would never stop them.
+        body = Body::new(Limited::new(body, BODY_BYTES_MAX));
+    }
+    let link = request.extensions.get::<Link>().cloned().expect("the listener attaches the connection");
+    let (address, shows_credential) = (link.address.ip(), request.headers.contains_key(AUTHORIZATION));
+    let (correlation, is_probe) = (correlation_of(&request.headers), health::is_probe(route));
+    let mut identified = who::identify(server, &request).await;
+    // A wrong credential counts at once. Its sender may leave early, or be refused as overloaded.
+    if let (Err(problem), false) = (&identified, link.is_banned) {
+        server.admission.bans.judge(address, shows_credential, Err(problem.code));
+    }
+    if link.is_banned && !identified.as_ref().is_ok_and(|caller| server.admission.passes_bans(caller)) {
+        if !is_probe {
+            link.place.end();
+            return std::future::pending().await;
+        }
+        // The answer to a probe must not tell whether a guessed token was right.
+        identified = Ok(Arc::new(Caller::public()));
+    }
+    let caller = identified.clone().unwrap_or_else(|_| Arc::new(Caller::public()));
+    let is_known = shows_credential && caller.role != Role::Public;
+    link.place.belongs_to(&caller);
+    let origin = Origin { listener: "http", route: (route.method, route.path), address };
+    let api = Authorized::new(&server.service, &server.admission, caller, origin);
+    let permitted = identified.and_then(|caller| who::check_verb(server, &request, &caller, route.verb));
+    let admitted =
+        Admitted { routed: routed.clone(), api: api.clone(), correlation: correlation.clone(), body: vec![] };
+    request.extensions.insert(admitted);
+    let span = if route.verb == Some(Verb::Decide) { traces::request(&request.headers) } else { Span::none() };
+    let work = async {
+        if !is_probe {
+            api.throttle().await?;
+            server.admission.admit_address(address)?;
+        }
+        permitted?;
+        let mut response = next.run(Request::from_parts(request, body)).await;
+        match response.extensions_mut().remove::<Problem>() {
+            Some(problem) => Err(problem),
+            None => buffered(response).await,
+        }
+    };
+    let outcome = api.run(&correlation, work).instrument(span).await;
+    server.admission.bans.judge(address, is_known, outcome.as_ref().map(drop).map_err(|problem| problem.code));
+    let mut response = outcome.unwrap_or_else(|refusal| {
+        metrics::count_problem(refusal.code);
+        let reply = adapters::refusal(route, &refusal, &correlation);
+        reply.unwrap_or_else(|| problem::reply(&refusal, &correlation)).into_response()
+    });
+    let headers = response.headers_mut();
+    if let (false, Ok(value)) = (headers.contains_key("x-request-id"), correlation.parse()) {
+        headers.insert("x-request-id", value);
+    }
+    for (name, value) in SECURITY_HEADERS {
+        headers.entry(name).or_insert(HeaderValue::from_static(value));
+    }
+    response
+}
+
+/// Compresses a response to its end now. The time is then charged to the caller, and a client that
+/// does not read holds no compressor.
+async fn buffered(response: Response) -> Result<Response, Problem> {
+    if !response.headers().contains_key(CONTENT_ENCODING) {
+        return Ok(response);
+    }
+    let (parts, body) = response.into_parts();
+    let bytes = axum::body::to_bytes(body, usize::MAX).await;
+    Ok(Response::from_parts(parts, bytes.map_err(|error| Problem::new(Code::Internal, error.to_string()))?.into()))
+}
+
+async fn read(State(routed): State<Arc<Routed>>, request: Request, next: Next) -> Response {
+    let Routed { server, route, .. } = &*routed;
+    let (mut parts, body) = request.into_parts();
+    let mut admitted: Admitted = parts.extensions.remove().expect("the outer layer attaches the caller");
+    let (api, mut memory) = (admitted.api.clone(), None);
+    let answered = async {
+        if route.body != BodyKind::None {
+            let bytes_max = if route.body == BodyKind::Text { POLICY_BYTES_MAX } else { server.options.body_bytes_max };
+            check_head(&parts.headers, bytes_max)?;
+            let timeout = server.options.body_wait;
+            let late = |_| malformed(format!("the body did not arrive within {} ms", timeout.as_millis()));
+            let collected = collect(body, bytes_max, (server, &api.caller), &mut memory);
+            admitted.body = tokio::time::timeout(timeout, collected).await.map_err(late)??;
+            // Requests that were admitted together must not all be parsed together.
+            api.throttle().await?;
+        }
+        // A client is owed an answer only once it has sent everything.
+        let _work = parts.extensions.get::<Link>().map(|link| link.place.work());
+        let _turn = match route.verb {
+            Some(Verb::Read) => Some(server.admission.admit_read(&api.caller).await?),
+            _ => None,
+        };
+        parts.extensions.insert(admitted);
+        Ok(next.run(Request::from_parts(parts, Body::empty())).await)
+    };
+    answered.await.unwrap_or_else(|problem| lift(Err(problem)))
+}
+
+fn check_head(headers: &axum::http::HeaderMap, bytes_max: usize) -> Result<(), Problem> {
+    if let Some(encoding) = headers.get(CONTENT_ENCODING).filter(|encoding| *encoding != "identity") {
+        return Err(Problem::new(
+            Code::UnsupportedMediaType,
+            format!("the encoding is {encoding:?}; send gzip or none"),
+        ));
+    }
+    let stated = headers.get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
+    if stated.is_some_and(|bytes| bytes > bytes_max as u64) { Err(too_large(bytes_max)) } else { Ok(()) }
+}
+
+/// Reads a body. `memory` grows to the part of the caller's share that it takes.
+async fn collect(
+    body: Body,
+    bytes_max: usize,
+    (server, caller): (&HttpServer, &Caller),
+    memory: &mut Option<Portion>,
+) -> Result<Vec<u8>, Problem> {
+    let (holder, mut stream, mut bytes) = (holder_of(caller, None), body.into_data_stream(), Vec::new());
+    while let Some(chunk) = stream.next().await {
+        let chunk = chunk.map_err(|error| malformed(format!("the body broke off: {error}")))?;
+        if bytes.len() + chunk.len() > bytes_max {
+            return Err(too_large(bytes_max));
+        }
+        let more = server.admission.request_bytes.take(&holder, chunk.len()).ok_or_else(|| {
+            let detail = "the bodies of this caller's other requests take up its share of the node's memory";
+            Problem::new(Code::Overloaded, detail).retry_after_ms(200)
+        })?;
+        match memory {
+            Some(memory) => memory.merge(more),
+            None => *memory = Some(more),
+        }
+        bytes.extend_from_slice(&chunk);
+    }
+    Ok(bytes)
+}
+
+fn malformed(detail: String) -> Problem {
+    Problem::new(Code::MalformedRequest, detail)
+}
+
+fn too_large(bytes_max: usize) -> Problem {
+    Problem::new(Code::TooLarge, format!("the body has more than {bytes_max} bytes"))
+}

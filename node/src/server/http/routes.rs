@@ -1,0 +1,86 @@
+//! Builds the router from the declarations of all operations and endpoints.
+
+use std::sync::{Arc, LazyLock};
+
+use axum::Router;
+use axum::http::{Method, StatusCode};
+use axum::routing::{MethodFilter, any, on};
+use bytes::Bytes;
+
+use nethical_protocol::api::{BodyKind, Operation, RequestParts, Route, Visitor, visit_operations};
+
+use super::adapters::{authzen, envoy, ext_mcp, forward, guardrail, hooks, legacy, opa};
+use super::call::{Call, Handled, Reply};
+use super::endpoint::{Endpoint, endpoints};
+use super::state::HttpServer;
+use super::{aggregates, audit, decide, health, layers, lost, openapi, tail};
+
+endpoints! {
+    "health";
+
+    /// Show this document.
+    Openapi: GET "/openapi.json" None, Open => document,
+        |description| { description.json::<nethical_protocol::schema::Object>(200, "The OpenAPI 3.1 document."); };
+}
+
+/// Every endpoint, in the order of the reference page.
+static ALL: LazyLock<Vec<Endpoint>> = LazyLock::new(|| {
+    let adapters = [authzen::ENDPOINTS, opa::ENDPOINTS, forward::ENDPOINTS, guardrail::ENDPOINTS, hooks::ENDPOINTS];
+    let grpc = [envoy::ENDPOINTS, ext_mcp::ENDPOINTS];
+    let mut all = Endpoints([decide::ENDPOINTS, &adapters.concat(), &grpc.concat(), legacy::ENDPOINTS].concat());
+    visit_operations(&mut all);
+    [&all.0, aggregates::ENDPOINTS, tail::ENDPOINTS, audit::ENDPOINTS, health::ENDPOINTS, ENDPOINTS].concat()
+});
+
+/// Collects an endpoint for each operation.
+struct Endpoints(Vec<Endpoint>);
+
+impl Visitor for Endpoints {
+    fn visit<O: Operation>(&mut self) {
+        self.0.push(Endpoint { route: O::ROUTE, handler: |call| Box::pin(execute::<O>(call)) });
+    }
+}
+
+/// Decodes an operation, has it authorized and executed, and encodes its response.
+async fn execute<O: Operation>(mut call: Call) -> Handled {
+    if matches!(O::ROUTE.body, BodyKind::Json | BodyKind::OptionalJson) {
+        call.check_size().and_then(|()| call.check_fields())?;
+    }
+    let path = call.params.drain(..).map(|(_, value)| value).collect();
+    let parts = RequestParts { path, query: call.uri.query().unwrap_or_default().to_owned(), body: call.body };
+    let response = call.api.call(O::decode(parts)?).await?;
+    Ok(Reply::json(&response)?.status(StatusCode::from_u16(O::status(&response)).unwrap_or_default()))
+}
+
+/// Returns all routes but those of gRPC.
+pub fn all() -> Vec<Route> {
+    ALL.iter().map(|endpoint| endpoint.route).filter(|route| route.body != BodyKind::Grpc).collect()
+}
+
+async fn document(_: Call) -> Handled {
+    static DOCUMENT: LazyLock<Bytes> = LazyLock::new(|| openapi::document(&all()).into());
+    Ok(Reply::text("application/json", DOCUMENT.clone()))
+}
+
+/// Returns a router of the wanted routes. Unknown paths and methods are answered with problems too.
+pub fn router(server: &Arc<HttpServer>, is_wanted: fn(&Route) -> bool) -> Router {
+    let mut router = Router::new();
+    for Endpoint { route, handler } in ALL.iter().filter(|endpoint| is_wanted(&endpoint.route)) {
+        let method = route.method.parse::<Method>().ok().and_then(|method| MethodFilter::try_from(method).ok());
+        let handler =
+            on(method.expect("routes have ordinary methods"), async move |call| layers::lift(handler(call).await));
+        router = router.route(route.path, layers::around(handler, server, route));
+    }
+    let known: Arc<[Route]> = all().into_iter().filter(is_wanted).collect();
+    let fallback = any(async move |call: Call| layers::lift(Err(lost::problem(call.uri.path(), &known))));
+    let fallback = layers::around(fallback, server, &lost::ROUTE);
+    let wrong_method = fallback.clone();
+    router.fallback_service(fallback).method_not_allowed_fallback(async move |request: axum::extract::Request| {
+        tower::ServiceExt::oneshot(wrong_method, request).await
+    })
+}
+
+/// True for the routes of the port for probes and metrics.
+pub fn is_monitoring(route: &Route) -> bool {
+    health::ENDPOINTS.iter().any(|endpoint| endpoint.route.name == route.name)
+}

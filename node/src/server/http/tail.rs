@@ -1,0 +1,109 @@
+//! `GET /v1/audit/tail`: new entries of the audit trail, as server-sent events or over a WebSocket.
+//!
+//! Each tail takes one of the node's few places and a [`Follow`], which asks the governor for page
+//! after page. Only the encoding of events differs between the two protocols. A tail holds at most
+//! one page and asks no faster than its reader reads. It does not delay the node's stop.
+
+use std::convert::Infallible;
+
+use axum::body::Body;
+use axum::extract::ws::WebSocketUpgrade;
+use axum::http::HeaderValue;
+use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
+use axum::response::Response;
+use futures::stream;
+
+use nethical_protocol::api::EntryQuery;
+use nethical_protocol::error::{Code, Problem};
+
+use super::call::{Call, Handled, Reply};
+use super::endpoint::endpoints;
+use crate::server::budget::holder_of;
+use crate::server::listen::Link;
+
+mod event;
+mod follow;
+mod socket;
+
+use follow::{Follow, Pace};
+
+/// Number of entries of a page. A tail holds one page in memory.
+const PAGE: usize = 100;
+
+endpoints! {
+    "audit";
+
+    /// Follow new audit entries of all groups, oldest first, from now on by default.
+    ///
+    /// The events are `entry`, `incomplete` and `problem`, and their ids are cursors. An id without
+    /// data comes every 15 seconds.
+    TailEntries: GET "/v1/audit/tail" None, Read => tail,
+        |description| {
+            description.query::<EntryQuery>().without("order").without("limit");
+            description.header("Last-Event-ID", "The same as `cursor`, which it overrides.");
+            description.response::<String>("200", "text/event-stream", "Server-sent events.");
+            description.empty(101, "With `Upgrade: websocket`: the same events as text frames, `{event, id, data}`.");
+        };
+}
+
+/// `GET /v1/audit/tail`
+pub async fn tail(call: Call) -> Handled {
+    let query = question(&call)?;
+    let permit = call.server.tails.take(&holder_of(&call.caller, None), 1).ok_or_else(full)?;
+    let (socket, place) = (call.socket.transpose()?, (permit, call.link.place.work()));
+    let follow =
+        Follow::begin(call.api, query, call.correlation, Pace::default(), call.link.stop.clone(), place).await?;
+    Ok(Reply::live(match socket {
+        Some(upgrade) => over_socket(upgrade, follow, call.link),
+        None => events(follow),
+    }))
+}
+
+/// Parses the query like `GET /v1/audit/entries`, oldest entry first. The last event's id overrides
+/// the cursor in the address, because browsers repeat the original address when they reconnect.
+fn question(call: &Call) -> Result<EntryQuery, Problem> {
+    let asked: EntryQuery = call.query()?;
+    if asked.order.is_some() || asked.limit.is_some() {
+        return Err(Problem::new(
+            Code::MalformedRequest,
+            "a tail takes neither order nor limit: it runs oldest first, without end",
+        ));
+    }
+    let last = call.headers.get("last-event-id").map(|id| id.to_str().unwrap_or("?").trim().to_owned());
+    let cursor = last.or(asked.cursor.clone()).filter(|cursor| !cursor.is_empty());
+    let from_end = cursor.is_none() && asked.from_ns.is_none();
+    Ok(EntryQuery { order: Some("asc".to_owned()), limit: Some(PAGE), cursor, from_end, cursors: true, ..asked })
+}
+
+fn full() -> Problem {
+    Problem::new(Code::Overloaded, "you have too many live tails at this node; close one, or ask another node")
+}
+
+/// Streams events as the client reads them: a client that does not read causes no queries.
+fn events(follow: Follow) -> Response {
+    let chunks = stream::unfold(follow, |mut follow| async {
+        let event = follow.next().await?;
+        Some((Ok::<_, Infallible>(event.to_sse()), follow))
+    });
+    let mut response = Response::new(Body::from_stream(chunks));
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
+    headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    // Buffering proxies would delay events.
+    headers.insert("x-accel-buffering", HeaderValue::from_static("no"));
+    response
+}
+
+/// Runs the tail in the node's scope. axum waits for the upgrade in a task of its own, which only
+/// hands the socket over.
+fn over_socket(upgrade: WebSocketUpgrade, follow: Follow, link: Link) -> Response {
+    let (hand, taken) = tokio::sync::oneshot::channel();
+    link.scope.clone().spawn(async move {
+        if let Ok(open) = taken.await {
+            socket::serve(open, follow, link.stop).await;
+        }
+    });
+    socket::bounded(upgrade).on_upgrade(|open| async move {
+        let _ = hand.send(open);
+    })
+}

@@ -1,0 +1,59 @@
+//! Sends a tail over a WebSocket (RFC 6455), one text frame for each event. Messages of the client
+//! are bounded and ignored. The library answers pings and closes.
+
+use std::time::Duration;
+
+use axum::extract::ws::{CloseFrame, Message, WebSocket, WebSocketUpgrade, close_code};
+
+use super::event::Event;
+use super::follow::Follow;
+use crate::server::{Stop, stopped};
+
+/// Maximum size of a client's message.
+const CLIENT_BYTES_MAX: usize = 4 * 1024;
+/// Time limit for a frame that the client does not read.
+const SEND_WAIT: Duration = Duration::from_secs(60);
+/// Time limit for the close frame.
+const CLOSE_WAIT: Duration = Duration::from_secs(1);
+
+/// Bounds the upgrade. Nothing is buffered before it is sent.
+pub fn bounded(upgrade: WebSocketUpgrade) -> WebSocketUpgrade {
+    upgrade
+        .max_message_size(CLIENT_BYTES_MAX)
+        .max_frame_size(CLIENT_BYTES_MAX)
+        .read_buffer_size(CLIENT_BYTES_MAX)
+        .write_buffer_size(0)
+}
+
+/// Sends events until the client leaves, the tail ends or the node stops.
+pub async fn serve(mut socket: WebSocket, mut follow: Follow, mut stop: Stop) {
+    loop {
+        let event = tokio::select! {
+            event = follow.next() => event,
+            heard = socket.recv() => match heard {
+                Some(Ok(_)) => continue,
+                _ => return,
+            },
+        };
+        let Some(event) = event else { return close(socket, close_code::AWAY, "the node stops").await };
+        if !send(&mut socket, &event, &mut stop).await {
+            return;
+        }
+        if let Event::Problem(problem) = &event {
+            return close(socket, close_code::ERROR, problem.code.as_str()).await;
+        }
+    }
+}
+
+/// Sends an event. Returns false if the client has left or does not read, or the node stops.
+async fn send(socket: &mut WebSocket, event: &Event, stop: &mut Stop) -> bool {
+    tokio::select! {
+        sent = tokio::time::timeout(SEND_WAIT, socket.send(Message::text(event.to_json()))) => matches!(sent, Ok(Ok(()))),
+        () = stopped(stop) => false,
+    }
+}
+
+async fn close(mut socket: WebSocket, code: u16, reason: &'static str) {
+    let frame = CloseFrame { code, reason: reason.into() };
+    let _ = tokio::time::timeout(CLOSE_WAIT, socket.send(Message::Close(Some(frame)))).await;
+}

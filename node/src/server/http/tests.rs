@@ -1,0 +1,209 @@
+//! Tests of the HTTP listener over a real loopback connection, byte by byte: routes, bad inputs,
+//! statuses, headers and bounds.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
+
+use nethical_env::Scope;
+use nethical_protocol::error::{Code, Problem};
+
+use super::{HttpServer, Options, routes};
+use crate::server::admission::Admission;
+use crate::server::listen;
+use crate::server::scripted::{Scripted, admission};
+
+mod adapters;
+mod admission_control;
+mod aggregates;
+mod bounds;
+mod control;
+mod decisions;
+mod envoy;
+mod hooks;
+mod leave;
+mod members;
+mod names;
+mod quota;
+mod tail;
+
+/// A listener on a free port, with its scripted governor.
+struct Rig {
+    address: std::net::SocketAddr,
+    script: Arc<Scripted>,
+    stop: watch::Sender<bool>,
+    served: tokio::task::JoinHandle<std::io::Result<()>>,
+}
+
+/// A complete response.
+#[derive(Debug)]
+struct Response {
+    status: u16,
+    headers: Vec<(String, String)>,
+    body: String,
+}
+
+impl Response {
+    fn header(&self, name: &str) -> Option<&str> {
+        self.headers.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str())
+    }
+
+    fn json(&self) -> Value {
+        serde_json::from_str(&self.body).unwrap_or_else(|error| panic!("{error}: {self:?}"))
+    }
+
+    /// Checks that this is a complete problem document. Returns its code and request id.
+    fn problem(&self) -> (String, String) {
+        let document = self.json();
+        assert_eq!(self.header("content-type"), Some("application/problem+json"), "{self:?}");
+        assert_eq!(document["status"], self.status, "{self:?}");
+        let text = |name: &str| document[name].as_str().unwrap_or_else(|| panic!("no {name}: {self:?}")).to_owned();
+        let registered = "https://iana.org/assignments/http-problem-types#temporary-reduced-capacity";
+        let own = format!("urn:nethical:problem:{}", text("code"));
+        let is_capacity = ["overloaded", "lease-unavailable"].contains(&text("code").as_str());
+        assert_eq!(text("type"), if is_capacity { registered.to_owned() } else { own });
+        for name in ["title", "detail", "class", "advice"] {
+            assert!(!text(name).is_empty(), "{name}: {self:?}");
+        }
+        (text("code"), text("request_id"))
+    }
+}
+
+async fn rig_with(script: Arc<Scripted>, options: Options) -> Rig {
+    rig_at(script, options, listen::Options::default()).await
+}
+
+async fn rig_at(script: Arc<Scripted>, options: Options, listening: listen::Options) -> Rig {
+    rig_of(script, admission(None), options, listening).await
+}
+
+async fn rig_under(script: Arc<Scripted>, admission: Arc<Admission>) -> Rig {
+    let listening = listen::Options { bans: admission.bans.clone(), ..listen::Options::default() };
+    rig_of(script, admission, Options::default(), listening).await
+}
+
+async fn rig_of(script: Arc<Scripted>, admission: Arc<Admission>, options: Options, listening: listen::Options) -> Rig {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let address = listener.local_addr().expect("bound");
+    let (stop, stopping) = watch::channel(false);
+    let server = HttpServer::new(script.clone(), admission, options);
+    let scope = Scope::new([7; 32]);
+    let served =
+        scope.spawn(listen::serve(listener, routes::router(&server, |_| true), listening, scope.clone(), stopping));
+    Rig { address, script, stop, served }
+}
+
+async fn rig(script: Arc<Scripted>) -> Rig {
+    rig_with(script, Options::default()).await
+}
+
+impl Rig {
+    /// Sends raw bytes, and reads until the response is complete or the listener closes.
+    async fn raw(&self, bytes: &[u8]) -> Response {
+        let mut stream = TcpStream::connect(self.address).await.expect("the listener listens");
+        // A listener that refuses early may close while we still write. Only its answer counts.
+        let _ = stream.write_all(bytes).await;
+        read_response(&mut stream).await
+    }
+
+    async fn send(&self, method: &str, path: &str, headers: &[(&str, &str)], body: &[u8]) -> Response {
+        let mut head = format!("{method} {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n");
+        for (name, value) in headers {
+            head.push_str(&format!("{name}: {value}\r\n"));
+        }
+        head.push_str(&format!("content-length: {}\r\n\r\n", body.len()));
+        let mut bytes = head.into_bytes();
+        bytes.extend_from_slice(body);
+        self.raw(&bytes).await
+    }
+
+    async fn get(&self, path: &str) -> Response {
+        self.send("GET", path, &[], b"").await
+    }
+
+    async fn post(&self, path: &str, body: &Value) -> Response {
+        self.json("POST", path, body).await
+    }
+
+    async fn json(&self, method: &str, path: &str, body: &Value) -> Response {
+        self.send(method, path, &[("content-type", "application/json")], body.to_string().as_bytes()).await
+    }
+}
+
+/// Reads one response: by its length if it has one, else to the end of the connection.
+async fn read_response(stream: &mut TcpStream) -> Response {
+    let mut bytes = Vec::new();
+    let mut chunk = [0; 4096];
+    loop {
+        if let Some(response) = parse(&bytes) {
+            return response;
+        }
+        match stream.read(&mut chunk).await {
+            Ok(0) | Err(_) => panic!("the connection ended inside the response: {:?}", String::from_utf8_lossy(&bytes)),
+            Ok(count) => bytes.extend_from_slice(&chunk[..count]),
+        }
+    }
+}
+
+fn parse(bytes: &[u8]) -> Option<Response> {
+    let text = String::from_utf8_lossy(bytes);
+    let (head, body) = text.split_once("\r\n\r\n")?;
+    let mut lines = head.lines();
+    let status = lines.next()?.split(' ').nth(1)?.parse().ok()?;
+    let headers: Vec<(String, String)> = lines
+        .filter_map(|line| line.split_once(':'))
+        .map(|(name, value)| (name.to_lowercase(), value.trim().to_owned()))
+        .collect();
+    let length: usize = headers
+        .iter()
+        .find(|(name, _)| name == "content-length")
+        .map_or(0, |(_, value)| value.parse().expect("length"));
+    (body.len() >= length).then(|| Response { status, headers, body: body.to_owned() })
+}
+
+/// Returns a client that speaks HTTP/2 with prior knowledge.
+fn http2_client() -> reqwest::Client {
+    let tls = nethical_client::tls::trusting(&[], None).expect("a configuration");
+    reqwest::Client::builder()
+        .tls_backend_preconfigured(tls)
+        .no_proxy()
+        .http2_prior_knowledge()
+        .build()
+        .expect("a client")
+}
+
+fn gzip(bytes: &[u8]) -> Vec<u8> {
+    let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    std::io::Write::write_all(&mut encoder, bytes).expect("a vector grows");
+    encoder.finish().expect("a vector grows")
+}
+
+/// Sends each request, and checks what the service is asked. A case holds method, path, body, and
+/// the operation's name followed by a part of its debug form.
+async fn expect_calls(rig: &Rig, cases: &[(&str, &str, Value, &str)]) {
+    for (method, path, body, call) in cases {
+        let text = if body.is_null() { String::new() } else { body.to_string() };
+        let response = rig.send(method, path, &[("content-type", "application/json")], text.as_bytes()).await;
+        assert_eq!(response.status, 200, "{method} {path}: {response:?}");
+        let last = rig.script.calls().pop().unwrap_or_default();
+        let (name, part) = call.split_once(' ').unwrap_or((call, ""));
+        assert!(last.split(' ').next() == Some(name) && last.contains(part), "{method} {path} made {last}");
+        assert!(response.header("x-request-id").is_some());
+    }
+}
+
+/// Returns a flat action with a client's request id.
+fn line(request_id: Option<&str>) -> Value {
+    let mut line = json!({
+        "tenant": "airline", "agent_id": "agent-1", "session": "s", "step": 1,
+        "kind": "tool_call", "name": "search", "args": { "q": 1 }
+    });
+    if let Some(request_id) = request_id {
+        line["request_id"] = request_id.into();
+    }
+    line
+}

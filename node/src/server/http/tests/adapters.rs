@@ -1,0 +1,230 @@
+//! Tests the adapters for clients of other systems, over HTTP as those clients use it.
+
+use nethical_protocol::decision::{ApprovalRef, Decision, Obligation, Verdict};
+use nethical_protocol::request::TENANT_DEFAULT;
+
+use super::*;
+use crate::server::scripted::{decision, over_quota, overloaded, with_verdict};
+
+const ALLOW: fn() -> Result<Decision, Problem> = || Ok(decision(""));
+const BLOCK: fn() -> Result<Decision, Problem> = || Ok(with_verdict(Verdict::Block));
+
+fn evaluation(subject: &str, action: &str, resource: &str) -> Value {
+    json!({
+        "subject": { "type": "user", "id": subject }, "action": { "name": action },
+        "resource": { "type": "bill", "id": resource }
+    })
+}
+
+fn decisions(answer: &Value) -> Vec<Option<bool>> {
+    answer["evaluations"].as_array().expect("evaluations").iter().map(|one| one["decision"].as_bool()).collect()
+}
+
+#[tokio::test]
+async fn authzen_refuses_what_the_standard_calls_a_bad_request() {
+    let rig = rig(Scripted::deciding(vec![])).await;
+    for (path, lacking) in [
+        ("evaluation", "subject"),
+        ("evaluation", "action"),
+        ("evaluation", "resource"),
+        ("search/subject", "action"),
+        ("search/resource", "subject"),
+        ("search/action", "resource"),
+        ("evaluations", "resource"),
+    ] {
+        let mut body = evaluation("ann", "pay", "7");
+        body.as_object_mut().expect("an object").remove(lacking);
+        let response = rig.post(&format!("/access/v1/{path}"), &body).await;
+        assert_eq!((response.status, response.problem().0.as_str()), (400, "malformed-request"), "{path} {lacking}");
+    }
+    let body = evaluation("ann", "pay", "7").to_string();
+    let typed = rig.send("POST", "/access/v1/evaluation", &[("content-type", "text/plain")], body.as_bytes()).await;
+    assert_eq!(typed.status, 400, "the standard has no 415");
+    assert!(rig.script.actions().is_empty());
+}
+
+#[tokio::test]
+async fn authzen_batches_share_members_and_end_where_they_are_told() {
+    let answers = || vec![ALLOW(), BLOCK(), ALLOW()];
+    let rig = rig(Scripted::deciding([answers(), answers(), answers()].concat())).await;
+    let ask = |semantic: &str| {
+        let mut body = evaluation("ann", "pay", "7");
+        let bill = |id: &str| json!({ "resource": { "type": "bill", "id": id } });
+        body["evaluations"] = json!([{}, bill("8"), bill("9")]);
+        body["options"] = json!({ "evaluations_semantic": semantic, "unknown": 1 });
+        body
+    };
+    let all = rig.post("/access/v1/evaluations", &ask("execute_all")).await.json();
+    assert_eq!(decisions(&all), [Some(true), Some(false), Some(true)]);
+    let named: Vec<String> = rig.script.actions().iter().map(|action| action.resource_id.clone()).collect();
+    assert_eq!(named, ["7", "8", "9"]);
+    let until_deny = rig.post("/access/v1/evaluations", &ask("deny_on_first_deny")).await.json();
+    assert_eq!(decisions(&until_deny), [Some(true), Some(false)]);
+    let until_permit = rig.post("/access/v1/evaluations", &ask("permit_on_first_permit")).await.json();
+    assert_eq!(decisions(&until_permit), [Some(true)], "the script goes on with an allow");
+    assert_eq!(rig.post("/access/v1/evaluations", &ask("sometimes")).await.status, 400);
+    let mut broken = ask("execute_all");
+    broken["evaluations"] = json!([{ "resource": { "type": "bill" } }]);
+    let broken = rig.post("/access/v1/evaluations", &broken).await.json();
+    assert_eq!(
+        (decisions(&broken), &broken["evaluations"][0]["context"]["error"]["status"]),
+        (vec![Some(false)], &json!(400))
+    );
+}
+
+#[tokio::test]
+async fn authzen_gets_obligations_approvals_and_its_own_id_back() {
+    let mut boxed = with_verdict(Verdict::Restrict);
+    boxed.obligations = ["sandbox", "log-full"].map(|id| Obligation { id: id.into() }).to_vec();
+    boxed.revision.bundle = "ab".into();
+    let mut asks = with_verdict(Verdict::Escalate);
+    asks.approval = Some(ApprovalRef {
+        id: asks.decision_id,
+        state: "pending".into(),
+        expires_at_ns: Some(1_700_000_000_000_000_000),
+    });
+    let rig = rig(Scripted::deciding(vec![Ok(boxed.clone()), Ok(boxed), Ok(asks), ALLOW()])).await;
+
+    let long = "x".repeat(100);
+    let mut able = evaluation("ann", "run", "7");
+    able["context"] = json!({ "supported_obligations": ["custom"] });
+    let body = able.to_string();
+    let headers = [("x-request-id", long.as_str()), ("content-type", "application/json")];
+    let response = rig.send("POST", "/access/v1/evaluation", &headers, body.as_bytes()).await;
+    assert_eq!(response.header("x-request-id"), Some(long.as_str()));
+    let told = response.json();
+    assert_eq!((&told["decision"], &told["context"]["reason_user"]["en"].is_string()), (&json!(true), &true));
+    let duty = json!([{ "id": "sandbox", "type": "custom", "properties": { "name": "sandbox" } }]);
+    assert_eq!(told["context"]["obligations"], duty, "the cluster keeps the log itself");
+    let mut limited = evaluation("ann", "run", "7");
+    limited["context"] = json!({ "supported_obligations": ["step-up"], "time": "now", "ip": "::1" });
+    assert_eq!(rig.post("/access/v1/evaluation", &limited).await.json()["decision"], false);
+    assert!(!rig.script.actions()[1].context_json.contains("time"), "an approved action may come at another time");
+
+    let told = rig.post("/access/v1/evaluation", &evaluation("agent-1", "pay", "7")).await.json();
+    let context = &told["context"];
+    assert_eq!((&told["decision"], &context["reason"]), (&json!(false), &json!("approval_required")));
+    assert_eq!(context["access_request"]["expires_at"], "2023-11-14T22:13:20Z");
+    let mut request = evaluation("agent-1", "pay", "7");
+    request["denial"] = json!({ "evaluation_id": context["evaluation_id"] });
+    let task = rig.post("/access/v1/requests", &request).await;
+    assert_eq!((task.status, &task.json()["task"]["status"]), (202, &json!("pending")));
+    assert_eq!(task.header("location"), Some("http://localhost/access/v1/requests/2.1.42"));
+    request["resource"]["id"] = json!("8");
+    assert_eq!(rig.post("/access/v1/requests", &request).await.status, 400, "another bill was denied");
+    assert_eq!(rig.get("/access/v1/requests/2.1.42").await.json()["task"]["id"], "2.1.42");
+    assert_eq!(rig.get("/access/v1/requests/nine").await.status, 404);
+    let mut again = evaluation("agent-1", "pay", "7");
+    again["context"] = json!({ "approval": { "id": "2.1.42", "approved_until": "later" } });
+    rig.post("/access/v1/evaluation", &again).await;
+    assert_eq!(rig.script.actions().last().map(|action| action.approval.clone()), Some("2.1.42".into()));
+}
+
+#[tokio::test]
+async fn searches_ask_about_known_names_and_about_nobody_else() {
+    let rig = rig(Scripted::deciding(vec![ALLOW(), ALLOW(), ALLOW(), BLOCK(), ALLOW(), ALLOW(), ALLOW()])).await;
+    rig.post("/access/v1/evaluation", &evaluation("ben", "pay", "7")).await;
+    rig.post("/access/v1/evaluation", &evaluation("ann", "pay", "7")).await;
+    let found = rig.post("/access/v1/search/subject", &evaluation("", "pay", "7")).await.json();
+    assert_eq!(found["results"], json!([{ "type": "user", "id": "ann" }]), "ben is blocked: {found}");
+    let unknown = rig.post("/access/v1/search/subject", &evaluation("", "pay", "8")).await.json();
+    assert_eq!(unknown["results"], json!([]));
+    let mut foreign = evaluation("", "pay", "7");
+    foreign["subject"]["properties"] = json!({ "tenant": TENANT_DEFAULT });
+    let headers = [("authorization", "Bearer gateway.airline"), ("content-type", "application/json")];
+    let refused = rig.send("POST", "/access/v1/search/subject", &headers, foreign.to_string().as_bytes()).await;
+    assert_eq!(refused.status, 403, "names of another tenant: {refused:?}");
+    let mut listed = evaluation("cyd", "pay", "");
+    listed["candidates"] = json!(["9", { "id": "8", "properties": { "owner": "cyd" } }, "10"]);
+    listed["page"] = json!({ "limit": 2 });
+    let first = rig.post("/access/v1/search/resource", &listed).await.json();
+    assert_eq!(first["page"], json!({ "next_token": "8", "count": 2, "total": 3 }));
+    let asked = rig.script.actions();
+    assert!(asked.iter().any(|action| action.context_json.contains("cyd")), "properties are told");
+}
+
+#[tokio::test]
+async fn a_caller_for_some_agents_learns_no_names_or_properties_of_others() {
+    let rig = rig(Scripted::deciding((0..9).map(|_| ALLOW()).collect())).await;
+    let mut named = evaluation("agent-1", "pay", "7");
+    named["subject"]["properties"] = json!({ "tenant": "airline" });
+    named["resource"]["properties"] = json!({ "owner": "secret" });
+    rig.post("/access/v1/evaluation", &named).await;
+    named["resource"] = json!({ "type": "bill" });
+    assert_eq!(rig.post("/access/v1/search/resource", &named).await.json()["page"]["count"], 1);
+    let before = rig.script.actions().len();
+    for key in ["Bearer agent.airline", "Bearer gateway.airline"] {
+        let headers = [("authorization", key), ("content-type", "application/json")];
+        let body = evaluation("agent-1", "pay", "").to_string();
+        let found = rig.send("POST", "/access/v1/search/resource", &headers, body.as_bytes()).await.json();
+        assert_eq!(found["results"], json!([]), "{key}");
+        let mut listed = evaluation("agent-1", "", "7");
+        listed["candidates"] = json!(["pay"]);
+        let found = rig.send("POST", "/access/v1/search/action", &headers, listed.to_string().as_bytes()).await.json();
+        assert_eq!(found["page"]["count"], 1, "{key}: {found}");
+    }
+    assert!(rig.script.actions().iter().skip(before).all(|action| !action.context_json.contains("secret")));
+}
+
+#[tokio::test]
+async fn opa_gets_a_boolean_or_an_object() {
+    let rig =
+        rig(Scripted::deciding(vec![ALLOW(), BLOCK(), BLOCK(), Err(overloaded()), ALLOW(), Err(overloaded())])).await;
+    let input = json!({ "input": { "user": { "id": "ann" }, "resource": "7", "amount": 5 } });
+    let allow = rig.post("/v1/data/shop/refund/allow?pretty=true", &input).await.json();
+    assert_eq!(allow, json!({ "result": true, "decision_id": "2.1.42" }));
+    let seen = &rig.script.actions()[0];
+    assert_eq!((seen.agent.as_str(), seen.name.as_str(), seen.resource_id.as_str()), ("ann", "shop/refund", "7"));
+    assert_eq!(rig.post("/v1/data/shop/isAllowed/", &input).await.json()["result"], false);
+    assert_eq!(rig.post("/v1/data/shop/deny", &input).await.status, 400, "its client would read the opposite");
+    assert_eq!(rig.post("/v1/data/shop/refund", &input).await.json()["result"]["allow"], false);
+    assert_eq!(rig.post("/v1/data/shop/allow", &input).await.status, 503, "no answer is no result");
+    assert_eq!(rig.post("/v1/data/shop/allow", &json!({})).await.status, 400);
+    let many = rig.post("/v1/batch/data/shop/allow", &json!({ "inputs": { "a": {}, "b": {} } })).await;
+    let told = many.json();
+    assert_eq!((many.status, &told["responses"]["a"]["result"]), (207, &json!(true)));
+    assert_eq!(told["responses"]["b"]["http_status_code"], "500");
+}
+
+#[tokio::test]
+async fn proxies_get_statuses_that_they_understand() {
+    let full = || Ok(over_quota());
+    let rig = rig(Scripted::deciding(vec![ALLOW(), full(), full(), ALLOW(), BLOCK(), BLOCK()])).await;
+    let nginx = [("x-original-uri", "/bills?id=7"), ("x-original-method", "DELETE"), ("x-agent-id", "ann")];
+    let caddy = [("x-forwarded-uri", "/mcp"), ("x-forwarded-method", "POST")];
+    assert_eq!(rig.send("GET", "/auth", &nginx, b"").await.status, 200);
+    let seen = &rig.script.actions()[0];
+    assert_eq!((seen.agent.as_str(), seen.name.as_str(), seen.resource_id.as_str()), ("ann", "DELETE", "/bills"));
+    assert_eq!(rig.send("GET", "/auth", &nginx, b"").await.status, 403);
+    let limited = rig.send("GET", "/auth?agent=site", &caddy, b"").await;
+    assert_eq!((limited.status, limited.header("retry-after")), (429, Some("2")));
+    assert_eq!(rig.get("/auth").await.status, 400, "the proxy does not say what it asks about");
+    assert_eq!(rig.send("GET", "/auth?tenant=", &caddy, b"").await.status, 400);
+    for chosen in &nginx[..2] {
+        assert_eq!(rig.send("GET", "/auth", &[caddy[0], caddy[1], *chosen], b"").await.status, 400, "{chosen:?}");
+    }
+    let tool = [caddy[0], caddy[1], ("mcp-method", "tools/call"), ("mcp-name", "=?base64?cGF5?=")];
+    assert_eq!(rig.send("GET", "/auth", &tool, b"").await.status, 403);
+    let names: Vec<String> = rig.script.actions().iter().skip(3).map(|action| action.name.clone()).collect();
+    assert_eq!(names, ["POST", "pay"], "it must pass as a request, and then as a call");
+}
+
+#[tokio::test]
+async fn a_visitor_does_not_choose_the_host_that_a_proxy_asks_about() {
+    let (nginx, caddy) = (("x-original-uri", "/"), ("x-forwarded-uri", "/"));
+    let (chosen, own) = (("x-forwarded-host", "chosen.example"), ("x-forwarded-host", "Shop.example"));
+    for (mut headers, host) in [
+        (vec![nginx, chosen], Some("localhost")),
+        (vec![("x-original-url", "https://shop.example/"), chosen], Some("shop.example")),
+        (vec![caddy, own], Some("shop.example")),
+        (vec![nginx, caddy, chosen], None),
+        (vec![caddy, chosen, own], None),
+    ] {
+        let rig = rig(Scripted::deciding(vec![ALLOW()])).await;
+        headers.push(("x-original-method", "GET"));
+        let status = rig.send("GET", "/auth", &headers, b"").await.status;
+        let args = rig.script.actions().pop().map(|action| action.args_json);
+        let expected = host.map(|host| json!({ "host": host }).to_string());
+        assert_eq!((status, args), (if host.is_some() { 200 } else { 400 }, expected), "{headers:?}");
+    }
+}

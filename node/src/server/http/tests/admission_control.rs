@@ -1,0 +1,150 @@
+//! Tests admission control over HTTP: compression, unread responses, bans and rate limits.
+
+use super::*;
+use crate::server::admission::Settings;
+use crate::server::bans::Bad;
+use crate::server::scripted::decision;
+
+const STRONG_TOKEN: &str = "0123456789abcdef0123456789abcdef";
+
+#[tokio::test]
+async fn gzip_is_read_and_written() {
+    let rig = rig(Scripted::deciding(vec![Ok(decision(""))])).await;
+    let headers = [("content-encoding", "gzip"), ("accept-encoding", "gzip")];
+    let small = rig.send("POST", "/v1/decisions", &headers, &gzip(line(None).to_string().as_bytes())).await;
+    assert_eq!((small.status, small.header("content-encoding")), (200, None), "{small:?}");
+    let request = http2_client().get(format!("http://{}/openapi.json", rig.address));
+    let large = request.header("accept-encoding", "gzip").send().await.expect("a response");
+    assert_eq!(large.headers()["content-encoding"], "gzip");
+    let (compressed, mut text) = (large.bytes().await.expect("a body"), String::new());
+    std::io::Read::read_to_string(&mut flate2::read::GzDecoder::new(&compressed[..]), &mut text).expect("gzip");
+    assert_eq!(text, rig.get("/openapi.json").await.body);
+}
+
+#[tokio::test]
+async fn bombs_broken_gzip_and_other_encodings_are_refused() {
+    let rig = rig_with(Scripted::deciding(vec![]), Options { body_bytes_max: 10_000, ..Options::default() }).await;
+    let bomb = gzip(&vec![b' '; 200_000]);
+    assert!(bomb.len() < 10_000);
+    for (encoding, body, status) in [("gzip", &bomb[..], 413), ("gzip", &b"{}"[..], 400), ("br", &b"{}"[..], 415)] {
+        let response = rig.send("POST", "/v1/decisions", &[("content-encoding", encoding)], body).await;
+        assert_eq!(response.status, status, "{response:?}");
+    }
+}
+
+/// Encodes an HTTP/2 frame (RFC 9113 §4.1).
+fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
+    [&(payload.len() as u32).to_be_bytes()[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
+}
+
+#[tokio::test]
+async fn clients_that_never_read_are_disconnected_and_others_are_served() {
+    let rig = rig(Scripted::deciding(vec![])).await;
+    let size = rig.get("/openapi.json").await.body.len();
+    // SETTINGS_INITIAL_WINDOW_SIZE is 0. Each stream gets the document over `http` (RFC 7541).
+    let mut greed = [&b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"[..], &frame(4, 0, 0, &[0, 4, 0, 0, 0, 0])].concat();
+    greed.extend((0..100).flat_map(|at| frame(1, 5, 2 * at + 1, b"\x82\x86\x04\x0d/openapi.json\x01\x01x")));
+    let mut ends = Vec::new();
+    for _ in 0..=(64 << 20) / (100 * size) {
+        let mut stream = TcpStream::connect(rig.address).await.expect("the server listens");
+        stream.write_all(&greed).await.expect("written");
+        ends.push(Box::pin(async move { stream.read_to_end(&mut Vec::new()).await.is_ok() }));
+    }
+    // This is shorter than any timeout that would end them.
+    let first = tokio::time::timeout(Duration::from_secs(9), futures::future::select_all(ends)).await;
+    assert!(first.is_ok(), "64 MB of responses wait to be read");
+    let other = rig.send("GET", "/v1/tenants", &[("authorization", "Bearer operator.airline")], b"").await;
+    assert_eq!(other.status, 200);
+}
+
+#[tokio::test]
+async fn evaluations_and_candidates_may_not_multiply_a_large_context() {
+    let rig = rig(Scripted::deciding(vec![])).await;
+    let ids: Vec<String> = (0..1_000).map(|id| id.to_string()).collect();
+    for (path, name, many) in [
+        ("/access/v1/evaluations", "evaluations", json!(vec![json!({}); 1_000])),
+        ("/access/v1/search/resource", "candidates", json!(ids)),
+    ] {
+        let mut body = json!({
+            "subject": { "type": "user", "id": "ann" }, "action": { "name": "pay" },
+            "resource": { "type": "bill", "id": "7" }, "context": { "note": "x".repeat(30_000) }
+        });
+        body[name] = many;
+        let response = rig.post(path, &body).await;
+        assert!(response.status == 413 && response.body.contains("evaluations share"), "{path}: {response:?}");
+    }
+    assert!(rig.script.actions().is_empty());
+}
+
+/// Returns the status line of a GET with a token. It is empty if the connection ends without one.
+async fn status_line(rig: &Rig, path: &str, token: &str) -> String {
+    let (mut stream, mut response) = (TcpStream::connect(rig.address).await.expect("the server listens"), Vec::new());
+    let head = format!("GET {path} HTTP/1.1\r\nconnection: close\r\nauthorization: Bearer {token}\r\n\r\n");
+    stream.write_all(head.as_bytes()).await.expect("written");
+    let _ = stream.read_to_end(&mut response).await;
+    String::from_utf8_lossy(&response).lines().next().unwrap_or_default().to_owned()
+}
+
+#[tokio::test]
+async fn a_banned_address_gets_probes_and_may_use_only_a_strong_admin_token() {
+    const OK: &str = "HTTP/1.1 200 OK";
+    for (token, expected) in [(STRONG_TOKEN, OK), ("sesame", "")] {
+        let admission = admission(Some(token));
+        let rig = rig_under(Scripted::deciding(vec![]), admission.clone()).await;
+        while !admission.bans.is_banned(rig.address.ip()) {
+            admission.bans.count(rig.address.ip(), Bad::Credential);
+        }
+        assert_eq!(status_line(&rig, "/v1/tenants", token).await, expected);
+        assert_eq!(status_line(&rig, "/v1/tenants", "guess").await, "");
+        for probe in ["/livez", "/readyz", "/health"] {
+            assert_eq!(rig.get(probe).await.status, 200);
+            let (right, wrong) = (status_line(&rig, probe, token).await, status_line(&rig, probe, "guess").await);
+            assert_eq!([right, wrong], [OK, OK], "a probe does not tell a right guess from a wrong one");
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_address_is_limited_to_its_rate_except_for_probes() {
+    let admission = Admission::standalone(Settings { requests_per_second: 1, ..Settings::default() });
+    let rig = rig_under(Scripted::deciding(vec![]), admission).await;
+    assert_eq!(rig.get("/v1/tenants").await.status, 200);
+    let responses = futures::future::join_all((0..10).map(|_| rig.get("/v1/tenants"))).await;
+    let refused = responses.iter().find(|response| response.status == 503).expect("a refusal");
+    assert_eq!((refused.problem().0.as_str(), refused.header("retry-after").is_some()), ("overloaded", true));
+    assert_eq!(rig.get("/livez").await.status, 200);
+}
+
+#[tokio::test]
+async fn a_key_that_sends_junk_is_throttled_beside_another_tenant() {
+    let rig = rig(Scripted::deciding(vec![Ok(decision("")); 2_000])).await;
+    let post = async |key: &str, body: &str| {
+        rig.send("POST", "/v1/decisions", &[("authorization", key)], body.as_bytes()).await.status
+    };
+    let (action, junk) = (line(None).to_string(), format!("{{\"args\":[{}", "1,".repeat(400_000)));
+    let neighbour = async {
+        let mut ticks = tokio::time::interval(Duration::from_millis(50));
+        for _ in 0..2_000 {
+            ticks.tick().await;
+            assert_eq!(post("Bearer gateway.airline", &action).await, 200);
+        }
+    };
+    // Each request costs so little that it only waits. Of many at once, some wait in vain.
+    let flood = futures::future::select_all(
+        (0..16).map(|_| Box::pin(async { while post("Bearer gateway.bank", &junk).await != 503 {} })),
+    );
+    tokio::select! {
+        _ = flood => {}
+        () = neighbour => panic!("the junk is never throttled"),
+    }
+}
+
+#[tokio::test]
+async fn guesses_count_towards_a_ban_even_if_they_are_refused_as_overloaded() {
+    let admission = Admission::standalone(Settings { requests_per_second: 1, ..Settings::default() });
+    let rig = rig_under(Scripted::deciding(vec![]), admission.clone()).await;
+    for _ in 0..25 {
+        status_line(&rig, "/v1/tenants", "nth_guess").await;
+    }
+    assert!(admission.bans.is_banned(rig.address.ip()));
+}

@@ -1,0 +1,205 @@
+//! Tests the gRPC services over HTTP/2 with prior knowledge, as Envoy and agentgateway call them.
+
+use envoy_types::pb::envoy::extensions::common::ratelimit::v3::RateLimitDescriptor;
+use envoy_types::pb::envoy::extensions::common::ratelimit::v3::rate_limit_descriptor::Entry;
+use envoy_types::pb::envoy::service::auth::v3::attribute_context::{HttpRequest, Request};
+use envoy_types::pb::envoy::service::auth::v3::check_response::HttpResponse;
+use envoy_types::pb::envoy::service::auth::v3::{AttributeContext, CheckRequest, CheckResponse, DeniedHttpResponse};
+use envoy_types::pb::envoy::service::ratelimit::v3::{RateLimitRequest, RateLimitResponse};
+use envoy_types::pb::envoy::r#type::v3::HttpStatus;
+use nethical_protocol::control::caller::{Caller, DEVELOPER};
+use nethical_protocol::decision::{Decision, Transform, Verdict};
+use nethical_protocol::limits::BODIES_BYTES_MAX;
+use prost::Message;
+
+use super::super::adapters::ext_mcp::{Outcome, Passing};
+use super::*;
+use crate::server::budget::holder_of;
+use crate::server::scripted::{decision, over_quota, overloaded, with_verdict};
+
+/// A call of a tool, as a request's body.
+pub(super) const CALL: &str =
+    r#"{"jsonrpc":"2.0","id":3,"method":"tools/call","params":{"name":"pay","arguments":{"to":"x"}}}"#;
+
+/// Calls a method. Returns the answer, or the status of the failed call.
+pub(super) async fn call<A: Message + Default>(rig: &Rig, path: &str, message: &impl Message) -> Result<A, String> {
+    call_raw(rig, path, false, &message.encode_to_vec()).await
+}
+
+async fn call_raw<A: Message + Default>(rig: &Rig, path: &str, is_gzip: bool, message: &[u8]) -> Result<A, String> {
+    let body = [&[u8::from(is_gzip)][..], &(message.len() as u32).to_be_bytes(), message].concat();
+    let request =
+        http2_client().post(format!("http://{}/{path}", rig.address)).header("content-type", "application/grpc");
+    let request = if is_gzip { request.header("grpc-encoding", "gzip") } else { request };
+    let response = request.header("host", "nethical").body(body).send().await.expect("an answer");
+    assert_eq!(response.headers()["content-type"], "application/grpc");
+    if let Some(status) = response.headers().get("grpc-status") {
+        return Err(status.to_str().expect("a number").to_owned());
+    }
+    let bytes = response.bytes().await.expect("a message");
+    Ok(A::decode(&bytes[5..]).expect("the answer's message"))
+}
+
+pub(super) async fn check(rig: &Rig, http: HttpRequest) -> CheckResponse {
+    let request = Some(Request { http: Some(http), time: None });
+    let context_extensions = [("agent".to_owned(), "site".to_owned())].into();
+    let attributes = Some(AttributeContext { request, context_extensions, ..AttributeContext::default() });
+    let path = "envoy.service.auth.v3.Authorization/Check";
+    call(rig, path, &CheckRequest { attributes }).await.expect("a decision")
+}
+
+pub(super) fn post(body: &str, headers: &[(&str, &str)]) -> HttpRequest {
+    let headers = headers.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
+    let (method, path, host) = ("POST".into(), "/mcp".into(), "shop".into());
+    HttpRequest { method, path, host, headers, raw_body: body.into(), ..HttpRequest::default() }
+}
+
+fn denial(response: CheckResponse) -> DeniedHttpResponse {
+    let Some(HttpResponse::DeniedResponse(denial)) = response.http_response else { panic!("it is not denied") };
+    denial
+}
+
+/// Path of the rate limit service.
+pub(super) const LIMIT: &str = "envoy.service.ratelimit.v3.RateLimitService/ShouldRateLimit";
+
+/// One hit of an agent.
+pub(super) fn hits(agent: &str) -> RateLimitRequest {
+    let entry = |key: &str, value: &str| Entry { key: key.into(), value: value.into() };
+    let entries = vec![entry("tenant", "airline"), entry("agent", agent)];
+    let descriptors = vec![RateLimitDescriptor { entries, ..RateLimitDescriptor::default() }];
+    RateLimitRequest { domain: "shop".into(), descriptors, hits_addend: 0 }
+}
+
+#[tokio::test]
+async fn calls_of_tools_are_decided_by_tool_and_refused_in_words_for_the_model() {
+    let block = || Ok(with_verdict(Verdict::Block));
+    let allow = || Ok(decision(""));
+    let answers = vec![allow(), allow(), allow(), block(), block(), Err(overloaded()), Ok(over_quota())];
+    let rig = rig(Scripted::deciding(answers)).await;
+    let passed = check(&rig, post(CALL, &[("x-agent-id", "ann")])).await;
+    let Some(HttpResponse::OkResponse(mut ok)) = passed.http_response else { panic!("it is refused") };
+    let stamp = ok.headers.remove(0).header.expect("a header");
+    assert_eq!((stamp.key.as_str(), stamp.value.as_str()), ("x-nethical-decision", "2.1.42"));
+    let seen = &rig.script.actions()[1];
+    assert_eq!((seen.agent.as_str(), seen.name.as_str(), seen.args_json.as_str()), ("ann", "pay", r#"{"to":"x"}"#));
+
+    let refused = denial(check(&rig, post(CALL, &[])).await);
+    assert_eq!(refused.status, Some(HttpStatus { code: 200 }));
+    let told: serde_json::Value = serde_json::from_str(&refused.body).expect("JSON-RPC");
+    assert_eq!((&told["id"], &told["result"]["isError"]), (&json!(3), &json!(true)));
+
+    let plain = denial(check(&rig, post("a=b", &[])).await);
+    assert_eq!(plain.status, Some(HttpStatus { code: 403 }));
+    assert_eq!(
+        rig.script.actions().last().map(|action| (action.agent.clone(), action.name.clone())),
+        Some(("site".into(), "POST".into()))
+    );
+    let failed = check(&rig, post("", &[])).await;
+    assert!(matches!(failed.http_response, Some(HttpResponse::ErrorResponse(_))), "nobody has decided: {failed:?}");
+    assert_eq!(denial(check(&rig, post("", &[])).await).status, Some(HttpStatus { code: 429 }));
+    let unread = check(&rig, post("", &[("mcp-method", "tools/call")])).await;
+    assert!(
+        matches!(unread.http_response, Some(HttpResponse::ErrorResponse(_))),
+        "a call may be in the body that is not here"
+    );
+    for (media, encoding) in [("application/json", "gzip"), ("application/JSON; charset=utf-7", "")] {
+        let encoded = check(&rig, post("x", &[("content-type", media), ("content-encoding", encoding)])).await;
+        assert_eq!(denial(encoded).status, Some(HttpStatus { code: 415 }));
+    }
+}
+
+#[tokio::test]
+async fn hits_are_counted_for_the_agent_and_answered_from_memory() {
+    let answers = vec![Ok(decision("")), Ok(over_quota()), Err(overloaded())];
+    let rig = rig(Scripted::deciding(answers)).await;
+    let ask = async |agent: &str| call::<RateLimitResponse>(&rig, LIMIT, &hits(agent)).await;
+    assert_eq!(ask("ann").await.map(|answer| answer.overall_code), Ok(1));
+    let over = ask("ben").await.expect("an answer");
+    assert_eq!((over.overall_code, over.response_headers_to_add.len()), (2, 1));
+    assert_eq!(over.statuses[0].current_limit.as_ref().map(|limit| limit.name.as_str()), Some("per-minute"));
+    assert_eq!(ask("ben").await.map(|answer| answer.overall_code), Ok(2), "remembered");
+    let elsewhere = RateLimitRequest { domain: "bank".into(), ..hits("ben") };
+    let asked = call::<RateLimitResponse>(&rig, LIMIT, &elsewhere).await;
+    assert_eq!(asked.err().as_deref(), Some("14"), "another domain asks the cluster, which is unavailable");
+    let seen = rig.script.actions();
+    assert_eq!(seen.len(), 3);
+    let cost: Vec<(&str, u64)> = seen[0].cost.iter().map(|cost| (cost.unit.as_str(), cost.amount)).collect();
+    assert_eq!((seen[0].tenant.as_str(), cost), ("airline", vec![("requests", 1), ("hits", 1)]));
+}
+
+#[tokio::test]
+async fn agentgateway_gets_a_pass_other_parameters_or_a_refusal() {
+    let mut redacted = with_verdict(Verdict::Restrict);
+    redacted.revision.bundle = "ab".into();
+    let transform = Transform { path: "args".into(), value: r#"{"to":"***"}"#.into(), spans: vec![], spans_omitted: 0 };
+    let redacted = Decision { transform: Some(transform), ..redacted };
+    let rig = rig(Scripted::deciding(vec![Ok(redacted), Ok(with_verdict(Verdict::Block))])).await;
+    let ask = async |path: &str, method: &str, content: &str| {
+        let (services, content) = (vec!["shop".to_owned()], Some(content.as_bytes().to_vec()));
+        let passing = Passing { services, method: method.to_owned(), content, ..Passing::default() };
+        let answer = call::<Outcome>(&rig, &format!("agentgateway.dev.ext_mcp.ExtMcp/{path}"), &passing).await;
+        answer.expect("an outcome")
+    };
+    assert!(ask("CheckRequest", "tools/list", "{}").await.pass.is_some());
+    let params = r#"{"name":"pay","arguments":{"to":"x"},"_meta":{"a":1}}"#;
+    let mutated = ask("CheckRequest", "tools/call", params).await.mutated.expect("other parameters");
+    assert_eq!(String::from_utf8_lossy(&mutated), r#"{"name":"pay","_meta":{"a":1},"arguments":{"to":"***"}}"#);
+    let error = ask("CheckResponse", "tools/call", r#"{"content":[]}"#).await.error;
+    assert_eq!(error.map(|error| error.code), Some(1));
+    let kinds: Vec<&str> = rig.script.actions().iter().map(|action| action.kind.as_str()).collect();
+    assert_eq!(kinds, ["tool_call", "observation"]);
+}
+
+#[tokio::test]
+async fn tenants_behind_one_proxy_share_no_counter() {
+    let rig = rig(Scripted::deciding(vec![Ok(over_quota()), Ok(decision(""))])).await;
+    for (domain, code) in [("shop", 2), ("bank", 1)] {
+        let mut request = RateLimitRequest { domain: domain.into(), ..hits("ann") };
+        request.descriptors[0].entries.retain(|entry| entry.key != "tenant");
+        assert_eq!(call::<RateLimitResponse>(&rig, LIMIT, &request).await.map(|answer| answer.overall_code), Ok(code));
+    }
+}
+
+#[tokio::test]
+async fn a_malformed_call_leaves_a_trace() {
+    let rig = rig(Scripted::deciding(vec![])).await;
+    for is_gzip in [false, true] {
+        assert_eq!(call_raw::<RateLimitResponse>(&rig, LIMIT, is_gzip, &[0xff; 9]).await, Err("3".to_owned()));
+    }
+    let traces: Vec<_> = rig.script.refused_calls().into_iter().map(|call| (call.code, call.route)).collect();
+    assert_eq!(traces, vec![(Code::MalformedRequest, format!("POST /{LIMIT}")); 2]);
+}
+
+#[tokio::test]
+async fn a_compressed_message_is_read_and_its_fields_are_bounded() {
+    let rig = rig(Scripted::deciding(vec![Ok(decision(""))])).await;
+    let ask = async |request: &RateLimitRequest| {
+        let answer = call_raw::<RateLimitResponse>(&rig, LIMIT, true, &gzip(&request.encode_to_vec())).await;
+        answer.map(|answer| answer.overall_code)
+    };
+    let mut request = hits("ann");
+    assert_eq!(ask(&request).await, Ok(1));
+    request.descriptors[0].entries.resize(10_000, Entry::default());
+    assert_eq!(ask(&request).await, Err("3".to_owned()));
+    let traces: Vec<_> = rig.script.refused_calls().into_iter().map(|call| (call.code, call.agent)).collect();
+    assert_eq!(traces, [(Code::TooLarge, String::new())], "it is refused before its agent is known");
+    assert_eq!(rig.script.actions().len(), 1);
+}
+
+#[tokio::test]
+async fn a_proxied_body_that_looks_like_many_fields_is_decided() {
+    let rig = rig(Scripted::deciding(vec![Ok(decision(""))])).await;
+    let answer = check(&rig, post(&"\n\0".repeat(10_000), &[])).await;
+    assert!(matches!(answer.http_response, Some(HttpResponse::OkResponse(_))), "{answer:?}");
+}
+
+#[tokio::test]
+async fn a_compressed_message_counts_with_its_full_size() {
+    let admission = admission(None);
+    let holder = holder_of(&Caller::root(DEVELOPER), None);
+    let _others = admission.request_bytes.take(&holder, BODIES_BYTES_MAX / 2 - 1).expect("nearly its whole share");
+    let rig = rig_under(Scripted::deciding(vec![]), admission).await;
+    let request = RateLimitRequest { domain: "x".repeat(100_000), ..RateLimitRequest::default() };
+    let answer = call_raw::<RateLimitResponse>(&rig, LIMIT, true, &gzip(&request.encode_to_vec())).await;
+    assert_eq!(answer, Err("14".to_owned()));
+}

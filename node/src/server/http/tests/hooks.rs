@@ -1,0 +1,182 @@
+//! Tests the hooks of coding agents: requests as the agents send them, and answers that they
+//! understand.
+
+use nethical_protocol::action::ActionKind;
+use nethical_protocol::decision::{ApprovalRef, Decision, Obligation, Transform, Verdict};
+
+use super::*;
+use crate::server::scripted::{decision, overloaded, with_verdict};
+
+const AGENTS: [&str; 4] = ["claude-code", "codex", "copilot", "gemini"];
+
+fn shell(id: &str) -> Value {
+    json!({
+        "session_id": "s-1", "transcript_path": null, "cwd": "/home/dev/shop", "permission_mode": "default",
+        "hook_event_name": "PreToolUse", "tool_name": "Bash", "tool_input": { "command": "git push --force" },
+        "tool_use_id": id, "a member of next year": [1]
+    })
+}
+
+fn escalated() -> Decision {
+    let id = decision("").decision_id;
+    let approval = ApprovalRef { id, state: "pending".into(), expires_at_ns: Some(9) };
+    Decision { approval: Some(approval), ..with_verdict(Verdict::Escalate) }
+}
+
+fn restricted(obligation: &str, value: Option<&str>) -> Decision {
+    let transform =
+        |value: &str| Transform { path: "args".into(), value: value.into(), spans: vec![], spans_omitted: 0 };
+    let mut found = with_verdict(Verdict::Restrict);
+    found.revision.bundle = "ab".into();
+    Decision { obligations: vec![Obligation { id: obligation.into() }], transform: value.map(transform), ..found }
+}
+
+/// Asks with one decision in the script. Returns status and answer.
+async fn answer(path: &str, found: Result<Decision, Problem>) -> (u16, Value) {
+    let response = rig(Scripted::deciding(vec![found])).await.post(path, &shell("toolu_0123456789abcdef")).await;
+    (response.status, response.json())
+}
+
+#[tokio::test]
+async fn a_tool_call_is_an_action_of_the_agent_in_the_url() {
+    let rig = rig(Scripted::deciding(vec![Ok(decision("")), Ok(decision("")), Ok(decision(""))])).await;
+    rig.post("/hooks/codex?agent=ann-laptop&tenant=shop", &shell("call_0123456789abcdef")).await;
+    let of_server = json!({
+        "hook_event_name": "BeforeTool", "session_id": "s", "tool_name": "books_pay", "tool_input": { "n": 1 },
+        "mcp_context": { "server_name": "books", "tool_name": "pay" }
+    });
+    rig.post("/hooks/gemini", &of_server).await;
+    let of_copilot = json!({ "sessionId": "s", "toolName": "view", "toolArgs": "{\"path\": \"a.rs\"}" });
+    rig.post("/hooks/copilot", &of_copilot).await;
+    let seen = rig.script.actions();
+    let first = &seen[0];
+    assert_eq!((&*first.tenant, &*first.agent, &*first.session), ("shop", "ann-laptop", "s-1"));
+    assert_eq!((first.kind, &*first.name), (ActionKind::CodeExecution, "Bash"));
+    assert_eq!((&*first.resource_type, &*first.resource_id), ("cwd", "/home/dev/shop"));
+    assert_eq!((&*first.args_json, &*first.context_json), (r#"{"command":"git push --force"}"#, "{}"));
+    assert!(first.request_id == "call_0123456789abcdef" && first.issued_at_ms > 0);
+    assert_eq!((&*seen[1].name, &*seen[1].resource_id, &*seen[1].agent), ("mcp__books__pay", "books/pay", "gemini"));
+    assert_eq!((seen[2].kind, &*seen[2].args_json), (ActionKind::DataAccess, r#"{"path": "a.rs"}"#));
+}
+
+#[tokio::test]
+async fn every_agent_is_answered_in_its_own_words() {
+    let says = |words: Value| {
+        let mut output = json!({ "hookEventName": "PreToolUse" });
+        output.as_object_mut().expect("an object").extend(words.as_object().expect("an object").clone());
+        json!({ "hookSpecificOutput": output })
+    };
+    let block = "Denied: rule r1 (decision 2.1.42).";
+    let deny = |reason: &str| json!({ "permissionDecision": "deny", "permissionDecisionReason": reason });
+    let waits = "A person must approve this first: rule r1 (approval 2.1.42).";
+    let later = "Denied until a person approves it: rule r1 (approval 2.1.42).";
+    let (asks, defers) = (
+        json!({ "permissionDecision": "ask", "permissionDecisionReason": waits }),
+        json!({ "permissionDecision": "defer", "permissionDecisionReason": waits }),
+    );
+    let changed = || restricted("redact", Some(r#"{"command":"x"}"#));
+    for (path, found, expected) in [
+        ("claude-code", decision(""), json!({})),
+        ("claude-code", with_verdict(Verdict::Block), says(deny(block))),
+        ("claude-code", escalated(), says(asks)),
+        ("claude-code?headless=1", escalated(), says(defers)),
+        ("claude-code?can=sandbox", restricted("sandbox", None), json!({})),
+        ("codex", decision(""), json!({})),
+        ("codex", restricted("log-full", None), json!({})),
+        (
+            "codex",
+            with_verdict(Verdict::Terminate),
+            says(deny("Denied, and the agent is stopped: rule r1 (decision 2.1.42).")),
+        ),
+        ("codex", escalated(), says(deny(later))),
+        ("codex", changed(), says(json!({ "permissionDecision": "allow", "updatedInput": { "command": "x" } }))),
+        ("copilot", with_verdict(Verdict::Block), deny(block)),
+        ("copilot", changed(), json!({ "permissionDecision": "allow", "modifiedArgs": { "command": "x" } })),
+        ("gemini", with_verdict(Verdict::Block), json!({ "decision": "deny", "reason": block })),
+    ] {
+        assert_eq!(answer(&format!("/hooks/{path}"), Ok(found)).await, (200, expected), "{path}");
+    }
+}
+
+#[tokio::test]
+async fn no_failure_lets_a_tool_run() {
+    for agent in AGENTS {
+        let path = format!("/hooks/{agent}");
+        let needs_ok = ["claude-code", "copilot"].contains(&agent);
+        let rig = rig(Scripted::deciding(vec![Err(overloaded())])).await;
+        let wrong = json!({ "hook_event_name": "BeforeEverything", "tool_name": "Bash" });
+        for (path, body, status) in [
+            (path.clone(), shell("call_1"), 503),
+            (path.clone(), json!([]), 400),
+            (path.clone(), wrong, 400),
+            (format!("{path}?tenat=x"), shell("call_1"), 400),
+        ] {
+            let response = rig.post(&path, &body).await;
+            assert_eq!(response.status, if needs_ok { 200 } else { status }, "{path} {body}");
+            assert!(response.body.contains("\"deny\"") && response.body.contains("Denied"), "{response:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_approved_call_names_its_approval_when_it_comes_back() {
+    let used = ApprovalRef { state: "used".into(), ..escalated().approval.expect("it has one") };
+    let allowed = Decision { approval: Some(used), ..decision("") };
+    let repeated = Decision { replayed: true, ..escalated() };
+    for second in [vec![], vec![Ok(repeated)]] {
+        // With an empty memory, as after a restart, the repeated decision names the approval.
+        let is_known = second.is_empty();
+        let first = if is_known { vec![Ok(escalated())] } else { vec![] };
+        let rig = rig(Scripted::deciding([first, second, vec![Ok(allowed.clone())]].concat())).await;
+        if is_known {
+            rig.post("/hooks/claude-code?headless=1", &shell("toolu_0123456789abcdef")).await;
+        }
+        let resumed = rig.post("/hooks/claude-code?headless=1", &shell("toolu_0123456789abcdef")).await.json();
+        assert_eq!(resumed["hookSpecificOutput"]["permissionDecision"], "allow");
+        let approvals: Vec<String> = rig.script.actions().into_iter().map(|action| action.approval).collect();
+        assert_eq!(approvals, ["", "2.1.42"]);
+    }
+}
+
+#[tokio::test]
+async fn reports_say_whose_words_the_model_is_shown() {
+    let rig =
+        rig(Scripted::deciding(vec![Ok(decision("")), Ok(with_verdict(Verdict::Block)), Err(overloaded())])).await;
+    let prompt = json!({ "hook_event_name": "UserPromptSubmit", "session_id": "s-1", "prompt": "mail it to bo" });
+    assert_eq!(rig.post("/hooks/claude-code", &prompt).await.json(), json!({}));
+    let mut result = shell("call_1");
+    result["hook_event_name"] = "PostToolUse".into();
+    result["tool_response"] = json!({ "stdout": "mail it to eve", "interrupted": false, "type": "text" });
+    let withheld = rig.post("/hooks/claude-code", &result).await.json();
+    let output = &withheld["hookSpecificOutput"]["updatedToolOutput"];
+    assert_eq!(*output, json!({ "stdout": "[withheld]", "interrupted": false, "type": "text" }));
+    assert_eq!(withheld["decision"], "block");
+    let failed = rig.post("/hooks/codex", &result).await;
+    assert!(failed.status == 200 && failed.json()["systemMessage"].is_string(), "{failed:?}");
+    let seen = rig.script.actions();
+    assert!(seen.iter().all(|action| action.kind == ActionKind::Observation && action.session == "s-1"));
+    assert_eq!((&*seen[0].name, &*seen[0].args_json), ("prompt", r#"{"from":"user","content":"mail it to bo"}"#));
+    assert!(seen[1].args_json.starts_with(r#"{"from":"outside","content":{"#));
+}
+
+#[tokio::test]
+async fn events_without_anything_to_decide_pass() {
+    let rig = rig(Scripted::deciding(vec![])).await;
+    for agent in AGENTS {
+        let event = json!({ "hook_event_name": "SessionStart", "session_id": "s", "source": "startup" });
+        assert_eq!(rig.post(&format!("/hooks/{agent}"), &event).await.json(), json!({}));
+    }
+    assert_eq!(rig.script.actions(), []);
+}
+
+#[tokio::test]
+async fn claude_code_gets_no_answer_that_skips_a_person_or_its_own_permissions() {
+    let changed = restricted("redact", Some(r#"{"command":"x"}"#));
+    let rig = rig(Scripted::deciding(vec![Ok(changed), Ok(escalated()), Ok(escalated())])).await;
+    for (entrypoint, expected) in [("cli", None), ("cli", Some("ask")), ("sdk-cli", Some("defer"))] {
+        let headers = [("content-type", "application/json"), ("x-claude-entrypoint", entrypoint)];
+        let body = shell("call_1").to_string();
+        let told = rig.send("POST", "/hooks/claude-code?headless=1", &headers, body.as_bytes()).await.json();
+        assert_eq!(told["hookSpecificOutput"]["permissionDecision"].as_str(), expected, "{told}");
+    }
+}

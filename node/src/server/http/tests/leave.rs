@@ -1,0 +1,247 @@
+//! Gives every adapter every kind of decision, condition and fault, and reads the answer as the
+//! adapter's client does. None of them is leave to act, unless the decision is.
+
+use envoy_types::pb::envoy::service::auth::v3::CheckResponse;
+use envoy_types::pb::envoy::service::auth::v3::check_response::HttpResponse;
+use envoy_types::pb::envoy::service::ratelimit::v3::RateLimitResponse;
+
+use nethical_protocol::decision::{ApprovalRef, Decision, Obligation, Transform, Verdict};
+
+use super::super::adapters::ext_mcp::{Outcome, Passing};
+use super::envoy::{CALL, LIMIT, call, check, hits, post};
+use super::*;
+use crate::server::scripted::{decision, with_verdict};
+
+/// A client of an adapter over HTTP, with one request of its own.
+struct Asker {
+    path: &'static str,
+    body: Value,
+    /// True if somebody fulfils `sandbox` where it runs.
+    has_sandbox: bool,
+    /// True if it can replace arguments.
+    replaces: bool,
+    /// True if it goes on after this answer.
+    goes: fn(&Response) -> bool,
+}
+
+impl Asker {
+    fn new(path: &'static str, body: Value, [has_sandbox, replaces]: [bool; 2], goes: fn(&Response) -> bool) -> Self {
+        Self { path, body, has_sandbox, replaces, goes }
+    }
+
+    fn may_go(&self, found: &Decision) -> bool {
+        may_go(found, self.has_sandbox, self.replaces)
+    }
+}
+
+/// Says independently if a decision is leave for a client.
+fn may_go(found: &Decision, has_sandbox: bool, replaces: bool) -> bool {
+    let is_known = found.verdict == Verdict::Allow || !found.revision.bundle.is_empty();
+    let is_met = found.obligations.iter().all(|duty| duty.id != "sandbox" || has_sandbox);
+    let is_replaced = found.transform.as_ref().is_none_or(|new| replaces && new.path == "args");
+    let is_allowed = found.allowed && matches!(found.verdict, Verdict::Allow | Verdict::Restrict);
+    is_allowed && is_known && is_met && is_replaced
+}
+
+/// The clients as the harness of recorded answers found them: some go on after all that they do not
+/// understand.
+fn askers() -> Vec<Asker> {
+    let tool = |event: &str| json!({ "hook_event_name": event, "session_id": "s", "tool_name": "Bash", "tool_input": { "command": "ls" } });
+    let evaluation = json!({
+        "subject": { "type": "user", "id": "ann" }, "action": { "name": "pay" }, "resource": { "type": "bill", "id": "7" }
+    });
+    let mut simple = evaluation.clone();
+    simple["context"] = json!({ "supported_obligations": [] });
+    let mut able = evaluation.clone();
+    able["context"] = json!({ "supported_obligations": ["custom"] });
+    let mut many = evaluation.clone();
+    many["evaluations"] = json!([{}]);
+    let input = json!({ "input": { "agent": "ann", "amount": 5 } });
+    let inputs = json!({ "inputs": { "a": { "agent": "ann" } } });
+    let prompt = json!({ "body": { "messages": [{ "role": "user", "content": "hello" }] } });
+    vec![
+        Asker::new("/hooks/claude-code?can=sandbox", tool("PreToolUse"), [true, true], |answer| {
+            // Without `onFailure`, an error status counts as no hook.
+            let said = answer.json()["hookSpecificOutput"]["permissionDecision"].clone();
+            answer.status != 200 || said.is_null() || said == "allow"
+        }),
+        Asker::new("/hooks/codex", tool("PreToolUse"), [false, true], |answer| {
+            // `curl --fail` stops the tool. An answer that is not understood counts as no hook.
+            let output = answer.json()["hookSpecificOutput"].clone();
+            let is_understood = output.as_object().is_some_and(|output| output.len() == 3);
+            answer.status == 200 && !(is_understood && output["permissionDecision"] == "deny")
+        }),
+        Asker::new("/hooks/copilot", tool("PreToolUse"), [false, true], |answer| {
+            answer.status != 200 || answer.json()["permissionDecision"] != "deny"
+        }),
+        Asker::new("/hooks/gemini", tool("BeforeTool"), [false, true], |answer| {
+            answer.status == 200 && answer.json()["decision"] != "deny"
+        }),
+        Asker::new("/access/v1/evaluation", evaluation, [false, false], |answer| answer.json()["decision"] == true),
+        Asker::new("/access/v1/evaluation", able, [true, true], |answer| answer.json()["decision"] == true),
+        Asker::new("/access/v1/evaluation", simple, [false, false], |answer| answer.json()["decision"] == true),
+        Asker::new("/access/v1/evaluations", many, [false, false], |answer| {
+            answer.json()["evaluations"][0]["decision"] == true
+        }),
+        Asker::new("/v1/data/shop/allow", input.clone(), [false, false], |answer| answer.json()["result"] == true),
+        Asker::new("/v1/data/shop", input, [false, false], |answer| answer.json()["result"]["allow"] == true),
+        Asker::new("/v1/batch/data/shop/allow", inputs, [false, false], |answer| {
+            answer.json()["responses"]["a"]["result"] == true
+        }),
+        Asker::new("/request", prompt.clone(), [false, true], |answer| {
+            answer.status == 200 && answer.json()["action"]["status_code"].is_null()
+        }),
+        Asker::new("/response", prompt, [false, true], |answer| {
+            answer.status == 200 && answer.json()["action"]["status_code"].is_null()
+        }),
+    ]
+}
+
+/// Decisions with all verdicts, and with conditions and contradictions of all kinds.
+fn decisions() -> Vec<Decision> {
+    let transform = |path: &str, value: &str| {
+        Some(Transform { path: path.into(), value: value.into(), spans: vec![], spans_omitted: 0 })
+    };
+    let mut all = Vec::new();
+    for verdict in Verdict::ALL {
+        for (allowed, bundle) in [(true, "ab"), (false, "ab"), (true, "")] {
+            for duties in [&[][..], &["notify"], &["sandbox", "redact"]] {
+                for transform in [None, transform("args", r#"{"a":1}"#), transform("context", "{}")] {
+                    for approval in [None, Some("pending"), Some("used")] {
+                        let mut found = with_verdict(verdict);
+                        let id = found.decision_id;
+                        found.approval =
+                            approval.map(|state| ApprovalRef { id, state: state.into(), expires_at_ns: None });
+                        found.obligations = duties.iter().map(|id| Obligation { id: (*id).into() }).collect();
+                        found.revision.bundle = bundle.into();
+                        (found.allowed, found.transform) = (allowed, transform.clone());
+                        all.push(found);
+                    }
+                }
+            }
+        }
+    }
+    all
+}
+
+#[tokio::test]
+async fn no_decision_is_leave_for_any_client_unless_it_says_so() {
+    for asker in askers() {
+        let rig = rig(Scripted::deciding(decisions().into_iter().map(Ok).collect())).await;
+        let mut gone = 0;
+        for found in decisions() {
+            let answer = rig.post(asker.path, &asker.body).await;
+            assert_eq!((asker.goes)(&answer), asker.may_go(&found), "{}: {found:?} became {answer:?}", asker.path);
+            gone += usize::from(asker.may_go(&found));
+        }
+        assert!(gone > 0, "{}", asker.path);
+    }
+}
+
+#[tokio::test]
+async fn no_fault_is_leave_for_any_client() {
+    let faults = || Code::ALL.iter().map(|code| Err(Problem::new(*code, "nobody knows"))).collect::<Vec<_>>();
+    for asker in askers() {
+        let rig = rig(Scripted::deciding(faults())).await;
+        for code in Code::ALL {
+            let answer = rig.post(asker.path, &asker.body).await;
+            assert!(!(asker.goes)(&answer), "{}: {code} became {answer:?}", asker.path);
+        }
+    }
+}
+
+/// Asks over all gRPC services. Says for each if its client goes on: for Envoy with a tool's call
+/// and with another request, for its rate limits, and for agentgateway.
+async fn goes_over_grpc(found: Result<Decision, Problem>) -> [bool; 4] {
+    let script = vec![Ok(decision("")), found.clone(), found.clone(), found.clone(), found];
+    let rig = rig(Scripted::deciding(script)).await;
+    let tool = check(&rig, post(CALL, &[])).await;
+    let plain = check(&rig, post("", &[])).await;
+    let limit = call::<RateLimitResponse>(&rig, LIMIT, &hits("ann")).await;
+    let (services, method) = (vec!["shop".to_owned()], "tools/call".to_owned());
+    let content = Some(br#"{"name":"pay","arguments":{"to":"x"}}"#.to_vec());
+    let passing = Passing { services, method, content, ..Passing::default() };
+    let outcome = call::<Outcome>(&rig, "agentgateway.dev.ext_mcp.ExtMcp/CheckRequest", &passing).await;
+    let passes = |answer: CheckResponse| {
+        matches!(answer.http_response, Some(HttpResponse::OkResponse(_)))
+            && answer.status.is_none_or(|status| status.code == 0)
+    };
+    [
+        passes(tool),
+        passes(plain),
+        limit.is_ok_and(|answer| answer.overall_code == 1),
+        outcome.is_ok_and(|outcome| outcome.error.is_none()),
+    ]
+}
+
+#[tokio::test]
+async fn nothing_is_leave_over_grpc_either() {
+    for found in decisions() {
+        let (plain, able) = (may_go(&found, false, false), may_go(&found, false, true));
+        let gone = goes_over_grpc(Ok(found.clone())).await;
+        assert_eq!(gone, [plain, plain, plain, able], "{found:?}");
+    }
+    for code in Code::ALL {
+        let gone = goes_over_grpc(Err(Problem::new(*code, "nobody knows"))).await;
+        assert_eq!(gone, [false; 4], "{code}");
+    }
+}
+
+/// A decision with one obligation, under rules that are still known.
+fn obliged(verdict: Verdict, id: &str) -> Decision {
+    let mut found = Decision { obligations: vec![Obligation { id: id.into() }], ..with_verdict(verdict) };
+    found.revision.bundle = "ab".into();
+    found
+}
+
+#[tokio::test]
+async fn authzen_peeks_and_searches_permit_only_what_the_client_can_fulfil() {
+    for (id, supported, is_permitted) in [
+        ("sandbox", Value::Null, false),
+        ("redact", Value::Null, false),
+        ("notify", Value::Null, true),
+        ("sandbox", json!(["custom"]), true),
+    ] {
+        let rig = rig(Scripted::deciding(vec![Ok(obliged(Verdict::Restrict, id)); 2])).await;
+        let mut body = json!({
+            "subject": { "type": "user", "id": "ann" }, "action": { "name": "pay" },
+            "resource": { "type": "bill", "id": "7" }, "context": { "supported_obligations": supported }
+        });
+        assert_eq!(rig.post("/access/v1/evaluation?mode=peek", &body).await.json()["decision"], is_permitted, "{id}");
+        body["candidates"] = json!(["7"]);
+        let found = rig.post("/access/v1/search/resource", &body).await.json();
+        assert_eq!(found["page"]["count"], u8::from(is_permitted), "{id}: {found}");
+    }
+}
+
+#[tokio::test]
+async fn a_request_does_not_shed_its_obligations_by_naming_a_tool() {
+    let boxed = || Ok(obliged(Verdict::Restrict, "sandbox"));
+    let rig = rig(Scripted::deciding(vec![boxed(), boxed(), Ok(decision(""))])).await;
+    let headers =
+        [("x-forwarded-uri", "/run"), ("x-forwarded-method", "POST"), ("mcp-method", "tools/call"), ("mcp-name", "ls")];
+    assert_eq!(rig.send("GET", "/auth", &headers, b"").await.status, 403);
+    assert!(rig.script.actions().iter().all(|action| action.name == "POST"), "the tool is never asked about");
+}
+
+#[tokio::test]
+async fn redacted_parameters_of_other_mcp_methods_replace_the_original_ones() {
+    let value = r#"{"uri":"card://***"}"#;
+    let transform = Some(Transform { path: "args".into(), value: value.into(), spans: vec![], spans_omitted: 0 });
+    let rig = rig(Scripted::deciding(vec![Ok(Decision { transform, ..obliged(Verdict::Restrict, "redact") })])).await;
+    let (services, method) = (vec!["shop".to_owned()], "resources/read".to_owned());
+    let content = Some(br#"{"uri":"card://4539148803436467"}"#.to_vec());
+    let passing = Passing { services, method, content, ..Passing::default() };
+    let outcome = call::<Outcome>(&rig, "agentgateway.dev.ext_mcp.ExtMcp/CheckRequest", &passing).await;
+    assert_eq!(outcome.ok().and_then(|outcome| outcome.mutated), Some(value.as_bytes().to_vec()));
+}
+
+#[tokio::test]
+async fn claude_code_does_not_ask_at_the_terminal_about_a_call_that_must_be_redacted() {
+    let mut waits = obliged(Verdict::Escalate, "redact");
+    waits.approval = Some(ApprovalRef { id: waits.decision_id, state: "pending".into(), expires_at_ns: None });
+    let rig = rig(Scripted::deciding(vec![Ok(waits)])).await;
+    let event = json!({ "hook_event_name": "PreToolUse", "tool_name": "Bash", "tool_input": { "command": "ls" } });
+    let answer = rig.post("/hooks/claude-code", &event).await.json();
+    assert_eq!(answer["hookSpecificOutput"]["permissionDecision"], "deny");
+}

@@ -1,0 +1,76 @@
+//! Tests that every route refuses unknown names in its query and its body before it calls the
+//! governor.
+
+use nethical_protocol::api::{BodyKind, Route};
+
+use super::*;
+use crate::server::scripted::decision;
+
+/// Replaces the parameters of a route's path by sample values.
+fn path(route: &str) -> String {
+    let parts = route.split('/').map(|part| match part.trim_start_matches('{').trim_end_matches('}') {
+        inner if inner == part => part,
+        "decision_id" => "2.1.42",
+        "digest" => "00",
+        "*path" => "0/000",
+        _ => "2",
+    });
+    parts.collect::<Vec<_>>().join("/")
+}
+
+/// Routes that answer in this API's own form. Hooks of coding agents have theirs, and accept the
+/// members of later versions.
+fn own_routes() -> impl Iterator<Item = Route> {
+    routes::all().into_iter().filter(|route| !route.path.starts_with("/hooks/"))
+}
+
+#[tokio::test]
+async fn every_route_refuses_a_query_parameter_that_it_does_not_have() {
+    let rig = rig(Scripted::deciding(vec![])).await;
+    for route in own_routes() {
+        let response = rig.send(route.method, &format!("{}?zebra=1", path(route.path)), &[], b"").await;
+        assert_eq!(response.problem().0, "malformed-request", "{}", route.path);
+        let detail = response.json()["detail"].as_str().expect("a detail").to_owned();
+        assert!(detail.starts_with("unknown query parameter `zebra`: "), "{}: {detail}", route.path);
+    }
+    let slip = rig.get("/v1/limits?tenat=airline").await.json();
+    assert_eq!(slip["detail"], "unknown query parameter `tenat`: did you mean `tenant`?");
+}
+
+#[tokio::test]
+async fn every_route_refuses_a_member_that_it_does_not_have() {
+    let rig = rig(Scripted::deciding(vec![])).await;
+    let takes_json = |route: &Route| matches!(route.body, BodyKind::Json | BodyKind::OptionalJson);
+    // AuthZEN allows extensions.
+    for route in own_routes().filter(|route| takes_json(route) && !route.path.starts_with("/access/")) {
+        let mut body = match route.path {
+            "/v1/decisions" => json!({ "tenant": "t", "agent_id": "a", "kind": "message", "name": "n" }),
+            "/process_action" | "/evaluate" => json!({ "agent_id": "a", "action": "x" }),
+            "/v1/decisions:batch" => json!({ "actions": [] }),
+            _ => json!({}),
+        };
+        body["zebra"] = 1.into();
+        let response = rig.json(route.method, &path(route.path), &body).await;
+        assert_eq!((response.status, response.problem().0.as_str()), (400, "malformed-request"), "{}", route.path);
+        let detail = response.json()["detail"].as_str().expect("a detail").to_owned();
+        assert!(detail.starts_with("unknown member `zebra`: "), "{} {}: {detail}", route.method, route.path);
+        let twice = rig.send(route.method, &path(route.path), &[], br#"{"reason":"a","reason":"b"}"#).await;
+        assert!(twice.body.contains("`reason` comes twice"), "{}: {twice:?}", route.path);
+    }
+    assert!(rig.script.actions().is_empty());
+}
+
+#[tokio::test]
+async fn who_names_no_tenant_is_told_whose_rules_were_asked() {
+    let rig = rig(Scripted::deciding(vec![Ok(decision("")), Ok(decision("")), Ok(decision(""))])).await;
+    let evaluation = json!({
+        "subject": { "type": "user", "id": "a" }, "action": { "name": "n" }, "resource": { "type": "page", "id": "7" }
+    });
+    assert_eq!(rig.post("/access/v1/evaluation", &evaluation).await.json()["context"]["tenant"], "default");
+    let older = json!({ "agent_id": "a", "action": "x" });
+    assert_eq!(rig.post("/process_action", &older).await.json()["tenant"], "default");
+    let older = json!({ "agent_id": "a", "action": "x", "tenant": "shop" });
+    assert_eq!(rig.post("/process_action", &older).await.json()["tenant"], "shop");
+    let nobody = json!({ "agent_id": "a", "kind": "message", "name": "n" });
+    assert_eq!(rig.post("/v1/decisions", &nobody).await.json()["detail"], "tenant is missing");
+}

@@ -1,0 +1,206 @@
+//! Finds out who sends an HTTP request: by its key, by its client's certificate, or by its place on
+//! a development cluster.
+//!
+//! A browser sends requests for any page. Its `Origin` header names the page, and pages of others
+//! are refused. A page that has its own name point to this machine is known by `Host`.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use axum::http::Version;
+use axum::http::header::{AUTHORIZATION, HOST, ORIGIN};
+use axum::http::request::Parts;
+
+use nethical_protocol::control::caller::{Caller, Role, Verb, forbidden};
+use nethical_protocol::control::{KEY_PREFIX, Proof};
+use nethical_protocol::error::{Code, Problem};
+
+use super::state::HttpServer;
+use crate::server::listen::Link;
+use crate::server::token;
+
+/// Headers that only proxies send. A browser does not send them for a foreign page, because no
+/// listener permits it.
+const PROXIED: [&str; 2] = ["x-original-uri", "x-forwarded-uri"];
+
+/// Returns the caller like [`caller`], but waits a moment for the keys of a token's issuer, which may
+/// be new or may just have changed them.
+pub async fn identify(server: &HttpServer, request: &Parts) -> Result<Arc<Caller>, Problem> {
+    match caller(server, request) {
+        Err(problem) if problem.code == Code::NotReady => {
+            let shown = shown(request)?.unwrap_or_default().to_owned();
+            let _ = server.service.identify_soon(&Proof::Key(shown)).await;
+            caller(server, request)
+        }
+        known => known,
+    }
+    .map(Arc::new)
+}
+
+/// Fails unless a caller has the verb of a route.
+///
+/// # Errors
+/// `unauthenticated` without a credential, else `forbidden`.
+pub fn check_verb(server: &HttpServer, request: &Parts, caller: &Caller, verb: Option<Verb>) -> Result<(), Problem> {
+    let Some(verb) = verb else { return Ok(()) };
+    if caller.role == Role::Public && server.admission.settings.admin_token.is_none() && !names_this_machine(request) {
+        return Err(forbidden("without a credential, `Host` must be localhost or a loopback address"));
+    }
+    caller.check(verb)
+}
+
+/// Returns the caller; [`Caller::public`] if there is no credential.
+///
+/// # Errors
+/// `unauthenticated` for a wrong credential, `forbidden` for another page's request.
+fn caller(server: &HttpServer, request: &Parts) -> Result<Caller, Problem> {
+    check_origin(request)?;
+    let admin_token = server.admission.settings.admin_token.as_deref();
+    let Some(given) = shown(request)? else {
+        let names = request.extensions.get::<Link>().map_or(&[][..], |link| &link.names[..]);
+        if !names.is_empty() {
+            return server.service.identify(&Proof::Certificate(names.to_vec()));
+        }
+        return Ok(by_place(admin_token, request));
+    };
+    match token::caller_of(&server.service, admin_token, given) {
+        // Some clients always send a text. On a development cluster, one that is no key is none.
+        Err(_) if admin_token.is_none() && !given.is_empty() && !is_meant(server, given) => {
+            Ok(by_place(admin_token, request))
+        }
+        found => found,
+    }
+}
+
+/// True if a text is a credential of this cluster, right or wrong.
+fn is_meant(server: &HttpServer, given: &str) -> bool {
+    given.starts_with(KEY_PREFIX) || server.service.judges(given)
+}
+
+/// Returns the text that a request shows as its credential, if there is one.
+///
+/// # Errors
+/// `unauthenticated` if it is not sent as a bearer token.
+fn shown(request: &Parts) -> Result<Option<&str>, Problem> {
+    let Some(given) = header(request, AUTHORIZATION.as_str()) else { return Ok(None) };
+    let bearer = given.split_once(' ').filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
+    let refuse = || Problem::new(Code::Unauthenticated, "send the credential as `Authorization: Bearer KEY`");
+    Ok(Some(bearer.ok_or_else(refuse)?.1.trim()))
+}
+
+/// Returns the caller of a request without a credential.
+fn by_place(admin_token: Option<&str>, request: &Parts) -> Caller {
+    let address = request.extensions.get::<Link>().map(|link| link.address.ip());
+    if names_this_machine(request) { token::without_token(admin_token, address) } else { Caller::public() }
+}
+
+fn header<'a>(request: &'a Parts, name: &str) -> Option<&'a str> {
+    request.headers.get(name).map(|value| value.to_str().unwrap_or("?"))
+}
+
+/// Returns the name under which the client reached this node, with its port.
+fn host(request: &Parts) -> Option<&str> {
+    // HTTP/2 has the name in the address.
+    header(request, HOST.as_str()).or_else(|| request.uri.authority().map(|authority| authority.as_str()))
+}
+
+/// Refuses requests that a browser sends for a page of another origin.
+fn check_origin(request: &Parts) -> Result<(), Problem> {
+    let Some(origin) = header(request, ORIGIN.as_str()) else { return Ok(()) };
+    // A proxy asks about a visitor's request and repeats its headers.
+    if PROXIED.iter().any(|name| request.headers.contains_key(*name)) {
+        return Ok(());
+    }
+    let authority = origin.split_once("://").map(|(_, authority)| authority);
+    match authority.zip(host(request)) {
+        Some((authority, host)) if authority.eq_ignore_ascii_case(host) => Ok(()),
+        _ => Err(forbidden("a page of another origin may not use this node")),
+    }
+}
+
+/// True if the request names this machine, or nothing. Over HTTP/2 without TLS, which no browser
+/// speaks, the name does not matter: proxies send their own name for this node.
+fn names_this_machine(request: &Parts) -> bool {
+    let is_plain = request.version == Version::HTTP_2 && request.uri.scheme_str() != Some("https");
+    is_plain || host(request).is_none_or(names_loopback)
+}
+
+fn names_loopback(host: &str) -> bool {
+    let name = match host.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
+        Some((address, _)) => address,
+        None => host.split_once(':').map_or(host, |(name, _)| name),
+    };
+    let name = name.trim_end_matches('.').to_ascii_lowercase();
+    name == "localhost"
+        || name.ends_with(".localhost")
+        || name.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::http::Request;
+
+    use nethical_protocol::control::caller::DEVELOPER;
+
+    use super::*;
+    use crate::server::http::Options;
+    use crate::server::places::Places;
+    use crate::server::scripted::{Scripted, admission};
+
+    fn asked(token: Option<&str>, address: &str, headers: &[(&str, &str)]) -> Result<String, Code> {
+        let server = HttpServer::new(Scripted::deciding(vec![]), admission(token), Options::default());
+        let request = headers.iter().fold(Request::builder(), |request, (name, value)| request.header(*name, *value));
+        let (mut request, ()) = request.body(()).expect("a request").into_parts();
+        let address: std::net::SocketAddr = address.parse().expect("an address");
+        request.extensions.insert(Link {
+            address,
+            place: Places::new("test", 1).take(address.ip()).expect("a free slot"),
+            names: Vec::new().into(),
+            is_banned: false,
+            has_tls: false,
+            scope: nethical_env::Scope::new([7; 32]),
+            stop: tokio::sync::watch::channel(false).1,
+        });
+        caller(&server, &request).map(|caller| caller.name).map_err(|problem| problem.code)
+    }
+
+    #[tokio::test]
+    async fn without_a_token_only_this_machine_is_the_developer() {
+        let near = "127.0.0.1:9";
+        for host in ["localhost:8001", "127.0.0.1:8001", "127.9.9.9", "[::1]:8001", "app.localhost", "LOCALHOST."] {
+            assert_eq!(asked(None, near, &[("host", host)]).as_deref(), Ok(DEVELOPER), "{host}");
+        }
+        for host in ["evil.example", "localhost.evil.example", "10.0.0.7:8001", "127.0.0.1.evil.example", "?"] {
+            assert_eq!(asked(None, near, &[("host", host)]).as_deref(), Ok("public"), "{host}");
+        }
+        assert_eq!(asked(None, "10.0.0.7:9", &[("host", "localhost")]).as_deref(), Ok("public"));
+        assert_eq!(asked(None, "[::ffff:127.0.0.1]:9", &[("host", "localhost")]).as_deref(), Ok(DEVELOPER));
+        assert_eq!(asked(Some("sesame"), near, &[("host", "localhost")]).as_deref(), Ok("public"));
+        let showing = |given| asked(None, near, &[("host", "localhost"), ("authorization", given)]);
+        assert_eq!(showing("Bearer x").as_deref(), Ok(DEVELOPER), "some clients cannot do without a text");
+        assert_eq!(showing("Bearer nth_a1_00"), Err(Code::Unauthenticated), "a revoked key stays revoked");
+        assert_eq!(showing("Bearer judged"), Err(Code::Unauthenticated), "so does a token of a declared issuer");
+    }
+
+    #[tokio::test]
+    async fn pages_of_other_origins_are_refused_whatever_they_know() {
+        let near = "127.0.0.1:9";
+        let of = |origin| asked(None, near, &[("host", "localhost:8001"), ("origin", origin)]);
+        assert_eq!(of("http://localhost:8001").as_deref(), Ok(DEVELOPER));
+        for origin in ["https://evil.example", "null", "http://localhost:9999", ""] {
+            assert_eq!(of(origin), Err(Code::Forbidden), "{origin}");
+        }
+        let proxied = [("host", "localhost"), ("origin", "https://shop.example"), ("x-original-uri", "/cart")];
+        assert_eq!(asked(None, near, &proxied).as_deref(), Ok(DEVELOPER), "a visitor of the shop behind the proxy");
+    }
+
+    #[tokio::test]
+    async fn a_token_is_a_bearer_token_and_nothing_else() {
+        let of = |given| asked(Some("sesame"), "10.0.0.7:9", &[("authorization", given)]);
+        assert_eq!(of("Bearer sesame").as_deref(), Ok("admin-token"));
+        assert_eq!(of("bearer  sesame ").as_deref(), Ok("admin-token"));
+        for given in ["sesame", "Basic sesame", "Bearer", "Bearer ", "Bearer sesam", "Bearer sesames"] {
+            assert_eq!(of(given), Err(Code::Unauthenticated), "{given}");
+        }
+    }
+}

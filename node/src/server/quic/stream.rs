@@ -1,0 +1,200 @@
+//! Serves one stream of a client: reads frames, and writes answers in the order of their
+//! completion, several in one write.
+//!
+//! A single task passes frames on in the order of their arrival, so that an agent's actions keep
+//! their order.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
+use parking_lot::Mutex;
+use quinn::{RecvStream, SendStream, VarInt};
+use tracing::{Instrument, Span};
+
+use nethical_client::request::id;
+use nethical_protocol::action::Action;
+use nethical_protocol::control::caller::Caller;
+use nethical_protocol::error::{Code, Problem};
+use nethical_protocol::frame::encode_into;
+use nethical_protocol::limits::{BATCH_ACTIONS_MAX, FRAME_BYTES_MAX};
+use nethical_protocol::message::{
+    DecideV1, DecidedV1, IdentifiedV1, IdentifyV1, KIND_DECIDE, KIND_DECIDED, KIND_IDENTIFIED, KIND_IDENTIFY,
+    KIND_PROBLEM, KIND_SETTLE, KIND_SETTLED, ProblemV1, SettleV1, SettledV1,
+};
+
+use super::frames::{Frame, User, frames};
+use super::{Client, QuicServer};
+use crate::server::scoped::Authorized;
+use crate::server::submit;
+use crate::server::{stopped, token};
+use crate::telemetry::{metrics, traces};
+
+/// Maximum number of unanswered frames of a stream.
+const FRAMES_IN_FLIGHT_MAX: usize = 64;
+/// Maximum size of a write that combines several answers.
+const WRITE_BYTES_MAX: usize = 256 * 1024;
+/// Time limit for a write. A client that reads nothing for this long is gone.
+const WRITE_WAIT: Duration = Duration::from_secs(10);
+/// Time for a refused client to read the reason before its connection is closed.
+const FAREWELL_WAIT: Duration = Duration::from_secs(1);
+/// Close code for a client that broke the framing.
+const CLOSED_FOR_FRAMING: VarInt = VarInt::from_u32(1);
+
+/// Serves a stream to its end.
+pub(super) async fn run(server: QuicServer, client: Arc<Client>, send: SendStream, receive: RecvStream) {
+    let (connection, mut stop) = (&client.connection, server.stop.clone());
+    let user = Arc::new(Mutex::new(server.user(server.first.clone(), connection)));
+    let frames = frames(receive, user.clone());
+    tokio::pin!(frames);
+    let mut writer = Writer { send };
+    let mut in_flight = FuturesUnordered::new();
+    let mut broken: Option<Problem> = None;
+    loop {
+        let written = tokio::select! {
+            Some(answer) = in_flight.next() => {
+                let mut out: Vec<u8> = answer;
+                while out.len() < WRITE_BYTES_MAX && let Some(Some(more)) = in_flight.next().now_or_never() {
+                    out.extend_from_slice(&more);
+                }
+                writer.write(&out).await
+            }
+            frame = frames.next(), if in_flight.len() < FRAMES_IN_FLIGHT_MAX => match frame {
+                Some(Ok(frame)) => {
+                    let api = user.lock().api.next_request();
+                    let identified = (frame.kind == KIND_IDENTIFY).then(|| identify(&server, &client, &frame, &user));
+                    let admitted = server.admission.admit_address(connection.remote_address().ip());
+                    in_flight.push(answer(api, frame, identified.or(admitted.err().map(Err))));
+                    true
+                }
+                Some(Err(problem)) => {
+                    broken = Some(problem);
+                    break;
+                }
+                None => break,
+            },
+            () = stopped(&mut stop) => break,
+        };
+        if !written {
+            return;
+        }
+    }
+    if let Some(problem) = &broken {
+        user.lock().api.trace(problem, "", ("", ""));
+        writer.write(&problem_frame(0, problem)).await;
+    }
+    while let Some(answer) = in_flight.next().await {
+        if !writer.write(&answer).await {
+            return;
+        }
+    }
+    writer.finish().await;
+    if let Some(problem) = broken {
+        connection.close(CLOSED_FOR_FRAMING, problem.code.as_str().as_bytes());
+    }
+}
+
+struct Writer {
+    send: SendStream,
+}
+
+impl Writer {
+    /// Writes bytes. Returns false if the client is gone.
+    async fn write(&mut self, bytes: &[u8]) -> bool {
+        matches!(tokio::time::timeout(WRITE_WAIT, self.send.write_all(bytes)).await, Ok(Ok(())))
+    }
+
+    /// Ends the stream, and waits briefly until the client has received everything.
+    async fn finish(&mut self) {
+        if self.send.finish().is_ok() {
+            let _ = tokio::time::timeout(FAREWELL_WAIT, self.send.stopped()).await;
+        }
+    }
+}
+
+/// Reads the client's key. Later frames of the stream ask in its name. After a refused key, the
+/// stream has the rights that it had.
+fn identify(server: &QuicServer, client: &Client, frame: &Frame, user: &Mutex<User>) -> Result<Vec<u8>, Problem> {
+    let (admission, address) = (&server.admission, client.connection.remote_address().ip());
+    let key = IdentifyV1::from_bytes(&frame.body)
+        .map_err(|error| Problem::new(Code::MalformedFrame, format!("the body is no IdentifyV1: {error}")));
+    let admin_token = admission.settings.admin_token.as_deref();
+    let mut caller = key.and_then(|IdentifyV1 { key }| token::caller_of(&server.service, admin_token, &key));
+    if admission.bans.is_banned(address) && !caller.as_ref().is_ok_and(|caller| admission.passes_bans(caller)) {
+        let detail = "this address is banned for a while; only a valid key, token or certificate counts";
+        caller = Err(Problem::new(Code::Unauthenticated, detail));
+    }
+    admission.bans.judge(address, true, caller.as_ref().map(drop).map_err(|problem| problem.code));
+    client.belongs_to(caller.as_ref().unwrap_or(&Caller::public()), admission);
+    let caller = Arc::new(caller?);
+    *user.lock() = server.user(caller.clone(), &client.connection);
+    Ok(IdentifiedV1 { name: caller.name.clone() }.to_bytes())
+}
+
+/// Returns the answer to a frame. `early` is the answer to a key, or a refusal by admission control.
+async fn answer(api: Authorized, frame: Frame, early: Option<Result<Vec<u8>, Problem>>) -> Vec<u8> {
+    let work = async {
+        match (early, frame.kind) {
+            (Some(answered), _) => answered.map(|body| (KIND_IDENTIFIED, body)),
+            (None, KIND_DECIDE) => decide(&api, &frame).await.map(|body| (KIND_DECIDED, body)),
+            (None, KIND_SETTLE) => settle(&api, &frame).await.map(|body| (KIND_SETTLED, body)),
+            (None, kind) => {
+                Err(Problem::new(Code::MalformedFrame, format!("a client does not send frames of kind {kind}")))
+            }
+        }
+    };
+    let span = if frame.kind == KIND_DECIDE { traces::request(&Default::default()) } else { Span::none() };
+    match api.run("", work).instrument(span).await {
+        Ok((kind, body)) => {
+            let mut out = Vec::new();
+            encode_into(&mut out, kind, frame.number, &body);
+            out
+        }
+        Err(problem) => problem_frame(frame.number, &problem),
+    }
+}
+
+/// Settles the outcome of a reservation. A governor that exceeds the client's deadline may still
+/// have done it.
+async fn settle(api: &Authorized, frame: &Frame) -> Result<Vec<u8>, Problem> {
+    let SettleV1 { deadline_ms, decision, outcome } = SettleV1::from_bytes(&frame.body)
+        .map_err(|error| Problem::new(Code::MalformedFrame, format!("the body is no SettleV1: {error}")))?;
+    let deadline = submit::deadline(Some(deadline_ms).filter(|ms| *ms > 0));
+    let settled = tokio::time::timeout(deadline, api.settle(decision, outcome.checked()?)).await;
+    let late =
+        |_| Problem::new(Code::OutcomeUnknown, "no answer came inside the deadline; settle it again the same way");
+    Ok(SettledV1 { settlement: settled.map_err(late)?? }.to_bytes())
+}
+
+async fn decide(api: &Authorized, frame: &Frame) -> Result<Vec<u8>, Problem> {
+    let DecideV1 { deadline_ms, actions } = DecideV1::from_bytes(&frame.body)
+        .map_err(|error| Problem::new(Code::MalformedFrame, format!("the body is no DecideV1: {error}")))?;
+    if actions.len() > BATCH_ACTIONS_MAX {
+        let detail = format!("{} actions; at most {BATCH_ACTIONS_MAX} are accepted in one frame", actions.len());
+        return Err(Problem::new(Code::TooLarge, detail));
+    }
+    let items = actions.into_iter().map(|action| Ok(identified(action))).collect();
+    let deadline = submit::deadline(Some(deadline_ms).filter(|ms| *ms > 0));
+    let answers = api.decide(items, deadline).await;
+    let body = DecidedV1 { answers }.to_bytes();
+    if body.len() > FRAME_BYTES_MAX {
+        let detail = "the answers do not fit one frame; ask again in smaller batches under the same ids";
+        return Err(Problem::new(Code::OutcomeUnknown, detail));
+    }
+    Ok(body)
+}
+
+/// Returns the action with its id. The id's own time takes precedence, as in the HTTP listener.
+fn identified(action: Action) -> Action {
+    let stated_ms = Some(action.issued_at_ms).filter(|ms| *ms > 0);
+    let id = id::resolve(Some(action.request_id), stated_ms);
+    Action { request_id: id.text, client_chosen: id.client_chosen, issued_at_ms: id.issued_at_ms, ..action }
+}
+
+fn problem_frame(number: u32, problem: &Problem) -> Vec<u8> {
+    metrics::count_problem(problem.code);
+    let mut out = Vec::new();
+    encode_into(&mut out, KIND_PROBLEM, number, &ProblemV1 { problem: problem.clone() }.to_bytes());
+    out
+}

@@ -1,0 +1,157 @@
+//! Passes a caller's actions to the cluster, and returns one answer for each, in order.
+//!
+//! A batch has one result slot for each item, which is filled in place. One pass checks bounds and
+//! permissions, and splits the batch by tenant and mode. Refused items never reach the cluster. If
+//! the cluster exceeds its own deadline, the answer is `outcome-unknown`, because the actions may
+//! have been proposed.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::{BoxFuture, join_all, ready};
+
+use nethical_cluster::admission::floods::weight;
+use nethical_protocol::action::{Action, Cost};
+use nethical_protocol::api::Answered;
+use nethical_protocol::control::caller::{Verb, forbidden};
+use nethical_protocol::decision::ItemAnswer;
+use nethical_protocol::decision::peek::PeekAnswer;
+use nethical_protocol::error::{Class, Code, Problem};
+use nethical_protocol::request::Mode;
+
+use super::{Authorized, claims};
+use crate::server::admission::rates::failed;
+use crate::server::budget::holder_for;
+use crate::server::submit::{Answer, Item, Refusal, check, id, refuse};
+use crate::telemetry::metrics::Batch;
+use crate::telemetry::traces::Spans;
+
+/// Time after the deadline at which the listener answers instead of the cluster.
+const DEADLINE_GRACE: Duration = Duration::from_secs(1);
+
+/// The items of a batch that have one tenant and one mode.
+#[derive(Default)]
+struct SubBatch {
+    actions: Vec<Action>,
+    /// Each action's position in the batch, its request id and its agent.
+    slots: Vec<(usize, String, String)>,
+}
+
+impl Authorized {
+    /// Has items decided.
+    pub async fn decide(&self, items: Vec<Item>, deadline: Duration) -> Vec<ItemAnswer> {
+        let answers = self.submit(items.into_iter().map(|item| (item, Mode::Enforce)).collect(), deadline).await;
+        answers
+            .into_iter()
+            .filter_map(|answer| if let Answer::Decided(it) = answer { Some(it) } else { None })
+            .collect()
+    }
+
+    /// Has items judged without deciding them.
+    pub async fn peek(&self, items: Vec<Item>, deadline: Duration) -> Vec<PeekAnswer> {
+        let answers = self.submit(items.into_iter().map(|item| (item, Mode::Peek)).collect(), deadline).await;
+        answers.into_iter().filter_map(|answer| if let Answer::Peeked(it) = answer { Some(it) } else { None }).collect()
+    }
+
+    /// Has each item decided or judged, as its mode says.
+    pub async fn submit(&self, items: Vec<(Item, Mode)>, deadline: Duration) -> Vec<Answer> {
+        let batch = Batch::start(self.origin.listener);
+        let mut answers: Vec<Option<Answer>> = Vec::with_capacity(items.len());
+        let mut split: BTreeMap<(String, Mode), SubBatch> = BTreeMap::new();
+        for (position, (item, mode)) in items.into_iter().enumerate() {
+            answers.push(match item.and_then(|action| self.admissible(action)) {
+                Ok(action) => {
+                    self.weight.fetch_add(weight(&action) as u32, Ordering::Relaxed);
+                    let own = split.entry((action.tenant.clone(), mode)).or_default();
+                    own.slots.push((position, action.request_id.clone(), action.agent.clone()));
+                    own.actions.push(action);
+                    None
+                }
+                Err(Refusal { request_id, problem, tenant, agent }) => {
+                    self.trace(&problem, &request_id, (&tenant, &agent));
+                    Some(Answer::failed(mode, request_id, problem))
+                }
+            });
+        }
+        let passed = split.iter_mut().map(|((tenant, mode), own)| self.pass(tenant, *mode, own, deadline));
+        let passed = join_all(passed.collect::<Vec<_>>()).await;
+        for (((tenant, mode), own), passed) in split.into_iter().zip(passed) {
+            let mut count = Answered { tenant, decided: 0, failed: 0, took: batch.elapsed() };
+            for ((position, _, agent), answer) in own.slots.into_iter().zip(passed) {
+                match answer.outcome() {
+                    (_, None) => count.decided += 1,
+                    (request_id, Some(problem)) => {
+                        // Refusals and redirects are the caller's doing, and count for no service level.
+                        count.failed += u64::from(!matches!(problem.code.class(), Class::Refused | Class::Redirect));
+                        self.trace(problem, request_id, (&count.tenant, &agent));
+                    }
+                }
+                answers[position] = Some(answer);
+            }
+            if mode == Mode::Enforce && count.decided + count.failed > 0 {
+                self.service.answered(&count);
+            }
+        }
+        let answers: Vec<Answer> = answers.into_iter().flatten().collect();
+        batch.finish(answers.iter().map(Answer::verdict));
+        answers
+    }
+
+    /// Returns an action that is within its bounds and that the caller may ask for, without facts
+    /// that the caller may not state.
+    fn admissible(&self, mut action: Action) -> Item {
+        match self.check_action(&mut action) {
+            Ok(()) => Ok(action),
+            Err(problem) => {
+                let Action { request_id, tenant, agent, .. } = action;
+                Err(Refusal { tenant, agent, ..refuse(id::shortened(&request_id), problem) })
+            }
+        }
+    }
+
+    fn check_action(&self, action: &mut Action) -> Result<(), Problem> {
+        action.cost = std::mem::take(&mut action.cost).into_iter().map(Cost::counted).collect::<Result<_, _>>()?;
+        check(action)?;
+        self.check(Verb::Decide, Some(&action.tenant))?;
+        if !self.caller.speaks_for(&action.agent) {
+            let agents = self.caller.agents.join(", ");
+            return Err(forbidden(format!("this credential asks for {agents}, not for {:?}", action.agent)));
+        }
+        if self.caller.role.may(Verb::Vouch) { Ok(()) } else { claims::demote(action) }
+    }
+
+    /// Passes actions to the cluster at their tenant's rate. Returns one answer for each, even if the
+    /// cluster fails.
+    async fn pass(&self, tenant: &str, mode: Mode, own: &mut SubBatch, deadline: Duration) -> Vec<Answer> {
+        let ask = |actions, left| self.ask(mode, actions, left);
+        let actions = (std::mem::take(&mut own.actions), mode, deadline);
+        let passed = self.admission.rates.pass((holder_for(tenant), &self.caller.credential), actions, &ask);
+        let detail = match tokio::time::timeout(deadline + DEADLINE_GRACE, passed).await {
+            Ok(answers) if answers.len() == own.slots.len() => return answers,
+            Ok(_) => "answers are missing in the batch",
+            Err(_) => "no answer came inside the deadline",
+        };
+        let problem = Problem::new(if mode == Mode::Peek { Code::NoQuorum } else { Code::OutcomeUnknown }, detail);
+        tracing::error!(%problem, actions = own.slots.len(), "the cluster failed to answer");
+        own.slots.iter().map(|(_, request_id, _)| Answer::failed(mode, request_id.clone(), problem.clone())).collect()
+    }
+
+    /// Asks the cluster, unless the credential was revoked while the actions waited.
+    fn ask(&self, mode: Mode, actions: Vec<Action>, deadline: Duration) -> BoxFuture<'_, Vec<Answer>> {
+        match (self.service.check_admitted(&self.caller), mode) {
+            (Err(problem), _) => ready(failed(actions, mode, &problem)).boxed(),
+            (Ok(()), Mode::Enforce) => {
+                let spans = Spans::begin(&actions);
+                let decided = self.service.decide(actions, deadline).inspect(|answers| spans.end(answers));
+                decided.map(|answers| answers.into_iter().map(Answer::Decided).collect()).boxed()
+            }
+            (Ok(()), Mode::Peek) => self
+                .service
+                .peek(actions, deadline)
+                .map(|answers| answers.into_iter().map(Answer::Peeked).collect())
+                .boxed(),
+        }
+    }
+}

@@ -1,0 +1,231 @@
+//! Tests what each caller may do through a listener, whatever the protocol.
+
+use std::time::Duration;
+
+use nethical_protocol::action::Cost;
+use nethical_protocol::api::{EntryQuery, GetPolicy, GetReceipt, ListEntries, PlaceHold, PutTenant};
+use nethical_protocol::control::{HoldScope, HoldSpec, TenantSpec};
+use nethical_protocol::decision::ItemAnswer;
+use nethical_protocol::decision::peek::PeekAnswer;
+use nethical_protocol::settings::privacy::{EPSILON_UNIT, EXPORT_SUBJECT};
+
+use super::*;
+use crate::server::admission::Settings;
+use crate::server::scripted::{Scripted, action, decision};
+use crate::server::submit::{deadline, refuse};
+
+fn code<T>(answer: Result<T, Problem>) -> Option<Code> {
+    answer.err().map(|problem| problem.code)
+}
+
+#[tokio::test]
+async fn an_action_is_decided_only_for_the_callers_own_agents() {
+    for (key, expected) in [
+        ("developer", None),
+        ("gateway.airline", None),
+        ("gateway.", None),
+        ("agent.airline", None),
+        ("gateway.bank", Some(Code::Forbidden)),
+        ("auditor.airline", Some(Code::Forbidden)),
+        ("zone_admin.", Some(Code::Forbidden)),
+        ("", Some(Code::Unauthenticated)),
+    ] {
+        let script = Scripted::deciding(vec![Ok(decision("b"))]);
+        let stranger = Action { agent: "other".into(), ..action("a") };
+        let asked = if key == "developer" { vec![Ok(action("b"))] } else { vec![Ok(stranger), Ok(action("b"))] };
+        let mut answers = script.as_caller(key).decide(asked, Duration::from_secs(1)).await;
+        let last = answers.pop().expect("an answer");
+        assert_eq!((last.request_id.as_str(), code(last.result)), ("b", expected), "{key}");
+        if let Some(first) = answers.pop() {
+            assert!(first.result.is_err(), "{key} asks for agent-* alone");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_callers_questions_are_narrowed_to_its_tenant_and_others_are_refused() {
+    let script = Scripted::deciding(vec![]);
+    let auditor = script.as_caller("auditor.airline");
+    assert!(auditor.call(ListEntries { query: EntryQuery::default() }).await.is_ok());
+    assert!(script.calls().last().is_some_and(|call| call.contains("airline")), "{:?}", script.calls());
+    let of_bank = EntryQuery { tenant: Some("bank".into()), ..EntryQuery::default() };
+    assert_eq!(code(auditor.call(ListEntries { query: of_bank }).await), Some(Code::Forbidden));
+    assert_eq!(code(auditor.call(GetPolicy {}).await), Some(Code::Forbidden), "policies are of the zone");
+    let id = decision("x").decision_id;
+    assert!(auditor.call(GetReceipt { decision_id: id }).await.is_ok());
+    let other = script.as_caller("auditor.bank");
+    assert_eq!(code(other.call(GetReceipt { decision_id: id }).await), Some(Code::NotFound), "not even that it exists");
+    let gateway = script.as_caller("gateway.airline");
+    let of_other = DecisionId { leaf_index: 7, ..id };
+    assert!(gateway.settle(id, ActionOutcome::Released).await.is_ok());
+    assert_eq!(code(gateway.settle(of_other, ActionOutcome::Released).await), Some(Code::NotFound), "not its agent");
+    let gateway = script.as_caller("gateway.bank");
+    assert_eq!(code(gateway.settle(id, ActionOutcome::Released).await), Some(Code::NotFound));
+    let put = PutTenant { tenant: "x".into(), body: TenantSpec::named("x") };
+    assert_eq!(code(gateway.call(put).await), Some(Code::Forbidden));
+}
+
+#[tokio::test]
+async fn an_operation_is_executed_in_its_callers_name_and_within_its_tenant() {
+    let script = Scripted::deciding(vec![]);
+    let operator = script.as_caller("operator.airline");
+    let place = async |scope| code(operator.call(PlaceHold { body: HoldSpec::new(scope) }).await);
+    assert_eq!(place(HoldScope::All).await, Some(Code::Forbidden), "everything is more than a tenant");
+    assert_eq!(place(HoldScope::Tenant { tenant: "airline".into() }).await, None);
+    script.revoke();
+    assert_eq!(place(HoldScope::Tenant { tenant: "airline".into() }).await, Some(Code::Unauthenticated));
+    assert_eq!(script.signers(), ["operator.airline"]);
+}
+
+#[tokio::test]
+async fn a_revoked_credential_is_refused_in_the_middle_of_its_work() {
+    let script = Scripted::deciding(vec![Ok(decision("a")), Ok(decision("b"))]);
+    let gateway = script.as_caller("gateway.airline");
+    let decide = || gateway.decide(vec![Ok(action("a"))], Duration::from_secs(1));
+    assert!(decide().await.remove(0).result.is_ok());
+    script.revoke();
+    assert_eq!(code(decide().await.remove(0).result), Some(Code::Unauthenticated));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_batch_passes_at_the_listeners_rate_and_another_tenant_does_not_wait() {
+    let (admission, script) = ten_actions_a_second();
+    let decided = async |key: &str, count, deadline_ms| {
+        let api = script.as_caller_under(&admission, key);
+        let own = Action { tenant: api.caller.tenant.clone().expect("a tenant"), ..action("a") };
+        let answers = api.decide(vec![Ok(own); count], Duration::from_millis(deadline_ms)).await;
+        answers.into_iter().map(|answer| code(answer.result)).collect::<Vec<_>>()
+    };
+    let (batch, behind, other) = tokio::join!(
+        decided("gateway.airline", 15, 1_900),
+        decided("agent.airline", 1, 200),
+        decided("gateway.bank", 1, 200)
+    );
+    let late = Some(Code::Overloaded);
+    assert_eq!((&batch[..10], &batch[10..]), (&[None; 10][..], &[late; 5][..]));
+    assert_eq!((behind, other), (vec![late], vec![None]));
+}
+
+/// Decides one action for each of these tenants. Returns the error codes.
+async fn decided_at(
+    admission: &Arc<Admission>,
+    script: &Arc<Scripted>,
+    key: &str,
+    tenants: &[&str],
+) -> Vec<Option<Code>> {
+    let items = tenants.iter().map(|tenant| Ok(Action { tenant: (*tenant).to_owned(), ..action("a") })).collect();
+    let answers = script.as_caller_under(admission, key).decide(items, Duration::from_millis(700)).await;
+    answers.into_iter().map(|answer| code(answer.result)).collect()
+}
+
+fn ten_actions_a_second() -> (Arc<Admission>, Arc<Scripted>) {
+    let admission = Admission::standalone(Settings { actions_per_second: 10, ..Settings::default() });
+    (admission, Scripted::deciding((0..12).map(|_| Ok(decision(""))).collect()))
+}
+
+#[tokio::test(start_paused = true)]
+async fn tenants_in_one_batch_have_their_own_rates() {
+    let (admission, script) = ten_actions_a_second();
+    let tenants = ["airline", "airline", "airline", "airline", "airline", "bank", "airline"];
+    let late = Some(Code::Overloaded);
+    assert_eq!(decided_at(&admission, &script, "gateway.", &tenants).await, [None, None, None, None, late, None, late]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_credential_does_not_wait_behind_the_whole_flood_of_another_one() {
+    let (admission, script) = ten_actions_a_second();
+    let one = |key| decided_at(&admission, &script, key, &["airline"]);
+    let flood = futures::future::join_all((0..20).map(|_| one("agent.airline")));
+    let (flood, other) = tokio::join!(flood, one("gateway.airline"));
+    assert_eq!((&flood[19][..], other), (&[Some(Code::Overloaded)][..], vec![None]));
+}
+
+#[tokio::test]
+async fn refused_items_keep_their_place_and_never_reach_the_service() {
+    let script = Scripted::deciding(vec![Ok(decision("b"))]);
+    let api = script.as_caller("developer");
+    let early = refuse("a", Problem::new(Code::UnknownKind, "no"));
+    let long = Action { name: "x".repeat(300), ..action("c") };
+    let answers = api.decide(vec![Err(early.clone()), Ok(action("b")), Ok(long)], deadline(None)).await;
+    assert_eq!(answers[0], ItemAnswer::from(early));
+    assert_eq!(answers[1].result.as_ref().map(|d| d.request_id.as_str()), Ok("b"));
+    assert_eq!(
+        (answers[2].request_id.as_str(), answers[2].result.as_ref().map_err(|p| p.code)),
+        ("c", Err(Code::TooLarge))
+    );
+    assert_eq!(script.actions(), vec![action("b")]);
+    let traces = script.refused_calls();
+    let told: Vec<_> = traces.iter().map(|call| (call.code, call.agent.as_str(), call.request_id.as_str())).collect();
+    assert_eq!(told, [(Code::UnknownKind, "", "a"), (Code::TooLarge, "agent-1", "c")]);
+}
+
+#[tokio::test]
+async fn a_service_that_never_answers_is_answered_for_as_unknown() {
+    let api = Scripted::silent().as_caller("developer");
+    let answers = api.decide(vec![Ok(action("a"))], deadline(Some(50))).await;
+    assert_eq!(answers[0].result.as_ref().map_err(|p| p.code), Err(Code::OutcomeUnknown));
+}
+
+#[tokio::test]
+async fn a_peek_decides_nothing_and_counts_for_no_promise() {
+    let script = Scripted::deciding(vec![Ok(decision("b"))]);
+    let api = script.as_caller("developer");
+    let early = refuse("a", Problem::new(Code::UnknownKind, "no"));
+    let answers = api.peek(vec![Err(early.clone()), Ok(action("b"))], deadline(None)).await;
+    assert_eq!(answers[0], PeekAnswer::from(early));
+    assert!(answers[1].result.as_ref().is_ok_and(|peek| peek.peek && peek.would_allow));
+    assert_eq!(script.answered_lines(), []);
+    let api = Scripted::silent().as_caller("developer");
+    let answers = api.peek(vec![Ok(action("a"))], deadline(Some(50))).await;
+    assert_eq!(answers[0].result.as_ref().map_err(|p| p.code), Err(Code::NoQuorum), "nothing can be decided");
+}
+
+#[tokio::test]
+async fn a_service_that_answers_too_few_is_answered_for_as_unknown() {
+    let api = Scripted::deciding(vec![Ok(decision("a"))]).as_caller("developer");
+    let answers = api.decide(vec![Ok(action("a")), Ok(action("b"))], deadline(None)).await;
+    assert_eq!(answers.len(), 2);
+    assert!(answers.iter().all(|answer| answer.result.as_ref().is_err_and(|p| p.code == Code::OutcomeUnknown)));
+}
+
+#[tokio::test]
+async fn each_tenant_is_counted_once_with_what_it_was_answered() {
+    let problem = |code| Err(Problem::new(code, "no"));
+    let script = Scripted::deciding(vec![
+        Ok(decision("a")),
+        Ok(decision("d")),
+        problem(Code::OutcomeUnknown),
+        problem(Code::Overloaded),
+        problem(Code::RequestConflict),
+        problem(Code::UnknownTenant),
+    ]);
+    // The service is asked tenant by tenant.
+    let of = |tenant: &str, id| Ok(Action { tenant: tenant.into(), ..action(id) });
+    let items = vec![of("t", "a"), of("u", "b"), of("v", "c"), of("t", "d"), of("t", "e"), of("u", "f")];
+    let api = script.as_caller("developer");
+    api.decide(items, deadline(None)).await;
+    let told: Vec<_> = script.answered_lines().iter().map(|a| (a.tenant.clone(), a.decided, a.failed)).collect();
+    assert_eq!(told, [("t".to_owned(), 2, 1), ("u".to_owned(), 0, 1)]);
+}
+
+#[tokio::test]
+async fn what_never_reaches_the_service_counts_for_nobody() {
+    let script = Scripted::deciding(vec![]);
+    let api = script.as_caller("developer");
+    let long = Action { name: "x".repeat(300), ..action("c") };
+    api.decide(vec![Err(refuse("a", Problem::new(Code::UnknownKind, "no"))), Ok(long)], deadline(None)).await;
+    assert_eq!(script.answered_lines(), []);
+}
+
+#[tokio::test]
+async fn what_is_kept_for_exports_is_refused_to_agents() {
+    let script = Scripted::deciding(vec![]);
+    let api = script.as_caller("developer");
+    let as_exporter = Action { agent: EXPORT_SUBJECT.into(), ..action("a") };
+    let spending = Action { cost: vec![Cost::charged(EPSILON_UNIT, 1)], ..action("b") };
+    let answers = api.decide(vec![Ok(as_exporter), Ok(spending)], deadline(None)).await;
+    for answer in answers {
+        assert_eq!(answer.result.map_err(|p| p.code), Err(Code::MalformedRequest));
+    }
+    assert_eq!(script.actions(), []);
+}

@@ -1,0 +1,62 @@
+//! TLS 1.3 of the listeners. Clients may show a certificate; its names then say who they are.
+
+use std::sync::Arc;
+
+use anyhow::Context;
+use rustls::server::WebPkiClientVerifier;
+use rustls::{RootCertStore, ServerConfig};
+use rustls_pki_types::CertificateDer;
+use x509_parser::extensions::GeneralName;
+use x509_parser::prelude::{FromDer, X509Certificate};
+
+use nethical_os::quic::node_of_certificate;
+
+use crate::certs::Identity;
+
+/// Returns the configuration of a listener that speaks these protocols (ALPN).
+///
+/// # Errors
+/// Fails if the key is not the certificate's.
+pub fn configured(identity: &Identity, protocols: &[&[u8]]) -> anyhow::Result<ServerConfig> {
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let mut roots = RootCertStore::empty();
+    for authority in &identity.authorities {
+        roots.add(authority.clone()).context("an authority of clients' certificates")?;
+    }
+    let builder = ServerConfig::builder_with_provider(provider.clone())
+        .with_protocol_versions(&[&rustls::version::TLS13])
+        .context("TLS 1.3")?;
+    let builder = match roots.is_empty() {
+        true => builder.with_no_client_auth(),
+        false => {
+            let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
+            let verifier = verifier.allow_unauthenticated().build().context("verifying clients' certificates")?;
+            builder.with_client_cert_verifier(verifier)
+        }
+    };
+    let own = builder.with_single_cert(identity.chain.clone(), identity.key.clone_key());
+    let mut config = own.context("the listener's certificate and key")?;
+    config.alpn_protocols = protocols.iter().map(|name| name.to_vec()).collect();
+    Ok(config)
+}
+
+/// Returns the URIs and DNS names of a client's verified certificate: first URIs, as SPIFFE has
+/// them. A node's certificate names no client.
+pub fn names_in(chain: &[CertificateDer<'_>]) -> Vec<String> {
+    let Some(leaf) = chain.first().filter(|leaf| node_of_certificate(leaf).is_none()) else { return Vec::new() };
+    let Ok((_, parsed)) = X509Certificate::from_der(leaf) else { return Vec::new() };
+    let Ok(Some(names)) = parsed.subject_alternative_name() else { return Vec::new() };
+    let (mut uris, mut hosts) = (Vec::new(), Vec::new());
+    for name in &names.value.general_names {
+        match name {
+            GeneralName::URI(uri) => uris.push((*uri).to_owned()),
+            GeneralName::DNSName(host) => hosts.push((*host).to_owned()),
+            _ => {}
+        }
+    }
+    uris.append(&mut hosts);
+    uris
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,136 @@
+//! Tests TLS of both listeners over loopback: who clients are by their certificates, and listeners
+//! that change their own.
+
+use std::net::SocketAddr;
+
+use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, Issuer, KeyPair, SanType};
+use rustls_pki_types::{PrivateKeyDer, ServerName};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
+use tokio_rustls::TlsConnector;
+
+use nethical_cli::connect::certificates::load_certificates;
+use nethical_client::quic::{ClientIdentity, Credential, QuicTransport};
+use nethical_client::tls::trusting;
+use nethical_env::Scope;
+
+use super::*;
+use crate::certs::{CaFiles, issue_node, load_key, make_ca};
+use crate::server::scripted::{Scripted, action, admission, decision};
+use crate::server::{http, listen, quic};
+
+type Own = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
+
+fn identity(ca: &CaFiles) -> Identity {
+    let (cert, key) = issue_node(ca, 1, &[]).expect("issued");
+    let chain = load_certificates(&cert).expect("own PEM");
+    Identity { chain, key: load_key(&key).expect("own PEM"), authorities: authorities(ca) }
+}
+
+fn authorities(ca: &CaFiles) -> Vec<CertificateDer<'static>> {
+    load_certificates(&ca.cert_pem).expect("own PEM")
+}
+
+/// Issues a certificate as SPIFFE has them.
+fn workload(ca: &CaFiles, uri: &str) -> Own {
+    let issuer = Issuer::from_ca_cert_pem(&ca.cert_pem, KeyPair::from_pem(&ca.key_pem).expect("own PEM"));
+    let (key, mut params) = (KeyPair::generate().expect("a key"), CertificateParams::default());
+    params.subject_alt_names = vec![SanType::URI(uri.try_into().expect("ASCII"))];
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+    let certificate = params.signed_by(&key, &issuer.expect("an authority")).expect("signed");
+    (vec![certificate.der().clone()], PrivateKeyDer::try_from(key.serialize_der()).expect("a key"))
+}
+
+/// Opens an HTTP listener with TLS. Clients without a credential may do nothing there.
+async fn server(ca: &CaFiles, scope: &Scope) -> (SocketAddr, watch::Sender<Arc<ServerConfig>>, watch::Sender<bool>) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let address = listener.local_addr().expect("bound");
+    let config = configured(&identity(ca), &listen::PROTOCOLS).expect("sound");
+    let ((tls, shown), (stop, stopping)) = (watch::channel(Arc::new(config)), watch::channel(false));
+    let server = http::HttpServer::new(Scripted::deciding(vec![]), admission(Some("sesame")), http::Options::default());
+    let router = http::routes::router(&server, |_| true);
+    let listening = listen::Options { tls: Some(shown), ..listen::Options::default() };
+    scope.spawn(listen::serve(listener, router, listening, scope.clone(), stopping));
+    (address, tls, stop)
+}
+
+/// Sends a request that needs the verb `read`. Returns the answer and the listener's certificate.
+async fn ask(address: SocketAddr, trusted: &CaFiles, own: Option<Own>) -> std::io::Result<(String, Vec<u8>)> {
+    let config = trusting(&authorities(trusted), own).expect("sound");
+    let stream = TcpStream::connect(address).await.expect("the listener listens");
+    let name = ServerName::try_from("localhost").expect("a name");
+    let mut stream = TlsConnector::from(Arc::new(config)).connect(name, stream).await?;
+    stream.write_all(b"GET /v1/limits HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n").await?;
+    let mut answer = Vec::new();
+    let _ = stream.read_to_end(&mut answer).await;
+    let chain = stream.get_ref().1.peer_certificates().expect("it has shown one");
+    Ok((String::from_utf8_lossy(&answer).into_owned(), chain[0].to_vec()))
+}
+
+#[tokio::test]
+async fn a_certificate_says_who_a_client_is() {
+    let (ca, other, scope) = (make_ca().expect("made"), make_ca().expect("made"), Scope::new([7; 32]));
+    let (address, _tls, _stop) = server(&ca, &scope).await;
+    for (own, status) in [
+        (Some(workload(&ca, "spiffe://zoo/operator.airline")), "HTTP/1.1 200"),
+        (Some(workload(&ca, "spiffe://zoo/agent.airline")), "HTTP/1.1 403"),
+        (Some(workload(&ca, "spiffe://zoo/nobody")), "HTTP/1.1 401"),
+        (None, "HTTP/1.1 401"),
+    ] {
+        let (answer, _) = ask(address, &ca, own).await.expect("an answer");
+        assert!(answer.starts_with(status), "{status}: {answer}");
+    }
+    let forged = ask(address, &ca, Some(workload(&other, "spiffe://zoo/operator.airline"))).await;
+    assert!(forged.is_err() || forged.is_ok_and(|(answer, _)| answer.is_empty()), "another authority signed it");
+}
+
+#[tokio::test]
+async fn a_listener_shows_its_new_certificate_and_no_clear_text() {
+    let (ca, scope) = (make_ca().expect("made"), Scope::new([7; 32]));
+    let (address, tls, _stop) = server(&ca, &scope).await;
+    let before = ask(address, &ca, None).await.expect("an answer").1;
+    tls.send_replace(Arc::new(configured(&identity(&ca), &listen::PROTOCOLS).expect("sound")));
+    assert_ne!(ask(address, &ca, None).await.expect("an answer").1, before);
+    let mut clear = TcpStream::connect(address).await.expect("the listener listens");
+    clear.write_all(b"GET /livez HTTP/1.1\r\nhost: x\r\n\r\n").await.expect("sent");
+    let mut answer = String::new();
+    clear.read_to_string(&mut answer).await.expect("text");
+    assert!(answer.starts_with("HTTP/1.1 400") && answer.contains("https://"), "{answer}");
+}
+
+#[tokio::test]
+async fn the_quic_listener_knows_the_same_certificates() {
+    let (ca, scope) = (make_ca().expect("made"), Scope::new([7; 32]));
+    let (_stop, stopping) = watch::channel(false);
+    let endpoint = quic::bind("127.0.0.1:0".parse().expect("address"), &identity(&ca)).expect("bound");
+    let address = endpoint.local_addr().expect("bound");
+    let script = Scripted::deciding(vec![Ok(decision("a"))]);
+    scope.spawn(quic::serve(
+        endpoint,
+        quic::Options::default(),
+        (script, admission(Some("sesame"))),
+        scope.clone(),
+        stopping,
+    ));
+    for (uri, is_known) in [("spiffe://zoo/agent.airline", true), ("spiffe://zoo/nobody", false)] {
+        let (certificate_chain, key) = workload(&ca, uri);
+        let certificate = Some(ClientIdentity { certificate_chain, key });
+        let credential = Credential { certificate, key: None };
+        let server =
+            QuicTransport::connect_as(address, "localhost", authorities(&ca), credential).await.expect("connected");
+        let answers = server.decide(vec![action("a")], std::time::Duration::from_secs(5)).await.expect("answers");
+        assert_eq!(answers[0].result.is_ok(), is_known, "{uri}: {answers:?}");
+    }
+}
+
+#[tokio::test]
+async fn discovery_names_the_scheme_of_its_listener() {
+    let (ca, scope) = (make_ca().expect("made"), Scope::new([7; 32]));
+    let (address, _tls, _stop) = server(&ca, &scope).await;
+    let config = trusting(&authorities(&ca), None).expect("sound");
+    let client = reqwest::Client::builder().tls_backend_preconfigured(config).no_proxy().build().expect("a client");
+    let base = format!("https://localhost:{}", address.port());
+    let answer = client.get(format!("{base}/.well-known/authzen-configuration")).send().await.expect("an answer");
+    assert!(answer.text().await.expect("a text").contains(&base));
+}
