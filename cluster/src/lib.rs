@@ -2,7 +2,7 @@
 //! → propose → replicate → apply → reply**.
 //!
 //! The crate accesses arguments, environment, time and randomness only through `nethical_env`.
-//! Listeners call [`api::Governor`]; the crate never calls a listener.
+//! Listeners call [`api::Service`]; the crate never calls a listener.
 
 pub mod admission;
 pub mod agents;

@@ -68,13 +68,13 @@ pub async fn gather<'a>(plan: &'a Plan, stage: &Stage, dice: &mut ChaCha12Rng) -
             ];
             fleet.event(Some(node), "log", &fields);
             logs.insert((group, node), log);
-            reader = Some(living.governor);
+            reader = Some(living.service);
         }
-        if let Some(governor) = reader {
+        if let Some(service) = reader {
             let before_ns = log_time(fleet, group);
-            entries.extend(read_entries(&governor, group).await);
+            entries.extend(read_entries(&service, group).await);
             kept.read_at.insert(group, (before_ns, log_time(fleet, group)));
-            log_keys.insert(group, keys::of_log(&governor, group).await);
+            log_keys.insert(group, keys::of_log(&service, group).await);
         }
     }
     let operations = stage.history.operations();
@@ -140,7 +140,7 @@ async fn ask_proof(fleet: &Fleet, told: Told) -> Option<Given> {
     let (group, id) = (told.id.log.group, told.id);
     let holds = |living: &Living| living.handles.replicas.partition(group).is_some();
     let (node, living) = fleet.living().into_iter().find(|(_, living)| holds(living))?;
-    let answer = living.governor.execute(GetReceipt { decision_id: id }).await;
+    let answer = living.service.execute(GetReceipt { decision_id: id }).await;
     let answer = answer.map(|view| (view.leaf, view.receipt)).map_err(|error| error.to_string());
     Some(Given { id, told: told.leaf_hash, node, answer })
 }
@@ -194,7 +194,7 @@ async fn read_cluster_logs(fleet: &Fleet) -> BTreeMap<NodeId, Vec<Vec<u8>>> {
 }
 
 /// Reads all entries of a group through one node's API.
-async fn read_entries(governor: &dyn Service, group: GroupId) -> Vec<Entry> {
+async fn read_entries(service: &dyn Service, group: GroupId) -> Vec<Entry> {
     let (mut entries, mut cursor) = (Vec::new(), None);
     loop {
         let query = EntryQuery {
@@ -204,7 +204,7 @@ async fn read_entries(governor: &dyn Service, group: GroupId) -> Vec<Entry> {
             cursor,
             ..EntryQuery::default()
         };
-        let Ok(page) = governor.execute(ListEntries { query }).await else { return entries };
+        let Ok(page) = service.execute(ListEntries { query }).await else { return entries };
         entries.extend(page.entries.into_iter().map(entry_of));
         if !page.more || !page.incomplete.is_empty() {
             return entries;
@@ -257,7 +257,7 @@ async fn unfinished(fleet: &Fleet) -> Vec<String> {
     let Some((_, reader)) = living.first().filter(|_| living.len() == fleet.nodes().len()) else { return Vec::new() };
     let mut left = Vec::new();
     for _ in 0..ERASURE_PATIENCE_S {
-        let views = reader.governor.execute(ListErasures {}).await.unwrap_or_default();
+        let views = reader.service.execute(ListErasures {}).await.unwrap_or_default();
         left = views.into_iter().filter(|view| view.state != "erased").collect();
         if left.is_empty() {
             break;

@@ -95,8 +95,8 @@ impl Stage {
             );
         }
         let living = self.fleet.node(node)?;
-        let governor = living.governor.clone();
-        let answers = living.scope.spawn(async move { governor.decide(actions, DEADLINE).await }).await.ok()?;
+        let service = living.service.clone();
+        let answers = living.scope.spawn(async move { service.decide(actions, DEADLINE).await }).await.ok()?;
         for answer in &answers {
             self.note(node, answer);
         }
@@ -252,19 +252,19 @@ impl Stage {
             let stays = TierAges { warm: Some(Age::FOREVER), ..TierAges::default() };
             let tier_ages = (tenant == SINGLE && self.work.house.stays).then_some(stays);
             let spec = TenantSpec { placement, model_blending, text_search, tier_ages, ..TenantSpec::named(tenant) };
-            self.administer(dice, move |governor| {
+            self.administer(dice, move |service| {
                 let spec = spec.clone();
                 async move {
-                    governor.execute(PutTenant { tenant: spec.tenant.clone(), body: spec }).await.and_then(in_force)
+                    service.execute(PutTenant { tenant: spec.tenant.clone(), body: spec }).await.and_then(in_force)
                 }
             })
             .await?;
         }
         if self.work.approvals > 0 {
             let text = self.policy(false);
-            self.administer(dice, move |governor| {
+            self.administer(dice, move |service| {
                 let text = text.clone();
-                async move { governor.execute(PutPolicy { body: text }).await.and_then(in_force) }
+                async move { service.execute(PutPolicy { body: text }).await.and_then(in_force) }
             })
             .await?;
         }
@@ -289,9 +289,9 @@ impl Stage {
     }
 
     async fn put_limit(&self, dice: &mut ChaCha12Rng, spec: LimitSpec) -> Result<(), Problem> {
-        self.administer(dice, move |governor| {
+        self.administer(dice, move |service| {
             let spec = spec.clone();
-            async move { governor.execute(PutLimit { body: (&spec).into() }).await.and_then(in_force) }
+            async move { service.execute(PutLimit { body: (&spec).into() }).await.and_then(in_force) }
         })
         .await
     }
@@ -308,7 +308,7 @@ impl Stage {
         loop {
             let down = Err(Problem::new(Code::OutcomeUnknown, "the node is down"));
             let answer = match self.fleet.node(self.any_node(dice)) {
-                Some(living) => living.scope.spawn(call(living.governor.clone())).await.unwrap_or(down),
+                Some(living) => living.scope.spawn(call(living.service.clone())).await.unwrap_or(down),
                 None => down,
             };
             match answer {

@@ -94,8 +94,8 @@ struct Machine {
 pub struct Living {
     /// Scope of all the node's tasks.
     pub scope: Scope,
-    /// The node's governor.
-    pub governor: ClusterService,
+    /// The node's service.
+    pub service: ClusterService,
     /// Handles of the node's features, for the checks.
     pub handles: Arc<start::handles::NodeHandles>,
 }
@@ -349,7 +349,7 @@ impl Fleet {
                 on_fatal,
             ));
             match starting.await {
-                Ok(Ok(handles)) => fleet.put(node, Living { scope, governor: handles.service(|_| ()), handles }),
+                Ok(Ok(handles)) => fleet.put(node, Living { scope, service: handles.service(|_| ()), handles }),
                 Ok(Err(fault)) => fleet.ended_itself(node, &scope, &format!("it does not start: {fault}")),
                 Err(_) => fleet.ended_itself(node, &scope, "it ended while it started"),
             }

@@ -29,7 +29,7 @@ const CONFIRM_PATIENCE: Duration = Duration::from_secs(2);
 /// Interval between two rounds of a leader's housekeeping.
 const HOUSEKEEPING: Duration = Duration::from_millis(500);
 
-/// A partition replica. The service, the governor and its own tasks share it.
+/// A partition replica. The RPC service, the API service and its own tasks share it.
 pub struct PartitionReplica {
     /// Raft group of the replica.
     pub group: Group,

@@ -1,4 +1,4 @@
-//! Tests the SDK against both listeners over loopback: actions reach the governor unchanged, and so
+//! Tests the SDK against both listeners over loopback: actions reach the service unchanged, and so
 //! do answers the client.
 
 use std::sync::Arc;

@@ -27,7 +27,7 @@ pub async fn gather(fleet: &Fleet) -> Keys {
     };
     let mut unfinished = Vec::new();
     for _ in 0..PATIENCE_S {
-        let keys = reader.governor.execute(GetVerifierKeys {}).await.unwrap_or_default();
+        let keys = reader.service.execute(GetVerifierKeys {}).await.unwrap_or_default();
         unfinished = left(&keys);
         if unfinished.is_empty() {
             break;
@@ -50,9 +50,9 @@ fn left(keys: &VerifierKeys) -> Vec<String> {
 }
 
 /// Returns the verifier keys of a log from a node, of all generations.
-pub async fn of_log(governor: &dyn Service, group: GroupId) -> Vec<String> {
+pub async fn of_log(service: &dyn Service, group: GroupId) -> Vec<String> {
     let origin = LogId { group, era: 1 }.origin(CLUSTER);
-    let keys = governor.execute(GetVerifierKeys {}).await.unwrap_or_default();
+    let keys = service.execute(GetVerifierKeys {}).await.unwrap_or_default();
     generations_of(&keys).keys(&origin).iter().map(ToString::to_string).collect()
 }
 

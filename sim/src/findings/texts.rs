@@ -30,15 +30,15 @@ pub async fn gather(fleet: &Fleet) -> Vec<Sought> {
         return all;
     }
     for (node, living) in fleet.living() {
-        let Ok(before) = pages(&living.governor, None, true).await else { continue };
+        let Ok(before) = pages(&living.service, None, true).await else { continue };
         let mut answers = Vec::new();
         for (number, text) in sought(&before).into_iter().enumerate() {
-            let found = pages(&living.governor, Some(text.clone()), number % 2 == 0).await.map(told_of);
+            let found = pages(&living.service, Some(text.clone()), number % 2 == 0).await.map(told_of);
             answers.push((text, found));
         }
         // Bodies that expire meanwhile, or could not be opened before or after, may be found or
         // not.
-        let Ok(after) = pages(&living.governor, None, true).await else { continue };
+        let Ok(after) = pages(&living.service, None, true).await else { continue };
         for (text, found) in answers {
             let there = matching(&before, &text).intersection(&matching(&after, &text)).copied().collect();
             let mut may_be = matching(&before, &text);
@@ -98,7 +98,7 @@ fn split(text: &str, words: &mut BTreeSet<String>) {
     words.extend(parts.filter(|word| !word.is_empty()).map(str::to_owned));
 }
 
-async fn pages(governor: &dyn Service, text: Option<String>, ascending: bool) -> Result<Vec<EntryView>, String> {
+async fn pages(service: &dyn Service, text: Option<String>, ascending: bool) -> Result<Vec<EntryView>, String> {
     let (mut entries, mut cursor) = (Vec::new(), None);
     for _ in 0..PAGES_MAX {
         let query = EntryQuery {
@@ -109,7 +109,7 @@ async fn pages(governor: &dyn Service, text: Option<String>, ascending: bool) ->
             cursor,
             ..EntryQuery::default()
         };
-        let page = governor.execute(ListEntries { query }).await.map_err(|problem| problem.to_string())?;
+        let page = service.execute(ListEntries { query }).await.map_err(|problem| problem.to_string())?;
         if !page.incomplete.is_empty() {
             return Err(format!("groups {:?} did not answer", page.incomplete));
         }

@@ -95,9 +95,9 @@ impl Stage {
         while self.now() < until {
             self.fleet.clock().sleep(Duration::from_millis(dice.random_range(200..1_200))).await;
             let query = ApprovalQuery { state: Some("pending".into()), limit: Some(20), ..ApprovalQuery::default() };
-            let listed = self.administer(&mut dice, move |governor| {
+            let listed = self.administer(&mut dice, move |service| {
                 let query = query.clone();
-                async move { governor.execute(ListApprovals { query }).await }
+                async move { service.execute(ListApprovals { query }).await }
             });
             let Ok(list) = listed.await else { continue };
             for view in list.approvals {
@@ -114,13 +114,13 @@ impl Stage {
         for _ in 0..times {
             let (approver, reason) = (format!("person-{number}"), "the drill of this run".to_owned());
             let word = ApprovalWord { id, approves, approver, reason, reach: Reach::default() };
-            let answer = self.administer(dice, move |governor| {
+            let answer = self.administer(dice, move |service| {
                 let word = word.clone();
                 async move {
                     let ApprovalWord { id: decision_id, approver, reason, reach, .. } = word;
                     match approves {
                         true => {
-                            governor
+                            service
                                 .execute(ApproveAction {
                                     decision_id,
                                     body: ApproveRequest { approver, reason, reach },
@@ -128,7 +128,7 @@ impl Stage {
                                 .await
                         }
                         false => {
-                            governor.execute(DenyAction { decision_id, body: DenyRequest { approver, reason } }).await
+                            service.execute(DenyAction { decision_id, body: DenyRequest { approver, reason } }).await
                         }
                     }
                 }

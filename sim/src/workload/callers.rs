@@ -48,7 +48,7 @@ impl Callers {
             let keys = self.0.lock().clone();
             for (id, (proof, known)) in keys {
                 let wrong = fleet.living().into_iter().find_map(|(node, living)| {
-                    let why = judge(known, living.governor.identify(&proof).err().as_ref())?;
+                    let why = judge(known, living.service.identify(&proof).err().as_ref())?;
                     Some(format!("node {node} {why} {id}"))
                 });
                 if let Some(what) = wrong {
@@ -73,8 +73,8 @@ fn judge(known: Known, refused: Option<&Problem>) -> Option<&'static str> {
 impl Stage {
     /// Gives a program a key, and revokes it later.
     pub async fn lend_key(self, for_ms: u64, dice: &mut ChaCha12Rng) {
-        let made = self.administer(dice, |governor| async move {
-            let made = governor.execute(CreateKey { body: spec() }).await?;
+        let made = self.administer(dice, |service| async move {
+            let made = service.execute(CreateKey { body: spec() }).await?;
             in_force(made.ack.clone()).map(|()| made)
         });
         let made = made.await;
@@ -85,10 +85,10 @@ impl Stage {
         self.fleet.clock().sleep(Duration::from_millis(for_ms)).await;
         self.callers.0.lock().remove(&id);
         let revoked = id.clone();
-        let revoked = self.administer(dice, move |governor| {
+        let revoked = self.administer(dice, move |service| {
             let id = revoked.clone();
             async move {
-                governor
+                service
                     .execute(RevokeKey { id, query: RevokeSpec::default() })
                     .await
                     .and_then(|answer| in_force(answer.ack))

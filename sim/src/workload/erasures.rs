@@ -35,9 +35,9 @@ impl Stage {
     pub async fn erase(self, agent: String, dice: &mut ChaCha12Rng) {
         let (told, before, begun) = (self.told_of(&agent), self.ring_keys(), self.now());
         let spec = EraseSpec { tenant: SPREAD.to_owned(), agent: agent.clone(), ..EraseSpec::default() };
-        let asked = self.administer(dice, move |governor| {
+        let asked = self.administer(dice, move |service| {
             let spec = spec.clone();
-            async move { governor.execute(EraseSubject { body: spec }).await.and_then(is_heard) }
+            async move { service.execute(EraseSubject { body: spec }).await.and_then(is_heard) }
         });
         let asked = asked.await;
         self.history.ordered(asked.is_ok());
@@ -102,8 +102,8 @@ impl Stage {
         for (node, living) in self.fleet.living() {
             let (tenant, agent) = (Some(SPREAD.to_owned()), Some(agent.to_owned()));
             let query = EntryQuery { tenant, agent, limit: Some(LOOKED_AT), ..EntryQuery::default() };
-            let governor = living.governor.clone();
-            let asked = living.scope.spawn(async move { governor.execute(ListEntries { query }).await });
+            let service = living.service.clone();
+            let asked = living.scope.spawn(async move { service.execute(ListEntries { query }).await });
             let Ok(Ok(page)) = asked.await else { continue };
             let is_shown = |entry: &&EntryView| entry.body.is_some() && told.contains(&entry.decision_id);
             if let Some(shown) = page.entries.iter().find(is_shown) {
@@ -117,8 +117,8 @@ impl Stage {
     async fn check_erased(&self, id: u64, dice: &mut ChaCha12Rng) -> Result<(), String> {
         let node = self.any_node(dice);
         let Some(living) = self.fleet.node(node) else { return Err(format!("node {node} is down")) };
-        let governor = living.governor.clone();
-        let asked = living.scope.spawn(async move { governor.execute(GetErasure { id }).await.map(|view| vec![view]) });
+        let service = living.service.clone();
+        let asked = living.scope.spawn(async move { service.execute(GetErasure { id }).await.map(|view| vec![view]) });
         let Ok(answer) = asked.await else { return Err(format!("node {node} stopped")) };
         match answer.map_err(|problem| problem.to_string())?.into_iter().next() {
             Some(view) if view.state == "erased" => Ok(()),
@@ -134,7 +134,7 @@ impl Stage {
         let Some(id) = view.tenant(SPREAD).map(|tenant| tenant.keys.keyed_id("agent", agent)) else { return };
         let before = self.words_kept(id).await;
         // Asks whichever node lives: a call to one that dies would never end.
-        let listed = self.administer(dice, |governor| async move { governor.execute(ListErasures {}).await }).await;
+        let listed = self.administer(dice, |service| async move { service.execute(ListErasures {}).await }).await;
         let Ok(views) = listed else { return };
         if before.is_empty() || views.iter().any(|view| view.subject == id.to_string() && view.state != "erased") {
             return;

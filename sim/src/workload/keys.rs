@@ -73,9 +73,9 @@ impl Stage {
         let spec = RotateSpec { overlap_s: Some(overlap_s), node: (node > 0).then_some(node), ..RotateSpec::default() };
         let mut seen = Seen::default();
         self.see_keys(&mut seen);
-        let asked = self.administer(dice, move |governor| {
+        let asked = self.administer(dice, move |service| {
             let spec = spec.clone();
-            async move { governor.execute(RotateKeys { body: spec }).await.or_else(is_asked) }
+            async move { service.execute(RotateKeys { body: spec }).await.or_else(is_asked) }
         });
         let asked = asked.await;
         self.history.ordered(asked.is_ok());
@@ -131,8 +131,8 @@ impl Stage {
         let group = groups[at % groups.len()];
         let origin = LogId { group, era: 1 }.origin(CLUSTER);
         for (node, living) in self.fleet.living() {
-            let Living { scope, governor, .. } = living;
-            let asked = scope.spawn(async move { governor.published(group, Resource::Checkpoint).await });
+            let Living { scope, service, .. } = living;
+            let asked = scope.spawn(async move { service.published(group, Resource::Checkpoint).await });
             let Ok(Ok(note)) = asked.await else { continue };
             // Include keys that came into force while the checkpoint was made.
             self.see_keys(seen);

@@ -42,11 +42,11 @@ impl Stage {
     /// Invites the next spare node and starts it. It joins by itself.
     async fn join(&self, dice: &mut ChaCha12Rng) -> Result<(), Problem> {
         let regions = self.fleet.spec().regions.clone();
-        let known = self.administer(dice, |governor| async move { governor.execute(ListMembers {}).await }).await?;
+        let known = self.administer(dice, |service| async move { service.execute(ListMembers {}).await }).await?;
         let Some(region) = regions.get(known.members.len()).cloned() else { return Ok(()) };
-        let invited = self.administer(dice, move |governor| {
+        let invited = self.administer(dice, move |service| {
             let spec = InviteSpec { region: region.clone() };
-            async move { governor.execute(InviteMember { body: spec }).await }
+            async move { service.execute(InviteMember { body: spec }).await }
         });
         let invitation = invited.await?;
         sometimes!(true, "a node was invited");
@@ -73,7 +73,7 @@ impl Stage {
             // The call came too late, or its outcome is unknown.
             let is_leaving = |list: MemberList| state_of(&list, node) != Some(MemberState::Up);
             let _ = self.order_member(node, MemberOrder::Leave, dice).await;
-            let listed = self.administer(dice, |governor| async move { governor.execute(ListMembers {}).await }).await;
+            let listed = self.administer(dice, |service| async move { service.execute(ListMembers {}).await }).await;
             return if listed.map_or(true, is_leaving) { self.see_off(node, dice).await } else { Ok(()) };
         };
         sometimes!(!list.moves.is_empty(), "a leave was called off in the middle");
@@ -90,7 +90,7 @@ impl Stage {
         let begun = self.now();
         while self.now() - begun < LEAVE_MAX {
             self.fleet.clock().sleep(Duration::from_millis(500)).await;
-            let listed = self.administer(dice, |governor| async move { governor.execute(ListMembers {}).await }).await;
+            let listed = self.administer(dice, |service| async move { service.execute(ListMembers {}).await }).await;
             let state = listed.ok().and_then(|list| state_of(&list, node));
             if state == Some(MemberState::Left) {
                 sometimes!(true, "a node left");
@@ -147,9 +147,9 @@ impl Stage {
 
     /// Moves a replica of a group by hand.
     async fn move_group(&self, group: GroupId, to: NodeId, dice: &mut ChaCha12Rng) -> Result<(), Problem> {
-        let moved = self.administer(dice, move |governor| async move {
+        let moved = self.administer(dice, move |service| async move {
             let body = MoveRequest { to, from: None, dry_run: false };
-            governor.execute(MoveGroup { group, body }).await
+            service.execute(MoveGroup { group, body }).await
         });
         let moved = moved.await?;
         sometimes!(moved.moving.is_some(), "a group was moved by hand");
@@ -157,15 +157,15 @@ impl Stage {
     }
 
     async fn order_member(&self, node: u64, order: MemberOrder, dice: &mut ChaCha12Rng) -> Result<MemberList, Problem> {
-        let ordered = self.administer(dice, move |governor| async move {
+        let ordered = self.administer(dice, move |service| async move {
             let (node, body) = (NodeId(node), DryRun::default());
             match order {
-                MemberOrder::Drain => governor.execute(DrainMember { node, body }).await,
-                MemberOrder::Undrain => governor.execute(UndrainMember { node, body }).await,
-                MemberOrder::Leave => governor.execute(RemoveMember { node, body }).await,
-                MemberOrder::Forget => governor.execute(ForgetMember { node, body }).await,
+                MemberOrder::Drain => service.execute(DrainMember { node, body }).await,
+                MemberOrder::Undrain => service.execute(UndrainMember { node, body }).await,
+                MemberOrder::Leave => service.execute(RemoveMember { node, body }).await,
+                MemberOrder::Forget => service.execute(ForgetMember { node, body }).await,
                 MemberOrder::Replace { with } => {
-                    governor.execute(ReplaceMember { node, body: ReplaceRequest { with, dry_run: false } }).await
+                    service.execute(ReplaceMember { node, body: ReplaceRequest { with, dry_run: false } }).await
                 }
             }
         });

@@ -83,7 +83,7 @@ impl Stage {
             }
             OrderKind::Canary { percent } => {
                 let stricter = self.policy(true);
-                let set = self.administer(&mut dice, move |governor| set_canary(governor, stricter.clone(), percent));
+                let set = self.administer(&mut dice, move |service| set_canary(service, stricter.clone(), percent));
                 ("canary", format!("{percent} %"), set.await)
             }
         };
@@ -93,17 +93,17 @@ impl Stage {
     }
 
     async fn put_rules(&self, dice: &mut ChaCha12Rng, spec: QuarantineSpec) -> Result<(), Problem> {
-        self.administer(dice, move |governor| {
+        self.administer(dice, move |service| {
             let spec = spec.clone();
-            async move { governor.execute(PutQuarantineRules { body: spec }).await.and_then(in_force) }
+            async move { service.execute(PutQuarantineRules { body: spec }).await.and_then(in_force) }
         })
         .await
     }
 
     async fn put_policy(&self, dice: &mut ChaCha12Rng, text: String) -> Result<(), Problem> {
-        self.administer(dice, move |governor| {
+        self.administer(dice, move |service| {
             let text = text.clone();
-            async move { governor.execute(PutPolicy { body: text }).await.and_then(in_force) }
+            async move { service.execute(PutPolicy { body: text }).await.and_then(in_force) }
         })
         .await
     }
@@ -136,9 +136,9 @@ impl Stage {
                 self.history.release_called(number, self.now());
             }
             let lift = HoldSpec { approver: (*approver).to_owned(), ..lift.clone() };
-            let lifted = self.administer(dice, move |governor| {
+            let lifted = self.administer(dice, move |service| {
                 let spec = lift.clone();
-                async move { governor.execute(LiftHold { body: spec }).await }
+                async move { service.execute(LiftHold { body: spec }).await }
             });
             let lifted = lifted.await;
             self.note_hold("release", &agent, &lifted);
@@ -152,9 +152,9 @@ impl Stage {
     }
 
     async fn place(&self, spec: HoldSpec, dice: &mut ChaCha12Rng) -> Result<HoldView, Problem> {
-        let placed = self.administer(dice, move |governor| {
+        let placed = self.administer(dice, move |service| {
             let spec = spec.clone();
-            async move { governor.execute(PlaceHold { body: spec }).await.and_then(is_held) }
+            async move { service.execute(PlaceHold { body: spec }).await.and_then(is_held) }
         });
         placed.await
     }
@@ -172,20 +172,20 @@ impl Stage {
 /// Starts a canary of the stricter policy for this percentage of agents, or ends it. Does nothing
 /// if the state is already right: a second rollback would change more than the canary.
 async fn set_canary(
-    governor: nethical_cluster::service::ClusterService,
+    service: nethical_cluster::service::ClusterService,
     stricter: String,
     percent: u8,
 ) -> Result<(), Problem> {
     if percent > 0 {
         let digest = hex::encode(digest_of(&stricter));
-        governor.execute(StorePolicy { body: stricter }).await.and_then(|stored| in_force(stored.ack))?;
-        return governor
+        service.execute(StorePolicy { body: stricter }).await.and_then(|stored| in_force(stored.ack))?;
+        return service
             .execute(ActivatePolicy { digest, query: ActivateQuery { canary_percent: Some(percent) } })
             .await
             .and_then(in_force);
     }
-    match governor.execute(GetPolicy {}).await?.canary {
-        Some(_) => governor.execute(RollbackPolicy {}).await.and_then(in_force),
+    match service.execute(GetPolicy {}).await?.canary {
+        Some(_) => service.execute(RollbackPolicy {}).await.and_then(in_force),
         None => Ok(()),
     }
 }

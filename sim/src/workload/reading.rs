@@ -34,8 +34,8 @@ impl Stage {
             };
             let node = self.any_node(dice);
             let Some(living) = self.fleet.node(node) else { continue };
-            let governor = living.governor.clone();
-            let asked = living.scope.spawn(async move { governor.execute(ListEntries { query }).await });
+            let service = living.service.clone();
+            let asked = living.scope.spawn(async move { service.execute(ListEntries { query }).await });
             if let Ok(Ok(page)) = asked.await {
                 self.hold_against_told(&page.entries);
                 pages += 1;

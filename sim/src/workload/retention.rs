@@ -30,10 +30,10 @@ impl Stage {
         let retention = Some(RetentionSpec { routine, notable, administrative: None });
         let spec = TenantSpec { placement: Placement::Spread, retention, ..TenantSpec::named(SPREAD) };
         let put =
-            self.administer(dice, move |governor| {
+            self.administer(dice, move |service| {
                 let spec = spec.clone();
                 async move {
-                    governor.execute(PutTenant { tenant: spec.tenant.clone(), body: spec }).await.and_then(in_force)
+                    service.execute(PutTenant { tenant: spec.tenant.clone(), body: spec }).await.and_then(in_force)
                 }
             });
         let put = put.await;
@@ -57,9 +57,9 @@ impl Stage {
             reason: format!("file {number}"),
             ..LegalHoldRequest::default()
         };
-        let set = self.administer(dice, move |governor| {
+        let set = self.administer(dice, move |service| {
             let spec = spec.clone();
-            async move { governor.execute(SetLegalHold { body: spec }).await.and_then(is_heard) }
+            async move { service.execute(SetLegalHold { body: spec }).await.and_then(is_heard) }
         });
         let set = set.await;
         self.note_legal("legal-hold", &agent, &set);
@@ -67,8 +67,8 @@ impl Stage {
         self.history.legal_hold_stands(number, self.now());
         self.fleet.clock().sleep(Duration::from_millis(for_ms)).await;
         self.history.legal_hold_lift_called(number, self.now());
-        let lifted = self.administer(dice, move |governor| async move {
-            governor.execute(LiftLegalHold { id: view.id, body: Default::default() }).await.and_then(is_heard)
+        let lifted = self.administer(dice, move |service| async move {
+            service.execute(LiftLegalHold { id: view.id, body: Default::default() }).await.and_then(is_heard)
         });
         let lifted = lifted.await;
         if lifted.is_ok() {
@@ -90,8 +90,8 @@ impl Stage {
         let Some(living) = self.fleet.node(node) else { return };
         let (tenant, order) = (Some(SPREAD.to_owned()), Some("asc".to_owned()));
         let query = EntryQuery { tenant, order, limit: Some(LOOKED_AT), ..EntryQuery::default() };
-        let (before, governor) = (self.history.all_expired(), living.governor.clone());
-        let asked = living.scope.spawn(async move { governor.execute(ListEntries { query }).await });
+        let (before, service) = (self.history.all_expired(), living.service.clone());
+        let asked = living.scope.spawn(async move { service.execute(ListEntries { query }).await });
         let Ok(Ok(page)) = asked.await else { return };
         for entry in &page.entries {
             let id = entry.decision_id;

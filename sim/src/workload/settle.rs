@@ -57,8 +57,8 @@ impl Stage {
             let down = Err(Problem::new(Code::OutcomeUnknown, "the node is down"));
             let answer = match self.fleet.node(node) {
                 Some(living) => {
-                    let (governor, outcome) = (living.governor.clone(), outcome.clone());
-                    let told = living.scope.spawn(async move { governor.settle(decision, outcome).await });
+                    let (service, outcome) = (living.service.clone(), outcome.clone());
+                    let told = living.scope.spawn(async move { service.settle(decision, outcome).await });
                     told.await.unwrap_or(down)
                 }
                 None => down,

@@ -1,4 +1,4 @@
-//! The route for aggregates of decisions. The governor decides, charges and counts.
+//! The route for aggregates of decisions. The service decides, charges and counts.
 //!
 //! A denied export always has the status of its verdict, because there are no numbers to return.
 

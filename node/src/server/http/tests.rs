@@ -31,7 +31,7 @@ mod names;
 mod quota;
 mod tail;
 
-/// A listener on a free port, with its scripted governor.
+/// A listener on a free port, with its scripted service.
 struct Rig {
     address: std::net::SocketAddr,
     script: Arc<Scripted>,

@@ -155,7 +155,7 @@ async fn answer(api: Authorized, frame: Frame, early: Option<Result<Vec<u8>, Pro
     }
 }
 
-/// Settles the outcome of a reservation. A governor that exceeds the client's deadline may still
+/// Settles the outcome of a reservation. A service that exceeds the client's deadline may still
 /// have done it.
 async fn settle(api: &Authorized, frame: &Frame) -> Result<Vec<u8>, Problem> {
     let SettleV1 { deadline_ms, decision, outcome } = SettleV1::from_bytes(&frame.body)

@@ -139,7 +139,7 @@ async fn ids_carry_their_own_time_and_are_always_the_clients() {
 }
 
 #[tokio::test]
-async fn frames_of_one_stream_reach_the_governor_in_order() {
+async fn frames_of_one_stream_reach_the_service_in_order() {
     let script = Scripted::deciding((0..200).map(|_| Ok(decision(""))).collect());
     let rig = rig(script.clone()).await;
     let bytes: Vec<u8> = (0..200).flat_map(|number| ask(number, vec![dated(&format!("r{number}"))])).collect();
@@ -182,7 +182,7 @@ async fn a_whole_frame_that_makes_no_sense_is_a_problem_and_the_stream_goes_on()
 }
 
 #[tokio::test]
-async fn an_outcome_reaches_the_governor_and_its_record_comes_back() {
+async fn an_outcome_reaches_the_service_and_its_record_comes_back() {
     let script = Scripted::deciding(vec![]);
     let rig = rig(script.clone()).await;
     let id = decision("x").decision_id;

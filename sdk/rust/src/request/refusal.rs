@@ -15,7 +15,7 @@ use super::json;
 /// A decoded item: an action or its refusal.
 pub type Item = Result<Action, Refusal>;
 
-/// A refused item, which never reaches the governor.
+/// A refused item, which never reaches the service.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refusal {
     /// Request id of the answer.

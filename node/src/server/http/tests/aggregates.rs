@@ -1,4 +1,4 @@
-//! Tests exports of aggregates: the request reaches the governor, and a denial has the status of
+//! Tests exports of aggregates: the request reaches the service, and a denial has the status of
 //! its verdict.
 
 use nethical_protocol::decision::Verdict;
@@ -44,7 +44,7 @@ async fn a_denied_export_has_the_status_of_its_verdict_without_being_asked() {
 }
 
 #[tokio::test]
-async fn what_makes_no_sense_never_reaches_the_governor() {
+async fn what_makes_no_sense_never_reaches_the_service() {
     let rig = rig(Scripted::deciding(vec![])).await;
     let with = |name: &str, value: Value| {
         let mut body = body();

@@ -1,4 +1,4 @@
-//! Tests administration, audit and health: each route passes its request to the governor.
+//! Tests administration, audit and health: each route passes its request to the service.
 
 use nethical_protocol::status::ReadyCheck;
 
@@ -286,7 +286,7 @@ async fn pending_changes_are_202_with_the_groups_awaited() {
 }
 
 #[tokio::test]
-async fn malformed_control_requests_are_refused_before_the_governor() {
+async fn malformed_control_requests_are_refused_before_the_service() {
     let rig = rig(Scripted::deciding(vec![])).await;
     let long = "x".repeat(257);
     let cases = [
@@ -326,7 +326,7 @@ async fn malformed_control_requests_are_refused_before_the_governor() {
 }
 
 #[tokio::test]
-async fn the_governors_refusals_pass_through() {
+async fn the_services_refusals_pass_through() {
     let rig = rig(Scripted::deciding(vec![])).await;
     rig.script.refuse(Problem::new(Code::UnknownTenant, "no tenant t"));
     for path in ["/v1/agents/t/a", "/v1/limits", "/v1/status", "/v1/audit/checkpoint/2", "/v1/policy"] {

@@ -56,7 +56,7 @@ async fn the_clients_x_request_id_is_echoed_and_is_no_idempotency_key() {
 }
 
 #[tokio::test]
-async fn every_bad_input_is_a_problem_with_an_id_and_never_reaches_the_governor() {
+async fn every_bad_input_is_a_problem_with_an_id_and_never_reaches_the_service() {
     let rig = rig(Scripted::deciding(vec![])).await;
     let with = |field: &str, value: Value| {
         let mut line = line(Some(ID));
@@ -111,7 +111,7 @@ async fn every_bad_input_is_a_problem_with_an_id_and_never_reaches_the_governor(
 }
 
 #[tokio::test]
-async fn problems_of_the_governor_say_when_to_come_back() {
+async fn problems_of_the_service_say_when_to_come_back() {
     let unknown = Problem::new(Code::OutcomeUnknown, "no answer in time");
     let rig = rig(Scripted::deciding(vec![Err(overloaded()), Err(unknown)])).await;
     let response = rig.post("/v1/decisions", &line(Some(ID))).await;

@@ -1,5 +1,5 @@
 //! Tests that every route refuses unknown names in its query and its body before it calls the
-//! governor.
+//! service.
 
 use nethical_protocol::api::{BodyKind, Route};
 

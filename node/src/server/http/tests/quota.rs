@@ -1,9 +1,9 @@
-//! Tests that limits of every kind and the outcomes of reservations reach the governor unchanged.
+//! Tests that limits of every kind and the outcomes of reservations reach the service unchanged.
 
 use super::*;
 
 #[tokio::test]
-async fn limits_of_every_kind_and_outcomes_reach_the_governor() {
+async fn limits_of_every_kind_and_outcomes_reach_the_service() {
     let rig = rig(Scripted::deciding(vec![])).await;
     let cases = [
         (
