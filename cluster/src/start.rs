@@ -72,7 +72,7 @@ const FIRST_ERA: u32 = 1;
 type Start = fn(Arc<NodeHandles>) -> BoxFuture<'static, ()>;
 
 /// The supervised background tasks, under the names that operators see.
-const UPKEEP: [(&str, Kind, Start); 18] = [
+const MAINTENANCE: [(&str, Kind, Start); 18] = [
     ("control-events", Kind::Writes, |handles| pump::pump(handles.control.clone()).boxed()),
     ("control-compaction", Kind::Talks, |handles| compact::run(handles.control.clone()).boxed()),
     ("new-tenants", Kind::Talks, |handles| pump::attend(handles.control.clone()).boxed()),
@@ -170,7 +170,7 @@ async fn begin(
     });
     starter.start_placed();
     scope.spawn(starter.clone().follow_topology());
-    for (name, kind, start) in UPKEEP {
+    for (name, kind, start) in MAINTENANCE {
         spawn_task(&handles, name, kind, start);
     }
     for seat in handles.options.witnesses.clone() {

@@ -52,7 +52,7 @@ use crate::{renewal, telemetry, undrain};
 
 mod farewell;
 mod listeners;
-mod upkeep;
+mod maintenance;
 
 /// Time for audit segments to be written when the node stops.
 const SEAL_WAIT: Duration = Duration::from_secs(5);
@@ -174,8 +174,8 @@ async fn serve_in(scope: &Scope, (disk, ballast): (RealDisk, Ballast), config: &
     let (stopping, stop) = watch::channel(false);
     let bans = listeners::bans(config, &handles);
     let listeners = listeners::open(config, scope, listener, &handles, (stop, &bans), (files, wire.clone())).await?;
-    scope.spawn(upkeep::keep_room(ballast, handles.machine.clone(), config.node));
-    scope.spawn(upkeep::keep_metrics(
+    scope.spawn(maintenance::keep_room(ballast, handles.machine.clone(), config.node));
+    scope.spawn(maintenance::keep_metrics(
         handles.replicas.clone(),
         handles.stats.clone(),
         handles.membership.clone(),

@@ -63,7 +63,7 @@ pub fn start_metrics() -> anyhow::Result<()> {
 
 /// Folds samples into their histograms, so that memory stays bounded if nobody scrapes. Call this
 /// every few seconds.
-pub fn upkeep() {
+pub fn maintenance() {
     if let Some(recorder) = RECORDER.get() {
         recorder.run_upkeep();
     }

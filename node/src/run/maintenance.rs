@@ -16,8 +16,8 @@ use crate::ballast::Ballast;
 use crate::server::bans::Bans;
 use crate::telemetry;
 
-/// Interval between two rounds of metrics upkeep.
-const METRICS_UPKEEP: Duration = Duration::from_secs(5);
+/// Interval between two rounds of metrics maintenance.
+const METRICS_MAINTENANCE: Duration = Duration::from_secs(5);
 /// Interval between two looks at the free space of the disk.
 const LOOK_AT_DISK: Duration = Duration::from_secs(1);
 
@@ -45,7 +45,7 @@ pub async fn keep_metrics(
 ) {
     let mut health = Health::default();
     loop {
-        tokio::time::sleep(METRICS_UPKEEP).await;
+        tokio::time::sleep(METRICS_MAINTENANCE).await;
         let partitions = replicas.partitions();
         let agents: usize = partitions.iter().filter_map(|replica| replica.lead()).map(|lead| lead.actor_count()).sum();
         metrics::gauge!("nethical_active_agents").set(agents as f64);
@@ -56,6 +56,6 @@ pub async fn keep_metrics(
         nethical_cluster::stats::sla::publish(&stats);
         health.publish(&membership);
         bans.publish();
-        telemetry::upkeep();
+        telemetry::maintenance();
     }
 }
