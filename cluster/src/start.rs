@@ -23,7 +23,7 @@ use nethical_protocol::topology::{Placement, Topology};
 use nethical_raft::group::{Group, GroupParts};
 use nethical_raft::log_store::LogStore;
 use nethical_raft::machine::Machine;
-use nethical_raft::snapshot::{SealBarrier, SnapshotKeeper};
+use nethical_raft::snapshot::{SealBarrier, SnapshotStore};
 use nethical_raft::wal::{OnFatal, Recovered, Wal, WalOptions};
 
 use crate::admission::gossip;
@@ -307,7 +307,7 @@ impl Starter {
         }
         // A damaged snapshot is a loss too, because the log no longer has the entries that it
         // covered.
-        let is_whole = self.keeper(group, no_barrier()).load().await.map(|_| ());
+        let is_whole = self.snapshot_store(group, no_barrier()).load().await.map(|_| ());
         let last = local.and_then(|found| found.last_index.or(found.purged.as_ref().map(|(index, _)| *index)));
         let is_lost = was_lost || is_damaged(&is_whole) || word.acknowledged > last.unwrap_or(0);
         let begins = known.is_none() || is_lost;
@@ -333,7 +333,7 @@ impl Starter {
         }
         self.handles.replicas.wal.forget_group(group);
         self.handles.replicas.wal.flush().await.map_err(io)?;
-        self.keeper(group, no_barrier()).forget().await.map_err(io)?;
+        self.snapshot_store(group, no_barrier()).forget().await.map_err(io)?;
         self.forgotten.lock().insert(group);
         let topology = self.handles.topology.now();
         let before = topology.placement(group).map_or(0, Placement::lives_before);
@@ -343,9 +343,9 @@ impl Starter {
         Ok((replica, false))
     }
 
-    fn keeper(&self, group: GroupId, barrier: SealBarrier) -> SnapshotKeeper {
+    fn snapshot_store(&self, group: GroupId, barrier: SealBarrier) -> SnapshotStore {
         let world = &self.handles.world;
-        SnapshotKeeper::new(world.disk.clone(), world.clock.clone(), group, barrier)
+        SnapshotStore::new(world.disk.clone(), world.clock.clone(), group, barrier)
     }
 
     async fn group_of(
@@ -356,9 +356,9 @@ impl Starter {
         machine: Arc<Mutex<dyn Machine>>,
         barrier: SealBarrier,
     ) -> Result<Group, Fault> {
-        let (timing, world, keeper) =
-            (self.handles.options.timing, self.handles.world.clone(), self.keeper(id, barrier));
-        Group::start(GroupParts { id, replica, timing, world, log, keeper, machine }).await
+        let (timing, world, snapshot_store) =
+            (self.handles.options.timing, self.handles.world.clone(), self.snapshot_store(id, barrier));
+        Group::start(GroupParts { id, replica, timing, world, log, snapshot_store, machine }).await
     }
 
     async fn plain<M: Machine>(

@@ -28,7 +28,7 @@ use super::leadership::follow_leadership;
 use super::log_store::LogStore;
 use super::machine::{Adapter, Machine};
 use super::network::Network;
-use super::snapshot::SnapshotKeeper;
+use super::snapshot::SnapshotStore;
 use super::types::{Payload, Reply, Site, Snapshot, SnapshotMeta, Types, Vote, term_of};
 
 pub use super::leadership::Leadership;
@@ -138,7 +138,7 @@ pub struct GroupParts {
     /// The group's log.
     pub log: LogStore,
     /// The group's snapshots.
-    pub keeper: SnapshotKeeper,
+    pub snapshot_store: SnapshotStore,
     /// The group's state.
     pub machine: Arc<Mutex<dyn Machine>>,
 }
@@ -177,8 +177,8 @@ impl Group {
     }
 
     async fn open(parts: GroupParts) -> Result<Self, Fault> {
-        let GroupParts { id, replica, timing, world, log, keeper, machine } = parts;
-        let adapter = Adapter::open(machine, keeper).await?;
+        let GroupParts { id, replica, timing, world, log, snapshot_store, machine } = parts;
+        let adapter = Adapter::open(machine, snapshot_store).await?;
         let network = Network { wire: world.wire.clone(), group: id };
         let raft = Raft::new(replica.0, config(id, timing), network, log.clone(), adapter)
             .await

@@ -15,7 +15,7 @@ use nethical_env;
 use nethical_env::Fault;
 use nethical_protocol::{always, sometimes};
 
-use super::snapshot::{self, SnapshotKeeper};
+use super::snapshot::{self, SnapshotStore};
 use super::types::{
     EntryPayload, LogId, Reply, Snapshot, SnapshotData, SnapshotMeta, StoredMembership, Types, term_of,
 };
@@ -41,16 +41,16 @@ pub trait Machine: Send + 'static {
 pub struct Adapter {
     /// The group's state. Readers lock it only briefly.
     machine: Arc<Mutex<dyn Machine>>,
-    keeper: SnapshotKeeper,
+    snapshot_store: SnapshotStore,
     applied: Option<LogId>,
     membership: StoredMembership,
 }
 
 impl Adapter {
     /// Restores the newest local snapshot into `machine`, if there is one.
-    pub async fn open(machine: Arc<Mutex<dyn Machine>>, keeper: SnapshotKeeper) -> Result<Self, Fault> {
-        let mut adapter = Self { machine, keeper, applied: None, membership: StoredMembership::default() };
-        if let Some(found) = adapter.keeper.load().await.map_err(|error| Fault(error.to_string()))? {
+    pub async fn open(machine: Arc<Mutex<dyn Machine>>, snapshot_store: SnapshotStore) -> Result<Self, Fault> {
+        let mut adapter = Self { machine, snapshot_store, applied: None, membership: StoredMembership::default() };
+        if let Some(found) = adapter.snapshot_store.load().await.map_err(|error| Fault(error.to_string()))? {
             restore(&mut *adapter.machine.lock(), &found.meta, &found.body)?;
             adapter.applied = found.meta.last_log_id;
             adapter.membership = found.meta.last_membership.clone();
@@ -111,7 +111,7 @@ impl openraft::storage::RaftStateMachine<Types> for Adapter {
             let (entry, responder) = next?;
             let reply = self.apply_one(entry.log_id, &entry.payload, responder.is_some()).map_err(stop)?;
             if let Some(responder) = responder {
-                nethical_env::pass(self.keeper.clock(), "apply.reply").await;
+                nethical_env::pass(self.snapshot_store.clock(), "apply.reply").await;
                 responder.send(reply);
             }
         }
@@ -123,7 +123,7 @@ impl openraft::storage::RaftStateMachine<Types> for Adapter {
         Builder {
             leaves: machine.leaves(),
             body: machine.snapshot().map(Arc::new),
-            keeper: self.keeper.clone(),
+            snapshot_store: self.snapshot_store.clone(),
             meta: SnapshotMeta { last_log_id: self.applied, last_membership: self.membership.clone() },
         }
     }
@@ -133,11 +133,11 @@ impl openraft::storage::RaftStateMachine<Types> for Adapter {
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         sometimes!(true, "a leader's snapshot was installed");
-        self.keeper.installed(meta, data).await
+        self.snapshot_store.installed(meta, data).await
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {
-        Ok(self.keeper.load().await?.map(|found| Snapshot { meta: found.meta, snapshot: found.body }))
+        Ok(self.snapshot_store.load().await?.map(|found| Snapshot { meta: found.meta, snapshot: found.body }))
     }
 }
 
@@ -145,7 +145,7 @@ impl openraft::storage::RaftStateMachine<Types> for Adapter {
 pub struct Builder {
     leaves: u64,
     body: Result<SnapshotData, Fault>,
-    keeper: SnapshotKeeper,
+    snapshot_store: SnapshotStore,
     meta: SnapshotMeta,
 }
 
@@ -155,7 +155,7 @@ impl openraft::storage::RaftSnapshotBuilder<Types> for Builder {
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
         let body = self.body.clone().map_err(stop)?;
         let found = snapshot::LoadedSnapshot { meta: self.meta.clone(), body };
-        self.keeper.save(&found, self.leaves).await?;
+        self.snapshot_store.save(&found, self.leaves).await?;
         Ok(Snapshot { meta: found.meta, snapshot: found.body })
     }
 }

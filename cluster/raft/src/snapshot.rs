@@ -35,7 +35,7 @@ pub struct LoadedSnapshot {
 
 /// Reads and writes one group's snapshot file. Cheap to clone; clones share the file.
 #[derive(Clone)]
-pub struct SnapshotKeeper {
+pub struct SnapshotStore {
     disk: Arc<dyn Disk>,
     clock: Arc<dyn Clock>,
     group: GroupId,
@@ -44,8 +44,9 @@ pub struct SnapshotKeeper {
     newest: Arc<tokio::sync::Mutex<Option<LogId>>>,
 }
 
-impl SnapshotKeeper {
-    /// Creates a keeper for a group. A local snapshot waits for `barrier` before it is saved.
+impl SnapshotStore {
+    /// Creates a snapshot store for a group. A local snapshot waits for `barrier` before it is
+    /// saved.
     pub fn new(disk: Arc<dyn Disk>, clock: Arc<dyn Clock>, group: GroupId, barrier: SealBarrier) -> Self {
         Self { disk, clock, group, barrier, newest: Arc::default() }
     }
@@ -176,12 +177,12 @@ mod tests {
     async fn what_a_crash_left_of_a_snapshot_is_forgotten_too() {
         let disk = Arc::new(MemoryDisk::new());
         let barrier: SealBarrier = Arc::new(|_| Box::pin(async { Ok(()) }));
-        let keeper = SnapshotKeeper::new(disk.clone(), Arc::new(NoClock), GroupId(4), barrier);
+        let snapshot_store = SnapshotStore::new(disk.clone(), Arc::new(NoClock), GroupId(4), barrier);
         disk.create_dir("snap").await.expect("a folder");
         for name in ["4.snap", "14.snap"] {
             nethical_env::write_aside(&*disk, "snap", name, Bytes::from_static(b"half")).await.expect("room");
         }
-        keeper.forget().await.expect("it is gone");
+        snapshot_store.forget().await.expect("it is gone");
         assert_eq!(disk.list("snap").await.expect("the folder"), ["14.snap.tmp"]);
     }
 
@@ -196,14 +197,14 @@ mod tests {
                 Ok(())
             })
         });
-        let keeper = SnapshotKeeper::new(Arc::new(MemoryDisk::new()), Arc::new(NoClock), GroupId(3), barrier);
-        let late = keeper.clone();
+        let snapshot_store = SnapshotStore::new(Arc::new(MemoryDisk::new()), Arc::new(NoClock), GroupId(3), barrier);
+        let late = snapshot_store.clone();
         let saving = nethical_env::Scope::new([1; 32]).spawn(async move { late.save(&of(86), 80).await });
         let installed = of(89);
-        keeper.installed(&installed.meta, installed.body).await.expect("it is written");
+        snapshot_store.installed(&installed.meta, installed.body).await.expect("it is written");
         sealed.notify_one();
         saving.await.expect("no panic").expect("coming late is no fault of the disk");
-        let found = keeper.load().await.expect("it reads").expect("it is there");
+        let found = snapshot_store.load().await.expect("it reads").expect("it is there");
         assert_eq!(found.meta.last_log_id, of(89).meta.last_log_id);
     }
 }

@@ -146,7 +146,7 @@ impl Starter {
         handles.replicas.wal.forget_group(group);
         handles.replicas.wal.flush().await.map_err(io)?;
         self.forgotten.lock().insert(group);
-        self.keeper(group, no_barrier()).forget().await.map_err(io)?;
+        self.snapshot_store(group, no_barrier()).forget().await.map_err(io)?;
         match store {
             Some(store) => store.delete().await.map_err(io)?,
             None => nethical_audit_store::remove(&*handles.world.disk, log).await.map_err(io)?,

@@ -140,7 +140,7 @@ proptest! {
     fn what_may_be_dropped_never_comes_back_and_what_is_held_never_goes(steps in steps(), at_s in 0..40_000u64) {
         let of_person = BodyFacts { person: Some(P), ..body(RetentionClass::Routine, at_s * SECOND_NS) };
         let (mut retention, mut now_ns, mut revision) = (Retention::default(), 0, 0);
-        let (mut was_dropped, mut keeper) = (false, None);
+        let (mut was_dropped, mut kept_by) = (false, None);
         for step in steps {
             match step {
                 Step::Pass(ns) => now_ns += ns,
@@ -150,13 +150,13 @@ proptest! {
                     let scope = [LegalScope::Tenant, LegalScope::Agent(A), LegalScope::Person(P)][usize::from(scope)];
                     let is_open = of_person.at_ns <= now_ns && !retention.is_expired(&of_person, now_ns);
                     retention.hold(ControlRevision(revision), on(scope), now_ns);
-                    if is_open && keeper.is_none() {
-                        keeper = Some(revision);
+                    if is_open && kept_by.is_none() {
+                        kept_by = Some(revision);
                     }
                 }
                 Step::Lift(id) => {
                     retention.lift(ControlRevision(u64::from(id)), now_ns);
-                    keeper = keeper.filter(|kept| *kept != u64::from(id));
+                    kept_by = kept_by.filter(|kept| *kept != u64::from(id));
                 }
             }
             if of_person.at_ns > now_ns {
@@ -166,7 +166,7 @@ proptest! {
                 (retention.is_expired(&of_person, now_ns), retention.may_drop(&of_person, now_ns));
             prop_assert!(is_expired || !may_drop);
             prop_assert!(!was_dropped || may_drop, "what could be dropped cannot any more");
-            prop_assert!(keeper.is_none() || !is_expired, "a standing hold does not keep it");
+            prop_assert!(kept_by.is_none() || !is_expired, "a standing hold does not keep it");
             was_dropped |= may_drop;
         }
     }
