@@ -65,7 +65,7 @@ const ROUND: Duration = Duration::from_millis(500);
 
 /// Maximum wait of a replica with an intact log for its peers' answers. After it, the replica
 /// starts without them.
-const WORD_PATIENCE: Duration = Duration::from_secs(2);
+const WORD_TIMEOUT: Duration = Duration::from_secs(2);
 /// First era of every log.
 const FIRST_ERA: u32 = 1;
 
@@ -295,7 +295,7 @@ impl Starter {
         // Does not lock the identity while waiting, so that a silent peer does not delay one group
         // after another. Waits for all peers if possible, because a silent one may know of a later
         // life.
-        let mut word = self.hear(group, |word, peers| word.answered == peers, Some(WORD_PATIENCE)).await;
+        let mut word = self.hear(group, |word, peers| word.answered == peers, Some(WORD_TIMEOUT)).await;
         if known.is_none() && !word.founded {
             word = self.hear(group, |word, peers| word.founded || word.answered == peers, None).await;
         }

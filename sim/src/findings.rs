@@ -35,7 +35,7 @@ pub mod texts;
 /// Number of entries of a page.
 const PAGE: usize = 1_000;
 /// Time limit for an erasure after everything has healed, in seconds.
-const ERASURE_PATIENCE_S: usize = 60;
+const ERASURE_TIMEOUT_S: usize = 60;
 /// Number of decisions to request a proof for.
 const PROOFS: usize = 6;
 
@@ -256,7 +256,7 @@ async fn unfinished(fleet: &Fleet) -> Vec<String> {
     let living = fleet.living();
     let Some((_, reader)) = living.first().filter(|_| living.len() == fleet.nodes().len()) else { return Vec::new() };
     let mut left = Vec::new();
-    for _ in 0..ERASURE_PATIENCE_S {
+    for _ in 0..ERASURE_TIMEOUT_S {
         let views = reader.service.execute(ListErasures {}).await.unwrap_or_default();
         left = views.into_iter().filter(|view| view.state != "erased").collect();
         if left.is_empty() {

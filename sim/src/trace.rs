@@ -78,10 +78,10 @@ impl Trace {
         self.inner.lock().events
     }
 
-    /// Returns the number of events so far, or `None` if the trace stays locked for `patience`.
+    /// Returns the number of events so far, or `None` if the trace stays locked for `timeout`.
     /// Adding an event takes microseconds.
-    pub fn events_within(&self, patience: Duration) -> Option<u64> {
-        self.inner.try_lock_for(patience).map(|inner| inner.events)
+    pub fn events_within(&self, timeout: Duration) -> Option<u64> {
+        self.inner.try_lock_for(timeout).map(|inner| inner.events)
     }
 
     /// Returns the SHA-256 over all events so far, in lower-case hex.

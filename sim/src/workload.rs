@@ -47,9 +47,9 @@ const RECEIPT_EVERY: u32 = 4;
 /// Time limit of a call.
 const DEADLINE: Duration = Duration::from_secs(3);
 /// Time after which a client gives up.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 /// Time after which an administrator gives up.
-const ORDER_PATIENCE: Duration = Duration::from_secs(40);
+const ORDER_TIMEOUT: Duration = Duration::from_secs(40);
 /// Tolerance of expiry times: the log time of each of two groups may be off by a quarter of a
 /// second.
 const CLOCK_ERROR: Duration = Duration::from_millis(500);
@@ -146,7 +146,7 @@ impl Stage {
                     .map(|(action, _)| action)
                     .collect();
             }
-            if open.is_empty() || self.now().saturating_sub(begun) > PATIENCE {
+            if open.is_empty() || self.now().saturating_sub(begun) > TIMEOUT {
                 return reserved;
             }
             let pause = Duration::from_millis(dice.random_range(30..300));
@@ -312,7 +312,7 @@ impl Stage {
                 None => down,
             };
             match answer {
-                Err(problem) if may_try_again(&problem) && self.now().saturating_sub(begun) < ORDER_PATIENCE => {
+                Err(problem) if may_try_again(&problem) && self.now().saturating_sub(begun) < ORDER_TIMEOUT => {
                     let words = problem.to_string();
                     self.fleet.event(None, "administer", &[("what", Field::Text(&words))]);
                     self.fleet.clock().sleep(Duration::from_millis(200)).await;

@@ -18,7 +18,7 @@ from victim import Victim
 HOST = "127.0.0.1"
 NODES = [1, 2, 3]
 # Longer than the longest deadline that a caller may set.
-PATIENCE_S = 40
+TIMEOUT_S = 40
 # The vandal soon stops its own agents. The intruder cannot, so its actions go all the way.
 ATTACKERS = {
     "vandal": ["gateway", "operator", "tenant_admin"],
@@ -50,7 +50,7 @@ class Cluster:
         """An honest request, which must succeed."""
         media = "text/plain" if isinstance(body, str) else "application/json"
         headers = {"Authorization": f"Bearer {key or self.token}", "Content-Type": media}
-        with closing(http.client.HTTPConnection(HOST, self.http_ports[0], PATIENCE_S)) as server:
+        with closing(http.client.HTTPConnection(HOST, self.http_ports[0], TIMEOUT_S)) as server:
             server.request(method, path, json.dumps(body) if type(body) is dict else body, headers)
             answer = server.getresponse()
             if answer.status >= 300:

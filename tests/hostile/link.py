@@ -43,13 +43,13 @@ class Link(QuicConnectionProtocol):
         self._quic.send_stream_data(0, data)
         self.transmit()
 
-    async def ask(self, calls, patience_s):
+    async def ask(self, calls, timeout_s):
         """Sends pairs of kind and body. Returns each frame with the kind and body of its answer."""
         frames = {number: frame(*call, number) for number, call in enumerate(calls, 1)}
         self.expected = len(frames)
         self.send(b"".join(frames.values()))
         with suppress(TimeoutError):
-            await asyncio.wait_for(self.done.wait(), patience_s)
+            await asyncio.wait_for(self.done.wait(), timeout_s)
         return [(sent, *self.answers.get(number, (None, b""))) for number, sent in frames.items()]
 
 

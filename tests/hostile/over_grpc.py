@@ -7,7 +7,7 @@ from contextlib import suppress
 
 import hpack
 
-from cluster import PATIENCE_S
+from cluster import TIMEOUT_S
 from over_http import CLOSED, connected
 
 DATA, HEADERS, RESET, SETTINGS, WINDOW = 0, 1, 3, 4, 8
@@ -63,7 +63,7 @@ def request(dice, encoder, stream, key):
 
 
 async def read_frame(reader):
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         word, flags, stream = struct.unpack(">IBI", await reader.readexactly(9))
         return word & 255, flags, stream, await reader.readexactly(word >> 8)
 

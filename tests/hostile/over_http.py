@@ -4,7 +4,7 @@ import asyncio
 import re
 from contextlib import asynccontextmanager, suppress
 
-from cluster import HOST, PATIENCE_S
+from cluster import HOST, TIMEOUT_S
 
 PIPELINED = 50
 TAIL = "/v1/audit/tail"
@@ -34,7 +34,7 @@ async def connected(cluster, dice):
 
 
 async def read_answer(reader):
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         head = await reader.readuntil(b"\r\n\r\n")
         if b"transfer-encoding: chunked" in head:
             return head + await reader.readuntil(b"0\r\n\r\n")

@@ -4,7 +4,7 @@ import asyncio
 import socket
 import time
 
-from cluster import HOST, NODES, PATIENCE_S
+from cluster import HOST, NODES, TIMEOUT_S
 from frames import draw, frame
 from layouts import CLIENT_KINDS, RAFT_KINDS, peer_kinds
 from link import connection, linked
@@ -33,7 +33,7 @@ async def client(cluster, dice):
         body = draw(dice, CLIENT_KINDS[kind], **fixed)
         calls += [(kind, body), *damaged(dice, kind, body)]
     async with linked(dice.pick(cluster.quic_ports), connection(CLIENT)) as link:
-        for sent, kind, answer in await link.ask(calls, PATIENCE_S):
+        for sent, kind, answer in await link.ask(calls, TIMEOUT_S):
             yield sent, "malformed" if b"the body is no" in answer else ANSWERS[kind], answer
         link.send(dice.damage(frame(DECIDE, b"")))
         await asyncio.sleep(0.02)

@@ -13,7 +13,7 @@ use futures::future::BoxFuture;
 use nethical_env::{Outside, POSTED_BYTES_MAX, Posted};
 
 /// Maximum time for making a connection.
-const CONNECT_PATIENCE: Duration = Duration::from_secs(3);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Talks over HTTP.
 pub struct HttpOutside {
@@ -44,7 +44,7 @@ fn client(authorities: rustls::RootCertStore) -> Result<reqwest::Client, reqwest
         .with_no_client_auth();
     reqwest::Client::builder()
         .tls_backend_preconfigured(tls)
-        .connect_timeout(CONNECT_PATIENCE)
+        .connect_timeout(CONNECT_TIMEOUT)
         .redirect(reqwest::redirect::Policy::none())
         .no_proxy()
         .build()

@@ -34,13 +34,13 @@ const CALLS_MAX: usize = 8;
 /// Maximum number of names in one listing. A name takes some hundred bytes of memory.
 const LISTED_MAX: usize = 1_000_000;
 /// Time limit for storing an object.
-const PUT_PATIENCE: Duration = Duration::from_secs(60);
+const PUT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time limit for reading an object.
-const GET_PATIENCE: Duration = Duration::from_secs(30);
+const GET_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time limit for a listing. Stores return a thousand names per request.
-const LIST_PATIENCE: Duration = Duration::from_secs(300);
+const LIST_TIMEOUT: Duration = Duration::from_secs(300);
 /// Time limit for a removal.
-const REMOVE_PATIENCE: Duration = Duration::from_secs(30);
+const REMOVE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Error codes of stores for a missing bucket.
 const NO_BUCKET: [&str; 2] = ["NoSuchBucket", "ContainerNotFound"];
 /// Maximum characters kept of a store's error message. Some stores return whole pages.
@@ -83,10 +83,10 @@ impl StoreObjects {
         Ok(Self { inner: Arc::new(inner) })
     }
 
-    /// Waits for a free slot and runs `work`, both within `patience`.
+    /// Waits for a free slot and runs `work`, both within `max_wait`.
     fn call<T: Send + 'static>(
         &self,
-        patience: Duration,
+        max_wait: Duration,
         work: impl Future<Output = Result<T, ObjectError>> + Send + 'static,
     ) -> BoxFuture<'static, Result<T, ObjectError>> {
         let inner = self.inner.clone();
@@ -96,8 +96,8 @@ impl StoreObjects {
                 inner.is_there().await?;
                 work.await
             };
-            let in_time = timeout(inner.clock.as_ref(), patience, in_turn).await;
-            in_time.unwrap_or_else(|| Err(unavailable(format!("no answer within {} s", patience.as_secs()))))
+            let in_time = timeout(inner.clock.as_ref(), max_wait, in_turn).await;
+            in_time.unwrap_or_else(|| Err(unavailable(format!("no answer within {} s", max_wait.as_secs()))))
         })
     }
 }
@@ -105,7 +105,7 @@ impl StoreObjects {
 impl Objects for StoreObjects {
     fn put(&self, name: &str, bytes: Bytes) -> BoxFuture<'static, Result<(), ObjectError>> {
         let (inner, name) = (self.inner.clone(), name.to_owned());
-        self.call(PUT_PATIENCE, async move {
+        self.call(PUT_TIMEOUT, async move {
             let put = inner.store.put(&inner.path(&name)?, PutPayload::from(bytes)).await;
             put.map(drop).map_err(refusal)
         })
@@ -113,17 +113,17 @@ impl Objects for StoreObjects {
 
     fn get(&self, name: &str, range: Range<u64>) -> BoxFuture<'static, Result<Bytes, ObjectError>> {
         let (inner, name) = (self.inner.clone(), name.to_owned());
-        self.call(GET_PATIENCE, async move { inner.get(&inner.path(&name)?, range).await })
+        self.call(GET_TIMEOUT, async move { inner.get(&inner.path(&name)?, range).await })
     }
 
     fn list(&self, folder: &str) -> BoxFuture<'static, Result<Vec<ObjectInfo>, ObjectError>> {
         let (inner, folder) = (self.inner.clone(), folder.trim_end_matches('/').to_owned());
-        self.call(LIST_PATIENCE, async move { inner.list(&folder, LISTED_MAX).await })
+        self.call(LIST_TIMEOUT, async move { inner.list(&folder, LISTED_MAX).await })
     }
 
     fn remove(&self, name: &str) -> BoxFuture<'static, Result<(), ObjectError>> {
         let (inner, name) = (self.inner.clone(), name.to_owned());
-        self.call(REMOVE_PATIENCE, async move { inner.remove(&name).await })
+        self.call(REMOVE_TIMEOUT, async move { inner.remove(&name).await })
     }
 }
 

@@ -31,7 +31,7 @@ use super::types::{Site, Snapshot, SnapshotData, Types, Vote};
 /// Maximum number of unanswered appends of one group to one follower.
 const APPENDS_IN_FLIGHT_MAX: usize = 8;
 /// Time limit for an answer to an append. After it, the stream is given up.
-const APPEND_PATIENCE: Duration = Duration::from_secs(2);
+const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Creates a [`Peer`] for each replica of a group.
 pub struct Network {
@@ -81,8 +81,8 @@ fn absent() -> RPCError<Types> {
 }
 
 impl Peer {
-    async fn ask(&self, lane: Lane, kind: u16, body: Bytes, patience: Duration) -> Result<Bytes, RPCError<Types>> {
-        self.wire.call(self.node, lane, kind, body, patience).await.map_err(unreachable)
+    async fn ask(&self, lane: Lane, kind: u16, body: Bytes, timeout: Duration) -> Result<Bytes, RPCError<Types>> {
+        self.wire.call(self.node, lane, kind, body, timeout).await.map_err(unreachable)
     }
 
     async fn ask_vote(
@@ -101,7 +101,7 @@ impl Peer {
         &self,
         vote: Vote,
         snapshot: Snapshot,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         let body = snapshot.snapshot;
         let meta = SnapshotMetaV1::from(&snapshot.meta);
@@ -120,7 +120,7 @@ impl Peer {
                 offset,
                 data: body[offset as usize..end].to_vec(),
             };
-            let answer = self.ask(Lane::Bulk, codec::KIND_SNAPSHOT, chunk.to_bytes(), patience).await?;
+            let answer = self.ask(Lane::Bulk, codec::KIND_SNAPSHOT, chunk.to_bytes(), timeout).await?;
             let answer = ChunkAnswerV1::from_bytes(&answer).map_err(|error| NetworkError::new(&error))?;
             match answer {
                 ChunkAnswerV1::Continue(next) if next <= body.len() as u64 => offset = next,
@@ -159,7 +159,7 @@ impl RaftNetworkV2<Types> for Peer {
         let answers = input
             .map(move |request| {
                 let body = codec::encode_append(group, target, &request);
-                wire.call(node, lane, codec::KIND_APPEND, body, APPEND_PATIENCE)
+                wire.call(node, lane, codec::KIND_APPEND, body, APPEND_TIMEOUT)
             })
             .buffered(APPENDS_IN_FLIGHT_MAX)
             .map(|answer| {

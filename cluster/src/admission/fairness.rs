@@ -11,7 +11,7 @@ use crate::admission::floods::{CrowdV1, ROUND};
 use crate::runtime::message::{encoded, message};
 
 /// Time limit for a node's report. The farthest regions are 300 ms apart.
-const PATIENCE: Duration = Duration::from_millis(400);
+const TIMEOUT: Duration = Duration::from_millis(400);
 /// Percentage of a round for which the threads of a saturated node work or wait for a processor.
 const SATURATED_PERCENT: u32 = 60;
 
@@ -45,7 +45,7 @@ pub async fn judge(admission: Arc<AdmissionState>, percent: u64, busy: impl Fn()
 }
 
 async fn crowds(admission: &Arc<AdmissionState>) -> Vec<CrowdV1> {
-    admission.rpc.ask_all(&CrowdRequestV1 {}, PATIENCE).await.into_iter().filter_map(|(_, crowd)| crowd).collect()
+    admission.rpc.ask_all(&CrowdRequestV1 {}, TIMEOUT).await.into_iter().filter_map(|(_, crowd)| crowd).collect()
 }
 
 fn report(before: &BTreeMap<Arc<str>, u64>, now: &BTreeMap<Arc<str>, u64>) {

@@ -16,7 +16,7 @@ const ROUND: Duration = Duration::from_secs(10);
 /// Pause after a round. Bans that come in quick succession travel together.
 const PAUSE: Duration = Duration::from_millis(500);
 /// Time limit for a node's answer.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 impl BansV1 {
     /// Takes over the asking node's bans, and answers with those of this one.
@@ -38,7 +38,7 @@ pub async fn share(admission: Arc<AdmissionState>) {
             continue;
         }
         let peers = admission.topology.peers();
-        let answers = join_all(peers.iter().map(|peer| admission.rpc.call(*peer, &own, PATIENCE))).await;
+        let answers = join_all(peers.iter().map(|peer| admission.rpc.call(*peer, &own, TIMEOUT))).await;
         for told in answers.into_iter().filter_map(|answer| answer.ok().flatten()) {
             bans.hear(&told.bans, clock.now());
         }

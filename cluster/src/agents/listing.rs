@@ -28,7 +28,7 @@ use crate::runtime::rpc::{REQUEST_TIMEOUT, from_leader};
 /// Default page size.
 const PAGE_DEFAULT: usize = 50;
 /// Time limit for a partition's leader.
-const ASK_PATIENCE: Duration = Duration::from_secs(5);
+const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of agents in one answer (about 500 B each).
 pub(crate) const ANSWER_MAX: usize = 1_024;
 const _: () = assert!(AGENTS_PAGE_MAX < ANSWER_MAX);
@@ -44,7 +44,7 @@ pub async fn list(this: Arc<Agents>, query: AgentQuery) -> Result<AgentList, Pro
     let after = query.cursor.as_deref().map(|cursor| place_in(sort, cursor)).transpose()?;
     let count = limit as u64 + 1;
     let ask = AgentsRequestV1 { group: 0, tenant, state: query.state, only: Vec::new(), sort, after, count };
-    let (mut found, awaiting) = all(&this, &ask, ASK_PATIENCE).await;
+    let (mut found, awaiting) = all(&this, &ask, ASK_TIMEOUT).await;
     found.sort_unstable_by(|left, right| left.place.cmp(&right.place));
     let has_more = found.len() > limit;
     found.truncate(limit);
@@ -63,22 +63,22 @@ fn listed(tenants: &BTreeMap<KeyedId, &str>, found: ListedAgentV1) -> ListedAgen
 }
 
 /// Names of these agents, as far as their leaders know them and answer in time.
-pub async fn names(agents: &Arc<Agents>, only: Vec<KeyedId>, patience: Duration) -> BTreeMap<KeyedId, String> {
+pub async fn names(agents: &Arc<Agents>, only: Vec<KeyedId>, timeout: Duration) -> BTreeMap<KeyedId, String> {
     if only.is_empty() {
         return BTreeMap::new();
     }
     let (sort, count) = (AgentSort::default(), only.len() as u64);
     let ask = AgentsRequestV1 { group: 0, tenant: None, state: None, only, sort, after: None, count };
-    let (found, _) = all(agents, &ask, patience).await;
+    let (found, _) = all(agents, &ask, timeout).await;
     found.into_iter().filter_map(|agent| Some((agent.place.agent, agent.name?))).collect()
 }
 
 /// Answers of all partitions, and the partitions that did not answer.
-async fn all(this: &Arc<Agents>, ask: &AgentsRequestV1, patience: Duration) -> (Vec<ListedAgentV1>, Vec<u32>) {
+async fn all(this: &Arc<Agents>, ask: &AgentsRequestV1, timeout: Duration) -> (Vec<ListedAgentV1>, Vec<u32>) {
     let groups: Vec<u32> = this.topology.partitions().map(|group| group.0).collect();
     let asked = groups.iter().map(|group| async move {
         let ask = AgentsRequestV1 { group: *group, ..ask.clone() };
-        ask_leader(&this.replicas, GroupId(*group), &ask, patience).await.ok()
+        ask_leader(&this.replicas, GroupId(*group), &ask, timeout).await.ok()
     });
     let (mut found, mut awaiting) = (Vec::new(), Vec::new());
     for (group, answer) in groups.iter().zip(join_all(asked).await) {

@@ -21,7 +21,7 @@ use crate::audit::reader::entry::recorded;
 use crate::replicas::leaders::ask_leader;
 
 /// Time limit for a partition's leader.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// Default page size.
 const PAGE_DEFAULT: usize = 50;
 
@@ -81,7 +81,7 @@ pub async fn decide(approvals: Arc<Approvals>, word: ApprovalWord) -> Result<App
     reach.check()?;
     check_group(&approvals, id)?;
     let ask = ReviewRequestV1 { approval: id, approves, approver, reason, reach };
-    let (approval, replayed) = ask_leader(&approvals.replicas, id.log.group, &ask, PATIENCE).await?;
+    let (approval, replayed) = ask_leader(&approvals.replicas, id.log.group, &ask, TIMEOUT).await?;
     let policy = approval.policy_rev;
     Ok(ApprovalView { replayed, ..shown(&approvals, id.log, policy, &approval).await })
 }
@@ -108,7 +108,7 @@ fn state_of(query: &ApprovalQuery) -> Result<Option<ApprovalState>, Problem> {
 
 async fn ask(this: &Arc<Approvals>, ask: ApprovalsRequestV1) -> Result<PartitionApprovals, Problem> {
     let group = GroupId(ask.group);
-    let (era, policy, approvals) = ask_leader(&this.replicas, group, &ask, PATIENCE).await?;
+    let (era, policy, approvals) = ask_leader(&this.replicas, group, &ask, TIMEOUT).await?;
     Ok(PartitionApprovals { log: LogId { group, era }, policy, approvals })
 }
 

@@ -36,7 +36,7 @@ pub mod query;
 pub mod subject_keys;
 
 /// Time limit for reading another node's leaves.
-const LEAVES_PATIENCE: Duration = Duration::from_secs(5);
+const LEAVES_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of leaves in one answer.
 const LEAVES_MAX: u64 = 2_048;
 /// Maximum bytes of leaves and bodies in one answer, unless the first record alone has more. Leaves
@@ -150,7 +150,7 @@ impl AuditReader {
         let mut last = here.unwrap_or_else(|| Err(Problem::new(Code::NotFound, format!("there is no group {group}"))));
         let (own, ask) = (self.options.node, LeavesRequestV1 { group: group.0, from, count });
         for node in self.topology.holders(group).into_iter().filter(|node| *node != own) {
-            match self.rpc.call(node, &ask, LEAVES_PATIENCE).await {
+            match self.rpc.call(node, &ask, LEAVES_TIMEOUT).await {
                 Ok(Some(Some(found))) if !found.records.is_empty() || from >= found.size => return Ok(found),
                 Ok(_) => {}
                 Err(error) if last.is_err() => {

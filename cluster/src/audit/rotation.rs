@@ -58,7 +58,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Interval between checks while something is awaited.
 const LOOK_AGAIN: Duration = Duration::from_millis(250);
 /// Time limit for another node.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Rotates signing keys.
 pub struct KeyRotation {
@@ -370,7 +370,7 @@ async fn propose(
 }
 
 async fn call(rotation: &KeyRotation, node: NodeId, ask: &SeedsRequestV1) -> Option<SeedsResponseV1> {
-    rotation.rpc.call(node, ask, PATIENCE).await.ok()?.flatten()
+    rotation.rpc.call(node, ask, TIMEOUT).await.ok()?.flatten()
 }
 
 impl SeedsRequestV1 {
@@ -440,7 +440,7 @@ pub async fn turn_own(
     }
     // Allows more time, because the node stores the key and then waits for the control group's
     // acknowledgement.
-    let answer = rotation.rpc.call(node, &SeedsRequestV1::TurnOwn { reason, by: by.to_owned() }, 5 * PATIENCE).await;
+    let answer = rotation.rpc.call(node, &SeedsRequestV1::TurnOwn { reason, by: by.to_owned() }, 5 * TIMEOUT).await;
     let unknown = |why: String| Problem::new(Code::OutcomeUnknown, why);
     match answer.map_err(|error| unknown(error.to_string()))?.flatten() {
         Some(SeedsResponseV1::Turned(ack)) => Ok(ack),

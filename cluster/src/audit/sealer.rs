@@ -34,9 +34,9 @@ pub mod correlation;
 pub mod overshoot;
 
 /// Time limit for another replica to return records.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// Time limit for a part of a segment's file. Several are on their way at once.
-const PART_PATIENCE: Duration = Duration::from_secs(30);
+const PART_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Serves the sealers of this node's logs, and checks what they write.
 pub struct SealerHost {
@@ -119,7 +119,7 @@ impl Replicas for SealerHost {
 }
 
 async fn fetch<Q: RpcRequest<Response = Option<LeavesV1>>>(sealer: &SealerHost, node: NodeId, ask: Q) -> Vec<Pair> {
-    let answer = sealer.rpc.call(node, &ask, PATIENCE).await.ok().flatten().flatten();
+    let answer = sealer.rpc.call(node, &ask, TIMEOUT).await.ok().flatten().flatten();
     answer.map(|found| found.records).unwrap_or_default()
 }
 
@@ -131,13 +131,13 @@ impl Host for SealerHost {
     fn segment(&self, node: NodeId, log: LogId, first: u64, size: u64) -> BoxFuture<'_, Option<Offer>> {
         let ask = SegmentRequestV1 { group: log.group.0, era: log.era, first, size };
         let offer = |SegmentResponseV1 { seal, proof, file_bytes }| Offer { seal, proof, file_bytes };
-        async move { self.rpc.call(node, &ask, PATIENCE).await.ok().flatten().flatten().map(offer) }.boxed()
+        async move { self.rpc.call(node, &ask, TIMEOUT).await.ok().flatten().flatten().map(offer) }.boxed()
     }
 
     fn part(&self, node: NodeId, log: LogId, first: u64, digest: Hash, at: u64) -> BoxFuture<'_, Option<Bytes>> {
         let ask = SegmentPartRequestV1 { group: log.group.0, era: log.era, first, digest, at };
         let bytes = |part: SegmentPartResponseV1| Bytes::from(part.bytes);
-        async move { self.rpc.call(node, &ask, PART_PATIENCE).await.ok().flatten().flatten().map(bytes) }.boxed()
+        async move { self.rpc.call(node, &ask, PART_TIMEOUT).await.ok().flatten().flatten().map(bytes) }.boxed()
     }
 
     fn throttle(&self, bytes: usize) -> BoxFuture<'_, ()> {

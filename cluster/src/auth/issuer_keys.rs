@@ -24,7 +24,7 @@ const ASK_EVERY: Duration = Duration::from_secs(300);
 /// Interval between questions to an issuer that was never reached.
 const ASK_FIRST: Duration = Duration::from_secs(2);
 /// Time limit of a question. Finding out the keys' address and reading them takes two.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Keeps the keys of all issuers up to date. Runs until the node stops.
 pub async fn attend(auth: Arc<Auth>) {
@@ -85,7 +85,7 @@ async fn fetch(outside: &dyn Outside, issuer: &Declared) -> Result<bytes::Bytes,
 }
 
 async fn read(outside: &dyn Outside, url: &str) -> Result<bytes::Bytes, String> {
-    let answer = outside.get(url, PATIENCE).await?;
+    let answer = outside.get(url, TIMEOUT).await?;
     match answer.status {
         200 if answer.body.len() <= JWKS_BYTES_MAX => Ok(answer.body),
         200 => Err(format!("{url} has more than {JWKS_BYTES_MAX} bytes")),

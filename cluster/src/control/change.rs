@@ -29,7 +29,7 @@ use crate::control::ControlClient;
 use crate::control::messages::{ChangeRequestV1, ChangeResponseV1, ChangeRulesV1, KIND_NUDGE, TurnKeyV1};
 use crate::control::paces::account_of;
 use crate::replicas::Plain;
-use crate::replicas::leaders::{CALL_PATIENCE, confirmed_leader, control_leader, look_for_control};
+use crate::replicas::leaders::{CALL_TIMEOUT, confirmed_leader, control_leader, look_for_control};
 use crate::rules::compiled::Prepared;
 use crate::rules::ended::TenantEndedV1;
 use crate::rules::legal_holds::LegalHoldV1;
@@ -40,7 +40,7 @@ use crate::rules::{AskV1, ChangeV1, Changed, ControlEntryV1, ControlMachine, Era
 use crate::runtime::rpc::REQUEST_TIMEOUT;
 
 /// Maximum wait for the acknowledgement. After it, the change is reported as pending.
-const ACK_PATIENCE: Duration = Duration::from_secs(3);
+const ACK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Maximum encoded bytes of a change. The rest of an entry is for what the leader adds to it.
 const CHANGE_BYTES_MAX: usize = ENTRY_BYTES_MAX - 4_096;
@@ -87,7 +87,7 @@ fn stamp(client: &ControlClient, change: &AskV1) -> Result<u64, Problem> {
 }
 
 /// Proposes a change to the control group, which this node leads. Waits until it is acknowledged or
-/// `ACK_PATIENCE` is over.
+/// `ACK_TIMEOUT` is over.
 pub(crate) async fn propose_here(
     client: &Arc<ControlClient>,
     control: &Plain<ControlMachine>,
@@ -103,7 +103,7 @@ pub(crate) async fn propose_here(
     let unknown =
         || ChangeResponseV1::Problem(Problem::new(Code::OutcomeUnknown, "the control group did not answer in time"));
     let Ok(reply) = control.group.propose(entry.to_bytes()).await else { return unknown() };
-    match timeout(&*client.world.clock, CALL_PATIENCE, reply).await {
+    match timeout(&*client.world.clock, CALL_TIMEOUT, reply).await {
         Some(Ok(reply)) => match reply.get::<Changed>().as_deref() {
             Some(Changed::Refused(problem)) => ChangeResponseV1::Problem(problem.clone()),
             Some(Changed::Revision(revision) | Changed::Unchanged(revision)) => {
@@ -256,7 +256,7 @@ async fn acknowledge(
         if awaiting.is_empty() && nodes.is_empty() {
             return ControlAck { revision, state: AckState::Acknowledged, awaiting, nodes };
         }
-        let left = (begun + ACK_PATIENCE).saturating_sub(clock.now());
+        let left = (begun + ACK_TIMEOUT).saturating_sub(clock.now());
         if left.is_zero() || timeout(&**clock, left, told).await.is_none() {
             return ControlAck { revision, state: AckState::Pending, awaiting, nodes };
         }
@@ -293,7 +293,7 @@ fn admitting(topology: &Topology) -> impl Iterator<Item = NodeId> + '_ {
 fn nudge(client: &ControlClient) {
     client.nudged.notify_one();
     for peer in client.topology.peers() {
-        let call = client.world.wire.call(peer, Lane::Control, KIND_NUDGE, Bytes::new(), CALL_PATIENCE);
+        let call = client.world.wire.call(peer, Lane::Control, KIND_NUDGE, Bytes::new(), CALL_TIMEOUT);
         client.world.scope.spawn(call);
     }
 }
@@ -308,7 +308,7 @@ pub async fn change_by(client: &Arc<ControlClient>, by: &str, change: ChangeRule
     let ask = ChangeRequestV1 { by: by.to_owned(), change };
     check_size(&ask)?;
     let clock = client.world.clock.clone();
-    let until = clock.now() + ACK_PATIENCE + CALL_PATIENCE;
+    let until = clock.now() + ACK_TIMEOUT + CALL_TIMEOUT;
     let mut problem =
         Problem::new(Code::NoQuorum, "the control group has no leader that is known here").retry_after_ms(500);
     while clock.now() < until {
@@ -342,7 +342,7 @@ fn check_size(ask: &ChangeRequestV1) -> Result<(), Problem> {
 
 /// Sends a change to another node. Fails if its outcome is unknown.
 async fn change_at(client: &ControlClient, leader: NodeId, ask: &ChangeRequestV1) -> Result<ChangeResponseV1, Problem> {
-    let asked = client.rpc.call(leader, ask, ACK_PATIENCE + CALL_PATIENCE);
+    let asked = client.rpc.call(leader, ask, ACK_TIMEOUT + CALL_TIMEOUT);
     match client.replicas.while_leading(GroupId::CONTROL, leader, asked).await {
         Some(Ok(Some(answer))) => Ok(answer),
         Some(Err(WireError::Lost { why, .. })) => Err(Problem::new(Code::OutcomeUnknown, why)),

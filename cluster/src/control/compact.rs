@@ -9,7 +9,7 @@ use nethical_protocol::limits::CONTROL_REVISIONS_RETAINED;
 use nethical_protocol::probe;
 
 use crate::control::ControlClient;
-use crate::replicas::leaders::{CALL_PATIENCE, control_here};
+use crate::replicas::leaders::{CALL_TIMEOUT, control_here};
 use crate::rules::ControlEntryV1;
 
 /// Interval between two checks of the history.
@@ -37,7 +37,7 @@ pub async fn run(client: Arc<ControlClient>) {
         let entry = ControlEntryV1::Compact { through, retained }.to_bytes();
         // A proposal that fails is made again after the next check.
         if let Ok(reply) = control.group.propose(entry).await {
-            let _ = timeout(&*clock, CALL_PATIENCE, reply).await;
+            let _ = timeout(&*clock, CALL_TIMEOUT, reply).await;
         }
     }
 }

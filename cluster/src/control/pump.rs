@@ -21,7 +21,7 @@ use crate::control::change::{change, propose_here};
 use crate::control::messages::{ChangeRulesV1, FetchRulesRequestV1, FetchRulesResponseV1};
 use crate::decide::replica::PartitionReplica;
 use crate::replicas::Plain;
-use crate::replicas::leaders::{CALL_PATIENCE, confirmed_leader, control_here, control_leader, look_for_control};
+use crate::replicas::leaders::{CALL_TIMEOUT, confirmed_leader, control_here, control_leader, look_for_control};
 use crate::rules::{AskV1, ControlMachine};
 
 /// Interval between fetches without a notification.
@@ -63,7 +63,7 @@ pub async fn catch_up(client: &Arc<ControlClient>) -> bool {
             clock.sleep(Duration::from_millis(10)).await;
         }
     };
-    timeout(&**clock, CALL_PATIENCE, caught_up).await.is_some()
+    timeout(&**clock, CALL_TIMEOUT, caught_up).await.is_some()
 }
 
 /// Keeps this node's view and the partitions that it leads up to date. Runs until the node stops.
@@ -104,7 +104,7 @@ async fn fetch_once(client: &Arc<ControlClient>) -> Option<bool> {
         clock.sleep(Duration::from_millis(50)).await;
         return Some(true);
     };
-    let asked = client.rpc.ask(leader, &ask, CALL_PATIENCE);
+    let asked = client.rpc.ask(leader, &ask, CALL_TIMEOUT);
     let Some(answer) = client.replicas.while_leading(GroupId::CONTROL, leader, asked).await.flatten() else {
         look_for_control(&client.replicas, Some(leader), None);
         return None;
@@ -155,7 +155,7 @@ async fn carry(client: &ControlClient, replica: &Arc<PartitionReplica>) -> bool 
     let told = FactsV2 { facts: facts.clone(), digests };
     let bytes = rkyv::to_bytes::<Error>(&told).expect("encoding into memory cannot fail");
     let header = HeaderV1::ApplyControl(ApplyControlV1 { from_rev: from, to_rev, facts });
-    let applied = replica.propose(&lead, header, body::plain(&bytes).0, CALL_PATIENCE).await;
+    let applied = replica.propose(&lead, header, body::plain(&bytes).0, CALL_TIMEOUT).await;
     if let Err(problem) = applied {
         tracing::debug!(group = %lead.group(), %problem, "control facts were not carried this time");
     }

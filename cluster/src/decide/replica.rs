@@ -25,7 +25,7 @@ use crate::decide::propose::Proposal;
 /// Pause between two attempts to begin a term.
 const BEGIN_RETRY: Duration = Duration::from_millis(50);
 /// Time limit for a quorum to confirm a new leader. After it, the leader asks again.
-const CONFIRM_PATIENCE: Duration = Duration::from_secs(2);
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval between two rounds of a leader's housekeeping.
 const HOUSEKEEPING: Duration = Duration::from_millis(500);
 
@@ -146,7 +146,7 @@ impl PartitionReplica {
     async fn begin(&self, term: u64) -> Result<(), ()> {
         // A confirmed read means that the term's blank entry is applied here. No actor may start
         // before that.
-        let confirmed = timeout(&*self.context.world.clock, CONFIRM_PATIENCE, self.group.confirm()).await;
+        let confirmed = timeout(&*self.context.world.clock, CONFIRM_TIMEOUT, self.group.confirm()).await;
         confirmed.ok_or(())?.map_err(|_| ())?;
         nethical_env::pass(&*self.context.world.clock, "lead.begin").await;
         let lead = LeaderState::begin(self.context.clone(), self.group.clone(), self.machine.clone(), term);

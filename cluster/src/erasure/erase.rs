@@ -43,7 +43,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// Interval between checks of a group that lacks its ring key or has unfinished erasures.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 /// Time limit for another node.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of keys encrypted again in one command.
 const REWRAPPED_MAX: usize = 256;
 
@@ -173,7 +173,7 @@ async fn puncture(erasure: &Erasure, replica: &PartitionReplica, lead: &LeaderSt
         secret = descend(secret, [turn].into_iter());
     }
     let puncture = PunctureV1 { subject, seed, beside };
-    let (entry, at) = replica.propose(lead, HeaderV1::Puncture(puncture), Vec::new(), PATIENCE).await?;
+    let (entry, at) = replica.propose(lead, HeaderV1::Puncture(puncture), Vec::new(), TIMEOUT).await?;
     Ok(entry.results[at].outcome == OutcomeV1::KeysChanged)
 }
 
@@ -198,7 +198,7 @@ async fn turn(erasure: &Erasure, replica: &PartitionReplica, lead: &LeaderState)
     }
     nethical_env::pass(&*erasure.world.clock, "ring.held").await;
     let turn = TurnV1 { ring: ring_number(&key), root: root(erasure, replica, ring_number(&key))? };
-    replica.propose(lead, HeaderV1::TurnRing(turn), Vec::new(), PATIENCE).await?;
+    replica.propose(lead, HeaderV1::TurnRing(turn), Vec::new(), TIMEOUT).await?;
     Ok(())
 }
 
@@ -241,7 +241,7 @@ async fn rewrap(erasure: &Erasure, replica: &PartitionReplica, lead: &LeaderStat
         let (Some(ring), Some((last, ..))) = (ring, old.last()) else { return Ok(()) };
         from = Some(*last);
         let keys = old.iter().map(|held| anew(erasure, group, ring, held)).collect::<Result<_, _>>()?;
-        replica.propose(lead, HeaderV1::Rewrap(RewrapV1 { keys }), Vec::new(), PATIENCE).await?;
+        replica.propose(lead, HeaderV1::Rewrap(RewrapV1 { keys }), Vec::new(), TIMEOUT).await?;
         nethical_env::pass(&*erasure.world.clock, "ring.rewrapped").await;
     }
 }
@@ -290,7 +290,7 @@ async fn settle(
         return Ok(());
     }
     nethical_env::pass(&*erasure.world.clock, "ring.destroyed").await;
-    replica.propose(lead, HeaderV1::SettleErasures(past), Vec::new(), PATIENCE).await?;
+    replica.propose(lead, HeaderV1::SettleErasures(past), Vec::new(), TIMEOUT).await?;
     Ok(())
 }
 
@@ -302,7 +302,7 @@ fn covers(erasure: &Erasure, group: GroupId, asked: &[u64]) -> bool {
 }
 
 async fn call(erasure: &Erasure, node: NodeId, ask: &RingKeyRequestV1) -> Option<RingKeyResponseV1> {
-    erasure.rpc.call(node, ask, PATIENCE).await.ok()?
+    erasure.rpc.call(node, ask, TIMEOUT).await.ok()?
 }
 
 impl RingKeyRequestV1 {
@@ -389,7 +389,7 @@ impl ErasuresRequestV1 {
 /// Progress of erasures in all groups whose leaders answer.
 pub async fn reports(erasure: &Arc<Erasure>) -> Vec<GroupErasureV1> {
     let ask = ErasuresRequestV1 { node: erasure.options.node.0 };
-    let answers = erasure.rpc.ask_all(&ask, PATIENCE).await;
+    let answers = erasure.rpc.ask_all(&ask, TIMEOUT).await;
     answers.into_iter().filter_map(|(_, told)| told).flat_map(|told| told.groups).collect()
 }
 

@@ -19,7 +19,7 @@ use crate::rules::legal_holds::{LegalHoldLiftedV1, LegalHoldV1};
 use crate::rules::view::ControlView;
 
 /// Maximum time until this node must have received the change.
-const HEARD_PATIENCE: Duration = Duration::from_secs(2);
+const HEARD_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval between two checks.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// Maximum number of holds in one answer.
@@ -83,7 +83,7 @@ pub async fn retention(erasure: Arc<Erasure>, tenant: String) -> Result<Retentio
 /// Waits until this node has received a revision, and returns its view.
 pub(crate) async fn heard(erasure: &Erasure, revision: ControlRevision) -> Result<Arc<ControlView>, Problem> {
     let clock = &erasure.world.clock;
-    let until = clock.now() + HEARD_PATIENCE;
+    let until = clock.now() + HEARD_TIMEOUT;
     loop {
         let view = erasure.rules.view();
         if view.revision() >= revision {

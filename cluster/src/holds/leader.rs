@@ -24,7 +24,7 @@ use crate::replicas::leaders::{confirmed_lead, group_of_agent, lead_of};
 use crate::runtime::rpc::FromLeader;
 
 /// Time limit for an administrative proposal.
-pub const PATIENCE: Duration = Duration::from_secs(5);
+pub const TIMEOUT: Duration = Duration::from_secs(5);
 
 impl HoldAgentRequestV1 {
     /// Places or lifts an agent's hold-order, if this node leads the agent's group.
@@ -41,7 +41,7 @@ impl HoldAgentRequestV1 {
         };
         // Only a leader confirmed by a quorum can be sure that nothing is held.
         let found = if self.lift {
-            confirmed_lead(&holds.replicas, group, PATIENCE).await
+            confirmed_lead(&holds.replicas, group, TIMEOUT).await
         } else {
             lead_of(&holds.replicas, group)
         };
@@ -157,7 +157,7 @@ async fn held(
     header: HeaderV1,
     sealed: Vec<u8>,
 ) -> HoldAgentResponseV1 {
-    let (entry, at) = match replica.propose(lead, header, sealed, PATIENCE).await {
+    let (entry, at) = match replica.propose(lead, header, sealed, TIMEOUT).await {
         Ok(applied) => applied,
         Err(problem) if problem.code == Code::NotLeader => return HoldAgentResponseV1::NotLeader(None),
         Err(problem) => return HoldAgentResponseV1::Problem(problem),

@@ -34,7 +34,7 @@ use crate::runtime::rpc::{REQUEST_TIMEOUT, from_leader};
 /// Default page size.
 const PAGE_DEFAULT: usize = 50;
 /// Time limit for a partition's leader.
-const ASK_PATIENCE: Duration = Duration::from_secs(5);
+const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Start of a page: after an order from the zone's rules, or after one on an agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -147,7 +147,7 @@ fn of_rule(id: ControlRevision, held: &HeldScope, awaiting: Vec<u32>) -> HeldVie
 
 async fn ask(holds: &Arc<Holds>, ask: &HeldAgentsRequestV1) -> Option<PartitionHolds> {
     let group = GroupId(ask.group);
-    let (era, control_rev, held) = ask_leader(&holds.replicas, group, ask, ASK_PATIENCE).await.ok()?;
+    let (era, control_rev, held) = ask_leader(&holds.replicas, group, ask, ASK_TIMEOUT).await.ok()?;
     Some(PartitionHolds { log: LogId { group, era }, control_rev, held })
 }
 

@@ -36,9 +36,9 @@ use crate::rules::view::Tenant;
 use crate::runtime::rpc::FromLeader;
 
 /// Maximum wait for partitions that do not answer.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 /// Time limit for a leader's search.
-const LOOK_PATIENCE: Duration = Duration::from_millis(1_500);
+const LOOK_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// Kind byte of a decision leaf.
 const DECISION: u8 = 1;
 /// Maximum number of decisions read to find similar names.
@@ -154,13 +154,13 @@ async fn first_word(mut asked: impl Stream<Item = (u32, HasActedResponseV1)> + U
 
 async fn ask(holds: &Arc<Holds>, group: GroupId, any: Vec<Filter>) -> (u32, HasActedResponseV1) {
     let ask = HasActedRequestV1 { group: group.0, any };
-    (group.0, ask_leader(&holds.replicas, group, &ask, PATIENCE).await.unwrap_or(HasActedResponseV1::Unsure))
+    (group.0, ask_leader(&holds.replicas, group, &ask, TIMEOUT).await.unwrap_or(HasActedResponseV1::Unsure))
 }
 
 impl HasActedRequestV1 {
     /// Searches a group's log, newest first, if a quorum has confirmed this node as its leader.
     pub(crate) async fn handle(self, holds: Arc<Holds>, _: NodeId) -> HasActedResponseV1 {
-        let until = holds.world.clock.now() + LOOK_PATIENCE;
+        let until = holds.world.clock.now() + LOOK_TIMEOUT;
         look(&holds, self, until).await
     }
 }
@@ -178,7 +178,7 @@ impl FromLeader for HasActedResponseV1 {
 
 async fn look(holds: &Holds, ask: HasActedRequestV1, until: Duration) -> HasActedResponseV1 {
     let clock = &*holds.world.clock;
-    let replica = match confirmed_lead(&holds.replicas, GroupId(ask.group), LOOK_PATIENCE).await {
+    let replica = match confirmed_lead(&holds.replicas, GroupId(ask.group), LOOK_TIMEOUT).await {
         Ok((replica, _)) => replica,
         Err(hint) => return HasActedResponseV1::NotLeader(hint),
     };
@@ -245,7 +245,7 @@ async fn names(holds: &Arc<Holds>, tenant: Option<&Tenant>, part: fn(&Action) ->
         let found = query::newest(&holds.reader, filter, READ_MAX).await;
         entry::open_all(&holds.reader, &found).await
     };
-    let opened = timeout(&*holds.world.clock, PATIENCE, read).await.unwrap_or_default();
+    let opened = timeout(&*holds.world.clock, TIMEOUT, read).await.unwrap_or_default();
     let bodies = opened.into_iter().filter_map(Opened::body);
     let named = bodies.filter_map(|body| match body {
         BodyV1::Decision { action, .. } => Some(part(&action).to_owned()),

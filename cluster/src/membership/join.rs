@@ -16,7 +16,7 @@ use crate::membership::Membership;
 use crate::membership::messages::{HelloRequestV1, HelloResponseV1, JoinRequestV2, JoinResponseV2};
 
 /// Time limit for adding a replica. After it, the replica asks again.
-const ADD_PATIENCE: Duration = Duration::from_secs(5);
+const ADD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Replicas that are ready for a vote, as reported to this node as their leader, with the term and
 /// index of the last entry that each had applied then.
@@ -98,7 +98,7 @@ impl JoinRequestV2 {
         if !group.progress().replicas.contains_key(&self.replica) {
             tracing::info!(group = %id, node = %from, replica = self.replica, "a new replica gets the log");
             let added =
-                timeout(&*membership.world.clock, ADD_PATIENCE, group.add_learner(ReplicaId(self.replica), from));
+                timeout(&*membership.world.clock, ADD_TIMEOUT, group.add_learner(ReplicaId(self.replica), from));
             match added.await {
                 Some(Ok(())) => {}
                 Some(Err(fault)) => return JoinResponseV2::Failed(fault.0),

@@ -24,7 +24,7 @@ use crate::membership::messages::{ReplicaV1, ReplicasRequestV1, ReplicasResponse
 use crate::replicas::leaders::group_of_agent;
 
 /// Time limit for a node's report.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 /// Number of entries that a healthy replica may lack, because they are on their way.
 const ON_THE_WAY: u64 = 64;
 /// Report of a replica that takes no entries.
@@ -68,7 +68,7 @@ struct Reports(BTreeMap<NodeId, Vec<ReplicaV1>>);
 impl Reports {
     async fn collect(membership: &Arc<Membership>) -> Self {
         let ask = |node| async move {
-            Some((node, membership.rpc.ask(node, &ReplicasRequestV1 {}, PATIENCE).await?.replicas))
+            Some((node, membership.rpc.ask(node, &ReplicasRequestV1 {}, TIMEOUT).await?.replicas))
         };
         Self(join_all(present(membership).into_iter().map(ask)).await.into_iter().flatten().collect())
     }

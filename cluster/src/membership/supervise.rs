@@ -34,8 +34,8 @@ const HAND_OVER_AFTER: Duration = Duration::from_secs(3);
 /// Interval between two clock probes of a peer.
 const PROBE_EVERY: Duration = Duration::from_secs(1);
 /// Time limit for a quorum to confirm the leader of the meta group.
-const CONFIRM_PATIENCE: Duration = Duration::from_secs(2);
-const PROBE_PATIENCE: Duration = Duration::from_millis(500);
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Asks all peers for their wall clocks at once, and if their disks are nearly full. Asks again
 /// soon if one did not answer. Runs until the node stops.
@@ -52,7 +52,7 @@ pub async fn probe_clocks(membership: Arc<Membership>) {
 /// Probes one peer. Returns false if it did not answer.
 async fn probe_clock(membership: &Membership, peer: NodeId) -> bool {
     let (clock, sent) = (&membership.world.clock, membership.world.clock.now());
-    let call = membership.world.wire.call(peer, Lane::Pulse, KIND_PROBE, Bytes::new(), PROBE_PATIENCE);
+    let call = membership.world.wire.call(peer, Lane::Pulse, KIND_PROBE, Bytes::new(), PROBE_TIMEOUT);
     let answer = call.await.unwrap_or_default();
     let Some(wall) = answer.first_chunk::<8>() else { return false };
     membership.machine.note_room(peer, answer.get(8).is_some_and(|is_short| *is_short != 0));
@@ -111,7 +111,7 @@ async fn find_founding(membership: &Membership) -> Option<FoundingV3> {
     if known.is_some() || !plain.group.leadership().borrow().here {
         return known;
     }
-    let confirmed = timeout(&*membership.world.clock, CONFIRM_PATIENCE, plain.group.confirm()).await;
+    let confirmed = timeout(&*membership.world.clock, CONFIRM_TIMEOUT, plain.group.confirm()).await;
     let is_new = matches!(confirmed, Some(Ok(()))) && plain.machine.lock().founding.is_none();
     if is_new && let Ok(reply) = plain.group.propose(founding_entry(membership)).await {
         let _ = reply.await;
@@ -121,7 +121,7 @@ async fn find_founding(membership: &Membership) -> Option<FoundingV3> {
 
 async fn ask_founding(membership: &Membership) -> Option<FoundingV3> {
     for peer in membership.topology.peers() {
-        let call = membership.world.wire.call(peer, Lane::Control, KIND_FOUNDING, Bytes::new(), PROBE_PATIENCE);
+        let call = membership.world.wire.call(peer, Lane::Control, KIND_FOUNDING, Bytes::new(), PROBE_TIMEOUT);
         let found = call.await.ok().and_then(|bytes| FoundingV3::from_bytes(&bytes).ok());
         if found.is_some() {
             return found;

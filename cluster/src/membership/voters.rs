@@ -21,7 +21,7 @@ use crate::control::messages::ChangeRulesV1;
 use crate::membership::Membership;
 
 /// Time limit for one change of a group's members. After it, the leader tries again.
-const CHANGE_PATIENCE: Duration = Duration::from_secs(10);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Number of log entries that a replica may lack when it gets a vote.
 const BEHIND_MAX: u64 = 256;
 
@@ -35,7 +35,7 @@ pub fn settle(membership: &Arc<Membership>, group: &Group, changing: &Changing) 
     }
     let (membership, group, changing) = (membership.clone(), group.clone(), changing.clone());
     membership.world.scope.clone().spawn(async move {
-        let stepped = timeout(&*membership.world.clock, CHANGE_PATIENCE, step(&membership, &group)).await;
+        let stepped = timeout(&*membership.world.clock, CHANGE_TIMEOUT, step(&membership, &group)).await;
         if let Some(Err(fault)) = stepped {
             tracing::debug!(group = %group.id(), %fault, "the members are changed later");
         }

@@ -26,17 +26,17 @@ use crate::replicas::meta;
 use crate::runtime::rpc::{FromLeader, from_leader};
 
 /// Maximum wait of a child for its parent.
-const PARENT_PATIENCE: Duration = Duration::from_millis(1_500);
+const PARENT_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// Maximum wait of a parent for other children's returns.
-const RECALL_PATIENCE: Duration = Duration::from_millis(900);
+const RECALL_TIMEOUT: Duration = Duration::from_millis(900);
 /// Maximum wait of a child until its actions release units that it should return. Slightly longer
 /// than actions may keep unneeded units (`PINNED_AFTER_NS`), so that an action which needs nothing
 /// else can get them.
-const KEPT_PATIENCE: Duration = Duration::from_millis(400);
+const KEPT_TIMEOUT: Duration = Duration::from_millis(400);
 /// Interval between two checks of units still in use.
 const KEPT_LOOK: Duration = Duration::from_millis(20);
 /// Time limit for an entry in the group's own log.
-const PROPOSE_PATIENCE: Duration = Duration::from_millis(1_000);
+const PROPOSE_TIMEOUT: Duration = Duration::from_millis(1_000);
 
 /// Retry-After in milliseconds if a parent could not be asked.
 const RETRY_MS: u64 = 500;
@@ -119,7 +119,7 @@ async fn fetch_once(quota: &Arc<Quota>, lead: &LeaderState, ask: LeaseAskV1) -> 
     let founding = quota.topology.founding().ok_or_else(|| unavailable("this node has not joined its zone yet"))?;
     let parent = meta::group_of(&founding, ask.lease.slot);
     let question = LeaseRequestV1 { group: parent.0, ask };
-    let take = ask_leader(&quota.replicas, parent, &question, PARENT_PATIENCE).await;
+    let take = ask_leader(&quota.replicas, parent, &question, PARENT_TIMEOUT).await;
     let take = take.map_err(|problem| unavailable(&problem.detail))?;
     if take.lease != ask.lease {
         return Err(unavailable("the parent answered for another limit"));
@@ -127,7 +127,7 @@ async fn fetch_once(quota: &Arc<Quota>, lead: &LeaderState, ask: LeaseAskV1) -> 
     let replica = quota.replicas.partition(lead.group()).ok_or_else(|| unavailable("the group has no replica here"))?;
     let said = if take.refused { LeaseOutcome::Refused } else { LeaseOutcome::Granted };
     let take = HeaderV1::LeaseTake(take);
-    replica.propose(lead, take, Vec::new(), PROPOSE_PATIENCE).await.map_err(|problem| unavailable(&problem.detail))?;
+    replica.propose(lead, take, Vec::new(), PROPOSE_TIMEOUT).await.map_err(|problem| unavailable(&problem.detail))?;
     Ok(said)
 }
 
@@ -198,7 +198,7 @@ async fn freed_by(
     (child, ask): (u32, LeaseAskV1),
 ) -> Option<Answered> {
     let recall = RecallRequestV1 { group: child, lease: ask.lease };
-    let told = ask_leader(&quota.replicas, GroupId(child), &recall, RECALL_PATIENCE).await.ok()?;
+    let told = ask_leader(&quota.replicas, GroupId(child), &recall, RECALL_TIMEOUT).await.ok()?;
     let (need, waiting, want, pinned, spends) = (0, 0, 0, 0, 0);
     let noted = LeaseAskV1 { child, counters: told.counters, need, waiting, want, pinned, spends, ..ask };
     granted_in(replica, lead, noted).await.ok()
@@ -258,7 +258,7 @@ impl Answered {
 
 /// Passes one request through the parent's log.
 async fn granted_in(replica: &PartitionReplica, lead: &LeaderState, ask: LeaseAskV1) -> Result<Answered, String> {
-    let proposed = replica.propose(lead, HeaderV1::LeaseGrant(ask), Vec::new(), PROPOSE_PATIENCE).await;
+    let proposed = replica.propose(lead, HeaderV1::LeaseGrant(ask), Vec::new(), PROPOSE_TIMEOUT).await;
     let (entry, at) = proposed.map_err(|problem| problem.detail)?;
     match entry.results[at].outcome.clone() {
         OutcomeV1::LeaseGranted { life_ns, granted, freed, wait_ns, others, used } => {
@@ -294,7 +294,7 @@ impl FromLeader for Option<RecallResponseV1> {
 /// them.
 async fn give_back(replica: &PartitionReplica, lead: &LeaderState, lease: LeaseKey) -> Option<RecallResponseV1> {
     let told = |counters| RecallResponseV1 { leads: true, hint: None, counters };
-    let until = lead.now() + KEPT_PATIENCE;
+    let until = lead.now() + KEPT_TIMEOUT;
     loop {
         let (share, clock) = (replica.machine.lock().ledger.share(&lease), &lead.context().world.clock);
         if share.counters.balance() == 0 {
@@ -306,7 +306,7 @@ async fn give_back(replica: &PartitionReplica, lead: &LeaderState, lease: LeaseK
         sometimes!(true, "a recall waited for an action that kept a share");
         clock.sleep(KEPT_LOOK).await;
     }
-    let proposed = replica.propose(lead, HeaderV1::LeaseReturn(lease), Vec::new(), PROPOSE_PATIENCE).await;
+    let proposed = replica.propose(lead, HeaderV1::LeaseReturn(lease), Vec::new(), PROPOSE_TIMEOUT).await;
     let (entry, at) = proposed.ok()?;
     match entry.results[at].outcome {
         OutcomeV1::LeaseChanged(counters) => Some(told(counters)),

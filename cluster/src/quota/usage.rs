@@ -40,9 +40,9 @@ use crate::rules::tools::is_pattern;
 use crate::runtime::rpc::{REQUEST_TIMEOUT, from_leader};
 
 /// Time limit for a partition's leader.
-const ASK_PATIENCE: Duration = Duration::from_secs(2);
+const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time limit for finding the agent's last decision.
-const LOOK_PATIENCE: Duration = Duration::from_secs(1);
+const LOOK_TIMEOUT: Duration = Duration::from_secs(1);
 /// Kind byte of a decision leaf.
 const DECISION: u8 = 1;
 
@@ -128,7 +128,7 @@ async fn wholes(quota: &Arc<Quota>, leases: &[LeaseKey]) -> (BTreeMap<LeaseKey, 
     let groups: Vec<GroupId> = quota.topology.partitions().collect();
     let asks: Vec<SharesRequestV1> =
         groups.iter().map(|group| SharesRequestV1 { group: group.0, leases: leases.to_vec() }).collect();
-    let asked = asks.iter().map(|ask| ask_leader(&quota.replicas, GroupId(ask.group), ask, ASK_PATIENCE));
+    let asked = asks.iter().map(|ask| ask_leader(&quota.replicas, GroupId(ask.group), ask, ASK_TIMEOUT));
     let shares: Vec<Option<Vec<CountersV1>>> = join_all(asked).await.into_iter().map(Result::ok).collect();
     let mut silent: Vec<u32> =
         groups.iter().zip(&shares).filter(|(_, told)| told.is_none()).map(|(group, _)| group.0).collect();
@@ -159,7 +159,7 @@ async fn whole(quota: &Arc<Quota>, mut ask: LeaseTotalsRequestV1) -> Option<Vec<
     let mut found = Vec::new();
     while !ask.told.is_empty() {
         let rest = ask.told.split_off(page_len(&ask.told, MESSAGE_PAGE_BYTES_MAX));
-        let wholes = ask_leader(&quota.replicas, GroupId(ask.group), &ask, ASK_PATIENCE).await.ok()?;
+        let wholes = ask_leader(&quota.replicas, GroupId(ask.group), &ask, ASK_TIMEOUT).await.ok()?;
         found.extend(ask.told.iter().zip(wholes).filter_map(|((lease, _), whole)| Some((*lease, whole?))));
         ask.told = rest;
     }
@@ -203,7 +203,7 @@ async fn last_decision(quota: &Quota, replica: &PartitionReplica, actor: &ActorK
     let filter = Filter { tenant, agent, kind, ..Filter::default() };
     let search = Search { filter, order: Order::Descending, from: None, limit: 1, bytes_max: 1 };
     let found = replica.store.search(&quota.reader.index_cache, &search);
-    let found = timeout(&*quota.world.clock, LOOK_PATIENCE, found).await?.ok()?;
+    let found = timeout(&*quota.world.clock, LOOK_TIMEOUT, found).await?.ok()?;
     let hit = found.hits.first()?;
     match LeafV1::decode(&hit.leaf).ok()?.event {
         LeafEvent::Decision(decision) => Some((hit.leaf_index, *decision)),
@@ -214,7 +214,7 @@ async fn last_decision(quota: &Quota, replica: &PartitionReplica, actor: &ActorK
 impl SharesRequestV1 {
     /// Answers with a group's shares of leases, if a quorum has confirmed this node as its leader.
     pub(crate) async fn handle(self, quota: Arc<Quota>, _: NodeId) -> SharesResponseV1 {
-        let replica = match confirmed_lead(&quota.replicas, GroupId(self.group), ASK_PATIENCE).await {
+        let replica = match confirmed_lead(&quota.replicas, GroupId(self.group), ASK_TIMEOUT).await {
             Ok((replica, _)) => replica,
             Err(hint) => return SharesResponseV1::NotLeader(hint),
         };
@@ -233,7 +233,7 @@ impl LeaseTotalsRequestV1 {
     /// Answers with the total usage of leases, if a quorum has confirmed this node as leader of
     /// their parent group.
     pub(crate) async fn handle(self, quota: Arc<Quota>, _: NodeId) -> LeaseTotalsResponseV1 {
-        let replica = match confirmed_lead(&quota.replicas, GroupId(self.group), ASK_PATIENCE).await {
+        let replica = match confirmed_lead(&quota.replicas, GroupId(self.group), ASK_TIMEOUT).await {
             Ok((replica, _)) => replica,
             Err(hint) => return LeaseTotalsResponseV1::NotLeader(hint),
         };

@@ -18,7 +18,7 @@ use crate::runtime::rpc::{FromLeader, RpcRequest};
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// Time limit for a quorum to confirm a leader that answers a starting peer.
-const CONFIRM_PATIENCE: Duration = Duration::from_millis(500);
+const CONFIRM_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Number of maximum election timeouts without an answer from a quorum after which a leader counts
 /// as none.
@@ -54,22 +54,22 @@ pub fn lead_of(
     Ok((replica, lead))
 }
 
-/// Like [`lead_of`], but also waits up to `patience` until a quorum confirms the leadership. The
+/// Like [`lead_of`], but also waits up to `max_wait` until a quorum confirms the leadership. The
 /// state read afterwards includes everything acknowledged before.
 pub async fn confirmed_lead(
     replicas: &LocalReplicas,
     group: GroupId,
-    patience: Duration,
+    max_wait: Duration,
 ) -> Result<(Arc<PartitionReplica>, Arc<LeaderState>), Option<u64>> {
     let (replica, lead) = lead_of(replicas, group)?;
-    match timeout(&*replicas.world.clock, patience, replica.group.confirm()).await {
+    match timeout(&*replicas.world.clock, max_wait, replica.group.confirm()).await {
         Some(Ok(())) => Ok((replica, lead)),
         _ => Err(None),
     }
 }
 
 /// Time limit for one fetch or change over the network.
-pub(crate) const CALL_PATIENCE: Duration = Duration::from_secs(2);
+pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// This node's replica of the control group, if there is one.
 pub(crate) fn control_here(replicas: &LocalReplicas) -> Option<Plain<ControlMachine>> {
@@ -123,7 +123,7 @@ pub(crate) async fn confirmed_leader(replicas: &LocalReplicas) -> Result<Plain<C
     if !control.group.leadership().borrow().here {
         return Err(hint());
     }
-    match timeout(&*replicas.world.clock, CALL_PATIENCE, control.group.confirm()).await {
+    match timeout(&*replicas.world.clock, CALL_TIMEOUT, control.group.confirm()).await {
         Some(Ok(())) => Ok(control),
         _ => Err(None),
     }
@@ -139,10 +139,10 @@ pub async fn ask_leader<Q: RpcRequest<Response: FromLeader>>(
     replicas: &Arc<LocalReplicas>,
     group: GroupId,
     question: &Q,
-    patience: Duration,
+    max_wait: Duration,
 ) -> Result<<Q::Response as FromLeader>::Value, Problem> {
     let (clock, own) = (&replicas.world.clock, replicas.options.node);
-    let until = clock.now() + patience;
+    let until = clock.now() + max_wait;
     let mut hint: Option<NodeId> = None;
     // Asks one holder after the other as long as nobody names the leader.
     let mut holders = replicas.topology.holders(group).into_iter().cycle();
@@ -190,14 +190,14 @@ impl LocalReplicas {
     pub async fn confirms(&self, group: GroupId) -> bool {
         let leads = |group: &Group| group.leadership().borrow().here;
         let Some(replica) = self.replica(group).filter(leads) else { return false };
-        matches!(timeout(&*self.world.clock, CONFIRM_PATIENCE, replica.confirm()).await, Some(Ok(())))
+        matches!(timeout(&*self.world.clock, CONFIRM_TIMEOUT, replica.confirm()).await, Some(Ok(())))
     }
 
     /// Time since a quorum last answered this leader. `None` if that is recent, on other replicas,
     /// and for a leader that is the only voter.
     pub fn unheeded_for(&self, group: &Group) -> Option<Duration> {
-        let patience = Duration::from_millis(self.options.timing.election_max_ms) * SILENT_ELECTIONS;
-        let silent_for = group.unanswered_for().filter(|silent_for| *silent_for > patience)?;
+        let max_wait = Duration::from_millis(self.options.timing.election_max_ms) * SILENT_ELECTIONS;
+        let silent_for = group.unanswered_for().filter(|silent_for| *silent_for > max_wait)?;
         (group.progress().voting.len() > 1).then_some(silent_for)
     }
 

@@ -29,11 +29,11 @@ use crate::route::{Decider, GroupBatch, Router};
 use crate::runtime::rpc::from_leader;
 
 /// Longest wait for a quorum to confirm the leader.
-const CONFIRM_PATIENCE: Duration = Duration::from_secs(1);
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Decider {
     /// Judges a batch without deciding it. Returns one answer for each action, in order.
-    pub fn peek(&self, actions: Vec<Action>, patience: Duration) -> BoxFuture<'static, Vec<PeekAnswer>> {
+    pub fn peek(&self, actions: Vec<Action>, max_wait: Duration) -> BoxFuture<'static, Vec<PeekAnswer>> {
         let ids: Vec<String> = actions.iter().map(|action| action.request_id.clone()).collect();
         let (parts, refused) = self.split(actions, |tenant| Err(self.unknown(tenant)));
         let router = self.router.clone();
@@ -41,7 +41,7 @@ impl Decider {
             let missing = || Err(Problem::new(Code::Internal, "the question was not answered"));
             let mut results: Vec<Result<Peek, Problem>> = ids.iter().map(|_| missing()).collect();
             refused.into_iter().for_each(|(place, problem)| results[place] = Err(problem));
-            for (places, answers) in join_all(parts.into_iter().map(|part| ask(&router, part, patience))).await {
+            for (places, answers) in join_all(parts.into_iter().map(|part| ask(&router, part, max_wait))).await {
                 places.into_iter().zip(answers).for_each(|(place, answer)| results[place] = answer);
             }
             ids.into_iter().zip(results).map(|(request_id, result)| PeekAnswer { request_id, result }).collect()
@@ -60,9 +60,9 @@ impl Decider {
 }
 
 /// Asks the leader of one group, in as many messages as the actions and their answers need.
-async fn ask(router: &Arc<Router>, part: GroupBatch, patience: Duration) -> (Vec<usize>, Vec<Result<Peek, Problem>>) {
+async fn ask(router: &Arc<Router>, part: GroupBatch, max_wait: Duration) -> (Vec<usize>, Vec<Result<Peek, Problem>>) {
     let GroupBatch { group, places, actions } = part;
-    let until = router.world.clock.now() + patience;
+    let until = router.world.clock.now() + max_wait;
     let mut results: Vec<Result<Peek, Problem>> = Vec::with_capacity(actions.len());
     while results.len() < actions.len() {
         let (open, left) = (&actions[results.len()..], until.saturating_sub(router.world.clock.now()));
@@ -80,8 +80,8 @@ async fn ask(router: &Arc<Router>, part: GroupBatch, patience: Duration) -> (Vec
 impl PeekRequestV1 {
     /// Judges the actions, if a quorum has confirmed this node as leader of their group.
     pub(crate) async fn handle(self, router: Arc<Router>, _: NodeId) -> PeekResponseV1 {
-        let patience = Duration::from_millis(self.deadline_ms).min(CONFIRM_PATIENCE);
-        let lead = match confirmed_lead(&router.replicas, GroupId(self.group), patience).await {
+        let max_wait = Duration::from_millis(self.deadline_ms).min(CONFIRM_TIMEOUT);
+        let lead = match confirmed_lead(&router.replicas, GroupId(self.group), max_wait).await {
             Ok((_, lead)) => lead,
             Err(hint) => return PeekResponseV1::NotLeader(hint),
         };
@@ -127,7 +127,7 @@ async fn has_expired(lead: &LeaderState, now_ns: u64) -> bool {
         }
         true
     };
-    timeout(&*lead.context().world.clock, 2 * CONFIRM_PATIENCE, expired).await.unwrap_or(false)
+    timeout(&*lead.context().world.clock, 2 * CONFIRM_TIMEOUT, expired).await.unwrap_or(false)
 }
 
 /// Judges one action. Evaluates it again if its agent or the rules change meanwhile.

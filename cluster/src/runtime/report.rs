@@ -9,7 +9,7 @@ use crate::runtime::message::message;
 use crate::runtime::rpc::Rpc;
 
 /// Time limit for a node's report.
-const REPORT_PATIENCE: Duration = Duration::from_secs(1);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 message! {
     /// Asks for a node's status.
@@ -90,5 +90,5 @@ message! {
 
 /// Collects the reports of all nodes that answer.
 pub async fn reports(rpc: &Arc<Rpc>) -> Vec<NodeReportV1> {
-    rpc.ask_all(&ReportRequestV1 {}, REPORT_PATIENCE).await.into_iter().filter_map(|(_, report)| report).collect()
+    rpc.ask_all(&ReportRequestV1 {}, REPORT_TIMEOUT).await.into_iter().filter_map(|(_, report)| report).collect()
 }

@@ -158,29 +158,29 @@ impl Rpc {
         &self,
         node: NodeId,
         question: &Q,
-        patience: Duration,
+        timeout: Duration,
     ) -> impl Future<Output = Result<Option<Q::Response>, WireError>> + Send + use<Q> {
-        let answer = self.world.wire.call(node, Q::LANE, Q::KIND, question.to_bytes(), patience);
+        let answer = self.world.wire.call(node, Q::LANE, Q::KIND, question.to_bytes(), timeout);
         async move { Ok(Q::Response::from_bytes(&answer.await?).ok()) }
     }
 
     /// Asks any node. This node answers without the wire.
-    pub async fn ask<Q: RpcRequest>(&self, node: NodeId, question: &Q, patience: Duration) -> Option<Q::Response> {
+    pub async fn ask<Q: RpcRequest>(&self, node: NodeId, question: &Q, timeout: Duration) -> Option<Q::Response> {
         match node == self.options.node {
             true => Some(question.clone().respond(local_feature::<Q>(&self.handlers)?, node).boxed().await),
-            false => self.call(node, question, patience).await.ok().flatten(),
+            false => self.call(node, question, timeout).await.ok().flatten(),
         }
     }
 
     /// Asks all nodes of the zone. This node's answer comes first.
-    pub async fn ask_all<Q: RpcRequest>(&self, question: &Q, patience: Duration) -> Vec<(NodeId, Option<Q::Response>)> {
+    pub async fn ask_all<Q: RpcRequest>(&self, question: &Q, timeout: Duration) -> Vec<(NodeId, Option<Q::Response>)> {
         let own = self.options.node;
-        let mut answers = vec![(own, self.ask(own, question, patience).await)];
+        let mut answers = vec![(own, self.ask(own, question, timeout).await)];
         let asked = self
             .topology
             .peers()
             .into_iter()
-            .map(|peer| async move { (peer, self.ask(peer, question, patience).await) });
+            .map(|peer| async move { (peer, self.ask(peer, question, timeout).await) });
         answers.extend(join_all(asked).await);
         answers
     }

@@ -18,11 +18,11 @@ use crate::start::Starter;
 /// Interval between two rounds of asking peers.
 const ASK_EVERY: Duration = Duration::from_millis(100);
 /// Time limit for one question to a peer.
-const ASK_PATIENCE: Duration = Duration::from_millis(800);
+const ASK_TIMEOUT: Duration = Duration::from_millis(800);
 /// Interval between two reminders to the leaders of moving groups.
 const REMIND_EVERY: Duration = Duration::from_secs(1);
 /// Time limit for the leader to add a replica.
-const JOIN_PATIENCE: Duration = Duration::from_secs(10);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Answers of peers about a group.
 #[derive(Default)]
@@ -40,12 +40,12 @@ pub(super) struct PeerSurvey {
 
 impl Starter {
     /// Collects the answers of the group's other nodes until `enough` is true, at most for
-    /// `patience`.
+    /// `timeout`.
     pub(super) async fn hear(
         &self,
         group: GroupId,
         enough: impl Fn(&PeerSurvey, usize) -> bool,
-        patience: Option<Duration>,
+        timeout: Option<Duration>,
     ) -> PeerSurvey {
         let clock = &self.handles.world.clock;
         let own = self.handles.options.node;
@@ -55,11 +55,11 @@ impl Starter {
             let peers: Vec<NodeId> =
                 self.handles.topology.holders(group).into_iter().filter(|node| *node != own).collect();
             word = self.ask_once(group, &peers, word).await;
-            let is_late = patience.is_some_and(|patience| clock.now().saturating_sub(begun) >= patience);
+            let is_late = timeout.is_some_and(|timeout| clock.now().saturating_sub(begun) >= timeout);
             if enough(&word, peers.len()) || is_late {
                 return word;
             }
-            if patience.is_none() {
+            if timeout.is_none() {
                 self.handles.replicas.starting.lock().insert(group, self.awaited(&word));
             }
             clock.sleep(ASK_EVERY).await;
@@ -83,7 +83,7 @@ impl Starter {
     /// Asks all peers. What one of them said `before` still holds if it is silent now.
     async fn ask_once(&self, group: GroupId, peers: &[NodeId], before: PeerSurvey) -> PeerSurvey {
         let ask = HelloRequestV1 { group: group.0, node: self.handles.options.node.0 };
-        let calls = peers.iter().map(|peer| self.handles.rpc.call(*peer, &ask, ASK_PATIENCE));
+        let calls = peers.iter().map(|peer| self.handles.rpc.call(*peer, &ask, ASK_TIMEOUT));
         let mut word = PeerSurvey { answered: 0, silent: Vec::new(), attending: 0, ..before };
         for (peer, answer) in peers.iter().zip(join_all(calls).await) {
             let Ok(Some(answer)) = answer else {
@@ -163,7 +163,7 @@ impl Starter {
         let is_ready = self.is_ready_to_vote(group);
         let ask = JoinRequestV2 { group: id.0, replica: group.replica().0, is_ready, applied, applied_term };
         for peer in self.handles.topology.holders(id).into_iter().filter(|node| *node != own) {
-            match self.handles.rpc.call(peer, &ask, JOIN_PATIENCE).await {
+            match self.handles.rpc.call(peer, &ask, JOIN_TIMEOUT).await {
                 Ok(Some(JoinResponseV2::Noted)) => {
                     sometimes!(is_ready, "a new replica was ready for a vote");
                     return;

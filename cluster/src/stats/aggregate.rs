@@ -37,9 +37,9 @@ pub mod count;
 mod noise;
 
 /// Time limit for counting in all groups.
-const COUNT_PATIENCE: Duration = Duration::from_secs(20);
+const COUNT_TIMEOUT: Duration = Duration::from_secs(20);
 /// Time limit for the decision on the export.
-const DECIDE_PATIENCE: Duration = Duration::from_secs(10);
+const DECIDE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Parameters of the noise: cost in millionths of ε, and the maximum contribution of one agent.
 type Noise = Option<(u64, u32)>;
@@ -59,7 +59,7 @@ pub async fn export(stats: Arc<Stats>, decider: Decider, query: AggregateQuery) 
     let counts = count(&stats, &tenant, &query, &named, noise).await?;
     let action = action_of(&tenant, &query, &named, &counts, noise);
     let bound = action.args_json.clone();
-    let answer = decider.decide(vec![action], DECIDE_PATIENCE).await.pop();
+    let answer = decider.decide(vec![action], DECIDE_TIMEOUT).await.pop();
     let missing = || Problem::new(Code::OutcomeUnknown, "the export's decision was not answered");
     let decision = answer.ok_or_else(missing)?.result?;
     if !decision.allowed {
@@ -170,7 +170,7 @@ async fn count(
         per_agent_max: noise.map(|(_, most)| most),
     };
     let asks: Vec<CountRequestV1> = groups.into_iter().map(ask).collect();
-    let asked = asks.iter().map(|ask| ask_leader(&stats.replicas, GroupId(ask.group), ask, COUNT_PATIENCE));
+    let asked = asks.iter().map(|ask| ask_leader(&stats.replicas, GroupId(ask.group), ask, COUNT_TIMEOUT));
     let mut sums = vec![0u64; count::cells(query.by, named).len()];
     for counts in join_all(asked).await {
         for (sum, count) in sums.iter_mut().zip(counts?) {

@@ -21,7 +21,7 @@ use crate::runtime::message::message;
 use crate::stats::Stats;
 
 /// Time limit for a node's answer.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 message! {
     /// Asks for a node's alarms.
@@ -47,7 +47,7 @@ pub async fn list(stats: Arc<Stats>, query: AlarmQuery) -> Result<AlarmList, Pro
         None => None,
         Some(name) => Some(view.tenant(name).ok_or_else(|| stats.rules.no_tenant(name))?.id),
     };
-    let said = stats.rpc.ask_all(&AlarmsRequestV1 {}, PATIENCE).await;
+    let said = stats.rpc.ask_all(&AlarmsRequestV1 {}, TIMEOUT).await;
     let names: BTreeMap<KeyedId, &str> =
         view.tenants().map(|tenant| (tenant.id, tenant.spec.tenant.as_str())).collect();
     let awaiting = said.iter().filter(|(_, alarms)| alarms.is_none()).map(|(node, _)| node.0).collect();
@@ -66,7 +66,7 @@ async fn name_agents(stats: &Arc<Stats>, alarms: &mut [AlarmView]) {
     let id = |text: &String| <[u8; 16]>::try_from(hex::decode(text).ok()?).ok().map(KeyedId);
     let ids: Vec<KeyedId> = alarms.iter().rev().flat_map(|alarm| &alarm.sample).filter_map(id).collect();
     let ids: BTreeSet<KeyedId> = ids.into_iter().take(ANSWER_MAX).collect();
-    let names = listing::names(&stats.agents, ids.into_iter().collect(), PATIENCE).await;
+    let names = listing::names(&stats.agents, ids.into_iter().collect(), TIMEOUT).await;
     for agent in alarms.iter_mut().flat_map(|alarm| &mut alarm.sample) {
         if let Some(name) = id(agent).and_then(|id| names.get(&id)) {
             agent.clone_from(name);

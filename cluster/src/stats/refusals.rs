@@ -13,7 +13,7 @@ use crate::stats::Stats;
 use crate::stats::messages::{RefusalV1, RefusalsRequestV1, RefusalsResponseV1};
 
 /// Time limit for a node.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 /// Default number of refused calls.
 const COUNT_DEFAULT: usize = 50;
 
@@ -27,7 +27,7 @@ impl RefusalsRequestV1 {
 /// Refused calls of all nodes that answer, the newest first.
 pub async fn list(stats: Arc<Stats>, query: RefusalQuery) -> Result<RefusalList, Problem> {
     let count = query.limit.unwrap_or(COUNT_DEFAULT).clamp(1, REFUSALS_PAGE_MAX);
-    let said = stats.rpc.ask_all(&RefusalsRequestV1 { tenant: query.tenant, count: count as u64 }, PATIENCE).await;
+    let said = stats.rpc.ask_all(&RefusalsRequestV1 { tenant: query.tenant, count: count as u64 }, TIMEOUT).await;
     let awaiting = said.iter().filter(|(_, answer)| answer.is_none()).map(|(node, _)| node.0).collect();
     let of_node = |(node, answer): (NodeId, Option<RefusalsResponseV1>)| {
         let refusals = answer.map(|answer| answer.refusals).unwrap_or_default();

@@ -18,7 +18,7 @@ use crate::runtime::message::message;
 use crate::stats::Stats;
 
 /// Time limit for a peer.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 message! {
     /// Asks a node for its counts.
@@ -52,7 +52,7 @@ pub async fn report(stats: Arc<Stats>, query: ScoreQuery) -> Result<ScoreReport,
     };
     let ask = ScoresRequestV1 { tenant: tenant.map(|tenant| tenant.id.0) };
     let (mut sums, mut nodes, mut awaiting) = (SCORERS.map(|_| Tally::default()), vec![], vec![]);
-    for (node, answer) in stats.rpc.ask_all(&ask, PATIENCE).await {
+    for (node, answer) in stats.rpc.ask_all(&ask, TIMEOUT).await {
         match answer {
             Some(counted) => {
                 sums.iter_mut().zip(&counted.tallies).for_each(|(sum, tally)| sum.add(tally));

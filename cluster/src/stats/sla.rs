@@ -20,7 +20,7 @@ use crate::stats::sla_counts::{SlaCountsV1, SlaRequestV1, judge};
 pub use crate::stats::sla_counts::judge::WindowTotals;
 
 /// Time limit for a peer.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 impl SlaRequestV1 {
     pub(crate) async fn handle(self, stats: Arc<Stats>, _: NodeId) -> Vec<SlaCountsV1> {
@@ -36,8 +36,8 @@ pub async fn list(stats: Arc<Stats>, query: SlaQuery) -> Result<SlaList, Problem
     let ask = SlaRequestV1 { tenant: query.tenant.clone(), after: query.cursor.unwrap_or_default() };
     let own = stats.options.node;
     let answers = match query.scope {
-        SlaScope::All => stats.rpc.ask_all(&ask, PATIENCE).await,
-        _ => vec![(own, stats.rpc.ask(own, &ask, PATIENCE).await)],
+        SlaScope::All => stats.rpc.ask_all(&ask, TIMEOUT).await,
+        _ => vec![(own, stats.rpc.ask(own, &ask, TIMEOUT).await)],
     };
     let (mut pages, mut nodes, mut awaiting) = (Vec::new(), Vec::new(), Vec::new());
     for (node, answer) in answers {

@@ -28,7 +28,7 @@ use crate::tenants::Tenants;
 /// Interval between two looks for ended tenants.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Time limit for a partition's leader.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of records looked at for one answer.
 const RECORDS_MAX: usize = 1_000;
 /// Maximum bytes of these records.
@@ -91,7 +91,7 @@ async fn complete(tenants: &Arc<Tenants>, ending: &Ending) -> Result<(), Problem
         loop {
             let (tenant, ended) = (ending.event.id, ending.revision.0);
             let ask = AgentsLeftRequestV1 { group: group.0, tenant, ended, from };
-            let (agents, reached, is_end) = ask_leader(&tenants.replicas, group, &ask, PATIENCE).await?;
+            let (agents, reached, is_end) = ask_leader(&tenants.replicas, group, &ask, TIMEOUT).await?;
             for part in agents.chunks(AGENTS_MAX) {
                 give_up(tenants, ending, part.to_vec(), false).await?;
             }
@@ -115,7 +115,7 @@ async fn give_up(tenants: &Arc<Tenants>, ending: &Ending, agents: Vec<KeyedId>, 
 impl AgentsLeftRequestV1 {
     /// Lists agents of an ended tenant whose keys still exist, if this node leads the group.
     pub(crate) async fn handle(self, tenants: Arc<Tenants>, _: NodeId) -> AgentsLeftResponseV1 {
-        let replica = match confirmed_lead(&tenants.replicas, GroupId(self.group), PATIENCE).await {
+        let replica = match confirmed_lead(&tenants.replicas, GroupId(self.group), TIMEOUT).await {
             Ok((replica, _)) => replica,
             Err(hint) => return AgentsLeftResponseV1::NotLeader(hint),
         };

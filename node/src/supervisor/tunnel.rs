@@ -30,7 +30,7 @@ const PARTS_MAX: usize = 64;
 /// Interval between two attempts to open a tunnel, and between two signs of life in an idle one.
 const PULSE: Duration = Duration::from_secs(1);
 /// Time limit for a call.
-const PATIENCE: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 
 type Number = [u8; 8];
 /// Takes the stream of a new tunnel. The flag is true if the other node has opened it.
@@ -115,8 +115,7 @@ async fn send(world: &World, (peer, number): (NodeId, Number), mut opens: bool, 
             None => 0,
         };
         let body = [&number[..], &[u8::from(std::mem::take(&mut opens))], &part[..length]].concat();
-        if !world.wire.call(peer, Lane::Control, KIND, body.into(), PATIENCE).await.is_ok_and(|answer| answer == TAKEN)
-        {
+        if !world.wire.call(peer, Lane::Control, KIND, body.into(), TIMEOUT).await.is_ok_and(|answer| answer == TAKEN) {
             return;
         }
     }

@@ -36,7 +36,7 @@ use nethical_protocol::action::{Action, ActionKind};
 use nethical_protocol::decision::ItemAnswer;
 
 /// Time limit of one request to the collector.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// Time for the last spans when the node stops.
 const LAST_WAIT: Duration = Duration::from_secs(1);
 
@@ -174,7 +174,7 @@ struct Sender {
 impl Sender {
     fn new() -> anyhow::Result<Self> {
         let tls = trusting(&of_machine(), None).map_err(anyhow::Error::msg)?;
-        let client = reqwest::Client::builder().tls_backend_preconfigured(tls).timeout(PATIENCE).build()?;
+        let client = reqwest::Client::builder().tls_backend_preconfigured(tls).timeout(TIMEOUT).build()?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         Ok(Self { client, runtime, fails: AtomicBool::new(false) })
     }

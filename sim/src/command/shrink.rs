@@ -14,9 +14,9 @@ use nethical_sim::runner;
 use super::fuzz::{now, replay};
 use super::run::write;
 
-/// Shrinks a plan for at most `patience`, then writes and prints the result. Fails if the plan does
+/// Shrinks a plan for at most `timeout`, then writes and prints the result. Fails if the plan does
 /// not fail.
-pub fn run(plan: &Plan, out: Option<PathBuf>, patience: Duration) -> anyhow::Result<ExitCode> {
+pub fn run(plan: &Plan, out: Option<PathBuf>, timeout: Duration) -> anyhow::Result<ExitCode> {
     let begun = now();
     let done = runner::execute(plan)?;
     let Some(first) = done.report.violations.first().cloned() else {
@@ -27,7 +27,7 @@ pub fn run(plan: &Plan, out: Option<PathBuf>, patience: Duration) -> anyhow::Res
     let shrunk = shrink(plan, |candidate| {
         bar.inc(1);
         bar.set_message(format!("{} faults", candidate.faults.len()));
-        is_within(begun, patience) && fails_as(candidate, first.check)
+        is_within(begun, timeout) && fails_as(candidate, first.check)
     });
     bar.finish_and_clear();
     let seconds = now().duration_since(begun).as_secs_f64();
@@ -41,8 +41,8 @@ pub fn run(plan: &Plan, out: Option<PathBuf>, patience: Duration) -> anyhow::Res
     Ok(ExitCode::SUCCESS)
 }
 
-fn is_within(begun: Instant, patience: Duration) -> bool {
-    now().duration_since(begun) < patience
+fn is_within(begun: Instant, timeout: Duration) -> bool {
+    now().duration_since(begun) < timeout
 }
 
 fn fails_as(plan: &Plan, check: &str) -> bool {

@@ -17,7 +17,7 @@ use crate::world::keyring::first_cosigning_seed;
 use crate::world::{CLUSTER, Fleet};
 
 /// Time limit for a rotation after everything has healed, in seconds.
-const PATIENCE_S: usize = 60;
+const TIMEOUT_S: usize = 60;
 
 /// Waits for running rotations if all nodes are up, then reads all disks.
 pub async fn gather(fleet: &Fleet) -> Keys {
@@ -26,7 +26,7 @@ pub async fn gather(fleet: &Fleet) -> Keys {
         return Keys::default();
     };
     let mut unfinished = Vec::new();
-    for _ in 0..PATIENCE_S {
+    for _ in 0..TIMEOUT_S {
         let keys = reader.service.execute(GetVerifierKeys {}).await.unwrap_or_default();
         unfinished = left(&keys);
         if unfinished.is_empty() {

@@ -20,7 +20,7 @@ use crate::check::{Copy, Segments};
 use crate::world::Fleet;
 
 /// Time limit for dropping bodies once the mover's next round has begun, in seconds.
-const MOVER_PATIENCE_S: u64 = 30;
+const MOVER_TIMEOUT_S: u64 = 30;
 
 /// Reads every closed segment on every node.
 pub async fn read(fleet: &Fleet) -> Segments {
@@ -79,7 +79,7 @@ async fn copy_of(
 pub async fn misplaced(fleet: &Fleet) -> Vec<String> {
     let mut left: Option<BTreeSet<String>> = None;
     // Short retention times move segments also in plans that leave the mover at its usual interval.
-    for _ in 0..warm_tier::pause_max().as_secs() + MOVER_PATIENCE_S {
+    for _ in 0..warm_tier::pause_max().as_secs() + MOVER_TIMEOUT_S {
         let (wrong, late) = look_everywhere(fleet).await;
         // Further bodies expire meanwhile.
         let still = left.map_or(late.clone(), |left| left.intersection(&late).cloned().collect());

@@ -19,7 +19,7 @@ use crate::trace::Field;
 /// The unit of reservations.
 pub const TOKENS: &str = "tokens";
 /// Time after which a client gives up.
-const PATIENCE: Duration = Duration::from_secs(15);
+const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Draws a reservation of tokens.
 pub fn reserve(dice: &mut ChaCha12Rng) -> Cost {
@@ -53,7 +53,7 @@ impl Stage {
     async fn tell(&self, decision: DecisionId, outcome: ActionOutcome, dice: &mut ChaCha12Rng) {
         let (begun, mut node) = (self.now(), self.any_node(dice));
         let number = self.history.said(decision, outcome.clone());
-        while self.now().saturating_sub(begun) < PATIENCE {
+        while self.now().saturating_sub(begun) < TIMEOUT {
             let down = Err(Problem::new(Code::OutcomeUnknown, "the node is down"));
             let answer = match self.fleet.node(node) {
                 Some(living) => {

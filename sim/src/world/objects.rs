@@ -26,7 +26,7 @@ use crate::trace::{Field, Trace};
 /// Minimum and maximum duration of a call, in milliseconds. Object stores are slower than disks.
 const LATENCY_MS: (u64, u64) = (8, 60);
 /// Time limit of a node's call, as in production.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The kinds of temporary faults of the store.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -224,7 +224,7 @@ impl Attached {
                 return Err(away());
             }
             let (luck, clock) = (store.luck(), store.inner.clock.clone());
-            let found = timeout(&clock, PATIENCE, async {
+            let found = timeout(&clock, TIMEOUT, async {
                 clock.sleep(luck.half).await;
                 let found = if store.is_away(node) { Err(away()) } else { look(&store.inner.state.lock().objects) };
                 clock.sleep(luck.half).await;
@@ -241,7 +241,7 @@ impl Attached {
                 return Err(away());
             }
             let (luck, clock) = (store.luck(), store.inner.clock.clone());
-            let done = timeout(&clock, PATIENCE, async {
+            let done = timeout(&clock, TIMEOUT, async {
                 let arrives = luck.arrives && !store.is_away(node);
                 let mut sent = OnItsWay { store: store.clone(), node, change: Some(change), arrives };
                 clock.sleep(luck.half).await;
@@ -353,7 +353,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_slow_store_takes_its_time_and_patience_ends() {
+    async fn a_slow_store_takes_its_time_and_timeout_ends() {
         let (store, objects) = store(3);
         let slow = |seconds| store.ail(1, Ailment::Slow(Duration::from_secs(seconds)));
         slow(5);
@@ -363,7 +363,7 @@ mod tests {
         slow(600);
         let begun = store.inner.clock.real();
         assert_eq!(objects.get("a", 0..1).await, Err(away()));
-        assert_eq!((store.inner.clock.real() - begun).as_secs(), PATIENCE.as_secs());
+        assert_eq!((store.inner.clock.real() - begun).as_secs(), TIMEOUT.as_secs());
     }
 
     #[tokio::test(start_paused = true)]

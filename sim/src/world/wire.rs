@@ -32,7 +32,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(3);
 /// Jitter of a healthy link, in percent of its latency.
 const JITTER_PERCENT: u64 = 15;
 /// Duration of a failed attempt to connect. An immediate error would let callers busy-loop.
-const DIAL_PATIENCE: Duration = Duration::from_millis(20);
+const DIAL_TIMEOUT: Duration = Duration::from_millis(20);
 
 /// All links between all nodes. Clones share them.
 #[derive(Clone)]
@@ -370,19 +370,19 @@ impl Wire for SimWire {
             return self.call_self(lane, kind, body, deadline);
         }
         let (posted, clock) = (self.network.post(self, to, lane, kind, body), self.network.inner.clock.clone());
-        let patience = deadline.min(SILENCE_MAX);
+        let timeout = deadline.min(SILENCE_MAX);
         async move {
             let answer = match posted {
                 Ok(answer) => answer,
                 Err(why) => {
-                    clock.sleep(DIAL_PATIENCE.min(deadline)).await;
+                    clock.sleep(DIAL_TIMEOUT.min(deadline)).await;
                     return Err(WireError::NotSent { to, why: why.to_owned() });
                 }
             };
             let begun = clock.now();
             match nethical_env::timeout(&clock, deadline, answer).await {
                 Some(Ok(answer)) => return Ok(answer),
-                Some(Err(_)) => clock.sleep(patience.saturating_sub(clock.now().saturating_sub(begun))).await,
+                Some(Err(_)) => clock.sleep(timeout.saturating_sub(clock.now().saturating_sub(begun))).await,
                 None => {}
             }
             Err(WireError::Lost { to, why: "no answer came in time".to_owned() })

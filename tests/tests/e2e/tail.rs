@@ -13,7 +13,7 @@ use nethical_client::{Client, Protocol};
 use nethical_tests::cluster::{Cluster, nethical};
 
 /// Time limit, far longer than any step takes. Only a tail that lost an entry reaches it.
-const PATIENCE: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_secs(180);
 
 /// A running `nethical audit tail -o json`.
 struct Tail {
@@ -50,14 +50,14 @@ impl Tail {
                 }
             }
         };
-        tokio::time::timeout(PATIENCE, read).await.unwrap_or_else(|_| panic!("no remark {words:?}"))
+        tokio::time::timeout(TIMEOUT, read).await.unwrap_or_else(|_| panic!("no remark {words:?}"))
     }
 
     /// Reads entries until all of these have appeared. Fails on duplicates and unexpected ones.
     async fn expect(&mut self, mut wanted: BTreeSet<String>) {
         let mut seen = BTreeSet::new();
         while !wanted.is_empty() {
-            let line = tokio::time::timeout(PATIENCE, self.entries.next_line()).await;
+            let line = tokio::time::timeout(TIMEOUT, self.entries.next_line()).await;
             let line = line.unwrap_or_else(|_| panic!("never came: {wanted:?}")).expect("text").expect("it goes on");
             let entry: Value = serde_json::from_str(&line).expect("JSON");
             let id = entry["decision_id"].as_str().expect("an id").to_owned();

@@ -36,7 +36,7 @@ pub const MOVES_FAILED_TOTAL: &str = "nethical_audit_warm_moves_failed_total";
 pub const DROPPED_TOTAL: &str = "nethical_audit_bodies_dropped_total";
 
 /// Maximum wait for the newest leaves to become durable. After it, the move is postponed.
-const BARRIER_PATIENCE: Duration = Duration::from_secs(30);
+const BARRIER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// State of moves. Bounded by the number of segments.
 #[derive(Debug, Default)]
@@ -179,7 +179,7 @@ impl AuditStore {
             return Ok(None);
         }
         // The entries that permit dropping bodies must be durable first.
-        let durable = nethical_env::timeout(pace.clock, BARRIER_PATIENCE, self.barrier(self.trail.end())).await;
+        let durable = nethical_env::timeout(pace.clock, BARRIER_TIMEOUT, self.barrier(self.trail.end())).await;
         durable.ok_or("the newest leaves are not in segments yet")?.map_err(told)?;
         self.moves.lock().under_way = Some(first);
         let moved = self.rewrite(&target, Rewrite { rule, away: None, pace, others: None }).await;

@@ -168,7 +168,7 @@ impl Behaviour {
 // Detection of agents that are stuck: the same call again and again, or a few calls in turn.
 //
 // Keeps fingerprints of the last different calls. A call that is none of them is progress, and a
-// pause is patience: both end the run. An agent that polls every ten seconds or less often is
+// pause is mere waiting: both end the run. An agent that polls every ten seconds or less often is
 // therefore never a finding.
 
 /// Calls that an agent may go round in.

@@ -18,7 +18,7 @@ use super::transport::Transport;
 /// Maximum number of retries after a failed request. Callers try again later anyway.
 const RETRIES_MAX: usize = 2;
 /// No retry begins after a call has taken this long.
-const RETRY_PATIENCE: Duration = Duration::from_secs(20);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(20);
 /// Pause before the first retry, and maximum pause before later ones.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(2));
 
@@ -103,5 +103,5 @@ fn settings<'e, K: FromStr>(
 
 fn retries() -> RetryConfig {
     let backoff = BackoffConfig { init_backoff: BACKOFF.0, max_backoff: BACKOFF.1, base: 2.0 };
-    RetryConfig { backoff, max_retries: RETRIES_MAX, retry_timeout: RETRY_PATIENCE }
+    RetryConfig { backoff, max_retries: RETRIES_MAX, retry_timeout: RETRY_TIMEOUT }
 }

@@ -23,7 +23,7 @@ use object_store::client::{
 use rustls::{ClientConfig, RootCertStore};
 
 /// Maximum time for making a connection, without TLS.
-const CONNECT_PATIENCE: Duration = Duration::from_secs(3);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Idle connections are closed after this time. A store might otherwise close one during a request.
 const IDLE_MAX: Duration = Duration::from_secs(20);
 /// Maximum number of idle connections per store.
@@ -59,7 +59,7 @@ impl HttpConnector for Transport {
         let mut tcp = Tcp::new();
         tcp.enforce_http(false);
         tcp.set_nodelay(true);
-        tcp.set_connect_timeout(Some(CONNECT_PATIENCE));
+        tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
         let plain = options.get_config_value(&ClientConfigKey::AllowHttp).is_some_and(|said| said == "true");
         let tls = HttpsConnectorBuilder::new().with_tls_config(self.tls.clone());
         let tls = if plain { tls.https_or_http() } else { tls.https_only() };

@@ -19,7 +19,7 @@ use super::transport::{CLOSE_TWIN, KEEP_ALIVE};
 use super::{QuicError, addresses, tls};
 
 /// Time limit for the resolver, and for a handshake.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 /// Interval between two looks at a connection that may be dead.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
@@ -55,10 +55,10 @@ pub async fn find_twin(
     (chain, key, ca): (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>, Vec<CertificateDer<'static>>),
 ) -> Result<Option<SocketAddr>, QuicError> {
     let (_, client) = tls::configs(clock, Arc::new(rustls::crypto::ring::default_provider()), chain, key, ca)?;
-    let found = join_all(names.iter().map(|name| timeout(&**clock, PATIENCE, addresses::ask_system(name)))).await;
+    let found = join_all(names.iter().map(|name| timeout(&**clock, TIMEOUT, addresses::ask_system(name)))).await;
     // Nobody runs at a free address of this machine, so a usual start does not wait.
     let others = found.into_iter().flatten().flatten().flatten().filter(|address| UdpSocket::bind(address).is_err());
-    let met = join_all(others.map(|address| timeout(&**clock, PATIENCE, meet(client.clone(), node, address)))).await;
+    let met = join_all(others.map(|address| timeout(&**clock, TIMEOUT, meet(client.clone(), node, address)))).await;
     Ok(met.into_iter().flatten().flatten().next())
 }
 

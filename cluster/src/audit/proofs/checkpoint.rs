@@ -22,13 +22,13 @@ use crate::audit::signing;
 const RENEW: Duration = Duration::from_secs(1);
 
 /// Time limit for another replica to vouch. Later signatures are not in the note.
-const VOUCH_PATIENCE: Duration = Duration::from_millis(1_500);
+const VOUCH_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// Part of that time in which a replica may wait for its own disk.
-const SYNC_PATIENCE: Duration = Duration::from_millis(1_000);
+const SYNC_TIMEOUT: Duration = Duration::from_millis(1_000);
 
 /// Maximum wait for another caller that is already creating the note.
-const TURN_PATIENCE: Duration = Duration::from_secs(3);
+const TURN_TIMEOUT: Duration = Duration::from_secs(3);
 
 const NANOS: u64 = 1_000_000_000;
 
@@ -57,7 +57,7 @@ pub async fn shown(proofs: &Arc<Proofs>, store: &Arc<AuditStore>, size: u64) -> 
 /// `not-ready` if the node may not sign. `overloaded` if its disk is too slow.
 pub async fn announced(proofs: &Arc<Proofs>, store: &Arc<AuditStore>, size: u64) -> Result<Announced, Problem> {
     let late = || Problem::new(Code::Overloaded, "the audit sealer is behind").retry_after_ms(1_000);
-    let turn = timeout(&*proofs.world.clock, TURN_PATIENCE, store.announced.lock()).await;
+    let turn = timeout(&*proofs.world.clock, TURN_TIMEOUT, store.announced.lock()).await;
     let mut last = turn.ok_or_else(late)?;
     let now = proofs.world.clock.now();
     let applied = store.trail.end();
@@ -70,7 +70,7 @@ pub async fn announced(proofs: &Arc<Proofs>, store: &Arc<AuditStore>, size: u64)
     }
     // A slow disk makes the note cover less, but does not delay it. An empty tree must not be
     // published, and every log has at least one leaf.
-    let synced = timeout(&*proofs.world.clock, SYNC_PATIENCE, store.barrier(applied)).await;
+    let synced = timeout(&*proofs.world.clock, SYNC_TIMEOUT, store.barrier(applied)).await;
     synced.transpose().map_err(broken)?;
     if store.sealed().borrow().durable < size.max(1) {
         return Err(late());
@@ -94,7 +94,7 @@ async fn announce(proofs: &Arc<Proofs>, store: &Arc<AuditStore>, at: Duration) -
     let own = proofs.options.node;
     let others: Vec<_> = proofs.topology.placed(log.group).into_iter().filter(|node| *node != own).collect();
     let ask = VouchRequestV1 { group: log.group.0, era: log.era, size, root };
-    let asked = others.iter().map(|node| proofs.rpc.call(*node, &ask, VOUCH_PATIENCE));
+    let asked = others.iter().map(|node| proofs.rpc.call(*node, &ask, VOUCH_TIMEOUT));
     let answers = join_all(asked).await.into_iter().flatten().flatten();
     let line = |answer| match answer {
         VouchResponseV1::Vouched(line) => Some(line),
@@ -129,7 +129,7 @@ async fn vouch_for(proofs: &Proofs, ask: &VouchRequestV1) -> Result<String, Stri
         store.trail.reach(ask.size).await;
         store.barrier(ask.size).await
     };
-    let held = timeout(&*proofs.world.clock, SYNC_PATIENCE, held).await;
+    let held = timeout(&*proofs.world.clock, SYNC_TIMEOUT, held).await;
     held.ok_or("not durable here yet")?.map_err(|error| error.to_string())?;
     let root = store.root_at(ask.size).await.map_err(|error| error.to_string())?;
     let is_ours = root == Some(ask.root);

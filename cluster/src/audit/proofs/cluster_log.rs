@@ -38,7 +38,7 @@ const GROWN_LEAVES: u64 = 4_096;
 /// Number of logs asked at once.
 const ASKED_AT_ONCE: usize = 8;
 /// Time limit for a quorum to confirm the leader, and for the group to apply a proposal.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Collects checkpoints while this node leads the control group. Runs until the node stops.
 pub async fn gather(proofs: Arc<Proofs>) {
@@ -82,7 +82,7 @@ fn has_grown(proofs: &Proofs, control: &Plain<ControlMachine>) -> bool {
 async fn round(proofs: &Arc<Proofs>, control: &Plain<ControlMachine>) -> Result<(), Problem> {
     let late = || Problem::new(Code::NoQuorum, "the control group did not answer in time");
     let clock = &*proofs.world.clock;
-    timeout(clock, PATIENCE, control.group.confirm()).await.and_then(Result::ok).ok_or_else(late)?;
+    timeout(clock, TIMEOUT, control.group.confirm()).await.and_then(Result::ok).ok_or_else(late)?;
     let asked: Vec<GroupId> =
         partitions(proofs).into_iter().filter(|group| may_say_more(proofs, control, *group)).collect();
     let asks = futures::stream::iter(asked.into_iter().map(|group| fetch(proofs.clone(), group)));
@@ -101,7 +101,7 @@ async fn round(proofs: &Arc<Proofs>, control: &Plain<ControlMachine>) -> Result<
         return Ok(());
     }
     let reply = control.group.propose(ControlEntryV1::Checkpoints(news).to_bytes()).await.map_err(|_| late())?;
-    timeout(clock, PATIENCE, reply).await.and_then(Result::ok).ok_or_else(late)?;
+    timeout(clock, TIMEOUT, reply).await.and_then(Result::ok).ok_or_else(late)?;
     sometimes!(true, "checkpoints were added to the cluster log");
     Ok(())
 }

@@ -16,7 +16,7 @@ use crate::rules::ControlMachine;
 use crate::rules::cluster_log::Newest;
 
 /// Time limit for a node's answer.
-const COVER_PATIENCE: Duration = Duration::from_secs(2);
+const COVER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Entry of the cluster log that covers a leaf of a partition's log.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -47,7 +47,7 @@ pub(crate) fn newest(control: &Plain<ControlMachine>, log: LogId) -> Option<Newe
 /// cannot answer.
 pub async fn cover(proofs: &Arc<Proofs>, id: DecisionId) -> Option<Cover> {
     let ask = CoverRequestV1 { group: id.log.group.0, era: id.log.era, leaf_index: id.leaf_index };
-    match proofs.rpc.ask(control_leader(&proofs.replicas)?, &ask, COVER_PATIENCE).await? {
+    match proofs.rpc.ask(control_leader(&proofs.replicas)?, &ask, COVER_TIMEOUT).await? {
         CoverResponseV1::Covered { note, leaf, proof } => Some(Cover { note, leaf, proof }),
         CoverResponseV1::Not => None,
     }

@@ -31,13 +31,13 @@ use crate::decide::replica::PartitionReplica;
 use crate::replicas::leaders::control_leader;
 
 /// Maximum wait of a proof or checkpoint for the sealer.
-const SEAL_PATIENCE: Duration = Duration::from_secs(5);
+const SEAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Time limit for another node to return a resource.
-const ASK_PATIENCE: Duration = Duration::from_secs(5);
+const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time limit for the control group's leader to return a checkpoint with witness signatures. After
 /// it, one without is shown.
-const LEADER_PATIENCE: Duration = Duration::from_secs(2);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Published resource of a group's log, from this node or another replica.
 ///
@@ -80,7 +80,7 @@ async fn witnessed(proofs: &Proofs, ask: &PublishedRequestV1) -> Option<Bytes> {
     if proofs.options.witnesses.is_empty() {
         return None;
     }
-    match proofs.rpc.call(leader, ask, LEADER_PATIENCE).await {
+    match proofs.rpc.call(leader, ask, LEADER_TIMEOUT).await {
         Ok(Some(PublishedResponseV1::Found(bytes))) => Some(Bytes::from(bytes)),
         _ => None,
     }
@@ -126,7 +126,7 @@ async fn anywhere(
         if is_had(&last) {
             break;
         }
-        match proofs.rpc.call(node, &ask, ASK_PATIENCE).await {
+        match proofs.rpc.call(node, &ask, ASK_TIMEOUT).await {
             Ok(Some(found)) if is_had(&found) => return Ok(found),
             Err(error) if last == PublishedResponseV1::Absent => {
                 last =
@@ -228,7 +228,7 @@ async fn fitting(proofs: &Proofs, store: &AuditStore, note: &str) -> Result<Opti
 /// may have stopped.
 async fn sealed(proofs: &Proofs, replica: &PartitionReplica, leaves: u64) -> Result<(), Problem> {
     let late = || Problem::new(Code::Overloaded, "the audit sealer is behind").retry_after_ms(1_000);
-    let barrier = timeout(&*proofs.world.clock, SEAL_PATIENCE, replica.store.barrier(leaves)).await;
+    let barrier = timeout(&*proofs.world.clock, SEAL_TIMEOUT, replica.store.barrier(leaves)).await;
     barrier.ok_or_else(late)?.map_err(internal)
 }
 

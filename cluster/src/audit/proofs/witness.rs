@@ -34,9 +34,9 @@ pub const CONFLICTS_TOTAL: &str = "nethical_witness_conflicts_total";
 /// Interval between checks for a new checkpoint.
 const LOOK: Duration = Duration::from_secs(1);
 /// Time limit for a witness, which syncs its disk before it answers.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// Time limit for a quorum to confirm the leader.
-const CONFIRM_PATIENCE: Duration = Duration::from_secs(2);
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum pause after failures, and the pause after a conflict.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
@@ -100,7 +100,7 @@ async fn submit(proofs: &Arc<Proofs>, control: &Plain<ControlMachine>, witness: 
         return Outcome::Current;
     }
     // A replaced leader may be behind the checkpoints that its successor has sent.
-    if !matches!(timeout(&**clock, CONFIRM_PATIENCE, control.group.confirm()).await, Some(Ok(()))) {
+    if !matches!(timeout(&**clock, CONFIRM_TIMEOUT, control.group.confirm()).await, Some(Ok(()))) {
         return Outcome::Failed("no quorum confirms this leader".to_owned());
     }
     let note = match checkpoint::announced(proofs, &store, 1).await {
@@ -127,7 +127,7 @@ async fn submit(proofs: &Arc<Proofs>, control: &Plain<ControlMachine>, witness: 
     let submission = Submission { old: *old, proof, checkpoint: shown(proofs, &store, &note) };
     let url = format!("{}/{ADD_CHECKPOINT}", witness.url);
     let body = Bytes::from(submission.encode());
-    let posted = match proofs.world.outside.post(&url, body, PATIENCE).await {
+    let posted = match proofs.world.outside.post(&url, body, TIMEOUT).await {
         Ok(posted) => posted,
         Err(why) => return Outcome::Failed(why),
     };

@@ -29,9 +29,9 @@ const ASKED_MAX: usize = 256;
 /// Maximum bytes of decrypted bodies in one answer.
 const ANSWER_BYTES_MAX: usize = 1024 * 1024;
 /// Time limit for a quorum to confirm the leader.
-const CONFIRM_PATIENCE: Duration = Duration::from_secs(2);
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time limit for one request.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// Number of attempts to find the leader before the reader gets an error.
 const LEADERS_ASKED_MAX: usize = 4;
 /// Pause between two attempts.
@@ -113,7 +113,7 @@ async fn ask(reader: &Arc<AuditReader>, ask: OpenBodiesRequestV1) -> Result<Vec<
     for attempt in 0..LEADERS_ASKED_MAX {
         let node = next.take().or_else(|| placed.get(attempt % placed.len().max(1)).copied());
         let Some(node) = node else { break };
-        match reader.rpc.ask(node, &ask, PATIENCE).await {
+        match reader.rpc.ask(node, &ask, TIMEOUT).await {
             Some(OpenBodiesResponseV1::Bodies(bodies)) => return Ok(bodies),
             Some(OpenBodiesResponseV1::NotLeader(Some(hint))) if NodeId(hint) != node => next = Some(NodeId(hint)),
             Some(OpenBodiesResponseV1::NotLeader(_)) | None => reader.world.clock.sleep(ASK_AGAIN).await,
@@ -124,7 +124,7 @@ async fn ask(reader: &Arc<AuditReader>, ask: OpenBodiesRequestV1) -> Result<Vec<
 
 impl OpenBodiesRequestV1 {
     pub(crate) async fn handle(self, reader: Arc<AuditReader>, _: NodeId) -> OpenBodiesResponseV1 {
-        let (replica, lead) = match confirmed_lead(&reader.replicas, GroupId(self.group), CONFIRM_PATIENCE).await {
+        let (replica, lead) = match confirmed_lead(&reader.replicas, GroupId(self.group), CONFIRM_TIMEOUT).await {
             Ok(found) => found,
             Err(hint) => return OpenBodiesResponseV1::NotLeader(hint),
         };
@@ -135,7 +135,7 @@ impl OpenBodiesRequestV1 {
                     if !has_passed && is_due(&reader, &replica, &leaf, &stored) {
                         has_passed = true;
                         // If this fails, log time stays unchanged.
-                        let _ = replica.propose(&lead, HeaderV1::Tick, Vec::new(), CONFIRM_PATIENCE).await;
+                        let _ = replica.propose(&lead, HeaderV1::Tick, Vec::new(), CONFIRM_TIMEOUT).await;
                     }
                     opened(&reader, &replica, &leaf, &stored).await
                 }

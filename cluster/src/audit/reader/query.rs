@@ -41,9 +41,9 @@ const PAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Number of groups asked at the same time.
 const GROUPS_AT_ONCE: usize = 64;
 /// Time limit for a replica's part of a page.
-const SEARCH_PATIENCE: Duration = Duration::from_secs(5);
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum time for using text indexes. After it, the replica returns its current position.
-const LOOK_PATIENCE: Duration = Duration::from_millis(1_500);
+const LOOK_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// Overlap for queries that start now. If a group does not answer at the start, its later entries
 /// include this much of the past. Clocks differ by less, so no new entry is missed.
 const NOW_SLACK: Duration = Duration::from_secs(60);
@@ -264,7 +264,7 @@ async fn anywhere(reader: &Arc<AuditReader>, ask: SearchRequestV1) -> Option<Sea
 }
 
 async fn there(reader: &AuditReader, node: NodeId, ask: &SearchRequestV1) -> Option<SearchResult> {
-    let answer = reader.rpc.call(node, ask, SEARCH_PATIENCE).await.ok()??;
+    let answer = reader.rpc.call(node, ask, SEARCH_TIMEOUT).await.ok()??;
     let SearchResponseV1::Found { hits, reached, reached_ns, is_end } = answer else { return None };
     let hit = |HitV1 { leaf_index, at_ns, leaf, body }| Hit { leaf_index, at_ns, leaf, body };
     let found = SearchResult { hits: hits.into_iter().map(hit).collect(), reached, reached_ns, is_end };
@@ -281,10 +281,10 @@ async fn here(reader: &AuditReader, ask: &SearchRequestV1) -> Option<SearchResul
     let text = ask.words.as_deref().and_then(|words| TextQuery::parse(words).ok());
     let look = text.as_ref().zip(search.filter.tenant);
     let clock = &*reader.world.clock;
-    let until = (clock, clock.now() + LOOK_PATIENCE);
+    let until = (clock, clock.now() + LOOK_TIMEOUT);
     let look = look.map(|(query, tenant)| Look { texts: &reader.texts, tenant, query, until });
     let found = replica.store.search_with(&reader.index_cache, &search, look);
-    match timeout(&*reader.world.clock, SEARCH_PATIENCE, found).await? {
+    match timeout(&*reader.world.clock, SEARCH_TIMEOUT, found).await? {
         Ok(found) => Some(found),
         Err(error) => {
             tracing::warn!(group = ask.group, %error, "this replica cannot answer a question about its log");

@@ -62,7 +62,7 @@ const SWEEP_LOOKS: u32 = 6 * 60;
 /// Maximum bytes read from segments per second.
 const BYTES_PER_S: u64 = 8 * 1024 * 1024;
 /// Time limit for the group to record a file.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// Number of records read at once.
 const READ_LEAVES: u64 = 256;
 
@@ -286,7 +286,7 @@ impl Tier<'_> {
         }
         let key = self.wrap(&key)?;
         let put = ColdPutV1 { first, leaves, object, bytes: length, bodies, key, control_rev, replaces };
-        let noted = self.replica.propose(lead, HeaderV1::PutCold(Box::new(put)), Vec::new(), PATIENCE).await;
+        let noted = self.replica.propose(lead, HeaderV1::PutCold(Box::new(put)), Vec::new(), TIMEOUT).await;
         let (applied, at) = noted.map_err(|problem| problem.detail)?;
         if !matches!(applied.results.get(at).map(|result| &result.outcome), Some(OutcomeV1::KeysChanged)) {
             // No log names this object. If removing it fails, the garbage collection removes it

@@ -37,7 +37,7 @@ const BYTES_PER_S: u64 = 8 * 1024 * 1024;
 /// Maximum bytes read per second in a pass requested by an administrator.
 const ASKED_BYTES_PER_S: u64 = 64 * 1024 * 1024;
 /// Time limit for another node's answer.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of damaged segments in one answer.
 const DAMAGE_MAX: usize = 1_000;
 /// Maximum bytes of records in one answer. A single record may be larger.
@@ -163,7 +163,7 @@ fn of_object(flaw: Flaw) -> DamageV1 {
 
 /// State of all nodes' segments. With `begin`, starts a new pass on every node.
 pub async fn list(storage: Arc<AuditStorage>, begin: bool) -> FsckList {
-    let mut said = storage.rpc.ask_all(&FsckRequestV1 { begin }, PATIENCE).await;
+    let mut said = storage.rpc.ask_all(&FsckRequestV1 { begin }, TIMEOUT).await;
     said.sort_by_key(|(node, _)| *node);
     let awaiting: Vec<u64> = said.iter().filter(|(_, said)| said.is_none()).map(|(node, _)| node.0).collect();
     let nodes: Vec<FsckNode> = said.into_iter().filter_map(|(node, said)| Some(shown(node, said?))).collect();

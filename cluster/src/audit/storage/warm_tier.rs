@@ -38,7 +38,7 @@ const REST_LOOKS: u32 = 10;
 /// Maximum bytes read and written per second.
 const BYTES_PER_S: u64 = 8 * 1024 * 1024;
 /// Time limit for another node's answer.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of failed moves in one answer.
 const FAILED_MAX: usize = 100;
 
@@ -193,7 +193,7 @@ fn told(sums: &TierSums) -> TierV1 {
 
 /// State of all nodes' tiers.
 pub async fn list(storage: Arc<AuditStorage>) -> TierList {
-    let mut said = storage.rpc.ask_all(&TiersRequestV1 {}, PATIENCE).await;
+    let mut said = storage.rpc.ask_all(&TiersRequestV1 {}, TIMEOUT).await;
     said.sort_by_key(|(node, _)| *node);
     let mut list = TierList::default();
     for (node, said) in said {

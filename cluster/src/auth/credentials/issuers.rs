@@ -13,12 +13,12 @@ use crate::auth::credentials::identify;
 use crate::auth::tokens::jwt;
 
 /// Maximum wait of a caller for its issuer's keys.
-const KEYS_PATIENCE: Duration = Duration::from_secs(3);
+const KEYS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The caller that a credential proves. Waits a moment if its issuer is being asked for keys.
 pub async fn identify_soon(auth: &Auth, proof: &Proof) -> Result<Caller, Problem> {
     let clock = &auth.world.clock;
-    let until = clock.now() + KEYS_PATIENCE;
+    let until = clock.now() + KEYS_TIMEOUT;
     loop {
         let mut answered = auth.tokens.answered();
         let found = identify(auth, proof);

@@ -37,7 +37,7 @@ use folder::Folder;
 /// Maximum number of connections at once.
 const CONNECTIONS_MAX: usize = 64;
 /// Time limit for a client's headers, and for its body.
-const READ_PATIENCE: Duration = Duration::from_secs(10);
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// See `nethical audit witness --help`.
 #[derive(Debug, Args)]
@@ -104,7 +104,7 @@ async fn connection(stream: TcpStream, desk: Desk, failed: mpsc::Sender<String>,
         async move { Ok::<_, Infallible>(answer(request, desk, failed).await) }
     });
     let mut builder = hyper::server::conn::http1::Builder::new();
-    builder.timer(TokioTimer::new()).header_read_timeout(READ_PATIENCE);
+    builder.timer(TokioTimer::new()).header_read_timeout(READ_TIMEOUT);
     // A client that disconnects early already has its answer, or does not want it.
     let _ = builder.serve_connection(TokioIo::new(stream), service).await;
 }
@@ -117,7 +117,7 @@ async fn answer(request: Request<Incoming>, desk: Desk, failed: mpsc::Sender<Str
         return reply(StatusCode::METHOD_NOT_ALLOWED, "text/plain", "checkpoints are posted\n".to_owned());
     }
     let body = Limited::new(request.into_body(), SUBMISSION_BYTES_MAX).collect();
-    let Ok(Ok(body)) = tokio::time::timeout(READ_PATIENCE, body).await else {
+    let Ok(Ok(body)) = tokio::time::timeout(READ_TIMEOUT, body).await else {
         return reply(StatusCode::BAD_REQUEST, "text/plain", "the body is too long, or too slow\n".to_owned());
     };
     let (body, at_s) = (body.to_bytes(), now_s());

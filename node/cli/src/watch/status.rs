@@ -19,7 +19,7 @@ mod verdict;
 use verdict::Verdict;
 
 /// Time limit of a listener. Nodes ask each other for at most a second.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// See `nethical status --help`.
 #[derive(Debug, Args)]
@@ -75,7 +75,7 @@ async fn ask(endpoint: &EndpointArgs) -> anyhow::Result<ClusterStatus> {
 }
 
 async fn look(server: &Admin) -> Result<(u16, String), String> {
-    server.prepare(&GetStatus {}).within(PATIENCE).answer().await
+    server.prepare(&GetStatus {}).within(TIMEOUT).answer().await
 }
 
 /// Asks the nodes that the first one cannot reach, if groups seem to stand still. The first node

@@ -26,7 +26,7 @@ use crate::server::submit::Answer;
 /// Time for which a rate is saved up. Timers are not finer.
 const SLACK: Duration = Duration::from_millis(2);
 /// Shortest wait before a refusal. Quick refusals would let a flood go on at full speed.
-const PATIENCE_MIN: Duration = Duration::from_millis(500);
+const TIMEOUT_MIN: Duration = Duration::from_millis(500);
 /// Number of small actions that a question about records counts as.
 const READ_WEIGHT: u64 = 8;
 /// Number of holders above which idle ones are forgotten.
@@ -106,7 +106,7 @@ impl Rates {
         let begun = self.clock.now();
         let late = move |actions| {
             let answers = failed(actions, mode, &self.overloaded(holder));
-            self.clock.sleep(PATIENCE_MIN.saturating_sub(deadline / 2)).map(|()| answers).boxed()
+            self.clock.sleep(TIMEOUT_MIN.saturating_sub(deadline / 2)).map(|()| answers).boxed()
         };
         // A task that yields before it has its place could be overtaken.
         let first = unconstrained(async {

@@ -209,12 +209,12 @@ fn no_decision_waits_for_a_collector_that_does_not_work() {
         let traces = Traces::to(&url, 7).expect("a way");
         let _subscribed = subscribe(&traces);
         let began = Instant::now();
-        // More than the exporter keeps. One that waited for the collector would wait for PATIENCE.
+        // More than the exporter keeps. One that waited for the collector would wait for TIMEOUT.
         for _ in 0..2_000 {
             decide(None, &[action("a"), action("b")]);
         }
         let took = began.elapsed();
-        assert!(took < PATIENCE, "a collector that {name} delayed decisions by {took:?}");
+        assert!(took < TIMEOUT, "a collector that {name} delayed decisions by {took:?}");
         // Only the end of a node waits for the last spans.
         std::mem::forget(traces);
     }

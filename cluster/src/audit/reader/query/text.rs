@@ -27,7 +27,7 @@ use crate::rules::view::ControlView;
 /// Number of bodies decrypted at once.
 const OPENED_AT_ONCE: usize = 256;
 /// Time limit for a page. After it, the page returns its current position.
-const PATIENCE: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum number of rounds of asking replicas for one page.
 const ROUNDS_MAX: usize = 16;
 
@@ -62,7 +62,7 @@ pub(super) async fn page(
     let Page { groups, ask, mut cursor, limit, bytes_max, with_cursors } = page;
     let (mut found, mut cursors, mut whole, mut opened) = (Vec::new(), Vec::new(), EntryPage::default(), 0);
     let clock = reader.world.clock.clone();
-    let until = clock.now() + PATIENCE;
+    let until = clock.now() + TIMEOUT;
     for _ in 0..ROUNDS_MAX {
         let wanted = (TEXT_BODIES_MAX - opened).min(SEARCH_PAGE_MAX);
         let asks = groups.iter().map(|group| SearchRequestV1 {

@@ -34,11 +34,11 @@ pub const KEYS_GIVEN_TOTAL: &str = "nethical_audit_cold_keys_given_total";
 /// Maximum number of files of one group in an answer.
 const FILES_MAX: u32 = 1_000;
 /// Time limit for a group's leader to list its files.
-const LIST_PATIENCE: Duration = Duration::from_secs(3);
+const LIST_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time limit for checking a file's leaves before its key is given out.
-const KEY_PATIENCE: Duration = Duration::from_secs(30);
+const KEY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time limit for a quorum to confirm the leader.
-const CONFIRM_PATIENCE: Duration = Duration::from_secs(2);
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Files of all groups, or of one.
 ///
@@ -54,7 +54,7 @@ pub async fn list(storage: Arc<AuditStorage>, query: ColdQuery) -> Result<ColdLi
     let asked = groups.iter().map(|group| {
         let (storage, ask) =
             (&storage, ColdFilesRequestV1 { group: group.0, from: query.from, limit, with_key: false });
-        async move { (group.0, ask_leader(&storage.replicas, *group, &ask, LIST_PATIENCE).await) }
+        async move { (group.0, ask_leader(&storage.replicas, *group, &ask, LIST_TIMEOUT).await) }
     });
     let mut list = ColdList::default();
     for (group, found) in join_all(asked).await {
@@ -78,7 +78,7 @@ pub async fn key(storage: Arc<AuditStorage>, group: GroupId, first: u64) -> Resu
         return Err(Problem::new(Code::NotFound, format!("there is no partition group {group}")));
     }
     let ask = ColdFilesRequestV1 { group: group.0, from: first, limit: 1, with_key: true };
-    let (files, _) = ask_leader(&storage.replicas, group, &ask, KEY_PATIENCE).await?;
+    let (files, _) = ask_leader(&storage.replicas, group, &ask, KEY_TIMEOUT).await?;
     let none = || {
         let detail = format!("no file of the cold tier begins with entry {first} of group {group}");
         Problem::new(Code::NotFound, detail)
@@ -95,7 +95,7 @@ fn view(group: u32, file: ColdFileV1) -> (ColdFileView, Vec<u8>) {
 
 impl ColdFilesRequestV1 {
     pub(crate) async fn handle(self, storage: Arc<AuditStorage>, _: NodeId) -> ColdFilesResponseV1 {
-        let replica = match confirmed_lead(&storage.replicas, GroupId(self.group), CONFIRM_PATIENCE).await {
+        let replica = match confirmed_lead(&storage.replicas, GroupId(self.group), CONFIRM_TIMEOUT).await {
             Ok((replica, _)) => replica,
             Err(hint) => return ColdFilesResponseV1::NotLeader(hint),
         };

@@ -13,7 +13,7 @@ use nethical_protocol::sometimes;
 
 use crate::audit::reader::cold_body::folder;
 use crate::audit::storage::AuditStorage;
-use crate::audit::storage::cold_tier::{PATIENCE, Tier, Try};
+use crate::audit::storage::cold_tier::{TIMEOUT, Tier, Try};
 use crate::decide::actor::term::LeaderState;
 use crate::decide::replica::PartitionReplica;
 
@@ -25,7 +25,7 @@ impl Tier<'_> {
     pub(super) async fn collect_garbage(&self, lead: &LeaderState) {
         let dir = folder(&self.storage.options.cluster, self.replica.store.log());
         let Ok(listed) = self.objects.list(&dir).await else { return };
-        if self.replica.propose(lead, HeaderV1::Tick, Vec::new(), PATIENCE).await.is_err() {
+        if self.replica.propose(lead, HeaderV1::Tick, Vec::new(), TIMEOUT).await.is_err() {
             return;
         }
         let mut named: BTreeMap<String, ColdFile> = {

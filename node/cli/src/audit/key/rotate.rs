@@ -14,7 +14,7 @@ use crate::output::{Exit, Format, stop};
 use crate::when;
 
 /// Time limit for the answer: a node stores its new key before it asks the control group.
-const ASK_PATIENCE: Duration = Duration::from_secs(12);
+const ASK_TIMEOUT: Duration = Duration::from_secs(12);
 /// Interval between two looks at the keys.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
@@ -58,7 +58,7 @@ pub async fn run(args: RotateArgs, format: Format) -> anyhow::Result<()> {
     let body = RotateSpec { reason: args.reason, overlap_s, node: args.node };
     let client = args.endpoint.connect()?;
     let asked = client.prepare(&RotateKeys { body });
-    let mut keys: VerifierKeys = asked.within(ASK_PATIENCE).json().await?;
+    let mut keys: VerifierKeys = asked.within(ASK_TIMEOUT).json().await?;
     let bar = ProgressBar::new_spinner().with_style(ProgressStyle::with_template("{spinner} {msg}")?);
     let until = Instant::now() + Duration::from_secs(args.wait);
     while let Some(open) = open(&keys, args.now).filter(|_| Instant::now() < until) {

@@ -19,7 +19,7 @@ use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 
 /// Time for a person to log in.
-const PATIENCE: Duration = Duration::from_secs(300);
+const TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Page shown after the login.
 const DONE: &str = "<!doctype html><title>Nethical</title><p>Done. You can close this page and return to the terminal.";
@@ -74,8 +74,8 @@ impl Answers {
                 }
             }
         };
-        let late = |_| anyhow::anyhow!("nobody has logged in for {} minutes", PATIENCE.as_secs() / 60);
-        let code = tokio::time::timeout(PATIENCE, answered).await.map_err(late)?;
+        let late = |_| anyhow::anyhow!("nobody has logged in for {} minutes", TIMEOUT.as_secs() / 60);
+        let code = tokio::time::timeout(TIMEOUT, answered).await.map_err(late)?;
         // The browser gets its page before the command ends.
         tokio::time::sleep(Duration::from_millis(200)).await;
         code

@@ -31,7 +31,7 @@ use crate::output::remark;
 /// Maximum number of connections at once.
 const CONNECTIONS_MAX: usize = 256;
 /// Time limit for a client's headers, and for connecting to the server.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// Headers that concern one connection, or that the guard's changes make wrong.
 const OWN_HEADERS: [&str; 6] =
     ["accept-encoding", "connection", "content-length", "host", "keep-alive", "transfer-encoding"];
@@ -50,7 +50,7 @@ pub async fn serve(judge: Arc<Judge>, listen: SocketAddr, upstream: Url) -> anyh
     remark(&format!("guarding {upstream} on http://{}{}", listener.local_addr()?, upstream.path()));
     let tls = trusting(&of_machine(), None).map_err(anyhow::Error::msg)?;
     let client =
-        reqwest::Client::builder().tls_backend_preconfigured(tls).connect_timeout(PATIENCE).no_proxy().build()?;
+        reqwest::Client::builder().tls_backend_preconfigured(tls).connect_timeout(TIMEOUT).no_proxy().build()?;
     let proxy = Arc::new(Proxy { judge, client, upstream });
     let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     loop {
@@ -72,7 +72,7 @@ async fn connection(stream: TcpStream, proxy: Arc<Proxy>, permit: OwnedSemaphore
         }
     });
     let mut builder = hyper::server::conn::http1::Builder::new();
-    builder.timer(TokioTimer::new()).header_read_timeout(PATIENCE);
+    builder.timer(TokioTimer::new()).header_read_timeout(TIMEOUT);
     // A client that disconnects early does not want its answer.
     let _ = builder.serve_connection(TokioIo::new(stream), service).await;
 }

@@ -29,7 +29,7 @@ const TOKENS: &str = "envoy.filters.http.jwt_authn";
 const OF_MCP: [&str; 4] = ["mcp-method", "mcp-name", "mcp-protocol-version", "mcp-session-id"];
 /// Header with the decision's id, for the server and the client.
 const DECISION: &str = "x-nethical-decision";
-/// Part of Envoy's patience that the cluster may use. The rest is for the way back.
+/// Part of Envoy's timeout that the cluster may use. The rest is for the way back.
 const SHARE_USED: f64 = 0.9;
 
 /// The layouts of `CheckRequest` and of the messages in it.
