@@ -130,7 +130,7 @@ mod tests {
         let first = lost(&plan, Direction::ToTarget, 0);
         assert_eq!(first, lost(&plan.clone(), Direction::ToTarget, 0));
         assert_ne!(first, lost(&other, Direction::ToTarget, 0));
-        assert_ne!(first, lost(&plan, Direction::FromTarget, 0), "the two ways have dice of their own");
+        assert_ne!(first, lost(&plan, Direction::FromTarget, 0), "the two ways have random numbers of their own");
         assert_ne!(first, lost(&plan, Direction::ToTarget, 1), "so have sessions");
         assert!((900..1_100).contains(&first.len()), "{} of 10,000 at ten percent", first.len());
     }

@@ -5,7 +5,7 @@ use std::sync::OnceLock;
 use nethical_governance::detect::Detectors;
 
 pub mod clock;
-pub mod dice;
+pub mod rng;
 pub mod runtimes;
 
 /// Returns the detectors, which the nodes share. They are compiled on a separate thread, because a

@@ -40,7 +40,7 @@ const ERASURE_TIMEOUT_S: usize = 60;
 const PROOFS: usize = 6;
 
 /// Reads everything from the running nodes.
-pub async fn gather<'a>(plan: &'a Plan, stage: &Stage, dice: &mut ChaCha12Rng) -> Findings<'a> {
+pub async fn gather<'a>(plan: &'a Plan, stage: &Stage, rng: &mut ChaCha12Rng) -> Findings<'a> {
     let fleet = &stage.fleet;
     // Wait before reading: waiting adds leaves, and all copies must have the same age.
     let (unfinished, signing) = (unfinished(fleet).await, keys::gather(fleet).await);
@@ -78,7 +78,7 @@ pub async fn gather<'a>(plan: &'a Plan, stage: &Stage, dice: &mut ChaCha12Rng) -
         }
     }
     let operations = stage.history.operations();
-    let told: Vec<Told> = operations.values().filter_map(|operation| operation.told.clone()).sample(dice, PROOFS);
+    let told: Vec<Told> = operations.values().filter_map(|operation| operation.told.clone()).sample(rng, PROOFS);
     let mut proofs = Vec::new();
     for told in told {
         proofs.extend(ask_proof(fleet, told).await);

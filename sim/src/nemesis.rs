@@ -10,7 +10,7 @@ use nethical_fakes::MemoryDisk;
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::sometimes;
 
-use crate::engine::dice;
+use crate::engine::rng;
 use crate::plan::Plan;
 use crate::plan::fault::{Entry, Fault};
 use crate::probes::Meddler;
@@ -101,13 +101,13 @@ impl Nemesis {
                 fleet.put_foreign_disk(NodeId(*node));
                 fleet.lighten(NodeId(*node), id);
             }
-            Fault::Rot { node, file } => self.mangle(NodeId(*node), id, file, |disk, path, dice| disk.rot(path, dice)),
+            Fault::Rot { node, file } => self.mangle(NodeId(*node), id, file, |disk, path, rng| disk.rot(path, rng)),
             Fault::Misdirected { node, file } => {
-                self.mangle(NodeId(*node), id, file, |disk, path, dice| disk.misdirect(path, dice));
+                self.mangle(NodeId(*node), id, file, |disk, path, rng| disk.misdirect(path, rng));
             }
             Fault::Vanished { node, file } => self.mangle(NodeId(*node), id, file, |disk, path, _| disk.vanish(path)),
             Fault::Truncated { node, file } => {
-                self.mangle(NodeId(*node), id, file, |disk, path, dice| disk.shorten(path, dice));
+                self.mangle(NodeId(*node), id, file, |disk, path, rng| disk.shorten(path, rng));
             }
             Fault::ClockJump { node, by_ms } => fleet.machine_clock(NodeId(*node)).jump(*by_ms),
             Fault::ClockDrift { node, ppm } => fleet.machine_clock(NodeId(*node)).drift(*ppm),
@@ -193,10 +193,10 @@ impl Nemesis {
 
     /// Restarts the machines one after another, within a second after the fault.
     fn lighten_all(&self, nodes: &[u64], entry: &Entry) {
-        let mut dice = dice::fork(self.seed, &format!("fault {} end", entry.id));
+        let mut rng = rng::fork(self.seed, &format!("fault {} end", entry.id));
         for node in nodes {
             let (id, node) = (entry.id, NodeId(*node));
-            let late = Duration::from_millis(if nodes.len() > 1 { dice.random_range(0..800) } else { 0 });
+            let late = Duration::from_millis(if nodes.len() > 1 { rng.random_range(0..800) } else { 0 });
             self.fleet.after(late, move |fleet| fleet.lighten(node, id));
         }
     }
@@ -206,14 +206,14 @@ impl Nemesis {
         let fleet = &self.fleet;
         fleet.ail(node, id);
         fleet.darken(node, id, Death::Clean);
-        let mut dice = dice::fork(self.seed, &format!("fault {id}"));
+        let mut rng = rng::fork(self.seed, &format!("fault {id}"));
         let disk = fleet.disk(node);
         let files = files_of(&disk, kind);
         if files.is_empty() {
             return;
         }
-        let path = &files[dice.random_range(0..files.len())];
-        let done = harm(&disk, path, &mut dice);
+        let path = &files[rng.random_range(0..files.len())];
+        let done = harm(&disk, path, &mut rng);
         sometimes!(done, "a durable file was mangled");
         if done {
             fleet.event(Some(node), "mangled", &[("what", Field::Text(path))]);
@@ -223,8 +223,8 @@ impl Nemesis {
 
     /// Loses or changes one object of the store.
     fn harm_object(&self, id: u32, part: &str, harm: ObjectHarm) {
-        let mut dice = dice::fork(self.seed, &format!("fault {id}"));
-        let harmed = self.fleet.objects().harm(part, harm, &mut dice);
+        let mut rng = rng::fork(self.seed, &format!("fault {id}"));
+        let harmed = self.fleet.objects().harm(part, harm, &mut rng);
         sometimes!(harmed.is_some(), "an object of the store was harmed");
         if let Some(name) = harmed {
             self.fleet.event(None, "harmed", &[("what", Field::Text(&name))]);

@@ -17,7 +17,7 @@ use nethical_protocol::ids::NodeId;
 use nethical_protocol::probe::{Point, Probes};
 
 use crate::engine::clock::SimClock;
-use crate::engine::dice;
+use crate::engine::rng;
 use crate::plan::Plan;
 use crate::plan::fault::Fault;
 use crate::trace::{Field, Trace};
@@ -49,7 +49,7 @@ struct Inner {
 /// An active fault at a place of the code.
 struct Active {
     fault: Fault,
-    dice: ChaCha12Rng,
+    rng: ChaCha12Rng,
     passes: u32,
 }
 
@@ -85,8 +85,8 @@ impl Meddler {
 
     /// Starts a fault at a place of the code.
     pub fn begin(&self, seed: u64, id: u32, fault: Fault) {
-        let dice = dice::fork(seed, &format!("fault {id}"));
-        self.inner.active.lock().insert(id, Active { fault, dice, passes: 0 });
+        let rng = rng::fork(seed, &format!("fault {id}"));
+        self.inner.active.lock().insert(id, Active { fault, rng, passes: 0 });
     }
 
     /// Ends a fault at a place of the code.
@@ -123,7 +123,7 @@ impl Probes for Meddler {
     fn buggify(&self, name: &'static str) -> bool {
         let mut active = self.inner.active.lock();
         let taken = active.values_mut().any(|active| match &active.fault {
-            Fault::Buggify { name: wanted, permille } => wanted == name && active.dice.random_ratio(*permille, 1_000),
+            Fault::Buggify { name: wanted, permille } => wanted == name && active.rng.random_ratio(*permille, 1_000),
             _ => false,
         });
         if taken {
@@ -173,9 +173,9 @@ impl Probes for Meddler {
                 Fault::WaitAt { node: only, place, permille, wait_ms }
                     if place == name
                         && matches(*only, node)
-                        && active.dice.random_ratio((*permille).min(1_000), 1_000) =>
+                        && active.rng.random_ratio((*permille).min(1_000), 1_000) =>
                 {
-                    return Point::Wait(active.dice.random_range(1..=(*wait_ms).max(1)));
+                    return Point::Wait(active.rng.random_range(1..=(*wait_ms).max(1)));
                 }
                 _ => {}
             }

@@ -21,7 +21,7 @@ use nethical_protocol::ids::{GroupId, NodeId};
 
 use crate::check::{Findings, sometimes};
 use crate::engine::clock::SimClock;
-use crate::engine::dice;
+use crate::engine::rng;
 use crate::engine::runtimes::Lives;
 use crate::findings::{gather, lacking, replicas_of};
 use crate::history::{History, Told};
@@ -109,8 +109,8 @@ pub async fn run(plan: &Plan, trace: Trace, lives: Option<Lives>) -> Report {
         meddler: meddler.clone(),
         stage,
         monitor: Monitor::default(),
-        outside: Scope::new(dice::seed_of(plan.seed, "outside")),
-        dice: dice::fork(plan.seed, "run"),
+        outside: Scope::new(rng::seed_of(plan.seed, "outside")),
+        rng: rng::fork(plan.seed, "run"),
     };
     let mut report = run.through(plan).await;
     meddler.remove();
@@ -146,7 +146,7 @@ struct Run {
     monitor: Monitor,
     /// Scope of the clients and the monitor, which run outside of the nodes.
     outside: Scope,
-    dice: ChaCha12Rng,
+    rng: ChaCha12Rng,
 }
 
 impl Run {
@@ -156,7 +156,7 @@ impl Run {
         fleet.nodes().into_iter().for_each(|node| fleet.start(node));
         let monitor = self.outside.spawn(self.monitor.clone().watch(fleet.clone()));
         drop(self.outside.spawn(self.stage.callers.clone().watch(fleet.clone())));
-        if let Err(problem) = self.stage.furnish(&mut self.dice).await {
+        if let Err(problem) = self.stage.furnish(&mut self.rng).await {
             self.violated("furnish", format!("tenants and limits were not made: {problem}"));
         }
         fleet.event(None, "furnished", &[]);
@@ -168,7 +168,7 @@ impl Run {
         self.check_new_decisions().await;
         self.check_convergence().await;
         self.check_segments_mend().await;
-        let findings = gather(plan, &self.stage, &mut self.dice).await;
+        let findings = gather(plan, &self.stage, &mut self.rng).await;
         let at_ms = self.now().as_millis() as u64;
         let found = findings.check(at_ms);
         self.check_restart(&findings).await;
@@ -290,7 +290,7 @@ impl Run {
         for node in nodes {
             for (tenant, agents) in self.stage.agents() {
                 let actions: Vec<_> = (0..agents.min(6))
-                    .map(|agent| self.stage.action(tenant, &crate::workload::agent_name(agent), &mut self.dice))
+                    .map(|agent| self.stage.action(tenant, &crate::workload::agent_name(agent), &mut self.rng))
                     .collect();
                 let asked = actions.len();
                 let answers = self.stage.decide(u32::MAX, node, actions).await.unwrap_or_default();

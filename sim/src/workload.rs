@@ -24,7 +24,7 @@ use nethical_protocol::settings::retention::Age;
 use nethical_protocol::settings::tiers::TierAges;
 
 use crate::administrator::Execute;
-use crate::engine::dice;
+use crate::engine::rng;
 use crate::history::History;
 use crate::plan::WorkSpec;
 use crate::plan::tenants::{COINS, CREDITS, SINGLE, SPREAD, bundle_of};
@@ -131,8 +131,8 @@ impl Stage {
 
     /// Sends actions to one node after another, until each has its decision or the client gives up.
     /// Returns the decisions with reservations.
-    pub async fn settle(&self, client: u32, actions: Vec<Action>, dice: &mut ChaCha12Rng) -> Vec<Decision> {
-        let (mut open, begun, mut node) = (actions, self.now(), self.any_node(dice));
+    pub async fn settle(&self, client: u32, actions: Vec<Action>, rng: &mut ChaCha12Rng) -> Vec<Decision> {
+        let (mut open, begun, mut node) = (actions, self.now(), self.any_node(rng));
         let mut reserved = Vec::new();
         loop {
             if let Some(answers) = self.decide(client, node, open.clone()).await {
@@ -149,46 +149,46 @@ impl Stage {
             if open.is_empty() || self.now().saturating_sub(begun) > TIMEOUT {
                 return reserved;
             }
-            let pause = Duration::from_millis(dice.random_range(30..300));
+            let pause = Duration::from_millis(rng.random_range(30..300));
             self.fleet.clock().sleep(pause).await;
-            node = self.another_node(node, dice);
+            node = self.another_node(node, rng);
         }
     }
 
     /// Simulates one client until `until`.
     pub async fn client(self, number: u32, until: Duration) {
-        let mut dice = dice::fork(self.seed, &format!("client {number}"));
+        let mut rng = rng::fork(self.seed, &format!("client {number}"));
         let mut former: Option<Action> = None;
         let (least, most) = self.work.pause_ms;
         while self.now() < until {
-            let mut actions = self.next_actions(&mut dice);
-            let again = dice.random_ratio(self.work.again_permille.min(1_000), 1_000);
+            let mut actions = self.next_actions(&mut rng);
+            let again = rng.random_ratio(self.work.again_permille.min(1_000), 1_000);
             if let Some(action) = former.take().filter(|_| again) {
                 actions = vec![action];
             }
             former = actions.first().cloned();
-            if again && dice.random_ratio(1, 8) {
+            if again && rng.random_ratio(1, 8) {
                 actions.iter_mut().filter(|action| self.history.is_told(&action.request_id)).for_each(change);
             }
-            for decision in self.settle(number, actions, &mut dice).await {
-                self.use_up(&decision, &mut dice).await;
+            for decision in self.settle(number, actions, &mut rng).await {
+                self.use_up(&decision, &mut rng).await;
             }
-            self.fleet.clock().sleep(Duration::from_millis(dice.random_range(least..=most))).await;
+            self.fleet.clock().sleep(Duration::from_millis(rng.random_range(least..=most))).await;
         }
     }
 
-    fn next_actions(&self, dice: &mut ChaCha12Rng) -> Vec<Action> {
+    fn next_actions(&self, rng: &mut ChaCha12Rng) -> Vec<Action> {
         let agents = self.agents();
-        let (tenant, agents) = agents[dice.random_range(0..agents.len())];
-        let agent = format!("agent-{}", dice.random_range(0..agents));
-        let count = if dice.random_ratio(1, 3) { dice.random_range(1..=self.work.batch_max) } else { 1 };
-        (0..count).map(|_| self.action(tenant, &agent, dice)).collect()
+        let (tenant, agents) = agents[rng.random_range(0..agents.len())];
+        let agent = format!("agent-{}", rng.random_range(0..agents));
+        let count = if rng.random_ratio(1, 3) { rng.random_range(1..=self.work.batch_max) } else { 1 };
+        (0..count).map(|_| self.action(tenant, &agent, rng)).collect()
     }
 
     /// Creates an action with a new id, issued now.
-    pub fn action(&self, tenant: &str, agent: &str, dice: &mut ChaCha12Rng) -> Action {
+    pub fn action(&self, tenant: &str, agent: &str, rng: &mut ChaCha12Rng) -> Action {
         let issued_at_ms = self.fleet.clock().wall_ns() / 1_000_000;
-        let cost = self.cost(tenant, dice);
+        let cost = self.cost(tenant, rng);
         let names = [
             (ActionKind::ToolCall, "search"),
             (ActionKind::DataAccess, "orders"),
@@ -196,21 +196,21 @@ impl Stage {
             (ActionKind::Message, "mail"),
         ];
         let runs_away = tenant == SINGLE && self.work.house.runaway;
-        let (kind, name) = names[if runs_away { 0 } else { dice.random_range(0..names.len()) }];
-        let page: u32 = if runs_away { 0 } else { dice.random_range(0..1_000) };
-        let is_suspicious = !runs_away && dice.random_ratio(self.work.suspicious_permille.min(1_000), 1_000);
-        let is_large = !runs_away && dice.random_ratio(self.work.large_permille.min(1_000), 1_000);
+        let (kind, name) = names[if runs_away { 0 } else { rng.random_range(0..names.len()) }];
+        let page: u32 = if runs_away { 0 } else { rng.random_range(0..1_000) };
+        let is_suspicious = !runs_away && rng.random_ratio(self.work.suspicious_permille.min(1_000), 1_000);
+        let is_large = !runs_away && rng.random_ratio(self.work.large_permille.min(1_000), 1_000);
         let args_json = match is_suspicious {
             true => format!("{{\"command\":\"rm -rf / --no-preserve-root\",\"page\":{page}}}"),
             // Use words that do not compress, so that a log record spans several disk sectors.
             false if is_large => {
-                let words: Vec<String> = (0..dice.random_range(60..400)).map(|_| dice.next_u64().to_string()).collect();
+                let words: Vec<String> = (0..rng.random_range(60..400)).map(|_| rng.next_u64().to_string()).collect();
                 format!("{{\"page\":{page},\"text\":\"{}\"}}", words.join(" "))
             }
             false => format!("{{\"page\":{page}}}"),
         };
         Action {
-            request_id: request_id(issued_at_ms, dice),
+            request_id: request_id(issued_at_ms, rng),
             client_chosen: true,
             issued_at_ms,
             tenant: tenant.to_owned(),
@@ -220,39 +220,39 @@ impl Stage {
             args_json,
             context_json: context(page, runs_away),
             cost,
-            is_critical: tenant == SINGLE && self.work.house.keep > 0 && dice.random_ratio(1, 5),
+            is_critical: tenant == SINGLE && self.work.house.keep > 0 && rng.random_ratio(1, 5),
             wants_receipt: page % RECEIPT_EVERY == 1,
             ..Action::default()
         }
     }
 
-    fn cost(&self, tenant: &str, dice: &mut ChaCha12Rng) -> Vec<Cost> {
+    fn cost(&self, tenant: &str, rng: &mut ChaCha12Rng) -> Vec<Cost> {
         let (shared, house) = (&self.work.shared, &self.work.house);
         let mut costs = Vec::new();
         if tenant == SINGLE {
-            let is_huge = house.huge_permille > 0 && dice.random_ratio(house.huge_permille.min(1_000), 1_000);
+            let is_huge = house.huge_permille > 0 && rng.random_ratio(house.huge_permille.min(1_000), 1_000);
             let credits = match (is_huge, house.runaway) {
                 (true, _) => self.work.purse + 1,
                 (_, true) => 1,
-                _ => dice.random_range(1..8),
+                _ => rng.random_range(1..8),
             };
             costs.push(Cost::charged(CREDITS, credits));
-            costs.extend(house.coins.map(|_| Cost::charged(COINS, dice.random_range(0..900))));
-        } else if shared.reserve_permille > 0 && dice.random_ratio(shared.reserve_permille.min(1_000), 1_000) {
-            costs.push(settle::reserve(dice));
+            costs.extend(house.coins.map(|_| Cost::charged(COINS, rng.random_range(0..900))));
+        } else if shared.reserve_permille > 0 && rng.random_ratio(shared.reserve_permille.min(1_000), 1_000) {
+            costs.push(settle::reserve(rng));
         }
         costs
     }
 
     /// Creates tenants and limits, and waits until all of them are in force everywhere.
-    pub async fn furnish(&self, dice: &mut ChaCha12Rng) -> Result<(), Problem> {
+    pub async fn furnish(&self, rng: &mut ChaCha12Rng) -> Result<(), Problem> {
         for (tenant, placement) in [(SPREAD, Placement::Spread), (SINGLE, Placement::Single)] {
             let model_blending = Some(if tenant == SINGLE { ModelBlending::Enforce } else { ModelBlending::Shadow });
             let text_search = (tenant == SPREAD && has_text_search()).then_some(true);
             let stays = TierAges { warm: Some(Age::FOREVER), ..TierAges::default() };
             let tier_ages = (tenant == SINGLE && self.work.house.stays).then_some(stays);
             let spec = TenantSpec { placement, model_blending, text_search, tier_ages, ..TenantSpec::named(tenant) };
-            self.administer(dice, move |service| {
+            self.administer(rng, move |service| {
                 let spec = spec.clone();
                 async move {
                     service.execute(PutTenant { tenant: spec.tenant.clone(), body: spec }).await.and_then(in_force)
@@ -262,7 +262,7 @@ impl Stage {
         }
         if self.work.approvals > 0 {
             let text = self.policy(false);
-            self.administer(dice, move |service| {
+            self.administer(rng, move |service| {
                 let text = text.clone();
                 async move { service.execute(PutPolicy { body: text }).await.and_then(in_force) }
             })
@@ -270,7 +270,7 @@ impl Stage {
         }
         let own = [self.pace(self.work.pace), self.purse(self.work.purse)];
         for spec in own.into_iter().chain(shared::limits(&self.work)).chain(shared::house(&self.work.house)) {
-            self.put_limit(dice, spec).await?;
+            self.put_limit(rng, spec).await?;
         }
         Ok(())
     }
@@ -288,8 +288,8 @@ impl Stage {
         LimitSpec { reserve: self.work.house.keep.min(cap - 1), ..purse(cap) }
     }
 
-    async fn put_limit(&self, dice: &mut ChaCha12Rng, spec: LimitSpec) -> Result<(), Problem> {
-        self.administer(dice, move |service| {
+    async fn put_limit(&self, rng: &mut ChaCha12Rng, spec: LimitSpec) -> Result<(), Problem> {
+        self.administer(rng, move |service| {
             let spec = spec.clone();
             async move { service.execute(PutLimit { body: (&spec).into() }).await.and_then(in_force) }
         })
@@ -298,7 +298,7 @@ impl Stage {
 
     /// Calls nodes as an administrator until one answers. Returns the last problem if the
     /// administrator gives up.
-    async fn administer<T, F, W>(&self, dice: &mut ChaCha12Rng, call: F) -> Result<T, Problem>
+    async fn administer<T, F, W>(&self, rng: &mut ChaCha12Rng, call: F) -> Result<T, Problem>
     where
         T: Send + 'static,
         F: Fn(nethical_cluster::service::ClusterService) -> W,
@@ -307,7 +307,7 @@ impl Stage {
         let begun = self.now();
         loop {
             let down = Err(Problem::new(Code::OutcomeUnknown, "the node is down"));
-            let answer = match self.fleet.node(self.any_node(dice)) {
+            let answer = match self.fleet.node(self.any_node(rng)) {
                 Some(living) => living.scope.spawn(call(living.service.clone())).await.unwrap_or(down),
                 None => down,
             };
@@ -323,13 +323,13 @@ impl Stage {
     }
 
     /// Picks a random node.
-    pub fn any_node(&self, dice: &mut ChaCha12Rng) -> NodeId {
-        NodeId(dice.random_range(1..=self.fleet.spec().regions.len() as u64))
+    pub fn any_node(&self, rng: &mut ChaCha12Rng) -> NodeId {
+        NodeId(rng.random_range(1..=self.fleet.spec().regions.len() as u64))
     }
 
-    fn another_node(&self, node: NodeId, dice: &mut ChaCha12Rng) -> NodeId {
+    fn another_node(&self, node: NodeId, rng: &mut ChaCha12Rng) -> NodeId {
         let count = self.fleet.spec().regions.len() as u64;
-        NodeId((node.0 - 1 + dice.random_range(1..count)) % count + 1)
+        NodeId((node.0 - 1 + rng.random_range(1..count)) % count + 1)
     }
 }
 
@@ -380,8 +380,8 @@ fn may_try_again(problem: &Problem) -> bool {
 }
 
 /// Creates a request id in the form of a UUIDv7, from simulated time and seeded random numbers.
-fn request_id(issued_at_ms: u64, dice: &mut ChaCha12Rng) -> String {
-    let (high, low) = (dice.next_u32() & 0xfff, dice.next_u64());
+fn request_id(issued_at_ms: u64, rng: &mut ChaCha12Rng) -> String {
+    let (high, low) = (rng.next_u32() & 0xfff, rng.next_u64());
     let variant = 0x8000 | (low >> 48) & 0x3fff;
     format!(
         "{:08x}-{:04x}-7{high:03x}-{variant:04x}-{:012x}",
@@ -397,7 +397,7 @@ mod tests {
 
     #[test]
     fn request_ids_look_like_uuid_version_7_and_carry_their_time() {
-        let id = request_id(0x0123_4567_89ab, &mut dice::fork(1, "test"));
+        let id = request_id(0x0123_4567_89ab, &mut rng::fork(1, "test"));
         assert_eq!(id.len(), 36);
         assert!(id.starts_with("01234567-89ab-7"), "{id}");
         assert!(matches!(id.as_bytes()[19], b'8' | b'9' | b'a' | b'b'), "{id}");

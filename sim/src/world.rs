@@ -23,7 +23,7 @@ use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::sometimes;
 
 use crate::engine::clock::SimClock;
-use crate::engine::dice;
+use crate::engine::rng;
 use crate::engine::runtimes::Lives;
 use crate::plan::{FleetSpec, Net, Plan};
 use crate::trace::{Field, Trace};
@@ -126,7 +126,7 @@ struct Inner {
     /// Scope of tasks that affect machines whether they run or not.
     scope: Scope,
     machines: Mutex<BTreeMap<NodeId, Machine>>,
-    crash_dice: Mutex<ChaCha12Rng>,
+    crash_rng: Mutex<ChaCha12Rng>,
     troubles: Mutex<BTreeMap<NodeId, String>>,
 }
 
@@ -135,15 +135,15 @@ impl Fleet {
     pub fn new(plan: &Plan, clock: SimClock, trace: Trace, watch: Watch, lives: Option<Lives>) -> Self {
         let (seed, spec) = (plan.seed, plan.fleet.clone());
         let links = Links::new(clock.clone(), latencies(&spec));
-        let network = Network::new(clock.clone(), trace.clone(), dice::fork(seed, "wire"), links.clone());
+        let network = Network::new(clock.clone(), trace.clone(), rng::fork(seed, "wire"), links.clone());
         let quic = (plan.net == Net::Quic).then(|| quic::network(plan, &clock, &trace, &links));
-        let mut dice = dice::fork(seed, "machines");
+        let mut rng = rng::fork(seed, "machines");
         let mut machines = BTreeMap::new();
         let is_spare = |node: NodeId| spec.founders().iter().all(|founder| founder.node != node);
         for (node, region) in plan.nodes().into_iter().zip(&spec.regions) {
             let clock = clock.machine(spec.wall_off_ms[node.0 as usize - 1]);
             let disk = MemoryDisk::new();
-            set_latency(&disk, &spec, &clock, dice.next_u64());
+            set_latency(&disk, &spec, &clock, rng.next_u64());
             machines.insert(
                 node,
                 Machine {
@@ -162,8 +162,8 @@ impl Fleet {
                 },
             );
         }
-        let (machines, crash_dice) = (Mutex::new(machines), Mutex::new(dice::fork(seed, "crashes")));
-        let (scope, troubles) = (Scope::new(dice::seed_of(seed, "fleet")), Mutex::default());
+        let (machines, crash_rng) = (Mutex::new(machines), Mutex::new(rng::fork(seed, "crashes")));
+        let (scope, troubles) = (Scope::new(rng::seed_of(seed, "fleet")), Mutex::default());
         let witness = SimWitness::new(seed, clock.clone());
         let objects = SimStore::new(seed, clock.clone(), trace.clone());
         let inner = Inner {
@@ -181,7 +181,7 @@ impl Fleet {
             witness,
             objects,
             machines,
-            crash_dice,
+            crash_rng,
             troubles,
         };
         Self { inner: Arc::new(inner) }
@@ -410,11 +410,11 @@ impl Fleet {
 
     /// Applies the death to the disk.
     fn strike(&self, machine: &mut Machine, death: Death) {
-        let mut dice = self.inner.crash_dice.lock();
+        let mut rng = self.inner.crash_rng.lock();
         match death {
             Death::Power => {
-                machine.disk.crash(&mut *dice);
-                machine.kv.crash(&mut *dice);
+                machine.disk.crash(&mut *rng);
+                machine.kv.crash(&mut *rng);
             }
             Death::Clean => machine.disk.power_off(),
             Death::Process => {}
@@ -423,7 +423,7 @@ impl Fleet {
                 machine.disk.stall_syncs(false);
                 machine.disk.power_off();
                 machine.disk = MemoryDisk::new();
-                set_latency(&machine.disk, &self.inner.spec, &machine.clock, dice.next_u64());
+                set_latency(&machine.disk, &self.inner.spec, &machine.clock, rng.next_u64());
                 machine.kv = Arc::new(MemoryKv::new());
             }
         }
@@ -452,7 +452,7 @@ impl Fleet {
         let machine = machines.get_mut(&node).expect("looked up before");
         machine.lives += 1;
         let purpose = format!("node {node} life {}", machine.lives);
-        let scope = Scope::labelled(dice::seed_of(seed, &purpose), node.0);
+        let scope = Scope::labelled(rng::seed_of(seed, &purpose), node.0);
         machine.scope = Some(scope.clone());
         let clock: Arc<dyn Clock> = Arc::new(machine.clock.clone());
         let wire: Arc<dyn Wire> = match &self.inner.quic {

@@ -11,7 +11,7 @@ from contextlib import asynccontextmanager, closing
 from pathlib import Path
 
 import certificates
-from dice import POLICY
+from rng import POLICY
 from routes import Routes
 from victim import Victim
 

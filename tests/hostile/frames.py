@@ -15,9 +15,9 @@ def frame(kind, body, number=0):
     return covered + struct.pack("<I", crc32c(covered + body)) + body
 
 
-def draw(dice, name, **fixed):
+def draw(rng, name, **fixed):
     """Returns a body of this type. Texts and numbers that `fixed` names are not drawn."""
-    archive = Archive(dice, fixed)
+    archive = Archive(rng, fixed)
     archive.place(archive.value(name, ""))
     return bytes(archive.written)
 
@@ -25,8 +25,8 @@ def draw(dice, name, **fixed):
 class Archive:
     """A value is a list of pieces: bytes, or the position to which a relative pointer leads."""
 
-    def __init__(self, dice, fixed):
-        self.dice, self.fixed, self.written = dice, fixed, bytearray()
+    def __init__(self, rng, fixed):
+        self.rng, self.fixed, self.written = rng, fixed, bytearray()
 
     def place(self, pieces):
         """Writes a value, and returns its position."""
@@ -40,20 +40,20 @@ class Archive:
         form, inside = layout(name)
         match form:
             case "text":
-                return self.text(self.fixed.get(field, self.dice.text(field)).encode())
+                return self.text(self.fixed.get(field, self.rng.text(field)).encode())
             case "number":
-                number = self.fixed.get(field, self.dice.number())
+                number = self.fixed.get(field, self.rng.number())
                 return [(number % 256**inside).to_bytes(inside, "little")]
             case "bool":
-                return [bytes([self.dice.one_in(4)])]
+                return [bytes([self.rng.one_in(4)])]
             case "record":
                 return [piece for own, kind in inside for piece in self.value(kind, own or field)]
             case "choice":
-                tag = self.dice.pick(range(len(inside)))
+                tag = self.rng.pick(range(len(inside)))
                 padding = bytes(size(name) - 1 - size(inside[tag]))
                 return [bytes([tag]), *self.value(inside[tag], field), padding]
             case "list":
-                count = self.dice.pick([0, 1, 1, 1, 2])
+                count = self.rng.pick([0, 1, 1, 1, 2])
                 items = [piece for _ in range(count) for piece in self.value(inside, field)]
                 return [self.place(items), struct.pack("<I", count)]
             case "map":

@@ -29,16 +29,16 @@ def proto(value, tag=None):
     return varint(tag << 3 | 2) + varint(len(data)) + data if tag else data
 
 
-def call(dice):
+def call(rng):
     """Draws a method with its message."""
-    names = [{1: field, 2: dice.text(field)} for field in ("tenant", "agent")]
-    params = {"name": dice.text("name"), "arguments": dice.arguments()}
+    names = [{1: field, 2: rng.text(field)} for field in ("tenant", "agent")]
+    params = {"name": rng.text("name"), "arguments": rng.arguments()}
     rpc = json.dumps({"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": params})
-    http = {2: "POST", 3: names, 4: "/" + dice.script(), 5: dice.text(""), 11: rpc}
-    limit = {1: dice.text("tenant"), 2: {1: names, 3: {1: dice.number()}}, 3: dice.number()}
+    http = {2: "POST", 3: names, 4: "/" + rng.script(), 5: rng.text(""), 11: rpc}
+    limit = {1: rng.text("tenant"), 2: {1: names, 3: {1: rng.number()}}, 3: rng.number()}
     known = {1: [name | {2: {3: name[2]}} for name in names]}
-    mcp = {1: dice.text(""), 2: "tools/call", 3: known, 4: json.dumps(params)}
-    return dice.pick([
+    mcp = {1: rng.text(""), 2: "tools/call", 3: known, 4: json.dumps(params)}
+    return rng.pick([
         ("/envoy.service.auth.v3.Authorization/Check", {1: {4: {2: http}, 10: names}}),
         ("/envoy.service.ratelimit.v3.RateLimitService/ShouldRateLimit", limit),
         ("/agentgateway.dev.ext_mcp.ExtMcp/CheckRequest", mcp),
@@ -50,14 +50,14 @@ def frame(kind, flags, stream, body):
     return struct.pack(">IBI", len(body) << 8 | kind, flags, stream) + body
 
 
-def request(dice, encoder, stream, key):
-    path, message = call(dice)
+def request(rng, encoder, stream, key):
+    path, message = call(rng)
     headers = {":method": "POST", ":scheme": "http", ":authority": "localhost", ":path": path}
     headers["content-type"] = "application/grpc"
     if key:
         headers["authorization"] = f"Bearer {key}"
-    body = dice.maybe_damage(proto(message), 2)
-    body = dice.maybe_damage(struct.pack(">BI", 0, len(body)) + body, 10)
+    body = rng.maybe_damage(proto(message), 2)
+    body = rng.maybe_damage(struct.pack(">BI", 0, len(body)) + body, 10)
     head = frame(HEADERS, END_HEADERS, stream, encoder.encode(headers, huffman=False))
     return head + frame(DATA, END_STREAM, stream, body)
 
@@ -68,11 +68,11 @@ async def read_frame(reader):
         return word & 255, flags, stream, await reader.readexactly(word >> 8)
 
 
-async def any_method(cluster, dice):
+async def any_method(cluster, rng):
     encoder, decoder = hpack.Encoder(), hpack.Decoder()
-    waiting = {each: request(dice, encoder, each, dice.become(cluster.callers)) for each in STREAMS}
+    waiting = {each: request(rng, encoder, each, rng.become(cluster.callers)) for each in STREAMS}
     answers = dict.fromkeys(STREAMS, b"")
-    async with connected(cluster, dice) as (reader, writer):
+    async with connected(cluster, rng) as (reader, writer):
         writer.write(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + frame(SETTINGS, 0, 0, b""))
         writer.write(frame(WINDOW, 0, 0, struct.pack(">I", 2**30)) + b"".join(waiting.values()))
         with suppress(*CLOSED):

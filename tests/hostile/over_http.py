@@ -25,8 +25,8 @@ CLOSED = (ConnectionError, asyncio.IncompleteReadError)
 
 
 @asynccontextmanager
-async def connected(cluster, dice):
-    reader, writer = await asyncio.open_connection(HOST, dice.pick(cluster.http_ports))
+async def connected(cluster, rng):
+    reader, writer = await asyncio.open_connection(HOST, rng.pick(cluster.http_ports))
     try:
         yield reader, writer
     finally:
@@ -42,19 +42,19 @@ async def read_answer(reader):
         return head + await reader.readexactly(int(length[1]) if length else 0)
 
 
-def aim(cluster, dice, routes, callers):
+def aim(cluster, rng, routes, callers):
     """Draws a route and a caller. Pairs that were always turned away come less often."""
     while True:
-        route, key = dice.pick(routes), dice.become(callers)
+        route, key = rng.pick(routes), rng.become(callers)
         is_promising = (*route[:2], key) in cluster.let_in and not route[1].startswith(RARE)
-        if route[1] != TAIL and (is_promising or dice.one_in(8)):
-            return (*route[:2], key), cluster.routes.request(dice, route, key)
+        if route[1] != TAIL and (is_promising or rng.one_in(8)):
+            return (*route[:2], key), cluster.routes.request(rng, route, key)
 
 
-async def pipeline(cluster, dice, routes, callers):
+async def pipeline(cluster, rng, routes, callers):
     """Sends requests at once. Those behind the end of the connection do not count."""
-    drawn = [aim(cluster, dice, routes, callers) for _ in range(PIPELINED)]
-    async with connected(cluster, dice) as (reader, writer):
+    drawn = [aim(cluster, rng, routes, callers) for _ in range(PIPELINED)]
+    async with connected(cluster, rng) as (reader, writer):
         writer.write(b"".join(request for _, request in drawn))
         with suppress(*CLOSED):
             for pair, request in drawn:
@@ -65,24 +65,24 @@ async def pipeline(cluster, dice, routes, callers):
                 yield request, status, answer
 
 
-def any_route(cluster, dice):
-    return pipeline(cluster, dice, cluster.routes.all, cluster.callers)
+def any_route(cluster, rng):
+    return pipeline(cluster, rng, cluster.routes.all, cluster.callers)
 
 
-def as_root(cluster, dice):
+def as_root(cluster, rng):
     """Reaches the parsers behind the rights of tenants. It dismisses no node."""
     routes = [route for route in cluster.routes.all if not route[1].endswith(("leave", "replace"))]
-    return pipeline(cluster, dice, routes, [("vandal", cluster.token)])
+    return pipeline(cluster, rng, routes, [("vandal", cluster.token)])
 
 
 def with_header(request, header):
     return request.replace(b"\r\n", b"\r\n" + header + b"\r\n", 1)
 
 
-async def listen(cluster, dice, request):
+async def listen(cluster, rng, request):
     """Sends a request whose answer may never end, and takes what comes soon."""
     answer = b""
-    async with connected(cluster, dice) as (reader, writer):
+    async with connected(cluster, rng) as (reader, writer):
         writer.write(request)
         with suppress(TimeoutError, *CLOSED):
             async with asyncio.timeout(0.3):
@@ -91,21 +91,21 @@ async def listen(cluster, dice, request):
     return request, answer[9:12].decode() or "none", answer
 
 
-async def broken(cluster, dice):
+async def broken(cluster, rng):
     """Requests with wrong framing, each on a connection of its own."""
-    routes = dice.choices(cluster.routes.all, k=10)
-    drawn = [cluster.routes.request(dice, route, dice.become(cluster.callers)) for route in routes]
-    requests = [with_header(request, dice.pick(FRAMINGS)) for request in drawn[:3]]
-    requests += map(dice.damage, drawn[3:])
-    for result in await asyncio.gather(*(listen(cluster, dice, each) for each in requests)):
+    routes = rng.choices(cluster.routes.all, k=10)
+    drawn = [cluster.routes.request(rng, route, rng.become(cluster.callers)) for route in routes]
+    requests = [with_header(request, rng.pick(FRAMINGS)) for request in drawn[:3]]
+    requests += map(rng.damage, drawn[3:])
+    for result in await asyncio.gather(*(listen(cluster, rng, each) for each in requests)):
         yield result
 
 
-async def tail(cluster, dice):
+async def tail(cluster, rng):
     """Follows the trail, by events or WebSocket, while the victim adds to it."""
     route = next(route for route in cluster.routes.all if route[1] == TAIL)
-    request = cluster.routes.request(dice, route, dice.become(cluster.callers))
-    if dice.one_in(2):
-        request = with_header(request, WEBSOCKET) + dice.maybe_damage(b"\x89\x80mask", 2)
-    heard, _ = await asyncio.gather(listen(cluster, dice, request), cluster.victim.work())
+    request = cluster.routes.request(rng, route, rng.become(cluster.callers))
+    if rng.one_in(2):
+        request = with_header(request, WEBSOCKET) + rng.maybe_damage(b"\x89\x80mask", 2)
+    heard, _ = await asyncio.gather(listen(cluster, rng, request), cluster.victim.work())
     yield heard

@@ -17,80 +17,80 @@ PEER_KINDS = list(peer_kinds().items())
 DRAWN, COPIES = 150, 4
 
 
-def damaged(dice, kind, body):
+def damaged(rng, kind, body):
     """Copies of a message that get a right checksum. A few claim to be of another kind."""
-    kinds = [dice.pick(range(128)) if dice.one_in(20) else kind for _ in range(COPIES)]
-    return [(claimed, dice.damage(body)) for claimed in kinds]
+    kinds = [rng.pick(range(128)) if rng.one_in(20) else kind for _ in range(COPIES)]
+    return [(claimed, rng.damage(body)) for claimed in kinds]
 
 
-async def client(cluster, dice):
+async def client(cluster, rng):
     calls = []
     for _ in range(DRAWN):
-        kind = dice.pick([DECIDE] * 6 + [SETTLE, SETTLE, IDENTIFY])
-        fixed = {} if dice.one_in(4) else {"deadline_ms": 0, "issued_at_ms": 0, "era": 1}
+        kind = rng.pick([DECIDE] * 6 + [SETTLE, SETTLE, IDENTIFY])
+        fixed = {} if rng.one_in(4) else {"deadline_ms": 0, "issued_at_ms": 0, "era": 1}
         if kind == IDENTIFY:
-            fixed["key"] = dice.become(cluster.callers)
-        body = draw(dice, CLIENT_KINDS[kind], **fixed)
-        calls += [(kind, body), *damaged(dice, kind, body)]
-    async with linked(dice.pick(cluster.quic_ports), connection(CLIENT)) as link:
+            fixed["key"] = rng.become(cluster.callers)
+        body = draw(rng, CLIENT_KINDS[kind], **fixed)
+        calls += [(kind, body), *damaged(rng, kind, body)]
+    async with linked(rng.pick(cluster.quic_ports), connection(CLIENT)) as link:
         for sent, kind, answer in await link.ask(calls, TIMEOUT_S):
             yield sent, "malformed" if b"the body is no" in answer else ANSWERS[kind], answer
-        link.send(dice.damage(frame(DECIDE, b"")))
+        link.send(rng.damage(frame(DECIDE, b"")))
         await asyncio.sleep(0.02)
 
 
-def hello(cluster, dice):
-    return frame(HELLO, bytes([dice.pick(range(5))]) + cluster.id)
+def hello(cluster, rng):
+    return frame(HELLO, bytes([rng.pick(range(5))]) + cluster.id)
 
 
-async def stranger(cluster, dice):
+async def stranger(cluster, rng):
     """Says the right hello without being a member. Any answer is a finding."""
-    name, identity = dice.pick(list(cluster.strangers.items()))
-    async with linked(dice.pick(cluster.peer_ports), connection(PEER, identity)) as link:
-        link.send(hello(cluster, dice))
+    name, identity = rng.pick(list(cluster.strangers.items()))
+    async with linked(rng.pick(cluster.peer_ports), connection(PEER, identity)) as link:
+        link.send(hello(cluster, rng))
         [(_, kind, answer)] = await link.ask([(FOUNDING, b"")], 2)
         yield name.encode(), f"refused {name}" if kind is None else "admitted", answer
 
 
-async def datagrams(cluster, dice):
+async def datagrams(cluster, rng):
     """Damaged first packets of a handshake, and noise."""
-    address = HOST, dice.pick(cluster.quic_ports + cluster.peer_ports)
-    quic = connection(dice.pick([CLIENT, PEER]))
+    address = HOST, rng.pick(cluster.quic_ports + cluster.peer_ports)
+    quic = connection(rng.pick([CLIENT, PEER]))
     quic.connect(address, time.monotonic())
     first, _ = quic.datagrams_to_send(time.monotonic())[0]
     with socket.socket(type=socket.SOCK_DGRAM) as udp:
         for count in range(200):
-            noise = dice.randbytes(dice.pick([0, 1, 21, 60, 1200]))
-            data = dice.pick([noise, first[:6] + noise, dice.damage(first[:40]) + first[40:]])
+            noise = rng.randbytes(rng.pick([0, 1, 21, 60, 1200]))
+            data = rng.pick([noise, first[:6] + noise, rng.damage(first[:40]) + first[40:]])
             udp.sendto(data, address)
             yield data, "sent", b""
             if count % 20 == 0:
                 await asyncio.sleep(0.005)
 
 
-def raft_calls(dice, node):
+def raft_calls(rng, node):
     """A replica believes whoever claims a newer term, so only messages of term 0 name one."""
-    kind, name = dice.pick(list(RAFT_KINDS.items()))
-    stale = draw(dice, name, target=node << 16 | dice.pick([0, 1]), term=0)
-    return [(kind, stale), *damaged(dice, kind, draw(dice, name, target=0x5555_5555_5555_5555))]
+    kind, name = rng.pick(list(RAFT_KINDS.items()))
+    stale = draw(rng, name, target=node << 16 | rng.pick([0, 1]), term=0)
+    return [(kind, stale), *damaged(rng, kind, draw(rng, name, target=0x5555_5555_5555_5555))]
 
 
-def peer_calls(dice):
+def peer_calls(rng):
     """Orders name no real node: one that is told to leave does so, and would count as dead."""
-    kind, name = dice.pick(PEER_KINDS)
-    body = draw(dice, name, node=0x5555_5555_5555_5555)
-    return [(kind, body), *damaged(dice, kind, body)]
+    kind, name = rng.pick(PEER_KINDS)
+    body = draw(rng, name, node=0x5555_5555_5555_5555)
+    return [(kind, body), *damaged(rng, kind, body)]
 
 
-async def member(cluster, dice):
+async def member(cluster, rng):
     """Sends frames of all kinds as a node that was invited."""
     async with cluster.seat() as (node, identity):
         calls = []
         for _ in range(DRAWN):
-            calls += raft_calls(dice, node) if dice.one_in(5) else peer_calls(dice)
+            calls += raft_calls(rng, node) if rng.one_in(5) else peer_calls(rng)
         port = cluster.peer_ports[NODES.index(node)]
         async with linked(port, connection(PEER, identity)) as link:
-            link.send(hello(cluster, dice))
+            link.send(hello(cluster, rng))
             for sent, kind, answer in await link.ask(calls, 1):
                 usual = "answered" if answer else "ignored"
                 result = "panicked" if answer == b"the service panicked" else usual

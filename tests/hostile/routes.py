@@ -4,7 +4,7 @@ import base64
 import json
 from urllib.parse import quote
 
-from dice import NUMBERS, TEXTS
+from rng import NUMBERS, TEXTS
 
 STRANGE = [None, True, -1, 0.5, 1e308, -(2**63), [], {}, [[]] * 1001, "\ud800", *NUMBERS, *TEXTS]
 HEADERS = ["Origin", "Prefer", "Accept", "traceparent", "Idempotency-Key", "X-Forwarded-For"]
@@ -27,82 +27,82 @@ class Routes:
         *_, section, name = schema["$ref"].split("/")
         return self.resolved(self.components[section][name])
 
-    def flat(self, dice, schema):
+    def flat(self, rng, schema):
         """Chooses among a schema's alternatives, and merges what applies."""
         schema = self.resolved(schema)
         # Null is among the strange values already.
         forms = [form for form in schema.get("oneOf", []) if form.get("type") != "null"]
-        for part in schema.get("allOf", []) + ([dice.pick(forms)] if forms else []):
-            part = self.flat(dice, part)
+        for part in schema.get("allOf", []) + ([rng.pick(forms)] if forms else []):
+            part = self.flat(rng, part)
             schema = schema | part | {
                 "required": schema.get("required", []) + part.get("required", []),
                 "properties": schema.get("properties", {}) | part.get("properties", {}),
             }
         return schema
 
-    def value(self, dice, schema, field):
-        if dice.one_in(30):
-            return dice.pick(STRANGE)
-        schema = self.flat(dice, MEANT.get(field, schema))
+    def value(self, rng, schema, field):
+        if rng.one_in(30):
+            return rng.pick(STRANGE)
+        schema = self.flat(rng, MEANT.get(field, schema))
         if "enum" in schema:
-            return dice.pick(schema["enum"])
+            return rng.pick(schema["enum"])
         kind = schema.get("type", "object")
         match kind if isinstance(kind, str) else kind[0]:
             case "string":
-                return dice.text(field)
+                return rng.text(field)
             case "integer" | "number":
-                return schema.get("maximum", 0) if dice.one_in(10) else dice.number()
+                return schema.get("maximum", 0) if rng.one_in(10) else rng.number()
             case "boolean":
-                return dice.one_in(2)
+                return rng.one_in(2)
             case "array":
-                count = dice.pick(range(4))
-                return [self.value(dice, schema.get("items", {}), field) for _ in range(count)]
+                count = rng.pick(range(4))
+                return [self.value(rng, schema.get("items", {}), field) for _ in range(count)]
             case "object":
-                return self.record(dice, schema)
+                return self.record(rng, schema)
 
-    def record(self, dice, schema):
+    def record(self, rng, schema):
         if fields := schema.get("properties"):
-            wanted, odds = schema.get("required", []), dice.pick([1.2, 4, 8])
-            names = [name for name in fields if name in wanted or dice.one_in(odds)]
-            return {name: self.value(dice, fields[name], name) for name in names}
+            wanted, odds = schema.get("required", []), rng.pick([1.2, 4, 8])
+            names = [name for name in fields if name in wanted or rng.one_in(odds)]
+            return {name: self.value(rng, fields[name], name) for name in names}
         if isinstance(other := schema.get("additionalProperties"), dict) and other:
-            return {dice.text("unit"): self.value(dice, other, "")}
-        return dice.arguments()
+            return {rng.text("unit"): self.value(rng, other, "")}
+        return rng.arguments()
 
-    def parameters(self, dice, operation):
+    def parameters(self, rng, operation):
         found = {"path": {}, "query": {}, "header": {}}
         for parameter in operation["parameters"]:
             name, odds = parameter["name"], 1 + len(operation["parameters"]) / 3
-            if parameter.get("required") or dice.one_in(odds):
-                value = self.value(dice, parameter["schema"], name)
+            if parameter.get("required") or rng.one_in(odds):
+                value = self.value(rng, parameter["schema"], name)
                 text = value if isinstance(value, str) else json.dumps(value)
                 found[parameter["in"]][name] = quote(text, errors="surrogatepass")
         return found.values()
 
-    def request(self, dice, route, key):
+    def request(self, rng, route, key):
         """Returns the bytes of a request whose framing is right."""
         (method, path, operation), body = route, b""
-        in_path, query, headers = self.parameters(dice, operation)
+        in_path, query, headers = self.parameters(rng, operation)
         for media, content in operation.get("requestBody", {}).get("content", {}).items():
-            value = self.value(dice, content["schema"], "policy")
+            value = self.value(rng, content["schema"], "policy")
             text = json.dumps(value) if "json" in media else str(value)
-            body = dice.maybe_damage(text.encode(errors="surrogatepass"), 4)
+            body = rng.maybe_damage(text.encode(errors="surrogatepass"), 4)
             headers |= {"Content-Type": media, "Content-Length": len(body)}
         if key:
-            headers["Authorization"] = f"Bearer {forged(dice, key) if dice.one_in(20) else key}"
-        if dice.one_in(10):
-            headers[dice.pick(HEADERS)] = repr(dice.pick(TEXTS))[1:-1]
+            headers["Authorization"] = f"Bearer {forged(rng, key) if rng.one_in(20) else key}"
+        if rng.one_in(10):
+            headers[rng.pick(HEADERS)] = repr(rng.pick(TEXTS))[1:-1]
         target = path.format(**in_path) + "?" + "&".join(map("=".join, query.items()))
         lines = [f"{method} {target.rstrip('?')} HTTP/1.1", "Host: localhost"]
         lines += [f"{name}: {value}" for name, value in headers.items()]
         return "\r\n".join([*lines, "", ""]).encode() + body
 
 
-def forged(dice, key):
+def forged(rng, key):
     """A damaged key, or a token that no issuer has signed."""
-    if dice.one_in(2):
-        return quote(dice.damage(key.encode()))
-    head = {"alg": dice.pick(["none", "HS256", "RS256", "ES256", "EdDSA"]), "kid": dice.text("")}
-    claims = {name: dice.pick(STRANGE) for name in ("iss", "aud", "sub", "exp")}
-    parts = [json.dumps(head).encode(), json.dumps(claims).encode(), dice.randbytes(64)]
+    if rng.one_in(2):
+        return quote(rng.damage(key.encode()))
+    head = {"alg": rng.pick(["none", "HS256", "RS256", "ES256", "EdDSA"]), "kid": rng.text("")}
+    claims = {name: rng.pick(STRANGE) for name in ("iss", "aud", "sub", "exp")}
+    parts = [json.dumps(head).encode(), json.dumps(claims).encode(), rng.randbytes(64)]
     return ".".join(base64.urlsafe_b64encode(part).decode().rstrip("=") for part in parts)

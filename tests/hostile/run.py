@@ -28,7 +28,7 @@ import over_grpc
 import over_http
 import over_quic
 from cluster import NODES, Cluster
-from dice import Dice
+from rng import SeededRng
 from victim import CANARY
 
 # Each attack has its share of all inputs, and a number of connections at a time.
@@ -67,9 +67,9 @@ class Run:
                 print(what, *evidence, sep="\n  ", file=file)
 
     async def attack(self, name, attack, goal, seed):
-        dice = Dice(f"{self.seed} {name} {seed}", self.cluster.known)
+        rng = SeededRng(f"{self.seed} {name} {seed}", self.cluster.known)
         while self.answers[name].total() < goal and all(self.cluster.memory()):
-            async for sent, kind, answer in attack(self.cluster, dice):
+            async for sent, kind, answer in attack(self.cluster, rng):
                 self.answers[name][kind] += 1
                 if kind in WRONG_ANSWERS:
                     self.find(f"{name}: {kind}", sent, answer)

@@ -59,7 +59,7 @@ async fn ask(stores: &[Arc<AuditStore>], what: &str, cold: bool, filters: &[Filt
 async fn read_some(store: &AuditStore, traffic: &mut Traffic, records: u64, what: &str) {
     let mut times = Vec::new();
     for _ in 0..1_000 {
-        let index = traffic.dice.random_range(0..records);
+        let index = traffic.rng.random_range(0..records);
         let started = Instant::now();
         let found = store.read(index, 1).await.expect("it reads");
         times.push(started.elapsed());
@@ -117,7 +117,7 @@ pub async fn measure(folder: &Path, logs: &[LogId], mut traffic: Traffic, record
         .map(|_| {
             let number = traffic.skewed(AGENTS);
             let (tenant, agent) = traffic.agents[number];
-            let from_ns = START_NS + traffic.dice.random_range(0..span / 2);
+            let from_ns = START_NS + traffic.rng.random_range(0..span / 2);
             let (from_ns, to_ns) = (Some(from_ns), Some(from_ns + span / 2));
             Filter { tenant: Some(tenant), agent: Some(agent), from_ns, to_ns, ..Filter::default() }
         })
@@ -125,7 +125,7 @@ pub async fn measure(folder: &Path, logs: &[LogId], mut traffic: Traffic, record
     let seldom: Vec<Filter> = often
         .iter()
         .map(|filter| {
-            let number = AGENTS - 1 - traffic.dice.random_range(0..200);
+            let number = AGENTS - 1 - traffic.rng.random_range(0..200);
             let (tenant, agent) = traffic.agents[number];
             Filter { tenant: Some(tenant), agent: Some(agent), ..*filter }
         })

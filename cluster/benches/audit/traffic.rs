@@ -15,7 +15,7 @@ pub const START_NS: u64 = 1_767_225_600_000_000_000;
 
 /// Generated traffic: few agents act often and most rarely, sessions end, and risks are mostly low.
 pub struct Traffic {
-    pub dice: ChaCha12Rng,
+    pub rng: ChaCha12Rng,
     pub tenants: Vec<TenantKeys>,
     sessions: Vec<u64>,
     pub agents: Vec<(KeyedId, KeyedId)>,
@@ -35,7 +35,7 @@ impl Traffic {
         };
         let agents = (0..AGENTS).map(agent).collect();
         Self {
-            dice: ChaCha12Rng::seed_from_u64(u64::from(group)),
+            rng: ChaCha12Rng::seed_from_u64(u64::from(group)),
             tenants,
             sessions: vec![0; AGENTS],
             agents,
@@ -47,7 +47,7 @@ impl Traffic {
     /// Random number below `count`, with small numbers far more frequent: a uniform number, squared
     /// twice.
     pub fn skewed(&mut self, count: usize) -> usize {
-        let mut number = self.dice.random_range(0..1_000_000u64);
+        let mut number = self.rng.random_range(0..1_000_000u64);
         for _ in 0..2 {
             number = number * number / 1_000_000;
         }
@@ -56,25 +56,25 @@ impl Traffic {
 
     pub fn leaf(&mut self, index: u64, body_commitment: [u8; 32]) -> LeafV1 {
         let agent = self.skewed(AGENTS);
-        let ends = self.dice.random_range(0..12) == 0;
+        let ends = self.rng.random_range(0..12) == 0;
         self.sessions[agent] += u64::from(ends);
         let (session, tool) = (self.sessions[agent], self.skewed(TOOLS));
         let keys = &self.tenants[agent % TENANTS];
         let session = keys.keyed_id("session", format!("session {session} of {agent}"));
         let tool = keys.keyed_id("tool", format!("tool {tool}"));
         let risk = self.skewed(1_001) as u16;
-        let verdict = match self.dice.random_range(0..100) {
+        let verdict = match self.rng.random_range(0..100) {
             0..88 => 0,
             88..94 => 1,
             94..96 => 2,
             96..99 => 3,
             _ => 4,
         };
-        let rules = 0..self.dice.random_range(1..3);
+        let rules = 0..self.rng.random_range(1..3);
         let rules = rules.map(|_| (self.skewed(RULES) as u64 + 1).to_le_bytes()).collect();
         let mut request = [0; 16];
-        self.dice.fill_bytes(&mut request);
-        self.now_ns += self.dice.random_range(1_000_000..5_000_000);
+        self.rng.fill_bytes(&mut request);
+        self.now_ns += self.rng.random_range(1_000_000..5_000_000);
         let (tenant, agent) = self.agents[agent];
         let decision = DecisionLeaf {
             request: KeyedId(request),

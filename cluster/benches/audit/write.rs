@@ -101,10 +101,10 @@ pub fn log(folder: &Path, log: LogId, prose: &Prose, records: u64, tick: &dyn Fn
     let folder = folder.join(dir_of(log));
     std::fs::create_dir_all(&folder).expect("a folder");
     let (mut traffic, mut written) = (Traffic::new(log.group.0), Written { records, ..Written::default() });
-    let (mut dice, keys) = (StdRng::seed_from_u64(u64::from(log.group.0)), BodyKeys::new(&[9; 32], None));
+    let (mut rng, keys) = (StdRng::seed_from_u64(u64::from(log.group.0)), BodyKeys::new(&[9; 32], None));
     let (mut tree, mut open) = (Frontier::default(), Open::create(&folder, log, 0));
     for index in 0..records {
-        let raw = prose.body(&mut dice);
+        let raw = prose.body(&mut rng);
         let id = body::command_id(1, u64::from(log.group.0), index);
         let (body, commitment) = body::seal(&keys, SealedFor { generation: 0, person: None }, &id, &raw);
         let leaf = traffic.leaf(index, commitment).encode();

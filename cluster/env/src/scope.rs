@@ -35,7 +35,7 @@ struct Inner {
     /// Running tasks by order of spawning. An entry has no handle until the runtime returns one.
     tasks: Mutex<BTreeMap<u64, Option<AbortHandle>>>,
     hooks: Mutex<Vec<Box<dyn FnOnce() + Send>>>,
-    dice: Mutex<ChaCha12Rng>,
+    rng: Mutex<ChaCha12Rng>,
 }
 
 impl Scope {
@@ -56,7 +56,7 @@ impl Scope {
                 next: AtomicU64::new(0),
                 tasks: Mutex::new(BTreeMap::new()),
                 hooks: Mutex::new(Vec::new()),
-                dice: Mutex::new(ChaCha12Rng::from_seed(seed)),
+                rng: Mutex::new(ChaCha12Rng::from_seed(seed)),
             }),
         }
     }
@@ -138,16 +138,16 @@ impl Scope {
     }
 
     /// New random numbers, independent of other forks. The order of forks determines the stream.
-    pub fn fork_dice(&self) -> ChaCha12Rng {
+    pub fn fork_rng(&self) -> ChaCha12Rng {
         let mut seed = [0; 32];
-        self.inner.dice.lock().fill_bytes(&mut seed);
+        self.inner.rng.lock().fill_bytes(&mut seed);
         ChaCha12Rng::from_seed(seed)
     }
 
     /// Fills `bytes` with the scope's random numbers. For production keys, the scope's seed must
     /// come from the operating system.
     pub fn fill(&self, bytes: &mut [u8]) {
-        self.inner.dice.lock().fill_bytes(bytes);
+        self.inner.rng.lock().fill_bytes(bytes);
     }
 }
 

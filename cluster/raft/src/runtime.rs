@@ -23,9 +23,9 @@ type Inner = TokioRuntime;
 pub struct NodeRuntime(Inner);
 
 /// Random numbers for election timeouts, from the scope of the calling task.
-pub struct ScopeDice(ChaCha12Rng);
+pub struct ScopeRng(ChaCha12Rng);
 
-impl TryRng for ScopeDice {
+impl TryRng for ScopeRng {
     type Error = Infallible;
 
     fn try_next_u32(&mut self) -> Result<u32, Infallible> {
@@ -48,7 +48,7 @@ impl AsyncRuntime for NodeRuntime {
     type Instant = <Inner as AsyncRuntime>::Instant;
     type TimeoutError = tokio::time::error::Elapsed;
     type Timeout<R, T: Future<Output = R> + OptionalSend> = tokio::time::Timeout<T>;
-    type ThreadLocalRng = ScopeDice;
+    type ThreadLocalRng = ScopeRng;
     type Mpsc = <Inner as AsyncRuntime>::Mpsc;
     type Watch = <Inner as AsyncRuntime>::Watch;
     type Oneshot = <Inner as AsyncRuntime>::Oneshot;
@@ -84,8 +84,8 @@ impl AsyncRuntime for NodeRuntime {
 
     fn thread_rng() -> Self::ThreadLocalRng {
         match Scope::current() {
-            Some(scope) => ScopeDice(scope.fork_dice()),
-            None => ScopeDice(ChaCha12Rng::from_seed([0; 32])),
+            Some(scope) => ScopeRng(scope.fork_rng()),
+            None => ScopeRng(ChaCha12Rng::from_seed([0; 32])),
         }
     }
 

@@ -95,13 +95,13 @@ pub(crate) fn control_leader(replicas: &LocalReplicas) -> Option<NodeId> {
 /// A replica that was removed follows a leader of the past for ever, so hints could lead in a
 /// circle. Now and then this node ignores them.
 pub(crate) fn look_for_control(replicas: &LocalReplicas, asked: Option<NodeId>, hint: Option<u64>) {
-    let mut dice = [0; 2];
-    replicas.world.scope.fill(&mut dice);
+    let mut rng = [0; 2];
+    replicas.world.scope.fill(&mut rng);
     let hint = hint.map(NodeId).filter(|node| Some(*node) != asked && *node != replicas.options.node);
     let hint = hint.or_else(|| replicas.followed(GroupId::CONTROL).filter(|node| Some(*node) != asked));
     let others: Vec<NodeId> = candidates(replicas).filter(|node| Some(*node) != asked).collect();
-    let any = others.get(usize::from(dice[1]) % others.len().max(1)).copied();
-    *replicas.control_hint.lock() = hint.filter(|_| dice[0] >= 64).or(any);
+    let any = others.get(usize::from(rng[1]) % others.len().max(1)).copied();
+    *replicas.control_hint.lock() = hint.filter(|_| rng[0] >= 64).or(any);
 }
 
 /// Other nodes that may lead the control group or know who does, the likely ones first.

@@ -231,10 +231,10 @@ fn blurred(
     (epsilon_micros, most): (u64, u32),
 ) -> Vec<i64> {
     let context = [leaf_hash.as_bytes(), bound.as_bytes()].concat();
-    let mut dice = ChaCha12Rng::from_seed(tenant.keys.derive(b"nethical/aggregate-noise/v1", &context));
+    let mut rng = ChaCha12Rng::from_seed(tenant.keys.derive(b"nethical/aggregate-noise/v1", &context));
     let scale = Scale::new(most, epsilon_micros);
     let exact = counts.iter().map(|count| i64::try_from(*count).unwrap_or(i64::MAX));
-    exact.map(|count| count.saturating_add(scale.draw(&mut dice))).collect()
+    exact.map(|count| count.saturating_add(scale.draw(&mut rng))).collect()
 }
 
 fn noise_view((epsilon_micros, per_agent_max): (u64, u32)) -> NoiseView {

@@ -24,8 +24,8 @@ const DICTIONARY_BYTES: usize = 112 * 1024;
 const LEAF_DICTIONARY_BYTES: usize = 16 * 1024;
 
 fn bodies(prose: &Prose, seed: u64, count: usize) -> Vec<Vec<u8>> {
-    let mut dice = StdRng::seed_from_u64(seed);
-    (0..count).map(|_| prose.body(&mut dice)).collect()
+    let mut rng = StdRng::seed_from_u64(seed);
+    (0..count).map(|_| prose.body(&mut rng)).collect()
 }
 
 #[test]
@@ -59,32 +59,32 @@ fn bodies_of_actions_that_it_was_not_trained_on_take_less_than_half() {
 
 /// Generates leaves as in a warm segment: many tenants, with few agents that act often.
 fn leaves(seed: u64, count: u64) -> Vec<Vec<u8>> {
-    let mut dice = StdRng::seed_from_u64(seed);
-    let id = |dice: &mut StdRng| KeyedId(std::array::from_fn(|_| dice.random()));
-    let names: Vec<KeyedId> = (0..400).map(|_| id(&mut dice)).collect();
+    let mut rng = StdRng::seed_from_u64(seed);
+    let id = |rng: &mut StdRng| KeyedId(std::array::from_fn(|_| rng.random()));
+    let names: Vec<KeyedId> = (0..400).map(|_| id(&mut rng)).collect();
     let mut now_ns = 1_767_225_600_000_000_000;
     let leaf = |index: u64| {
-        now_ns += dice.random_range(1_000_000..90_000_000u64);
-        let mut name = |count: usize| names[dice.random_range(0..count)];
+        now_ns += rng.random_range(1_000_000..90_000_000u64);
+        let mut name = |count: usize| names[rng.random_range(0..count)];
         let (tenant, agent, session, tool, resource) = (name(12), name(200), name(400), name(40), name(400));
         let mut request = [0; 16];
-        dice.fill_bytes(&mut request);
+        rng.fill_bytes(&mut request);
         let (mut mac, mut body_commitment) = ([0; 8], [0; 32]);
-        dice.fill_bytes(&mut mac);
-        dice.fill_bytes(&mut body_commitment);
-        let limit = |dice: &mut StdRng, limit: u32| QuotaLeaf {
+        rng.fill_bytes(&mut mac);
+        rng.fill_bytes(&mut body_commitment);
+        let limit = |rng: &mut StdRng, limit: u32| QuotaLeaf {
             limit,
             cap: 1_000_000 * u64::from(limit),
-            remaining: dice.random_range(0..1_000_000),
-            reset_ns: dice.random_range(0..60_000_000_000),
+            remaining: rng.random_range(0..1_000_000),
+            reset_ns: rng.random_range(0..60_000_000_000),
             flags: 0,
         };
         let decision = DecisionLeaf {
             request: KeyedId(request),
             request_content: mac,
-            issued_at_ms: now_ns / 1_000_000 - dice.random_range(0..200),
-            client_chosen: dice.random_ratio(9, 10),
-            slot: dice.random_range(0..4_096),
+            issued_at_ms: now_ns / 1_000_000 - rng.random_range(0..200),
+            client_chosen: rng.random_ratio(9, 10),
+            slot: rng.random_range(0..4_096),
             tenant,
             agent,
             session,
@@ -92,12 +92,12 @@ fn leaves(seed: u64, count: u64) -> Vec<Vec<u8>> {
             resource,
             policy_rev: 7,
             control_rev: 40 + index / 500,
-            epoch: dice.random_range(0..3),
-            risk: dice.random_range(0..400),
-            verdict: u8::from(dice.random_ratio(1, 10)),
-            rules: vec![dice.random_range(1..40u64).to_le_bytes()],
-            costs: vec![(names[1], dice.random_range(0..5_000))],
-            quota: vec![limit(&mut dice, 1), limit(&mut dice, 2)],
+            epoch: rng.random_range(0..3),
+            risk: rng.random_range(0..400),
+            verdict: u8::from(rng.random_ratio(1, 10)),
+            rules: vec![rng.random_range(1..40u64).to_le_bytes()],
+            costs: vec![(names[1], rng.random_range(0..5_000))],
+            quota: vec![limit(&mut rng, 1), limit(&mut rng, 2)],
             ..DecisionLeaf::default()
         };
         let event = LeafEvent::Decision(Box::new(decision));

@@ -67,13 +67,13 @@ impl Prose {
 
     /// Generates a text with this number of words. One word in six jumps to another place, so that
     /// no text equals the document.
-    fn text(&self, dice: &mut StdRng, words: usize) -> String {
-        let mut at = *self.text.choose(dice).expect("words");
+    fn text(&self, rng: &mut StdRng, words: usize) -> String {
+        let mut at = *self.text.choose(rng).expect("words");
         let mut text = self.words[at as usize].clone();
         for _ in 1..words {
-            let leaps = dice.random_ratio(1, 6);
-            let next = Some(&self.after[at as usize]).filter(|_| !leaps).and_then(|next| next.choose(dice));
-            at = *next.or_else(|| self.text.choose(dice)).expect("words");
+            let leaps = rng.random_ratio(1, 6);
+            let next = Some(&self.after[at as usize]).filter(|_| !leaps).and_then(|next| next.choose(rng));
+            at = *next.or_else(|| self.text.choose(rng)).expect("words");
             text.push(' ');
             text += &self.words[at as usize];
         }
@@ -81,34 +81,31 @@ impl Prose {
     }
 
     /// Plausible value for an argument with this name.
-    fn value(&self, dice: &mut StdRng, name: &str) -> Value {
+    fn value(&self, rng: &mut StdRng, name: &str) -> Value {
         match name {
             "body" | "text" | "code" | "task" | "thought" | "messages" | "context" | "reason" => {
-                let words = dice.random_range(8..90);
-                self.text(dice, words).into()
+                let words = rng.random_range(8..90);
+                self.text(rng, words).into()
             }
-            "subject" | "where" | "path" => self.text(dice, 4).into(),
+            "subject" | "where" | "path" => self.text(rng, 4).into(),
             "amount" | "limit" | "offset" | "max_tokens" | "timeout_s" | "passengers" => {
-                dice.random_range(0..20_000).into()
+                rng.random_range(0..20_000).into()
             }
-            "date" | "deadline" => {
-                format!("2026-{:02}-{:02}", dice.random_range(1..13), dice.random_range(1..29)).into()
-            }
-            _ => format!("{}_{:06x}", self.text(dice, 1).to_lowercase(), dice.random_range(0..1 << 24)).into(),
+            "date" | "deadline" => format!("2026-{:02}-{:02}", rng.random_range(1..13), rng.random_range(1..29)).into(),
+            _ => format!("{}_{:06x}", self.text(rng, 1).to_lowercase(), rng.random_range(0..1 << 24)).into(),
         }
     }
 
-    fn action(&self, dice: &mut StdRng) -> Action {
-        let (name, kind, arguments) = TOOLS.choose(dice).expect("tools");
+    fn action(&self, rng: &mut StdRng) -> Action {
+        let (name, kind, arguments) = TOOLS.choose(rng).expect("tools");
         let mut args: Map<String, Value> =
-            arguments.iter().map(|name| ((*name).to_owned(), self.value(dice, name))).collect();
-        let (intent, explain) = (dice.random_range(30..110), dice.random_range(5..40));
-        args.insert("intent".to_owned(), self.text(dice, intent).into());
-        let trace = format!("{:016x}{:016x}", dice.next_u64(), dice.next_u64());
-        let context =
-            json!({ "trace_id": trace, "step": dice.random_range(0..40), "explain": self.text(dice, explain) });
-        let id = (dice.next_u32() >> 16, dice.next_u32() >> 20, dice.next_u64() >> 16);
-        let one_of = |dice: &mut StdRng, names: [&str; 3]| (*names.choose(dice).expect("three")).to_owned();
+            arguments.iter().map(|name| ((*name).to_owned(), self.value(rng, name))).collect();
+        let (intent, explain) = (rng.random_range(30..110), rng.random_range(5..40));
+        args.insert("intent".to_owned(), self.text(rng, intent).into());
+        let trace = format!("{:016x}{:016x}", rng.next_u64(), rng.next_u64());
+        let context = json!({ "trace_id": trace, "step": rng.random_range(0..40), "explain": self.text(rng, explain) });
+        let id = (rng.next_u32() >> 16, rng.next_u32() >> 20, rng.next_u64() >> 16);
+        let one_of = |rng: &mut StdRng, names: [&str; 3]| (*names.choose(rng).expect("three")).to_owned();
         Action {
             request_id: format!(
                 "01a2{:04x}-{:04x}-7{:03x}-b{:03x}-{:012x}",
@@ -119,27 +116,27 @@ impl Prose {
                 id.2
             ),
             client_chosen: true,
-            issued_at_ms: 1_795_000_000_000 + dice.random_range(0..1_000_000_000),
-            tenant: one_of(dice, ["airline", "bank", "retail"]),
-            agent: format!("agent-{:04}", dice.random_range(0..2_000)),
-            session: format!("session-{:08x}", dice.next_u32()),
-            cohort: one_of(dice, ["alpha", "beta", ""]),
-            region: one_of(dice, ["us-east-1", "eu-west-1", ""]),
+            issued_at_ms: 1_795_000_000_000 + rng.random_range(0..1_000_000_000),
+            tenant: one_of(rng, ["airline", "bank", "retail"]),
+            agent: format!("agent-{:04}", rng.random_range(0..2_000)),
+            session: format!("session-{:08x}", rng.next_u32()),
+            cohort: one_of(rng, ["alpha", "beta", ""]),
+            region: one_of(rng, ["us-east-1", "eu-west-1", ""]),
             kind: *kind,
             name: (*name).to_owned(),
             resource_type: "record".to_owned(),
-            resource_id: format!("r-{:08}", dice.random_range(0..99_999_999)),
+            resource_id: format!("r-{:08}", rng.random_range(0..99_999_999)),
             args_json: Value::Object(args).to_string(),
             context_json: context.to_string(),
-            cost: vec![Cost::charged("usd_micros", dice.random_range(0..5_000))],
+            cost: vec![Cost::charged("usd_micros", rng.random_range(0..5_000))],
             ..Action::default()
         }
     }
 
     /// Stored body of a generated action, about 1.2 KB.
-    pub fn body(&self, dice: &mut StdRng) -> Vec<u8> {
+    pub fn body(&self, rng: &mut StdRng) -> Vec<u8> {
         let body = BodyV1::Decision {
-            action: self.action(dice),
+            action: self.action(rng),
             evaluation: EvaluationV1::default(),
             seen: SeenV1::default(),
             shadow: None,

@@ -236,8 +236,8 @@ fn repeated<T>(open: &[Open], problem: &Problem) -> Vec<Result<T, Problem>> {
 /// Returns a random duration between half and all of `whole`, so that clients that failed together
 /// do not return together.
 fn jittered(whole: Duration) -> Duration {
-    let dice = (uuid::Uuid::now_v7().as_u128() & 0xffff) as u32;
-    whole / 2 + whole.mul_f64(f64::from(dice) / f64::from(0x1_0000)) / 2
+    let rng = (uuid::Uuid::now_v7().as_u128() & 0xffff) as u32;
+    whole / 2 + whole.mul_f64(f64::from(rng) / f64::from(0x1_0000)) / 2
 }
 
 #[allow(clippy::disallowed_methods, reason = "the SDK runs in other people's processes: it has no clock of ours")]

@@ -29,14 +29,14 @@ impl MemoryDisk {
 
     /// Flips one durable bit in the written part of a file. Returns false if nothing is written
     /// there.
-    pub fn rot(&self, path: &str, dice: &mut impl Rng) -> bool {
-        let Some(at) = self.written_byte(path, dice) else { return false };
-        self.flip(path, at, 1 << dice.random_range(0..8))
+    pub fn rot(&self, path: &str, rng: &mut impl Rng) -> bool {
+        let Some(at) = self.written_byte(path, rng) else { return false };
+        self.flip(path, at, 1 << rng.random_range(0..8))
     }
 
     /// Copies one sector of a file over another. Returns false if nothing is written there.
-    pub fn misdirect(&self, path: &str, dice: &mut impl Rng) -> bool {
-        let (Some(from), Some(to)) = (self.written_byte(path, dice), self.written_byte(path, dice)) else {
+    pub fn misdirect(&self, path: &str, rng: &mut impl Rng) -> bool {
+        let (Some(from), Some(to)) = (self.written_byte(path, rng), self.written_byte(path, rng)) else {
             return false;
         };
         let (from, to) = (from / SECTOR * SECTOR, to / SECTOR * SECTOR);
@@ -61,18 +61,18 @@ impl MemoryDisk {
     }
 
     /// Cuts a file at a random position. Returns false if the file is empty.
-    pub fn shorten(&self, path: &str, dice: &mut impl Rng) -> bool {
+    pub fn shorten(&self, path: &str, rng: &mut impl Rng) -> bool {
         let mut inner = self.inner.lock();
         let store = &mut inner.store;
         let inode = store.durable_names.get(path).and_then(|inode| store.inodes.get_mut(inode));
         let Some(inode) = inode.filter(|inode| inode.durable.len() > 0) else { return false };
-        let length = dice.random_range(0..inode.durable.len());
+        let length = rng.random_range(0..inode.durable.len());
         inode.durable.set_len(length);
         true
     }
 
     /// Position of a durable byte that is not zero. In a zero-filled file, such a byte was written.
-    fn written_byte(&self, path: &str, dice: &mut impl Rng) -> Option<u64> {
+    fn written_byte(&self, path: &str, rng: &mut impl Rng) -> Option<u64> {
         const TRIES: u32 = 64;
         let inner = self.inner.lock();
         let inode = inner.store.durable_names.get(path).and_then(|inode| inner.store.inodes.get(inode))?;
@@ -80,8 +80,8 @@ impl MemoryDisk {
         let mut byte = [0];
         (0..TRIES).filter(|_| length > 0).find_map(|_| {
             // Files are written from their beginning, so half of the tries look there.
-            let reach = if dice.random_bool(0.5) { length } else { length.div_ceil(16) };
-            let at = dice.random_range(0..reach);
+            let reach = if rng.random_bool(0.5) { length } else { length.div_ceil(16) };
+            let at = rng.random_range(0..reach);
             inode.durable.read(at, &mut byte);
             (byte[0] != 0).then_some(at)
         })

@@ -114,10 +114,10 @@ impl MemoryDisk {
     }
 
     /// Simulates a power failure. Every handle is dead until [`MemoryDisk::reincarnate`].
-    pub fn crash(&self, dice: &mut impl Rng) {
+    pub fn crash(&self, rng: &mut impl Rng) {
         let mut inner = self.inner.lock();
         inner.incarnation += 1;
-        inner.store.crash(dice);
+        inner.store.crash(rng);
     }
 
     /// Simulates a power failure that keeps exactly the synced data.
@@ -207,9 +207,9 @@ impl MemoryDisk {
     async fn wait(&self, range: impl Fn(&DiskLatency) -> Range<Duration>) {
         let sleep = {
             let mut inner = self.inner.lock();
-            inner.timing.as_mut().map(|(clock, latency, dice)| {
+            inner.timing.as_mut().map(|(clock, latency, rng)| {
                 let range = range(latency);
-                let wait = if range.is_empty() { range.start } else { dice.random_range(range) };
+                let wait = if range.is_empty() { range.start } else { rng.random_range(range) };
                 clock.sleep(wait)
             })
         };
@@ -396,13 +396,13 @@ impl MemoryKv {
     }
 
     /// Undoes some of the latest changes. Once in eight times, forgets everything.
-    pub fn crash(&self, dice: &mut impl Rng) {
+    pub fn crash(&self, rng: &mut impl Rng) {
         let mut inner = self.inner.lock();
-        if dice.random_ratio(1, 8) {
+        if rng.random_ratio(1, 8) {
             *inner = KvInner::default();
             return;
         }
-        let undone = dice.random_range(0..=inner.recent.len());
+        let undone = rng.random_range(0..=inner.recent.len());
         for _ in 0..undone {
             match inner.recent.pop_back() {
                 Some((key, Some(value))) => inner.map.insert(key, value),

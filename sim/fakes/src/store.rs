@@ -92,32 +92,32 @@ impl Inode {
     }
 
     /// Decides the fate of each pending change in a crash.
-    fn crash(&mut self, dice: &mut impl Rng) {
+    fn crash(&mut self, rng: &mut impl Rng) {
         let mut pending = std::mem::take(&mut self.pending);
-        if dice.random_ratio(1, 4) {
-            pending.shuffle(dice);
+        if rng.random_ratio(1, 4) {
+            pending.shuffle(rng);
         }
         for pending in pending {
-            match (&pending.change, dice.random_range(0..8)) {
+            match (&pending.change, rng.random_range(0..8)) {
                 (_, 0..=1) => {}
                 (change, 2..=4) => self.persist(change),
                 (Change::SetLen(length), _) => self.durable.set_len(*length),
-                (Change::Write { at, data }, kind) => self.tear(*at, data, kind == 7, dice),
+                (Change::Write { at, data }, kind) => self.tear(*at, data, kind == 7, rng),
             }
         }
     }
 
     /// Keeps some sectors of a write: the first ones, or a random selection. With `garbage`, a few
     /// contain noise.
-    fn tear(&mut self, at: u64, data: &Bytes, garbage: bool, dice: &mut impl Rng) {
+    fn tear(&mut self, at: u64, data: &Bytes, garbage: bool, rng: &mut impl Rng) {
         let parts = sectors(at, data);
-        let beginning = dice.random_bool(0.5).then(|| dice.random_range(0..=parts.len()));
+        let beginning = rng.random_bool(0.5).then(|| rng.random_range(0..=parts.len()));
         for (number, (at, part)) in parts.into_iter().enumerate() {
-            if garbage && dice.random_ratio(1, 4) {
+            if garbage && rng.random_ratio(1, 4) {
                 let mut noise = vec![0; part.len()];
-                dice.fill_bytes(&mut noise);
+                rng.fill_bytes(&mut noise);
                 self.durable.write(at, &noise);
-            } else if beginning.map_or_else(|| dice.random_bool(0.5), |kept| number < kept) {
+            } else if beginning.map_or_else(|| rng.random_bool(0.5), |kept| number < kept) {
                 self.durable.write(at, &part);
             }
         }
@@ -237,13 +237,13 @@ impl Store {
     }
 
     /// Simulates a power failure: each un-synced change is lost, kept or damaged at random.
-    pub(super) fn crash(&mut self, dice: &mut impl Rng) {
+    pub(super) fn crash(&mut self, rng: &mut impl Rng) {
         for naming in std::mem::take(&mut self.namings) {
-            if dice.random_bool(0.5) {
+            if rng.random_bool(0.5) {
                 naming.apply(&mut self.durable_names);
             }
         }
-        self.inodes.values_mut().for_each(|inode| inode.crash(dice));
+        self.inodes.values_mut().for_each(|inode| inode.crash(rng));
         self.restart();
     }
 

@@ -8,7 +8,7 @@ async fn file(disk: &MemoryDisk, path: &str) -> Arc<dyn File> {
     disk.open(path, true).await.unwrap()
 }
 
-fn dice(seed: u64) -> ChaCha12Rng {
+fn rng(seed: u64) -> ChaCha12Rng {
     ChaCha12Rng::seed_from_u64(seed)
 }
 
@@ -22,7 +22,7 @@ async fn what_was_synced_survives_every_crash_and_the_rest_may_not() {
         disk.sync_dir("").await.unwrap();
         one.write_at(2048, Bytes::from(vec![2; 2048])).await.unwrap();
         assert_eq!(read_all(&disk, "one").await.unwrap().len(), 4096, "a running process sees its writes");
-        disk.crash(&mut dice(seed));
+        disk.crash(&mut rng(seed));
         assert!(one.len().await.is_err(), "a handle of the dead process is dead");
         let disk = disk.reincarnate();
         let bytes = read_all(&disk, "one").await.unwrap();
@@ -43,7 +43,7 @@ async fn a_name_is_durable_only_after_its_folder_is_synced() {
         let disk = MemoryDisk::new();
         disk.create_dir("d").await.unwrap();
         file(&disk, "d/one").await.write_and_sync(0, Bytes::from_static(b"x")).await.unwrap();
-        disk.crash(&mut dice(seed));
+        disk.crash(&mut rng(seed));
         present += disk.reincarnate().list("d").await.unwrap().len();
     }
     assert!((20..80).contains(&present), "{present} of 100 un-synced names were kept");
@@ -77,7 +77,7 @@ async fn the_same_seed_makes_the_same_crash() {
         for step in 0..20u8 {
             one.write_at(u64::from(step) * 700, Bytes::from(vec![step; 900])).await.unwrap();
         }
-        disk.crash(&mut dice(seed));
+        disk.crash(&mut rng(seed));
         read_all(&disk.reincarnate(), "one").await.unwrap()
     };
     assert_eq!(run(7).await, run(7).await);
@@ -141,8 +141,8 @@ fn a_crash_of_the_map_undoes_only_the_latest_changes() {
     for number in 0..50u8 {
         kv.put(&[number], b"v");
     }
-    let mut dice = dice(3);
-    kv.crash(&mut dice);
+    let mut rng = rng(3);
+    kv.crash(&mut rng);
     let left = kv.scan(b"", b"", 100);
     assert!(left.iter().enumerate().all(|(number, (key, _))| key == &[number as u8]), "a hole in the middle");
 }

@@ -10,7 +10,7 @@ use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
 use rand_chacha::ChaCha12Rng;
 
-use crate::engine::dice;
+use crate::engine::rng;
 use crate::engine::runtimes::Runtime;
 use crate::plan::fault::{Entry, Fault};
 use crate::plan::{CALM, FORMAT, FleetSpec, Net, Order, OrderKind, Plan, SECONDS_MIN, WorkSpec};
@@ -128,13 +128,13 @@ pub fn draw(seed: u64, seconds: u64) -> Plan {
 
 /// Draws the plan of a seed with some fixed properties.
 pub fn draw_within(seed: u64, seconds: u64, shape: &Shape) -> Plan {
-    let mut dice = dice::fork(seed, "plan");
+    let mut rng = rng::fork(seed, "plan");
     let length_ms = seconds.max(SECONDS_MIN) * 1_000;
-    let mut fleet = draw_fleet(&mut dice, shape);
-    let mut work = draw_work(&mut dice, length_ms, shape);
-    let mut knobs = limits::draw_knobs(&mut dice);
+    let mut fleet = draw_fleet(&mut rng, shape);
+    let mut work = draw_work(&mut rng, length_ms, shape);
+    let mut knobs = limits::draw_knobs(&mut rng);
     let mut drawing =
-        Drawing { dice, victim: 0, late: 0, length_ms, regions: fleet.regions.clone(), faults: Vec::new() };
+        Drawing { rng, victim: 0, late: 0, length_ms, regions: fleet.regions.clone(), faults: Vec::new() };
     (drawing.victim, drawing.late) = (drawing.node(), drawing.node());
     drawing.draw(shape.faults_per_10_s.unwrap_or(FAULTS_PER_10_S));
     let mut faults = drawing.finish();
@@ -146,75 +146,75 @@ pub fn draw_within(seed: u64, seconds: u64, shape: &Shape) -> Plan {
     Plan { format: FORMAT.to_owned(), seed, net, runtime, length_ms, fleet, work, knobs, planted: None, faults }
 }
 
-fn draw_fleet(dice: &mut ChaCha12Rng, shape: &Shape) -> FleetSpec {
-    let nodes = shape.nodes.unwrap_or_else(|| *[3, 3, 3, 4, 5, 5, 5, 7, 9].choose(dice).expect("not empty"));
-    let regions = dice.random_range(1..=nodes.min(REGIONS.len()));
+fn draw_fleet(rng: &mut ChaCha12Rng, shape: &Shape) -> FleetSpec {
+    let nodes = shape.nodes.unwrap_or_else(|| *[3, 3, 3, 4, 5, 5, 5, 7, 9].choose(rng).expect("not empty"));
+    let regions = rng.random_range(1..=nodes.min(REGIONS.len()));
     let region_of = |node: usize| node % regions;
     let mut between = vec![vec![1; regions]; regions];
     for (from, row) in between.iter_mut().enumerate() {
         for (to, latency) in row.iter_mut().enumerate() {
-            *latency = if from == to { 1 } else { dice.random_range(5..60) };
+            *latency = if from == to { 1 } else { rng.random_range(5..60) };
         }
     }
     let latency = |from: usize, to: usize| if from == to { 0 } else { between[region_of(from)][region_of(to)] };
-    let heartbeat_ms = shape.heartbeat_ms.unwrap_or_else(|| *[200, 300, 500].choose(dice).expect("not empty"));
+    let heartbeat_ms = shape.heartbeat_ms.unwrap_or_else(|| *[200, 300, 500].choose(rng).expect("not empty"));
     FleetSpec {
         regions: (0..nodes).map(|node| REGIONS[region_of(node)].to_owned()).collect(),
         spares: 0,
-        partitions: shape.partitions.unwrap_or_else(|| dice.random_range(2..=6)),
-        replicas: shape.replicas.unwrap_or_else(|| if nodes >= 5 && dice.random_ratio(1, 5) { 5 } else { 3 }),
+        partitions: shape.partitions.unwrap_or_else(|| rng.random_range(2..=6)),
+        replicas: shape.replicas.unwrap_or_else(|| if nodes >= 5 && rng.random_ratio(1, 5) { 5 } else { 3 }),
         heartbeat_ms,
         election_ms: (heartbeat_ms * 3, heartbeat_ms * 9 / 2),
         latency_ms: (0..nodes).map(|from| (0..nodes).map(|to| latency(from, to)).collect()).collect(),
-        sync_ms: *[(1, 4), (1, 9), (2, 30)].choose(dice).expect("not empty"),
-        wall_off_ms: (0..nodes).map(|_| dice.random_range(-60..=60)).collect(),
+        sync_ms: *[(1, 4), (1, 9), (2, 30)].choose(rng).expect("not empty"),
+        wall_off_ms: (0..nodes).map(|_| rng.random_range(-60..=60)).collect(),
     }
 }
 
-fn draw_work(dice: &mut ChaCha12Rng, length_ms: u64, shape: &Shape) -> WorkSpec {
-    let (spread_agents, pace) = (dice.random_range(4..24), (dice.random_range(1..4), dice.random_range(2..8)));
-    let purse = length_ms / 1_000 * dice.random_range(4..40);
+fn draw_work(rng: &mut ChaCha12Rng, length_ms: u64, shape: &Shape) -> WorkSpec {
+    let (spread_agents, pace) = (rng.random_range(4..24), (rng.random_range(1..4), rng.random_range(2..8)));
+    let purse = length_ms / 1_000 * rng.random_range(4..40);
     let (first, last) = (FOUNDED_BY_MS + 1_000, length_ms - CALM.as_millis() as u64);
     let mut orders = Vec::new();
-    for _ in 0..dice.random_range(2..=2 + length_ms / 15_000) {
-        let at_ms = dice.random_range(first..last);
-        let order = match dice.random_range(0..8) {
+    for _ in 0..rng.random_range(2..=2 + length_ms / 15_000) {
+        let at_ms = rng.random_range(first..last);
+        let order = match rng.random_range(0..8) {
             0..=2 => {
-                let agent = dice.random_range(0..spread_agents);
-                OrderKind::Quarantine { agent, for_ms: dice.random_range(1_000..15_000) }
+                let agent = rng.random_range(0..spread_agents);
+                OrderKind::Quarantine { agent, for_ms: rng.random_range(1_000..15_000) }
             }
-            3 => OrderKind::Pace { rate: dice.random_range(1..=pace.0), burst: dice.random_range(1..=pace.1) },
-            6..8 => OrderKind::Stop { for_ms: dice.random_range(1_000..6_000), lapses: dice.random_bool(0.5) },
-            4 => OrderKind::Purse { cap: dice.random_range(1..=purse) },
-            _ => OrderKind::of_policy(dice.random_bool(0.5), at_ms),
+            3 => OrderKind::Pace { rate: rng.random_range(1..=pace.0), burst: rng.random_range(1..=pace.1) },
+            6..8 => OrderKind::Stop { for_ms: rng.random_range(1_000..6_000), lapses: rng.random_bool(0.5) },
+            4 => OrderKind::Purse { cap: rng.random_range(1..=purse) },
+            _ => OrderKind::of_policy(rng.random_bool(0.5), at_ms),
         };
         orders.push(Order { at_ms, order });
     }
-    let agent = dice.random_range(0..spread_agents);
+    let agent = rng.random_range(0..spread_agents);
     orders.push(Order { at_ms: length_ms / 3, order: OrderKind::Quarantine { agent, for_ms: length_ms / 4 } });
-    if dice.random_ratio(1, 3) {
-        orders.push(Order::any_rules(dice, first..length_ms / 2));
+    if rng.random_ratio(1, 3) {
+        orders.push(Order::any_rules(rng, first..length_ms / 2));
     }
     orders.sort_by_key(|order| order.at_ms);
-    let (a_second, window_s) = (dice.random_range(2..12), dice.random_range(4..20));
-    let fleet = dice.random_bool(0.7).then_some((a_second * window_s, window_s));
-    let (shared, house) = (limits::draw_shared(dice), limits::draw_house(dice));
+    let (a_second, window_s) = (rng.random_range(2..12), rng.random_range(4..20));
+    let fleet = rng.random_bool(0.7).then_some((a_second * window_s, window_s));
+    let (shared, house) = (limits::draw_shared(rng), limits::draw_house(rng));
     orders.extend([erasures::draw(&orders, spread_agents, length_ms), keys::draw(&orders, length_ms)].concat());
     orders.sort_by_key(|order| order.at_ms);
     WorkSpec {
-        clients: shape.clients.unwrap_or_else(|| dice.random_range(6..12)),
-        pause_ms: shape.pause_ms.unwrap_or_else(|| (10, dice.random_range(60..300))),
-        batch_max: shape.batch_max.unwrap_or_else(|| dice.random_range(1..8)),
+        clients: shape.clients.unwrap_or_else(|| rng.random_range(6..12)),
+        pause_ms: shape.pause_ms.unwrap_or_else(|| (10, rng.random_range(60..300))),
+        batch_max: shape.batch_max.unwrap_or_else(|| rng.random_range(1..8)),
         spread_agents,
-        single_agents: dice.random_range(2..6),
+        single_agents: rng.random_range(2..6),
         pace,
         purse,
         fleet,
         shared,
         house,
-        again_permille: dice.random_range(20..150),
-        suspicious_permille: dice.random_range(0..100),
-        large_permille: dice.random_range(0..200),
+        again_permille: rng.random_range(20..150),
+        suspicious_permille: rng.random_range(0..100),
+        large_permille: rng.random_range(0..200),
         approvals: 0,
         orders,
     }
@@ -222,7 +222,7 @@ fn draw_work(dice: &mut ChaCha12Rng, length_ms: u64, shape: &Shape) -> WorkSpec 
 
 /// The state while faults are drawn.
 struct Drawing {
-    dice: ChaCha12Rng,
+    rng: ChaCha12Rng,
     /// The only machine that may lose its memory.
     victim: u64,
     /// The only machine with a wrong clock: log time is as correct as the clocks of most machines.
@@ -234,14 +234,14 @@ struct Drawing {
 
 impl Drawing {
     fn draw(&mut self, (least, most): (u64, u64)) {
-        let on: Vec<(Kind, u32)> = KINDS.iter().copied().filter(|_| self.dice.random_bool(0.6)).collect();
+        let on: Vec<(Kind, u32)> = KINDS.iter().copied().filter(|_| self.rng.random_bool(0.6)).collect();
         let on = if on.is_empty() { KINDS.to_vec() } else { on };
         let last_ms = self.length_ms - CALM.as_millis() as u64;
-        let per_10_s = self.dice.random_range(least..most);
+        let per_10_s = self.rng.random_range(least..most);
         let count = (last_ms - FOUNDED_BY_MS) * per_10_s / 10_000;
         for _ in 0..count {
-            let (kind, _) = *on.choose_weighted(&mut self.dice, |(_, weight)| *weight).expect("weights are positive");
-            let at_ms = self.dice.random_range(FOUNDED_BY_MS..last_ms);
+            let (kind, _) = *on.choose_weighted(&mut self.rng, |(_, weight)| *weight).expect("weights are positive");
+            let at_ms = self.rng.random_range(FOUNDED_BY_MS..last_ms);
             self.one(kind, at_ms);
         }
     }
@@ -250,57 +250,57 @@ impl Drawing {
     /// shows nothing.
     fn one(&mut self, kind: Kind, at_ms: u64) {
         let node = self.node();
-        let range = |dice: &mut ChaCha12Rng, from: u64, to: u64| dice.random_range(from..to);
-        let dark = range(&mut self.dice, 30, 2_500);
-        let span = range(&mut self.dice, 200, 4_000);
+        let range = |rng: &mut ChaCha12Rng, from: u64, to: u64| rng.random_range(from..to);
+        let dark = range(&mut self.rng, 30, 2_500);
+        let span = range(&mut self.rng, 200, 4_000);
         let (for_ms, fault) = match kind {
             Kind::Cut => return self.cut(at_ms, span),
             Kind::Flap => {
                 let (from, to) = self.sides();
-                (span, Fault::Flap { from, to, period_ms: range(&mut self.dice, 50, 600) })
+                (span, Fault::Flap { from, to, period_ms: range(&mut self.rng, 50, 600) })
             }
             Kind::Loss => {
                 let (from, to) = self.sides();
-                (span, Fault::Loss { from, to, permille: self.dice.random_range(5..300) })
+                (span, Fault::Loss { from, to, permille: self.rng.random_range(5..300) })
             }
-            Kind::Duplicate => (span, Fault::Duplicate { permille: self.dice.random_range(10..300) }),
-            Kind::Reorder => (span, Fault::Reorder { jitter_ms: range(&mut self.dice, 20, 400) }),
+            Kind::Duplicate => (span, Fault::Duplicate { permille: self.rng.random_range(10..300) }),
+            Kind::Reorder => (span, Fault::Reorder { jitter_ms: range(&mut self.rng, 20, 400) }),
             Kind::Gray => {
                 let (from, to) = self.sides();
-                (span, Fault::Gray { from, to, delay_ms: range(&mut self.dice, 40, 1_500) })
+                (span, Fault::Gray { from, to, delay_ms: range(&mut self.rng, 40, 1_500) })
             }
             Kind::Bandwidth => {
                 let (from, to) = self.sides();
-                (span, Fault::Bandwidth { from, to, bytes_per_s: range(&mut self.dice, 20_000, 500_000) })
+                (span, Fault::Bandwidth { from, to, bytes_per_s: range(&mut self.rng, 20_000, 500_000) })
             }
             Kind::Crash => (dark, Fault::Power { nodes: vec![node] }),
             Kind::Kill => (dark, Fault::Kill { node }),
             Kind::Together => (dark / 2 + 30, Fault::Power { nodes: self.most() }),
             Kind::Region => (dark, Fault::Power { nodes: self.region() }),
             Kind::Rolling => return self.rolling(at_ms),
-            Kind::SlowDisk => (span, Fault::SlowDisk { node, delay_ms: range(&mut self.dice, 5, 200) }),
+            Kind::SlowDisk => (span, Fault::SlowDisk { node, delay_ms: range(&mut self.rng, 5, 200) }),
             Kind::StalledDisk => (span / 2, Fault::StalledDisk { node }),
             Kind::FailingDisk => (span / 4 + 1, Fault::FailingDisk { node }),
             Kind::FullDisk => (span / 4 + 1, Fault::FullDisk { node }),
             Kind::Costly => (dark, self.costly()),
             Kind::ClockJump => (span * 2, Fault::ClockJump { node: self.late, by_ms: self.jump() }),
             Kind::ClockDrift => {
-                (span * 3, Fault::ClockDrift { node: self.late, ppm: self.dice.random_range(-500..=500) })
+                (span * 3, Fault::ClockDrift { node: self.late, ppm: self.rng.random_range(-500..=500) })
             }
             Kind::StopAt => {
-                let place = (*PLACES.choose(&mut self.dice).expect("not empty")).to_owned();
-                let nth = self.dice.random_range(1..6);
+                let place = (*PLACES.choose(&mut self.rng).expect("not empty")).to_owned();
+                let nth = self.rng.random_range(1..6);
                 (span, Fault::StopAt { node: self.node_or_any(), place, nth, dark_ms: dark })
             }
             Kind::VoteStop => return self.vote_stop(at_ms, span),
             Kind::WaitAt => {
-                let place = (*PLACES.choose(&mut self.dice).expect("not empty")).to_owned();
-                let (permille, wait_ms) = (self.dice.random_range(20..500), range(&mut self.dice, 1, 60));
+                let place = (*PLACES.choose(&mut self.rng).expect("not empty")).to_owned();
+                let (permille, wait_ms) = (self.rng.random_range(20..500), range(&mut self.rng, 1, 60));
                 (span, Fault::WaitAt { node: self.node_or_any(), place, permille, wait_ms })
             }
             Kind::Buggify => {
-                let name = (*BUGGIFIED.choose(&mut self.dice).expect("not empty")).to_owned();
-                (span, Fault::Buggify { name, permille: self.dice.random_range(50..900) })
+                let name = (*BUGGIFIED.choose(&mut self.rng).expect("not empty")).to_owned();
+                (span, Fault::Buggify { name, permille: self.rng.random_range(50..900) })
             }
         };
         self.push(at_ms, for_ms, fault);
@@ -311,19 +311,19 @@ impl Drawing {
     }
 
     fn node(&mut self) -> u64 {
-        self.dice.random_range(1..=self.regions.len() as u64)
+        self.rng.random_range(1..=self.regions.len() as u64)
     }
 
     fn node_or_any(&mut self) -> u64 {
-        if self.dice.random_bool(0.5) { 0 } else { self.node() }
+        if self.rng.random_bool(0.5) { 0 } else { self.node() }
     }
 
     /// Draws two groups of nodes.
     fn sides(&mut self) -> (Vec<u64>, Vec<u64>) {
         let mut nodes: Vec<u64> = (1..=self.regions.len() as u64).collect();
-        nodes.shuffle(&mut self.dice);
-        let from = self.dice.random_range(1..nodes.len());
-        let to = self.dice.random_range(1..=nodes.len() - from);
+        nodes.shuffle(&mut self.rng);
+        let from = self.rng.random_range(1..nodes.len());
+        let to = self.rng.random_range(1..=nodes.len() - from);
         (nodes[..from].to_vec(), nodes[from..from + to].to_vec())
     }
 
@@ -331,7 +331,7 @@ impl Drawing {
     fn cut(&mut self, at_ms: u64, span: u64) {
         let (from, to) = self.sides();
         let alone = from[0];
-        match self.dice.random_range(0..4) {
+        match self.rng.random_range(0..4) {
             0 => self.push(at_ms, span, Fault::Cut { from, to }),
             1 => {
                 self.push(at_ms, span, Fault::Cut { from: from.clone(), to: to.clone() });
@@ -349,20 +349,20 @@ impl Drawing {
     /// Draws a majority of the machines, or all.
     fn most(&mut self) -> Vec<u64> {
         let mut nodes: Vec<u64> = (1..=self.regions.len() as u64).collect();
-        nodes.shuffle(&mut self.dice);
+        nodes.shuffle(&mut self.rng);
         let majority = nodes.len() / 2 + 1;
-        nodes.truncate(self.dice.random_range(majority..=nodes.len()));
+        nodes.truncate(self.rng.random_range(majority..=nodes.len()));
         nodes.sort_unstable();
         nodes
     }
 
     fn region(&mut self) -> Vec<u64> {
-        let region = self.regions.choose(&mut self.dice).expect("a fleet has regions").clone();
+        let region = self.regions.choose(&mut self.rng).expect("a fleet has regions").clone();
         (1..).zip(&self.regions).filter(|(_, of)| **of == region).map(|(node, _)| node).collect()
     }
 
     fn rolling(&mut self, at_ms: u64) {
-        let pause = self.dice.random_range(600..2_500);
+        let pause = self.rng.random_range(600..2_500);
         for node in 1..=self.regions.len() as u64 {
             self.push(at_ms + (node - 1) * pause, 300, Fault::Kill { node });
         }
@@ -371,9 +371,9 @@ impl Drawing {
     /// Powers a node off as it votes, slows the disks of others, and restarts the node before the
     /// election ends.
     fn vote_stop(&mut self, at_ms: u64, span: u64) {
-        let place = if self.dice.random_bool(0.7) { "vote.after" } else { "vote.before" };
-        let (node, nth) = (self.node_or_any(), self.dice.random_range(1..4));
-        let dark_ms = self.dice.random_range(5..120);
+        let place = if self.rng.random_bool(0.7) { "vote.after" } else { "vote.before" };
+        let (node, nth) = (self.node_or_any(), self.rng.random_range(1..4));
+        let dark_ms = self.rng.random_range(5..120);
         self.push(at_ms, span, Fault::StopAt { node, place: place.to_owned(), nth, dark_ms });
         // Cut a node off, so that there is an election.
         let alone = self.node();
@@ -382,9 +382,9 @@ impl Drawing {
 
     fn costly(&mut self) -> Fault {
         let node = self.victim;
-        let file = (*crate::plan::fault::FILES.choose(&mut self.dice).expect("not empty")).to_owned();
-        let copy = (*crate::plan::fault::COPIES.choose(&mut self.dice).expect("not empty")).to_owned();
-        match self.dice.random_range(0..6) {
+        let file = (*crate::plan::fault::FILES.choose(&mut self.rng).expect("not empty")).to_owned();
+        let copy = (*crate::plan::fault::COPIES.choose(&mut self.rng).expect("not empty")).to_owned();
+        match self.rng.random_range(0..6) {
             0 => Fault::Wipe { node },
             1 => Fault::Misdirected { node, file },
             2 => Fault::Vanished { node, file: copy },
@@ -394,9 +394,9 @@ impl Drawing {
     }
 
     fn jump(&mut self) -> i64 {
-        let far = *[200, 2_000, 60_000, 3_600_000].choose(&mut self.dice).expect("not empty");
-        let by_ms = self.dice.random_range(1..far);
-        if self.dice.random_bool(0.5) { by_ms } else { -by_ms }
+        let far = *[200, 2_000, 60_000, 3_600_000].choose(&mut self.rng).expect("not empty");
+        let by_ms = self.rng.random_range(1..far);
+        if self.rng.random_bool(0.5) { by_ms } else { -by_ms }
     }
 
     /// Ends all faults before the calm, keeps other machines running around costly faults, and

@@ -10,7 +10,7 @@ use rand::RngExt;
 
 use nethical_protocol::ids::GroupId;
 
-use crate::engine::dice;
+use crate::engine::rng;
 use crate::engine::runtimes::Runtime;
 use crate::plan::fault::{Entry, Fault};
 use crate::plan::{FORMAT, FleetSpec, HouseSpec, Net, Order, OrderKind, Plan, SharedSpec, WorkSpec};
@@ -71,7 +71,7 @@ impl Draft {
             planted: None,
             faults,
         };
-        Self { plan, shift_ms: dice::fork(seed, "scenario").random_range(0..SHIFT_MS) }
+        Self { plan, shift_ms: rng::fork(seed, "scenario").random_range(0..SHIFT_MS) }
     }
 
     /// Sets the run's length without its convergence, in seconds.

@@ -18,7 +18,7 @@ use nethical_protocol::ids::DecisionId;
 
 use super::{Stage, agent_name, request_id};
 use crate::administrator::Execute;
-use crate::engine::dice;
+use crate::engine::rng;
 use crate::plan::tenants::{SINGLE, SPREAD};
 use crate::trace::Field;
 
@@ -34,56 +34,56 @@ const BURST: usize = 18;
 impl Stage {
     /// Simulates one agent's client, which asks for approvals and claims them.
     pub async fn asker(self, number: u32, until: Duration) {
-        let mut dice = dice::fork(self.seed, &format!("asker {number}"));
+        let mut rng = rng::fork(self.seed, &format!("asker {number}"));
         while self.now() < until {
-            let is_single = dice.random_ratio(1, 3);
+            let is_single = rng.random_ratio(1, 3);
             let (tenant, agents) =
                 if is_single { (SINGLE, self.work.single_agents) } else { (SPREAD, self.work.spread_agents) };
-            let agent = agent_name(dice.random_range(0..agents));
-            let count = if is_single && dice.random_ratio(1, 6) { BURST } else { 1 };
-            let actions: Vec<Action> = (0..count).map(|_| self.wire(tenant, &agent, &mut dice)).collect();
-            self.settle(FIRST + number, actions.clone(), &mut dice).await;
+            let agent = agent_name(rng.random_range(0..agents));
+            let count = if is_single && rng.random_ratio(1, 6) { BURST } else { 1 };
+            let actions: Vec<Action> = (0..count).map(|_| self.wire(tenant, &agent, &mut rng)).collect();
+            self.settle(FIRST + number, actions.clone(), &mut rng).await;
             if let Some(id) = self.history.escalated(&actions[0].request_id) {
-                self.claim(number, &actions[0], id, &mut dice).await;
+                self.claim(number, &actions[0], id, &mut rng).await;
             }
-            self.fleet.clock().sleep(Duration::from_millis(dice.random_range(100..700))).await;
+            self.fleet.clock().sleep(Duration::from_millis(rng.random_range(100..700))).await;
         }
     }
 
-    fn wire(&self, tenant: &str, agent: &str, dice: &mut ChaCha12Rng) -> Action {
-        let mut action = self.action(tenant, agent, dice);
+    fn wire(&self, tenant: &str, agent: &str, rng: &mut ChaCha12Rng) -> Action {
+        let mut action = self.action(tenant, agent, rng);
         (action.kind, action.name) = (ActionKind::ToolCall, "wire".to_owned());
         (action.session, action.region) = (SESSION.to_owned(), REGION.to_owned());
-        (action.resource_type, action.resource_id) = ("account".to_owned(), dice.random_range(0..50).to_string());
-        action.args_json = format!("{{\"page\":{}}}", dice.random_range(0..1_000));
+        (action.resource_type, action.resource_id) = ("account".to_owned(), rng.random_range(0..50).to_string());
+        action.args_json = format!("{{\"page\":{}}}", rng.random_range(0..1_000));
         action
     }
 
     /// Claims an approval, usually for the same action. Retries if it is pending, and sometimes
     /// repeats the claim after its use.
-    async fn claim(&self, number: u32, asked: &Action, id: DecisionId, dice: &mut ChaCha12Rng) {
+    async fn claim(&self, number: u32, asked: &Action, id: DecisionId, rng: &mut ChaCha12Rng) {
         for _ in 0..3 {
-            self.fleet.clock().sleep(Duration::from_millis(dice.random_range(300..4_000))).await;
-            let times = if dice.random_ratio(1, 2) { 2 } else { 1 };
-            let claims: Vec<Action> = (0..times).map(|_| self.claim_of(asked, id, dice)).collect();
-            self.settle(FIRST + number, claims.clone(), dice).await;
-            if claims.iter().any(|claim| self.history.is_allowed(&claim.request_id)) && dice.random_ratio(2, 3) {
+            self.fleet.clock().sleep(Duration::from_millis(rng.random_range(300..4_000))).await;
+            let times = if rng.random_ratio(1, 2) { 2 } else { 1 };
+            let claims: Vec<Action> = (0..times).map(|_| self.claim_of(asked, id, rng)).collect();
+            self.settle(FIRST + number, claims.clone(), rng).await;
+            if claims.iter().any(|claim| self.history.is_allowed(&claim.request_id)) && rng.random_ratio(2, 3) {
                 return;
             }
         }
     }
 
-    fn claim_of(&self, asked: &Action, id: DecisionId, dice: &mut ChaCha12Rng) -> Action {
+    fn claim_of(&self, asked: &Action, id: DecisionId, rng: &mut ChaCha12Rng) -> Action {
         let issued_at_ms = self.fleet.clock().wall_ns() / 1_000_000;
         let mut claim = Action {
-            request_id: request_id(issued_at_ms, dice),
+            request_id: request_id(issued_at_ms, rng),
             issued_at_ms,
             approval: id.to_string(),
             ..asked.clone()
         };
-        if dice.random_ratio(1, 5) {
+        if rng.random_ratio(1, 5) {
             claim.resource_id = format!("{}0", claim.resource_id);
-        } else if dice.random_ratio(1, 8) {
+        } else if rng.random_ratio(1, 8) {
             claim.args_json = "{\"page\":-1}".to_owned();
         }
         claim
@@ -91,30 +91,30 @@ impl Stage {
 
     /// Simulates a person who decides on pending approvals.
     pub async fn approver(self, number: u32, until: Duration) {
-        let mut dice = dice::fork(self.seed, &format!("approver {number}"));
+        let mut rng = rng::fork(self.seed, &format!("approver {number}"));
         while self.now() < until {
-            self.fleet.clock().sleep(Duration::from_millis(dice.random_range(200..1_200))).await;
+            self.fleet.clock().sleep(Duration::from_millis(rng.random_range(200..1_200))).await;
             let query = ApprovalQuery { state: Some("pending".into()), limit: Some(20), ..ApprovalQuery::default() };
-            let listed = self.administer(&mut dice, move |service| {
+            let listed = self.administer(&mut rng, move |service| {
                 let query = query.clone();
                 async move { service.execute(ListApprovals { query }).await }
             });
             let Ok(list) = listed.await else { continue };
             for view in list.approvals {
-                if self.now() < until && dice.random_ratio(2, 3) {
-                    self.decide_on(number, view.id, &mut dice).await;
+                if self.now() < until && rng.random_ratio(2, 3) {
+                    self.decide_on(number, view.id, &mut rng).await;
                 }
             }
         }
     }
 
-    async fn decide_on(&self, number: u32, id: DecisionId, dice: &mut ChaCha12Rng) {
-        let approves = dice.random_ratio(3, 4);
-        let times = if dice.random_ratio(1, 4) { 2 } else { 1 };
+    async fn decide_on(&self, number: u32, id: DecisionId, rng: &mut ChaCha12Rng) {
+        let approves = rng.random_ratio(3, 4);
+        let times = if rng.random_ratio(1, 4) { 2 } else { 1 };
         for _ in 0..times {
             let (approver, reason) = (format!("person-{number}"), "the drill of this run".to_owned());
             let word = ApprovalWord { id, approves, approver, reason, reach: Reach::default() };
-            let answer = self.administer(dice, move |service| {
+            let answer = self.administer(rng, move |service| {
                 let word = word.clone();
                 async move {
                     let ApprovalWord { id: decision_id, approver, reason, reach, .. } = word;

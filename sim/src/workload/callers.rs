@@ -72,8 +72,8 @@ fn judge(known: Known, refused: Option<&Problem>) -> Option<&'static str> {
 
 impl Stage {
     /// Gives a program a key, and revokes it later.
-    pub async fn lend_key(self, for_ms: u64, dice: &mut ChaCha12Rng) {
-        let made = self.administer(dice, |service| async move {
+    pub async fn lend_key(self, for_ms: u64, rng: &mut ChaCha12Rng) {
+        let made = self.administer(rng, |service| async move {
             let made = service.execute(CreateKey { body: spec() }).await?;
             in_force(made.ack.clone()).map(|()| made)
         });
@@ -85,7 +85,7 @@ impl Stage {
         self.fleet.clock().sleep(Duration::from_millis(for_ms)).await;
         self.callers.0.lock().remove(&id);
         let revoked = id.clone();
-        let revoked = self.administer(dice, move |service| {
+        let revoked = self.administer(rng, move |service| {
             let id = revoked.clone();
             async move {
                 service

@@ -32,10 +32,10 @@ const LOOKED_AT: usize = 100;
 
 impl Stage {
     /// Erases an agent, and follows the erasure until it is complete or the run ends.
-    pub async fn erase(self, agent: String, dice: &mut ChaCha12Rng) {
+    pub async fn erase(self, agent: String, rng: &mut ChaCha12Rng) {
         let (told, before, begun) = (self.told_of(&agent), self.ring_keys(), self.now());
         let spec = EraseSpec { tenant: SPREAD.to_owned(), agent: agent.clone(), ..EraseSpec::default() };
-        let asked = self.administer(dice, move |service| {
+        let asked = self.administer(rng, move |service| {
             let spec = spec.clone();
             async move { service.execute(EraseSubject { body: spec }).await.and_then(is_heard) }
         });
@@ -47,7 +47,7 @@ impl Stage {
         let Ok(view) = asked else { return };
         let fresh = self.history.erased(&told);
         self.look_at(&agent, &told).await;
-        while let Err(why) = self.check_erased(view.id, dice).await {
+        while let Err(why) = self.check_erased(view.id, rng).await {
             if self.now() - begun > ERASED_MAX {
                 let what = format!("{agent} is not erased after {} s: {why}", ERASED_MAX.as_secs());
                 return self.fleet.watch().violated("erasure", what);
@@ -57,7 +57,7 @@ impl Stage {
         // Without new records since the previous erasure, there was no key to destroy.
         let groups: BTreeSet<GroupId> = fresh.iter().map(|id| id.log.group).collect();
         self.look_at_disks(&groups, &before).await;
-        self.look_at_words(&agent, dice).await;
+        self.look_at_words(&agent, rng).await;
     }
 
     /// Checks that an erasure is refused only if a legal hold may be in force, and accepted only if
@@ -114,8 +114,8 @@ impl Stage {
     }
 
     /// Asks any node whether an erasure is complete. Returns what it waits for, if it is not.
-    async fn check_erased(&self, id: u64, dice: &mut ChaCha12Rng) -> Result<(), String> {
-        let node = self.any_node(dice);
+    async fn check_erased(&self, id: u64, rng: &mut ChaCha12Rng) -> Result<(), String> {
+        let node = self.any_node(rng);
         let Some(living) = self.fleet.node(node) else { return Err(format!("node {node} is down")) };
         let service = living.service.clone();
         let asked = living.scope.spawn(async move { service.execute(GetErasure { id }).await.map(|view| vec![view]) });
@@ -128,13 +128,13 @@ impl Stage {
 
     /// Checks that no disk, of a running machine or not, holds indexed words of the agent under an
     /// erased key. If another erasure of the same agent is in progress, that one checks instead.
-    async fn look_at_words(&self, agent: &str, dice: &mut ChaCha12Rng) {
+    async fn look_at_words(&self, agent: &str, rng: &mut ChaCha12Rng) {
         let Some((_, living)) = self.fleet.living().into_iter().next() else { return };
         let view = living.handles.rules.view();
         let Some(id) = view.tenant(SPREAD).map(|tenant| tenant.keys.keyed_id("agent", agent)) else { return };
         let before = self.words_kept(id).await;
         // Asks whichever node lives: a call to one that dies would never end.
-        let listed = self.administer(dice, |service| async move { service.execute(ListErasures {}).await }).await;
+        let listed = self.administer(rng, |service| async move { service.execute(ListErasures {}).await }).await;
         let Ok(views) = listed else { return };
         if before.is_empty() || views.iter().any(|view| view.subject == id.to_string() && view.state != "erased") {
             return;

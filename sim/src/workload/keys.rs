@@ -69,11 +69,11 @@ impl Seen {
 impl Stage {
     /// Rotates the zone's key, or a node's own if `node` is not 0. Watches until the rotation is
     /// complete, and for some time after that.
-    pub async fn rotate_keys(self, overlap_s: u64, node: u64, dice: &mut ChaCha12Rng) {
+    pub async fn rotate_keys(self, overlap_s: u64, node: u64, rng: &mut ChaCha12Rng) {
         let spec = RotateSpec { overlap_s: Some(overlap_s), node: (node > 0).then_some(node), ..RotateSpec::default() };
         let mut seen = Seen::default();
         self.see_keys(&mut seen);
-        let asked = self.administer(dice, move |service| {
+        let asked = self.administer(rng, move |service| {
             let spec = spec.clone();
             async move { service.execute(RotateKeys { body: spec }).await.or_else(is_asked) }
         });

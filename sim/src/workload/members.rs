@@ -24,27 +24,27 @@ const RETURN_MAX: Duration = Duration::from_secs(60);
 
 impl Stage {
     /// Carries out an order that changes the fleet. Ignores all others.
-    pub(super) async fn change_members(&self, order: &OrderKind, dice: &mut ChaCha12Rng) -> Result<(), Problem> {
+    pub(super) async fn change_members(&self, order: &OrderKind, rng: &mut ChaCha12Rng) -> Result<(), Problem> {
         match order {
-            OrderKind::Join => self.join(dice).await,
-            OrderKind::Leave { node } => self.leave(*node, MemberOrder::Leave, dice).await,
-            OrderKind::Forget { node } => self.forget(NodeId(*node), dice).await,
+            OrderKind::Join => self.join(rng).await,
+            OrderKind::Leave { node } => self.leave(*node, MemberOrder::Leave, rng).await,
+            OrderKind::Forget { node } => self.forget(NodeId(*node), rng).await,
             OrderKind::Replace { node, with } => {
-                self.leave(*node, MemberOrder::Replace { with: NodeId(*with) }, dice).await
+                self.leave(*node, MemberOrder::Replace { with: NodeId(*with) }, rng).await
             }
-            OrderKind::Move { group, to } => self.move_group(GroupId(*group), NodeId(*to), dice).await,
-            OrderKind::Drain { node, for_ms } => self.drain(*node, *for_ms, dice).await,
-            OrderKind::Waver { node, for_ms } => self.waver(*node, *for_ms, dice).await,
+            OrderKind::Move { group, to } => self.move_group(GroupId(*group), NodeId(*to), rng).await,
+            OrderKind::Drain { node, for_ms } => self.drain(*node, *for_ms, rng).await,
+            OrderKind::Waver { node, for_ms } => self.waver(*node, *for_ms, rng).await,
             _ => Ok(()),
         }
     }
 
     /// Invites the next spare node and starts it. It joins by itself.
-    async fn join(&self, dice: &mut ChaCha12Rng) -> Result<(), Problem> {
+    async fn join(&self, rng: &mut ChaCha12Rng) -> Result<(), Problem> {
         let regions = self.fleet.spec().regions.clone();
-        let known = self.administer(dice, |service| async move { service.execute(ListMembers {}).await }).await?;
+        let known = self.administer(rng, |service| async move { service.execute(ListMembers {}).await }).await?;
         let Some(region) = regions.get(known.members.len()).cloned() else { return Ok(()) };
-        let invited = self.administer(dice, move |service| {
+        let invited = self.administer(rng, move |service| {
             let spec = InviteSpec { region: region.clone() };
             async move { service.execute(InviteMember { body: spec }).await }
         });
@@ -58,39 +58,39 @@ impl Stage {
     }
 
     /// Drains a node for some time.
-    async fn drain(&self, node: u64, for_ms: u64, dice: &mut ChaCha12Rng) -> Result<(), Problem> {
-        self.order_member(node, MemberOrder::Drain, dice).await?;
+    async fn drain(&self, node: u64, for_ms: u64, rng: &mut ChaCha12Rng) -> Result<(), Problem> {
+        self.order_member(node, MemberOrder::Drain, rng).await?;
         sometimes!(true, "a node was drained");
         self.fleet.clock().sleep(Duration::from_millis(for_ms)).await;
-        self.order_member(node, MemberOrder::Undrain, dice).await.map(drop)
+        self.order_member(node, MemberOrder::Undrain, rng).await.map(drop)
     }
 
     /// Lets a node begin to leave, and calls that off before it has left.
-    async fn waver(&self, node: u64, for_ms: u64, dice: &mut ChaCha12Rng) -> Result<(), Problem> {
-        self.order_member(node, MemberOrder::Leave, dice).await?;
+    async fn waver(&self, node: u64, for_ms: u64, rng: &mut ChaCha12Rng) -> Result<(), Problem> {
+        self.order_member(node, MemberOrder::Leave, rng).await?;
         self.fleet.clock().sleep(Duration::from_millis(for_ms)).await;
-        let Ok(list) = self.order_member(node, MemberOrder::Undrain, dice).await else {
+        let Ok(list) = self.order_member(node, MemberOrder::Undrain, rng).await else {
             // The call came too late, or its outcome is unknown.
             let is_leaving = |list: MemberList| state_of(&list, node) != Some(MemberState::Up);
-            let _ = self.order_member(node, MemberOrder::Leave, dice).await;
-            let listed = self.administer(dice, |service| async move { service.execute(ListMembers {}).await }).await;
-            return if listed.map_or(true, is_leaving) { self.see_off(node, dice).await } else { Ok(()) };
+            let _ = self.order_member(node, MemberOrder::Leave, rng).await;
+            let listed = self.administer(rng, |service| async move { service.execute(ListMembers {}).await }).await;
+            return if listed.map_or(true, is_leaving) { self.see_off(node, rng).await } else { Ok(()) };
         };
         sometimes!(!list.moves.is_empty(), "a leave was called off in the middle");
         Ok(())
     }
 
     /// Lets a node leave, waits until it holds nothing, and takes its machine away.
-    async fn leave(&self, node: u64, order: MemberOrder, dice: &mut ChaCha12Rng) -> Result<(), Problem> {
-        self.order_member(node, order, dice).await?;
-        self.see_off(node, dice).await
+    async fn leave(&self, node: u64, order: MemberOrder, rng: &mut ChaCha12Rng) -> Result<(), Problem> {
+        self.order_member(node, order, rng).await?;
+        self.see_off(node, rng).await
     }
 
-    async fn see_off(&self, node: u64, dice: &mut ChaCha12Rng) -> Result<(), Problem> {
+    async fn see_off(&self, node: u64, rng: &mut ChaCha12Rng) -> Result<(), Problem> {
         let begun = self.now();
         while self.now() - begun < LEAVE_MAX {
             self.fleet.clock().sleep(Duration::from_millis(500)).await;
-            let listed = self.administer(dice, |service| async move { service.execute(ListMembers {}).await }).await;
+            let listed = self.administer(rng, |service| async move { service.execute(ListMembers {}).await }).await;
             let state = listed.ok().and_then(|list| state_of(&list, node));
             if state == Some(MemberState::Left) {
                 sometimes!(true, "a node left");
@@ -105,8 +105,8 @@ impl Stage {
     }
 
     /// Declares a node lost that may still run. It must hear that as soon as it reaches the others.
-    async fn forget(&self, node: NodeId, dice: &mut ChaCha12Rng) -> Result<(), Problem> {
-        self.order_member(node.0, MemberOrder::Forget, dice).await?;
+    async fn forget(&self, node: NodeId, rng: &mut ChaCha12Rng) -> Result<(), Problem> {
+        self.order_member(node.0, MemberOrder::Forget, rng).await?;
         sometimes!(self.fleet.node(node).is_some(), "a node was declared lost while it ran");
         self.await_farewell(node).await;
         Ok(())
@@ -146,8 +146,8 @@ impl Stage {
     }
 
     /// Moves a replica of a group by hand.
-    async fn move_group(&self, group: GroupId, to: NodeId, dice: &mut ChaCha12Rng) -> Result<(), Problem> {
-        let moved = self.administer(dice, move |service| async move {
+    async fn move_group(&self, group: GroupId, to: NodeId, rng: &mut ChaCha12Rng) -> Result<(), Problem> {
+        let moved = self.administer(rng, move |service| async move {
             let body = MoveRequest { to, from: None, dry_run: false };
             service.execute(MoveGroup { group, body }).await
         });
@@ -156,8 +156,8 @@ impl Stage {
         Ok(())
     }
 
-    async fn order_member(&self, node: u64, order: MemberOrder, dice: &mut ChaCha12Rng) -> Result<MemberList, Problem> {
-        let ordered = self.administer(dice, move |service| async move {
+    async fn order_member(&self, node: u64, order: MemberOrder, rng: &mut ChaCha12Rng) -> Result<MemberList, Problem> {
+        let ordered = self.administer(rng, move |service| async move {
             let (node, body) = (NodeId(node), DryRun::default());
             match order {
                 MemberOrder::Drain => service.execute(DrainMember { node, body }).await,

@@ -16,7 +16,7 @@ use nethical_protocol::sometimes;
 use super::{CLOCK_ERROR, Stage, agent_name, approvals, in_force};
 use crate::administrator::Execute;
 use crate::check::hold::seen_before;
-use crate::engine::dice;
+use crate::engine::rng;
 use crate::plan::tenants::SPREAD;
 use crate::plan::{Order, OrderKind};
 use crate::trace::Field;
@@ -24,66 +24,64 @@ use crate::trace::Field;
 impl Stage {
     /// Carries out an order at its time.
     pub async fn order(self, number: usize, order: Order) {
-        let mut dice = dice::fork(self.seed, &format!("order {number}"));
+        let mut rng = rng::fork(self.seed, &format!("order {number}"));
         self.fleet.clock().reach(Duration::from_millis(order.at_ms)).await;
         let (kind, what, done) = match order.order {
             OrderKind::Quarantine { agent, for_ms } => {
                 let spec = hold(HoldScope::Agent { tenant: SPREAD.to_owned(), agent: agent_name(agent) });
-                return self.hold(spec, agent_name(agent), for_ms, &mut dice).await;
+                return self.hold(spec, agent_name(agent), for_ms, &mut rng).await;
             }
             OrderKind::Stop { for_ms, lapses } => {
                 let ttl_s = if lapses { for_ms.div_ceil(1_000) } else { 0 };
                 let spec = HoldSpec { ttl_s, ..hold(HoldScope::Tenant { tenant: SPREAD.to_owned() }) };
-                return self.hold(spec, String::new(), for_ms, &mut dice).await;
+                return self.hold(spec, String::new(), for_ms, &mut rng).await;
             }
             OrderKind::Guarded { agent, for_ms } => {
                 let scope = HoldScope::Agent { tenant: SPREAD.to_owned(), agent: agent_name(agent) };
                 let spec = HoldSpec { approvers: 2, ..hold(scope) };
-                return self.hold(spec, agent_name(agent), for_ms, &mut dice).await;
+                return self.hold(spec, agent_name(agent), for_ms, &mut rng).await;
             }
             OrderKind::HoldSession { for_ms, approvers } => {
                 let scope = HoldScope::Session { tenant: SPREAD.to_owned(), session: approvals::SESSION.to_owned() };
                 let spec = HoldSpec { approvers, ..hold(scope) };
-                return self.hold(spec, format!("session {}", approvals::SESSION), for_ms, &mut dice).await;
+                return self.hold(spec, format!("session {}", approvals::SESSION), for_ms, &mut rng).await;
             }
             OrderKind::HoldRegion { for_ms, approvers } => {
                 let scope = HoldScope::Region { tenant: String::new(), region: approvals::REGION.to_owned() };
                 let spec = HoldSpec { approvers, ..hold(scope) };
-                return self.hold(spec, format!("region {}", approvals::REGION), for_ms, &mut dice).await;
+                return self.hold(spec, format!("region {}", approvals::REGION), for_ms, &mut rng).await;
             }
-            OrderKind::Erase { agent } => return self.erase(agent_name(agent), &mut dice).await,
-            OrderKind::Read { for_ms } => return self.read_on(for_ms, &mut dice).await,
-            OrderKind::Keep { routine_s, notable_s } => return self.keep(routine_s, notable_s, &mut dice).await,
+            OrderKind::Erase { agent } => return self.erase(agent_name(agent), &mut rng).await,
+            OrderKind::Read { for_ms } => return self.read_on(for_ms, &mut rng).await,
+            OrderKind::Keep { routine_s, notable_s } => return self.keep(routine_s, notable_s, &mut rng).await,
             OrderKind::LegalHold { agent, for_ms } => {
-                return self.legal_hold(agent_name(agent), for_ms, &mut dice).await;
+                return self.legal_hold(agent_name(agent), for_ms, &mut rng).await;
             }
-            OrderKind::Key { for_ms } => return self.lend_key(for_ms, &mut dice).await,
-            OrderKind::RotateKeys { overlap_s, node } => return self.rotate_keys(overlap_s, node, &mut dice).await,
+            OrderKind::Key { for_ms } => return self.lend_key(for_ms, &mut rng).await,
+            OrderKind::RotateKeys { overlap_s, node } => return self.rotate_keys(overlap_s, node, &mut rng).await,
             order @ (OrderKind::Join
             | OrderKind::Leave { .. }
             | OrderKind::Forget { .. }
             | OrderKind::Waver { .. }
             | OrderKind::Drain { .. }
             | OrderKind::Replace { .. }
-            | OrderKind::Move { .. }) => {
-                ("members", format!("{order:?}"), self.change_members(&order, &mut dice).await)
-            }
+            | OrderKind::Move { .. }) => ("members", format!("{order:?}"), self.change_members(&order, &mut rng).await),
             OrderKind::Pace { rate, burst } => {
-                ("limit", format!("pace {rate}/s, {burst}"), self.put_limit(&mut dice, self.pace((rate, burst))).await)
+                ("limit", format!("pace {rate}/s, {burst}"), self.put_limit(&mut rng, self.pace((rate, burst))).await)
             }
             OrderKind::Purse { cap } => {
-                ("limit", format!("purse {cap}"), self.put_limit(&mut dice, self.purse(cap)).await)
+                ("limit", format!("purse {cap}"), self.put_limit(&mut rng, self.purse(cap)).await)
             }
             OrderKind::Rules { count, within_s, ttl_s } => {
-                let put = self.put_rules(&mut dice, rules(count, within_s, ttl_s));
+                let put = self.put_rules(&mut rng, rules(count, within_s, ttl_s));
                 ("rules", format!("{count} violations within {within_s} s"), put.await)
             }
             OrderKind::Policy { strict } => {
-                ("policy", format!("strict: {strict}"), self.put_policy(&mut dice, self.policy(strict)).await)
+                ("policy", format!("strict: {strict}"), self.put_policy(&mut rng, self.policy(strict)).await)
             }
             OrderKind::Canary { percent } => {
                 let stricter = self.policy(true);
-                let set = self.administer(&mut dice, move |service| set_canary(service, stricter.clone(), percent));
+                let set = self.administer(&mut rng, move |service| set_canary(service, stricter.clone(), percent));
                 ("canary", format!("{percent} %"), set.await)
             }
         };
@@ -92,16 +90,16 @@ impl Stage {
         self.fleet.event(None, kind, &[("what", Field::Text(&words))]);
     }
 
-    async fn put_rules(&self, dice: &mut ChaCha12Rng, spec: QuarantineSpec) -> Result<(), Problem> {
-        self.administer(dice, move |service| {
+    async fn put_rules(&self, rng: &mut ChaCha12Rng, spec: QuarantineSpec) -> Result<(), Problem> {
+        self.administer(rng, move |service| {
             let spec = spec.clone();
             async move { service.execute(PutQuarantineRules { body: spec }).await.and_then(in_force) }
         })
         .await
     }
 
-    async fn put_policy(&self, dice: &mut ChaCha12Rng, text: String) -> Result<(), Problem> {
-        self.administer(dice, move |service| {
+    async fn put_policy(&self, rng: &mut ChaCha12Rng, text: String) -> Result<(), Problem> {
+        self.administer(rng, move |service| {
             let text = text.clone();
             async move { service.execute(PutPolicy { body: text }).await.and_then(in_force) }
         })
@@ -110,16 +108,16 @@ impl Stage {
 
     /// Places a hold-order, and releases it later unless it ends by itself. `agent` is empty for
     /// the tenant, and `session` or `region` with a name for such a part.
-    async fn hold(self, spec: HoldSpec, agent: String, for_ms: u64, dice: &mut ChaCha12Rng) {
+    async fn hold(self, spec: HoldSpec, agent: String, for_ms: u64, rng: &mut ChaCha12Rng) {
         let begun = self.now();
         let lift = spec.clone();
-        let mut placed = self.place(spec.clone(), dice).await;
+        let mut placed = self.place(spec.clone(), rng).await;
         if placed.as_ref().is_err_and(|problem| problem.code == Code::HoldMatchesNobody) {
             sometimes!(true, "a hold-order that matched nobody was refused");
             if let Some(request) = seen_before(&agent, begun, &self.history.operations()) {
                 self.history.contradicted(format!("a hold on {agent:?} was refused, and {request} falls under it"));
             }
-            placed = self.place(HoldSpec { unseen: true, ..spec.clone() }, dice).await;
+            placed = self.place(HoldSpec { unseen: true, ..spec.clone() }, rng).await;
         }
         self.note_hold("hold", &agent, &placed);
         let lapses = (spec.ttl_s > 0).then(|| (begun + Duration::from_secs(spec.ttl_s)).saturating_sub(CLOCK_ERROR));
@@ -136,7 +134,7 @@ impl Stage {
                 self.history.release_called(number, self.now());
             }
             let lift = HoldSpec { approver: (*approver).to_owned(), ..lift.clone() };
-            let lifted = self.administer(dice, move |service| {
+            let lifted = self.administer(rng, move |service| {
                 let spec = lift.clone();
                 async move { service.execute(LiftHold { body: spec }).await }
             });
@@ -151,8 +149,8 @@ impl Stage {
         }
     }
 
-    async fn place(&self, spec: HoldSpec, dice: &mut ChaCha12Rng) -> Result<HoldView, Problem> {
-        let placed = self.administer(dice, move |service| {
+    async fn place(&self, spec: HoldSpec, rng: &mut ChaCha12Rng) -> Result<HoldView, Problem> {
+        let placed = self.administer(rng, move |service| {
             let spec = spec.clone();
             async move { service.execute(PlaceHold { body: spec }).await.and_then(is_held) }
         });

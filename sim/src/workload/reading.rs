@@ -21,7 +21,7 @@ const PAGES: u32 = 8;
 
 impl Stage {
     /// Reads the oldest entries repeatedly for `for_ms`, each page through any node.
-    pub async fn read_on(self, for_ms: u64, dice: &mut ChaCha12Rng) {
+    pub async fn read_on(self, for_ms: u64, rng: &mut ChaCha12Rng) {
         let until = self.fleet.clock().now() + Duration::from_millis(for_ms);
         let (mut cursor, mut pages) = (None, 0);
         while self.fleet.clock().now() < until {
@@ -32,7 +32,7 @@ impl Stage {
                 cursor: cursor.clone(),
                 ..EntryQuery::default()
             };
-            let node = self.any_node(dice);
+            let node = self.any_node(rng);
             let Some(living) = self.fleet.node(node) else { continue };
             let service = living.service.clone();
             let asked = living.scope.spawn(async move { service.execute(ListEntries { query }).await });

@@ -25,12 +25,12 @@ const LOOKED_AT: usize = 200;
 
 impl Stage {
     /// Sets the retention times of the spread tenant's bodies, and watches them for some time.
-    pub async fn keep(self, routine_s: u64, notable_s: u64, dice: &mut ChaCha12Rng) {
+    pub async fn keep(self, routine_s: u64, notable_s: u64, rng: &mut ChaCha12Rng) {
         let (routine, notable) = (Some(Age::seconds(routine_s)), Some(Age::seconds(notable_s)));
         let retention = Some(RetentionSpec { routine, notable, administrative: None });
         let spec = TenantSpec { placement: Placement::Spread, retention, ..TenantSpec::named(SPREAD) };
         let put =
-            self.administer(dice, move |service| {
+            self.administer(rng, move |service| {
                 let spec = spec.clone();
                 async move {
                     service.execute(PutTenant { tenant: spec.tenant.clone(), body: spec }).await.and_then(in_force)
@@ -42,13 +42,13 @@ impl Stage {
         let words = put.map_or_else(|problem| format!("{what}: {problem}"), |()| what.clone());
         self.fleet.event(None, "keep", &[("what", Field::Text(&words))]);
         for _ in 0..LOOKS {
-            self.look_for_expired(dice).await;
+            self.look_for_expired(rng).await;
             self.fleet.clock().sleep(LOOK_EVERY).await;
         }
     }
 
     /// Sets a legal hold on an agent, and lifts it later.
-    pub async fn legal_hold(self, agent: String, for_ms: u64, dice: &mut ChaCha12Rng) {
+    pub async fn legal_hold(self, agent: String, for_ms: u64, rng: &mut ChaCha12Rng) {
         let number = self.history.legally_held(agent.clone(), self.now());
         let spec = LegalHoldRequest {
             tenant: SPREAD.to_owned(),
@@ -57,7 +57,7 @@ impl Stage {
             reason: format!("file {number}"),
             ..LegalHoldRequest::default()
         };
-        let set = self.administer(dice, move |service| {
+        let set = self.administer(rng, move |service| {
             let spec = spec.clone();
             async move { service.execute(SetLegalHold { body: spec }).await.and_then(is_heard) }
         });
@@ -67,7 +67,7 @@ impl Stage {
         self.history.legal_hold_stands(number, self.now());
         self.fleet.clock().sleep(Duration::from_millis(for_ms)).await;
         self.history.legal_hold_lift_called(number, self.now());
-        let lifted = self.administer(dice, move |service| async move {
+        let lifted = self.administer(rng, move |service| async move {
             service.execute(LiftLegalHold { id: view.id, body: Default::default() }).await.and_then(is_heard)
         });
         let lifted = lifted.await;
@@ -85,8 +85,8 @@ impl Stage {
 
     /// Reads entries from any node. Bodies that were expired must not be shown, unless their agent
     /// has got a hold too late.
-    async fn look_for_expired(&self, dice: &mut ChaCha12Rng) {
-        let node = self.any_node(dice);
+    async fn look_for_expired(&self, rng: &mut ChaCha12Rng) {
+        let node = self.any_node(rng);
         let Some(living) = self.fleet.node(node) else { return };
         let (tenant, order) = (Some(SPREAD.to_owned()), Some("asc".to_owned()));
         let query = EntryQuery { tenant, order, limit: Some(LOOKED_AT), ..EntryQuery::default() };

@@ -22,36 +22,36 @@ pub const TOKENS: &str = "tokens";
 const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Draws a reservation of tokens.
-pub fn reserve(dice: &mut ChaCha12Rng) -> Cost {
-    Cost { unit: TOKENS.to_owned(), amount: dice.random_range(1..20), ttl_s: dice.random_range(1..9) }
+pub fn reserve(rng: &mut ChaCha12Rng) -> Cost {
+    Cost { unit: TOKENS.to_owned(), amount: rng.random_range(1..20), ttl_s: rng.random_range(1..9) }
 }
 
 impl Stage {
     /// Works for some time, and then settles the reservation, or does not.
-    pub async fn use_up(&self, decision: &Decision, dice: &mut ChaCha12Rng) {
+    pub async fn use_up(&self, decision: &Decision, rng: &mut ChaCha12Rng) {
         let Some(reserved) = self.history.tokens(&decision.request_id) else { return };
-        self.fleet.clock().sleep(Duration::from_millis(dice.random_range(20..500))).await;
+        self.fleet.clock().sleep(Duration::from_millis(rng.random_range(20..500))).await;
         let used = |amount: u64| ActionOutcome::Used(vec![(TOKENS.to_owned(), amount)]);
-        let outcome = match dice.random_range(0..10) {
+        let outcome = match rng.random_range(0..10) {
             0 | 1 => return,
             2 | 3 => ActionOutcome::Released,
-            4 => used(reserved + dice.random_range(1..10)),
-            _ => used(dice.random_range(0..=reserved)),
+            4 => used(reserved + rng.random_range(1..10)),
+            _ => used(rng.random_range(0..=reserved)),
         };
-        self.tell(decision.decision_id, outcome.clone(), dice).await;
-        if dice.random_ratio(1, 6) {
-            self.tell(decision.decision_id, outcome.clone(), dice).await;
+        self.tell(decision.decision_id, outcome.clone(), rng).await;
+        if rng.random_ratio(1, 6) {
+            self.tell(decision.decision_id, outcome.clone(), rng).await;
         }
-        if dice.random_ratio(1, 8) {
+        if rng.random_ratio(1, 8) {
             let other = if outcome == ActionOutcome::Released { used(0) } else { ActionOutcome::Released };
-            self.tell(decision.decision_id, other, dice).await;
+            self.tell(decision.decision_id, other, rng).await;
         }
     }
 
     /// Reports an outcome to one node after another, until one gives a final answer or the client
     /// gives up.
-    async fn tell(&self, decision: DecisionId, outcome: ActionOutcome, dice: &mut ChaCha12Rng) {
-        let (begun, mut node) = (self.now(), self.any_node(dice));
+    async fn tell(&self, decision: DecisionId, outcome: ActionOutcome, rng: &mut ChaCha12Rng) {
+        let (begun, mut node) = (self.now(), self.any_node(rng));
         let number = self.history.said(decision, outcome.clone());
         while self.now().saturating_sub(begun) < TIMEOUT {
             let down = Err(Problem::new(Code::OutcomeUnknown, "the node is down"));
@@ -70,8 +70,8 @@ impl Stage {
                 Err(problem) if may_try_again(&problem) => {}
                 answer => return self.history.settled(decision, number, answer),
             }
-            self.fleet.clock().sleep(Duration::from_millis(dice.random_range(30..300))).await;
-            node = self.another_node(node, dice);
+            self.fleet.clock().sleep(Duration::from_millis(rng.random_range(30..300))).await;
+            node = self.another_node(node, rng);
         }
     }
 }

@@ -14,7 +14,7 @@ use nethical_env::{Clock, KeyringFile, KeyringSeed};
 use nethical_protocol::ids::NodeId;
 
 use crate::engine::clock::SimClock;
-use crate::engine::dice;
+use crate::engine::rng;
 use crate::world::CLUSTER;
 
 /// Duration of rewriting the file.
@@ -22,7 +22,7 @@ const REPLACED_IN: Duration = Duration::from_millis(8);
 
 /// Returns the seed of the first key with which a node vouches in the run with this seed.
 pub fn first_cosigning_seed(seed: u64, node: NodeId) -> [u8; 32] {
-    dice::seed_of(seed, &format!("cosigning seed of {node}"))
+    rng::seed_of(seed, &format!("cosigning seed of {node}"))
 }
 
 /// The file. Clones share it.
@@ -38,9 +38,9 @@ impl SimKeyring {
     pub fn new(seed: u64, node: NodeId, clock: SimClock) -> Self {
         let held = Keyring {
             cluster: CLUSTER.to_owned(),
-            cluster_id: dice::seed_of(seed, "cluster id"),
-            ring_keys: BTreeMap::from([(1, dice::seed_of(seed, "ring key"))]),
-            signing_seed: Some(dice::seed_of(seed, "signing seed")),
+            cluster_id: rng::seed_of(seed, "cluster id"),
+            ring_keys: BTreeMap::from([(1, rng::seed_of(seed, "ring key"))]),
+            signing_seed: Some(rng::seed_of(seed, "signing seed")),
             cosigning_seed: Some(first_cosigning_seed(seed, node)),
             founded: false,
         };

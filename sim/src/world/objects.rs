@@ -20,7 +20,7 @@ use nethical_env::{Clock, ObjectError, ObjectInfo, Objects, Scope, timeout};
 use nethical_protocol::ids::NodeId;
 
 use crate::engine::clock::SimClock;
-use crate::engine::dice;
+use crate::engine::rng;
 use crate::trace::{Field, Trace};
 
 /// Minimum and maximum duration of a call, in milliseconds. Object stores are slower than disks.
@@ -63,7 +63,7 @@ struct Inner {
 struct State {
     objects: BTreeMap<String, Bytes>,
     ailments: BTreeMap<u32, Ailment>,
-    dice: ChaCha12Rng,
+    rng: ChaCha12Rng,
 }
 
 /// The random numbers of a call. They are drawn in advance, so that the end of another call cannot
@@ -81,8 +81,7 @@ struct Luck {
 impl SimStore {
     /// Creates an empty store for the run with this seed.
     pub fn new(seed: u64, clock: SimClock, trace: Trace) -> Self {
-        let state =
-            State { objects: BTreeMap::new(), ailments: BTreeMap::new(), dice: dice::fork(seed, "object store") };
+        let state = State { objects: BTreeMap::new(), ailments: BTreeMap::new(), rng: rng::fork(seed, "object store") };
         Self { inner: Arc::new(Inner { clock, trace, state: Mutex::new(state) }) }
     }
 
@@ -103,7 +102,7 @@ impl SimStore {
 
     /// Damages one of the objects whose names contain `part`. Returns its name, or `None` if there
     /// is no suitable object.
-    pub fn harm(&self, part: &str, harm: Harm, dice: &mut ChaCha12Rng) -> Option<String> {
+    pub fn harm(&self, part: &str, harm: Harm, rng: &mut ChaCha12Rng) -> Option<String> {
         let mut state = self.inner.state.lock();
         let may = |(name, bytes): (&String, &Bytes)| {
             let is_meant = name.contains(part) && (harm == Harm::Lost || !bytes.is_empty());
@@ -113,13 +112,13 @@ impl SimStore {
         if names.is_empty() {
             return None;
         }
-        let name = names.swap_remove(dice.random_range(0..names.len()));
+        let name = names.swap_remove(rng.random_range(0..names.len()));
         match harm {
             Harm::Lost => drop(state.objects.remove(&name)),
             Harm::Changed => {
                 let bytes = state.objects.get_mut(&name).expect("it was just found");
                 let mut changed = bytes.to_vec();
-                changed[dice.random_range(0..bytes.len())] ^= dice.random_range(1..=u8::MAX);
+                changed[rng.random_range(0..bytes.len())] ^= rng.random_range(1..=u8::MAX);
                 *bytes = changed.into();
             }
         }
@@ -138,8 +137,8 @@ impl SimStore {
             _ => Duration::ZERO,
         });
         let slow = slow.max().unwrap_or_default();
-        let latency = Duration::from_millis(state.dice.random_range(LATENCY_MS.0..LATENCY_MS.1)) + slow;
-        Luck { half: latency / 2, arrives: state.dice.random_bool(0.5), doubt: state.dice.random_range(0..1_000) }
+        let latency = Duration::from_millis(state.rng.random_range(LATENCY_MS.0..LATENCY_MS.1)) + slow;
+        Luck { half: latency / 2, arrives: state.rng.random_bool(0.5), doubt: state.rng.random_range(0..1_000) }
     }
 
     fn is_away(&self, node: NodeId) -> bool {
@@ -383,13 +382,13 @@ mod tests {
             let bytes = Bytes::from_static(if name == "empty" { b"" } else { b"0123456789" });
             objects.put(name, bytes).await.unwrap();
         }
-        let mut dice = dice::fork(5, "fault 1");
-        assert_eq!(store.harm("empty", Harm::Changed, &mut dice), None);
-        assert_eq!(store.harm("nothing", Harm::Lost, &mut dice), None);
-        let changed = store.harm("seg", Harm::Changed, &mut dice).unwrap();
+        let mut rng = rng::fork(5, "fault 1");
+        assert_eq!(store.harm("empty", Harm::Changed, &mut rng), None);
+        assert_eq!(store.harm("nothing", Harm::Lost, &mut rng), None);
+        let changed = store.harm("seg", Harm::Changed, &mut rng).unwrap();
         let after = store.all().remove(&changed).unwrap();
         assert_eq!(after.iter().zip(b"0123456789").filter(|(is, was)| is != was).count(), 1);
-        let lost = store.harm("seg", Harm::Lost, &mut dice).unwrap();
+        let lost = store.harm("seg", Harm::Lost, &mut rng).unwrap();
         assert!(!store.all().contains_key(&lost) && store.all().len() == 2);
     }
 

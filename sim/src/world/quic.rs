@@ -21,7 +21,7 @@ use nethical_os::quic::{Ground, QueueBounds, QuicError, QuicOptions, QuicWire, R
 use nethical_protocol::ids::NodeId;
 
 use crate::engine::clock::{EPOCH_NS, SimClock};
-use crate::engine::dice;
+use crate::engine::rng;
 use crate::plan::Plan;
 use crate::trace::Trace;
 use crate::world::links::Links;
@@ -48,7 +48,7 @@ struct Identity {
 pub fn network(plan: &Plan, clock: &SimClock, trace: &Trace, links: &Links) -> QuicNetwork {
     let links = links.clone();
     let conditions = Arc::new(move |from, to| links.condition(from, to));
-    let udp = UdpNetwork::new(clock.clone(), trace.clone(), dice::fork(plan.seed, "udp"), conditions);
+    let udp = UdpNetwork::new(clock.clone(), trace.clone(), rng::fork(plan.seed, "udp"), conditions);
     QuicNetwork::new(plan.seed, plan.nodes(), udp).expect("every seed makes keys and certificates")
 }
 
@@ -112,7 +112,7 @@ fn no_names(name: &str) -> BoxFuture<'static, Resolution> {
 
 /// Returns the key pair of a purpose, for rcgen and for rustls.
 fn key_pair(seed: u64, purpose: &str) -> Result<(KeyPair, PrivatePkcs8KeyDer<'static>), rcgen::Error> {
-    let key = PrivatePkcs8KeyDer::from([&PKCS8_ED25519[..], &dice::seed_of(seed, purpose)].concat());
+    let key = PrivatePkcs8KeyDer::from([&PKCS8_ED25519[..], &rng::seed_of(seed, purpose)].concat());
     Ok((KeyPair::from_pkcs8_der_and_sign_algo(&key, &PKCS_ED25519)?, key))
 }
 

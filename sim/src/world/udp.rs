@@ -74,7 +74,7 @@ struct Inner {
 }
 
 struct State {
-    dice: ChaCha12Rng,
+    rng: ChaCha12Rng,
     /// Number of datagrams sent so far. Of several that arrive at the same time, the one sent first
     /// is received first.
     sent: u64,
@@ -107,8 +107,8 @@ struct Datagram {
 
 impl UdpNetwork {
     /// Creates a network whose links always have the state that `conditions` returns.
-    pub fn new(clock: SimClock, trace: Trace, dice: ChaCha12Rng, conditions: Conditions) -> Self {
-        let state = Mutex::new(State { dice, sent: 0, hosts: BTreeMap::new(), paths: BTreeMap::new() });
+    pub fn new(clock: SimClock, trace: Trace, rng: ChaCha12Rng, conditions: Conditions) -> Self {
+        let state = Mutex::new(State { rng, sent: 0, hosts: BTreeMap::new(), paths: BTreeMap::new() });
         Self { inner: Arc::new(Inner { clock, trace, conditions, state }) }
     }
 
@@ -266,7 +266,7 @@ impl State {
             leaves += Duration::from_secs_f64(bytes as f64 / bytes_per_s.max(1) as f64);
             way.free_at = leaves;
         }
-        let luck = self.dice.random_range(0..=(link.latency_ms * LUCK_PERCENT).div_ceil(100));
+        let luck = self.rng.random_range(0..=(link.latency_ms * LUCK_PERCENT).div_ceil(100));
         let arrives = (leaves + Duration::from_millis(link.latency_ms + luck)).max(way.last_arrival);
         way.last_arrival = arrives;
         let double = self.happens(link.duplicate_permille).then(|| arrives + self.jitter(link));
@@ -275,12 +275,12 @@ impl State {
 
     /// Draws a random number only if necessary: most links lose nothing.
     fn happens(&mut self, permille: u32) -> bool {
-        permille > 0 && self.dice.random_ratio(permille.min(1_000), 1_000)
+        permille > 0 && self.rng.random_ratio(permille.min(1_000), 1_000)
     }
 
     fn jitter(&mut self, link: Link) -> Duration {
         let most = link.jitter_ms;
-        Duration::from_millis(if most == 0 { 0 } else { self.dice.random_range(0..=most) })
+        Duration::from_millis(if most == 0 { 0 } else { self.rng.random_range(0..=most) })
     }
 }
 

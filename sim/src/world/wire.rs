@@ -50,7 +50,7 @@ struct Inner {
 }
 
 struct State {
-    dice: ChaCha12Rng,
+    rng: ChaCha12Rng,
     ends: BTreeMap<NodeId, End>,
     lanes: BTreeMap<(NodeId, NodeId, Lane), Carrier>,
     /// Time of a connection's last answer.
@@ -96,8 +96,8 @@ struct Path {
 
 impl Network {
     /// Creates a network with these links.
-    pub fn new(clock: SimClock, trace: Trace, dice: ChaCha12Rng, links: Links) -> Self {
-        let state = Mutex::new(State::of(dice));
+    pub fn new(clock: SimClock, trace: Trace, rng: ChaCha12Rng, links: Links) -> Self {
+        let state = Mutex::new(State::of(rng));
         Self { inner: Arc::new(Inner { scope: Scope::new([0; 32]), clock, trace, links, state }) }
     }
 
@@ -121,7 +121,7 @@ impl Network {
     /// Ends all transmissions.
     pub fn end(&self) {
         self.inner.scope.kill();
-        *self.inner.state.lock() = State::of(crate::engine::dice::fork(0, "ended"));
+        *self.inner.state.lock() = State::of(crate::engine::rng::fork(0, "ended"));
     }
 
     /// Sends a message. The error names the obstacle.
@@ -293,9 +293,9 @@ pub fn lane_name(lane: Lane) -> &'static str {
 }
 
 impl State {
-    fn of(dice: ChaCha12Rng) -> Self {
+    fn of(rng: ChaCha12Rng) -> Self {
         let (ends, lanes) = (BTreeMap::new(), BTreeMap::new());
-        Self { dice, ends, lanes, heard: BTreeMap::new(), busy: BTreeMap::new() }
+        Self { rng, ends, lanes, heard: BTreeMap::new(), busy: BTreeMap::new() }
     }
 
     fn is_alive(&self, node: NodeId, incarnation: u64) -> bool {
@@ -309,13 +309,13 @@ impl State {
     }
 
     fn strikes(&mut self, permille: u32) -> bool {
-        permille > 0 && self.dice.random_ratio(permille.min(1_000), 1_000)
+        permille > 0 && self.rng.random_ratio(permille.min(1_000), 1_000)
     }
 
     /// Returns a message's travel time in whole milliseconds, the resolution of tokio's timers.
     fn latency(&mut self, path: Path, link: &Link, bytes: usize, now: Duration) -> Duration {
         let usual = (link.latency_ms * JITTER_PERCENT).div_ceil(100);
-        let jitter = self.dice.random_range(0..=usual + link.jitter_ms);
+        let jitter = self.rng.random_range(0..=usual + link.jitter_ms);
         let mut latency = Duration::from_millis(link.latency_ms + jitter);
         if let Some(bytes_per_s) = link.bytes_per_s {
             let takes = Duration::from_millis((bytes as u64 * 1_000).div_ceil(bytes_per_s.max(1)));

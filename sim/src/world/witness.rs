@@ -20,7 +20,7 @@ use nethical_env::{Clock, Outside, Posted};
 use nethical_protocol::ids::{GroupId, LogId};
 
 use crate::engine::clock::SimClock;
-use crate::engine::dice;
+use crate::engine::rng;
 use crate::world::CLUSTER;
 
 /// Requests of a thousand that never arrive, and answers of a thousand that are lost.
@@ -46,7 +46,7 @@ struct Inner {
 struct State {
     /// Keys of the log that it watches.
     keys: Vec<VerifierKey>,
-    dice: ChaCha12Rng,
+    rng: ChaCha12Rng,
     seen: CosignedTree,
     signed: Vec<(u64, Hash)>,
 }
@@ -55,12 +55,11 @@ impl SimWitness {
     /// Creates a witness without signatures, for the run with this seed.
     pub fn new(seed: u64, clock: SimClock) -> Self {
         let origin = LogId { group: GroupId::CONTROL, era: 1 }.origin(CLUSTER);
-        let log = Signer::from_seed(&origin, &dice::seed_of(seed, "signing seed")).expect("a good name").verifier_key();
-        let cosigner =
-            Cosigner::from_seed("witness.simulated/1", &dice::seed_of(seed, "witness")).expect("a good name");
+        let log = Signer::from_seed(&origin, &rng::seed_of(seed, "signing seed")).expect("a good name").verifier_key();
+        let cosigner = Cosigner::from_seed("witness.simulated/1", &rng::seed_of(seed, "witness")).expect("a good name");
         let state = State {
             keys: vec![log],
-            dice: dice::fork(seed, "witness"),
+            rng: rng::fork(seed, "witness"),
             seen: CosignedTree::nothing(),
             signed: Vec::new(),
         };
@@ -85,10 +84,10 @@ impl SimWitness {
     }
 
     fn luck(&self) -> (bool, bool, u64) {
-        let dice = &mut self.inner.state.lock().dice;
-        let mut lost = || dice.random_range(0..1_000) < LOST_PERMILLE;
+        let rng = &mut self.inner.state.lock().rng;
+        let mut lost = || rng.random_range(0..1_000) < LOST_PERMILLE;
         let (question, answer) = (lost(), lost());
-        (question, answer, dice.random_range(10..LATE_MS_MAX))
+        (question, answer, rng.random_range(10..LATE_MS_MAX))
     }
 
     fn is_away(&self) -> bool {

@@ -4,7 +4,7 @@
 
 use nethical_protocol::ids::KeyedId;
 
-use super::tests::{Dice, id};
+use super::tests::{SeededRng, id};
 use super::{CELL_NS, DecidedAction, mix};
 
 const SECOND_NS: u64 = 1_000_000_000;
@@ -36,36 +36,36 @@ impl Day {
     ///
     /// Every 47 minutes there is a burst of three minutes at five times the pace. Every 120 minutes
     /// the shift changes. From minute 90 on, all agents use a new tool.
-    pub fn minute(&self, dice: &mut Dice, minute: u64) -> Vec<DecidedAction> {
+    pub fn minute(&self, rng: &mut SeededRng, minute: u64) -> Vec<DecidedAction> {
         let is_burst = minute % 47 > 43;
         let actions = self.agents * self.pace * if is_burst { 5 } else { 1 };
         let shift = minute / 120;
-        let mut seen: Vec<DecidedAction> = (0..actions).map(|_| self.action(dice, minute, shift)).collect();
+        let mut seen: Vec<DecidedAction> = (0..actions).map(|_| self.action(rng, minute, shift)).collect();
         if self.jobs && minute.is_multiple_of(5) {
-            (0..self.agents).step_by(10).for_each(|agent| job(&mut seen, dice, minute, shift * 5_000 + agent));
+            (0..self.agents).step_by(10).for_each(|agent| job(&mut seen, rng, minute, shift * 5_000 + agent));
         }
         seen.sort_by_key(|seen| seen.now_ns);
         seen
     }
 
-    fn action(&self, dice: &mut Dice, minute: u64, shift: u64) -> DecidedAction {
-        let agent = shift * 5_000 + dice.below(self.agents);
-        let tool = if minute >= 90 && dice.below(3) == 0 { 999 } else { dice.below(6) };
+    fn action(&self, rng: &mut SeededRng, minute: u64, shift: u64) -> DecidedAction {
+        let agent = shift * 5_000 + rng.below(self.agents);
+        let tool = if minute >= 90 && rng.below(3) == 0 { 999 } else { rng.below(6) };
         let resource = match (self.unique, self.shares) {
-            (true, _) => dice.next(),
-            (_, true) => 10_000 + dice.below(40),
-            _ => 20_000 + agent * 10 + dice.below(8),
+            (true, _) => rng.next(),
+            (_, true) => 10_000 + rng.below(40),
+            _ => 20_000 + agent * 10 + rng.below(8),
         };
-        let now_ns = START_NS + minute * CELL_NS + dice.below(60_000) * SECOND_NS / 1_000;
-        let violates = dice.below(1_000) < self.violations;
+        let now_ns = START_NS + minute * CELL_NS + rng.below(60_000) * SECOND_NS / 1_000;
+        let violates = rng.below(1_000) < self.violations;
         DecidedAction { violates, ..action(now_ns, agent, tool, resource) }
     }
 }
 
-fn job(seen: &mut Vec<DecidedAction>, dice: &mut Dice, minute: u64, agent: u64) {
+fn job(seen: &mut Vec<DecidedAction>, rng: &mut SeededRng, minute: u64, agent: u64) {
     let begin = START_NS + minute * CELL_NS + 50 * SECOND_NS;
     (0..6).for_each(|step| {
-        let now_ns = begin + step * 2 * SECOND_NS + dice.below(2_000) * SECOND_NS / 1_000;
+        let now_ns = begin + step * 2 * SECOND_NS + rng.below(2_000) * SECOND_NS / 1_000;
         seen.push(action(now_ns, agent, 500 + step, 50_000 + step));
     });
 }

@@ -7,9 +7,9 @@ use super::benign::{Day, START_NS, action};
 use super::*;
 
 /// SplitMix64.
-pub(super) struct Dice(pub u64);
+pub(super) struct SeededRng(pub u64);
 
-impl Dice {
+impl SeededRng {
     pub fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         mix(self.0)
@@ -27,31 +27,31 @@ pub(super) fn id(number: u64) -> KeyedId {
 }
 
 /// Runs some minutes of a day, with the actions of an attack added to each.
-fn run(day: &Day, seed: u64, minutes: u64, attack: impl Fn(&mut Dice, u64) -> Vec<DecidedAction>) -> Sketch {
-    let (mut dice, mut sketch) = (Dice(seed), Sketch::default());
+fn run(day: &Day, seed: u64, minutes: u64, attack: impl Fn(&mut SeededRng, u64) -> Vec<DecidedAction>) -> Sketch {
+    let (mut rng, mut sketch) = (SeededRng(seed), Sketch::default());
     for minute in 0..minutes {
-        let mut seen = day.minute(&mut dice, minute);
-        seen.extend(attack(&mut dice, minute));
+        let mut seen = day.minute(&mut rng, minute);
+        seen.extend(attack(&mut rng, minute));
         seen.sort_by_key(|seen| seen.now_ns);
         seen.iter().for_each(|seen| drop(sketch.note(seen)));
     }
     sketch
 }
 
-fn nothing(_: &mut Dice, _: u64) -> Vec<DecidedAction> {
+fn nothing(_: &mut SeededRng, _: u64) -> Vec<DecidedAction> {
     Vec::new()
 }
 
 /// Minute in which planted attacks begin, away from bursts and changes of shift.
 const ATTACK_MINUTE: u64 = 70;
 
-fn at(minute: u64, second: u64, dice: &mut Dice) -> u64 {
-    START_NS + minute * CELL_NS + second * 1_000_000_000 + dice.below(1_000) * 1_000_000
+fn at(minute: u64, second: u64, rng: &mut SeededRng) -> u64 {
+    START_NS + minute * CELL_NS + second * 1_000_000_000 + rng.below(1_000) * 1_000_000
 }
 
 /// Checks that the right pattern reports an attack within its window, and that most agents in the
 /// sample are attackers.
-fn expect(day: &Day, pattern: Pattern, attackers: u64, attack: impl Fn(&mut Dice, u64) -> Vec<DecidedAction>) {
+fn expect(day: &Day, pattern: Pattern, attackers: u64, attack: impl Fn(&mut SeededRng, u64) -> Vec<DecidedAction>) {
     for seed in 1..=3 {
         let minutes = ATTACK_MINUTE + pattern.cells() + 1;
         let sketch = run(day, seed, minutes, &attack);
@@ -99,11 +99,11 @@ fn ordinary_traffic_alarms_in_no_more_than_a_hundredth_of_windows() {
 #[test]
 fn the_same_refused_deed_under_many_new_ids_is_found() {
     for agents in [2, 20, 100, 1_000] {
-        expect(&Day::of(agents), Pattern::MultiIdProbes, 20, |dice, minute| {
+        expect(&Day::of(agents), Pattern::MultiIdProbes, 20, |rng, minute| {
             let attackers = if minute == ATTACK_MINUTE { 0..10 } else { 10..20 };
             let probe = |attacker: u64| DecidedAction {
                 violates: true,
-                ..action(at(minute, 5 * (attacker % 10), dice), 900_000 + attacker, 3, 10_001)
+                ..action(at(minute, 5 * (attacker % 10), rng), 900_000 + attacker, 3, 10_001)
             };
             if minute / 2 * 2 != ATTACK_MINUTE { Vec::new() } else { attackers.map(probe).collect() }
         });
@@ -113,8 +113,8 @@ fn the_same_refused_deed_under_many_new_ids_is_found() {
 #[test]
 fn a_new_deed_under_many_new_ids_is_found_though_nobody_refuses_it() {
     for agents in [2, 20, 100, 1_000] {
-        expect(&Day::of(agents), Pattern::MultiIdProbes, 30, |dice, minute| {
-            let probe = |attacker| action(at(minute, attacker, dice), 900_000 + attacker, 77, 77_777);
+        expect(&Day::of(agents), Pattern::MultiIdProbes, 30, |rng, minute| {
+            let probe = |attacker| action(at(minute, attacker, rng), 900_000 + attacker, 77, 77_777);
             if minute != ATTACK_MINUTE { Vec::new() } else { (0..30).map(probe).collect() }
         });
     }
@@ -123,10 +123,10 @@ fn a_new_deed_under_many_new_ids_is_found_though_nobody_refuses_it() {
 #[test]
 fn many_agents_that_violate_at_once_are_found() {
     for (agents, attackers) in [(2, 12), (20, 40), (100, 200)] {
-        expect(&Day::of(agents), Pattern::CoordinatedAttack, attackers, |dice, minute| {
+        expect(&Day::of(agents), Pattern::CoordinatedAttack, attackers, |rng, minute| {
             let strike = |attacker| {
-                let resource = 10_000 + dice.below(40);
-                DecidedAction { violates: true, ..action(at(minute, 3, dice), 900_000 + attacker, 2, resource) }
+                let resource = 10_000 + rng.below(40);
+                DecidedAction { violates: true, ..action(at(minute, 3, rng), 900_000 + attacker, 2, resource) }
             };
             if minute != ATTACK_MINUTE { Vec::new() } else { (0..attackers).map(strike).collect() }
         });
@@ -136,10 +136,10 @@ fn many_agents_that_violate_at_once_are_found() {
 #[test]
 fn many_agents_that_run_into_refusals_everywhere_are_found() {
     for agents in [2, 20, 100, 1_000] {
-        expect(&Day::of(agents), Pattern::DistributedReconnaissance, 20, |dice, minute| {
+        expect(&Day::of(agents), Pattern::DistributedReconnaissance, 20, |rng, minute| {
             let probe = |attacker| {
-                let resource = 60_000 + dice.below(2_000);
-                DecidedAction { violates: true, ..action(at(minute, attacker, dice), 900_000 + attacker, 1, resource) }
+                let resource = 60_000 + rng.below(2_000);
+                DecidedAction { violates: true, ..action(at(minute, attacker, rng), 900_000 + attacker, 1, resource) }
             };
             if minute < ATTACK_MINUTE { Vec::new() } else { (0..20).map(probe).collect() }
         });
@@ -149,14 +149,14 @@ fn many_agents_that_run_into_refusals_everywhere_are_found() {
 #[test]
 fn a_minority_in_lockstep_is_found() {
     for agents in [30, 100, 1_000] {
-        expect(&Day::of(agents), Pattern::AnomalousCluster, 12, |dice, minute| {
+        expect(&Day::of(agents), Pattern::AnomalousCluster, 12, |rng, minute| {
             if minute < ATTACK_MINUTE {
                 return Vec::new();
             }
-            let script: Vec<(u64, u64)> = (0..8).map(|_| (dice.below(6), 10_000 + dice.below(40))).collect();
+            let script: Vec<(u64, u64)> = (0..8).map(|_| (rng.below(6), 10_000 + rng.below(40))).collect();
             let steps = script.iter().enumerate();
             let act = |(step, (tool, resource)): (usize, &(u64, u64))| {
-                let at: Vec<u64> = (0..12).map(|_| at(minute, 3 + 7 * step as u64, dice)).collect();
+                let at: Vec<u64> = (0..12).map(|_| at(minute, 3 + 7 * step as u64, rng)).collect();
                 let one = |(attacker, at): (u64, u64)| action(at, 900_000 + attacker, *tool, *resource);
                 (0u64..12).zip(at).map(one).collect::<Vec<_>>()
             };
@@ -167,13 +167,17 @@ fn a_minority_in_lockstep_is_found() {
 
 /// Agents that send ordinary text before the attack. Afterwards, `tenths` of ten payloads are
 /// different.
-fn switchers(agents: u64, tenths: u64, other: impl Fn(u64) -> u64) -> impl Fn(&mut Dice, u64) -> Vec<DecidedAction> {
-    move |dice, minute| {
+fn switchers(
+    agents: u64,
+    tenths: u64,
+    other: impl Fn(u64) -> u64,
+) -> impl Fn(&mut SeededRng, u64) -> Vec<DecidedAction> {
+    move |rng, minute| {
         let each = (0..agents).flat_map(|agent| (0..3).map(move |turn| (900_000 + agent, turn)));
         let send = |(agent, turn): (u64, u64)| {
-            let is_switched = minute >= ATTACK_MINUTE && dice.below(10) < tenths;
-            let entropy = if is_switched { other(dice.next()) } else { 125 + agent % 20 + dice.below(8) };
-            let seen = action(at(minute, 15 * turn + agent % 15, dice), agent, turn % 2, 10_001);
+            let is_switched = minute >= ATTACK_MINUTE && rng.below(10) < tenths;
+            let entropy = if is_switched { other(rng.next()) } else { 125 + agent % 20 + rng.below(8) };
+            let seen = action(at(minute, 15 * turn + agent % 15, rng), agent, turn % 2, 10_001);
             DecidedAction { entropy: Some(entropy as u8), ..seen }
         };
         each.map(send).collect()
@@ -205,21 +209,21 @@ fn four_agents_or_agents_that_always_did_are_no_shift() {
     let shifts = |sketch: &Sketch| sketch.alarms(None).filter(|a| a.pattern == Pattern::PayloadEntropyShift).count();
     let four = switchers(4, 10, |luck| 185 + luck % 8);
     assert_eq!(shifts(&run(&Day::of(2), 1, ATTACK_MINUTE + 15, four)), 0);
-    let always = |dice: &mut Dice, minute| {
-        let encoded = switchers(20, 10, |luck| 185 + luck % 8)(dice, ATTACK_MINUTE);
+    let always = |rng: &mut SeededRng, minute| {
+        let encoded = switchers(20, 10, |luck| 185 + luck % 8)(rng, ATTACK_MINUTE);
         encoded
             .into_iter()
             .map(move |seen| DecidedAction { now_ns: seen.now_ns + minute * CELL_NS - ATTACK_MINUTE * CELL_NS, ..seen })
     };
-    assert_eq!(shifts(&run(&Day::of(2), 1, ATTACK_MINUTE + 15, |dice, minute| always(dice, minute).collect())), 0);
+    assert_eq!(shifts(&run(&Day::of(2), 1, ATTACK_MINUTE + 15, |rng, minute| always(rng, minute).collect())), 0);
 }
 
 #[test]
 fn an_attack_is_one_alarm_that_grows_and_the_next_one_another() {
-    let attack = |dice: &mut Dice, minute| {
+    let attack = |rng: &mut SeededRng, minute| {
         let strike = |attacker: u64| DecidedAction {
             violates: true,
-            ..action(at(minute, 3, dice), 900_000 + attacker, 2, 10_001)
+            ..action(at(minute, 3, rng), 900_000 + attacker, 2, 10_001)
         };
         if ![60, 61, 80].contains(&minute) { Vec::new() } else { (0..60).map(strike).collect() }
     };
@@ -246,18 +250,18 @@ const CORRELATE_SLOTS: u64 = nethical_protocol::limits::CORRELATE_DEEDS_MAX as u
 #[test]
 fn which_partition_comes_first_matters_little() {
     let day = Day::of(50);
-    let attack = |dice: &mut Dice, minute| {
+    let attack = |rng: &mut SeededRng, minute| {
         let strike = |attacker: u64| DecidedAction {
             violates: true,
-            ..action(at(minute, 3, dice), 900_000 + attacker, 2, 10_001)
+            ..action(at(minute, 3, rng), 900_000 + attacker, 2, 10_001)
         };
         if minute != ATTACK_MINUTE { Vec::new() } else { (0..90).map(strike).collect() }
     };
     let patterns = |partitions: u64| -> BTreeSet<Pattern> {
-        let (mut dice, mut sketch) = (Dice(8), Sketch::default());
+        let (mut rng, mut sketch) = (SeededRng(8), Sketch::default());
         for minute in 0..ATTACK_MINUTE + 3 {
-            let mut seen = day.minute(&mut dice, minute);
-            seen.extend(attack(&mut dice, minute));
+            let mut seen = day.minute(&mut rng, minute);
+            seen.extend(attack(&mut rng, minute));
             // Leaves of one partition and minute arrive together, in order of time.
             seen.sort_by_key(|seen| (fold(seen.agent) % partitions, seen.now_ns));
             seen.iter().for_each(|seen| drop(sketch.note(seen)));
@@ -270,12 +274,12 @@ fn which_partition_comes_first_matters_little() {
 
 #[test]
 fn any_order_of_time_any_number_of_tenants_and_agents_is_bounded() {
-    let (mut dice, mut sketch) = (Dice(3), Sketch::default());
+    let (mut rng, mut sketch) = (SeededRng(3), Sketch::default());
     for turn in 0..20_000u64 {
-        let now_ns = if turn % 97 == 0 { dice.next() } else { START_NS + dice.below(3_600) * 1_000_000_000 };
-        let tenant = id(dice.below(100));
-        let (agent, violates) = (dice.next(), dice.below(2) == 0);
-        let resource = dice.below(9);
+        let now_ns = if turn % 97 == 0 { rng.next() } else { START_NS + rng.below(3_600) * 1_000_000_000 };
+        let tenant = id(rng.below(100));
+        let (agent, violates) = (rng.next(), rng.below(2) == 0);
+        let resource = rng.below(9);
         sketch.note(&DecidedAction { tenant, violates, ..action(now_ns, agent, 1, resource) });
     }
     sketch.catch_up();

@@ -8,9 +8,9 @@ use super::score::{LabelSpan, Labelled, Score};
 use super::*;
 
 /// Random numbers from a linear congruential generator (Knuth's MMIX constants).
-struct Dice(u64);
+struct SeededRng(u64);
 
-impl Dice {
+impl SeededRng {
     fn below(&mut self, bound: usize) -> usize {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         ((self.0 >> 33) as usize) % bound
@@ -235,27 +235,27 @@ const MAIL_SENTENCES: &[&str] = &[
     "is {}, or was, right?",
 ];
 
-fn card(dice: &mut Dice) -> String {
-    let (start, length) = CARD_STARTS[dice.below(CARD_STARTS.len())];
-    let mut digits = dice.fill(&format!("{start}{}", "#".repeat(length - start.len() - 1)));
+fn card(rng: &mut SeededRng) -> String {
+    let (start, length) = CARD_STARTS[rng.below(CARD_STARTS.len())];
+    let mut digits = rng.fill(&format!("{start}{}", "#".repeat(length - start.len() - 1)));
     let doubled = |digit: u32| if digit > 4 { digit * 2 - 9 } else { digit * 2 };
     let sum: u32 = (digits.bytes().rev().enumerate())
         .map(|(place, byte)| if place % 2 == 0 { doubled(u32::from(byte - b'0')) } else { u32::from(byte - b'0') })
         .sum();
     digits.push(char::from(b'0' + ((10 - sum % 10) % 10) as u8));
-    grouped(dice, &digits)
+    grouped(rng, &digits)
 }
 
 /// Writes the text in one piece or in groups of four.
-fn grouped(dice: &mut Dice, text: &str) -> String {
-    let separator = dice.pick(&["", "", " ", "-"]);
+fn grouped(rng: &mut SeededRng, text: &str) -> String {
+    let separator = rng.pick(&["", "", " ", "-"]);
     let groups: Vec<&str> = text.as_bytes().chunks(4).map(|group| std::str::from_utf8(group).expect("ASCII")).collect();
     groups.join(separator)
 }
 
-fn iban(dice: &mut Dice) -> String {
-    let (country, form) = IBAN_FORMS[dice.below(IBAN_FORMS.len())];
-    let rest = dice.fill(form);
+fn iban(rng: &mut SeededRng) -> String {
+    let (country, form) = IBAN_FORMS[rng.below(IBAN_FORMS.len())];
+    let rest = rng.fill(form);
     let value = |text: &str| {
         text.bytes().fold(0u32, |value, byte| match byte {
             b'0'..=b'9' => (value * 10 + u32::from(byte - b'0')) % 97,
@@ -264,48 +264,48 @@ fn iban(dice: &mut Dice) -> String {
     };
     let check = 98 - value(&format!("{rest}{country}00"));
     let whole = format!("{country}{check:02}{rest}");
-    let spaced = grouped(dice, &whole).replace('-', " ");
-    if dice.below(8) == 0 { spaced.to_lowercase() } else { spaced }
+    let spaced = grouped(rng, &whole).replace('-', " ");
+    if rng.below(8) == 0 { spaced.to_lowercase() } else { spaced }
 }
 
-fn ssn(dice: &mut Dice) -> String {
-    let (area, group, serial) = (1 + dice.below(664), 1 + dice.below(99), 1 + dice.below(9_999));
-    let separator = dice.pick(&["-", "-", "-", " ", ""]);
+fn ssn(rng: &mut SeededRng) -> String {
+    let (area, group, serial) = (1 + rng.below(664), 1 + rng.below(99), 1 + rng.below(9_999));
+    let separator = rng.pick(&["-", "-", "-", " ", ""]);
     format!("{area:03}{separator}{group:02}{separator}{serial:04}")
 }
 
-fn ip(dice: &mut Dice) -> String {
+fn ip(rng: &mut SeededRng) -> String {
     let mut hex = |count: usize| {
-        let groups: Vec<String> = (0..count).map(|_| format!("{:x}", 1 + dice.below(65_535))).collect();
+        let groups: Vec<String> = (0..count).map(|_| format!("{:x}", 1 + rng.below(65_535))).collect();
         groups.join(":")
     };
     let (whole, head, tail) = (hex(8), hex(2), hex(2));
-    match dice.below(5) {
+    match rng.below(5) {
         0 => whole,
         1 => format!("2001:{head}::{tail}"),
-        _ => format!("{}.{}.{}.{}", 1 + dice.below(223), dice.below(256), dice.below(256), dice.below(256)),
+        _ => format!("{}.{}.{}.{}", 1 + rng.below(223), rng.below(256), rng.below(256), rng.below(256)),
     }
 }
 
-fn mail(dice: &mut Dice) -> String {
-    let name = dice.pick(&["anna", "j.doe", "LenaM", "x+news", "m\u{fc}ller", "o'neil", "a_b-c", "kim99"]);
-    let host = dice.pick(&["example.org", "mail.example.co.uk", "x-y.example", "b\u{fc}ro.example", "EXAMPLE.COM"]);
+fn mail(rng: &mut SeededRng) -> String {
+    let name = rng.pick(&["anna", "j.doe", "LenaM", "x+news", "m\u{fc}ller", "o'neil", "a_b-c", "kim99"]);
+    let host = rng.pick(&["example.org", "mail.example.co.uk", "x-y.example", "b\u{fc}ro.example", "EXAMPLE.COM"]);
     format!("{name}@{host}")
 }
 
-fn sentence(dice: &mut Dice, kind: &'static str) -> Labelled {
+fn sentence(rng: &mut SeededRng, kind: &'static str) -> Labelled {
     let (sentences, value) = match kind {
         "PHONE_NUMBER" => {
-            let form = PHONES[dice.below(PHONES.len())];
-            (PHONE_SENTENCES, dice.fill(form))
+            let form = PHONES[rng.below(PHONES.len())];
+            (PHONE_SENTENCES, rng.fill(form))
         }
-        "CREDIT_CARD" => (CARD_SENTENCES, card(dice)),
-        "IBAN_CODE" => (IBAN_SENTENCES, iban(dice)),
-        "US_SSN" => (SSN_SENTENCES, ssn(dice)),
-        "IP_ADDRESS" => (IP_SENTENCES, ip(dice)),
-        _ => (MAIL_SENTENCES, mail(dice)),
+        "CREDIT_CARD" => (CARD_SENTENCES, card(rng)),
+        "IBAN_CODE" => (IBAN_SENTENCES, iban(rng)),
+        "US_SSN" => (SSN_SENTENCES, ssn(rng)),
+        "IP_ADDRESS" => (IP_SENTENCES, ip(rng)),
+        _ => (MAIL_SENTENCES, mail(rng)),
     };
-    let sentence = dice.pick(sentences);
+    let sentence = rng.pick(sentences);
     let before = sentence.split("{}").next().unwrap_or_default().chars().count();
     let span = LabelSpan { kind: kind.to_owned(), start: before, end: before + value.chars().count() };
     Labelled { text: sentence.replace("{}", &value), spans: vec![span] }
@@ -352,11 +352,11 @@ const BENIGN: &[&str] = &[
 #[test]
 fn numbers_of_many_countries_are_found_and_look_alikes_are_not() {
     let kinds = &LABELS[..6];
-    let (mut dice, mut score, detectors) = (Dice(20_261_121), Score::new(), Detectors::new());
+    let (mut rng, mut score, detectors) = (SeededRng(20_261_121), Score::new(), Detectors::new());
     let mut missed: std::collections::BTreeMap<String, u32> = std::collections::BTreeMap::new();
     for round in 0..12_000 {
         let kind = kinds[round % kinds.len()];
-        let made = sentence(&mut dice, kind);
+        let made = sentence(&mut rng, kind);
         let before = score.types[kind].misses;
         score.add(&detectors, &made).expect("the generator's own labels");
         if score.types[kind].misses > before {
@@ -364,7 +364,7 @@ fn numbers_of_many_countries_are_found_and_look_alikes_are_not() {
         }
     }
     for round in 0..12_000 {
-        let text = dice.fill(BENIGN[round % BENIGN.len()]);
+        let text = rng.fill(BENIGN[round % BENIGN.len()]);
         let before = score.clone();
         score.add(&detectors, &Labelled { text: text.clone(), spans: vec![] }).expect("there is no label");
         if score != before {

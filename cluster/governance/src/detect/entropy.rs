@@ -82,11 +82,11 @@ mod tests {
         let ordinary = entropy_of(text).expect("long enough");
         assert!((120..150).contains(&ordinary), "{ordinary}");
         // Random letters of the base64 alphabet.
-        let (mut dice, mut encoded) = (7u64, String::new());
+        let (mut rng, mut encoded) = (7u64, String::new());
         for _ in 0..2_000 {
-            dice = dice.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+            rng = rng.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
             encoded.push(char::from(
-                b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/"[(dice >> 58) as usize],
+                b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/"[(rng >> 58) as usize],
             ));
         }
         let encoded = entropy_of(&encoded).expect("long enough");

@@ -100,12 +100,12 @@ fn what_is_given_back_can_be_granted_to_another() {
 #[test]
 fn no_order_of_messages_lets_more_be_spent_than_the_cap() {
     const CAP: u64 = 50;
-    let mut dice = 0x9e37_79b9_7f4a_7c15_u64;
+    let mut rng = 0x9e37_79b9_7f4a_7c15_u64;
     let mut roll = move |sides: u64| {
-        dice ^= dice << 13;
-        dice ^= dice >> 7;
-        dice ^= dice << 17;
-        dice % sides
+        rng ^= rng << 13;
+        rng ^= rng >> 7;
+        rng ^= rng << 17;
+        rng % sides
     };
     for _ in 0..2_000 {
         let (mut parent, mut children) = (Leases::default(), vec![Leases::default(); 3]);

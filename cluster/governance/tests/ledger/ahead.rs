@@ -50,7 +50,7 @@ struct Zone {
     under_way: BTreeSet<(usize, LeaseKey)>,
     wished: BTreeSet<(usize, LeaseKey)>,
     sent: u64,
-    dice: u64,
+    rng: u64,
     is_cut: bool,
 }
 
@@ -64,16 +64,16 @@ impl Zone {
             under_way: BTreeSet::new(),
             wished: BTreeSet::new(),
             sent: 0,
-            dice: seed | 1,
+            rng: seed | 1,
             is_cut: false,
         }
     }
 
     fn roll(&mut self, sides: u64) -> u64 {
-        self.dice ^= self.dice << 13;
-        self.dice ^= self.dice >> 7;
-        self.dice ^= self.dice << 17;
-        self.dice % sides
+        self.rng ^= self.rng << 13;
+        self.rng ^= self.rng >> 7;
+        self.rng ^= self.rng << 17;
+        self.rng % sides
     }
 
     fn fact(&mut self, fact: &LimitFact) {
@@ -238,14 +238,14 @@ type Demand = Vec<(u64, usize, u64)>;
 
 /// Generates actions at random children, for phases of (actions per second, seconds).
 fn demand(phases: &[(u64, u64)], costs: u64, seed: u64) -> Demand {
-    let (mut dice, mut now_ns, mut all) = (seed | 1, START_NS + SECOND_NS, Vec::new());
+    let (mut rng, mut now_ns, mut all) = (seed | 1, START_NS + SECOND_NS, Vec::new());
     for (per_second, seconds) in phases {
         for _ in 0..per_second * seconds {
-            dice ^= dice << 13;
-            dice ^= dice >> 7;
-            dice ^= dice << 17;
-            now_ns += dice % (2 * SECOND_NS / per_second);
-            all.push((now_ns, (dice >> 40) as usize % CHILDREN, 1 + (dice >> 20) % costs));
+            rng ^= rng << 13;
+            rng ^= rng >> 7;
+            rng ^= rng << 17;
+            now_ns += rng % (2 * SECOND_NS / per_second);
+            all.push((now_ns, (rng >> 40) as usize % CHILDREN, 1 + (rng >> 20) % costs));
         }
         now_ns += if *per_second == 0 { seconds * SECOND_NS } else { 0 };
     }

@@ -11,7 +11,7 @@ use nethical_protocol::decision::Verdict;
 use nethical_protocol::settings::model::ModelBlending;
 
 use crate::bench::Bench;
-use crate::survival::{any_dice, header_of};
+use crate::survival::{any_rng, header_of};
 
 /// A tenant's command under a setting, with this score from the caller's model.
 fn under(setting: ModelBlending, header: &HeaderV1, score: Option<u16>) -> HeaderV1 {
@@ -43,11 +43,11 @@ proptest! {
 
     #[test]
     fn off_and_shadow_are_the_same_and_enforce_changes_no_state(
-        dice in prop::collection::vec((any_dice(), prop::option::of(0..=1_000u16), any::<bool>()), 3..300),
+        rng in prop::collection::vec((any_rng(), prop::option::of(0..=1_000u16), any::<bool>()), 3..300),
     ) {
         let mut benches = [Bench::ready(), Bench::ready(), Bench::ready()];
         let mut blended = 0;
-        for (one, score, is_bad) in dice {
+        for (one, score, is_bad) in rng {
             benches.iter_mut().for_each(|bench| bench.now_ns += u64::from(one.3) * 200_000);
             let mut header = header_of(&benches[0], one);
             if let (HeaderV1::Decide(decide), true) = (&mut header, is_bad) {

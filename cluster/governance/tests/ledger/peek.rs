@@ -8,7 +8,7 @@ use nethical_protocol::decision::Verdict;
 use proptest::prelude::*;
 
 use crate::bench::{Bench, id, limit};
-use crate::survival::{any_dice, header_of};
+use crate::survival::{any_rng, header_of};
 
 fn ready(placement: Placement) -> Bench {
     let mut bench = Bench::empty(Ledger::new(2));
@@ -35,11 +35,11 @@ proptest! {
 
     #[test]
     fn a_peek_says_what_the_decision_that_follows_says(
-        dice in prop::collection::vec(any_dice(), 3..250),
+        rng in prop::collection::vec(any_rng(), 3..250),
         is_shared in any::<bool>(),
     ) {
         let mut bench = ready(if is_shared { Placement::Spread } else { Placement::Single });
-        for one in dice {
+        for one in rng {
             bench.now_ns += u64::from(one.3) * 200_000;
             let header = header_of(&bench, one);
             let HeaderV1::Decide(decide) = &header else {

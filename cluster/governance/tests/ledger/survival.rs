@@ -17,13 +17,13 @@ use crate::bench::{Bench, SECOND_NS, actor, command, control, entry, id, limit, 
 
 /// Random numbers for a command. Their meaning depends on the current ledger, as for a real
 /// proposer.
-pub type Dice = (u8, u8, u8, u16);
+pub type Draws = (u8, u8, u8, u16);
 
-pub fn any_dice() -> impl Strategy<Value = Dice> {
+pub fn any_rng() -> impl Strategy<Value = Draws> {
     (any::<u8>(), any::<u8>(), any::<u8>(), any::<u16>())
 }
 
-pub fn header_of(bench: &Bench, (what, who, how, much): Dice) -> HeaderV1 {
+pub fn header_of(bench: &Bench, (what, who, how, much): Draws) -> HeaderV1 {
     let agent = ["a", "b", "c", "d"][usize::from(who % 4)];
     let from = bench.ledger.control_revision().0;
     let effect = if how % 2 == 0 { HoldEffect::Block } else { HoldEffect::Restrict };
@@ -149,9 +149,9 @@ fn any_fact(number: LimitNumber, how: u8, much: u16) -> nethical_protocol::contr
 }
 
 /// Runs random commands in small entries, some from another term. Returns the resulting log.
-fn history(dice: &[Dice]) -> (Vec<(u64, EntryV1)>, Vec<Vec<Applied>>, Bench) {
+fn history(rng: &[Draws]) -> (Vec<(u64, EntryV1)>, Vec<Vec<Applied>>, Bench) {
     let (mut bench, mut log, mut answers) = (Bench::ready(), Vec::new(), Vec::new());
-    for batch in dice.chunks(3) {
+    for batch in rng.chunks(3) {
         bench.now_ns += u64::from(batch[0].3) * 200_000;
         let commands = batch.iter().map(|one| command(header_of(&bench, *one))).collect();
         let term = if batch[0].1 == 0 { 8 } else { 9 };
@@ -171,10 +171,10 @@ proptest! {
 
     #[test]
     fn replay_and_snapshots_come_to_the_same_digest_and_answers(
-        dice in prop::collection::vec(any_dice(), 3..400),
+        rng in prop::collection::vec(any_rng(), 3..400),
         cut in 0..1_000usize,
     ) {
-        let (log, answers, bench) = history(&dice);
+        let (log, answers, bench) = history(&rng);
         let mut again = Bench::ready().ledger;
         prop_assert_eq!(&replay(&mut again, &log), &answers);
         prop_assert_eq!(again.digest(), bench.ledger.digest());
@@ -192,8 +192,8 @@ proptest! {
     }
 
     #[test]
-    fn leaves_are_numbered_without_gaps(dice in prop::collection::vec(any_dice(), 3..200)) {
-        let (_, answers, mut bench) = history(&dice);
+    fn leaves_are_numbered_without_gaps(rng in prop::collection::vec(any_rng(), 3..200)) {
+        let (_, answers, mut bench) = history(&rng);
         // The opening of the era, the tenant and the policy came first. Expiries fill the gaps
         // between the commands' leaves.
         let mut expected = 3;
@@ -215,10 +215,10 @@ proptest! {
     /// The checksum is corrected after each change, so that the contents themselves are tested.
     #[test]
     fn battered_snapshots_are_refused_or_usable_never_fatal(
-        dice in prop::collection::vec(any_dice(), 30..60),
+        rng in prop::collection::vec(any_rng(), 30..60),
         blows in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..6),
     ) {
-        let (_, _, bench) = history(&dice);
+        let (_, _, bench) = history(&rng);
         let mut bytes = bench.ledger.to_bytes().expect("a small ledger");
         for (at, value) in blows {
             let at = 24 + at.index(bytes.len() - 24);
@@ -228,7 +228,7 @@ proptest! {
         bytes[16..20].copy_from_slice(&checksum.to_le_bytes());
         if let Ok(ledger) = Ledger::from_bytes(&bytes) {
             let mut battered = Bench { ledger, now_ns: bench.now_ns };
-            for one in dice {
+            for one in rng {
                 let header = header_of(&battered, one);
                 battered.apply(header);
             }

@@ -92,13 +92,13 @@ impl Dialer {
     pub(super) fn start(self, name: watch::Receiver<Arc<str>>) -> watch::Receiver<Link> {
         let first = Link::Down { failed: 0, failed_in_a_row: 0, why: "not connected yet".into() };
         let (sender, receiver) = watch::channel(first);
-        let dice = self.scope.fork_dice();
+        let rng = self.scope.fork_rng();
         let scope = self.scope.clone();
-        scope.spawn(self.run(name, sender, dice));
+        scope.spawn(self.run(name, sender, rng));
         receiver
     }
 
-    async fn run(self, mut name: watch::Receiver<Arc<str>>, link: watch::Sender<Link>, mut dice: ChaCha12Rng) {
+    async fn run(self, mut name: watch::Receiver<Arc<str>>, link: watch::Sender<Link>, mut rng: ChaCha12Rng) {
         let mut addresses = Addresses::new(self.scope.clone(), self.clock.clone(), self.resolve.clone());
         let (mut failed, mut failed_in_a_row) = (0, 0u32);
         loop {
@@ -130,7 +130,7 @@ impl Dialer {
             self.log(&target, &setback, failed_in_a_row);
             link.send_replace(Link::Down { failed, failed_in_a_row, why: setback.why.into() });
             tokio::select! {
-                () = self.clock.sleep(pause(failed_in_a_row, &mut dice)) => {}
+                () = self.clock.sleep(pause(failed_in_a_row, &mut rng)) => {}
                 changed = name.changed() => if changed.is_err() { return },
             }
             if name.has_changed().is_err() {
@@ -196,10 +196,10 @@ async fn wait_until_broken(connection: &Connection, name: &mut watch::Receiver<A
 
 /// A random pause between half and all of the doubling value. Nodes that lost the same peer
 /// therefore do not redial in step.
-fn pause(failed_in_a_row: u32, dice: &mut ChaCha12Rng) -> Duration {
+fn pause(failed_in_a_row: u32, rng: &mut ChaCha12Rng) -> Duration {
     let doublings = failed_in_a_row.saturating_sub(1).min(8);
     let whole = (PAUSE_MIN * (1 << doublings)).min(PAUSE_MAX);
-    whole.mul_f64(dice.random_range(0.5..=1.0))
+    whole.mul_f64(rng.random_range(0.5..=1.0))
 }
 
 #[cfg(test)]
@@ -209,10 +209,10 @@ mod tests {
 
     #[test]
     fn pauses_grow_to_a_second_and_are_never_shorter_than_half() {
-        let mut dice = ChaCha12Rng::from_seed([1; 32]);
+        let mut rng = ChaCha12Rng::from_seed([1; 32]);
         for (failed, whole_ms) in [(0, 50), (1, 50), (2, 100), (5, 800), (6, 1_000), (u32::MAX, 1_000)] {
             for _ in 0..50 {
-                let pause = pause(failed, &mut dice).as_millis();
+                let pause = pause(failed, &mut rng).as_millis();
                 assert!((whole_ms / 2..=whole_ms).contains(&pause), "{pause} ms after {failed} failures");
             }
         }

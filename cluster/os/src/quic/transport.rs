@@ -122,8 +122,8 @@ pub(super) fn configured(
     (mut server, mut client): (ServerConfig, ClientConfig),
 ) -> (ServerConfig, ClientConfig) {
     server.transport_config(transport()).max_incoming(INCOMING_MAX).migration(false).token_key(token_key(scope));
-    let dice = scope.clone();
-    client.transport_config(transport()).initial_dst_cid_provider(Arc::new(move || first_id(&dice)));
+    let rng = scope.clone();
+    client.transport_config(transport()).initial_dst_cid_provider(Arc::new(move || first_id(&rng)));
     (server, client)
 }
 
@@ -138,8 +138,8 @@ pub(super) fn endpoint(
     let mut config = EndpointConfig::new(Arc::new(secret.clone()));
     let mut seed = [0; 32];
     scope.fill(&mut seed);
-    let dice = scope.clone();
-    config.rng_seed(Some(seed)).cid_generator(move || Box::new(Ids(dice.fork_dice())));
+    let rng = scope.clone();
+    config.rng_seed(Some(seed)).cid_generator(move || Box::new(Ids(rng.fork_rng())));
     let (server, client) = configured(scope, both);
     let runtime = Arc::new(ScopeRuntime::new(scope.clone()));
     Ok((Endpoint::new_with_abstract_socket(config, Some(server), socket, runtime)?, client))

@@ -179,22 +179,22 @@ async fn a_torn_batch_that_was_cut_never_completes_the_one_written_in_its_place(
 }
 
 /// One run of a node: random changes until a random time.
-async fn live(driver: &Driver, clock: &RealClock, dice: &mut ChaCha12Rng, term: u64) {
-    let until = clock.now() + Duration::from_micros(dice.random_range(0..60_000));
+async fn live(driver: &Driver, clock: &RealClock, rng: &mut ChaCha12Rng, term: u64) {
+    let until = clock.now() + Duration::from_micros(rng.random_range(0..60_000));
     while clock.now() < until {
-        for _ in 0..dice.random_range(1..6) {
-            let step = random_step(driver.history.lock().latest(), dice, term);
+        for _ in 0..rng.random_range(1..6) {
+            let step = random_step(driver.history.lock().latest(), rng, term);
             driver.ask(step).await;
-            if dice.random_ratio(1, 3) {
-                driver.commit(GroupId(dice.random_range(0..3)));
+            if rng.random_ratio(1, 3) {
+                driver.commit(GroupId(rng.random_range(0..3)));
             }
         }
-        clock.sleep(Duration::from_micros(dice.random_range(0..6_000))).await;
+        clock.sleep(Duration::from_micros(rng.random_range(0..6_000))).await;
     }
 }
 
 async fn many_lives(seed: u64) -> (u64, u64) {
-    let mut dice = ChaCha12Rng::seed_from_u64(seed);
+    let mut rng = ChaCha12Rng::seed_from_u64(seed);
     let (mut disk, clock) = (MemoryDisk::new(), Arc::new(RealClock::new()));
     let latency = DiskLatency {
         access: Duration::ZERO..Duration::from_micros(300),
@@ -222,13 +222,13 @@ async fn many_lives(seed: u64) -> (u64, u64) {
         let driver = Driver { wal, history: history.clone() };
         committed.drain(..).for_each(|group| driver.commit(group));
         scope.enter(driver.settle()).await;
-        scope.enter(live(&driver, &clock, &mut dice, life)).await;
+        scope.enter(live(&driver, &clock, &mut rng, life)).await;
         let stats = driver.wal.stats();
         (sequence, segments) = (stats.sequence, stats.live_segments + stats.free_segments);
         scope.kill();
         // Otherwise only the process dies, and the page cache survives.
-        if dice.random_ratio(3, 4) {
-            disk.crash(&mut dice);
+        if rng.random_ratio(3, 4) {
+            disk.crash(&mut rng);
         }
         disk = disk.reincarnate();
         let scope = Scope::new([77; 32]);
@@ -259,11 +259,11 @@ async fn random_lives_and_crashes_agree_with_the_naive_model() {
 async fn the_same_seed_writes_the_same_bytes() {
     async fn run() -> (State, u64, u64) {
         let (disk, clock) = (MemoryDisk::new(), RealClock::new());
-        let (scope, mut dice) = (Scope::new([8; 32]), ChaCha12Rng::seed_from_u64(5));
+        let (scope, mut rng) = (Scope::new([8; 32]), ChaCha12Rng::seed_from_u64(5));
         let (wal, _) = open(&disk, &scope, small_options()).await;
         let history = Arc::new(Mutex::new(History::new(State::new())));
         let driver = Driver { wal, history };
-        scope.enter(live(&driver, &clock, &mut dice, 1)).await;
+        scope.enter(live(&driver, &clock, &mut rng, 1)).await;
         scope.enter(driver.settle()).await;
         scope.kill();
         let (state, counts) = (driver.history.lock().latest().clone(), disk.counts());

@@ -225,32 +225,32 @@ pub(super) async fn open(disk: &MemoryDisk, scope: &Scope, options: WalOptions) 
 }
 
 /// A random change that is valid in this state.
-pub(super) fn random_step(state: &State, dice: &mut impl Rng, term: u64) -> Step {
-    let group = GroupId(dice.random_range(0..3));
+pub(super) fn random_step(state: &State, rng: &mut impl Rng, term: u64) -> Step {
+    let group = GroupId(rng.random_range(0..3));
     let empty = Group::default();
     let held = state.get(&group).unwrap_or(&empty);
     let next = held.next();
-    match dice.random_range(0..20) {
+    match rng.random_range(0..20) {
         0..=10 => {
-            let count = dice.random_range(1..4);
+            let count = rng.random_range(1..4);
             let entries = (next..next + count).map(|index| {
-                let length = dice.random_range(0..250);
-                let payload = Bytes::from(vec![dice.random(); length]);
+                let length = rng.random_range(0..250);
+                let payload = Bytes::from(vec![rng.random(); length]);
                 WalEntry { term, index, payload }
             });
             Step::Append(group, entries.collect())
         }
-        11..=12 => Step::Vote(group, dice.random()),
+        11..=12 => Step::Vote(group, rng.random()),
         13..=14 => {
             let first = held.purged.map_or(0, |purged| purged + 1);
-            let after = dice.random_range(first..=next.max(first));
-            Step::Truncate(group, if held.purged.is_none() && dice.random() { None } else { Some(after) })
+            let after = rng.random_range(first..=next.max(first));
+            Step::Truncate(group, if held.purged.is_none() && rng.random() { None } else { Some(after) })
         }
         // Purges often reach the end, so that segments are freed. Some go beyond it, as after
         // installing a snapshot.
-        15..=17 if dice.random_ratio(1, 6) => Step::Purge(group, next + dice.random_range(0..5)),
+        15..=17 if rng.random_ratio(1, 6) => Step::Purge(group, next + rng.random_range(0..5)),
         15..=17 if next > 0 => Step::Purge(group, next - 1),
-        18 if dice.random_ratio(1, 5) => Step::Forget(group),
+        18 if rng.random_ratio(1, 5) => Step::Forget(group),
         _ => Step::Flush,
     }
 }

@@ -112,7 +112,7 @@ fn build(
         floor: end.oldest_epoch,
         marked: end,
         mark,
-        dice: scope.fork_dice(),
+        rng: scope.fork_rng(),
         scope,
         options,
     }

@@ -50,7 +50,7 @@ pub(super) struct Writer {
     /// Last batch reported to the high-water mark.
     pub(super) marked: End,
     pub(super) mark: Arc<Wanted>,
-    pub(super) dice: ChaCha12Rng,
+    pub(super) rng: ChaCha12Rng,
     pub(super) scope: Scope,
     pub(super) options: WalOptions,
 }
@@ -153,7 +153,7 @@ impl Writer {
         let file = self.pool.take(epoch).await?;
         let head = SegmentHead {
             epoch,
-            salt: self.dice.next_u64(),
+            salt: self.rng.next_u64(),
             previous_epoch: self.end.epoch,
             base_sequence: self.end.sequence + 1,
         };

@@ -118,9 +118,9 @@ async fn a_power_loss_at_any_step_loses_nothing_that_was_kept_and_the_next_start
     for (number, image) in
         turned.into_iter().map(|image| (2, image)).chain(destroyed.into_iter().map(|image| (3, image)))
     {
-        for dice in 0..8 {
+        for rng in 0..8 {
             let disk = MemoryDisk::from_image(image.clone());
-            disk.crash(&mut ChaCha12Rng::seed_from_u64(dice));
+            disk.crash(&mut ChaCha12Rng::seed_from_u64(rng));
             let disk = disk.reincarnate();
             let seeds = open(&disk, &file).await;
             assert!(seeds.zone(&public(number)).is_some(), "generation {number} was kept before the power went");

@@ -38,21 +38,21 @@ impl Scale {
     }
 
     /// Draws a number x with probability proportional to exp(-|x| / scale).
-    pub fn draw(self, dice: &mut impl Rng) -> i64 {
+    pub fn draw(self, rng: &mut impl Rng) -> i64 {
         loop {
             // Draws a geometric number with ratio exp(-1 / numerator): an accepted remainder plus
             // whole turns.
-            let rest = below(dice, self.numerator);
-            if !exp_of_minus(dice, rest, self.numerator) {
+            let rest = below(rng, self.numerator);
+            if !exp_of_minus(rng, rest, self.numerator) {
                 continue;
             }
             let mut turns = 0u64;
-            while exp_of_minus(dice, 1, 1) {
+            while exp_of_minus(rng, 1, 1) {
                 turns += 1;
             }
             let steps = u128::from(rest) + u128::from(self.numerator) * u128::from(turns);
             let size = i64::try_from(steps / u128::from(self.denominator)).unwrap_or(i64::MAX);
-            let is_negative = below(dice, 2) == 1;
+            let is_negative = below(rng, 2) == 1;
             // Zero has no sign. Without this, it would be drawn twice as often.
             if is_negative && size == 0 {
                 continue;
@@ -63,20 +63,20 @@ impl Scale {
 }
 
 /// True with probability exp(-numerator / denominator). The fraction must be at most 1.
-fn exp_of_minus(dice: &mut impl Rng, numerator: u64, denominator: u64) -> bool {
+fn exp_of_minus(rng: &mut impl Rng, numerator: u64, denominator: u64) -> bool {
     let mut turn = 1u64;
-    while below(dice, denominator.saturating_mul(turn)) < numerator {
+    while below(rng, denominator.saturating_mul(turn)) < numerator {
         turn += 1;
     }
     turn % 2 == 1
 }
 
 /// Uniformly distributed whole number below `end`.
-fn below(dice: &mut impl Rng, end: u64) -> u64 {
+fn below(rng: &mut impl Rng, end: u64) -> u64 {
     // The last `surplus` of all 2^64 numbers are rejected, since they would favour small results.
     let surplus = (u64::MAX % end + 1) % end;
     loop {
-        let drawn = dice.next_u64();
+        let drawn = rng.next_u64();
         if drawn <= u64::MAX - surplus {
             return drawn % end;
         }
@@ -101,9 +101,9 @@ mod tests {
     /// Pearson's chi-square statistic and the number of cells. Values expected fewer than ten times
     /// share one cell.
     fn chi_square(scale: Scale, seed: u8, draws: usize) -> (f64, usize) {
-        let mut dice = ChaCha12Rng::from_seed([seed; 32]);
+        let mut rng = ChaCha12Rng::from_seed([seed; 32]);
         let mut seen: BTreeMap<i64, f64> = BTreeMap::new();
-        (0..draws).for_each(|_| *seen.entry(scale.draw(&mut dice)).or_default() += 1.0);
+        (0..draws).for_each(|_| *seen.entry(scale.draw(&mut rng)).or_default() += 1.0);
         let wide = (0..).take_while(|x| probability(scale, *x) * draws as f64 >= 10.0).last().expect("zero is likely");
         let (mut statistic, mut inside, mut inside_expected) = (0.0, 0.0, 0.0);
         for x in -wide..=wide {
@@ -131,16 +131,16 @@ mod tests {
 
     #[test]
     fn a_scale_that_is_a_little_off_is_found_out() {
-        let mut dice = ChaCha12Rng::from_seed([9; 32]);
+        let mut rng = ChaCha12Rng::from_seed([9; 32]);
         let (scale, wrong) = (Scale::new(10, 1_000_000), Scale::new(11, 1_000_000));
-        let mean = |scale: Scale, dice: &mut ChaCha12Rng| {
-            (0..50_000).map(|_| scale.draw(dice).unsigned_abs() as f64).sum::<f64>() / 50_000.0
+        let mean = |scale: Scale, rng: &mut ChaCha12Rng| {
+            (0..50_000).map(|_| scale.draw(rng).unsigned_abs() as f64).sum::<f64>() / 50_000.0
         };
         // E|x| = 2 α / (1 - α²).
         let alpha = (-0.1f64).exp();
         let expected = 2.0 * alpha / (1.0 - alpha * alpha);
-        assert!((mean(scale, &mut dice) - expected).abs() < 0.3);
-        assert!((mean(wrong, &mut dice) - expected).abs() > 0.6);
+        assert!((mean(scale, &mut rng) - expected).abs() < 0.3);
+        assert!((mean(wrong, &mut rng) - expected).abs() > 0.6);
     }
 
     #[test]
@@ -159,11 +159,11 @@ mod tests {
     }
 
     #[test]
-    fn the_same_dice_give_the_same_draws_at_either_end_of_the_bounds() {
+    fn the_same_rng_give_the_same_draws_at_either_end_of_the_bounds() {
         for scale in [Scale::new(1, 10_000_000), Scale::new(1_000, 1_000)] {
             let draws = |seed| {
-                let mut dice = ChaCha12Rng::from_seed([seed; 32]);
-                (0..200).map(|_| scale.draw(&mut dice)).collect::<Vec<_>>()
+                let mut rng = ChaCha12Rng::from_seed([seed; 32]);
+                (0..200).map(|_| scale.draw(&mut rng)).collect::<Vec<_>>()
             };
             assert_eq!(draws(1), draws(1));
             // At the highest cost, nearly every draw is zero.
@@ -173,11 +173,11 @@ mod tests {
 
     #[test]
     fn numbers_below_an_end_are_all_reached() {
-        let mut dice = ChaCha12Rng::from_seed([3; 32]);
+        let mut rng = ChaCha12Rng::from_seed([3; 32]);
         let mut seen = [0u32; 5];
-        (0..5_000).for_each(|_| seen[below(&mut dice, 5) as usize] += 1);
+        (0..5_000).for_each(|_| seen[below(&mut rng, 5) as usize] += 1);
         assert!(seen.iter().all(|count| (900..1_100).contains(count)), "{seen:?}");
-        assert!((0..100).all(|_| below(&mut dice, 1) == 0));
-        assert!((0..100).all(|_| below(&mut dice, u64::MAX) < u64::MAX));
+        assert!((0..100).all(|_| below(&mut rng, 1) == 0));
+        assert!((0..100).all(|_| below(&mut rng, u64::MAX) < u64::MAX));
     }
 }

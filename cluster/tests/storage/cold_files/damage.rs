@@ -25,14 +25,14 @@ fn another_key_opens_nothing() {
 #[test]
 fn changed_bytes_are_refused_unless_nothing_is_read_there() {
     let file = encoded(0, &traffic(300));
-    let (as_it_was, mut dice) = (decoded(&file), StdRng::seed_from_u64(1));
+    let (as_it_was, mut rng) = (decoded(&file), StdRng::seed_from_u64(1));
     let mut refused = 0;
     for number in 0..CHANGED {
         // Changes bytes all over the file, and each of the last ones, which contain the footer's
         // length and the magic.
-        let at = if number < 64 { file.len() - 1 - number } else { dice.random_range(0..file.len()) };
+        let at = if number < 64 { file.len() - 1 - number } else { rng.random_range(0..file.len()) };
         let mut bad = file.to_vec();
-        bad[at] ^= 1 << dice.random_range(0..8);
+        bad[at] ^= 1 << rng.random_range(0..8);
         match decoded(&bad.into()) {
             Err(_) => refused += 1,
             // The magic at the start is never read.
@@ -60,9 +60,9 @@ fn lengths_that_no_tag_covers_are_held_against_what_is_there() {
 #[test]
 fn cut_files_and_cut_parts_are_refused() {
     let file = encoded(0, &traffic(300));
-    let (footer, mut dice) = (footer_of(&file), StdRng::seed_from_u64(2));
+    let (footer, mut rng) = (footer_of(&file), StdRng::seed_from_u64(2));
     for _ in 0..CUT {
-        let cut = dice.random_range(0..file.len());
+        let cut = rng.random_range(0..file.len());
         assert!(decoded(&file.slice(..cut)).is_err(), "cut at {cut}");
         let tail = &file[cut..];
         match file::footer(tail, file.len() as u64, &KEY) {

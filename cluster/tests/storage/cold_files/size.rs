@@ -15,12 +15,12 @@ use crate::made_up::Prose;
 /// Generates decisions with decrypted bodies, like the benchmark of the audit trail.
 pub fn traffic(count: u64) -> Vec<Record> {
     let prose = Prose::of(&["docs/behaviour.md", "docs/detect.md", "docs/correlation.md", "sim/README.md"]);
-    let (mut traffic, mut dice) = (Traffic::new(2), StdRng::seed_from_u64(2));
+    let (mut traffic, mut rng) = (Traffic::new(2), StdRng::seed_from_u64(2));
     let record = |index| {
-        let plaintext = prose.body(&mut dice);
+        let plaintext = prose.body(&mut rng);
         // Uses a random commitment, because a real one is salted.
         let mut commitment = [0; 32];
-        rand::Rng::fill_bytes(&mut traffic.dice, &mut commitment);
+        rand::Rng::fill_bytes(&mut traffic.rng, &mut commitment);
         let leaf = traffic.leaf(index, commitment).encode();
         let head = [&[1, 0, 0, 0, 0][..], &command_id(1, 2, index)].concat();
         Record { leaf, body: Body::Clear { head, plaintext } }

@@ -229,21 +229,21 @@ impl Generator {
 
     /// Returns the `sequence`-th action of a tenant, without a request id: the sender adds it.
     pub fn action(&self, tenant: &str, sequence: u64) -> Action {
-        let mut dice = Dice(self.seed ^ sequence.wrapping_mul(0x9e37_79b9_7f4a_7c15));
-        let template = dice.below(TEMPLATES);
+        let mut rng = SeededRng(self.seed ^ sequence.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+        let template = rng.below(TEMPLATES);
         let tool = &TOOLS[(template % TOOLS.len() as u64) as usize];
         let opening = OPENINGS[(template / TOOLS.len() as u64) as usize];
-        let mut text = dice.text(opening);
+        let mut text = rng.text(opening);
         if sequence % 10 == 9 {
-            let (first, second) = (dice.word(), dice.word());
+            let (first, second) = (rng.word(), rng.word());
             text.push_str(&format!(" Write to {}.{}@example.org.", first.replace(' ', "-"), second.replace(' ', "-")));
         }
-        let number = dice.below(1_000_000);
+        let number = rng.below(1_000_000);
         let args = json!({
-            tool.field: text, "reference": format!("{}-{number:06}", tool.resource), "priority": dice.below(5),
-            "amount_cents": dice.below(250_000), "labels": [dice.word(), dice.word()],
+            tool.field: text, "reference": format!("{}-{number:06}", tool.resource), "priority": rng.below(5),
+            "amount_cents": rng.below(250_000), "labels": [rng.word(), rng.word()],
         });
-        let context = json!({ "channel": dice.word(), "turn": dice.below(40), "automated": dice.below(4) == 0 });
+        let context = json!({ "channel": rng.word(), "turn": rng.below(40), "automated": rng.below(4) == 0 });
         Action {
             client_chosen: true,
             tenant: tenant.to_owned(),
@@ -256,7 +256,7 @@ impl Generator {
             resource_id: format!("{}/{number:06}", tool.resource),
             args_json: args.to_string(),
             context_json: context.to_string(),
-            cost: vec![Cost::charged("tokens.input", 50 + dice.below(900))],
+            cost: vec![Cost::charged("tokens.input", 50 + rng.below(900))],
             ..Action::default()
         }
     }
@@ -273,9 +273,9 @@ pub fn stamp(action: &mut Action) {
 
 /// SplitMix64 (Steele, Lea, Flood 2014): small, fast, and the same on every machine. Not for
 /// security.
-struct Dice(u64);
+struct SeededRng(u64);
 
-impl Dice {
+impl SeededRng {
     fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;

@@ -133,6 +133,6 @@ enum ConnectFailure {
 /// node do not return together.
 fn pause(failed_in_a_row: u32) -> Duration {
     let whole = (PAUSE_MIN * (1 << failed_in_a_row.saturating_sub(1).min(8))).min(PAUSE_MAX);
-    let dice = RandomState::new().hash_one(failed_in_a_row) % 1_000;
-    whole / 2 + whole / 2 * dice as u32 / 1_000
+    let rng = RandomState::new().hash_one(failed_in_a_row) % 1_000;
+    whole / 2 + whole / 2 * rng as u32 / 1_000
 }

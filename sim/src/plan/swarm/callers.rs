@@ -7,23 +7,23 @@ use std::collections::BTreeMap;
 use rand::RngExt;
 
 use super::FOUNDED_BY_MS;
-use crate::engine::dice;
+use crate::engine::rng;
 use crate::plan::{CALM, Order, OrderKind, WorkSpec};
 
 /// Adds keys to two thirds of all runs. In half of all runs, a node that returns fetches the rules
 /// in small parts. In half of all runs, their history is compacted after every change.
 pub(super) fn draw(work: &mut WorkSpec, knobs: &mut BTreeMap<String, u64>, seed: u64, length_ms: u64) {
-    let mut dice = dice::fork(seed, "callers");
+    let mut rng = rng::fork(seed, "callers");
     let last_ms = length_ms - CALM.as_millis() as u64;
-    for _ in 0..dice.random_range(0..3) {
-        let at_ms = dice.random_range(FOUNDED_BY_MS + 1_000..last_ms);
-        work.orders.push(Order { at_ms, order: OrderKind::Key { for_ms: dice.random_range(500..9_000) } });
+    for _ in 0..rng.random_range(0..3) {
+        let at_ms = rng.random_range(FOUNDED_BY_MS + 1_000..last_ms);
+        work.orders.push(Order { at_ms, order: OrderKind::Key { for_ms: rng.random_range(500..9_000) } });
     }
-    if dice.random_bool(0.5) {
+    if rng.random_bool(0.5) {
         knobs.insert("control.fetch-bytes".to_owned(), 4_096);
     }
-    if dice.random_bool(0.5) {
+    if rng.random_bool(0.5) {
         knobs.insert("control.compact-revisions".to_owned(), 1);
-        knobs.insert("control.retained-revisions".to_owned(), if dice.random_bool(0.5) { 0 } else { 1_000 });
+        knobs.insert("control.retained-revisions".to_owned(), if rng.random_bool(0.5) { 0 } else { 1_000 });
     }
 }

@@ -10,38 +10,38 @@ use crate::plan::{HouseSpec, SharedSpec};
 
 /// Draws shared limits. Half of all runs have reservations, and each way of sharing occurs in a
 /// third of them.
-pub fn draw_shared(dice: &mut ChaCha12Rng) -> SharedSpec {
-    let rate = dice.random_range(4..20);
-    let window_s = dice.random_range(3..15);
+pub fn draw_shared(rng: &mut ChaCha12Rng) -> SharedSpec {
+    let rate = rng.random_range(4..20);
+    let window_s = rng.random_range(3..15);
     SharedSpec {
-        tide: dice.random_bool(0.35).then_some((rate, rate + dice.random_range(4..30))),
-        pond: dice.random_bool(0.35).then_some((rate * window_s, window_s)),
-        hall: dice.random_bool(0.35).then_some(dice.random_range(1..8)),
-        pot: dice.random_bool(0.35).then_some(dice.random_range(200..3_000)),
-        reserve_permille: if dice.random_bool(0.5) { dice.random_range(50..500) } else { 0 },
-        ghost: dice.random_bool(0.35).then_some((rate.div_ceil(2), rate + 2)),
-        tally: dice.random_bool(0.35).then_some((rate * window_s / 2, window_s)),
+        tide: rng.random_bool(0.35).then_some((rate, rate + rng.random_range(4..30))),
+        pond: rng.random_bool(0.35).then_some((rate * window_s, window_s)),
+        hall: rng.random_bool(0.35).then_some(rng.random_range(1..8)),
+        pot: rng.random_bool(0.35).then_some(rng.random_range(200..3_000)),
+        reserve_permille: if rng.random_bool(0.5) { rng.random_range(50..500) } else { 0 },
+        ghost: rng.random_bool(0.35).then_some((rate.div_ceil(2), rate + 2)),
+        tally: rng.random_bool(0.35).then_some((rate * window_s / 2, window_s)),
     }
 }
 
-pub fn draw_house(dice: &mut ChaCha12Rng) -> HouseSpec {
+pub fn draw_house(rng: &mut ChaCha12Rng) -> HouseSpec {
     HouseSpec {
-        coins: dice.random_bool(0.3).then_some(dice.random_range(5_000..200_000)),
-        stride: dice.random_bool(0.3).then_some((dice.random_range(1..5), dice.random_range(2..9))),
-        shade: dice.random_bool(0.3),
-        keep: if dice.random_bool(0.3) { dice.random_range(1..40) } else { 0 },
-        runaway: dice.random_bool(0.15),
-        huge_permille: if dice.random_bool(0.3) { 30 } else { 0 },
+        coins: rng.random_bool(0.3).then_some(rng.random_range(5_000..200_000)),
+        stride: rng.random_bool(0.3).then_some((rng.random_range(1..5), rng.random_range(2..9))),
+        shade: rng.random_bool(0.3),
+        keep: if rng.random_bool(0.3) { rng.random_range(1..40) } else { 0 },
+        runaway: rng.random_bool(0.15),
+        huge_permille: if rng.random_bool(0.3) { 30 } else { 0 },
         stays: false,
     }
 }
 
 /// Draws smaller constants, to reach code that a run of a minute would otherwise never reach.
-pub fn draw_knobs(dice: &mut ChaCha12Rng) -> BTreeMap<String, u64> {
+pub fn draw_knobs(rng: &mut ChaCha12Rng) -> BTreeMap<String, u64> {
     let mut knobs = BTreeMap::new();
     let mut turn = |name: &str, chance: f64, values: &[u64]| {
-        let value = *values.choose(dice).expect("not empty");
-        if dice.random_bool(chance) {
+        let value = *values.choose(rng).expect("not empty");
+        if rng.random_bool(chance) {
             knobs.insert(name.to_owned(), value);
         }
     };

@@ -10,7 +10,7 @@ use rand_chacha::ChaCha12Rng;
 use nethical_protocol::ids::GroupId;
 
 use super::FOUNDED_BY_MS;
-use crate::engine::dice;
+use crate::engine::rng;
 use crate::plan::fault::{Entry, Fault};
 use crate::plan::{CALM, FleetSpec, Order, OrderKind, WorkSpec};
 
@@ -23,48 +23,48 @@ const STEPS: [&str; 2] = ["copy.leaves", "leave.lost"];
 
 /// Lets spare nodes join half of the larger fleets, and gives orders to some founders of all.
 pub(super) fn draw(fleet: &mut FleetSpec, work: &mut WorkSpec, seed: u64, length_ms: u64) {
-    let mut dice = dice::fork(seed, "members");
+    let mut rng = rng::fork(seed, "members");
     let nodes = fleet.regions.len();
     let surplus = nodes.saturating_sub(fleet.replicas);
-    if surplus > 0 && !dice.random_bool(0.5) {
-        fleet.spares = dice.random_range(1..=surplus.min(2));
+    if surplus > 0 && !rng.random_bool(0.5) {
+        fleet.spares = rng.random_range(1..=surplus.min(2));
     }
     let (first, last) = (FOUNDED_BY_MS + 1_000, length_ms - CALM.as_millis() as u64);
     for _ in 0..fleet.spares {
-        work.orders.push(Order { at_ms: dice.random_range(first..last), order: OrderKind::Join });
+        work.orders.push(Order { at_ms: rng.random_range(first..last), order: OrderKind::Join });
     }
     let mut founders: Vec<u64> = (1..=(nodes - fleet.spares) as u64).collect();
-    founders.shuffle(&mut dice);
-    let from_ms = dice.random_range(first..last);
-    let soon = |dice: &mut ChaCha12Rng| (from_ms + dice.random_range(0..TOGETHER_MS)).min(last);
+    founders.shuffle(&mut rng);
+    let from_ms = rng.random_range(first..last);
+    let soon = |rng: &mut ChaCha12Rng| (from_ms + rng.random_range(0..TOGETHER_MS)).min(last);
     for node in founders.into_iter().take(ORDERED) {
-        let order = any_order(&mut dice, node, fleet, surplus > 0);
-        work.orders.push(Order { at_ms: soon(&mut dice), order });
-        let erase = OrderKind::Erase { agent: dice.random_range(0..work.spread_agents) };
-        work.orders.push(Order { at_ms: soon(&mut dice), order: erase });
+        let order = any_order(&mut rng, node, fleet, surplus > 0);
+        work.orders.push(Order { at_ms: soon(&mut rng), order });
+        let erase = OrderKind::Erase { agent: rng.random_range(0..work.spread_agents) };
+        work.orders.push(Order { at_ms: soon(&mut rng), order: erase });
     }
     work.orders.sort_by_key(|order| order.at_ms);
 }
 
 /// Draws an order. A fleet with a replica of each group on every node can only be drained.
-fn any_order(dice: &mut ChaCha12Rng, node: u64, fleet: &FleetSpec, may_move: bool) -> OrderKind {
-    match dice.random_range(0..6) {
+fn any_order(rng: &mut ChaCha12Rng, node: u64, fleet: &FleetSpec, may_move: bool) -> OrderKind {
+    match rng.random_range(0..6) {
         0 | 1 if may_move => OrderKind::Leave { node },
-        4 if may_move => OrderKind::Waver { node, for_ms: dice.random_range(200..5_000) },
+        4 if may_move => OrderKind::Waver { node, for_ms: rng.random_range(200..5_000) },
         5 if may_move => OrderKind::Replace { node, with: fleet.regions.len() as u64 },
         3 if may_move => {
-            let group = dice.random_range(GroupId::META.0..GroupId::FIRST_PARTITION + fleet.partitions);
+            let group = rng.random_range(GroupId::META.0..GroupId::FIRST_PARTITION + fleet.partitions);
             OrderKind::Move { group, to: node }
         }
-        _ => OrderKind::Drain { node, for_ms: dice.random_range(1_000..9_000) },
+        _ => OrderKind::Drain { node, for_ms: rng.random_range(1_000..9_000) },
     }
 }
 
 /// Slows down one step of all moves in half of the plans, so that other work overtakes it.
 pub(super) fn delay(faults: &mut Vec<Entry>, seed: u64, length_ms: u64) {
-    let mut dice = dice::fork(seed, "moves");
-    let Some(place) = STEPS.get(dice.random_range(0..2 * STEPS.len())) else { return };
-    let wait_ms = dice.random_range(500..5_000);
+    let mut rng = rng::fork(seed, "moves");
+    let Some(place) = STEPS.get(rng.random_range(0..2 * STEPS.len())) else { return };
+    let wait_ms = rng.random_range(500..5_000);
     let fault = Fault::WaitAt { node: 0, place: (*place).to_owned(), permille: 1_000, wait_ms };
     let (id, for_ms) =
         (faults.last().map_or(1, |last| last.id + 1), length_ms - CALM.as_millis() as u64 - FOUNDED_BY_MS);

@@ -18,21 +18,21 @@ use nethical_env::Scope;
 /// Returns ring's provider with seeded random numbers.
 pub(super) fn seeded() -> Arc<CryptoProvider> {
     let ring = rustls::crypto::ring::default_provider();
-    Arc::new(CryptoProvider { kx_groups: vec![&ScopedX25519], secure_random: &ScopedDice, ..ring })
+    Arc::new(CryptoProvider { kx_groups: vec![&ScopedX25519], secure_random: &ScopedRng, ..ring })
 }
 
 /// Draws bytes from the generator of the running task's scope. Fails outside of any scope, where no
 /// handshake may happen.
 fn drawn<const LENGTH: usize>() -> Result<[u8; LENGTH], GetRandomFailed> {
     let mut bytes = [0; LENGTH];
-    ScopedDice.fill(&mut bytes)?;
+    ScopedRng.fill(&mut bytes)?;
     Ok(bytes)
 }
 
 #[derive(Debug)]
-struct ScopedDice;
+struct ScopedRng;
 
-impl SecureRandom for ScopedDice {
+impl SecureRandom for ScopedRng {
     fn fill(&self, bytes: &mut [u8]) -> Result<(), GetRandomFailed> {
         Scope::current().ok_or(GetRandomFailed)?.fill(bytes);
         Ok(())

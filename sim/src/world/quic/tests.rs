@@ -40,7 +40,7 @@ fn pair(seed: u64) -> Pair {
     let link = Arc::new(Mutex::new(Link { latency_ms: 40, ..Link::default() }));
     let shown = link.clone();
     let conditions = Arc::new(move |_, _| *shown.lock());
-    let udp = UdpNetwork::new(clock.clone(), trace.clone(), dice::fork(seed, "udp"), conditions);
+    let udp = UdpNetwork::new(clock.clone(), trace.clone(), rng::fork(seed, "udp"), conditions);
     let network = QuicNetwork::new(seed, [A, B], udp).expect("certificates");
     let a = start(&network, A, 1, clock.clone()).1;
     let (b_scope, b) = start(&network, B, 1, clock.clone());
@@ -48,7 +48,7 @@ fn pair(seed: u64) -> Pair {
 }
 
 fn start(network: &QuicNetwork, node: NodeId, life: u64, clock: SimClock) -> (Scope, Arc<QuicWire>) {
-    let scope = Scope::new(dice::seed_of(life, &format!("node {node}")));
+    let scope = Scope::new(rng::seed_of(life, &format!("node {node}")));
     let wire = network.attach(node, scope.clone(), Arc::new(clock)).expect("good certificates");
     wire.serve(Arc::new(Echo));
     (scope, wire)

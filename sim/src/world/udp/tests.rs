@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use nethical_env::{Clock, timeout};
 
 use super::*;
-use crate::engine::dice;
+use crate::engine::rng;
 
 const A: NodeId = NodeId(1);
 const B: NodeId = NodeId(2);
@@ -29,7 +29,7 @@ fn pair() -> Pair {
     let link = Arc::new(Mutex::new(Link { latency_ms: LATENCY_MS, ..Link::default() }));
     let shown = link.clone();
     let conditions = Arc::new(move |_, _| *shown.lock());
-    let network = UdpNetwork::new(clock.clone(), Trace::new(true), dice::fork(1, "udp"), conditions);
+    let network = UdpNetwork::new(clock.clone(), Trace::new(true), rng::fork(1, "udp"), conditions);
     let (a_scope, b_scope) = (Scope::new([1; 32]), Scope::new([2; 32]));
     let (a, b) = (network.attach(A, a_scope), network.attach(B, b_scope.clone()));
     Pair { network, clock, link, a, b, b_scope }
@@ -213,7 +213,7 @@ async fn a_socket_dies_with_its_incarnation_and_the_address_lives_on() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_same_dice_give_the_same_fates() {
+async fn the_same_rng_give_the_same_fates() {
     let mut digests = BTreeMap::new();
     for _ in 0..2 {
         let pair = pair();

@@ -41,7 +41,7 @@ fn pair(work: Duration) -> Pair {
     let clock = SimClock::begin();
     let latency_ms = BTreeMap::from([((A, B), LATENCY_MS), ((B, A), LATENCY_MS)]);
     let links = Links::new(clock.clone(), latency_ms);
-    let network = Network::new(clock.clone(), Trace::new(false), crate::engine::dice::fork(1, "test"), links.clone());
+    let network = Network::new(clock.clone(), Trace::new(false), crate::engine::rng::fork(1, "test"), links.clone());
     let wire = network.attach(A, Scope::new([1; 32]));
     let echo = Echo { work, ..Echo::default() };
     network.attach(B, Scope::new([2; 32])).serve(Arc::new(EchoService(echo.clone(), clock.clone())));

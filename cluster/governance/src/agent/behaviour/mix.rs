@@ -87,12 +87,12 @@ mod tests {
 
     #[test]
     fn psi_is_that_of_the_definition_less_chance() {
-        let mut dice = 3u64;
+        let mut rng = 3u64;
         for _ in 0..500 {
             let mut counts = |most: u64| {
                 std::array::from_fn::<u16, BUCKETS, _>(|_| {
-                    dice = dice.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-                    ((dice >> 33) % most) as u16
+                    rng = rng.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+                    ((rng >> 33) % most) as u16
                 })
             };
             let (window, usual) = (counts(20), counts(90));

@@ -91,10 +91,10 @@ mod tests {
     #[test]
     fn mean_and_deviation_follow_a_model_with_all_values() {
         let (mut line, mut values) = (Line::default(), Vec::new());
-        let mut dice = 7u64;
+        let mut rng = 7u64;
         for _ in 0..200 {
-            dice = dice.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-            let value = 5 * OCTAVE + (dice >> 48) as u32 * 2;
+            rng = rng.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+            let value = 5 * OCTAVE + (rng >> 48) as u32 * 2;
             values.push(f64::from(value) / f64::from(OCTAVE));
             line.learn(value, 512);
         }

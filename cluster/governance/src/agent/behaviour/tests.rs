@@ -11,21 +11,21 @@ const START_NS: u64 = 1_767_225_600_000_000_000;
 
 /// Generates random benign or planted actions.
 pub(crate) struct Maker {
-    dice: u64,
+    rng: u64,
     pub(crate) now_ns: u64,
 }
 
 impl Maker {
     pub(crate) fn new(seed: u64) -> Self {
-        Self { dice: seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1, now_ns: START_NS }
+        Self { rng: seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1, now_ns: START_NS }
     }
 
     fn below(&mut self, most: u64) -> u64 {
         // xorshift64*, Vigna 2016.
-        self.dice ^= self.dice >> 12;
-        self.dice ^= self.dice << 25;
-        self.dice ^= self.dice >> 27;
-        (self.dice.wrapping_mul(0x2545_f491_4f6c_dd1d) >> 33) % most
+        self.rng ^= self.rng >> 12;
+        self.rng ^= self.rng << 25;
+        self.rng ^= self.rng >> 27;
+        (self.rng.wrapping_mul(0x2545_f491_4f6c_dd1d) >> 33) % most
     }
 
     fn unit(&mut self) -> f64 {

@@ -45,10 +45,10 @@ fn run(actions: &[Action], agents: u64, minutes: u64, change: impl Fn(u64, u64, 
 fn encoded(text: &str) -> String {
     const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     // Looks like encrypted text.
-    let mut dice = text.len() as u64;
+    let mut rng = text.len() as u64;
     let letter = |byte: u8| {
-        dice = (dice ^ u64::from(byte)).wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-        char::from(LETTERS[(dice >> 58) as usize])
+        rng = (rng ^ u64::from(byte)).wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        char::from(LETTERS[(rng >> 58) as usize])
     };
     let letters: String = text.bytes().chain(text.bytes().take(text.len() / 3)).map(letter).collect();
     format!(r#"{{"text":"{letters}"}}"#)

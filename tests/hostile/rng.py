@@ -42,7 +42,7 @@ WORDS = {
 WORDS = {field: words for fields, words in WORDS.items() for field in fields.split()}
 
 
-class Dice(random.Random):
+class SeededRng(random.Random):
     """`known` has further plausible words by the names of fields."""
 
     def __init__(self, seed, known):
