@@ -1,4 +1,4 @@
-//! State of the control group: tenants, limits, policy bundles and hold-orders on more than one
+//! State of the control group: tenants, limits, policy bundles and holds on more than one
 //! agent, as numbered revisions.
 //!
 //! Each revision is one event. Partitions never read this state: a pump writes the *facts* of each
@@ -73,17 +73,17 @@ pub enum EventV1 {
         /// Text of the bundle. Cleared after the bundle is removed.
         text: String,
     },
-    /// A hold-order on more than one agent was placed.
+    /// A hold on more than one agent was placed.
     Hold {
         /// Specification as requested. Its personal text, the person and the reason, is cleared
-        /// after the order is lifted or has ended.
+        /// after the hold is lifted or has ended.
         spec: HoldSpec,
         /// Time of the order by the control leader's wall clock, in nanoseconds since 1970.
         at_ns: u64,
         /// Log time at which the order ends. 0 means never.
         until_ns: u64,
     },
-    /// A hold-order was lifted.
+    /// A hold was lifted.
     HoldLifted {
         /// Revision that placed the order.
         id: ControlRevision,
@@ -121,7 +121,7 @@ pub enum EventV1 {
     },
     /// The canary ended. The active bundle decides for all agents again.
     CanaryEnded,
-    /// A person requested the release of a hold-order that needs several persons.
+    /// A person requested the release of a hold that needs several persons.
     HoldVoiced {
         /// Revision that placed the order.
         id: ControlRevision,
@@ -354,7 +354,7 @@ impl ControlState {
         }
     }
 
-    /// Clears the personal text (person and reason) of the hold-order that this event lifts, and of
+    /// Clears the personal text (person and reason) of the hold that this event lifts, and of
     /// orders that have ended by now.
     fn forget_words(&mut self, event: &EventV1) {
         let lifted = if let EventV1::HoldLifted { id, .. } = event { Some(*id) } else { None };
@@ -387,7 +387,7 @@ impl ControlState {
     }
 }
 
-/// True if a hold-order that ends at `until_ns` can be forgotten. That is an hour later, because it
+/// True if a hold that ends at `until_ns` can be forgotten. That is an hour later, because it
 /// ends by the log time of each partition, which may lag.
 fn is_long_expired(until_ns: u64, now_ns: u64) -> bool {
     until_ns != 0 && now_ns.saturating_sub(until_ns) >= 3_600_000_000_000

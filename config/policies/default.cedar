@@ -2,7 +2,7 @@
 //
 // Every rule has an id (decisions name it), and a reason that callers read. A forbid blocks unless @verdict says
 // otherwise; the most severe verdict of all matching rules wins; without a permit nothing is allowed. Agents that are
-// quarantined or terminated, hold-orders and limits are judged by the ledger, not here.
+// quarantined or terminated, holds and limits are judged by the ledger, not here.
 
 // ---- What is permitted --------------------------------------------------------------------------------------------
 

@@ -124,7 +124,7 @@ impl TenantSpec {
     }
 }
 
-/// Scope of a hold-order.
+/// Scope of a hold.
 #[derive(
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
 )]
@@ -207,7 +207,7 @@ impl std::fmt::Display for HoldScope {
     }
 }
 
-/// A hold-order as an administrator writes it.
+/// A hold as an administrator writes it.
 #[derive(
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
 )]
@@ -305,7 +305,7 @@ pub struct TenantFact {
     pub placement: Placement,
 }
 
-/// A hold-order on a tenant or the zone as partitions know it. A field with [`KeyedId::NONE`]
+/// A hold on a tenant or the zone as partitions know it. A field with [`KeyedId::NONE`]
 /// matches everything.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct HoldFact {
@@ -343,9 +343,9 @@ pub enum ControlFact {
         /// SHA-256 of the bundle's text.
         digest: [u8; 32],
     },
-    /// A hold-order is in force.
+    /// A hold is in force.
     Hold(HoldFact),
-    /// A hold-order is lifted.
+    /// A hold is lifted.
     HoldLifted(ControlRevision),
     /// Nothing that partitions keep has changed.
     Nothing,

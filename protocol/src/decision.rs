@@ -58,11 +58,11 @@ word_enum! {
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
 )]
 pub struct Reason {
-    /// `policy`, `hold-order`, `quota-exceeded`, `agent-state`, `risk`, `cost-above-cap`,
+    /// `policy`, `hold`, `quota-exceeded`, `agent-state`, `risk`, `cost-above-cap`,
     /// `reservations-full`, `counters-full`, `approved`, `approval-used`, `approvals-full`,
     /// `automatic-hold`, `danger` …
     pub code: String,
-    /// The rule, limit or hold-order, and what it says.
+    /// The rule, limit or hold, and what it says.
     pub detail: String,
 }
 

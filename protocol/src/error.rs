@@ -79,7 +79,7 @@ codes! {
     InvalidLimit = "invalid-limit", Refused, 422, "Correct the field that the detail names.";
     /// A policy does not parse or does not fit the schema.
     InvalidPolicy = "invalid-policy", Refused, 422, "Correct the policy at the line and column that the detail names.";
-    /// A hold-order, tenant or other control change is not well formed.
+    /// A hold, tenant or other control change is not well formed.
     InvalidControl = "invalid-control", Refused, 422, "Correct the field that the detail names.";
     /// The action costs more than the limit's cap, so it can never pass.
     CostAboveCap = "cost-above-cap", Refused, 422, "Split the action or raise the limit; waiting will not help.";
@@ -137,9 +137,9 @@ codes! {
     NoPrivacyBudget = "no-privacy-budget", Refused, 422, "Set an enforced limit in the unit epsilon_micros that binds every export of the tenant; docs/privacy.md shows one.";
     /// A legal hold covers data that the request would erase.
     LegalHold = "legal-hold", Refused, 409, "Erase it once the order that the detail names is lifted: `nethical audit legal-hold list`.";
-    /// The hold-order matches nobody.
+    /// The hold matches nobody.
     HoldMatchesNobody = "hold-matches-nobody", Refused, 404, "Correct the name; or place the order for what may come, with `--unseen` or `\"unseen\": true`.";
-    /// The release matches no hold-order.
+    /// The release matches no hold.
     NotHeld = "not-held", Refused, 409, "Look up what is held: `nethical hold list`.";
     /// The disks of most of the group's nodes are nearly full.
     StorageFull = "storage-full", Retry, 503, "Free space on the nodes' disks; orders, releases, settlements and reads go on.";

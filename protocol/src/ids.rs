@@ -68,7 +68,7 @@ numeric_id! {
 impl GroupId {
     /// Holds members, certificates, zones and slot tables. Never holds tenant content.
     pub const META: GroupId = GroupId(0);
-    /// Holds tenants, limits, bundles and tenant-wide hold-orders of the zone.
+    /// Holds tenants, limits, bundles and tenant-wide holds of the zone.
     pub const CONTROL: GroupId = GroupId(1);
     /// The first group that hosts agents.
     pub const FIRST_PARTITION: u32 = 2;

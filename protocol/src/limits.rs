@@ -67,7 +67,7 @@ pub const IDEMPOTENCY_WINDOW_MS: u64 = 3_600_000;
 /// Request ids that one group remembers (about 100 B each in memory, so 26 MB at the bound). In a
 /// full memory, the tenant that holds most makes room.
 pub const IDEMPOTENCY_ENTRIES_MAX: usize = 262_144;
-/// Hold-orders and releases of agents that one group remembers, beside the requests.
+/// Holds and releases of agents that one group remembers, beside the requests.
 pub const ORDERS_REMEMBERED_MAX: usize = 16_384;
 /// Largest lead of a request id's time over log time that is believed. An id that is further ahead
 /// counts as issued now.
@@ -79,7 +79,7 @@ pub const CLIENT_RETRY_MS_MAX: u64 = 60_000;
 pub const LIMITS_PER_TENANT_MAX: usize = 256;
 /// Tools, and agents without a limit, that one limit may name (16 B each in every partition).
 pub const LIMIT_NAMES_MAX: usize = 64;
-/// Patterns of tools in all limits and hold-orders of a tenant. A leader compares each with every
+/// Patterns of tools in all limits and holds of a tenant. A leader compares each with every
 /// new name of a tool (about 2 µs).
 pub const TOOL_PATTERNS_MAX: usize = 256;
 /// Limits that may match one action.
@@ -151,17 +151,17 @@ pub const APPROVAL_KEPT_S: u64 = 3_600;
 pub const REASON_BYTES_MAX: usize = 1_024;
 /// Approvals in one page of a list.
 pub const APPROVALS_PAGE_MAX: usize = 200;
-/// Hold-orders in force per zone.
+/// Holds in force per zone.
 pub const HOLDS_MAX: usize = 4_096;
-/// Hold-orders in a page.
+/// Holds in a page.
 pub const HOLDS_PAGE_MAX: usize = 200;
 /// Agents in a page (up to 500 B each between nodes).
 pub const AGENTS_PAGE_MAX: usize = 200;
-/// Approvers that a hold-order may require for its release.
+/// Approvers that a hold may require for its release.
 pub const HOLD_APPROVERS_MAX: usize = 8;
 /// Different approvers who together bring a terminated agent back.
 pub const TERMINATED_APPROVERS: u8 = 2;
-/// Names of permitted approvers in one hold-order (16 B each for a hold on one agent).
+/// Names of permitted approvers in one hold (16 B each for a hold on one agent).
 pub const HOLD_APPROVER_NAMES_MAX: usize = 16;
 /// Credentials of one tenant, and those of the whole zone (about 300 B each on every node).
 pub const CREDENTIALS_PER_TENANT_MAX: usize = 1_024;

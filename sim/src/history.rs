@@ -89,7 +89,7 @@ pub struct Said {
     pub settled: bool,
 }
 
-/// A hold-order as its administrator saw it.
+/// A hold as its administrator saw it.
 #[derive(Debug, Clone)]
 pub struct Quarantine {
     /// The held agent; empty for the whole tenant, or `session` or `region` with a name.
@@ -240,7 +240,7 @@ impl History {
         }
     }
 
-    /// Records a hold-order, acknowledged or not. Returns its number.
+    /// Records a hold, acknowledged or not. Returns its number.
     pub fn quarantined(&self, agent: String, placed: Option<Duration>, lapses: Option<Duration>) -> usize {
         let mut inner = self.inner.lock();
         inner.quarantines.push(Quarantine { agent, lapses, placed, release_called: None });
@@ -285,7 +285,7 @@ impl History {
         self.inner.lock().operations.clone()
     }
 
-    /// Returns all hold-orders.
+    /// Returns all holds.
     pub fn quarantines(&self) -> Vec<Quarantine> {
         self.inner.lock().quarantines.clone()
     }

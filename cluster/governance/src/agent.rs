@@ -1,4 +1,4 @@
-//! State of one agent in the ledger: status, epoch, hold-order, risk, behaviour, counters. At most
+//! State of one agent in the ledger: status, epoch, hold, risk, behaviour, counters. At most
 //! 1 KiB, in practice about 750 B.
 //!
 //! Only apply changes entries. An unknown agent reads as [`AgentEntry::default`]. A new agent
@@ -51,7 +51,7 @@ impl TenantOwned<AgentEntry> for AgentKey {
     }
 }
 
-/// An agent-scoped hold-order in force.
+/// An agent-scoped hold in force.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct AgentHold {
     /// Block or restrict.
@@ -69,9 +69,9 @@ pub struct AgentHold {
 pub struct AgentEntry {
     /// Status of the agent.
     pub status: AgentStatus,
-    /// Epoch of the status. Every change of status or hold-order raises it.
+    /// Epoch of the status. Every change of status or hold raises it.
     pub epoch: u64,
-    /// The hold-order on the agent.
+    /// The hold on the agent.
     pub hold: Option<AgentHold>,
     /// The agent's risk history.
     pub risk: RiskProfile,
@@ -85,7 +85,7 @@ pub struct AgentEntry {
     pub denied: u64,
     /// Log time of its first decision, nanoseconds; 0 for none.
     pub first_ns: u64,
-    /// Log time of its last decision or hold-order, nanoseconds.
+    /// Log time of its last decision or hold, nanoseconds.
     pub last_ns: u64,
     /// Number of times that the agent was shown content with new marks ([`crate::taint`]).
     pub shown: u32,
@@ -118,7 +118,7 @@ impl AgentEntry {
         }
     }
 
-    /// Places a hold-order and replaces the one in force. The caller must exclude terminated
+    /// Places a hold and replaces the one in force. The caller must exclude terminated
     /// agents.
     pub(crate) fn place(&mut self, hold: AgentHold) {
         self.status = match hold.effect {
@@ -130,7 +130,7 @@ impl AgentEntry {
         self.epoch = self.epoch.saturating_add(1);
     }
 
-    /// Ends the hold-order, by release or by lapse. Returns it, or `None` if there was none.
+    /// Ends the hold, by release or by lapse. Returns it, or `None` if there was none.
     pub(crate) fn release(&mut self) -> Option<AgentHold> {
         let hold = self.hold.take()?;
         self.watch = Watch::default();
@@ -139,7 +139,7 @@ impl AgentEntry {
         Some(hold)
     }
 
-    /// Terminates the agent, until operators bring it back. Returns the hold-order that was in
+    /// Terminates the agent, until operators bring it back. Returns the hold that was in
     /// force.
     pub(crate) fn terminate(&mut self) -> Option<AgentHold> {
         if self.status != AgentStatus::Terminated {
@@ -189,7 +189,7 @@ pub struct AgentFacts {
     pub known: bool,
     /// Status of the agent.
     pub status: AgentStatus,
-    /// Epoch of the status. Every change of status or hold-order raises it.
+    /// Epoch of the status. Every change of status or hold raises it.
     pub epoch: u64,
     /// Tier of the score at its last change. Apply and policy use this one.
     pub tier: RiskTier,
@@ -201,11 +201,11 @@ pub struct AgentFacts {
     pub denied: u64,
     /// Actions with violations.
     pub violations: u64,
-    /// The hold-order on the agent.
+    /// The hold on the agent.
     pub hold: Option<AgentHold>,
     /// Log time of its first decision, nanoseconds; 0 for none.
     pub first_ns: u64,
-    /// Log time of its last decision or hold-order, nanoseconds; 0 for none.
+    /// Log time of its last decision or hold, nanoseconds; 0 for none.
     pub last_ns: u64,
     /// Version that a command must carry if it was evaluated with these facts.
     pub version: [u8; 8],

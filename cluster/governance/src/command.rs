@@ -29,8 +29,8 @@ impl HeaderV1 {
             | Self::LeaseTake(LeaseTakeV1 { lease, .. })
             | Self::LeaseReturn(lease) => Some(lease.tenant),
             Self::ApplyControl(_)
-            | Self::PlaceHoldOrder(_)
-            | Self::LiftHoldOrder(_)
+            | Self::PlaceHold(_)
+            | Self::LiftHold(_)
             | Self::DecideApproval(_)
             | Self::Tick
             | Self::Puncture(_)
@@ -82,10 +82,10 @@ pub enum HeaderV1 {
     Decide(DecideV1),
     /// Apply control facts to this group.
     ApplyControl(ApplyControlV1),
-    /// Place a hold-order on an agent.
-    PlaceHoldOrder(HoldOrderV1),
+    /// Place a hold on an agent.
+    PlaceHold(HoldCommandV1),
     /// Release an agent.
-    LiftHoldOrder(HoldOrderV1),
+    LiftHold(HoldCommandV1),
     /// Advance log time, so that due items expire.
     Tick,
     /// Grant a share of a leased limit to another group. Sent to the limit's parent. Also records
@@ -205,7 +205,7 @@ pub struct DecideV1 {
     pub cohort: KeyedId,
     /// The tool's canonical name, the same for all its spellings.
     pub tool: KeyedId,
-    /// Other names by which limits and hold-orders know the tool, sorted: with its server, and the
+    /// Other names by which limits and holds know the tool, sorted: with its server, and the
     /// patterns that match it.
     pub also: Vec<KeyedId>,
     /// Control revision up to which `also` has all patterns. If a newer pattern is in force, apply
@@ -240,7 +240,7 @@ pub struct DecideV1 {
     /// True if the leader has already asked for missing shares of leased limits, see
     /// [`Subject::has_asked`](crate::quota::Subject::has_asked).
     pub has_asked: bool,
-    /// Id of the region that is the same for all tenants (`hold::region_id`). Hold-orders on
+    /// Id of the region that is the same for all tenants (`hold::region_id`). Holds on
     /// regions use it.
     pub region_in_zone: KeyedId,
     /// Score from the caller's model, 0..1000, if the tenant's setting is to blend it; otherwise
@@ -366,9 +366,9 @@ pub struct ApplyControlV1 {
     pub facts: Vec<RevisedFact>,
 }
 
-/// Command to place or lift a hold-order on one agent.
+/// Command to place or lift a hold on one agent.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub struct HoldOrderV1 {
+pub struct HoldCommandV1 {
     /// Idempotency key, as for decisions.
     pub request: RequestKey,
     /// The agent.

@@ -54,7 +54,7 @@ impl Default for DedupBounds {
 }
 
 impl DedupBounds {
-    /// Bounds of the separate memory for hold-orders and releases. Decisions take no room from it.
+    /// Bounds of the separate memory for holds and releases. Decisions take no room from it.
     pub fn of_orders() -> Self {
         Self { entries_max: ORDERS_REMEMBERED_MAX, ..Self::default() }
     }

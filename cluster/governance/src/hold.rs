@@ -1,4 +1,4 @@
-//! Hold-orders on tenants and the zone, as received from the control group. Each agent's own order
+//! Holds on tenants and the zone, as received from the control group. Each agent's own order
 //! is stored with the agent.
 //!
 //! Orders are indexed by scope. A decision costs one look-up for each kind of scope in use. There
@@ -18,7 +18,7 @@ type Scope = [KeyedId; 5];
 /// Position of the tool in a [`Scope`].
 const TOOL: usize = 2;
 
-/// The parts of an action that hold-orders match.
+/// The parts of an action that holds match.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HoldTarget<'a> {
     /// Its tenant.
@@ -35,7 +35,7 @@ pub struct HoldTarget<'a> {
     pub region: KeyedId,
 }
 
-/// Hold-orders in force, except those on single agents.
+/// Holds in force, except those on single agents.
 #[derive(Debug, Clone, Default)]
 pub struct ZoneHolds {
     orders: BTreeMap<ControlRevision, HoldFact>,
@@ -112,7 +112,7 @@ impl ZoneHolds {
     }
 }
 
-/// Verdict for an action under a hold-order.
+/// Verdict for an action under a hold.
 pub fn verdict_of(effect: HoldEffect) -> Verdict {
     match effect {
         HoldEffect::Block => Verdict::Block,

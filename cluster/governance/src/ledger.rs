@@ -124,7 +124,7 @@ pub struct Ledger {
     pub(crate) now_ns: u64,
     pub(crate) next_leaf: u64,
     pub(crate) control_rev: ControlRevision,
-    /// Latest control revision that set a limit or hold-order with a pattern of tools.
+    /// Latest control revision that set a limit or hold with a pattern of tools.
     pub(crate) patterns_rev: ControlRevision,
     pub(crate) policy: Option<PolicyInForce>,
     pub(crate) tenants: BTreeMap<KeyedId, Placement>,
@@ -135,7 +135,7 @@ pub struct Ledger {
     /// Last agent visited by the previous sweep.
     pub(crate) swept_to: Option<AgentKey>,
     pub(crate) dedup: Dedup,
-    /// Executed hold-orders and releases of agents.
+    /// Executed holds and releases of agents.
     pub(crate) orders: Dedup,
     pub(crate) reservations: Reservations,
     pub(crate) approvals: Approvals,
@@ -146,7 +146,7 @@ pub struct Ledger {
     pub(crate) origins: Origins,
     /// Items that expired since the last call of [`Ledger::take_lapsed`]. Not part of the state.
     lapsed: Vec<Lapsed>,
-    /// Timers by log time. Built from the hold-orders in `agents` and `holds`, from `reservations`
+    /// Timers by log time. Built from the holds in `agents` and `holds`, from `reservations`
     /// and from `approvals`, and bounded like them.
     timers: BTreeSet<(u64, Timer)>,
     /// True until the first entry after restoring a snapshot. Only the planted bug `double-apply`
@@ -226,8 +226,8 @@ impl Ledger {
         let outcome = match &command.header {
             HeaderV1::Decide(decide) => self.decide(decide),
             HeaderV1::ApplyControl(control) => self.apply_control(control),
-            HeaderV1::PlaceHoldOrder(order) => self.place_hold_order(order),
-            HeaderV1::LiftHoldOrder(order) => self.lift_hold_order(order),
+            HeaderV1::PlaceHold(order) => self.add_hold(order),
+            HeaderV1::LiftHold(order) => self.remove_hold(order),
             HeaderV1::Tick => self.tick(),
             HeaderV1::LeaseGrant(ask) => self.grant_lease(ask),
             HeaderV1::LeaseTake(take) => self.take_lease(take),
@@ -255,9 +255,7 @@ impl Ledger {
         let now_ms = self.now_ms();
         let (memory, request, actor) = match header {
             HeaderV1::Decide(decide) => (&mut self.dedup, &decide.request, &decide.actor),
-            HeaderV1::PlaceHoldOrder(order) | HeaderV1::LiftHoldOrder(order) => {
-                (&mut self.orders, &order.request, &order.actor)
-            }
+            HeaderV1::PlaceHold(order) | HeaderV1::LiftHold(order) => (&mut self.orders, &order.request, &order.actor),
             _ => return,
         };
         memory.remember(actor.tenant, request, now_ms, actor.slot, leaf_index);

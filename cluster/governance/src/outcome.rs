@@ -34,7 +34,7 @@ pub enum OutcomeV1 {
     /// The agent is new, and its tenant has so many held or terminated agents that it gets no new
     /// one. No leaf.
     AgentsFull,
-    /// A hold-order was placed or lifted. Adds a leaf.
+    /// A hold was placed or lifted. Adds a leaf.
     HoldChanged {
         /// Status of the agent after the change.
         status: AgentStatus,
@@ -120,7 +120,7 @@ pub enum Stale {
     NoPolicy,
     /// The body was sealed under a key that is not the subject's current one.
     Keys,
-    /// The proposer did not know the newest pattern of tools in a limit or hold-order.
+    /// The proposer did not know the newest pattern of tools in a limit or hold.
     Patterns,
 }
 
@@ -164,9 +164,9 @@ pub enum ReasonV1 {
     Policy(Verdict),
     /// The agent's status.
     AgentState(AgentStatus),
-    /// A hold-order on the agent.
+    /// A hold on the agent.
     AgentHold,
-    /// A hold-order on the tenant or the zone, by id.
+    /// A hold on the tenant or the zone, by id.
     Hold(ControlRevision),
     /// A limit is exhausted.
     QuotaExceeded(LimitNumber),

@@ -87,7 +87,7 @@ struct SnapshotV2 {
     buckets: Vec<(BucketKey, Bucket)>,
     buckets_swept_to: Option<BucketKey>,
     requests: requests::RequestsV1,
-    /// Hold-orders and releases of agents.
+    /// Holds and releases of agents.
     orders: requests::RequestsV1,
     shares: Vec<(LeaseKey, Share)>,
     accounts: Vec<((LeaseKey, u32), Account)>,

@@ -82,7 +82,7 @@ message! {
         pub name: Option<String>,
         /// State of the agent.
         pub report: AgentReportV1,
-        /// Log time of its last action or hold-order.
+        /// Log time of its last action or hold.
         pub last_ns: u64,
     }
 

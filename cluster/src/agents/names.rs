@@ -211,7 +211,7 @@ async fn named_in(
     named.filter_map(|((leaf, _), opened)| NameSighting::of(leaf, name_in(opened)?)).collect()
 }
 
-/// Name of the agent in a decision's or hold-order's body.
+/// Name of the agent in a decision's or hold's body.
 fn name_in(opened: Opened) -> Option<String> {
     match opened.body()? {
         BodyV1::Decision { action, .. } => Some(action.agent),

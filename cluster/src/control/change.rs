@@ -71,7 +71,7 @@ async fn change_here(client: &Arc<ControlClient>, ask: ChangeRequestV1) -> Chang
 }
 
 /// Timestamp of a change, from a clock confirmed by a quorum. With a wrong clock, a temporary
-/// hold-order could expire before it is acknowledged. Permanent changes need no time and get 0 if
+/// hold could expire before it is acknowledged. Permanent changes need no time and get 0 if
 /// the clock is not reliable.
 fn stamp(client: &ControlClient, change: &AskV1) -> Result<u64, Problem> {
     let (clock, nodes) = (&*client.world.clock, client.topology.size());

@@ -58,9 +58,9 @@ message! {
         },
         /// Store and activate a policy bundle.
         PutPolicy(String),
-        /// Place a hold-order on more than one agent.
+        /// Place a hold on more than one agent.
         PlaceHold(HoldSpec),
-        /// Lift a hold-order.
+        /// Lift a hold.
         LiftHold(HoldSpec),
         /// Store a policy bundle.
         StoreBundle(String),

@@ -38,12 +38,12 @@ impl Pace {
 
 /// Returns the account on which a change counts, if any. `tenant` is that of the asking key.
 ///
-/// Hold-orders have an account of their own and revocations have none, so that nobody uses up the
+/// Holds have an account of their own and revocations have none, so that nobody uses up the
 /// means to stop it. A token's tenant is not known here: each of its bearers has an account.
 pub(crate) fn account_of(ask: &ChangeRequestV1, tenant: Option<&str>) -> Option<String> {
     use ChangeRulesV1::{LiftHold, PlaceHold, PutCredential, PutLimit, PutQuarantine, RemoveLimit};
     let what = match ask.change {
-        PlaceHold(_) | LiftHold(_) => "hold-orders",
+        PlaceHold(_) | LiftHold(_) => "holds",
         PutLimit(_) | RemoveLimit { .. } | PutQuarantine(_) | PutCredential { .. } => "rules",
         _ => return None,
     };

@@ -4,7 +4,7 @@
 //! entry while the previous one is under way (ARCHITECTURE 13). Each batcher belongs to one term.
 //! It adds the log time to entries but makes no decisions.
 //!
-//! Hold-orders, answers to approvals and control facts have a queue of their own, which goes first.
+//! Holds, answers to approvals and control facts have a queue of their own, which goes first.
 //! An administrator therefore never waits behind the agents that an order is to stop. Commands for
 //! tenants wait by tenant, and tenants take turns. One tenant's commands stay in order.
 

@@ -36,7 +36,7 @@ pub struct ReplyOptions {
 pub struct Words<'a> {
     /// Name of the cluster.
     pub cluster: &'a str,
-    /// Names of rules, limits and hold-orders.
+    /// Names of rules, limits and holds.
     pub view: &'a ControlView,
     /// Taxonomy for explaining decisions.
     pub taxonomy: &'a Taxonomy,
@@ -209,8 +209,8 @@ fn reason_words(view: &ControlView, recorded: &DecisionLeaf, (kind, number): (u8
         reason::AGENT_STATE => {
             ("agent-state", format!("the agent is {}", AgentStatus::ALL[(number as usize).min(3)].as_str()))
         }
-        reason::AGENT_HOLD => ("hold-order", "a hold-order on this agent is in force".to_owned()),
-        reason::HOLD => ("hold-order", format!("hold-order {number} is in force")),
+        reason::AGENT_HOLD => ("hold", "a hold on this agent is in force".to_owned()),
+        reason::HOLD => ("hold", format!("hold {number} is in force")),
         reason::QUOTA_EXCEEDED => ("quota-exceeded", format!("limit {} is exhausted", limit())),
         reason::COST_ABOVE_CAP => {
             ("cost-above-cap", format!("the cost is above the cap of limit {}; waiting will not help", limit()))

@@ -1,4 +1,4 @@
-//! Places and lifts hold-orders on single agents, as leader of the agent's group.
+//! Places and lifts holds on single agents, as leader of the agent's group.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use nethical_audit::leaf::{LeafEvent, LeafV1};
 use nethical_audit_store::body::BodyV1;
 use nethical_governance::agent::release::Release;
-use nethical_governance::command::{HeaderV1, HoldOrderV1, RequestKey};
+use nethical_governance::command::{HeaderV1, HoldCommandV1, RequestKey};
 use nethical_governance::outcome::OutcomeV1;
 use nethical_protocol::control::HoldScope;
 use nethical_protocol::control::caller::forbidden;
@@ -27,7 +27,7 @@ use crate::runtime::rpc::FromLeader;
 pub const TIMEOUT: Duration = Duration::from_secs(5);
 
 impl HoldAgentRequestV1 {
-    /// Places or lifts an agent's hold-order, if this node leads the agent's group.
+    /// Places or lifts an agent's hold, if this node leads the agent's group.
     pub(crate) async fn handle(self, holds: Arc<Holds>, _: NodeId) -> HoldAgentResponseV1 {
         let HoldScope::Agent { tenant: tenant_name, agent } = self.spec.scope.clone() else {
             return HoldAgentResponseV1::Problem(Problem::new(
@@ -63,7 +63,7 @@ impl HoldAgentRequestV1 {
             issued_at_ms: self.issued_at_ms,
             client_chosen: true,
         };
-        let order = HoldOrderV1 {
+        let order = HoldCommandV1 {
             request,
             actor,
             effect: self.spec.effect,
@@ -79,7 +79,7 @@ impl HoldAgentRequestV1 {
         if let Err(problem) = check_release(&lead, &order, &self, holds.world.clock.wall_ns()) {
             return HoldAgentResponseV1::Problem(problem);
         }
-        let header = if self.lift { HeaderV1::LiftHoldOrder(order) } else { HeaderV1::PlaceHoldOrder(order) };
+        let header = if self.lift { HeaderV1::LiftHold(order) } else { HeaderV1::PlaceHold(order) };
         held(&holds, &replica, &lead, header, sealed.bytes).await
     }
 }
@@ -103,7 +103,7 @@ impl FromLeader for HoldAgentResponseV1 {
 /// that are not held, and persons whose decision apply would not count.
 fn check_release(
     lead: &LeaderState,
-    order: &HoldOrderV1,
+    order: &HoldCommandV1,
     ask: &HoldAgentRequestV1,
     now_ns: u64,
 ) -> Result<(), Problem> {
@@ -125,7 +125,7 @@ fn check_release(
     release.map_or(Ok(()), |release| check_approver(release, order, &ask.spec.approver))
 }
 
-fn check_adopted(old: &Release, order: &HoldOrderV1) -> Result<(), Problem> {
+fn check_adopted(old: &Release, order: &HoldCommandV1) -> Result<(), Problem> {
     if Release::new(order).is_none_or(|new| old.can_adopt(&new)) {
         return Ok(());
     }
@@ -133,7 +133,7 @@ fn check_adopted(old: &Release, order: &HoldOrderV1) -> Result<(), Problem> {
     Err(Problem::new(Code::InvalidControl, detail))
 }
 
-fn check_approver(release: &Release, order: &HoldOrderV1, who: &str) -> Result<(), Problem> {
+fn check_approver(release: &Release, order: &HoldCommandV1, who: &str) -> Result<(), Problem> {
     if release.counts(order.approver, order.authority) {
         return Ok(());
     }
@@ -183,10 +183,9 @@ async fn held(
         OutcomeV1::UnknownTenant => HoldAgentResponseV1::Problem(
             Problem::new(Code::NotReady, "the tenant has not reached the agent's group yet").retry_after_ms(200),
         ),
-        other => HoldAgentResponseV1::Problem(Problem::new(
-            Code::RequestConflict,
-            format!("the hold-order ended as {other:?}"),
-        )),
+        other => {
+            HoldAgentResponseV1::Problem(Problem::new(Code::RequestConflict, format!("the hold ended as {other:?}")))
+        }
     }
 }
 

@@ -1,4 +1,4 @@
-//! Lists active hold-orders. Those on agents come from every partition's leader. All others come
+//! Lists active holds. Those on agents come from every partition's leader. All others come
 //! from the zone's rules, with the partitions that enforce them.
 //!
 //! Only reads. For a hold on an agent, the agent's name, the person who ordered it and the reason
@@ -69,7 +69,7 @@ struct PartitionHolds {
     held: Vec<HeldAgentV1>,
 }
 
-/// One page of active hold-orders.
+/// One page of active holds.
 pub async fn list(this: Arc<Holds>, query: HoldQuery) -> Result<HoldList, Problem> {
     let limit = query.limit.unwrap_or(PAGE_DEFAULT).clamp(1, HOLDS_PAGE_MAX);
     let (view, after) = (this.rules.view(), After::parse(query.cursor.as_deref())?);
@@ -249,7 +249,7 @@ fn of_agent(
     }
 }
 
-/// Lifts all hold-orders of a scope. One change lifts one order, so changes are repeated until
+/// Lifts all holds of a scope. One change lifts one order, so changes are repeated until
 /// nothing changes any more.
 ///
 /// # Errors

@@ -1,4 +1,4 @@
-//! Messages about hold-orders on agents, and about the decisions that an order matches.
+//! Messages about holds on agents, and about the decisions that an order matches.
 
 use nethical_audit::filter::Filter;
 use nethical_protocol::control::HoldSpec;
@@ -10,7 +10,7 @@ use nethical_protocol::settings::quarantine::HoldEffect;
 use crate::runtime::message::message;
 
 message! {
-    /// Places or lifts a hold-order on an agent.
+    /// Places or lifts a hold on an agent.
     struct HoldAgentRequestV1 {
         /// The order. Its scope is one agent.
         pub spec: HoldSpec,
@@ -22,7 +22,7 @@ message! {
         pub issued_at_ms: u64,
     }
 
-    /// Result of placing or lifting a hold-order.
+    /// Result of placing or lifting a hold.
     enum HoldAgentResponseV1 {
         /// The order was recorded.
         Done {

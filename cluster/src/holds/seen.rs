@@ -1,10 +1,10 @@
-//! Checks that a new hold-order matches somebody, because a misspelt name must not look like an
+//! Checks that a new hold matches somebody, because a misspelt name must not look like an
 //! active order.
 //!
 //! Every decision has a leaf, so the leaders of the partitions search their logs for one in the
 //! order's scope. A single match is enough. The order is refused only if every leader has searched
 //! its whole log without a match. If a partition does not answer, or its log is too long to search
-//! in time, the order is placed and the answer reports this. An order without matches is harmless;
+//! in time, the hold is placed and the answer reports this. An order without matches is harmless;
 //! a refused order might not be.
 
 use std::collections::BTreeSet;
@@ -87,7 +87,7 @@ pub async fn check(holds: &Arc<Holds>, spec: &HoldSpec) -> Result<Option<String>
         MatchResult::Seen => Ok(None),
         MatchResult::Never => nobody(holds, scope, tenant.as_deref()).await,
         MatchResult::Unsure(groups) => {
-            sometimes!(true, "a hold-order was placed although nobody could say whom it stops");
+            sometimes!(true, "a hold was placed although nobody could say whom it stops");
             Ok(Some(format!("{}, as far as is known: groups {groups:?} could not say", never(scope))))
         }
     }

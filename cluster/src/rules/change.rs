@@ -74,9 +74,9 @@ pub enum AskV1 {
         /// Text of the bundle, validated by the proposer.
         text: String,
     },
-    /// Place a hold-order.
+    /// Place a hold.
     PlaceHold(HoldSpec),
-    /// Lift the hold-orders of this scope.
+    /// Lift the holds of this scope.
     LiftHold(HoldSpec),
     /// Activate a policy bundle if the zone never had one.
     FirstPolicy {

@@ -60,13 +60,13 @@ fn bundles(state: &ControlState) -> Bundles {
     Bundles::of(state.events())
 }
 
-/// An active hold-order with the persons who requested its release.
+/// An active hold with the persons who requested its release.
 struct ActiveHold<'a> {
     spec: &'a HoldSpec,
     voices: BTreeSet<&'a str>,
 }
 
-/// Active hold-orders, by the revision that placed them.
+/// Active holds, by the revision that placed them.
 fn holds(state: &ControlState) -> BTreeMap<ControlRevision, ActiveHold<'_>> {
     let mut found = BTreeMap::new();
     for event in state.events() {
@@ -99,7 +99,7 @@ fn check_patterns(state: &ControlState, tenant: &str, new: &BTreeSet<&str>) -> R
     let of_holds = holds.values().map(|held| held.spec).filter(|spec| spec.scope.tenant() == Some(tenant));
     let all = of_limits.flat_map(tools::patterns_of).chain(of_holds.filter_map(tools::pattern_of));
     match all.chain(new.iter().copied()).collect::<BTreeSet<_>>().len() > TOOL_PATTERNS_MAX {
-        true => Err(invalid(format!("limits and hold-orders of a tenant have at most {TOOL_PATTERNS_MAX} patterns"))),
+        true => Err(invalid(format!("limits and holds of a tenant have at most {TOOL_PATTERNS_MAX} patterns"))),
         false => Ok(()),
     }
 }
@@ -243,7 +243,7 @@ fn place_hold(state: &ControlState, spec: &HoldSpec) -> Result<Option<EventV1>, 
     let own = in_force.values().filter(|held| held.spec.scope.tenant() == spec.scope.tenant());
     let own = own.filter(|held| held.spec.authority.is_cluster_wide == spec.authority.is_cluster_wide).count();
     if own >= HOLDS_MAX.saturating_sub(in_force.len()) {
-        return Err(invalid(format!("{own} hold-orders like this one are in force; lift some of them first")));
+        return Err(invalid(format!("{own} holds like this one are in force; lift some of them first")));
     }
     let until_ns = match spec.ttl_s {
         0 => 0,
@@ -284,7 +284,7 @@ fn voice(id: ControlRevision, held: &ActiveHold<'_>, request: &HoldSpec) -> Resu
     }
     check_name("approver", approver)?;
     if !names.is_empty() && !names.iter().any(|name| name == approver) {
-        return Err(invalid(format!("{approver:?} is not among the approvers of hold-order {id}")));
+        return Err(invalid(format!("{approver:?} is not among the approvers of hold {id}")));
     }
     let keys_until = if is_cluster_wide { ControlRevision(0) } else { id };
     if !names.is_empty() && request.authority.minted_at > keys_until {

@@ -1,5 +1,5 @@
 //! Tracks when this node last reached the control group, confirmed by a quorum (ARCHITECTURE 2). A
-//! leader without contact for the length of the revocation bound refuses decisions. A hold-order
+//! leader without contact for the length of the revocation bound refuses decisions. A hold
 //! can therefore be acknowledged although a leader is silent.
 //!
 //! Contact counts only once everything that the control group had at that time is known here.

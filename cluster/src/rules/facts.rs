@@ -1,4 +1,4 @@
-//! Limits and hold-orders as partitions know them: keyed ids and numbers in place of names.
+//! Limits and holds as partitions know them: keyed ids and numbers in place of names.
 
 use std::collections::BTreeSet;
 
@@ -37,7 +37,7 @@ pub(super) fn limit_fact(number: LimitNumber, spec: &LimitSpec, tenant: Option<O
     }
 }
 
-/// Fact of a hold-order on more than one agent. `tenant` is that of its scope. `None` if the scope
+/// Fact of a hold on more than one agent. `tenant` is that of its scope. `None` if the scope
 /// is one agent, or names a tenant that does not exist.
 pub(super) fn hold_fact(
     id: ControlRevision,

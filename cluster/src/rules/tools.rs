@@ -1,6 +1,6 @@
-//! Names of tools in limits and hold-orders, and the actions that they mean.
+//! Names of tools in limits and holds, and the actions that they mean.
 //!
-//! Partitions compare keyed ids only. A limit or hold-order has one id for each tool that it names,
+//! Partitions compare keyed ids only. A limit or hold has one id for each tool that it names,
 //! and a command has the ids of everything that its tool is called: its canonical name, its name
 //! with the server, and each pattern in force that matches it.
 
@@ -25,7 +25,7 @@ pub fn is_pattern(named: &str) -> bool {
     named.contains('*')
 }
 
-/// Keyed id of a tool that a limit or hold-order names.
+/// Keyed id of a tool that a limit or hold names.
 pub(super) fn id_of(keys: &TenantKeys, named: &str) -> KeyedId {
     match is_pattern(named) {
         true => keys.keyed_id("tools", named),
@@ -44,7 +44,7 @@ pub(super) fn patterns_of(spec: &LimitSpec) -> impl Iterator<Item = &str> {
     spec.tools_named().map(String::as_str).filter(|named| is_pattern(named))
 }
 
-/// Pattern of tools that a hold-order names.
+/// Pattern of tools that a hold names.
 pub(super) fn pattern_of(spec: &HoldSpec) -> Option<&str> {
     match &spec.scope {
         HoldScope::Tool { tool, .. } => Some(tool.as_str()).filter(|tool| is_pattern(tool)),
@@ -57,7 +57,7 @@ pub fn canonical_id(keys: &TenantKeys, name: &str) -> KeyedId {
     keys.keyed_id("tool", names::canonical(name))
 }
 
-/// An action's tool as limits and hold-orders know it.
+/// An action's tool as limits and holds know it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ToolMatcher {
     /// Id of its canonical name.
@@ -67,7 +67,7 @@ pub struct ToolMatcher {
 }
 
 impl ToolMatcher {
-    /// Adds the names of an alias, so that a limit or hold-order on either binds both.
+    /// Adds the names of an alias, so that a limit or hold on either binds both.
     pub(super) fn with(self, alias: Self) -> Self {
         let also: BTreeSet<KeyedId> = self.also.into_iter().chain(alias.also).chain([alias.id]).collect();
         Self { id: self.id, also: also.into_iter().filter(|other| *other != self.id).collect() }
@@ -92,7 +92,7 @@ impl Patterns {
         }
     }
 
-    /// Everything that limits and hold-orders of a tenant call a tool.
+    /// Everything that limits and holds of a tenant call a tool.
     pub fn tool(&self, tenant: &str, keys: &TenantKeys, name: &str) -> ToolMatcher {
         let id = canonical_id(keys, name);
         let matching = self.0.get(tenant).into_iter().flat_map(|patterns| patterns.iter());

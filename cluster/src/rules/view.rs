@@ -81,7 +81,7 @@ pub struct ControlView {
     summaries: Arc<RwLock<BTreeMap<u64, Arc<ChangeSummaryV1>>>>,
 }
 
-/// A hold-order on more than one agent.
+/// A hold on more than one agent.
 #[derive(Debug, Clone)]
 pub struct HeldScope {
     /// Specification as requested.
@@ -246,7 +246,7 @@ impl ControlView {
         }
     }
 
-    /// Applies an event about a hold-order.
+    /// Applies an event about a hold.
     fn fold_hold(&mut self, event: &RevisedEventV1) {
         match &event.event {
             EventV1::Hold { spec, at_ns, until_ns } => {
@@ -406,7 +406,7 @@ impl ControlView {
         of_scope.map(|(_, held)| held.missing()).max().unwrap_or(0)
     }
 
-    /// Active hold-orders on more than one agent, by the revision that placed them.
+    /// Active holds on more than one agent, by the revision that placed them.
     pub fn holds(&self, now_ns: u64) -> impl Iterator<Item = (ControlRevision, &HeldScope)> {
         let in_force = self.holds.iter().filter(move |(_, held)| held.until_ns == 0 || held.until_ns > now_ns);
         in_force.map(|(id, held)| (*id, held))
@@ -454,7 +454,7 @@ impl ControlView {
         self.facts[start..].iter().take(count).cloned().collect()
     }
 
-    /// Everything that limits and hold-orders of a tenant call a tool.
+    /// Everything that limits and holds of a tenant call a tool.
     pub fn tool(&self, tenant: &Tenant, name: &str) -> ToolMatcher {
         let known = |name: &str| self.patterns.tool(&tenant.spec.tenant, &tenant.keys, name);
         tenant.aliases_of(name).fold(known(name), |tool, alias| tool.with(known(alias)))
@@ -464,7 +464,7 @@ impl ControlView {
         self.tenant(tenant).map(|tenant| (tenant.id, &tenant.keys))
     }
 
-    /// Collects the patterns of tools in a tenant's limits and hold-orders again.
+    /// Collects the patterns of tools in a tenant's limits and holds again.
     fn collect_patterns(&mut self, tenant: &str) {
         let limits = self.numbers.get(tenant).into_iter().flat_map(BTreeMap::values);
         let of_limits = limits.filter_map(|number| self.limits.get(number)).flat_map(|spec| tools::patterns_of(spec));

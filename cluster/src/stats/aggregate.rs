@@ -2,7 +2,7 @@
 //! decided and charged like an action.
 //!
 //! An export is an action of kind `data_access`, named `aggregate.export`, by a reserved subject of
-//! the tenant. Policy, hold-orders, limits and approvals therefore apply, its ε is a cost that
+//! the tenant. Policy, holds, limits and approvals therefore apply, its ε is a cost that
 //! limits count, and it makes a leaf. The order is fixed: count, charge, then draw noise. The
 //! charged action includes the counts, and the noise depends only on the tenant's key and the
 //! charge's leaf. The same request id therefore always gives one charge and one answer, from any

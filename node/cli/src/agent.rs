@@ -37,7 +37,7 @@ pub enum AgentCommand {
         nethical agent quarantine airline bot-7 --approvers 2 --approver-names ann,ben,cy")]
     Quarantine(QuarantineArgs),
     /// Lift an agent's quarantine, or bring a terminated agent back.
-    #[command(after_help = "If the order needs several approvers, each of them runs this once. The answer says how \
+    #[command(after_help = "If the hold needs several approvers, each of them runs this once. The answer says how \
         many are missing. A terminated agent needs two.\n\n\
         Exits with 3 until none is missing, and with 5 if the agent is not held.\n\n\
         Examples:\n  nethical agent release airline bot-7\n  nethical agent release airline bot-7 --approver ann")]
@@ -74,11 +74,11 @@ pub struct QuarantineArgs {
     pub order: OrderArgs,
 }
 
-/// The options of a hold-order, for every scope.
+/// The options of a hold, for every scope.
 #[derive(Debug, Args)]
 pub struct OrderArgs {
     /// Reason for the hold. For an agent it is stored encrypted in the audit trail; for any other
-    /// scope it is readable until the order ends.
+    /// scope it is readable until the hold ends.
     #[arg(long, default_value = "")]
     pub reason: String,
     /// Name of the person who places the hold; stored like the reason.

@@ -1,4 +1,4 @@
-//! `nethical hold`: lists all hold-orders in force, and places and lifts those on more than one
+//! `nethical hold`: lists all holds in force, and places and lifts those on more than one
 //! agent.
 
 use clap::{Args, Subcommand};
@@ -14,29 +14,29 @@ use crate::when::time;
 /// Stop tenants, cohorts, tools, sessions, regions or the whole zone, and release them.
 #[derive(Debug, Subcommand)]
 pub enum HoldCommand {
-    /// Place a hold-order: stop all actions in its scope.
-    #[command(after_help = "Once the order is acknowledged, no node allows an action in its scope that is submitted \
-        afterwards. An order on a region holds actions that name the region. It also holds \
+    /// Place a hold: stop all actions in its scope.
+    #[command(after_help = "Once the hold is acknowledged, no node allows an action in its scope that is submitted \
+        afterwards. A hold on a region holds actions that name the region. It also holds \
         actions that name none, if their agent's leader is there.\n\n\
         If nobody has ever acted in the scope, the command places nothing and exits with 5. \
-        --unseen places the order anyway. Exits with 4 while the order is pending.\n\n\
+        --unseen places the hold anyway. Exits with 4 while the hold is pending.\n\n\
         Examples:\n  nethical hold place --tenant bank --session task-17 --reason 'runs wild'\n  \
         nethical hold place --region eu-west-1 --ttl 10m\n  nethical hold place --tenant bank --tool transfer --effect restrict\n  \
         nethical hold place --all --approvers 2 --approver-names ann,ben,cy --reason 'kill switch'")]
     Place(PlaceArgs),
-    /// Lift the hold-orders on a scope.
-    #[command(after_help = "If the order needs several approvers, each of them runs this once.\n\n\
+    /// Lift the holds on a scope.
+    #[command(after_help = "If the hold needs several approvers, each of them runs this once.\n\n\
         Exits with 3 until none is missing, and with 5 if nothing is held.\n\n\
         Examples:\n  nethical hold lift --tenant bank --session task-17\n  nethical hold lift --all --approver ann")]
     Lift(LiftArgs),
-    /// List the hold-orders in force, including automatic ones and those on single agents.
+    /// List the holds in force, including automatic ones and those on single agents.
     #[command(after_help = "Asks every partition. Exits with 10 if one did not answer. Holds on its agents are \
         missing.\n\n\
         Examples:\n  nethical hold list\n  nethical hold list --tenant airline -o json")]
     List(PageArgs),
 }
 
-/// The scope of a hold-order.
+/// The scope of a hold.
 #[derive(Debug, Args)]
 pub struct ScopeArgs {
     /// Hold everything in the zone.

@@ -46,7 +46,7 @@ pub const DIALECT: &[(&[&str], Meaning)] = &[
         NoEffect("audit segments move by age: audit.warm_after_s, audit.cold_url and audit.cold_after_s"),
     ),
     (&["NETHICAL_ENABLE_QUOTA"], AlwaysOn("limits")),
-    (&["NETHICAL_ENABLE_QUARANTINE"], AlwaysOn("hold-orders")),
+    (&["NETHICAL_ENABLE_QUARANTINE"], AlwaysOn("holds")),
     (&["NETHICAL_ENABLE_MERKLE", "NETHICAL_ENABLE_MERKLE_ANCHORING"], AlwaysOn("the Merkle log")),
     (&["NETHICAL_METRICS_ENABLED"], AlwaysOn("/metrics")),
     (&["NETHICAL_HEALTH_CHECK_ENABLED"], AlwaysOn("/livez and /readyz")),

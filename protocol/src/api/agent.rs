@@ -143,6 +143,6 @@ pub struct ListedAgent {
     /// True if no name is known.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unnamed: bool,
-    /// Log time of its last action or hold-order, nanoseconds since 1970.
+    /// Log time of its last action or hold, nanoseconds since 1970.
     pub last_ns: u64,
 }

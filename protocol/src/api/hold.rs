@@ -1,4 +1,4 @@
-//! Hold-orders in the administration API.
+//! Holds in the administration API.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -15,15 +15,15 @@ use crate::settings::quarantine::QuarantineSpec;
 operations! {
     "administration";
 
-    /// List the hold-orders in force, including automatic ones and those on single agents.
+    /// List the holds in force, including automatic ones and those on single agents.
     ListHolds: GET "/v1/holds" query: HoldQuery, -> HoldList, Read in (query.tenant);
 
-    /// Place a hold-order. If nobody has ever acted in its scope, it is refused with 404
+    /// Place a hold. If nobody has ever acted in its scope, it is refused with 404
     /// `hold-matches-nobody`, unless `unseen` is true.
     PlaceHold: POST "/v1/holds" body: Json HoldSpec, -> HoldView,
         Hold in (body.scope), pending if |view| view.ack.is_pending();
 
-    /// Lift the hold-order on a scope. If there is none, the answer is 409 `not-held`.
+    /// Lift the hold on a scope. If there is none, the answer is 409 `not-held`.
     LiftHold: DELETE "/v1/holds" body: Json HoldSpec, -> HoldView,
         Hold in (body.scope), pending if HoldView::awaits_release;
 
@@ -83,10 +83,10 @@ impl AgentHoldRequest {
     }
 }
 
-/// A hold-order's state.
+/// A hold's state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct HoldView {
-    /// The order as requested.
+    /// The hold as requested.
     pub hold: HoldSpec,
     /// `acknowledged` or `pending`, with the groups that have not confirmed it.
     pub ack: ControlAck,
@@ -97,7 +97,7 @@ pub struct HoldView {
     /// Record of the order in the audit trail. Only for agent scope.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub decision_id: Option<DecisionId>,
-    /// Set if the node could not find out whether the order matches anybody. The order is in force
+    /// Set if the node could not find out whether the hold matches anybody. The hold is in force
     /// all the same.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub remark: Option<String>,
@@ -114,11 +114,11 @@ impl HoldView {
     }
 }
 
-/// Filter for hold-orders.
+/// Filter for holds.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct HoldQuery {
-    /// Orders that hold agents of this tenant, including orders on all tenants.
+    /// Holds that hold agents of this tenant, including holds on all tenants.
     pub tenant: Option<String>,
     /// Cursor from the previous page.
     pub cursor: Option<String>,
@@ -127,22 +127,22 @@ pub struct HoldQuery {
     pub limit: Option<usize>,
 }
 
-/// Some hold-orders in force.
+/// Some holds in force.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct HoldList {
-    /// The orders in force. Orders on more than one agent come first.
+    /// The holds in force. Holds on more than one agent come first.
     pub holds: Vec<HeldView>,
-    /// Partitions that did not answer. Orders on their agents are missing.
+    /// Partitions that did not answer. Holds on their agents are missing.
     pub awaiting: Vec<u32>,
     /// Pass it as `cursor` for the next page. Absent at the end.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cursor: Option<String>,
 }
 
-/// One hold-order in force.
+/// One hold in force.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct HeldView {
-    /// Scope of the order. An agent without a readable name has its keyed id, as in audit leaves.
+    /// Scope of the hold. An agent without a readable name has its keyed id, as in audit leaves.
     #[serde(flatten)]
     pub scope: HoldScope,
     /// Block or restrict.
@@ -156,26 +156,26 @@ pub struct HeldView {
     /// Name of the person who ordered it, as given.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub by: String,
-    /// Log time of the order, nanoseconds since 1970. Absent if its record cannot be read now.
+    /// Log time of the hold, nanoseconds since 1970. Absent if its record cannot be read now.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since_ns: Option<u64>,
-    /// Log time at which the order lapses, nanoseconds since 1970. Absent for never.
+    /// Log time at which the hold lapses, nanoseconds since 1970. Absent for never.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until_ns: Option<u64>,
     /// Number of approvers still needed for the release. Absent if anybody can release it alone.
     #[serde(default, skip_serializing_if = "HoldView::is_zero")]
     pub missing: u8,
-    /// Control revision that placed it. Absent for an order on one agent.
+    /// Control revision that placed it. Absent for a hold on one agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<u64>,
-    /// Record that placed it. Only for an order on one agent.
+    /// Record that placed it. Only for a hold on one agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub decision_id: Option<DecisionId>,
     /// Reason for missing texts: `erased`, `expired`, or `unavailable` for now.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<schema::BodyState>)]
     pub body_state: Option<String>,
-    /// Groups whose leader has not confirmed the order.
+    /// Groups whose leader has not confirmed the hold.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub awaiting: Vec<u32>,
 }

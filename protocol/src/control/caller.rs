@@ -42,7 +42,7 @@ word_enum! {
         Vouch = "vouch",
         /// Read the audit trail, agents, limits and holds.
         Read = "read",
-        /// Place and lift hold-orders.
+        /// Place and lift holds.
         Hold = "hold",
         /// Answer approvals.
         Approve = "approve",

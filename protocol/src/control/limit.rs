@@ -269,7 +269,7 @@ pub struct LimitFact {
     pub offsets: Vec<ZoneOffset>,
 }
 
-/// Tools that a limit or hold-order names.
+/// Tools that a limit or hold names.
 #[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct ToolsFact {
     /// Keyed ids of names and of patterns, sorted.

@@ -122,7 +122,7 @@ pub enum QuarantineWhenFact {
 }
 
 word_enum! {
-    /// Effect of a hold-order on actions.
+    /// Effect of a hold on actions.
     #[derive(Default)]
     pub enum HoldEffect {
         /// They are blocked.

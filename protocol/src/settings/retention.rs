@@ -26,7 +26,7 @@ word_enum! {
         Routine = "routine",
         /// All other actions.
         Notable = "notable",
-        /// Actions of people: hold-orders on agents, their releases, approvals.
+        /// Actions of people: holds on agents, their releases, approvals.
         Administrative = "administrative",
     }
 }

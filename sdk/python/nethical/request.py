@@ -42,7 +42,7 @@ class Options(TypedDict, total=False):
     context: Mapping[str, Any]
     #: The approval that a person has given for exactly this action.
     approval: str
-    #: Groups agents, for limits and hold-orders.
+    #: Groups agents, for limits and holds.
     cohort: str
     region: str
     #: Takes what limits keep back for critical actions.

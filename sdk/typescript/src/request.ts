@@ -30,7 +30,7 @@ export interface Options {
   context?: Json | undefined;
   /** The approval that a person has given for exactly this action. */
   approval?: string | undefined;
-  /** Groups agents, for limits and hold-orders. */
+  /** Groups agents, for limits and holds. */
   cohort?: string | undefined;
   region?: string | undefined;
   /** Takes what limits keep back for critical actions. */

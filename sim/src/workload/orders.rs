@@ -106,14 +106,14 @@ impl Stage {
         .await
     }
 
-    /// Places a hold-order, and releases it later unless it ends by itself. `agent` is empty for
+    /// Places a hold, and releases it later unless it ends by itself. `agent` is empty for
     /// the tenant, and `session` or `region` with a name for such a part.
     async fn hold(self, spec: HoldSpec, agent: String, for_ms: u64, rng: &mut ChaCha12Rng) {
         let begun = self.now();
         let lift = spec.clone();
         let mut placed = self.place(spec.clone(), rng).await;
         if placed.as_ref().is_err_and(|problem| problem.code == Code::HoldMatchesNobody) {
-            sometimes!(true, "a hold-order that matched nobody was refused");
+            sometimes!(true, "a hold that matched nobody was refused");
             if let Some(request) = seen_before(&agent, begun, &self.history.operations()) {
                 self.history.contradicted(format!("a hold on {agent:?} was refused, and {request} falls under it"));
             }
@@ -199,7 +199,7 @@ fn rules(count: u8, within_s: u64, ttl_s: u64) -> QuarantineSpec {
     QuarantineSpec { tenant: String::new(), rules: if count == 0 { Vec::new() } else { vec![rule] } }
 }
 
-/// Like [`in_force`], for a hold-order.
+/// Like [`in_force`], for a hold.
 fn is_held(view: HoldView) -> Result<HoldView, Problem> {
     in_force(view.ack.clone()).map(|()| view)
 }

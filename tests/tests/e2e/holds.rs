@@ -1,4 +1,4 @@
-//! Tests hold-orders on real processes. An order that matches nobody is refused in every scope,
+//! Tests holds on real processes. An order that matches nobody is refused in every scope,
 //! holds are listed with their author and reason, and only held subjects can be released.
 
 use serde_json::{Value, json};
@@ -45,7 +45,7 @@ fn misspelt() -> [(Value, Value, &'static str); 7] {
 }
 
 #[test]
-fn a_hold_order_that_nobody_falls_under_is_refused_by_name_in_every_scope() {
+fn a_hold_that_nobody_falls_under_is_refused_by_name_in_every_scope() {
     let cluster = Cluster::start().expect("a cluster");
     act(&cluster, "booking-bot", "search_flights");
     for (typo, meant, nearest) in misspelt() {

@@ -54,7 +54,7 @@ fn an_idle_group_does_not_write_its_snapshot_again() {
     assert_eq!(written(), first);
 }
 
-/// Sets a limit, a tenant's aliases, an issuer, a key and a hold-order, each with long names, and
+/// Sets a limit, a tenant's aliases, an issuer, a key and a hold, each with long names, and
 /// removes the last two again.
 fn change_rules(cluster: &Cluster, turn: usize) {
     let change = |method: &str, path: &str, body: Value| {

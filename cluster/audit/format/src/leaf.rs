@@ -42,9 +42,9 @@ pub enum LeafEvent {
         /// Control revision after the change.
         to_rev: u64,
     },
-    /// An agent-scoped hold-order was placed.
+    /// An agent-scoped hold was placed.
     HoldPlaced(HoldLeaf),
-    /// An agent-scoped hold-order was lifted.
+    /// An agent-scoped hold was lifted.
     HoldLifted(HoldLeaf),
     /// First leaf of an era after a restore.
     EraOpened {
@@ -204,7 +204,7 @@ pub struct QuotaLeaf {
     pub flags: u8,
 }
 
-/// An agent-scoped hold-order.
+/// An agent-scoped hold.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HoldLeaf {
     /// Keyed hash of the request id.

@@ -1,4 +1,4 @@
-//! Content of a leaf's sealed body: an action with its evaluation, or the text of a hold-order or
+//! Content of a leaf's sealed body: an action with its evaluation, or the text of a hold or
 //! approval.
 //!
 //! Encoded with rkyv in a protocol frame. Kind and version are checked first, so old bodies stay
@@ -46,7 +46,7 @@ pub enum BodyV1 {
         /// Redaction of the action and of what policy saw, before sealing.
         redaction: Redaction,
     },
-    /// A hold-order with its reason.
+    /// A hold with its reason.
     Hold(HoldSpec),
     /// A person's decision on an approval.
     Word(WordsV1),
@@ -180,7 +180,7 @@ impl BodyV1 {
         }
     }
 
-    /// The action or hold-order as JSON for people. Numbers keep their digits.
+    /// The action or hold as JSON for people. Numbers keep their digits.
     pub fn to_json(&self) -> Json {
         match self {
             Self::Hold(spec) => Json::of(spec),

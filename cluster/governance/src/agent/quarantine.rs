@@ -1,7 +1,7 @@
 //! Automatic quarantine. Apply checks each action against the rules at the action's own log
 //! position.
 //!
-//! A rule places the same hold-order as an operator, and it is released the same way. The counts
+//! A rule places the same hold as an operator, and it is released the same way. The counts
 //! towards rules are reset when a hold begins and when it ends. One cause therefore holds an agent
 //! only once. Integers only; no clock.
 

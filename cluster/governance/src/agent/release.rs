@@ -8,7 +8,7 @@ use nethical_protocol::control::caller::Authority;
 use nethical_protocol::ids::{ControlRevision, KeyedId};
 use nethical_protocol::limits::{HOLD_APPROVER_NAMES_MAX, HOLD_APPROVERS_MAX, TERMINATED_APPROVERS};
 
-use crate::command::HoldOrderV1;
+use crate::command::HoldCommandV1;
 
 /// Required approvers and the approvals so far.
 #[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
@@ -30,7 +30,7 @@ pub struct Release {
 impl Release {
     /// Creates the state for an order. Cuts the list to its bound. `None` if anybody can release
     /// the agent alone.
-    pub fn new(order: &HoldOrderV1) -> Option<Self> {
+    pub fn new(order: &HoldCommandV1) -> Option<Self> {
         let mut names = order.names.clone();
         names.sort_unstable();
         names.dedup();

@@ -11,7 +11,7 @@
 //! 3. *Policy*: its revision, and the bundle that decides for the agent. Then the *tenant*. A
 //!    proposer with a newer revision may know tenants that this group does not know yet, so the
 //!    revision comes first.
-//! 4. *Patterns*: the command must know all patterns of limits and hold-orders that are in force.
+//! 4. *Patterns*: the command must know all patterns of limits and holds that are in force.
 //! 5. *Agent version*: the evaluation must match the agent's current state. Then the *keys* that
 //!    sealed the body.
 //! 6. From here on, the action is decided and gets a leaf, whatever the verdict.
@@ -56,7 +56,7 @@ impl Ledger {
         self.carry_out(decide, ruling)
     }
 
-    /// True if a hold-order stops the action. What looks like a repeat may then be another call
+    /// True if a hold stops the action. What looks like a repeat may then be another call
     /// under the same id, and must not be allowed from memory.
     fn is_held(&self, decide: &DecideV1) -> bool {
         let agent = self.agents.get(&AgentKey::from(decide.actor));
@@ -85,7 +85,7 @@ impl Ledger {
         OutcomeV1::Decided(DecidedV1 { quota, ahead, ..decided })
     }
 
-    /// Stores the agent as the decision leaves it, with the timer of its hold-order and the marks
+    /// Stores the agent as the decision leaves it, with the timer of its hold and the marks
     /// of what it was shown.
     fn keep_agent(&mut self, decide: &DecideV1, agent: AgentEntry, verdict: Verdict) {
         let key = AgentKey::from(decide.actor);

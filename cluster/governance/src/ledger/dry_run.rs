@@ -1,4 +1,4 @@
-//! Decides one evaluated action in a ledger with only its agent, without limits and hold-orders.
+//! Decides one evaluated action in a ledger with only its agent, without limits and holds.
 //! Used to try out a policy bundle. The cluster never calls it.
 
 use nethical_protocol::action::ActionKind;

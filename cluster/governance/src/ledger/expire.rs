@@ -23,9 +23,9 @@ const SWEPT_IF_FULL: usize = 16;
 /// An item that expires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Timer {
-    /// Hold-order on an agent.
+    /// Hold on an agent.
     Agent(AgentKey),
-    /// Hold-order on a tenant or the zone.
+    /// Hold on a tenant or the zone.
     Zone(ControlRevision),
     /// A reservation.
     Reservation(ReservationKey),
@@ -40,7 +40,7 @@ impl Ledger {
     }
 
     /// Moves log time forward to `now_ns` and expires all items due by then, in order of time. A
-    /// hold-order ends exactly at its `until`.
+    /// hold ends exactly at its `until`.
     pub(super) fn advance(&mut self, now_ns: u64) {
         self.now_ns = self.now_ns.max(now_ns);
         while let Some((due_ns, timer)) = self.timers.first().copied() {
@@ -82,7 +82,7 @@ impl Ledger {
         self.timers.remove(&(until_ns, timer));
     }
 
-    /// Rebuilds all timers from hold-orders, reservations and approvals after a restore.
+    /// Rebuilds all timers from holds, reservations and approvals after a restore.
     pub(crate) fn rearm_all(&mut self) {
         let agents = self.agents.iter().filter_map(|(key, agent)| Some((agent.hold?.until_ns, Timer::Agent(*key))));
         let zone = self.holds.iter().map(|fact| (fact.until_ns, Timer::Zone(fact.id)));
@@ -91,7 +91,7 @@ impl Ledger {
         self.timers = agents.chain(zone).chain(reserved).chain(asked).filter(|(until_ns, _)| *until_ns != 0).collect();
     }
 
-    /// Ends every hold-order. Only the planted bug `quarantine-lost-at-failover` calls it.
+    /// Ends every hold. Only the planted bug `quarantine-lost-at-failover` calls it.
     pub fn release_all(&mut self) {
         self.timers.retain(|(_, timer)| matches!(timer, Timer::Reservation(_) | Timer::Approval(_)));
         self.holds = ZoneHolds::default();

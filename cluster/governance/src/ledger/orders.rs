@@ -1,4 +1,4 @@
-//! Hold-orders on single agents, placed and released by operators.
+//! Holds on single agents, placed and released by operators.
 //!
 //! Every order gets a leaf, even if it changes nothing. A later order replaces an earlier one,
 //! weaker or stronger. Exception: whoever cannot lift the earlier one at will can only strengthen
@@ -20,13 +20,13 @@ use super::expire::Timer;
 use super::sealing::subject_id;
 use crate::agent::release::Release;
 use crate::agent::{AgentEntry, AgentFacts, AgentHold, AgentKey};
-use crate::command::HoldOrderV1;
+use crate::command::HoldCommandV1;
 use crate::outcome::OutcomeV1;
 
 impl Ledger {
     /// Places an order. Block quarantines, restrict restricts. The tenant may be unknown here, so
     /// that an order never waits for control facts.
-    pub(super) fn place_hold_order(&mut self, order: &HoldOrderV1) -> OutcomeV1 {
+    pub(super) fn add_hold(&mut self, order: &HoldCommandV1) -> OutcomeV1 {
         match self.orders.answer(order.actor.tenant, &order.request, self.now_ms()) {
             // Placing an order again does no harm. Refusing it for its age would.
             None | Some(OutcomeV1::TooOld { .. }) => {}
@@ -91,7 +91,7 @@ impl Ledger {
     }
 
     /// Releases the agent. If several approvers are needed, this records one approval.
-    pub(super) fn lift_hold_order(&mut self, order: &HoldOrderV1) -> OutcomeV1 {
+    pub(super) fn remove_hold(&mut self, order: &HoldCommandV1) -> OutcomeV1 {
         if let Some(answer) = self.orders.answer(order.actor.tenant, &order.request, self.now_ms()) {
             return answer;
         }
@@ -134,7 +134,7 @@ impl Ledger {
     }
 
     /// True if this order was executed before.
-    pub fn has_taken(&self, order: &HoldOrderV1) -> bool {
+    pub fn has_taken(&self, order: &HoldCommandV1) -> bool {
         let answer = self.orders.answer(order.actor.tenant, &order.request, order.request.issued_at_ms);
         matches!(answer, Some(OutcomeV1::Duplicate { .. }))
     }

@@ -66,10 +66,10 @@ fn submit(bench: &mut Bench, asked: &mut Vec<Asked>, step: Step, named: Option<u
     decide.evaluation.verdict = VerdictWord(Verdict::Escalate);
     (decide.review.digest, decide.review.ttl_s) = (id(ACTIONS[action]), ttl_s);
     decide.review.named = named.map(|at| asked[at].leaf_index);
-    // Sometimes a hold-order blocks the action.
+    // Sometimes a hold blocks the action.
     let is_blocked = what % 9 == 0;
     if is_blocked {
-        bench.apply(HeaderV1::PlaceHoldOrder(bench.order(AGENTS[agent], Default::default(), 0)));
+        bench.apply(HeaderV1::PlaceHold(bench.order(AGENTS[agent], Default::default(), 0)));
         decide.agent_version = bench.ledger.agent_version(&decide.actor);
     }
     // Advance the time first, so that the next leaf belongs to this command and not to an expiry.
@@ -89,7 +89,7 @@ fn submit(bench: &mut Bench, asked: &mut Vec<Asked>, step: Step, named: Option<u
         asked.push(Asked { agent, action, policy, leaf_index, at_ns, until_ns, approved, is_used });
     }
     if is_blocked {
-        bench.apply(HeaderV1::LiftHoldOrder(bench.order(AGENTS[agent], Default::default(), 0)));
+        bench.apply(HeaderV1::LiftHold(bench.order(AGENTS[agent], Default::default(), 0)));
     }
 }
 

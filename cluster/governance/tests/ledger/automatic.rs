@@ -73,7 +73,7 @@ proptest! {
         for (severity, wait_s, is_released) in steps {
             bench.now_ns += wait_s * SECOND_NS;
             if is_released && model.held.is_some() {
-                bench.apply(HeaderV1::LiftHoldOrder(bench.order("a", HoldEffect::Block, 0)));
+                bench.apply(HeaderV1::LiftHold(bench.order("a", HoldEffect::Block, 0)));
                 (model, epoch) = (Model::default(), epoch + 1);
             }
             let mut decide = bench.decision("a");

@@ -2,7 +2,7 @@
 
 use nethical_governance::command::{
     APPLY_VERSION, ActorKeys, ApplyControlV1, CommandV1, CostV1, DecideV1, EntryV1, EvaluationV1, HeaderV1,
-    HoldOrderV1, ReachV1, RequestKey, ReviewV1, WordV1,
+    HoldCommandV1, ReachV1, RequestKey, ReviewV1, WordV1,
 };
 use nethical_governance::ledger::{Applied, Ledger};
 use nethical_governance::outcome::{DecidedV1, OutcomeV1};
@@ -127,9 +127,9 @@ impl Bench {
         WordV1 { slot, decision, approves, approver, reach, body_commitment: [0; 32], sealing: None }
     }
 
-    pub fn order(&self, agent: &str, effect: HoldEffect, ttl_ns: u64) -> HoldOrderV1 {
+    pub fn order(&self, agent: &str, effect: HoldEffect, ttl_ns: u64) -> HoldCommandV1 {
         let request = request("", "", self.now_ns / 1_000_000);
-        HoldOrderV1 {
+        HoldCommandV1 {
             request,
             actor: actor("t", agent),
             effect,

@@ -9,8 +9,8 @@ use goldenscript::{Command, Context, Runner};
 use nethical_governance::agent::behaviour::label_bits;
 use nethical_governance::approval::{Approval, ApprovalKey};
 use nethical_governance::command::{
-    ActionFactsV1, CostV1, CountersV1, DecideV1, DetectionV1, HeaderV1, HoldOrderV1, LeaseAskV1, LeaseKey, LeaseTakeV1,
-    RequestKey, SettleV1, VerdictWord,
+    ActionFactsV1, CostV1, CountersV1, DecideV1, DetectionV1, HeaderV1, HoldCommandV1, LeaseAskV1, LeaseKey,
+    LeaseTakeV1, RequestKey, SettleV1, VerdictWord,
 };
 use nethical_governance::dedup::DedupBounds;
 use nethical_governance::hold::region_id;
@@ -64,8 +64,8 @@ impl Runner for Script {
             "bounds" => self.set_bounds(&mut words)?,
             "decide" => self.decide(&mut words)?,
             "every" => self.every(&mut words)?,
-            "place" => self.order(&mut words, HeaderV1::PlaceHoldOrder)?,
-            "lift" => self.order(&mut words, HeaderV1::LiftHoldOrder)?,
+            "place" => self.order(&mut words, HeaderV1::PlaceHold)?,
+            "lift" => self.order(&mut words, HeaderV1::LiftHold)?,
             "tick" => self.apply(HeaderV1::Tick),
             "settle" => self.settle(&mut words, false)?,
             "release" => self.settle(&mut words, true)?,
@@ -307,7 +307,7 @@ impl Script {
         self.bench.ledger.approvals().map(show).collect()
     }
 
-    fn order(&mut self, words: &mut Words<'_>, header: fn(HoldOrderV1) -> HeaderV1) -> Result<String, Failure> {
+    fn order(&mut self, words: &mut Words<'_>, header: fn(HoldCommandV1) -> HeaderV1) -> Result<String, Failure> {
         let agent = words.next()?;
         let ttl_ns = nanoseconds(words.key("ttl").unwrap_or("0s"))?;
         let mut order = self.bench.order(agent, effect(words.key("effect"))?, ttl_ns);

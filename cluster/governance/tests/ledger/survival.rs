@@ -3,7 +3,7 @@
 
 use proptest::prelude::*;
 
-use nethical_governance::command::{ActionFactsV1, CostV1, DetectionV1, EntryV1, HeaderV1, HoldOrderV1, SettleV1};
+use nethical_governance::command::{ActionFactsV1, CostV1, DetectionV1, EntryV1, HeaderV1, HoldCommandV1, SettleV1};
 use nethical_governance::ledger::{Applied, Ledger, UnknownApplyVersion};
 use nethical_governance::outcome::OutcomeV1;
 use nethical_governance::snapshot::SnapshotError;
@@ -59,7 +59,7 @@ pub fn header_of(bench: &Bench, (what, who, how, much): Draws) -> HeaderV1 {
         }
         200..=214 => {
             let order = bench.order(agent, effect, u64::from(much % 8) * SECOND_NS);
-            HeaderV1::PlaceHoldOrder(HoldOrderV1 { approvers: how % 3, ..order })
+            HeaderV1::PlaceHold(HoldCommandV1 { approvers: how % 3, ..order })
         }
         215..=219 => {
             // One of the last decisions, most of which have a reservation.
@@ -74,7 +74,7 @@ pub fn header_of(bench: &Bench, (what, who, how, much): Draws) -> HeaderV1 {
         }
         222..=224 => {
             let approver = id(["ann", "ben"][usize::from(how % 2)]);
-            HeaderV1::LiftHoldOrder(HoldOrderV1 { approver, ..bench.order(agent, effect, 0) })
+            HeaderV1::LiftHold(HoldCommandV1 { approver, ..bench.order(agent, effect, 0) })
         }
         225..=249 => control(from, from + 1, vec![any_change(bench.now_ns, from, effect, (who, how, much))]),
         _ => HeaderV1::Tick,
@@ -294,8 +294,8 @@ fn the_digest_sees_every_kind_of_state() {
         control(3, 4, vec![any_retention(3, 0, 7)]),
         control(4, 5, vec![any_retention(4, 3, 7)]),
         control(5, 6, vec![any_retention(5, 8, 0)]),
-        HeaderV1::PlaceHoldOrder(order.clone()),
-        HeaderV1::LiftHoldOrder(order),
+        HeaderV1::PlaceHold(order.clone()),
+        HeaderV1::LiftHold(order),
         HeaderV1::Decide(reserving),
         HeaderV1::SettleReservation(SettleV1::release((actor("t", "c").slot, id("t")), 11, [0; 8])),
         HeaderV1::Decide(escalated),

@@ -176,7 +176,7 @@ impl Builder {
         }
     }
 
-    /// The action's tool as limits and hold-orders in force know it.
+    /// The action's tool as limits and holds in force know it.
     fn tool(&mut self, view: &ControlView, tenant: &Tenant, name: &str) -> ToolMatcher {
         if self.tools.0 != view.revision() || self.tools.1.len() >= IDS_REMEMBERED_MAX {
             self.tools = (view.revision(), BTreeMap::new());

@@ -7,7 +7,7 @@ use nethical_audit::leaf::{
     ApprovalLeaf, DecisionLeaf, ErasedLeaf, HoldLeaf, LeafEvent, LeafV1, QuotaLeaf, RepeatsLeaf, ReservationLeaf,
     reason,
 };
-use nethical_governance::command::{ActorKeys, CommandV1, DecideV1, HeaderV1, HoldOrderV1, RepeatsV1};
+use nethical_governance::command::{ActorKeys, CommandV1, DecideV1, HeaderV1, HoldCommandV1, RepeatsV1};
 use nethical_governance::ledger::LapsedV1;
 use nethical_governance::outcome::{DecidedV1, OutcomeV1, QuotaV1, ReasonV1, ReviewedV1, SettledV1};
 use nethical_governance::subject::{ErasedV1, SubjectId};
@@ -39,11 +39,11 @@ pub fn leaf_of(place: LeafPosition, command: &CommandV1, outcome: &OutcomeV1) ->
             let event = LeafEvent::Control { from_rev: place.control_before.0, to_rev: revision.0 };
             (event, plain_commitment(&command.body))
         }
-        (HeaderV1::PlaceHoldOrder(order), OutcomeV1::HoldChanged { status, epoch, missing }) => {
+        (HeaderV1::PlaceHold(order), OutcomeV1::HoldChanged { status, epoch, missing }) => {
             let placed = HoldLeaf { approver: KeyedId::NONE, ..hold(order, *status as u8, *epoch, *missing) };
             (LeafEvent::HoldPlaced(placed), order.body_commitment)
         }
-        (HeaderV1::LiftHoldOrder(order), OutcomeV1::HoldChanged { status, epoch, missing }) => {
+        (HeaderV1::LiftHold(order), OutcomeV1::HoldChanged { status, epoch, missing }) => {
             (LeafEvent::HoldLifted(hold(order, *status as u8, *epoch, *missing)), order.body_commitment)
         }
         (HeaderV1::SettleReservation(_), OutcomeV1::Settled(settled)) => (ended(settled), plain_commitment(&[])),
@@ -202,7 +202,7 @@ fn reviewed(from: &ReviewedV1) -> LeafEvent {
     })
 }
 
-fn hold(order: &HoldOrderV1, status: u8, epoch: u64, missing: u8) -> HoldLeaf {
+fn hold(order: &HoldCommandV1, status: u8, epoch: u64, missing: u8) -> HoldLeaf {
     HoldLeaf {
         request: order.request.id,
         slot: order.actor.slot.0,

@@ -1,6 +1,6 @@
 //! `nethical policy test`: lets a bundle decide on actions with known verdicts, without a cluster.
 //!
-//! Detectors, policy and composition are those of the cluster. Limits and hold-orders are not part
+//! Detectors, policy and composition are those of the cluster. Limits and holds are not part
 //! of a bundle and have no effect here. A case sets the agent's status and risk. docs/policy.md
 //! describes the file.
 

@@ -268,7 +268,7 @@ mod tests {
         assert_eq!(told["type"], "https://iana.org/assignments/http-problem-types#abnormal-usage-detected");
         assert_eq!((&told["status"], &told["verdict"]), (&403.into(), &"block".into()));
         assert_eq!(told["violated-policies"], serde_json::json!(["rule 1"]));
-        let by_hand = Decision { reasons: vec![reason("hold-order", "ann")], ..held.clone() };
+        let by_hand = Decision { reasons: vec![reason("hold", "ann")], ..held.clone() };
         let mut restricted = held.clone();
         restricted.agent.state = AgentStatus::Restricted;
         let mut going = held.clone();

@@ -86,7 +86,7 @@ struct Subject<'a> {
     tenant: Option<&'a str>,
     /// The agent that acts in a decision.
     actor: Option<&'a str>,
-    /// The agent that a hold-order stops.
+    /// The agent that a hold stops.
     target: Option<&'a str>,
     session: Option<&'a str>,
     name: Option<&'a str>,
@@ -133,7 +133,7 @@ impl<'a> Subject<'a> {
         format!("{verdict}: {} {name} by {agent}{tenant}", self.activity)
     }
 
-    /// Lists the resource that the action touches, or the agent that a hold-order stops.
+    /// Lists the resource that the action touches, or the agent that a hold stops.
     fn resources(&self) -> Vec<Value> {
         let resource = self.body.and_then(|body| body.get("resource"));
         let word = |name: &str| resource.and_then(|of| of.get(name)?.as_str()).filter(|word| !word.is_empty());

@@ -3,7 +3,7 @@
 //!
 //! The rest omits everything that the leaf or the text columns contain, so most of its values are
 //! equal and compress well. A body that would not be restored exactly is stored as bytes. Only
-//! actions are split; hold-orders and approvals are rare and stay whole.
+//! actions are split; holds and approvals are rare and stay whole.
 
 use nethical_protocol::action::{Action, Cost};
 use nethical_protocol::frame;

@@ -221,7 +221,7 @@ fn what_is_erased_says_what_the_leaf_says_and_makes_up_nothing() {
 }
 
 #[test]
-fn people_and_hold_orders_have_their_places() {
+fn people_and_holds_have_their_places() {
     let all = entries::all();
     let of = |index: u64| event(all.iter().find(|entry| entry.decision_id.leaf_index == index).expect("there"), "demo");
     assert_eq!(of(47)["actor"], json!({ "user": { "name": "Maria" } }));
