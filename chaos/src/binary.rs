@@ -18,7 +18,7 @@ const WITHOUT_SIGNAL: &str = "trap '' XFSZ; exec \"$@\"";
 #[derive(Debug, Clone)]
 pub struct Binary {
     path: PathBuf,
-    /// Administrators' token of the cluster; empty before it is founded.
+    /// Administrators' token of the cluster; empty before it is bootstrapped.
     token: String,
     /// Names that all its processes know.
     names: Option<Names>,

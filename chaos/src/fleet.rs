@@ -1,4 +1,5 @@
-//! A cluster of real nodes on this machine, founded and changed by the commands that operators use.
+//! A cluster of real nodes on this machine, bootstrapped and changed by the commands that operators
+//! use.
 //!
 //! ```text
 //! FOLDER/cluster/             what `nethical init` makes, with all nodes' folders
@@ -71,13 +72,13 @@ impl Fleet {
         Self { binary, folder: folder.to_owned(), ports, members, names: None, moves: 0 }
     }
 
-    /// Founds the cluster, starts its nodes and waits until all are ready.
+    /// Bootstraps the cluster, starts its nodes and waits until all are ready.
     pub async fn found(&mut self, plan: &Plan) -> anyhow::Result<()> {
         let home = self.home();
         let (nodes, partitions, regions) = (plan.nodes.to_string(), plan.partitions.to_string(), REGIONS.join(","));
         let shape = ["--nodes", &nodes, "--partitions", &partitions, "--region", &regions, "--host", "127.0.0.1"];
         let init = [&["init", path(&home)?, "--name", "chaos"], &shape[..]].concat();
-        self.binary.ask("", &init, ASK_WAIT).await?.good().context("founding the cluster")?;
+        self.binary.ask("", &init, ASK_WAIT).await?.good().context("bootstrapping the cluster")?;
         self.binary.authorise(&read(&home.join("admin-token"))?);
         if plan.needs_names() {
             let names = Names::create(self.folder.join("hosts"), &self.address())?;

@@ -27,7 +27,7 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Found a cluster, disturb it under load, and check that nothing was lost.
+    /// Bootstrap a cluster, disturb it under load, and check that nothing was lost.
     #[command(
         after_help = "Exits with 0 if every promise held, with 1 if one was broken, and with 10 if less was tested \
         than planned.\n\nExamples:\n  nethical-chaos run --plan kill-leaders --minutes 5\n  \

@@ -15,7 +15,7 @@ pub use step::{Deed, Part, Stage, Step};
 const STEPS_MAX: usize = 100;
 /// Maximum length of a round and of a run, in seconds: a day.
 pub const SECONDS_MAX: u64 = 86_400;
-/// Maximum number of founding nodes.
+/// Maximum number of initial nodes.
 pub const NODES_MAX: u64 = 10;
 
 /// The plan of a run.
@@ -26,7 +26,7 @@ pub struct Plan {
     pub name: String,
     /// Its purpose, for the reader of a report.
     pub about: String,
-    /// Number of founding nodes.
+    /// Number of initial nodes.
     #[serde(default = "three")]
     pub nodes: u64,
     /// Number of partition groups.

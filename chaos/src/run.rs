@@ -1,4 +1,4 @@
-//! Runs a plan: founds a cluster, puts load on it, disturbs it, and checks it.
+//! Runs a plan: bootstraps a cluster, puts load on it, disturbs it, and checks it.
 #![allow(clippy::disallowed_methods, reason = "real faults need real time and real files")]
 
 use std::fs::File;

@@ -23,13 +23,13 @@ use crate::decide::keys::Keys;
 use crate::decide::observers::Observers;
 use crate::membership::join::Ready;
 use crate::membership::messages::{
-    HelloRequestV1, HelloResponseV1, JoinRequestV2, JoinResponseV2, KIND_FOUNDING, KIND_PROBE, ReplicasRequestV1,
+    HelloRequestV1, HelloResponseV1, JoinRequestV2, JoinResponseV2, KIND_BOOTSTRAP, KIND_PROBE, ReplicasRequestV1,
     ReplicasResponseV1, StandingRequestV1,
 };
 use crate::membership::status::cluster_status;
 use crate::replicas::LocalReplicas;
 use crate::rules::cache::Rules;
-use crate::runtime::bootstrap::{self, FoundingV3, Refusal};
+use crate::runtime::bootstrap::{self, BootstrapRecordV3, Refusal};
 use crate::runtime::log_time::Timekeeper;
 use crate::runtime::machine::Machine;
 use crate::runtime::options::Options;
@@ -66,7 +66,7 @@ pub struct Membership {
     pub replicas: Arc<LocalReplicas>,
     pub control: Arc<ControlClient>,
     pub signer: Arc<CheckpointSigner>,
-    /// Set if the configuration contradicts the founding record. The process then ends.
+    /// Set if the configuration contradicts the bootstrap record. The process then ends.
     pub refusal: watch::Sender<Option<Refusal>>,
     /// Replicas that are ready for a vote. Used while this node leads their groups.
     pub ready: Ready,
@@ -132,12 +132,12 @@ async fn place(
 }
 
 impl Membership {
-    /// Saves a founding record received from other nodes, then uses it. If it does not match this
+    /// Saves a bootstrap record received from other nodes, then uses it. If it does not match this
     /// node's configuration, the node must stop.
-    pub async fn learn(&self, mut record: FoundingV3) -> Result<(), Refusal> {
+    pub async fn learn(&self, mut record: BootstrapRecordV3) -> Result<(), Refusal> {
         let (options, keyring) = (&self.options, &self.keyring);
         let mut differences = bootstrap::differences(&record, options);
-        differences.extend(bootstrap::other_founding(&record, keyring));
+        differences.extend(bootstrap::other_bootstrap(&record, keyring));
         bootstrap::refuse(&differences)?;
         record.cluster_id = keyring.cluster_id;
         if record.replicas == 0 {
@@ -147,13 +147,13 @@ impl Membership {
         if record.zone.partitions != options.partitions {
             return Err(Refusal::StartAgain);
         }
-        self.topology.set_founding(record, options);
+        self.topology.set_bootstrap_record(record, options);
         Ok(())
     }
 }
 
 rpcs! {
-    Membership, KIND_PROBE => handle_probe, KIND_FOUNDING => handle_founding;
+    Membership, KIND_PROBE => handle_probe, KIND_BOOTSTRAP => handle_bootstrap;
     53: HelloRequestV1 => HelloResponseV1;
     57: ReportRequestV1 => NodeReportV1;
     109: JoinRequestV2 => JoinResponseV2;
@@ -167,7 +167,7 @@ fn handle_probe(membership: &Arc<Membership>, _: NodeId, _: &[u8]) -> PendingRes
     Some(async move { Bytes::from(answer) }.boxed())
 }
 
-fn handle_founding(membership: &Arc<Membership>, _: NodeId, _: &[u8]) -> PendingResponse {
-    let record = membership.topology.founding().map(|record| record.to_bytes()).unwrap_or_default();
+fn handle_bootstrap(membership: &Arc<Membership>, _: NodeId, _: &[u8]) -> PendingResponse {
+    let record = membership.topology.bootstrap_record().map(|record| record.to_bytes()).unwrap_or_default();
     Some(async move { record }.boxed())
 }

@@ -140,15 +140,17 @@ impl LocalReplicas {
     /// True if an agent's slot belongs to the group led in this term.
     pub fn is_at_home(&self, lead: &LeaderState, tenant: &TenantSpec, agent: &str) -> bool {
         let slot = slot_of(&tenant.tenant, agent, tenant.placement);
-        self.topology.founding().is_some_and(|founding| meta::group_of(&founding, slot) == lead.group())
+        self.topology
+            .bootstrap_record()
+            .is_some_and(|bootstrap_record| meta::group_of(&bootstrap_record, slot) == lead.group())
     }
 
-    /// Records that this node's replica is ready to found a group.
+    /// Records that this node's replica is ready to bootstrap a group.
     pub fn attend(&self, group: GroupId) {
         self.attending.lock().insert(group);
     }
 
-    /// True if this node's replica is ready to found the group.
+    /// True if this node's replica is ready to bootstrap the group.
     pub fn attends(&self, group: GroupId) -> bool {
         self.attending.lock().contains(&group)
     }

@@ -132,7 +132,7 @@ impl Decider {
     ) -> (Vec<GroupBatch>, Vec<(usize, Problem)>) {
         let mut parts: BTreeMap<GroupId, GroupBatch> = BTreeMap::new();
         let mut refused = Vec::new();
-        let Some(founding) = self.router.topology.founding() else {
+        let Some(bootstrap_record) = self.router.topology.bootstrap_record() else {
             let problem = Problem::new(Code::NotReady, "this node has not joined its zone yet").retry_after_ms(500);
             return (Vec::new(), (0..actions.len()).map(|place| (place, problem.clone())).collect());
         };
@@ -152,7 +152,7 @@ impl Decider {
                     }
                 },
             };
-            let group = meta::group_of(&founding, slot_of(&action.tenant, &action.agent, placement));
+            let group = meta::group_of(&bootstrap_record, slot_of(&action.tenant, &action.agent, placement));
             let part =
                 parts.entry(group).or_insert_with(|| GroupBatch { group, places: Vec::new(), actions: Vec::new() });
             part.places.push(place);
@@ -221,7 +221,7 @@ impl Decider {
     fn forward(&self, to: NodeId, group: GroupId, actions: Vec<Action>, until: Duration) -> AttemptFuture {
         let left = until.saturating_sub(self.router.world.clock.now());
         let inner = left.saturating_sub(HOP_MARGIN);
-        let epoch = self.router.topology.founding().map_or(0, |founding| founding.zone.epoch);
+        let epoch = self.router.topology.bootstrap_record().map_or(0, |bootstrap_record| bootstrap_record.zone.epoch);
         let ids: Vec<String> = actions.iter().map(|action| action.request_id.clone()).collect();
         observe_forwarded("forward.sent", group, to, &actions);
         let (span, trace) = spans::forward(to, group);

@@ -1,8 +1,8 @@
 //! Starts a node: recovers its log, finds out for each group if its replica is intact, new or lost,
 //! and runs all tasks in the node's scope.
 //!
-//! A group is founded only when all its founding nodes are ready. If a node finds no data but its
-//! peers know the group, its replica is lost and returns under a new id (ARCHITECTURE 5).
+//! A group is bootstrapped only when all its initial nodes are ready. If a node finds no data but
+//! its peers know the group, its replica is lost and returns under a new id (ARCHITECTURE 5).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -47,7 +47,7 @@ use crate::replicas::meta::MetaMachine;
 use crate::rules::ControlMachine;
 use crate::rules::cluster_log::ClusterLog;
 use crate::rules::compiled::Prepared;
-use crate::runtime::bootstrap::{self, FoundingV3};
+use crate::runtime::bootstrap::{self, BootstrapRecordV3};
 use crate::runtime::identity::{Identity, life_of};
 use crate::runtime::options::Options;
 use crate::runtime::tasks::Kind;
@@ -77,8 +77,8 @@ const MAINTENANCE: [(&str, Kind, Start); 18] = [
     ("control-compaction", Kind::Talks, |handles| compact::run(handles.control.clone()).boxed()),
     ("new-tenants", Kind::Talks, |handles| pump::attend(handles.control.clone()).boxed()),
     ("clock-probes", Kind::Talks, |handles| supervise::probe_clocks(handles.membership.clone()).boxed()),
-    ("bootstrap-record", Kind::Writes, |handles| supervise::learn_founding(handles.membership.clone()).boxed()),
-    ("bootstrap-marker", Kind::Writes, |handles| supervise::remember_founding(handles.membership.clone()).boxed()),
+    ("bootstrap-record", Kind::Writes, |handles| supervise::learn_bootstrap(handles.membership.clone()).boxed()),
+    ("bootstrap-marker", Kind::Writes, |handles| supervise::remember_bootstrap(handles.membership.clone()).boxed()),
     ("rebalance", Kind::Talks, |handles| rebalance::run(handles.membership.clone()).boxed()),
     ("standing", Kind::Writes, |handles| standing::attend(handles.membership.clone()).boxed()),
     ("bans", Kind::Talks, |handles| gossip::share(handles.admission.clone()).boxed()),
@@ -124,10 +124,10 @@ async fn begin(
     let fault = |what: &str, error: String| Fault(format!("{what}: {error}"));
     let scope = world.scope.clone();
     let refused = |refusal: bootstrap::Refusal| Fault(refusal.to_string());
-    let founding = bootstrap::fit(&*world.disk, &mut options).await.map_err(refused)?;
+    let bootstrap_record = bootstrap::fit(&*world.disk, &mut options).await.map_err(refused)?;
     // Another cluster's log must not be opened, and no peer may hear of it.
     bootstrap::check_cluster(&*world.disk, &keyring).await.map_err(refused)?;
-    let topology = first_topology(&world, founding.as_ref(), &options).await;
+    let topology = first_topology(&world, bootstrap_record.as_ref(), &options).await;
     let topology = topology.map_err(|error| fault("the topology", error.to_string()))?;
     let identity = Identity::load(&world.disk, options.node, &keyring).await;
     let mut identity = identity.map_err(|error| fault("this node's identity", error.to_string()))?;
@@ -156,10 +156,11 @@ async fn begin(
         on_fatal,
         wal,
     });
-    if let Some(record) = founding {
-        handles
-            .topology
-            .set_founding(FoundingV3 { cluster_id: handles.keyring.cluster_id, ..record }, &handles.options);
+    if let Some(record) = bootstrap_record {
+        handles.topology.set_bootstrap_record(
+            BootstrapRecordV3 { cluster_id: handles.keyring.cluster_id, ..record },
+            &handles.options,
+        );
     }
     handles.world.wire.serve(handles.peer_service());
     let starter = Arc::new(Starter {
@@ -193,11 +194,15 @@ fn spawn_task(
     handles.supervision.tasks.spawn(task, runs_in, move || start(own.clone()).map(Ok).boxed());
 }
 
-/// Topology with which a node starts: the last one that it knew, or that of the founding.
-async fn first_topology(world: &World, founding: Option<&FoundingV3>, options: &Options) -> std::io::Result<Topology> {
+/// Topology with which a node starts: the last one that it knew, or that of the bootstrap.
+async fn first_topology(
+    world: &World,
+    bootstrap_record: Option<&BootstrapRecordV3>,
+    options: &Options,
+) -> std::io::Result<Topology> {
     let known = topology::load(&*world.disk).await?;
-    let founded = || founding.map(|record| topology::of_founding(record, options));
-    Ok(known.or_else(founded).unwrap_or_else(|| topology::of_options(options)))
+    let bootstrapped = || bootstrap_record.map(|record| topology::of_bootstrap(record, options));
+    Ok(known.or_else(bootstrapped).unwrap_or_else(|| topology::of_options(options)))
 }
 
 /// Opens the write-ahead log. If it has lost acknowledged changes, starts it over and marks every
@@ -218,10 +223,10 @@ async fn open_log(world: &World, identity: &mut Identity, on_fatal: OnFatal) -> 
 
 impl Starter {
     async fn launch(self: Arc<Self>, group: GroupId) {
-        // A node with data belongs to an existing cluster. Until it knows the founding record, it
+        // A node with data belongs to an existing cluster. Until it knows the bootstrap record, it
         // only runs the meta group, which contains that record.
         if group != GroupId::META && !self.recovered.groups.is_empty() {
-            self.handles.topology.founded().await;
+            self.handles.topology.bootstrapped().await;
         }
         let (replica, log) = loop {
             match self.recovered_replica(group).await {
@@ -261,7 +266,7 @@ impl Starter {
         self.handles.world.clock.sleep(Duration::from_secs(2)).await;
     }
 
-    /// Starts a group's replica from its log and snapshot. Founds the group if that has not
+    /// Starts a group's replica from its log and snapshot. Bootstraps the group if that has not
     /// happened yet.
     async fn run_group(self: &Arc<Self>, group: GroupId, replica: ReplicaId, log: LogStore) -> Result<(), Fault> {
         log.observe_start(replica);
@@ -296,13 +301,13 @@ impl Starter {
         // after another. Waits for all peers if possible, because a silent one may know of a later
         // life.
         let mut word = self.hear(group, |word, peers| word.answered == peers, Some(WORD_TIMEOUT)).await;
-        if known.is_none() && !word.founded {
-            word = self.hear(group, |word, peers| word.founded || word.answered == peers, None).await;
+        if known.is_none() && !word.bootstrapped {
+            word = self.hear(group, |word, peers| word.bootstrapped || word.answered == peers, None).await;
         }
         // A replica begins its life only if the configuration matches the cluster, and after the
         // node has heard of all moves: otherwise it could use a number again.
-        if known.is_none() && word.founded {
-            self.handles.topology.founded().await;
+        if known.is_none() && word.bootstrapped {
+            self.handles.topology.bootstrapped().await;
             self.handles.topology.current().await;
         }
         // A damaged snapshot is a loss too, because the log no longer has the entries that it
@@ -311,7 +316,7 @@ impl Starter {
         let last = local.and_then(|found| found.last_index.or(found.purged.as_ref().map(|(index, _)| *index)));
         let is_lost = was_lost || is_damaged(&is_whole) || word.acknowledged > last.unwrap_or(0);
         let begins = known.is_none() || is_lost;
-        if begins && word.founded && !word.is_confirmed {
+        if begins && word.bootstrapped && !word.is_confirmed {
             // Only a leader with a quorum knows all replicas that this node ever had.
             word = self.hear(group, |word, _| word.is_confirmed, None).await;
         }

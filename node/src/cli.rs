@@ -35,7 +35,7 @@ const HELP_GROUPS: [(&str, &[&str]); 6] = [
     after_help = "Start here:\n  nethical demo      see it work, and survive a killed node, in under a minute\n  \
         nethical dev       run a cluster of three nodes on this machine\n  \
         nethical status    see how that cluster is\n  \
-        nethical init      found a cluster for real use (docs/run.md)\n\n\
+        nethical init      bootstrap a cluster for real use (docs/run.md)\n\n\
         Exit codes: 0 done, 1 failed, 2 wrong usage, 3 refused by a safety check, 4 outcome unknown, \
         5 order matches nobody, 10 unhealthy"
 )]

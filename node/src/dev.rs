@@ -35,7 +35,7 @@ use child::NodeProcess;
 use folder::Folder;
 use provision::Shape;
 
-/// Maximum number of founding nodes: the number of regions.
+/// Maximum number of initial nodes: the number of regions.
 pub const NODES_MAX: u64 = REGIONS.len() as u64;
 /// Difference between the port of a node's QUIC listener and that of its peer endpoint.
 const PEER_PORT_OFFSET: u16 = 100;
@@ -110,7 +110,7 @@ fn region_of(id: u64) -> String {
 }
 
 impl DevOptions {
-    /// Returns the places of the founding nodes. Fails if the ports overlap or are out of range.
+    /// Returns the places of the initial nodes. Fails if the ports overlap or are out of range.
     pub fn places(&self) -> anyhow::Result<Vec<NodePlace>> {
         if !(1..=NODES_MAX).contains(&self.nodes) {
             return Err(stop(Exit::Usage, format!("--nodes takes 1 to {NODES_MAX}, one for each region")));
@@ -164,16 +164,16 @@ impl DevCluster {
     /// the thread that started them (`PR_SET_PDEATHSIG`), so that a killed `nethical dev` leaves no
     /// process behind.
     pub async fn start(options: DevOptions) -> anyhow::Result<Self> {
-        let founders = options.places()?;
+        let initial_members = options.places()?;
         let folder = Folder::open(&options.data)?;
         let shape = Shape::keep(folder.dir(), &options)?;
         let joined = shape.joined.iter().map(|(id, region)| options.place(*id, region.clone()));
         let joined = joined.collect::<anyhow::Result<Vec<_>>>()?;
-        let all = || founders.iter().chain(&joined).filter(|place| !shape.left.contains(&place.id));
+        let all = || initial_members.iter().chain(&joined).filter(|place| !shape.left.contains(&place.id));
         let places: Vec<NodePlace> = all().cloned().collect();
         folder.refuse_living_nodes()?;
         folder::refuse_busy_ports(&places)?;
-        provision::provision(&folder, &options, &founders, &places)?;
+        provision::provision(&folder, &options, &initial_members, &places)?;
         let ids: Vec<u64> = places.iter().map(|place| place.id).collect();
         let nodes = places.into_iter().map(|place| (place, None)).collect();
         let mut cluster = Self { options, folder, shape, nodes };

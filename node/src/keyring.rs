@@ -128,8 +128,8 @@ impl KeyringFile for SealedKeyring {
         })
     }
 
-    fn mark_founded(&self) -> BoxFuture<'static, io::Result<()>> {
-        self.clone().rewrite_aside(|keyring| keyring.founded = true)
+    fn mark_bootstrapped(&self) -> BoxFuture<'static, io::Result<()>> {
+        self.clone().rewrite_aside(|keyring| keyring.bootstrapped = true)
     }
 }
 
@@ -142,7 +142,14 @@ mod tests {
     fn keyring() -> Keyring {
         let (signing_seed, cosigning_seed) = (Some([2; 32]), Some([3; 32]));
         let (cluster, cluster_id) = ("demo".into(), [5; 32]);
-        Keyring { cluster, cluster_id, ring_keys: [(1, [1; 32])].into(), signing_seed, cosigning_seed, founded: false }
+        Keyring {
+            cluster,
+            cluster_id,
+            ring_keys: [(1, [1; 32])].into(),
+            signing_seed,
+            cosigning_seed,
+            bootstrapped: false,
+        }
     }
 
     fn placed(dir: &Path) -> SealedKeyring {

@@ -10,12 +10,12 @@ use clap::FromArgMatches;
 use nethical_cli::output;
 
 mod ballast;
+mod bootstrap;
 mod certs;
 mod cli;
 mod config;
 mod demo;
 mod dev;
-mod found;
 mod keyring;
 #[cfg(test)]
 mod reference;

@@ -41,9 +41,9 @@ use nethical_protocol::topology::Addresses;
 use nethical_raft::group::Timing;
 
 use crate::ballast::{self, Ballast};
+use crate::bootstrap::LEFT;
 use crate::certs::Identity;
 use crate::config::{LogFormat, NodeConfig, PeerConfig};
-use crate::found::LEFT;
 use crate::keyring::SealedKeyring;
 use crate::output::{Exit, stop};
 use crate::supervisor::tunnel::Tunnels;

@@ -163,7 +163,7 @@ impl Placement {
     Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
 )]
 pub struct Topology {
-    /// Number of changes since the founding.
+    /// Number of changes since bootstrap.
     pub epoch: u64,
     /// Number of voters that each group should have.
     pub replicas: u32,

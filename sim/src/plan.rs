@@ -96,7 +96,7 @@ pub struct Plan {
 pub struct FleetSpec {
     /// Region of each node. Node ids start at 1.
     pub regions: Vec<String>,
-    /// Number of nodes that are not there at the founding, the last ones. Orders invite them.
+    /// Number of nodes that are not there at bootstrap, the last ones. Orders invite them.
     #[serde(default, skip_serializing_if = "fleet::is_zero")]
     pub spares: usize,
     /// Number of partition groups.

@@ -139,7 +139,7 @@ impl Fleet {
         let quic = (plan.net == Net::Quic).then(|| quic::network(plan, &clock, &trace, &links));
         let mut rng = rng::fork(seed, "machines");
         let mut machines = BTreeMap::new();
-        let is_spare = |node: NodeId| spec.founders().iter().all(|founder| founder.node != node);
+        let is_spare = |node: NodeId| spec.initial_members().iter().all(|initial_member| initial_member.node != node);
         for (node, region) in plan.nodes().into_iter().zip(&spec.regions) {
             let clock = clock.machine(spec.wall_off_ms[node.0 as usize - 1]);
             let disk = MemoryDisk::new();

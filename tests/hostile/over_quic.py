@@ -10,7 +10,7 @@ from layouts import CLIENT_KINDS, RAFT_KINDS, peer_kinds
 from link import connection, linked
 
 CLIENT, PEER = "nethical/1", "nethical-peer/1"
-DECIDE, SETTLE, IDENTIFY, FOUNDING, HELLO = 1, 4, 6, 59, 0xFFFF
+DECIDE, SETTLE, IDENTIFY, BOOTSTRAP, HELLO = 1, 4, 6, 59, 0xFFFF
 ANSWERS = {2: "answered", 3: "refused", 5: "settled", 7: "identified", None: "hangs"}
 PEER_KINDS = list(peer_kinds().items())
 # Messages drawn for each connection, and damaged copies of each.
@@ -48,7 +48,7 @@ async def stranger(cluster, rng):
     name, identity = rng.pick(list(cluster.strangers.items()))
     async with linked(rng.pick(cluster.peer_ports), connection(PEER, identity)) as link:
         link.send(hello(cluster, rng))
-        [(_, kind, answer)] = await link.ask([(FOUNDING, b"")], 2)
+        [(_, kind, answer)] = await link.ask([(BOOTSTRAP, b"")], 2)
         yield name.encode(), f"refused {name}" if kind is None else "admitted", answer
 
 

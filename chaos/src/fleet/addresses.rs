@@ -8,7 +8,7 @@ use anyhow::Context;
 /// Names of a node's addresses in its configuration, in the order of [`Place`].
 const NAMES: [&str; 3] = ["http", "quic", "peer"];
 
-/// Addresses of a founding node: of the HTTP listener, the QUIC listener, and the endpoint for
+/// Addresses of an initial node: of the HTTP listener, the QUIC listener, and the endpoint for
 /// other nodes.
 pub struct Place {
     /// `ip:port` on which it listens.
@@ -24,7 +24,7 @@ pub fn settled(config: &str, own: u64, places: &BTreeMap<u64, Place>) -> anyhow:
     let peers = config.get_mut("peers").and_then(toml::Value::as_array_mut).context("a list of members")?;
     for peer in peers.iter_mut().filter_map(toml::Value::as_table_mut) {
         let id = peer.get("id").and_then(toml::Value::as_integer).and_then(|id| u64::try_from(id).ok());
-        let place = id.and_then(|id| places.get(&id)).context("a founding member")?;
+        let place = id.and_then(|id| places.get(&id)).context("an initial member")?;
         peer.extend(table(&place.known_as));
     }
     Ok(toml::to_string(&config)?)

@@ -229,8 +229,8 @@ pub trait KeyringFile: Send + Sync {
     /// Rewrites the file without a seed. On return the new file is durable and the old one is
     /// overwritten. After a crash at any point, one of the two is intact.
     fn drop_seed(&self, seed: KeyringSeed) -> BoxFuture<'static, io::Result<()>>;
-    /// Rewrites the file with the note that the cluster is founded, equally safely.
-    fn mark_founded(&self) -> BoxFuture<'static, io::Result<()>>;
+    /// Rewrites the file with the note that the cluster is bootstrapped, equally safely.
+    fn mark_bootstrapped(&self) -> BoxFuture<'static, io::Result<()>>;
 }
 
 /// Runs work that would occupy a core for too long, such as compressing tens of megabytes.

@@ -218,7 +218,7 @@ impl Group {
         &self.inner.log
     }
 
-    /// Sets the first membership. Every founding replica calls this with the same members. Later
+    /// Sets the first membership. Every initial replica calls this with the same members. Later
     /// calls change nothing.
     pub async fn found(&self, members: BTreeMap<u64, NodeId>) -> Result<(), Fault> {
         if self.inner.raft.is_initialized().await.map_err(|error| Fault(error.to_string()))? {

@@ -178,8 +178,8 @@ fn complete(client: &ControlClient, control: &Plain<ControlMachine>, ask: Change
         ChangeRulesV1::SetLegalHold(spec) => AskV1::SetLegalHold(hold_of(client, spec)?),
         ChangeRulesV1::LiftLegalHold { id, by } => AskV1::LiftLegalHold { id, by },
         ChangeRulesV1::Topology(change) => {
-            let founded = Some((*client.topology.now()).clone());
-            AskV1::Topology(TopologyChangeV1 { founded, change })
+            let bootstrapped = Some((*client.topology.now()).clone());
+            AskV1::Topology(TopologyChangeV1 { bootstrapped, change })
         }
         ChangeRulesV1::PutCredential { credential, ttl_s, replaces } => {
             AskV1::PutCredential { credential, ttl_s, replaces }
@@ -399,7 +399,7 @@ mod tests {
     #[test]
     fn a_new_leader_waits_for_a_lost_node_until_it_admits_nobody() {
         let nodes = [1, 2, 3].map(|node| RingNode { node: NodeId(node), region: "eu-west-1".to_owned() });
-        let mut topology = Topology::founded(&nodes, [GroupId::META], 1);
+        let mut topology = Topology::bootstrapped(&nodes, [GroupId::META], 1);
         topology.fold(&Change::Became { node: NodeId(3), state: MemberState::Lost });
         let (heard, at) = (Heard::default(), Duration::from_secs);
         let awaiting = |now| heard.awaiting_nodes(7, 5, admitting(&topology), now);

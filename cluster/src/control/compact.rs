@@ -22,8 +22,9 @@ pub async fn run(client: Arc<ControlClient>) {
     let clock = client.world.clock.clone();
     loop {
         clock.sleep(CHECK_EVERY).await;
-        // The number of partitions is certain only with the founding record.
-        let Some(control) = control_here(&client.replicas).filter(|_| client.topology.founding().is_some()) else {
+        // The number of partitions is certain only with the bootstrap record.
+        let Some(control) = control_here(&client.replicas).filter(|_| client.topology.bootstrap_record().is_some())
+        else {
             continue;
         };
         let leads = control.group.leadership().borrow().here;

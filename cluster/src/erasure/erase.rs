@@ -73,8 +73,8 @@ pub async fn tend(erasure: Arc<Erasure>, replica: Arc<PartitionReplica>) {
         if let Err(problem) = &look {
             tracing::debug!(%group, %problem, "ring keys are looked after later");
         }
-        let is_founding = replica.machine.lock().ledger.subjects().ring().is_none();
-        let wait = if is_founding || look == Ok(Look::Again) { LOOK_AGAIN } else { LOOK_EVERY };
+        let is_bootstrap = replica.machine.lock().ledger.subjects().ring().is_none();
+        let wait = if is_bootstrap || look == Ok(Look::Again) { LOOK_AGAIN } else { LOOK_EVERY };
         erasure.world.clock.sleep(wait).await;
     }
 }

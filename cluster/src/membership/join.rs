@@ -64,12 +64,12 @@ impl HelloRequestV1 {
         // A replica that is still starting knows no members yet, but its log has them.
         let has_log = membership.replicas.wal.last(group).is_some() || membership.replicas.wal.purged(group).is_some();
         let Some(progress) = membership.replicas.replica(group).map(|replica| replica.progress()) else {
-            // A group that has moved away was founded. Without this word, a node that lost its disk
-            // would begin its first life again.
+            // A group that has moved away was bootstrapped. Without this word, a node that lost its
+            // disk would begin its first life again.
             let has_moved = membership.topology.now().placement(group).is_some_and(|placement| placement.moves > 0);
-            let founded = has_log || has_moved;
+            let bootstrapped = has_log || has_moved;
             let (replica, acknowledged, voter, confirmed) = Default::default();
-            return HelloResponseV1 { attending, founded, replica, acknowledged, voter, confirmed };
+            return HelloResponseV1 { attending, bootstrapped, replica, acknowledged, voter, confirmed };
         };
         let confirmed = membership.replicas.confirms(group).await;
         let progress = membership.replicas.replica(group).map_or(progress, |replica| replica.progress());
@@ -77,8 +77,8 @@ impl HelloRequestV1 {
         let replica = lives.next_back();
         let voter = progress.voting.iter().filter(|(_, node)| node.0 == self.node).map(|(replica, _)| *replica).max();
         let acknowledged = replica.and_then(|replica| membership.replicas.acknowledged(group, replica, &progress));
-        let founded = has_log || !progress.replicas.is_empty();
-        HelloResponseV1 { attending, founded, replica, acknowledged, voter, confirmed }
+        let bootstrapped = has_log || !progress.replicas.is_empty();
+        HelloResponseV1 { attending, bootstrapped, replica, acknowledged, voter, confirmed }
     }
 }
 

@@ -7,8 +7,9 @@ use crate::runtime::message::{encoded, message};
 /// Node → node: read the wall clock. Empty body. The answer has eight bytes, and a ninth one that
 /// is 1 if the node's disk is nearly full.
 pub const KIND_PROBE: u16 = 52;
-/// Node → node: get the founding record (empty → [`crate::runtime::bootstrap::FoundingV3`]).
-pub const KIND_FOUNDING: u16 = 59;
+/// Node → node: get the bootstrap record (empty →
+/// [`crate::runtime::bootstrap::BootstrapRecordV3`]).
+pub const KIND_BOOTSTRAP: u16 = 59;
 
 message! {
     /// Asks a peer for its knowledge of the sender's replica.
@@ -21,10 +22,10 @@ message! {
 
     /// Knowledge of a peer about a replica.
     struct HelloResponseV1 {
-        /// True if the peer has a replica or is ready to found the group.
+        /// True if the peer has a replica or is ready to bootstrap the group.
         pub attending: bool,
         /// True if the peer's replica has a membership.
-        pub founded: bool,
+        pub bootstrapped: bool,
         /// Latest replica of the asking node in that membership, including learners.
         pub replica: Option<u64>,
         /// Highest index that the asking node's replica acknowledged to this peer as leader.

@@ -23,7 +23,7 @@ impl Membership {
         let admits = self.rules.contact.check_admission(self.rules.view().revision(), self.world.clock.now());
         let mut checks = vec![
             check("configuration", refusal.map_or_else(|| Ok("fits the zone".to_owned()), Err)),
-            check("founding", self.check_founding()),
+            check("bootstrap", self.check_bootstrap()),
             check(
                 "clock",
                 self.context.check_clock().map(|()| "agrees with the others".to_owned()).map_err(|p| p.detail),
@@ -43,18 +43,18 @@ impl Membership {
     }
 
     /// Fails until this node knows its zone, and the zone counts it as a member.
-    pub(crate) fn check_founding(&self) -> Result<String, String> {
+    pub(crate) fn check_bootstrap(&self) -> Result<String, String> {
         let state = self.topology.now().member(self.options.node).map(|member| member.state);
         let (peers, present) = (self.topology.peers(), self.world.directory.present());
-        match self.topology.founding() {
+        match self.topology.bootstrap_record() {
             Some(_) if matches!(state, None | Some(MemberState::Invited)) => Err("this node is joining".to_owned()),
-            Some(founding) => Ok(format!("epoch {}", founding.zone.epoch)),
+            Some(bootstrap_record) => Ok(format!("epoch {}", bootstrap_record.zone.epoch)),
             None if !peers.is_empty() && !peers.iter().any(|peer| present.contains(peer)) => {
-                Err("the zone's founding record is not known yet, and no node in [[peers]] answers. If they have \
+                Err("the zone's bootstrap record is not known yet, and no node in [[peers]] answers. If they have \
                     left, list the present members there, and set cluster.joined"
                     .to_owned())
             }
-            None => Err("the zone's founding record is not known yet".to_owned()),
+            None => Err("the zone's bootstrap record is not known yet".to_owned()),
         }
     }
 

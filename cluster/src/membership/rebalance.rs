@@ -79,7 +79,7 @@ async fn step(membership: &Arc<Membership>, stale: Option<NodeId>) {
     let ended = stale.map(|node| Change::Became { node, state: MemberState::Left });
     let Some(next) = ended.or_else(|| topology.next(&present, &membership.machine.short())) else { return };
     tracing::info!(change = ?next, "the topology changes");
-    let ask = AskV1::Topology(TopologyChangeV1 { founded: Some(topology), change: next });
+    let ask = AskV1::Topology(TopologyChangeV1 { bootstrapped: Some(topology), change: next });
     match propose_here(&membership.control, &control, "", ask).await {
         ChangeResponseV1::Ack(_) => sometimes!(true, "a group was placed on other nodes"),
         ChangeResponseV1::Problem(problem) => tracing::debug!(%problem, "the topology changes later"),

@@ -1,4 +1,4 @@
-//! Background tasks of a node: compares clocks, fetches the founding record, starts snapshots,
+//! Background tasks of a node: compares clocks, fetches the bootstrap record, starts snapshots,
 //! restarts stopped replicas and moves leadership to the preferred node.
 
 use std::collections::BTreeMap;
@@ -16,9 +16,9 @@ use nethical_protocol::{buggify, probe, sometimes};
 use nethical_raft::group::{Group, Progress};
 
 use crate::membership::Membership;
-use crate::membership::messages::{KIND_FOUNDING, KIND_PROBE};
+use crate::membership::messages::{KIND_BOOTSTRAP, KIND_PROBE};
 use crate::membership::voters::{self, Changing};
-use crate::runtime::bootstrap::{FoundingV3, Refusal};
+use crate::runtime::bootstrap::{BootstrapRecordV3, Refusal};
 
 /// Minimum time between two snapshots of a group, in milliseconds.
 const SNAPSHOT_EVERY_MS: u64 = 5_000;
@@ -61,23 +61,23 @@ async fn probe_clock(membership: &Membership, peer: NodeId) -> bool {
     true
 }
 
-/// Fetches the founding record from the meta group on this node or from a peer. The leader of the
+/// Fetches the bootstrap record from the meta group on this node or from a peer. The leader of the
 /// meta group writes it. Ends when the record is known or contradicts the configuration.
-pub async fn learn_founding(membership: Arc<Membership>) {
+pub async fn learn_bootstrap(membership: Arc<Membership>) {
     let clock = membership.world.clock.clone();
     let mut told_at = clock.now();
-    while membership.topology.founding().is_none() {
+    while membership.topology.bootstrap_record().is_none() {
         if clock.now() > told_at + Duration::from_secs(10)
-            && let Err(why) = membership.check_founding()
+            && let Err(why) = membership.check_bootstrap()
         {
             told_at = clock.now();
             tracing::warn!("{why}");
         }
-        if let Some(record) = find_founding(&membership).await {
+        if let Some(record) = find_bootstrap(&membership).await {
             match membership.learn(record).await {
                 Ok(()) => return,
                 Err(Refusal::Disk(why)) => {
-                    tracing::error!(why, "the founding record cannot be kept");
+                    tracing::error!(why, "the bootstrap record cannot be kept");
                     clock.sleep(Duration::from_secs(2)).await;
                 }
                 Err(refusal) => return drop(membership.refusal.send_replace(Some(refusal))),
@@ -87,11 +87,11 @@ pub async fn learn_founding(membership: Arc<Membership>) {
     }
 }
 
-/// Notes in the keyring's file that the cluster is founded. Should this node lose its data, it will
-/// not found a second one. Tries again until it succeeds.
-pub async fn remember_founding(membership: Arc<Membership>) {
-    membership.topology.founded().await;
-    if membership.keyring.founded {
+/// Notes in the keyring's file that the cluster is bootstrapped. Should this node lose its data, it
+/// will not bootstrap a second one. Tries again until it succeeds.
+pub async fn remember_bootstrap(membership: Arc<Membership>) {
+    membership.topology.bootstrapped().await;
+    if membership.keyring.bootstrapped {
         return;
     }
     // A node with the mark creates no group, so its own groups must be durable first.
@@ -99,30 +99,30 @@ pub async fn remember_founding(membership: Arc<Membership>) {
     while !has_started() || membership.replicas.wal.flush().await.is_err() {
         membership.world.clock.sleep(Duration::from_millis(20)).await;
     }
-    while let Err(error) = membership.world.keyring.mark_founded().await {
-        tracing::warn!(%error, "the keyring does not remember the founding yet");
+    while let Err(error) = membership.world.keyring.mark_bootstrapped().await {
+        tracing::warn!(%error, "the keyring does not remember the bootstrap yet");
         membership.world.clock.sleep(Duration::from_secs(5)).await;
     }
 }
 
-async fn find_founding(membership: &Membership) -> Option<FoundingV3> {
-    let Some(plain) = membership.replicas.meta.read().clone() else { return ask_founding(membership).await };
-    let known = plain.machine.lock().founding.clone();
+async fn find_bootstrap(membership: &Membership) -> Option<BootstrapRecordV3> {
+    let Some(plain) = membership.replicas.meta.read().clone() else { return ask_bootstrap(membership).await };
+    let known = plain.machine.lock().bootstrap_record.clone();
     if known.is_some() || !plain.group.leadership().borrow().here {
         return known;
     }
     let confirmed = timeout(&*membership.world.clock, CONFIRM_TIMEOUT, plain.group.confirm()).await;
-    let is_new = matches!(confirmed, Some(Ok(()))) && plain.machine.lock().founding.is_none();
-    if is_new && let Ok(reply) = plain.group.propose(founding_entry(membership)).await {
+    let is_new = matches!(confirmed, Some(Ok(()))) && plain.machine.lock().bootstrap_record.is_none();
+    if is_new && let Ok(reply) = plain.group.propose(bootstrap_entry(membership)).await {
         let _ = reply.await;
     }
     None
 }
 
-async fn ask_founding(membership: &Membership) -> Option<FoundingV3> {
+async fn ask_bootstrap(membership: &Membership) -> Option<BootstrapRecordV3> {
     for peer in membership.topology.peers() {
-        let call = membership.world.wire.call(peer, Lane::Control, KIND_FOUNDING, Bytes::new(), PROBE_TIMEOUT);
-        let found = call.await.ok().and_then(|bytes| FoundingV3::from_bytes(&bytes).ok());
+        let call = membership.world.wire.call(peer, Lane::Control, KIND_BOOTSTRAP, Bytes::new(), PROBE_TIMEOUT);
+        let found = call.await.ok().and_then(|bytes| BootstrapRecordV3::from_bytes(&bytes).ok());
         if found.is_some() {
             return found;
         }
@@ -251,14 +251,14 @@ fn successor(
     (last.saturating_sub(*matched.get(replica)?) < 64).then_some(*replica)
 }
 
-/// Public half of the zone's first signing key, for the founding record.
+/// Public half of the zone's first signing key, for the bootstrap record.
 pub fn public_key(membership: &Membership) -> [u8; 32] {
     membership.signer.seeds.first().unwrap_or_default()
 }
 
-/// Founding record from this node's configuration, encoded as an entry.
-pub fn founding_entry(membership: &Membership) -> Bytes {
-    FoundingV3::of(&membership.options, public_key(membership), membership.keyring.cluster_id).to_bytes()
+/// Bootstrap record from this node's configuration, encoded as an entry.
+pub fn bootstrap_entry(membership: &Membership) -> Bytes {
+    BootstrapRecordV3::of(&membership.options, public_key(membership), membership.keyring.cluster_id).to_bytes()
 }
 
 #[cfg(test)]

@@ -135,8 +135,8 @@ async fn wholes(quota: &Arc<Quota>, leases: &[LeaseKey]) -> (BTreeMap<LeaseKey, 
     let mut asks: BTreeMap<GroupId, Vec<LeaseCounters>> = BTreeMap::new();
     for (at, lease) in leases.iter().enumerate() {
         let told = groups.iter().zip(&shares).filter_map(|(group, told)| Some((group.0, *told.as_ref()?.get(at)?)));
-        let Some(founding) = quota.topology.founding() else { break };
-        asks.entry(meta::group_of(&founding, lease.slot)).or_default().push((*lease, told.collect()));
+        let Some(bootstrap_record) = quota.topology.bootstrap_record() else { break };
+        asks.entry(meta::group_of(&bootstrap_record, lease.slot)).or_default().push((*lease, told.collect()));
     }
     let parents: Vec<GroupId> = asks.keys().copied().collect();
     let answers =

@@ -35,12 +35,12 @@ const SILENT_MIN: Duration = Duration::from_millis(1_500);
 pub fn group_of_agent(replicas: &LocalReplicas, tenant: &str, agent: &str) -> Result<GroupId, Problem> {
     let view = replicas.rules.view();
     let tenant = view.tenant(tenant).ok_or_else(|| replicas.rules.no_tenant(tenant))?;
-    let founding = replicas
+    let bootstrap_record = replicas
         .topology
-        .founding()
+        .bootstrap_record()
         .ok_or_else(|| Problem::new(Code::NotReady, "this node has not joined its zone yet").retry_after_ms(500))?;
     let slot = nethical_protocol::slot::slot_of(&tenant.spec.tenant, agent, tenant.spec.placement);
-    Ok(meta::group_of(&founding, slot))
+    Ok(meta::group_of(&bootstrap_record, slot))
 }
 
 /// This node's term as leader of a group. The error names the node to ask instead.
@@ -107,7 +107,7 @@ pub(crate) fn look_for_control(replicas: &LocalReplicas, asked: Option<NodeId>, 
 /// Other nodes that may lead the control group or know who does, the likely ones first.
 fn candidates(replicas: &LocalReplicas) -> impl Iterator<Item = NodeId> + use<> {
     let (own, holders) = (replicas.options.node, replicas.topology.holders(GroupId::CONTROL));
-    // All founding members may have left before this node joined. It then knows only configured
+    // All initial members may have left before this node joined. It then knows only configured
     // ones.
     let is_new = replicas.topology.now().epoch == 0;
     let configured = replicas.options.nodes.iter().map(|member| member.node).filter(|_| is_new);

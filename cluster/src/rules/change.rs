@@ -131,7 +131,7 @@ pub enum AskV1 {
     },
     /// Rotate or retire signing keys.
     Signing(SigningAskV1),
-    /// Change the members, or the nodes of a group. Contains the topology at the founding, which
+    /// Change the members, or the nodes of a group. Contains the topology at bootstrap, which
     /// the first change records.
     Topology(TopologyChangeV1),
     /// Create a credential.

@@ -1,7 +1,7 @@
 //! Changes of the zone's topology as control events.
 //!
 //! The first event also records the topology from before it. All replicas of the control group and
-//! all nodes therefore get the same result, whatever this release would compute for the founding
+//! all nodes therefore get the same result, whatever this release would compute for the initial
 //! members.
 
 use nethical_protocol::error::Problem;
@@ -13,7 +13,7 @@ use super::{ControlState, EventV1, RevisedEventV1, invalid};
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct TopologyChangeV1 {
     /// Topology before the first change. `None` in later events.
-    pub founded: Option<Topology>,
+    pub bootstrapped: Option<Topology>,
     /// The change.
     pub change: Change,
 }
@@ -27,8 +27,8 @@ pub fn of(events: &[RevisedEventV1]) -> Option<Topology> {
 
 /// Applies an event. Ignores events about other things.
 pub(super) fn fold(topology: &mut Option<Topology>, event: &EventV1) {
-    if let EventV1::Topology(TopologyChangeV1 { founded, change }) = event {
-        let topology = topology.get_or_insert_with(|| founded.clone().unwrap_or_default());
+    if let EventV1::Topology(TopologyChangeV1 { bootstrapped, change }) = event {
+        let topology = topology.get_or_insert_with(|| bootstrapped.clone().unwrap_or_default());
         topology.fold(change);
     }
 }
@@ -39,11 +39,11 @@ pub(super) fn fold(topology: &mut Option<Topology>, event: &EventV1) {
 /// Says why the change contradicts the topology.
 pub(super) fn event_of(state: &ControlState, ask: &TopologyChangeV1) -> Result<Option<EventV1>, Problem> {
     let known = of(state.events());
-    let founded = if known.is_some() { None } else { ask.founded.clone() };
-    let topology = known.or_else(|| founded.clone()).unwrap_or_default();
+    let bootstrapped = if known.is_some() { None } else { ask.bootstrapped.clone() };
+    let topology = known.or_else(|| bootstrapped.clone()).unwrap_or_default();
     let is_new = topology.check(&ask.change).map_err(invalid)?;
     let change = ask.change.clone();
-    Ok(is_new.then_some(EventV1::Topology(TopologyChangeV1 { founded, change })))
+    Ok(is_new.then_some(EventV1::Topology(TopologyChangeV1 { bootstrapped, change })))
 }
 
 #[cfg(test)]
@@ -57,21 +57,21 @@ mod tests {
     use crate::rules::{AskV1, ChangeV1, Changed};
 
     #[test]
-    fn the_first_change_records_what_was_founded_and_later_ones_build_on_it() {
+    fn the_first_change_records_what_was_bootstrapped_and_later_ones_build_on_it() {
         let nodes: Vec<RingNode> =
             (1..=4).map(|node| RingNode { node: NodeId(node), region: "eu-west-1".to_owned() }).collect();
-        let founded = Topology::founded(&nodes, (0..5).map(GroupId), 3);
+        let bootstrapped = Topology::bootstrapped(&nodes, (0..5).map(GroupId), 3);
         let mut state = ControlState::default();
-        let mut drain = |founded: Topology, node| {
+        let mut drain = |bootstrapped: Topology, node| {
             let change = Change::Became { node: NodeId(node), state: MemberState::Draining };
-            let change = AskV1::Topology(TopologyChangeV1 { founded: Some(founded), change });
+            let change = AskV1::Topology(TopologyChangeV1 { bootstrapped: Some(bootstrapped), change });
             state.apply(&ChangeV1 { now_ns: 1, by: String::new(), change }, EventPosition { term: 1, leaves: 0 })
         };
-        assert!(matches!(drain(founded.clone(), 2), Changed::Revision(_)));
-        assert!(matches!(drain(founded.clone(), 2), Changed::Unchanged(_)), "it is drained already");
+        assert!(matches!(drain(bootstrapped.clone(), 2), Changed::Revision(_)));
+        assert!(matches!(drain(bootstrapped.clone(), 2), Changed::Unchanged(_)), "it is drained already");
         assert!(matches!(drain(Topology::default(), 3), Changed::Refused(_)), "two at once leave no majority");
-        assert!(matches!(drain(founded.clone(), 9), Changed::Refused(_)));
+        assert!(matches!(drain(bootstrapped.clone(), 9), Changed::Refused(_)));
         let known = of(state.events()).expect("it has changed");
-        assert_eq!((known.epoch, known.groups), (1, founded.groups));
+        assert_eq!((known.epoch, known.groups), (1, bootstrapped.groups));
     }
 }

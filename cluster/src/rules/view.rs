@@ -437,7 +437,7 @@ impl ControlView {
         &self.issuers
     }
 
-    /// Topology of the zone. `None` if it has not changed since the founding.
+    /// Topology of the zone. `None` if it has not changed since bootstrap.
     pub fn topology(&self) -> Option<&Topology> {
         self.topology.as_ref()
     }

@@ -1,4 +1,4 @@
-//! The founding record with everything that all nodes of a cluster must agree on. Detects
+//! The bootstrap record with everything that all nodes of a cluster must agree on. Detects
 //! configurations that contradict it.
 //!
 //! The first leader of the meta group writes the record once. Every node keeps a copy in its data
@@ -22,13 +22,13 @@ use crate::runtime::message::{Message, message};
 use crate::runtime::options::Options;
 
 const KIND_WITHOUT_ID: u16 = 62;
-const KIND_FOUNDING_RECORD: u16 = 108;
+const KIND_BOOTSTRAP_RECORD: u16 = 108;
 const DIR: &str = "state";
 const NAME: &str = "founding";
 
 message! {
-    /// First version of the founding record, and part of the second.
-    struct FoundingV1 {
+    /// First version of the bootstrap record, and part of the second.
+    struct BootstrapRecordV1 {
         /// Name of the cluster.
         pub cluster: String,
         /// Number of partitions.
@@ -37,35 +37,35 @@ message! {
         pub epoch: u64,
         /// Group of each slot.
         pub slots: Vec<u32>,
-        /// (node, region) of each founding member.
+        /// (node, region) of each initial member.
         pub nodes: Vec<(u64, String)>,
         /// Public half of the zone's signing key.
         pub public_key: [u8; 32],
     }
 }
 
-/// Second version of the founding record.
+/// Second version of the bootstrap record.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-struct FoundingV2 {
-    zone: FoundingV1,
+struct BootstrapRecordV2 {
+    zone: BootstrapRecordV1,
     replicas: u32,
 }
 
-/// The founding record.
+/// The bootstrap record.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub struct FoundingV3 {
+pub struct BootstrapRecordV3 {
     /// Name, partitions and members.
-    pub zone: FoundingV1,
+    pub zone: BootstrapRecordV1,
     /// Number of voters per group. 0 in records from older releases without this field.
     pub replicas: u32,
     /// Id of the cluster. [`UNKNOWN`] in records from older releases without this field.
     pub cluster_id: [u8; 32],
 }
 
-impl FoundingV3 {
+impl BootstrapRecordV3 {
     /// Creates the record from a node's options.
     pub fn of(options: &Options, public_key: [u8; 32], cluster_id: [u8; 32]) -> Self {
-        let zone = FoundingV1 {
+        let zone = BootstrapRecordV1 {
             cluster: options.cluster.clone(),
             partitions: options.partitions,
             epoch: 1,
@@ -79,7 +79,7 @@ impl FoundingV3 {
     /// Encodes the record as a frame for sending and storing.
     pub fn to_bytes(&self) -> Bytes {
         let body = rkyv::to_bytes::<Error>(self).expect("encoding into memory cannot fail");
-        Bytes::from(frame::encode(KIND_FOUNDING_RECORD, 0, &body))
+        Bytes::from(frame::encode(KIND_BOOTSTRAP_RECORD, 0, &body))
     }
 
     /// Decodes and validates a record. The first version has no frame.
@@ -87,23 +87,23 @@ impl FoundingV3 {
         if bytes.starts_with(&frame::MAGIC) {
             return Self::from_frame(bytes);
         }
-        let zone = FoundingV1::from_bytes(bytes).map_err(|error| error.to_string())?;
+        let zone = BootstrapRecordV1::from_bytes(bytes).map_err(|error| error.to_string())?;
         Ok(Self { zone, replicas: 0, cluster_id: UNKNOWN })
     }
 
     fn from_frame(bytes: &[u8]) -> Result<Self, String> {
         let (header, body, _) = frame::decode(bytes).map_err(|error| error.to_string())?;
         let record = match header.kind {
-            KIND_FOUNDING_RECORD => rkyv::from_bytes::<Self, Error>(body),
-            KIND_WITHOUT_ID => rkyv::from_bytes::<FoundingV2, Error>(body).map(Self::from),
+            KIND_BOOTSTRAP_RECORD => rkyv::from_bytes::<Self, Error>(body),
+            KIND_WITHOUT_ID => rkyv::from_bytes::<BootstrapRecordV2, Error>(body).map(Self::from),
             kind => return Err(format!("frame kind {kind}")),
         };
         record.map_err(|error| error.to_string())
     }
 }
 
-impl From<FoundingV2> for FoundingV3 {
-    fn from(FoundingV2 { zone, replicas }: FoundingV2) -> Self {
+impl From<BootstrapRecordV2> for BootstrapRecordV3 {
+    fn from(BootstrapRecordV2 { zone, replicas }: BootstrapRecordV2) -> Self {
         Self { zone, replicas, cluster_id: UNKNOWN }
     }
 }
@@ -111,7 +111,7 @@ impl From<FoundingV2> for FoundingV3 {
 /// Reasons for a node not to run with its configuration.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// The configuration contradicts the founding record. Describes the difference and the
+    /// The configuration contradicts the bootstrap record. Describes the difference and the
     /// solution.
     #[error("{0}")]
     Differs(String),
@@ -138,11 +138,11 @@ impl From<io::Error> for Refusal {
     }
 }
 
-/// Compares a node's options with its data folder. Returns the founding record if the folder has a
+/// Compares a node's options with its data folder. Returns the bootstrap record if the folder has a
 /// copy.
 ///
 /// If the configuration leaves the number of partitions open, it is taken from the record.
-pub async fn fit(disk: &dyn Disk, options: &mut Options) -> Result<Option<FoundingV3>, Refusal> {
+pub async fn fit(disk: &dyn Disk, options: &mut Options) -> Result<Option<BootstrapRecordV3>, Refusal> {
     let record = read(disk).await?;
     let mut differences = record.as_ref().map(|record| differences(record, options)).unwrap_or_default();
     if let Some(Owner { node, cluster, .. }) = Identity::owner(disk).await? {
@@ -174,13 +174,13 @@ pub async fn check_cluster(disk: &dyn Disk, keyring: &Keyring) -> Result<(), Ref
 /// Fails if there is any difference.
 pub fn refuse(differences: &[String]) -> Result<(), Refusal> {
     let told = differences.join("; ");
-    let advice = "This cannot be changed after the founding: with the former configuration the node goes on";
+    let advice = "This cannot be changed after bootstrap: with the former configuration the node goes on";
     if differences.is_empty() { Ok(()) } else { Err(Refusal::Differs(format!("{told}. {advice}"))) }
 }
 
 /// Describes the differences between configuration and record.
-pub fn differences(record: &FoundingV3, options: &Options) -> Vec<String> {
-    let FoundingV3 { zone, replicas, .. } = record;
+pub fn differences(record: &BootstrapRecordV3, options: &Options) -> Vec<String> {
+    let BootstrapRecordV3 { zone, replicas, .. } = record;
     let mut found = Vec::new();
     if zone.cluster != options.cluster {
         found.push(changed("cluster.name", &options.cluster, &zone.cluster));
@@ -195,12 +195,13 @@ pub fn differences(record: &FoundingV3, options: &Options) -> Vec<String> {
     if *replicas != options.replicas as u32 && *replicas != 0 {
         found.push(changed("cluster.replicas", options.replicas, replicas));
     }
-    let founders: BTreeMap<u64, &str> = zone.nodes.iter().map(|(node, region)| (*node, region.as_str())).collect();
+    let initial_members: BTreeMap<u64, &str> =
+        zone.nodes.iter().map(|(node, region)| (*node, region.as_str())).collect();
     let members: BTreeMap<u64, &str> = options.nodes.iter().map(|node| (node.node.0, node.region.as_str())).collect();
     for (node, region) in &members {
-        match founders.get(node) {
+        match initial_members.get(node) {
             None => found.push(format!(
-                "node {node} ({region}) is in the configuration, but was not there when the cluster was founded"
+                "node {node} ({region}) is in the configuration, but was not there when the cluster was bootstrapped"
             )),
             Some(former) if former != region => {
                 found.push(changed(&format!("the region of node {node}"), region, former));
@@ -208,38 +209,39 @@ pub fn differences(record: &FoundingV3, options: &Options) -> Vec<String> {
             Some(_) => {}
         }
     }
-    for (node, region) in founders.iter().filter(|(node, _)| !members.contains_key(node)) {
+    for (node, region) in initial_members.iter().filter(|(node, _)| !members.contains_key(node)) {
         found.push(format!(
-            "node {node} ({region}) was there when the cluster was founded, but is not in the configuration"
+            "node {node} ({region}) was there when the cluster was bootstrapped, but is not in the configuration"
         ));
     }
     found
 }
 
 /// Describes the difference if other nodes have the record of another cluster than the keyring's.
-pub fn other_founding(record: &FoundingV3, keyring: &Keyring) -> Option<String> {
-    let (own, founded) = (short(&keyring.cluster_id), short(&record.cluster_id));
+pub fn other_bootstrap(record: &BootstrapRecordV3, keyring: &Keyring) -> Option<String> {
+    let (own, bootstrapped) = (short(&keyring.cluster_id), short(&record.cluster_id));
     let is_other = record.cluster_id != UNKNOWN && record.cluster_id != keyring.cluster_id;
-    is_other
-        .then(|| format!("the cluster's id is {own} in the keyring, but was {founded} when the cluster was founded"))
+    is_other.then(|| {
+        format!("the cluster's id is {own} in the keyring, but was {bootstrapped} when the cluster was bootstrapped")
+    })
 }
 
-fn changed(what: &str, told: impl std::fmt::Display, founded: impl std::fmt::Display) -> String {
-    format!("{what} is {told} in the configuration, but was {founded} when the cluster was founded")
+fn changed(what: &str, told: impl std::fmt::Display, bootstrapped: impl std::fmt::Display) -> String {
+    format!("{what} is {told} in the configuration, but was {bootstrapped} when the cluster was bootstrapped")
 }
 
 /// Reads this node's copy. A damaged copy counts as missing, and the node fetches the record again.
-async fn read(disk: &dyn Disk) -> io::Result<Option<FoundingV3>> {
+async fn read(disk: &dyn Disk) -> io::Result<Option<BootstrapRecordV3>> {
     if !disk.list(DIR).await?.iter().any(|name| name == NAME) {
         return Ok(None);
     }
     let bytes = nethical_env::read_all(disk, &format!("{DIR}/{NAME}")).await?;
-    let record = FoundingV3::from_frame(&bytes);
-    Ok(record.inspect_err(|error| tracing::warn!(%error, "the copy of the founding record is damaged")).ok())
+    let record = BootstrapRecordV3::from_frame(&bytes);
+    Ok(record.inspect_err(|error| tracing::warn!(%error, "the copy of the bootstrap record is damaged")).ok())
 }
 
 /// Saves this node's copy durably.
-pub async fn save(disk: &Arc<dyn Disk>, record: &FoundingV3) -> io::Result<()> {
+pub async fn save(disk: &Arc<dyn Disk>, record: &BootstrapRecordV3) -> io::Result<()> {
     disk.create_dir(DIR).await?;
     nethical_env::replace(&**disk, DIR, NAME, record.to_bytes()).await
 }

@@ -38,8 +38,8 @@ fn options(nodes: impl IntoIterator<Item = u64>) -> Options {
     }
 }
 
-fn record() -> FoundingV3 {
-    FoundingV3::of(&options(1..=3), [7; 32], [1; 32])
+fn record() -> BootstrapRecordV3 {
+    BootstrapRecordV3::of(&options(1..=3), [7; 32], [1; 32])
 }
 
 fn keyring(cluster_id: u8) -> Keyring {
@@ -72,23 +72,29 @@ async fn every_difference_is_refused_and_named() {
         options
     };
     let cases = [
-        (options(1..=4), "node 4 (us-west-2) is in the configuration, but was not there when the cluster was founded"),
-        (options(1..=2), "node 3 (ap-south-1) was there when the cluster was founded, but is not in the configuration"),
+        (
+            options(1..=4),
+            "node 4 (us-west-2) is in the configuration, but was not there when the cluster was bootstrapped",
+        ),
+        (
+            options(1..=2),
+            "node 3 (ap-south-1) was there when the cluster was bootstrapped, but is not in the configuration",
+        ),
         (
             other(|options| options.nodes[1].region = "eu-central-1".to_owned()),
-            "the region of node 2 is eu-central-1 in the configuration, but was eu-west-1 when the cluster was founded",
+            "the region of node 2 is eu-central-1 in the configuration, but was eu-west-1 when the cluster was bootstrapped",
         ),
         (
             other(|options| options.partitions = 48),
-            "cluster.partitions is 48 in the configuration, but was 12 when the cluster was founded",
+            "cluster.partitions is 48 in the configuration, but was 12 when the cluster was bootstrapped",
         ),
         (
             other(|options| options.replicas = 1),
-            "cluster.replicas is 1 in the configuration, but was 3 when the cluster was founded",
+            "cluster.replicas is 1 in the configuration, but was 3 when the cluster was bootstrapped",
         ),
         (
             other(|options| options.cluster = "farm".to_owned()),
-            "cluster.name is farm in the configuration, but was zoo when the cluster was founded",
+            "cluster.name is farm in the configuration, but was zoo when the cluster was bootstrapped",
         ),
         (
             other(|options| options.node = NodeId(2)),
@@ -166,21 +172,21 @@ async fn another_clusters_disk_is_refused_though_both_have_one_name() {
 
 #[test]
 fn a_record_of_another_cluster_is_a_difference_and_one_without_an_id_is_none() {
-    assert_eq!(other_founding(&record(), &keyring(1)), None);
-    let told = other_founding(&record(), &keyring(9)).unwrap();
-    let words = "the cluster's id is 09090909… in the keyring, but was 01010101… when the cluster was founded";
+    assert_eq!(other_bootstrap(&record(), &keyring(1)), None);
+    let told = other_bootstrap(&record(), &keyring(9)).unwrap();
+    let words = "the cluster's id is 09090909… in the keyring, but was 01010101… when the cluster was bootstrapped";
     assert_eq!(told, words);
-    assert_eq!(other_founding(&FoundingV3 { cluster_id: UNKNOWN, ..record() }, &keyring(9)), None);
+    assert_eq!(other_bootstrap(&BootstrapRecordV3 { cluster_id: UNKNOWN, ..record() }, &keyring(9)), None);
 }
 
 #[test]
 fn records_of_earlier_versions_read_and_say_nothing_of_what_they_lack() {
-    let FoundingV3 { zone, replicas, .. } = record();
-    let second = rkyv::to_bytes::<Error>(&FoundingV2 { zone, replicas }).unwrap();
-    let second = FoundingV3::from_bytes(&frame::encode(KIND_WITHOUT_ID, 0, &second)).unwrap();
-    assert_eq!(second, FoundingV3 { cluster_id: UNKNOWN, ..record() });
-    let found = FoundingV3::from_bytes(&record().zone.to_bytes()).unwrap();
-    assert_eq!(found, FoundingV3 { replicas: 0, cluster_id: UNKNOWN, ..record() });
+    let BootstrapRecordV3 { zone, replicas, .. } = record();
+    let second = rkyv::to_bytes::<Error>(&BootstrapRecordV2 { zone, replicas }).unwrap();
+    let second = BootstrapRecordV3::from_bytes(&frame::encode(KIND_WITHOUT_ID, 0, &second)).unwrap();
+    assert_eq!(second, BootstrapRecordV3 { cluster_id: UNKNOWN, ..record() });
+    let found = BootstrapRecordV3::from_bytes(&record().zone.to_bytes()).unwrap();
+    assert_eq!(found, BootstrapRecordV3 { replicas: 0, cluster_id: UNKNOWN, ..record() });
     assert!(differences(&found, &Options { replicas: 5, ..options(1..=3) }).is_empty());
-    assert_eq!(FoundingV3::from_bytes(&record().to_bytes()), Ok(record()));
+    assert_eq!(BootstrapRecordV3::from_bytes(&record().to_bytes()), Ok(record()));
 }

@@ -15,13 +15,13 @@ pub struct Options {
     pub node: NodeId,
     /// Process id, shown in the status.
     pub pid: u32,
-    /// Nodes of the zone at its founding including this one, sorted by id. Later ones are in the
+    /// Nodes of the zone at bootstrap including this one, sorted by id. Later ones are in the
     /// topology.
     pub nodes: Vec<RingNode>,
     /// Addresses of these nodes.
     pub addresses: Vec<(NodeId, Addresses)>,
     /// True if this node was invited into an existing cluster. `nodes` then has the members of that
-    /// time, which may differ from the founding ones.
+    /// time, which may differ from the initial ones.
     pub joins: bool,
     /// Number of partitions in the zone.
     pub partitions: u32,
@@ -32,7 +32,7 @@ pub struct Options {
     pub replicas: usize,
     /// Raft timers.
     pub timing: Timing,
-    /// True if this node may found new groups.
+    /// True if this node may bootstrap new groups.
     pub bootstrap: bool,
     /// True if naming an unknown tenant creates it, as in development clusters.
     pub open_tenants: bool,

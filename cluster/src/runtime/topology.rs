@@ -15,7 +15,7 @@ use nethical_protocol::ring::RingNode;
 use nethical_protocol::topology::{Member, MemberState, Topology};
 use nethical_protocol::{frame, probe};
 
-use crate::runtime::bootstrap::FoundingV3;
+use crate::runtime::bootstrap::BootstrapRecordV3;
 use crate::runtime::options::Options;
 
 const KIND_TOPOLOGY: u16 = 64;
@@ -26,7 +26,7 @@ const NAME: &str = "topology";
 pub struct TopologyWatch {
     topology: watch::Sender<Arc<Topology>>,
     is_current: watch::Sender<bool>,
-    founding: watch::Sender<Option<Arc<FoundingV3>>>,
+    bootstrap_record: watch::Sender<Option<Arc<BootstrapRecordV3>>>,
     own: NodeId,
     partitions: u32,
 }
@@ -38,7 +38,7 @@ impl TopologyWatch {
         Self {
             topology: watch::channel(Arc::new(topology)).0,
             is_current: watch::channel(false).0,
-            founding: watch::channel(None).0,
+            bootstrap_record: watch::channel(None).0,
             own,
             partitions,
         }
@@ -65,14 +65,14 @@ impl TopologyWatch {
         let _ = self.is_current.subscribe().wait_for(|is_current| *is_current).await;
     }
 
-    /// Uses the newest topology of the control group. `None` if it has not changed since the
-    /// founding.
+    /// Uses the newest topology of the control group. `None` if it has not changed since
+    /// bootstrap.
     pub fn hear(&self, topology: Option<&Topology>) {
         topology.into_iter().for_each(|topology| self.learn(topology));
         self.is_current.send_replace(true);
     }
 
-    /// Uses a topology if it is newer. The one of the founding is also newer than an unknown one.
+    /// Uses a topology if it is newer. The one of the bootstrap is also newer than an unknown one.
     pub fn learn(&self, topology: &Topology) {
         self.topology.send_if_modified(|known| {
             let is_first = known.groups.is_empty() && !topology.groups.is_empty();
@@ -91,19 +91,19 @@ pub fn groups_of(partitions: u32) -> impl Iterator<Item = GroupId> + use<> {
     (0..GroupId::FIRST_PARTITION + partitions).map(GroupId)
 }
 
-/// Topology at the founding, as recorded.
-pub fn of_founding(record: &FoundingV3, options: &Options) -> Topology {
+/// Topology at bootstrap, as recorded.
+pub fn of_bootstrap(record: &BootstrapRecordV3, options: &Options) -> Topology {
     let node = |(node, region): &(u64, String)| RingNode { node: NodeId(*node), region: region.clone() };
     let nodes: Vec<RingNode> = record.zone.nodes.iter().map(node).collect();
     let replicas = if record.replicas == 0 { options.replicas } else { record.replicas as usize };
-    with_addresses(Topology::founded(&nodes, groups_of(record.zone.partitions), replicas), options)
+    with_addresses(Topology::bootstrapped(&nodes, groups_of(record.zone.partitions), replicas), options)
 }
 
 /// Topology with which a node starts, before it hears of a newer one. A node that joins an existing
-/// cluster knows only its members until it has the founding record.
+/// cluster knows only its members until it has the bootstrap record.
 pub fn of_options(options: &Options) -> Topology {
     let groups = if options.joins { 0..0 } else { 0..GroupId::FIRST_PARTITION + options.partitions };
-    with_addresses(Topology::founded(&options.nodes, groups.map(GroupId), options.replicas), options)
+    with_addresses(Topology::bootstrapped(&options.nodes, groups.map(GroupId), options.replicas), options)
 }
 
 fn with_addresses(mut topology: Topology, options: &Options) -> Topology {
@@ -146,22 +146,22 @@ pub async fn save(disk: &Arc<dyn Disk>, topology: &Topology) -> io::Result<()> {
 }
 
 impl TopologyWatch {
-    /// Founding record of the zone, after it is known and matches the configuration.
-    pub fn founding(&self) -> Option<Arc<FoundingV3>> {
-        self.founding.borrow().clone()
+    /// Bootstrap record of the zone, after it is known and matches the configuration.
+    pub fn bootstrap_record(&self) -> Option<Arc<BootstrapRecordV3>> {
+        self.bootstrap_record.borrow().clone()
     }
 
-    /// Waits until the founding record is known and matches the configuration. Never returns if it
+    /// Waits until the bootstrap record is known and matches the configuration. Never returns if it
     /// does not match.
-    pub async fn founded(&self) {
+    pub async fn bootstrapped(&self) {
         // The sender lives as long as `self`.
-        let _ = self.founding.subscribe().wait_for(Option::is_some).await;
+        let _ = self.bootstrap_record.subscribe().wait_for(Option::is_some).await;
     }
 
-    /// Uses a founding record that matches the configuration.
-    pub fn set_founding(&self, record: FoundingV3, options: &Options) {
-        self.learn(&of_founding(&record, options));
-        self.founding.send_replace(Some(Arc::new(record)));
+    /// Uses a bootstrap record that matches the configuration.
+    pub fn set_bootstrap_record(&self, record: BootstrapRecordV3, options: &Options) {
+        self.learn(&of_bootstrap(&record, options));
+        self.bootstrap_record.send_replace(Some(Arc::new(record)));
     }
 
     /// True for groups with an audit log: the partitions and the control group.
@@ -223,7 +223,7 @@ mod tests {
 
     fn topology(epoch: u64, partitions: u32) -> Topology {
         let node = RingNode { node: NodeId(1), region: "eu-west-1".to_owned() };
-        Topology { epoch, ..Topology::founded(&[node], groups_of(partitions), 3) }
+        Topology { epoch, ..Topology::bootstrapped(&[node], groups_of(partitions), 3) }
     }
 
     #[tokio::test]

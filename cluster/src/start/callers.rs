@@ -36,7 +36,7 @@ mod tests {
 
     fn told(changes: &[Change], configured: &[(NodeId, Addresses)]) -> Vec<(u64, String)> {
         let nodes = [1, 2].map(|node| RingNode { node: NodeId(node), region: "eu-west-1".to_owned() });
-        let mut topology = Topology::founded(&nodes, [GroupId::META], 1);
+        let mut topology = Topology::bootstrapped(&nodes, [GroupId::META], 1);
         let announced = [1, 2].map(|node| Change::Announced { node: NodeId(node), addresses: named(node) });
         announced.iter().chain(changes).for_each(|change| topology.fold(change));
         callers(&topology, configured).into_iter().map(|(node, endpoint)| (node.0, endpoint)).collect()

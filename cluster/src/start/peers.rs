@@ -1,5 +1,5 @@
 //! Asks the other nodes of a group: what they know about this node's replica, whether the group is
-//! founded, and for a vote.
+//! bootstrapped, and for a vote.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,7 +30,7 @@ pub(super) struct PeerSurvey {
     pub(super) answered: usize,
     pub(super) silent: Vec<NodeId>,
     pub(super) attending: usize,
-    pub(super) founded: bool,
+    pub(super) bootstrapped: bool,
     pub(super) replica: Option<u64>,
     pub(super) voter: Option<u64>,
     pub(super) acknowledged: u64,
@@ -70,12 +70,12 @@ impl Starter {
     fn awaited(&self, word: &PeerSurvey) -> String {
         let silent: Vec<String> = word.silent.iter().map(|node| format!("node {node}")).collect();
         match silent.as_slice() {
-            [] if word.founded => "waits for its leader".to_owned(),
-            [] if self.may_found() => "waits until all its nodes are there to found it".to_owned(),
-            [] if self.handles.keyring.founded => "has lost its data, and must join its cluster again: set \
+            [] if word.bootstrapped => "waits for its leader".to_owned(),
+            [] if self.may_bootstrap() => "waits until all its nodes are there to bootstrap it".to_owned(),
+            [] if self.handles.keyring.bootstrapped => "has lost its data, and must join its cluster again: set \
                 cluster.joined, and list the present members in [[peers]]"
                 .to_owned(),
-            [] => "was never founded, and cluster.bootstrap is not set here".to_owned(),
+            [] => "was never bootstrapped, and cluster.bootstrap is not set here".to_owned(),
             silent => format!("waits for {}, which cannot be reached", silent.join(", ")),
         }
     }
@@ -92,7 +92,7 @@ impl Starter {
             };
             word.answered += 1;
             word.attending += usize::from(answer.attending);
-            word.founded |= answer.founded;
+            word.bootstrapped |= answer.bootstrapped;
             word.is_confirmed |= answer.confirmed;
             word.replica = word.replica.max(answer.replica);
             word.voter = word.voter.max(answer.voter);
@@ -101,14 +101,14 @@ impl Starter {
         word
     }
 
-    /// True if this node may found groups. It may not if its keyring remembers a founding: the
+    /// True if this node may bootstrap groups. It may not if its keyring remembers a bootstrap: the
     /// cluster exists, and this node has lost its data.
-    fn may_found(&self) -> bool {
-        self.handles.options.bootstrap && !self.handles.keyring.founded
+    fn may_bootstrap(&self) -> bool {
+        self.handles.options.bootstrap && !self.handles.keyring.bootstrapped
     }
 
-    /// Founds the group if this is still to be done and all founding nodes are ready. A new replica
-    /// asks to be added to an existing group.
+    /// Bootstraps the group if this is still to be done and all initial nodes are ready. A new
+    /// replica asks to be added to an existing group.
     pub(super) async fn join_in(&self, group: &Group) -> Result<(), Fault> {
         let id = group.id();
         self.handles.replicas.attend(id);
@@ -116,10 +116,10 @@ impl Starter {
         if group.progress().voting.contains_key(&group.replica().0) {
             return Ok(());
         }
-        let may_found = self.may_found();
-        let enough = |word: &PeerSurvey, peers: usize| word.founded || (may_found && word.attending == peers);
+        let may_bootstrap = self.may_bootstrap();
+        let enough = |word: &PeerSurvey, peers: usize| word.bootstrapped || (may_bootstrap && word.attending == peers);
         let word = self.hear(id, enough, None).await;
-        if !word.founded {
+        if !word.bootstrapped {
             let members = self.handles.topology.placed(id).into_iter().map(|node| (replica_id(node, 1).0, node));
             return group.found(members.collect()).await;
         }

@@ -1,5 +1,5 @@
-//! `nethical init`: founds a cluster for real use. It makes one folder for each node, and starts
-//! nothing.
+//! `nethical init`: bootstraps a cluster for real use. It makes one folder for each node, and
+//! starts nothing.
 
 use std::path::{Path, PathBuf};
 
@@ -9,12 +9,12 @@ use serde::Serialize;
 
 use nethical_cli::output::{self, Format};
 
+use crate::bootstrap::files::random;
+use crate::bootstrap::host;
+use crate::bootstrap::zone::{INITIAL_MEMBERS_MAX, Plan, TOKEN};
 use crate::config::PeerConfig;
 use crate::config::check::token_weakness;
 use crate::config::region::{POLICIES, REGIONS};
-use crate::found::files::random;
-use crate::found::host;
-use crate::found::zone::{FOUNDERS_MAX, Plan, TOKEN};
 
 /// Value of `--admin-token` that asks for a new token.
 const GENERATED: &str = "generated";
@@ -46,7 +46,7 @@ pub struct InitArgs {
     #[arg(long, value_name = "HOSTS", required = true, value_delimiter = ',', value_parser = host::parse)]
     pub host: Vec<String>,
     /// Number of nodes; one for each host if omitted.
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=FOUNDERS_MAX))]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=INITIAL_MEMBERS_MAX))]
     pub nodes: Option<u64>,
     /// Number of partition groups, 12 for up to four nodes and three more for each further one.
     /// Never changes.
@@ -108,7 +108,7 @@ pub fn run(args: InitArgs, format: Format) -> anyhow::Result<()> {
     let plan = Plan {
         name: args.name,
         regions: args.region,
-        nodes: args.nodes.unwrap_or((args.host.len() as u64).min(FOUNDERS_MAX)),
+        nodes: args.nodes.unwrap_or((args.host.len() as u64).min(INITIAL_MEMBERS_MAX)),
         hosts: args.host,
         partitions: args.partitions,
         residency: args.residency,
@@ -116,7 +116,7 @@ pub fn run(args: InitArgs, format: Format) -> anyhow::Result<()> {
         aliases: args.alias,
         refuses_tls: args.no_tls,
     };
-    let (dir, members) = plan.found(&args.dir)?;
+    let (dir, members) = plan.bootstrap(&args.dir)?;
     if let Some(weakness) = token_weakness(&plan.admin_token) {
         output::remark(&format!("warning: {weakness}"));
     }

@@ -140,7 +140,7 @@ fn contradictions(config: &NodeConfig, effective: &[Setting], problems: &mut Vec
         complain(Severity::Warning, "cluster.replicas", message);
     }
     if config.joined && config.bootstrap {
-        let message = "a node that joins a cluster must not found one: set cluster.bootstrap to false".to_owned();
+        let message = "a node that joins a cluster must not bootstrap one: set cluster.bootstrap to false".to_owned();
         complain(Severity::Error, "cluster.joined", message);
     }
     if config.election_min_ms >= config.election_max_ms {

@@ -11,9 +11,9 @@ use nethical_protocol::topology::MemberState;
 
 use super::desk::Done;
 use super::{DevCluster, NodePlace, folder, region_of};
-use crate::found::home::Home;
-use crate::found::invitation::{JoinFile, Ports};
-use crate::found::{host, join};
+use crate::bootstrap::home::Home;
+use crate::bootstrap::invitation::{JoinFile, Ports};
+use crate::bootstrap::{host, join};
 
 /// Setting that gives the nodes' admin token.
 const TOKEN: &str = "listener.admin_token=";

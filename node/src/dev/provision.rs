@@ -1,4 +1,4 @@
-//! Prepares a development cluster: its nodes' folders, as [`crate::found`] makes them.
+//! Prepares a development cluster: its nodes' folders, as [`crate::bootstrap`] makes them.
 //!
 //! Keys and certificates are created once and kept. Configuration files are rewritten at each
 //! start, so that ports may change.
@@ -15,11 +15,11 @@ use nethical_cli::output::{Exit, stop};
 
 use super::folder::Folder;
 use super::{DevOptions, NodePlace};
+use crate::bootstrap::files::replace;
+use crate::bootstrap::home::Home;
+use crate::bootstrap::settings::{Settings, settings};
+use crate::bootstrap::{self, REPLICAS, join};
 use crate::config::PeerConfig;
-use crate::found::files::replace;
-use crate::found::home::Home;
-use crate::found::settings::{Settings, settings};
-use crate::found::{self, REPLICAS, join};
 
 /// Name and zone of every development cluster.
 const CLUSTER: &str = "nethical-dev";
@@ -35,7 +35,7 @@ const FILE: &str = "dev.json";
 /// The shape of the cluster in a folder.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Shape {
-    /// Number of founding nodes. Fixed as long as the folder's data exists.
+    /// Number of initial nodes. Fixed as long as the folder's data exists.
     nodes: u64,
     /// Number of partitions. Equally fixed.
     partitions: u32,
@@ -63,7 +63,7 @@ impl Shape {
             return Ok(found);
         }
         let message = format!(
-            "{} holds a cluster that was founded with {1} nodes and {2} partitions; start it with --nodes {1} --partitions {2}, or name another folder with --data. `nethical dev add-node` adds nodes while it runs",
+            "{} holds a cluster that was bootstrapped with {1} nodes and {2} partitions; start it with --nodes {1} --partitions {2}, or name another folder with --data. `nethical dev add-node` adds nodes while it runs",
             dir.display(),
             found.nodes,
             found.partitions,
@@ -84,12 +84,12 @@ impl Shape {
 pub fn provision(
     folder: &Folder,
     options: &DevOptions,
-    founders: &[NodePlace],
+    initial_members: &[NodePlace],
     present: &[NodePlace],
 ) -> anyhow::Result<()> {
-    let nodes: Vec<PeerConfig> = founders.iter().map(NodePlace::member).collect();
-    found::provision(folder.dir(), HEAD, &shared(options), &nodes)?;
-    if founders == present {
+    let nodes: Vec<PeerConfig> = initial_members.iter().map(NodePlace::member).collect();
+    bootstrap::provision(folder.dir(), HEAD, &shared(options), &nodes)?;
+    if initial_members == present {
         return Ok(());
     }
     let settings = Home::open(folder.dir())?.shared;
@@ -119,8 +119,8 @@ mod tests {
     use nethical_audit::keys::Keyring;
 
     use super::*;
+    use crate::bootstrap::keys::read_keyring;
     use crate::config::Layers;
-    use crate::found::keys::read_keyring;
 
     fn options(data: &Path, nodes: u64) -> DevOptions {
         DevOptions {

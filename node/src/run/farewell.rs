@@ -11,8 +11,8 @@ use std::path::Path;
 use anyhow::Context;
 
 use crate::ballast;
+use crate::bootstrap::LEFT;
 use crate::config::NodeConfig;
-use crate::found::LEFT;
 
 /// Folders with data or keys of groups.
 const FOLDERS: [&str; 7] = ["wal", "snap", "audit", "text", "promoted", "keys", "sled"];

@@ -82,7 +82,7 @@ pub struct BehindView {
 /// Groups, ordered by number.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct GroupList {
-    /// Number of changes of the topology since the founding.
+    /// Number of changes of the topology since bootstrap.
     pub epoch: u64,
     /// The groups.
     pub groups: Vec<GroupView>,

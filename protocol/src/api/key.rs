@@ -51,7 +51,7 @@ pub struct ZoneKeyView {
     pub state: String,
     /// The Ed25519 public key of all logs, hex; empty while it is `turning`.
     pub public: String,
-    /// Time from which it signs, nanoseconds since 1970; 0 for the founding key.
+    /// Time from which it signs, nanoseconds since 1970; 0 for the initial key.
     pub since_ns: u64,
     /// Time at which it retired or will retire. None if not known yet.
     pub until_ns: Option<u64>,

@@ -151,7 +151,7 @@ pub struct MoveView {
 pub struct MemberList {
     /// Id of the cluster, as 64 hex digits.
     pub cluster_id: String,
-    /// Number of changes of the topology since the founding.
+    /// Number of changes of the topology since bootstrap.
     pub epoch: u64,
     /// The members, ordered by id.
     pub members: Vec<MemberView>,

@@ -1,4 +1,4 @@
-//! Chooses where groups are placed: at the founding, and one change at a time afterwards.
+//! Chooses where groups are placed: at bootstrap, and one change at a time afterwards.
 //!
 //! Pure functions, so that every node, the simulator and `--dry-run` get the same result. The ring
 //! gives the first table and breaks ties. Later, as few replicas move as possible: from the fullest
@@ -16,9 +16,9 @@ use crate::ring::{RingNode, place_groups};
 pub const MOVING_MAX: usize = 2;
 
 impl Topology {
-    /// Topology of a new zone. Its groups are settled, because the founding members are exactly
+    /// Topology of a new zone. Its groups are settled, because the initial members are exactly
     /// these.
-    pub fn founded(nodes: &[RingNode], groups: impl IntoIterator<Item = GroupId>, replicas: usize) -> Self {
+    pub fn bootstrapped(nodes: &[RingNode], groups: impl IntoIterator<Item = GroupId>, replicas: usize) -> Self {
         let member = |node: &RingNode| Member {
             node: node.node,
             region: node.region.clone(),
@@ -37,12 +37,12 @@ impl Topology {
             place_groups(groups, nodes, voters_max(nodes.len(), replicas)).into_iter().map(placement).collect();
         let mut members: Vec<Member> = nodes.iter().map(member).collect();
         members.sort_by_key(|member| member.node);
-        let mut founded = Self { replicas: replicas as u32, members, groups, ..Self::default() };
-        let all = founded.hosts().collect();
-        while let Some(Change::Placed { group, wanted }) = founded.balance(&all) {
-            founded.with_placement(group, |placement| placement.wanted.clone_from(&wanted));
+        let mut bootstrapped = Self { replicas: replicas as u32, members, groups, ..Self::default() };
+        let all = bootstrapped.hosts().collect();
+        while let Some(Change::Placed { group, wanted }) = bootstrapped.balance(&all) {
+            bootstrapped.with_placement(group, |placement| placement.wanted.clone_from(&wanted));
         }
-        founded
+        bootstrapped
     }
 
     /// Returns the next change towards the wanted state. Replicas move only to nodes that are

@@ -11,8 +11,8 @@ fn nodes(count: u64, regions: u64) -> Vec<RingNode> {
     (1..=count).map(|n| RingNode { node: NodeId(n), region: format!("region-{}", n % regions) }).collect()
 }
 
-fn founded(count: u64, regions: u64, partitions: u32) -> Topology {
-    Topology::founded(&nodes(count, regions), (0..partitions + 2).map(GroupId), 3)
+fn bootstrapped(count: u64, regions: u64, partitions: u32) -> Topology {
+    Topology::bootstrapped(&nodes(count, regions), (0..partitions + 2).map(GroupId), 3)
 }
 
 fn make(topology: &mut Topology, change: &Change) {
@@ -68,9 +68,9 @@ fn leads(topology: &Topology, node: NodeId) -> usize {
 }
 
 #[test]
-fn a_zone_is_founded_balanced_and_then_rests() {
+fn a_zone_is_bootstrapped_balanced_and_then_rests() {
     for (count, regions) in [(1, 1), (2, 1), (3, 3), (5, 5), (6, 3), (9, 3), (30, 10)] {
-        let mut topology = founded(count, regions, 48);
+        let mut topology = bootstrapped(count, regions, 48);
         assert!(spread(&topology, |node| topology.load(node)) <= 1, "{count} nodes");
         assert!(spread(&topology, |node| leads(&topology, node)) <= 1, "{count} nodes");
         assert_eq!(settle(&mut topology).0, 0, "{count} nodes in {regions} regions move without a reason");
@@ -80,7 +80,7 @@ fn a_zone_is_founded_balanced_and_then_rests() {
 #[test]
 fn a_new_node_gets_its_share_and_nothing_moves_between_the_others() {
     for (count, regions) in [(3, 1), (5, 1), (6, 3), (11, 1)] {
-        let mut topology = founded(count, regions, 48);
+        let mut topology = bootstrapped(count, regions, 48);
         let node = join(&mut topology, "region-0");
         let (moved, receivers) = settle(&mut topology);
         let share = 50 * 3 / (count as usize + 1) + 1;
@@ -91,15 +91,15 @@ fn a_new_node_gets_its_share_and_nothing_moves_between_the_others() {
 }
 
 #[test]
-fn a_zone_of_two_nodes_is_founded_with_one_voter_a_group() {
-    let topology = founded(2, 2, 6);
+fn a_zone_of_two_nodes_is_bootstrapped_with_one_voter_a_group() {
+    let topology = bootstrapped(2, 2, 6);
     assert_eq!(topology.replicas, 3);
     assert!(topology.groups.iter().all(|placement| placement.wanted.len() == 1));
 }
 
 #[test]
 fn a_single_node_grows_to_three_voters_at_once_and_never_has_two() {
-    let mut topology = founded(1, 1, 4);
+    let mut topology = bootstrapped(1, 1, 4);
     join(&mut topology, "b");
     assert_eq!(settle(&mut topology).0, 0, "two voters survive no more than one");
     join(&mut topology, "c");
@@ -112,7 +112,7 @@ fn a_single_node_grows_to_three_voters_at_once_and_never_has_two() {
 
 #[test]
 fn a_node_leaves_only_if_the_others_can_hold_its_replicas() {
-    let mut topology = founded(3, 3, 12);
+    let mut topology = bootstrapped(3, 3, 12);
     let refused = topology.check_leave(NodeId(3)).expect_err("nobody is there for its replicas");
     assert!(refused.contains("group 0 would have 2 of 3 replicas"), "{refused}");
     let four = join(&mut topology, "region-0");
@@ -128,7 +128,7 @@ fn a_node_leaves_only_if_the_others_can_hold_its_replicas() {
 
 #[test]
 fn replicas_of_a_group_stay_in_different_regions() {
-    let mut topology = founded(3, 3, 24);
+    let mut topology = bootstrapped(3, 3, 24);
     join(&mut topology, "region-0");
     join(&mut topology, "region-1");
     settle(&mut topology);
@@ -140,7 +140,7 @@ fn replicas_of_a_group_stay_in_different_regions() {
 
 #[test]
 fn a_node_that_returns_to_a_group_continues_above_its_old_numbers() {
-    let mut topology = founded(4, 1, 1);
+    let mut topology = bootstrapped(4, 1, 1);
     let placed =
         |wanted: &[u64]| Change::Placed { group: GroupId(2), wanted: wanted.iter().copied().map(NodeId).collect() };
     let first = topology.placement(GroupId(2)).expect("known").wanted.clone();
@@ -153,7 +153,7 @@ fn a_node_that_returns_to_a_group_continues_above_its_old_numbers() {
 
 #[test]
 fn changes_that_come_too_late_are_refused() {
-    let mut topology = founded(4, 4, 1);
+    let mut topology = bootstrapped(4, 4, 1);
     let stale = topology.placement(GroupId(2)).expect("known").wanted.clone();
     let other = (1..=4).map(NodeId).find(|node| !stale.contains(node)).expect("a fourth");
     make(&mut topology, &Change::Placed { group: GroupId(2), wanted: vec![stale[0], stale[1], other] });
@@ -165,7 +165,7 @@ fn changes_that_come_too_late_are_refused() {
 
 #[test]
 fn a_node_is_drained_only_while_every_group_can_decide_without_it() {
-    let mut topology = founded(3, 3, 3);
+    let mut topology = bootstrapped(3, 3, 3);
     let all: BTreeSet<NodeId> = (1..=3).map(NodeId).collect();
     assert_eq!(topology.check_drain(NodeId(1), &all), Ok(()));
     assert!(topology.check_drain(NodeId(1), &BTreeSet::from([NodeId(1), NodeId(2)])).is_err(), "node 3 is away");
@@ -175,7 +175,7 @@ fn a_node_is_drained_only_while_every_group_can_decide_without_it() {
 
 #[test]
 fn a_node_that_leaves_cannot_be_drained_instead() {
-    let mut topology = founded(4, 4, 3);
+    let mut topology = bootstrapped(4, 4, 3);
     make(&mut topology, &Change::Became { node: NodeId(2), state: MemberState::Leaving });
     let drained = Change::Became { node: NodeId(2), state: MemberState::Draining };
     assert_eq!(topology.check(&drained), Ok(false), "it goes on leaving");
@@ -184,7 +184,7 @@ fn a_node_that_leaves_cannot_be_drained_instead() {
 
 #[test]
 fn nobody_waits_for_a_node_whose_disk_is_destroyed() {
-    let mut topology = founded(4, 4, 12);
+    let mut topology = bootstrapped(4, 4, 12);
     make(&mut topology, &Change::Became { node: NodeId(2), state: MemberState::Lost });
     assert!(topology.present().all(|member| member.node != NodeId(2)));
     let (moved, _) = settle(&mut topology);
@@ -194,7 +194,7 @@ fn nobody_waits_for_a_node_whose_disk_is_destroyed() {
 
 #[test]
 fn groups_on_their_way_to_a_node_that_is_lost_go_elsewhere() {
-    let mut topology = founded(4, 1, 12);
+    let mut topology = bootstrapped(4, 1, 12);
     let new = join(&mut topology, "region-0");
     let present: BTreeSet<NodeId> = topology.active().map(|member| member.node).collect();
     while let Some(change) = topology.next(&present, NONE) {
@@ -211,7 +211,7 @@ fn groups_on_their_way_to_a_node_that_is_lost_go_elsewhere() {
 
 #[test]
 fn a_plan_from_before_a_node_left_brings_nothing_to_it() {
-    let mut topology = founded(4, 4, 1);
+    let mut topology = bootstrapped(4, 4, 1);
     let wanted = topology.placement(GroupId(2)).expect("known").wanted.clone();
     let other = (1..=4).map(NodeId).find(|node| !wanted.contains(node)).expect("a fourth");
     make(&mut topology, &Change::Became { node: other, state: MemberState::Draining });
@@ -229,7 +229,7 @@ fn wanted(topology: &Topology, group: GroupId) -> Vec<NodeId> {
 
 #[test]
 fn a_group_that_was_moved_by_hand_stays_until_one_of_its_nodes_leaves() {
-    let (group, mut topology) = (GroupId(4), founded(5, 1, 13));
+    let (group, mut topology) = (GroupId(4), bootstrapped(5, 1, 13));
     let before = wanted(&topology, group);
     let to = (1..=5).map(NodeId).find(|node| !before.contains(node)).expect("a free node");
     let moved = topology.moved(group, Some(before[2]), to, &all(&topology)).expect("it may move");
@@ -249,7 +249,7 @@ fn a_group_that_was_moved_by_hand_stays_until_one_of_its_nodes_leaves() {
 
 #[test]
 fn a_move_by_hand_is_refused_in_words() {
-    let mut topology = founded(5, 5, 6);
+    let mut topology = bootstrapped(5, 5, 6);
     let (group, nodes) = (GroupId(3), wanted(&topology, GroupId(3)));
     let mut others = (1..=5).map(NodeId).filter(|node| !nodes.contains(node));
     let (free, other) = (others.next().expect("a free node"), others.next().expect("another one"));
@@ -281,7 +281,7 @@ fn a_move_by_hand_is_refused_in_words() {
 
 #[test]
 fn replicas_that_are_moved_by_hand_stay_in_as_many_regions() {
-    let topology = founded(6, 3, 4);
+    let topology = bootstrapped(6, 3, 4);
     let (group, nodes) = (GroupId(2), wanted(&topology, GroupId(2)));
     let to = (1..=6).map(NodeId).find(|node| !nodes.contains(node)).expect("a free node");
     let near = nodes.iter().copied().find(|node| topology.region(*node) == topology.region(to)).expect("its region");
@@ -294,7 +294,7 @@ fn replicas_that_are_moved_by_hand_stay_in_as_many_regions() {
 
 #[test]
 fn a_node_is_replaced_by_the_one_that_was_named() {
-    let mut topology = founded(5, 1, 23);
+    let mut topology = bootstrapped(5, 1, 23);
     let (old, new) = (NodeId(2), join(&mut topology, "region-0"));
     let left = topology.groups.iter().filter(|one| one.wanted.contains(&old)).map(|one| one.group).collect::<Vec<_>>();
     let change = Change::Replaced { node: old, with: new };
@@ -313,7 +313,7 @@ fn a_repeated_order_to_remove_a_node_is_never_refused() {
     let became = |node, state| Change::Became { node, state };
     for order in [Change::Replaced { node, with }, became(node, MemberState::Leaving), became(node, MemberState::Lost)]
     {
-        let mut topology = founded(5, 1, 6);
+        let mut topology = bootstrapped(5, 1, 6);
         make(&mut topology, &order);
         make(&mut topology, &became(with, MemberState::Leaving));
         assert_eq!(topology.check(&order), Ok(false), "{order:?} while node {with} leaves too");
@@ -326,7 +326,7 @@ fn a_repeated_order_to_remove_a_node_is_never_refused() {
 
 #[test]
 fn a_node_is_not_replaced_if_a_group_would_suffer() {
-    let mut topology = founded(3, 3, 6);
+    let mut topology = bootstrapped(3, 3, 6);
     assert!(topology.check(&Change::Replaced { node: NodeId(1), with: NodeId(2) }).is_err(), "nobody is free");
     let new = join(&mut topology, "region-2");
     let told = topology.check(&Change::Replaced { node: NodeId(1), with: new }).expect_err("it is in another region");
@@ -342,7 +342,7 @@ fn a_node_is_not_replaced_if_a_group_would_suffer() {
 
 #[test]
 fn a_change_that_moves_nothing_foresees_nothing() {
-    let topology = founded(3, 3, 6);
+    let topology = bootstrapped(3, 3, 6);
     let drained = Change::Became { node: NodeId(1), state: MemberState::Draining };
     assert!(topology.foresee(&drained, &all(&topology), NONE).is_empty());
 }
@@ -350,7 +350,7 @@ fn a_change_that_moves_nothing_foresees_nothing() {
 #[test]
 fn a_zone_stays_balanced_while_it_grows_and_shrinks() {
     for (regions, partitions) in [(1, 12), (3, 6), (3, 12), (3, 48), (5, 12), (5, 30)] {
-        let mut topology = founded(3, regions, partitions);
+        let mut topology = bootstrapped(3, regions, partitions);
         for turn in 4..19 {
             match turn {
                 ..13 => drop(join(&mut topology, &format!("region-{}", turn % regions))),
@@ -370,7 +370,7 @@ fn a_zone_stays_balanced_while_it_grows_and_shrinks() {
 
 #[test]
 fn a_zone_that_grows_into_three_regions_survives_the_loss_of_each() {
-    let mut topology = founded(3, 1, 12);
+    let mut topology = bootstrapped(3, 1, 12);
     for region in ["b", "c"] {
         join(&mut topology, region);
         settle(&mut topology);
@@ -380,7 +380,7 @@ fn a_zone_that_grows_into_three_regions_survives_the_loss_of_each() {
 
 #[test]
 fn nothing_moves_to_a_node_that_is_away_or_has_no_room() {
-    let mut topology = founded(3, 1, 4);
+    let mut topology = bootstrapped(3, 1, 4);
     let (old, four) = (all(&topology), join(&mut topology, "region-0"));
     assert_eq!(topology.next(&old, NONE), None);
     assert_eq!(topology.next(&all(&topology), &[four].into()), None);
@@ -398,7 +398,7 @@ fn nothing_moves_to_a_node_that_is_away_or_has_no_room() {
 
 #[test]
 fn moves_to_a_dead_node_go_to_the_one_that_replaces_it() {
-    let mut topology = founded(3, 1, 12);
+    let mut topology = bootstrapped(3, 1, 12);
     let dead = join(&mut topology, "region-0");
     while let Some(change) = topology.next(&all(&topology), NONE) {
         make(&mut topology, &change);
@@ -414,13 +414,13 @@ fn moves_to_a_dead_node_go_to_the_one_that_replaces_it() {
 
 #[test]
 fn no_group_begins_to_move_without_a_quorum_or_a_place() {
-    let (mut topology, present) = (founded(5, 1, 12), [3, 4, 5].map(NodeId).into());
+    let (mut topology, present) = (bootstrapped(5, 1, 12), [3, 4, 5].map(NodeId).into());
     let leave = Change::Became { node: NodeId(1), state: MemberState::Leaving };
     make(&mut topology, &leave);
     for placement in topology.clone().at_rest(&present, NONE).groups {
         let had_both = [1, 2].iter().all(|node| wanted(&topology, placement.group).contains(&NodeId(*node)));
         assert_eq!(placement.wanted.contains(&NodeId(1)), had_both, "{placement:?}");
     }
-    let refused = founded(4, 1, 12).check_room(&leave, &[1, 2, 3].map(NodeId).into(), NONE);
+    let refused = bootstrapped(4, 1, 12).check_room(&leave, &[1, 2, 3].map(NodeId).into(), NONE);
     assert!(refused.expect_err("the only spare is dead").contains("node 4 cannot be reached"));
 }

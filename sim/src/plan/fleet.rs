@@ -1,4 +1,4 @@
-//! Checks the machines of a plan, and tells which of them found the cluster.
+//! Checks the machines of a plan, and tells which of them bootstrap the cluster.
 
 use std::collections::BTreeSet;
 
@@ -16,16 +16,16 @@ pub(super) fn is_zero(number: &usize) -> bool {
 }
 
 impl FleetSpec {
-    /// Nodes and regions at the founding.
-    pub fn founders(&self) -> Vec<RingNode> {
+    /// Nodes and regions at bootstrap.
+    pub fn initial_members(&self) -> Vec<RingNode> {
         let nodes = (1..).zip(&self.regions).take(self.regions.len() - self.spares);
         nodes.map(|(node, region)| RingNode { node: NodeId(node), region: region.clone() }).collect()
     }
 
-    /// Topology at the founding.
-    pub fn founded(&self) -> Topology {
+    /// Topology at bootstrap.
+    pub fn bootstrapped(&self) -> Topology {
         let groups = 0..GroupId::FIRST_PARTITION + self.partitions;
-        Topology::founded(&self.founders(), groups.map(GroupId), self.replicas)
+        Topology::bootstrapped(&self.initial_members(), groups.map(GroupId), self.replicas)
     }
 
     pub(super) fn check(&self) -> anyhow::Result<()> {

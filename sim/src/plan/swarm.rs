@@ -27,8 +27,8 @@ mod tiers;
 
 pub use places::{BUGGIFIED, PLACES};
 
-/// Time in which the groups are founded, in milliseconds. Until then, only the network fails.
-const FOUNDED_BY_MS: u64 = 6_000;
+/// Time in which the groups are bootstrapped, in milliseconds. Until then, only the network fails.
+const BOOTSTRAPPED_BY_MS: u64 = 6_000;
 /// Time before and after a fault that costs a replica its memory. No other machine fails in it,
 /// because the other replicas must preserve what was acknowledged.
 const COSTLY_BEFORE_MS: u64 = 8_000;
@@ -174,7 +174,7 @@ fn draw_fleet(rng: &mut ChaCha12Rng, shape: &Shape) -> FleetSpec {
 fn draw_work(rng: &mut ChaCha12Rng, length_ms: u64, shape: &Shape) -> WorkSpec {
     let (spread_agents, pace) = (rng.random_range(4..24), (rng.random_range(1..4), rng.random_range(2..8)));
     let purse = length_ms / 1_000 * rng.random_range(4..40);
-    let (first, last) = (FOUNDED_BY_MS + 1_000, length_ms - CALM.as_millis() as u64);
+    let (first, last) = (BOOTSTRAPPED_BY_MS + 1_000, length_ms - CALM.as_millis() as u64);
     let mut orders = Vec::new();
     for _ in 0..rng.random_range(2..=2 + length_ms / 15_000) {
         let at_ms = rng.random_range(first..last);
@@ -238,10 +238,10 @@ impl Drawing {
         let on = if on.is_empty() { KINDS.to_vec() } else { on };
         let last_ms = self.length_ms - CALM.as_millis() as u64;
         let per_10_s = self.rng.random_range(least..most);
-        let count = (last_ms - FOUNDED_BY_MS) * per_10_s / 10_000;
+        let count = (last_ms - BOOTSTRAPPED_BY_MS) * per_10_s / 10_000;
         for _ in 0..count {
             let (kind, _) = *on.choose_weighted(&mut self.rng, |(_, weight)| *weight).expect("weights are positive");
-            let at_ms = self.rng.random_range(FOUNDED_BY_MS..last_ms);
+            let at_ms = self.rng.random_range(BOOTSTRAPPED_BY_MS..last_ms);
             self.one(kind, at_ms);
         }
     }

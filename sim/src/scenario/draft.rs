@@ -142,7 +142,7 @@ impl Draft {
 
     /// Returns the nodes of a group. The first one is its leader in calm times.
     pub fn placed(&self, group: GroupId) -> Vec<u64> {
-        let topology = self.plan.fleet.founded();
+        let topology = self.plan.fleet.bootstrapped();
         let wanted = topology.placement(group).map(|placement| placement.wanted.clone()).unwrap_or_default();
         wanted.into_iter().map(|node| node.0).collect()
     }

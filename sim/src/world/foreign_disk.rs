@@ -33,7 +33,7 @@ impl Fleet {
     }
 }
 
-/// Makes the disk of a node that was founded in another cluster of this name.
+/// Makes the disk of a node that was bootstrapped in another cluster of this name.
 async fn foreign_disk(node: NodeId) -> MemoryDisk {
     let memory = MemoryDisk::new();
     let disk: Arc<dyn Disk> = Arc::new(memory.clone());

@@ -42,7 +42,7 @@ impl SimKeyring {
             ring_keys: BTreeMap::from([(1, rng::seed_of(seed, "ring key"))]),
             signing_seed: Some(rng::seed_of(seed, "signing seed")),
             cosigning_seed: Some(first_cosigning_seed(seed, node)),
-            founded: false,
+            bootstrapped: false,
         };
         Self { held: Arc::new(Mutex::new(held)), clock }
     }
@@ -68,11 +68,11 @@ impl KeyringFile for SimKeyring {
         .boxed()
     }
 
-    fn mark_founded(&self) -> BoxFuture<'static, std::io::Result<()>> {
+    fn mark_bootstrapped(&self) -> BoxFuture<'static, std::io::Result<()>> {
         let file = self.clone();
         async move {
             file.clock.sleep(REPLACED_IN).await;
-            file.held.lock().founded = true;
+            file.held.lock().bootstrapped = true;
             Ok(())
         }
         .boxed()

@@ -12,8 +12,8 @@ use super::{CLUSTER, Fleet, udp};
 impl Fleet {
     pub(super) fn options(&self, node: NodeId) -> Options {
         let spec = &self.inner.spec;
-        let mut nodes = spec.founders();
-        let joins = nodes.iter().all(|founder| founder.node != node);
+        let mut nodes = spec.initial_members();
+        let joins = nodes.iter().all(|initial_member| initial_member.node != node);
         if joins {
             nodes.push(RingNode { node, region: self.with(node, |machine| machine.region.clone()) });
         }

@@ -1,4 +1,4 @@
-//! Tests the commands with which operators found a cluster, add a node, drain it and remove it.
+//! Tests the commands with which operators bootstrap a cluster, add a node, drain it and remove it.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -142,7 +142,7 @@ fn slow_a_running_development_cluster_grows_moves_groups_and_shrinks() {
 }
 
 #[test]
-fn a_cluster_is_founded_with_one_node() {
+fn a_cluster_is_bootstrapped_with_one_node() {
     let folder = tempfile::tempdir().expect("a folder");
     let dir = folder.path().join("zoo");
     let run =
@@ -159,7 +159,7 @@ fn a_cluster_is_founded_with_one_node() {
     let _node = Node::start(&["node", "--config", text(&config), "--http", &http, "--quic", &quic, "--peer", &peer]);
     let token = std::fs::read_to_string(dir.join("admin-token")).expect("a token");
     let endpoint = format!("http://{http}");
-    until("the founding", || run(&["status", "--endpoint", &endpoint, "--token", &token]).status.code() == Some(0));
+    until("the bootstrap", || run(&["status", "--endpoint", &endpoint, "--token", &token]).status.code() == Some(0));
     let found = run(&["node", "list", "--endpoint", &endpoint, "--token", &token]);
     let found: Value = serde_json::from_slice(&found.stdout).expect("JSON");
     assert_eq!(found["members"][0]["state"], "up", "{found}");

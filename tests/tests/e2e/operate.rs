@@ -38,7 +38,11 @@ fn slow_a_node_that_was_told_of_another_cluster_says_so_and_harms_nobody() {
     let text = std::fs::read_to_string(&written).expect("the node's configuration");
     std::fs::write(&edited, format!("{text}{STRANGER}")).expect("another one");
     let cases: [(&Path, &[&str], &str); 5] = [
-        (&edited, &[], "node 4 (us-west-2) is in the configuration, but was not there when the cluster was founded"),
+        (
+            &edited,
+            &[],
+            "node 4 (us-west-2) is in the configuration, but was not there when the cluster was bootstrapped",
+        ),
         (&written, &["cluster.partitions=24"], "cluster.partitions is 24 in the configuration, but was 12"),
         (&written, &["cluster.replicas=1"], "cluster.replicas is 1 in the configuration, but was 3"),
         (&written, &["cluster.name=other"], "cluster.name is other in the configuration, but was nethical-dev"),

@@ -24,8 +24,8 @@ impl KeyringFile for File {
         async { Ok(()) }.boxed()
     }
 
-    fn mark_founded(&self) -> BoxFuture<'static, io::Result<()>> {
-        self.0.lock().founded = true;
+    fn mark_bootstrapped(&self) -> BoxFuture<'static, io::Result<()>> {
+        self.0.lock().bootstrapped = true;
         async { Ok(()) }.boxed()
     }
 }

@@ -9,7 +9,7 @@
   {{- fail "first and nodes must be 1 or more" }}
 {{- end }}
 {{- if and .Values.bootstrap (gt $first 1) }}
-  {{- fail "only the release with node 1 founds a cluster: leave bootstrap out" }}
+  {{- fail "only the release with node 1 bootstraps a cluster: leave bootstrap out" }}
 {{- end }}
 {{- range $path, $_ := .Values.settings }}
   {{- if regexMatch "^(node|tls|keys|cluster)\\." $path }}
@@ -23,7 +23,7 @@
   {{- $files := (lookup "v1" "Secret" .Release.Namespace $secret).data | default dict }}
   {{- range $id := untilStep $first (int (add $first $nodes)) 1 }}
     {{- if not (hasKey $files (printf "node-%d.config.toml" $id)) }}
-      {{- fail (printf "secret %s has no files of node %d: see the chart's README.md, \"Found a cluster\" and \"Add nodes\"" $secret $id) }}
+      {{- fail (printf "secret %s has no files of node %d: see the chart's README.md, \"Bootstrap a cluster\" and \"Add nodes\"" $secret $id) }}
     {{- end }}
   {{- end }}
   {{- $running := (lookup "apps/v1" "StatefulSet" .Release.Namespace $name).spec | default dict }}

@@ -64,7 +64,7 @@ struct KeyRow {
     id: String,
     /// `current`, `overlapping`, `retiring` or `retired`.
     state: String,
-    /// Start of the generation, in nanoseconds since 1970; 0 for the founding one.
+    /// Start of the generation, in nanoseconds since 1970; 0 for the initial one.
     since_ns: u64,
     until_ns: Option<u64>,
     vkey: String,

@@ -11,10 +11,10 @@ use nethical_cli::output::{self, Exit, Format, stop};
 use nethical_protocol::api::{InviteMember, InviteSpec, ListMembers, MemberList};
 use nethical_protocol::topology::MemberState;
 
-use crate::found::files::{make, replace};
-use crate::found::home::{Home, INVITED};
-use crate::found::host;
-use crate::found::invitation::{JoinFile, Ports, ports};
+use crate::bootstrap::files::{make, replace};
+use crate::bootstrap::home::{Home, INVITED};
+use crate::bootstrap::host;
+use crate::bootstrap::invitation::{JoinFile, Ports, ports};
 
 /// See `nethical node invite --help`.
 #[derive(Debug, Args)]

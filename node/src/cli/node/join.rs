@@ -6,8 +6,8 @@ use clap::Args;
 
 use nethical_cli::output::{Exit, remark, stop, unreadable};
 
-use crate::found::invitation::JoinFile;
-use crate::found::join;
+use crate::bootstrap::invitation::JoinFile;
+use crate::bootstrap::join;
 
 /// See `nethical node join --help`.
 #[derive(Debug, Args)]

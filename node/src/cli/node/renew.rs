@@ -1,4 +1,5 @@
-//! `nethical node renew-certificate`: issues new certificates for founders and invited nodes.
+//! `nethical node renew-certificate`: issues new certificates for initial members and invited
+//! nodes.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -8,10 +9,10 @@ use serde::Serialize;
 
 use nethical_cli::output::{Exit, Format, stop};
 
+use crate::bootstrap::files::replace;
+use crate::bootstrap::{LEFT, home, keys};
 use crate::certs;
 use crate::config::Layers;
-use crate::found::files::replace;
-use crate::found::{LEFT, home, keys};
 
 /// See `nethical node renew-certificate --help`.
 #[derive(Debug, Args)]
@@ -91,7 +92,7 @@ mod tests {
     use nethical_cli::output::exit_code;
 
     use super::*;
-    use crate::found::zone::Plan;
+    use crate::bootstrap::zone::Plan;
 
     #[test]
     fn the_named_node_gets_a_new_certificate_and_no_other() {
@@ -107,7 +108,7 @@ mod tests {
             aliases: Vec::new(),
             refuses_tls: false,
         };
-        let cluster = plan.found(&dir.path().join("zoo")).expect("founded").0;
+        let cluster = plan.bootstrap(&dir.path().join("zoo")).expect("bootstrapped").0;
         let read = |id: u64| std::fs::read_to_string(cluster.join(format!("node-{id}/cert.pem"))).expect("there");
         let before = (read(1), read(2));
         assert_eq!(renew(&cluster, &[2]).expect("renewed").len(), 1);
@@ -115,7 +116,7 @@ mod tests {
         assert_eq!(renew(&cluster, &[]).expect("renewed").len(), 2);
         let refused = renew(&cluster, &[3]).map(drop).expect_err("there is none");
         assert_eq!(exit_code(&refused), Exit::Usage as u8);
-        crate::found::files::make(cluster.join("invited/node-3")).expect("made");
+        crate::bootstrap::files::make(cluster.join("invited/node-3")).expect("made");
         replace(&cluster.join("invited/node-3/host"), b"n3.example.org").expect("written");
         replace(&cluster.join("node-1/data").join(LEFT), b"").expect("written");
         assert_eq!(renew(&cluster, &[]).expect("renewed").iter().map(|node| node.id).collect::<Vec<_>>(), [2, 3]);

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use rand::RngExt;
 
-use super::FOUNDED_BY_MS;
+use super::BOOTSTRAPPED_BY_MS;
 use crate::engine::rng;
 use crate::plan::{CALM, Order, OrderKind, WorkSpec};
 
@@ -16,7 +16,7 @@ pub(super) fn draw(work: &mut WorkSpec, knobs: &mut BTreeMap<String, u64>, seed:
     let mut rng = rng::fork(seed, "callers");
     let last_ms = length_ms - CALM.as_millis() as u64;
     for _ in 0..rng.random_range(0..3) {
-        let at_ms = rng.random_range(FOUNDED_BY_MS + 1_000..last_ms);
+        let at_ms = rng.random_range(BOOTSTRAPPED_BY_MS + 1_000..last_ms);
         work.orders.push(Order { at_ms, order: OrderKind::Key { for_ms: rng.random_range(500..9_000) } });
     }
     if rng.random_bool(0.5) {

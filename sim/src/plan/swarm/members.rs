@@ -1,4 +1,4 @@
-//! Changes the ring in every plan: spare nodes join, and founding nodes leave, are replaced, are
+//! Changes the ring in every plan: spare nodes join, and initial nodes leave, are replaced, are
 //! drained, or get groups by hand. Agents are erased meanwhile.
 //!
 //! Uses its own random numbers, so that the rest of a seed's plan stays the same.
@@ -9,19 +9,20 @@ use rand_chacha::ChaCha12Rng;
 
 use nethical_protocol::ids::GroupId;
 
-use super::FOUNDED_BY_MS;
+use super::BOOTSTRAPPED_BY_MS;
 use crate::engine::rng;
 use crate::plan::fault::{Entry, Fault};
 use crate::plan::{CALM, FleetSpec, Order, OrderKind, WorkSpec};
 
-/// Number of founding nodes that get an order at nearly the same time.
+/// Number of initial nodes that get an order at nearly the same time.
 const ORDERED: usize = 2;
 /// Time within which these orders come, in milliseconds.
 const TOGETHER_MS: u64 = 3_000;
 /// Steps of a move: the new node copies the audit trail, and the former one deletes its keys.
 const STEPS: [&str; 2] = ["copy.leaves", "leave.lost"];
 
-/// Lets spare nodes join half of the larger fleets, and gives orders to some founders of all.
+/// Lets spare nodes join half of the larger fleets, and gives orders to some initial members of
+/// all.
 pub(super) fn draw(fleet: &mut FleetSpec, work: &mut WorkSpec, seed: u64, length_ms: u64) {
     let mut rng = rng::fork(seed, "members");
     let nodes = fleet.regions.len();
@@ -29,15 +30,15 @@ pub(super) fn draw(fleet: &mut FleetSpec, work: &mut WorkSpec, seed: u64, length
     if surplus > 0 && !rng.random_bool(0.5) {
         fleet.spares = rng.random_range(1..=surplus.min(2));
     }
-    let (first, last) = (FOUNDED_BY_MS + 1_000, length_ms - CALM.as_millis() as u64);
+    let (first, last) = (BOOTSTRAPPED_BY_MS + 1_000, length_ms - CALM.as_millis() as u64);
     for _ in 0..fleet.spares {
         work.orders.push(Order { at_ms: rng.random_range(first..last), order: OrderKind::Join });
     }
-    let mut founders: Vec<u64> = (1..=(nodes - fleet.spares) as u64).collect();
-    founders.shuffle(&mut rng);
+    let mut initial_members: Vec<u64> = (1..=(nodes - fleet.spares) as u64).collect();
+    initial_members.shuffle(&mut rng);
     let from_ms = rng.random_range(first..last);
     let soon = |rng: &mut ChaCha12Rng| (from_ms + rng.random_range(0..TOGETHER_MS)).min(last);
-    for node in founders.into_iter().take(ORDERED) {
+    for node in initial_members.into_iter().take(ORDERED) {
         let order = any_order(&mut rng, node, fleet, surplus > 0);
         work.orders.push(Order { at_ms: soon(&mut rng), order });
         let erase = OrderKind::Erase { agent: rng.random_range(0..work.spread_agents) };
@@ -67,6 +68,6 @@ pub(super) fn delay(faults: &mut Vec<Entry>, seed: u64, length_ms: u64) {
     let wait_ms = rng.random_range(500..5_000);
     let fault = Fault::WaitAt { node: 0, place: (*place).to_owned(), permille: 1_000, wait_ms };
     let (id, for_ms) =
-        (faults.last().map_or(1, |last| last.id + 1), length_ms - CALM.as_millis() as u64 - FOUNDED_BY_MS);
-    faults.insert(0, Entry { id, at_ms: FOUNDED_BY_MS, for_ms, fault });
+        (faults.last().map_or(1, |last| last.id + 1), length_ms - CALM.as_millis() as u64 - BOOTSTRAPPED_BY_MS);
+    faults.insert(0, Entry { id, at_ms: BOOTSTRAPPED_BY_MS, for_ms, fault });
 }

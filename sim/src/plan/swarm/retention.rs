@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use rand::RngExt;
 
-use super::FOUNDED_BY_MS;
+use super::BOOTSTRAPPED_BY_MS;
 use crate::engine::rng;
 use crate::plan::{CALM, Order, OrderKind, WorkSpec};
 
@@ -19,7 +19,7 @@ pub(super) fn draw(work: &mut WorkSpec, knobs: &mut BTreeMap<String, u64>, seed:
     knobs.insert("retention.age-s-min".to_owned(), 1);
     knobs.insert("retention.grace-s".to_owned(), rng.random_range(1..4));
     knobs.insert("retention.look-s".to_owned(), 2);
-    let (first, last) = (FOUNDED_BY_MS + 1_000, length_ms - CALM.as_millis() as u64);
+    let (first, last) = (BOOTSTRAPPED_BY_MS + 1_000, length_ms - CALM.as_millis() as u64);
     let begun_ms = rng.random_range(first..first + 3_000);
     let later_ms = rng.random_range(begun_ms + 6_000..last.max(begun_ms + 6_001));
     let keep = |routine_s, notable_s| OrderKind::Keep { routine_s, notable_s };

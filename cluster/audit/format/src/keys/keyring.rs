@@ -46,9 +46,9 @@ pub struct Keyring {
     pub signing_seed: Option<[u8; KEY_BYTES]>,
     /// Seed of this node's own Ed25519 key, which cosigns checkpoints. No other node may have it.
     pub cosigning_seed: Option<[u8; KEY_BYTES]>,
-    /// True after this node has learned that its cluster is founded. A node that has lost its data
-    /// must not found a second one.
-    pub founded: bool,
+    /// True after this node has learned that its cluster is bootstrapped. A node that has lost its
+    /// data must not bootstrap a second one.
+    pub bootstrapped: bool,
 }
 
 /// Reason why a keyring is refused.
@@ -112,7 +112,7 @@ impl Keyring {
     }
 
     /// Layout: name with u16 length, the cluster's id, ring keys with u16 count as {id u32, key},
-    /// each seed after a byte that says if it is present, one byte for `founded`.
+    /// each seed after a byte that says if it is present, one byte for `bootstrapped`.
     fn contents(&self) -> Vec<u8> {
         assert!(self.cluster.len() <= CLUSTER_NAME_BYTES_MAX, "the configuration bounds the cluster's name");
         assert!(self.ring_keys.len() <= RING_KEYS_MAX, "old ring keys are destroyed after an erasure");
@@ -129,7 +129,7 @@ impl Keyring {
             out.push(u8::from(seed.is_some()));
             out.extend_from_slice(seed.as_ref().map_or(&[], <[u8; KEY_BYTES]>::as_slice));
         }
-        out.push(u8::from(self.founded));
+        out.push(u8::from(self.bootstrapped));
         out
     }
 
@@ -148,8 +148,8 @@ impl Keyring {
         }
         let signing_seed = read_seed(&mut reader)?;
         let cosigning_seed = read_seed(&mut reader)?;
-        let founded = reader.u8()? != 0;
-        reader.is_empty().then_some(Self { cluster, cluster_id, ring_keys, signing_seed, cosigning_seed, founded })
+        let bootstrapped = reader.u8()? != 0;
+        reader.is_empty().then_some(Self { cluster, cluster_id, ring_keys, signing_seed, cosigning_seed, bootstrapped })
     }
 }
 
@@ -184,12 +184,19 @@ mod tests {
     fn keyring() -> Keyring {
         let ring_keys = BTreeMap::from([(1, [2; 32]), (7, [3; 32])]);
         let (signing_seed, cosigning_seed) = (Some([4; 32]), Some([6; 32]));
-        Keyring { cluster: "demo".into(), cluster_id: [7; 32], ring_keys, signing_seed, cosigning_seed, founded: false }
+        Keyring {
+            cluster: "demo".into(),
+            cluster_id: [7; 32],
+            ring_keys,
+            signing_seed,
+            cosigning_seed,
+            bootstrapped: false,
+        }
     }
 
     #[test]
     fn a_keyring_reads_back_as_written() {
-        for keyring in [keyring(), Keyring { founded: true, ..keyring() }, Keyring::default()] {
+        for keyring in [keyring(), Keyring { bootstrapped: true, ..keyring() }, Keyring::default()] {
             let bytes = keyring.encode_sealed(&KEK, [5; 12]);
             assert_eq!(Keyring::decode_sealed(&KEK, &bytes), Ok(keyring));
         }

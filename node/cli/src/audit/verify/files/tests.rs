@@ -42,7 +42,7 @@ fn cluster(segments: &[Vec<u8>]) -> tempfile::TempDir {
         ring_keys: BTreeMap::new(),
         signing_seed: Some([9; 32]),
         cosigning_seed: None,
-        founded: false,
+        bootstrapped: false,
     };
     for (index, bytes) in segments.iter().enumerate() {
         let node = dir.path().join(format!("node-{}", index + 1));

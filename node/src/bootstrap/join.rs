@@ -62,10 +62,10 @@ mod tests {
     use nethical_protocol::topology::{Addresses, Member, MemberState};
 
     use super::*;
+    use crate::bootstrap::home::Home;
+    use crate::bootstrap::invitation::ports;
+    use crate::bootstrap::zone::Plan;
     use crate::config::Layers;
-    use crate::found::home::Home;
-    use crate::found::invitation::ports;
-    use crate::found::zone::Plan;
 
     fn member(node: &PeerConfig) -> Member {
         let PeerConfig { id, region, peer, http, quic } = node.clone();
@@ -86,9 +86,9 @@ mod tests {
             aliases: vec!["zoo.example.org".into()],
             refuses_tls: false,
         };
-        let founders = plan.found(&dir.path().join("zoo")).expect("founded").1;
+        let initial_members = plan.bootstrap(&dir.path().join("zoo")).expect("bootstrapped").1;
         let home = Home::open(&dir.path().join("zoo")).expect("a whole folder");
-        let members: Vec<Member> = founders.iter().map(member).collect();
+        let members: Vec<Member> = initial_members.iter().map(member).collect();
         let invited = Invitation { cluster: "zoo".into(), node: NodeId(3), region: "eu-west-1".into(), members };
         let ports = ports(invited.node, "n3.example.org", &invited.members).expect("free ports");
         let file = JoinFile::new(&home, invited, "n3.example.org".into(), ports).expect("invited");

@@ -1,4 +1,4 @@
-//! Founds a cluster: chooses its nodes' addresses, and makes their folders.
+//! Bootstraps a cluster: chooses its nodes' addresses, and makes their folders.
 
 use std::path::{Path, PathBuf};
 
@@ -12,14 +12,14 @@ use crate::config::{PeerConfig, region};
 
 /// The ports of the first node on a host: HTTP, QUIC, peers.
 const PORTS: [u16; 3] = [8000, 9000, 9100];
-/// Maximum number of founding nodes: the QUIC ports of one host end where its peer ports begin.
-pub const FOUNDERS_MAX: u64 = (PORTS[2] - PORTS[1]) as u64;
+/// Maximum number of initial nodes: the QUIC ports of one host end where its peer ports begin.
+pub const INITIAL_MEMBERS_MAX: u64 = (PORTS[2] - PORTS[1]) as u64;
 /// File in the cluster's folder with the administrators' token.
 pub const TOKEN: &str = "admin-token";
 /// The first line of the configuration files.
 const HEAD: &str = "Written by `nethical init`. `nethical config check` checks it after a change.";
 
-/// A cluster to be founded.
+/// A cluster to be bootstrapped.
 #[derive(Debug, Clone)]
 pub struct Plan {
     /// Name of the cluster.
@@ -48,7 +48,7 @@ impl Plan {
     /// # Errors
     /// Refuses a folder that is not empty, and regions outside of the residency policy, with exit
     /// code 3.
-    pub fn found(&self, dir: &Path) -> anyhow::Result<(PathBuf, Vec<PeerConfig>)> {
+    pub fn bootstrap(&self, dir: &Path) -> anyhow::Result<(PathBuf, Vec<PeerConfig>)> {
         self.check_regions()?;
         let dir = take_empty(dir, "name a new folder, or add a node to a cluster with `nethical node invite`")?;
         let members = self.members();
@@ -135,10 +135,11 @@ mod tests {
     }
 
     #[test]
-    fn a_founded_node_passes_its_own_check_with_fewer_members_than_replicas() {
+    fn a_bootstrapped_node_passes_its_own_check_with_fewer_members_than_replicas() {
         let dir = tempfile::tempdir().expect("temporary folder");
         for nodes in [1, 2, 3] {
-            let (dir, _) = plan(&["n1.example.org"], nodes).found(&dir.path().join(nodes.to_string())).expect("made");
+            let (dir, _) =
+                plan(&["n1.example.org"], nodes).bootstrap(&dir.path().join(nodes.to_string())).expect("made");
             for id in 1..=nodes {
                 let config = Some(dir.join(format!("node-{id}/config.toml")));
                 let loaded = Layers { config, ..Layers::default() }.load();
@@ -153,7 +154,7 @@ mod tests {
     /// Returns if the first node's HTTP listener has TLS, and the warnings about its configuration.
     fn checked(plan: &Plan) -> (bool, Vec<String>) {
         let dir = tempfile::tempdir().expect("temporary folder");
-        let (cluster, _) = plan.found(&dir.path().join("zoo")).expect("made");
+        let (cluster, _) = plan.bootstrap(&dir.path().join("zoo")).expect("made");
         let loaded = Layers { config: Some(cluster.join("node-1/config.toml")), ..Layers::default() }.load();
         let warnings = loaded.problems.iter().map(ToString::to_string).collect();
         (loaded.config.expect("sound").has_http_tls, warnings)
@@ -182,7 +183,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("temporary folder");
         std::fs::create_dir(dir.path().join("x")).expect("made");
         let abroad = Plan { regions: vec!["us-east-1".into()], ..plan(&["a"], 1) };
-        for refused in [plan(&["a"], 1).found(dir.path()), abroad.found(&dir.path().join("new"))] {
+        for refused in [plan(&["a"], 1).bootstrap(dir.path()), abroad.bootstrap(&dir.path().join("new"))] {
             assert_eq!(exit_code(&refused.expect_err("refused")), Exit::Refused as u8);
         }
         assert!(!dir.path().join("new").exists(), "nothing is made");

@@ -86,7 +86,7 @@ pub fn zone(first: &Path, cluster: &str) -> anyhow::Result<Keyring> {
     }
     let (cluster, cluster_id) = (cluster.to_owned(), random()?);
     let (ring_keys, signing_seed) = (BTreeMap::from([(RING_KEY_FIRST, random()?)]), Some(random()?));
-    Ok(Keyring { cluster, cluster_id, ring_keys, signing_seed, cosigning_seed: None, founded: false })
+    Ok(Keyring { cluster, cluster_id, ring_keys, signing_seed, cosigning_seed: None, bootstrapped: false })
 }
 
 /// A keyring, sealed for one node.

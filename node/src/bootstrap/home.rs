@@ -16,7 +16,7 @@ use crate::config::keys::Kind;
 use crate::config::{Layers, Origin};
 
 /// Settings of a node's file that do not hold for another node: it learns the number of partitions
-/// from the cluster, and never founds one.
+/// from the cluster, and never bootstraps one.
 const OWN: [&str; 3] = ["cluster.partitions", "cluster.bootstrap", "cluster.joined"];
 /// Advice for somebody whose folder is none of a cluster.
 const HINT: &str = "name the folder that `nethical init` or `nethical dev` has made with --cluster";
