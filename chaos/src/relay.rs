@@ -165,7 +165,7 @@ async fn listen_on(shared: Arc<Shared>) {
         if !sessions.contains_key(&sender) {
             let Ok(session) = open(&shared, sender, opened).await else { continue };
             opened += 1;
-            make_room(&mut sessions);
+            make_space(&mut sessions);
             sessions.insert(sender, session);
         }
         if let Some(session) = sessions.get_mut(&sender) {
@@ -175,7 +175,7 @@ async fn listen_on(shared: Arc<Shared>) {
     }
 }
 
-fn make_room(sessions: &mut BTreeMap<SocketAddr, Session>) {
+fn make_space(sessions: &mut BTreeMap<SocketAddr, Session>) {
     if sessions.len() < SESSIONS_MAX {
         return;
     }

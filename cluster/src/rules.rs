@@ -185,7 +185,7 @@ impl EventV1 {
         }
     }
 
-    /// True for events that may wait until the zone has room for more rules. Whatever stops
+    /// True for events that may wait until the zone has capacity for more rules. Whatever stops
     /// somebody, removes a rule or keeps the cluster running must not.
     fn adds_rule(&self) -> bool {
         match self {
@@ -302,7 +302,7 @@ impl ControlState {
         if let EventV1::Limit { number, .. } = &event {
             self.limits_numbered = self.limits_numbered.max(number.0);
         }
-        self.make_room(event.text().len(), &entry.by);
+        self.make_space(event.text().len(), &entry.by);
         let left = match &event {
             EventV1::TenantEnded(ended) => check::ending::left_behind(self, &ended.tenant),
             EventV1::Credential { credential, .. } => credentials::evictions(self, credential),
@@ -313,10 +313,10 @@ impl ControlState {
         Changed::Revision(self.revision())
     }
 
-    /// Removes old bundles to make room for a new one, each with its own event.
-    fn make_room(&mut self, bytes: usize, by: &str) {
+    /// Removes old bundles to make space for a new one, each with its own event.
+    fn make_space(&mut self, bytes: usize, by: &str) {
         if bytes > 0 {
-            let leaving = policies::Bundles::of(&self.events).room_for(bytes).unwrap_or_default();
+            let leaving = policies::Bundles::of(&self.events).capacity_for(bytes).unwrap_or_default();
             leaving.into_iter().for_each(|digest| self.push(EventV1::BundleRemoved { digest }, by));
         }
     }

@@ -1,9 +1,9 @@
-//! Keeps room on the data disk: measures what is free, and holds a file of zeros in reserve.
+//! Keeps space on the data disk: measures what is free, and holds a file of zeros in reserve.
 //!
 //! Whenever a write finds the disk full, the file becomes smaller by a part
 //! ([`nethical_os::disk::RealDisk::with_reserve`]). A node can therefore take orders, start and
 //! delete old records on a full disk. Below four times the file's size, the cluster records no new
-//! decisions; what is left is for everything else. The file comes back once there is room for it.
+//! decisions; what is left is for everything else. The file comes back once there is space for it.
 
 use std::fs::OpenOptions;
 use std::io;
@@ -33,7 +33,7 @@ pub struct Ballast {
 
 impl Ballast {
     /// Creates the ballast of a data folder, without its file. With 0 bytes there is none, and the
-    /// disk is never short of room.
+    /// disk is never short of disk space.
     pub fn new(folder: &Path, bytes: u64) -> Self {
         Self { path: folder.join(FILE), bytes, is_short: false, is_full: false, is_refused: false }
     }
@@ -43,18 +43,18 @@ impl Ballast {
         self.is_full
     }
 
-    /// Makes room for what a start writes past the disk's own listener, such as the local index.
+    /// Makes space for what a start writes past the disk's own listener, such as the local index.
     ///
     /// # Errors
     /// Errors of the disk.
-    pub fn make_room(&self) -> io::Result<()> {
+    pub fn make_space(&self) -> io::Result<()> {
         while self.left() > 0 && self.free()? < self.bytes / 4 && give_up_part(&self.path)? {
             tracing::error!("the disk is full: the node starts on a part of its reserve");
         }
         Ok(())
     }
 
-    /// Measures the free space, and puts the file back if there is room. Returns true if the disk
+    /// Measures the free space, and puts the file back if there is space. Returns true if the disk
     /// is nearly full.
     ///
     /// # Errors
@@ -84,7 +84,7 @@ impl Ballast {
     fn put_back(&mut self) -> io::Result<()> {
         let file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(&self.path)?;
         if let Err(error) = fallocate(&file, FallocateFlags::empty(), 0, self.bytes) {
-            // Somebody else has taken the room since. The next look tries again.
+            // Somebody else has taken the space since. The next look tries again.
             if error == rustix::io::Errno::NOSPC {
                 return Err(error.into());
             }
@@ -96,7 +96,7 @@ impl Ballast {
     }
 }
 
-/// True if the disk has less than four times the ballast free. It has room again from five times
+/// True if the disk has less than four times the ballast free. It has space again from five times
 /// on, so that the answer does not flicker.
 fn is_short(free: u64, ballast: u64, was_short: bool) -> bool {
     free < ballast.saturating_mul(if was_short { 5 } else { 4 })
@@ -107,22 +107,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_disk_is_short_before_it_is_full_and_has_room_with_some_to_spare() {
+    fn a_disk_is_short_before_it_is_full_and_has_capacity_with_some_to_spare() {
         assert!(!is_short(400, 100, false) && is_short(399, 100, false));
         assert!(is_short(499, 100, true) && !is_short(500, 100, true) && !is_short(0, 0, true));
     }
 
     #[test]
-    fn a_disk_with_room_gets_the_file_and_a_full_one_takes_it() {
+    fn a_disk_with_capacity_gets_the_file_and_a_full_one_takes_it() {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let mut ballast = Ballast::new(folder.path(), 4_096);
-        ballast.make_room().expect("a disk");
+        ballast.make_space().expect("a disk");
         assert!(!ballast.look().expect("a disk"));
         assert!(ballast.is_refused || ballast.left() == 4_096);
         ballast.bytes = u64::MAX / 8;
-        assert!(ballast.look().expect("a disk"), "no disk has so much room");
+        assert!(ballast.look().expect("a disk"), "no disk has so much space");
         assert!(ballast.is_refused || !ballast.is_used_up());
-        ballast.make_room().expect("a disk");
+        ballast.make_space().expect("a disk");
         assert_eq!(ballast.left(), 0, "it was given up");
         assert!(ballast.look().expect("a disk") && ballast.is_used_up());
     }

@@ -134,7 +134,7 @@ async fn serve(config: &NodeConfig) -> anyhow::Result<Ended> {
     let disk = disk.with_reserve(ballast::FILE);
     let _lock = disk.lock().map_err(|error| unlocked(&data.to_string(), error))?;
     let mut ballast = Ballast::new(&config.data_dir, config.ballast_bytes);
-    ballast.make_room().and_then(|()| ballast.look()).with_context(|| format!("looking at the disk of {data}"))?;
+    ballast.make_space().and_then(|()| ballast.look()).with_context(|| format!("looking at the disk of {data}"))?;
     let ended = serve_in(&scope, (disk, ballast), config).await;
     // Stop the remaining tasks in any case, before the runtime ends.
     scope.kill();
@@ -174,7 +174,7 @@ async fn serve_in(scope: &Scope, (disk, ballast): (RealDisk, Ballast), config: &
     let (stopping, stop) = watch::channel(false);
     let bans = listeners::bans(config, &handles);
     let listeners = listeners::open(config, scope, listener, &handles, (stop, &bans), (files, wire.clone())).await?;
-    scope.spawn(maintenance::keep_room(ballast, handles.machine.clone(), config.node));
+    scope.spawn(maintenance::keep_space(ballast, handles.machine.clone(), config.node));
     scope.spawn(maintenance::keep_metrics(
         handles.replicas.clone(),
         handles.stats.clone(),

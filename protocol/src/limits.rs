@@ -65,7 +65,7 @@ pub const STALE_RETRIES_MAX: u32 = 3;
 /// Longest time that a group remembers a client-chosen request id.
 pub const IDEMPOTENCY_WINDOW_MS: u64 = 3_600_000;
 /// Request ids that one group remembers (about 100 B each in memory, so 26 MB at the bound). In a
-/// full memory, the tenant that holds most makes room.
+/// full memory, the tenant that holds most makes space.
 pub const IDEMPOTENCY_ENTRIES_MAX: usize = 262_144;
 /// Holds and releases of agents that one group remembers, beside the requests.
 pub const ORDERS_REMEMBERED_MAX: usize = 16_384;
@@ -304,7 +304,7 @@ pub const SEARCH_TEXT_BYTES_MAX: usize = 64 * 1024 * 1024;
 pub const TEXT_BODIES_MAX: usize = 4_096;
 
 const _: () = {
-    // The active, previous, canary, shadow and a new bundle always have room.
+    // The active, previous, canary, shadow and a new bundle always have capacity.
     assert!(POLICY_BUNDLES_MAX >= 5 && POLICY_STORE_BYTES_MAX >= 5 * POLICY_BYTES_MAX);
     // A group remembers all approvals of an agent's last hour.
     assert!(APPROVAL_KEPT_S >= 3_600 && APPROVAL_TTL_S_DEFAULT <= APPROVAL_TTL_S_MAX);

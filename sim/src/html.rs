@@ -120,9 +120,9 @@ fn units(events: &[Value]) -> (Vec<Unit>, usize) {
     (units, distant)
 }
 
-/// Returns the JSON of the events that fit into `room` bytes, and the page's remarks about missing
-/// ones.
-fn fitting(mut units: Vec<Unit>, mut distant: usize, room: usize) -> (Vec<String>, Vec<String>) {
+/// Returns the JSON of the events that fit into `capacity` bytes, and the page's remarks about
+/// missing ones.
+fn fitting(mut units: Vec<Unit>, mut distant: usize, capacity: usize) -> (Vec<String>, Vec<String>) {
     units.sort_by(|a, b| a.rank.cmp(&b.rank).then(a.far.total_cmp(&b.far)));
     let (mut used, mut messages, mut full) = (0, 0, false);
     let mut dropped = [0; RANKS.len()];
@@ -133,7 +133,7 @@ fn fitting(mut units: Vec<Unit>, mut distant: usize, room: usize) -> (Vec<String
             continue;
         }
         let bytes: usize = unit.events.iter().map(|(_, text)| text.len() + 2).sum();
-        full |= used + bytes > room;
+        full |= used + bytes > capacity;
         if full {
             dropped[unit.rank] += unit.events.len();
         } else {

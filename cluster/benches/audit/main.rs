@@ -32,7 +32,7 @@ const SEED: [u8; 32] = [5; 32];
 /// Logs to write. Two threads write and verify half of them each.
 const LOGS: [LogId; 4] = [log(2), log(3), log(4), log(5)];
 /// Disk space reserved per record. A record takes about two thirds of it.
-const ROOM_BYTES: u64 = 1_500;
+const CAPACITY_BYTES: u64 = 1_500;
 const PROGRESS: u64 = 1_000_000;
 
 const fn log(group: u32) -> LogId {
@@ -40,9 +40,9 @@ const fn log(group: u32) -> LogId {
 }
 
 /// Stops if the disk has too little space.
-fn look_for_room(folder: &Path, records: u64) {
+fn look_for_space(folder: &Path, records: u64) {
     let stat = rustix::fs::statvfs(folder).expect("the file system tells");
-    let (free, wanted) = (stat.f_bavail * stat.f_frsize, records * ROOM_BYTES);
+    let (free, wanted) = (stat.f_bavail * stat.f_frsize, records * CAPACITY_BYTES);
     if free < wanted {
         let gib = |bytes: u64| bytes as f64 / f64::from(1 << 30);
         println!("{} has {:.1} GiB free, {records} records want {:.1}", folder.display(), gib(free), gib(wanted));
@@ -105,7 +105,7 @@ fn tell(written: &Written) {
 fn main() {
     let records = std::env::args().find_map(|argument| argument.parse().ok()).unwrap_or(200_000u64).next_multiple_of(4);
     let folder = tempfile::tempdir().expect("a temporary folder");
-    look_for_room(folder.path(), records);
+    look_for_space(folder.path(), records);
     prove::tree_and_signatures(LOGS[0]);
     let (traffic, written) = write_all(folder.path(), records);
     tell(&written);

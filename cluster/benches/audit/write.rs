@@ -80,7 +80,7 @@ impl Open {
     }
 
     fn append(&mut self, bytes: &[u8]) {
-        self.file.write_all(bytes).expect("the disk has room");
+        self.file.write_all(bytes).expect("the disk has space");
     }
 
     /// Closes the segment. Returns the size of its file.
@@ -125,7 +125,7 @@ pub fn log(folder: &Path, log: LogId, prose: &Prose, records: u64, tick: &dyn Fn
     open.append(&rest);
     open.file.sync_data().expect("it syncs");
     written.file_bytes += open.file.metadata().expect("its size").len();
-    std::fs::write(folder.join("checkpoint"), signed(log, &tree)).expect("the disk has room");
+    std::fs::write(folder.join("checkpoint"), signed(log, &tree)).expect("the disk has space");
     (traffic, written)
 }
 

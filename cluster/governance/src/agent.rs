@@ -25,8 +25,8 @@ pub mod risk;
 
 /// Idle time after which an agent with a clean history is forgotten (7 days).
 pub const FORGET_AFTER_NS: u64 = 7 * 24 * 3_600_000_000_000;
-/// Idle time after which an agent with violations or denials may make room for others (1 hour).
-const MAKES_ROOM_AFTER_NS: u64 = 3_600_000_000_000;
+/// Idle time after which an agent with violations or denials may make space for others (1 hour).
+const MAKES_SPACE_AFTER_NS: u64 = 3_600_000_000_000;
 
 /// Key of an agent in the ledger. The slot comes first, so that a slot is one contiguous range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
@@ -166,10 +166,10 @@ impl AgentEntry {
         self.is_clean() && self.is_idle(FORGET_AFTER_NS, now_ns)
     }
 
-    /// True if the entry can be deleted for others in a full room. Agents that are held or
+    /// True if the entry can be deleted for others in a full table. Agents that are held or
     /// terminated stay.
-    pub(crate) fn may_make_room(&self, now_ns: u64) -> bool {
-        self.is_clean() || (self.status == AgentStatus::Active && self.is_idle(MAKES_ROOM_AFTER_NS, now_ns))
+    pub(crate) fn may_make_space(&self, now_ns: u64) -> bool {
+        self.is_clean() || (self.status == AgentStatus::Active && self.is_idle(MAKES_SPACE_AFTER_NS, now_ns))
     }
 
     fn is_clean(&self) -> bool {

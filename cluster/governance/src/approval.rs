@@ -4,7 +4,7 @@
 //! pending to approved, denied or expired, and from approved to used or expired. Each change has a
 //! log position. The approver may widen it, so that it lets several similar actions through. Ended
 //! approvals are kept for a while, so that a late caller learns the reason. Bounds apply per agent,
-//! and per agent and hour. Tenants share the group's room ([`crate::share`]). `ledger::review`
+//! and per agent and hour. Tenants share the group's capacity ([`crate::share`]). `ledger::review`
 //! judges the actions.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -91,7 +91,7 @@ pub struct Approvals {
 
 impl Approvals {
     /// True if agent and tenant are within their bounds for one more approval.
-    pub fn has_room(&self, agent: &AgentKey, now_ns: u64) -> bool {
+    pub fn has_capacity(&self, agent: &AgentKey, now_ns: u64) -> bool {
         if !self.known.tenants().admits(agent.tenant, APPROVALS_PER_GROUP_MAX) {
             return false;
         }

@@ -407,7 +407,7 @@ pub struct LeaseKey {
     pub born: ControlRevision,
     /// Id of the limit's key parts.
     pub key: KeyedId,
-    /// Tenant whose room the lease takes, see [`BucketKey`](crate::quota::BucketKey).
+    /// Tenant whose capacity the lease takes, see [`BucketKey`](crate::quota::BucketKey).
     pub tenant: KeyedId,
     /// Budgets: start of the window, nanoseconds of log time since 1970. Other limits: 0. In a
     /// parent's accounts of flows: start of the share's lifetime.

@@ -181,7 +181,7 @@ impl Sketch {
     pub fn note(&mut self, seen: &DecidedAction) -> Vec<Pattern> {
         self.newest_ns = self.newest_ns.max(seen.now_ns);
         let cell = seen.now_ns / CELL_NS;
-        if !self.make_room(seen.tenant, cell) {
+        if !self.make_space(seen.tenant, cell) {
             return Vec::new();
         }
         let tenant = self.tenants.entry(seen.tenant).or_insert_with(|| Tenant::new(cell));
@@ -209,7 +209,7 @@ impl Sketch {
     }
 
     /// Returns true if the tenant has a place. Evicts a long silent tenant if necessary.
-    fn make_room(&mut self, tenant: KeyedId, cell: u64) -> bool {
+    fn make_space(&mut self, tenant: KeyedId, cell: u64) -> bool {
         if self.tenants.len() < CORRELATE_TENANTS_MAX || self.tenants.contains_key(&tenant) {
             return true;
         }

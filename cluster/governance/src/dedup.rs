@@ -54,7 +54,7 @@ impl Default for DedupBounds {
 }
 
 impl DedupBounds {
-    /// Bounds of the separate memory for holds and releases. Decisions take no room from it.
+    /// Bounds of the separate memory for holds and releases. Decisions take no space from it.
     pub fn of_orders() -> Self {
         Self { entries_max: ORDERS_REMEMBERED_MAX, ..Self::default() }
     }
@@ -76,7 +76,7 @@ pub struct Record {
 /// Executed requests of one tenant.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Memory {
-    /// Time of the latest request that was forgotten to make room.
+    /// Time of the latest request that was forgotten to make space.
     pub(crate) low_water_ms: u64,
     pub(crate) records: BTreeMap<KeyedId, Record>,
     /// Index of `records` by age.
@@ -172,7 +172,7 @@ impl Dedup {
         self.free_forgotten(tenant);
         while self.shares.total() > self.bounds.entries_max {
             let giver = self.shares.giver(tenant);
-            sometimes!(true, "a request was forgotten to make room");
+            sometimes!(true, "a request was forgotten to make space");
             self.forget_oldest(giver, true);
         }
         always!(self.is_counted(tenant), "requests-and-ages-are-the-same", "tenant {tenant}");
@@ -233,9 +233,9 @@ impl Dedup {
         }
     }
 
-    fn forget_oldest(&mut self, tenant: KeyedId, makes_room: bool) {
+    fn forget_oldest(&mut self, tenant: KeyedId, makes_space: bool) {
         self.change(tenant, |memory| {
-            if makes_room {
+            if makes_space {
                 memory.low_water_ms = memory.low_water_ms.max(memory.oldest().unwrap_or(0));
             }
             memory.forget_oldest();

@@ -116,8 +116,8 @@ pub struct UnknownApplyVersion(pub u16);
 /// State of one partition group.
 ///
 /// Takes about 750 B per agent, 110 B per counter (up to 600 B for a rolling window) and 100 B per
-/// remembered request. Tenants share the room for each of them ([`crate::share`]). Cloning copies
-/// everything.
+/// remembered request. Tenants share the capacity for each of them ([`crate::share`]). Cloning
+/// copies everything.
 #[derive(Debug, Clone)]
 pub struct Ledger {
     pub(crate) group: u32,

@@ -2,7 +2,7 @@
 //!
 //! Both are pure. *State* (`ledger`, `quota`, `agent`, `approval`, `dedup`, `hold`, `retention`,
 //! `subject`) changes only in `Ledger::apply_entry`. It uses integers and fixed orders, but no
-//! clock, random numbers, floats or hash-map iteration. `share` divides its rooms among tenants.
+//! clock, random numbers, floats or hash-map iteration. `share` divides its tables among tenants.
 //! *Facts* (`detect`, `policy`) are computed by the agent's actor before it proposes a command,
 //! which carries them. `correlate` looks for patterns in decided actions.
 

@@ -5,9 +5,9 @@
 //! - An enforced limit without enough quota refuses the action. The answer names each such limit.
 //! - A shadow limit never refuses. It counts only actions that it would admit and that go ahead.
 //! - A soft limit never refuses. It counts every action that goes ahead, even beyond its cap.
-//! - Tenants share the group's room for counters ([`crate::share`]). If a tenant's share has no
-//!   room for another one, an enforced limit refuses, and other limits do not count. Counters of
-//!   lifetime caps go only with their limit, all others once they are not in use.
+//! - Tenants share the group's capacity for counters ([`crate::share`]). If a tenant's share has no
+//!   capacity for another one, an enforced limit refuses, and other limits do not count. Counters
+//!   of lifetime caps go only with their limit, all others once they are not in use.
 //! - Reserved units are charged like any cost. When the outcome is known, the used units replace
 //!   them ([`Quota::settle_hold`]).
 //! - A concurrency limit counts reservations. An action without a reservation needs one free
@@ -109,7 +109,7 @@ pub struct BucketKey {
     pub born: ControlRevision,
     /// Id of the limit's key parts, see [`Subject::counter`].
     pub key: KeyedId,
-    /// Tenant whose room the counter takes; none if it counts several tenants.
+    /// Tenant whose capacity the counter takes; none if it counts several tenants.
     pub tenant: KeyedId,
 }
 
@@ -216,7 +216,7 @@ impl Quota {
             return self.judge_share(limit, (key, lease), Claim { cost, ..claim }, now_ns);
         }
         let fit = match limit.open_to(claim.is_critical, now_ns).fit(bucket, cost, now_ns) {
-            Fit::Room if cost > 0 && bucket.is_none() && !self.admits(key.tenant) => Fit::NoCounter,
+            Fit::Available if cost > 0 && bucket.is_none() && !self.admits(key.tenant) => Fit::NoCounter,
             fit => fit,
         };
         let (used, reset_ns) = (meter.used(bucket, now_ns), meter.reset_ns(bucket, now_ns));
@@ -225,7 +225,7 @@ impl Quota {
         Judged { key, meter, mode, used, reset_ns, cost, fit, unit, changed, is_held, lease, kept }
     }
 
-    /// True if there is room for another counter of the tenant.
+    /// True if there is capacity for another counter of the tenant.
     fn admits(&self, tenant: KeyedId) -> bool {
         self.buckets.tenants().admits(tenant, COUNTERS_PER_GROUP_MAX)
     }
@@ -329,7 +329,7 @@ impl Quota {
         let mut item = self.judge_one(&limit, hold.key, Claim::settling(charged), now_ns);
         if charged > 0 {
             self.charge(&mut item, now_ns);
-            item.fit = Fit::Room;
+            item.fit = Fit::Available;
         }
         Some(SettledQuotaV1 { quota: report(&item), uncharged: over - charged })
     }
@@ -359,7 +359,7 @@ impl Quota {
 /// State of the judged limits, by number. If there are too many, prefers the violated ones.
 fn reports(mut items: Vec<Judged>) -> Vec<QuotaV1> {
     if items.len() > LIMITS_MATCHING_MAX {
-        items.sort_by_key(|item| (item.fit == Fit::Room, item.key.limit));
+        items.sort_by_key(|item| (item.fit == Fit::Available, item.key.limit));
         items.truncate(LIMITS_MATCHING_MAX);
         items.sort_by_key(|item| item.key.limit);
     }

@@ -1,11 +1,12 @@
-//! Shares of a room: how tenants divide the bounded number of places that a group has for all.
+//! Fair shares of a table: how tenants divide the bounded number of places that a group has for
+//! all.
 //!
-//! Two rules, the same for every room:
+//! Two rules, the same for every table:
 //! - *What stays until it ends* (reservations, approvals, counters, leases): a tenant gets another
 //!   place while it holds fewer than are free ([`Shares::admits`]). One tenant alone can fill half
-//!   of the room, a second one half of the rest. So whoever holds little always finds a place.
+//!   of the capacity, a second one half of the rest. So whoever holds little always finds a place.
 //! - *What may be forgotten* (request ids, idle agents): a tenant may use all that is free. If the
-//!   room is full, the tenant that holds most makes room ([`Shares::giver`]).
+//!   table is full, the tenant that holds most makes space ([`Shares::giver`]).
 //!
 //! Both follow from the numbers of places held, so they need no clock and no history.
 
@@ -14,7 +15,7 @@ use std::ops::{Deref, RangeBounds};
 
 use nethical_protocol::ids::KeyedId;
 
-/// Number of places that each tenant holds in one room.
+/// Number of places that each tenant holds in one table.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Shares {
     held: BTreeMap<KeyedId, usize>,
@@ -34,13 +35,13 @@ impl Shares {
         self.total
     }
 
-    /// True if the tenant may take another place in a room of `most` places: it holds fewer than
+    /// True if the tenant may take another place in a table of `most` places: it holds fewer than
     /// are free.
     pub fn admits(&self, tenant: KeyedId, most: usize) -> bool {
         self.of(tenant) < most.saturating_sub(self.total)
     }
 
-    /// The tenant that makes room in a full room. It is the asking tenant itself, if that one
+    /// The tenant that makes space in a full table. It is the asking tenant itself, if that one
     /// [gives](Shares::gives).
     pub fn giver(&self, asking: KeyedId) -> KeyedId {
         let most = self.by_size.last().filter(|_| !self.gives(asking));
@@ -86,7 +87,7 @@ impl Shares {
 
 /// Key of an item in a [`FairMap`]. Key and value name the tenant that holds the place.
 pub trait TenantOwned<V>: Ord {
-    /// The tenant. It must not change while the item is in the room.
+    /// The tenant. It must not change while the item is in the table.
     fn tenant(&self, value: &V) -> KeyedId;
 }
 
@@ -180,8 +181,8 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever is asked for and given back in whatever order, the numbers are right, a room is
-        /// never too full, and a tenant is refused only if it holds as much as is free.
+        /// Whatever is asked for and given back in whatever order, the numbers are right, a table
+        /// is never too full, and a tenant is refused only if it holds as much as is free.
         #[test]
         fn who_holds_little_finds_a_place(
             most in 1..200usize,
@@ -210,9 +211,9 @@ mod tests {
             }
         }
 
-        /// Whoever makes room holds at least half as much as anybody.
+        /// Whoever makes space holds at least half as much as anybody.
         #[test]
-        fn who_holds_most_makes_room(held in prop::collection::vec(0..300usize, 2..6), asking in 0..6u8) {
+        fn who_holds_most_makes_space(held in prop::collection::vec(0..300usize, 2..6), asking in 0..6u8) {
             let mut shares = Shares::default();
             for (tenant, held) in (0..).zip(&held) {
                 (0..*held).for_each(|_| shares.add(id(tenant)));

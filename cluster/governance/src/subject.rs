@@ -2,7 +2,7 @@
 //! contains them only wrapped.
 //!
 //! A subject is an agent, or a person whom actions concern. Its first key follows from a seed of
-//! the group (`seed`) and takes no room. Seeds are wrapped under the group's ring key and never
+//! the group (`seed`) and takes no space. Seeds are wrapped under the group's ring key and never
 //! stored in the clear. An erasure forbids the subject's key at one log position. From then on,
 //! nobody opens the bodies sealed under it. The group then takes the subject out of its seeds,
 //! changes to a new ring key and wraps the remaining keys again. The erasure is complete when no

@@ -112,7 +112,7 @@ pub struct Origins {
 }
 
 impl Origins {
-    /// Adds what a session has seen. Makes room by forgetting the tenant's oldest session.
+    /// Adds what a session has seen. Makes space by forgetting the tenant's oldest session.
     pub fn learn(&mut self, now_ns: u64, key: SessionKey, marks: &MarksV1, leaf_index: u64) {
         let tenant = self.tenants.entry(key.0.tenant).or_default();
         let mut held = tenant.sessions.remove(&key).unwrap_or_default();

@@ -29,7 +29,7 @@ fn private() -> fs::DirBuilder {
     builder
 }
 
-/// A file that takes up room until the disk is full.
+/// A file that takes up space until the disk is full.
 type Reserve = Option<Arc<Path>>;
 
 /// Size of the parts in which the reserve is given up. Whoever else fills the disk takes what this
@@ -44,10 +44,10 @@ pub fn give_up_part(reserve: &Path) -> io::Result<bool> {
     Ok(length > 0)
 }
 
-/// Does work that needs room. If the disk is full, gives up the reserve, part by part.
+/// Does work that needs space. If the disk is full, gives up the reserve, part by part.
 ///
 /// Never use this for a sync: after a failed one, written bytes may be gone.
-fn with_room<T>(reserve: &Reserve, work: impl Fn() -> io::Result<T>) -> io::Result<T> {
+fn with_spare_capacity<T>(reserve: &Reserve, work: impl Fn() -> io::Result<T>) -> io::Result<T> {
     let mut done = work();
     while let (Err(error), Some(reserve)) = (&done, reserve)
         && error.kind() == io::ErrorKind::StorageFull
@@ -197,7 +197,7 @@ impl Disk for RealDisk {
         Box::pin(async move {
             let (path, kept) = (path?, reserve.clone());
             let open = move || fs::OpenOptions::new().read(true).write(true).create(create).mode(FILE_MODE).open(&path);
-            let file = Arc::new(hop(move || with_room(&kept, open)).await?);
+            let file = Arc::new(hop(move || with_spare_capacity(&kept, open)).await?);
             let file: Arc<dyn File> = Arc::new(RealFile { file, reserve });
             Ok(file)
         })
@@ -215,7 +215,7 @@ impl Disk for RealDisk {
         let (root, path, reserve) = (self.root.clone(), self.resolve(dir), self.reserve.clone());
         Box::pin(async move {
             let path = path?;
-            hop(move || with_room(&reserve, || create_folders(&root, &path))).await
+            hop(move || with_spare_capacity(&reserve, || create_folders(&root, &path))).await
         })
     }
 
@@ -289,7 +289,7 @@ impl File for RealFile {
 
     fn write_at(&self, at: u64, data: Bytes) -> BoxFuture<'static, io::Result<()>> {
         let reserve = self.reserve.clone();
-        self.hop(move |file| with_room(&reserve, || file.write_all_at(&data, at)))
+        self.hop(move |file| with_spare_capacity(&reserve, || file.write_all_at(&data, at)))
     }
 
     fn sync(&self) -> BoxFuture<'static, io::Result<()>> {
@@ -307,14 +307,14 @@ impl File for RealFile {
     fn write_and_sync(&self, at: u64, data: Bytes) -> BoxFuture<'static, io::Result<()>> {
         let reserve = self.reserve.clone();
         self.hop(move |file| {
-            with_room(&reserve, || file.write_all_at(&data, at))?;
+            with_spare_capacity(&reserve, || file.write_all_at(&data, at))?;
             file.sync_data()
         })
     }
 
     fn set_len(&self, length: u64) -> BoxFuture<'static, io::Result<()>> {
         let reserve = self.reserve.clone();
-        self.hop(move |file| with_room(&reserve, || file.set_len(length)))
+        self.hop(move |file| with_spare_capacity(&reserve, || file.set_len(length)))
     }
 }
 
@@ -368,9 +368,9 @@ mod tests {
         let needing = |parts: u64| -> io::Result<()> {
             if left() + parts > 5 { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
         };
-        with_room(&reserve, || needing(2)).unwrap();
+        with_spare_capacity(&reserve, || needing(2)).unwrap();
         assert_eq!(left(), 3, "the rest is for later");
-        let error = with_room(&reserve, || needing(6)).unwrap_err();
+        let error = with_spare_capacity(&reserve, || needing(6)).unwrap_err();
         assert_eq!((error.kind(), left()), (io::ErrorKind::StorageFull, 0));
     }
 

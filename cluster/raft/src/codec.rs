@@ -330,8 +330,8 @@ pub fn encode_append(group: u32, target: u64, request: &AppendEntriesRequest<Typ
     let (prev, commit) = (request.prev_log_id.map(Into::into), request.leader_commit.map(Into::into));
     let bytes: usize = entries.iter().map(|entry: &EntryV1| entry.data.len() + 64).sum();
     let message = AppendV1 { group, target, vote: request.vote.into(), prev, entries, commit };
-    let room = Vec::with_capacity(bytes + 256);
-    Bytes::from(rkyv::api::high::to_bytes_in::<_, Error>(&message, room).expect("encoding into memory cannot fail"))
+    let headroom = Vec::with_capacity(bytes + 256);
+    Bytes::from(rkyv::api::high::to_bytes_in::<_, Error>(&message, headroom).expect("encoding into memory cannot fail"))
 }
 
 /// Decodes an append request. Payloads are slices of `bytes`.

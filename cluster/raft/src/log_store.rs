@@ -145,7 +145,7 @@ impl LogStore {
 
     async fn read(&self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         // The simulator may only skip the memory if the write-ahead log has all entries. An entry
-        // that waits for room there exists only in memory.
+        // that waits for space there exists only in memory.
         let is_below = |end: u64| self.wal.last(self.group).is_some_and(|(last, _)| end <= last + 1);
         let past_ring = buggify!("log.read-disk") && is_below(end.min(self.last_index() + 1));
         if let Some(found) = self.ring_entries(start, end).filter(|_| !past_ring) {
@@ -168,7 +168,7 @@ fn report(what: &'static str, group: GroupId, entries: &[WalEntry]) {
     }
 }
 
-/// Bytes of an entry in an append: its encoded payload, and room for its id, kind and length.
+/// Bytes of an entry in an append: its encoded payload, and space for its id, kind and length.
 fn entry_bytes(entry: &Entry) -> usize {
     64 + encode_payload(&entry.payload).1.len()
 }

@@ -180,7 +180,7 @@ mod tests {
         let snapshot_store = SnapshotStore::new(disk.clone(), Arc::new(NoClock), GroupId(4), barrier);
         disk.create_dir("snap").await.expect("a folder");
         for name in ["4.snap", "14.snap"] {
-            nethical_env::write_aside(&*disk, "snap", name, Bytes::from_static(b"half")).await.expect("room");
+            nethical_env::write_aside(&*disk, "snap", name, Bytes::from_static(b"half")).await.expect("it fits");
         }
         snapshot_store.forget().await.expect("it is gone");
         assert_eq!(disk.list("snap").await.expect("the folder"), ["14.snap.tmp"]);

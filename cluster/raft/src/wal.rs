@@ -132,7 +132,7 @@ impl WalOptions {
             return refuse("a batch has at most half a segment");
         }
         if self.queue_bytes_max < self.batch_bytes_max || self.queue_bytes_max > 1 << 30 {
-            return refuse("the queue has room for a batch and has at most 1 GiB");
+            return refuse("the queue has capacity for a batch and has at most 1 GiB");
         }
         if self.mark_every == 0 {
             return refuse("the mark is written every 1 or more batches");
@@ -248,15 +248,15 @@ impl Wal {
             return done(Err(io::Error::new(io::ErrorKind::InvalidInput, message)));
         }
         let bytes: usize = entries.iter().map(|entry| record_bytes(entry.payload.len())).sum();
-        let permits = bytes.min(self.shared.room_bytes) as u32;
-        let Ok(room) = self.shared.room.clone().acquire_many_owned(permits).await else {
+        let permits = bytes.min(self.shared.capacity_bytes) as u32;
+        let Ok(headroom) = self.shared.headroom.clone().acquire_many_owned(permits).await else {
             let closed = self.shared.state.lock().closed.clone();
             if let Some(closed @ Closed::Failed(..)) = closed {
                 done(Err(closed.error()));
             }
             return;
         };
-        self.shared.push_append(group, entries, self.batch_bytes_max, done, room);
+        self.shared.push_append(group, entries, self.batch_bytes_max, done, headroom);
     }
 
     /// Saves a vote. The call itself queues the vote; it is durable when the future completes.
@@ -287,14 +287,14 @@ impl Wal {
     /// batch that follows.
     pub fn purge(&self, group: GroupId, up_to: u64, payload: Bytes) {
         match check_head(group, &payload) {
-            Ok(()) => self.shared.push(Op { group, change: Change::Purge(up_to, payload), done: None, room: None }),
+            Ok(()) => self.shared.push(Op { group, change: Change::Purge(up_to, payload), done: None, headroom: None }),
             Err(error) => tracing::error!(%error, "a purge was not written"),
         }
     }
 
     /// Removes everything of a group. For a replica that was lost or has left.
     pub fn forget_group(&self, group: GroupId) {
-        self.shared.push(Op { group, change: Change::Forget, done: None, room: None });
+        self.shared.push(Op { group, change: Change::Forget, done: None, headroom: None });
     }
 
     /// Completes when everything requested before is durable, including committed positions.
@@ -353,7 +353,7 @@ impl Wal {
             // The caller may have stopped waiting. The change remains valid.
             let _ = sender.send(result);
         });
-        self.shared.push(Op { group, change, done: Some(done), room: None });
+        self.shared.push(Op { group, change, done: Some(done), headroom: None });
         Box::pin(async move { receiver.await.unwrap_or_else(|_| Err(Closed::Killed.error())) })
     }
 

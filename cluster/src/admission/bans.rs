@@ -85,7 +85,7 @@ impl Bans {
         }
     }
 
-    /// Makes room if the table is half full. Returns the number of banned addresses.
+    /// Makes space if the table is half full. Returns the number of banned addresses.
     pub fn tidy(&self, now: Duration) -> usize {
         let mut table = self.table.lock();
         if table.len() > ADDRESSES_MAX / 2 {
@@ -111,7 +111,7 @@ impl Bans {
         }
     }
 
-    /// Changes the record of an address. `None` if the table has no room for it.
+    /// Changes the record of an address. `None` if the table has no capacity for it.
     fn with<T>(&self, address: IpAddr, now: Duration, change: impl FnOnce(&mut Record) -> T) -> Option<T> {
         let mut table = self.table.lock();
         if table.len() >= ADDRESSES_MAX && !table.contains_key(&address) {

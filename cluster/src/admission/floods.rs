@@ -74,8 +74,8 @@ impl Floods {
     /// Counts actions that have come. Returns false if too many tenants are watched.
     pub fn open(&self, tenant: &Arc<str>, weight: u64, now: Duration) -> bool {
         let loads = &mut self.0.lock().loads;
-        let has_room = loads.len() < WATCHED_MAX || loads.contains_key(tenant);
-        has_room.then(|| loads.entry(tenant.clone()).or_default().open(weight, now)).is_some()
+        let has_capacity = loads.len() < WATCHED_MAX || loads.contains_key(tenant);
+        has_capacity.then(|| loads.entry(tenant.clone()).or_default().open(weight, now)).is_some()
     }
 
     /// Counts the answers to actions that [`Floods::open`] has counted. Only the `decided` part of

@@ -40,7 +40,7 @@ const LEAVES_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of leaves in one answer.
 const LEAVES_MAX: u64 = 2_048;
 /// Maximum bytes of leaves and bodies in one answer, unless the first record alone has more. Leaves
-/// room for their encoding in a frame.
+/// space for their encoding in a frame.
 const LEAVES_BYTES_MAX: usize = FRAME_BYTES_MAX / 2;
 
 /// Maximum number of leaves of a raw read.

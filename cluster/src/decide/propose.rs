@@ -131,8 +131,9 @@ impl Batcher {
     async fn send(&mut self, batch: Batch) -> Flight {
         let now_ns = self.stamp.next(&*self.clock);
         let entry = EntryV1 { apply_version: APPLY_VERSION, term: self.term, now_ns, commands: batch.commands };
-        let room = Vec::with_capacity(batch.bytes + 1_024);
-        let bytes = rkyv::api::high::to_bytes_in::<_, Error>(&entry, room).expect("encoding into memory cannot fail");
+        let capacity = Vec::with_capacity(batch.bytes + 1_024);
+        let bytes =
+            rkyv::api::high::to_bytes_in::<_, Error>(&entry, capacity).expect("encoding into memory cannot fail");
         metrics::histogram!("nethical_entry_commands").record(entry.commands.len() as f64);
         sometimes!(entry.commands.len() > 1, "an entry held several commands");
         nethical_env::pass(&*self.clock, "propose.before").await;

@@ -69,7 +69,7 @@ pub async fn order(
     };
     let is_new = topology.check(&ordered).map_err(refused)?;
     if is_new {
-        topology.check_room(&ordered, &present, &membership.machine.short()).map_err(refused)?;
+        topology.check_space(&ordered, &present, &membership.machine.short()).map_err(refused)?;
     }
     match spec.order {
         MemberOrder::Drain if is_new => {

@@ -278,7 +278,7 @@ pub async fn order(
         GroupOrder::Release => Change::Unpinned { group },
     };
     let is_new = topology.check(&ordered).map_err(refused)?;
-    topology.check_room(&ordered, &present, &membership.machine.short()).map_err(refused)?;
+    topology.check_space(&ordered, &present, &membership.machine.short()).map_err(refused)?;
     if spec.dry_run {
         let moving = planned(&membership, &topology, &ordered).into_iter().find(|one| one.group == group);
         return Ok(GroupView { moving, ..reports.view(placement, &present) });

@@ -69,10 +69,10 @@ impl Membership {
     fn check_disk(&self) -> Result<String, String> {
         for replica in self.settled_partitions() {
             let members = self.topology.placed(replica.group.id());
-            self.machine.check_room(&members, || self.world.directory.present()).map_err(|problem| problem.detail)?;
+            self.machine.check_space(&members, || self.world.directory.present()).map_err(|problem| problem.detail)?;
         }
         let is_short = self.machine.is_short(self.options.node);
-        Ok(if is_short { "nearly full; other nodes have room" } else { "has room" }.to_owned())
+        Ok(if is_short { "nearly full; other nodes have space" } else { "has space" }.to_owned())
     }
 
     fn check_replicas(&self) -> Result<String, String> {

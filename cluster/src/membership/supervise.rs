@@ -55,7 +55,7 @@ async fn probe_clock(membership: &Membership, peer: NodeId) -> bool {
     let call = membership.world.wire.call(peer, Lane::Pulse, KIND_PROBE, Bytes::new(), PROBE_TIMEOUT);
     let answer = call.await.unwrap_or_default();
     let Some(wall) = answer.first_chunk::<8>() else { return false };
-    membership.machine.note_room(peer, answer.get(8).is_some_and(|is_short| *is_short != 0));
+    membership.machine.note_space(peer, answer.get(8).is_some_and(|is_short| *is_short != 0));
     membership.timekeeper.probed(peer, u64::from_le_bytes(*wall), sent, clock.now());
     membership.world.directory.heard(peer, clock.now());
     true
@@ -218,8 +218,8 @@ async fn give_up_unanswered(membership: &Membership, group: &Group, progress: &P
 /// Gives up the leadership of a leader whose disk is nearly full: it could only write on.
 async fn give_up_full(membership: &Membership, group: &Group, progress: &Progress) {
     let (present, machine) = (membership.world.directory.present(), &membership.machine);
-    let has_room = |(_, node): &(&u64, &NodeId)| present.contains(node) && !machine.is_short(**node);
-    let others = progress.voting.iter().filter(has_room);
+    let has_capacity = |(_, node): &(&u64, &NodeId)| present.contains(node) && !machine.is_short(**node);
+    let others = progress.voting.iter().filter(has_capacity);
     let Some((successor, _)) = others.max_by_key(|(replica, _)| progress.matched.get(replica)) else { return };
     tracing::warn!(group = %group.id(), successor, "this leader's disk is nearly full: it gives its group up");
     group.transfer(nethical_protocol::ids::ReplicaId(*successor)).await;

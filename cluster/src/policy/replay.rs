@@ -126,7 +126,9 @@ impl Page {
             return Err("the body holds no action".to_owned());
         };
         if let Some(limit) = seen.lacks(&self.bundle) {
-            return Err(format!("the room under limit {limit} was not recorded: no bundle named it then"));
+            return Err(format!(
+                "the remaining capacity under limit {limit} was not recorded: no bundle named it then"
+            ));
         }
         let (bands, reading) = (seen.bands_for(&self.bundle), seen.read.reading(action, evaluation));
         let input = input(action, &reading, evaluation, AgentFacts::from(seen), &bands);

@@ -46,7 +46,7 @@ const LOOK_TIMEOUT: Duration = Duration::from_secs(1);
 /// Kind byte of a decision leaf.
 const DECISION: u8 = 1;
 
-/// Usage of a tenant's limits, and the remaining room for one agent.
+/// Usage of a tenant's limits, and the remaining capacity for one agent.
 pub async fn of(quota: Arc<Quota>, query: UsageQuery) -> Result<Vec<LimitUsage>, Problem> {
     let UsageQuery { tenant, agent, user } = query;
     let group = group_of_agent(&quota.replicas, &tenant, &agent)?;

@@ -255,7 +255,7 @@ fn decision(
     Ok(decision)
 }
 
-/// Problem for an action of a new agent that the tenant has no room for.
+/// Problem for an action of a new agent that the tenant has no capacity for.
 pub(super) fn agents_full() -> Problem {
     let detail = "the tenant has so many agents that are held or terminated, or were denied within the hour, \
         that the group keeps no new one for it: release some";

@@ -99,7 +99,7 @@ impl Rules {
     }
 
     /// Checks that the first action of an unknown tenant may create it. Strangers must not use up
-    /// the zone's room for tenants, so a part of it is left to administrators.
+    /// the zone's capacity for tenants, so a part of it is left to administrators.
     pub fn may_appear(&self, name: &str) -> Result<(), Problem> {
         self.may_create(name)?;
         match self.view().tenants().count() < TENANTS_OPEN_MAX {

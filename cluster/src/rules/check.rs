@@ -111,7 +111,9 @@ fn erase(state: &ControlState, erasure: &ErasureV1) -> Result<Option<EventV1>, P
     }
     let is_erasure = |event: &&RevisedEventV1| matches!(event.event, EventV1::SubjectErased(_));
     if state.events().iter().filter(is_erasure).count() >= ERASURES_MAX {
-        return Err(invalid(format!("the zone remembers {ERASURES_MAX} erasures, and has no room for another one")));
+        return Err(invalid(format!(
+            "the zone remembers {ERASURES_MAX} erasures, and has no capacity for another one"
+        )));
     }
     legal_holds::check_erasure(state, erasure)?;
     match tenants(state).contains_key(erasure.tenant.as_str()) {
@@ -238,7 +240,7 @@ fn place_hold(state: &ControlState, spec: &HoldSpec) -> Result<Option<EventV1>, 
     if in_force.values().any(|held| is_same(held.spec, spec) && held.voices.is_empty()) {
         return Ok(None);
     }
-    // Whoever holds little always finds a place, as in the rooms of a partition.
+    // Whoever holds little always finds a place, as in the tables of a partition.
     // A tenant's own orders do not use up the places for cluster-wide orders on it.
     let own = in_force.values().filter(|held| held.spec.scope.tenant() == spec.scope.tenant());
     let own = own.filter(|held| held.spec.authority.is_cluster_wide == spec.authority.is_cluster_wide).count();

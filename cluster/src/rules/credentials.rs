@@ -204,7 +204,7 @@ fn check_creator(state: &ControlState, by: &str) -> Result<(), Problem> {
     if is_revoked { Err(forbidden(format!("credential {by} has been revoked"))) } else { Ok(()) }
 }
 
-/// Revocations that make room for a new credential. Expired credentials stay until their tenant is
+/// Revocations that make space for a new credential. Expired credentials stay until their tenant is
 /// at its bound.
 pub(super) fn evictions(state: &ControlState, new: &Credential) -> Vec<EventV1> {
     let held = Credentials::of(state);

@@ -89,7 +89,7 @@ pub(super) fn set(state: &ControlState, asked: &LegalHoldV1) -> Result<Option<Ev
     }
     if held.len() >= LEGAL_HOLDS_MAX {
         return Err(invalid(format!(
-            "the zone remembers {LEGAL_HOLDS_MAX} legal holds, and has no room for another one"
+            "the zone remembers {LEGAL_HOLDS_MAX} legal holds, and has no capacity for another one"
         )));
     }
     if standing.by_ref().count() >= LEGAL_HOLDS_STANDING_MAX {

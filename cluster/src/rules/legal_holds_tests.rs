@@ -77,8 +77,8 @@ fn standing_holds_are_bounded() {
     let mut state = control();
     for number in 0..LEGAL_HOLDS_STANDING_MAX {
         let scope = LegalScope::Agent(KeyedId((number as u128).to_be_bytes()));
-        ask(&mut state, hold(scope)).expect("there is room");
+        ask(&mut state, hold(scope)).expect("there is capacity");
     }
-    let refused = ask(&mut state, hold(LegalScope::Tenant)).expect_err("there is no room");
+    let refused = ask(&mut state, hold(LegalScope::Tenant)).expect_err("there is no capacity");
     assert_eq!(refused.code, Code::InvalidControl);
 }

@@ -24,7 +24,7 @@ pub struct StoredBundle {
     pub text: Arc<str>,
     /// Revision that stored it.
     pub stored: ControlRevision,
-    /// True if the bundle was ever active. Such bundles are removed to make room for new ones.
+    /// True if the bundle was ever active. Such bundles are removed to make space for new ones.
     pub was_active: bool,
 }
 
@@ -137,7 +137,7 @@ impl Bundles {
     /// # Errors
     /// `policy-store-full` if removing these is not enough. Candidates are never removed
     /// automatically.
-    pub fn room_for(&self, bytes: usize) -> Result<Vec<BundleDigest>, Problem> {
+    pub fn capacity_for(&self, bytes: usize) -> Result<Vec<BundleDigest>, Problem> {
         let superseded = |(digest, kept): &(&BundleDigest, &StoredBundle)| kept.was_active && !self.is_needed(digest);
         let mut superseded: Vec<_> = self.kept.iter().filter(superseded).collect();
         superseded.sort_by_key(|(_, kept)| std::cmp::Reverse(kept.stored));
@@ -208,7 +208,7 @@ pub(super) mod ask {
         if bundles.get(digest).is_some() {
             return Ok(None);
         }
-        bundles.room_for(text.len())?;
+        bundles.capacity_for(text.len())?;
         Ok(Some(EventV1::BundleStored { digest: *digest, text: text.into() }))
     }
 

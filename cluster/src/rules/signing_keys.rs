@@ -339,7 +339,7 @@ fn rotate(
     }
     if signing.keys.len().max(1) >= GENERATIONS_MAX {
         return Err(invalid(format!(
-            "the zone has had {GENERATIONS_MAX} signing keys, and has no room for another one"
+            "the zone has had {GENERATIONS_MAX} signing keys, and has no capacity for another one"
         )));
     }
     let overlap_ns = overlap_s.saturating_mul(NANOS);
@@ -364,7 +364,7 @@ fn cosigner(
     }
     if keys.len().max(1) >= GENERATIONS_MAX {
         return Err(invalid(format!(
-            "node {node} has had {GENERATIONS_MAX} keys, and there is no room for another one"
+            "node {node} has had {GENERATIONS_MAX} keys, and there is no capacity for another one"
         )));
     }
     Ok(Some(SigningEventV1::Cosigner { node, before, public, reason: reason.to_owned(), at_ns }))

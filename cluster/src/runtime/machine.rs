@@ -1,9 +1,9 @@
 //! State of the machines below the cluster: full disks, and the end of this node's certificate.
 //!
 //! All replicas of a group fill their disks together. A group therefore decides nothing more once
-//! most of its nodes are short of room, while there still is enough for orders, releases and
-//! retention. One full disk alone stops nobody: its node rests until there is room again, and takes
-//! no entries that the others can commit without it.
+//! most of its nodes are short of disk space, while there still is enough for orders, releases and
+//! retention. One full disk alone stops nobody: its node rests until there is space again, and
+//! takes no entries that the others can commit without it.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -13,8 +13,8 @@ use parking_lot::Mutex;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::NodeId;
 
-/// Wait that callers are told, until there may be room again.
-const ROOM_RETRY_MS: u64 = 5_000;
+/// Wait that callers are told, until there may be space again.
+const CAPACITY_RETRY_MS: u64 = 5_000;
 
 /// Reports about machines.
 #[derive(Debug, Default)]
@@ -28,8 +28,8 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// Notes if a node is short of room, this one or another.
-    pub fn note_room(&self, node: NodeId, is_short: bool) {
+    /// Notes if a node is short of disk space, this one or another.
+    pub fn note_space(&self, node: NodeId, is_short: bool) {
         let mut short = self.short.lock();
         if is_short {
             short.insert(node)
@@ -54,8 +54,8 @@ impl Machine {
             return false;
         }
         let (members, present) = of_group();
-        let has_room = |other: &&NodeId| present.contains(other) && !short.contains(*other);
-        members.iter().filter(has_room).count() > members.len() / 2
+        let has_capacity = |other: &&NodeId| present.contains(other) && !short.contains(*other);
+        members.iter().filter(has_capacity).count() > members.len() / 2
     }
 
     /// Nodes whose disks are nearly full.
@@ -70,19 +70,19 @@ impl Machine {
 
     /// Fails if a group may record no more decisions. `members` are its nodes, `present` those that
     /// can be reached.
-    pub fn check_room(&self, members: &[NodeId], present: impl FnOnce() -> Vec<NodeId>) -> Result<(), Problem> {
+    pub fn check_space(&self, members: &[NodeId], present: impl FnOnce() -> Vec<NodeId>) -> Result<(), Problem> {
         let short = self.short.lock();
         if !members.iter().any(|node| short.contains(node)) {
             return Ok(());
         }
         let present = present();
-        let has_room = |node: &&NodeId| present.contains(node) && !short.contains(*node);
-        if members.iter().filter(has_room).count() > members.len() / 2 {
+        let has_capacity = |node: &&NodeId| present.contains(node) && !short.contains(*node);
+        if members.iter().filter(has_capacity).count() > members.len() / 2 {
             return Ok(());
         }
         let full: Vec<String> = members.iter().filter(|node| short.contains(*node)).map(NodeId::to_string).collect();
         let detail = format!("the disks of these nodes are nearly full: {}", full.join(", "));
-        Err(Problem::new(Code::StorageFull, detail).retry_after_ms(ROOM_RETRY_MS))
+        Err(Problem::new(Code::StorageFull, detail).retry_after_ms(CAPACITY_RETRY_MS))
     }
 
     /// Notes the end of this node's certificate, in seconds since 1970.
@@ -123,37 +123,37 @@ mod tests {
     const MEMBERS: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 
     #[test]
-    fn a_group_stops_once_most_of_its_nodes_are_short_of_room() {
+    fn a_group_stops_once_most_of_its_nodes_are_short_of_space() {
         let machine = Machine::default();
         let refusal = |present: &[u64]| {
             let present = present.iter().map(|node| NodeId(*node)).collect();
-            machine.check_room(&MEMBERS, || present).map_err(|problem| problem.code)
+            machine.check_space(&MEMBERS, || present).map_err(|problem| problem.code)
         };
         assert_eq!(refusal(&[1]), Ok(()), "a group without a quorum has another problem");
-        machine.note_room(NodeId(2), true);
-        machine.note_room(NodeId(9), true);
+        machine.note_space(NodeId(2), true);
+        machine.note_space(NodeId(9), true);
         assert_eq!(refusal(&[1, 2, 3]), Ok(()), "one full disk stops nobody");
         assert_eq!(refusal(&[1, 2]), Err(Code::StorageFull), "the next one would");
-        machine.note_room(NodeId(3), true);
+        machine.note_space(NodeId(3), true);
         assert_eq!(refusal(&[1, 2, 3]), Err(Code::StorageFull));
-        machine.note_room(NodeId(2), false);
+        machine.note_space(NodeId(2), false);
         assert_eq!(refusal(&[1, 2, 3]), Ok(()));
     }
 
     #[test]
-    fn a_node_without_room_rests_while_the_others_can_do_without_it() {
+    fn a_node_without_capacity_rests_while_the_others_can_do_without_it() {
         let machine = Machine::default();
         let rests = |present: &[u64]| {
             machine.rests(NodeId(1), || (MEMBERS.to_vec(), present.iter().map(|node| NodeId(*node)).collect()))
         };
         assert!(!rests(&[1, 2, 3]));
-        machine.note_room(NodeId(1), true);
+        machine.note_space(NodeId(1), true);
         assert!(rests(&[1, 2, 3]));
         assert!(!rests(&[1, 2]), "the others are no majority");
-        machine.note_room(NodeId(3), true);
+        machine.note_space(NodeId(3), true);
         assert!(!rests(&[1, 2, 3]), "orders need a majority too");
         machine.note_full(true);
-        assert!(rests(&[1, 2, 3]), "there is no room for anything");
+        assert!(rests(&[1, 2, 3]), "there is no capacity for anything");
     }
 
     #[test]

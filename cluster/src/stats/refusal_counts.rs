@@ -23,7 +23,7 @@ impl Refusals {
         let place = if is_known { call.tenant.as_str() } else { "" };
         let mut tenants = self.0.lock();
         if !tenants.contains_key(place) {
-            make_room(&mut tenants);
+            make_space(&mut tenants);
             tenants.insert(place.to_owned(), Vec::new());
         }
         let Some(held) = tenants.get_mut(place) else { return };
@@ -48,7 +48,7 @@ impl Refusals {
 }
 
 /// Forgets the tenant whose last refused call is the oldest, if all places are taken.
-fn make_room(tenants: &mut BTreeMap<String, Vec<RefusalV1>>) {
+fn make_space(tenants: &mut BTreeMap<String, Vec<RefusalV1>>) {
     if tenants.len() < REFUSALS_TENANTS_MAX {
         return;
     }

@@ -58,7 +58,7 @@ impl Monitor {
     pub fn note(&self, now: Duration, answered: &Answered, known: bool) -> bool {
         let Answered { tenant, decided, failed, took } = answered;
         let mut tenants = self.0.lock();
-        if !tenants.contains_key(tenant) && !make_room(&mut tenants, now, known) {
+        if !tenants.contains_key(tenant) && !make_space(&mut tenants, now, known) {
             return false;
         }
         // First looks up the name by reference, so that it is copied only once per tenant.
@@ -97,7 +97,7 @@ impl Monitor {
     }
 }
 
-fn make_room(tenants: &mut BTreeMap<String, Tenant>, now: Duration, known: bool) -> bool {
+fn make_space(tenants: &mut BTreeMap<String, Tenant>, now: Duration, known: bool) -> bool {
     if tenants.len() < SLA_TENANTS_MAX || !known {
         return tenants.len() < SLA_TENANTS_MAX;
     }

@@ -23,11 +23,11 @@ const LOOK_AT_DISK: Duration = Duration::from_secs(1);
 
 /// Looks at the free space of the disk until the node stops, and tells the cluster if it is nearly
 /// full.
-pub async fn keep_room(mut ballast: Ballast, machine: Arc<Machine>, node: NodeId) {
+pub async fn keep_space(mut ballast: Ballast, machine: Arc<Machine>, node: NodeId) {
     loop {
         match ballast.look() {
             Ok(is_short) => {
-                machine.note_room(node, is_short);
+                machine.note_space(node, is_short);
                 machine.note_full(ballast.is_used_up());
             }
             Err(error) => tracing::warn!(%error, "the free space of the disk is not known"),

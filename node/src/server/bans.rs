@@ -100,7 +100,7 @@ impl Bans {
         self.table.make_up(client_of(address));
     }
 
-    /// Sets the gauge of banned addresses, and makes room for new ones. Call this every few
+    /// Sets the gauge of banned addresses, and makes space for new ones. Call this every few
     /// seconds.
     pub fn publish(&self) {
         gauge!(BANNED).set(self.table.tidy(self.clock.now()) as f64);

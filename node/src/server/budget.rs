@@ -1,9 +1,9 @@
-//! Divides the bounded room of a listener among its callers: bytes of requests, and live tails.
+//! Divides the bounded capacity of a listener among its callers: bytes of requests, and live tails.
 //!
-//! A caller gets more while it holds less than is free, as tenants do in a group's rooms
-//! ([`nethical_governance::share`]). One caller can therefore take half of the room, a second one
-//! half of the rest, and whoever holds little always finds some. All callers of a tenant count as
-//! one.
+//! A caller gets more while it holds less than is free, as tenants do in a group's tables
+//! ([`nethical_governance::share`]). One caller can therefore take half of the capacity, a second
+//! one half of the rest, and whoever holds little always finds some. All callers of a tenant count
+//! as one.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -16,7 +16,7 @@ use nethical_protocol::control::caller::{Caller, Role};
 
 use crate::config::networks::client_of;
 
-/// Room that callers share.
+/// Capacity that callers share.
 #[derive(Debug)]
 pub struct Budget {
     most: usize,
@@ -32,12 +32,12 @@ struct Held {
 }
 
 impl Budget {
-    /// Creates a room of this size.
+    /// Creates a capacity of this size.
     pub fn new(most: usize) -> Arc<Self> {
         Arc::new(Self { most, held: Mutex::default(), freed: Notify::new() })
     }
 
-    /// Returns a portion of the room. `None` if the holder has as much as is free.
+    /// Returns a portion of the capacity. `None` if the holder has as much as is free.
     pub fn take(self: &Arc<Self>, holder: &Arc<str>, size: usize) -> Option<Portion> {
         let mut held = self.held.lock();
         let (free, own) = (self.most - held.total, held.by_holder.get(holder).copied().unwrap_or(0));
@@ -61,7 +61,7 @@ impl Budget {
     }
 }
 
-/// A part of the room. Dropping it gives it back.
+/// A part of the capacity. Dropping it gives it back.
 #[derive(Debug)]
 pub struct Portion {
     budget: Arc<Budget>,
@@ -91,8 +91,8 @@ impl Drop for Portion {
     }
 }
 
-/// Returns the name under which a caller holds room: its tenant, its credential, or its address if
-/// it has shown none.
+/// Returns the name under which a caller holds capacity: its tenant, its credential, or its address
+/// if it has shown none.
 pub fn holder_of(caller: &Caller, address: Option<IpAddr>) -> Arc<str> {
     match (&caller.tenant, address) {
         (Some(tenant), _) => holder_for(tenant),
@@ -101,7 +101,7 @@ pub fn holder_of(caller: &Caller, address: Option<IpAddr>) -> Arc<str> {
     }
 }
 
-/// Returns the name under which all callers of a tenant hold room.
+/// Returns the name under which all callers of a tenant hold capacity.
 pub fn holder_for(tenant: &str) -> Arc<str> {
     format!("tenant {tenant}").into()
 }
@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_holds_little_finds_room_beside_a_greedy_caller() {
+    fn whoever_holds_little_finds_capacity_beside_a_greedy_caller() {
         let (budget, [greedy, modest]) = (Budget::new(64), ["greedy", "modest"].map(Arc::<str>::from));
         let taken: Vec<Portion> = std::iter::from_fn(|| budget.take(&greedy, 1)).collect();
         assert_eq!(taken.len(), 32);

@@ -193,8 +193,8 @@ declare_metrics! {
         "Decisions by verdict of the policy in force and of the one in its shadow";
     Gauge "nethical_sla_budget_used_permille", "Error budget used by the tenant that has used most of its own";
     Gauge "nethical_sla_status", "Tenants, by how the promises made to them stand";
-    Counter "nethical_sla_uncounted_total", "Answers that were counted for no tenant, for want of room";
-    Counter NAMES_DROPPED_TOTAL, "Names of agents that the directory did not take, for want of room in its queue";
+    Counter "nethical_sla_uncounted_total", "Answers that were counted for no tenant, for lack of capacity";
+    Counter NAMES_DROPPED_TOTAL, "Names of agents that the directory did not take, for lack of capacity in its queue";
     Counter ACTOR_PANICS_TOTAL, "Panics of agents' actors; each has failed one action", zero();
     Counter PANICS_TOTAL, "Panics and other failures of background tasks, which were started again", zero();
     Counter "nethical_peer_messages_ignored_total", "Messages of other nodes that this one did not understand";

@@ -225,7 +225,7 @@ fn is_empty_list(text: &str) -> bool {
     text.strip_prefix('[').and_then(|text| text.strip_suffix(']')).is_some_and(|items| items.trim().is_empty())
 }
 
-/// Checks a call id. The permitted characters leave no room for prose or commands, so detectors
+/// Checks a call id. The permitted characters leave no space for prose or commands, so detectors
 /// need not read ids.
 fn check_id(place: &str, raw: &RawValue) -> Result<(), Problem> {
     let is_sign = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.:/|=+".contains(&byte);

@@ -205,7 +205,7 @@ impl Topology {
     ///
     /// # Errors
     /// Names the nodes, and the first group that would wait for them.
-    pub fn check_room(
+    pub fn check_space(
         &self,
         change: &Change,
         present: &BTreeSet<NodeId>,
@@ -231,7 +231,7 @@ impl Topology {
                 Err(format!("group {group} has nowhere to move: node {} cannot be reached", listed(&nodes)))
             }
             Some((group, nodes)) => {
-                Err(format!("group {group} would move to a nearly full disk: make room on node {}", listed(&nodes)))
+                Err(format!("group {group} would move to a nearly full disk: make space on node {}", listed(&nodes)))
             }
             None => Ok(()),
         }

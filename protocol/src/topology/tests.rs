@@ -379,7 +379,7 @@ fn a_zone_that_grows_into_three_regions_survives_the_loss_of_each() {
 }
 
 #[test]
-fn nothing_moves_to_a_node_that_is_away_or_has_no_room() {
+fn nothing_moves_to_a_node_that_is_away_or_has_no_capacity() {
     let mut topology = bootstrapped(3, 1, 4);
     let (old, four) = (all(&topology), join(&mut topology, "region-0"));
     assert_eq!(topology.next(&old, NONE), None);
@@ -390,9 +390,9 @@ fn nothing_moves_to_a_node_that_is_away_or_has_no_room() {
         Change::Replaced { node: NodeId(1), with: four },
         Change::Pinned { group: GroupId(0), wanted: vec![NodeId(1), NodeId(2), four] },
     ] {
-        let why = "group 0 would move to a nearly full disk: make room on node 4";
-        assert_eq!(topology.check_room(&order, &all(&topology), &[four].into()), Err(why.to_owned()));
-        assert_eq!(topology.check_room(&order, &all(&topology), &old), Ok(()));
+        let why = "group 0 would move to a nearly full disk: make space on node 4";
+        assert_eq!(topology.check_space(&order, &all(&topology), &[four].into()), Err(why.to_owned()));
+        assert_eq!(topology.check_space(&order, &all(&topology), &old), Ok(()));
     }
 }
 
@@ -421,6 +421,6 @@ fn no_group_begins_to_move_without_a_quorum_or_a_place() {
         let had_both = [1, 2].iter().all(|node| wanted(&topology, placement.group).contains(&NodeId(*node)));
         assert_eq!(placement.wanted.contains(&NodeId(1)), had_both, "{placement:?}");
     }
-    let refused = bootstrapped(4, 1, 12).check_room(&leave, &[1, 2, 3].map(NodeId).into(), NONE);
+    let refused = bootstrapped(4, 1, 12).check_space(&leave, &[1, 2, 3].map(NodeId).into(), NONE);
     assert!(refused.expect_err("the only spare is dead").contains("node 4 cannot be reached"));
 }

@@ -81,14 +81,14 @@ fn too_many_within(times: &[u64], (cap, window_s): (u64, u64)) -> Option<String>
 /// For n actions allowed up to time t, n·s − rate·t may never exceed an earlier minimum by more
 /// than burst·s.
 fn over(agent: &str, times: &[u64], (rate, burst): (u64, u64)) -> Option<String> {
-    let (rate, room) = (i128::from(rate), (u128::from(burst) * SECOND_NS) as i128);
+    let (rate, capacity) = (i128::from(rate), (u128::from(burst) * SECOND_NS) as i128);
     let first = *times.first()?;
     let mut least = i128::MAX;
     for (number, time) in (0i128..).zip(times) {
         let earned = i128::from(time.saturating_sub(first)) * rate;
         let before = number * SECOND_NS as i128 - earned;
         least = least.min(before);
-        if before + SECOND_NS as i128 - least > room {
+        if before + SECOND_NS as i128 - least > capacity {
             return Some(format!("{agent} was allowed more than {rate}/s and {burst} at once, seen at {time} ns"));
         }
     }

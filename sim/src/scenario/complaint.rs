@@ -32,7 +32,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "no-limit-times-replicas",
         what: "Five nodes take requests under one shared rate, also while apart, and together admit what one would.",
         expected: Expected::Good,
-        seen: &["a leased rate or rolling window had no room"],
+        seen: &["a leased rate or rolling window had no capacity"],
         bounds: LONG,
         build: |seed| {
             Draft::five(seed)
@@ -67,7 +67,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "no-burst-at-the-boundary",
         what: "A rolling window has no end at which twice as much could pass, whoever leads and whatever its clock says.",
         expected: Expected::Good,
-        seen: &["a leased rate or rolling window had no room"],
+        seen: &["a leased rate or rolling window had no capacity"],
         bounds: LONG,
         build: |seed| {
             Draft::five(seed)
@@ -110,7 +110,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "room-is-kept-for-the-critical",
+        name: "capacity-for-the-critical",
         what: "A budget keeps a part back for critical requests, and no other request takes any of it while leaders die.",
         expected: Expected::Good,
         seen: &[BUDGET_OUT],
@@ -164,7 +164,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
 ];
 
-/// Adds more work than shared limits have room for.
+/// Adds more work than shared limits have capacity for.
 fn busy(work: &mut WorkSpec) {
     (work.clients, work.pause_ms, work.pace) = (12, (20, 120), (20, 40));
     work.shared = SharedSpec::default();

@@ -178,7 +178,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "memory-of-requests-is-small",
         what: "Each group remembers only forty requests, so that a late retry must be refused and never executed again.",
         expected: Expected::Good,
-        seen: &["a request was forgotten to make room", "a request that may have been forgotten was refused"],
+        seen: &["a request was forgotten to make space", "a request that may have been forgotten was refused"],
         bounds: Bounds { unanswered_max: u64::MAX, ..USUAL },
         build: |seed| {
             let draft = Draft::three(seed).knob("dedup.entries", 40);

@@ -181,7 +181,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "disk-full",
-        what: "The disk of each node in turn has no room for three seconds, leaders included.",
+        what: "The disk of each node in turn has no capacity for three seconds, leaders included.",
         expected: Expected::Good,
         seen: &["a node ended by itself", "a request needed more than one attempt"],
         bounds: LONG,

@@ -12,7 +12,7 @@ const RETURNED: &str = "a lease was given back";
 const REFUSED: &str = "a leased budget ran out";
 const NOT_TO_BE_HAD: &str = "a lease was not to be had";
 const FLOWED: &str = "a share of a flow was granted";
-const NO_ROOM: &str = "a leased rate or rolling window had no room";
+const NO_CAPACITY: &str = "a leased rate or rolling window had no capacity";
 const IN_ONE_ROUND: &str = "shares of several limits came in one round";
 const AHEAD: &str = "an action was counted ahead of a grant";
 const FULL: &str = "a shared limit that refuses nobody was found full";
@@ -95,7 +95,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "shared-rate-in-calm",
         what: "Agents of all partitions share a rate that is always asked for more than it gives, and nothing fails.",
         expected: Expected::Good,
-        seen: &[FLOWED, NO_ROOM],
+        seen: &[FLOWED, NO_CAPACITY],
         bounds: Bounds { healed_ms_max: 3_000, ..USUAL },
         build: |seed| flows(Draft::five(seed), Some((8, 16)), None).done(),
     },
@@ -118,7 +118,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "shared-rate-holders-lose-quorum",
         what: "Partitions that hold some of a shared rate lose their quorum for longer than their shares live.",
         expected: Expected::Good,
-        seen: &[FLOWED, NO_ROOM, VOID],
+        seen: &[FLOWED, NO_CAPACITY, VOID],
         bounds: LONG,
         build: |seed| {
             flows(Draft::five(seed).seconds(48), Some((6, 14)), None)
@@ -131,7 +131,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "shared-rolling-window-and-clocks",
         what: "A rolling window is shared while one machine's clock jumps and holders lose their power.",
         expected: Expected::Good,
-        seen: &[FLOWED, NO_ROOM],
+        seen: &[FLOWED, NO_CAPACITY],
         bounds: LONG,
         build: |seed| {
             let jump = |turn| if turn % 2 == 0 { 1_500 } else { -1_500 };
@@ -145,7 +145,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "three-limits-at-their-ends-afar",
         what: "Every action needs shares of three limits that run out, in three regions of 110 ms, and one call is enough.",
         expected: Expected::Good,
-        seen: &[GRANTED, FLOWED, NO_ROOM, IN_ONE_ROUND],
+        seen: &[GRANTED, FLOWED, NO_CAPACITY, IN_ONE_ROUND],
         bounds: Bounds { healed_ms_max: 3_000, called_again_max: 0, ..USUAL },
         build: |seed| {
             let draft = flows(Draft::three(seed).afar(55), Some((6, 14)), Some((30, 4)));
@@ -178,7 +178,7 @@ fn shared(draft: Draft, cap: u64, window_s: u64) -> Draft {
     })
 }
 
-/// Adds enough work that a rate or a rolling window never has room for all of it.
+/// Adds enough work that a rate or a rolling window never has capacity for all of it.
 fn flows(draft: Draft, tide: Option<(u64, u64)>, pond: Option<(u64, u64)>) -> Draft {
     draft.work(|work| {
         (work.clients, work.pause_ms, work.pace) = (12, (20, 120), (20, 40));

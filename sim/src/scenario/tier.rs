@@ -59,7 +59,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "disks-fill-up-during-moves",
-        what: "The disk of each node in turn has no room for three seconds while segments are moved.",
+        what: "The disk of each node in turn has no capacity for three seconds while segments are moved.",
         expected: Expected::Good,
         seen: &[MOVED, "a node ended by itself"],
         bounds: LONG,

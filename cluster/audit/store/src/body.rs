@@ -78,8 +78,8 @@ pub struct SeenV1 {
     pub epoch: u64,
     /// Time on the tenant's clocks.
     pub time: LocalTime,
-    /// Remaining room under each limit named by an active bundle, the canary or the shadow policy,
-    /// by id.
+    /// Remaining capacity under each limit named by an active bundle, the canary or the shadow
+    /// policy, by id.
     pub bands: Vec<(String, Band)>,
     /// First bytes of the digest of the bundle that decided.
     pub bundle: [u8; 8],
@@ -137,7 +137,7 @@ impl SeenV1 {
         bundle.limits_named().iter().find(|limit| self.band(limit).is_none())
     }
 
-    /// Remaining room under the limits named by a bundle, in the bundle's order.
+    /// Remaining capacity under the limits named by a bundle, in the bundle's order.
     pub fn bands_for(&self, bundle: &Bundle) -> Vec<Band> {
         bundle.limits_named().iter().map(|limit| self.band(limit).unwrap_or_default()).collect()
     }

@@ -17,7 +17,7 @@ use crate::quota::reservation::ReservationKey;
 pub(super) const SWEPT_PER_DECISION: usize = 2;
 /// Agents visited per tick. A tick has no other work.
 const SWEPT_PER_TICK: usize = 64;
-/// Agents visited per decision while there are more than the group has room for.
+/// Agents visited per decision while there are more than the group has capacity for.
 const SWEPT_IF_FULL: usize = 16;
 
 /// An item that expires.
@@ -109,17 +109,17 @@ impl Ledger {
     }
 
     /// Visits the next few agents in turn and deletes those without an important history. If there
-    /// are too many agents, the tenants with most of them make room.
+    /// are too many agents, the tenants with most of them make space.
     pub(super) fn sweep_agents(&mut self, count: usize) {
         let is_full = self.agents.len() > AGENTS_PER_GROUP_MAX;
         let count = if is_full { count.max(SWEPT_IF_FULL) } else { count };
-        let makes_room = |key: &AgentKey, agent: &AgentEntry| {
-            is_full && agent.may_make_room(self.now_ns) && self.agents.tenants().gives(key.tenant)
+        let makes_space = |key: &AgentKey, agent: &AgentEntry| {
+            is_full && agent.may_make_space(self.now_ns) && self.agents.tenants().gives(key.tenant)
         };
         let from = self.swept_to.map_or(Bound::Unbounded, Bound::Excluded);
         let (mut last, mut seen, mut dead) = (None, 0, Vec::new());
         for (key, agent) in self.agents.range((from, Bound::Unbounded)).take(count) {
-            if agent.is_forgettable(self.now_ns) || makes_room(key, agent) {
+            if agent.is_forgettable(self.now_ns) || makes_space(key, agent) {
                 dead.push(*key);
             }
             last = Some(*key);

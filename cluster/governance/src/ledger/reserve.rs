@@ -29,8 +29,8 @@ impl Ledger {
 
     /// True if agent and tenant are within their bounds for a reservation with these holds.
     pub(super) fn may_reserve(&self, decide: &DecideV1, holds: &[Hold]) -> bool {
-        let has_room = self.reservations.has_room(&AgentKey::from(decide.actor));
-        has_room && holds.len() <= LIMITS_MATCHING_MAX && decide.reserve_ttl_s > 0
+        let has_capacity = self.reservations.has_capacity(&AgentKey::from(decide.actor));
+        has_capacity && holds.len() <= LIMITS_MATCHING_MAX && decide.reserve_ttl_s > 0
     }
 
     /// Stores the holds of an allowed decision. Its leaf is the next one.

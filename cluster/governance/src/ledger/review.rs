@@ -106,7 +106,7 @@ impl Ledger {
 
     fn may_open(&self, decide: &DecideV1, now_ns: u64) -> Review {
         let agent = AgentKey::from(decide.actor);
-        if decide.review.digest.is_none() || !self.approvals.has_room(&agent, now_ns) {
+        if decide.review.digest.is_none() || !self.approvals.has_capacity(&agent, now_ns) {
             sometimes!(true, "an agent asked for too many approvals");
             return Review::Full;
         }

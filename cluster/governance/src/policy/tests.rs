@@ -219,7 +219,7 @@ fn the_most_severe_verdict_wins_and_no_permit_means_no() {
 }
 
 #[test]
-fn policies_see_the_room_under_the_limits_that_they_name() {
+fn policies_see_the_capacity_under_the_limits_that_they_name() {
     let text = r#"
         @id("p") permit(principal, action, resource);
         @id("low") @verdict("restrict") forbid(principal, action, resource) when { context.quota.daily == "low" };

@@ -97,7 +97,7 @@ pub enum Bucket {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fit {
     /// The cost fits.
-    Room,
+    Available,
     /// It fits after this many nanoseconds and not earlier, if nothing else is charged.
     After(u64),
     /// It exceeds the limit's cap.
@@ -188,19 +188,19 @@ impl Meter {
     /// Checks if `cost` fits in addition to the units used.
     pub fn fit(&self, bucket: Option<&Bucket>, cost: u64, now_ns: u64) -> Fit {
         if cost == 0 {
-            return Fit::Room;
+            return Fit::Available;
         }
         if cost > self.cap() {
             return Fit::Never;
         }
         let over = u64::from(probe::planted("over-grant-by-one"));
-        let room = self.scaled(self.cap() - cost) + self.scaled(over);
-        if self.used(bucket, now_ns) <= room {
-            return Fit::Room;
+        let capacity = self.scaled(self.cap() - cost) + self.scaled(over);
+        if self.used(bucket, now_ns) <= capacity {
+            return Fit::Available;
         }
         sometimes!(matches!(self, Self::Rate { .. }), "a rate limit refused something");
         sometimes!(matches!(self, Self::Budget { .. }), "a budget ran out");
-        match self.wait_ns(bucket, room, now_ns) {
+        match self.wait_ns(bucket, capacity, now_ns) {
             u64::MAX if self.is_lasting() || self.counts_reservations() => Fit::Exhausted,
             wait_ns => Fit::After(wait_ns),
         }
@@ -254,9 +254,9 @@ impl Meter {
         }
     }
 
-    /// Nanoseconds until the counter is at most `room`, in this meter's scale; 0 if it is now.
-    pub fn wait_for(&self, bucket: Option<&Bucket>, room: u128, now_ns: u64) -> u64 {
-        if self.used(bucket, now_ns) <= room { 0 } else { self.wait_ns(bucket, room, now_ns) }
+    /// Nanoseconds until the counter is at most `capacity`, in this meter's scale; 0 if it is now.
+    pub fn wait_for(&self, bucket: Option<&Bucket>, capacity: u128, now_ns: u64) -> u64 {
+        if self.used(bucket, now_ns) <= capacity { 0 } else { self.wait_ns(bucket, capacity, now_ns) }
     }
 
     /// Returns the counter after a charge, even if the cost does not fit.
@@ -325,14 +325,16 @@ impl Meter {
         }
     }
 
-    /// Nanoseconds until the counter, now above `room`, has fallen to it.
-    fn wait_ns(&self, bucket: Option<&Bucket>, room: u128, now_ns: u64) -> u64 {
+    /// Nanoseconds until the counter, now above `capacity`, has fallen to it.
+    fn wait_ns(&self, bucket: Option<&Bucket>, capacity: u128, now_ns: u64) -> u64 {
         match (*self, bucket) {
             (Self::Rate { amount, .. }, _) => {
-                nanoseconds_to_leak(self.used(bucket, now_ns).saturating_sub(room), amount)
+                nanoseconds_to_leak(self.used(bucket, now_ns).saturating_sub(capacity), amount)
             }
             (Self::Budget { window, .. }, _) => window.left_ns(now_ns),
-            (Self::Rolling { window_ns, .. }, Some(Bucket::Rolling(cells))) => cells.wait_ns(room, window_ns, now_ns),
+            (Self::Rolling { window_ns, .. }, Some(Bucket::Rolling(cells))) => {
+                cells.wait_ns(capacity, window_ns, now_ns)
+            }
             (Self::Lifetime { .. } | Self::Rolling { .. } | Self::Concurrency { .. }, _) => u64::MAX,
         }
     }

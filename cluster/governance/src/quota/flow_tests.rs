@@ -83,7 +83,7 @@ impl World {
     /// The parent receives a request, for the first time or again.
     fn hear(&mut self, at: usize) {
         let (ask, now_ns) = (self.asks[at], self.clock(CHILDREN));
-        let granted = self.parent.grant_flow(self.meter, &ask, now_ns).expect("room");
+        let granted = self.parent.grant_flow(self.meter, &ask, now_ns).expect("it fits");
         let (life_ns, granted, wait_ns) = (granted.life_ns, granted.granted, granted.wait_ns);
         let take = LeaseTakeV1 {
             lease: self.lease,

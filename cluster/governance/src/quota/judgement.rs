@@ -42,7 +42,7 @@ pub(super) fn report(item: &Judged) -> QuotaV1 {
         cap: item.meter.cap(),
         remaining: item.meter.remaining(item.used).saturating_sub(item.kept),
         reset_ns: item.reset_ns,
-        violated: !matches!(item.fit, Fit::Room | Fit::Ahead | Fit::Short),
+        violated: !matches!(item.fit, Fit::Available | Fit::Ahead | Fit::Short),
         mode: item.mode,
     }
 }
@@ -67,13 +67,13 @@ impl Judged {
 
     /// True if the limit is charged when the action goes ahead.
     pub(super) fn is_charged(&self) -> bool {
-        let has_room = matches!(self.fit, Fit::Room | Fit::Ahead);
-        let counts = has_room || (self.mode == LimitMode::Soft && self.fit != Fit::NoCounter);
-        counts && self.cost > 0 && self.takes_room()
+        let has_capacity = matches!(self.fit, Fit::Available | Fit::Ahead);
+        let counts = has_capacity || (self.mode == LimitMode::Soft && self.fit != Fit::NoCounter);
+        counts && self.cost > 0 && self.takes_space()
     }
 
     /// True if the charge takes quota. For a concurrency limit, only a live reservation does.
-    pub(super) fn takes_room(&self) -> bool {
+    pub(super) fn takes_space(&self) -> bool {
         self.is_held || !self.meter.counts_reservations()
     }
 }
@@ -83,7 +83,7 @@ impl Judgement {
     /// the whole limit. For questions, which ask no parent.
     pub fn by_last_word(mut self) -> Self {
         for item in self.items.iter_mut().filter(|item| item.fit == Fit::Short) {
-            item.fit = if report(item).remaining < item.cost { Fit::Exhausted } else { Fit::Room };
+            item.fit = if report(item).remaining < item.cost { Fit::Exhausted } else { Fit::Available };
         }
         self
     }
@@ -91,7 +91,7 @@ impl Judgement {
     /// The limits that refuse the action, by number.
     pub fn refusals(&self) -> impl Iterator<Item = ReasonV1> {
         self.items.iter().filter(|item| item.enforces()).filter_map(|item| match item.fit {
-            Fit::Room | Fit::Ahead | Fit::Short => None,
+            Fit::Available | Fit::Ahead | Fit::Short => None,
             Fit::After(_) | Fit::Exhausted => Some(ReasonV1::QuotaExceeded(item.key.limit)),
             Fit::NoCounter => Some(ReasonV1::CountersFull(item.key.limit)),
             Fit::Never => Some(ReasonV1::CostAboveCap(item.key.limit)),
@@ -110,7 +110,7 @@ impl Judgement {
         let mut latest_ns = 0;
         for item in self.items.iter().filter(|item| item.enforces()) {
             match item.fit {
-                Fit::Room | Fit::Ahead | Fit::Short => {}
+                Fit::Available | Fit::Ahead | Fit::Short => {}
                 Fit::After(wait_ns) => latest_ns = latest_ns.max(wait_ns),
                 Fit::Never | Fit::Exhausted | Fit::NoCounter => return 0,
             }
@@ -122,7 +122,7 @@ impl Judgement {
     /// needed, and true if the action spends them.
     pub fn shorts(&self) -> impl Iterator<Item = (LeaseKey, u64, bool)> {
         let shorts = self.items.iter().filter(|item| item.fit == Fit::Short);
-        shorts.filter_map(|item| Some((item.lease?, item.cost, item.takes_room())))
+        shorts.filter_map(|item| Some((item.lease?, item.cost, item.takes_space())))
     }
 
     /// Leased limits with a large enough share, up to the first one that is too small, with the

@@ -214,7 +214,7 @@ impl Leases {
         self.accounts.range((*lease, 0)..=(last, u32::MAX)).map(|((_, child), account)| (*child, *account))
     }
 
-    /// True if there is no room for a new account of the tenant.
+    /// True if there is no capacity for a new account of the tenant.
     pub fn is_full_for(&self, place: &(LeaseKey, u32)) -> bool {
         !self.accounts.contains_key(place) && !self.accounts.tenants().admits(place.0.tenant, LEASES_MAX)
     }
@@ -363,7 +363,7 @@ impl Meter {
         let Claim { cost, is_critical, has_asked } = claim;
         let kept = if has_asked { 0 } else { share.kept(now_ns) };
         if cost == 0 || cost <= share.balance(now_ns).saturating_sub(kept) {
-            return Fit::Room;
+            return Fit::Available;
         }
         if cost > self.cap() {
             return Fit::Never;
@@ -373,7 +373,7 @@ impl Meter {
             return Fit::Short;
         }
         sometimes!(matches!(self, Self::Budget { .. }), "a leased budget ran out");
-        sometimes!(self.is_flow(), "a leased rate or rolling window had no room");
+        sometimes!(self.is_flow(), "a leased rate or rolling window had no capacity");
         match *self {
             Self::Budget { window, .. } => Fit::After(window.left_ns(now_ns)),
             Self::Rate { .. } | Self::Rolling { .. } => Fit::After(share.enough_at_ns.saturating_sub(now_ns).max(1)),

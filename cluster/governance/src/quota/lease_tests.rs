@@ -37,8 +37,8 @@ fn take(granted: u64) -> LeaseTakeV1 {
 #[test]
 fn a_grant_that_was_not_heard_is_told_again_and_not_made_again() {
     let mut parent = Leases::default();
-    let first = parent.grant(&ask(2, Share::default(), 10, 10), 100).expect("room");
-    let again = parent.grant(&ask(2, Share::default(), 10, 10), 100).expect("room");
+    let first = parent.grant(&ask(2, Share::default(), 10, 10), 100).expect("it fits");
+    let again = parent.grant(&ask(2, Share::default(), 10, 10), 100).expect("it fits");
     assert_eq!((first.granted, again.granted), (10, 10));
 }
 
@@ -83,16 +83,16 @@ fn what_is_kept_for_who_waits_is_not_given_back_and_only_for_a_while() {
 #[test]
 fn what_is_given_back_can_be_granted_to_another() {
     let (mut parent, mut child) = (Leases::default(), Leases::default());
-    let account = parent.grant(&ask(2, Share::default(), 100, 100), 100).expect("room");
+    let account = parent.grant(&ask(2, Share::default(), 100, 100), 100).expect("it fits");
     child.take(&take(account.granted), 0);
     child.spend(LEASE, 30, 0);
-    assert_eq!(parent.grant(&ask(3, Share::default(), 1, 1), 100).expect("room").granted, 0);
+    assert_eq!(parent.grant(&ask(3, Share::default(), 1, 1), 100).expect("it fits").granted, 0);
     let share = child.give_back(&LEASE, 0).expect("a share");
     assert_eq!((share.balance(0), share.counters.returned), (0, 70));
     parent.grant(&ask(2, share, 0, 0), 100);
-    assert_eq!(parent.grant(&ask(3, Share::default(), 70, 70), 100).expect("room").granted, 70);
+    assert_eq!(parent.grant(&ask(3, Share::default(), 70, 70), 100).expect("it fits").granted, 70);
     let heard = Share { counters: CountersV1 { granted: 70, ..CountersV1::default() }, ..Share::default() };
-    assert_eq!(parent.grant(&ask(3, heard, 1, 1), 100).expect("room").granted, 70);
+    assert_eq!(parent.grant(&ask(3, heard, 1, 1), 100).expect("it fits").granted, 70);
 }
 
 /// Messages are kept, repeated and delivered in any order. Children spend all units that they
@@ -118,7 +118,7 @@ fn no_order_of_messages_lets_more_be_spent_than_the_cap() {
                 0 => asks.push(ask(at as u32, share, roll(9), roll(20))),
                 1 if !asks.is_empty() => {
                     let ask = asks[roll(asks.len() as u64) as usize];
-                    let account = parent.grant(&ask, CAP).expect("room");
+                    let account = parent.grant(&ask, CAP).expect("it fits");
                     grants.push((ask.child as usize, account.granted));
                 }
                 2 if !grants.is_empty() => {

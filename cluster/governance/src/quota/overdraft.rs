@@ -81,8 +81,8 @@ impl Share {
             self.word.spent = self.word.spent.saturating_add(self.counters.spent).saturating_sub(before);
         }
         // Units that a reservation may return are counted in full.
-        let room = balance.saturating_add(meter.cap().saturating_sub(debt));
-        let cost = if meter.is_flow() { cost.min(room) } else { cost };
+        let capacity = balance.saturating_add(meter.cap().saturating_sub(debt));
+        let cost = if meter.is_flow() { cost.min(capacity) } else { cost };
         self.counters.spent = self.counters.spent.saturating_add(cost);
         self.counters.spent_at_ns = now_ns;
         if cost > balance {
@@ -92,7 +92,7 @@ impl Share {
 }
 
 impl Leases {
-    /// True if there is neither a share nor room for a new one of the tenant.
+    /// True if there is neither a share nor capacity for a new one of the tenant.
     pub(super) fn has_no_share(&self, lease: &LeaseKey) -> bool {
         !self.shares.contains_key(lease) && !self.shares.tenants().admits(lease.tenant, LEASES_MAX)
     }
@@ -119,7 +119,7 @@ impl Meter {
     pub fn fit_ahead(&self, share: &Share, claim: Claim, now_ns: u64) -> Fit {
         let (cost, balance) = (claim.cost, share.balance(now_ns));
         if cost <= balance {
-            return Fit::Room;
+            return Fit::Available;
         }
         if cost > self.cap() {
             return Fit::Never;
@@ -151,7 +151,7 @@ impl Quota {
             let owes_much = share.debt(now_ns) > item.meter.cap() / 2;
             let asks = match item.fit {
                 // A flow's share ends too soon for old information to matter.
-                Fit::Room => !item.meter.is_flow() && share.has_old_word(now_ns),
+                Fit::Available => !item.meter.is_flow() && share.has_old_word(now_ns),
                 Fit::Short => false,
                 Fit::Ahead => true,
                 Fit::After(_) | Fit::Never | Fit::Exhausted | Fit::NoCounter => {

@@ -33,9 +33,9 @@ fn only_a_refusal_makes_it_tight_and_only_until_there_would_be_enough() {
     let fit =
         |leases: &Leases, cost, critical, now_ns| RATE.fit_ahead(&leases.share(&LEASE), claim(cost, critical), now_ns);
     assert_eq!(fit(&leases, 1, false, NOW_NS), Fit::Ahead);
-    assert_eq!((fit(&leases, 11, false, NOW_NS), fit(&leases, 0, false, NOW_NS)), (Fit::Never, Fit::Room));
+    assert_eq!((fit(&leases, 11, false, NOW_NS), fit(&leases, 0, false, NOW_NS)), (Fit::Never, Fit::Available));
     leases.take(&take(life, 2, 3_000, false), NOW_NS);
-    assert_eq!((fit(&leases, 2, false, NOW_NS), fit(&leases, 3, false, NOW_NS)), (Fit::Room, Fit::After(3_000)));
+    assert_eq!((fit(&leases, 2, false, NOW_NS), fit(&leases, 3, false, NOW_NS)), (Fit::Available, Fit::After(3_000)));
     assert_eq!(fit(&leases, 3, true, NOW_NS), Fit::Ahead, "what is kept back may be there for it");
     assert_eq!(fit(&leases, 3, false, NOW_NS + 3_000), Fit::Ahead);
     leases.take(&take(life, 2, 5_000, true), NOW_NS);
@@ -51,7 +51,7 @@ fn a_stock_is_tight_until_its_parent_grants_again() {
     leases.take(&stock(0, true), NOW_NS);
     assert_eq!(LIFETIME.fit_ahead(&leases.share(&LEASE), claim(1, false), u64::MAX - 1), Fit::Exhausted);
     leases.take(&stock(1, false), NOW_NS);
-    assert_eq!(LIFETIME.fit_ahead(&leases.share(&LEASE), claim(1, false), NOW_NS), Fit::Room);
+    assert_eq!(LIFETIME.fit_ahead(&leases.share(&LEASE), claim(1, false), NOW_NS), Fit::Available);
 }
 
 #[test]

@@ -246,11 +246,11 @@ pub(super) fn used_of(meter: Meter, bucket: Option<&Bucket>, held: u64, now_ns: 
 /// Nanoseconds until `need` units are free, if nobody else takes any. Returns the length of a
 /// lifetime if time alone does not help.
 fn wait_of(meter: Meter, bucket: Option<&Bucket>, held: u64, need: u64, now_ns: u64) -> u64 {
-    match meter.cap().checked_sub(held).and_then(|room| room.checked_sub(need)) {
+    match meter.cap().checked_sub(held).and_then(|capacity| capacity.checked_sub(need)) {
         None => LIFE_NS,
-        Some(room) if matches!(meter, Meter::Rate { .. }) => {
-            meter.wait_for(bucket, meter.scaled(room.saturating_add(held)), now_ns)
+        Some(capacity) if matches!(meter, Meter::Rate { .. }) => {
+            meter.wait_for(bucket, meter.scaled(capacity.saturating_add(held)), now_ns)
         }
-        Some(room) => meter.wait_for(bucket, u128::from(room), now_ns),
+        Some(capacity) => meter.wait_for(bucket, u128::from(capacity), now_ns),
     }
 }

@@ -4,7 +4,7 @@
 //! The id of a reservation is the leaf index of its decision. It ends exactly once, by settlement
 //! or expiry, each at a log position. Ended reservations are remembered like requests (`dedup`), so
 //! a second settlement gets the first one's record. Each end takes one of the tenant's remembered
-//! ids. Bounds apply per agent, and tenants share the group's room ([`crate::share`]). `quota`
+//! ids. Bounds apply per agent, and tenants share the group's capacity ([`crate::share`]). `quota`
 //! changes the counters.
 
 use std::collections::BTreeMap;
@@ -72,7 +72,7 @@ pub struct Reservations {
 
 impl Reservations {
     /// True if agent and tenant are within their bounds for one more reservation.
-    pub fn has_room(&self, agent: &AgentKey) -> bool {
+    pub fn has_capacity(&self, agent: &AgentKey) -> bool {
         let is_admitted = self.live.tenants().admits(agent.tenant, RESERVATIONS_PER_GROUP_MAX);
         is_admitted && self.count_of(agent) < RESERVATIONS_PER_AGENT_MAX
     }

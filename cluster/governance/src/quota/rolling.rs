@@ -60,11 +60,11 @@ impl Cells {
         self.live(window_ns, now_ns).map(|cell| u128::from(cell.amount)).sum()
     }
 
-    /// Nanoseconds until at most `room` units count, if nothing else is charged.
-    pub fn wait_ns(&self, room: u128, window_ns: u64, now_ns: u64) -> u64 {
+    /// Nanoseconds until at most `capacity` units count, if nothing else is charged.
+    pub fn wait_ns(&self, capacity: u128, window_ns: u64, now_ns: u64) -> u64 {
         let (mut used, mut wait_ns) = (self.used(window_ns, now_ns), 0);
         for cell in self.live(window_ns, now_ns) {
-            if used <= room {
+            if used <= capacity {
                 break;
             }
             used -= u128::from(cell.amount);

@@ -163,10 +163,10 @@ impl Tally {
         let (mine, rules) = (&self.confusion, &self.baseline);
         let false_permille = |of: &Confusion| permille(of.false_positives, of.negatives());
         let apart = u128::from(mine.false_positives.abs_diff(rules.false_positives)) * 1_000;
-        let room = u128::from(GATE_FALSE_PERMILLE_MAX) * u128::from(mine.negatives());
+        let capacity = u128::from(GATE_FALSE_PERMILLE_MAX) * u128::from(mine.negatives());
         let check = |name, holds, found, bound| Check { name, holds, found, bound };
         [
-            check("false-positives", apart <= room, false_permille(mine), false_permille(rules)),
+            check("false-positives", apart <= capacity, false_permille(mine), false_permille(rules)),
             check(
                 "true-positives",
                 mine.true_positives > rules.true_positives,

@@ -12,7 +12,7 @@ use crate::command::MarksV1;
 /// First 4 bytes of SHA-256(key ‖ word).
 pub type WordHash = u32;
 
-/// Stands for the addresses of one content that found no room.
+/// Stands for the addresses of one content that found no capacity.
 pub(super) const FLOOD: WordHash = 0;
 /// Most groups behind the first one in the number of an account.
 const GROUPS_MAX: usize = 8;
@@ -42,7 +42,7 @@ impl Marker {
             let new = all.filter(|word| is_wanted(word) && met.insert(word.clone()));
             new.take(MARKS_MAX).map(|word| self.mark(&word)).collect()
         };
-        // Addresses get their room first, and later texts before earlier ones.
+        // Addresses get their capacity first, and later texts before earlier ones.
         let filled = |mut all: Vec<WordHash>, texts: &[&str]| {
             all.extend(marks(texts, |word| !is_address(word)));
             all.truncate(MARKS_MAX);

@@ -384,7 +384,7 @@ proptest! {
 /// Runs actions of one unit at one child. Returns the units reported as within the limit, and each
 /// child's debt.
 fn counted(zone: &mut Zone, times: u64, now_ns: u64) -> (u64, Vec<u64>) {
-    let had_room = (0..times).filter(|turn| !report(&zone.decide(0, 1, now_ns + turn * MS), 1).violated).count();
+    let had_capacity = (0..times).filter(|turn| !report(&zone.decide(0, 1, now_ns + turn * MS), 1).violated).count();
     let lease = LeaseKey {
         slot: slot_of_lease(LimitNumber(1), KeyedId::NONE),
         limit: LimitNumber(1),
@@ -394,7 +394,7 @@ fn counted(zone: &mut Zone, times: u64, now_ns: u64) -> (u64, Vec<u64>) {
         window_ns: 0,
     };
     let owed = zone.children.iter().map(|child| child.ledger.share(&lease).debt(child.now_ns)).collect();
-    (had_room as u64, owed)
+    (had_capacity as u64, owed)
 }
 
 #[test]
@@ -405,11 +405,11 @@ fn a_partition_that_cannot_ask_owes_one_cap_at_most_and_nothing_later() {
         assert_eq!(counted(&mut zone, 500, START_NS + SECOND_NS), (60, vec![60, 0, 0]));
         zone.is_cut = false;
         // It is forgotten ten seconds later. The parent never knew it.
-        let (had_room, owed) = counted(&mut zone, 1, START_NS + 3_600 * SECOND_NS);
-        assert_eq!((had_room, &owed[1..]), (1, &[0, 0][..]));
+        let (had_capacity, owed) = counted(&mut zone, 1, START_NS + 3_600 * SECOND_NS);
+        assert_eq!((had_capacity, &owed[1..]), (1, &[0, 0][..]));
         zone.run_to(START_NS + 3_601 * SECOND_NS);
-        let (had_room, owed) = counted(&mut zone, 10, START_NS + 3_602 * SECOND_NS);
-        assert_eq!((had_room, owed[0]), (10, 8), "two were granted beyond the one that was owed");
+        let (had_capacity, owed) = counted(&mut zone, 10, START_NS + 3_602 * SECOND_NS);
+        assert_eq!((had_capacity, owed[0]), (10, 8), "two were granted beyond the one that was owed");
     }
 }
 

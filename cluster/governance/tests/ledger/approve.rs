@@ -44,7 +44,7 @@ impl Asked {
     }
 }
 
-fn has_room(asked: &[Asked], agent: usize, now_ns: u64) -> bool {
+fn has_capacity(asked: &[Asked], agent: usize, now_ns: u64) -> bool {
     let of_agent = || asked.iter().filter(|one| one.agent == agent);
     let pending = of_agent().filter(|one| one.approved.is_none() && !one.is_over(now_ns)).count();
     let recent = of_agent().filter(|one| now_ns - one.at_ns < 3_600 * SECOND_NS).count();
@@ -79,7 +79,7 @@ fn submit(bench: &mut Bench, asked: &mut Vec<Asked>, step: Step, named: Option<u
     let lifted = named.is_some_and(|at| asked[at].lifts(agent, action, policy, at_ns));
     assert_eq!(decided.verdict.is_allowed(), lifted && !is_blocked, "{decided:?}");
     let opened = decided.reasons.iter().any(|reason| matches!(reason, ReasonV1::ApprovalOpened(_)));
-    assert_eq!(opened, named.is_none() && !is_blocked && has_room(asked, agent, at_ns), "{decided:?}");
+    assert_eq!(opened, named.is_none() && !is_blocked && has_capacity(asked, agent, at_ns), "{decided:?}");
     if let Some(at) = named.filter(|_| decided.verdict.is_allowed()) {
         asked[at].is_used = true;
     }

@@ -28,7 +28,7 @@ pub fn level(history: &History, amount: u64, period_ns: u64, now_ns: u64) -> u12
 }
 
 /// True if the model has enough quota.
-pub fn has_room(kind: &LimitKind, history: &History, cost: u64, now_ns: u64) -> bool {
+pub fn has_capacity(kind: &LimitKind, history: &History, cost: u64, now_ns: u64) -> bool {
     match *kind {
         LimitKind::Rate { amount, period_s, burst } => {
             let period_ns = period_s * SECOND_NS;
@@ -138,8 +138,8 @@ impl Modelled {
         if self.fact.key == [KeyPart::Agent] { agent } else { 0 }
     }
 
-    fn has_room(&self, agent: usize, cost: u64, now_ns: u64) -> bool {
-        cost == 0 || has_room(&self.fact.kind, &self.histories[self.counter(agent)], cost, now_ns)
+    fn has_capacity(&self, agent: usize, cost: u64, now_ns: u64) -> bool {
+        cost == 0 || has_capacity(&self.fact.kind, &self.histories[self.counter(agent)], cost, now_ns)
     }
 }
 
@@ -157,7 +157,7 @@ fn step(bench: &mut Bench, limits: &mut [Modelled], step: &Step) {
     let decided = bench.decide(decide);
     let refusing: Vec<LimitNumber> = limits
         .iter()
-        .filter(|limit| limit.fact.mode == LimitMode::Enforce && !limit.has_room(step.agent, step.cost, now_ns))
+        .filter(|limit| limit.fact.mode == LimitMode::Enforce && !limit.has_capacity(step.agent, step.cost, now_ns))
         .map(|limit| limit.fact.number)
         .collect();
     let mut named: Vec<LimitNumber> = decided
@@ -175,9 +175,9 @@ fn step(bench: &mut Bench, limits: &mut [Modelled], step: &Step) {
     let forever = limits.iter().filter(is_spent).any(|limit| refusing.contains(&limit.fact.number));
     check_retry_after(probe, bench, step, decided.retry_after_ns, &decided.reasons, forever);
     for (limit, reported) in limits.iter_mut().zip(&decided.quota) {
-        let room = limit.has_room(step.agent, step.cost, now_ns);
-        assert_eq!((reported.limit, reported.violated), (limit.fact.number, !room));
-        let counts = room || limit.fact.mode == LimitMode::Soft;
+        let capacity = limit.has_capacity(step.agent, step.cost, now_ns);
+        assert_eq!((reported.limit, reported.violated), (limit.fact.number, !capacity));
+        let counts = capacity || limit.fact.mode == LimitMode::Soft;
         if decided.verdict.is_allowed() && counts && step.cost > 0 {
             let counter = limit.counter(step.agent);
             limit.histories[counter].push((now_ns, step.cost));

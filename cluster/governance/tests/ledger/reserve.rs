@@ -8,7 +8,7 @@ use nethical_governance::outcome::OutcomeV1;
 use nethical_protocol::control::{ControlFact, KeyPart, LimitKind, Overrun};
 
 use crate::bench::{Bench, SECOND_NS, actor, id, limit, subject};
-use crate::model::{History, check_never_over, has_room, level, rolled};
+use crate::model::{History, check_never_over, has_capacity, level, rolled};
 
 /// A reservation in the model.
 struct Held {
@@ -39,10 +39,10 @@ impl Model {
         self.held.iter().filter(|held| !held.is_over).count() as u64
     }
 
-    fn has_room(&self, cost: u64, now_ns: u64) -> bool {
+    fn has_capacity(&self, cost: u64, now_ns: u64) -> bool {
         match self.kind {
             LimitKind::Concurrency { cap } => self.live() < cap,
-            kind => cost == 0 || has_room(&kind, &self.history, cost, now_ns),
+            kind => cost == 0 || has_capacity(&kind, &self.history, cost, now_ns),
         }
     }
 
@@ -96,9 +96,9 @@ fn decide(bench: &mut Bench, model: &mut Model, amount: u64, ttl_s: Option<u32>)
     bench.apply(HeaderV1::Tick);
     let leaf_index = bench.ledger.leaf_count();
     let allowed = bench.decide(decide).verdict.is_allowed();
-    let room = model.has_room(amount, bench.now_ns);
+    let capacity = model.has_capacity(amount, bench.now_ns);
     let is_rate = matches!(model.kind, LimitKind::Rate { .. });
-    assert!(allowed == room || (is_rate && room), "admitted {amount}: {allowed}, room: {room}");
+    assert!(allowed == capacity || (is_rate && capacity), "admitted {amount}: {allowed}, capacity: {capacity}");
     if allowed {
         let until_ns = bench.now_ns + u64::from(ttl_s.unwrap_or(0)) * SECOND_NS;
         let at = model.history.len();

@@ -147,7 +147,7 @@ impl Stream {
         };
         let mut work = AssertUnwindSafe(work).catch_unwind();
         match (&mut work).now_or_never() {
-            // The channel always has room: it holds as many answers as the budget has units.
+            // The channel always has capacity: it holds as many answers as the budget has units.
             Some(body) => drop(answers.try_send(answer(body.ok()))),
             None => {
                 let answers = answers.clone();

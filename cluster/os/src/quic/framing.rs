@@ -35,7 +35,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
 
     /// Waits for more bytes. Returns false at the end of the stream.
     pub(super) async fn fill(&mut self) -> io::Result<bool> {
-        self.buffer.reserve(self.room());
+        self.buffer.reserve(self.capacity());
         Ok(self.stream.read_buf(&mut self.buffer).await? > 0)
     }
 
@@ -56,7 +56,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
 
     /// Buffer space for the rest of the current frame. At most doubles the bytes received, so a
     /// header alone cannot make this node allocate much memory.
-    fn room(&self) -> usize {
+    fn capacity(&self) -> usize {
         let length = self.buffer.first_chunk::<HEADER_BYTES>().and_then(|head| frame::decode_header(head).ok());
         let missing = length.map_or(0, |header| (HEADER_BYTES + header.length).saturating_sub(self.buffer.len()));
         missing.min(self.buffer.len()).max(READ_BYTES)

@@ -128,7 +128,7 @@ impl LaneTask {
             let batch = unanswered.encode(&mut self.held);
             let moved_on = async {
                 if batch.is_empty() && !self.held.is_empty() {
-                    unanswered.wait_for_room(self.clock.sleep(SWEEP_EVERY)).await;
+                    unanswered.wait_for_capacity(self.clock.sleep(SWEEP_EVERY)).await;
                     return true;
                 }
                 batch.is_empty() || send.write_chunk(batch).await.is_ok()
@@ -146,7 +146,7 @@ impl LaneTask {
 #[derive(Default)]
 struct Unanswered {
     table: Mutex<Table>,
-    room: Notify,
+    capacity: Notify,
 }
 
 #[derive(Default)]
@@ -161,7 +161,7 @@ impl Unanswered {
     fn encode(&self, held: &mut VecDeque<Queued>) -> Bytes {
         let mut out = Vec::new();
         let mut table = self.table.lock();
-        while out.len() < WRITE_BYTES && table.has_room() {
+        while out.len() < WRITE_BYTES && table.has_capacity() {
             let Some(call) = held.pop_front() else { break };
             if call.ticket.write() {
                 let number = table.enter(call.answer);
@@ -171,9 +171,9 @@ impl Unanswered {
         out.into()
     }
 
-    async fn wait_for_room(&self, sweep: impl Future<Output = ()>) {
+    async fn wait_for_capacity(&self, sweep: impl Future<Output = ()>) {
         tokio::select! {
-            () = self.room.notified() => {}
+            () = self.capacity.notified() => {}
             () = sweep => {}
         }
     }
@@ -186,7 +186,7 @@ impl Unanswered {
 }
 
 impl Table {
-    fn has_room(&mut self) -> bool {
+    fn has_capacity(&mut self) -> bool {
         if self.callers.len() >= UNANSWERED_MAX {
             self.callers.retain(|_, caller| !caller.is_closed());
         }
@@ -234,7 +234,7 @@ impl AnswerReader {
                 }
             }
             drop(table);
-            self.unanswered.room.notify_one();
+            self.unanswered.capacity.notify_one();
         }
         transport::close(&self.connection, CLOSE_STREAM, "a stream ended");
     }

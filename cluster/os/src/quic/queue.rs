@@ -43,13 +43,13 @@ impl LaneQueue {
         (Self { sender, bytes: Arc::default(), bytes_max: bounds.bytes_max }, receiver)
     }
 
-    /// Queues a call. Returns the reason if the queue has no room.
+    /// Queues a call. Returns the reason if the queue has no capacity.
     pub(super) fn push(&self, kind: u16, body: Bytes) -> Result<Waiting, &'static str> {
-        let room =
+        let permit =
             BytePermit::take(&self.bytes, body.len(), self.bytes_max).ok_or("the lane's queue is full of bytes")?;
         let (sender, answer) = oneshot::channel();
         let ticket = Arc::new(Ticket::default());
-        let queued = Queued { kind, body, ticket: ticket.clone(), answer: sender, _room: room };
+        let queued = Queued { kind, body, ticket: ticket.clone(), answer: sender, _permit: permit };
         self.sender.try_send(queued).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => "the lane's queue is full",
             mpsc::error::TrySendError::Closed(_) => "the peer is gone",
@@ -64,7 +64,7 @@ pub(super) struct Queued {
     pub(super) body: Bytes,
     pub(super) ticket: Arc<Ticket>,
     pub(super) answer: oneshot::Sender<Answer>,
-    _room: BytePermit,
+    _permit: BytePermit,
 }
 
 /// Share of a queue's byte limit. Released when dropped.
@@ -76,8 +76,8 @@ struct BytePermit {
 impl BytePermit {
     fn take(bytes: &Arc<AtomicUsize>, taken: usize, most: usize) -> Option<Self> {
         let before = bytes.fetch_add(taken, Ordering::Relaxed);
-        let room = Self { bytes: bytes.clone(), taken };
-        (before + taken <= most).then_some(room)
+        let permit = Self { bytes: bytes.clone(), taken };
+        (before + taken <= most).then_some(permit)
     }
 }
 
@@ -144,7 +144,7 @@ mod tests {
     #[tokio::test]
     async fn a_call_that_ran_out_of_time_is_either_written_or_not_sent() {
         let (queue, mut receiver) = LaneQueue::new(QueueBounds::default());
-        let (one, two) = (queue.push(1, Bytes::new()).expect("room"), queue.push(2, Bytes::new()).expect("room"));
+        let (one, two) = (queue.push(1, Bytes::new()).expect("it fits"), queue.push(2, Bytes::new()).expect("it fits"));
         assert!(receiver.recv().await.expect("queued").ticket.write());
         let over = || futures::future::ready(()).boxed();
         assert!(matches!(two.answer(NodeId(2), over()).await, Err(WireError::NotSent { .. })));
@@ -153,14 +153,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn both_bounds_refuse_and_room_comes_back() {
+    async fn both_bounds_refuse_and_capacity_comes_back() {
         let (queue, mut receiver) = LaneQueue::new(QueueBounds { calls_max: 3, bytes_max: 100 });
         let body = |length: usize| Bytes::from(vec![0; length]);
         assert!(queue.push(1, body(60)).is_ok());
         assert!(queue.push(1, body(60)).is_err(), "over the bytes");
         assert!(queue.push(1, body(40)).is_ok());
         drop(receiver.recv().await);
-        assert!(queue.push(1, body(60)).is_ok(), "room came back");
+        assert!(queue.push(1, body(60)).is_ok(), "capacity came back");
         assert!(queue.push(1, body(0)).is_ok());
         assert!(queue.push(1, body(0)).is_err(), "over the calls");
     }

@@ -36,7 +36,7 @@ fn payload(index: u64, term: u64) -> Bytes {
     Bytes::from(vec![index as u8 ^ term as u8; 200 + index as usize % 7 * 40])
 }
 
-/// Options with room for batches of several sectors.
+/// Options with space for batches of several sectors.
 fn script_options() -> WalOptions {
     WalOptions { segment_bytes: 4_096, batch_bytes_max: 2_048, ..small_options() }
 }

@@ -36,7 +36,7 @@ pub(super) async fn open(disk: Arc<dyn Disk>, scope: Scope, options: WalOptions)
         tracing::error!(?recovered.rot, recovered.lost_tail, "the log has lost acknowledged changes; it takes no more");
         let message = "the log has lost acknowledged changes; it has to be started over";
         shared.state.lock().closed = Some(Closed::Failed(io::ErrorKind::InvalidData, message.to_owned()));
-        shared.room.close();
+        shared.headroom.close();
         return Ok((wal, recovered));
     }
     start(disk, scope, options, found, shared, &wal).await?;

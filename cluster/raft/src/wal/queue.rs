@@ -61,7 +61,7 @@ pub(super) struct Op {
     pub(super) change: Change,
     pub(super) done: Option<Done>,
     /// Share of the queue's capacity. Released when the change is durable.
-    pub(super) room: Option<OwnedSemaphorePermit>,
+    pub(super) headroom: Option<OwnedSemaphorePermit>,
 }
 
 /// An open segment, for readers.
@@ -177,12 +177,12 @@ pub(super) struct Space {
 pub(super) struct Shared {
     pub(super) state: Mutex<State>,
     pub(super) wake: Notify,
-    pub(super) room: Arc<Semaphore>,
-    pub(super) room_bytes: usize,
+    pub(super) headroom: Arc<Semaphore>,
+    pub(super) capacity_bytes: usize,
 }
 
 impl Shared {
-    pub(super) fn new(index: Index, files: BTreeMap<u64, SegmentFile>, room_bytes: usize) -> Self {
+    pub(super) fn new(index: Index, files: BTreeMap<u64, SegmentFile>, capacity_bytes: usize) -> Self {
         let state = State {
             index,
             files,
@@ -196,7 +196,12 @@ impl Shared {
             riders: BTreeMap::new(),
             floor: None,
         };
-        Self { state: Mutex::new(state), wake: Notify::new(), room: Arc::new(Semaphore::new(room_bytes)), room_bytes }
+        Self {
+            state: Mutex::new(state),
+            wake: Notify::new(),
+            headroom: Arc::new(Semaphore::new(capacity_bytes)),
+            capacity_bytes,
+        }
     }
 
     /// Queues a change. If the log is closed, fails the change at once.
@@ -226,7 +231,7 @@ impl Shared {
         entries: Vec<WalEntry>,
         piece_bytes: usize,
         done: Done,
-        room: OwnedSemaphorePermit,
+        headroom: OwnedSemaphorePermit,
     ) {
         let refused = {
             let mut state = self.state.lock();
@@ -236,7 +241,7 @@ impl Shared {
                     let mut pieces = split(entries, piece_bytes);
                     let last = pieces.pop().unwrap_or_default();
                     pieces.into_iter().for_each(|piece| state.admit_entries(group, piece, None, None));
-                    state.admit_entries(group, last, Some(done), Some(room));
+                    state.admit_entries(group, last, Some(done), Some(headroom));
                     None
                 }
             }
@@ -283,7 +288,7 @@ impl Shared {
             state.awaited = 0;
             std::mem::take(&mut state.queue)
         };
-        self.room.close();
+        self.headroom.close();
         queued
     }
 }
@@ -333,7 +338,7 @@ impl State {
         group: GroupId,
         entries: Vec<WalEntry>,
         done: Option<Done>,
-        room: Option<OwnedSemaphorePermit>,
+        headroom: Option<OwnedSemaphorePermit>,
     ) {
         let ticket = self.next_ticket;
         for entry in &entries {
@@ -341,7 +346,7 @@ impl State {
             self.next_ticket += 1;
             self.index.push(group, entry.index, entry.term, place).expect("check_order has passed these entries");
         }
-        self.enqueue(Op { group, change: Change::Append { entries, ticket }, done, room });
+        self.enqueue(Op { group, change: Change::Append { entries, ticket }, done, headroom });
     }
 
     fn has_work(&self) -> bool {
@@ -356,16 +361,16 @@ impl State {
         let first_bytes = self.queue.front().map_or(0, |op| op.change.bytes());
         let fits = |bytes: &usize| rider_bytes + first_bytes <= *bytes && !buggify!("wal.switch-early");
         let current_bytes = space.current_bytes.filter(fits);
-        let mut room = current_bytes.unwrap_or(space.fresh_bytes).saturating_sub(rider_bytes);
+        let mut headroom = current_bytes.unwrap_or(space.fresh_bytes).saturating_sub(rider_bytes);
         let mut ops = Vec::new();
         while let Some(op) = self.queue.front() {
             // Always takes at least one change, or the queue would never move. The writer checks
             // that the change fits.
             let bytes = op.change.bytes();
-            if !ops.is_empty() && (bytes > room || buggify!("wal.batch-of-one")) {
+            if !ops.is_empty() && (bytes > headroom || buggify!("wal.batch-of-one")) {
                 break;
             }
-            room = room.saturating_sub(bytes);
+            headroom = headroom.saturating_sub(bytes);
             self.awaited -= usize::from(op.change.is_awaited());
             self.taken += 1;
             ops.extend(self.queue.pop_front());

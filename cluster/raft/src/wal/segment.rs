@@ -127,7 +127,7 @@ impl Pool {
                 self.prepare_ahead();
                 let (number, preparing) = self.preparing.take().expect("prepare_ahead left one behind");
                 match preparing.await.map_err(io::Error::other)? {
-                    // The disk was full when the file was created ahead, and may have room now.
+                    // The disk was full when the file was created ahead, and may have space now.
                     Err(error) if error.kind() == io::ErrorKind::StorageFull => {
                         prepare(self.disk.clone(), number, self.segment_bytes).await?
                     }
@@ -153,7 +153,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_file_that_found_no_room_ahead_is_made_once_there_is_some() {
+    async fn a_file_that_found_no_capacity_ahead_is_made_once_there_is_some() {
         let (disk, scope) = (MemoryDisk::new(), Scope::new([1; 32]));
         disk.create_dir(FOLDER).await.unwrap();
         disk.set_bytes_max(Some(10));

@@ -141,7 +141,7 @@ async fn a_full_queue_makes_appends_wait() {
     let fill = async {
         append(&wal, A, index, &[1; 900]).await;
     };
-    assert!(tokio::time::timeout(4 * second, fill).await.is_ok(), "room comes back when the disk is done");
+    assert!(tokio::time::timeout(4 * second, fill).await.is_ok(), "capacity comes back when the disk is done");
 }
 
 #[tokio::test]

@@ -101,7 +101,7 @@ impl Writer {
         let current = self.current.as_ref();
         let current_bytes = current.map(|current| segment_bytes.saturating_sub(current.end) as usize);
         let batch_bytes_max = self.options.batch_bytes_max;
-        // A segment without room for a batch's mark counts as full, even for an empty batch.
+        // A segment without space for a batch's mark counts as full, even for an empty batch.
         let current_bytes = current_bytes.and_then(|bytes| bytes.checked_sub(BatchMark::BYTES));
         Space {
             current_bytes: current_bytes.map(|bytes| bytes.min(batch_bytes_max)),
@@ -191,7 +191,7 @@ impl Writer {
         }
         let (mut out, placed) = (body.out, body.placed);
         if at + out.len() as u64 > self.options.segment_bytes {
-            let message = "the groups' votes and positions leave no room in a log segment";
+            let message = "the groups' votes and positions leave no space in a log segment";
             return Err(io::Error::new(io::ErrorKind::StorageFull, message));
         }
         let content = &out[mark_at + BatchMark::BYTES..];
@@ -221,8 +221,8 @@ impl Writer {
             stats.payload_bytes += placed.iter().map(|placed| u64::from(placed.location.bytes)).sum::<u64>()
                 - record_bytes(0) as u64 * placed.len() as u64;
         }
-        for Op { done, room, .. } in ops {
-            drop(room);
+        for Op { done, headroom, .. } in ops {
+            drop(headroom);
             if let Some(done) = done {
                 done(Ok(()));
             }

@@ -48,7 +48,7 @@ fn a_flood_is_slowed_while_it_lasts_and_has_a_neighbour() {
 }
 
 #[test]
-fn a_tenant_is_not_slowed_for_itself_nor_while_the_cluster_has_room() {
+fn a_tenant_is_not_slowed_for_itself_nor_while_the_cluster_has_capacity() {
     assert_eq!(Fixture::beside(&[]).run(40, FULL, true), None);
     assert_eq!(Fixture::beside(&["bulk"]).run(40, FULL, true), None);
     assert_eq!(Fixture::beside(&["shop"]).run(40, FULL, false), None, "far regions keep many actions open");

@@ -103,7 +103,7 @@ impl Overshoot {
             if counts_live && decision.reserved == 0 {
                 continue;
             }
-            self.make_room(&key);
+            self.make_space(&key);
             let sum = self.sums.entry(key).or_default();
             if counts_live {
                 sum.live += 1;
@@ -118,7 +118,7 @@ impl Overshoot {
         beyond
     }
 
-    fn make_room(&mut self, key: &Key) {
+    fn make_space(&mut self, key: &Key) {
         if !self.sums.contains_key(key) && self.sums.len() >= OVERSHOOT_COUNTERS_MAX {
             self.forget();
         }

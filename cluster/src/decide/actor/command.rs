@@ -1,8 +1,8 @@
 //! Turns an action into a command: keyed ids, evaluation, sealed body and its commitment.
 //!
 //! Briefly reads the group's applied state. The command names the versions it used (`policy_rev`,
-//! `agent_version`), and apply refuses it as stale if they have changed. The remaining room under
-//! limits is only a hint: apply checks the limits itself.
+//! `agent_version`), and apply refuses it as stale if they have changed. The remaining capacity
+//! under limits is only a hint: apply checks the limits itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -105,10 +105,11 @@ impl Builder {
         let subject = self.subject(lead, tenant, action, (actor, &tool));
         // A canary that is also the shadow would be compared with itself.
         let candidate = view.shadow().filter(|candidate| candidate.digest() != bundle.digest()).cloned();
-        let room = QuotaHeadroom { lead, view: &view, tenant: &tenant.spec.tenant, subject: &subject, costs: &costs };
+        let capacity =
+            QuotaHeadroom { lead, view: &view, tenant: &tenant.spec.tenant, subject: &subject, costs: &costs };
         // Includes the revision's other bundle, so that a replay can compare both.
         let other = view.bundle_at(policy.revision, !by_canary);
-        let bands = room.under([Some(&bundle), other.as_ref(), candidate.as_ref()].into_iter().flatten());
+        let bands = capacity.under([Some(&bundle), other.as_ref(), candidate.as_ref()].into_iter().flatten());
         let (agent_version, agent, shown) = agent_seen(lead, &actor, subject.session);
         let marker = Marker::new(self.id(tenant, "marks", "key"));
         let time = LocalTime::at(lead.context().world.clock.wall_ns(), tenant.time_zone());
@@ -270,8 +271,8 @@ fn foreseen(
     Foreseen::of((tenant.id, tenant.model_blending()), model, past, evaluation)
 }
 
-/// Finds the remaining room for an action: maps the names of the tenant's limits to the counters in
-/// the group's applied state.
+/// Finds the remaining capacity for an action: maps the names of the tenant's limits to the
+/// counters in the group's applied state.
 struct QuotaHeadroom<'a> {
     lead: &'a LeaderState,
     view: &'a ControlView,
@@ -281,7 +282,7 @@ struct QuotaHeadroom<'a> {
 }
 
 impl QuotaHeadroom<'_> {
-    /// Remaining room under each limit that any of the bundles names, by id. Most bundles name
+    /// Remaining capacity under each limit that any of the bundles names, by id. Most bundles name
     /// none, which costs nothing.
     fn under<'b>(&self, bundles: impl Iterator<Item = &'b Arc<Bundle>>) -> Vec<(String, Band)> {
         let named: BTreeSet<&String> = bundles.flat_map(|bundle| bundle.limits_named()).collect();

@@ -137,7 +137,7 @@ impl LeaderState {
             return Err(Problem::new(Code::NotLeader, "leadership moved"));
         }
         self.check_contact()?;
-        self.check_room()?;
+        self.check_space()?;
         match self.machine.lock().trail().is_lagging() {
             true => Err(Problem::new(Code::Overloaded, "the audit sealer is behind").retry_after_ms(500)),
             false => Ok(()),
@@ -156,11 +156,11 @@ impl LeaderState {
         self.context.rules.contact.check_group(self.group(), applied, self.now())
     }
 
-    /// Checks that there is room for further decisions on the disks of most replicas.
-    fn check_room(&self) -> Result<(), Problem> {
+    /// Checks that there is capacity for further decisions on the disks of most replicas.
+    fn check_space(&self) -> Result<(), Problem> {
         let (topology, world) = (self.context.topology.now(), &self.context.world);
         let members = topology.placement(self.group()).map_or(&[][..], |placement| &placement.wanted);
-        self.context.machine.check_room(members, || world.directory.present())
+        self.context.machine.check_space(members, || world.directory.present())
     }
 
     /// Hands an action to its agent's actor. The order of calls is the order of the agent's
@@ -200,7 +200,7 @@ impl LeaderState {
         now: Duration,
     ) -> Result<Active, Problem> {
         if !actors.tenants().admits(tenant, ACTORS_PER_GROUP_MAX) {
-            make_room(actors, tenant)?;
+            make_space(actors, tenant)?;
         }
         let (actor, _starting) =
             ActorRuntime::spawn_linked_instant(None, AgentActor, self.clone(), self.supervisor.clone())
@@ -226,7 +226,7 @@ impl LeaderState {
 
 /// Stops idle actors for a new one of a tenant: the tenant's least recently used ones, or else
 /// those of the tenant that has most.
-fn make_room(actors: &mut FairMap<AgentName, Active>, tenant: KeyedId) -> Result<(), Problem> {
+fn make_space(actors: &mut FairMap<AgentName, Active>, tenant: KeyedId) -> Result<(), Problem> {
     let idle_of = |tenant: KeyedId| {
         let own = actors.range((tenant, String::new())..).take_while(|((of, _), _)| *of == tenant);
         let idle = own.filter(|(_, active)| !active.pending.is_busy());

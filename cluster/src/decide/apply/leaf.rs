@@ -126,7 +126,7 @@ fn marks(asked: &DecideV1) -> u8 {
     canary | if asked.is_critical { FLAG_CRITICAL } else { 0 }
 }
 
-/// Findings about the text and the behaviour, by detector number. If the leaf has no room for all,
+/// Findings about the text and the behaviour, by detector number. If the leaf has no space for all,
 /// the weakest are left out.
 fn detections(asked: &DecideV1, decided: &DecidedV1) -> Vec<(u8, u16)> {
     let found = asked.evaluation.detections.iter().chain(&decided.findings);

@@ -206,7 +206,7 @@ mod tests {
         (0..NOTED_MAX + 9).for_each(|_| names.note(named.clone()));
         assert_eq!(names.noted().await.len(), NOTED_MAX);
         names.note(named);
-        assert_eq!(names.noted().await.len(), 1, "there is room again");
+        assert_eq!(names.noted().await.len(), 1, "there is capacity again");
     }
 
     #[test]

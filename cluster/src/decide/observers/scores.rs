@@ -88,7 +88,7 @@ impl ScoreFindings {
     }
 }
 
-/// Counts of this node for all tenants together, and for single tenants while there is room.
+/// Counts of this node for all tenants together, and for single tenants while there is capacity.
 #[derive(Debug, Default)]
 pub struct ScoreCounts(Mutex<ScoreTallies>);
 
@@ -106,8 +106,8 @@ impl ScoreCounts {
         let mut counted = self.0.lock();
         let mut unread = Tallies::default();
         let ScoreTallies { all, tenants } = &mut *counted;
-        let has_room = tenants.len() < SCORED_TENANTS_MAX || tenants.contains_key(&foreseen.tenant);
-        let own = if has_room { tenants.entry(foreseen.tenant).or_default() } else { &mut unread };
+        let has_capacity = tenants.len() < SCORED_TENANTS_MAX || tenants.contains_key(&foreseen.tenant);
+        let own = if has_capacity { tenants.entry(foreseen.tenant).or_default() } else { &mut unread };
         for (at, (score, confidence)) in scores.iter().enumerate().filter_map(|(at, score)| Some((at, (*score)?))) {
             let agrees = all[at].note(score, confidence, truth);
             own[at].note(score, confidence, truth);

@@ -81,7 +81,7 @@ fn recorded_inputs_decide_and_nothing_else_does() {
 }
 
 #[test]
-fn the_room_under_limits_is_what_was_seen_then_and_what_nobody_looked_at_is_said() {
+fn the_capacity_under_limits_is_what_was_seen_then_and_what_nobody_looked_at_is_said() {
     let mut page = page();
     let text = r#"@id("p") permit(principal, action, resource);
         @id("low") forbid(principal, action, resource) when { context.quota.daily == "low" };"#;

@@ -105,8 +105,8 @@ fn check_leased(spec: &LimitSpec, placement: Placement) -> Result<(), Problem> {
     let refuse = |why: String| Err(Problem::new(Code::LimitNeedsLeases, format!("{whose}; {why}")));
     match spec.kind {
         LimitKind::Rate { amount, period_s, burst } if Meter::leased(&spec.kind).cap() == 0 => {
-            let roomy = Meter::leased(&LimitKind::Rate { amount, period_s, burst: u64::MAX });
-            let least = u64::MAX - roomy.cap() + 1;
+            let spacious = Meter::leased(&LimitKind::Rate { amount, period_s, burst: u64::MAX });
+            let least = u64::MAX - spacious.cap() + 1;
             refuse(format!("its burst of {burst} must be more than what comes in a second: at least {least}"))
         }
         _ => Ok(()),

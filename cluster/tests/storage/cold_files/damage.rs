@@ -47,8 +47,8 @@ fn lengths_that_no_tag_covers_are_held_against_what_is_there() {
     let file = encoded(0, &traffic(300));
     let footer = footer_of(&file);
     let range = footer.whole_range(0);
-    // The first module starts with its length. A short one leaves no room for nonce and tag, a long
-    // one reaches into the next module.
+    // The first module starts with its length. A short one leaves no space for nonce and tag, a
+    // long one reaches into the next module.
     for length in [0u32, 1, 11, 12, 27, 28, 1 << 20, u32::MAX] {
         let mut bad = file.to_vec();
         bad[range.start as usize..range.start as usize + 4].copy_from_slice(&length.to_le_bytes());

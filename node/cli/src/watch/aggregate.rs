@@ -110,7 +110,7 @@ fn window(since: u64, until: u64) -> String {
 
 fn denial(denied: &Decision, window: &str) -> anyhow::Error {
     let why: Vec<&str> = denied.reasons.iter().map(|reason| reason.detail.as_str()).collect();
-    let wait = denied.retry_after_ms.map(|wait_ms| format!("; there is room in {} s", wait_ms.div_ceil(1_000)));
+    let wait = denied.retry_after_ms.map(|wait_ms| format!("; there is capacity in {} s", wait_ms.div_ceil(1_000)));
     let next = denied.approval.as_ref().filter(|_| denied.verdict == Verdict::Escalate).map(|approval| {
         let id = approval.id;
         format!("; after `nethical approval approve {id}` export the same with --approval {id} {window}")

@@ -28,8 +28,8 @@ pub(super) struct User {
 
 /// Smallest budget that suffices for the largest frame.
 pub(super) const BYTES_IN_FLIGHT_MIN: usize = FRAME_BYTES_MAX;
-/// Size up to which a frame with a credential needs no room. Strangers could take all of it, and
-/// every caller begins as one of them.
+/// Size up to which a frame with a credential needs no capacity. Strangers could take all of it,
+/// and every caller begins as one of them.
 const IDENTIFY_BYTES_MAX: usize = 17 * 1024;
 /// Time limit from a frame's header to its last byte. A stalled client occupies memory that others
 /// need.

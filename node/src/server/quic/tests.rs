@@ -289,7 +289,7 @@ async fn strangers_at_its_address_keep_no_caller_from_showing_its_key() {
     let mut admitted = 0;
     for _ in 0..32 {
         let answer = tokio::time::timeout(Duration::from_secs(5), next(&mut receive)).await;
-        admitted += u32::from(answer.expect("no wait for room").0 == KIND_IDENTIFIED);
+        admitted += u32::from(answer.expect("no wait for capacity").0 == KIND_IDENTIFIED);
     }
     assert_eq!(admitted, 1, "the key, and not the guessed admin token");
 }

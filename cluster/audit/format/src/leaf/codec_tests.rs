@@ -294,7 +294,7 @@ fn sixteen_limits_fit_an_ordinary_leaf() {
 }
 
 #[test]
-fn a_claim_that_limits_were_left_out_is_refused_where_there_was_room() {
+fn a_claim_that_limits_were_left_out_is_refused_where_there_was_capacity() {
     let mut leaf = sample();
     let LeafEvent::Decision(decision) = &mut leaf.event else { unreachable!("a decision") };
     decision.flags |= FLAG_QUOTA_CUT;

@@ -80,7 +80,7 @@ impl Promoted {
                 tracing::warn!(name, %error, "a part of a cold file that was kept here is passed over");
             }
         }
-        promoted.make_room().await;
+        promoted.make_space().await;
         Ok(promoted)
     }
 
@@ -135,7 +135,7 @@ impl Promoted {
                 let _ = self.disk.remove(&path_of(key)).await;
             }
         }
-        self.make_room().await;
+        self.make_space().await;
     }
 
     async fn write(&self, key: PartKey, bytes: Bytes) -> io::Result<()> {
@@ -172,11 +172,11 @@ impl Promoted {
         if fresh.is_empty() { Ok(()) } else { self.disk.sync_dir(DIR).await }
     }
 
-    async fn make_room(&self) {
+    async fn make_space(&self) {
         loop {
             let oldest = self.inner.lock().beyond(self.bytes_max);
             let Some(oldest) = oldest else { return };
-            sometimes!(true, "a promoted part made room");
+            sometimes!(true, "a promoted part made space");
             self.remove(oldest).await;
         }
     }
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_fetched_a_second_time_is_kept_and_what_was_used_longest_ago_makes_room() {
+    async fn what_is_fetched_a_second_time_is_kept_and_what_was_used_longest_ago_makes_space() {
         let disk = Arc::new(MemoryDisk::new());
         let promoted = of_three(&disk).await;
         for number in [1, 2, 3, 4] {

@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_used_longest_ago_makes_room_and_the_bound_holds() {
+    fn what_was_used_longest_ago_makes_space_and_the_bound_holds() {
         let one = zones(10).bytes();
         let cache = IndexCache::new(3 * one);
         (0..3).for_each(|first| cache.put(key(first), zones(10)));

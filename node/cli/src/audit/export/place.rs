@@ -79,7 +79,7 @@ pub fn put(path: &Path, bytes: &[u8]) -> anyhow::Result<()> {
 
 /// Explains a failed write: nothing recorded is lost, and the same command continues the export.
 pub fn unwritten(path: &Path) -> String {
-    let hint = "once it can be written (is there room?), run the same command again: it goes on where it ended";
+    let hint = "once it can be written (is there space?), run the same command again: it goes on where it ended";
     format!("writing {}; {hint}", path.display())
 }
 

@@ -7,7 +7,7 @@
 
 use super::posting::Dimension;
 
-/// Bits for each key, if there is room. One absent key in a hundred then seems present.
+/// Bits for each key, if there is capacity. One absent key in a hundred then seems present.
 const BITS_PER_KEY: usize = 10;
 const PROBES: u64 = 4;
 const BYTES_MIN: usize = 64;

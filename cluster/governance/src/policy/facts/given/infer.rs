@@ -153,7 +153,7 @@ impl Uses {
         }
     }
 
-    /// The attribute with this path, which may be new. None if there is no room for it.
+    /// The attribute with this path, which may be new. None if there is no capacity for it.
     fn at(&mut self, path: &[&str]) -> Option<&mut AttributeShape> {
         let mut known = Some(&self.root);
         for name in path {

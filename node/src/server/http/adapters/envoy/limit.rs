@@ -133,8 +133,8 @@ fn begin(call: &Arc<Call>, counted: Counted, counter: Arc<Counter>, hits: u64) -
     Some(call.link.scope.spawn(work))
 }
 
-/// Asks the cluster for a block, of which these hits pass. If there is no room for a block, asks
-/// for the hits alone.
+/// Asks the cluster for a block, of which these hits pass. If there is no capacity for a block,
+/// asks for the hits alone.
 async fn fetch(call: Arc<Call>, counted: Counted, counter: Arc<Counter>, hits: u64) -> Fetched {
     let _turn = counter.turn.lock().await;
     if let Some(taken) = counter.take(hits, now()).filter(|_| hits > 0) {
@@ -166,7 +166,7 @@ async fn charge(call: &Call, counted: &Counted, hits: u64) -> (Ruling, Option<Qu
     (ruled.ruling, tightest(&ruled.answer))
 }
 
-/// Returns the enforced limit with the least room.
+/// Returns the enforced limit with the least capacity.
 fn tightest(answer: &ItemAnswer) -> Option<QuotaState> {
     let quota = &answer.result.as_ref().ok()?.quota;
     quota.iter().filter(|limit| limit.mode.is_enforce()).min_by_key(|limit| limit.remaining).cloned()
