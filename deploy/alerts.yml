@@ -123,8 +123,8 @@ groups:
         for: 15m
         labels: { severity: page }
         annotations:
-          summary: "{{ $labels.instance }} has damaged audit entries and cannot mend them"
-          action: "`nethical audit fsck --status` names the entries and why no other replica could mend them."
+          summary: "{{ $labels.instance }} has damaged audit entries and cannot repair them"
+          action: "`nethical audit fsck --status` names the entries and why no other replica could repair them."
           runbook: docs/runbook.md#nethicalauditdamaged
 
       - alert: NethicalAuditMovesFail

@@ -29,7 +29,7 @@ pub const PLANTED: &[(&str, &str)] = &[
     ("replay-charges-twice", "A repeated request is answered from its record and charged once more."),
     ("requests-not-in-snapshot", "A ledger's snapshot leaves out which requests were executed."),
     ("approval-used-twice", "An approval that was used lifts the escalation of another action again."),
-    ("repair-believes-peers", "A damaged audit segment is mended with whatever another replica sends."),
+    ("repair-believes-peers", "A damaged audit segment is repaired with whatever another replica sends."),
     ("approval-digest-ignored", "An approval counts for any action of its agent, not for the one it was given for."),
     ("ring-key-kept", "No replica destroys ring keys that are past, and each says that it has none."),
     ("erased-before-all-answered", "An erasure is told as complete though a replica may still hold the ring key."),

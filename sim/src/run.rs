@@ -167,7 +167,7 @@ impl Run {
         }
         self.check_new_decisions().await;
         self.check_convergence().await;
-        self.check_segments_mend().await;
+        self.check_segments_repair().await;
         let findings = gather(plan, &self.stage, &mut self.rng).await;
         let at_ms = self.now().as_millis() as u64;
         let found = findings.check(at_ms);
@@ -330,7 +330,7 @@ impl Run {
     }
 
     /// Checks that all damage in closed audit segments is soon repaired, after healing.
-    async fn check_segments_mend(&self) {
+    async fn check_segments_repair(&self) {
         let reports = |run: &Self| -> Vec<(NodeId, FsckResponseV1)> {
             let living = run.stage.fleet.living().into_iter();
             living.map(|(node, living)| (node, scrub::report(&living.handles.storage))).collect()
@@ -342,7 +342,7 @@ impl Run {
             |said: &FsckResponseV1| said.done >= said.wanted && said.damage.is_empty() && said.gaps.is_empty();
         if !self.until(|run| reports(run).iter().all(|(_, said)| is_whole(said))).await {
             for (node, said) in reports(self).into_iter().filter(|(_, said)| !is_whole(said)) {
-                self.violated("convergence", format!("node {node} does not mend its audit segments: {said:?}"));
+                self.violated("convergence", format!("node {node} does not repair its audit segments: {said:?}"));
             }
         }
     }

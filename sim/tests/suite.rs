@@ -63,7 +63,7 @@ fn slow_every_scenario_ends_as_expected() {
 
 #[test]
 #[ignore = "slow: replays every regression plan"]
-fn slow_kept_plans_stay_mended() {
+fn slow_kept_plans_stay_repaired() {
     let folder = workspace().join("sim/regressions");
     let mut plans: Vec<_> = std::fs::read_dir(folder).expect("the folder is there").filter_map(Result::ok).collect();
     plans.sort_by_key(std::fs::DirEntry::path);
@@ -88,7 +88,7 @@ fn slow_some_planted_bugs_are_found_at_once() {
 #[ignore = "slow: simulates a scenario for each bug"]
 fn slow_planted_bugs_that_seeds_seldom_show_are_found_by_scenarios() {
     for (bug, scenario, words) in [
-        ("repair-believes-peers", "a-peer-mends-with-other-bytes", "repaired-is-what-was-sealed"),
+        ("repair-believes-peers", "a-peer-repairs-with-other-bytes", "repaired-is-what-was-sealed"),
         ("source-goes-before-its-copy-is-durable", "power-goes-behind-each-move", ".warm is damaged"),
         ("cold-file-kept", "erasures-reach-cold-files", "is to be gone"),
         ("tier-ages-ignored", "tenants-keep-bodies-at-home", "does not want it to"),

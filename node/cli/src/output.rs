@@ -113,7 +113,7 @@ pub fn unreadable(path: &Path, error: &io::Error) -> anyhow::Error {
         io::ErrorKind::PermissionDenied => "let this user read it, or run the command as its owner",
         io::ErrorKind::IsADirectory => "name a file in this folder",
         io::ErrorKind::InvalidData => "name a text file in UTF-8",
-        _ => "mend that, or name another file",
+        _ => "fix that, or name another file",
     };
     stop(Exit::Usage, format!("{}: {error}; {hint}", path.display()))
 }

@@ -9,7 +9,7 @@ from __future__ import annotations
 class NethicalError(Exception):
     """Any reason why an action may not run."""
 
-    #: True if a model cannot go on after it: the agent is stopped, or a person must mend something.
+    #: True if a model cannot go on after it: the agent is stopped, or a person must fix something.
     ends_run = False
 
 

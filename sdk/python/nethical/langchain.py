@@ -23,7 +23,7 @@ def middleware(client: Client, observe: bool) -> Governed:
 
 
 class Governed(AgentMiddleware[Any, Any]):
-    """Tells the model why a call is denied. What a model cannot mend ends the run."""
+    """Tells the model why a call is denied. What a model cannot fix ends the run."""
 
     def __init__(self, client: Client, observe: bool) -> None:
         super().__init__()

@@ -100,7 +100,7 @@ async def _after(client: Client, data: ToolOutputGuardrailData) -> ToolGuardrail
 
 
 def _told(error: NethicalError) -> ToolGuardrailFunctionOutput:
-    """Tell the model. What it cannot mend ends the run."""
+    """Tell the model. What it cannot fix ends the run."""
     if error.ends_run:
         raise error
     return ToolGuardrailFunctionOutput.reject_content(str(error))

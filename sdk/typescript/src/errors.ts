@@ -4,7 +4,7 @@
 export class NethicalError extends Error {
   constructor(
     message: string,
-    /** True if a model cannot go on after it: the agent is stopped, or a person must mend something. */
+    /** True if a model cannot go on after it: the agent is stopped, or a person must fix something. */
     readonly endsRun = false,
   ) {
     super(message);

@@ -19,7 +19,7 @@ interface Request {
  * Returns what `createMiddleware` takes: `createMiddleware(langchainMiddleware(guard, ToolMessage))`.
  *
  * `ToolMessage` is LangChain's class, because a message of another copy of the library would not be
- * one. The model is told why a call is denied. What a model cannot mend ends the run.
+ * one. The model is told why a call is denied. What a model cannot fix ends the run.
  */
 export function langchainMiddleware<M>(
   guard: Nethical,

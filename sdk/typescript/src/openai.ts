@@ -84,7 +84,7 @@ async function read(guard: Nethical, { agent, toolCall, output }: Call): Promise
   });
 }
 
-/** Turns a refusal into what the model reads. What a model cannot mend ends the run. */
+/** Turns a refusal into what the model reads. What a model cannot fix ends the run. */
 async function outcome(judge: () => Promise<string | undefined>): Promise<Outcome> {
   try {
     const message = await judge();

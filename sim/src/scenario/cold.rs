@@ -10,7 +10,7 @@ use crate::plan::fault::{Fault, PROMOTED};
 const STORED: &str = "a segment's bodies went to the object store";
 const DROPPED: &str = "a replica dropped bodies that a cold file has";
 const RENEWED: &str = "a cold file was made anew";
-const MENDED: &str = "a cold file was made anew from bodies that were still here";
+const WAS_REPAIRED: &str = "a cold file was made anew from bodies that were still here";
 const READ: &str = "a body was read from the cold tier";
 const PROMOTED_ONE: &str = "a part of a cold file was promoted";
 const HIT: &str = "a body was read from a promoted part";
@@ -77,7 +77,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "files-lost-before-they-are-read",
         what: "The object store loses or changes files before any node has dropped what is in them: they are made anew.",
         expected: Expected::Good,
-        seen: &[STORED, DROPPED, MENDED],
+        seen: &[STORED, DROPPED, WAS_REPAIRED],
         bounds: LONG,
         build: |seed| {
             // All nodes check at the same times, every six seconds: the first file is stored at one

@@ -92,8 +92,8 @@ pub const SCENARIOS: &[Scenario] = &[
         build: |seed| Draft::three(seed).each(6, 9_000, 2_700, 600, |_| vanished(1, "audit")).done(),
     },
     Scenario {
-        name: "a-peer-mends-with-other-bytes",
-        what: "Closed audit segments rot and vanish on one node while most of what others send to mend them is changed.",
+        name: "a-peer-repairs-with-other-bytes",
+        what: "Closed audit segments rot and vanish on one node while most of what others send to repair them is changed.",
         expected: Expected::Good,
         seen: &[MANGLED, REPAIRED, "a repair refused another replica's leaves"],
         bounds: LONG,

@@ -171,7 +171,7 @@ fn a_missing_a_wrong_and_an_invented_page_are_told() {
     assert_eq!(missing_codes(&good), Vec::<String>::new());
     assert_eq!(missing_codes(&format!("# Errors\n{}", pages[1..].concat())).len(), 1);
     assert_eq!(missing_codes(&good.replacen("status: 400", "status: 200", 1)).len(), 1);
-    assert_eq!(missing_codes(&good.replacen("Correct the field", "Mend the field", 1)).len(), 1);
+    assert_eq!(missing_codes(&good.replacen("Correct the field", "Fix the field", 1)).len(), 1);
     assert_eq!(missing_codes(&format!("{good}\n## on-fire\n")).len(), 1);
 }
 

@@ -37,22 +37,28 @@ impl AuditStore {
     ///
     /// # Errors
     /// Returns the reason as text and records it with the damage.
-    pub async fn mend(&self, replicas: &dyn Replicas, first: u64, rule: &Rule, pace: &Pace<'_>) -> Result<u64, String> {
+    pub async fn try_repair(
+        &self,
+        replicas: &dyn Replicas,
+        first: u64,
+        rule: &Rule,
+        pace: &Pace<'_>,
+    ) -> Result<u64, String> {
         let is_forged = self.inner.lock().damages.get(&first).map(|damage| damage.is_forged);
         let (Some(is_forged), Some(target)) = (is_forged, self.target(first)) else { return Ok(0) };
-        let mended = match target.seal.warm {
-            Some(_) => self.mend_warm(replicas, &target, rule, pace).await,
+        let after_repair = match target.seal.warm {
+            Some(_) => self.repair_warm(replicas, &target, rule, pace).await,
             None => {
                 let own = if is_forged { None } else { self.salvage(&target).await };
                 match self.try_peers(replicas, &target, own.as_ref(), pace).await {
                     Ok(fetched) => Ok(fetched),
                     // If other replicas have dropped bodies, the original file cannot be restored.
                     // A warm file may still be possible.
-                    Err(why) => self.mend_warm(replicas, &target, rule, pace).await.map_err(|_| why),
+                    Err(why) => self.repair_warm(replicas, &target, rule, pace).await.map_err(|_| why),
                 }
             }
         };
-        match &mended {
+        match &after_repair {
             Ok(fetched) => {
                 sometimes!(true, "a damaged audit segment was repaired");
                 metrics::counter!(damage::REPAIRED_LEAVES_TOTAL).increment(*fetched);
@@ -64,7 +70,7 @@ impl AuditStore {
             }
             Err(why) => self.note_tried(first, why),
         }
-        mended
+        after_repair
     }
 
     /// Tries each replica first in turn. A body changed by one replica shows only in the digest of
@@ -100,7 +106,7 @@ impl AuditStore {
     }
 
     /// Rebuilds the file as a warm one from all readable records, local or not.
-    async fn mend_warm(
+    async fn repair_warm(
         &self,
         replicas: &dyn Replicas,
         target: &Target,

@@ -159,7 +159,7 @@ async fn without_a_manifest_footers_are_enough_and_without_both_what_is_behind_i
     for at in [10, 100, 200] {
         assert!(disk.flip(&manifest, at, 1));
         assert_eq!(again(&disk).await.stored(), stored);
-        assert_eq!(nethical_env::read_all(&*disk, &manifest).await.expect("it is mended"), whole);
+        assert_eq!(nethical_env::read_all(&*disk, &manifest).await.expect("it is repaired"), whole);
     }
     disk.remove(&manifest).await.expect("removed");
     disk.remove(&format!("{}/{}", dir_of(LOG), closed_at(256).0)).await.expect("removed");

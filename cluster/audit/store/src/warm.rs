@@ -371,7 +371,7 @@ impl AuditStore {
             scan
         });
         let Some(scan) = scan.filter(|scan| scan.body_roots().len() == target.seal.tile_hashes.len()) else {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "its bodies are not known before it is mended"));
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "its bodies are not known before it is repaired"));
         };
         let seal = SegmentSeal { body_hashes: scan.body_roots().to_vec(), ..target.seal.clone() };
         self.append_to_manifest(seal.encode()).await?;

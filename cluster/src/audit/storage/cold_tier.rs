@@ -432,7 +432,7 @@ impl Tier<'_> {
                 (&came, self.replica.lead(), file_with(self.replica, first))
             {
                 tracing::warn!(group = %self.replica.store.log().group, first, why, "a cold file is not what it has to be");
-                if self.mend(&lead, &file).await == Ok(true) {
+                if self.try_repair(&lead, &file).await == Ok(true) {
                     came = Ok(());
                 }
             }

@@ -29,9 +29,9 @@ const EVERY_MS: u64 = 6 * 60 * 60 * 1_000;
 /// Time from a node's start to its first pass.
 const FIRST_AFTER: Duration = Duration::from_secs(60);
 /// Interval between checks for damage to repair.
-const MEND_EVERY: Duration = Duration::from_secs(2);
+const REPAIR_EVERY: Duration = Duration::from_secs(2);
 /// Pause after a failed repair.
-const MEND_AGAIN: Duration = Duration::from_secs(30);
+const REPAIR_AGAIN: Duration = Duration::from_secs(30);
 /// Maximum bytes read per second in a regular pass.
 const BYTES_PER_S: u64 = 8 * 1024 * 1024;
 /// Maximum bytes read per second in a pass requested by an administrator.
@@ -47,16 +47,16 @@ const RECORDS_BYTES_MAX: usize = 2 * 1024 * 1024;
 pub async fn pump(storage: Arc<AuditStorage>) {
     let (clock, fsck) = (storage.world.clock.clone(), &storage.fsck);
     let every = Duration::from_millis(probe::knob("scrub.every-ms", EVERY_MS));
-    let (mut due, mut mend_at) = (clock.now() + FIRST_AFTER.min(every), clock.now());
+    let (mut due, mut repair_at) = (clock.now() + FIRST_AFTER.min(every), clock.now());
     loop {
-        let _ = timeout(&*clock, MEND_EVERY.min(every), fsck.demand.notified()).await;
+        let _ = timeout(&*clock, REPAIR_EVERY.min(every), fsck.demand.notified()).await;
         let is_asked = fsck.begun.load(Ordering::SeqCst) < fsck.wanted.load(Ordering::SeqCst);
         if is_asked || clock.now() >= due {
             due = clock.now() + every;
             pass(&storage, is_asked).await;
         }
-        if (is_asked || clock.now() >= mend_at) && !mend_all(&storage).await {
-            mend_at = clock.now() + MEND_AGAIN.min(every);
+        if (is_asked || clock.now() >= repair_at) && !repair_all(&storage).await {
+            repair_at = clock.now() + REPAIR_AGAIN.min(every);
         }
         let damages = storage.replicas.audits().into_iter().flat_map(|store| store.damages());
         let leaves: u64 = damages.map(|damage| damage.last - damage.first + 1).sum();
@@ -76,7 +76,7 @@ async fn pass(storage: &AuditStorage, is_asked: bool) {
         for first in store.closed_segments() {
             let rule = storage.replicas.drop_rule(&store);
             if let Some((_, false)) = store.scrub(first, &rule, &pace).await {
-                mend(storage, &store, first, &rule, &pace).await;
+                try_repair(storage, &store, first, &rule, &pace).await;
             }
             fsck.read.fetch_add(1, Ordering::SeqCst);
         }
@@ -88,7 +88,7 @@ async fn pass(storage: &AuditStorage, is_asked: bool) {
 }
 
 /// Checks recorded damage again and repairs it. Returns false if a repair failed.
-async fn mend_all(storage: &AuditStorage) -> bool {
+async fn repair_all(storage: &AuditStorage) -> bool {
     let pace = Pace { clock: &*storage.world.clock, bytes_per_s: ASKED_BYTES_PER_S };
     let mut is_whole = true;
     for store in storage.replicas.audits() {
@@ -98,22 +98,22 @@ async fn mend_all(storage: &AuditStorage) -> bool {
             let is_noted = damaged.iter().any(|damage| damage.segment.starts_with(&name));
             let rule = storage.replicas.drop_rule(&store);
             if is_noted && matches!(store.scrub(first, &rule, &pace).await, Some((_, false))) {
-                is_whole &= mend(storage, &store, first, &rule, &pace).await;
+                is_whole &= try_repair(storage, &store, first, &rule, &pace).await;
             }
         }
     }
     is_whole
 }
 
-async fn mend(storage: &AuditStorage, store: &AuditStore, first: u64, rule: &Rule, pace: &Pace<'_>) -> bool {
-    let mended = store.mend(&*storage.sealer, first, rule, pace).await;
-    match &mended {
+async fn try_repair(storage: &AuditStorage, store: &AuditStore, first: u64, rule: &Rule, pace: &Pace<'_>) -> bool {
+    let after_repair = store.try_repair(&*storage.sealer, first, rule, pace).await;
+    match &after_repair {
         Ok(fetched) => {
             storage.fsck.repaired.fetch_add(*fetched, Ordering::SeqCst);
         }
-        Err(why) => tracing::warn!(group = %store.log().group, first, why, "a damaged segment cannot be mended yet"),
+        Err(why) => tracing::warn!(group = %store.log().group, first, why, "a damaged segment cannot be repaired yet"),
     }
-    mended.is_ok()
+    after_repair.is_ok()
 }
 
 impl FsckRequestV1 {

@@ -78,7 +78,7 @@ async fn one_seed_gives_one_conversation() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cut_is_noticed_and_a_mended_link_is_found_again() {
+async fn a_cut_is_noticed_and_a_repaired_link_is_found_again() {
     let pair = pair(3);
     assert!(pair.call(b"before").await.is_ok());
     pair.link.lock().is_cut = true;

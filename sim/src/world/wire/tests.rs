@@ -66,7 +66,7 @@ async fn a_lane_keeps_its_order_and_takes_its_time() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cut_link_sends_nothing_and_a_mended_one_does() {
+async fn a_cut_link_sends_nothing_and_a_repaired_one_does() {
     let pair = pair(Duration::ZERO);
     pair.links.begin(1, &[1], &[2], Effect::Cut(None));
     assert!(matches!(pair.call("a").await, Err(WireError::NotSent { .. })));

@@ -52,7 +52,7 @@ pub async fn inspect(storage: &AuditStorage) {
                     // The object's name is shown separately.
                     let named = format!("{}: ", tier.name(file.first, &file.object));
                     let why = why.strip_prefix(&named).unwrap_or(&why).to_owned();
-                    tier.mended(&lead, &file).await.map_err(|tried| Wrong { why, tried })
+                    tier.after_repair(&lead, &file).await.map_err(|tried| Wrong { why, tried })
                 }
             };
             if found.is_ok() {
@@ -79,8 +79,8 @@ pub fn flaws(storage: &AuditStorage, replica: &PartitionReplica) -> Vec<Flaw> {
 
 impl Tier<'_> {
     /// Repairs a file. The error contains the reason and advice.
-    async fn mended(&self, lead: &LeaderState, file: &ColdFile) -> Result<(), String> {
-        match self.mend(lead, file).await.map_err(|why| format!("{why}; ask again"))? {
+    async fn after_repair(&self, lead: &LeaderState, file: &ColdFile) -> Result<(), String> {
+        match self.try_repair(lead, file).await.map_err(|why| format!("{why}; ask again"))? {
             true => Ok(()),
             false => Err("its bodies are nowhere else: put the object back from a copy of the store".to_owned()),
         }
@@ -88,7 +88,7 @@ impl Tier<'_> {
 
     /// Replaces a lost or damaged file by a new one from the bodies on this node. Returns false if
     /// they are no longer here.
-    pub(super) async fn mend(&self, lead: &LeaderState, file: &ColdFile) -> Result<bool, String> {
+    pub(super) async fn try_repair(&self, lead: &LeaderState, file: &ColdFile) -> Result<bool, String> {
         self.reach().await?;
         let is_it = |first, next| (first, next) == (file.first, file.next());
         if self.replica.store.warm_among(is_it).is_empty() {

@@ -99,7 +99,7 @@ impl<'a> Triage<'a> {
     }
 
     /// The end of the sentence about a cluster that decides: the first thing that an operator
-    /// should mend.
+    /// should fix.
     fn margin(&self) -> String {
         let copies = self.partitions.iter().map(|group| group.replicas.len()).min().unwrap_or(0);
         let spare = |group: &&GroupStatus| group.reached.len().saturating_sub(group.replicas.len() / 2 + 1);
