@@ -1,6 +1,6 @@
 //! Writes the pages in `docs/reference/` from the code, and compares the committed ones with it.
 //!
-//! `NETHICAL_WRITE=1 cargo test -p nethical reference` writes them anew.
+//! `NETHICAL_WRITE=1 cargo test -p nethical reference` rewrites them.
 #![allow(clippy::disallowed_methods, reason = "reads and writes this repository's own documents")]
 
 use std::path::Path;

@@ -13,7 +13,7 @@
 //! tenant's memory reaches back to the first one. No clock but the log's moves a low-water time.
 //!
 //! An id without a time gets the log time of its decision as well. Agents make such ids, and many
-//! begin anew with every turn of a conversation. It therefore stands for one request only as long
+//! start over with every turn of a conversation. It therefore stands for one request only as long
 //! as clients retry ([`UNDATED_MS`]); afterwards it is a new one.
 //!
 //! Records at or below the low-water time do not exist for readers, even before their memory is

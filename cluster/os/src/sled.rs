@@ -153,7 +153,7 @@ mod tests {
 
     #[test]
     #[allow(clippy::disallowed_methods, reason = "the test damages the folder")]
-    fn a_damaged_folder_is_made_anew() {
+    fn a_damaged_folder_is_rebuilt() {
         let folder = tempfile::tempdir().unwrap();
         drop(SledKv::open(folder.path(), "kv").unwrap());
         for name in ["conf", "db"] {

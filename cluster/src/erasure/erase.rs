@@ -50,7 +50,7 @@ const REWRAPPED_MAX: usize = 256;
 /// Shown while nobody can read the data any more but old ring keys still exist.
 const DESTROYING: &str = "ring keys to be destroyed";
 /// Shown before that, while cold files must be replaced.
-const RENEWING: &str = "files of the cold tier to be made anew";
+const RENEWING: &str = "files of the cold tier to be rebuilt";
 /// Maximum number of erasures in one answer.
 const VIEWS_MAX: usize = 1_000;
 
@@ -240,13 +240,13 @@ async fn rewrap(erasure: &Erasure, replica: &PartitionReplica, lead: &LeaderStat
         };
         let (Some(ring), Some((last, ..))) = (ring, old.last()) else { return Ok(()) };
         from = Some(*last);
-        let keys = old.iter().map(|held| anew(erasure, group, ring, held)).collect::<Result<_, _>>()?;
+        let keys = old.iter().map(|held| renewed(erasure, group, ring, held)).collect::<Result<_, _>>()?;
         replica.propose(lead, HeaderV1::Rewrap(RewrapV1 { keys }), Vec::new(), TIMEOUT).await?;
         nethical_env::pass(&*erasure.world.clock, "ring.rewrapped").await;
     }
 }
 
-fn anew(
+fn renewed(
     erasure: &Erasure,
     group: GroupId,
     ring: u64,

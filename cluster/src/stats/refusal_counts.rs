@@ -1,5 +1,5 @@
 //! Calls that this node's listeners refused: the newest kinds for each tenant, with counts. They
-//! leave no record in the log, so this is where an investigator finds them. Begins anew with the
+//! leave no record in the log, so this is where an investigator finds them. Starts over with the
 //! process.
 
 use std::collections::BTreeMap;

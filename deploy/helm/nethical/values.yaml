@@ -13,7 +13,7 @@ first: 1
 nodes: 3
 
 # True only until a new cluster answers. Later, a cluster that has lost all its disks must not be
-# bootstrapped anew without notice.
+# bootstrapped again without notice.
 bootstrap: false
 
 # True if the nodes serve HTTP with TLS. False only behind a service mesh that encrypts the traffic.

@@ -69,12 +69,10 @@ pub enum MemberCommand {
     )]
     Replace(ReplaceArgs),
     /// Remove a dead node whose disk is destroyed.
-    #[command(
-        after_help = "The cluster makes its replicas anew on other nodes, and never listens to it again. Nobody \
+    #[command(after_help = "The cluster rebuilds its replicas on other nodes, and never listens to it again. Nobody \
         can confirm that its data and keys are deleted: destroy its disk first.\n\n\
         Exits with 3 if the node can be reached, or if the other nodes could not hold all replicas.\n\n\
-        Example:\n  nethical node forget 2 --wait"
-    )]
+        Example:\n  nethical node forget 2 --wait")]
     Forget(OrderArgs),
     /// Tell live when nodes join, leave, restart or fail, and when groups move.
     #[command(after_help = "Runs until Ctrl-C. With -o json, prints one document a line.\n\n\

@@ -162,10 +162,10 @@ declare_metrics! {
     Counter SCRUBBED_BYTES_TOTAL, "Bytes of closed audit segments that were read again", zero();
     Gauge TIER_BYTES, "Bytes in files of closed audit segments, by tier", zero("tier" => ["hot", "warm", "cold"]);
     Gauge TIER_SEGMENTS, "Closed audit segments, by tier", zero("tier" => ["hot", "warm", "cold"]);
-    Counter MOVES_TOTAL, "Audit segments moved to the warm tier, or made anew there", zero();
+    Counter MOVES_TOTAL, "Audit segments moved to the warm tier, or rebuilt there", zero();
     Counter MOVES_FAILED_TOTAL, "Moves to the warm tier that failed; they are tried again", zero();
     Counter DROPPED_TOTAL, "Bodies dropped from this node's audit segments", zero();
-    Counter PUTS_TOTAL, "Files stored in the cold tier, or made anew there", zero();
+    Counter PUTS_TOTAL, "Files stored in the cold tier, or rebuilt there", zero();
     Counter FAILED_TOTAL, "Moves to or from the object store that failed; they are tried again", zero();
     Counter KEYS_GIVEN_TOTAL, "Keys of cold files that were given out", zero();
     Gauge PROMOTED_BYTES, "Bytes of parts of cold files on this node's disk, since they were read again";

@@ -38,7 +38,7 @@ operations! {
 
     /// Remove a dead member whose disk is destroyed.
     ///
-    /// Its replicas are made anew on other members. Nobody waits until it has deleted its data, and
+    /// Its replicas are rebuilt on other members. Nobody waits until it has deleted its data, and
     /// it is refused if it returns. Refused if it can be reached.
     ForgetMember: POST "/v1/members/{node}/forget" (node: NodeId) body: OptionalJson DryRun, -> MemberList,
         Operate in cluster;

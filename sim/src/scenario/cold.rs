@@ -9,8 +9,8 @@ use crate::plan::fault::{Fault, PROMOTED};
 
 const STORED: &str = "a segment's bodies went to the object store";
 const DROPPED: &str = "a replica dropped bodies that a cold file has";
-const RENEWED: &str = "a cold file was made anew";
-const WAS_REPAIRED: &str = "a cold file was made anew from bodies that were still here";
+const RENEWED: &str = "a cold file was rebuilt";
+const WAS_REPAIRED: &str = "a cold file was rebuilt from bodies that were still here";
 const READ: &str = "a body was read from the cold tier";
 const PROMOTED_ONE: &str = "a part of a cold file was promoted";
 const HIT: &str = "a body was read from a promoted part";
@@ -38,7 +38,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &[STORED, DROPPED, RENEWED, COMPLETE],
         bounds: LONG,
         build: |seed| {
-            // With the next seed, a file has to be made anew.
+            // With the next seed, a file has to be rebuilt.
             let draft = stops(erasing(cooling(Draft::three(seed + 1))), 13_000);
             draft.order(25_000, OrderKind::Erase { agent: 4 }).done()
         },
@@ -75,7 +75,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "files-lost-before-they-are-read",
-        what: "The object store loses or changes files before any node has dropped what is in them: they are made anew.",
+        what: "The object store loses or changes files before any node has dropped what is in them: they are rebuilt.",
         expected: Expected::Good,
         seen: &[STORED, DROPPED, WAS_REPAIRED],
         bounds: LONG,

@@ -8,7 +8,7 @@ use crate::plan::fault::Fault;
 
 const MOVED: &str = "an audit segment was moved to the warm tier";
 const DROPPED: &str = "a dropped body left its segment";
-const REMADE: &str = "a warm audit segment was made anew";
+const REMADE: &str = "a warm audit segment was rebuilt";
 
 /// The places at which a move can be interrupted: the copy is written, verified, renamed, recorded
 /// beside its source, and the source is removed.

@@ -22,7 +22,7 @@ pub(crate) fn unpack(packed: &[u8], dictionary: &DDict<'_>, bytes_max: usize) ->
         if context.is_none() {
             *context = DCtx::try_create();
         }
-        // Each call starts anew, even after a failed one.
+        // Each call starts over, even after a failed one.
         context.as_mut()?.decompress_using_ddict(&mut unpacked, packed, dictionary).ok()
     })?;
     Some(unpacked)

@@ -237,7 +237,7 @@ impl AuditStore {
         metrics::counter!(MOVES_TOTAL).increment(1);
         metrics::counter!(DROPPED_TOTAL).increment(written.1.dropped);
         sometimes!(true, "an audit segment was moved to the warm tier");
-        sometimes!(target.seal.warm.is_some(), "a warm audit segment was made anew");
+        sometimes!(target.seal.warm.is_some(), "a warm audit segment was rebuilt");
         sometimes!(written.1.dropped > 0, "a dropped body left its segment");
         Ok(written.1)
     }
@@ -319,7 +319,7 @@ impl AuditStore {
             // positions.
             let _alone = self.files.write().await;
             if !self.is_current(target) || self.retired.load(Ordering::SeqCst) {
-                return Err(io::Error::other("the segment was made anew meanwhile"));
+                return Err(io::Error::other("the segment was rebuilt meanwhile"));
             }
             self.disk.rename(&format!("{path}.tmp"), &path).await?;
             let mut inner = self.inner.lock();

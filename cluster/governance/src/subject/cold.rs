@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_made_before_an_erasure_is_not_taken_and_keys_are_wrapped_anew_like_all_others() {
+    fn what_was_made_before_an_erasure_is_not_taken_and_keys_are_wrapped_again_like_all_others() {
         let mut subjects = subjects();
         assert!(subjects.put_cold(&put(0, 1), 1_000));
         let id = SubjectId { tenant: KeyedId([1; 16]), subject: KeyedId([2; 16]) };
@@ -180,8 +180,8 @@ mod tests {
         assert!(!subjects.put_cold(&put(256, 2), 1_000), "it may hold what was erased");
         let file = subjects.cold_with(0).expect("it is cold");
         assert_eq!(subjects.erased_since(&file).map(|erased| erased.subject).collect::<Vec<_>>(), [id]);
-        let anew = ColdPutV1 { control_rev: ControlRevision(5), replaces: Some([1; 32]), ..put(0, 3) };
-        assert!(subjects.put_cold(&anew, 1_000));
+        let renewed = ColdPutV1 { control_rev: ControlRevision(5), replaces: Some([1; 32]), ..put(0, 3) };
+        assert!(subjects.put_cold(&renewed, 1_000));
         let file = subjects.cold_with(0).expect("it is cold");
         assert_eq!(subjects.erased_since(&file).count(), 0);
         let (subject, seed, held) = subjects.to_puncture().expect("a seed is above it");

@@ -86,7 +86,7 @@ fn an_erasure_of_somebody_without_records_has_nothing_to_do() {
 }
 
 #[test]
-fn an_erasure_is_complete_once_survivors_are_wrapped_anew_and_the_old_ring_key_is_gone() {
+fn an_erasure_is_complete_once_survivors_are_wrapped_again_and_the_old_ring_key_is_gone() {
     let mut subjects = forty();
     (0..20).for_each(|subject| assert!(erase(&mut subjects, subject, 5 + u64::from(subject))));
     assert!(subjects.settle(&[]).is_none() && !subjects.needs_turn() && !turn(&mut subjects, 2, 24));

@@ -1,4 +1,4 @@
-//! Finds the address of a peer anew before each dial.
+//! Finds the address of a peer again before each dial.
 //!
 //! A peer is known by a name, because its machine may change. If a name has several addresses, they
 //! take turns. This module opens no connection.
@@ -101,7 +101,7 @@ struct Turns {
 }
 
 impl Turns {
-    /// Chooses the address that worked last, then the others. After all of them, begins anew.
+    /// Chooses the address that worked last, then the others. After all of them, starts over.
     fn next(&mut self, mut found: Vec<SocketAddr>) -> Option<SocketAddr> {
         if let Some(at) = found.iter().position(|address| Some(*address) == self.worked) {
             found[..=at].rotate_right(1);

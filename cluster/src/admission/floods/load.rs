@@ -13,7 +13,7 @@ const HEAVY: u64 = 4;
 const ROUNDS: u32 = 4;
 /// Time for which one call makes a tenant a neighbour, and the most that many calls add up to.
 const STAYS: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(10));
-/// Time after which a slowed tenant is judged anew, and an idle one is forgotten.
+/// Time after which a slowed tenant is judged again, and an idle one is forgotten.
 const TERM: Duration = Duration::from_secs(120);
 /// Time after the start of slowing in which a sender shows a pace of its own.
 const TRIAL: Duration = Duration::from_secs(1);

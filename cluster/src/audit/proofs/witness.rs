@@ -81,7 +81,7 @@ pub async fn attend(proofs: Arc<Proofs>, witness: Witness) {
             Outcome::Conflict => {
                 always!(false, "no-other-history-was-witnessed", "{} refuses the cluster log", witness.key.name());
                 metrics::counter!(CONFLICTS_TOTAL).increment(1);
-                // Starts again from the beginning, because the witness may have been set up anew.
+                // Starts again from the beginning, because the witness may have been set up again.
                 old = 0;
                 tracing::error!(witness = witness.key.name(), "a witness has seen another history of the cluster log");
                 PAUSE_MAX

@@ -298,7 +298,7 @@ impl Tier<'_> {
         self.replica.cold.note_flaw(first, Ok(()));
         metrics::counter!(PUTS_TOTAL).increment(1);
         sometimes!(true, "a segment's bodies went to the object store");
-        sometimes!(replaces.is_some(), "a cold file was made anew");
+        sometimes!(replaces.is_some(), "a cold file was rebuilt");
         tracing::info!(group = %self.replica.store.log().group, first, bodies, "bodies of a segment are in the object store");
         if let Some(old) = replaces {
             let _ = self.objects.remove(&self.name(first, &old)).await;
@@ -379,7 +379,7 @@ impl Tier<'_> {
         let control_rev = self.replica.machine.lock().ledger.control_revision();
         let (held, mut records) = self.fetch(file.first).await?;
         if held.object != file.object {
-            return Err("the file was made anew meanwhile".to_owned());
+            return Err("the file was rebuilt meanwhile".to_owned());
         }
         let rule = self.storage.replicas.drop_rule(&self.replica.store);
         for record in &mut records {

@@ -364,7 +364,7 @@ impl<'a> Tend<'a> {
         dead: RoaringBitmap,
     ) -> Result<(), String> {
         let left = heavy(&*self.storage.world.heavy, move || index.without(&dead)).await;
-        let left = left.ok_or("making it anew did not end")?.map_err(|error| error.to_string())?;
+        let left = left.ok_or("rebuilding it did not end")?.map_err(|error| error.to_string())?;
         self.put(first, covers, left).await
     }
 

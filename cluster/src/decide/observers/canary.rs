@@ -69,7 +69,7 @@ mod tests {
             CanaryReportV1 { active: [1; 32], canary: [2; 32], by_active: [1, 0, 0, 0, 0], by_canary: [0, 0, 0, 2, 0] };
         assert_eq!(counts.report(), Some(counted));
         note(3, false, Verdict::Terminate);
-        let anew = counts.report().expect("counted");
-        assert_eq!((anew.canary, anew.by_active, anew.by_canary), ([3; 32], [0, 0, 0, 0, 1], [0; 5]));
+        let renewed = counts.report().expect("counted");
+        assert_eq!((renewed.canary, renewed.by_active, renewed.by_canary), ([3; 32], [0, 0, 0, 0, 1], [0; 5]));
     }
 }

@@ -141,7 +141,7 @@ fn a_time_that_goes_back_counts_in_the_newest_slot_and_a_leap_empties_the_rest()
 }
 
 #[test]
-fn counters_stop_at_their_end_instead_of_beginning_anew() {
+fn counters_stop_at_their_end_instead_of_beginning_again() {
     let monitor = Monitor::default();
     note(&monitor, "t", 1, u64::MAX, u64::MAX, 100);
     note(&monitor, "t", 1, u64::MAX, 1, 100);

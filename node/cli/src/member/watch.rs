@@ -115,7 +115,7 @@ fn new_state(before: Option<MemberState>, now: MemberState) -> Option<&'static s
         (_, Invited) => Some("is invited"),
         (_, Draining) => Some("is drained: it leads no group, and can be stopped soon"),
         (_, Leaving) => Some("leaves: its replicas move to others"),
-        (_, Lost) => Some("is given up: its replicas are made anew elsewhere"),
+        (_, Lost) => Some("is given up: its replicas are rebuilt elsewhere"),
         (_, Left) => Some("has left"),
     }
 }

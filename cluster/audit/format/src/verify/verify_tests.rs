@@ -209,9 +209,9 @@ fn a_second_decision_of_one_request_is_named() {
 
 #[test]
 fn the_same_request_id_twice_is_fine_where_it_stands_for_another_request() {
-    let (by_the_server, undated, ahead, dated_anew) =
+    let (by_the_server, undated, ahead, dated_again) =
         ((false, [1, 1]), (true, [0, 0]), (true, [5_000; 2]), (true, [1, 2]));
-    for (client_chosen, times) in [by_the_server, undated, ahead, dated_anew] {
+    for (client_chosen, times) in [by_the_server, undated, ahead, dated_again] {
         let mut stored = records(2, 50);
         for (index, issued_at_ms) in [7, 44].into_iter().zip(times) {
             edit(&mut stored[index], |leaf| {

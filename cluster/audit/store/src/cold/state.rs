@@ -151,7 +151,7 @@ mod tests {
         state.note(log, seventh, &Ok(()), now, every);
         assert!(!state.rests(7, now) && state.failed().is_empty());
         state.note(log, seventh, &Err("again".to_owned()), now, every);
-        assert!(!state.rests(7, now + every), "it begins anew");
+        assert!(!state.rests(7, now + every), "it starts over");
         state.note(log, Try { first: 9, is_led: false }, &Err("other bytes".to_owned()), now, every);
         state.forget_led();
         assert_eq!(state.failed(), [(9, "other bytes".to_owned())], "what a leader tried is the next one's to try");

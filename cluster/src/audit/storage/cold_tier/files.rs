@@ -144,14 +144,14 @@ async fn key_here(storage: &AuditStorage, replica: &PartitionReplica, first: u64
     match Tier::has_to_go(storage, replica, &file).await {
         Ok(false) => {}
         Ok(true) => {
-            return refused("the file holds bodies that are to go, and is made anew without them first".to_owned());
+            return refused("the file holds bodies that are to go, and is rebuilt without them first".to_owned());
         }
         Err(why) => return refused(why),
     }
     // Checks again for an erasure or a replacement applied meanwhile.
     let is_current = file_with(replica, first).is_some_and(|(now, _)| now == file);
     if !is_current || replica.machine.lock().ledger.subjects().erased_since(&file).next().is_some() {
-        return refused("the file is being made anew".to_owned());
+        return refused("the file is being rebuilt".to_owned());
     }
     match seal::open(&storage.keys, replica.group.id(), &wrapped) {
         Ok(key) => {

@@ -97,7 +97,7 @@ impl Tier<'_> {
         let control_rev = self.replica.machine.lock().ledger.control_revision();
         let records = self.own_records(file.first, file.next()).await?;
         self.put(lead, file.first, records, control_rev, Some(file.object)).await?;
-        sometimes!(true, "a cold file was made anew from bodies that were still here");
+        sometimes!(true, "a cold file was rebuilt from bodies that were still here");
         Ok(true)
     }
 }

@@ -67,7 +67,7 @@ impl Folder {
     }
 
     /// Returns the last signed checkpoint of a log; empty if there is none. Unreadable text is an
-    /// error, because starting anew could sign another history.
+    /// error, because starting over could sign another history.
     pub fn seen(&self, origin: &str) -> anyhow::Result<CosignedTree> {
         let path = self.dir.join(name_of(origin));
         let Some(note) = read_text_if_exists(&path)? else { return Ok(CosignedTree::nothing()) };

@@ -22,7 +22,7 @@ impl Schemas {
         Self { file, tools: Mutex::default() }
     }
 
-    /// Adds the tools of one page, and writes the file anew.
+    /// Adds the tools of one page, and rewrites the file.
     pub fn keep(&self, page: &[(String, &RawValue)]) {
         let Some(file) = &self.file else { return };
         let mut tools = self.tools.lock();

@@ -14,7 +14,7 @@ use nethical_protocol::request::time_in;
 
 use super::tools;
 
-/// Shorter ids of tool calls, such as `call_7`, begin anew with each turn of a conversation.
+/// Shorter ids of tool calls, such as `call_7`, start over with each turn of a conversation.
 const UNIQUE_BYTES_MIN: usize = 16;
 
 /// A hook's request. Unknown members are ignored, because each version of the agents adds some.
