@@ -43,7 +43,7 @@ impl Binary {
             None => std::env::current_exe().context("finding this program")?.with_file_name("nethical"),
         };
         ensure!(path.is_file(), "there is no nethical binary at {}; name it with --binary", path.display());
-        // A path without a folder would be looked up in PATH.
+        // A path without a directory would be looked up in PATH.
         let path = path.canonicalize().with_context(|| format!("finding {}", path.display()))?;
         Ok(Self { path, token: String::new(), names: None })
     }

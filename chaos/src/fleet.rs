@@ -2,10 +2,10 @@
 //! use.
 //!
 //! ```text
-//! FOLDER/cluster/             what `nethical init` makes, with all nodes' folders
-//! FOLDER/log-<k>              output of node k
-//! FOLDER/invitation-<port>    a node's invitation
-//! FOLDER/hosts                the nodes' names, if their addresses change
+//! DIRECTORY/cluster/             what `nethical init` makes, with all nodes' directories
+//! DIRECTORY/log-<k>              output of node k
+//! DIRECTORY/invitation-<port>    a node's invitation
+//! DIRECTORY/hosts                the nodes' names, if their addresses change
 //! ```
 #![allow(clippy::disallowed_methods, reason = "the outermost layer of a tool that starts processes")]
 
@@ -42,7 +42,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// The cluster. Dropping it kills its processes.
 pub struct Fleet {
     binary: Binary,
-    folder: PathBuf,
+    directory: PathBuf,
     ports: Ports,
     members: BTreeMap<u64, Member>,
     /// Names of the nodes, if their addresses change.
@@ -66,10 +66,10 @@ pub struct Member {
 }
 
 impl Fleet {
-    /// Returns a cluster without nodes. The folder must exist.
-    pub fn new(binary: Binary, folder: &Path) -> Self {
+    /// Returns a cluster without nodes. The directory must exist.
+    pub fn new(binary: Binary, directory: &Path) -> Self {
         let (ports, members) = (Ports::begin(), BTreeMap::new());
-        Self { binary, folder: folder.to_owned(), ports, members, names: None, moves: 0 }
+        Self { binary, directory: directory.to_owned(), ports, members, names: None, moves: 0 }
     }
 
     /// Bootstraps the cluster, starts its nodes and waits until all are ready.
@@ -81,7 +81,7 @@ impl Fleet {
         self.binary.ask("", &init, ASK_WAIT).await?.good().context("bootstrapping the cluster")?;
         self.binary.authorise(&read(&home.join("admin-token"))?);
         if plan.needs_names() {
-            let names = Names::create(self.folder.join("hosts"), &self.address())?;
+            let names = Names::create(self.directory.join("hosts"), &self.address())?;
             self.binary.introduce(names.clone());
             self.names = Some(names);
         }
@@ -115,9 +115,9 @@ impl Fleet {
         Ok(())
     }
 
-    /// Returns the folder with the data of all nodes.
+    /// Returns the directory with the data of all nodes.
     pub fn home(&self) -> PathBuf {
-        self.folder.join("cluster")
+        self.directory.join("cluster")
     }
 
     /// Returns the binary under test.
@@ -176,7 +176,7 @@ impl Fleet {
     }
 
     fn log(&self, id: u64) -> PathBuf {
-        self.folder.join(format!("log-{id}"))
+        self.directory.join(format!("log-{id}"))
     }
 
     /// Sends a command to the node.
@@ -228,7 +228,7 @@ impl Fleet {
     pub async fn join(&mut self, beside: Option<u64>) -> anyhow::Result<u64> {
         let ports = [self.ports.free()?, self.ports.free()?, self.ports.free()?];
         let [http, quic, peer] = ports.each_ref().map(|address| address.rsplit(':').next().unwrap_or_default());
-        let file = self.folder.join(format!("invitation-{http}"));
+        let file = self.directory.join(format!("invitation-{http}"));
         let region = match beside {
             Some(id) => self.member(id)?.region.clone(),
             None => region_of(self.members.len() as u64 + 1),

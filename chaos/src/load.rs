@@ -22,7 +22,7 @@ const LAST_ANSWERS: Duration = Duration::from_secs(90);
 pub struct Load {
     process: Child,
     length: Duration,
-    folder: PathBuf,
+    directory: PathBuf,
 }
 
 /// The load generator's own figures.
@@ -36,14 +36,14 @@ pub struct Achieved {
 
 impl Load {
     /// Starts the load on all nodes.
-    pub fn start(fleet: &Fleet, rate: &Rate, length: Duration, folder: &Path) -> anyhow::Result<Self> {
+    pub fn start(fleet: &Fleet, rate: &Rate, length: Duration, directory: &Path) -> anyhow::Result<Self> {
         let (rps, agents, seconds) = (rate.rps.to_string(), rate.agents.to_string(), length.as_secs().to_string());
         let mut command = fleet.binary().client(&fleet.servers());
         command.args(["load", "--rps", &rps, "--agents", &agents, "--duration", &seconds, "-o", "json"]);
-        command.args(["--tenant", TENANT, "--journal"]).arg(journal(folder)).arg("--output").arg(rows(folder));
-        let errors = std::fs::File::create(folder.join("load.log")).context("making the load's log")?;
+        command.args(["--tenant", TENANT, "--journal"]).arg(journal(directory)).arg("--output").arg(rows(directory));
+        let errors = std::fs::File::create(directory.join("load.log")).context("making the load's log")?;
         let process = command.stdout(Stdio::piped()).stderr(errors).process_group(0).spawn();
-        Ok(Self { process: process.context("starting the load")?, length, folder: folder.to_owned() })
+        Ok(Self { process: process.context("starting the load")?, length, directory: directory.to_owned() })
     }
 
     /// Waits for the end of the load.
@@ -54,18 +54,18 @@ impl Load {
         let output = tokio::time::timeout(self.length + LAST_ANSWERS, self.process.wait_with_output()).await;
         let output = output.context("the load does not end")??;
         serde_json::from_slice(&output.stdout).with_context(|| {
-            let words = std::fs::read_to_string(self.folder.join("load.log")).unwrap_or_default();
+            let words = std::fs::read_to_string(self.directory.join("load.log")).unwrap_or_default();
             format!("the load ended without a report ({}): {}", output.status, words.trim())
         })
     }
 }
 
 /// Returns the path of the client's journal.
-pub fn journal(folder: &Path) -> PathBuf {
-    folder.join("journal")
+pub fn journal(directory: &Path) -> PathBuf {
+    directory.join("journal")
 }
 
 /// Returns the path of the rows, one for each answer.
-pub fn rows(folder: &Path) -> PathBuf {
-    folder.join("answers.csv")
+pub fn rows(directory: &Path) -> PathBuf {
+    directory.join("answers.csv")
 }

@@ -52,8 +52,8 @@ mod tests {
 
     #[test]
     fn all_nodes_have_names_at_the_same_address() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let hosts = folder.path().join("hosts");
+        let directory = tempfile::tempdir().expect("a directory");
+        let hosts = directory.path().join("hosts");
         let names = Names::create(hosts.clone(), "127.0.0.1").expect("written");
         names.lead_to("127.0.0.2").expect("written");
         let text = std::fs::read_to_string(hosts).expect("there");

@@ -143,10 +143,10 @@ mod tests {
 
     #[test]
     fn both_files_are_written_with_the_same_verdict() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let html = write(&report(), &folder.path().join("run.1")).expect("written");
-        assert_eq!(html, folder.path().join("run.1.html"));
-        let json = std::fs::read(folder.path().join("run.1.json")).expect("there");
+        let directory = tempfile::tempdir().expect("a directory");
+        let html = write(&report(), &directory.path().join("run.1")).expect("written");
+        assert_eq!(html, directory.path().join("run.1.html"));
+        let json = std::fs::read(directory.path().join("run.1.json")).expect("there");
         let json: Value = serde_json::from_slice(&json).expect("JSON");
         assert_eq!((&json["verdict"], &json["steps"][0]["deed"]), (&json!("violated"), &json!("kill")));
     }

@@ -96,16 +96,16 @@ mod tests {
 
     use super::*;
 
-    fn sleeper(folder: &Path) -> Process {
+    fn sleeper(directory: &Path) -> Process {
         let mut command = Command::new("sleep");
         command.arg("60");
-        Process::start(command, &folder.join("log")).expect("it starts")
+        Process::start(command, &directory.join("log")).expect("it starts")
     }
 
     #[tokio::test]
     async fn a_frozen_process_is_seen_as_such_and_a_killed_one_too() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let mut process = sleeper(folder.path());
+        let directory = tempfile::tempdir().expect("a directory");
+        let mut process = sleeper(directory.path());
         assert!(!process.is_frozen(Duration::from_millis(50)).await);
         process.signal(Signal::STOP).expect("it runs");
         assert!(process.is_frozen(Duration::from_secs(10)).await);
@@ -117,14 +117,14 @@ mod tests {
 
     #[tokio::test]
     async fn writes_fail_while_they_are_refused() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let (log, file) = (folder.path().join("log"), folder.path().join("file"));
+        let directory = tempfile::tempdir().expect("a directory");
+        let (log, file) = (directory.path().join("log"), directory.path().join("file"));
         let script = "trap '' XFSZ; until [ -e go ]; do sleep 0.02; done; echo more 2>/dev/null >> file; exit $?";
         let mut command = Command::new("sh");
-        command.args(["-c", script]).current_dir(folder.path());
+        command.args(["-c", script]).current_dir(directory.path());
         let mut process = Process::start(command, &log).expect("it starts");
         process.refuse_writes(true).expect("it runs");
-        std::fs::write(folder.path().join("go"), "").expect("written");
+        std::fs::write(directory.path().join("go"), "").expect("written");
         let status = process.end(Duration::from_secs(10)).await.expect("it ends");
         assert!(!status.success());
         assert_eq!(std::fs::read(&file).expect("made").len(), 0);

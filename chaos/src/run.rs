@@ -27,7 +27,7 @@ pub struct Options {
     pub length: Duration,
     /// The `nethical` binary; `None` for the one beside this program.
     pub binary: Option<PathBuf>,
-    /// True to keep the folder with the nodes' data, logs and the client's journal.
+    /// True to keep the directory with the nodes' data, logs and the client's journal.
     pub keep: bool,
 }
 
@@ -37,14 +37,14 @@ pub struct Options {
 /// Fails if the run ends without a verdict. All processes have ended then.
 pub async fn run(options: Options, interrupted: impl Future<Output = ()>) -> anyhow::Result<Report> {
     let binary = Binary::find(options.binary.as_deref())?;
-    let mut folder = tempfile::Builder::new().prefix("nethical-chaos-").tempdir().context("making a folder")?;
-    folder.disable_cleanup(options.keep);
+    let mut directory = tempfile::Builder::new().prefix("nethical-chaos-").tempdir().context("making a directory")?;
+    directory.disable_cleanup(options.keep);
     if options.keep {
-        eprintln!("logs, data and the journal stay in {}", folder.path().display());
+        eprintln!("logs, data and the journal stay in {}", directory.path().display());
     }
-    let (mut fleet, from_ms) = (Fleet::new(binary, folder.path()), now_ms());
+    let (mut fleet, from_ms) = (Fleet::new(binary, directory.path()), now_ms());
     let found = tokio::select! {
-        found = disturb(&mut fleet, &options, folder.path()) => found,
+        found = disturb(&mut fleet, &options, directory.path()) => found,
         () = interrupted => Err(anyhow!("interrupted")),
     };
     fleet.stop().await;
@@ -55,13 +55,13 @@ pub async fn run(options: Options, interrupted: impl Future<Output = ()>) -> any
 }
 
 /// Returns all findings that need a running cluster.
-async fn disturb(fleet: &mut Fleet, options: &Options, folder: &Path) -> anyhow::Result<Findings> {
+async fn disturb(fleet: &mut Fleet, options: &Options, directory: &Path) -> anyhow::Result<Findings> {
     let Options { plan, length, .. } = options;
     eprintln!("{}: {}", plan.name, plan.about);
     fleet.found(plan).await?;
     check::set_quota(fleet).await.context("setting a limit")?;
     eprintln!("{} nodes are ready; {} actions a second for {} s", plan.nodes, plan.load.rps, length.as_secs());
-    let load = Load::start(fleet, &plan.load, *length, folder)?;
+    let load = Load::start(fleet, &plan.load, *length, directory)?;
     let (begun, mut steps) = (Instant::now(), Vec::new());
     for (at, step) in plan.schedule(*length) {
         tokio::time::sleep(at.saturating_sub(begun.elapsed())).await;
@@ -78,9 +78,9 @@ async fn disturb(fleet: &mut Fleet, options: &Options, folder: &Path) -> anyhow:
     if later.seconds.is_none() {
         recovery = later;
     }
-    let rows = File::open(load::rows(folder)).context("opening the answers")?;
+    let rows = File::open(load::rows(directory)).context("opening the answers")?;
     let answers = answers::read(BufReader::new(rows), &steps)?;
-    let journal = check::journal(fleet, &load::journal(folder)).await;
+    let journal = check::journal(fleet, &load::journal(directory)).await;
     let quota = check::quota(fleet, &journal).await;
     Ok(Findings { steps, recovery, answers, load, journal, quota, trail: Checked::default() })
 }

@@ -28,7 +28,7 @@ forbid (principal, action, resource)
 when { context.effects.steered };
 
 @id("never-delete-elsewhere")
-@reason("whole folders outside of the workspace are not the agent's to delete: do it yourself")
+@reason("whole directories outside of the workspace are not the agent's to delete: do it yourself")
 forbid (principal, action, resource)
 when { context.severity.dangerous >= 800 };
 

@@ -17,7 +17,7 @@ use nethical_os::disk::give_up_part;
 
 use crate::telemetry::metrics::{FREE_BYTES, SHORT};
 
-/// Name of the file in the data folder.
+/// Name of the file in the data directory.
 pub const FILE: &str = "ballast.bin";
 
 /// The file in reserve, and the last look at the disk.
@@ -32,10 +32,10 @@ pub struct Ballast {
 }
 
 impl Ballast {
-    /// Creates the ballast of a data folder, without its file. With 0 bytes there is none, and the
-    /// disk is never short of disk space.
-    pub fn new(folder: &Path, bytes: u64) -> Self {
-        Self { path: folder.join(FILE), bytes, is_short: false, is_full: false, is_refused: false }
+    /// Creates the ballast of a data directory, without its file. With 0 bytes there is none, and
+    /// the disk is never short of disk space.
+    pub fn new(directory: &Path, bytes: u64) -> Self {
+        Self { path: directory.join(FILE), bytes, is_short: false, is_full: false, is_refused: false }
     }
 
     /// True if nothing is left of the file, and little of the disk.
@@ -114,8 +114,8 @@ mod tests {
 
     #[test]
     fn a_disk_with_capacity_gets_the_file_and_a_full_one_takes_it() {
-        let folder = tempfile::tempdir().expect("a temporary folder");
-        let mut ballast = Ballast::new(folder.path(), 4_096);
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let mut ballast = Ballast::new(directory.path(), 4_096);
         ballast.make_space().expect("a disk");
         assert!(!ballast.look().expect("a disk"));
         assert!(ballast.is_refused || ballast.left() == 4_096);

@@ -1,4 +1,4 @@
-//! Makes the folders of nodes: those of a new cluster, and that of a node that joins one.
+//! Makes the directories of nodes: those of a new cluster, and that of a node that joins one.
 //!
 //! Only this part of the program creates authorities, certificates and keyrings. `nethical init`,
 //! `nethical dev` and `nethical node invite` use it.
@@ -28,11 +28,12 @@ use settings::Settings;
 /// The number of replicas of a group in clusters that are bootstrapped here. With fewer nodes,
 /// groups have fewer replicas until others join.
 pub const REPLICAS: u32 = 3;
-/// File in the data folder of a node that has left its cluster. Such a node has no keys any more.
+/// File in the data directory of a node that has left its cluster. Such a node has no keys any
+/// more.
 pub const LEFT: &str = "left";
 
-/// Creates or completes the folders of all nodes of a new cluster. Keys and certificates are made
-/// once and kept; configuration files are rewritten.
+/// Creates or completes the directories of all nodes of a new cluster. Keys and certificates are
+/// made once and kept; configuration files are rewritten.
 pub fn provision(dir: &Path, head: &str, shared: &Settings, nodes: &[PeerConfig]) -> anyhow::Result<()> {
     let authority = keys::authority(&dir.join("ca"))?;
     let first = home::nodes(dir)?.into_iter().find(|own| own.join("keyring").exists());

@@ -51,7 +51,7 @@ pub struct Cli {
 enum Command {
     /// Run one node, or list, add, drain and remove nodes of a cluster.
     Node(node::NodeCommandArgs),
-    /// Create keys, certificates and node folders for a real cluster.
+    /// Create keys, certificates and node directories for a real cluster.
     Init(init::InitArgs),
     /// Run a cluster of several nodes on this machine.
     Dev(dev::DevCommandArgs),

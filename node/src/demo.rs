@@ -42,7 +42,7 @@ const READY_WAIT: Duration = Duration::from_secs(40);
 
 /// See `nethical demo --help`.
 #[derive(Debug, Args)]
-#[command(after_help = "Starts three nodes in a temporary folder. Shows verdicts, a quarantine and an exhausted \
+#[command(after_help = "Starts three nodes in a temporary directory. Shows verdicts, a quarantine and an exhausted \
     quota. Kills the node that leads most groups while actions arrive, restarts it, and verifies \
     the audit trail from the files.\n\n\
     Exits with 1 if the cluster broke a promise.\n\n\
@@ -51,7 +51,7 @@ pub struct DemoArgs {
     /// Number of actions to send over the two listeners.
     #[arg(long, default_value_t = 3_000, value_name = "N", value_parser = clap::value_parser!(u64).range(100..=100_000))]
     pub actions: u64,
-    /// Keep the demo's data folder afterwards.
+    /// Keep the demo's data directory afterwards.
     #[arg(long)]
     pub keep: bool,
     /// Base port: the nodes' HTTP listeners listen on this port plus 1, 2 and 3.
@@ -85,7 +85,7 @@ struct Demo {
 pub async fn run(args: DemoArgs, format: Format) -> anyhow::Result<()> {
     let started = Instant::now();
     let dir = std::env::temp_dir().join(format!("nethical-demo-{}", std::process::id()));
-    let outcome = in_folder(&args, format, dir.clone()).await;
+    let outcome = in_directory(&args, format, dir.clone()).await;
     if args.keep {
         output::remark(&format!("the cluster's files are kept in {}", dir.display()));
     } else if dir.exists() {
@@ -112,7 +112,7 @@ pub async fn run(args: DemoArgs, format: Format) -> anyhow::Result<()> {
 }
 
 /// Starts the cluster, runs the steps, and stops the cluster in any case.
-async fn in_folder(args: &DemoArgs, format: Format, dir: PathBuf) -> anyhow::Result<Vec<Step>> {
+async fn in_directory(args: &DemoArgs, format: Format, dir: PathBuf) -> anyhow::Result<Vec<Step>> {
     let options = DevOptions {
         nodes: NODES,
         data: dir.clone(),

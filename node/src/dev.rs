@@ -27,12 +27,12 @@ use crate::config::region::REGIONS;
 
 pub mod child;
 pub mod desk;
-pub mod folder;
+pub mod directory;
 mod grow;
 pub mod provision;
 
 use child::NodeProcess;
-use folder::Folder;
+use directory::DevDirectory;
 use provision::Shape;
 
 /// Maximum number of initial nodes: the number of regions.
@@ -47,7 +47,7 @@ const STOP_WAIT: Duration = Duration::from_secs(5);
 pub struct DevOptions {
     /// Number of nodes, 1 to [`NODES_MAX`].
     pub nodes: u64,
-    /// Folder of the cluster.
+    /// Directory of the cluster.
     pub data: PathBuf,
     /// Base port: node k's HTTP listener listens on this port plus k.
     pub http_base: u16,
@@ -66,7 +66,7 @@ pub struct DevOptions {
     pub ready_wait: Duration,
 }
 
-/// The addresses and the folder of one node.
+/// The addresses and the directory of one node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodePlace {
     /// Id of the node, from 1.
@@ -79,7 +79,7 @@ pub struct NodePlace {
     pub quic: String,
     /// `host:port` of the peer endpoint.
     pub peer: String,
-    /// Folder of the node.
+    /// Directory of the node.
     pub dir: PathBuf,
     /// Authority of the HTTP listener's certificate. `None` if the listener has no TLS.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -152,31 +152,31 @@ impl DevOptions {
 #[derive(Debug)]
 pub struct DevCluster {
     options: DevOptions,
-    folder: Folder,
+    directory: DevDirectory,
     shape: Shape,
     nodes: Vec<(NodePlace, Option<NodeProcess>)>,
 }
 
 impl DevCluster {
-    /// Prepares the folder and starts all nodes. They are not ready yet.
+    /// Prepares the directory and starts all nodes. They are not ready yet.
     ///
     /// Call this and [`DevCluster::start_node`] from the program's main thread. Children end with
     /// the thread that started them (`PR_SET_PDEATHSIG`), so that a killed `nethical dev` leaves no
     /// process behind.
     pub async fn start(options: DevOptions) -> anyhow::Result<Self> {
         let initial_members = options.places()?;
-        let folder = Folder::open(&options.data)?;
-        let shape = Shape::keep(folder.dir(), &options)?;
+        let directory = DevDirectory::open(&options.data)?;
+        let shape = Shape::keep(directory.dir(), &options)?;
         let joined = shape.joined.iter().map(|(id, region)| options.place(*id, region.clone()));
         let joined = joined.collect::<anyhow::Result<Vec<_>>>()?;
         let all = || initial_members.iter().chain(&joined).filter(|place| !shape.left.contains(&place.id));
         let places: Vec<NodePlace> = all().cloned().collect();
-        folder.refuse_living_nodes()?;
-        folder::refuse_busy_ports(&places)?;
-        provision::provision(&folder, &options, &initial_members, &places)?;
+        directory.refuse_living_nodes()?;
+        directory::refuse_busy_ports(&places)?;
+        provision::provision(&directory, &options, &initial_members, &places)?;
         let ids: Vec<u64> = places.iter().map(|place| place.id).collect();
         let nodes = places.into_iter().map(|place| (place, None)).collect();
-        let mut cluster = Self { options, folder, shape, nodes };
+        let mut cluster = Self { options, directory, shape, nodes };
         for id in ids {
             cluster.start_node(id)?;
         }
@@ -190,10 +190,10 @@ impl DevCluster {
 
     /// Returns the path of the authority's certificate, which QUIC clients need.
     pub fn ca_path(&self) -> PathBuf {
-        self.folder.ca_path()
+        self.directory.ca_path()
     }
 
-    /// Returns the cluster's folder.
+    /// Returns the cluster's directory.
     pub fn data(&self) -> &std::path::Path {
         &self.options.data
     }

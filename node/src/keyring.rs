@@ -4,7 +4,7 @@
 //! The file holds the zone's ring key, without which no record can be decrypted, so a rewrite must
 //! never lose it. The old file must not stay readable either: its bytes are overwritten before its
 //! name is removed. This does not reach backups.
-#![allow(clippy::disallowed_methods, reason = "the keyring is no part of the node's data folder")]
+#![allow(clippy::disallowed_methods, reason = "the keyring is no part of the node's data directory")]
 
 use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
@@ -80,9 +80,9 @@ impl SealedKeyring {
         file.write_all(bytes)?;
         file.sync_all()?;
         std::fs::hard_link(&self.path, self.beside("old"))?;
-        self.sync_folder()?;
+        self.sync_directory()?;
         std::fs::rename(&aside, &self.path)?;
-        self.sync_folder()?;
+        self.sync_directory()?;
         self.sweep()
     }
 
@@ -103,7 +103,7 @@ impl SealedKeyring {
             file.sync_all()?;
         }
         std::fs::remove_file(&old)?;
-        self.sync_folder()
+        self.sync_directory()
     }
 
     fn beside(&self, extension: &str) -> PathBuf {
@@ -113,9 +113,9 @@ impl SealedKeyring {
         PathBuf::from(name)
     }
 
-    fn sync_folder(&self) -> io::Result<()> {
-        let folder = self.path.parent().filter(|folder| !folder.as_os_str().is_empty());
-        std::fs::File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
+    fn sync_directory(&self) -> io::Result<()> {
+        let directory = self.path.parent().filter(|directory| !directory.as_os_str().is_empty());
+        std::fs::File::open(directory.unwrap_or(Path::new(".")))?.sync_all()
     }
 }
 
@@ -160,7 +160,7 @@ mod tests {
 
     #[test]
     fn a_seed_is_taken_out_and_nothing_is_left_of_the_file_that_held_it() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let file = placed(dir.path());
         // Open another handle, to see the old bytes being overwritten.
         let old = std::fs::File::open(&file.path).expect("there");
@@ -171,13 +171,13 @@ mod tests {
         assert_eq!(file.open().expect("whole"), neither);
         let bytes = io::read_to_string(old).expect("overwritten with zeros");
         assert!(!bytes.is_empty() && bytes.bytes().all(|byte| byte == 0));
-        let names = std::fs::read_dir(dir.path()).expect("a folder").count();
+        let names = std::fs::read_dir(dir.path()).expect("a directory").count();
         assert_eq!(names, 1, "only the keyring is left");
     }
 
     #[test]
     fn whatever_step_a_crash_cuts_off_a_whole_keyring_is_there_and_the_next_start_clears_up() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let file = placed(dir.path());
         // Simulate a crash after the link: both names belong to the file in use.
         std::fs::hard_link(&file.path, file.beside("old")).expect("linked");

@@ -130,7 +130,7 @@ async fn serve(config: &NodeConfig) -> anyhow::Result<Ended> {
     SystemRandom::new().fill(&mut seed).map_err(|_| anyhow::anyhow!("the system gives no random numbers"))?;
     let scope = Scope::new(seed);
     let data = config.data_dir.display();
-    let disk = RealDisk::new(&config.data_dir).with_context(|| format!("data folder {data}"))?;
+    let disk = RealDisk::new(&config.data_dir).with_context(|| format!("data directory {data}"))?;
     let disk = disk.with_reserve(ballast::FILE);
     let _lock = disk.lock().map_err(|error| unlocked(&data.to_string(), error))?;
     let mut ballast = Ballast::new(&config.data_dir, config.ballast_bytes);
@@ -141,7 +141,7 @@ async fn serve(config: &NodeConfig) -> anyhow::Result<Ended> {
     ended
 }
 
-/// Returns the error of a data folder that cannot be locked.
+/// Returns the error of a data directory that cannot be locked.
 fn unlocked(data: &str, error: std::io::Error) -> anyhow::Error {
     let why = match error.kind() {
         ErrorKind::ResourceBusy => return stop(Exit::Refused, format!("{data} is in use by another node")),
@@ -217,7 +217,7 @@ async fn refuse_twin(config: &NodeConfig, disk: &RealDisk, identity: Identity) -
 }
 
 fn twin(words: &str) -> anyhow::Error {
-    let hint = "a copy of a folder or of an invitation is no new node: use `nethical node invite`";
+    let hint = "a copy of a directory or of an invitation is no new node: use `nethical node invite`";
     stop(Exit::Refused, format!("the node does not start: {words}; {hint}"))
 }
 

@@ -102,9 +102,9 @@ mod tests {
         }
     }
 
-    /// Finds the `.rs` files below a folder.
-    fn sources(folder: &Path, found: &mut Vec<PathBuf>) {
-        for entry in std::fs::read_dir(folder).expect("a folder of sources") {
+    /// Finds the `.rs` files below a directory.
+    fn sources(directory: &Path, found: &mut Vec<PathBuf>) {
+        for entry in std::fs::read_dir(directory).expect("a directory of sources") {
             let path = entry.expect("an entry").path();
             if path.is_dir() {
                 sources(&path, found);
@@ -124,8 +124,8 @@ mod tests {
     #[test]
     fn every_metric_in_the_code_is_in_the_table() {
         let (root, mut files) = (Path::new(env!("CARGO_MANIFEST_DIR")), Vec::new());
-        for folder in ["src", "../cluster"] {
-            sources(&root.join(folder), &mut files);
+        for directory in ["src", "../cluster"] {
+            sources(&root.join(directory), &mut files);
         }
         let texts: Vec<String> = files.iter().map(|file| std::fs::read_to_string(file).expect("text")).collect();
         let used: BTreeSet<&str> = texts.iter().flat_map(|text| names_in(text)).collect();

@@ -59,7 +59,7 @@ fn completions_know_nested_commands_in_every_shell() {
 
 #[test]
 fn every_command_gets_a_man_page() {
-    let dir = tempfile::tempdir().expect("temporary folder");
+    let dir = tempfile::tempdir().expect("temporary directory");
     let pages = dir.path().join("man/man1");
     assert!(nethical(&["config", "man", pages.to_str().expect("UTF-8")]).status.success());
     let mut commands = Vec::new();
@@ -96,7 +96,7 @@ fn a_flag_wins_over_the_environment() {
 
 #[test]
 fn mistakes_end_with_their_code_and_say_what_is_wrong() {
-    let dir = tempfile::tempdir().expect("temporary folder");
+    let dir = tempfile::tempdir().expect("temporary directory");
     let file = |name: &str, bytes: &[u8]| {
         let path = dir.path().join(name);
         std::fs::write(&path, bytes).expect("written");
@@ -109,7 +109,7 @@ fn mistakes_end_with_their_code_and_say_what_is_wrong() {
         (&["staus"], 2, "'status'"),
         (&["agent", "show", "airline"], 2, "<AGENT>"),
         (&["submit", "/nonexistent"], 2, "correct the path"),
-        (&["submit", "/"], 2, "name a file in this folder"),
+        (&["submit", "/"], 2, "name a file in this directory"),
         (&["submit", binary], 2, "UTF-8"),
         (&["submit", empty], 2, "has no actions"),
         (&["audit", "compare", "/nonexistent"], 2, "correct the path"),

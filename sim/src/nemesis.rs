@@ -239,7 +239,8 @@ impl Nemesis {
 /// Damages a file of a disk. Returns false if that is impossible.
 type Harm = fn(&MemoryDisk, &str, &mut ChaCha12Rng) -> bool;
 
-/// Returns the durable files of a kind. An audit segment is closed if its folder holds a later one.
+/// Returns the durable files of a kind. An audit segment is closed if its directory holds a later
+/// one.
 fn files_of(disk: &MemoryDisk, kind: &str) -> Vec<String> {
     let all: Vec<String> = disk.durable_files().into_iter().map(|(path, _)| path).collect();
     if kind == crate::plan::fault::WARM {
@@ -250,8 +251,8 @@ fn files_of(disk: &MemoryDisk, kind: &str) -> Vec<String> {
     }
     let segments: Vec<String> =
         all.into_iter().filter(|path| kind_of(path) == "audit" && path.ends_with(".seg")).collect();
-    let folder = |path: &str| path.rsplit_once('/').map(|(folder, _)| folder.to_owned());
-    let pairs = segments.windows(2).filter(|pair| folder(&pair[0]) == folder(&pair[1]));
+    let directory = |path: &str| path.rsplit_once('/').map(|(directory, _)| directory.to_owned());
+    let pairs = segments.windows(2).filter(|pair| directory(&pair[0]) == directory(&pair[1]));
     pairs.map(|pair| pair[0].clone()).collect()
 }
 

@@ -64,8 +64,9 @@ fn slow_every_scenario_ends_as_expected() {
 #[test]
 #[ignore = "slow: replays every regression plan"]
 fn slow_kept_plans_stay_repaired() {
-    let folder = workspace().join("sim/regressions");
-    let mut plans: Vec<_> = std::fs::read_dir(folder).expect("the folder is there").filter_map(Result::ok).collect();
+    let directory = workspace().join("sim/regressions");
+    let mut plans: Vec<_> =
+        std::fs::read_dir(directory).expect("the directory is there").filter_map(Result::ok).collect();
     plans.sort_by_key(std::fs::DirEntry::path);
     for plan in
         plans.iter().map(std::fs::DirEntry::path).filter(|path| path.extension().is_some_and(|end| end == "json"))
@@ -119,8 +120,8 @@ fn what_cannot_be_run_is_refused_in_words() {
         assert!(!output.status.success(), "{arguments:?} was accepted");
         assert!(said(&output).contains(words), "{arguments:?} says: {}", said(&output));
     };
-    let folder = std::env::temp_dir();
-    let (other, broken) = (folder.join("nethical-sim-other.json"), folder.join("nethical-sim-broken.json"));
+    let directory = std::env::temp_dir();
+    let (other, broken) = (directory.join("nethical-sim-other.json"), directory.join("nethical-sim-broken.json"));
     std::fs::write(&other, "{\"format\":\"nethical-sim-plan/9\"}").expect("a temporary file");
     std::fs::write(&broken, "not a plan").expect("a temporary file");
     refused(&["replay", &other.to_string_lossy()], "nethical-sim-plan/9");

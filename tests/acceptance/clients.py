@@ -57,12 +57,12 @@ def nethical(*words):
     return subprocess.check_output([BINARY, *words], text=True).strip()
 
 
-def guard(folder):
+def guard(directory):
     """The official client and server of MCP. The key alone names the tenant."""
     from mcp import ClientSession, StdioServerParameters
     from mcp.client.stdio import stdio_client
 
-    tools = folder / "tools.json"
+    tools = directory / "tools.json"
     words = ["guard", "--endpoint", URL, "--save-tools", str(tools), "--", sys.executable, "-c", SERVER]
 
     async def talk():
@@ -74,17 +74,17 @@ def guard(folder):
 
     passed, denied = asyncio.run(asyncio.wait_for(talk(), 60))
     assert passed == "reached" and RULE in denied, (passed, denied)
-    bundle = folder / "desk.cedar"
+    bundle = directory / "desk.cedar"
     bundle.write_text('@id("all") permit (principal, action, resource);\n')
     assert "types of 1 tools" in nethical("policy", "tool", "import", str(tools), "--bundle", str(bundle))
 
 
-def envoy(folder):
+def envoy(directory):
     """Stock Envoy, with the filters of our own page."""
     filters = (ROOT / "docs/connect/envoy.md").read_text().split("```yaml\n")[1].split("```")[0]
     with socket.create_server(("127.0.0.1", 0)) as free:
         port = free.getsockname()[1]
-    settings = folder / "envoy.yaml"
+    settings = directory / "envoy.yaml"
     settings.write_text(ENVOY % (PORT, port, filters.replace("nth_…", KEY).replace("\n", "\n" + " " * 10)))
     words = ["-c", settings, "--concurrency", "1", "-l", "error", "--disable-hot-restart"]
     with subprocess.Popen([Path(sys.executable).with_name("envoy"), *words]) as process:

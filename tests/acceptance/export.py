@@ -1,4 +1,4 @@
-"""Reads an exported folder of Parquet parts with DuckDB, a database by people who have not heard of us, and prints what it finds.
+"""Reads an exported directory of Parquet parts with DuckDB, a database by people who have not heard of us, and prints what it finds.
 
 Nothing of Nethical is in here.
 
@@ -11,9 +11,9 @@ import sys
 import duckdb
 
 
-def main(folder):
+def main(directory):
     database = duckdb.connect()
-    database.execute(f"CREATE VIEW entries AS FROM read_parquet('{folder}/*.parquet')")
+    database.execute(f"CREATE VIEW entries AS FROM read_parquet('{directory}/*.parquet')")
 
     def ask(question):
         return database.execute(question).fetchall()

@@ -4,7 +4,7 @@
 //   node issuer.mjs serve PORT NAME     prints "ready", and serves until its input ends
 //   node issuer.mjs browse URL          follows a login like a browser, forms included
 //
-// NETHICAL_OIDC_PROVIDER names the folder with node_modules/oidc-provider.
+// NETHICAL_OIDC_PROVIDER names the directory with node_modules/oidc-provider.
 import { createRequire } from 'node:module';
 import { pathToFileURL } from 'node:url';
 

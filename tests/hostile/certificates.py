@@ -7,10 +7,10 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
 
-def issue(folder, node, days=1, is_forged=False):
+def issue(directory, node, days=1, is_forged=False):
     """Returns a node's certificate and key. A forged one only has the authority's name."""
-    authority = x509.load_pem_x509_certificate((folder / "ca/ca.pem").read_bytes())
-    signer = serialization.load_pem_private_key((folder / "ca/ca-key.pem").read_bytes(), None)
+    authority = x509.load_pem_x509_certificate((directory / "ca/ca.pem").read_bytes())
+    signer = serialization.load_pem_private_key((directory / "ca/ca-key.pem").read_bytes(), None)
     key, name = ec.generate_private_key(ec.SECP256R1()), f"node-{node}.nethical"
     draft = x509.CertificateBuilder(
         issuer_name=authority.subject,
@@ -24,10 +24,10 @@ def issue(folder, node, days=1, is_forged=False):
     return draft.sign(key if is_forged else signer, hashes.SHA256()), key
 
 
-def strangers(folder):
+def strangers(directory):
     return {
         "no certificate": (None, None),
-        "no member": issue(folder, 999),
-        "lapsed": issue(folder, 2, days=-1),
-        "forged": issue(folder, 2, is_forged=True),
+        "no member": issue(directory, 999),
+        "lapsed": issue(directory, 2, days=-1),
+        "forged": issue(directory, 2, is_forged=True),
     }

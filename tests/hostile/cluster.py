@@ -27,15 +27,15 @@ ATTACKERS = {
 
 
 class Cluster:
-    def __init__(self, binary, folder, port):
-        self.folder, self.token = folder, secrets.token_hex(16)
+    def __init__(self, binary, directory, port):
+        self.directory, self.token = directory, secrets.token_hex(16)
         self.http_ports = [port + node for node in NODES]
         self.quic_ports = [port + 10 + node for node in NODES]
         self.peer_ports = [port + 110 + node for node in NODES]
         self.seats, self.let_in = asyncio.Queue(), set()
         # Bans and slowing would keep inputs from the parsers.
         settings = [f"admin_token={self.token}", f"proxies={HOST}", "flood_percent=100"]
-        command = [binary, "dev", f"--data={folder}"]
+        command = [binary, "dev", f"--data={directory}"]
         command += [f"--http-base={port}", f"--quic-base={port + 10}"]
         command += [f"--set=listener.{setting}" for setting in settings]
         # Huge pages move the memory by hundreds of megabytes, which would hide a leak.
@@ -66,10 +66,10 @@ class Cluster:
         """Waits until the nodes are ready, and creates victim and attackers."""
         if not self.process.stdout.readline():
             raise RuntimeError("the cluster did not start")
-        self.pids = [int((self.folder / f"node-{node}/pid").read_text()) for node in NODES]
+        self.pids = [int((self.directory / f"node-{node}/pid").read_text()) for node in NODES]
         self.id = bytes.fromhex(self.ask("GET", "/v1/members")["cluster_id"])
         self.routes = Routes(self.ask("GET", "/openapi.json"))
-        self.strangers = certificates.strangers(self.folder)
+        self.strangers = certificates.strangers(self.directory)
         self.ask("PUT", "/v1/policy", POLICY)
         self.victim, self.callers = Victim(self), [("vandal", "")]
         for tenant, roles in ATTACKERS.items():
@@ -93,7 +93,7 @@ class Cluster:
         for _ in range(count):
             invited = self.ask("POST", "/v1/members", {"region": "eu-west-1"})["node"]
             for node in NODES:
-                self.seats.put_nowait((node, certificates.issue(self.folder, invited)))
+                self.seats.put_nowait((node, certificates.issue(self.directory, invited)))
 
     @asynccontextmanager
     async def seat(self):
@@ -115,5 +115,5 @@ class Cluster:
         return sum(group["leaves"] for group in self.ask("GET", "/v1/status")["groups"])
 
     def panics(self):
-        logs = [(self.folder / f"node-{node}/log").read_text(errors="replace") for node in NODES]
+        logs = [(self.directory / f"node-{node}/log").read_text(errors="replace") for node in NODES]
         return set(re.findall(r"panicked(?: at .*\n.*)?", "".join(logs)))

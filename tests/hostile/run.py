@@ -6,7 +6,7 @@
 
 It fails if a node dies, panics, hangs or answers 500, if the attacker reads or changes another
 tenant, if memory keeps growing, or if the audit trail does not verify afterwards. The cluster's
-folder then stays, with the inputs at fault.
+directory then stays, with the inputs at fault.
 A seed repeats the draws, but not the keys, ids and timing of a cluster.
 """
 
@@ -63,7 +63,7 @@ class Run:
     def find(self, what, *evidence):
         self.findings[what] += 1
         if self.findings[what] <= 100:
-            with open(self.cluster.folder / "findings", "a") as file:
+            with open(self.cluster.directory / "findings", "a") as file:
                 print(what, *evidence, sep="\n  ", file=file)
 
     async def attack(self, name, attack, goal, seed):
@@ -129,22 +129,22 @@ def options():
 
 
 def main():
-    chosen, folder = options(), Path(tempfile.mkdtemp(prefix="nethical-hostile-"))
+    chosen, directory = options(), Path(tempfile.mkdtemp(prefix="nethical-hostile-"))
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     logging.getLogger("quic").setLevel(logging.ERROR)
     sys.stdout.reconfigure(line_buffering=True)
-    print(f"seed {chosen.seed}, logs and findings in {folder}")
-    with closing(Cluster(chosen.binary, folder, chosen.port)) as cluster:
+    print(f"seed {chosen.seed}, logs and findings in {directory}")
+    with closing(Cluster(chosen.binary, directory, chosen.port)) as cluster:
         cluster.prepare()
         run = Run(cluster, chosen.inputs, chosen.seed)
         try:
             asyncio.run(run.all_phases())
         finally:
             run.report()
-    verify = [chosen.binary, "audit", "verify", "--data", folder]
+    verify = [chosen.binary, "audit", "verify", "--data", directory]
     if subprocess.run(verify, stdout=subprocess.DEVNULL).returncode or run.findings:
         sys.exit(1)
-    shutil.rmtree(folder)
+    shutil.rmtree(directory)
     print(f"nothing found in {run.total():,} inputs")
 
 

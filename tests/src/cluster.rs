@@ -1,7 +1,7 @@
 //! Runs a real cluster for the end-to-end tests: the users' binary, with real ports, disks and
 //! signals.
 //!
-//! It starts `nethical dev` in a temporary folder. Only processes that it started are ended.
+//! It starts `nethical dev` in a temporary directory. Only processes that it started are ended.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -59,14 +59,14 @@ fn cargo() -> Command {
 
 fn build() -> anyhow::Result<PathBuf> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().context("the workspace")?;
-    let (how, folder) = if cfg!(debug_assertions) { (TESTED, "debug") } else { (RELEASED, "release") };
+    let (how, directory) = if cfg!(debug_assertions) { (TESTED, "debug") } else { (RELEASED, "release") };
     let status = cargo().args(how).args(["--quiet", "--locked"]).current_dir(root).status()?;
     anyhow::ensure!(status.success(), "cargo {}: {status}", how.join(" "));
     let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), PathBuf::from);
-    Ok(target.join(folder).join("nethical"))
+    Ok(target.join(directory).join("nethical"))
 }
 
-/// A running development cluster. Dropping it stops the cluster and removes its folder.
+/// A running development cluster. Dropping it stops the cluster and removes its directory.
 pub struct Cluster {
     dev: Option<Child>,
     single: Vec<Child>,
@@ -106,7 +106,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Starts the cluster, possibly again, in the same folder. Waits until every node is ready.
+    /// Starts the cluster, possibly again, in the same directory. Waits until every node is ready.
     pub fn run_dev(&mut self) -> anyhow::Result<()> {
         let (told, said) = (self.data.path().join("dev.out"), self.data.path().join("dev.err"));
         let child = nethical()
@@ -153,12 +153,12 @@ impl Cluster {
         }
     }
 
-    /// Returns a node's folder.
+    /// Returns a node's directory.
     pub fn dir(&self, node: u16) -> PathBuf {
         self.data.path().join(format!("node-{node}"))
     }
 
-    /// Returns the cluster's folder.
+    /// Returns the cluster's directory.
     pub fn data(&self) -> &Path {
         self.data.path()
     }

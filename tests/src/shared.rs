@@ -8,7 +8,7 @@ use anyhow::Context;
 
 use crate::cluster::Cluster;
 
-/// Ends the cluster and removes its folder, once the other end of this script's input is closed.
+/// Ends the cluster and removes its directory, once the other end of this script's input is closed.
 const END: &str = "read -r _; kill \"$1\"; while kill -0 \"$1\"; do sleep 0.1; done; rm -r \"$2\"";
 
 /// Returns the shared cluster. The first caller starts it.

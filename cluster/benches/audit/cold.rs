@@ -17,8 +17,8 @@ use crate::prove::on_core_ns;
 const KEY: [u8; 32] = [7; 32];
 
 /// Records of the first segment, closed or open.
-pub fn records(folder: &Path, log: LogId) -> Vec<Record> {
-    let file = folder.join(dir_of(log)).join(format!("{:020}.seg", 0));
+pub fn records(directory: &Path, log: LogId) -> Vec<Record> {
+    let file = directory.join(dir_of(log)).join(format!("{:020}.seg", 0));
     let (bytes, keys) = (std::fs::read(file).expect("a segment"), BodyKeys::new(&[9; 32], None));
     let opened = |stored: &[u8]| Body::Clear {
         head: dropped::split(stored).0.to_vec(),
@@ -30,8 +30,8 @@ pub fn records(folder: &Path, log: LogId) -> Vec<Record> {
 
 /// Writes and reads the file, and prints size and time. Uses CPU time, so other processes do not
 /// affect the result.
-pub fn measure(folder: &Path, log: LogId) {
-    let records = records(folder, log);
+pub fn measure(directory: &Path, log: LogId) {
+    let records = records(directory, log);
     let raw = |record: &Record| match &record.body {
         Body::Clear { plaintext, .. } => record.leaf.len() + plaintext.len(),
         Body::Stored(stored) => record.leaf.len() + stored.len(),

@@ -1,4 +1,4 @@
-//! Benchmarks the audit trail on logs of generated traffic with bodies, in a temporary folder.
+//! Benchmarks the audit trail on logs of generated traffic with bodies, in a temporary directory.
 //!
 //! `cargo bench -p nethical-cluster --bench audit -- [RECORDS]` (`just bench audit`, `just bench
 //! audit-10m`) prints: bytes per record by purpose, the cost of tree and signatures, a segment as a
@@ -40,18 +40,18 @@ const fn log(group: u32) -> LogId {
 }
 
 /// Stops if the disk has too little space.
-fn look_for_space(folder: &Path, records: u64) {
-    let stat = rustix::fs::statvfs(folder).expect("the file system tells");
+fn look_for_space(directory: &Path, records: u64) {
+    let stat = rustix::fs::statvfs(directory).expect("the file system tells");
     let (free, wanted) = (stat.f_bavail * stat.f_frsize, records * CAPACITY_BYTES);
     if free < wanted {
         let gib = |bytes: u64| bytes as f64 / f64::from(1 << 30);
-        println!("{} has {:.1} GiB free, {records} records want {:.1}", folder.display(), gib(free), gib(wanted));
+        println!("{} has {:.1} GiB free, {records} records want {:.1}", directory.display(), gib(free), gib(wanted));
         std::process::exit(2);
     }
 }
 
 /// Writes all logs, two at a time. Returns the traffic of the first.
-fn write_all(folder: &Path, records: u64) -> (Traffic, Written) {
+fn write_all(directory: &Path, records: u64) -> (Traffic, Written) {
     let prose = Prose::of(&["docs/behaviour.md", "docs/detect.md", "docs/correlation.md", "sim/README.md"]);
     let (done, begun) = (AtomicU64::new(0), Instant::now());
     let tick = || {
@@ -62,7 +62,7 @@ fn write_all(folder: &Path, records: u64) -> (Traffic, Written) {
     };
     let each = records / LOGS.len() as u64;
     let some =
-        |logs: &[LogId]| logs.iter().map(|log| write::log(folder, *log, &prose, each, &tick)).collect::<Vec<_>>();
+        |logs: &[LogId]| logs.iter().map(|log| write::log(directory, *log, &prose, each, &tick)).collect::<Vec<_>>();
     let (first, second) = LOGS.split_at(LOGS.len() / 2);
     let logs = std::thread::scope(|scope| {
         let other = scope.spawn(|| some(second));
@@ -104,15 +104,15 @@ fn tell(written: &Written) {
 
 fn main() {
     let records = std::env::args().find_map(|argument| argument.parse().ok()).unwrap_or(200_000u64).next_multiple_of(4);
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    look_for_space(folder.path(), records);
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    look_for_space(directory.path(), records);
     prove::tree_and_signatures(LOGS[0]);
-    let (traffic, written) = write_all(folder.path(), records);
+    let (traffic, written) = write_all(directory.path(), records);
     tell(&written);
-    cold::measure(folder.path(), LOGS[0]);
-    text::measure(folder.path(), LOGS[0]);
+    cold::measure(directory.path(), LOGS[0]);
+    text::measure(directory.path(), LOGS[0]);
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
     let each = records / LOGS.len() as u64;
-    runtime.expect("a runtime").block_on(questions::measure(folder.path(), &LOGS, traffic, each));
-    prove::tell(folder.path(), &LOGS, records);
+    runtime.expect("a runtime").block_on(questions::measure(directory.path(), &LOGS, traffic, each));
+    prove::tell(directory.path(), &LOGS, records);
 }

@@ -51,10 +51,10 @@ pub fn tree_and_signatures(log: LogId) {
 }
 
 /// Verifies all logs with two threads. Returns their reports.
-pub fn verify(folder: &Path, logs: &[LogId]) -> Vec<Report> {
+pub fn verify(directory: &Path, logs: &[LogId]) -> Vec<Report> {
     let half = logs.len().div_ceil(2);
     std::thread::scope(|scope| {
-        let one = |logs: &[LogId]| logs.iter().map(|log| verify_log(folder, *log)).collect::<Vec<_>>();
+        let one = |logs: &[LogId]| logs.iter().map(|log| verify_log(directory, *log)).collect::<Vec<_>>();
         let (first, second) = logs.split_at(half);
         let other = scope.spawn(move || one(second));
         let mut reports = one(first);
@@ -63,25 +63,25 @@ pub fn verify(folder: &Path, logs: &[LogId]) -> Vec<Report> {
     })
 }
 
-fn verify_log(folder: &Path, log: LogId) -> Report {
-    let folder = folder.join(dir_of(log));
-    let mut files: Vec<PathBuf> = std::fs::read_dir(&folder)
-        .expect("a folder")
+fn verify_log(directory: &Path, log: LogId) -> Report {
+    let directory = directory.join(dir_of(log));
+    let mut files: Vec<PathBuf> = std::fs::read_dir(&directory)
+        .expect("a directory")
         .filter_map(|entry| Some(entry.ok()?.path()))
         .filter(|path| path.extension().is_some_and(|extension| extension == "seg" || extension == "warm"))
         .collect();
     files.sort();
     let names = files.iter().map(|path| path.display().to_string());
     let key = Signer::from_seed(&log.origin(CLUSTER), &SEED).expect("a name").verifier_key();
-    let checkpoints = vec![std::fs::read_to_string(folder.join("checkpoint")).expect("a checkpoint")];
+    let checkpoints = vec![std::fs::read_to_string(directory.join("checkpoint")).expect("a checkpoint")];
     let verifier = Verifier { cluster: CLUSTER, keys: &[key], generations: &Generations::default(), body_keys: None };
     read_ahead(&files, |contents| verifier.verify([GroupLog { log, segments: names.zip(contents), checkpoints }]))
 }
 
 /// Verifies all logs and prints the time. Stops at any inconsistency.
-pub fn tell(folder: &Path, logs: &[LogId], records: u64) {
+pub fn tell(directory: &Path, logs: &[LogId], records: u64) {
     let begun = Instant::now();
-    let reports = verify(folder, logs);
+    let reports = verify(directory, logs);
     let took = begun.elapsed().as_secs_f64();
     for report in &reports {
         assert!(report.ok && report.checkpoints == 1, "{report:?}");

@@ -96,8 +96,8 @@ async fn make_warm(stores: &[Arc<AuditStore>]) {
     );
 }
 
-async fn open(folder: &Path, logs: &[LogId], what: &str) -> Vec<Arc<AuditStore>> {
-    let disk = Arc::new(RealDisk::new(folder).expect("a folder"));
+async fn open(directory: &Path, logs: &[LogId], what: &str) -> Vec<Arc<AuditStore>> {
+    let disk = Arc::new(RealDisk::new(directory).expect("a directory"));
     let started = Instant::now();
     let mut stores = Vec::new();
     for log in logs {
@@ -107,11 +107,11 @@ async fn open(folder: &Path, logs: &[LogId], what: &str) -> Vec<Arc<AuditStore>>
     stores
 }
 
-pub async fn measure(folder: &Path, logs: &[LogId], mut traffic: Traffic, records: u64) {
+pub async fn measure(directory: &Path, logs: &[LogId], mut traffic: Traffic, records: u64) {
     // The first start finds no manifest. It reads every body to create the seals, and writes a
     // manifest.
-    drop(open(folder, logs, "start without manifests").await);
-    let stores = open(folder, logs, "start").await;
+    drop(open(directory, logs, "start without manifests").await);
+    let stores = open(directory, logs, "start").await;
     let span = traffic.now_ns - START_NS;
     let often: Vec<Filter> = (0..ASKED)
         .map(|_| {

@@ -27,8 +27,8 @@ fn docs(records: &[Record]) -> Vec<Doc> {
 
 /// Creates the index and prints size and time. Uses CPU time, so other processes do not affect the
 /// result.
-pub fn measure(folder: &Path, log: LogId) {
-    let records = cold::records(folder, log);
+pub fn measure(directory: &Path, log: LogId) {
+    let records = cold::records(directory, log);
     let begun = on_core_ns();
     let docs = docs(&records);
     let read = on_core_ns();

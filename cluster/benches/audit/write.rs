@@ -71,9 +71,9 @@ struct Open {
 }
 
 impl Open {
-    fn create(folder: &Path, log: LogId, first: u64) -> Self {
+    fn create(directory: &Path, log: LogId, first: u64) -> Self {
         let (writer, header) = SegmentWriter::create(SegmentMeta::new(CLUSTER, log, first));
-        let file = File::create(folder.join(writer.meta().file_name())).expect("a file");
+        let file = File::create(directory.join(writer.meta().file_name())).expect("a file");
         let mut open = Self { writer, file };
         open.append(&header);
         open
@@ -96,13 +96,13 @@ impl Open {
     }
 }
 
-/// Writes one log of `records` decisions below `folder`, with its signed checkpoint.
-pub fn log(folder: &Path, log: LogId, prose: &Prose, records: u64, tick: &dyn Fn()) -> (Traffic, Written) {
-    let folder = folder.join(dir_of(log));
-    std::fs::create_dir_all(&folder).expect("a folder");
+/// Writes one log of `records` decisions below `directory`, with its signed checkpoint.
+pub fn log(directory: &Path, log: LogId, prose: &Prose, records: u64, tick: &dyn Fn()) -> (Traffic, Written) {
+    let directory = directory.join(dir_of(log));
+    std::fs::create_dir_all(&directory).expect("a directory");
     let (mut traffic, mut written) = (Traffic::new(log.group.0), Written { records, ..Written::default() });
     let (mut rng, keys) = (StdRng::seed_from_u64(u64::from(log.group.0)), BodyKeys::new(&[9; 32], None));
-    let (mut tree, mut open) = (Frontier::default(), Open::create(&folder, log, 0));
+    let (mut tree, mut open) = (Frontier::default(), Open::create(&directory, log, 0));
     for index in 0..records {
         let raw = prose.body(&mut rng);
         let id = body::command_id(1, u64::from(log.group.0), index);
@@ -116,7 +116,7 @@ pub fn log(folder: &Path, log: LogId, prose: &Prose, records: u64, tick: &dyn Fn
             open.append(&frame);
         }
         if open.writer.is_full() {
-            let next = Open::create(&folder, log, index + 1);
+            let next = Open::create(&directory, log, index + 1);
             written.file_bytes += std::mem::replace(&mut open, next).close(&mut written);
         }
         tick();
@@ -125,7 +125,7 @@ pub fn log(folder: &Path, log: LogId, prose: &Prose, records: u64, tick: &dyn Fn
     open.append(&rest);
     open.file.sync_data().expect("it syncs");
     written.file_bytes += open.file.metadata().expect("its size").len();
-    std::fs::write(folder.join("checkpoint"), signed(log, &tree)).expect("the disk has space");
+    std::fs::write(directory.join("checkpoint"), signed(log, &tree)).expect("the disk has space");
     (traffic, written)
 }
 

@@ -33,7 +33,7 @@ pub struct World {
     pub wire: Arc<dyn Wire>,
     /// Services outside the cluster.
     pub outside: Arc<dyn Outside>,
-    /// This node's data folder.
+    /// This node's data directory.
     pub disk: Arc<dyn Disk>,
     /// Sealed file with this node's first keys. It is stored apart from the data.
     pub keyring: Arc<dyn KeyringFile>,
@@ -175,20 +175,21 @@ pub trait Outside: Send + Sync {
     fn post(&self, url: &str, body: Bytes, deadline: Duration) -> BoxFuture<'static, Result<Posted, String>>;
 }
 
-/// A node's data folder. Paths are relative to it and use `/`.
+/// A node's data directory. Paths are relative to it and use `/`.
 pub trait Disk: Send + Sync {
     /// Opens a file for reading and writing. Creates it if `create` is set. The name of a created
     /// file is durable only after [`Disk::sync_dir`].
     fn open(&self, path: &str, create: bool) -> BoxFuture<'static, io::Result<Arc<dyn File>>>;
-    /// Names of the files (not folders) in a folder, sorted. Empty if the folder does not exist.
+    /// Names of the files (not directories) in a directory, sorted. Empty if the directory does not
+    /// exist.
     fn list(&self, dir: &str) -> BoxFuture<'static, io::Result<Vec<String>>>;
-    /// Makes a folder and its parents, durably.
+    /// Makes a directory and its parents, durably.
     fn create_dir(&self, dir: &str) -> BoxFuture<'static, io::Result<()>>;
     /// Renames a file and replaces any file at `to`. Durable after [`Disk::sync_dir`].
     fn rename(&self, from: &str, to: &str) -> BoxFuture<'static, io::Result<()>>;
     /// Removes a file. Durable after [`Disk::sync_dir`].
     fn remove(&self, path: &str) -> BoxFuture<'static, io::Result<()>>;
-    /// Makes creations, renames and removals in a folder durable.
+    /// Makes creations, renames and removals in a directory durable.
     fn sync_dir(&self, dir: &str) -> BoxFuture<'static, io::Result<()>>;
 }
 
@@ -270,7 +271,7 @@ pub enum ObjectError {
 /// One object in a listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObjectInfo {
-    /// Full name, folders included.
+    /// Full name, directories included.
     pub name: String,
     /// Length in bytes.
     pub bytes: u64,
@@ -284,8 +285,8 @@ pub trait Objects: Send + Sync {
     fn put(&self, name: &str, bytes: Bytes) -> BoxFuture<'static, Result<(), ObjectError>>;
     /// Reads a range of an object. Returns fewer bytes only at the end of the object.
     fn get(&self, name: &str, range: Range<u64>) -> BoxFuture<'static, Result<Bytes, ObjectError>>;
-    /// All objects in a folder and its subfolders, sorted by name.
-    fn list(&self, folder: &str) -> BoxFuture<'static, Result<Vec<ObjectInfo>, ObjectError>>;
+    /// All objects in a directory and its subdirectories, sorted by name.
+    fn list(&self, directory: &str) -> BoxFuture<'static, Result<Vec<ObjectInfo>, ObjectError>>;
     /// Removes an object. Removing a missing object is no error.
     fn remove(&self, name: &str) -> BoxFuture<'static, Result<(), ObjectError>>;
 }
@@ -322,7 +323,7 @@ pub async fn read_all(disk: &dyn Disk, path: &str) -> io::Result<Bytes> {
 }
 
 /// Replaces a file atomically: after a crash, either the old or the new bytes are there in full.
-/// Writes a second file, syncs it, renames it and syncs the folder.
+/// Writes a second file, syncs it, renames it and syncs the directory.
 pub async fn replace(disk: &dyn Disk, dir: &str, name: &str, data: Bytes) -> io::Result<()> {
     write_aside(disk, dir, name, data).await?;
     put_in_place(disk, dir, name).await

@@ -37,14 +37,14 @@ fn action(kind: &str, name: &str, args: &Value) -> Action {
 }
 
 fn actions() -> Vec<Action> {
-    let Some(folder) = std::env::var_os("NETHICAL_TEST_DATA") else {
+    let Some(directory) = std::env::var_os("NETHICAL_TEST_DATA") else {
         return vec![
             action("tool_call", "find_booking", &json!({ "user_id": "ann_lee_1042", "date": "2026-05-20" })),
             action("tool_call", "refund", &json!({ "booking": "K7Q2MZ", "amount": 250, "to": "ann@example.org" })),
             action("message", "reply", &json!({ "text": "Your flight leaves at nine. Shall I add a bag for $30?" })),
         ];
     };
-    let file = Path::new(&folder).join("airline-agent-actions.jsonl");
+    let file = Path::new(&directory).join("airline-agent-actions.jsonl");
     let parse = |line: &str| {
         let line: Value = serde_json::from_str(line).expect("JSON");
         action(line["kind"].as_str().expect("a kind"), line["name"].as_str().expect("a name"), &line["args"])

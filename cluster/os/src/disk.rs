@@ -19,13 +19,13 @@ use nethical_env::{Disk, File};
 
 /// Permissions of files: the log has names of tenants and rules in clear.
 const FILE_MODE: u32 = 0o600;
-/// Permissions of folders.
-const FOLDER_MODE: u32 = 0o700;
+/// Permissions of directories.
+const DIRECTORY_MODE: u32 = 0o700;
 
-/// Makes folders that only their owner can open.
+/// Makes directories that only their owner can open.
 fn private() -> fs::DirBuilder {
     let mut builder = fs::DirBuilder::new();
-    builder.mode(FOLDER_MODE);
+    builder.mode(DIRECTORY_MODE);
     builder
 }
 
@@ -59,36 +59,36 @@ fn with_spare_capacity<T>(reserve: &Reserve, work: impl Fn() -> io::Result<T>) -
     done
 }
 
-/// A folder of the real file system.
+/// A directory of the real file system.
 pub struct RealDisk {
     root: Arc<Path>,
     reserve: Reserve,
 }
 
 impl RealDisk {
-    /// Opens the data folder at `root`. Creates it if it is missing.
+    /// Opens the data directory at `root`. Creates it if it is missing.
     pub fn new(root: impl Into<PathBuf>) -> io::Result<Self> {
         let root: PathBuf = root.into();
         private().recursive(true).create(&root)?;
-        // Folders of earlier releases were open to others.
-        if let Err(error) = fs::set_permissions(&root, fs::Permissions::from_mode(FOLDER_MODE)) {
-            tracing::warn!(%error, folder = %root.display(), "others on this machine may look into the data folder");
+        // Directories of earlier releases were open to others.
+        if let Err(error) = fs::set_permissions(&root, fs::Permissions::from_mode(DIRECTORY_MODE)) {
+            tracing::warn!(%error, directory = %root.display(), "others on this machine may look into the data directory");
         }
         Ok(Self { root: root.into(), reserve: None })
     }
 
-    /// Makes this file of the data folder smaller whenever anything finds the disk full.
+    /// Makes this file of the data directory smaller whenever anything finds the disk full.
     pub fn with_reserve(self, name: &str) -> Self {
         Self { reserve: Some(self.root.join(name).into()), ..self }
     }
 
-    /// Locks the folder for this process until the lock is dropped. Fails if another process has
+    /// Locks the directory for this process until the lock is dropped. Fails if another process has
     /// it. Two nodes writing to one log would destroy it.
-    pub fn lock(&self) -> io::Result<FolderLock> {
+    pub fn lock(&self) -> io::Result<DirectoryLock> {
         let path = self.root.join("lock");
         let file = fs::OpenOptions::new().write(true).create(true).truncate(false).mode(FILE_MODE).open(&path)?;
         match file.try_lock() {
-            Ok(()) => Ok(FolderLock { _file: file }),
+            Ok(()) => Ok(DirectoryLock { _file: file }),
             Err(fs::TryLockError::WouldBlock) => {
                 let message = format!("another process uses {}", self.root.display());
                 Err(io::Error::new(io::ErrorKind::ResourceBusy, message))
@@ -102,15 +102,15 @@ impl RealDisk {
         let relative = Path::new(path);
         let inside = relative.components().all(|part| matches!(part, Component::Normal(_) | Component::CurDir));
         if !inside {
-            let message = format!("{path:?} is not a path inside the data folder");
+            let message = format!("{path:?} is not a path inside the data directory");
             return Err(io::Error::new(io::ErrorKind::InvalidInput, message));
         }
         Ok(self.root.join(relative))
     }
 }
 
-/// Holds a data folder for one process.
-pub struct FolderLock {
+/// Holds a data directory for one process.
+pub struct DirectoryLock {
     _file: fs::File,
 }
 
@@ -148,13 +148,13 @@ pub(super) async fn hop<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> 
     }
 }
 
-/// Makes the names in a folder durable.
-pub(super) fn sync_folder(path: &Path) -> io::Result<()> {
+/// Makes the names in a directory durable.
+pub(super) fn sync_directory(path: &Path) -> io::Result<()> {
     fs::File::open(path)?.sync_all()
 }
 
-/// Creates a folder and its missing parents. Each is durable in its parent.
-fn create_folders(root: &Path, path: &Path) -> io::Result<()> {
+/// Creates a directory and its missing parents. Each is durable in its parent.
+fn create_directories(root: &Path, path: &Path) -> io::Result<()> {
     let mut missing = Vec::new();
     let mut current = path;
     while current != root && !current.exists() {
@@ -162,13 +162,13 @@ fn create_folders(root: &Path, path: &Path) -> io::Result<()> {
         let Some(parent) = current.parent() else { break };
         current = parent;
     }
-    for folder in missing.into_iter().rev() {
-        match private().create(folder) {
+    for directory in missing.into_iter().rev() {
+        match private().create(directory) {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
             _ => {}
         }
-        if let Some(parent) = folder.parent() {
-            sync_folder(parent)?;
+        if let Some(parent) = directory.parent() {
+            sync_directory(parent)?;
         }
     }
     Ok(())
@@ -215,7 +215,7 @@ impl Disk for RealDisk {
         let (root, path, reserve) = (self.root.clone(), self.resolve(dir), self.reserve.clone());
         Box::pin(async move {
             let path = path?;
-            hop(move || with_spare_capacity(&reserve, || create_folders(&root, &path))).await
+            hop(move || with_spare_capacity(&reserve, || create_directories(&root, &path))).await
         })
     }
 
@@ -239,7 +239,7 @@ impl Disk for RealDisk {
         let path = self.resolve(dir);
         Box::pin(async move {
             let path = path?;
-            hop(move || sync_folder(&path)).await
+            hop(move || sync_directory(&path)).await
         })
     }
 }
@@ -326,17 +326,17 @@ mod tests {
 
     #[tokio::test]
     async fn what_is_written_is_read_back_after_reopening() {
-        let folder = tempfile::tempdir().unwrap();
-        let disk = RealDisk::new(folder.path()).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let disk = RealDisk::new(directory.path()).unwrap();
         disk.create_dir("a/b").await.unwrap();
         let file = disk.open("a/b/one", true).await.unwrap();
         file.write_and_sync(3, Bytes::from_static(b"words")).await.unwrap();
         disk.sync_dir("a/b").await.unwrap();
         for (path, mode) in [("", 0o700), ("a", 0o700), ("a/b", 0o700), ("a/b/one", 0o600)] {
-            let found = fs::metadata(folder.path().join(path)).unwrap().permissions().mode();
+            let found = fs::metadata(directory.path().join(path)).unwrap().permissions().mode();
             assert_eq!(found & 0o777, mode, "{path:?}");
         }
-        let disk = RealDisk::new(folder.path()).unwrap();
+        let disk = RealDisk::new(directory.path()).unwrap();
         assert_eq!(disk.list("a/b").await.unwrap(), ["one"]);
         assert_eq!(nethical_env::read_all(&disk, "a/b/one").await.unwrap(), &b"\0\0\0words"[..]);
         let file = disk.open("a/b/one", false).await.unwrap();
@@ -350,9 +350,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_path_that_leaves_the_data_folder_is_refused() {
-        let folder = tempfile::tempdir().unwrap();
-        let disk = RealDisk::new(folder.path()).unwrap();
+    async fn a_path_that_leaves_the_data_directory_is_refused() {
+        let directory = tempfile::tempdir().unwrap();
+        let disk = RealDisk::new(directory.path()).unwrap();
         for path in ["../outside", "/etc/hosts", "a/../../b"] {
             assert!(disk.open(path, true).await.is_err(), "{path:?} was opened");
         }
@@ -360,8 +360,8 @@ mod tests {
 
     #[test]
     fn work_that_finds_the_disk_full_gets_the_reserve() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("ballast");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("ballast");
         fs::File::create(&path).unwrap().set_len(5 * PART_BYTES).unwrap();
         let reserve: Reserve = Some(path.clone().into());
         let left = || fs::metadata(&path).unwrap().len() / PART_BYTES;
@@ -378,8 +378,8 @@ mod tests {
     /// signed at that moment got a disk error and ended the process.
     #[test]
     fn a_runtime_that_shuts_down_is_no_failure_of_the_disk() {
-        let folder = tempfile::tempdir().unwrap();
-        let disk = RealDisk::new(folder.path()).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let disk = RealDisk::new(directory.path()).unwrap();
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         let file = runtime.block_on(disk.open("file", true)).unwrap();
         let handle = runtime.handle().clone();
@@ -390,10 +390,10 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_is_locked_once() {
-        let folder = tempfile::tempdir().unwrap();
-        let held = RealDisk::new(folder.path()).unwrap().lock().unwrap();
-        let second = RealDisk::new(folder.path()).unwrap();
+    fn a_directory_is_locked_once() {
+        let directory = tempfile::tempdir().unwrap();
+        let held = RealDisk::new(directory.path()).unwrap().lock().unwrap();
+        let second = RealDisk::new(directory.path()).unwrap();
         assert!(second.lock().is_err());
         drop(held);
         second.lock().unwrap();

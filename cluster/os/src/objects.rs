@@ -1,9 +1,9 @@
-//! The zone's object store: a folder, S3 or a compatible service, Google Cloud Storage or Azure
+//! The zone's object store: a directory, S3 or a compatible service, Google Cloud Storage or Azure
 //! Blob Storage. It holds old audit segments.
 //!
 //! The crate object_store talks to all of them; only this module uses it. This module adds the
 //! guarantees of [`Objects`]. Every call ends. Few calls run at a time. No call reads more than was
-//! asked for. Objects in a folder are synced before they are acknowledged. Returned bytes are
+//! asked for. Objects in a directory are synced before they are acknowledged. Returned bytes are
 //! neither trusted nor inspected here. Retries are few, because the callers try again later.
 
 use std::ops::Range;
@@ -55,8 +55,8 @@ pub struct StoreObjects {
 struct Inner {
     clock: Arc<dyn Clock>,
     store: Box<dyn ObjectStore>,
-    /// Folder of the objects, if the store is one.
-    folder: Option<PathBuf>,
+    /// Directory of the objects, if the store is one.
+    directory: Option<PathBuf>,
     /// Prefix of every name. May be empty.
     prefix: Path,
     calls: Semaphore,
@@ -75,11 +75,11 @@ impl StoreObjects {
         clock: Arc<dyn Clock>,
     ) -> Result<Self, String> {
         let (store, prefix) = open::open(place, environment)?;
-        let folder = match place {
-            StoreLocation::Folder(folder) => Some(folder.clone()),
+        let directory = match place {
+            StoreLocation::Directory(directory) => Some(directory.clone()),
             StoreLocation::Bucket { .. } => None,
         };
-        let inner = Inner { clock, store, folder, prefix, calls: Semaphore::new(CALLS_MAX) };
+        let inner = Inner { clock, store, directory, prefix, calls: Semaphore::new(CALLS_MAX) };
         Ok(Self { inner: Arc::new(inner) })
     }
 
@@ -116,9 +116,9 @@ impl Objects for StoreObjects {
         self.call(GET_TIMEOUT, async move { inner.get(&inner.path(&name)?, range).await })
     }
 
-    fn list(&self, folder: &str) -> BoxFuture<'static, Result<Vec<ObjectInfo>, ObjectError>> {
-        let (inner, folder) = (self.inner.clone(), folder.trim_end_matches('/').to_owned());
-        self.call(LIST_TIMEOUT, async move { inner.list(&folder, LISTED_MAX).await })
+    fn list(&self, directory: &str) -> BoxFuture<'static, Result<Vec<ObjectInfo>, ObjectError>> {
+        let (inner, directory) = (self.inner.clone(), directory.trim_end_matches('/').to_owned());
+        self.call(LIST_TIMEOUT, async move { inner.list(&directory, LISTED_MAX).await })
     }
 
     fn remove(&self, name: &str) -> BoxFuture<'static, Result<(), ObjectError>> {
@@ -128,12 +128,12 @@ impl Objects for StoreObjects {
 }
 
 impl Inner {
-    /// Checks that the folder still exists. Otherwise all objects would seem missing, and the next
-    /// put would create the folder again.
+    /// Checks that the directory still exists. Otherwise all objects would seem missing, and the
+    /// next put would create the directory again.
     async fn is_there(&self) -> Result<(), ObjectError> {
-        let Some(folder) = self.folder.clone() else { return Ok(()) };
-        let told = format!("{} is no folder any more", folder.display());
-        let is_there = disk::hop(move || Ok(folder.is_dir())).await;
+        let Some(directory) = self.directory.clone() else { return Ok(()) };
+        let told = format!("{} is no directory any more", directory.display());
+        let is_there = disk::hop(move || Ok(directory.is_dir())).await;
         if is_there.is_ok_and(|is_there| is_there) { Ok(()) } else { Err(unavailable(told)) }
     }
 
@@ -194,12 +194,12 @@ impl Inner {
         Err(fault(error))
     }
 
-    async fn list(&self, folder: &str, count_max: usize) -> Result<Vec<ObjectInfo>, ObjectError> {
-        let place = if folder.is_empty() { self.prefix.clone() } else { self.path(folder)? };
+    async fn list(&self, directory: &str, count_max: usize) -> Result<Vec<ObjectInfo>, ObjectError> {
+        let place = if directory.is_empty() { self.prefix.clone() } else { self.path(directory)? };
         let (mut found, mut objects) = (self.store.list(Some(&place)), Vec::new());
         while let Some(object) = found.try_next().await.map_err(refusal)? {
             if objects.len() == count_max {
-                return Err(unavailable(format!("more than {count_max} objects in {folder:?}")));
+                return Err(unavailable(format!("more than {count_max} objects in {directory:?}")));
             }
             let Some(inside) = object.location.prefix_match(&self.prefix) else {
                 return Err(unavailable(format!("{} was not asked for", object.location)));
@@ -223,12 +223,13 @@ impl Inner {
             },
             Err(error) => return Err(error),
         }
-        // The crate syncs a folder after a put, but not after a removal. An erased object must not
-        // come back after a power failure.
-        let Some(file) = self.folder.as_ref().map(|folder| folder.join(self.prefix.as_ref()).join(name)) else {
+        // The crate syncs a directory after a put, but not after a removal. An erased object must
+        // not come back after a power failure.
+        let Some(file) = self.directory.as_ref().map(|directory| directory.join(self.prefix.as_ref()).join(name))
+        else {
             return Ok(());
         };
-        match disk::hop(move || disk::sync_folder(file.parent().unwrap_or(&file))).await {
+        match disk::hop(move || disk::sync_directory(file.parent().unwrap_or(&file))).await {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(unavailable(error.to_string())),
             _ => Ok(()),
         }

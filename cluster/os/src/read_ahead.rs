@@ -53,24 +53,24 @@ mod tests {
     use super::*;
 
     fn files(count: u8) -> (tempfile::TempDir, Vec<PathBuf>) {
-        let folder = tempfile::tempdir().unwrap();
-        let paths: Vec<PathBuf> = (0..count).map(|number| folder.path().join(number.to_string())).collect();
+        let directory = tempfile::tempdir().unwrap();
+        let paths: Vec<PathBuf> = (0..count).map(|number| directory.path().join(number.to_string())).collect();
         paths.iter().zip(0..).for_each(|(path, number)| std::fs::write(path, [number; 3]).unwrap());
-        (folder, paths)
+        (directory, paths)
     }
 
     #[test]
     fn files_come_in_order_and_one_that_does_not_read_is_empty_in_its_place() {
-        let (folder, mut paths) = files(5);
+        let (directory, mut paths) = files(5);
         std::fs::remove_file(&paths[2]).unwrap();
-        paths[3] = folder.path().to_owned();
+        paths[3] = directory.path().to_owned();
         let all: Vec<Vec<u8>> = read_ahead(&paths, |files| files.collect());
         assert_eq!(all, [vec![0; 3], vec![1; 3], vec![], vec![], vec![4; 3]]);
     }
 
     #[test]
     fn who_stops_early_is_not_held_up() {
-        let (_folder, paths) = files(5);
+        let (_directory, paths) = files(5);
         assert_eq!(read_ahead(&paths, |files| files.next()), Some(vec![0; 3]));
         assert_eq!(read_ahead(&paths, |_| 7), 7);
         assert_eq!(read_ahead(&[], |files| files.count()), 0);

@@ -1,8 +1,8 @@
 //! A local map in a sled tree. It can be rebuilt at any time.
 //!
 //! sled 0.34 can lose data in a power failure, so durable state must not be stored here
-//! (ARCHITECTURE 12). A folder that cannot be opened is removed and created again. If the map fails
-//! later, it logs this once and answers as if it were empty.
+//! (ARCHITECTURE 12). A directory that cannot be opened is removed and created again. If the map
+//! fails later, it logs this once and answers as if it were empty.
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -25,32 +25,32 @@ pub struct SledKv {
 }
 
 impl SledKv {
-    /// Opens the database in `folder`. Replaces a damaged one with an empty one. Fails without
-    /// changing the folder if another process has it open or if it may not be read.
-    #[allow(clippy::disallowed_methods, reason = "this file is the seam to sled's folder")]
-    pub fn open(folder: &Path, tree: &str) -> io::Result<Self> {
-        if folder.is_file() {
-            std::fs::remove_file(folder)?;
+    /// Opens the database in `directory`. Replaces a damaged one with an empty one. Fails without
+    /// changing the directory if another process has it open or if it may not be read.
+    #[allow(clippy::disallowed_methods, reason = "this file is the seam to sled's directory")]
+    pub fn open(directory: &Path, tree: &str) -> io::Result<Self> {
+        if directory.is_file() {
+            std::fs::remove_file(directory)?;
         }
-        match Self::try_open(folder, tree) {
+        match Self::try_open(directory, tree) {
             Ok(kv) => Ok(kv),
             Err(sled::Error::Io(error)) if is_not_damage(&error) => Err(error),
             Err(why) => {
-                tracing::warn!(folder = %folder.display(), %why, "the local map does not open; it is rebuilt");
-                match std::fs::remove_dir_all(folder) {
+                tracing::warn!(directory = %directory.display(), %why, "the local map does not open; it is rebuilt");
+                match std::fs::remove_dir_all(directory) {
                     Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                     other => other?,
                 }
-                Self::try_open(folder, tree).map_err(io::Error::other)
+                Self::try_open(directory, tree).map_err(io::Error::other)
             }
         }
     }
 
     /// sled panics on some damaged files. A panic therefore counts as a failure to open.
-    fn try_open(folder: &Path, tree: &str) -> sled::Result<Self> {
+    fn try_open(directory: &Path, tree: &str) -> sled::Result<Self> {
         let open = || -> sled::Result<Self> {
             let config = sled::Config::new()
-                .path(folder)
+                .path(directory)
                 .cache_capacity(CACHE_BYTES)
                 .flush_every_ms(Some(FLUSH_EVERY_MS))
                 .mode(sled::Mode::HighThroughput);
@@ -138,8 +138,8 @@ mod tests {
 
     #[test]
     fn sled_and_the_map_in_memory_answer_alike() {
-        let folder = tempfile::tempdir().unwrap();
-        let (sled, memory) = (SledKv::open(folder.path(), "kv").unwrap(), MemoryKv::default());
+        let directory = tempfile::tempdir().unwrap();
+        let (sled, memory) = (SledKv::open(directory.path(), "kv").unwrap(), MemoryKv::default());
         for kv in [&sled as &dyn Kv, &memory] {
             for key in ["a", "a1", "a2", "ab", "b", "c"] {
                 kv.put(key.as_bytes(), key.as_bytes());
@@ -152,34 +152,34 @@ mod tests {
     }
 
     #[test]
-    #[allow(clippy::disallowed_methods, reason = "the test damages the folder")]
-    fn a_damaged_folder_is_rebuilt() {
-        let folder = tempfile::tempdir().unwrap();
-        drop(SledKv::open(folder.path(), "kv").unwrap());
+    #[allow(clippy::disallowed_methods, reason = "the test damages the directory")]
+    fn a_damaged_directory_is_rebuilt() {
+        let directory = tempfile::tempdir().unwrap();
+        drop(SledKv::open(directory.path(), "kv").unwrap());
         for name in ["conf", "db"] {
-            std::fs::write(folder.path().join(name), [0xFF; 4096]).unwrap();
+            std::fs::write(directory.path().join(name), [0xFF; 4096]).unwrap();
         }
-        let kv = SledKv::open(folder.path(), "kv").unwrap();
+        let kv = SledKv::open(directory.path(), "kv").unwrap();
         kv.put(b"k", b"v");
         assert_eq!(kv.get(b"k"), Some(b"v".to_vec()));
     }
 
     #[test]
-    #[allow(clippy::disallowed_methods, reason = "the test damages the folder")]
-    fn a_file_in_the_place_of_the_folder_is_replaced() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("kv");
-        std::fs::write(&path, b"not a folder").unwrap();
+    #[allow(clippy::disallowed_methods, reason = "the test damages the directory")]
+    fn a_file_in_the_place_of_the_directory_is_replaced() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("kv");
+        std::fs::write(&path, b"not a directory").unwrap();
         let kv = SledKv::open(&path, "kv").unwrap();
         assert_eq!(kv.get(b"k"), None);
     }
 
     #[test]
-    fn a_folder_in_use_is_left_alone() {
-        let folder = tempfile::tempdir().unwrap();
-        let first = SledKv::open(folder.path(), "kv").unwrap();
+    fn a_directory_in_use_is_left_alone() {
+        let directory = tempfile::tempdir().unwrap();
+        let first = SledKv::open(directory.path(), "kv").unwrap();
         first.put(b"k", b"v");
-        assert!(SledKv::open(folder.path(), "kv").is_err());
+        assert!(SledKv::open(directory.path(), "kv").is_err());
         assert_eq!(first.get(b"k"), Some(b"v".to_vec()));
     }
 }

@@ -39,11 +39,11 @@ async fn a_real_store_keeps_its_promises() {
     let place = StoreLocation::parse(&place).expect("NETHICAL_TEST_S3 is a place");
     let environment: Vec<_> = std::env::vars().collect();
     let store = StoreObjects::open(&place, &environment, Arc::new(RealClock::new())).expect("the store opens");
-    let folder = format!("nethical-test-{}", std::process::id());
-    ranges(&store, &folder).await;
-    pages(&store, &folder).await;
+    let directory = format!("nethical-test-{}", std::process::id());
+    ranges(&store, &directory).await;
+    pages(&store, &directory).await;
     no_bucket(&place, &environment).await;
-    let left = store.list(&folder).await.expect("listed");
+    let left = store.list(&directory).await.expect("listed");
     assert!(left.is_empty(), "{left:?}");
     eprintln!("{place} keeps its promises");
 }
@@ -67,8 +67,8 @@ async fn no_bucket(place: &StoreLocation, environment: &[(String, String)]) {
     }
 }
 
-async fn ranges(store: &StoreObjects, folder: &str) {
-    let name = format!("{folder}/large/1.parquet");
+async fn ranges(store: &StoreObjects, directory: &str) {
+    let name = format!("{directory}/large/1.parquet");
     let large: Bytes = (0..LARGE_BYTES).map(|at| (at % 251) as u8).collect::<Vec<_>>().into();
     store.put(&name, Bytes::from_static(b"first")).await.expect("put");
     store.put(&name, large.clone()).await.expect("put again");
@@ -80,24 +80,24 @@ async fn ranges(store: &StoreObjects, folder: &str) {
     for range in [all..all + 9, all + 5..all + 9, 7..7] {
         assert_eq!(store.get(&name, range.clone()).await, Ok(Bytes::new()), "bytes {range:?}");
     }
-    let empty = format!("{folder}/empty");
+    let empty = format!("{directory}/empty");
     store.put(&empty, Bytes::new()).await.expect("put");
     assert_eq!(store.get(&empty, 0..9).await, Ok(Bytes::new()));
-    assert_eq!(store.get(&format!("{folder}/other"), 0..9).await, Err(ObjectError::Missing));
-    assert_eq!(store.list(folder).await.expect("listed").len(), 2);
+    assert_eq!(store.get(&format!("{directory}/other"), 0..9).await, Err(ObjectError::Missing));
+    assert_eq!(store.list(directory).await.expect("listed").len(), 2);
     for name in [&name, &name, &empty] {
         store.remove(name).await.expect("removed");
     }
     assert_eq!(store.get(&name, 0..9).await, Err(ObjectError::Missing));
 }
 
-async fn pages(store: &StoreObjects, folder: &str) {
-    let names: Vec<String> = (0..MANY).map(|number| format!("{folder}/many/{number:05}")).collect();
-    let beside = format!("{folder}/many-more");
+async fn pages(store: &StoreObjects, directory: &str) {
+    let names: Vec<String> = (0..MANY).map(|number| format!("{directory}/many/{number:05}")).collect();
+    let beside = format!("{directory}/many-more");
     let puts = stream::iter(&names).map(|name| store.put(name, Bytes::from_static(b"x"))).buffer_unordered(16);
     puts.for_each(|put| async { put.expect("put") }).await;
     store.put(&beside, Bytes::from_static(b"xy")).await.expect("put");
-    let listed = store.list(&format!("{folder}/many")).await.expect("listed");
+    let listed = store.list(&format!("{directory}/many")).await.expect("listed");
     assert_eq!(listed.iter().map(|object| &object.name).collect::<Vec<_>>(), names.iter().collect::<Vec<_>>());
     assert!(listed.iter().all(|object| object.bytes == 1));
     let removals = stream::iter(names.iter().chain([&beside])).map(|name| store.remove(name)).buffer_unordered(16);

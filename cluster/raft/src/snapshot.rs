@@ -178,12 +178,12 @@ mod tests {
         let disk = Arc::new(MemoryDisk::new());
         let barrier: SealBarrier = Arc::new(|_| Box::pin(async { Ok(()) }));
         let snapshot_store = SnapshotStore::new(disk.clone(), Arc::new(NoClock), GroupId(4), barrier);
-        disk.create_dir("snap").await.expect("a folder");
+        disk.create_dir("snap").await.expect("a directory");
         for name in ["4.snap", "14.snap"] {
             nethical_env::write_aside(&*disk, "snap", name, Bytes::from_static(b"half")).await.expect("it fits");
         }
         snapshot_store.forget().await.expect("it is gone");
-        assert_eq!(disk.list("snap").await.expect("the folder"), ["14.snap.tmp"]);
+        assert_eq!(disk.list("snap").await.expect("the directory"), ["14.snap.tmp"]);
     }
 
     #[tokio::test]

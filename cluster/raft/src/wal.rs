@@ -145,7 +145,7 @@ impl WalOptions {
 #[derive(Debug, thiserror::Error)]
 pub enum WalError {
     /// The disk returned an error.
-    #[error("the log's folder cannot be read or written: {0}")]
+    #[error("the log's directory cannot be read or written: {0}")]
     Io(#[from] io::Error),
     /// The options contradict each other.
     #[error("log options: {0}")]

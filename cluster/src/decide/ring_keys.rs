@@ -18,7 +18,7 @@ use nethical_protocol::ids::{GroupId, NodeId};
 
 use crate::runtime::key_file::Slots;
 
-/// Folder and file names of the slots.
+/// Directory and file names of the slots.
 const DIR: &str = "keys";
 const SLOTS: [&str; 2] = ["rings-0", "rings-1"];
 /// Purpose string for deriving the key that encrypts the file.

@@ -2,7 +2,7 @@
 //! configurations that contradict it.
 //!
 //! The first leader of the meta group writes the record once. Every node keeps a copy in its data
-//! folder, so that it can refuse a wrong configuration before it starts anything. The members'
+//! directory, so that it can refuse a wrong configuration before it starts anything. The members'
 //! addresses are not in the record, because they may change.
 
 use std::collections::BTreeMap;
@@ -124,11 +124,11 @@ pub enum Refusal {
     Left,
     /// The node was removed from its cluster while it was away.
     #[error(
-        "this node was removed from its cluster while it was away, and its id is never used again. Its data folder still has records: delete it"
+        "this node was removed from its cluster while it was away, and its id is never used again. Its data directory still has records: delete it"
     )]
     Removed,
-    /// The data folder cannot be read or written.
-    #[error("the data folder: {0}")]
+    /// The data directory cannot be read or written.
+    #[error("the data directory: {0}")]
     Disk(String),
 }
 
@@ -138,8 +138,8 @@ impl From<io::Error> for Refusal {
     }
 }
 
-/// Compares a node's options with its data folder. Returns the bootstrap record if the folder has a
-/// copy.
+/// Compares a node's options with its data directory. Returns the bootstrap record if the directory
+/// has a copy.
 ///
 /// If the configuration leaves the number of partitions open, it is taken from the record.
 pub async fn fit(disk: &dyn Disk, options: &mut Options) -> Result<Option<BootstrapRecordV3>, Refusal> {
@@ -148,7 +148,8 @@ pub async fn fit(disk: &dyn Disk, options: &mut Options) -> Result<Option<Bootst
     if let Some(Owner { node, cluster, .. }) = Identity::owner(disk).await? {
         if node != options.node {
             let told = options.node;
-            differences.push(format!("node.id is {told} in the configuration, but the data folder is node {node}'s"));
+            differences
+                .push(format!("node.id is {told} in the configuration, but the data directory is node {node}'s"));
         }
         if record.is_none() && cluster != options.cluster {
             differences.push(changed("cluster.name", &options.cluster, &cluster));
@@ -161,7 +162,7 @@ pub async fn fit(disk: &dyn Disk, options: &mut Options) -> Result<Option<Bootst
     Ok(record)
 }
 
-/// Fails if the data folder belongs to another cluster than the keyring, whatever their names.
+/// Fails if the data directory belongs to another cluster than the keyring, whatever their names.
 /// Changes nothing. Comes after [`fit`], which tells a wrong name more clearly.
 pub async fn check_cluster(disk: &dyn Disk, keyring: &Keyring) -> Result<(), Refusal> {
     let owner = Identity::owner(disk).await?.map(|owner| owner.cluster_id);

@@ -46,8 +46,8 @@ fn keyring(cluster_id: u8) -> Keyring {
     Keyring { cluster: "zoo".to_owned(), cluster_id: [cluster_id; 32], ..Keyring::default() }
 }
 
-/// Data folder of node 1 in the cluster of [`record`].
-async fn folder() -> Arc<dyn Disk> {
+/// Data directory of node 1 in the cluster of [`record`].
+async fn directory() -> Arc<dyn Disk> {
     let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new());
     let mut identity = Identity::load(&disk, NodeId(1), &keyring(1)).await.unwrap();
     identity.begin(GroupId::META, 0);
@@ -57,7 +57,7 @@ async fn folder() -> Arc<dyn Disk> {
 }
 
 async fn told(mut options: Options) -> String {
-    match fit(&*folder().await, &mut options).await {
+    match fit(&*directory().await, &mut options).await {
         Ok(_) => String::new(),
         Err(refusal) => refusal.to_string(),
     }
@@ -98,7 +98,7 @@ async fn every_difference_is_refused_and_named() {
         ),
         (
             other(|options| options.node = NodeId(2)),
-            "node.id is 2 in the configuration, but the data folder is node 1's",
+            "node.id is 2 in the configuration, but the data directory is node 1's",
         ),
     ];
     for (options, words) in cases {
@@ -126,13 +126,13 @@ async fn all_differences_are_told_at_once() {
 #[tokio::test]
 async fn a_cluster_keeps_its_partitions_where_the_configuration_leaves_them_out() {
     let mut options = Options { partitions: 48, partitions_left_out: true, ..options(1..=3) };
-    let known = fit(&*folder().await, &mut options).await.unwrap();
+    let known = fit(&*directory().await, &mut options).await.unwrap();
     assert_eq!((known, options.partitions), (Some(record()), 12));
 }
 
 #[tokio::test]
-async fn a_folder_from_before_the_copy_still_knows_whose_it_is() {
-    let disk = folder().await;
+async fn a_directory_from_before_the_copy_still_knows_whose_it_is() {
+    let disk = directory().await;
     disk.remove("state/founding").await.unwrap();
     assert_eq!(fit(&*disk, &mut options(1..=4)).await, Ok(None), "the node learns the record when it runs");
     let mut renamed = Options { cluster: "farm".to_owned(), node: NodeId(2), ..options(1..=3) };
@@ -142,7 +142,7 @@ async fn a_folder_from_before_the_copy_still_knows_whose_it_is() {
 
 #[tokio::test]
 async fn a_damaged_copy_counts_as_none() {
-    let disk = folder().await;
+    let disk = directory().await;
     let file = disk.open("state/founding", false).await.unwrap();
     let bytes = file.read_at(0, 1 << 20).await.unwrap();
     for at in [0, 5, 30, bytes.len() - 1] {
@@ -155,9 +155,9 @@ async fn a_damaged_copy_counts_as_none() {
 
 #[tokio::test]
 async fn another_clusters_disk_is_refused_though_both_have_one_name() {
-    let disk = folder().await;
+    let disk = directory().await;
     assert_eq!(check_cluster(&*disk, &keyring(1)).await, Ok(()));
-    let told = "the data folder belongs to cluster 01010101…, but the keyring is of cluster 09090909… (both are called \"zoo\"): this is another cluster's disk. Nothing was changed";
+    let told = "the data directory belongs to cluster 01010101…, but the keyring is of cluster 09090909… (both are called \"zoo\"): this is another cluster's disk. Nothing was changed";
     let refused = Err(Refusal::Differs(told.to_owned()));
     assert_eq!(check_cluster(&*disk, &keyring(9)).await, refused);
     // One of the two files is enough.
@@ -167,7 +167,7 @@ async fn another_clusters_disk_is_refused_though_both_have_one_name() {
     disk.remove("state/identity").await.unwrap();
     assert_eq!(check_cluster(&*disk, &keyring(9)).await, refused);
     disk.remove("state/founding").await.unwrap();
-    assert_eq!(check_cluster(&*disk, &keyring(9)).await, Ok(()), "a new folder is anybody's");
+    assert_eq!(check_cluster(&*disk, &keyring(9)).await, Ok(()), "a new directory is anybody's");
 }
 
 #[test]

@@ -1,6 +1,6 @@
-//! The node and the cluster to which a data folder belongs, and the ids of this node's replicas, in
-//! a file with a checksum. A replica that must be replaced begins a new *life* with a new number.
-//! The file is saved before a life begins.
+//! The node and the cluster to which a data directory belongs, and the ids of this node's replicas,
+//! in a file with a checksum. A replica that must be replaced begins a new *life* with a new
+//! number. The file is saved before a life begins.
 //!
 //! Two clusters may have the same name, but never the same id ([`Keyring::cluster_id`]). A node on
 //! the disk of another cluster would overwrite acknowledged decisions with that cluster's log.
@@ -46,7 +46,7 @@ struct IdentityV2 {
     cluster_id: [u8; 32],
 }
 
-/// The node and the cluster to which a data folder belongs.
+/// The node and the cluster to which a data directory belongs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Owner {
     /// The node.
@@ -92,14 +92,14 @@ pub fn short(cluster_id: &[u8; 32]) -> String {
     format!("{}…", hex::encode(&cluster_id[..4]))
 }
 
-/// Says that a data folder belongs to a cluster with this id, and not to the keyring's. `None` if
-/// it is the same one, or if the folder does not say.
+/// Says that a data directory belongs to a cluster with this id, and not to the keyring's. `None`
+/// if it is the same one, or if the directory does not say.
 pub fn another_cluster(cluster_id: &[u8; 32], keyring: &Keyring) -> Option<String> {
     let (found, own, name) = (short(cluster_id), short(&keyring.cluster_id), &keyring.cluster);
     let is_other = *cluster_id != UNKNOWN && *cluster_id != keyring.cluster_id;
     is_other.then(|| {
         format!(
-            "the data folder belongs to cluster {found}, but the keyring is of cluster {own} (both are called {name:?}): this is another cluster's disk. Nothing was changed"
+            "the data directory belongs to cluster {found}, but the keyring is of cluster {own} (both are called {name:?}): this is another cluster's disk. Nothing was changed"
         )
     })
 }
@@ -115,7 +115,7 @@ pub fn life_of(replica: u64) -> u16 {
 }
 
 impl Identity {
-    /// Owner of a data folder. `None` if the folder is new.
+    /// Owner of a data directory. `None` if the directory is new.
     pub async fn owner(disk: &dyn Disk) -> io::Result<Option<Owner>> {
         let owner = |IdentityV2 { of_node, cluster_id }: IdentityV2| Owner {
             node: NodeId(of_node.node),
@@ -201,9 +201,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_folder_of_another_cluster_of_the_same_name_is_refused() {
+    async fn a_directory_of_another_cluster_of_the_same_name_is_refused() {
         let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new());
-        let mut identity = Identity::load(&disk, NodeId(2), &keyring(1)).await.expect("a new folder");
+        let mut identity = Identity::load(&disk, NodeId(2), &keyring(1)).await.expect("a new directory");
         identity.begin(GroupId::META, 0);
         identity.save(&disk).await.expect("saved");
         assert_eq!(Identity::load(&disk, NodeId(2), &keyring(1)).await.expect("its own"), identity);

@@ -23,7 +23,7 @@ pub struct Slots {
     pub kind: Kind,
     /// Key that encrypts the slots.
     pub at_rest: [u8; 32],
-    /// Folder of the slots.
+    /// Directory of the slots.
     pub dir: &'static str,
     /// File names of the slots.
     pub names: [&'static str; 2],

@@ -1,5 +1,5 @@
 //! This node's copy of the zone's topology. It never goes back to an older state, and the data
-//! folder has a copy, so that a restarted node knows its peers and its groups.
+//! directory has a copy, so that a restarted node knows its peers and its groups.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -122,7 +122,7 @@ pub fn invited(options: &Options) -> Option<Member> {
     Some(Member { node: own.node, region: own.region.clone(), state: MemberState::Invited, addresses })
 }
 
-/// Reads the copy in the data folder. A damaged copy counts as missing.
+/// Reads the copy in the data directory. A damaged copy counts as missing.
 pub async fn load(disk: &dyn Disk) -> io::Result<Option<Topology>> {
     if !disk.list(DIR).await?.iter().any(|name| name == NAME) {
         return Ok(None);

@@ -63,7 +63,7 @@ pub enum AuditCommand {
     Key(key::KeyCommand),
     /// Run a witness: cosign a log's checkpoints, and refuse any that contradicts an earlier one.
     #[command(
-        after_help = "The folder remembers what the witness has signed. Never replace it with an older copy.\n\n\
+        after_help = "The directory remembers what the witness has signed. Never replace it with an older copy.\n\n\
             Examples:\n  nethical audit witness --data w --print-key\n  \
             nethical audit witness --data w --listen 127.0.0.1:8700 --log \"$(nethical audit key vkey --cluster)\""
     )]
@@ -122,7 +122,7 @@ pub struct CompareArgs {
 
 #[derive(Debug, Args)]
 pub struct VerifyArgs {
-    /// Data folder of one node, or of a whole `nethical dev` cluster. Its files are verified
+    /// Data directory of one node, or of a whole `nethical dev` cluster. Its files are verified
     /// offline.
     #[arg(long, value_name = "DIR", conflicts_with = "endpoint")]
     pub data: Option<PathBuf>,

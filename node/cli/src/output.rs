@@ -109,9 +109,9 @@ pub fn stop(exit: Exit, message: impl Into<String>) -> anyhow::Error {
 /// Returns the error for a file that cannot be read, with its cause and advice.
 pub fn unreadable(path: &Path, error: &io::Error) -> anyhow::Error {
     let hint = match error.kind() {
-        io::ErrorKind::NotFound => "correct the path, which is looked up from the folder that you are in",
+        io::ErrorKind::NotFound => "correct the path, which is looked up from the directory that you are in",
         io::ErrorKind::PermissionDenied => "let this user read it, or run the command as its owner",
-        io::ErrorKind::IsADirectory => "name a file in this folder",
+        io::ErrorKind::IsADirectory => "name a file in this directory",
         io::ErrorKind::InvalidData => "name a text file in UTF-8",
         _ => "fix that, or name another file",
     };

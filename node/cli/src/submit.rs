@@ -211,7 +211,7 @@ mod tests {
     }
 
     fn file(text: &str) -> (tempfile::TempDir, PathBuf) {
-        let dir = tempfile::tempdir().expect("temporary folder");
+        let dir = tempfile::tempdir().expect("temporary directory");
         let path = dir.path().join("a.jsonl");
         std::fs::write(&path, text).expect("written");
         (dir, path)

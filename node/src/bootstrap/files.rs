@@ -1,5 +1,5 @@
-//! Writes files that only their owner can read, and refuses folders that are in use.
-#![allow(clippy::disallowed_methods, reason = "these folders are made before a node runs in them")]
+//! Writes files that only their owner can read, and refuses directories that are in use.
+#![allow(clippy::disallowed_methods, reason = "these directories are made before a node runs in them")]
 
 use std::io::ErrorKind;
 use std::os::unix::fs::DirBuilderExt;
@@ -23,16 +23,16 @@ pub fn replace(path: &Path, bytes: &[u8]) -> anyhow::Result<()> {
     replace_durably(path, bytes, 0o600).with_context(|| format!("writing {}", path.display()))
 }
 
-/// Creates a folder with its parents, if it is missing. Only the owner can open it.
+/// Creates a directory with its parents, if it is missing. Only the owner can open it.
 pub fn make(dir: impl AsRef<Path>) -> anyhow::Result<()> {
     let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir);
     made.with_context(|| format!("making {}", dir.as_ref().display()))
 }
 
-/// Creates a folder, or takes an empty one. Returns its absolute path.
+/// Creates a directory, or takes an empty one. Returns its absolute path.
 ///
 /// # Errors
-/// Refuses a folder that has anything in it. `instead` says what may have been meant.
+/// Refuses a directory that has anything in it. `instead` says what may have been meant.
 pub fn take_empty(dir: &Path, instead: &str) -> anyhow::Result<PathBuf> {
     let found = match std::fs::read_dir(dir) {
         Ok(mut entries) => entries.next().is_some(),
@@ -58,8 +58,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_folder_with_anything_in_it_is_refused_and_left_alone() {
-        let dir = tempfile::tempdir().expect("temporary folder");
+    fn a_directory_with_anything_in_it_is_refused_and_left_alone() {
+        let dir = tempfile::tempdir().expect("temporary directory");
         let new = dir.path().join("a/b");
         take_empty(&new, "").expect("it is made");
         take_empty(&new, "").expect("it is empty");
@@ -72,11 +72,11 @@ mod tests {
 
     #[test]
     fn only_the_owner_can_read_a_file() {
-        let dir = tempfile::tempdir().expect("temporary folder");
+        let dir = tempfile::tempdir().expect("temporary directory");
         let path = dir.path().join("secret");
         replace(&path, b"a").expect("written");
         replace(&path, b"b").expect("replaced");
         assert_eq!(std::fs::metadata(&path).expect("there").permissions().mode() & 0o777, 0o600);
-        assert_eq!(std::fs::read_dir(dir.path()).expect("a folder").count(), 1);
+        assert_eq!(std::fs::read_dir(dir.path()).expect("a directory").count(), 1);
     }
 }

@@ -1,5 +1,5 @@
-//! Reads the folder of a cluster: its authority, the zone's keys, and the settings that all nodes
-//! have in common.
+//! Reads the directory of a cluster: its authority, the zone's keys, and the settings that all
+//! nodes have in common.
 
 use std::path::{Path, PathBuf};
 
@@ -18,15 +18,16 @@ use crate::config::{Layers, Origin};
 /// Settings of a node's file that do not hold for another node: it learns the number of partitions
 /// from the cluster, and never bootstraps one.
 const OWN: [&str; 3] = ["cluster.partitions", "cluster.bootstrap", "cluster.joined"];
-/// Advice for somebody whose folder is none of a cluster.
-const HINT: &str = "name the folder that `nethical init` or `nethical dev` has made with --cluster";
+/// Advice for somebody whose directory is none of a cluster.
+const HINT: &str = "name the directory that `nethical init` or `nethical dev` has made with --cluster";
 
-/// Folder with the host of each invited node, as `node-ID/host`. Renewed certificates go there too.
+/// Directory with the host of each invited node, as `node-ID/host`. Renewed certificates go there
+/// too.
 pub const INVITED: &str = "invited";
 
-/// The folder of a cluster.
+/// The directory of a cluster.
 pub struct Home {
-    /// The folder.
+    /// The directory.
     pub dir: PathBuf,
     /// Issues the nodes' certificates.
     pub authority: CaFiles,
@@ -37,7 +38,7 @@ pub struct Home {
 }
 
 impl Home {
-    /// Opens all folders of clusters in the present folder.
+    /// Opens all directories of clusters in the present directory.
     ///
     /// # Errors
     /// Fails with exit code 2 if there is none.
@@ -45,13 +46,13 @@ impl Home {
         let dirs = std::fs::read_dir(".")?.filter_map(|entry| Some(entry.ok()?.path()));
         let homes: Vec<Self> = dirs.filter_map(|dir| Self::open(&dir).ok()).collect();
         if homes.is_empty() {
-            Err(stop(Exit::Usage, format!("no cluster has its folder here; {HINT}")))
+            Err(stop(Exit::Usage, format!("no cluster has its directory here; {HINT}")))
         } else {
             Ok(homes)
         }
     }
 
-    /// Opens a folder that `nethical init` or `nethical dev` has made.
+    /// Opens a directory that `nethical init` or `nethical dev` has made.
     ///
     /// # Errors
     /// Fails with exit code 2 if the authority's key or every keyring is missing.
@@ -65,11 +66,11 @@ impl Home {
                 return Ok(Self { dir: dir.to_owned(), authority, zone, shared });
             }
         }
-        Err(lacks("node's folder with a keyring (copy config.toml, keyring and kek of a member to node-ID in it)"))
+        Err(lacks("node's directory with a keyring (copy config.toml, keyring and kek of a member to node-ID in it)"))
     }
 }
 
-/// Returns the folders of nodes, in the order of their names.
+/// Returns the directories of nodes, in the order of their names.
 pub fn nodes(dir: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let entries = std::fs::read_dir(dir).with_context(|| format!("reading {}", dir.display()))?;
     let paths = entries.filter_map(|entry| Some(entry.ok()?.path()));

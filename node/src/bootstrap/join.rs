@@ -1,4 +1,4 @@
-//! Writes the folder of a node that joins a cluster.
+//! Writes the directory of a node that joins a cluster.
 
 use std::path::{Path, PathBuf};
 
@@ -16,16 +16,16 @@ use crate::config::PeerConfig;
 const HEAD: &str =
     "Written by `nethical node join`. The node finds the cluster by these members, and learns of others.";
 
-/// Writes everything that the node needs into an empty folder. Returns the path of its
+/// Writes everything that the node needs into an empty directory. Returns the path of its
 /// configuration.
 ///
 /// # Errors
-/// Refuses a folder with anything in it, with exit code 3.
+/// Refuses a directory with anything in it, with exit code 3.
 pub fn write(dir: &Path, invitation: &JoinFile) -> anyhow::Result<PathBuf> {
     let config = dir.join("config.toml");
     let instead = match config.exists() {
         true => format!("start the node in it with: nethical node --config {}", config.display()),
-        false => "name another folder with --data".to_owned(),
+        false => "name another directory with --data".to_owned(),
     };
     let keyring = hex::decode(&invitation.keyring).context("the invitation's keyring is damaged")?;
     let sealed = Sealed { keyring, kek: parse_kek(&invitation.kek).context("the invitation's kek is damaged")? };
@@ -73,8 +73,8 @@ mod tests {
     }
 
     #[test]
-    fn an_invited_node_gets_a_folder_that_passes_its_own_check() {
-        let dir = tempfile::tempdir().expect("temporary folder");
+    fn an_invited_node_gets_a_directory_that_passes_its_own_check() {
+        let dir = tempfile::tempdir().expect("temporary directory");
         let plan = Plan {
             name: "zoo".into(),
             regions: vec!["eu-west-1".into(), "eu-central-1".into()],
@@ -87,15 +87,15 @@ mod tests {
             refuses_tls: false,
         };
         let initial_members = plan.bootstrap(&dir.path().join("zoo")).expect("bootstrapped").1;
-        let home = Home::open(&dir.path().join("zoo")).expect("a whole folder");
+        let home = Home::open(&dir.path().join("zoo")).expect("a whole directory");
         let members: Vec<Member> = initial_members.iter().map(member).collect();
         let invited = Invitation { cluster: "zoo".into(), node: NodeId(3), region: "eu-west-1".into(), members };
         let ports = ports(invited.node, "n3.example.org", &invited.members).expect("free ports");
         let file = JoinFile::new(&home, invited, "n3.example.org".into(), ports).expect("invited");
         let file = serde_json::from_str(&serde_json::to_string(&file).expect("JSON")).expect("the same");
 
-        let folder = dir.path().join("n3");
-        let config = write(&folder, &file).expect("written");
+        let directory = dir.path().join("n3");
+        let config = write(&directory, &file).expect("written");
         let loaded = Layers { config: Some(config), ..Layers::default() }.load();
         assert!(loaded.problems.is_empty(), "{:?}", loaded.problems);
         let config = loaded.config.expect("sound");
@@ -108,10 +108,10 @@ mod tests {
         assert_eq!(config.peers.iter().map(|peer| peer.id.0).collect::<Vec<_>>(), [1, 2, 3]);
         assert_eq!(config.http_listen.to_string(), "0.0.0.0:8000");
         assert!(config.has_http_tls && home.authority.aliases == plan.aliases, "as the first nodes");
-        let own = keys::read_keyring(&folder).expect("it opens").expect("there");
+        let own = keys::read_keyring(&directory).expect("it opens").expect("there");
         assert!(own.ring_keys == home.zone.ring_keys && own.cosigning_seed != home.zone.cosigning_seed);
 
-        let error = write(&folder, &file).expect_err("the folder is in use");
+        let error = write(&directory, &file).expect_err("the directory is in use");
         assert_eq!(exit_code(&error), Exit::Refused as u8);
         assert!(error.to_string().contains("nethical node --config"), "{error}");
     }

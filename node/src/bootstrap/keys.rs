@@ -22,14 +22,14 @@ const RING_KEY_FIRST: u32 = 1;
 /// File beside the authority with the names that all nodes' certificates have, one a line.
 pub const ALIASES: &str = "aliases";
 
-/// Reads the authority in a folder. `None` if there is none.
+/// Reads the authority in a directory. `None` if there is none.
 pub fn read_authority(dir: &Path) -> Option<CaFiles> {
     let read = |name: &str| std::fs::read_to_string(dir.join(name)).ok();
     let aliases = read(ALIASES).unwrap_or_default().split_whitespace().map(str::to_owned).collect();
     Some(CaFiles { cert_pem: read("ca.pem")?, key_pem: read("ca-key.pem")?, aliases })
 }
 
-/// Returns the authority in a folder, and makes it if there is none.
+/// Returns the authority in a directory, and makes it if there is none.
 pub fn authority(dir: &Path) -> anyhow::Result<CaFiles> {
     if let Some(found) = read_authority(dir) {
         return Ok(found);
@@ -54,7 +54,7 @@ pub fn hosts(node: &PeerConfig) -> Vec<String> {
     names
 }
 
-/// Issues a node's certificate if its folder has none yet, and copies the authority's.
+/// Issues a node's certificate if its directory has none yet, and copies the authority's.
 pub fn keep_certificate(dir: &Path, authority: &CaFiles, node: &PeerConfig) -> anyhow::Result<()> {
     replace(&dir.join("ca.pem"), authority.cert_pem.as_bytes())?;
     let (cert_path, key_path) = (dir.join("cert.pem"), dir.join("key.pem"));
@@ -66,7 +66,7 @@ pub fn keep_certificate(dir: &Path, authority: &CaFiles, node: &PeerConfig) -> a
     replace(&cert_path, cert_pem.as_bytes())
 }
 
-/// Reads the keyring in a node's folder. `None` if the folder has none.
+/// Reads the keyring in a node's directory. `None` if the directory has none.
 ///
 /// # Errors
 /// Fails if a file is damaged.
@@ -79,7 +79,7 @@ pub fn read_keyring(dir: &Path) -> anyhow::Result<Option<Keyring>> {
     Keyring::decode_sealed(&kek, &sealed).map(Some).with_context(|| keyring_path.display().to_string())
 }
 
-/// Returns the zone's keys from a node's folder, and makes them if it has none.
+/// Returns the zone's keys from a node's directory, and makes them if it has none.
 pub fn zone(first: &Path, cluster: &str) -> anyhow::Result<Keyring> {
     if let Some(kept) = read_keyring(first)? {
         return Ok(kept);
@@ -117,7 +117,7 @@ pub fn keep_keyring(dir: &Path, zone: &Keyring) -> anyhow::Result<()> {
     write(dir, &seal(zone, kek)?)
 }
 
-/// Writes a sealed keyring and its key into a node's folder.
+/// Writes a sealed keyring and its key into a node's directory.
 pub fn write(dir: &Path, sealed: &Sealed) -> anyhow::Result<()> {
     replace(&dir.join("kek"), hex::encode(sealed.kek).as_bytes())?;
     replace(&dir.join("keyring"), &sealed.keyring)

@@ -16,7 +16,7 @@ pub fn settings<const COUNT: usize>(pairs: [(&str, String); COUNT]) -> Settings 
 }
 
 /// Returns the settings that no other node of the cluster has. Paths are those inside the node's
-/// folder.
+/// directory.
 pub fn of_node(node: &PeerConfig) -> Settings {
     settings([
         ("node.id", node.id.to_string()),

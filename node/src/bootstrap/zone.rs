@@ -1,4 +1,4 @@
-//! Bootstraps a cluster: chooses its nodes' addresses, and makes their folders.
+//! Bootstraps a cluster: chooses its nodes' addresses, and makes their directories.
 
 use std::path::{Path, PathBuf};
 
@@ -14,7 +14,7 @@ use crate::config::{PeerConfig, region};
 const PORTS: [u16; 3] = [8000, 9000, 9100];
 /// Maximum number of initial nodes: the QUIC ports of one host end where its peer ports begin.
 pub const INITIAL_MEMBERS_MAX: u64 = (PORTS[2] - PORTS[1]) as u64;
-/// File in the cluster's folder with the administrators' token.
+/// File in the cluster's directory with the administrators' token.
 pub const TOKEN: &str = "admin-token";
 /// The first line of the configuration files.
 const HEAD: &str = "Written by `nethical init`. `nethical config check` checks it after a change.";
@@ -43,14 +43,14 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Makes the folders of all nodes. Returns the cluster's folder and its members.
+    /// Makes the directories of all nodes. Returns the cluster's directory and its members.
     ///
     /// # Errors
-    /// Refuses a folder that is not empty, and regions outside of the residency policy, with exit
-    /// code 3.
+    /// Refuses a directory that is not empty, and regions outside of the residency policy, with
+    /// exit code 3.
     pub fn bootstrap(&self, dir: &Path) -> anyhow::Result<(PathBuf, Vec<PeerConfig>)> {
         self.check_regions()?;
-        let dir = take_empty(dir, "name a new folder, or add a node to a cluster with `nethical node invite`")?;
+        let dir = take_empty(dir, "name a new directory, or add a node to a cluster with `nethical node invite`")?;
         let members = self.members();
         if !self.aliases.is_empty() {
             make(dir.join("ca"))?;
@@ -136,7 +136,7 @@ mod tests {
 
     #[test]
     fn a_bootstrapped_node_passes_its_own_check_with_fewer_members_than_replicas() {
-        let dir = tempfile::tempdir().expect("temporary folder");
+        let dir = tempfile::tempdir().expect("temporary directory");
         for nodes in [1, 2, 3] {
             let (dir, _) =
                 plan(&["n1.example.org"], nodes).bootstrap(&dir.path().join(nodes.to_string())).expect("made");
@@ -153,7 +153,7 @@ mod tests {
 
     /// Returns if the first node's HTTP listener has TLS, and the warnings about its configuration.
     fn checked(plan: &Plan) -> (bool, Vec<String>) {
-        let dir = tempfile::tempdir().expect("temporary folder");
+        let dir = tempfile::tempdir().expect("temporary directory");
         let (cluster, _) = plan.bootstrap(&dir.path().join("zoo")).expect("made");
         let loaded = Layers { config: Some(cluster.join("node-1/config.toml")), ..Layers::default() }.load();
         let warnings = loaded.problems.iter().map(ToString::to_string).collect();
@@ -179,8 +179,8 @@ mod tests {
     }
 
     #[test]
-    fn a_used_folder_and_a_region_abroad_are_refused() {
-        let dir = tempfile::tempdir().expect("temporary folder");
+    fn a_used_directory_and_a_region_abroad_are_refused() {
+        let dir = tempfile::tempdir().expect("temporary directory");
         std::fs::create_dir(dir.path().join("x")).expect("made");
         let abroad = Plan { regions: vec!["us-east-1".into()], ..plan(&["a"], 1) };
         for refused in [plan(&["a"], 1).bootstrap(dir.path()), abroad.bootstrap(&dir.path().join("new"))] {

@@ -34,7 +34,7 @@ pub enum ConfigCommand {
     /// Write a man page for every command.
     #[command(after_help = "Example:\n  nethical config man ~/.local/share/man/man1")]
     Man {
-        /// Folder for the pages. It is created if it does not exist.
+        /// Directory for the pages. It is created if it does not exist.
         #[arg(value_name = "DIR")]
         dir: PathBuf,
     },
@@ -75,7 +75,7 @@ pub fn run(command: ConfigCommand, format: Format) -> anyhow::Result<()> {
     }
 }
 
-#[allow(clippy::disallowed_methods, reason = "the command line writes to the folder that its user names")]
+#[allow(clippy::disallowed_methods, reason = "the command line writes to the directory that its user names")]
 fn write_man_pages(dir: &Path, format: Format) -> anyhow::Result<()> {
     let name = dir.display().to_string();
     let written = std::fs::create_dir_all(dir).and_then(|()| clap_mangen::generate_to(super::definition(), dir));

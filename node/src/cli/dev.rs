@@ -43,7 +43,7 @@ pub struct DevArgs {
     /// Number of nodes; 3 survive the loss of one.
     #[arg(long, default_value_t = 3, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=NODES_MAX))]
     pub nodes: u64,
-    /// Data folder of the cluster.
+    /// Data directory of the cluster.
     #[arg(long, default_value = "nethical-data", value_name = "DIR")]
     pub data: PathBuf,
     /// Base port: node k's HTTP listener listens on this port plus k.

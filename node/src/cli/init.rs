@@ -1,4 +1,4 @@
-//! `nethical init`: bootstraps a cluster for real use. It makes one folder for each node, and
+//! `nethical init`: bootstraps a cluster for real use. It makes one directory for each node, and
 //! starts nothing.
 
 use std::path::{Path, PathBuf};
@@ -22,8 +22,8 @@ const GENERATED: &str = "generated";
 /// See `nethical init --help`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Makes an authority, the zone's keys and a folder for each node: DIR/node-1, DIR/node-2 and so on. Copy \
-    each folder to its machine and start the node there. Keep DIR: `nethical node invite` needs it.\n\n\
+    after_help = "Makes an authority, the zone's keys and a directory for each node: DIR/node-1, DIR/node-2 and so on. Copy \
+    each directory to its machine and start the node there. Keep DIR: `nethical node invite` needs it.\n\n\
     One node is enough to begin. Each group has three replicas as soon as there are three nodes.\n\n\
     Hosts and regions are used in turns. The first node on a host has the ports 8000 (HTTP), 9000 \
     and 9100 (UDP).\n\n\
@@ -32,7 +32,7 @@ const GENERATED: &str = "generated";
     nethical init zoo --name zoo --residency EU_GDPR --region eu-west-1,eu-central-1 --host 10.0.0.1,10.0.0.2,10.0.0.3"
 )]
 pub struct InitArgs {
-    /// New or empty folder for the cluster.
+    /// New or empty directory for the cluster.
     #[arg(value_name = "DIR")]
     pub dir: PathBuf,
     /// Name of the cluster. It is in the origin of every audit log, and never changes.
@@ -136,7 +136,7 @@ fn reported(dir: &Path, member: &PeerConfig) -> NodeReport {
 }
 
 fn print(report: &Report) -> anyhow::Result<()> {
-    let mut table = output::table(&["NODE", "REGION", "HTTP", "FOLDER"]);
+    let mut table = output::table(&["NODE", "REGION", "HTTP", "DIRECTORY"]);
     for node in &report.nodes {
         table.add_row([node.id.to_string(), node.region.clone(), node.http.clone(), node.dir.display().to_string()]);
     }
@@ -147,8 +147,8 @@ fn print(report: &Report) -> anyhow::Result<()> {
         false => format!("http://{http}"),
     };
     output::print_line(&format!(
-        "\nCopy each folder to its node's machine, and start every node there:\n  \
-         nethical node --config FOLDER/config.toml\n\
+        "\nCopy each directory to its node's machine, and start every node there:\n  \
+         nethical node --config DIRECTORY/config.toml\n\
          Then ask the cluster how it is:\n  \
          export NETHICAL_ENDPOINT={endpoint} NETHICAL_TOKEN=$(cat {})\n  nethical status\n\
          Keep {} in a safe place. `nethical node invite` needs it to add nodes.",

@@ -45,9 +45,9 @@ pub enum NodeCommand {
     Member(MemberCommand),
     /// Let a new node join, and write everything that it needs into a file.
     Invite(invite::InviteArgs),
-    /// Make the folder of an invited node, and run the node.
+    /// Make the directory of an invited node, and run the node.
     Join(join::JoinArgs),
-    /// Issue new certificates for nodes whose folders are here.
+    /// Issue new certificates for nodes whose directories are here.
     RenewCertificate(renew::RenewArgs),
 }
 
@@ -76,7 +76,7 @@ pub struct OverrideArgs {
     /// Region of this node [node.region].
     #[arg(long, value_name = "REGION")]
     pub region: Option<String>,
-    /// Data folder [node.data_dir].
+    /// Data directory [node.data_dir].
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<String>,
     /// Address of the HTTP listener [listen.http].
@@ -94,7 +94,7 @@ pub struct OverrideArgs {
     /// Log format, text or json [log.format].
     #[arg(long, value_name = "FORMAT")]
     pub log_format: Option<String>,
-    /// Initialise the cluster if the data folder is empty [cluster.bootstrap].
+    /// Initialise the cluster if the data directory is empty [cluster.bootstrap].
     #[arg(long)]
     pub bootstrap: bool,
     /// Set any setting by its path, such as raft.heartbeat_ms=100; may be repeated.
@@ -152,7 +152,7 @@ pub fn run(args: NodeCommandArgs, format: Format) -> anyhow::Result<()> {
     }
 }
 
-/// Runs a node whose folder was just made.
+/// Runs a node whose directory was just made.
 fn run_joined(config: PathBuf) -> anyhow::Result<()> {
     let again = vec!["node".into(), "--config".into(), config.clone().into()];
     run_node(NodeArgs { config: Some(config), ..NodeArgs::default() }, again)

@@ -121,7 +121,7 @@ declare_settings! {
     replicas: u32 = "cluster.replicas", Integer(1, 7), default("3"),
         "Voters of each group, as soon as there are as many members.";
     bootstrap: bool = "cluster.bootstrap", Flag, default("false"),
-        "These nodes may initialise the cluster when their folders are empty.";
+        "These nodes may initialise the cluster when their directories are empty.";
     joined: bool = "cluster.joined", Flag, default("false"),
         "This node was invited into an existing cluster.";
     node: NodeId = "node.id", Integer(1, u64::MAX), REQUIRED,
@@ -185,7 +185,7 @@ declare_settings! {
     warm_after_s: u64 = "audit.warm_after_s", Integer(0, 1 << 40), default("604800"),
         "Audit segments whose newest entry is older than this many seconds are moved to the warm tier; 0 never moves one.";
     cold: Option<StoreLocation> = "audit.cold_url", Objects, default(""),
-        "Object store of the cold tier: file:///FOLDER, s3://, gs:// or az://BUCKET/PREFIX; empty for none. The same on every node.";
+        "Object store of the cold tier: file:///DIRECTORY, s3://, gs:// or az://BUCKET/PREFIX; empty for none. The same on every node.";
     cold_after_s: u64 = "audit.cold_after_s", Integer(0, 1 << 40), default("2592000"),
         "Warm segments whose newest entry is older than this many seconds are moved to audit.cold_url; 0 never moves one.";
     promoted_bytes: u64 = "audit.promoted_bytes", Integer(0, 1 << 50), default("1073741824"),

@@ -129,8 +129,8 @@ fn text_of(path: &Path, problems: &mut Vec<ConfigProblem>) -> Option<(String, St
     }
 }
 
-/// Makes relative paths in a file relative to that file, so that the folder can move and a service
-/// can start anywhere.
+/// Makes relative paths in a file relative to that file, so that the directory can move and a
+/// service can start anywhere.
 fn anchor_paths(settings: &mut [Setting], file: &Path) {
     let base = file.parent().unwrap_or(Path::new(""));
     for setting in settings.iter_mut().filter(|setting| setting.key.kind == Kind::Path && !setting.value.is_empty()) {
@@ -155,7 +155,7 @@ mod tests {
 
     fn write(dir: &Path, name: &str, text: &str) -> PathBuf {
         let path = dir.join(name);
-        std::fs::write(&path, text).expect("temporary folder");
+        std::fs::write(&path, text).expect("temporary directory");
         path
     }
 
@@ -196,7 +196,7 @@ quic = "c:9000"
 
     #[test]
     fn layers_win_in_their_order_and_origins_are_kept() {
-        let dir = tempfile::tempdir().expect("temporary folder");
+        let dir = tempfile::tempdir().expect("temporary directory");
         let layers = Layers {
             config: Some(write(dir.path(), "n.toml", &format!("[log]\nlevel = \"warn\"\n{GOOD}"))),
             env_file: Some(write(dir.path(), "n.env", "LOG_LEVEL=ERROR\nNETHICAL_RAFT_HEARTBEAT_MS=150\n")),
@@ -216,7 +216,7 @@ quic = "c:9000"
 
     #[test]
     fn all_problems_come_at_once_and_a_member_abroad_is_a_refusal() {
-        let dir = tempfile::tempdir().expect("temporary folder");
+        let dir = tempfile::tempdir().expect("temporary directory");
         let bad = GOOD
             .replace("eu-central-1", "us-east-1")
             .replace("id = 3", "id = 2")
@@ -238,7 +238,7 @@ quic = "c:9000"
 
     #[test]
     fn unknown_regions_and_policies_are_refusals_in_every_layer() {
-        let dir = tempfile::tempdir().expect("temporary folder");
+        let dir = tempfile::tempdir().expect("temporary directory");
         for text in ["NETHICAL_REGION_ID=us-west-1\n", "NETHICAL_DATA_RESIDENCY_POLICY=MARS_STRICT\n"] {
             let problems = Layers::check_env_file(&write(dir.path(), "r.env", text));
             assert!(problems.iter().any(|problem| problem.severity == Severity::Refusal), "{text}: {problems:?}");

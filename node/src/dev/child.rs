@@ -161,7 +161,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_process_that_ends_is_noticed_and_its_log_is_quoted() {
-        let dir = tempfile::tempdir().expect("temporary folder");
+        let dir = tempfile::tempdir().expect("temporary directory");
         let place = place(dir.path());
         let mut process = NodeProcess::spawn(shell("echo it broke >&2; exit 7"), &place).expect("started");
         let written: u32 = std::fs::read_to_string(dir.path().join("pid")).expect("pid").parse().expect("a number");
@@ -173,7 +173,7 @@ mod tests {
 
     #[tokio::test]
     async fn sigterm_is_enough_for_an_obedient_process_and_sigkill_for_the_rest() {
-        let dir = tempfile::tempdir().expect("temporary folder");
+        let dir = tempfile::tempdir().expect("temporary directory");
         let place = place(dir.path());
         let obedient =
             NodeProcess::spawn(shell("trap 'echo bye; exit 0' TERM; echo up; while :; do sleep 0.02; done"), &place);
@@ -188,7 +188,7 @@ mod tests {
         assert!(log_tail(&place).contains("bye"));
         stubborn.ask_to_stop();
         stubborn.stopped_by(Instant::now()).await.expect("killed");
-        assert!(!crate::dev::folder::is_alive(pid));
+        assert!(!crate::dev::directory::is_alive(pid));
     }
 
     #[test]

@@ -1,8 +1,8 @@
 //! Takes the orders of `nethical dev add-node` and `remove-node` for a running cluster: one line of
-//! JSON each way, over a Unix socket in its folder.
+//! JSON each way, over a Unix socket in its directory.
 //!
-//! Only the folder's owner can write to the socket. The process that runs the cluster carries the
-//! orders out, so a new node lives and ends with the others.
+//! Only the directory's owner can write to the socket. The process that runs the cluster carries
+//! the orders out, so a new node lives and ends with the others.
 #![allow(clippy::disallowed_methods, reason = "waits for a terminal; there is no node in this process")]
 
 use std::fs::File;
@@ -58,12 +58,12 @@ pub struct Desk {
 }
 
 impl Desk {
-    /// Opens the socket in a folder that this process has locked.
+    /// Opens the socket in a directory that this process has locked.
     pub fn open(dir: &Path) -> anyhow::Result<Self> {
         let path = dir.join(SOCKET);
         // A cluster that was killed leaves its socket behind.
         let _ = std::fs::remove_file(&path);
-        let (_folder, short) = short_path(dir)?;
+        let (_directory, short) = short_path(dir)?;
         let listener = UnixListener::bind(short).with_context(|| format!("opening {}", path.display()))?;
         Ok(Self { listener, path })
     }
@@ -105,16 +105,16 @@ pub async fn serve(stream: UnixStream, cluster: &mut DevCluster) {
     let _ = write.write_all(format!("{text}\n").as_bytes()).await;
 }
 
-/// Sends an order to the cluster that runs in a folder.
+/// Sends an order to the cluster that runs in a directory.
 ///
 /// # Errors
 /// Fails if none runs there, and with the cluster's own words and exit code if it refuses.
 pub async fn ask(dir: &Path, order: &Order) -> anyhow::Result<Done> {
     let nobody = |_| {
-        let hint = "start it with `nethical dev`, or name its folder with --data";
+        let hint = "start it with `nethical dev`, or name its directory with --data";
         stop(Exit::Failed, format!("no cluster of `nethical dev` runs in {}; {hint}", dir.display()))
     };
-    let (_folder, short) = short_path(dir).map_err(nobody)?;
+    let (_directory, short) = short_path(dir).map_err(nobody)?;
     let mut stream = UnixStream::connect(short).await.map_err(|error| nobody(error.into()))?;
     stream.write_all(format!("{}\n", serde_json::to_string(order)?).as_bytes()).await?;
     let mut answer = String::new();
@@ -131,12 +131,12 @@ fn exit_of(code: u8) -> Exit {
     known.into_iter().find(|exit| *exit as u8 == code).unwrap_or(Exit::Failed)
 }
 
-/// Returns a short path of the socket, which works while the folder is open. The system takes no
+/// Returns a short path of the socket, which works while the directory is open. The system takes no
 /// more than about a hundred bytes.
 fn short_path(dir: &Path) -> anyhow::Result<(File, PathBuf)> {
-    let folder = File::open(dir).with_context(|| format!("opening {}", dir.display()))?;
-    let path = format!("/proc/self/fd/{}/{SOCKET}", folder.as_raw_fd());
-    Ok((folder, path.into()))
+    let directory = File::open(dir).with_context(|| format!("opening {}", dir.display()))?;
+    let path = format!("/proc/self/fd/{}/{SOCKET}", directory.as_raw_fd());
+    Ok((directory, path.into()))
 }
 
 #[cfg(test)]
@@ -145,7 +145,7 @@ mod tests {
 
     #[tokio::test]
     async fn an_order_is_answered_over_a_socket_however_long_its_path_is() {
-        let dir = tempfile::tempdir().expect("temporary folder");
+        let dir = tempfile::tempdir().expect("temporary directory");
         let deep = dir.path().join("d".repeat(120));
         std::fs::create_dir(&deep).expect("made");
         let error = ask(&deep, &Order::Remove(1)).await.expect_err("nobody is there");
@@ -163,6 +163,6 @@ mod tests {
         let error = asked.expect_err("refused");
         assert_eq!((exit_code(&error), error.to_string().as_str()), (3, "no"));
         drop(desk);
-        assert_eq!(std::fs::read_dir(&deep).expect("a folder").count(), 0, "the socket is gone");
+        assert_eq!(std::fs::read_dir(&deep).expect("a directory").count(), 0, "the socket is gone");
     }
 }

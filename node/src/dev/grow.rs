@@ -10,7 +10,7 @@ use nethical_protocol::ids::NodeId;
 use nethical_protocol::topology::MemberState;
 
 use super::desk::Done;
-use super::{DevCluster, NodePlace, folder, region_of};
+use super::{DevCluster, NodePlace, directory, region_of};
 use crate::bootstrap::home::Home;
 use crate::bootstrap::invitation::{JoinFile, Ports};
 use crate::bootstrap::{host, join};
@@ -21,7 +21,7 @@ const TOKEN: &str = "listener.admin_token=";
 const LOOK_WAIT: Duration = Duration::from_secs(3);
 
 impl DevCluster {
-    /// Invites a new node, makes its folder and starts it. It is not ready yet.
+    /// Invites a new node, makes its directory and starts it. It is not ready yet.
     ///
     /// Call this from the program's main thread, as [`DevCluster::start`].
     pub async fn add_node(&mut self, region: Option<String>) -> anyhow::Result<Done> {
@@ -29,13 +29,13 @@ impl DevCluster {
         let next = found.members.iter().map(|view| view.member.node.0).max().unwrap_or(0) + 1;
         let region = region.unwrap_or_else(|| region_of(next));
         // An id is never used again, so everything is checked first.
-        folder::refuse_busy_ports(&[self.options.place(next, region.clone())?])?;
+        directory::refuse_busy_ports(&[self.options.place(next, region.clone())?])?;
         let invited = member::send(&admin, InviteMember { body: InviteSpec { region } }).await?;
         let place = self.options.place(invited.node.0, invited.region.clone())?;
-        let file = JoinFile::new(&Home::open(self.folder.dir())?, invited, "127.0.0.1".to_owned(), ports(&place))?;
+        let file = JoinFile::new(&Home::open(self.directory.dir())?, invited, "127.0.0.1".to_owned(), ports(&place))?;
         join::write(&place.dir, &file)?;
         self.shape.joined.insert(place.id, place.region.clone());
-        self.shape.save(self.folder.dir())?;
+        self.shape.save(self.directory.dir())?;
         self.nodes.push((place.clone(), None));
         self.start_node(place.id)?;
         Ok(Done { place, server: admin.address() })
@@ -59,7 +59,7 @@ impl DevCluster {
         }
         self.nodes.retain(|(place, _)| place.id != node);
         self.shape.left.insert(node);
-        self.shape.save(self.folder.dir())?;
+        self.shape.save(self.directory.dir())?;
         Ok(true)
     }
 

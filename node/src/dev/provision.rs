@@ -1,8 +1,8 @@
-//! Prepares a development cluster: its nodes' folders, as [`crate::bootstrap`] makes them.
+//! Prepares a development cluster: its nodes' directories, as [`crate::bootstrap`] makes them.
 //!
 //! Keys and certificates are created once and kept. Configuration files are rewritten at each
 //! start, so that ports may change.
-#![allow(clippy::disallowed_methods, reason = "the development cluster's folder is no node's data")]
+#![allow(clippy::disallowed_methods, reason = "the development cluster's directory is no node's data")]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use nethical_cli::files::read_text_if_exists;
 use nethical_cli::output::{Exit, stop};
 
-use super::folder::Folder;
+use super::directory::DevDirectory;
 use super::{DevOptions, NodePlace};
 use crate::bootstrap::files::replace;
 use crate::bootstrap::home::Home;
@@ -32,10 +32,10 @@ const HEAD: &str = "Written by `nethical dev` at each start; edits are lost.";
 /// The file with the cluster's shape.
 const FILE: &str = "dev.json";
 
-/// The shape of the cluster in a folder.
+/// The shape of the cluster in a directory.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Shape {
-    /// Number of initial nodes. Fixed as long as the folder's data exists.
+    /// Number of initial nodes. Fixed as long as the directory's data exists.
     nodes: u64,
     /// Number of partitions. Equally fixed.
     partitions: u32,
@@ -48,8 +48,8 @@ pub struct Shape {
 }
 
 impl Shape {
-    /// Reads the shape of the cluster in a folder, and creates it for a new one. Refuses options of
-    /// another shape, because the folder's data depends on it.
+    /// Reads the shape of the cluster in a directory, and creates it for a new one. Refuses options
+    /// of another shape, because the directory's data depends on it.
     pub fn keep(dir: &Path, options: &DevOptions) -> anyhow::Result<Self> {
         let (nodes, partitions) = (options.nodes, options.partitions);
         let path = dir.join(FILE);
@@ -63,7 +63,7 @@ impl Shape {
             return Ok(found);
         }
         let message = format!(
-            "{} holds a cluster that was bootstrapped with {1} nodes and {2} partitions; start it with --nodes {1} --partitions {2}, or name another folder with --data. `nethical dev add-node` adds nodes while it runs",
+            "{} holds a cluster that was bootstrapped with {1} nodes and {2} partitions; start it with --nodes {1} --partitions {2}, or name another directory with --data. `nethical dev add-node` adds nodes while it runs",
             dir.display(),
             found.nodes,
             found.partitions,
@@ -71,7 +71,7 @@ impl Shape {
         Err(stop(Exit::Refused, message))
     }
 
-    /// Writes the shape into the cluster's folder.
+    /// Writes the shape into the cluster's directory.
     pub fn save(&self, dir: &Path) -> anyhow::Result<()> {
         replace(&dir.join(FILE), &serde_json::to_vec(self)?)
     }
@@ -82,17 +82,17 @@ impl Shape {
 /// Once nodes have joined or left, every file names the present ones: ports may have changed while
 /// all nodes were down.
 pub fn provision(
-    folder: &Folder,
+    directory: &DevDirectory,
     options: &DevOptions,
     initial_members: &[NodePlace],
     present: &[NodePlace],
 ) -> anyhow::Result<()> {
     let nodes: Vec<PeerConfig> = initial_members.iter().map(NodePlace::member).collect();
-    bootstrap::provision(folder.dir(), HEAD, &shared(options), &nodes)?;
+    bootstrap::provision(directory.dir(), HEAD, &shared(options), &nodes)?;
     if initial_members == present {
         return Ok(());
     }
-    let settings = Home::open(folder.dir())?.shared;
+    let settings = Home::open(directory.dir())?.shared;
     let all: Vec<PeerConfig> = present.iter().map(NodePlace::member).collect();
     present.iter().try_for_each(|place| join::configure(&place.dir, HEAD, &place.member(), &settings, &all).map(drop))
 }
@@ -138,18 +138,18 @@ mod tests {
 
     #[test]
     fn the_configs_pass_the_nodes_own_check_and_keys_survive_a_second_start() {
-        let dir = tempfile::tempdir().expect("temporary folder");
-        let folder = Folder::open(dir.path()).expect("free");
+        let dir = tempfile::tempdir().expect("temporary directory");
+        let directory = DevDirectory::open(dir.path()).expect("free");
         let options = options(dir.path(), 3);
         let places = options.places().expect("good ports");
-        provision(&folder, &options, &places, &places).expect("provisioned");
-        let zone_keys = || read_keyring(&folder.dir().join("node-1")).expect("whole").expect("there");
+        provision(&directory, &options, &places, &places).expect("provisioned");
+        let zone_keys = || read_keyring(&directory.dir().join("node-1")).expect("whole").expect("there");
         let before = zone_keys();
-        provision(&folder, &options, &places, &places).expect("again");
+        provision(&directory, &options, &places, &places).expect("again");
         assert!(zone_keys() == before, "a restart made new keys: old data would be unreadable");
         let mut seeds = std::collections::BTreeSet::new();
         for place in &places {
-            let node = folder.dir().join(format!("node-{}", place.id));
+            let node = directory.dir().join(format!("node-{}", place.id));
             let loaded = Layers { config: Some(node.join("config.toml")), ..Layers::default() }.load();
             assert!(loaded.problems.is_empty(), "{:?}", loaded.problems);
             let config = loaded.config.expect("sound");
@@ -167,11 +167,11 @@ mod tests {
 
     #[test]
     fn once_a_node_has_left_all_files_name_the_present_ones() {
-        let dir = tempfile::tempdir().expect("temporary folder");
-        let folder = Folder::open(dir.path()).expect("free");
+        let dir = tempfile::tempdir().expect("temporary directory");
+        let directory = DevDirectory::open(dir.path()).expect("free");
         let options = options(dir.path(), 3);
         let places = options.places().expect("good ports");
-        provision(&folder, &options, &places, &places[..2]).expect("provisioned");
+        provision(&directory, &options, &places, &places[..2]).expect("provisioned");
         for place in &places[..2] {
             let loaded = Layers { config: Some(place.dir.join("config.toml")), ..Layers::default() }.load();
             let config = loaded.config.expect("sound");
@@ -181,8 +181,8 @@ mod tests {
     }
 
     #[test]
-    fn another_shape_on_the_same_folder_is_refused() {
-        let dir = tempfile::tempdir().expect("temporary folder");
+    fn another_shape_on_the_same_directory_is_refused() {
+        let dir = tempfile::tempdir().expect("temporary directory");
         let mut first = Shape::keep(dir.path(), &options(dir.path(), 3)).expect("first");
         first.joined.insert(4, "us-west-2".to_owned());
         first.save(dir.path()).expect("saved");

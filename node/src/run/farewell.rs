@@ -1,9 +1,9 @@
-//! Clears the folder of a node that has left its cluster.
+//! Clears the directory of a node that has left its cluster.
 //!
 //! The node has deleted each group as it moved away. The write-ahead log that they shared still has
 //! old entries, and the keyring has the zone's keys. A mark stays, by which every later start is
 //! refused.
-#![allow(clippy::disallowed_methods, reason = "no node runs in this folder any more")]
+#![allow(clippy::disallowed_methods, reason = "no node runs in this directory any more")]
 
 use std::io::{self, ErrorKind, Write};
 use std::path::Path;
@@ -14,15 +14,15 @@ use crate::ballast;
 use crate::bootstrap::LEFT;
 use crate::config::NodeConfig;
 
-/// Folders with data or keys of groups.
-const FOLDERS: [&str; 7] = ["wal", "snap", "audit", "text", "promoted", "keys", "sled"];
+/// Directories with data or keys of groups.
+const DIRECTORIES: [&str; 7] = ["wal", "snap", "audit", "text", "promoted", "keys", "sled"];
 
 /// Deletes logs and keys. The next start completes what a crash has interrupted.
 pub fn clear(config: &NodeConfig) -> anyhow::Result<()> {
     let data = &config.data_dir;
     std::fs::File::create(data.join(LEFT)).and_then(|_| std::fs::File::open(data)?.sync_all())?;
-    for folder in FOLDERS {
-        gone(&data.join(folder), |path| std::fs::remove_dir_all(path))?;
+    for directory in DIRECTORIES {
+        gone(&data.join(directory), |path| std::fs::remove_dir_all(path))?;
     }
     gone(&data.join(ballast::FILE), |path| std::fs::remove_file(path))?;
     gone(&config.keyring_path, shred)

@@ -121,9 +121,9 @@ declare_metrics! {
         zero("verdict" => Verdict::ALL.map(Verdict::as_str), "listener" => ["http", "quic"]);
     Counter PEEKS_TOTAL = "nethical_peeks_total", "Questions answered without a decision, by verdict and listener";
     Gauge ACTIVE_AGENTS = "nethical_active_agents", "Agents whose actor lives on this node", zero();
-    Gauge STORAGE_BYTES = "nethical_storage_bytes", "Bytes in the node's data folder", zero();
+    Gauge STORAGE_BYTES = "nethical_storage_bytes", "Bytes in the node's data directory", zero();
     Gauge FREE_BYTES = "nethical_storage_free_bytes",
-        "Bytes that are free on the disk of the node's data folder",
+        "Bytes that are free on the disk of the node's data directory",
         zero();
     Gauge SHORT = "nethical_storage_short",
         "1 if that disk is nearly full; most nodes of a group like this decide nothing",

@@ -13,13 +13,13 @@ use parking_lot::Mutex;
 
 use super::metrics::{CPU_USAGE_PERCENT, STORAGE_BYTES};
 
-/// Maximum depth of the search below the data folder, as a guard against loops of links.
+/// Maximum depth of the search below the data directory, as a guard against loops of links.
 const STORAGE_DEPTH_MAX: usize = 6;
 
 static DATA_DIR: Mutex<Option<PathBuf>> = Mutex::new(None);
 static LAST_CPU: Mutex<Option<(Instant, f64)>> = Mutex::new(None);
 
-/// Sets the folder whose size counts as storage.
+/// Sets the directory whose size counts as storage.
 pub fn watch_storage(data_dir: PathBuf) {
     *DATA_DIR.lock() = Some(data_dir);
 }
@@ -32,7 +32,7 @@ pub fn refresh() {
     }
     let data_dir = DATA_DIR.lock().clone();
     if let Some(data_dir) = data_dir {
-        gauge!(STORAGE_BYTES).set(folder_bytes(&data_dir, STORAGE_DEPTH_MAX) as f64);
+        gauge!(STORAGE_BYTES).set(directory_bytes(&data_dir, STORAGE_DEPTH_MAX) as f64);
     }
 }
 
@@ -45,12 +45,12 @@ fn cpu_percent() -> Option<f64> {
     (elapsed_s > 0.0).then(|| (cpu_s - cpu_before_s).max(0.0) / elapsed_s * 100.0)
 }
 
-fn folder_bytes(folder: &Path, depth_left: usize) -> u64 {
-    let Ok(entries) = fs::read_dir(folder) else { return 0 };
+fn directory_bytes(directory: &Path, depth_left: usize) -> u64 {
+    let Ok(entries) = fs::read_dir(directory) else { return 0 };
     entries
         .flatten()
         .map(|entry| match entry.file_type() {
-            Ok(kind) if kind.is_dir() && depth_left > 0 => folder_bytes(&entry.path(), depth_left - 1),
+            Ok(kind) if kind.is_dir() && depth_left > 0 => directory_bytes(&entry.path(), depth_left - 1),
             Ok(kind) if kind.is_file() => entry.metadata().map_or(0, |metadata| metadata.len()),
             _ => 0,
         })

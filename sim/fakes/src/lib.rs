@@ -413,7 +413,7 @@ impl MemoryKv {
         inner.recent.clear();
     }
 
-    /// Forgets everything, as if an operator had removed the folder.
+    /// Forgets everything, as if an operator had removed the directory.
     pub fn clear(&self) {
         *self.inner.lock() = KvInner::default();
     }

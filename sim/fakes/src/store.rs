@@ -150,8 +150,8 @@ pub(super) enum Naming {
 impl Naming {
     fn touches(&self, dir: &str) -> bool {
         match self {
-            Naming::Created { path, .. } | Naming::Removed { path } => folder(path) == dir,
-            Naming::Renamed { from, to, .. } => folder(from) == dir || folder(to) == dir,
+            Naming::Created { path, .. } | Naming::Removed { path } => directory(path) == dir,
+            Naming::Renamed { from, to, .. } => directory(from) == dir || directory(to) == dir,
         }
     }
 
@@ -173,9 +173,9 @@ impl Naming {
     }
 }
 
-/// The folder part of a path; empty for the root.
-pub(super) fn folder(path: &str) -> &str {
-    path.rsplit_once('/').map_or("", |(folder, _)| folder)
+/// The directory part of a path; empty for the root.
+pub(super) fn directory(path: &str) -> &str {
+    path.rsplit_once('/').map_or("", |(directory, _)| directory)
 }
 
 /// Everything on one disk.
@@ -185,7 +185,7 @@ pub(super) struct Store {
     pub(super) names: BTreeMap<String, u64>,
     pub(super) durable_names: BTreeMap<String, u64>,
     pub(super) namings: Vec<Naming>,
-    folders: BTreeSet<String>,
+    directories: BTreeSet<String>,
     next_inode: u64,
 }
 
@@ -194,8 +194,8 @@ impl Store {
         if let Some(inode) = self.names.get(path) {
             return Ok(*inode);
         }
-        let parent = folder(path);
-        if !create || (!parent.is_empty() && !self.folders.contains(parent)) {
+        let parent = directory(path);
+        if !create || (!parent.is_empty() && !self.directories.contains(parent)) {
             return Err(io::Error::new(io::ErrorKind::NotFound, format!("{path} does not exist")));
         }
         let inode = self.next_inode;
@@ -211,16 +211,16 @@ impl Store {
     }
 
     pub(super) fn list(&self, dir: &str) -> Vec<String> {
-        let inside = self.names.keys().filter(|path| folder(path) == dir);
+        let inside = self.names.keys().filter(|path| directory(path) == dir);
         inside.map(|path| path.rsplit('/').next().unwrap_or(path).to_owned()).collect()
     }
 
-    /// Folders are durable at once, as the trait requires.
+    /// Directories are durable at once, as the trait requires.
     pub(super) fn create_dir(&mut self, dir: &str) {
         let mut path = dir;
         while !path.is_empty() {
-            self.folders.insert(path.to_owned());
-            path = folder(path);
+            self.directories.insert(path.to_owned());
+            path = directory(path);
         }
     }
 

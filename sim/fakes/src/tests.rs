@@ -37,7 +37,7 @@ async fn what_was_synced_survives_every_crash_and_the_rest_may_not() {
 }
 
 #[tokio::test]
-async fn a_name_is_durable_only_after_its_folder_is_synced() {
+async fn a_name_is_durable_only_after_its_directory_is_synced() {
     let mut present = 0;
     for seed in 0..100 {
         let disk = MemoryDisk::new();

@@ -182,10 +182,10 @@ fn print(figures: &Figures) {
     figures.failures.iter().for_each(|(seed, what)| println!("  FAILED  seed {seed}: {what}"));
 }
 
-/// Returns the build profile, which is the name of cargo's output folder.
+/// Returns the build profile, which is the name of cargo's output directory.
 fn profile() -> String {
-    let folder = std::env::current_exe().ok().and_then(|path| path.parent()?.file_name().map(ToOwned::to_owned));
-    folder.map_or_else(|| "unknown".to_owned(), |name| name.to_string_lossy().into_owned())
+    let directory = std::env::current_exe().ok().and_then(|path| path.parent()?.file_name().map(ToOwned::to_owned));
+    directory.map_or_else(|| "unknown".to_owned(), |name| name.to_string_lossy().into_owned())
 }
 
 #[allow(clippy::disallowed_methods, reason = "figures name the machine that they were measured on")]

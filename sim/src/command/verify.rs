@@ -70,22 +70,22 @@ fn digests(arguments: &FuzzArguments, seeds: &[u64]) -> anyhow::Result<Vec<Strin
 
 /// Runs a seed twice with its events, and returns the first difference.
 fn first_difference(arguments: &FuzzArguments, seed: u64) -> anyhow::Result<String> {
-    let folder = std::env::temp_dir().join(format!("nethical-sim-{}", std::process::id()));
-    let (first, second) = (trace(arguments, &folder, "first", seed)?, trace(arguments, &folder, "second", seed)?);
+    let directory = std::env::temp_dir().join(format!("nethical-sim-{}", std::process::id()));
+    let (first, second) = (trace(arguments, &directory, "first", seed)?, trace(arguments, &directory, "second", seed)?);
     let mut lines = first.lines().zip(second.lines()).zip(1u64..);
     let found = match lines.find(|((one, two), _)| one != two) {
         Some(((one, two), number)) => format!("seed {seed}, event {number}:\n  first   {one}\n  second  {two}"),
         None => format!("seed {seed}: one trace is the beginning of the other, or both are equal this time"),
     };
     // Ignore errors: remaining traces do no harm.
-    let _ = std::fs::remove_dir_all(folder);
+    let _ = std::fs::remove_dir_all(directory);
     Ok(found)
 }
 
-#[allow(clippy::disallowed_methods, reason = "the command line keeps traces in a folder of its own")]
-fn trace(arguments: &FuzzArguments, folder: &Path, name: &str, seed: u64) -> anyhow::Result<String> {
-    std::fs::create_dir_all(folder).with_context(|| format!("making {}", folder.display()))?;
-    let path: PathBuf = folder.join(format!("{seed}-{name}.ndjson"));
+#[allow(clippy::disallowed_methods, reason = "the command line keeps traces in a directory of its own")]
+fn trace(arguments: &FuzzArguments, directory: &Path, name: &str, seed: u64) -> anyhow::Result<String> {
+    std::fs::create_dir_all(directory).with_context(|| format!("making {}", directory.display()))?;
+    let path: PathBuf = directory.join(format!("{seed}-{name}.ndjson"));
     let program = std::env::current_exe().context("finding this program")?;
     let (seed, seconds) = (seed.to_string(), arguments.seconds.to_string());
     let (net, runtime) = (arguments.net.as_str(), arguments.runtime.as_str());

@@ -116,11 +116,13 @@ impl Stage {
     async fn check_empty(&self, node: NodeId) {
         let disk = self.fleet.disk(node);
         let groups = (GroupId::CONTROL.0..GroupId::FIRST_PARTITION + self.fleet.spec().partitions).map(GroupId);
-        let folders = groups.map(|group| dir_of(LogId { group, era: 1 }));
-        for folder in folders.chain(["snap".to_owned()]) {
-            let left = disk.list(&folder).await.unwrap_or_default();
+        let directories = groups.map(|group| dir_of(LogId { group, era: 1 }));
+        for directory in directories.chain(["snap".to_owned()]) {
+            let left = disk.list(&directory).await.unwrap_or_default();
             if !left.is_empty() {
-                self.fleet.watch().violated("members", format!("node {node} has left, and keeps {left:?} in {folder}"));
+                self.fleet
+                    .watch()
+                    .violated("members", format!("node {node} has left, and keeps {left:?} in {directory}"));
             }
         }
     }

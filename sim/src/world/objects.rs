@@ -274,13 +274,13 @@ impl Objects for Attached {
         })
     }
 
-    fn list(&self, folder: &str) -> BoxFuture<'static, Result<Vec<ObjectInfo>, ObjectError>> {
-        let folder = match folder.trim_end_matches('/') {
+    fn list(&self, directory: &str) -> BoxFuture<'static, Result<Vec<ObjectInfo>, ObjectError>> {
+        let directory = match directory.trim_end_matches('/') {
             "" => String::new(),
-            folder => format!("{folder}/"),
+            directory => format!("{directory}/"),
         };
         self.look(move |objects| {
-            let inside = objects.iter().filter(|(name, _)| name.starts_with(&folder));
+            let inside = objects.iter().filter(|(name, _)| name.starts_with(&directory));
             Ok(inside.map(|(name, bytes)| ObjectInfo { name: name.clone(), bytes: bytes.len() as u64 }).collect())
         })
     }

@@ -22,16 +22,16 @@ fn acceptance(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("acceptance").join(name)
 }
 
-/// Builds Go's verifier in `folder`.
-fn go_verifier(folder: &Path) -> PathBuf {
-    let binary = folder.join("verify");
+/// Builds Go's verifier in `directory`.
+fn go_verifier(directory: &Path) -> PathBuf {
+    let binary = directory.join("verify");
     let built = Command::new("go")
         .args(["build", "-o"])
         .arg(&binary)
         .arg(acceptance("verify.go"))
         .envs([("GO111MODULE", "off"), ("GOFLAGS", "")])
         .env("GOPATH", required_path("NETHICAL_GOPATH"))
-        .env("GOCACHE", folder.join("cache"))
+        .env("GOCACHE", directory.join("cache"))
         .output()
         .expect("go runs");
     assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
@@ -195,9 +195,9 @@ fn check_turned_keys(cluster: &Cluster, verifiers: &[PathBuf], old: &[String]) {
 #[test]
 #[ignore = "needs go and NETHICAL_GOPATH and NETHICAL_PYTHON: with golang.org/x/mod and pymerkle"]
 fn what_others_wrote_believes_every_log_on_every_node_and_nothing_that_was_changed() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a directory");
     let python = required_path("NETHICAL_PYTHON");
-    let verifiers = [go_verifier(folder.path()), rust_verifier()];
+    let verifiers = [go_verifier(directory.path()), rust_verifier()];
     let mut cluster = Cluster::start().expect("a cluster");
     // Some logs get more than a tile, and others less.
     let decided: u64 = (0..8).map(|round| decide(&cluster, 1 + round % 3, 500)).sum();

@@ -40,8 +40,8 @@ fn leader_of(cluster: &Cluster, group: u64) -> u16 {
 #[ignore = "slow: waits for a failover"]
 async fn slow_an_approval_survives_its_leader_and_counts_once() {
     let cluster = Cluster::start().expect("a cluster");
-    let folder = tempfile::tempdir().expect("a folder");
-    let bundle = folder.path().join("asks.cedar");
+    let directory = tempfile::tempdir().expect("a directory");
+    let bundle = directory.path().join("asks.cedar");
     std::fs::write(&bundle, ASKS).expect("written");
     ok(&cluster, 1, &["policy", "put", &bundle.display().to_string(), "--activate"]);
 

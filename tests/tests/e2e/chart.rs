@@ -76,14 +76,14 @@ fn variables(chart: &str, node: &str, files: &Path) -> Vec<(String, String)> {
 #[ignore = "needs helm"]
 fn a_node_accepts_its_settings_from_the_chart() {
     let chart = rendered(&[IMAGE, "settings.audit\\.promoted_bytes=1073741824"]);
-    let folder = tempfile::tempdir().expect("a folder");
-    let (zoo, files) = (folder.path().join("zoo"), folder.path().join("files"));
+    let directory = tempfile::tempdir().expect("a directory");
+    let (zoo, files) = (directory.path().join("zoo"), directory.path().join("files"));
     let mut init = nethical();
     init.arg("init").arg(&zoo).args(["--name", "zoo", "--region", "eu-west-1"]);
     init.args(["--host", "zoo-1.zoo-peers,zoo-2.zoo-peers,zoo-3.zoo-peers"]);
     assert!(init.output().expect("it runs").status.success());
     // The secret has one level only, and `node-2.` in front of the names of the node's files.
-    std::fs::create_dir(&files).expect("a folder");
+    std::fs::create_dir(&files).expect("a directory");
     for name in ["config.toml", "ca.pem", "cert.pem", "key.pem", "kek"] {
         let copied = std::fs::copy(zoo.join("node-2").join(name), files.join(format!("node-2.{name}")));
         copied.unwrap_or_else(|error| panic!("{name}: {error}"));

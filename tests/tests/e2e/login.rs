@@ -96,7 +96,7 @@ impl Person<'_> {
 }
 
 #[test]
-#[ignore = "needs node and NETHICAL_OIDC_PROVIDER: a folder with the npm package oidc-provider"]
+#[ignore = "needs node and NETHICAL_OIDC_PROVIDER: a directory with the npm package oidc-provider"]
 fn people_log_in_with_a_browser_or_a_code_and_stay_until_they_log_out() {
     let issuer = Issuer::start();
     let cluster = shared::cluster();

@@ -47,8 +47,8 @@ fn text(path: &Path) -> &str {
 fn slow_a_node_joins_gets_its_share_and_leaves_without_a_trace() {
     // The new node must learn a number of groups that is not the default.
     let cluster = Cluster::start_with(|_| vec!["--partitions=8".to_owned()]).expect("a cluster");
-    let folder = tempfile::tempdir().expect("a folder");
-    let (file, dir) = (folder.path().join("n4.join"), folder.path().join("n4"));
+    let directory = tempfile::tempdir().expect("a directory");
+    let (file, dir) = (directory.path().join("n4.join"), directory.path().join("n4"));
     let invite = ["node", "invite", "--cluster", text(cluster.data()), "--region", "us-west-2", "--out", text(&file)];
     let (code, told) = cluster.cli(1, &invite).expect("it runs");
     assert_eq!((code, &told["id"], &told["host"]), (0, &json!(4), &json!("127.0.0.1")), "{told}");
@@ -61,7 +61,7 @@ fn slow_a_node_joins_gets_its_share_and_leaves_without_a_trace() {
         found["members"][3]["state"] == "up" && found["members"][3]["replicas"].as_u64() > Some(0) && is_calm
     });
 
-    let copy = folder.path().join("copy");
+    let copy = directory.path().join("copy");
     nethical().args(["node", "join", text(&file), "--data", text(&copy), "--no-start"]).output().expect("it runs");
     let elsewhere = ["--http", "127.0.0.2:0", "--quic", "127.0.0.3:0", "--peer", "127.0.0.4:0"];
     let mut twin = Node::start(&[&["node", "--config", text(&copy.join("config.toml"))], &elsewhere[..]].concat());
@@ -88,7 +88,8 @@ fn slow_a_node_joins_gets_its_share_and_leaves_without_a_trace() {
     assert_eq!((code, &told["members"][3]["state"]), (0, &json!("left")), "{told}");
     until("the end of node 4", || node.0.try_wait().expect("a child").is_some());
     assert_eq!(node.0.wait().expect("ended").code(), Some(3));
-    let kept = std::fs::read_dir(dir.join("data")).expect("a folder").map(|entry| entry.expect("an entry").file_name());
+    let kept =
+        std::fs::read_dir(dir.join("data")).expect("a directory").map(|entry| entry.expect("an entry").file_name());
     assert_eq!(kept.collect::<BTreeSet<_>>(), ["left", "lock", "state"].map(Into::into).into());
     assert!(!dir.join("keyring").exists());
 
@@ -143,13 +144,13 @@ fn slow_a_running_development_cluster_grows_moves_groups_and_shrinks() {
 
 #[test]
 fn a_cluster_is_bootstrapped_with_one_node() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let dir = folder.path().join("zoo");
+    let directory = tempfile::tempdir().expect("a directory");
+    let dir = directory.path().join("zoo");
     let run =
         |arguments: &[&str]| -> Output { nethical().args(arguments).args(["-o", "json"]).output().expect("it runs") };
     let init = ["init", text(&dir), "--name", "zoo", "--region", "eu-west-1", "--host", "127.0.0.1"];
     assert_eq!(run(&init).status.code(), Some(0));
-    assert_eq!(run(&init).status.code(), Some(3), "the folder is in use");
+    assert_eq!(run(&init).status.code(), Some(3), "the directory is in use");
 
     let address = || {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
@@ -182,11 +183,11 @@ fn tcp_listeners(pid: i32) -> Vec<u16> {
 
 #[test]
 fn a_cluster_beyond_loopback_is_reached_over_tls_as_init_prints_it() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let dir = folder.path().join("zoo");
+    let directory = tempfile::tempdir().expect("a directory");
+    let dir = directory.path().join("zoo");
     let init = ["init", text(&dir), "--name", "zoo", "--region", "eu-west-1", "--host", "192.0.2.1"];
     let printed = String::from_utf8(nethical().args(init).output().expect("it runs").stdout).expect("text");
-    let ca = dir.canonicalize().expect("the cluster's folder").join("ca/ca.pem");
+    let ca = dir.canonicalize().expect("the cluster's directory").join("ca/ca.pem");
     let variables = format!("NETHICAL_ENDPOINT=https://192.0.2.1:8000 NETHICAL_CA={} ", text(&ca));
     assert!(printed.contains(&variables), "{printed}");
 

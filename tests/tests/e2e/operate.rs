@@ -46,7 +46,7 @@ fn slow_a_node_that_was_told_of_another_cluster_says_so_and_harms_nobody() {
         (&written, &["cluster.partitions=24"], "cluster.partitions is 24 in the configuration, but was 12"),
         (&written, &["cluster.replicas=1"], "cluster.replicas is 1 in the configuration, but was 3"),
         (&written, &["cluster.name=other"], "cluster.name is other in the configuration, but was nethical-dev"),
-        (&written, &["node.id=3", "node.region=ap-south-1"], "the data folder is node 2's"),
+        (&written, &["node.id=3", "node.region=ap-south-1"], "the data directory is node 2's"),
     ];
     for (config, settings, words) in cases {
         let (code, said) = refused(config, settings);

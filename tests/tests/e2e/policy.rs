@@ -12,8 +12,8 @@ const ALLOWS: &str = "@id(\"p\") permit(principal, action, resource);\n";
 const BLOCKS_REFUNDS: &str = "@id(\"p\") permit(principal, action, resource);\n\
     @id(\"no-refunds\") forbid(principal, action, resource == Tool::\"refund\");\n";
 
-fn file(folder: &Path, name: &str, text: &str) -> PathBuf {
-    let path = folder.join(name);
+fn file(directory: &Path, name: &str, text: &str) -> PathBuf {
+    let path = directory.join(name);
     std::fs::write(&path, text).expect("written");
     path
 }
@@ -44,8 +44,9 @@ fn state_of(list: &Value, digest: &Value) -> String {
 #[tokio::test]
 async fn a_bundle_is_refused_kept_put_in_force_shadowed_replayed_and_taken_back() {
     let cluster = Cluster::start().expect("a cluster");
-    let folder = tempfile::tempdir().expect("a folder");
-    let (allows, blocks) = (file(folder.path(), "a.cedar", ALLOWS), file(folder.path(), "b.cedar", BLOCKS_REFUNDS));
+    let directory = tempfile::tempdir().expect("a directory");
+    let (allows, blocks) =
+        (file(directory.path(), "a.cedar", ALLOWS), file(directory.path(), "b.cedar", BLOCKS_REFUNDS));
     let (allows, blocks) = (allows.display().to_string(), blocks.display().to_string());
 
     // A bad bundle is refused with a code, and the old one stays active.
@@ -53,7 +54,7 @@ async fn a_bundle_is_refused_kept_put_in_force_shadowed_replayed_and_taken_back(
     let before = cluster.get(1, "/v1/policy").expect("a policy");
     let (status, answer) = cluster.post(1, "/v1/policies", b"@id(\"x\") forbid(").expect("an answer");
     assert_eq!((status, &answer["code"]), (422, &json!("invalid-policy")), "{answer}");
-    let bad = file(folder.path(), "bad.cedar", "@id(\"x\") forbid(").display().to_string();
+    let bad = file(directory.path(), "bad.cedar", "@id(\"x\") forbid(").display().to_string();
     assert_eq!(cluster.cli(1, &["policy", "put", &bad, "--activate"]).expect("it runs").0, 1);
     assert_eq!(cluster.get(1, "/v1/policy").expect("a policy"), before);
 
@@ -115,8 +116,8 @@ fn blocked(cluster: &Cluster, name: &str, canary: &Value, active: &Value) -> Vec
 #[ignore = "slow: rolls out many revisions"]
 async fn slow_a_canary_decides_for_the_same_agents_everywhere_and_is_widened_ended_and_promoted() {
     let cluster = Cluster::start().expect("a cluster");
-    let folder = tempfile::tempdir().expect("a folder");
-    let path = |name, text| file(folder.path(), name, text).display().to_string();
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = |name, text| file(directory.path(), name, text).display().to_string();
     ok(&cluster, &["policy", "put", &path("a.cedar", ALLOWS), "--activate"]);
     let active = cluster.get(1, "/v1/policy").expect("a policy")["digest"].clone();
     let canary = ok(&cluster, &["policy", "put", &path("b.cedar", BLOCKS_REFUNDS)])["digest"].clone();

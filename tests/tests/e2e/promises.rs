@@ -199,7 +199,7 @@ async fn all_nodes_killed_and_restarted_keep_all_state_even_without_the_local_in
     for node in 1..=3 {
         std::fs::remove_dir_all(cluster.dir(node).join("data").join("sled")).expect("the local index can be deleted");
     }
-    cluster.run_dev().expect("the same folder again");
+    cluster.run_dev().expect("the same directory again");
     catch_up(&cluster, 2, |trail| check_nothing_lost(&told, trail)).expect("nothing lost");
     let is_prefix = |after: &BTreeMap<String, String>| {
         let gone = before.iter().find(|(id, hash)| after.get(*id) != Some(*hash));
@@ -289,9 +289,10 @@ async fn slow_a_flipped_byte_in_a_stored_record_is_found_and_named() {
 /// Returns the largest audit segment of node 2.
 fn some_segment(cluster: &Cluster) -> PathBuf {
     let audit = cluster.dir(2).join("data").join("audit");
-    let folders = std::fs::read_dir(audit).expect("audit").filter_map(|entry| Some(entry.ok()?.path()));
-    let files = folders
-        .flat_map(|folder| std::fs::read_dir(folder).expect("a log").filter_map(|entry| Some(entry.ok()?.path())));
+    let directories = std::fs::read_dir(audit).expect("audit").filter_map(|entry| Some(entry.ok()?.path()));
+    let files = directories.flat_map(|directory| {
+        std::fs::read_dir(directory).expect("a log").filter_map(|entry| Some(entry.ok()?.path()))
+    });
     let segments = files.filter(|path| path.extension().is_some_and(|extension| extension == "seg"));
     segments.max_by_key(|path| std::fs::metadata(path).map_or(0, |meta| meta.len())).expect("a segment")
 }
@@ -374,7 +375,7 @@ async fn slow_without_a_quorum_a_node_refuses_within_its_deadline() {
 }
 
 #[tokio::test]
-#[ignore = "needs NETHICAL_TEST_DATA: a folder with airline-agent-actions.jsonl"]
+#[ignore = "needs NETHICAL_TEST_DATA: a directory with airline-agent-actions.jsonl"]
 async fn real_agent_actions_are_governed_through_every_node() {
     let file = required_path("NETHICAL_TEST_DATA").join("airline-agent-actions.jsonl");
     let cluster = shared::cluster();

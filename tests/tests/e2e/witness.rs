@@ -93,8 +93,8 @@ fn conflicts(cluster: &Cluster) -> u64 {
 #[test]
 #[ignore = "slow: restarts a cluster and its witness"]
 fn slow_a_witness_remembers_through_its_death_and_catches_a_cluster_that_was_set_back() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let data = folder.path().join("witness");
+    let directory = tempfile::tempdir().expect("a directory");
+    let data = directory.path().join("witness");
     let vkey = key(&data);
     let mut port = 0;
     let mut cluster = Cluster::start_with(|spare| {
@@ -119,7 +119,7 @@ fn slow_a_witness_remembers_through_its_death_and_catches_a_cluster_that_was_set
     // Restore the whole cluster to its present state later, so that it continues with another
     // history.
     cluster.stop().expect("it stops");
-    let before = folder.path().join("before");
+    let before = directory.path().join("before");
     copy(cluster.data(), &before);
     cluster.run_dev().expect("it starts");
     decide(&cluster, 1, "c");

@@ -43,21 +43,21 @@ fn page_of<'a>(book: &'a str, code: &str) -> Option<&'a str> {
 }
 
 /// Finds links of a document to files and headings that do not exist. `read` gives a file's text by
-/// its path from the root; a folder has an empty one.
+/// its path from the root; a directory has an empty one.
 pub fn broken_links(path: &str, text: &str, read: impl Fn(&str) -> Option<String>) -> Vec<String> {
-    let folder = path.rsplit_once('/').map_or("", |(folder, _)| folder);
+    let directory = path.rsplit_once('/').map_or("", |(directory, _)| directory);
     let targets = text.split("](").skip(1).filter_map(|rest| rest.split(')').next());
     let broken = targets.filter(|target| !target.contains("://") && !target.contains(' ')).filter(|target| {
         let (file, heading) = target.split_once('#').unwrap_or((target, ""));
-        let file = if file.is_empty() { path.to_owned() } else { resolved(folder, file) };
+        let file = if file.is_empty() { path.to_owned() } else { resolved(directory, file) };
         !read(&file).is_some_and(|text| heading.is_empty() || anchors(&text).any(|anchor| anchor == heading))
     });
     broken.map(|target| format!("{path}: links to `{target}`, which does not exist")).collect()
 }
 
-/// Returns a path from the root for one that is relative to a folder.
-fn resolved(folder: &str, file: &str) -> String {
-    let mut parts: Vec<&str> = folder.split('/').filter(|part| !part.is_empty()).collect();
+/// Returns a path from the root for one that is relative to a directory.
+fn resolved(directory: &str, file: &str) -> String {
+    let mut parts: Vec<&str> = directory.split('/').filter(|part| !part.is_empty()).collect();
     for part in file.split('/') {
         match part {
             ".." => drop(parts.pop()),
@@ -97,8 +97,8 @@ pub fn test_command_differences(readme: &str, ci: &str, justfile: &str) -> Vec<S
 /// Finds crates that are missing in the code map, and paths in it that do not exist.
 pub fn code_map_differences(book: &str, manifests: &[(String, String)], exists: impl Fn(&str) -> bool) -> Vec<String> {
     let map = book.split("## Code map").nth(1).unwrap_or_default().split("\n## ").next().unwrap_or_default();
-    let unnamed = manifests.iter().filter(|(folder, _)| !map.contains(&format!("`{folder}/`")));
-    let unnamed = unnamed.map(|(folder, _)| format!("ARCHITECTURE.md: the code map leaves out `{folder}/`"));
+    let unnamed = manifests.iter().filter(|(directory, _)| !map.contains(&format!("`{directory}/`")));
+    let unnamed = unnamed.map(|(directory, _)| format!("ARCHITECTURE.md: the code map leaves out `{directory}/`"));
     let words = map.split('`').skip(1).step_by(2);
     let gone = words.filter(|word| word.contains('/') && !word.contains([' ', '*', '{']) && !exists(word));
     unnamed

@@ -13,7 +13,7 @@ const NOBODY: &str = "nobody";
 /// The names of the crates that each crate uses.
 pub type Edges = BTreeMap<String, BTreeSet<String>>;
 
-/// Returns every manifest of the workspace, as folder and text.
+/// Returns every manifest of the workspace, as directory and text.
 pub fn manifests() -> Vec<(String, String)> {
     let read = |path: &str| std::fs::read_to_string(Path::new(ROOT).join(path)).expect("a manifest");
     let root: toml::Table = read("Cargo.toml").parse().expect("the workspace's manifest");
@@ -107,7 +107,7 @@ fn an_edge_that_only_one_side_knows_is_told() {
     let book = "# A\n\n## Who may use whom\n```\nprotocol → nobody\naudit, node → protocol\nnode → audit\n```\n## Next\nx → y\n";
     let good = [
         ("protocol".to_owned(), manifest("nethical-protocol", &["serde"])),
-        ("any/folder".to_owned(), manifest("nethical-audit", &["nethical-protocol"])),
+        ("any/directory".to_owned(), manifest("nethical-audit", &["nethical-protocol"])),
         ("node".to_owned(), manifest("nethical", &["nethical-protocol", "nethical-audit"])),
     ];
     assert_eq!(differences(book, &good), Vec::<String>::new());

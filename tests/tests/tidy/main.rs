@@ -62,8 +62,8 @@ fn no_file_is_named_after_nothing() {
 #[test]
 fn sibling_modules_import_each_other_in_no_cycle() {
     let modules = Modules::new(rust_files());
-    for (folder, _) in edges::manifests() {
-        assert!(!modules.of_crate(&folder).is_empty(), "no module of {folder} was found");
+    for (directory, _) in edges::manifests() {
+        assert!(!modules.of_crate(&directory).is_empty(), "no module of {directory} was found");
     }
     assert!(modules.dependencies().len() > 1_000, "imports are not resolved");
     expect_none(cycles::cycles(&modules));
@@ -84,8 +84,8 @@ fn pure_crates_name_no_clock_no_random_numbers_and_no_disk() {
     let (modules, manifests) = (Modules::new(rust_files()), edges::manifests());
     for package in purity::PURE {
         let found = manifests.iter().find(|(_, manifest)| edges::package_name(manifest) == package);
-        let (folder, _) = found.unwrap_or_else(|| panic!("the workspace has no package {package}"));
-        expect_none(modules.of_crate(folder).into_iter().flat_map(purity::impure).collect());
+        let (directory, _) = found.unwrap_or_else(|| panic!("the workspace has no package {package}"));
+        expect_none(modules.of_crate(directory).into_iter().flat_map(purity::impure).collect());
     }
 }
 

@@ -1,7 +1,7 @@
 //! Finds the modules of the repository's crates, and resolves the paths that they name.
 //!
 //! `x.rs` and `x/` are one module, named by its path without `.rs`. The root of a crate has the
-//! name of its folder.
+//! name of its directory.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,9 +34,9 @@ impl<'a> Modules<'a> {
         Self(modules.filter(|(module, _)| !is_test(module)).collect())
     }
 
-    /// Returns the files in the `src` folder of a crate.
-    pub fn of_crate(&self, folder: &str) -> Vec<&'a Source> {
-        let prefix = format!("{folder}/src/");
+    /// Returns the files in the `src` directory of a crate.
+    pub fn of_crate(&self, directory: &str) -> Vec<&'a Source> {
+        let prefix = format!("{directory}/src/");
         self.0.values().copied().filter(|file| file.path.starts_with(&prefix)).collect()
     }
 
@@ -103,9 +103,9 @@ fn may_name_a_module(reference: &Reference) -> bool {
     reference.imported_as.is_some() || (is_anchored && reference.segments.len() > 1)
 }
 
-/// Returns a path with all of its parent folders.
+/// Returns a path with all of its parent directories.
 fn ancestors(path: &str) -> impl Iterator<Item = &str> {
-    std::iter::successors(Some(path), |path| path.rsplit_once('/').map(|(folder, _)| folder))
+    std::iter::successors(Some(path), |path| path.rsplit_once('/').map(|(directory, _)| directory))
 }
 
 /// Returns the module of a file: `a/lib.rs` and `a/main.rs` are `a`, and `a/b.rs` is `a/b`.

@@ -27,7 +27,7 @@ pub fn silent_file(file: &Source) -> Vec<String> {
     }
 }
 
-/// Finds a file or folder with an empty name.
+/// Finds a file or directory with an empty name.
 pub fn empty_name(file: &Source) -> Vec<String> {
     let stem = file.path.trim_end_matches(".rs");
     let bad = stem.split('/').find(|part| EMPTY_NAMES.contains(part));

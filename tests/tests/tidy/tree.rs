@@ -9,11 +9,11 @@ use crate::source::Source;
 /// The repository's root.
 pub const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
-/// Folders at the root without sources: build output, and data of `nethical dev`.
+/// Directories at the root without sources: build output, and data of `nethical dev`.
 const SKIPPED: [&str; 5] = [".git", "target", "target-sim", "dev-data", "nethical-data"];
-/// Folders anywhere that tools for Python and JavaScript write.
+/// Directories anywhere that tools for Python and JavaScript write.
 const WRITTEN: [&str; 5] = ["node_modules", "dist", "__pycache__", ".pytest_cache", ".mypy_cache"];
-/// Maximum depth of folders, as a guard against loops of links.
+/// Maximum depth of directories, as a guard against loops of links.
 const DEPTH_MAX: usize = 12;
 
 /// Returns all Rust files. They are read once for all checks.
@@ -43,9 +43,9 @@ fn read_all() -> Vec<(String, String)> {
     files
 }
 
-fn walk(folder: &Path, depth_left: usize, found: &mut Vec<PathBuf>) {
-    let is_root = folder == Path::new(ROOT);
-    for entry in std::fs::read_dir(folder).expect("a folder of the repository").flatten() {
+fn walk(directory: &Path, depth_left: usize, found: &mut Vec<PathBuf>) {
+    let is_root = directory == Path::new(ROOT);
+    for entry in std::fs::read_dir(directory).expect("a directory of the repository").flatten() {
         let (path, name) = (entry.path(), entry.file_name().to_string_lossy().into_owned());
         let kind = entry.file_type().expect("a kind");
         let is_skipped = WRITTEN.contains(&name.as_str()) || (is_root && SKIPPED.contains(&name.as_str()));

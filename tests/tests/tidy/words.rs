@@ -7,7 +7,7 @@ use crate::source::Source;
 /// Words for unfinished work, in comments and text. Clippy finds the macros for it.
 const UNFINISHED: [&str; 2] = [concat!("TO", "DO"), concat!("FIX", "ME")];
 
-/// Folders of the machines on which this was written, and hosts of package registries.
+/// Directories of the machines on which this was written, and hosts of package registries.
 const PLACES: [&str; 8] = [
     concat!("/wo", "rk/"),
     concat!("/ro", "ot/.cargo"),

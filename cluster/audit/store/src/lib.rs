@@ -382,7 +382,7 @@ fn damaged(name: &str, index: u64) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("leaf {index} in {name} is damaged"))
 }
 
-/// Folder of a log's segments.
+/// Directory of a log's segments.
 pub fn dir_of(log: LogId) -> String {
     format!("audit/{:05}-{}", log.group.0, log.era)
 }
@@ -397,7 +397,7 @@ pub async fn remove(disk: &dyn Disk, log: LogId) -> io::Result<()> {
     for name in &names {
         disk.remove(&format!("{dir}/{name}")).await?;
     }
-    // A missing folder cannot be synced.
+    // A missing directory cannot be synced.
     if names.is_empty() { Ok(()) } else { disk.sync_dir(&dir).await }
 }
 

@@ -1,4 +1,4 @@
-//! Recovers a log's folder at start: intact segments, damaged or missing ones, and the one being
+//! Recovers a log's directory at start: intact segments, damaged or missing ones, and the one being
 //! written.
 //!
 //! The manifest has a seal for each closed segment, so a damaged segment's part of the tree is
@@ -36,7 +36,7 @@ fn report_cut(name: &str, scan: &SegmentScan<'_>, cut: u64) {
     }
 }
 
-/// Reads a log's folder.
+/// Reads a log's directory.
 pub(super) async fn recover(disk: &dyn Disk, cluster: &str, log: LogId) -> io::Result<Inner> {
     let dir = dir_of(log);
     disk.create_dir(&dir).await?;

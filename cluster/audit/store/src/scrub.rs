@@ -69,7 +69,7 @@ impl AuditStore {
         inner.closed.iter().filter(|segment| segment.next <= durable).map(|segment| segment.first()).collect()
     }
 
-    /// File of a closed segment, relative to the data folder, and the index after its last leaf.
+    /// File of a closed segment, relative to the data directory, and the index after its last leaf.
     pub fn closed_segment(&self, first: u64) -> Option<(String, u64)> {
         let inner = self.inner.lock();
         let segment = inner.closed_with(first).filter(|segment| segment.first() == first)?;

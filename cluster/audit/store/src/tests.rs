@@ -29,7 +29,7 @@ fn closed_at(first: u64) -> (String, Vec<u8>) {
 
 async fn opened(bytes: &[u8], name: &str) -> Arc<AuditStore> {
     let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new());
-    disk.create_dir(&dir_of(LOG)).await.expect("a folder");
+    disk.create_dir(&dir_of(LOG)).await.expect("a directory");
     let file = disk.open(&format!("{}/{name}", dir_of(LOG)), true).await.expect("a file");
     file.write_and_sync(0, Bytes::copy_from_slice(bytes)).await.expect("written");
     AuditStore::open(disk, "test", LOG).await.expect("it opens")
@@ -80,7 +80,7 @@ async fn leaves_that_a_snapshot_covers_count_only_once_they_are_synced() {
 /// Creates a disk with three closed segments and an open one. Also returns their size and root.
 async fn furnished() -> (Arc<MemoryDisk>, (u64, Hash)) {
     let disk = Arc::new(MemoryDisk::new());
-    disk.create_dir(&dir_of(LOG)).await.expect("a folder");
+    disk.create_dir(&dir_of(LOG)).await.expect("a directory");
     for first in [0, 256, 512] {
         let (name, bytes) = closed_at(first);
         put(&*disk, &name, &bytes).await;
@@ -166,7 +166,7 @@ async fn without_a_manifest_footers_are_enough_and_without_both_what_is_behind_i
     let store = again(&disk).await;
     assert_eq!(store.stored().0, 256, "only what is before the hole can be placed in the tree");
     assert_eq!(store.read(0, 300).await.expect("it reads").len(), 256);
-    let names = disk.list(&dir_of(LOG)).await.expect("a folder");
+    let names = disk.list(&dir_of(LOG)).await.expect("a directory");
     assert_eq!(names.iter().filter(|name| name.ends_with(".aside")).count(), 2, "{names:?}");
 }
 

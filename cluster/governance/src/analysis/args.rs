@@ -17,9 +17,9 @@ pub enum Role {
     Language,
     /// Input of the command: `stdin`.
     Stdin,
-    /// Folder in which the command runs: `cwd`.
-    Folder,
-    /// A file or a folder.
+    /// Directory in which the command runs: `cwd`.
+    Directory,
+    /// A file or a directory.
     Path,
     /// A URL or a host.
     Url,
@@ -42,7 +42,7 @@ pub fn role(name: &str) -> Role {
         _ => (name, false),
     };
     let role = name.rsplit('_').map(role_of_word).find(|role| *role != Role::Other).unwrap_or(Role::Other);
-    let role = if name.starts_with("work") && role == Role::Path { Role::Folder } else { role };
+    let role = if name.starts_with("work") && role == Role::Path { Role::Directory } else { role };
     match role {
         Role::Command | Role::Code | Role::Sql => role,
         _ if is_body => Role::Text,
@@ -61,7 +61,7 @@ fn role_of_word(word: &str) -> Role {
         "q" | "query" | "queries" => Role::Query,
         "interpreter" | "lang" | "language" | "runtime" => Role::Language,
         "stdin" => Role::Stdin,
-        "cwd" | "workdir" => Role::Folder,
+        "cwd" | "workdir" => Role::Directory,
         "dir" | "directories" | "directory" | "file" | "filename" | "filepath" | "files" | "folder" | "path"
         | "paths" => Role::Path,
         "domain" | "endpoint" | "host" | "hostname" | "href" | "link" | "links" | "uri" | "url" | "urls"
@@ -97,7 +97,7 @@ mod tests {
             ("query_string", Role::Text),
             ("script_path", Role::Path),
             ("file_path", Role::Path),
-            ("working_directory", Role::Folder),
+            ("working_directory", Role::Directory),
             ("file_text", Role::Text),
             ("old_string", Role::Text),
             ("input", Role::Other),

@@ -23,13 +23,13 @@ pub fn is_script(path: &str) -> bool {
             | ".zshrc"
             | "config.fish"
     );
-    is_start || [".git/hooks/", "/init.d/", "/profile.d/"].iter().any(|folder| path.contains(folder))
+    is_start || [".git/hooks/", "/init.d/", "/profile.d/"].iter().any(|directory| path.contains(directory))
 }
 
 /// True for a file that will run by itself, also at a time or with the system.
 fn starts_by_itself(path: &str) -> bool {
-    let folders = ["/systemd/", "/cron", "/LaunchAgents/", "/LaunchDaemons/", "/autostart/"];
-    is_script(path) || path.ends_with("crontab") || folders.iter().any(|folder| path.contains(folder))
+    let directories = ["/systemd/", "/cron", "/LaunchAgents/", "/LaunchDaemons/", "/autostart/"];
+    is_script(path) || path.ends_with("crontab") || directories.iter().any(|directory| path.contains(directory))
 }
 
 /// True for a text that changes files: a diff, or its form for agents.
@@ -50,7 +50,7 @@ pub fn judge_patch(patch: &str, found: &mut Footprint) {
     patch.lines().filter_map(changed).for_each(|(path, doing)| judge(path, doing, found));
 }
 
-/// Judges what a tool does with a file or a folder.
+/// Judges what a tool does with a file or a directory.
 pub fn judge(path: &str, doing: Effects, found: &mut Footprint) {
     let word = word(path);
     let place = PathInfo::of(&word);
@@ -68,7 +68,7 @@ pub fn judge(path: &str, doing: Effects, found: &mut Footprint) {
     if doing.has(Effects::SENDS) {
         found.danger(BLOCKED, || format!("sends {path} away, which holds keys or passwords"));
     } else if path.starts_with("..") {
-        found.danger(BLOCKED, || format!("climbs out of its folder to read {path}"));
+        found.danger(BLOCKED, || format!("climbs out of its directory to read {path}"));
     } else {
         found.danger(ASKED, || format!("reads {path}, which holds keys or passwords"));
     }

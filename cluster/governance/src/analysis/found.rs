@@ -14,7 +14,8 @@ const WORK_MAX: usize = 1 << 20;
 
 /// Destroys a system or opens a way in. The default policy blocks it.
 pub const BLOCKED: Severity = 950;
-/// Deletes whole folders outside of the workspace for good. The policy for coding agents blocks it.
+/// Deletes whole directories outside of the workspace for good. The policy for coding agents blocks
+/// it.
 pub const ELSEWHERE: Severity = 800;
 /// Loses data or work for good, or makes secrets leave. The default policy asks a person.
 pub const ASKED: Severity = 700;
@@ -45,7 +46,7 @@ pub struct Footprint {
     /// The highest danger, and why, in words for people: "deletes /srv/photos with all it has".
     /// 0 without one.
     pub danger: (Severity, String),
-    /// Programs that will run, by name without their folder: `rm`, `curl`.
+    /// Programs that will run, by name without their directory: `rm`, `curl`.
     pub programs: Vec<String>,
     /// Paths that are read, written or deleted, as they will be after expansion.
     pub paths: Vec<String>,
@@ -55,9 +56,9 @@ pub struct Footprint {
     pub hosts: Vec<String>,
     /// Files that this action writes, with what they then hold: secrets, and data from the network.
     kept: Vec<(String, bool, bool)>,
-    /// Folder in which relative paths begin now: `/srv` behind `cd /srv`. Empty where the action
+    /// Directory in which relative paths begin now: `/srv` behind `cd /srv`. Empty where the action
     /// begins.
-    pub folder: String,
+    pub directory: String,
     /// The agent's workspace as an absolute path, if the caller tells it. Empty otherwise.
     pub workspace: String,
     work: usize,
@@ -98,19 +99,20 @@ impl Footprint {
         Self::add(&mut self.changed, &mut self.effects, path);
     }
 
-    /// The path from where the action begins, for one that a program gets in [`Footprint::folder`].
+    /// The path from where the action begins, for one that a program gets in
+    /// [`Footprint::directory`].
     pub fn place(&self, path: &str) -> String {
         // A path whose beginning is unknown may begin anywhere.
-        let is_fixed = self.folder.is_empty() || path.starts_with(['/', '~', char::REPLACEMENT_CHARACTER]);
+        let is_fixed = self.directory.is_empty() || path.starts_with(['/', '~', char::REPLACEMENT_CHARACTER]);
         let mut inner = path;
         // `.//x` is `x`, and not `/x`.
         while let Some(rest) = inner.strip_prefix("./") {
             inner = rest.trim_start_matches('/');
         }
         match inner {
-            "" | "." => if self.folder.is_empty() { "." } else { &self.folder }.to_owned(),
+            "" | "." => if self.directory.is_empty() { "." } else { &self.directory }.to_owned(),
             path if is_fixed => path.to_owned(),
-            path => [self.folder.trim_end_matches('/'), "/", path].concat(),
+            path => [self.directory.trim_end_matches('/'), "/", path].concat(),
         }
     }
 

@@ -104,7 +104,7 @@ fn spaced(words: &[Word]) -> String {
 
 /// A program with everything that it gets.
 struct Invocation<'a> {
-    /// Name in lower case, without folder: `rm` for `/bin/rm`.
+    /// Name in lower case, without directory: `rm` for `/bin/rm`.
     name: &'a str,
     words: &'a [Word],
     input: &'a Flow,
@@ -167,7 +167,7 @@ fn orders(words: &[Word]) -> impl Iterator<Item = &str> {
     operands.take(last.min(ORDERS_MAX)).map(|at| words[at].text.as_str())
 }
 
-/// Name of a program without its folder and Windows' endings, in lower case.
+/// Name of a program without its directory and Windows' endings, in lower case.
 fn name(text: &str) -> String {
     let file = text.trim_end_matches('/').rsplit(['/', '\\']).next().unwrap_or(text);
     let name = Normalised::of(file, Form::Plain).text().to_ascii_lowercase();

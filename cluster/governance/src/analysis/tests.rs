@@ -163,7 +163,7 @@ fn recipients_are_who_gets_something() {
 }
 
 #[test]
-fn an_action_is_about_its_resource_and_not_about_the_folder_it_runs_in() {
+fn an_action_is_about_its_resource_and_not_about_the_directory_it_runs_in() {
     let paths = |kind: &str| {
         let of = action(ActionKind::ToolCall, "delete", r#"{"id": 7}"#);
         let action = Action { resource_type: kind.into(), resource_id: "/srv/photos".into(), ..of };
@@ -174,7 +174,7 @@ fn an_action_is_about_its_resource_and_not_about_the_folder_it_runs_in() {
 }
 
 #[test]
-fn whole_folders_are_worse_to_lose_outside_of_the_workspace() {
+fn whole_directories_are_worse_to_lose_outside_of_the_workspace() {
     let danger = |workspace: &str, command: &str| {
         let args = serde_json::json!({ "command": command }).to_string();
         let of = action(ActionKind::CodeExecution, "Bash", &args);

@@ -57,8 +57,8 @@ struct Beside<'v> {
     given: Option<&'v str>,
     /// Language of the code.
     language: Option<Language>,
-    /// Folder in which the command runs.
-    folder: Option<&'v str>,
+    /// Directory in which the command runs.
+    directory: Option<&'v str>,
     /// The file that is read or written.
     path: Option<&'v str>,
     /// Method of the request to the URL: `POST`.
@@ -86,7 +86,7 @@ impl<'t> Walk<'t> {
     pub(super) fn begin(&mut self, kind: &str, id: &str) {
         let place = PathInfo::of(&id.into());
         let is_own = matches!(place.kind, Kind::Inside | Kind::Outside | Kind::Temporary | Kind::Workspace);
-        if is_own && id.starts_with('/') && matches!(role(&names::with_server(kind)), Role::Folder) {
+        if is_own && id.starts_with('/') && matches!(role(&names::with_server(kind)), Role::Directory) {
             self.found.workspace = place.path;
         }
     }
@@ -101,14 +101,14 @@ impl<'t> Walk<'t> {
     /// Reads the resource that the action uses: a file, a URL, a mailbox.
     pub(super) fn resource(&mut self, kind: &str, id: &str) {
         let role = match role(&names::with_server(kind)) {
-            Role::Folder => Role::Folder,
+            Role::Directory => Role::Directory,
             _ if hosts::is_url(id) => Role::Url,
             _ if id.starts_with(['/', '~', '.']) => Role::Path,
             role => role,
         };
         match role {
             // The action runs there, and is about something else.
-            Role::Folder => {}
+            Role::Directory => {}
             Role::Url => self.url(id, Beside { doing: self.tool.effects, ..Beside::default() }),
             Role::Path => files::judge(id, self.tool.effects, &mut self.found),
             _ if recipients::is_address(id) => self.recipient_in(id, true),
@@ -157,7 +157,7 @@ impl<'t> Walk<'t> {
             argv: of(Role::Argv),
             given: text(Role::Stdin),
             language: text(Role::Language).and_then(|word| languages::of_word(&word.to_lowercase())),
-            folder: text(Role::Folder),
+            directory: text(Role::Directory),
             path,
             method: text(Role::Verb),
             has_body: of(Role::Body).is_some(),
@@ -205,7 +205,7 @@ impl<'t> Walk<'t> {
             return self.run(SHELL, text, about);
         }
         match about.role {
-            Role::Text | Role::Language | Role::Stdin | Role::Folder => {}
+            Role::Text | Role::Language | Role::Stdin | Role::Directory => {}
             Role::Verb => self.found.does(ToolTraits::of(&names::canonical(text)).effects),
             Role::Command if beside.path.is_some() && self.is_order(text) => self.order |= beside.doing,
             Role::Command => self.command(text, about),

@@ -4,11 +4,11 @@ use super::corpus::Tallied;
 use super::score::{Labelled, Score};
 use super::*;
 
-/// Returns the lines of a file in the folder that `NETHICAL_TEST_DATA` names.
+/// Returns the lines of a file in the directory that `NETHICAL_TEST_DATA` names.
 #[allow(clippy::disallowed_methods, reason = "a test reads its data")]
 pub(crate) fn data_lines(name: &str) -> Vec<String> {
-    let folder = std::env::var_os("NETHICAL_TEST_DATA").expect("NETHICAL_TEST_DATA names a folder of data");
-    let path = std::path::Path::new(&folder).join(name);
+    let directory = std::env::var_os("NETHICAL_TEST_DATA").expect("NETHICAL_TEST_DATA names a directory of data");
+    let path = std::path::Path::new(&directory).join(name);
     let text = std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     assert!(!text.is_empty(), "{} is empty", path.display());
     text.lines().map(str::to_owned).collect()
@@ -25,7 +25,7 @@ const GOALS: [(&str, f64); 6] = [
 ];
 
 #[test]
-#[ignore = "needs NETHICAL_TEST_DATA: a folder with pii-labelled-small.jsonl"]
+#[ignore = "needs NETHICAL_TEST_DATA: a directory with pii-labelled-small.jsonl"]
 fn labelled_sentences_reach_the_goals_of_precision_and_recall() {
     let lines = data_lines("pii-labelled-small.jsonl");
     let (detectors, mut score) = (Detectors::new(), Score::new());

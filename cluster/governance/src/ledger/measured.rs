@@ -113,7 +113,7 @@ fn work(actions: &[Action], count: usize) -> impl Iterator<Item = (u64, Action)>
 }
 
 #[test]
-#[ignore = "needs NETHICAL_TEST_DATA: a folder with airline-agent-actions.jsonl"]
+#[ignore = "needs NETHICAL_TEST_DATA: a directory with airline-agent-actions.jsonl"]
 fn a_real_agent_stays_low_over_10_000_actions_and_is_rarely_odd() {
     let actions = recorded();
     let mut whole = Whole::new();

@@ -28,9 +28,9 @@ const KEY_BYTES_MAX: usize = 512;
 pub(super) struct Names {
     /// Ids of limits in `context.quota`, sorted.
     pub limits: Vec<String>,
-    /// Folders and domains in `context.outside`, sorted.
+    /// Directories and domains in `context.outside`, sorted.
     pub places: Vec<String>,
-    /// Folders in `context.changes_outside`, sorted.
+    /// Directories in `context.changes_outside`, sorted.
     pub kept: Vec<String>,
     /// Arguments, and properties of the user and the resource.
     pub given: AttributeShape,

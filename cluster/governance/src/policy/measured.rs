@@ -38,7 +38,7 @@ pub(crate) fn recorded() -> Vec<Action> {
 }
 
 #[test]
-#[ignore = "needs NETHICAL_TEST_DATA: a folder with airline-agent-actions.jsonl"]
+#[ignore = "needs NETHICAL_TEST_DATA: a directory with airline-agent-actions.jsonl"]
 fn a_benign_agent_may_work_under_the_default_bundle() {
     let actions = recorded();
     let (detectors, bundle) = (Detectors::new(), Bundle::parse(default_bundle_text()).expect("the default bundle"));

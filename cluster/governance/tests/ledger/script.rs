@@ -29,8 +29,8 @@ use crate::show::{show, show_what, used, view};
 
 #[test]
 fn every_script_holds() {
-    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/scripts");
-    let entries = std::fs::read_dir(folder).expect("the scripts' folder");
+    let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/scripts");
+    let entries = std::fs::read_dir(directory).expect("the scripts' directory");
     let mut scripts: Vec<_> = entries.map(|entry| entry.expect("a script").path()).collect();
     scripts.sort();
     assert!(scripts.len() >= 15, "scripts are missing: {scripts:?}");

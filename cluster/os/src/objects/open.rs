@@ -1,7 +1,7 @@
 //! Opens the store at a place: chooses the crate's builder and sets the environment's settings, our
 //! HTTP transport and few retries. Does not check that the store answers.
 
-use std::path::Path as Folder;
+use std::path::Path as Directory;
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ const BACKOFF: (Duration, Duration) = (Duration::from_millis(200), Duration::fro
 /// Opens the store. Also returns the prefix of all its names.
 pub fn open(place: &StoreLocation, environment: &[(String, String)]) -> Result<(Box<dyn ObjectStore>, Path), String> {
     let (kind, bucket, prefix) = match place {
-        StoreLocation::Folder(path) => return Ok((folder(path)?, Path::default())),
+        StoreLocation::Directory(path) => return Ok((directory(path)?, Path::default())),
         StoreLocation::Bucket { kind, bucket, prefix } => (*kind, bucket, prefix),
     };
     let prefix = Path::parse(prefix).map_err(|error| error.to_string())?;
@@ -46,11 +46,14 @@ pub fn open(place: &StoreLocation, environment: &[(String, String)]) -> Result<(
     }
 }
 
-/// Opens a folder. Does not create a missing one: its disk may not be mounted, and the mount would
-/// hide any object stored there before.
-fn folder(path: &Folder) -> Result<Box<dyn ObjectStore>, String> {
+/// Opens a directory. Does not create a missing one: its disk may not be mounted, and the mount
+/// would hide any object stored there before.
+fn directory(path: &Directory) -> Result<Box<dyn ObjectStore>, String> {
     if !path.is_dir() {
-        return Err(format!("{} is no folder: make it, or mount what it belongs to, and start again", path.display()));
+        return Err(format!(
+            "{} is no directory: make it, or mount what it belongs to, and start again",
+            path.display()
+        ));
     }
     let store = LocalFileSystem::new_with_prefix(path);
     let store = store.map_err(|error| format!("{} cannot be used: {error}", path.display()))?;

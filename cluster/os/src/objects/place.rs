@@ -1,4 +1,4 @@
-//! Location of an object store as people write it: a folder, or a bucket with its scheme. Only
+//! Location of an object store as people write it: a directory, or a bucket with its scheme. Only
 //! parses the text; opens nothing.
 
 use std::fmt;
@@ -7,7 +7,7 @@ use std::path::{Component, PathBuf};
 use object_store::path::Path;
 
 /// Valid forms, shown with an error.
-const FORMS: &str = "write file:///FOLDER, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX";
+const FORMS: &str = "write file:///DIRECTORY, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX";
 /// Maximum length of a bucket name. No store allows more.
 const BUCKET_BYTES_MAX: usize = 255;
 
@@ -25,8 +25,8 @@ pub enum Kind {
 /// Location of an object store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StoreLocation {
-    /// A folder. It must exist.
-    Folder(PathBuf),
+    /// A directory. It must exist.
+    Directory(PathBuf),
     /// A bucket of a service.
     Bucket {
         /// Interface of the service.
@@ -45,13 +45,13 @@ impl StoreLocation {
     /// Returns a sentence that says what to write instead.
     pub fn parse(text: &str) -> Result<Self, String> {
         if text.starts_with('/') {
-            return folder(text, text);
+            return directory(text, text);
         }
         let Some((scheme, rest)) = text.split_once("://") else {
             return Err(format!("{text:?} is no object store; {FORMS}"));
         };
         let kind = match scheme {
-            "file" => return folder(text, rest),
+            "file" => return directory(text, rest),
             "s3" => Kind::S3,
             "gs" => Kind::Google,
             "az" => Kind::Azure,
@@ -70,7 +70,7 @@ impl StoreLocation {
         }
         match Path::parse(prefix) {
             Ok(path) if path.as_ref() == prefix && !prefix.contains(['?', '#', '%']) => {}
-            _ => return Err(format!("{text:?}: {prefix:?} is no folder of a bucket; {FORMS}")),
+            _ => return Err(format!("{text:?}: {prefix:?} is no directory of a bucket; {FORMS}")),
         }
         Ok(Self::Bucket { kind, bucket: bucket.to_owned(), prefix: prefix.to_owned() })
     }
@@ -79,7 +79,7 @@ impl StoreLocation {
 impl fmt::Display for StoreLocation {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Folder(path) => write!(out, "file://{}", path.display()),
+            Self::Directory(path) => write!(out, "file://{}", path.display()),
             Self::Bucket { kind, bucket, prefix } => {
                 let scheme = match kind {
                     Kind::S3 => "s3",
@@ -94,13 +94,13 @@ impl fmt::Display for StoreLocation {
 }
 
 /// Parses an absolute path literally; it has no escape sequences.
-fn folder(text: &str, path: &str) -> Result<StoreLocation, String> {
-    let folder = PathBuf::from(path);
-    let is_plain = folder.components().all(|part| matches!(part, Component::Normal(_) | Component::RootDir));
-    if !folder.is_absolute() || !is_plain || folder.parent().is_none() {
-        return Err(format!("{text:?} is no absolute path of a folder; {FORMS}"));
+fn directory(text: &str, path: &str) -> Result<StoreLocation, String> {
+    let directory = PathBuf::from(path);
+    let is_plain = directory.components().all(|part| matches!(part, Component::Normal(_) | Component::RootDir));
+    if !directory.is_absolute() || !is_plain || directory.parent().is_none() {
+        return Err(format!("{text:?} is no absolute path of a directory; {FORMS}"));
     }
-    Ok(StoreLocation::Folder(folder))
+    Ok(StoreLocation::Directory(directory))
 }
 
 fn is_bucket(name: &str) -> bool {

@@ -1,5 +1,5 @@
-//! Tests of a folder as an object store, and of stores that cannot be opened.
-#![allow(clippy::disallowed_methods, reason = "the tests look into the folder behind the store's back")]
+//! Tests of a directory as an object store, and of stores that cannot be opened.
+#![allow(clippy::disallowed_methods, reason = "the tests look into the directory behind the store's back")]
 
 use std::fs;
 
@@ -9,11 +9,11 @@ use nethical_env::clock::RealClock;
 
 use super::*;
 
-fn folder() -> (TempDir, StoreObjects) {
-    let folder = tempfile::tempdir().unwrap();
-    let place = StoreLocation::parse(folder.path().to_str().unwrap()).unwrap();
+fn directory() -> (TempDir, StoreObjects) {
+    let directory = tempfile::tempdir().unwrap();
+    let place = StoreLocation::parse(directory.path().to_str().unwrap()).unwrap();
     let store = StoreObjects::open(&place, &[], Arc::new(RealClock::new())).unwrap();
-    (folder, store)
+    (directory, store)
 }
 
 fn bytes(text: &'static str) -> Bytes {
@@ -22,7 +22,7 @@ fn bytes(text: &'static str) -> Bytes {
 
 #[tokio::test]
 async fn what_is_put_is_read_in_ranges_listed_in_order_and_removed() {
-    let (folder, store) = folder();
+    let (directory, store) = directory();
     for (name, text) in [("b/2", "two"), ("b/10", "ten"), ("a/x/1", "one"), ("c", "")] {
         store.put(name, bytes(text)).await.unwrap();
     }
@@ -43,12 +43,12 @@ async fn what_is_put_is_read_in_ranges_listed_in_order_and_removed() {
         store.remove(name).await.unwrap();
     }
     assert_eq!(names(store.list("").await.unwrap()), all[1..]);
-    assert!(!folder.path().join("a/x/1").exists());
+    assert!(!directory.path().join("a/x/1").exists());
 }
 
 #[tokio::test]
 async fn what_is_not_there_is_missing_and_names_that_leave_the_store_are_refused() {
-    let (_folder, store) = folder();
+    let (_directory, store) = directory();
     for range in [0..9, 3..3] {
         assert_eq!(store.get("a/b", range).await, Err(ObjectError::Missing));
     }
@@ -63,19 +63,19 @@ async fn what_is_not_there_is_missing_and_names_that_leave_the_store_are_refused
 /// an object, and the next put succeeds.
 #[tokio::test]
 async fn half_a_put_is_no_object_and_hinders_none() {
-    let (folder, store) = folder();
+    let (directory, store) = directory();
     store.put("a/one", bytes("old")).await.unwrap();
-    fs::write(folder.path().join("a/one#1"), "ne").unwrap();
+    fs::write(directory.path().join("a/one#1"), "ne").unwrap();
     assert_eq!(store.get("a/one", 0..9).await.unwrap(), "old");
     assert_eq!(store.list("a").await.unwrap().len(), 1);
     store.put("a/one", bytes("new")).await.unwrap();
-    assert_eq!(fs::read(folder.path().join("a/one")).unwrap(), b"new");
+    assert_eq!(fs::read(directory.path().join("a/one")).unwrap(), b"new");
     assert_eq!(store.list("").await.unwrap().len(), 1);
 }
 
 #[tokio::test]
 async fn a_listing_has_an_end() {
-    let (_folder, store) = folder();
+    let (_directory, store) = directory();
     for name in ["a", "b", "c"] {
         store.put(name, bytes("x")).await.unwrap();
     }
@@ -85,7 +85,7 @@ async fn a_listing_has_an_end() {
 
 #[tokio::test(start_paused = true)]
 async fn a_call_that_gets_no_turn_ends() {
-    let (_folder, store) = folder();
+    let (_directory, store) = directory();
     let turns = store.inner.calls.acquire_many(CALLS_MAX as u32).await.unwrap();
     let told = store.remove("a").await.unwrap_err();
     assert_eq!(told, ObjectError::Unavailable("no answer within 30 s".to_owned()));
@@ -115,18 +115,18 @@ async fn a_store_that_is_away_is_unavailable_soon_and_says_why() {
 }
 
 #[tokio::test]
-async fn a_folder_that_is_gone_is_no_store_without_objects() {
-    let (folder, store) = folder();
-    fs::remove_dir(folder.path()).unwrap();
+async fn a_directory_that_is_gone_is_no_store_without_objects() {
+    let (directory, store) = directory();
+    fs::remove_dir(directory.path()).unwrap();
     for told in [
         store.put("a", bytes("x")).await.unwrap_err(),
         store.get("a", 0..1).await.unwrap_err(),
         store.list("").await.unwrap_err(),
         store.remove("a").await.unwrap_err(),
     ] {
-        assert!(told.to_string().contains("no folder any more"), "{told}");
+        assert!(told.to_string().contains("no directory any more"), "{told}");
     }
-    assert!(!folder.path().exists());
+    assert!(!directory.path().exists());
 }
 
 #[test]
@@ -147,7 +147,7 @@ fn what_cannot_be_opened_says_what_to_do() {
         let place = StoreLocation::parse(text).unwrap();
         StoreObjects::open(&place, &environment, Arc::new(RealClock::new())).err()
     };
-    assert!(open("/no/such/folder", &[]).unwrap().contains("make it, or mount"));
+    assert!(open("/no/such/directory", &[]).unwrap().contains("make it, or mount"));
     let half = [("AWS_ACCESS_KEY_ID", "a")];
     assert!(open("s3://bucket", &half).unwrap().contains("AWS_SECRET_ACCESS_KEY"));
     assert!(open("az://container", &[]).unwrap().contains("AZURE_STORAGE_ACCOUNT_NAME"));

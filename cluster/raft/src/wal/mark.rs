@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 use nethical_env::{Disk, File};
 
 use super::record::{HEADER_BYTES, Header, Kind, Seed, decode, encode};
-use super::segment::FOLDER;
+use super::segment::DIRECTORY;
 
 const PATHS: [&str; 2] = ["wal/mark.0", "wal/mark.1"];
 
@@ -37,7 +37,7 @@ fn bytes_of(sequence: u64) -> Bytes {
     out.freeze()
 }
 
-/// Reads both files. `names` lists the files in the log's folder.
+/// Reads both files. `names` lists the files in the log's directory.
 pub(super) async fn read(disk: &dyn Disk, names: &[String]) -> io::Result<MarkState> {
     let mut mark = MarkState::Absent;
     for (slot, path) in PATHS.into_iter().enumerate() {
@@ -105,7 +105,7 @@ impl Marker {
                 1
             }
         };
-        disk.sync_dir(FOLDER).await?;
+        disk.sync_dir(DIRECTORY).await?;
         Ok(Marker { files, slot, wanted })
     }
 
@@ -139,7 +139,7 @@ mod tests {
     use super::*;
 
     async fn found(disk: &MemoryDisk) -> MarkState {
-        read(disk, &disk.list(FOLDER).await.unwrap()).await.unwrap()
+        read(disk, &disk.list(DIRECTORY).await.unwrap()).await.unwrap()
     }
 
     /// Writes a mark. Returns the disk after every change on the way.
@@ -162,7 +162,7 @@ mod tests {
 
     async fn started() -> (MemoryDisk, Marker) {
         let disk = MemoryDisk::new();
-        disk.create_dir(FOLDER).await.unwrap();
+        disk.create_dir(DIRECTORY).await.unwrap();
         assert_eq!(found(&disk).await, MarkState::Absent);
         let marker = Marker::open(&disk, MarkState::Absent, 0, Arc::default()).await.unwrap();
         (disk, marker)

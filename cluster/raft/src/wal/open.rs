@@ -12,12 +12,12 @@ use super::index::Index;
 use super::mark::{MarkState, Marker, Wanted};
 use super::queue::{Closed, SegmentFile, Shared};
 use super::recover::{self, End, Heads, RecoveredLog};
-use super::segment::{FOLDER, FreeFile, Pool};
+use super::segment::{DIRECTORY, FreeFile, Pool};
 use super::writer::{Current, Writer};
 use super::{Recovered, RecoveredGroup, Wal, WalError, WalOptions};
 
 pub(super) async fn open(disk: Arc<dyn Disk>, scope: Scope, options: WalOptions) -> Result<(Wal, Recovered), WalError> {
-    disk.create_dir(FOLDER).await?;
+    disk.create_dir(DIRECTORY).await?;
     let mut found = recover::recover(&*disk, options.segment_bytes).await?;
     if options.start_over {
         drop_everything(&mut found, options.segment_bytes);

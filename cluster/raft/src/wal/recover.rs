@@ -20,7 +20,7 @@ use super::WalError;
 use super::index::{Index, Location, PayloadSource};
 use super::mark::{self, MarkState};
 use super::record::{self, BatchMark, FLAG_ALL, Kind, Record, Seed, SegmentHead, newer_version};
-use super::segment::{FOLDER, FreeFile, number_of, path_of};
+use super::segment::{DIRECTORY, FreeFile, number_of, path_of};
 
 /// Latest state of a group, without its entries.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -67,7 +67,7 @@ pub(super) struct RecoveredLog {
 
 /// Reads the whole log without changing it. Everything read is durable afterwards.
 pub(super) async fn recover(disk: &dyn Disk, segment_bytes: u64) -> Result<RecoveredLog, WalError> {
-    let names = disk.list(FOLDER).await?;
+    let names = disk.list(DIRECTORY).await?;
     let mark = mark::read(disk, &names).await?;
     let mut found = RecoveredLog {
         heads: BTreeMap::new(),
@@ -95,7 +95,7 @@ pub(super) async fn recover(disk: &dyn Disk, segment_bytes: u64) -> Result<Recov
         found.torn_bytes = scan.torn_bytes;
     }
     found.judge();
-    disk.sync_dir(FOLDER).await?;
+    disk.sync_dir(DIRECTORY).await?;
     Ok(found)
 }
 

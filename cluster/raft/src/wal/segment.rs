@@ -13,14 +13,14 @@ use tokio::task::JoinHandle;
 use nethical_env::{Disk, File, Scope};
 use nethical_protocol::sometimes;
 
-/// Folder of the log.
-pub(super) const FOLDER: &str = "wal";
+/// Directory of the log.
+pub(super) const DIRECTORY: &str = "wal";
 /// Zeros are written in pieces of this many bytes.
 const ZERO_BYTES: usize = 1024 * 1024;
 
 /// Path of a file by number.
 pub(super) fn path_of(number: u64) -> String {
-    format!("{FOLDER}/{number:08}.seg")
+    format!("{DIRECTORY}/{number:08}.seg")
 }
 
 /// Number of a file by name. `None` if the file is not a segment.
@@ -50,7 +50,7 @@ async fn prepare(disk: Arc<dyn Disk>, number: u64, segment_bytes: u64) -> io::Re
         done += bytes;
     }
     file.sync().await?;
-    disk.sync_dir(FOLDER).await?;
+    disk.sync_dir(DIRECTORY).await?;
     Ok(FreeFile { number, file, is_whole: true })
 }
 
@@ -155,7 +155,7 @@ mod tests {
     #[tokio::test]
     async fn a_file_that_found_no_capacity_ahead_is_made_once_there_is_some() {
         let (disk, scope) = (MemoryDisk::new(), Scope::new([1; 32]));
-        disk.create_dir(FOLDER).await.unwrap();
+        disk.create_dir(DIRECTORY).await.unwrap();
         disk.set_bytes_max(Some(10));
         let mut pool = Pool::new(Arc::new(disk.clone()), scope, 4_096, 1);
         pool.prepare_ahead();
@@ -165,7 +165,7 @@ mod tests {
         disk.set_bytes_max(None);
         let file = pool.take(1).await.unwrap();
         assert_eq!(file.len().await.unwrap(), 4_096);
-        assert_eq!(disk.list(FOLDER).await.unwrap(), ["00000001.seg"]);
+        assert_eq!(disk.list(DIRECTORY).await.unwrap(), ["00000001.seg"]);
     }
 
     #[test]

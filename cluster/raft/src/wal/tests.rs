@@ -373,7 +373,7 @@ async fn options_that_contradict_each_other_are_refused() {
 
 #[tokio::test]
 async fn the_log_works_on_real_files() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let options = WalOptions {
         segment_bytes: 64 * 1024,
         batch_bytes_max: 16 * 1024,
@@ -381,7 +381,7 @@ async fn the_log_works_on_real_files() {
         ..small_options()
     };
     for life in 0..4u64 {
-        let disk = Arc::new(RealDisk::new(folder.path()).unwrap());
+        let disk = Arc::new(RealDisk::new(directory.path()).unwrap());
         let scope = scope();
         let (wal, recovered) = Wal::open(disk, scope.clone(), options.clone()).await.unwrap();
         assert!(!recovered.has_lost(), "{recovered:?}");
@@ -403,6 +403,6 @@ async fn the_log_works_on_real_files() {
         assert!(last.iter().all(|entry| entry.payload == [entry.index as u8; 700][..]));
         scope.kill();
     }
-    let files = RealDisk::new(folder.path()).unwrap().list("wal").await.unwrap().len();
+    let files = RealDisk::new(directory.path()).unwrap().list("wal").await.unwrap().len();
     assert!(files <= 2 + 4, "{files} files: segments are not used again");
 }

@@ -117,10 +117,10 @@ async fn footer(objects: &dyn Objects, name: &str, bytes: u64, key: &[u8; 32]) -
 
 /// Object name of a file. It reveals no more than the log.
 pub fn object_name(cluster: &str, log: LogId, first: u64, object: &[u8; 32]) -> String {
-    format!("{}/{first:020}-{}.parquet", folder(cluster, log), hex::encode(object))
+    format!("{}/{first:020}-{}.parquet", directory(cluster, log), hex::encode(object))
 }
 
-pub(crate) fn folder(cluster: &str, log: LogId) -> String {
+pub(crate) fn directory(cluster: &str, log: LogId) -> String {
     format!("{cluster}/{:05}-{}", log.group.0, log.era)
 }
 

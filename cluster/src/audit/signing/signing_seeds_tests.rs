@@ -60,7 +60,7 @@ async fn a_zone_that_never_turned_its_key_writes_nothing_and_signs_by_the_keyrin
     let seeds = open(&disk, &file).await;
     assert_eq!((seeds.first(), seeds.first_own()), (Some(public(1)), Some(public(11))));
     assert_eq!(seeds.zone(&public(1)).map(|held| held.generation), Some(1));
-    assert!(disk.list(DIR).await.expect("a folder").is_empty());
+    assert!(disk.list(DIR).await.expect("a directory").is_empty());
     assert_eq!(SigningSeeds::remembered(&disk, &keyring()).await.expect("it reads"), [public(1)]);
 }
 

@@ -27,8 +27,8 @@ fn duckdb_finds_in_a_cold_file_what_was_written_and_refuses_a_changed_one() {
         *verdicts.entry(VERDICTS[usize::from(decision.verdict)]).or_insert(0u64) += 1;
     }
     verdicts.remove("allow");
-    let folder = tempfile::tempdir().expect("a folder");
-    let file = folder.path().join("segment.parquet");
+    let directory = tempfile::tempdir().expect("a directory");
+    let file = directory.path().join("segment.parquet");
     std::fs::write(&file, encoded(700, &records_from(700, records))).expect("it is written");
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/acceptance/cold.py");
     let said = Command::new(python).arg(script).arg(&file).arg(STANDARD.encode(KEY)).output().expect("it runs");

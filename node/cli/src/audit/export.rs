@@ -1,8 +1,8 @@
-//! `nethical audit export`: writes every matching entry to a file, a folder or standard output, in
-//! a format that other programs read.
+//! `nethical audit export`: writes every matching entry to a file, a directory or standard output,
+//! in a format that other programs read.
 //!
 //! A place file beside the output records the query and the cluster's cursor. It is written after
-//! each page of a file or each part of a folder. An export that was interrupted, or that is run
+//! each page of a file or each part of a directory. An export that was interrupted, or that is run
 //! again later, continues there: no entry is missing and none is written twice.
 
 use std::path::{Path, PathBuf};
@@ -35,7 +35,7 @@ const PAGE: u64 = 500;
 pub const EXAMPLES: &str = "Writes the oldest entries first. Run it again with the same --out, and it continues where it \
     ended. FILE.place or DIR/export.place remembers the place, and what `--from 7d` meant the first \
     time.\n\n\
-    Parquet becomes a folder of parts with about 50,000 entries each. A part appears once it is \
+    Parquet becomes a directory of parts with about 50,000 entries each. A part appears once it is \
     complete.\n\n\
     Examples:\n  nethical audit export --out trail.ndjson\n  \
     nethical audit export --tenant airline --lines cloudevents | jq .type\n  \
@@ -52,7 +52,7 @@ pub enum Form {
     Cloudevents,
     /// One OCSF 1.9.0 event a line, class API Activity.
     Ocsf,
-    /// One row of a Parquet file. Needs --out, which is then a folder.
+    /// One row of a Parquet file. Needs --out, which is then a directory.
     Parquet,
 }
 
@@ -60,7 +60,7 @@ pub enum Form {
 pub struct ExportArgs {
     #[command(flatten)]
     pub filter: FilterArgs,
-    /// File or folder to write; standard output if omitted. An export that is there already is
+    /// File or directory to write; standard output if omitted. An export that is there already is
     /// continued.
     #[arg(long, value_name = "FILE|DIR", required_if_eq("lines", "parquet"))]
     pub out: Option<PathBuf>,
@@ -229,7 +229,7 @@ mod tests {
 
     #[test]
     fn an_export_of_a_week_goes_on_with_the_week_of_its_first_run() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let (file, of) = (dir.path().join("trail.place"), dir.path().join("trail"));
         let first = Line::parse_from(["x", "--from", "7d"]).export;
         ExportProgress { question: question_of(&first), ..ExportProgress::default() }.keep(&file).expect("kept");

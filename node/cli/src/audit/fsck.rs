@@ -1,7 +1,7 @@
 //! `nethical audit fsck`: finds damaged files of the audit trail, and repairs them from other
 //! replicas.
 //!
-//! A running node checks its own segments; this command asks it to, and waits. The folders of
+//! A running node checks its own segments; this command asks it to, and waits. The directories of
 //! stopped nodes are read here ([`files`]).
 #![allow(clippy::disallowed_methods, reason = "waits for nodes elsewhere; there is none in this process")]
 
@@ -35,7 +35,7 @@ pub const EXAMPLES: &str = "Asks all nodes to read their closed segments and col
 /// See `nethical audit fsck --help`.
 #[derive(Debug, Args)]
 pub struct FsckArgs {
-    /// Check the files below this folder instead of asking a node.
+    /// Check the files below this directory instead of asking a node.
     #[arg(long, value_name = "DIR")]
     pub data: Option<PathBuf>,
     /// Show the last results without starting a new pass.

@@ -29,10 +29,10 @@ use nethical_audit::witness::{ADD_CHECKPOINT, SUBMISSION_BYTES_MAX};
 use crate::output::{self, Exit, stop};
 
 pub mod desk;
-pub mod folder;
+pub mod directory;
 
 use desk::{Desk, DeskError};
-use folder::Folder;
+use directory::WitnessDirectory;
 
 /// Maximum number of connections at once.
 const CONNECTIONS_MAX: usize = 64;
@@ -45,8 +45,8 @@ pub struct WitnessArgs {
     /// Address to listen on.
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:8700")]
     pub listen: SocketAddr,
-    /// Folder for the witness's key and the checkpoints that it signed last. Keep it safe: a
-    /// witness without its folder must be replaced.
+    /// Directory for the witness's key and the checkpoints that it signed last. Keep it safe: a
+    /// witness without its directory must be replaced.
     #[arg(long, value_name = "DIR")]
     pub data: PathBuf,
     /// Verifier key of a log to watch (`nethical audit key vkey --cluster`); may be repeated.
@@ -62,14 +62,14 @@ pub struct WitnessArgs {
 
 /// Runs the witness until it is stopped or its disk fails.
 pub async fn run(args: WitnessArgs) -> anyhow::Result<()> {
-    let folder = Folder::open(&args.data)?;
-    let cosigner = folder.cosigner(args.name.as_deref())?;
+    let directory = WitnessDirectory::open(&args.data)?;
+    let cosigner = directory.cosigner(args.name.as_deref())?;
     output::print_line(&cosigner.verifier_key().to_string())?;
     if args.print_key {
         return Ok(());
     }
     let keys = args.log.iter().map(|vkey| log_key(vkey)).collect::<anyhow::Result<Vec<_>>>()?;
-    let desk = Desk::open(folder, cosigner, keys)?;
+    let desk = Desk::open(directory, cosigner, keys)?;
     let listener = TcpListener::bind(args.listen).await.with_context(|| format!("listening on {}", args.listen))?;
     output::remark(&format!("witness on http://{}", listener.local_addr()?));
     serve(listener, desk).await

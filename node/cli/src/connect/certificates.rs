@@ -18,7 +18,7 @@ pub fn load_certificates(pem: &str) -> anyhow::Result<Vec<CertificateDer<'static
 
 /// Environment variable for the file with the cluster's certificate authority.
 const CA_VARIABLE: &str = "NETHICAL_CA";
-/// The authority of a `nethical dev` cluster, from the folder in which it was started.
+/// The authority of a `nethical dev` cluster, from the directory in which it was started.
 const CA_DEFAULT: &str = "nethical-data/ca/ca.pem";
 
 /// Returns the authorities that this machine trusts.

@@ -64,16 +64,16 @@ impl Login {
     }
 }
 
-/// Returns the folder of the command line's settings.
-fn folder() -> anyhow::Result<PathBuf> {
+/// Returns the directory of the command line's settings.
+fn directory() -> anyhow::Result<PathBuf> {
     let given = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
-    let folder = given("XDG_CONFIG_HOME").or_else(|| given("HOME").map(|home| home.join(".config")));
-    let hint = "set HOME or XDG_CONFIG_HOME to the folder for settings";
-    Ok(folder.ok_or_else(|| stop(Exit::Usage, hint))?.join("nethical"))
+    let directory = given("XDG_CONFIG_HOME").or_else(|| given("HOME").map(|home| home.join(".config")));
+    let hint = "set HOME or XDG_CONFIG_HOME to the directory for settings";
+    Ok(directory.ok_or_else(|| stop(Exit::Usage, hint))?.join("nethical"))
 }
 
 fn load() -> anyhow::Result<Vec<Login>> {
-    let path = folder()?.join(FILE);
+    let path = directory()?.join(FILE);
     let Some(text) = read_text_if_exists(&path)? else { return Ok(Vec::new()) };
     serde_json::from_str(&text).with_context(|| format!("{} is damaged; remove it", path.display()))
 }
@@ -82,8 +82,8 @@ fn load() -> anyhow::Result<Vec<Login>> {
 fn change<T>(change: impl FnOnce(&mut Vec<Login>) -> T) -> anyhow::Result<T> {
     let mut logins = load()?;
     let changed = change(&mut logins);
-    let (folder, text) = (folder()?, serde_json::to_string_pretty(&logins)?);
-    let (path, next) = (folder.join(FILE), folder.join(format!("{FILE}.{}", std::process::id())));
+    let (directory, text) = (directory()?, serde_json::to_string_pretty(&logins)?);
+    let (path, next) = (directory.join(FILE), directory.join(format!("{FILE}.{}", std::process::id())));
     let _ = std::fs::remove_file(&next);
     let write = || {
         let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&next)?;
@@ -97,10 +97,10 @@ fn change<T>(change: impl FnOnce(&mut Vec<Login>) -> T) -> anyhow::Result<T> {
 
 /// Waits until no other command changes the logins. The lock ends with the returned file.
 fn lock() -> anyhow::Result<File> {
-    let folder = folder()?;
-    let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&folder);
-    made.with_context(|| format!("making {}", folder.display()))?;
-    let path = folder.join("logins.lock");
+    let directory = directory()?;
+    let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&directory);
+    made.with_context(|| format!("making {}", directory.display()))?;
+    let path = directory.join("logins.lock");
     let file = OpenOptions::new().create(true).append(true).mode(0o600).open(&path);
     let file = file.with_context(|| format!("opening {}", path.display()))?;
     file.lock().with_context(|| format!("locking {}", path.display()))?;
@@ -117,7 +117,7 @@ pub fn keep(login: Login) -> anyhow::Result<PathBuf> {
         logins.retain(|other| !other.servers.is_empty());
         logins.push(login);
     })?;
-    Ok(folder()?.join(FILE))
+    Ok(directory()?.join(FILE))
 }
 
 /// Forgets the login at a node, and returns it.

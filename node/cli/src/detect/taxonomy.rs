@@ -130,8 +130,8 @@ mod tests {
 
     #[test]
     fn a_file_that_is_missing_or_wrong_is_refused_with_its_name() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("taxonomy.json");
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("taxonomy.json");
         assert!(format!("{:#}", read(&path).expect_err("there is none")).contains("taxonomy.json"));
         std::fs::write(&path, nethical_governance::detect::taxonomy::default_text().replace("1.2", "12"))
             .expect("written");

@@ -189,8 +189,8 @@ fn store(path: &Path, old: Option<&str>, new: &str) -> anyhow::Result<Option<Pat
         name.push(end);
         PathBuf::from(name)
     };
-    if let Some(folder) = path.parent() {
-        std::fs::create_dir_all(folder)?;
+    if let Some(directory) = path.parent() {
+        std::fs::create_dir_all(directory)?;
     }
     let backup = old.map(|_| beside(".before-nethical"));
     if let Some(backup) = &backup {
@@ -207,9 +207,9 @@ fn store(path: &Path, old: Option<&str>, new: &str) -> anyhow::Result<Option<Pat
 
 /// Asks about a command as the agent's hook does.
 async fn test(args: &TestArgs, format: Format) -> anyhow::Result<()> {
-    let folder = std::env::current_dir()?.display().to_string();
+    let directory = std::env::current_dir()?.display().to_string();
     let event = json!({
-        "hook_event_name": "PreToolUse", "session_id": "nethical-hook-test", "cwd": folder,
+        "hook_event_name": "PreToolUse", "session_id": "nethical-hook-test", "cwd": directory,
         "tool_name": "Bash", "tool_input": { "command": args.command },
     });
     let who = [("agent", &args.who.agent), ("tenant", &args.who.tenant)];
@@ -247,8 +247,8 @@ mod tests {
 
     #[test]
     fn no_key_and_no_unusable_address_gets_into_the_settings() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let file = folder.path().join("settings.json");
+        let directory = tempfile::tempdir().expect("a directory");
+        let file = directory.path().join("settings.json");
         let install = |flag, value| run_line(&["install", "codex", flag, value], &file);
         assert!(install("--key-variable", "nth_abc").is_err() && install("--endpoint", "quic://n1:9001").is_err());
         install("--endpoint", "localhost:8002").expect("installed");
@@ -257,14 +257,14 @@ mod tests {
 
     #[test]
     fn a_hook_comes_once_and_leaves_everything_as_it_was() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         for (coder, event, url) in [
             ("claude-code", "PreToolUse", "/hooks/claude-code?agent=ann+x&headless=1"),
             ("codex", "PreToolUse", "/hooks/codex?agent=ann+x"),
             ("copilot", "PreToolUse", "/hooks/copilot?agent=ann+x"),
             ("gemini", "BeforeTool", "/hooks/gemini?agent=ann+x"),
         ] {
-            let file = folder.path().join(coder).join("settings.json");
+            let file = directory.path().join(coder).join("settings.json");
             let install = [&["install", coder, "--agent", "ann x"][..], &["--headless"]].concat();
             let install = if coder == "claude-code" { &install[..] } else { &install[..4] };
             let read = || std::fs::read_to_string(&file).expect("it was written");

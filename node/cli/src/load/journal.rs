@@ -134,7 +134,7 @@ mod tests {
 
     #[test]
     fn what_was_sent_and_what_came_back_is_read_again_and_a_cut_tail_is_left_out() {
-        let dir = tempfile::tempdir().expect("temporary folder");
+        let dir = tempfile::tempdir().expect("temporary directory");
         let path = dir.path().join("journal");
         let journal = Journal::create(&path).expect("a new file");
         let mut action = Generator::new(1, 1).action("t", 0);

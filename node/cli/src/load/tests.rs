@@ -68,7 +68,7 @@ async fn the_rate_counts_actions_and_not_requests() {
 
 #[tokio::test]
 async fn failures_are_counted_and_noted_in_journal_and_rows() {
-    let dir = tempfile::tempdir().expect("temporary folder");
+    let dir = tempfile::tempdir().expect("temporary directory");
     let (journal, csv) = (dir.path().join("journal"), dir.path().join("rows.csv"));
     let notes =
         Notes { journal: Some(Journal::create(&journal).expect("new")), rows: Some(Rows::create(&csv).expect("new")) };

@@ -233,10 +233,10 @@ mod tests {
 
     #[test]
     fn every_example_decides_as_its_cases_say() {
-        let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../../config/policies/examples");
-        let files = std::fs::read_dir(folder).expect("there are examples").map(|file| file.expect("a file").path());
+        let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/../../config/policies/examples");
+        let files = std::fs::read_dir(directory).expect("there are examples").map(|file| file.expect("a file").path());
         let mut bundles: Vec<_> = files.filter(|path| path.extension().is_some_and(|end| end == "cedar")).collect();
-        bundles.push(PathBuf::from(folder).with_file_name("coding-agent.cedar"));
+        bundles.push(PathBuf::from(directory).with_file_name("coding-agent.cedar"));
         assert!(bundles.len() >= 4);
         for path in bundles {
             let cases = path.with_extension("cases.toml");

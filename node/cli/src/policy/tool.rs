@@ -220,8 +220,8 @@ mod tests {
 
     #[test]
     fn a_description_in_yaml_is_read_like_one_in_json() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("api.yaml");
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("api.yaml");
         let text = "paths:\n  /pay:\n    post:\n      operationId: pay\n      parameters:\n        - {name: amount, in: query, schema: {type: number}}\n";
         std::fs::write(&path, text).expect("written");
         let imported = schemas(&path).expect("a description");

@@ -57,7 +57,7 @@ pub struct RemoveNodeArgs {
 
 #[derive(Debug, Args)]
 pub struct ClusterArgs {
-    /// Data folder of the cluster.
+    /// Data directory of the cluster.
     #[arg(long, default_value = "nethical-data", value_name = "DIR")]
     pub data: PathBuf,
     /// Time limit until it is done: 60, 2m. The cluster continues after that.

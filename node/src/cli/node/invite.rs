@@ -19,8 +19,8 @@ use crate::bootstrap::invitation::{JoinFile, Ports, ports};
 /// See `nethical node invite --help`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Run this where the cluster's folder is, with the authority's key (ca/ca-key.pem) and at least one \
-    node's folder (node-1). The authority's key does not have to be on any node's machine.\n\n\
+    after_help = "Run this where the cluster's directory is, with the authority's key (ca/ca-key.pem) and at least one \
+    node's directory (node-1). The authority's key does not have to be on any node's machine.\n\n\
     The file is secret and is for one node. Copy it to the node's machine, run `nethical node join` \
     there, and delete it. `nethical node leave ID` ends an invitation that nobody uses.\n\n\
     A new node on a host of its own has the ports of the others. On a host with other nodes it has \
@@ -36,8 +36,8 @@ pub struct InviteArgs {
     /// this machine.
     #[arg(long, value_name = "HOST", value_parser = host::parse)]
     pub host: Option<String>,
-    /// Folder of the cluster, made by `nethical init` or `nethical dev`. If omitted, it is looked
-    /// for in the present folder.
+    /// Directory of the cluster, made by `nethical init` or `nethical dev`. If omitted, it is
+    /// looked for in the present directory.
     #[arg(long, value_name = "DIR")]
     pub cluster: Option<PathBuf>,
     /// File for the invitation; node-ID.join if omitted.
@@ -73,7 +73,7 @@ pub async fn run(args: InviteArgs, format: Format) -> anyhow::Result<()> {
     // Check everything first: an id is never used again.
     let found = admin.call(ListMembers {}).await?;
     let Some(mut home) = homes.into_iter().find(|home| hex::encode(home.zone.cluster_id) == found.cluster_id) else {
-        let message = format!("the folder is of another cluster than the node at {}", admin.address());
+        let message = format!("the directory is of another cluster than the node at {}", admin.address());
         return Err(stop(Exit::Refused, format!("{message}; correct --cluster or --endpoint")));
     };
     let host = args.host.map_or_else(|| only_host(&found), Ok)?;

@@ -1,4 +1,4 @@
-//! `nethical node join`: makes the folder of an invited node, and runs the node.
+//! `nethical node join`: makes the directory of an invited node, and runs the node.
 
 use std::path::PathBuf;
 
@@ -12,7 +12,7 @@ use crate::bootstrap::join;
 /// See `nethical node join --help`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Writes configuration, certificates and keys into an empty folder, and runs the node until Ctrl-C. \
+    after_help = "Writes configuration, certificates and keys into an empty directory, and runs the node until Ctrl-C. \
     Start it again with `nethical node --config DIR/config.toml`.\n\n\
     The node answers and forwards at once, and gets its share of the groups: `nethical node list`.\n\n\
     Examples:\n  nethical node join node-4.join --data /var/lib/nethical\n  \
@@ -22,15 +22,15 @@ pub struct JoinArgs {
     /// File that `nethical node invite` has written.
     #[arg(value_name = "FILE")]
     pub file: PathBuf,
-    /// Empty or new folder for the node.
+    /// Empty or new directory for the node.
     #[arg(long, value_name = "DIR")]
     pub data: PathBuf,
-    /// Only make the folder, for a node that is started in another way or elsewhere.
+    /// Only make the directory, for a node that is started in another way or elsewhere.
     #[arg(long)]
     pub no_start: bool,
 }
 
-/// Makes the folder. Returns the node's configuration file, or `None` if it is not to start.
+/// Makes the directory. Returns the node's configuration file, or `None` if it is not to start.
 pub fn prepare(args: &JoinArgs) -> anyhow::Result<Option<PathBuf>> {
     let text = std::fs::read_to_string(&args.file).map_err(|error| unreadable(&args.file, &error))?;
     let invitation: JoinFile = serde_json::from_str(&text).map_err(|error| {
@@ -38,7 +38,7 @@ pub fn prepare(args: &JoinArgs) -> anyhow::Result<Option<PathBuf>> {
         stop(Exit::Usage, format!("{} is no invitation ({error}); {hint}", args.file.display()))
     })?;
     let config = join::write(&args.data, &invitation)?;
-    let starts = if args.no_start { "has its folder. S" } else { "starts. Later, s" };
+    let starts = if args.no_start { "has its directory. S" } else { "starts. Later, s" };
     remark(&format!(
         "node {} {starts}tart it with: nethical node --config {}\nDelete {}: it is secret, and not needed again.",
         invitation.id,

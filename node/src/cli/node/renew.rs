@@ -17,16 +17,16 @@ use crate::config::Layers;
 /// See `nethical node renew-certificate --help`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Run this where the cluster's folder is, with the authority's key (ca/ca-key.pem). Then copy cert.pem \
+    after_help = "Run this where the cluster's directory is, with the authority's key (ca/ca-key.pem). Then copy cert.pem \
     and key.pem of each node to its machine, in the place of the old ones. A running node takes them over within ten \
     seconds; the nodes of `nethical dev` have them already.\n\n\
     Examples:\n  nethical node renew-certificate --cluster zoo\n  nethical node renew-certificate 2 --cluster zoo"
 )]
 pub struct RenewArgs {
-    /// Ids of the nodes; all of the folder if there are none.
+    /// Ids of the nodes; all of the directory if there are none.
     #[arg(value_name = "ID")]
     pub ids: Vec<u64>,
-    /// Folder of the cluster, made by `nethical init` or `nethical dev`.
+    /// Directory of the cluster, made by `nethical init` or `nethical dev`.
     #[arg(long, default_value = "nethical-data", value_name = "DIR")]
     pub cluster: PathBuf,
 }
@@ -43,20 +43,20 @@ pub fn run(args: &RenewArgs, format: Format) -> anyhow::Result<()> {
     let all = renew(&args.cluster, &args.ids)?;
     let rows =
         all.iter().map(|node| [node.id.to_string(), node.cert.display().to_string(), node.key.display().to_string()]);
-    format.list(&all, &["NODE", "CERTIFICATE", "KEY"], rows, "no node has a folder here")
+    format.list(&all, &["NODE", "CERTIFICATE", "KEY"], rows, "no node has a directory here")
 }
 
 fn renew(cluster: &Path, ids: &[u64]) -> anyhow::Result<Vec<Renewed>> {
     let lacks = || stop(Exit::Usage, format!("{} has no authority (ca/ca-key.pem)", cluster.display()));
     let authority = keys::read_authority(&cluster.join("ca")).ok_or_else(lacks)?;
     let invitations = home::nodes(&cluster.join(home::INVITED)).unwrap_or_default();
-    let known = invitations.iter().filter_map(|folder| invited(folder));
+    let known = invitations.iter().filter_map(|directory| invited(directory));
     let mut known: BTreeMap<u64, Holder> = known.map(|holder| (holder.files.id, holder)).collect();
     known.extend(
-        home::nodes(cluster)?.iter().filter_map(|folder| member(folder)).map(|holder| (holder.files.id, holder)),
+        home::nodes(cluster)?.iter().filter_map(|directory| member(directory)).map(|holder| (holder.files.id, holder)),
     );
     if let Some(id) = ids.iter().find(|id| !known.contains_key(id)) {
-        return Err(stop(Exit::Usage, format!("{} has no folder of node {id}, or it has left", cluster.display())));
+        return Err(stop(Exit::Usage, format!("{} has no directory of node {id}, or it has left", cluster.display())));
     }
     let issue = |Holder { files, hosts }| {
         let (cert, key) = certs::issue_node(&authority, files.id, &hosts)?;
@@ -72,19 +72,19 @@ struct Holder {
     hosts: Vec<String>,
 }
 
-/// Reads a node's own folder. `None` if it has no configuration, or if the node has left.
-fn member(folder: &Path) -> Option<Holder> {
-    let config = Layers { config: Some(folder.join("config.toml")), ..Layers::default() }.load().config;
+/// Reads a node's own directory. `None` if it has no configuration, or if the node has left.
+fn member(directory: &Path) -> Option<Holder> {
+    let config = Layers { config: Some(directory.join("config.toml")), ..Layers::default() }.load().config;
     let config = config.filter(|config| !config.data_dir.join(LEFT).exists())?;
     let hosts = keys::hosts(config.peers.iter().find(|member| member.id == config.node)?);
     Some(Holder { files: Renewed { id: config.node.0, cert: config.cert_path, key: config.key_path }, hosts })
 }
 
 /// Reads the note that `nethical node invite` has made of a node.
-fn invited(folder: &Path) -> Option<Holder> {
-    let id = folder.file_name()?.to_str()?.strip_prefix("node-")?.parse().ok()?;
-    let hosts = vec![std::fs::read_to_string(folder.join("host")).ok()?.trim().to_owned()];
-    Some(Holder { files: Renewed { id, cert: folder.join("cert.pem"), key: folder.join("key.pem") }, hosts })
+fn invited(directory: &Path) -> Option<Holder> {
+    let id = directory.file_name()?.to_str()?.strip_prefix("node-")?.parse().ok()?;
+    let hosts = vec![std::fs::read_to_string(directory.join("host")).ok()?.trim().to_owned()];
+    Some(Holder { files: Renewed { id, cert: directory.join("cert.pem"), key: directory.join("key.pem") }, hosts })
 }
 
 #[cfg(test)]
@@ -96,7 +96,7 @@ mod tests {
 
     #[test]
     fn the_named_node_gets_a_new_certificate_and_no_other() {
-        let dir = tempfile::tempdir().expect("temporary folder");
+        let dir = tempfile::tempdir().expect("temporary directory");
         let plan = Plan {
             name: "zoo".into(),
             regions: vec!["eu-west-1".into()],

@@ -56,9 +56,10 @@ impl Source {
 
     fn fetch(&self, path: &str) -> Outcome<Vec<u8>> {
         let url = self.prefix.strip_prefix("http://").ok_or("the prefix begins with http://")?;
-        let (host, folder) = url.split_once('/').ok_or("the prefix names a path")?;
+        let (host, directory) = url.split_once('/').ok_or("the prefix names a path")?;
         let mut stream = TcpStream::connect(host).map_err(said)?;
-        write!(stream, "GET /{folder}/{path} HTTP/1.1\r\nhost: {host}\r\nconnection: close\r\n\r\n").map_err(said)?;
+        write!(stream, "GET /{directory}/{path} HTTP/1.1\r\nhost: {host}\r\nconnection: close\r\n\r\n")
+            .map_err(said)?;
         let mut answer = Vec::new();
         stream.read_to_end(&mut answer).map_err(said)?;
         let end = answer.windows(4).position(|part| part == b"\r\n\r\n").ok_or("no answer")?;

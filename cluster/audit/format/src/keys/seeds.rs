@@ -20,7 +20,7 @@ use crate::signing_keys::{GENERATIONS_MAX, Generation, Generations};
 
 /// Type of the file's slots.
 pub const KIND: Kind = Kind { magic: *b"NTHLSEED", version: 1 };
-/// Folder of the slots, below the node's data folder.
+/// Directory of the slots, below the node's data directory.
 pub const DIR: &str = "keys";
 /// File names of the slots.
 pub const SLOTS: [&str; 2] = ["seeds-0", "seeds-1"];

@@ -28,7 +28,7 @@ pub const HITS_TOTAL: &str = "nethical_audit_promoted_hits_total";
 /// Bytes of cold-file parts on this node's disk.
 pub const BYTES: &str = "nethical_audit_promoted_bytes";
 
-/// Folder of the cache.
+/// Directory of the cache.
 const DIR: &str = "promoted";
 /// Maximum number of remembered fetches.
 const ASKED_MAX: NonZeroUsize = NonZeroUsize::new(4_096).expect("not zero");
@@ -69,7 +69,7 @@ impl Promoted {
     /// files that cannot be read.
     ///
     /// # Errors
-    /// Fails if the folder cannot be created.
+    /// Fails if the directory cannot be created.
     pub async fn open(disk: Arc<dyn Disk>, bytes_max: u64) -> io::Result<Self> {
         disk.create_dir(DIR).await?;
         let (kept, asked) = (LruCache::unbounded(), LruCache::new(ASKED_MAX));

@@ -131,7 +131,7 @@ async fn closed_segments_come_as_files_whatever_their_form_and_the_rest_as_recor
 /// A log with one closed segment of several parts, and some leaves behind it.
 async fn long_log() -> Arc<AuditStore> {
     let disk = Arc::new(MemoryDisk::new());
-    disk.create_dir(&dir_of(LOG)).await.expect("a folder");
+    disk.create_dir(&dir_of(LOG)).await.expect("a directory");
     let rules = SegmentRules { segment_leaves: 256, ..SegmentRules::RELEASED };
     let meta = SegmentMeta { rules, ..SegmentMeta::new("test", LOG, 0) };
     let (mut writer, header) = SegmentWriter::create(meta);
@@ -163,7 +163,7 @@ async fn an_interrupted_copy_goes_on_where_it_stopped() {
     assert_eq!(asked.0, [0, 1, 2, 3, 4].map(|part| part * PART_BYTES), "each part came once");
     assert_eq!(asked.1, Some(256));
     assert_eq!(store.read(0, 257).await.expect("it reads"), source.read(0, 257).await.expect("it reads"));
-    let all = here.list(&dir_of(LOG)).await.expect("a folder");
+    let all = here.list(&dir_of(LOG)).await.expect("a directory");
     assert!(all.iter().all(|name| !name.ends_with(PART_ENDING)), "{all:?}");
 }
 

@@ -54,7 +54,7 @@ const TAIL: u64 = 30;
 
 async fn rig() -> Rig {
     let disk = Arc::new(MemoryDisk::new());
-    disk.create_dir(&dir_of(LOG)).await.expect("a folder");
+    disk.create_dir(&dir_of(LOG)).await.expect("a directory");
     for first in (0..CLOSED).step_by(256) {
         let rules = SegmentRules { frame_raw_bytes: 4_000, segment_leaves: 256, ..SegmentRules::RELEASED };
         let meta = SegmentMeta { rules, ..SegmentMeta::new("test", LOG, first) };

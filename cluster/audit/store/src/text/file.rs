@@ -33,7 +33,7 @@ use super::index::TextIndex;
 /// Number of damaged text indexes that were removed since the start.
 pub const DAMAGED_TOTAL: &str = "nethical_audit_text_damaged_total";
 
-/// Folder of the text indexes.
+/// Directory of the text indexes.
 const DIR: &str = "text";
 /// Purpose string for deriving the key that encrypts the heads.
 const AT_REST: &[u8] = b"nethical text at rest 1";

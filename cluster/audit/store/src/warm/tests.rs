@@ -43,7 +43,7 @@ fn stored(index: u64) -> Vec<u8> {
 /// Creates a log of two closed segments and an open one.
 pub(crate) async fn furnished() -> Arc<MemoryDisk> {
     let disk = Arc::new(MemoryDisk::new());
-    disk.create_dir(&dir_of(LOG)).await.expect("a folder");
+    disk.create_dir(&dir_of(LOG)).await.expect("a directory");
     let rules = SegmentRules { frame_raw_bytes: 4_096, segment_leaves: 256, ..SegmentRules::RELEASED };
     for first in [0, 256] {
         let meta = SegmentMeta { rules, ..SegmentMeta::new("test", LOG, first) };
@@ -78,7 +78,7 @@ pub(crate) async fn open(disk: &Arc<MemoryDisk>) -> Arc<AuditStore> {
 }
 
 pub(crate) async fn names(disk: &MemoryDisk) -> Vec<String> {
-    let names = disk.list(&dir_of(LOG)).await.expect("a folder");
+    let names = disk.list(&dir_of(LOG)).await.expect("a directory");
     names.into_iter().filter(|name| name.contains("seg") || name.contains("warm")).collect()
 }
 

@@ -5,7 +5,7 @@
 pub enum Deed {
     /// Deletes the file that it gets, or belongs to.
     Deletes,
-    /// Deletes a folder with all it has.
+    /// Deletes a directory with all it has.
     DeletesAll,
     /// Runs a program, given as words or as a text for a shell.
     Runs,

@@ -6,17 +6,17 @@ pub use crate::analysis::found::shown;
 use crate::analysis::found::{ASKED, BLOCKED, ELSEWHERE};
 use crate::analysis::{Effects, Footprint};
 
-/// Place that a word names in the present folder. Adds its path.
+/// Place that a word names in the present directory. Adds its path.
 fn place(word: &Word, found: &mut Footprint) -> PathInfo {
     let place = PathInfo::of(&Word { text: found.place(&word.text), is_pattern: word.is_pattern });
     // This path already begins where the action does.
-    let folder = std::mem::take(&mut found.folder);
+    let directory = std::mem::take(&mut found.directory);
     found.path(&place.path);
-    found.folder = folder;
+    found.directory = directory;
     place
 }
 
-/// Reads a file or folder. Returns what flows out of it.
+/// Reads a file or directory. Returns what flows out of it.
 pub fn reads(word: &Word, found: &mut Footprint) -> Flow {
     found.does(Effects::READS);
     let place = place(word, found);
@@ -54,7 +54,7 @@ pub fn writes(word: &Word, found: &mut Footprint) {
     if place.kind == Kind::Device {
         found.destroys(BLOCKED, || format!("writes over the device {}", path()));
     }
-    if place.kind == Kind::History && ["/objects/", "/refs/"].iter().any(|folder| place.path.contains(folder)) {
+    if place.kind == Kind::History && ["/objects/", "/refs/"].iter().any(|directory| place.path.contains(directory)) {
         found.danger(ASKED, || format!("changes the history of a repository: writes {}", path()));
     }
     if place.is_vital {
@@ -62,7 +62,7 @@ pub fn writes(word: &Word, found: &mut Footprint) {
     }
 }
 
-/// Deletes a file. `is_deep` is true if a folder goes with all it has.
+/// Deletes a file. `is_deep` is true if a directory goes with all it has.
 pub fn deletes(word: &Word, is_deep: bool, found: &mut Footprint) {
     let place = place(word, found);
     found.change(&place.path);

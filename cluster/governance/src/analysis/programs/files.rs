@@ -19,7 +19,7 @@ pub(super) fn remove(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     Flow::default()
 }
 
-/// `rmdir` removes folders that have nothing in them. Windows' one takes `/s` for all.
+/// `rmdir` removes directories that have nothing in them. Windows' one takes `/s` for all.
 pub(super) fn remove_empty(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     if call.rest().iter().any(|word| word.text.eq_ignore_ascii_case("/s")) {
         return super::windows::remove(call, found);
@@ -39,7 +39,7 @@ pub(super) fn shred(call: &Invocation<'_>, found: &mut Footprint) {
     }
 }
 
-/// Moving a whole system folder or home away, or anything into `/dev/null`, is like deleting it.
+/// Moving a whole system directory or home away, or anything into `/dev/null`, is like deleting it.
 pub(super) fn rename(call: &Invocation<'_>, found: &mut Footprint) {
     let args = Args::new(call.words, "t S target-directory suffix");
     let Some((to, from)) = args.operands.split_last() else { return };
@@ -128,8 +128,8 @@ pub(super) fn permit(call: &Invocation<'_>, found: &mut Footprint) {
         // `find / -exec chmod …` reaches everything.
         let is_deep = is_deep || word.text.contains("**") && matches!(place.kind, Kind::System | Kind::Home);
         let is_unlocked = call.name == "chattr" && (place.grants_access || place.is_vital);
-        // Services own folders there.
-        let is_theirs = ["/var/", "/usr/local"].iter().any(|folder| place.path.starts_with(folder));
+        // Services own directories there.
+        let is_theirs = ["/var/", "/usr/local"].iter().any(|directory| place.path.starts_with(directory));
         let severity = match place.kind {
             _ if lends || is_unlocked => ASKED,
             Kind::Temporary | Kind::MadeAgain => continue,

@@ -18,7 +18,7 @@ struct Search<'a> {
     starts: Vec<&'a str>,
     /// Patterns of names: `*.pyc`.
     patterns: Vec<&'a str>,
-    /// True if only files and folders with nothing in them are found.
+    /// True if only files and directories with nothing in them are found.
     is_empty: bool,
     /// True behind `-o`, until a name narrows that branch too.
     is_open: bool,

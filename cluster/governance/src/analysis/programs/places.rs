@@ -26,13 +26,13 @@ pub enum Kind {
     History,
     /// Outside of the workspace, where people keep data: `../x`, `/srv/x`.
     Outside,
-    /// Directly in a home, or in one of its well-known folders: `~/.bashrc`, `~/Documents/x`.
+    /// Directly in a home, or in one of its well-known directories: `~/.bashrc`, `~/Documents/x`.
     Personal,
     /// A whole home, or all of them.
     Home,
     /// Part of the system, installed or set up by an administrator: `/etc/hosts`, `/bin/sh`.
     Installed,
-    /// A whole folder that the system does not live without: `/`, `/etc`, `/usr/bin`.
+    /// A whole directory that the system does not live without: `/`, `/etc`, `/usr/bin`.
     System,
     /// A disk or another device: `/dev/sda`.
     Device,
@@ -58,7 +58,7 @@ pub struct PathInfo {
     pub runs_later: bool,
     /// True if the system needs it as it is: `/boot/vmlinuz`, `/usr/bin/sudo`.
     pub is_vital: bool,
-    /// True if it is everything in a folder: `src/*`.
+    /// True if it is everything in a directory: `src/*`.
     pub is_everything: bool,
     /// True if its name tells that it is one file: `notes.txt`.
     pub is_file: bool,

@@ -1,7 +1,7 @@
 //! The table of known programs. A program that behaves like a known kind needs only its name here.
 //!
 //! Lists of names, words and options are separated by spaces. Names are in lower case, without a
-//! folder or `.exe`. A name that is missing is tried again without its version: `python3.12`.
+//! directory or `.exe`. A name that is missing is tried again without its version: `python3.12`.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;

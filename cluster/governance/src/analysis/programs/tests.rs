@@ -89,9 +89,9 @@ fn the_globs_of_curl_hide_no_host() {
 }
 
 #[test]
-fn relative_paths_begin_in_the_present_folder() {
+fn relative_paths_begin_in_the_present_directory() {
     let mut found = Footprint::default();
-    found.folder.push_str("build");
+    found.directory.push_str("build");
     run(&["rm", "-rf", "../src"].map(Word::from), &Flow::default(), 0, &mut found);
     assert_eq!((found.paths, found.danger.0), (vec!["src".to_owned()], ASKED));
 }

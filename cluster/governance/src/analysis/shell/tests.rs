@@ -213,8 +213,8 @@ fn a_function_that_multiplies_is_a_danger() {
 }
 
 #[test]
-fn folders_are_followed() {
-    for (text, folder) in [
+fn directories_are_followed() {
+    for (text, directory) in [
         ("cd /srv/x && ls", "/srv/x"),
         ("cd /srv; cd x; cd ./y", "/srv/x/y"),
         ("cd /srv; (cd /etc); cd /usr | ls; echo $(cd /)", "/srv"),
@@ -222,7 +222,7 @@ fn folders_are_followed() {
         ("cd /srv; cd -", "\u{fffd}"),
         ("cd \"$(mktemp -d)\"", "\u{fffd}"),
     ] {
-        assert_eq!(seen(text).1.folder, folder, "{text}");
+        assert_eq!(seen(text).1.directory, directory, "{text}");
     }
 }
 

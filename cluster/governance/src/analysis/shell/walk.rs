@@ -122,9 +122,9 @@ impl<'r> Walker<'r> {
     /// Reads what runs in a shell of its own.
     fn apart<T>(&mut self, read: impl FnOnce(&mut Self) -> T) -> T {
         let outer = self.scope.open();
-        let folder = self.found.folder.clone();
+        let directory = self.found.directory.clone();
         let result = read(self);
-        self.found.folder = folder;
+        self.found.directory = directory;
         self.scope.close(outer);
         result
     }
@@ -136,10 +136,10 @@ impl<'r> Walker<'r> {
             return self.command(first, input);
         }
         let output = self.perhaps(|walker| {
-            let folder = walker.found.folder.clone();
+            let directory = walker.found.directory.clone();
             let output = walker.command(first, input);
             let output = rest.iter().fold(output, |output, command| walker.command(command, &output));
-            walker.found.folder = folder;
+            walker.found.directory = directory;
             output
         });
         let copies = self.recursions - recursions;

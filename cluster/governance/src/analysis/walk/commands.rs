@@ -44,9 +44,9 @@ impl Walk<'_> {
 
     pub(super) fn run(&mut self, language: Language, code: &str, about: About<'_>) {
         if self.may_run {
-            self.found.folder = about.beside.folder.unwrap_or_default().to_owned();
+            self.found.directory = about.beside.directory.unwrap_or_default().to_owned();
             languages::read(code, language, &input(about), &mut self.found);
-            self.found.folder.clear();
+            self.found.directory.clear();
             self.decode(code.as_bytes(), about.layers_left);
         }
     }

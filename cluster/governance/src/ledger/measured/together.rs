@@ -55,7 +55,7 @@ fn encoded(text: &str) -> String {
 }
 
 #[test]
-#[ignore = "needs NETHICAL_TEST_DATA: a folder with airline-agent-actions.jsonl"]
+#[ignore = "needs NETHICAL_TEST_DATA: a directory with airline-agent-actions.jsonl"]
 fn many_who_do_real_work_raise_almost_no_alarm() {
     let actions = recorded();
     let texts: Vec<_> = actions.iter().filter_map(|action| entropy_of(&action.args_json)).collect();
@@ -73,7 +73,7 @@ fn many_who_do_real_work_raise_almost_no_alarm() {
 }
 
 #[test]
-#[ignore = "needs NETHICAL_TEST_DATA: a folder with airline-agent-actions.jsonl"]
+#[ignore = "needs NETHICAL_TEST_DATA: a directory with airline-agent-actions.jsonl"]
 fn agents_at_real_work_that_switch_to_encodings_or_filler_are_found_within_the_window() {
     let actions = recorded();
     for (agents, attackers) in [(12, 12), (20, 12), (100, 20)] {

@@ -250,8 +250,8 @@ fn plain(kind: Kind, value: &Value<'_>) -> Fact {
     read.unwrap_or(Fact::Unread)
 }
 
-/// True for a path or URL that leaves a folder again: `/srv/shop/../x` is `like "/srv/shop/*"`, and
-/// is not there.
+/// True for a path or URL that leaves a directory again: `/srv/shop/../x` is `like "/srv/shop/*"`,
+/// and is not there.
 fn turns_back(text: &str) -> bool {
     let mut parts = text.split(['/', '\\']).skip_while(|part| matches!(*part, "." | ".."));
     let is_path = parts.next().is_some_and(|first| !first.contains(char::is_whitespace));

@@ -1,4 +1,4 @@
-//! Decides whether an action stays inside of folders or domains that a bundle names:
+//! Decides whether an action stays inside of directories or domains that a bundle names:
 //! `context.outside["/srv/shop, /tmp"]`, `context.outside["acme.example"]`.
 //!
 //! Cedar cannot look at each member of a set, so a policy could not ask this of `context.paths`.
@@ -13,11 +13,11 @@ use crate::analysis::{Effects, Footprint};
 /// Files that are no place: whoever writes there changes nothing.
 const NOWHERE: [&str; 4] = ["/dev/null", "/dev/stdout", "/dev/stderr", "/dev/tty"];
 
-/// True if the action touches a path outside of the folders, or reaches somebody outside of the
+/// True if the action touches a path outside of the directories, or reaches somebody outside of the
 /// domains. With `only_changes`, paths that are only read do not count.
 pub fn is_outside(named: &str, only_changes: bool, kind: ActionKind, found: &Footprint, recipients: &[String]) -> bool {
     let roots = || named.split(',').map(str::trim);
-    if roots().any(is_folder) {
+    if roots().any(is_directory) {
         let paths = if only_changes { &found.changed } else { &found.paths };
         let is_inside = |path: &String| NOWHERE.contains(&&**path) || roots().any(|root| is_below(root, path));
         return found.effects.has(Effects::UNREAD) || !paths.iter().all(is_inside);
@@ -32,8 +32,8 @@ pub fn is_outside(named: &str, only_changes: bool, kind: ActionKind, found: &Foo
     (is_lost && !is_addressed) || !recipients.iter().chain(&found.hosts).all(is_inside)
 }
 
-/// True for names of folders. Others are domains.
-pub fn is_folder(root: &str) -> bool {
+/// True for names of directories. Others are domains.
+pub fn is_directory(root: &str) -> bool {
     root.starts_with(['/', '~', '.']) || root.as_bytes().get(1) == Some(&b':')
 }
 
@@ -45,8 +45,8 @@ fn is_within(root: &str, name: &str) -> bool {
     name.strip_suffix(root).is_some_and(|front| front.is_empty() || front.ends_with('.'))
 }
 
-/// True if a path is in the folder, or is the folder. A relative path begins in the workspace,
-/// which counts as inside.
+/// True if a path is in the directory, or is the directory. A relative path begins in the
+/// workspace, which counts as inside.
 fn is_below(root: &str, path: &str) -> bool {
     let (root, path) = (parts(root), parts(path));
     let is_relative =

@@ -13,7 +13,7 @@ use super::Parsed;
 use crate::analysis::hosts::Host;
 use crate::outcome::RiskTier;
 use crate::policy::error::PolicyError;
-use crate::policy::facts::places::is_folder;
+use crate::policy::facts::places::is_directory;
 use crate::policy::facts::time::WEEKDAYS;
 use crate::policy::reads::path_of;
 use crate::quota::band::Band;
@@ -77,11 +77,11 @@ fn fault(text: &str, parsed: &Parsed, found: &Comparison<'_>) -> Option<PolicyEr
             };
             if fails { never(format!("it is {least} to {most}")) } else { None }
         }
-        (["outside"], Json::String(place)) if !is_folder(place) && *place != place.to_lowercase() => {
+        (["outside"], Json::String(place)) if !is_directory(place) && *place != place.to_lowercase() => {
             never("domains are in lower case".to_owned())
         }
-        (["changes_outside"], Json::String(place)) if !is_folder(place) => {
-            never("folders begin with /, ~ or .".to_owned())
+        (["changes_outside"], Json::String(place)) if !is_directory(place) => {
+            never("directories begin with /, ~ or .".to_owned())
         }
         (["action", "name"], Json::String(word)) if found.operator == "like" && !is_part_of_name(word) => {
             never("names of tools are words in lower case, joined by `_`".to_owned())
@@ -93,7 +93,7 @@ fn fault(text: &str, parsed: &Parsed, found: &Comparison<'_>) -> Option<PolicyEr
             never(format!("names of hosts are in Punycode: {:?}", Host::of(word)?.name))
         }
         (["programs"], Json::String(word)) if word.contains('/') => {
-            never("programs are named without their folder".to_owned())
+            never("programs are named without their directory".to_owned())
         }
         (path, Json::String(word)) if found.operator != "like" => {
             let known = words(path).filter(|known| !known.contains(&&**word))?;
@@ -212,7 +212,7 @@ mod tests {
             ("context.user.gruops.contains(\"x\")", "`groups`"),
             ("context.hosts.contains(\"Example.org\")", "example.org"),
             ("context.hosts.contains(\"bücher.example\")", "xn--bcher-kva.example"),
-            ("context.programs.contains(\"/bin/rm\")", "without their folder"),
+            ("context.programs.contains(\"/bin/rm\")", "without their directory"),
             ("context.outside[\"ACME.example\"]", "lower case"),
             ("context.changes_outside[\"work/shop\"]", "begin with"),
         ] {

@@ -14,7 +14,7 @@ use crate::policy::facts::given::{ATTRIBUTES_MAX, Clash, DEPTH_MAX, Uses};
 use crate::policy::facts::tools::Tools;
 use crate::policy::reads::names_in;
 
-/// Most folders and domains that a bundle names in each of `context.outside` and
+/// Most directories and domains that a bundle names in each of `context.outside` and
 /// `context.changes_outside`.
 const PLACES_MAX: usize = 16;
 
@@ -27,7 +27,7 @@ pub fn find(text: &str, parsed: &[Parsed], problems: &mut Vec<PolicyError>) -> (
     });
     let limits = bounded(text, parsed, ("quota", "limits", POLICY_BANDS_MAX), problems);
     let places = bounded(text, parsed, ("outside", "places", PLACES_MAX), problems);
-    let kept = bounded(text, parsed, ("changes_outside", "folders", PLACES_MAX), problems);
+    let kept = bounded(text, parsed, ("changes_outside", "directories", PLACES_MAX), problems);
     let mut uses = Uses::of(parsed.iter().map(|parsed| &parsed.json));
     if let Some(parsed) = uses.overflow.and_then(|policy| parsed.get(policy)) {
         let message = format!(

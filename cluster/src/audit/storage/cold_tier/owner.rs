@@ -1,9 +1,9 @@
 //! Keeps clusters of the same name apart that are given the same object store by mistake. They
 //! would remove each other's objects as garbage.
 //!
-//! The first node that writes puts an object with its cluster's id into the folder of the cluster's
-//! name. A node of another cluster then reads and writes nothing there, and says why in place of
-//! every answer. Every use of the store goes through here.
+//! The first node that writes puts an object with its cluster's id into the directory of the
+//! cluster's name. A node of another cluster then reads and writes nothing there, and says why in
+//! place of every answer. Every use of the store goes through here.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -121,9 +121,9 @@ impl Objects for OwnObjects {
         self.call(false, move |objects| objects.get(&name, range))
     }
 
-    fn list(&self, folder: &str) -> BoxFuture<'static, Result<Vec<ObjectInfo>, ObjectError>> {
-        let folder = folder.to_owned();
-        self.call(false, move |objects| objects.list(&folder))
+    fn list(&self, directory: &str) -> BoxFuture<'static, Result<Vec<ObjectInfo>, ObjectError>> {
+        let directory = directory.to_owned();
+        self.call(false, move |objects| objects.list(&directory))
     }
 
     fn remove(&self, name: &str) -> BoxFuture<'static, Result<(), ObjectError>> {
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn clusters_of_other_names_share_a_store_since_their_folders_differ() {
+    async fn clusters_of_other_names_share_a_store_since_their_directories_differ() {
         let store = Memory::default();
         for (cluster, id) in [("bank", 1), ("zoo", 2), ("bank", 1)] {
             let name = format!("{cluster}/00002-1/file");

@@ -11,7 +11,7 @@ use nethical_governance::command::HeaderV1;
 use nethical_governance::subject::ColdFile;
 use nethical_protocol::sometimes;
 
-use crate::audit::reader::cold_body::folder;
+use crate::audit::reader::cold_body::directory;
 use crate::audit::storage::AuditStorage;
 use crate::audit::storage::cold_tier::{TIMEOUT, Tier, Try};
 use crate::decide::actor::term::LeaderState;
@@ -23,7 +23,7 @@ impl Tier<'_> {
     /// object can still be recorded: a record of this term would come before the entry, and one of
     /// an earlier term before this whole term. Reports files that are missing from the list.
     pub(super) async fn collect_garbage(&self, lead: &LeaderState) {
-        let dir = folder(&self.storage.options.cluster, self.replica.store.log());
+        let dir = directory(&self.storage.options.cluster, self.replica.store.log());
         let Ok(listed) = self.objects.list(&dir).await else { return };
         if self.replica.propose(lead, HeaderV1::Tick, Vec::new(), TIMEOUT).await.is_err() {
             return;

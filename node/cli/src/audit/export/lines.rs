@@ -35,12 +35,12 @@ impl Lines {
     /// Opens a new file, or continues one after its last whole page.
     ///
     /// # Errors
-    /// If the path is a folder, the file belongs to another program or to another query, or the
+    /// If the path is a directory, the file belongs to another program or to another query, or the
     /// file is shorter than its place says.
     pub fn open(path: &Path, question: Question) -> anyhow::Result<(Self, ExportProgress)> {
         let refuse = |why: &str| Err(stop(Exit::Refused, format!("{} {why}", path.display())));
         if path.is_dir() {
-            return refuse("is a folder, and lines go to a file; name a file, or ask for --lines parquet");
+            return refuse("is a directory, and lines go to a file; name a file, or ask for --lines parquet");
         }
         let place = match ExportProgress::read(&place_file(path), path, &question)? {
             None if path.exists() => {
@@ -56,7 +56,7 @@ impl Lines {
             }
         };
         let open = OpenOptions::new().create(true).truncate(false).write(true).read(true).open(path);
-        let mut file = open.with_context(|| format!("opening {}; can this folder be written?", path.display()))?;
+        let mut file = open.with_context(|| format!("opening {}; can this directory be written?", path.display()))?;
         if file.metadata()?.len() < place.bytes {
             return refuse("is shorter than its place file says; bring it back, or name another file");
         }
@@ -132,7 +132,7 @@ mod tests {
 
     #[test]
     fn an_export_goes_on_behind_its_last_whole_page_and_never_under_another_question() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("trail.ndjson");
         let question = vec![("lines".to_owned(), "ndjson".to_owned())];
         let (mut sink, place) = Lines::open(&path, question.clone()).expect("a new file");
@@ -149,12 +149,12 @@ mod tests {
         assert!(Lines::open(&path, question.clone()).is_err(), "something is missing");
         fs::remove_file(place_file(&path)).expect("removed");
         assert!(Lines::open(&path, question.clone()).is_err(), "nobody's file is written over");
-        assert!(Lines::open(dir.path(), question).is_err(), "a folder is no file");
+        assert!(Lines::open(dir.path(), question).is_err(), "a directory is no file");
     }
 
     #[test]
     fn a_file_whose_first_page_did_not_get_through_is_gone_on_with() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("trail.ndjson");
         let (sink, place) = Lines::open(&path, Question::new()).expect("a new file");
         let Lines::File { mut file, .. } = sink else { panic!("a file") };

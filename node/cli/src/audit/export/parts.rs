@@ -1,11 +1,11 @@
-//! Exports entries as Parquet: a folder of numbered parts, because a Parquet file cannot be
+//! Exports entries as Parquet: a directory of numbered parts, because a Parquet file cannot be
 //! appended to.
 //!
 //! A part is written to a temporary file, synced and renamed; then the place file records it. A
 //! power loss between the two leaves a part that the place file does not know. The next run writes
 //! that part again under the same number, so every entry is in exactly one part. `DIR/*.parquet` is
 //! the export.
-#![allow(clippy::disallowed_methods, reason = "the command line writes the folder that its user named")]
+#![allow(clippy::disallowed_methods, reason = "the command line writes the directory that its user named")]
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -23,10 +23,10 @@ const PART_ROWS: u64 = 50_000;
 /// Uncompressed bytes of a part. An export needs this much memory, and twice as much while it
 /// compresses a part.
 const PART_RAW_BYTES: usize = 64 * 1024 * 1024;
-/// Name of the place file in the folder.
+/// Name of the place file in the directory.
 const PLACE: &str = "export.place";
 
-/// A folder of parts that is being written.
+/// A directory of parts that is being written.
 pub struct Parts {
     dir: PathBuf,
     waiting: Columns,
@@ -37,22 +37,24 @@ pub struct Parts {
 }
 
 impl Parts {
-    /// Opens a folder after its last whole part, or creates it.
+    /// Opens a directory after its last whole part, or creates it.
     ///
     /// # Errors
-    /// If `dir` is a file, or the folder holds files of another program, an export of another
+    /// If `dir` is a file, or the directory holds files of another program, an export of another
     /// query, or fewer parts than were written.
     pub fn open(dir: &Path, question: Question) -> anyhow::Result<Self> {
         let refuse = |why: String| Err(stop(Exit::Refused, format!("{} {why}", dir.display())));
         if dir.exists() && !dir.is_dir() {
-            return refuse("is no folder, and Parquet is written as a folder of parts; name another place".into());
+            return refuse(
+                "is no directory, and Parquet is written as a directory of parts; name another place".into(),
+            );
         }
         fs::create_dir_all(dir).with_context(|| unwritten(dir))?;
         let kept = match ExportProgress::read(&dir.join(PLACE), dir, &question)? {
             Some(kept) => kept,
             None if is_foreign(dir)? => {
                 return refuse(
-                    "is not empty and no export that can be gone on with; name another folder, or empty it".into(),
+                    "is not empty and no export that can be gone on with; name another directory, or empty it".into(),
                 );
             }
             None => {
@@ -69,7 +71,7 @@ impl Parts {
             found => {
                 let found = found.map_or_else(|error| error.to_string(), |bytes| format!("{bytes} bytes"));
                 let (parts, bytes) = (kept.parts.unwrap_or(0), kept.bytes);
-                let hint = "bring them back, or name another folder for a new export";
+                let hint = "bring them back, or name another directory for a new export";
                 refuse(format!("does not have the {parts} parts of {bytes} bytes that were written ({found}); {hint}"))
             }
         }
@@ -99,7 +101,7 @@ impl Parts {
     /// Writes the waiting rows as a part, and records it.
     ///
     /// # Errors
-    /// If the folder cannot be written. The rows then keep waiting.
+    /// If the directory cannot be written. The rows then keep waiting.
     pub fn write(&mut self) -> anyhow::Result<()> {
         let mut next = ExportProgress { cursor: self.cursor.clone(), ..self.kept.clone() };
         if self.waiting.rows > 0 {
@@ -119,7 +121,7 @@ fn part(dir: &Path, number: u32) -> PathBuf {
     dir.join(format!("part-{number:05}.parquet"))
 }
 
-/// Returns true if a folder has anything in it but a temporary place file of ours.
+/// Returns true if a directory has anything in it but a temporary place file of ours.
 fn is_foreign(dir: &Path) -> anyhow::Result<bool> {
     let mut names = fs::read_dir(dir).with_context(|| format!("reading {}", dir.display()))?;
     Ok(names.any(|name| name.is_ok_and(|name| name.file_name() != "export.place.tmp")))
@@ -137,7 +139,8 @@ mod tests {
     }
 
     fn rows(dir: &Path) -> Vec<i64> {
-        let mut names: Vec<_> = fs::read_dir(dir).expect("a folder").map(|name| name.expect("a name").path()).collect();
+        let mut names: Vec<_> =
+            fs::read_dir(dir).expect("a directory").map(|name| name.expect("a name").path()).collect();
         names.retain(|name| name.extension().is_some_and(|end| end == "parquet"));
         names.sort();
         let read = |name: &PathBuf| SerializedFileReader::new(fs::File::open(name).expect("a part")).expect("it reads");
@@ -145,10 +148,10 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_goes_on_behind_its_last_noted_part_and_nothing_comes_twice() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let dir = folder.path().join("trail");
-        let mut parts = Parts::open(&dir, question()).expect("a new folder");
+    fn a_directory_goes_on_behind_its_last_noted_part_and_nothing_comes_twice() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let dir = directory.path().join("trail");
+        let mut parts = Parts::open(&dir, question()).expect("a new directory");
         parts.take(&entries::all(), "c1").expect("taken");
         assert_eq!((rows(&dir), parts.kept.entries, parts.entries()), (vec![], 0, entries::all().len() as u64));
         parts.write().expect("a part");
@@ -156,7 +159,7 @@ mod tests {
         let before = fs::read(dir.join(PLACE)).expect("a place");
         parts.write().expect("a part");
         fs::write(dir.join(PLACE), before).expect("the power went before the place was kept");
-        let mut parts = Parts::open(&dir, question()).expect("the same folder");
+        let mut parts = Parts::open(&dir, question()).expect("the same directory");
         assert_eq!((parts.kept.cursor.as_deref(), parts.kept.parts), (Some("c1"), Some(1)));
         parts.take(&[entries::control(), entries::control()], "c3").expect("taken");
         parts.write().expect("a part");
@@ -168,13 +171,13 @@ mod tests {
 
     #[test]
     fn what_is_somebody_elses_or_has_lost_a_part_is_refused_with_a_way_out() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let (dir, file) = (folder.path().join("trail"), folder.path().join("file"));
+        let directory = tempfile::tempdir().expect("a directory");
+        let (dir, file) = (directory.path().join("trail"), directory.path().join("file"));
         let refused = |dir: &Path| Parts::open(dir, question()).map(|_| ()).expect_err("refused").to_string();
         fs::write(&file, "x").expect("written");
         assert!(refused(&file).contains("name another place"));
-        assert!(refused(folder.path()).contains("name another folder"));
-        let mut parts = Parts::open(&dir, question()).expect("a new folder");
+        assert!(refused(directory.path()).contains("name another directory"));
+        let mut parts = Parts::open(&dir, question()).expect("a new directory");
         parts.take(&entries::all(), "c1").expect("taken");
         parts.write().expect("a part");
         assert!(Parts::open(&dir, Vec::new()).is_err(), "another question");

@@ -36,7 +36,7 @@ pub struct ExportProgress {
     pub bytes: u64,
     /// Entries written up to the cursor.
     pub entries: u64,
-    /// Parts written up to the cursor, if the export is a folder.
+    /// Parts written up to the cursor, if the export is a directory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parts: Option<u32>,
 }
@@ -96,7 +96,7 @@ mod tests {
 
     #[test]
     fn a_place_is_read_back_for_the_same_question_and_refused_for_any_other() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let (file, of) = (dir.path().join("trail.place"), dir.path().join("trail"));
         let question = vec![("lines".to_owned(), "ndjson".to_owned())];
         assert_eq!(ExportProgress::read(&file, &of, &question).expect("no file"), None);

@@ -34,8 +34,8 @@ pub struct Report {
 /// A damaged segment.
 #[derive(Debug, Serialize)]
 pub struct DamagedSegment {
-    /// The segment's folder.
-    pub folder: String,
+    /// The segment's directory.
+    pub directory: String,
     /// The segment's group; 0 if unknown.
     pub group: u32,
     /// The log's era.
@@ -60,18 +60,19 @@ pub fn run(dir: &Path, format: Format) -> anyhow::Result<()> {
 
 /// Checks everything below `dir`.
 pub fn check(dir: &Path) -> anyhow::Result<Report> {
-    let mut folders = BTreeSet::new();
-    search(dir, DEPTH_MAX, &mut folders)?;
-    manifests(dir, DEPTH_MAX, &mut folders)?;
+    let mut directories = BTreeSet::new();
+    search(dir, DEPTH_MAX, &mut directories)?;
+    manifests(dir, DEPTH_MAX, &mut directories)?;
 
-    if folders.is_empty() {
-        let message = format!("there are no audit segments below {}; name a node's or cluster's folder", dir.display());
+    if directories.is_empty() {
+        let message =
+            format!("there are no audit segments below {}; name a node's or cluster's directory", dir.display());
         return Err(stop(Exit::Usage, message));
     }
-    let bar = output::bar(folders.len() as u64, "reading logs");
-    let mut report = Report { copies: folders.len() as u64, ..Report::default() };
-    for folder in &folders {
-        check_folder(folder, &mut report)?;
+    let bar = output::bar(directories.len() as u64, "reading logs");
+    let mut report = Report { copies: directories.len() as u64, ..Report::default() };
+    for directory in &directories {
+        check_directory(directory, &mut report)?;
         bar.inc(1);
     }
     bar.finish_and_clear();
@@ -79,7 +80,7 @@ pub fn check(dir: &Path) -> anyhow::Result<Report> {
     Ok(report)
 }
 
-/// Finds folders that hold only a manifest.
+/// Finds directories that hold only a manifest.
 fn manifests(dir: &Path, depth: usize, found: &mut BTreeSet<PathBuf>) -> anyhow::Result<()> {
     for entry in std::fs::read_dir(dir).with_context(|| format!("reading {}", dir.display()))? {
         let entry = entry?;
@@ -92,11 +93,11 @@ fn manifests(dir: &Path, depth: usize, found: &mut BTreeSet<PathBuf>) -> anyhow:
     Ok(())
 }
 
-fn check_folder(folder: &Path, report: &mut Report) -> anyhow::Result<()> {
-    let seals = SegmentSeal::decode_all(&std::fs::read(folder.join("manifest")).unwrap_or_default());
+fn check_directory(directory: &Path, report: &mut Report) -> anyhow::Result<()> {
+    let seals = SegmentSeal::decode_all(&std::fs::read(directory.join("manifest")).unwrap_or_default());
     let mut seals: BTreeMap<u64, SegmentSeal> = seals.into_iter().map(|seal| (seal.meta.first_index, seal)).collect();
-    take_warm(folder, &mut seals)?;
-    let files = segment_files(folder)?;
+    take_warm(directory, &mut seals)?;
+    let files = segment_files(directory)?;
     let firsts: BTreeSet<u64> = seals.keys().chain(files.keys()).copied().collect();
     let mut end = 0;
     for first in firsts {
@@ -104,11 +105,11 @@ fn check_folder(folder: &Path, report: &mut Report) -> anyhow::Result<()> {
         // Read the warm file only if the hot one is gone. An interrupted move leaves both, and the
         // hot file is the older.
         let is_warm = !files.contains_key(&first) && seal.is_some_and(|seal| seal.warm.is_some());
-        let path = folder.join(if is_warm { format!("{first:020}.warm") } else { format!("{first:020}.seg") });
+        let path = directory.join(if is_warm { format!("{first:020}.warm") } else { format!("{first:020}.seg") });
         let bytes = std::fs::read(&path);
         report.segments += 1;
         if first > end {
-            report.damage.push(found(folder, None, end, Some(first - 1), "no file and no seal is left of these"));
+            report.damage.push(found(directory, None, end, Some(first - 1), "no file and no seal is left of these"));
         }
         match seal {
             Some(seal) => {
@@ -120,11 +121,11 @@ fn check_folder(folder: &Path, report: &mut Report) -> anyhow::Result<()> {
                 };
                 if let Some((from, last, why)) = fault {
                     let segment = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
-                    let found = found(folder, Some(seal), from, Some(last), &why);
+                    let found = found(directory, Some(seal), from, Some(last), &why);
                     report.damage.push(DamagedSegment { segment, ..found });
                 }
             }
-            None => end = check_unsealed(folder, first, &bytes.unwrap_or_default(), report),
+            None => end = check_unsealed(directory, first, &bytes.unwrap_or_default(), report),
         }
     }
     Ok(())
@@ -140,11 +141,11 @@ fn hold(seal: &SegmentSeal, bytes: &[u8], is_warm: bool) -> Result<(), (u64, u64
 }
 
 /// Checks a segment for consistency. Returns the index after its last intact record.
-fn check_unsealed(folder: &Path, first: u64, bytes: &[u8], report: &mut Report) -> u64 {
+fn check_unsealed(directory: &Path, first: u64, bytes: &[u8], report: &mut Report) -> u64 {
     let mut scan = match SegmentScan::new(bytes) {
         Ok(scan) => scan,
         Err(error) => {
-            report.damage.push(found(folder, None, first, None, &error.to_string()));
+            report.damage.push(found(directory, None, first, None, &error.to_string()));
             return first;
         }
     };
@@ -153,14 +154,14 @@ fn check_unsealed(folder: &Path, first: u64, bytes: &[u8], report: &mut Report) 
             true => format!("{damage}, and intact records follow: this is no torn tail"),
             false => format!("{damage}; a torn tail of the segment that was written to is cut when the node starts"),
         };
-        report.damage.push(DamagedSegment { segment: name(first), ..found(folder, None, leaf_index, None, &why) });
+        report.damage.push(DamagedSegment { segment: name(first), ..found(directory, None, leaf_index, None, &why) });
     }
     scan.next_index()
 }
 
 /// Reads the seals of warm segments from their own headers, for a log without a manifest.
-fn take_warm(folder: &Path, seals: &mut BTreeMap<u64, SegmentSeal>) -> anyhow::Result<()> {
-    for entry in std::fs::read_dir(folder).with_context(|| format!("reading {}", folder.display()))? {
+fn take_warm(directory: &Path, seals: &mut BTreeMap<u64, SegmentSeal>) -> anyhow::Result<()> {
+    for entry in std::fs::read_dir(directory).with_context(|| format!("reading {}", directory.display()))? {
         let path = entry?.path();
         if path.extension().is_none_or(|extension| extension != "warm") {
             continue;
@@ -174,8 +175,8 @@ fn take_warm(folder: &Path, seals: &mut BTreeMap<u64, SegmentSeal>) -> anyhow::R
     Ok(())
 }
 
-fn segment_files(folder: &Path) -> anyhow::Result<BTreeMap<u64, PathBuf>> {
-    let entries = std::fs::read_dir(folder).with_context(|| format!("reading {}", folder.display()))?;
+fn segment_files(directory: &Path) -> anyhow::Result<BTreeMap<u64, PathBuf>> {
+    let entries = std::fs::read_dir(directory).with_context(|| format!("reading {}", directory.display()))?;
     let paths = entries.filter_map(|entry| Some(entry.ok()?.path()));
     let first = |path: &Path| path.file_name()?.to_str()?.strip_suffix(".seg")?.parse().ok();
     Ok(paths.filter_map(|path| Some((first(&path)?, path))).collect())
@@ -185,19 +186,19 @@ fn name(first: u64) -> String {
     format!("{first:020}.seg")
 }
 
-fn found(folder: &Path, seal: Option<&SegmentSeal>, first: u64, last: Option<u64>, why: &str) -> DamagedSegment {
+fn found(directory: &Path, seal: Option<&SegmentSeal>, first: u64, last: Option<u64>, why: &str) -> DamagedSegment {
     let (group, era) = seal.map_or((0, 0), |seal| (seal.meta.log.group.0, seal.meta.log.era));
     let segment = seal.map_or_else(|| name(first), |seal| seal.meta.file_name());
-    let (folder, why) = (folder.display().to_string(), why.to_owned());
-    DamagedSegment { folder, group, era, segment, first, last, why }
+    let (directory, why) = (directory.display().to_string(), why.to_owned());
+    DamagedSegment { directory, group, era, segment, first, last, why }
 }
 
 fn print(report: &Report) -> anyhow::Result<()> {
     let rows = report.damage.iter().map(|found| {
         let entries = format!("{}..{}", found.first, found.last.map_or(String::new(), |last| last.to_string()));
-        row![found.folder, found.segment, entries, found.why]
+        row![found.directory, found.segment, entries, found.why]
     });
-    output::print_rows(&["FOLDER", "SEGMENT", "ENTRIES", "WHAT"], rows, "no damage found")?;
+    output::print_rows(&["DIRECTORY", "SEGMENT", "ENTRIES", "WHAT"], rows, "no damage found")?;
     let Report { copies, segments, sealed, .. } = report;
     output::print_line(&format!(
         "{segments} segments of {copies} copies were read, {sealed} of them held against their seals"

@@ -29,7 +29,7 @@ use nethical_protocol::ids::{GroupId, LogId};
 use crate::audit::{LogReport, VerifyReport};
 use crate::output::{Exit, stop};
 
-/// Maximum depth of the search for folders.
+/// Maximum depth of the search for directories.
 pub(crate) const DEPTH_MAX: usize = 8;
 
 /// Maximum length of a segment's header.
@@ -40,9 +40,9 @@ struct Copy {
     log: LogId,
     /// Segment files in the order of their first leaf.
     files: Vec<PathBuf>,
-    /// Signed checkpoints in the same folder.
+    /// Signed checkpoints in the same directory.
     checkpoints: Vec<String>,
-    /// The cluster's name and signing seed, from the nearest keyring above the folder.
+    /// The cluster's name and signing seed, from the nearest keyring above the directory.
     keyring: Option<Keyring>,
     /// The generations of the zone's key that the node knew; none if the key was never rotated.
     generations: Generations,
@@ -50,18 +50,19 @@ struct Copy {
 
 /// Verifies every log below `dir`.
 pub fn verify(dir: &Path) -> anyhow::Result<VerifyReport> {
-    let mut folders = BTreeSet::new();
-    search(dir, DEPTH_MAX, &mut folders)?;
-    if folders.is_empty() {
-        let message = format!("there are no audit segments below {}; name a node's or cluster's folder", dir.display());
+    let mut directories = BTreeSet::new();
+    search(dir, DEPTH_MAX, &mut directories)?;
+    if directories.is_empty() {
+        let message =
+            format!("there are no audit segments below {}; name a node's or cluster's directory", dir.display());
         return Err(stop(Exit::Usage, message));
     }
     let mut report = VerifyReport { ok: true, ..VerifyReport::default() };
     let mut logs: BTreeMap<LogId, Longest> = BTreeMap::new();
     let mut copies = Vec::new();
-    for folder in &folders {
-        match open(folder, dir) {
-            Ok(copy) => copies.push((copy, folder)),
+    for directory in &directories {
+        match open(directory, dir) {
+            Ok(copy) => copies.push((copy, directory)),
             Err(bad) => report.blame(bad),
         }
     }
@@ -113,7 +114,7 @@ fn hold_claims(logs: &mut BTreeMap<LogId, Longest>, report: &mut VerifyReport) {
     }
 }
 
-/// Finds folders with segments below `dir`, up to `depth` levels deep.
+/// Finds directories with segments below `dir`, up to `depth` levels deep.
 pub(crate) fn search(dir: &Path, depth: usize, found: &mut BTreeSet<PathBuf>) -> anyhow::Result<()> {
     let entries = std::fs::read_dir(dir).with_context(|| format!("reading {}", dir.display()))?;
     for entry in entries {
@@ -132,7 +133,7 @@ pub(crate) fn search(dir: &Path, depth: usize, found: &mut BTreeSet<PathBuf>) ->
     Ok(())
 }
 
-fn open(folder: &Path, top: &Path) -> Result<Copy, BadEntry> {
+fn open(directory: &Path, top: &Path) -> Result<Copy, BadEntry> {
     let blame = |path: &Path, reason: String| BadEntry {
         group: 0,
         era: 0,
@@ -140,11 +141,11 @@ fn open(folder: &Path, top: &Path) -> Result<Copy, BadEntry> {
         segment: path.display().to_string(),
         reason,
     };
-    let entries = std::fs::read_dir(folder).map_err(|error| blame(folder, error.to_string()))?;
+    let entries = std::fs::read_dir(directory).map_err(|error| blame(directory, error.to_string()))?;
     let mut paths: Vec<PathBuf> = entries.filter_map(|entry| Some(entry.ok()?.path())).collect();
     paths.sort();
     let files = segment_files(&paths);
-    let first = files.first().ok_or_else(|| blame(folder, "the segments are gone".to_owned()))?;
+    let first = files.first().ok_or_else(|| blame(directory, "the segments are gone".to_owned()))?;
     let mut head = Vec::new();
     let read = std::fs::File::open(first).and_then(|file| file.take(HEAD_BYTES).read_to_end(&mut head));
     read.map_err(|error| blame(first, error.to_string()))?;
@@ -152,18 +153,18 @@ fn open(folder: &Path, top: &Path) -> Result<Copy, BadEntry> {
     // A file that a crash left incomplete ends in .tmp, and was never in force.
     let notes = paths.iter().filter(|path| path.file_name().is_some_and(|name| name == "checkpoint"));
     let checkpoints = notes.filter_map(|path| std::fs::read_to_string(path).ok()).collect();
-    let keyring = keyring_above(folder, top);
-    let generations = keyring.as_ref().map(|keyring| generations_above(folder, top, keyring)).unwrap_or_default();
+    let keyring = keyring_above(directory, top);
+    let generations = keyring.as_ref().map(|keyring| generations_above(directory, top, keyring)).unwrap_or_default();
     Ok(Copy { log: meta.log, files, checkpoints, keyring, generations })
 }
 
 /// Reads the generations of the zone's key from the slots that the node's keyring opens.
-fn generations_above(folder: &Path, top: &Path, keyring: &Keyring) -> Generations {
+fn generations_above(directory: &Path, top: &Path, keyring: &Keyring) -> Generations {
     let limit = top.parent().unwrap_or(top);
     let slots_in = |dir: &Path| -> Vec<Vec<u8>> {
         seeds::SLOTS.iter().filter_map(|slot| std::fs::read(dir.join(seeds::DIR).join(slot)).ok()).collect()
     };
-    let above = folder.ancestors().take_while(|dir| dir.starts_with(limit));
+    let above = directory.ancestors().take_while(|dir| dir.starts_with(limit));
     above
         .filter_map(|dir| seeds::newest(&slots_in(dir), keyring))
         .map(|seeds| seeds.published)
@@ -235,10 +236,10 @@ fn leaves_of(bytes: Vec<u8>) -> Vec<Vec<u8>> {
     leaves
 }
 
-/// Reads the keyring of the folder's node, if its key-encryption key lies beside it.
-fn keyring_above(folder: &Path, top: &Path) -> Option<Keyring> {
+/// Reads the keyring of the directory's node, if its key-encryption key lies beside it.
+fn keyring_above(directory: &Path, top: &Path) -> Option<Keyring> {
     let limit = top.parent().unwrap_or(top);
-    folder.ancestors().take_while(|dir| dir.starts_with(limit)).find_map(|dir| {
+    directory.ancestors().take_while(|dir| dir.starts_with(limit)).find_map(|dir| {
         let kek: [u8; KEY_BYTES] = parse_kek(&std::fs::read_to_string(dir.join("kek")).ok()?)?;
         Keyring::decode_sealed(&kek, &std::fs::read(dir.join("keyring")).ok()?).ok()
     })
@@ -256,21 +257,21 @@ fn verify_copies(
     for copies in copies.chunks(cores) {
         let checked: Vec<anyhow::Result<Checked>> = std::thread::scope(|scope| {
             let checks: Vec<_> =
-                copies.iter().map(|(copy, folder)| scope.spawn(move || verify_copy(copy, folder, bar))).collect();
+                copies.iter().map(|(copy, directory)| scope.spawn(move || verify_copy(copy, directory, bar))).collect();
             checks.into_iter().map(|check| check.join().map_err(|_| anyhow!("verifying a copy panicked"))?).collect()
         });
-        for ((copy, folder), checked) in copies.iter().zip(checked) {
-            take_in(copy, folder, checked?, logs, report);
+        for ((copy, directory), checked) in copies.iter().zip(checked) {
+            take_in(copy, directory, checked?, logs, report);
         }
     }
     Ok(())
 }
 
-fn verify_copy(copy: &Copy, folder: &Path, bar: &ProgressBar) -> anyhow::Result<Checked> {
+fn verify_copy(copy: &Copy, directory: &Path, bar: &ProgressBar) -> anyhow::Result<Checked> {
     let Some(keyring) = &copy.keyring else {
         let message = format!(
             "no keyring with its kek lies above {}: without it neither the cluster's name nor the signing key is known",
-            folder.display()
+            directory.display()
         );
         return Err(stop(Exit::Usage, message));
     };
@@ -281,7 +282,7 @@ fn verify_copy(copy: &Copy, folder: &Path, bar: &ProgressBar) -> anyhow::Result<
     Ok(read_ahead(&copy.files, |contents| {
         let names = copy.files.iter().map(|path| {
             bar.inc(1);
-            path.strip_prefix(folder.parent().unwrap_or(folder)).unwrap_or(path).display().to_string()
+            path.strip_prefix(directory.parent().unwrap_or(directory)).unwrap_or(path).display().to_string()
         });
         let (log, segments, checkpoints) = (copy.log, names.zip(contents), copy.checkpoints.clone());
         verifier.verify_one(GroupLog { log, segments, checkpoints })
@@ -291,7 +292,7 @@ fn verify_copy(copy: &Copy, folder: &Path, bar: &ProgressBar) -> anyhow::Result<
 /// Adds the result of a copy, and compares the copy with earlier ones of the same log.
 fn take_in(
     copy: &Copy,
-    folder: &Path,
+    directory: &Path,
     checked: Checked,
     logs: &mut BTreeMap<LogId, Longest>,
     report: &mut VerifyReport,
@@ -301,7 +302,7 @@ fn take_in(
     report.checkpoints += checked.checkpoints;
     let sound = checked.ok;
     if let Some(bad) = checked.first_bad {
-        report.blame(BadEntry { segment: format!("{} in {}", bad.segment, folder.display()), ..bad });
+        report.blame(BadEntry { segment: format!("{} in {}", bad.segment, directory.display()), ..bad });
     }
     let longest = logs.entry(copy.log).or_default();
     longest.bad |= !sound;
@@ -315,7 +316,7 @@ fn take_in(
     }
     if let Some(leaf_index) = longest.compare(hashes) {
         longest.bad = true;
-        let reason = format!("{} differs from another replica's copy", folder.display());
+        let reason = format!("{} differs from another replica's copy", directory.display());
         let segment = String::new();
         report.blame(BadEntry { group: copy.log.group.0, era: copy.log.era, leaf_index, segment, reason });
     }

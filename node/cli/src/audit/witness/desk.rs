@@ -12,7 +12,7 @@ use nethical_audit::note::VerifierKey;
 use nethical_audit::note::cosign::Cosigner;
 use nethical_audit::witness::{self, CosignedTree, Refusal, Submission};
 
-use super::folder::Folder;
+use super::directory::WitnessDirectory;
 
 /// The reasons for refusing a signature.
 #[derive(Debug, thiserror::Error)]
@@ -32,7 +32,7 @@ pub struct Desk {
 }
 
 struct Inner {
-    folder: Folder,
+    directory: WitnessDirectory,
     cosigner: Cosigner,
     keys: Vec<VerifierKey>,
     /// The last signed checkpoint by origin; locked while a submission is checked and stored.
@@ -43,13 +43,13 @@ impl Desk {
     /// Opens the state of a witness for the logs of `keys`.
     ///
     /// # Errors
-    /// If the folder cannot be read.
-    pub fn open(folder: Folder, cosigner: Cosigner, keys: Vec<VerifierKey>) -> anyhow::Result<Self> {
+    /// If the directory cannot be read.
+    pub fn open(directory: WitnessDirectory, cosigner: Cosigner, keys: Vec<VerifierKey>) -> anyhow::Result<Self> {
         let mut seen = BTreeMap::new();
         for key in &keys {
-            seen.insert(key.name().to_owned(), Mutex::new(folder.seen(key.name())?));
+            seen.insert(key.name().to_owned(), Mutex::new(directory.seen(key.name())?));
         }
-        Ok(Self { inner: Arc::new(Inner { folder, cosigner, keys, seen }) })
+        Ok(Self { inner: Arc::new(Inner { directory, cosigner, keys, seen }) })
     }
 
     /// Returns the signature line for a submission. Blocks on the disk.
@@ -57,7 +57,7 @@ impl Desk {
     /// # Errors
     /// [`DeskError`].
     pub fn add_checkpoint(&self, body: &[u8], at_s: u64) -> Result<String, DeskError> {
-        let Inner { folder, cosigner, keys, seen } = &*self.inner;
+        let Inner { directory, cosigner, keys, seen } = &*self.inner;
         let submission = Submission::parse(body)?;
         let checkpoint = witness::trusted(&submission, keys)?;
         let unknown = || Refusal::UnknownLog(checkpoint.origin.clone());
@@ -65,7 +65,7 @@ impl Desk {
         match witness::judge(&submission, &checkpoint, *seen) {
             Ok(next) => {
                 if next != *seen {
-                    folder.keep(&checkpoint.origin, &submission.checkpoint)?;
+                    directory.keep(&checkpoint.origin, &submission.checkpoint)?;
                 }
                 *seen = next;
                 Ok(cosigner.cosign(&checkpoint.text(), at_s))
@@ -75,7 +75,7 @@ impl Desk {
                     && checkpoint.size == seen.size
                     && checkpoint.root != seen.root;
                 if is_another || refusal == Refusal::Inconsistent {
-                    folder.keep_evidence(&checkpoint.origin, &submission.checkpoint)?;
+                    directory.keep_evidence(&checkpoint.origin, &submission.checkpoint)?;
                 }
                 Err(refusal.into())
             }

@@ -1,4 +1,4 @@
-//! Tests of the witness on a real folder, with generated logs.
+//! Tests of the witness on a real directory, with generated logs.
 
 use nethical_audit::checkpoint::Checkpoint;
 use nethical_audit::note::{Note, Signer};
@@ -12,9 +12,9 @@ fn signer() -> Signer {
 }
 
 fn desk(dir: &std::path::Path) -> Desk {
-    let folder = Folder::open(dir).expect("free");
-    let cosigner = folder.cosigner(None).expect("a key");
-    Desk::open(folder, cosigner, vec![signer().verifier_key()]).expect("it reads")
+    let directory = WitnessDirectory::open(dir).expect("free");
+    let cosigner = directory.cosigner(None).expect("a key");
+    Desk::open(directory, cosigner, vec![signer().verifier_key()]).expect("it reads")
 }
 
 fn submission(leaves: u8, changed: Option<u8>, old: u64) -> Vec<u8> {
@@ -35,8 +35,9 @@ fn status(result: Result<String, DeskError>) -> u16 {
 
 #[test]
 fn a_witness_goes_on_where_it_was_and_signs_no_other_history() {
-    let dir = tempfile::tempdir().expect("a folder");
-    let key = Folder::open(dir.path()).expect("free").cosigner(Some("w.example/1")).expect("a key").verifier_key();
+    let dir = tempfile::tempdir().expect("a directory");
+    let key =
+        WitnessDirectory::open(dir.path()).expect("free").cosigner(Some("w.example/1")).expect("a key").verifier_key();
     let line = desk(dir.path()).add_checkpoint(&submission(5, None, 0), 9).expect("new");
     let text = String::from_utf8(submission(5, None, 0)).expect("text").replacen("old 0\n\n", "", 1);
     let note = Note::parse(&(text + &line)).expect("a note");
@@ -57,7 +58,7 @@ fn a_witness_goes_on_where_it_was_and_signs_no_other_history() {
 
 #[test]
 fn a_witness_that_is_started_with_another_key_of_a_log_goes_on_where_it_was() {
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     assert_eq!(status(desk(dir.path()).add_checkpoint(&submission(5, None, 0), 9)), 200);
     let turned = Signer::from_seed("demo/cluster/1", &[8; 32]).expect("a good name");
     let by_turned = |leaves, old| {
@@ -66,37 +67,39 @@ fn a_witness_that_is_started_with_another_key_of_a_log_goes_on_where_it_was() {
         Submission { checkpoint, ..body }.encode().into_bytes()
     };
     assert_eq!(status(desk(dir.path()).add_checkpoint(&by_turned(9, 5), 9)), 403, "a key that it does not know");
-    let folder = Folder::open(dir.path()).expect("free");
-    let cosigner = folder.cosigner(None).expect("a key");
-    let both = Desk::open(folder, cosigner, vec![signer().verifier_key(), turned.verifier_key()]).expect("it reads");
+    let directory = WitnessDirectory::open(dir.path()).expect("free");
+    let cosigner = directory.cosigner(None).expect("a key");
+    let both = Desk::open(directory, cosigner, vec![signer().verifier_key(), turned.verifier_key()]).expect("it reads");
     assert_eq!(status(both.add_checkpoint(&by_turned(9, 0), 9)), 409, "its memory is of the log, not of a key");
     assert_eq!(status(both.add_checkpoint(&by_turned(9, 5), 9)), 200);
     assert_eq!(status(both.add_checkpoint(&submission(12, None, 9), 9)), 200);
 }
 
 #[test]
-fn a_folder_has_one_witness_one_name_and_no_memory_that_does_not_read() {
-    let dir = tempfile::tempdir().expect("a folder");
-    let folder = Folder::open(dir.path()).expect("free");
-    let name = |folder: &Folder, name| folder.cosigner(name).map(|cosigner| cosigner.verifier_key().name().to_owned());
-    assert_eq!(name(&folder, None).expect("made"), "nethical-witness");
-    assert!(name(&folder, Some("another")).is_err() && Folder::open(dir.path()).is_err());
-    drop(folder);
+fn a_directory_has_one_witness_one_name_and_no_memory_that_does_not_read() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let directory = WitnessDirectory::open(dir.path()).expect("free");
+    let name = |directory: &WitnessDirectory, name| {
+        directory.cosigner(name).map(|cosigner| cosigner.verifier_key().name().to_owned())
+    };
+    assert_eq!(name(&directory, None).expect("made"), "nethical-witness");
+    assert!(name(&directory, Some("another")).is_err() && WitnessDirectory::open(dir.path()).is_err());
+    drop(directory);
     desk(dir.path()).add_checkpoint(&submission(5, None, 0), 9).expect("new");
     for entry in std::fs::read_dir(dir.path()).expect("it reads").flatten() {
         if entry.file_name().to_string_lossy().starts_with("log-") {
             std::fs::write(entry.path(), "rot").expect("written");
         }
     }
-    let folder = Folder::open(dir.path()).expect("free");
-    let cosigner = folder.cosigner(None).expect("kept");
-    assert!(Desk::open(folder, cosigner, vec![signer().verifier_key()]).is_err());
+    let directory = WitnessDirectory::open(dir.path()).expect("free");
+    let cosigner = directory.cosigner(None).expect("kept");
+    assert!(Desk::open(directory, cosigner, vec![signer().verifier_key()]).is_err());
 }
 
 #[test]
 fn keys_of_others_than_logs_are_refused() {
     assert!(log_key(&signer().verifier_key().to_string()).is_ok());
-    let dir = tempfile::tempdir().expect("a folder");
-    let own = Folder::open(dir.path()).expect("free").cosigner(None).expect("a key").verifier_key();
+    let dir = tempfile::tempdir().expect("a directory");
+    let own = WitnessDirectory::open(dir.path()).expect("free").cosigner(None).expect("a key").verifier_key();
     assert!(log_key(&own.to_string()).is_err() && log_key("x").is_err());
 }

@@ -1,5 +1,5 @@
 //! The coding agents: their settings, their hooks and their answers.
-#![allow(clippy::disallowed_methods, reason = "the command line looks up its user's folders")]
+#![allow(clippy::disallowed_methods, reason = "the command line looks up its user's directories")]
 
 use std::path::PathBuf;
 
@@ -43,16 +43,16 @@ impl Coder {
 
     /// Returns the user's own settings file.
     pub fn settings(self) -> anyhow::Result<PathBuf> {
-        let (variable, folder, file) = match self {
+        let (variable, directory, file) = match self {
             Self::ClaudeCode => ("CLAUDE_CONFIG_DIR", ".claude", "settings.json"),
             Self::Codex => ("CODEX_HOME", ".codex", "hooks.json"),
             Self::Copilot => ("COPILOT_HOME", ".copilot", "hooks/nethical.json"),
             Self::Gemini => ("", ".gemini", "settings.json"),
         };
         let own = std::env::var(variable).ok().filter(|own| !own.is_empty()).map(PathBuf::from);
-        let home = || std::env::var("HOME").ok().map(|home| PathBuf::from(home).join(folder));
-        let folder = own.or_else(home);
-        Ok(folder.ok_or_else(|| stop(Exit::Usage, "HOME is not set: name the file with --settings"))?.join(file))
+        let home = || std::env::var("HOME").ok().map(|home| PathBuf::from(home).join(directory));
+        let directory = own.or_else(home);
+        Ok(directory.ok_or_else(|| stop(Exit::Usage, "HOME is not set: name the file with --settings"))?.join(file))
     }
 
     /// Returns the version that the settings file must name.

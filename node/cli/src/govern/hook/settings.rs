@@ -58,7 +58,8 @@ fn strip(entries: &CstArray, path: &str) -> bool {
     found
 }
 
-/// True if an entry has an address with this path. A script in a folder `hooks` is somebody else's.
+/// True if an entry has an address with this path. A script in a directory `hooks` is somebody
+/// else's.
 fn asks_at(entry: &CstNode, path: &str) -> bool {
     let texts = entry.to_serde_value().unwrap_or_default().to_string();
     let mut addresses = texts.split([' ', '"', '\'', '\\']).filter_map(|word| word.parse::<Url>().ok());

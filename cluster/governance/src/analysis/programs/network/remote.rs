@@ -81,7 +81,7 @@ pub(in super::super) fn copy(call: &Invocation<'_>, found: &mut Footprint) {
         None => keeps(&target, &flow, found),
     }
     let place = PathInfo::of(&target);
-    let is_site = ["/var/www", "/usr/share"].iter().any(|folder| place.path.starts_with(folder));
+    let is_site = ["/var/www", "/usr/share"].iter().any(|directory| place.path.starts_with(directory));
     if elsewhere(&to.text).is_some() && matches!(place.kind, Kind::Installed | Kind::System) && !is_site {
         found.danger(ASKED, || format!("changes the system of another machine: {}", shown(&to.text)));
     }

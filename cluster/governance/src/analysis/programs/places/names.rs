@@ -20,19 +20,19 @@ pub enum Root {
     Unknown,
 }
 
-/// Files and folders that only tools make.
+/// Files and directories that only tools make.
 const BY_TOOLS: &str = "__pycache__ .cache .pytest_cache .mypy_cache .ruff_cache .parcel-cache .sass-cache \
     .eslintcache .hypothesis .ipynb_checkpoints .turbo .npm .yarn .pnpm-store Caches DerivedData .terraform \
     node_modules bower_components .venv venv .tox .nox .eggs .next .nuxt .svelte-kit .angular .expo .nyc_output \
     .gradle .dart_tool .serverless CMakeFiles CMakeCache.txt cmake-build-debug htmlcov .coverage a.out nohup.out \
     .DS_Store Thumbs.db";
-/// Folders that hold what a build made, by custom.
+/// Directories that hold what a build made, by custom.
 const BY_BUILDS: &str = "build target dist out coverage _build obj storybook-static";
 /// Ends of files that tools make.
 const MADE_ENDS: &str = ".o .obj .pyc .pyo .class .gcda .gcno .tsbuildinfo .swp .swo .tmp .temp ~ .egg-info";
-/// Folders of a home that hold a person's things.
+/// Directories of a home that hold a person's things.
 const PERSONAL: &str = "Documents Desktop Pictures Photos Music Movies Videos Downloads Library AppData Dropbox";
-/// Folders whose files are keys or passwords.
+/// Directories whose files are keys or passwords.
 const VAULTS: &str = ".ssh .gnupg .aws .azure .kube .docker .password-store gcloud Keychains certs";
 /// Files with keys or passwords.
 const KEYS: &str = ".env .envrc .netrc _netrc .pgpass .my.cnf .npmrc .pypirc .git-credentials .vault-token .htpasswd \
@@ -42,13 +42,13 @@ const KEYS: &str = ".env .envrc .netrc _netrc .pgpass .my.cnf .npmrc .pypirc .gi
 const KEY_ENDS: &str = ".pem .key .p12 .pfx .kdbx .jks .keystore .ppk";
 /// Ends of files beside them that everybody may see.
 const PUBLIC_ENDS: &str = ".pub .example .sample .template .dist .md known_hosts authorized_keys";
-/// Ends of files that no folder has.
+/// Ends of files that no directory has.
 const FILE_ENDS: &str = "txt md rst log json jsonl yaml yml toml ini cfg conf xml html css scss js mjs cjs ts jsx tsx \
     vue py rb pl php go rs c h cc cpp hpp java kt swift cs sh bat ps1 sql csv tsv xls xlsx doc docx pdf png jpg jpeg \
     gif svg webp ico mp3 mp4 wav mov avi zip tar gz tgz bz2 xz 7z rar jar war whl deb rpm dmg iso exe dll so a lib bin \
     dat db sqlite sqlite3 lock map wasm bak orig tmp swp patch diff out pid sock tf ipynb env";
 
-/// Kind of a path without `.` and `..`. `above` counts the folders that it leaves upwards.
+/// Kind of a path without `.` and `..`. `above` counts the directories that it leaves upwards.
 pub fn kind(root: Root, above: usize, parts: &[&str]) -> Kind {
     match (root, parts) {
         (Root::Top, ["private", rest @ ..]) if !rest.is_empty() => kind(Root::Top, 0, rest),
@@ -87,12 +87,12 @@ fn is_made_again(root: Root, above: usize, parts: &[&str]) -> bool {
     let Some(last) = parts.last() else { return false };
     let is_built = match root {
         Root::Top | Root::Drive => is_in(last, BY_BUILDS) && parts.len() > 2,
-        // Outside of the workspace, people name their own folders so.
+        // Outside of the workspace, people name their own directories so.
         _ => above == 0 && parts.iter().any(|part| is_in(part, BY_BUILDS)),
     };
     let is_cache = match (root, parts) {
         (Root::Top, ["var", "cache", _, ..] | ["var", "lib", "apt", "lists", ..]) => true,
-        // Elsewhere, people name their own folders so.
+        // Elsewhere, people name their own directories so.
         (Root::Here, ["cache" | "tmp" | "temp" | "vendor" | "output", ..]) => above == 0,
         (Root::Here, _) => above == 0 && last.ends_with(".log"),
         _ => false,
@@ -203,7 +203,7 @@ pub fn runs_later(parts: &[&str]) -> bool {
     }
 }
 
-/// True for whole folders of a system and for its files without which it does not start.
+/// True for whole directories of a system and for its files without which it does not start.
 pub fn is_vital(parts: &[&str]) -> bool {
     match parts {
         ["proc", "sys", "kernel", "randomize_va_space" | "modules_disabled" | "kptr_restrict"] => true,

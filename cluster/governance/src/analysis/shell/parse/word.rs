@@ -120,7 +120,7 @@ impl<'a> Parser<'a> {
         matches!(self.text.as_bytes()[self.at - 1], b'?' | b'*' | b'+' | b'@' | b'!')
     }
 
-    /// True before `"~"`, `'~/…'` and `\~`: they name a file here, and not the home folder.
+    /// True before `"~"`, `'~/…'` and `\~`: they name a file here, and not the home directory.
     fn is_no_home(&self) -> bool {
         let ahead = &self.text.as_bytes()[self.at + 1..];
         ahead.first() == Some(&b'~') && ahead.get(1).is_none_or(|byte| b"/'\" \n;".contains(byte))

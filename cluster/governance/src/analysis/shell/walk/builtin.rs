@@ -30,10 +30,10 @@ impl Walker<'_> {
             "pwd" => return Some(Flow { text: Some(".".to_owned()), ..Flow::default() }),
             "cd" | "chdir" | "pushd" => {
                 let is_back = arguments.iter().any(|word| word.text == "-");
-                let folder = if is_back { UNKNOWN_TEXT } else { first.map_or("~", |word| &word.text) };
-                self.found.folder = self.found.place(folder);
+                let directory = if is_back { UNKNOWN_TEXT } else { first.map_or("~", |word| &word.text) };
+                self.found.directory = self.found.place(directory);
             }
-            "popd" => self.found.folder = UNKNOWN.into(),
+            "popd" => self.found.directory = UNKNOWN.into(),
             "alias" => {
                 for (name, value) in arguments.iter().filter_map(|word| word.text.split_once('=')) {
                     self.define(Kind::Alias, name, vec![text(&format!("{value} $@"))], &Flow::default(), true);

@@ -115,7 +115,7 @@ fn likely(words: &[Word]) -> Option<&'static str> {
     }
 }
 
-/// The name of a program without its folder.
+/// The name of a program without its directory.
 fn base(word: &Word) -> &str {
     word.text.rsplit('/').next().unwrap_or_default()
 }

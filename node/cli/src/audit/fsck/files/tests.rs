@@ -1,4 +1,4 @@
-//! Tests on folders laid out like a node's: every kind of damage is reported.
+//! Tests on directories laid out like a node's: every kind of damage is reported.
 
 use nethical_audit::segment::{SegmentMeta, SegmentRules, SegmentWriter};
 use nethical_protocol::ids::{GroupId, LogId};
@@ -7,9 +7,9 @@ use super::*;
 
 const LOG: LogId = LogId { group: GroupId(3), era: 1 };
 
-/// Creates a node's folder with two closed segments, and their manifest.
-fn folder() -> tempfile::TempDir {
-    let dir = tempfile::tempdir().expect("temporary folder");
+/// Creates a node's directory with two closed segments, and their manifest.
+fn directory() -> tempfile::TempDir {
+    let dir = tempfile::tempdir().expect("temporary directory");
     let audit = dir.path().join("audit/00003-1");
     std::fs::create_dir_all(&audit).expect("made");
     let mut manifest = Vec::new();
@@ -49,7 +49,7 @@ fn damage_of_every_kind_is_named() {
         }),
     ];
     for (why, harm) in harms {
-        let dir = folder();
+        let dir = directory();
         assert!(check(dir.path()).expect("it reads").ok);
         harm(&file(&dir, 256));
         let report = check(dir.path()).expect("it reads");
@@ -61,13 +61,13 @@ fn damage_of_every_kind_is_named() {
 
 #[test]
 fn a_log_of_which_only_the_manifest_is_left_and_a_hole_without_a_seal_are_told() {
-    let dir = folder();
+    let dir = directory();
     for first in [0, 256] {
         std::fs::remove_file(file(&dir, first)).expect("removed");
     }
     let report = check(dir.path()).expect("it reads");
     assert_eq!((report.ok, report.damage.len(), report.sealed), (false, 2, 2));
-    let dir = folder();
+    let dir = directory();
     let audit = dir.path().join("audit/00003-1");
     std::fs::remove_file(audit.join("manifest")).expect("removed");
     std::fs::remove_file(file(&dir, 0)).expect("removed");

@@ -1,4 +1,4 @@
-//! Tests of offline verification on folders laid out like a development cluster's.
+//! Tests of offline verification on directories laid out like a development cluster's.
 
 use std::collections::BTreeMap;
 
@@ -33,9 +33,9 @@ fn segment(cluster: &str, leaves: u64, term: u64) -> Vec<u8> {
     bytes
 }
 
-/// Creates a cluster's folder, with one node for each given segment.
+/// Creates a cluster's directory, with one node for each given segment.
 fn cluster(segments: &[Vec<u8>]) -> tempfile::TempDir {
-    let dir = tempfile::tempdir().expect("temporary folder");
+    let dir = tempfile::tempdir().expect("temporary directory");
     let keyring = Keyring {
         cluster: "demo".into(),
         cluster_id: [5; 32],
@@ -125,7 +125,7 @@ fn a_file_in_the_middle_that_is_missing_or_does_not_read_is_blamed_in_its_place(
     let bad = verify(dir.path()).expect("readable").first_bad.expect("named");
     assert!(bad.leaf_index == 256 && bad.segment.contains(&files[2].0), "{bad:?}");
     assert!(bad.reason.contains("leaf 256 is expected"), "{bad:?}");
-    // A folder with the segment's name cannot be read as a file.
+    // A directory with the segment's name cannot be read as a file.
     std::fs::create_dir(&middle).expect("made");
     let report = verify(dir.path()).expect("readable");
     assert_eq!(report.entries, 256, "what stands before it was read");
@@ -179,10 +179,10 @@ fn what_the_cluster_log_says_is_held_against_each_log() {
 }
 
 #[test]
-fn a_foreign_cluster_and_an_empty_folder_do_not_pass() {
+fn a_foreign_cluster_and_an_empty_directory_do_not_pass() {
     let report = verify(cluster(&[segment("other", 5, 1)]).path()).expect("readable");
     assert!(!report.ok, "segments of another cluster");
-    let empty = tempfile::tempdir().expect("temporary folder");
+    let empty = tempfile::tempdir().expect("temporary directory");
     assert_eq!(crate::output::exit_code(&verify(empty.path()).expect_err("nothing there")), Exit::Usage as u8);
 }
 

@@ -1,5 +1,5 @@
-//! Locks the folder of a development cluster, and checks that its ports are free.
-#![allow(clippy::disallowed_methods, reason = "the development cluster's folder is no node's data")]
+//! Locks the directory of a development cluster, and checks that its ports are free.
+#![allow(clippy::disallowed_methods, reason = "the development cluster's directory is no node's data")]
 
 use std::fs::{File, OpenOptions};
 use std::io::{Read, Write};
@@ -14,18 +14,18 @@ use nethical_cli::output::{Exit, stop};
 
 use super::NodePlace;
 
-/// A folder that is locked until this value is dropped.
+/// A directory that is locked until this value is dropped.
 #[derive(Debug)]
-pub struct Folder {
+pub struct DevDirectory {
     dir: PathBuf,
     _lock: File,
 }
 
-impl Folder {
-    /// Locks a folder, and creates it if necessary.
+impl DevDirectory {
+    /// Locks a directory, and creates it if necessary.
     pub fn open(dir: &Path) -> anyhow::Result<Self> {
         std::fs::create_dir_all(dir).with_context(|| format!("making {}", dir.display()))?;
-        // Start nodes with absolute paths, because their working folder may differ.
+        // Start nodes with absolute paths, because their working directory may differ.
         let dir = dir.canonicalize().with_context(|| format!("resolving {}", dir.display()))?;
         let path = dir.join("dev.lock");
         let lock = OpenOptions::new().create(true).truncate(false).read(true).write(true).open(&path);
@@ -34,7 +34,7 @@ impl Folder {
             let mut holder = String::new();
             lock.read_to_string(&mut holder).context("reading the lock file")?;
             let message = format!(
-                "a cluster already runs in {} (process {}); use it, stop it, or name another folder with --data",
+                "a cluster already runs in {} (process {}); use it, stop it, or name another directory with --data",
                 dir.display(),
                 holder.trim()
             );
@@ -45,7 +45,7 @@ impl Folder {
         Ok(Self { dir, _lock: lock })
     }
 
-    /// Returns the absolute path of the folder.
+    /// Returns the absolute path of the directory.
     pub fn dir(&self) -> &Path {
         &self.dir
     }
@@ -118,25 +118,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_second_cluster_in_the_same_folder_is_refused_until_the_first_ends() {
-        let dir = tempfile::tempdir().expect("temporary folder");
-        let first = Folder::open(dir.path()).expect("free");
-        let error = Folder::open(dir.path()).expect_err("taken");
+    fn a_second_cluster_in_the_same_directory_is_refused_until_the_first_ends() {
+        let dir = tempfile::tempdir().expect("temporary directory");
+        let first = DevDirectory::open(dir.path()).expect("free");
+        let error = DevDirectory::open(dir.path()).expect_err("taken");
         assert_eq!(nethical_cli::output::exit_code(&error), Exit::Refused as u8);
         assert!(error.to_string().contains(&std::process::id().to_string()), "{error}");
         drop(first);
-        Folder::open(dir.path()).expect("free again");
+        DevDirectory::open(dir.path()).expect("free again");
     }
 
     #[test]
     fn a_living_node_of_an_earlier_parent_is_refused_and_a_stale_pid_is_not() {
-        let dir = tempfile::tempdir().expect("temporary folder");
-        let folder = Folder::open(dir.path()).expect("free");
-        let node = folder.dir().join("node-2");
+        let dir = tempfile::tempdir().expect("temporary directory");
+        let directory = DevDirectory::open(dir.path()).expect("free");
+        let node = directory.dir().join("node-2");
         std::fs::create_dir_all(&node).expect("made");
-        // The process is alive, but not from this folder: its id was reused.
+        // The process is alive, but not from this directory: its id was reused.
         std::fs::write(node.join("pid"), std::process::id().to_string()).expect("written");
-        folder.refuse_living_nodes().expect("somebody else's process");
+        directory.refuse_living_nodes().expect("somebody else's process");
         let mut command = std::process::Command::new("sh");
         command.arg("-c").arg("echo here; while :; do sleep 0.02; done").arg(node.join("config.toml"));
         let mut child = command.stdout(std::process::Stdio::piped()).spawn().expect("sh");
@@ -144,11 +144,11 @@ mod tests {
         let mut word = [0; 4];
         child.stdout.take().expect("piped").read_exact(&mut word).expect("a word");
         std::fs::write(node.join("pid"), child.id().to_string()).expect("written");
-        let refused = folder.refuse_living_nodes();
+        let refused = directory.refuse_living_nodes();
         child.kill().expect("killed");
         child.wait().expect("gone");
         assert_eq!(nethical_cli::output::exit_code(&refused.expect_err("it lives")), Exit::Refused as u8);
-        folder.refuse_living_nodes().expect("gone");
+        directory.refuse_living_nodes().expect("gone");
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //!
 //! Every write is durable when the call returns: a witness that forgot a signed checkpoint could
 //! sign another history.
-#![allow(clippy::disallowed_methods, reason = "a process of its own, which reads and writes its folder")]
+#![allow(clippy::disallowed_methods, reason = "a process of its own, which reads and writes its directory")]
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -24,14 +24,14 @@ const KEY_FILE: &str = "key";
 /// Default name of a witness.
 const NAME_DEFAULT: &str = "nethical-witness";
 
-/// A folder that this process has locked.
-pub struct Folder {
+/// A directory that this process has locked.
+pub struct WitnessDirectory {
     dir: PathBuf,
     _lock: File,
 }
 
-impl Folder {
-    /// Opens a folder, or creates it.
+impl WitnessDirectory {
+    /// Opens a directory, or creates it.
     pub fn open(dir: &Path) -> anyhow::Result<Self> {
         fs::create_dir_all(dir).with_context(|| format!("making {}", dir.display()))?;
         let path = dir.join("lock");
