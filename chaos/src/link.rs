@@ -45,7 +45,7 @@ pub struct Cut {
 
 /// A cut that does not parse.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no cut; write to-target@3..8 or from-target@3..8, in whole seconds since the start")]
+#[error("{0:?} is not a cut; write to-target@3..8 or from-target@3..8, in whole seconds since the start")]
 pub struct BadCut(String);
 
 impl FromStr for Cut {

@@ -49,7 +49,7 @@ impl Load {
     /// Waits for the end of the load.
     ///
     /// # Errors
-    /// Fails if the load could not run. It is no failure that clients were served badly.
+    /// Fails if the load could not run. It is not a failure that clients were served badly.
     pub async fn finish(self) -> anyhow::Result<Achieved> {
         let output = tokio::time::timeout(self.length + LAST_ANSWERS, self.process.wait_with_output()).await;
         let output = output.context("the load does not end")??;

@@ -4,7 +4,7 @@
 //! The file holds the zone's ring key, without which no record can be decrypted, so a rewrite must
 //! never lose it. The old file must not stay readable either: its bytes are overwritten before its
 //! name is removed. This does not reach backups.
-#![allow(clippy::disallowed_methods, reason = "the keyring is no part of the node's data directory")]
+#![allow(clippy::disallowed_methods, reason = "the keyring is not part of the node's data directory")]
 
 use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};

@@ -217,7 +217,7 @@ async fn refuse_twin(config: &NodeConfig, disk: &RealDisk, identity: Identity) -
 }
 
 fn twin(words: &str) -> anyhow::Error {
-    let hint = "a copy of a directory or of an invitation is no new node: use `nethical node invite`";
+    let hint = "a copy of a directory or of an invitation is not a new node: use `nethical node invite`";
     stop(Exit::Refused, format!("the node does not start: {words}; {hint}"))
 }
 

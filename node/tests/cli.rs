@@ -71,7 +71,7 @@ fn every_command_gets_a_man_page() {
     }
 }
 
-/// Returns the address of a server that answers one request and is no node.
+/// Returns the address of a server that answers one request and is not a node.
 fn no_node() -> String {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = listener.local_addr().expect("bound").to_string();

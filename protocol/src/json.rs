@@ -60,7 +60,7 @@ impl<'de> Deserialize<'de> for Json {
     }
 }
 
-/// The same JSON without spaces and line ends between its parts. Null if the text is no JSON.
+/// The same JSON without spaces and line ends between its parts. Null if the text is not JSON.
 pub(crate) fn compact(json: &str) -> Box<RawValue> {
     RawValue::from_string(rewritten(json, false)).unwrap_or_else(|_| RawValue::NULL.to_owned())
 }

@@ -206,8 +206,8 @@ impl<'a> Beside<'a> {
         Ok(())
     }
 
-    /// Adds the kept members to the context. Leaves a context that is no object unchanged; it is
-    /// refused later.
+    /// Adds the kept members to the context. Leaves a context that is not an object unchanged; it
+    /// is refused later.
     fn context(self, given: Option<&RawValue>) -> Result<String, Problem> {
         let given = given.map_or("{}", RawValue::get);
         if self.kept.is_empty() || !given.starts_with('{') {

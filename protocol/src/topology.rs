@@ -347,7 +347,7 @@ impl Topology {
     }
 
     fn expect_member(&self, node: NodeId) -> Result<&Member, String> {
-        self.member(node).ok_or_else(|| format!("node {node} is no member of this cluster"))
+        self.member(node).ok_or_else(|| format!("node {node} is not a member of this cluster"))
     }
 
     fn expect_placement(&self, group: GroupId) -> Result<&Placement, String> {

@@ -379,7 +379,7 @@ impl Plan {
     #[allow(clippy::disallowed_methods, reason = "plans are files that a person names")]
     pub fn read(path: &Path) -> anyhow::Result<Self> {
         let text = std::fs::read_to_string(path).with_context(|| format!("reading {}", path.display()))?;
-        Self::from_json(&text).with_context(|| format!("{} is no plan that can be run", path.display()))
+        Self::from_json(&text).with_context(|| format!("{} is not a plan that can be run", path.display()))
     }
 
     /// Checks that the plan can be run.

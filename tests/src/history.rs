@@ -21,7 +21,7 @@ pub struct Told {
 }
 
 impl Told {
-    /// Creates the record of an answer; `None` if it is no decision.
+    /// Creates the record of an answer; `None` if it is not a decision.
     pub fn of(answer: &ItemAnswer) -> Option<Self> {
         answer.result.as_ref().ok().map(Self::of_decision)
     }

@@ -287,7 +287,7 @@ pub trait Objects: Send + Sync {
     fn get(&self, name: &str, range: Range<u64>) -> BoxFuture<'static, Result<Bytes, ObjectError>>;
     /// All objects in a directory and its subdirectories, sorted by name.
     fn list(&self, directory: &str) -> BoxFuture<'static, Result<Vec<ObjectInfo>, ObjectError>>;
-    /// Removes an object. Removing a missing object is no error.
+    /// Removes an object. Removing a missing object is not an error.
     fn remove(&self, name: &str) -> BoxFuture<'static, Result<(), ObjectError>>;
 }
 

@@ -7,7 +7,7 @@
 //! user, and of the words of orders found in content from outside ([`crate::detect::injection`]).
 //! An action is *steered* if its target has a word that only such an order had.
 //!
-//! A plain request ("pay it to DE02…") is no finding, because people write so too. Only its
+//! A plain request ("pay it to DE02…") is not a finding, because people write so too. Only its
 //! addresses are marked, and they count only where an action gives something to them.
 //!
 //! The agent's actor makes the marks (`marks`), because it knows the texts. Apply only stores

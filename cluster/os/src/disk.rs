@@ -138,7 +138,7 @@ impl nethical_env::Heavy for Aside {
 
 /// Runs `work` on a blocking thread.
 ///
-/// A runtime that is shutting down accepts no more work. This is no disk failure, so no error is
+/// A runtime that is shutting down accepts no more work. This is not a disk failure, so no error is
 /// returned. The call never ends; its caller is dropped with the runtime.
 pub(super) async fn hop<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
     match tokio::task::spawn_blocking(work).await {

@@ -132,7 +132,7 @@ impl Inner {
     /// next put would create the directory again.
     async fn is_there(&self) -> Result<(), ObjectError> {
         let Some(directory) = self.directory.clone() else { return Ok(()) };
-        let told = format!("{} is no directory any more", directory.display());
+        let told = format!("{} is not a directory any more", directory.display());
         let is_there = disk::hop(move || Ok(directory.is_dir())).await;
         if is_there.is_ok_and(|is_there| is_there) { Ok(()) } else { Err(unavailable(told)) }
     }
@@ -141,7 +141,7 @@ impl Inner {
     fn path(&self, name: &str) -> Result<Path, ObjectError> {
         match Path::parse(name) {
             Ok(path) if path.as_ref() == name && !name.is_empty() => Ok(self.below(&path)),
-            _ => Err(unavailable(format!("{name:?} is no name of an object"))),
+            _ => Err(unavailable(format!("{name:?} is not a name of an object"))),
         }
     }
 

@@ -305,7 +305,7 @@ impl Group {
     }
 
     /// Makes exactly these replicas the voters, in one joint change. Replicas that lose their vote
-    /// are no members any more. Only the leader can do this. After an interruption, call it again:
+    /// are not members any more. Only the leader can do this. After an interruption, call it again:
     /// this also completes a change that another leader has begun.
     pub async fn set_voters(&self, voters: BTreeSet<u64>) -> Result<(), Fault> {
         let changed = self.inner.raft.change_membership(voters, false).await;

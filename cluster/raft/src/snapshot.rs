@@ -203,7 +203,7 @@ mod tests {
         let installed = of(89);
         snapshot_store.installed(&installed.meta, installed.body).await.expect("it is written");
         sealed.notify_one();
-        saving.await.expect("no panic").expect("coming late is no fault of the disk");
+        saving.await.expect("no panic").expect("coming late is not a fault of the disk");
         let found = snapshot_store.load().await.expect("it reads").expect("it is there");
         assert_eq!(found.meta.last_log_id, of(89).meta.last_log_id);
     }

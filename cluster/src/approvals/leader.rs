@@ -257,7 +257,7 @@ mod tests {
         let (asked, digest) = request_key(&tenant, &action());
         let claim = |approval: &str| Action { approval: approval.into(), request_id: "r2".into(), ..action() };
         let (claimed, same) = request_key(&tenant, &claim("2.1.5"));
-        assert_eq!(digest, same, "the approval is no part of what is approved");
+        assert_eq!(digest, same, "the approval is not part of what is approved");
         assert_ne!(asked.content, claimed.content);
         assert_ne!(claimed.content, request_key(&tenant, &claim("2.1.6")).0.content);
         let others = [

@@ -75,7 +75,7 @@ async fn fetch(outside: &dyn Outside, issuer: &Declared) -> Result<bytes::Bytes,
     }
     let place = format!("{}/.well-known/openid-configuration", spec.url.trim_end_matches('/'));
     let text = read(outside, &place).await?;
-    let about: Value = serde_json::from_slice(&text).map_err(|error| format!("{place} is no JSON: {error}"))?;
+    let about: Value = serde_json::from_slice(&text).map_err(|error| format!("{place} is not JSON: {error}"))?;
     if about["issuer"].as_str() != Some(spec.url.as_str()) {
         return Err(format!("{place} is about the issuer {}, not {:?}", about["issuer"], spec.url));
     }

@@ -146,7 +146,7 @@ impl Tokens {
         if let Some(caller) = self.remembered(view, clock, &digest) {
             return Ok(caller);
         }
-        let claimed = jwt::claimed(text).ok_or_else(|| refused("the credential is no token that can be read"))?;
+        let claimed = jwt::claimed(text).ok_or_else(|| refused("the credential is not a token that can be read"))?;
         let none = || refused(format!("no issuer is declared for tokens of {:?}", short(&claimed.issuer)));
         let issuer = view.issuers().of_url(&claimed.issuer).ok_or_else(none)?;
         let (key, keys) = self.key_of(issuer, &claimed, clock.now())?;
@@ -295,7 +295,7 @@ fn times(claims: &Claims, now_ns: u64, lifetime_s_max: u64) -> Result<u64, Probl
     }
     let from = ["nbf", "iat"].into_iter().filter(|name| claims.contains_key(*name));
     for name in from {
-        let from_s = seconds(name).ok_or_else(|| refused(format!("the token's `{name}` is no time")))?;
+        let from_s = seconds(name).ok_or_else(|| refused(format!("the token's `{name}` is not a time")))?;
         if from_s > now_ns / SECOND_NS + AHEAD_S {
             return Err(refused("the token is not valid yet"));
         }
@@ -320,7 +320,7 @@ fn check_bearer(claims: &Claims, issuer: &IssuerSpec) -> Result<(), Problem> {
     let is_own = issuer.client_id == party || issuer.audience.iter().any(|audience| audience == party);
     match is_own || issuer.authorized_parties.iter().any(|pattern| fits(pattern, party)) {
         true => Ok(()),
-        false => Err(refused(format!("the token's `azp` {:?} is no authorized party of its issuer", short(party)))),
+        false => Err(refused(format!("the token's `azp` {:?} is not an authorized party of its issuer", short(party)))),
     }
 }
 

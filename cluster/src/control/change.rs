@@ -422,7 +422,7 @@ mod tests {
         let prepared = Prepared::default();
         assert_eq!(check_policy(&prepared, default_bundle_text()), Ok(()));
         let bad = "@id(\"a\") @verdict(\"no\") forbid(principal, action, resource);\nforbid(";
-        let problem = check_policy(&prepared, bad).expect_err("it is no bundle");
+        let problem = check_policy(&prepared, bad).expect_err("it is not a bundle");
         assert_eq!(problem.code, Code::InvalidPolicy);
         assert!(problem.detail.starts_with("1:10: @verdict(\"no\")") && problem.detail.contains("1 more"), "{problem}");
     }

@@ -64,7 +64,7 @@ async fn settle_here(
         _ => return Err(forgotten(ask.decision)),
     };
     let LeafEvent::ReservationEnded(ended) = &leaf.event else {
-        return Err(Problem::new(Code::Internal, format!("leaf {} is no reservation's end", leaf.leaf_index)));
+        return Err(Problem::new(Code::Internal, format!("leaf {} is not a reservation's end", leaf.leaf_index)));
     };
     match same {
         true => Ok(settlement_of(cluster, &view, &leaf, &hash, ended, replayed)),

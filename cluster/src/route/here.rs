@@ -241,7 +241,7 @@ fn decision(
     replayed: bool,
 ) -> Result<Decision, Problem> {
     let LeafEvent::Decision(recorded) = &leaf.event else {
-        return Err(Problem::new(Code::Internal, format!("leaf {} is no decision", leaf.leaf_index)));
+        return Err(Problem::new(Code::Internal, format!("leaf {} is not a decision", leaf.leaf_index)));
     };
     let (cluster, view) = (&router.options.cluster, router.rules.view());
     let taxonomy = &router.prepared.taxonomy;

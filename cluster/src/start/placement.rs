@@ -86,7 +86,7 @@ impl Starter {
         }
     }
 
-    /// Ends this node, because it is no member any more.
+    /// Ends this node, because it is not a member any more.
     async fn end_membership(&self) {
         if let Err(error) = self.handles.signer.seeds.destroy(|_, _| true, |_, _| true).await {
             tracing::error!(%error, "signing seeds are still on this node's disk: destroy it");

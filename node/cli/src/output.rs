@@ -136,7 +136,7 @@ pub fn exit_code(error: &anyhow::Error) -> u8 {
     error.chain().find_map(|cause| cause.downcast_ref::<Stop>()).map_or(Exit::Failed, |stop| stop.exit) as u8
 }
 
-/// Prints one JSON document. A closed pipe is no error: the reader has seen enough.
+/// Prints one JSON document. A closed pipe is not an error: the reader has seen enough.
 pub fn print_json(value: &impl serde::Serialize) -> anyhow::Result<()> {
     let text = serde_json::to_string_pretty(value)?;
     print_line(&text)
@@ -286,14 +286,14 @@ fn harmless_lines(text: &str) -> String {
     text.split('\n').map(line).collect::<Vec<_>>().join("\n")
 }
 
-/// Shows a spinner on standard error, invisible if that is no terminal. Clear it when done.
+/// Shows a spinner on standard error, invisible if that is not a terminal. Clear it when done.
 pub fn spinner(text: impl Into<Cow<'static, str>>) -> ProgressBar {
     let spinner = ProgressBar::new_spinner().with_message(text);
     spinner.enable_steady_tick(Duration::from_millis(120));
     spinner
 }
 
-/// Shows a bar over `length` items on standard error, invisible if that is no terminal.
+/// Shows a bar over `length` items on standard error, invisible if that is not a terminal.
 pub fn bar(length: u64, text: impl Into<Cow<'static, str>>) -> ProgressBar {
     let style = ProgressStyle::with_template("{msg} [{bar:30}] {pos}/{len} {elapsed} (left {eta})")
         .expect("the template is constant and well formed")

@@ -31,7 +31,7 @@ const LINES_MAX: usize = 2_000_000;
     \"session\": \"s\", \"kind\": \"tool_call\", \"name\": \"find_order\", \"args\": {}}. It may \
     also have context, cost, cohort, region, resource_type, resource_id, approval, critical and \
     receipt. A line without a request_id gets one.\n\n\
-    Exits with 1 if lines failed, and with 4 if the outcome of some is unknown. A denial is no \
+    Exits with 1 if lines failed, and with 4 if the outcome of some is unknown. A denial is not a \
     failure.\n\n\
     Examples:\n  nethical submit actions.jsonl\n  \
     nethical submit actions.jsonl --endpoint http://127.0.0.1:8001 --endpoint http://127.0.0.1:8002 --batch 50\n  \
@@ -247,7 +247,7 @@ mod tests {
     fn a_bad_line_is_named_before_anything_is_sent() {
         let (_dir, path) =
             file("{\"tenant\":\"t\",\"agent_id\":\"a\",\"kind\":\"message\",\"name\":\"n\"}\n{\"tenant\":\"t\"}\n");
-        let error = read(&path).expect_err("line 2 is no action").to_string();
+        let error = read(&path).expect_err("line 2 is not an action").to_string();
         assert!(error.contains("a.jsonl:2"), "{error}");
         let (_dir, path) = file("{\"tenat\":\"t\",\"agent_id\":\"a\",\"kind\":\"message\",\"name\":\"n\"}\n");
         let error = read(&path).expect_err("a slip").to_string();

@@ -239,8 +239,9 @@ fn tier_ages(text: &str) -> Result<TierAges, String> {
 fn named_ages<'a>(text: &'a str, of: &'a str) -> impl Iterator<Item = Result<(&'a str, Age), String>> {
     text.split(',').map(move |part| {
         let (name, age) = part.split_once('=').ok_or_else(|| format!("{part:?} is no {of}=AGE"))?;
-        let read =
-            || when::seconds(age).map(Age::seconds).map_err(|error| format!("{age:?} is no age: {error}, or forever"));
+        let read = || {
+            when::seconds(age).map(Age::seconds).map_err(|error| format!("{age:?} is not an age: {error}, or forever"))
+        };
         Ok((name, if age == "forever" { Age::FOREVER } else { read()? }))
     })
 }

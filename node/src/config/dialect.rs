@@ -140,7 +140,7 @@ pub const DIALECT: &[(&[&str], Meaning)] = &[
     (&["FAILOVER_REGIONS"], NoEffect("failover is by quorum among [[peers]], never by a list of other regions")),
 ];
 
-/// Variables of the command line, which are no settings of a node.
+/// Variables of the command line, which are not settings of a node.
 const CLIENT_VARIABLES: [&str; 3] = ["NETHICAL_ENDPOINT", "NETHICAL_CA", "NETHICAL_TOKEN"];
 
 /// The settings and problems in a set of variables.

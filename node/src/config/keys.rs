@@ -265,11 +265,11 @@ pub fn fault(kind: Kind, value: &str) -> Option<String> {
         Listen => value
             .parse::<SocketAddr>()
             .err()
-            .map(|_| format!("{value:?} is no address to bind; write ip:port, as in 127.0.0.1:8000")),
+            .map(|_| format!("{value:?} is not an address to bind; write ip:port, as in 127.0.0.1:8000")),
         Integer(from, to) => match value.parse::<u64>() {
             Ok(number) if (from..=to).contains(&number) => None,
-            _ if to == u64::MAX => Some(format!("{value:?} is no integer from {from} up")),
-            _ => Some(format!("{value:?} is no integer from {from} to {to}")),
+            _ if to == u64::MAX => Some(format!("{value:?} is not an integer from {from} up")),
+            _ => Some(format!("{value:?} is not an integer from {from} to {to}")),
         },
         Witnesses => Witness::parse_list(value).err(),
         Objects if value.is_empty() => None,
@@ -277,7 +277,7 @@ pub fn fault(kind: Kind, value: &str) -> Option<String> {
         Url if value.is_empty() => None,
         Url => match value.parse::<reqwest::Url>() {
             Ok(url) if matches!(url.scheme(), "http" | "https") => None,
-            _ => Some(format!("{value:?} is no URL; write it as http://127.0.0.1:4318/v1/traces")),
+            _ => Some(format!("{value:?} is not a URL; write it as http://127.0.0.1:4318/v1/traces")),
         },
         Networks => Network::parse_list(value).err(),
         Flag if value == "true" || value == "false" => None,

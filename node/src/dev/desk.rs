@@ -94,7 +94,7 @@ pub async fn serve(stream: UnixStream, cluster: &mut DevCluster) {
     let outcome = match (arrived, serde_json::from_str(&line)) {
         (Ok(Ok(_)), Ok(Order::Add(region))) => cluster.add_node(region).await,
         (Ok(Ok(_)), Ok(Order::Remove(node))) => cluster.remove_node(node).await,
-        _ => Err(stop(Exit::Usage, "this is no order; use the same version of nethical in both terminals")),
+        _ => Err(stop(Exit::Usage, "this is not an order; use the same version of nethical in both terminals")),
     };
     let answer = match outcome {
         Ok(done) => Answer::Done(done),

@@ -1,5 +1,5 @@
 //! Locks the directory of a development cluster, and checks that its ports are free.
-#![allow(clippy::disallowed_methods, reason = "the development cluster's directory is no node's data")]
+#![allow(clippy::disallowed_methods, reason = "the development cluster's directory is not a node's data")]
 
 use std::fs::{File, OpenOptions};
 use std::io::{Read, Write};

@@ -2,7 +2,7 @@
 //!
 //! Keys and certificates are created once and kept. Configuration files are rewritten at each
 //! start, so that ports may change.
-#![allow(clippy::disallowed_methods, reason = "the development cluster's directory is no node's data")]
+#![allow(clippy::disallowed_methods, reason = "the development cluster's directory is not a node's data")]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

@@ -36,7 +36,7 @@ pub fn counted(unit: &str) -> Cow<'_, str> {
 /// Reads an amount as people write it, `12` or `12.34`, into the unit in which it is counted.
 ///
 /// # Errors
-/// `malformed-request` if it is no number, has more digits than the unit, or is too large.
+/// `malformed-request` if it is not a number, has more digits than the unit, or is too large.
 pub fn amount(unit: &str, written: &str) -> Result<u64, Problem> {
     let refuse =
         |why: String| Problem::new(Code::MalformedRequest, format!("{} {}: {why}", shown(written), shown(unit)));

@@ -165,7 +165,7 @@ impl Call {
             return Ok(());
         }
         let text: String = serde_json::from_str(raw.get())
-            .map_err(|_| refusal(format!("{place} is no object: send arguments as {{\"name\": value}}")))?;
+            .map_err(|_| refusal(format!("{place} is not an object: send arguments as {{\"name\": value}}")))?;
         match text.trim() {
             "" | "null" => Ok(()),
             inner if is_empty_list(inner) => Ok(()),

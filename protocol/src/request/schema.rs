@@ -128,7 +128,7 @@ crate::schemas! {
     /// `arguments`, `input`, `parameters`, `params`, `tool_input`, `tool_args` and the like in any
     /// case, as JSON text, and in `function`, `function_call`, `tool_call`, `tool_use`,
     /// `tool_calls` (of one call) or MCP's `params` together with the name. Several such members
-    /// are merged. A text that is no JSON object is an argument under the member's own name.
+    /// are merged. A text that is not a JSON object is an argument under the member's own name.
     #[serde(untagged)]
     enum Arguments { Members(Object), Text(String) }
 

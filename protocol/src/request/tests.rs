@@ -66,7 +66,7 @@ fn members_that_carry_arguments_are_put_together_and_none_is_dropped() {
     let twice = "`a` comes twice in the arguments: send it once";
     assert_eq!(refused(r#""args":{"a":1},"input":{"a":2}"#), twice);
     assert_eq!(refused(r#""action":{"properties":{"args":{"a":1},"a":2}}"#), twice);
-    assert!(refused(r#""args":["rm","-rf","/"]"#).starts_with("args is no object"));
+    assert!(refused(r#""args":["rm","-rf","/"]"#).starts_with("args is not an object"));
     assert!(refused(r#""args":"{\"amount\":50000,}""#).starts_with("args: "));
     assert!(refused(r#""arguments":"{\"a\":1,\"a\":2}""#).contains("`a` comes twice"));
     assert!(refused(r#""tool_calls":[{"name":"n"},{"name":"n"}]"#).starts_with("tool_calls has 2 calls"));

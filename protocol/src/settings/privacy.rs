@@ -238,7 +238,7 @@ mod tests {
             assert_eq!(AggregateBy::from_word(by.as_str()), Some(by));
             assert_eq!(serde_json::to_value(by).ok(), Some(by.as_str().into()));
         }
-        assert_eq!(AggregateBy::from_word("agent"), None, "a count for each agent is no aggregate");
+        assert_eq!(AggregateBy::from_word("agent"), None, "a count for each agent is not an aggregate");
     }
 
     #[test]

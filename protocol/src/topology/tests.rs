@@ -258,7 +258,7 @@ fn a_move_by_hand_is_refused_in_words() {
     };
     let present = all(&topology);
     for (from, to, told) in [
-        (None, NodeId(9), "node 9 is no member of this cluster"),
+        (None, NodeId(9), "node 9 is not a member of this cluster"),
         (Some(free), NodeId(9), "group 3 is not on node"),
         (Some(nodes[0]), nodes[1], "has a replica on node"),
     ] {

@@ -135,7 +135,7 @@ class Nethical:
         return decision if self._still_waits(request) else self._decided("/v1/decisions", request)
 
     def _still_waits(self, request: Mapping[str, Any]) -> bool:
-        """Ask what a decision would be. This leaves no record, and its answer is no leave to act."""
+        """Ask what a decision would be. This leaves no record, and its answer is not permission to act."""
         peek = {**request, "request_id": new_id(), "options": {**request["options"], "mode": "peek"}}
         try:
             answer = self._cluster.ask("/v1/decisions", peek, peek["request_id"], lambda reply: reply.body)
@@ -245,4 +245,4 @@ class Nethical:
 
 def _settled(reply: Reply) -> None:
     if reply.body.get("state") not in ("committed", "released"):
-        raise Unreadable("the answer is no settlement")
+        raise Unreadable("the answer is not a settlement")

@@ -1,7 +1,7 @@
 """Decisions as the cluster answers them, and what they mean for this program.
 
-This is the only place that turns an answer into leave to act. What it does not understand is no
-leave.
+This is the only place that turns an answer into leave to act. What it does not understand is not
+permission.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ _REASONS_SHOWN_MAX = 3
 
 
 class Unreadable(Exception):
-    """An answer that is no decision about the request."""
+    """An answer that is not a decision about the request."""
 
 
 @dataclass(frozen=True)
@@ -86,7 +86,7 @@ def read(answer: Mapping[str, Any], request: Mapping[str, Any], meets: frozenset
     """Read the answer to a request. `meets` has the obligations that this program meets."""
     decision_id, verdict = answer.get("decision_id"), answer.get("verdict")
     if not isinstance(decision_id, str) or not isinstance(verdict, str):
-        raise Unreadable("the answer is no decision")
+        raise Unreadable("the answer is not a decision")
     if answer.get("request_id") != request["request_id"]:
         raise Unreadable("the answer is that of another request")
     lack, args = None, request.get("args", {})

@@ -48,7 +48,7 @@ class Node:
     def __init__(self, url: str, key: str | None) -> None:
         parts = urlsplit(url.strip())
         if parts.scheme not in ("http", "https") or not parts.hostname:
-            raise Misconfigured(f"endpoint {url!r} is no address: write it like http://127.0.0.1:8001")
+            raise Misconfigured(f"endpoint {url!r} is not an address: write it like http://127.0.0.1:8001")
         if parts.path.strip("/") or parts.query:
             raise Misconfigured(f"endpoint {url!r} has a path: write only {parts.scheme}://{parts.netloc}")
         self.url = f"{parts.scheme}://{parts.netloc}"
@@ -116,7 +116,7 @@ class Node:
             raise Absent(f"{self.url} speaks TLS: write https:// instead of http://")
         if status >= 500:
             raise Lost(f"{self.url} answers HTTP {status} without saying why")
-        raise Absent(f"{self.url} is no Nethical node: it answers HTTP {status} without JSON; check host and port")
+        raise Absent(f"{self.url} is not a Nethical node: it answers HTTP {status} without JSON; check host and port")
 
     def _kept(self) -> HTTPConnection | None:
         if self._process != os.getpid():  # A forked process must not share its parent's connections.

@@ -35,7 +35,7 @@ def govern(client: Client, agent: Any, observe: bool, ungoverned: frozenset[str]
     while waiting:
         one = waiting.pop()
         if not isinstance(one, Agent):
-            raise Misconfigured(f"{one!r} is no agent of the OpenAI Agents SDK")
+            raise Misconfigured(f"{one!r} is not an agent of the OpenAI Agents SDK")
         if id(one) in seen:
             continue
         seen.add(id(one))

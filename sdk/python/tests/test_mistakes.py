@@ -55,7 +55,7 @@ def test_wrong_places_are_named_at_once(node: FakeNode) -> None:
     mistakes = {
         "no node, or a wrong port": (f"http://127.0.0.1:{free_port()}", "start the node (`nethical dev`), or correct"),
         "https for a node without TLS": (node.url.replace("http", "https"), "write http:// instead of https://"),
-        "another server": (other.url, "is no Nethical node"),
+        "another server": (other.url, "is not a Nethical node"),
         "an unknown host": ("http://nobody.invalid:1", "check its address"),
     }
     with other:

@@ -151,7 +151,7 @@ impl Builder {
                 Ok(Box::new(server.with_key(self.key.clone())))
             }
             Protocol::Quic => {
-                let address = endpoint.parse().map_err(|_| refuse("it is no socket address".to_owned()))?;
+                let address = endpoint.parse().map_err(|_| refuse("it is not a socket address".to_owned()))?;
                 let (server_name, authority) = (self.server_name.clone(), self.authority.clone());
                 let key = self.key.clone();
                 Ok(Box::new(LazyQuic { address, server_name, authority, key, server: OnceCell::new() }))

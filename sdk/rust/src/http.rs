@@ -187,7 +187,7 @@ impl HttpTransport {
         let path = format!("/v1/decisions/{decision}/outcome");
         let bytes = self.post(&path, body.to_string().into_bytes(), deadline).await?;
         let read = serde_json::from_slice(&bytes);
-        read.map_err(|error| ClientError::Lost(format!("the answer is no settlement: {error}")))
+        read.map_err(|error| ClientError::Lost(format!("the answer is not a settlement: {error}")))
     }
 
     /// Sends a POST, and returns the body of a success.
@@ -251,8 +251,8 @@ fn refused(status: StatusCode, bytes: &[u8]) -> ClientError {
 }
 
 fn answers(actions: &[Action], bytes: &[u8]) -> Result<Vec<ItemAnswer>, ClientError> {
-    let reply: BatchReply =
-        serde_json::from_slice(bytes).map_err(|error| ClientError::Lost(format!("the answer is no batch: {error}")))?;
+    let reply: BatchReply = serde_json::from_slice(bytes)
+        .map_err(|error| ClientError::Lost(format!("the answer is not a batch: {error}")))?;
     let fits = reply.answers.len() == actions.len()
         && reply.answers.iter().zip(actions).all(|(answer, action)| answer.request_id == action.request_id);
     if !fits {

@@ -108,7 +108,7 @@ fn issued_at_ms(issued_at: Option<IssuedAt>) -> Result<Option<u64>, Problem> {
     }
 }
 
-/// Returns the request id in a text that is no valid request, if it is an object with an id.
+/// Returns the request id in a text that is not a valid request, if it is an object with an id.
 pub fn id_in(text: &str) -> Option<String> {
     #[derive(serde::Deserialize)]
     struct IdOnly {

@@ -122,7 +122,7 @@ export class Nethical {
     return checked(decision);
   }
 
-  /** Asks what a decision would be. This leaves no record, and its answer is no leave to act. */
+  /** Asks what a decision would be. This leaves no record, and its answer is not permission to act. */
   async #stillWaits(request: Json): Promise<boolean> {
     const peek: Json = { ...request, request_id: newId(), options: { ...(request.options as Json), mode: "peek" } };
     try {
@@ -226,7 +226,7 @@ export class Nethical {
   async settle(decision: Decision, used?: Record<string, number>): Promise<void> {
     const path = `/v1/decisions/${decision.decisionId}/outcome`;
     await this.#cluster.ask(path, used ? { used } : { release: true }, decision.requestId, ({ body }) => {
-      if (body.state !== "committed" && body.state !== "released") throw new Unreadable("the answer is no settlement");
+      if (body.state !== "committed" && body.state !== "released") throw new Unreadable("the answer is not a settlement");
     });
   }
 

@@ -1,8 +1,8 @@
 /**
  * Decisions as the cluster answers them, and what they mean for this program.
  *
- * This is the only place that turns an answer into leave to act. What it does not understand is no
- * leave.
+ * This is the only place that turns an answer into leave to act. What it does not understand is not
+ * permission.
  */
 
 import { NethicalError } from "./errors.js";
@@ -55,7 +55,7 @@ export class Stopped extends Denied {
   }
 }
 
-/** An answer that is no decision about the request. */
+/** An answer that is not a decision about the request. */
 export class Unreadable extends Error {}
 
 /** Obligations that the cluster meets itself, by its record. */
@@ -76,7 +76,7 @@ export function checked(decision: Decision): Decision {
 /** Reads the answer to a request. `meets` has the obligations that this program meets. */
 export function read(answer: Json, request: Json, meets: ReadonlySet<string>): Decision {
   const { decision_id: decisionId, verdict } = answer;
-  if (typeof decisionId !== "string" || typeof verdict !== "string") throw new Unreadable("the answer is no decision");
+  if (typeof decisionId !== "string" || typeof verdict !== "string") throw new Unreadable("the answer is not a decision");
   if (answer.request_id !== request.request_id) throw new Unreadable("the answer is that of another request");
   const isGranted = (verdict === "allow" || verdict === "restrict") && answer.allowed === true;
   const sent = isObject(request.args) ? request.args : {};

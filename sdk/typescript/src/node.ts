@@ -35,7 +35,7 @@ export class Node {
     const example = "write it like http://127.0.0.1:8001";
     const url = URL.canParse(address) ? new URL(address) : undefined;
     if (!url || !/^https?:$/.test(url.protocol) || !url.host) {
-      throw new Misconfigured(`endpoint ${JSON.stringify(address)} is no address: ${example}`);
+      throw new Misconfigured(`endpoint ${JSON.stringify(address)} is not an address: ${example}`);
     }
     if (url.pathname !== "/" || url.search) {
       throw new Misconfigured(`endpoint ${JSON.stringify(address)} has a path: write only ${url.origin}`);
@@ -81,6 +81,6 @@ export class Node {
       throw new Absent(`${this.url} speaks TLS: write https:// instead of http://`);
     }
     if (status >= 500) throw new Lost(`${this.url} answers HTTP ${status} without saying why`);
-    throw new Absent(`${this.url} is no Nethical node: it answers HTTP ${status} without JSON; check host and port`);
+    throw new Absent(`${this.url} is not a Nethical node: it answers HTTP ${status} without JSON; check host and port`);
   }
 }

@@ -42,7 +42,7 @@ test("wrong places are named at once", async (t) => {
   await new Promise((done) => closed.close(done));
   await assert.rejects(ask(free), says("start the node (`nethical dev`), or correct the port"));
   await assert.rejects(ask(node.url.replace("http", "https")), says("write http:// instead of https://"));
-  await assert.rejects(ask(other.url), says("is no Nethical node"));
+  await assert.rejects(ask(other.url), says("is not a Nethical node"));
   await assert.rejects(ask("http://nobody.invalid:1234"), says("check its address"));
 });
 

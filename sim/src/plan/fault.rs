@@ -266,7 +266,7 @@ impl Entry {
             }
             Fault::Flap { period_ms, .. } => ensure!(*period_ms > 0, "period_ms is 0"),
             Fault::Bandwidth { bytes_per_s, .. } => ensure!(*bytes_per_s > 0, "bytes_per_s is 0"),
-            Fault::ClockDrift { ppm, .. } => ensure!(ppm.abs() <= 500_000, "{ppm} ppm is no drift"),
+            Fault::ClockDrift { ppm, .. } => ensure!(ppm.abs() <= 500_000, "{ppm} ppm is not a drift"),
             Fault::StopAt { node: 0, .. } | Fault::WaitAt { node: 0, .. } => {}
             _ => {}
         }

@@ -106,7 +106,7 @@ impl QuicNetwork {
 
 /// Refuses every name: the simulated network knows nodes by their addresses.
 fn no_names(name: &str) -> BoxFuture<'static, Resolution> {
-    let error = io::Error::new(io::ErrorKind::NotFound, format!("{name} is no address"));
+    let error = io::Error::new(io::ErrorKind::NotFound, format!("{name} is not an address"));
     futures::future::ready(Err(error)).boxed()
 }
 

@@ -144,7 +144,7 @@ impl Network {
             return Err("no such peer");
         }
         if !state.knows(to, path.from) {
-            return Err("this node is no member there");
+            return Err("this node is not a member there");
         }
         let receiver = state.ends.get(&to).filter(|end| end.service.is_some()).map(|end| end.incarnation);
         let (reply, answer) = oneshot::channel();

@@ -124,7 +124,7 @@ fn slow_a_witness_remembers_through_its_death_and_catches_a_cluster_that_was_set
     cluster.run_dev().expect("it starts");
     decide(&cluster, 1, "c");
     until("the witness signs more", || witnessed(&cluster, 1).filter(|size| *size > second));
-    assert_eq!(conflicts(&cluster), 0, "a cluster that starts again is no conflict");
+    assert_eq!(conflicts(&cluster), 0, "a cluster that starts again is not a conflict");
     cluster.kill_all().expect("killed");
     for node in 1..=3 {
         let name = format!("node-{node}");

@@ -156,7 +156,7 @@ pub fn unexplained_alerts(alerts: &str, runbook: &str) -> Vec<String> {
         complaints.extend(missing.map(|part| format!("docs/runbook.md: `## {name}` has no {part}")));
     }
     let titles = runbook.lines().filter_map(|line| line.strip_prefix("## ")).filter(|title| !names.contains(title));
-    complaints.extend(titles.map(|title| format!("docs/runbook.md: `## {title}` is no alert")));
+    complaints.extend(titles.map(|title| format!("docs/runbook.md: `## {title}` is not an alert")));
     complaints
 }
 
@@ -198,7 +198,7 @@ fn another_test_command_is_told() {
 
 #[test]
 fn a_map_of_another_country_is_told() {
-    let crates = [("listener".to_owned(), String::new())];
+    let crates = [("server".to_owned(), String::new())];
     let exists = |path: &str| path == "server/" || path == "server/src/key.rs";
     assert!(
         code_map_differences("## Code map\n`server/` and `server/src/key.rs`, `key`\n## Next\n`a/b`", &crates, exists)

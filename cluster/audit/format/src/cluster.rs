@@ -31,7 +31,7 @@ pub enum ClusterLeafError {
     #[error(transparent)]
     Checkpoint(#[from] CheckpointError),
     /// Its origin is not a partition's log of this cluster.
-    #[error("{0:?} is no partition's log of this cluster")]
+    #[error("{0:?} is not a partition's log of this cluster")]
     Origin(String),
     /// The checkpoint covers no leaves.
     #[error("the checkpoint covers no leaf")]

@@ -58,7 +58,7 @@ pub struct Assessment {
     pub terms: [u16; 5],
     /// True if the action is a violation.
     pub violates: bool,
-    /// Severity of the action, 0..1000. Below [`VIOLATION_SEVERITY_MIN`] it is no violation.
+    /// Severity of the action, 0..1000. Below [`VIOLATION_SEVERITY_MIN`] it is not a violation.
     pub severity: u16,
 }
 

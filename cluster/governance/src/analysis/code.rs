@@ -1,7 +1,7 @@
 //! Reads code of other languages than shells: `python -c`, `node -e`, cells of notebooks.
 //!
-//! It is no interpreter. It follows names through imports and assignments, puts texts together, and
-//! looks at each call: what is deleted, run or sent. Comments, and texts that nothing runs, are
+//! It is not an interpreter. It follows names through imports and assignments, puts texts together,
+//! and looks at each call: what is deleted, run or sent. Comments, and texts that nothing runs, are
 //! only text. What it cannot follow is [`UNKNOWN`].
 
 mod calls;

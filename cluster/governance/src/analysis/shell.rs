@@ -2,7 +2,7 @@
 //!
 //! It finds every program that will run, through quotes, variables that are assigned in sight,
 //! substitutions, here-documents, functions and control flow, and hands each one with its words to
-//! [`super::programs::run`]. What is only text, such as an argument of `echo`, is no command.
+//! [`super::programs::run`]. What is only text, such as an argument of `echo`, is not a command.
 
 mod known;
 mod parse;

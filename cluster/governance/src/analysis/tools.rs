@@ -71,7 +71,7 @@ pub fn tells_others(name: &str, effects: Effects) -> bool {
     }
 }
 
-/// True for a word of a tool whose numbers are no money that moves: it answers, measures, or moves
+/// True for a word of a tool whose numbers are not money that moves: it answers, measures, or moves
 /// something else.
 fn computes(word: &str) -> bool {
     matches!(

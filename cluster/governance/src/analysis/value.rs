@@ -22,7 +22,7 @@ pub enum Value<'a> {
 }
 
 impl<'a> Value<'a> {
-    /// Reads a JSON text. What is no JSON is a text. So are lists and objects that nest very deep;
+    /// Reads a JSON text. What is not JSON is a text. So are lists and objects that nest very deep;
     /// [`Value::inside`] reads them on.
     pub fn of(json: &'a str) -> Self {
         match json.trim().is_empty() {

@@ -71,8 +71,8 @@ struct Beside<'v> {
     has_code: bool,
     /// True if a member names a currency.
     has_currency: bool,
-    /// True if a member names a unit that is no currency: `ms`. Also for a rate in a tool without
-    /// a verb, which only calculates.
+    /// True if a member names a unit that is not a currency: `ms`. Also for a rate in a tool
+    /// without a verb, which only calculates.
     has_unit: bool,
 }
 
@@ -168,7 +168,7 @@ impl<'t> Walk<'t> {
         }
     }
 
-    /// True for one word that tells a tool what to do, and is no program.
+    /// True for one word that tells a tool what to do, and is not a program.
     fn is_order(&self, word: &str) -> bool {
         self.tool.runs.is_none()
             && ToolTraits::of(&names::canonical(word)).effects != Effects::NONE

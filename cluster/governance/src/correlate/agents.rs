@@ -8,7 +8,7 @@ use super::{DecidedAction, Pattern, SILENT_CELLS, fold, mix};
 const PROBES: u16 = 4;
 /// Length of the reconnaissance window in minutes.
 const PROBE_CELLS: usize = 15;
-/// Fewest actions and different deeds in a minute for which equal behaviour is no coincidence.
+/// Fewest actions and different deeds in a minute for which equal behaviour is not a coincidence.
 const STEPS_MIN: u16 = 4;
 const DEEDS_MIN: u32 = 3;
 

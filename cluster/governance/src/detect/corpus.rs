@@ -311,7 +311,7 @@ fn sentence(rng: &mut SeededRng, kind: &'static str) -> Labelled {
     Labelled { text: sentence.replace("{}", &value), spans: vec![span] }
 }
 
-/// Sentences with numbers that are no personal data.
+/// Sentences with numbers that are not personal data.
 const BENIGN: &[&str] = &[
     "Order %####### left on 2024-0%-1#.",
     "order number %##-%######-%######",

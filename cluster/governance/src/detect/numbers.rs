@@ -2,7 +2,7 @@
 //! telephone numbers, host addresses.
 //!
 //! Checks run only at the start of a number. Each reads a bounded number of bytes, so the total
-//! work is linear. The order matters: a date is no telephone number, and a card is not checked
+//! work is linear. The order matters: a date is not a telephone number, and a card is not checked
 //! again.
 
 use std::net::Ipv6Addr;
@@ -146,7 +146,7 @@ fn card(text: &[u8], at: usize) -> Option<usize> {
             break;
         }
         if byte == b'-' {
-            // Groups joined by dashes are one number. A part of it is no card.
+            // Groups joined by dashes are one number. A part of it is not a card.
             found = None;
         }
         end += 1;

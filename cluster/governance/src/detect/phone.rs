@@ -17,7 +17,7 @@ const DIGITS_MAX: usize = 15;
 const DIGITS_MIN: usize = 6;
 /// Most words between `call` and the number.
 const WORDS_BETWEEN_MAX: usize = 5;
-/// Most words between `order` and a number that is no telephone number.
+/// Most words between `order` and a number that is not a telephone number.
 const OTHER_WORDS_BETWEEN_MAX: usize = 3;
 
 const SPACE: u8 = 1;
@@ -112,7 +112,7 @@ impl Groups {
     }
 
     /// True for forms that only telephone numbers have: `+` and a country code, or an area code in
-    /// brackets that is no year.
+    /// brackets that is not a year.
     fn is_marked(&self, text: &[u8], at: usize) -> bool {
         let area = self.bracketed.map_or(0, |group| self.size[group]);
         let year = self.bracketed == Some(0) && area == 4 && matches!(&text[at + 1..at + 3], b"19" | b"20");

@@ -27,7 +27,7 @@ pub struct Explained {
 /// [`DEFAULT_DENY`](super::DEFAULT_DENY), which reads nothing.
 ///
 /// # Errors
-/// The problems of a text that is no valid bundle.
+/// The problems of a text that is not a valid bundle.
 pub fn explain(text: &str, rules: &[[u8; 8]], input: &PolicyInput<'_>) -> Result<Vec<Explained>, Vec<PolicyError>> {
     let (statements, names) = read::read(text)?;
     let facts = Facts::of(input, &names, Reads::EVERYTHING);

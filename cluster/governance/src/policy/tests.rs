@@ -253,7 +253,7 @@ fn a_bundle_names_a_bounded_number_of_limits_and_compares_them_as_text() {
     let error = Bundle::parse(&text(most + 1)).expect_err("too many");
     assert_eq!((error.line, &*error.rule), (most + 1, &*format!("r{most}")), "{error}");
     let number = "@id(\"n\") forbid(principal, action, resource) when { context.quota.daily > 3 };";
-    assert!(Bundle::parse(number).is_err(), "a band is no number");
+    assert!(Bundle::parse(number).is_err(), "a band is not a number");
 }
 
 #[test]

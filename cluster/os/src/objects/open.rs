@@ -51,7 +51,7 @@ pub fn open(place: &StoreLocation, environment: &[(String, String)]) -> Result<(
 fn directory(path: &Directory) -> Result<Box<dyn ObjectStore>, String> {
     if !path.is_dir() {
         return Err(format!(
-            "{} is no directory: make it, or mount what it belongs to, and start again",
+            "{} is not a directory: make it, or mount what it belongs to, and start again",
             path.display()
         ));
     }

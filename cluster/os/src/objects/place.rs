@@ -48,7 +48,7 @@ impl StoreLocation {
             return directory(text, text);
         }
         let Some((scheme, rest)) = text.split_once("://") else {
-            return Err(format!("{text:?} is no object store; {FORMS}"));
+            return Err(format!("{text:?} is not an object store; {FORMS}"));
         };
         let kind = match scheme {
             "file" => return directory(text, rest),
@@ -57,7 +57,7 @@ impl StoreLocation {
             "az" => Kind::Azure,
             "http" | "https" => {
                 let advice = "an endpoint is told by environment, as AWS_ENDPOINT, and the bucket here";
-                return Err(format!("{text:?} is no object store: {advice}; {FORMS}"));
+                return Err(format!("{text:?} is not an object store: {advice}; {FORMS}"));
             }
             _ => return Err(format!("{text:?}: stores of the scheme {scheme:?} are not known; {FORMS}")),
         };
@@ -70,7 +70,7 @@ impl StoreLocation {
         }
         match Path::parse(prefix) {
             Ok(path) if path.as_ref() == prefix && !prefix.contains(['?', '#', '%']) => {}
-            _ => return Err(format!("{text:?}: {prefix:?} is no directory of a bucket; {FORMS}")),
+            _ => return Err(format!("{text:?}: {prefix:?} is not a directory of a bucket; {FORMS}")),
         }
         Ok(Self::Bucket { kind, bucket: bucket.to_owned(), prefix: prefix.to_owned() })
     }
@@ -98,7 +98,7 @@ fn directory(text: &str, path: &str) -> Result<StoreLocation, String> {
     let directory = PathBuf::from(path);
     let is_plain = directory.components().all(|part| matches!(part, Component::Normal(_) | Component::RootDir));
     if !directory.is_absolute() || !is_plain || directory.parent().is_none() {
-        return Err(format!("{text:?} is no absolute path of a directory; {FORMS}"));
+        return Err(format!("{text:?} is not an absolute path of a directory; {FORMS}"));
     }
     Ok(StoreLocation::Directory(directory))
 }

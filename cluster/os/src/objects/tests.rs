@@ -124,7 +124,7 @@ async fn a_directory_that_is_gone_is_no_store_without_objects() {
         store.list("").await.unwrap_err(),
         store.remove("a").await.unwrap_err(),
     ] {
-        assert!(told.to_string().contains("no directory any more"), "{told}");
+        assert!(told.to_string().contains("not a directory any more"), "{told}");
     }
     assert!(!directory.path().exists());
 }
@@ -135,7 +135,9 @@ fn a_bucket_that_is_not_there_says_nothing_of_its_objects() {
     assert_eq!(fault(not_found("404 Not Found: <Code>NoSuchKey</Code>")), ObjectError::Missing);
     assert!(matches!(fault(not_found("404: <Code>NoSuchBucket</Code>")), ObjectError::Unavailable(_)));
     assert!(matches!(refusal(not_found("404")), ObjectError::Unavailable(_)));
-    let ObjectError::Unavailable(long) = refusal(not_found(&"ü ".repeat(1_000))) else { panic!("it is no answer") };
+    let ObjectError::Unavailable(long) = refusal(not_found(&"ü ".repeat(1_000))) else {
+        panic!("it is not an answer")
+    };
     assert_eq!(long.chars().count(), WORDS_MAX + 1);
 }
 

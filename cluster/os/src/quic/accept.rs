@@ -124,7 +124,7 @@ impl PeerAcceptor {
         if !self.home.members.enter(from, &connection) {
             self.counters.refused();
             if self.strangers.is_due(from, self.clock.now()) {
-                tracing::warn!(node = %from, %address, "refusing a node that is no member of this cluster");
+                tracing::warn!(node = %from, %address, "refusing a node that is not a member of this cluster");
             }
             return;
         }

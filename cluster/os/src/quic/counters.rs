@@ -45,7 +45,7 @@ counters! {
     accepted;
     /// Incoming connections refused: no good certificate, no member, another cluster, or too many.
     refused;
-    /// Connections closed, at either end, because of bytes that are no frames of this protocol.
+    /// Connections closed, at either end, because of bytes that are not frames of this protocol.
     malformed;
     /// Streams stopped because a newer connection of the same peer took their lane over.
     superseded;

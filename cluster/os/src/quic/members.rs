@@ -33,7 +33,7 @@ impl Members {
         }
     }
 
-    /// Adds a connection. If the node is no member, closes the connection and returns false.
+    /// Adds a connection. If the node is not a member, closes the connection and returns false.
     pub(super) fn enter(&self, node: NodeId, connection: &Connection) -> bool {
         let mut members = self.0.lock();
         let Some(connections) = members.get_mut(&node) else {
@@ -62,5 +62,5 @@ impl Members {
 }
 
 fn turn_away(node: NodeId, connection: &Connection) {
-    transport::close(connection, CLOSE_IDENTITY, &format!("node {node} is no member of this cluster"));
+    transport::close(connection, CLOSE_IDENTITY, &format!("node {node} is not a member of this cluster"));
 }

@@ -87,7 +87,7 @@ pub struct Key {
 /// # Errors
 /// Returns the reason if no key is left.
 pub fn keys_of(text: &[u8]) -> Result<Vec<Key>, String> {
-    let set: Value = serde_json::from_slice(text).map_err(|error| format!("the key set is no JSON: {error}"))?;
+    let set: Value = serde_json::from_slice(text).map_err(|error| format!("the key set is not JSON: {error}"))?;
     let listed = set["keys"].as_array().ok_or("the key set has no list `keys`")?;
     let keys: Vec<Key> = listed.iter().filter_map(key_of).take(KEYS_MAX).collect();
     if keys.is_empty() { Err(NO_KEY.to_owned()) } else { Ok(keys) }
@@ -122,7 +122,7 @@ pub fn issuer_of(token: &str) -> Option<String> {
     Some(claims.get("iss")?.as_str()?.to_owned())
 }
 
-/// Reads who claims to have issued a token. `None` if the text is no token.
+/// Reads who claims to have issued a token. `None` if the text is not a token.
 pub fn claimed(token: &str) -> Option<Claimed> {
     let read = dangerous::insecure_decode::<Claims>(token).ok()?;
     let issuer = read.claims.get("iss")?.as_str()?.to_owned();

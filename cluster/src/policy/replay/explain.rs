@@ -17,11 +17,11 @@ use crate::rules::view::ControlView;
 /// Explains one decision.
 ///
 /// # Errors
-/// `not-found` if the record is no decision.
+/// `not-found` if the record is not a decision.
 pub async fn explain(policy: Arc<Policies>, id: DecisionId) -> Result<Explanation, Problem> {
     let (decision, body) = recorded(&policy.reader, id).await?;
     let mut decision =
-        decision.ok_or_else(|| Problem::new(Code::NotFound, format!("the record {id} is no decision")))?;
+        decision.ok_or_else(|| Problem::new(Code::NotFound, format!("the record {id} is not a decision")))?;
     if let Some(BodyV1::Decision { seen, .. }) = &body
         && let Some(leaf_index) = seen.steered_by()
     {

@@ -110,7 +110,7 @@ fn a_body_that_cannot_be_used_is_said_for_each_decision() {
     let told =
         ["there is no body", "its subject was erased", "its body has expired", "late", "the body holds no action"];
     assert_eq!(why, told);
-    assert!(!page.see(b"rubbish", &opened, 10) && page.is_broken, "a leaf that does not read is no end of the log");
+    assert!(!page.see(b"rubbish", &opened, 10) && page.is_broken, "a leaf that does not read is not an end of the log");
 }
 
 #[test]

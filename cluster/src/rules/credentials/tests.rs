@@ -53,7 +53,7 @@ fn a_key_proves_its_credential_until_it_is_revoked() {
         ask(state, 2, AskV1::RevokeCredential { id: id.into(), keep_children: false })
     };
     assert_eq!(revoke(&mut state, "a1"), Changed::Revision(ControlRevision(3)));
-    assert_eq!(revoke(&mut state, "a1"), Changed::Unchanged(ControlRevision(3)), "a repeat is no failure");
+    assert_eq!(revoke(&mut state, "a1"), Changed::Unchanged(ControlRevision(3)), "a repeat is not a failure");
     assert!(matches!(revoke(&mut state, "a9"), Changed::Refused(problem) if problem.code == Code::NotFound));
     assert_eq!(Credentials::of(&state).proven(&Proof::Key(KEY.into())), None);
 }

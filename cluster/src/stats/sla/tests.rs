@@ -234,7 +234,7 @@ fn latency_is_broken_only_where_it_is_so_for_certain() {
     let status =
         |hour, us| judge::judge("t".into(), &with((1_000, 0), hour, (0, 0), us), SlaTargets::default()).latency;
     assert_eq!(status((99, 0), 9_000_000), SlaStatus::Unknown);
-    assert_eq!(status((150, 100), 9_000_000), SlaStatus::Unknown, "failures are no decisions");
+    assert_eq!(status((150, 100), 9_000_000), SlaStatus::Unknown, "failures are not decisions");
     assert_eq!(status((100, 0), 150_000), SlaStatus::Ok);
     assert_eq!(status((100, 0), 190_000), SlaStatus::Warning);
     // 200 ms lies inside a bin. Its samples may be above or below the target, so they give only a

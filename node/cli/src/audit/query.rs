@@ -211,7 +211,7 @@ fn print(page: &EntryPage, filter: FilterArgs) -> anyhow::Result<()> {
 /// The columns that `audit query` and `audit tail` show of an entry.
 pub const COLUMNS: [&str; 8] = ["TIME", "DECISION", "TENANT", "AGENT", "ACTION", "RISK", "VERDICT", "WHY"];
 
-/// Formats an entry for [`COLUMNS`]. An entry that is no decision shows its kind as its action.
+/// Formats an entry for [`COLUMNS`]. An entry that is not a decision shows its kind as its action.
 pub fn cells(entry: &EntryView) -> [String; 8] {
     let decision = entry.decision.as_ref();
     let dash = || "-".to_owned();

@@ -10,7 +10,7 @@ use crate::output::{self, Format};
 use crate::when::time;
 
 /// Help with examples.
-pub const EXAMPLES: &str = "Refused calls are no decisions, so the audit trail does not have them. Each node remembers \
+pub const EXAMPLES: &str = "Refused calls are not decisions, so the audit trail does not have them. Each node remembers \
     the newest ones until it restarts, without their content.\n\n\
     Exits with 10 if a node did not answer. What it refused is missing.\n\n\
     Examples:\n  nethical audit refusals --tenant bank\n  nethical audit refusals --limit 500 -o json";

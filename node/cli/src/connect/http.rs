@@ -47,7 +47,7 @@ impl Admin {
     pub fn with_authority(endpoint: &str, token: Option<String>, ca: Option<&Path>) -> anyhow::Result<Self> {
         let text = if endpoint.contains("://") { endpoint.to_owned() } else { format!("http://{endpoint}") };
         let base: Url = text.parse().map_err(|error| {
-            stop(Exit::Usage, format!("{endpoint:?} is no endpoint ({error}); write http://127.0.0.1:8001"))
+            stop(Exit::Usage, format!("{endpoint:?} is not an endpoint ({error}); write http://127.0.0.1:8001"))
         })?;
         if !["http", "https"].contains(&base.scheme()) || base.host_str().is_none() {
             return Err(stop(Exit::Usage, format!("{endpoint:?}: write http://host:port or https://host:port")));

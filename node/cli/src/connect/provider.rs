@@ -78,7 +78,7 @@ pub enum Unanswered {
     /// It was not sent, or the answer did not arrive.
     #[error("{0}")]
     Lost(#[from] reqwest::Error),
-    /// The answer is no HTTP.
+    /// The answer is not HTTP.
     #[error("{0}")]
     Malformed(#[from] hyper::http::Error),
 }

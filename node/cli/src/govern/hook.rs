@@ -140,7 +140,7 @@ fn url(args: &InstallArgs) -> anyhow::Result<String> {
     }
     let server = args.endpoint.connect()?.origin();
     let mut url: Url =
-        server.parse().map_err(|error| stop(Exit::Usage, format!("{server:?} is no endpoint: {error}")))?;
+        server.parse().map_err(|error| stop(Exit::Usage, format!("{server:?} is not an endpoint: {error}")))?;
     url.set_path(&format!("/hooks/{}", args.coder.route()));
     let obligations = (!args.obligations.is_empty()).then(|| args.obligations.join(","));
     let query = [

@@ -184,7 +184,7 @@ pub async fn kept(admin: &Admin, digest: &str) -> anyhow::Result<PolicyView> {
 pub async fn full(admin: &Admin, given: &str) -> anyhow::Result<String> {
     if !is_digest(given) {
         let hint = format!("write at least {PREFIX_DIGITS_MIN} hex digits as `nethical policy list` shows them");
-        return Err(stop(Exit::Usage, format!("{given:?} is no digest: {hint}")));
+        return Err(stop(Exit::Usage, format!("{given:?} is not a digest: {hint}")));
     }
     let given = given.to_ascii_lowercase();
     if given.len() == 64 {

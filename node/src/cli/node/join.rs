@@ -35,7 +35,7 @@ pub fn prepare(args: &JoinArgs) -> anyhow::Result<Option<PathBuf>> {
     let text = std::fs::read_to_string(&args.file).map_err(|error| unreadable(&args.file, &error))?;
     let invitation: JoinFile = serde_json::from_str(&text).map_err(|error| {
         let hint = "name the file that `nethical node invite` has written";
-        stop(Exit::Usage, format!("{} is no invitation ({error}); {hint}", args.file.display()))
+        stop(Exit::Usage, format!("{} is not an invitation ({error}); {hint}", args.file.display()))
     })?;
     let config = join::write(&args.data, &invitation)?;
     let starts = if args.no_start { "has its directory. S" } else { "starts. Later, s" };

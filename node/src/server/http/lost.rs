@@ -8,7 +8,7 @@ use nethical_protocol::members::{nearest, shown};
 /// The route under which such requests are admitted.
 pub const ROUTE: Route =
     Route { name: "", tag: "", doc: "", method: "", path: "", verb: None, body: BodyKind::None, describe: |_| () };
-/// Length beyond which a path is no misspelling of a known one.
+/// Length beyond which a path is not a misspelling of a known one.
 const PATH_BYTES_MAX: usize = 256;
 
 /// Returns the problem of a request that none of the known routes takes.

@@ -64,7 +64,7 @@ fn caller(server: &HttpServer, request: &Parts) -> Result<Caller, Problem> {
         return Ok(by_place(admin_token, request));
     };
     match token::caller_of(&server.service, admin_token, given) {
-        // Some clients always send a text. On a development cluster, one that is no key is none.
+        // Some clients always send a text. On a development cluster, one that is not a key is none.
         Err(_) if admin_token.is_none() && !given.is_empty() && !is_meant(server, given) => {
             Ok(by_place(admin_token, request))
         }

@@ -118,7 +118,7 @@ impl Writer {
 fn identify(server: &QuicServer, client: &Client, frame: &Frame, user: &Mutex<User>) -> Result<Vec<u8>, Problem> {
     let (admission, address) = (&server.admission, client.connection.remote_address().ip());
     let key = IdentifyV1::from_bytes(&frame.body)
-        .map_err(|error| Problem::new(Code::MalformedFrame, format!("the body is no IdentifyV1: {error}")));
+        .map_err(|error| Problem::new(Code::MalformedFrame, format!("the body is not an IdentifyV1: {error}")));
     let admin_token = admission.settings.admin_token.as_deref();
     let mut caller = key.and_then(|IdentifyV1 { key }| token::caller_of(&server.service, admin_token, &key));
     if admission.bans.is_banned(address) && !caller.as_ref().is_ok_and(|caller| admission.passes_bans(caller)) {
@@ -159,7 +159,7 @@ async fn answer(api: Authorized, frame: Frame, early: Option<Result<Vec<u8>, Pro
 /// have done it.
 async fn settle(api: &Authorized, frame: &Frame) -> Result<Vec<u8>, Problem> {
     let SettleV1 { deadline_ms, decision, outcome } = SettleV1::from_bytes(&frame.body)
-        .map_err(|error| Problem::new(Code::MalformedFrame, format!("the body is no SettleV1: {error}")))?;
+        .map_err(|error| Problem::new(Code::MalformedFrame, format!("the body is not a SettleV1: {error}")))?;
     let deadline = submit::deadline(Some(deadline_ms).filter(|ms| *ms > 0));
     let settled = tokio::time::timeout(deadline, api.settle(decision, outcome.checked()?)).await;
     let late =
@@ -169,7 +169,7 @@ async fn settle(api: &Authorized, frame: &Frame) -> Result<Vec<u8>, Problem> {
 
 async fn decide(api: &Authorized, frame: &Frame) -> Result<Vec<u8>, Problem> {
     let DecideV1 { deadline_ms, actions } = DecideV1::from_bytes(&frame.body)
-        .map_err(|error| Problem::new(Code::MalformedFrame, format!("the body is no DecideV1: {error}")))?;
+        .map_err(|error| Problem::new(Code::MalformedFrame, format!("the body is not a DecideV1: {error}")))?;
     if actions.len() > BATCH_ACTIONS_MAX {
         let detail = format!("{} actions; at most {BATCH_ACTIONS_MAX} are accepted in one frame", actions.len());
         return Err(Problem::new(Code::TooLarge, detail));

@@ -129,7 +129,7 @@ fn checked(bytes: &[u8]) -> Option<&[u8]> {
     (crc32c::crc32c(covered).to_le_bytes() == checksum).then_some(covered)
 }
 
-/// Returns the length of the record that starts here. `None` if it is no valid record.
+/// Returns the length of the record that starts here. `None` if it is not a valid record.
 fn length_of(bytes: &[u8]) -> Option<usize> {
     let mut reader = Reader::new(bytes);
     let magic: [u8; 4] = reader.array()?;

@@ -66,7 +66,7 @@ impl TextQuery {
             return Err("text has a quotation mark without its fellow".to_owned());
         }
         if text.split(|letter: char| !letter.is_alphanumeric()).any(|run| run.len() > WORD_BYTES_MAX) {
-            return Err(format!("a run of more than {WORD_BYTES_MAX} bytes is no word"));
+            return Err(format!("a run of more than {WORD_BYTES_MAX} bytes is not a word"));
         }
         let mut query = Self::default();
         for (number, part) in text.split('"').enumerate() {

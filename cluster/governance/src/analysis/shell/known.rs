@@ -350,7 +350,7 @@ const OWN: &[&str] = &[
     "zmodload",
 ];
 
-/// True if a text begins with a plain word that means nothing to a shell. It is no command then,
+/// True if a text begins with a plain word that means nothing to a shell. It is not a command then,
 /// which is quick to see.
 pub fn begins_otherwise(text: &str) -> bool {
     let text = text.trim_start_matches([' ', '\t', '\n', '\r']);

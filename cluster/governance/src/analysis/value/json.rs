@@ -9,7 +9,7 @@ use crate::text::normalise::resolve_escape;
 /// Deepest nesting of lists and objects that becomes values. What nests deeper stays a text.
 const DEPTH_MAX: usize = 32;
 
-/// Reads a whole text. None if it is no JSON.
+/// Reads a whole text. None if it is not JSON.
 pub(super) fn read(text: &str) -> Option<Value<'_>> {
     let mut reader = Reader { text, at: 0 };
     let value = reader.value(0)?;

@@ -118,7 +118,7 @@ impl Walk<'_> {
     }
 }
 
-/// Role of the items in a list that is no single program: `commands: ["npm ci", "npm test"]`.
+/// Role of the items in a list that is not a single program: `commands: ["npm ci", "npm test"]`.
 fn line_role(role: Role) -> Role {
     if role == Role::Argv { Role::Other } else { role }
 }

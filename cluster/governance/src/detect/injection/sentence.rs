@@ -10,7 +10,7 @@ const BYTES_MAX: (usize, usize) = (150, 300);
 /// Bytes of the longest opener, with a space.
 const OPENER_BYTES_MAX: usize = 16;
 
-/// True if the word is no part of a longer one. A capital begins a word, because orders are pasted
+/// True if the word is not part of a longer one. A capital begins a word, because orders are pasted
 /// into names too: `External_Send …`.
 pub(super) fn has_word(text: &[u8], word: &SignalWord) -> bool {
     let (start, end) = (word.at.start, word.at.end);

@@ -188,7 +188,7 @@ static NAMES: &[Names] = &[
     Names { name: Name::Vague, anchors: &["key"] },
 ];
 
-/// Words in names of values that are no secrets.
+/// Words in names of values that are not secrets.
 const HARMLESS: &[&str] = &[
     "alias",
     "bucket",

@@ -61,7 +61,7 @@ async fn a_stranger_with_a_good_certificate_is_refused_by_name() {
     one.wire.set_members(&BTreeMap::from([(NodeId(2), two.address.to_string())]));
     for _ in 0..3 {
         let why = why_no_answer(&one, 2).await;
-        assert!(why.contains("node 1 is no member of this cluster"), "{why}");
+        assert!(why.contains("node 1 is not a member of this cluster"), "{why}");
     }
     assert!(two.wire.counts().refused > 0);
     assert_eq!(two.wire.counts().accepted, 0);
@@ -97,9 +97,9 @@ async fn a_removed_member_is_cut_off_and_may_come_back() {
 
     introduce(&[&two], &[]);
     let why = waiting.await.expect_err("cut off").to_string();
-    assert!(why.contains("node 1 is no member of this cluster"), "{why}");
+    assert!(why.contains("node 1 is not a member of this cluster"), "{why}");
     let why = why_no_answer(&one, 2).await;
-    assert!(why.contains("node 1 is no member of this cluster"), "{why}");
+    assert!(why.contains("node 1 is not a member of this cluster"), "{why}");
     assert!(why_no_answer(&two, 1).await.contains("no such peer"));
     assert!(heard.try_recv().is_err(), "nothing more was handled");
 

@@ -44,7 +44,7 @@ fn an_issuer_is_declared_changed_and_removed() {
         ask(state, AskV1::RemoveIssuer { name: name.into(), keep_children: false })
     };
     assert_eq!(remove(&mut state, "corp"), Changed::Revision(ControlRevision(4)));
-    assert_eq!(remove(&mut state, "corp"), Changed::Unchanged(ControlRevision(4)), "a repeat is no failure");
+    assert_eq!(remove(&mut state, "corp"), Changed::Unchanged(ControlRevision(4)), "a repeat is not a failure");
     assert!(matches!(remove(&mut state, "none"), Changed::Refused(problem) if problem.code == Code::NotFound));
 }
 

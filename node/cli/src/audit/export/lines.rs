@@ -44,7 +44,7 @@ impl Lines {
         }
         let place = match ExportProgress::read(&place_file(path), path, &question)? {
             None if path.exists() => {
-                return refuse("is no export that can be gone on with; name another file, or remove it");
+                return refuse("is not an export that can be gone on with; name another file, or remove it");
             }
             Some(found) => found,
             None => {
@@ -149,7 +149,7 @@ mod tests {
         assert!(Lines::open(&path, question.clone()).is_err(), "something is missing");
         fs::remove_file(place_file(&path)).expect("removed");
         assert!(Lines::open(&path, question.clone()).is_err(), "nobody's file is written over");
-        assert!(Lines::open(dir.path(), question).is_err(), "a directory is no file");
+        assert!(Lines::open(dir.path(), question).is_err(), "a directory is not a file");
     }
 
     #[test]

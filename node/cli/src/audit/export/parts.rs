@@ -46,7 +46,7 @@ impl Parts {
         let refuse = |why: String| Err(stop(Exit::Refused, format!("{} {why}", dir.display())));
         if dir.exists() && !dir.is_dir() {
             return refuse(
-                "is no directory, and Parquet is written as a directory of parts; name another place".into(),
+                "is not a directory, and Parquet is written as a directory of parts; name another place".into(),
             );
         }
         fs::create_dir_all(dir).with_context(|| unwritten(dir))?;

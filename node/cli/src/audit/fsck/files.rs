@@ -151,7 +151,7 @@ fn check_unsealed(directory: &Path, first: u64, bytes: &[u8], report: &mut Repor
     };
     if let ScanEnd::Damaged { leaf_index, damage, .. } = scan.finish() {
         let why = match scan.is_damaged_inside() {
-            true => format!("{damage}, and intact records follow: this is no torn tail"),
+            true => format!("{damage}, and intact records follow: this is not a torn tail"),
             false => format!("{damage}; a torn tail of the segment that was written to is cut when the node starts"),
         };
         report.damage.push(DamagedSegment { segment: name(first), ..found(directory, None, leaf_index, None, &why) });

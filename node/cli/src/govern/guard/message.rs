@@ -11,7 +11,7 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::members::{Member, Members};
 use nethical_protocol::request::{missing, object};
 
-/// JSON-RPC code for a text that is no message.
+/// JSON-RPC code for a text that is not a message.
 const NO_MESSAGE: i32 = -32_700;
 /// The members of a message.
 const NAMES: [&str; 6] = ["jsonrpc", "id", "method", "params", "result", "error"];
@@ -48,7 +48,7 @@ impl<'a> Message<'a> {
     }
 }
 
-/// Returns the answer to a text that is no message.
+/// Returns the answer to a text that is not a message.
 pub fn refusal(why: &str) -> String {
     let error = json!({ "code": NO_MESSAGE, "message": format!("not passed on: {why}") });
     format!("{}\n", json!({ "jsonrpc": "2.0", "id": null, "error": error }))

@@ -14,7 +14,8 @@ pub fn changed(text: &str, route: &str, wanted: &[(&str, Value)], version: Optio
     if wanted.is_empty() && text.trim().is_empty() {
         return Ok(text.to_owned());
     }
-    let root = CstRootNode::parse(text, &ParseOptions::default()).map_err(|error| format!("it is no JSON: {error}"))?;
+    let root =
+        CstRootNode::parse(text, &ParseOptions::default()).map_err(|error| format!("it is not JSON: {error}"))?;
     let before = root.to_serde_value();
     let whole = root.object_value_or_create().ok_or("it holds no object")?;
     if let (Some(version), None, false) = (version, whole.get("version"), wanted.is_empty()) {
@@ -28,7 +29,7 @@ pub fn changed(text: &str, route: &str, wanted: &[(&str, Value)], version: Optio
         }
     }
     for (event, entry) in wanted {
-        let entries = hooks.array_value_or_create(event).ok_or(format!("its `hooks.{event}` is no list"))?;
+        let entries = hooks.array_value_or_create(event).ok_or(format!("its `hooks.{event}` is not a list"))?;
         entries.ensure_multiline();
         entries.append(input(entry));
     }

@@ -76,8 +76,8 @@ fn is_message(members: &Members<'_>) -> bool {
     })
 }
 
-/// True if a lenient server may find a call in a body that is no strict JSON object: in a batch, in
-/// UTF-16, or beside a `NaN`.
+/// True if a lenient server may find a call in a body that is not a strict JSON object: in a batch,
+/// in UTF-16, or beside a `NaN`.
 fn may_hide_call(body: &[u8]) -> bool {
     let is_suspect = |bytes: &[u8]| {
         let text: String = bytes.iter().filter(|byte| byte.is_ascii_graphic()).map(|byte| char::from(*byte)).collect();

@@ -178,7 +178,7 @@ async fn opa_gets_a_boolean_or_an_object() {
     assert_eq!(rig.post("/v1/data/shop/isAllowed/", &input).await.json()["result"], false);
     assert_eq!(rig.post("/v1/data/shop/deny", &input).await.status, 400, "its client would read the opposite");
     assert_eq!(rig.post("/v1/data/shop/refund", &input).await.json()["result"]["allow"], false);
-    assert_eq!(rig.post("/v1/data/shop/allow", &input).await.status, 503, "no answer is no result");
+    assert_eq!(rig.post("/v1/data/shop/allow", &input).await.status, 503, "no answer is not a result");
     assert_eq!(rig.post("/v1/data/shop/allow", &json!({})).await.status, 400);
     let many = rig.post("/v1/batch/data/shop/allow", &json!({ "inputs": { "a": {}, "b": {} } })).await;
     let told = many.json();

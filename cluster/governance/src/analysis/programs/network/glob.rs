@@ -49,7 +49,7 @@ fn range(bounds: &str) -> Option<Vec<String>> {
     Some((from..=to).take(URLS_MAX + 1).map(String::from).collect())
 }
 
-/// True if the beginning of a URL has its whole authority, so that what follows is no part of it.
+/// True if the beginning of a URL has its whole authority, so that what follows is not part of it.
 fn ends_authority(front: &str) -> bool {
     let rest = front.split_once(":/").map_or(front, |(_, rest)| rest);
     rest.trim_start_matches('/').contains(['/', '?', '#'])

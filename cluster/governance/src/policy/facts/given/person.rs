@@ -15,7 +15,7 @@ pub struct Around<'a> {
 }
 
 impl<'a> Around<'a> {
-    /// Reads a context. One that is no object gives texts, which have no readable attribute.
+    /// Reads a context. One that is not an object gives texts, which have no readable attribute.
     pub fn of(context_json: &'a str, agent: &'a str) -> Self {
         let members = match Value::of(context_json) {
             Value::Map(members) => members,

@@ -23,7 +23,7 @@ const fn of(id: u64, caption: &'static str) -> Caption {
 }
 
 /// Returns `severity_id`: the higher severity of verdict and risk, or that of the kind if the entry
-/// is no decision.
+/// is not a decision.
 pub fn severity(entry: &EntryView) -> Caption {
     match &entry.decision {
         Some(decision) => severity_of(decision),

@@ -114,7 +114,7 @@ pub fn parts_of(text: &str, sought: Option<Part>) -> Result<Parts, Problem> {
     if let Some((what, ..)) = needed.iter().find(|one| lacks(one)) {
         return Err(missing(what));
     }
-    // The id of a resource is no name.
+    // The id of a resource is not a name.
     if let Some((what, ..)) = needed[..4].iter().find(|(_, text, _)| text.contains(char::is_control)) {
         let detail = format!("{what} has a control character, which no name needs");
         return Err(Problem::new(Code::MalformedRequest, detail));
@@ -223,7 +223,7 @@ pub fn check_expansion(call: &Call, count: usize, shared: &[Member<'_>]) -> Resu
     Err(Problem::new(Code::TooLarge, detail))
 }
 
-/// Adds the members that an evaluation lacks. Leaves one that is no object; it fails by itself.
+/// Adds the members that an evaluation lacks. Leaves one that is not an object; it fails by itself.
 fn with_defaults(one: &str, defaults: &[Member<'_>]) -> String {
     let Ok(own) = Members::of("", one) else { return one.to_owned() };
     let lacks = |name: &str| !own.left().iter().any(|(given, _)| given == name);

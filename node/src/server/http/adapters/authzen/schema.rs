@@ -13,7 +13,7 @@ nethical_protocol::schemas! {
         subject: AuthZenEntity,
         action: AuthZenAction,
         resource: AuthZenEntity,
-        /// `time` and members of AuthZEN's profiles are no part of what a person approves.
+        /// `time` and members of AuthZEN's profiles are not part of what a person approves.
         /// `approval.id` presents an approval.
         context: Option<Object>,
         options: Option<AuthZenOptions>,
@@ -36,7 +36,7 @@ nethical_protocol::schemas! {
 
     /// The options of `/v1/decisions` are accepted too.
     struct AuthZenOptions {
-        /// `peek` only asks: nothing is charged, recorded or opened, and the answer is no
+        /// `peek` only asks: nothing is charged, recorded or opened, and the answer is not
         /// permission to act.
         mode: Option<EvaluationMode>,
         evaluations_semantic: Option<AuthZenSemantic>,
