@@ -21,14 +21,14 @@ groups:
           action: "Run `nethical status`. If nobody answers, start the nodes again."
           runbook: docs/runbook.md#nethicalsilent
 
-      - alert: NethicalGroupsWithoutLeader
-        expr: max(nethical_groups_without_leader) > 0
+      - alert: NethicalPartitionsWithoutLeader
+        expr: max(nethical_partitions_without_leader) > 0
         for: 30s
         labels: { severity: page }
         annotations:
-          summary: "{{ $value }} groups have no leader: their agents wait"
+          summary: "{{ $value }} partitions have no leader: their agents wait"
           action: "`nethical status` says in its first line whom this concerns, and names the next command."
-          runbook: docs/runbook.md#nethicalgroupswithoutleader
+          runbook: docs/runbook.md#nethicalpartitionswithoutleader
 
       - alert: NethicalControlSilent
         expr: nethical_control_silent_seconds > 10
@@ -40,16 +40,16 @@ groups:
           runbook: docs/runbook.md#nethicalcontrolsilent
 
       - alert: NethicalUnderReplicated
-        expr: sum(nethical_groups_under_replicated) > 0
+        expr: sum(nethical_partitions_under_replicated) > 0
         for: 10m
         labels: { severity: warn }
         annotations:
-          summary: "{{ $value }} groups lack copies: the loss of another node may stop agents"
+          summary: "{{ $value }} partitions lack copies: the loss of another node may stop agents"
           action: "`nethical status` names the missing nodes. Start them, replace them, or add nodes."
           runbook: docs/runbook.md#nethicalunderreplicated
 
       - alert: NethicalReplicaBehind
-        expr: min_over_time(nethical_group_replicas_behind[10m]) > 0
+        expr: min_over_time(nethical_partition_replicas_behind[10m]) > 0
         for: 5m
         labels: { severity: warn }
         annotations:
@@ -62,7 +62,7 @@ groups:
         for: 5m
         labels: { severity: warn }
         annotations:
-          summary: "groups have been on their way to other nodes for over an hour"
+          summary: "partitions have been on their way to other nodes for over an hour"
           action: "`nethical node list` says what each of them waits for."
           runbook: docs/runbook.md#nethicalmoveswait
 

@@ -85,7 +85,7 @@ async fn unrest(fleet: &mut Fleet) -> anyhow::Result<()> {
     for id in ids {
         fleet.ask(id, &["status"], ASK_WAIT).await?.good()?;
         let found = fleet.ask(id, &["node", "list"], ASK_WAIT).await?.good()?;
-        anyhow::ensure!(is_settled(&found), "groups are on their way to other nodes");
+        anyhow::ensure!(is_settled(&found), "partitions are on their way to other nodes");
     }
     Ok(())
 }

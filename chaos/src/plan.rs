@@ -29,7 +29,7 @@ pub struct Plan {
     /// Number of initial nodes.
     #[serde(default = "three")]
     pub nodes: u64,
-    /// Number of partition groups.
+    /// Number of partitions.
     #[serde(default = "twelve")]
     pub partitions: u32,
     /// Length of a round, in seconds.

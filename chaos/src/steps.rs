@@ -93,14 +93,14 @@ async fn choose(fleet: &mut Fleet, step: &Step) -> anyhow::Result<Option<u64>> {
         (None, _) => {
             let asked = fleet.other_than(None)?;
             let status = fleet.ask(asked, &["status"], ASK_WAIT).await?;
-            busiest(&status.value).with_context(|| format!("no node leads a group: {}", status.why)).map(Some)
+            busiest(&status.value).with_context(|| format!("no node leads a partition: {}", status.why)).map(Some)
         }
     }
 }
 
 /// Returns the leader of a group.
 fn leader(status: &Value, group: u64) -> Option<u64> {
-    let found = status["groups"].as_array()?.iter().find(|found| found["id"] == group)?;
+    let found = status["partitions"].as_array()?.iter().find(|found| found["id"] == group)?;
     found["leader"].as_u64()
 }
 

@@ -101,7 +101,7 @@ fn broken(goals: &Goals, rps: u64, findings: &Findings) -> Vec<String> {
     let latencies = [
         ("p95", p95_ms, goals.p95_ms_max),
         ("p99", p99_ms, goals.p99_ms_max),
-        ("p99 while groups move", moving.p99_ms, goals.p99_in_moves_times_max.map(|times| times * calm.p99_ms)),
+        ("p99 while partitions move", moving.p99_ms, goals.p99_in_moves_times_max.map(|times| times * calm.p99_ms)),
         ("longest wait", worst_ms, goals.worst_ms_max),
     ];
     let slow =

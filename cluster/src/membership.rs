@@ -89,12 +89,14 @@ pub fn register(membership: &Arc<Membership>, handlers: &mut Handlers) {
         .on(|membership, by, ReplaceMember { node, body }| {
             order(membership, by, node, Replace { with: body.with }, body.dry_run)
         })
-        .on(|membership, _, ListGroups { query }| placements::list(membership, query))
-        .on(|membership, by, MoveGroup { group, body: MoveRequest { to, from, dry_run } }| {
+        .on(|membership, _, ListPartitions { query }| placements::list(membership, query))
+        .on(|membership, by, MovePartition { partition: group, body: MoveRequest { to, from, dry_run } }| {
             place(membership, by, group, Move { to, from }, dry_run)
         })
-        .on(|membership, by, CancelMove { group, body }| place(membership, by, group, Cancel, body.dry_run))
-        .on(|membership, by, ReleaseGroup { group, body }| place(membership, by, group, Release, body.dry_run));
+        .on(|membership, by, CancelMove { partition: group, body }| place(membership, by, group, Cancel, body.dry_run))
+        .on(|membership, by, ReleasePartition { partition: group, body }| {
+            place(membership, by, group, Release, body.dry_run)
+        });
 }
 
 /// Invites a node, unless the zone's data may not be in its region.
@@ -127,7 +129,7 @@ async fn place(
     group: GroupId,
     order: GroupOrder,
     dry_run: bool,
-) -> Result<GroupView, Problem> {
+) -> Result<PartitionView, Problem> {
     placements::order(membership, &by.credential, group, GroupSpec { order, dry_run }).await
 }
 

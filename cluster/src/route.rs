@@ -169,8 +169,9 @@ impl Decider {
         match self.leader_of(group) {
             Some(leader) => self.forward_page(leader, group, actions, until),
             None => {
-                let problem = Problem::new(Code::NoQuorum, format!("group {group} has no leader that is known here"))
-                    .retry_after_ms(500);
+                let problem =
+                    Problem::new(Code::NoQuorum, format!("partition {group} has no leader that is known here"))
+                        .retry_after_ms(500);
                 let answers = here::all(&actions, problem);
                 async move { Attempt { answers, leader: None } }.boxed()
             }
@@ -237,7 +238,7 @@ impl Decider {
                 leader: None,
             };
             let Some(answer) = router.replicas.while_leading(group, to, call).await else {
-                return all(Problem::new(Code::OutcomeUnknown, "the group's leader fell silent"));
+                return all(Problem::new(Code::OutcomeUnknown, "the partition's leader fell silent"));
             };
             match answer {
                 Ok(bytes) => match ForwardResponseV1::from_bytes(&bytes) {
@@ -247,11 +248,11 @@ impl Decider {
                     _ => all(Problem::new(Code::OutcomeUnknown, "the leader's answer cannot be decoded")),
                 },
                 Err(WireError::NotSent { why, .. }) => {
-                    all(Problem::new(Code::NoQuorum, format!("the group's leader cannot be reached: {why}"))
+                    all(Problem::new(Code::NoQuorum, format!("the partition's leader cannot be reached: {why}"))
                         .retry_after_ms(500))
                 }
                 Err(WireError::Lost { why, .. }) => {
-                    all(Problem::new(Code::OutcomeUnknown, format!("the group's leader did not answer: {why}")))
+                    all(Problem::new(Code::OutcomeUnknown, format!("the partition's leader did not answer: {why}")))
                 }
             }
         }
@@ -391,7 +392,7 @@ fn handle_forward(router: &Arc<Router>, from: NodeId, body: &[u8]) -> PendingRes
             let leader = leader.filter(|_| !buggify!("forward.no-hint"));
             sometimes!(true, "a forwarded decision came to a node that does not lead");
             let problem =
-                Problem::new(Code::NotLeader, format!("this node does not lead group {group}")).retry_after_ms(100);
+                Problem::new(Code::NotLeader, format!("this node does not lead partition {group}")).retry_after_ms(100);
             let answers = here::all(&ask.actions, problem);
             async move { Attempt { answers, leader } }.boxed()
         }

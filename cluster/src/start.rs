@@ -261,7 +261,7 @@ impl Starter {
     }
 
     async fn pause_after(&self, group: GroupId, fault: &Fault) {
-        tracing::error!(%group, %fault, "a group does not start");
+        tracing::error!(partition = %group, %fault, "a partition does not start");
         self.handles.replicas.starting.lock().insert(group, format!("does not start: {fault}"));
         self.handles.world.clock.sleep(Duration::from_secs(2)).await;
     }
@@ -331,7 +331,7 @@ impl Starter {
                 identity.save(&self.handles.world.disk).await.map_err(io)?;
                 // A group that has moved away and returns has lost nothing.
                 if !was_lost || self.handles.topology.is_settled_here(group) {
-                    tracing::error!(%group, acknowledged = word.acknowledged, found = ?last, "the replica has lost acknowledged log");
+                    tracing::error!(partition = %group, acknowledged = word.acknowledged, found = ?last, "the replica has lost acknowledged log");
                 }
             }
             None => {}
@@ -400,7 +400,7 @@ impl Starter {
         }
         let log = LogId { group, era: FIRST_ERA };
         let store = AuditStore::open(self.handles.world.disk.clone(), &self.handles.options.cluster, log).await;
-        let store = store.map_err(|error| Fault(format!("audit segments of group {group}: {error}")))?;
+        let store = store.map_err(|error| Fault(format!("audit segments of partition {group}: {error}")))?;
         self.handles.replicas.put_audit(store.clone());
         let sealing = store.clone();
         let barrier: SealBarrier = Arc::new(move |leaves| {
@@ -447,7 +447,7 @@ async fn restart_stopped(handles: &Arc<NodeHandles>, starter: &Arc<Starter>) {
             continue;
         }
         sometimes!(true, "a replica whose core had stopped was started again");
-        tracing::error!(group = %id, "the replica's core has stopped; it is started again from its log");
+        tracing::error!(partition = %id, "the replica's core has stopped; it is started again from its log");
         handles.replicas.starting.lock().insert(id, "is starting again".to_owned());
         handles.replicas.end_replica(id).await;
         let (log, life) = (group.log().clone(), group.replica());

@@ -25,8 +25,8 @@ pub mod zone;
 
 use settings::Settings;
 
-/// The number of replicas of a group in clusters that are bootstrapped here. With fewer nodes,
-/// groups have fewer replicas until others join.
+/// The number of replicas of a partition in clusters that are bootstrapped here. With fewer nodes,
+/// partitions have fewer replicas until others join.
 pub const REPLICAS: u32 = 3;
 /// File in the data directory of a node that has left its cluster. Such a node has no keys any
 /// more.

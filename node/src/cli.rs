@@ -1,6 +1,6 @@
 //! The command line: commands, shared flags and dispatch.
 //!
-//! Exit codes: 0 ok, 1 failed, 2 usage, 3 refused by a safety check, 4 outcome unknown, 5 order
+//! Exit codes: 0 ok, 1 failed, 2 usage, 3 refused by a safety check, 4 outcome unknown, 5 hold
 //! matches nobody, 10 unhealthy.
 
 use clap::{CommandFactory, Parser, Subcommand};
@@ -37,7 +37,7 @@ const HELP_GROUPS: [(&str, &[&str]); 6] = [
         nethical status    see how that cluster is\n  \
         nethical init      bootstrap a cluster for real use (docs/run.md)\n\n\
         Exit codes: 0 done, 1 failed, 2 wrong usage, 3 refused by a safety check, 4 outcome unknown, \
-        5 order matches nobody, 10 unhealthy"
+        5 hold matches nobody, 10 unhealthy"
 )]
 pub struct Cli {
     /// Print tables for people or JSON for programs.
@@ -64,8 +64,8 @@ enum Command {
     Config(config::ConfigCommand),
 }
 
-/// Returns the definition of the command line, with a help text that groups commands by task. Clap
-/// itself has headings only for options.
+/// Returns the definition of the command line, with a help text that partitions commands by task.
+/// Clap itself has headings only for options.
 pub fn definition() -> clap::Command {
     let root = Cli::command();
     let (header, literal) = (*root.get_styles().get_header(), *root.get_styles().get_literal());

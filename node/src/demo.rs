@@ -43,7 +43,7 @@ const READY_WAIT: Duration = Duration::from_secs(40);
 /// See `nethical demo --help`.
 #[derive(Debug, Args)]
 #[command(after_help = "Starts three nodes in a temporary directory. Shows verdicts, a quarantine and an exhausted \
-    quota. Kills the node that leads most groups while actions arrive, restarts it, and verifies \
+    quota. Kills the node that leads most partitions while actions arrive, restarts it, and verifies \
     the audit trail from the files.\n\n\
     Exits with 1 if the cluster broke a promise.\n\n\
     Examples:\n  nethical demo\n  nethical demo --keep --actions 5000 -o json")]
@@ -227,7 +227,7 @@ impl Demo {
             self.admin(2)?.call(QuarantineAgent { tenant: TENANT.to_owned(), agent: SUSPECT.to_owned(), body }).await?;
         anyhow::ensure!(
             view.ack.state == AckState::Acknowledged,
-            "groups {:?} did not confirm the quarantine",
+            "partitions {:?} did not confirm the quarantine",
             view.ack.awaiting
         );
         Ok(self.ledger.now_ns())

@@ -54,7 +54,7 @@ pub struct DevOptions {
     /// Base port: node k's QUIC listener listens on this port plus k, and its peer endpoint 100
     /// above that.
     pub quic_base: u16,
-    /// Number of partition groups.
+    /// Number of partitions.
     pub partitions: u32,
     /// Witnesses of the cluster log as `URL VKEY`, separated by commas.
     pub witnesses: String,

@@ -103,9 +103,9 @@ pub fn run_node(config: NodeConfig, again: &[OsString]) -> anyhow::Result<()> {
 enum Ended {
     /// The node was told to stop.
     Stopped,
-    /// The node has left its cluster, and holds no group any more.
+    /// The node has left its cluster, and holds no partition any more.
     Left,
-    /// The node has learned its cluster's number of partition groups, which differs from the one
+    /// The node has learned its cluster's number of partitions, which differs from the one
     /// that it was started with.
     StartAgain,
 }

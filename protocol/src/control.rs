@@ -1,7 +1,7 @@
 //! Control changes: an administrator's commands, and the facts that partitions receive from them.
 //!
 //! *Specs* are the administrator's text. They hold names in clear, and the control group keeps
-//! them. *Facts* travel in `ApplyControl` entries to the partition groups. They hold only keyed ids
+//! them. *Facts* travel in `ApplyControl` entries to the partitions. They hold only keyed ids
 //! and numbers (ARCHITECTURE 2, 4).
 
 use std::collections::BTreeSet;
@@ -37,7 +37,7 @@ word_enum! {
     /// Distribution of a tenant's agents over partitions.
     #[derive(Default)]
     pub enum Placement {
-        /// All agents in one partition. Every limit is exact. One group bounds the throughput.
+        /// All agents in one partition. Every limit is exact. One partition bounds the throughput.
         Single = "single",
         /// Agents over all partitions. A limit without the agent in its key is leased to the
         /// partitions.
@@ -130,7 +130,7 @@ impl TenantSpec {
 )]
 #[serde(rename_all = "snake_case", tag = "scope")]
 pub enum HoldScope {
-    /// One agent: one entry in the agent's own group.
+    /// One agent: one entry in the agent's own partition.
     Agent {
         /// Its tenant.
         tenant: String,
@@ -166,7 +166,7 @@ pub enum HoldScope {
         session: String,
     },
     /// Everything in a region. The action names its region. Otherwise the region is that of the
-    /// node that leads the agent's group.
+    /// node that leads the agent's partition.
     Region {
         /// The tenant; empty for all.
         #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -438,7 +438,7 @@ pub struct ControlAck {
     pub revision: ControlRevision,
     /// `acknowledged` or `pending`.
     pub state: AckState,
-    /// Groups that have not confirmed the change.
+    /// Partitions that have not confirmed the change.
     pub awaiting: Vec<u32>,
     /// Nodes that may still admit callers by what was in force before. Only changes of credentials
     /// wait for nodes.

@@ -346,7 +346,7 @@ pub struct Revision {
     /// Control revision of the policy in force: the latest that activated a bundle or changed its
     /// canary.
     pub policy: ControlRevision,
-    /// Latest control revision that the group had applied.
+    /// Latest control revision that the partition had applied.
     pub state: ControlRevision,
     /// SHA-256 of the bundle that decided, lower-case hex. Absent if the answering node no longer
     /// knows it.
@@ -366,7 +366,7 @@ fn is_false(flag: &bool) -> bool {
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
 )]
 pub struct AuditPosition {
-    /// The log's origin `<cluster>/p/<group>/<era>`.
+    /// The log's origin `<cluster>/p/<partition>/<era>`.
     pub log: String,
     /// Position in that log.
     pub leaf_index: u64,

@@ -71,7 +71,7 @@ codes! {
     RequestConflict = "request-conflict", Refused, 409, "Use a new request id for a new action; the first one stands.";
     /// The request id's time is older than the tenant's memory of requests.
     RequestTooOld = "request-too-old", Unknown, 409, "It may have been decided: look the request up in the audit trail; never send it under a new id blindly.";
-    /// The tenant has used up its share of what the group can remember for all tenants.
+    /// The tenant has used up its share of what the partition can remember for all tenants.
     TenantFull = "tenant-full", Refused, 409, "Waiting does not help: free what the detail names.";
     /// A limit would span the partitions of a spread tenant, and its kind cannot be leased to them.
     LimitNeedsLeases = "limit-needs-leases", Refused, 422, "Give the rate a greater burst, give it a key with the agent in it, or place the tenant single.";
@@ -91,9 +91,9 @@ codes! {
     ReservationExpired = "reservation-expired", Refused, 409, "What it held was given back; settle earlier or reserve for longer.";
     /// Too many actions are waiting. The node refused this one before proposing it.
     Overloaded = "overloaded", Retry, 503, "Wait for Retry-After, then send it again with the same request id.";
-    /// The group has no leader with a quorum. Nothing was proposed.
-    NoQuorum = "no-quorum", Retry, 503, "Wait for Retry-After; check that a majority of the group's nodes is up.";
-    /// This node is not the group's leader.
+    /// The partition has no leader with a quorum. Nothing was proposed.
+    NoQuorum = "no-quorum", Retry, 503, "Wait for Retry-After; check that a majority of the partition's nodes is up.";
+    /// This node is not the partition's leader.
     NotLeader = "not-leader", Retry, 503, "The listener retries by itself; a client sees this only when the deadline ran out.";
     /// The partition leader has not reached the control group within the revocation bound.
     ControlStale = "control-stale", Retry, 503, "Wait for Retry-After; the control group must be reachable before anything is decided.";
@@ -101,7 +101,7 @@ codes! {
     StaleEvaluation = "stale-evaluation", Retry, 503, "Send it again with the same request id; fewer concurrent actions of this agent help.";
     /// No policy is active, or this node does not have the active bundle yet.
     NotReady = "not-ready", Retry, 503, "Wait until /readyz is green; activate a policy if there is none.";
-    /// The group's time is too far ahead of this node's clock.
+    /// The partition's time is too far ahead of this node's clock.
     ClockUncertain = "clock-uncertain", Retry, 503, "Check the clocks of the nodes; the wait is stated.";
     /// The deadline ran out before anything was proposed.
     DeadlineBeforeProposal = "deadline-exceeded", Retry, 503, "Nothing happened: send it again with the same request id and a longer deadline.";
@@ -119,8 +119,8 @@ codes! {
     Forbidden = "forbidden", Refused, 403, "Use a credential whose role and tenant allow it; `nethical key list` shows them.";
     /// The entry has been erased or its key destroyed.
     Erased = "erased", Refused, 410, "The content is gone; its proof still verifies.";
-    /// The replica found a defect and stopped its group on this node.
-    GroupStopped = "group-stopped", Broken, 500, "A person must look at the node's log; other replicas go on.";
+    /// The replica found a defect and stopped its partition on this node.
+    PartitionStopped = "partition-stopped", Broken, 500, "A person must look at the node's log; other replicas go on.";
     /// A defect in this release.
     Internal = "internal", Broken, 500, "Report it with the request id.";
     /// The partition has spent its share of a limit and could not ask the limit's parent for more.
@@ -141,7 +141,7 @@ codes! {
     HoldMatchesNobody = "hold-matches-nobody", Refused, 404, "Correct the name; or place the order for what may come, with `--unseen` or `\"unseen\": true`.";
     /// The release matches no hold.
     NotHeld = "not-held", Refused, 409, "Look up what is held: `nethical hold list`.";
-    /// The disks of most of the group's nodes are nearly full.
+    /// The disks of most of the partition's nodes are nearly full.
     StorageFull = "storage-full", Retry, 503, "Free space on the nodes' disks; orders, releases, settlements and reads go on.";
 }
 

@@ -41,8 +41,8 @@ numeric_id! {
     NodeId(u64)
 }
 numeric_id! {
-    /// Raft's node id: one life of one group's replica on one node. Never reused. A replica that
-    /// lost acknowledged log entries comes back under a new id (ARCHITECTURE 5).
+    /// Raft's node id: one life of one partition's replica on one node. Never reused. A replica
+    /// that lost acknowledged log entries comes back under a new id (ARCHITECTURE 5).
     ReplicaId(u64)
 }
 numeric_id! {
@@ -70,16 +70,16 @@ impl GroupId {
     pub const META: GroupId = GroupId(0);
     /// Holds tenants, limits, bundles and tenant-wide holds of the zone.
     pub const CONTROL: GroupId = GroupId(1);
-    /// The first group that hosts agents.
+    /// The first partition that hosts agents.
     pub const FIRST_PARTITION: u32 = 2;
 
-    /// True for groups that host agents' ledgers.
+    /// True for partitions that host agents' ledgers.
     pub fn is_partition(self) -> bool {
         self.0 >= Self::FIRST_PARTITION
     }
 }
 
-/// Id of a transparency log: a group and an era. A restore opens a new era (ARCHITECTURE 10).
+/// Id of a transparency log: a partition and an era. A restore opens a new era (ARCHITECTURE 10).
 #[derive(
     Debug,
     Clone,
@@ -97,14 +97,15 @@ impl GroupId {
 )]
 pub struct LogId {
     /// The Raft group that owns the log.
+    #[serde(rename = "partition")]
     pub group: GroupId,
-    /// Counts restores of that group, from 1.
+    /// Counts restores of that partition, from 1.
     pub era: u32,
 }
 
 impl LogId {
-    /// The checkpoint origin: `<cluster>/p/<group>/<era>` of a partition, `<cluster>/cluster/<era>`
-    /// of the cluster log, which the control group keeps.
+    /// The checkpoint origin: `<cluster>/p/<partition>/<era>` of a partition,
+    /// `<cluster>/cluster/<era>` of the cluster log, which the control group keeps.
     pub fn origin(&self, cluster: &str) -> String {
         match self.group {
             GroupId::CONTROL => format!("{cluster}/cluster/{}", self.era),
@@ -130,7 +131,7 @@ impl LogId {
 /// Position of a decision in the audit trail: its log and its leaf index. Assigned during apply, so
 /// it is the same on every replica.
 ///
-/// Written `<group>.<era>.<leaf index>`. Finding the leaf therefore needs no index.
+/// Written `<partition>.<era>.<leaf index>`. Finding the leaf therefore needs no index.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
 )]
@@ -147,9 +148,9 @@ impl fmt::Display for DecisionId {
     }
 }
 
-/// The text is not of the form `<group>.<era>.<leaf index>`.
+/// The text is not of the form `<partition>.<era>.<leaf index>`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("a decision id looks like 3.1.42 (group, era, leaf index); got {0:?}")]
+#[error("a decision id looks like 3.1.42 (partition, era, leaf index); got {0:?}")]
 pub struct DecisionIdError(pub String);
 
 impl FromStr for DecisionId {
@@ -174,7 +175,7 @@ impl FromStr for DecisionId {
 impl PartialSchema for DecisionId {
     fn schema() -> RefOr<Schema> {
         let text = ObjectBuilder::new().schema_type(Type::String).pattern(Some(r"^[0-9]+\.[0-9]+\.[0-9]+$"));
-        text.description(Some("Position of a record in the audit trail: `<group>.<era>.<leaf index>`.")).into()
+        text.description(Some("Position of a record in the audit trail: `<partition>.<era>.<leaf index>`.")).into()
     }
 }
 

@@ -40,17 +40,17 @@ pub const MESSAGE_PAGE_BYTES_MAX: usize = FRAME_BYTES_MAX / 2;
 pub const ENTRY_BYTES_MAX: usize = 1024 * 1024;
 /// Commands in one Raft entry.
 pub const ENTRY_COMMANDS_MAX: usize = 256;
-/// Entries of one group that are proposed and not yet applied.
+/// Entries of one partition that are proposed and not yet applied.
 pub const ENTRIES_IN_FLIGHT_MAX: usize = 4;
-/// Actions waiting at one group's leader, and as many commands in its batcher. A tenant may have as
-/// many as it leaves free; beyond it, the node refuses its new actions.
+/// Actions waiting at one partition's leader, and as many commands in its batcher. A tenant may
+/// have as many as it leaves free; beyond it, the node refuses its new actions.
 pub const WAITING_PER_GROUP_MAX: usize = 16_384;
 /// Waiting actions of one agent.
 pub const AGENT_PENDING_MAX: usize = 64;
-/// Peeks of one tenant that one group's leader works on at once: two full batches.
+/// Peeks of one tenant that one partition's leader works on at once: two full batches.
 pub const PEEKS_PER_TENANT_MAX: usize = 2 * BATCH_ACTIONS_MAX;
-/// Agents that one group's leader keeps in memory (10–13 KB each). A tenant may have as many as it
-/// leaves free; beyond it, a new one evicts the least recently used of its idle ones.
+/// Agents that one partition's leader keeps in memory (10–13 KB each). A tenant may have as many as
+/// it leaves free; beyond it, a new one evicts the least recently used of its idle ones.
 pub const ACTORS_PER_GROUP_MAX: usize = 4_096;
 /// Idle time after which the leader drops an agent from memory.
 pub const ACTOR_IDLE_MS: u64 = 60_000;
@@ -62,12 +62,12 @@ pub const DEADLINE_MAX_MS: u64 = 30_000;
 /// Repeated evaluations of one action because the agent changed between evaluation and apply.
 pub const STALE_RETRIES_MAX: u32 = 3;
 
-/// Longest time that a group remembers a client-chosen request id.
+/// Longest time that a partition remembers a client-chosen request id.
 pub const IDEMPOTENCY_WINDOW_MS: u64 = 3_600_000;
-/// Request ids that one group remembers (about 100 B each in memory, so 26 MB at the bound). In a
-/// full memory, the tenant that holds most makes space.
+/// Request ids that one partition remembers (about 100 B each in memory, so 26 MB at the bound). In
+/// a full memory, the tenant that holds most makes space.
 pub const IDEMPOTENCY_ENTRIES_MAX: usize = 262_144;
-/// Holds and releases of agents that one group remembers, beside the requests.
+/// Holds and releases of agents that one partition remembers, beside the requests.
 pub const ORDERS_REMEMBERED_MAX: usize = 16_384;
 /// Largest lead of a request id's time over log time that is believed. An id that is further ahead
 /// counts as issued now.
@@ -84,8 +84,8 @@ pub const LIMIT_NAMES_MAX: usize = 64;
 pub const TOOL_PATTERNS_MAX: usize = 256;
 /// Limits that may match one action.
 pub const LIMITS_MATCHING_MAX: usize = 16;
-/// Leases that a group keeps as parent, and as many as holder (about 170 B each). A tenant may have
-/// as many as it leaves free; beyond it, none is granted.
+/// Leases that a partition keeps as parent, and as many as holder (about 170 B each). A tenant may
+/// have as many as it leaves free; beyond it, none is granted.
 pub const LEASES_MAX: usize = 65_536;
 /// Leases that one leader requests in advance at once (a task of a few KB each). Beyond it, the
 /// next action asks.
@@ -119,13 +119,13 @@ pub const REFUSALS_TENANTS_MAX: usize = 256;
 pub const REFUSALS_PAGE_MAX: usize = 1_000;
 /// Alarms that a node remembers (about 300 B each). A new alarm evicts the oldest.
 pub const ALARMS_MAX: usize = 1_024;
-/// Counters of limits that one group keeps (about 110 B each, so 115 MB at the bound; up to 600 B
-/// for a rolling window). A tenant may have as many as it leaves free.
+/// Counters of limits that one partition keeps (about 110 B each, so 115 MB at the bound; up to 600
+/// B for a rolling window). A tenant may have as many as it leaves free.
 pub const COUNTERS_PER_GROUP_MAX: usize = 1_048_576;
 /// Live reservations of one agent.
 pub const RESERVATIONS_PER_AGENT_MAX: usize = 64;
-/// Live reservations of one group (up to 1.6 KB each, so 26 MB at the bound). A tenant may have as
-/// many as it leaves free.
+/// Live reservations of one partition (up to 1.6 KB each, so 26 MB at the bound). A tenant may have
+/// as many as it leaves free.
 pub const RESERVATIONS_PER_GROUP_MAX: usize = 16_384;
 /// Longest life of a reservation.
 pub const RESERVATION_TTL_S_MAX: u64 = 3_600;
@@ -137,14 +137,14 @@ pub const APPROVALS_PER_AGENT_HOUR_MAX: usize = 64;
 pub const APPROVAL_USES_MAX: u32 = 100;
 /// Arguments that a widened approval leaves open.
 pub const APPROVAL_ANY_MAX: usize = 4;
-/// Approvals that one group remembers, ended ones included (about 350 B each, so 6 MB at the
+/// Approvals that one partition remembers, ended ones included (about 350 B each, so 6 MB at the
 /// bound). A tenant may have as many as it leaves free.
 pub const APPROVALS_PER_GROUP_MAX: usize = 16_384;
 /// Default life of an approval.
 pub const APPROVAL_TTL_S_DEFAULT: u64 = 3_600;
 /// Longest life of an approval.
 pub const APPROVAL_TTL_S_MAX: u64 = 86_400;
-/// Time for which a group remembers an approval after it ended. A late approver then learns the
+/// Time for which a partition remembers an approval after it ended. A late approver then learns the
 /// reason.
 pub const APPROVAL_KEPT_S: u64 = 3_600;
 /// Bytes of the reason that is sealed with an approver's answer.
@@ -196,7 +196,7 @@ pub const SCORED_TENANTS_MAX: usize = 1_024;
 pub const SLA_PAGE_MAX: usize = 100;
 /// Cells that one aggregate query may name. Each may be as long as a name.
 pub const AGGREGATE_CELLS_MAX: usize = 64;
-/// Leaves of one group that one aggregate reads (about 2 s of its leader's disk and processor).
+/// Leaves of one partition that one aggregate reads (about 2 s of its leader's disk and processor).
 pub const AGGREGATE_LEAVES_MAX: u64 = 200_000;
 /// Highest contribution of one agent to the counts of an aggregate. The noise grows with it.
 pub const AGGREGATE_PER_AGENT_MAX: u32 = 1_000;
@@ -231,9 +231,9 @@ pub const REVOCATION_BOUND_MS: u64 = 10_000;
 
 /// A log segment.
 pub const WAL_SEGMENT_BYTES: u64 = 16 * 1024 * 1024;
-/// Segments that one idle group may pin before it is snapshotted.
+/// Segments that one idle partition may pin before it is snapshotted.
 pub const WAL_PINNED_SEGMENTS_MAX: u64 = 4;
-/// Log bytes that one group has written since its last snapshot, after which it makes the next.
+/// Log bytes that one partition has written since its last snapshot, after which it makes the next.
 pub const SNAPSHOT_LOG_BYTES: u64 = 16 * 1024 * 1024;
 /// One chunk of a snapshot on the wire.
 pub const SNAPSHOT_CHUNK_BYTES: usize = 1024 * 1024;
@@ -255,21 +255,21 @@ pub const SEARCH_BYTES_MAX: usize = 2 * 1024 * 1024;
 pub const SEARCH_FRAMES_MAX: usize = 256;
 /// Segments whose indexes one replica reads for one page. The next page continues.
 pub const SEARCH_SEGMENTS_MAX: usize = 1_024;
-/// Bytes per group that are applied but not yet in audit segments. Beyond it, the node refuses new
-/// actions.
+/// Bytes per partition that are applied but not yet in audit segments. Beyond it, the node refuses
+/// new actions.
 pub const SEAL_LAG_BYTES_MAX: u64 = 64 * 1024 * 1024;
-/// Agents that one group remembers with their history (about 750 B each, so 98 MB at the bound).
-/// Beyond it, the tenant with most agents loses those that have been idle; they are new when they
-/// come back. Agents that are held or terminated are never forgotten.
+/// Agents that one partition remembers with their history (about 750 B each, so 98 MB at the
+/// bound). Beyond it, the tenant with most agents loses those that have been idle; they are new
+/// when they come back. Agents that are held or terminated are never forgotten.
 pub const AGENTS_PER_GROUP_MAX: usize = 131_072;
-/// Agents of one group at which a tenant gets no new ones while it has more than it leaves free.
-/// Only agents that are held or terminated can fill so much.
+/// Agents of one partition at which a tenant gets no new ones while it has more than it leaves
+/// free. Only agents that are held or terminated can fill so much.
 pub const AGENTS_STOPPED_MAX: usize = 2 * AGENTS_PER_GROUP_MAX;
 /// Levels of the tree of seeds from which subjects' keys follow. An erased subject costs up to as
-/// many seeds (about 110 B each) in each group that has records of it.
+/// many seeds (about 110 B each) in each partition that has records of it.
 pub const SEED_DEPTH: u8 = 48;
-/// Files of one group in the cold tier (about 250 B each in state and snapshot). Enough for four
-/// thousand million records.
+/// Files of one partition in the cold tier (about 250 B each in state and snapshot). Enough for
+/// four thousand million records.
 pub const COLD_FILES_PER_GROUP_MAX: usize = 65_536;
 /// Erasures that a zone remembers (about 150 B each).
 pub const ERASURES_MAX: usize = 65_536;
@@ -278,7 +278,7 @@ pub const OVERLAP_S_MAX: u64 = 366 * 24 * 3_600;
 /// Default overlap of two signing keys, in seconds: a week. Verifiers learn the new key in that
 /// time.
 pub const OVERLAP_S_DEFAULT: u64 = 7 * 24 * 3_600;
-/// Ring keys of a group that wait for destruction at once. Beyond it, the next erasure waits.
+/// Ring keys of a partition that wait for destruction at once. Beyond it, the next erasure waits.
 pub const RINGS_PAST_MAX: usize = 16;
 /// Legal holds that a zone remembers, lifted ones included (about 150 B each in every partition).
 pub const LEGAL_HOLDS_MAX: usize = 4_096;
@@ -306,7 +306,7 @@ pub const TEXT_BODIES_MAX: usize = 4_096;
 const _: () = {
     // The active, previous, canary, shadow and a new bundle always have capacity.
     assert!(POLICY_BUNDLES_MAX >= 5 && POLICY_STORE_BYTES_MAX >= 5 * POLICY_BYTES_MAX);
-    // A group remembers all approvals of an agent's last hour.
+    // A partition remembers all approvals of an agent's last hour.
     assert!(APPROVAL_KEPT_S >= 3_600 && APPROVAL_TTL_S_DEFAULT <= APPROVAL_TTL_S_MAX);
     assert!(APPROVALS_PENDING_PER_AGENT_MAX <= APPROVALS_PER_AGENT_HOUR_MAX);
     assert!(BODY_BYTES_DEFAULT <= BODY_BYTES_MAX);
@@ -318,7 +318,8 @@ const _: () = {
     assert!(BATCH_ACTIONS_MAX * 4 < WAITING_PER_GROUP_MAX && TENANTS_OPEN_MAX < TENANTS_MAX);
     assert!(DEADLINE_DEFAULT_MS <= DEADLINE_MAX_MS);
     assert!(DEADLINE_MAX_MS < CLIENT_RETRY_MS_MAX);
-    // Groups' clocks may differ by the clock error. An entry may be under way for a whole deadline.
+    // Partitions' clocks may differ by the clock error. An entry may be under way for a whole
+    // deadline.
     assert!(AGGREGATE_CLOSED_AFTER_MS > 2 * CLOCK_ERROR_MS_MAX + DEADLINE_DEFAULT_MS);
     assert!(SLA_PAGE_MAX * 13 * 1024 < FRAME_BYTES_MAX);
     assert!(SEGMENT_LEAVES_MAX.is_power_of_two());

@@ -1,9 +1,9 @@
-//! Placement by consistent hashing: slots to groups, groups to nodes, with replicas in different
-//! regions.
+//! Placement by consistent hashing: slots to partitions, partitions to nodes, with replicas in
+//! different regions.
 //!
 //! `hashring` finds the point. This module walks on from it and skips regions already taken. Points
 //! are hashed from raw bytes under fixed SipHash keys and inserted in sorted order. Golden tests
-//! pin the result: two nodes that disagree would route the same agent to different groups.
+//! pin the result: two nodes that disagree would route the same agent to different partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
@@ -86,9 +86,9 @@ fn walk(ring: &HashRing<Point>, count: usize, key: &[u8]) -> Vec<u64> {
     Vec::new()
 }
 
-/// Fills a new zone's slot table: 4,096 slots over partition groups, by consistent hashing.
+/// Fills a new zone's slot table: 4,096 slots over partitions, by consistent hashing.
 ///
-/// `partitions` is the number of groups, numbered from [`GroupId::FIRST_PARTITION`]. Used only
+/// `partitions` is the number of partitions, numbered from [`GroupId::FIRST_PARTITION`]. Used only
 /// once, when the zone is created. Later the table is replicated state with an epoch, and only slot
 /// moves change it.
 pub fn fill_slots(partitions: u32) -> Vec<GroupId> {
@@ -103,8 +103,8 @@ pub fn fill_slots(partitions: u32) -> Vec<GroupId> {
         .collect()
 }
 
-/// Chooses the nodes of each group's replicas. Walks clockwise and takes each region once before it
-/// repeats any.
+/// Chooses the nodes of each partition's replicas. Walks clockwise and takes each region once
+/// before it repeats any.
 pub fn place_groups(
     groups: impl IntoIterator<Item = GroupId>,
     nodes: &[RingNode],
@@ -154,7 +154,7 @@ mod tests {
         assert!(most * 12 < 4096 * 13 / 10, "the fullest partition has {most} of 4,096 slots");
     }
 
-    /// Never edit: a changed number puts every stored ledger into the wrong group.
+    /// Never edit: a changed number puts every stored ledger into the wrong partition.
     const PINNED_SLOTS: [u32; 16] = [12, 13, 5, 5, 10, 2, 6, 3, 8, 13, 4, 10, 6, 2, 7, 9];
 
     #[test]
@@ -162,7 +162,7 @@ mod tests {
         for group in 0..60 {
             let placed = place_group(GroupId(group), &nodes(9, 3), 3);
             let regions: BTreeSet<u64> = placed.iter().map(|node| node.0 % 3).collect();
-            assert_eq!((placed.len(), regions.len()), (3, 3), "group {group}");
+            assert_eq!((placed.len(), regions.len()), (3, 3), "partition {group}");
         }
         let together = place_groups((0..60).map(GroupId), &nodes(9, 3), 3);
         assert!((0..60).all(|group| together[&GroupId(group)] == place_group(GroupId(group), &nodes(9, 3), 3)));

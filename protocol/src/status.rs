@@ -1,4 +1,4 @@
-//! Status reports of nodes and groups, for `nethical status`, `/readyz` and the console.
+//! Status reports of nodes and partitions, for `nethical status`, `/readyz` and the console.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -30,7 +30,7 @@ pub struct NodeStatus {
     pub gone_since_ms: Option<u64>,
     /// True if it can take a decision now.
     pub ready: bool,
-    /// The groups that it leads, as a quorum of each has confirmed.
+    /// The partitions that it leads, as a quorum of each has confirmed.
     pub leader_of: Vec<u32>,
 }
 
@@ -41,10 +41,10 @@ impl NodeStatus {
     }
 }
 
-/// Status of one group.
+/// Status of one partition.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct GroupStatus {
-    /// The group's number.
+pub struct PartitionStatus {
+    /// The partition's number.
     pub id: u32,
     /// Node of the leader. Given only if it answered and a quorum has just confirmed it.
     pub leader: Option<u64>,
@@ -57,14 +57,14 @@ pub struct GroupStatus {
     pub applied: u64,
     /// Leaves in that replica's audit log.
     pub leaves: u64,
-    /// Nodes of the group's voters.
+    /// Nodes of the partition's voters.
     pub replicas: Vec<u64>,
     /// Those of them whose replica answered.
     pub reached: Vec<u64>,
 }
 
-impl GroupStatus {
-    /// True if the group has a leader that decides now.
+impl PartitionStatus {
+    /// True if the partition has a leader that decides now.
     pub fn decides(&self) -> bool {
         self.leader.is_some() && self.refuses.is_none()
     }
@@ -75,14 +75,15 @@ impl GroupStatus {
 pub struct ClusterStatus {
     /// The node that asked the others. What it cannot reach is missing here.
     pub by: u64,
-    /// Number of replicas that each group should have.
+    /// Number of replicas that each partition should have.
     pub copies: u32,
-    /// Number of groups that are on their way to other nodes.
+    /// Number of partitions that are on their way to other nodes.
     pub moves: u32,
     /// Status of every member, asked now.
     pub nodes: Vec<NodeStatus>,
-    /// Status of every group, from its leader if it has one.
-    pub groups: Vec<GroupStatus>,
+    /// Status of every partition, from its leader if it has one.
+    #[serde(rename = "partitions")]
+    pub groups: Vec<PartitionStatus>,
 }
 
 /// One named check of `/readyz?verbose`.

@@ -1,11 +1,11 @@
-//! Topology of a zone: its members, and the nodes that hold the replicas of each group.
+//! Topology of a zone: its members, and the nodes that hold the replicas of each partition.
 //!
 //! The control group replicates [`Change`]s, and every node folds them into the same topology. It
-//! says which nodes are *wanted* for a group, and which may still hold its data. The group's own
-//! Raft membership says who votes. [`plan`] chooses the next change.
+//! says which nodes are *wanted* for a partition, and which may still hold its data. The
+//! partition's own Raft membership says who votes. [`plan`] chooses the next change.
 //!
 //! ```text
-//! Placed:  the group is wanted on other nodes; new ones fetch its log, audit trail and keys
+//! Placed:  the partition is wanted on other nodes; new ones fetch its log, audit trail and keys
 //! Settled: a quorum of exactly the wanted nodes has confirmed that only they are members
 //! Wiped:   a former node has deleted its log, segments and keys
 //! ```
@@ -21,10 +21,10 @@ use crate::ring::RingNode;
 pub mod orders;
 pub mod plan;
 
-/// Replica numbers that one placement of a group may use on a node: one for each lost disk. A node
-/// that returns to a group continues above all numbers that it used there before.
+/// Replica numbers that one placement of a partition may use on a node: one for each lost disk. A
+/// node that returns to a partition continues above all numbers that it used there before.
 pub const LIVES_PER_PLACEMENT: u16 = 16;
-/// Maximum number of times that a group moves: then its replica numbers are used up.
+/// Maximum number of times that a partition moves: then its replica numbers are used up.
 pub const MOVES_MAX: u16 = u16::MAX / LIVES_PER_PLACEMENT - 1;
 
 /// State of a member.
@@ -47,7 +47,7 @@ pub enum MemberState {
     Invited,
     /// It takes part.
     Up,
-    /// It keeps its data, but leads no group: it is about to be restarted.
+    /// It keeps its data, but leads no partition: it is about to be restarted.
     Draining,
     /// Its replicas move to other nodes.
     Leaving,
@@ -107,16 +107,17 @@ pub struct Member {
     pub node: NodeId,
     /// Its region.
     pub region: String,
-    /// Its state: `draining` leads no group, `leaving` hands its replicas over.
+    /// Its state: `draining` leads no partition, `leaving` hands its replicas over.
     pub state: MemberState,
     /// Its addresses.
     pub addresses: Addresses,
 }
 
-/// Nodes of one group.
+/// Nodes of one partition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Placement {
-    /// The group.
+    /// The partition.
+    #[serde(rename = "partition")]
     pub group: GroupId,
     /// Nodes that should hold a replica, the preferred leader first.
     pub wanted: Vec<NodeId>,
@@ -127,23 +128,24 @@ pub struct Placement {
     /// Number of changes that brought new nodes. See [`LIVES_PER_PLACEMENT`].
     pub moves: u16,
     /// True if an administrator has chosen these nodes. Balancing then moves no replica of the
-    /// group.
+    /// partition.
     pub is_pinned: bool,
 }
 
 impl Placement {
-    /// All nodes that may hold data or keys of the group, the wanted ones first.
+    /// All nodes that may hold data or keys of the partition, the wanted ones first.
     pub fn holders(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.wanted.iter().chain(&self.former).copied()
     }
 
-    /// True if the group's replica on this node takes part. A former node may still have a vote
-    /// until the group has settled.
+    /// True if the partition's replica on this node takes part. A former node may still have a vote
+    /// until the partition has settled.
     pub fn runs_on(&self, node: NodeId) -> bool {
         self.wanted.contains(&node) || (self.former.contains(&node) && !self.is_settled)
     }
 
-    /// True until the group is on exactly the wanted nodes, and all others have deleted its data.
+    /// True until the partition is on exactly the wanted nodes, and all others have deleted its
+    /// data.
     pub fn is_moving(&self) -> bool {
         !self.is_settled || !self.former.is_empty()
     }
@@ -165,11 +167,12 @@ impl Placement {
 pub struct Topology {
     /// Number of changes since bootstrap.
     pub epoch: u64,
-    /// Number of voters that each group should have.
+    /// Number of voters that each partition should have.
     pub replicas: u32,
     /// All members that the zone ever had, ordered by id.
     pub members: Vec<Member>,
-    /// Placements of all groups, ordered by group.
+    /// Placements of all partitions, ordered by partition.
+    #[serde(rename = "partitions")]
     pub groups: Vec<Placement>,
     /// Nodes that are being replaced, each with the one that gets its replicas.
     pub heirs: Vec<(NodeId, NodeId)>,
@@ -195,37 +198,42 @@ pub enum Change {
         /// The new state.
         state: MemberState,
     },
-    /// A group is wanted on these nodes.
+    /// A partition is wanted on these nodes.
     Placed {
-        /// The group.
+        /// The partition.
+        #[serde(rename = "partition")]
         group: GroupId,
         /// The nodes, with the preferred leader first.
         wanted: Vec<NodeId>,
     },
-    /// A quorum has confirmed that exactly these nodes are members of the group.
+    /// A quorum has confirmed that exactly these nodes are members of the partition.
     Settled {
-        /// The group.
+        /// The partition.
+        #[serde(rename = "partition")]
         group: GroupId,
         /// The nodes.
         nodes: Vec<NodeId>,
     },
-    /// A former node of a group has deleted everything that it had of it.
+    /// A former node of a partition has deleted everything that it had of it.
     Wiped {
-        /// The group.
+        /// The partition.
+        #[serde(rename = "partition")]
         group: GroupId,
         /// The node.
         node: NodeId,
     },
-    /// An administrator wants a group on these nodes. It stays there until one of them leaves.
+    /// An administrator wants a partition on these nodes. It stays there until one of them leaves.
     Pinned {
-        /// The group.
+        /// The partition.
+        #[serde(rename = "partition")]
         group: GroupId,
         /// The nodes, with the preferred leader first.
         wanted: Vec<NodeId>,
     },
-    /// Balancing may move a group again.
+    /// Balancing may move a partition again.
     Unpinned {
-        /// The group.
+        /// The partition.
+        #[serde(rename = "partition")]
         group: GroupId,
     },
     /// A member leaves, and another one gets its replicas.
@@ -258,7 +266,7 @@ impl Topology {
         self.present().filter(|member| member.state != MemberState::Invited)
     }
 
-    /// Placement of a group.
+    /// Placement of a partition.
     pub fn placement(&self, group: GroupId) -> Option<&Placement> {
         let at = self.groups.binary_search_by_key(&group, |placement| placement.group);
         at.ok().map(|at| &self.groups[at])
@@ -297,7 +305,7 @@ impl Topology {
             Change::Placed { group, wanted } => self.check_placed(self.expect_placement(*group)?, wanted),
             Change::Settled { group, nodes } => match self.expect_placement(*group)? {
                 placement if placement.has_exactly(nodes) => Ok(!placement.is_settled),
-                placement => Err(format!("group {group} is wanted on nodes {:?} by now", placement.wanted)),
+                placement => Err(format!("partition {group} is wanted on nodes {:?} by now", placement.wanted)),
             },
             Change::Wiped { group, node } => Ok(self.expect_placement(*group)?.former.contains(node)),
             Change::Pinned { group, wanted } => self.check_pinned(self.expect_placement(*group)?, wanted),
@@ -313,10 +321,10 @@ impl Topology {
         // A leader may have planned before it heard that a node leaves.
         let may_hold = |node: &NodeId| placement.wanted.contains(node) || is_up(node);
         if wanted.is_empty() || twice || !wanted.iter().all(may_hold) {
-            return Err(format!("group {group} cannot be on nodes {wanted:?}"));
+            return Err(format!("partition {group} cannot be on nodes {wanted:?}"));
         }
         if placement.moves >= MOVES_MAX && !placement.has_exactly(wanted) {
-            return Err(format!("group {group} has moved {MOVES_MAX} times, and cannot move again"));
+            return Err(format!("partition {group} has moved {MOVES_MAX} times, and cannot move again"));
         }
         Ok(placement.wanted != wanted)
     }
@@ -331,7 +339,7 @@ impl Topology {
                 self.check_drain(node, &present).map(|()| true)
             }
             (Up | Draining, Leaving | Lost) => self.check_leave(node).map(|()| true),
-            // It hands its groups over already, and a drain would end its leave.
+            // It hands its partitions over already, and a drain would end its leave.
             (Leaving, Draining) => Ok(false),
             // The removal is past this state. The order may be a retry after a lost answer.
             (Lost | Left, Leaving) | (Left, Lost) => Ok(false),
@@ -351,7 +359,7 @@ impl Topology {
     }
 
     fn expect_placement(&self, group: GroupId) -> Result<&Placement, String> {
-        self.placement(group).ok_or_else(|| format!("there is no group {group}"))
+        self.placement(group).ok_or_else(|| format!("there is no partition {group}"))
     }
 
     /// Applies a change that [`Topology::check`] accepts.
@@ -400,7 +408,7 @@ impl Topology {
         }
     }
 
-    /// Drops nodes whose disks are destroyed from the former nodes of all groups.
+    /// Drops nodes whose disks are destroyed from the former nodes of all partitions.
     fn forget_lost(&mut self) {
         let is_lost = |member: &&Member| member.state == MemberState::Lost;
         let lost: Vec<NodeId> = self.members.iter().filter(is_lost).map(|member| member.node).collect();

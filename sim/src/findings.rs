@@ -56,7 +56,7 @@ pub async fn gather<'a>(plan: &'a Plan, stage: &Stage, rng: &mut ChaCha12Rng) ->
                 Ok(Some(log)) => log,
                 Ok(None) => continue,
                 Err(why) => {
-                    fleet.watch().violated("audit-reads", format!("group {group} on node {node}: {why}"));
+                    fleet.watch().violated("audit-reads", format!("partition {group} on node {node}: {why}"));
                     continue;
                 }
             };

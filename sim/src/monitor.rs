@@ -102,7 +102,7 @@ impl Inner {
             let first = *self.leaders.entry((group, now.term)).or_insert(node);
             if first != node {
                 let term = now.term;
-                let what = format!("term {term} of group {group} has two leaders: nodes {first} and {node}");
+                let what = format!("term {term} of partition {group} has two leaders: nodes {first} and {node}");
                 fleet.watch().violated("one-leader", what);
             }
         }
@@ -119,8 +119,10 @@ impl Inner {
         for Placement { group, wanted, .. } in &topology.groups {
             let drained = wanted.iter().filter(|node| state(node) == Some(MemberState::Draining)).count();
             if drained * 2 >= wanted.len() {
-                let what =
-                    format!("{drained} of the {} nodes of group {group} are drained at the same time", wanted.len());
+                let what = format!(
+                    "{drained} of the {} nodes of partition {group} are drained at the same time",
+                    wanted.len()
+                );
                 fleet.watch().violated("drained", what);
             }
         }
@@ -131,7 +133,8 @@ impl Inner {
         let (first, seen_on) = *self.roots.entry((group, size)).or_insert((root, node));
         if first != root {
             let (first, root) = (hex::encode(first), hex::encode(root));
-            let what = format!("group {group} at {size} leaves: root {first} on node {seen_on}, {root} on node {node}");
+            let what =
+                format!("partition {group} at {size} leaves: root {first} on node {seen_on}, {root} on node {node}");
             fleet.watch().violated("one-root", what);
         }
     }

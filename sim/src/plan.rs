@@ -99,9 +99,9 @@ pub struct FleetSpec {
     /// Number of nodes that are not there at bootstrap, the last ones. Orders invite them.
     #[serde(default, skip_serializing_if = "fleet::is_zero")]
     pub spares: usize,
-    /// Number of partition groups.
+    /// Number of partitions.
     pub partitions: u32,
-    /// Number of replicas of each partition group.
+    /// Number of replicas of each partition.
     pub replicas: usize,
     /// Interval between heartbeats, in milliseconds.
     pub heartbeat_ms: u64,

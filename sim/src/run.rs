@@ -59,7 +59,7 @@ pub struct Report {
     pub digest: String,
     /// Number of events in the trace.
     pub events: u64,
-    /// Numbers of nodes and partition groups.
+    /// Numbers of nodes and partitions.
     pub fleet: (usize, u32),
     /// Number of faults in the plan.
     pub faults: usize,
@@ -269,7 +269,7 @@ impl Run {
                 living.handles.membership.ready().into_iter().filter(|check| !check.ok && check.name != CLOCK);
             why.extend(unready.map(|check| format!("node {node}: {}: {}", check.name, check.detail)));
             let leaderless = leaderships(living).into_iter().filter(|(_, leadership)| leadership.leader.is_none());
-            why.extend(leaderless.map(|(group, _)| format!("node {node} knows no leader of group {group}")));
+            why.extend(leaderless.map(|(group, _)| format!("node {node} knows no leader of partition {group}")));
         }
         for group in fleet.partitions() {
             let decides = living.iter().any(|(_, living)| {
@@ -277,7 +277,7 @@ impl Run {
                 lead.is_some_and(|lead| lead.check_may_decide().is_ok())
             });
             if !decides {
-                why.push(format!("nobody decides for group {group}"));
+                why.push(format!("nobody decides for partition {group}"));
             }
         }
         why
@@ -320,10 +320,10 @@ impl Run {
             for group in fleet.partitions() {
                 let positions = replicas_of(&fleet, group);
                 if positions.windows(2).any(|pair| pair[0].1 != pair[1].1) || positions.len() != fleet.spec().replicas {
-                    self.violated("convergence", format!("replicas of group {group} stay at {positions:?}"));
+                    self.violated("convergence", format!("replicas of partition {group} stay at {positions:?}"));
                 }
                 for node in lacking(&fleet, group) {
-                    self.violated("convergence", format!("node {node} never got all leaves of group {group}"));
+                    self.violated("convergence", format!("node {node} never got all leaves of partition {group}"));
                 }
             }
         }
@@ -359,7 +359,7 @@ impl Run {
         for ((group, node), log) in &findings.logs {
             let replica = fleet.node(*node).and_then(|living| living.handles.replicas.partition(*group));
             let Some(replica) = replica else {
-                self.violated("restart", format!("group {group} is gone from node {node} after a restart"));
+                self.violated("restart", format!("partition {group} is gone from node {node} after a restart"));
                 continue;
             };
             let size = log.hashes.len() as u64;
@@ -368,11 +368,11 @@ impl Run {
                 _ => None,
             };
             if root.is_some_and(|root| root != log.root) {
-                self.violated("restart", format!("group {group} on node {node} has another root after a restart"));
+                self.violated("restart", format!("partition {group} on node {node} has another root after a restart"));
             }
             let found = replica.store.read(0, size).await.map(|records| records.len() as u64);
             if !matches!(found, Ok(count) if count > 0 || size == 0) {
-                self.violated("restart", format!("group {group} on node {node}: leaves do not read: {found:?}"));
+                self.violated("restart", format!("partition {group} on node {node}: leaves do not read: {found:?}"));
             }
         }
     }

@@ -113,7 +113,7 @@ impl Expected {
         match self {
             Self::Good => "good".to_owned(),
             Self::Violation(check) => format!("violation: {check}"),
-            Self::Stopped => "group stops".to_owned(),
+            Self::Stopped => "partition stops".to_owned(),
         }
     }
 
@@ -124,7 +124,7 @@ impl Expected {
             Self::Good => report.violations.iter().map(words).collect(),
             Self::Violation(check) if found(check) => Vec::new(),
             Self::Violation(check) => vec![format!("the check {check} did not find what must be there")],
-            Self::Stopped if !found("liveness") => vec!["no group has stopped".to_owned()],
+            Self::Stopped if !found("liveness") => vec!["no partition has stopped".to_owned()],
             Self::Stopped => {
                 let says_stopped = |violation: &&Violation| {
                     let has_nothing =

@@ -202,7 +202,8 @@ impl Inner {
     /// life has voted in no term, and never has the number of one that had.
     fn vote_loaded(&mut self, node: NodeId, group: u64, life: u64, loaded: (u64, u64)) -> Found {
         if loaded.0 == 0 && self.gone.contains(&(node, group, life)) {
-            let what = format!("node {node} group {group}: replica {life:x} has voted, lost its data and begins again");
+            let what =
+                format!("node {node} partition {group}: replica {life:x} has voted, lost its data and begins again");
             return Some(("lives", what));
         }
         let replica = self.replica(node, group);
@@ -215,8 +216,9 @@ impl Inner {
         // Within a term, the elected leader replaces a vote for oneself.
         let is_kept = loaded.0 >= saved.0;
         (!is_kept).then(|| {
-            let what =
-                format!("node {node} group {group}: vote {saved:?} (term, replica) was saved, {loaded:?} was found");
+            let what = format!(
+                "node {node} partition {group}: vote {saved:?} (term, replica) was saved, {loaded:?} was found"
+            );
             ("vote-durable", what)
         })
     }
@@ -227,7 +229,8 @@ impl Inner {
         let (first, seen_on) = *self.log.entry(place).or_insert((checksum, node));
         let (group, term, index) = place;
         (first != checksum).then(|| {
-            let here = format!("group {group} entry {index} of term {term}: checksum {checksum:08x} on node {node}");
+            let here =
+                format!("partition {group} entry {index} of term {term}: checksum {checksum:08x} on node {node}");
             ("log-matching", format!("{here}, {first:08x} on node {seen_on}"))
         })
     }
@@ -237,8 +240,9 @@ impl Inner {
     fn forwarded(&mut self, node: NodeId, group: u64, to: u64, request: u64) -> Found {
         let is_server = self.called.contains(&(node, request));
         (!is_server).then(|| {
-            let what =
-                format!("node {node} sent a request of group {group} on to node {to}, and no client had asked there");
+            let what = format!(
+                "node {node} sent a request of partition {group} on to node {to}, and no client had asked there"
+            );
             ("one-hop", what)
         })
     }
@@ -247,7 +251,7 @@ impl Inner {
     fn leader_begun(&mut self, node: NodeId, group: u64, term: u64) -> Found {
         let first = *self.leaders.entry((group, term)).or_insert(node);
         (first != node)
-            .then(|| ("one-leader", format!("term {term} of group {group} has two leaders: {first} and {node}")))
+            .then(|| ("one-leader", format!("term {term} of partition {group} has two leaders: {first} and {node}")))
     }
 
     /// Checks that entries that were reported as durable still exist at the next start.
@@ -257,7 +261,7 @@ impl Inner {
         (last < flushed).then(|| {
             (
                 "log-durable",
-                format!("node {node} group {group}: entries up to {flushed} were durable, {last} were found"),
+                format!("node {node} partition {group}: entries up to {flushed} were durable, {last} were found"),
             )
         })
     }
@@ -266,7 +270,7 @@ impl Inner {
     fn applied(&mut self, group: u64, index: u64, proposer: u64, entry: Entry, real: Duration) -> Found {
         self.applied += 1;
         let Entry { term, now_ns, leaves, seen_on: node, .. } = entry;
-        let place = format!("group {group} entry {index} on node {node}");
+        let place = format!("partition {group} entry {index} on node {node}");
         let replica = self.replica(node, group);
         let before = std::mem::replace(&mut replica.applied, index);
         if before >= index {

@@ -249,7 +249,7 @@ impl Fleet {
         self.lighten(node, GONE);
     }
 
-    /// Returns the partition groups.
+    /// Returns the partitions.
     pub fn partitions(&self) -> impl Iterator<Item = GroupId> + use<> {
         (GroupId::FIRST_PARTITION..GroupId::FIRST_PARTITION + self.inner.spec.partitions).map(GroupId)
     }

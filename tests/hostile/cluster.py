@@ -112,7 +112,7 @@ class Cluster:
         return [int(kilobytes[1]) // 1024 if kilobytes else 0 for kilobytes in found]
 
     def records(self):
-        return sum(group["leaves"] for group in self.ask("GET", "/v1/status")["groups"])
+        return sum(group["leaves"] for group in self.ask("GET", "/v1/status")["partitions"])
 
     def panics(self):
         logs = [(self.directory / f"node-{node}/log").read_text(errors="replace") for node in NODES]

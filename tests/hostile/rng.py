@@ -28,7 +28,7 @@ WORDS = {
     "region": ["", "eu-west-1"],
     "unit": ["tokens", "requests", "usd"],
     "type": ["agent", "tool"],
-    "group first": ["1", "2", "7"],
+    "partition first": ["1", "2", "7"],
     "path": ["nethical/allow", "nethical/decision", "0/000.p/1", "entries/000.p/1"],
     "hook_event_name": ["PreToolUse", "PostToolUse", "UserPromptSubmit", "BeforeTool"],
     "from to issued_at": ["2020-01-01T00:00:00Z", "2100-01-01T00:00:00Z"],

@@ -53,7 +53,7 @@ async fn follow(
         }
         ensure!(
             begun.elapsed() < MOVE_WAIT,
-            "node {id}: groups are still on their way after {} s",
+            "node {id}: partitions are still on their way after {} s",
             MOVE_WAIT.as_secs()
         );
         let is_aiming = strike.as_ref().is_some_and(Strike::is_aiming);

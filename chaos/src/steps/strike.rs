@@ -97,13 +97,13 @@ impl Strike {
 
 /// Returns the node that has this part in a move.
 fn victim(part: Part, one: &Value, status: &Value) -> Option<u64> {
-    let group = one["group"].as_u64()?;
+    let group = one["partition"].as_u64()?;
     match part {
         Part::Source => one["from"][0].as_u64(),
         Part::Leader => leader(status, group),
         Part::Control => leader(status, CONTROL),
         Part::Target => {
-            let groups = status["groups"].as_array()?;
+            let groups = status["partitions"].as_array()?;
             let votes = groups.iter().find(|found| found["id"] == group)?["replicas"].as_array()?;
             one["to"].as_array()?.iter().find(|node| !votes.contains(node))?.as_u64()
         }
@@ -121,12 +121,12 @@ mod tests {
 
     #[test]
     fn each_part_of_a_move_is_found() {
-        let one = json!({ "group": 4, "from": [2], "to": [1, 5, 3] });
+        let one = json!({ "partition": 4, "from": [2], "to": [1, 5, 3] });
         let group = |id, leader, replicas: [u64; 3]| json!({ "id": id, "leader": leader, "replicas": replicas });
-        let status = json!({ "groups": [group(1, 3, [1, 2, 3]), group(4, 1, [1, 2, 3])] });
+        let status = json!({ "partitions": [group(1, 3, [1, 2, 3]), group(4, 1, [1, 2, 3])] });
         for (part, node) in [(Part::Source, 2), (Part::Target, 5), (Part::Leader, 1), (Part::Control, 3)] {
             assert_eq!(victim(part, &one, &status), Some(node), "{part:?}");
         }
-        assert_eq!(victim(Part::Target, &json!({ "group": 4, "from": [9], "to": [1, 2, 3] }), &status), None);
+        assert_eq!(victim(Part::Target, &json!({ "partition": 4, "from": [9], "to": [1, 2, 3] }), &status), None);
     }
 }

@@ -42,7 +42,7 @@ impl HeaderV1 {
     }
 }
 
-/// One Raft entry of a partition group.
+/// One Raft entry of a partition.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct EntryV1 {
     /// Version of the apply rules for this entry.

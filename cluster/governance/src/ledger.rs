@@ -1,4 +1,4 @@
-//! State of one partition group, and *apply*, the only way to change it. Apply is a pure function
+//! State of one partition, and *apply*, the only way to change it. Apply is a pure function
 //! of (state, entry).
 //!
 //! An entry contains its log time and commands. Each command gets one outcome, the same on every
@@ -113,7 +113,7 @@ pub enum LapsedV1 {
 #[error("the entry needs apply version {0}; this release has version {APPLY_VERSION}")]
 pub struct UnknownApplyVersion(pub u16);
 
-/// State of one partition group.
+/// State of one partition.
 ///
 /// Takes about 750 B per agent, 110 B per counter (up to 600 B for a rolling window) and 100 B per
 /// remembered request. Tenants share the capacity for each of them ([`crate::share`]). Cloning

@@ -182,10 +182,10 @@ impl Group {
         let network = Network { wire: world.wire.clone(), group: id };
         let raft = Raft::new(replica.0, config(id, timing), network, log.clone(), adapter)
             .await
-            .map_err(|error| Fault(format!("group {id} does not start: {error}")))?;
+            .map_err(|error| Fault(format!("partition {id} does not start: {error}")))?;
         // The metrics are empty until the core's task has run once. The core publishes them before
         // it answers its first request, so afterwards they show the recovered membership.
-        raft.is_initialized().await.map_err(|error| Fault(format!("group {id} does not start: {error}")))?;
+        raft.is_initialized().await.map_err(|error| Fault(format!("partition {id} does not start: {error}")))?;
         let ended = Arc::new(AtomicBool::new(false));
         let leadership = follow_leadership(&world.scope, &raft, id, ended.clone());
         Ok(Self {
@@ -319,7 +319,7 @@ impl Group {
     }
 
     fn fault(&self, what: &str, error: &str) -> Fault {
-        Fault(format!("group {}: {what}: {error}", self.inner.id))
+        Fault(format!("partition {}: {what}: {error}", self.inner.id))
     }
 
     /// Current status of the replica.

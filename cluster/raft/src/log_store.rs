@@ -267,7 +267,7 @@ impl RaftLogStorage<Types> for LogStore {
         }
         let (term, before) = (vote.leader_id.term, self.inner.lock().vote.replace(*vote));
         let rises = before.is_none_or(|before| before.leader_id.term <= term);
-        always!(rises, "vote-rises", "group {}: vote {vote} after {before:?}", self.group);
+        always!(rises, "vote-rises", "partition {}: vote {vote} after {before:?}", self.group);
         // Facts: group, term, replica voted for.
         probe::observe("vote.saved", &[u64::from(self.group.0), term, vote.leader_id.voted_for]);
         nethical_env::pass(self.wal.clock(), "vote.after").await;
@@ -359,7 +359,7 @@ mod tests {
         let options = WalOptions::new(Arc::new(|error| panic!("{error}")), Arc::new(RealClock::new()));
         let wal = Wal::open(Arc::new(MemoryDisk::new()), Scope::new([1; 32]), options).await;
         let (wal, _) = wal.expect("an empty log");
-        let mut store = LogStore::new(wal, GroupId(2), None).expect("a new group");
+        let mut store = LogStore::new(wal, GroupId(2), None).expect("a new partition");
         let entry = |index: u64| {
             let bytes = if index == 5 { ENTRY_BYTES_MAX } else { SENT_BYTES_MAX / 4 };
             Entry { log_id: log_id(1, index), payload: openraft::EntryPayload::Normal(Payload(vec![7; bytes].into())) }

@@ -91,7 +91,7 @@ fn restore(machine: &mut dyn Machine, meta: &SnapshotMeta, body: &[u8]) -> Resul
 }
 
 fn stop(fault: Fault) -> io::Error {
-    tracing::error!(%fault, "the group stops: apply found itself broken");
+    tracing::error!(%fault, "the partition stops: apply found itself broken");
     io::Error::other(fault)
 }
 

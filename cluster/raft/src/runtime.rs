@@ -59,7 +59,7 @@ impl AsyncRuntime for NodeRuntime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        Scope::current().expect("groups are started inside a scope, and so are all their tasks").spawn(future)
+        Scope::current().expect("partitions are started inside a scope, and so are all their tasks").spawn(future)
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {

@@ -107,7 +107,10 @@ impl SnapshotStore {
         }
         let bytes = nethical_env::read_all(&*self.disk, &format!("snap/{}", self.name())).await?;
         decode(&bytes).map(Some).map_err(|why| {
-            io::Error::new(io::ErrorKind::InvalidData, format!("snapshot of group {} is damaged: {why}", self.group))
+            io::Error::new(
+                io::ErrorKind::InvalidData,
+                format!("snapshot of partition {} is damaged: {why}", self.group),
+            )
         })
     }
 

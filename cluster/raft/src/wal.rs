@@ -244,7 +244,7 @@ impl Wal {
     /// is not called. The entries must directly follow the group's last one.
     pub async fn append(&self, group: GroupId, entries: Vec<WalEntry>, done: Done) {
         if let Some(index) = self.too_large(&entries) {
-            let message = format!("group {group}: entry {index} is larger than {} bytes", self.batch_bytes_max);
+            let message = format!("partition {group}: entry {index} is larger than {} bytes", self.batch_bytes_max);
             return done(Err(io::Error::new(io::ErrorKind::InvalidInput, message)));
         }
         let bytes: usize = entries.iter().map(|entry| record_bytes(entry.payload.len())).sum();
@@ -367,6 +367,6 @@ fn check_head(group: GroupId, value: &Bytes) -> io::Result<()> {
     if value.len() <= HEAD_BYTES_MAX {
         return Ok(());
     }
-    let message = format!("group {group}: a head of {} bytes; {HEAD_BYTES_MAX} are allowed", value.len());
+    let message = format!("partition {group}: a head of {} bytes; {HEAD_BYTES_MAX} are allowed", value.len());
     Err(io::Error::new(io::ErrorKind::InvalidInput, message))
 }

@@ -122,7 +122,7 @@ pub fn register(reader: &Arc<AuditReader>, handlers: &mut Handlers) {
             query.check()?;
             query::entries(reader, query).await
         })
-        .on(|reader, _, GetRawLeaves { group, query: RawLeavesQuery { from, count } }| {
+        .on(|reader, _, GetRawLeaves { partition: group, query: RawLeavesQuery { from, count } }| {
             entry::raw_leaves(reader, group, from, count.unwrap_or(RAW_LEAVES_DEFAULT).clamp(1, RAW_LEAVES_MAX))
         });
 }
@@ -130,9 +130,9 @@ pub fn register(reader: &Arc<AuditReader>, handlers: &mut Handlers) {
 impl AuditReader {
     /// Reads one leaf of a group.
     pub async fn leaf(&self, group: GroupId, index: u64) -> Result<(LeafV1, [u8; 32]), Problem> {
-        let broken = |why: String| Problem::new(Code::Internal, format!("leaf {index} of group {group}: {why}"));
+        let broken = |why: String| Problem::new(Code::Internal, format!("leaf {index} of partition {group}: {why}"));
         let records = self.leaves(group, index, 1).await?;
-        let absent = || Problem::new(Code::NotReady, format!("leaf {index} of group {group} is on its way here"));
+        let absent = || Problem::new(Code::NotReady, format!("leaf {index} of partition {group} is on its way here"));
         let (bytes, _) = records.records.first().ok_or_else(|| absent().retry_after_ms(200))?;
         let leaf = LeafV1::decode(bytes).map_err(|error| broken(error.to_string()))?;
         Ok((leaf, nethical_audit::tree::leaf_hash(bytes)))
@@ -147,7 +147,8 @@ impl AuditReader {
         {
             return Ok(LeavesV1 { size: found.size, records: found.records.clone() });
         }
-        let mut last = here.unwrap_or_else(|| Err(Problem::new(Code::NotFound, format!("there is no group {group}"))));
+        let mut last =
+            here.unwrap_or_else(|| Err(Problem::new(Code::NotFound, format!("there is no partition {group}"))));
         let (own, ask) = (self.options.node, LeavesRequestV1 { group: group.0, from, count });
         for node in self.topology.holders(group).into_iter().filter(|node| *node != own) {
             match self.rpc.call(node, &ask, LEAVES_TIMEOUT).await {
@@ -167,7 +168,7 @@ impl AuditReader {
         let store = self.replicas.audit(group)?;
         let size = store.trail.end();
         let records = store.read_within(from, count, LEAVES_BYTES_MAX).await;
-        let broken = |error| Problem::new(Code::Internal, format!("audit of group {group}: {error}"));
+        let broken = |error| Problem::new(Code::Internal, format!("audit of partition {group}: {error}"));
         Some(records.map(|records| LeavesV1 { size, records }).map_err(broken))
     }
 }

@@ -191,10 +191,10 @@ fn add_up(sealer: &SealerHost, group: GroupId, records: &[Arc<Record>]) {
     let limit_of = |number| replica.machine.lock().ledger.limit(number).cloned();
     let beyond: u64 =
         records.iter().filter_map(|record| Some(overshoot.note(group, record.leaf.as_ref()?, limit_of))).sum();
-    always!(beyond == 0, "no-overshoot", "group {group} let through {beyond} units more than its limits allow");
+    always!(beyond == 0, "no-overshoot", "partition {group} let through {beyond} units more than its limits allow");
     if beyond > 0 {
         metrics::counter!(OVERSHOOT_TOTAL).increment(beyond);
-        tracing::error!(%group, beyond, "more was let through than limits allow: a defect, please report it");
+        tracing::error!(partition = %group, beyond, "more was let through than limits allow: a defect, please report it");
     }
 }
 

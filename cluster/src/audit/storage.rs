@@ -49,7 +49,7 @@ pub fn register(storage: &Arc<AuditStorage>, handlers: &mut Handlers) {
         .of(storage)
         .on(async |storage, _, GetTiers {}| Ok(warm_tier::list(storage).await))
         .on(|storage, _, ListColdFiles { query }| files::list(storage, query))
-        .on(|storage, _, GiveColdKey { group, first }| files::key(storage, group, first))
+        .on(|storage, _, GiveColdKey { partition: group, first }| files::key(storage, group, first))
         .on(async |storage, _, GetFsck {}| Ok(scrub::list(storage, false).await))
         .on(async |storage, _, BeginFsck {}| Ok(scrub::list(storage, true).await));
 }

@@ -149,7 +149,7 @@ async fn carry(client: &ControlClient, replica: &Arc<PartitionReplica>) -> bool 
     let digests: Vec<[u8; 32]> = lines.map(|line| Sha256::digest(line).into()).collect();
     if digests.is_empty() || digests.len() as u64 != to_rev.0 - from.0 {
         // Compaction waits for every partition, so another leader has applied what is missing.
-        tracing::warn!(group = %lead.group(), %from, "this leader is behind the compacted control history");
+        tracing::warn!(partition = %lead.group(), %from, "this leader is behind the compacted control history");
         return false;
     }
     let told = FactsV2 { facts: facts.clone(), digests };
@@ -157,7 +157,7 @@ async fn carry(client: &ControlClient, replica: &Arc<PartitionReplica>) -> bool 
     let header = HeaderV1::ApplyControl(ApplyControlV1 { from_rev: from, to_rev, facts });
     let applied = replica.propose(&lead, header, body::plain(&bytes).0, CALL_TIMEOUT).await;
     if let Err(problem) = applied {
-        tracing::debug!(group = %lead.group(), %problem, "control facts were not carried this time");
+        tracing::debug!(partition = %lead.group(), %problem, "control facts were not carried this time");
     }
     true
 }

@@ -127,7 +127,7 @@ impl AgentState {
         };
         let proposal = Proposal { command, done: Box::new(done) };
         if let Err(refused) = self.lead.proposer().propose(proposal) {
-            let full = "the group's queue is full";
+            let full = "the partition's queue is full";
             (refused.done)(Err(ProposeError::Refused(Problem::new(Code::Overloaded, full).retry_after_ms(200))));
         }
     }
@@ -198,7 +198,10 @@ fn land(lead: &LeaderState, actor: ActorRef<Envelope>, mut ask: Ask, fate: Propo
         }
         Err(ProposeError::Refused(problem)) => ask.settle(Settled::Problem(problem)),
         Err(ProposeError::NotLeader) => {
-            ask.settle(Settled::Problem(Problem::new(Code::NotLeader, "this node does not lead the agent's group")));
+            ask.settle(Settled::Problem(Problem::new(
+                Code::NotLeader,
+                "this node does not lead the agent's partition",
+            )));
         }
         Err(_) => ask.settle(Settled::Unknown),
     }

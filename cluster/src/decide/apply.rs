@@ -174,7 +174,7 @@ impl Machine for PartitionMachine {
         let before = if wanted { self.growth.frontier().clone() } else { Frontier::default() };
         self.made.clear();
         let rises = entry.now_ns > before_ns || entry.term != term;
-        always!(rises, "log-time-rises", "group {} {index}: {} after {before_ns}", self.log.group, entry.now_ns);
+        always!(rises, "log-time-rises", "partition {} {index}: {} after {before_ns}", self.log.group, entry.now_ns);
         let (proposed_in, stamp_ns) = (entry.term, entry.now_ns);
         let revision_before = self.ledger.control_revision();
         // One entry may change control revisions several times. Each change starts at the revision
@@ -194,7 +194,7 @@ impl Machine for PartitionMachine {
         }
         self.position.send_replace((term, index));
         let (leaves, counted) = (self.growth.size(), self.ledger.leaf_count());
-        always!(leaves == counted, "tree-fits-ledger", "group {}: {leaves} and {counted}", self.log.group);
+        always!(leaves == counted, "tree-fits-ledger", "partition {}: {leaves} and {counted}", self.log.group);
         if probe::ENABLED {
             let (group, made, crc) = (u64::from(self.log.group.0), leaves - first_leaf, crc32c::crc32c(payload));
             // Facts: group, log term, index, proposer's term, proposer's stamp, leaves before,
@@ -226,10 +226,10 @@ impl Machine for PartitionMachine {
     }
 
     fn restore(&mut self, bytes: &[u8]) -> Result<(), Fault> {
-        let fault = |why: String| Fault(format!("a snapshot of group {} does not read: {why}", self.log.group));
+        let fault = |why: String| Fault(format!("a snapshot of partition {} does not read: {why}", self.log.group));
         let snapshot = rkyv::from_bytes::<SnapshotV1, Error>(bytes).map_err(|error| fault(error.to_string()))?;
         if (snapshot.group, snapshot.era) != (self.log.group.0, self.log.era) {
-            return Err(fault(format!("it is of group {} era {}", snapshot.group, snapshot.era)));
+            return Err(fault(format!("it is of partition {} era {}", snapshot.group, snapshot.era)));
         }
         let ledger = Ledger::from_bytes(&snapshot.ledger).map_err(|error| fault(error.to_string()))?;
         self.growth.restore(snapshot.leaves, snapshot.frontier).ok_or_else(|| fault("its frontier".into()))?;

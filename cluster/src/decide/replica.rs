@@ -125,11 +125,11 @@ impl PartitionReplica {
         let may_lead = |node: &NodeId| present.contains(node) && self.context.timekeeper.trusts(*node, clock, nodes);
         let fit = progress.voting.iter().filter(|(_, node)| **node != self.context.options.node && may_lead(node));
         let Some((successor, node)) = fit.max_by_key(|(replica, _)| progress.matched.get(replica)) else {
-            tracing::error!(group = %self.group.id(), "this node's clock is off, and there is nobody to lead in its place");
+            tracing::error!(partition = %self.group.id(), "this node's clock is off, and there is nobody to lead in its place");
             return false;
         };
-        sometimes!(true, "a leader whose clock was off gave its group up");
-        tracing::error!(group = %self.group.id(), %node, "this node's clock is off: it gives its group up");
+        sometimes!(true, "a leader whose clock was off gave its partition up");
+        tracing::error!(partition = %self.group.id(), %node, "this node's clock is off: it gives its partition up");
         self.end_unless(Leadership::default());
         self.group.transfer(ReplicaId(*successor)).await;
         true
@@ -150,7 +150,7 @@ impl PartitionReplica {
         confirmed.ok_or(())?.map_err(|_| ())?;
         nethical_env::pass(&*self.context.world.clock, "lead.begin").await;
         let lead = LeaderState::begin(self.context.clone(), self.group.clone(), self.machine.clone(), term);
-        let lead = lead.map_err(|problem| tracing::warn!(group = %self.group.id(), %problem, "cannot lead yet"))?;
+        let lead = lead.map_err(|problem| tracing::warn!(partition = %self.group.id(), %problem, "cannot lead yet"))?;
         *self.lead.write() = Some(lead);
         self.context.rules.contact.wanted.notify_one();
         Ok(())
@@ -203,9 +203,9 @@ impl PartitionReplica {
                 let _ = tx.send(fate);
             }),
         };
-        let full = |_| Problem::new(Code::Overloaded, "the group's queue is full").retry_after_ms(200);
+        let full = |_| Problem::new(Code::Overloaded, "the partition's queue is full").retry_after_ms(200);
         lead.proposer().propose(proposal).map_err(full)?;
-        let unknown = || Problem::new(Code::OutcomeUnknown, "the group did not answer in time");
+        let unknown = || Problem::new(Code::OutcomeUnknown, "the partition did not answer in time");
         match timeout(&*self.context.world.clock, wait, rx).await {
             Some(Ok(Ok(applied))) => Ok(applied),
             Some(Ok(Err(nethical_raft::group::ProposeError::NotLeader))) => {

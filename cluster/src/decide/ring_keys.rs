@@ -104,7 +104,7 @@ impl RingKeys {
         let mut refused = None;
         self.change(|held| {
             if self.closed.lock().contains(&key.group) {
-                refused = Some("the key's group has moved to other nodes");
+                refused = Some("the key's partition has moved to other nodes");
                 return false;
             }
             let is_new = !held.keys.contains(&(number, key));

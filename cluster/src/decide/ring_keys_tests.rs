@@ -24,7 +24,7 @@ async fn who_says_that_it_has_no_past_key_takes_none_that_was_on_its_way() {
     assert!(keys.promise(GROUP, &[past], 2).await.expect("promised").is_empty(), "it was on its way here");
     assert!(keys.put(first).await.is_err(), "and comes late");
     keys.put(second).await.expect("the key in force");
-    keys.put(RingKey { group: 5, ..first }).await.expect("another group's");
+    keys.put(RingKey { group: 5, ..first }).await.expect("another partition's");
     let again = open(&disk.reincarnate()).await;
     assert!(again.put(first).await.is_err() && again.get(GROUP, number).is_some(), "a restart forgets no promise");
 }

@@ -71,7 +71,7 @@ pub async fn tend(erasure: Arc<Erasure>, replica: Arc<PartitionReplica>) {
     while !replica.has_retired() {
         let look = look(&erasure, &replica).await;
         if let Err(problem) = &look {
-            tracing::debug!(%group, %problem, "ring keys are looked after later");
+            tracing::debug!(partition = %group, %problem, "ring keys are looked after later");
         }
         let is_bootstrap = replica.machine.lock().ledger.subjects().ring().is_none();
         let wait = if is_bootstrap || look == Ok(Look::Again) { LOOK_AGAIN } else { LOOK_EVERY };
@@ -128,7 +128,7 @@ async fn supply(erasure: &Erasure, replica: &PartitionReplica) -> Result<Look, P
             return Ok(Look::Again);
         }
     }
-    Err(Problem::new(Code::NotReady, "no node that can be reached holds the group's ring key"))
+    Err(Problem::new(Code::NotReady, "no node that can be reached holds the partition's ring key"))
 }
 
 /// Destroys old ring keys named in this replica's applied state.
@@ -154,7 +154,7 @@ async fn destroy(erasure: &Erasure, replica: &PartitionReplica) -> Result<(), Pr
     }
     if erasure.keys.ring_keys.destroy(group, &past).await.map_err(broken)? {
         sometimes!(true, "a ring key was destroyed");
-        tracing::info!(%group, "a ring key was destroyed");
+        tracing::info!(partition = %group, "a ring key was destroyed");
     }
     Ok(())
 }
@@ -312,7 +312,7 @@ impl RingKeyRequestV1 {
         let group = GroupId(*group);
         match erasure.topology.holders(group).contains(&from) {
             true => answer(&erasure, group, self).await,
-            false => RingKeyResponseV1::Refused(format!("node {from} keeps no replica of group {group}")),
+            false => RingKeyResponseV1::Refused(format!("node {from} keeps no replica of partition {group}")),
         }
     }
 }
@@ -321,7 +321,7 @@ async fn answer(erasure: &Arc<Erasure>, group: GroupId, ask: RingKeyRequestV1) -
     let keys = &erasure.keys.ring_keys;
     match ask {
         RingKeyRequestV1::Put { .. } if !erasure.topology.holders(group).contains(&erasure.options.node) => {
-            RingKeyResponseV1::Refused("the group is not wanted here".to_owned())
+            RingKeyResponseV1::Refused("the partition is not wanted here".to_owned())
         }
         RingKeyRequestV1::Put { order, key, .. } => match keys.put(RingKey { group: group.0, order, key }).await {
             Ok(()) => RingKeyResponseV1::Kept,
@@ -349,7 +349,7 @@ async fn answer(erasure: &Arc<Erasure>, group: GroupId, ask: RingKeyRequestV1) -
             }
             match keys.promise(group, &past, least).await {
                 Ok(left) if covers(erasure, group, &asked) => RingKeyResponseV1::Held(left),
-                Ok(_) => RingKeyResponseV1::Refused("the group may have a holder that was not asked".to_owned()),
+                Ok(_) => RingKeyResponseV1::Refused("the partition may have a holder that was not asked".to_owned()),
                 Err(error) => RingKeyResponseV1::Refused(error.to_string()),
             }
         }

@@ -32,7 +32,7 @@ impl HoldAgentRequestV1 {
         let HoldScope::Agent { tenant: tenant_name, agent } = self.spec.scope.clone() else {
             return HoldAgentResponseV1::Problem(Problem::new(
                 Code::InvalidControl,
-                "only a hold on one agent goes to its group",
+                "only a hold on one agent goes to its partition",
             ));
         };
         let group = match group_of_agent(&holds.replicas, &tenant_name, &agent) {
@@ -181,7 +181,7 @@ async fn held(
         },
         OutcomeV1::Stale(_) => HoldAgentResponseV1::NotLeader(None),
         OutcomeV1::UnknownTenant => HoldAgentResponseV1::Problem(
-            Problem::new(Code::NotReady, "the tenant has not reached the agent's group yet").retry_after_ms(200),
+            Problem::new(Code::NotReady, "the tenant has not reached the agent's partition yet").retry_after_ms(200),
         ),
         other => {
             HoldAgentResponseV1::Problem(Problem::new(Code::RequestConflict, format!("the hold ended as {other:?}")))

@@ -88,7 +88,7 @@ pub async fn check(holds: &Arc<Holds>, spec: &HoldSpec) -> Result<Option<String>
         MatchResult::Never => nobody(holds, scope, tenant.as_deref()).await,
         MatchResult::Unsure(groups) => {
             sometimes!(true, "a hold was placed although nobody could say whom it stops");
-            Ok(Some(format!("{}, as far as is known: groups {groups:?} could not say", never(scope))))
+            Ok(Some(format!("{}, as far as is known: partitions {groups:?} could not say", never(scope))))
         }
     }
 }

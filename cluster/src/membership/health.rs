@@ -16,11 +16,11 @@ use nethical_raft::group::{Group, Progress};
 use crate::membership::Membership;
 
 /// Groups with a replica on this node that have no leader.
-pub const WITHOUT_LEADER: &str = "nethical_groups_without_leader";
+pub const WITHOUT_LEADER: &str = "nethical_partitions_without_leader";
 /// Groups led by this node with too few copies on nodes that can be reached.
-pub const UNDER_REPLICATED: &str = "nethical_groups_under_replicated";
+pub const UNDER_REPLICATED: &str = "nethical_partitions_under_replicated";
 /// Entries that the slowest replica lacks, of the groups led by this node.
-pub const REPLICAS_BEHIND: &str = "nethical_group_replicas_behind";
+pub const REPLICAS_BEHIND: &str = "nethical_partition_replicas_behind";
 /// Members by state.
 pub const MEMBERS: &str = "nethical_members";
 /// Groups that are on their way to other nodes.

@@ -93,10 +93,10 @@ impl JoinRequestV2 {
             return JoinResponseV2::NotLeader(leadership.leader.map(|node| node.0));
         }
         if !membership.topology.placed(id).contains(&from) {
-            return JoinResponseV2::Failed(format!("group {id} is not wanted on node {from}"));
+            return JoinResponseV2::Failed(format!("partition {id} is not wanted on node {from}"));
         }
         if !group.progress().replicas.contains_key(&self.replica) {
-            tracing::info!(group = %id, node = %from, replica = self.replica, "a new replica gets the log");
+            tracing::info!(partition = %id, node = %from, replica = self.replica, "a new replica gets the log");
             let added =
                 timeout(&*membership.world.clock, ADD_TIMEOUT, group.add_learner(ReplicaId(self.replica), from));
             match added.await {
@@ -120,7 +120,7 @@ impl Membership {
         let ring =
             self.replicas.partition(group).and_then(|replica| replica.machine.lock().ledger.subjects().ring())?;
         let has_key = self.keys.ring_keys.get(group, ring).is_some();
-        (!has_key).then(|| "lacks the group's ring key".to_owned())
+        (!has_key).then(|| "lacks the partition's ring key".to_owned())
     }
 }
 

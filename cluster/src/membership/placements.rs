@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use futures::future::join_all;
 
-use nethical_protocol::api::{BehindView, GroupList, GroupOrder, GroupQuery, GroupSpec, GroupView, MoveStep, MoveView};
+use nethical_protocol::api::{
+    BehindView, GroupOrder, GroupSpec, MoveStep, MoveView, PartitionList, PartitionQuery, PartitionView,
+};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::probe;
@@ -88,7 +90,7 @@ impl Reports {
     /// Checks that most of a group's voters work without a node. The wanted nodes do not tell that:
     /// one may not have its vote yet, or have lost its disk. A drained node may stop at any time.
     fn check_spared(&self, placement: &Placement, node: NodeId, drained: &[NodeId]) -> Result<(), String> {
-        let GroupView { group, voters, wanted, behind, .. } = self.view(placement, &BTreeSet::new());
+        let PartitionView { group, voters, wanted, behind, .. } = self.view(placement, &BTreeSet::new());
         let voters = if voters.is_empty() { wanted } else { voters };
         let fault = |voter: &NodeId| match self.of(group).find(|(of, _)| of == voter) {
             Some(_) if drained.contains(voter) => Some(format!("node {voter} is drained")),
@@ -104,15 +106,15 @@ impl Reports {
             return Ok(());
         }
         let why = if faults.is_empty() { "too few others vote".to_owned() } else { faults.join(", and ") };
-        Err(format!("without node {node}, group {group} could not decide: {why}"))
+        Err(format!("without node {node}, partition {group} could not decide: {why}"))
     }
 
-    fn view(&self, placement: &Placement, present: &BTreeSet<NodeId>) -> GroupView {
+    fn view(&self, placement: &Placement, present: &BTreeSet<NodeId>) -> PartitionView {
         let (group, leader) = (placement.group, self.leader(placement.group));
         let best = leader.or_else(|| self.of(group).max_by_key(|(_, replica)| replica.term));
         let nodes = |nodes: &[u64]| nodes.iter().copied().map(NodeId).collect();
         let behind = leader.iter().flat_map(|(_, replica)| &replica.behind);
-        GroupView {
+        PartitionView {
             group,
             wanted: placement.wanted.clone(),
             voters: best.map(|(_, replica)| nodes(&replica.voters)).unwrap_or_default(),
@@ -139,7 +141,7 @@ impl Reports {
             return copies(format!("node {away} cannot be reached"));
         }
         let Some((_, leader)) = self.leader(placement.group) else {
-            return copies("the group has no leader that a quorum answers".to_owned());
+            return copies("the partition has no leader that a quorum answers".to_owned());
         };
         let is_new = |node: &&NodeId| !leader.voters.contains(&node.0);
         for node in placement.wanted.iter().filter(is_new) {
@@ -241,10 +243,10 @@ pub(super) async fn moves(membership: &Arc<Membership>) -> Vec<MoveView> {
 }
 
 /// All groups, or the one of an agent.
-pub async fn list(membership: Arc<Membership>, query: GroupQuery) -> Result<GroupList, Problem> {
+pub async fn list(membership: Arc<Membership>, query: PartitionQuery) -> Result<PartitionList, Problem> {
     let only = match query {
-        GroupQuery { tenant: None, agent: None } => None,
-        GroupQuery { tenant: Some(tenant), agent: Some(agent) } => {
+        PartitionQuery { tenant: None, agent: None } => None,
+        PartitionQuery { tenant: Some(tenant), agent: Some(agent) } => {
             Some(group_of_agent(&membership.replicas, &tenant, &agent)?)
         }
         _ => return Err(Problem::new(Code::MalformedRequest, "an agent is named by `tenant` and `agent` together")),
@@ -253,7 +255,7 @@ pub async fn list(membership: Arc<Membership>, query: GroupQuery) -> Result<Grou
         (Reports::collect(&membership).await, membership.topology.now(), present(&membership));
     let wanted = topology.groups.iter().filter(|placement| only.is_none_or(|only| placement.group == only));
     let groups = wanted.map(|placement| reports.view(placement, &present)).collect();
-    Ok(GroupList { epoch: topology.epoch, groups })
+    Ok(PartitionList { epoch: topology.epoch, groups })
 }
 
 /// Carries out an order to a group, or only checks it. Returns the group as it is afterwards.
@@ -262,10 +264,10 @@ pub async fn order(
     by: &str,
     group: GroupId,
     spec: GroupSpec,
-) -> Result<GroupView, Problem> {
+) -> Result<PartitionView, Problem> {
     let topology = current(&membership).await?;
     let (reports, present) = (Reports::collect(&membership).await, present(&membership));
-    let placement = topology.placement(group).ok_or_else(|| refused(format!("there is no group {group}")))?;
+    let placement = topology.placement(group).ok_or_else(|| refused(format!("there is no partition {group}")))?;
     let ordered = match spec.order {
         GroupOrder::Move { to, from } => {
             let wanted = topology.moved(group, from, to, &present).map_err(refused)?;
@@ -281,7 +283,7 @@ pub async fn order(
     topology.check_space(&ordered, &present, &membership.machine.short()).map_err(refused)?;
     if spec.dry_run {
         let moving = planned(&membership, &topology, &ordered).into_iter().find(|one| one.group == group);
-        return Ok(GroupView { moving, ..reports.view(placement, &present) });
+        return Ok(PartitionView { moving, ..reports.view(placement, &present) });
     }
     if is_new {
         change_by(&membership.control, by, ChangeRulesV1::Topology(ordered)).await?;
@@ -294,12 +296,12 @@ pub async fn order(
 fn back(placement: &Placement, leader: Option<(NodeId, &ReplicaV1)>) -> Result<Vec<NodeId>, String> {
     let group = placement.group;
     if placement.is_settled {
-        return Err(format!("group {group} is not moving"));
+        return Err(format!("partition {group} is not moving"));
     }
-    let (_, leader) = leader.ok_or_else(|| format!("group {group} has no leader that a quorum answers"))?;
+    let (_, leader) = leader.ok_or_else(|| format!("partition {group} has no leader that a quorum answers"))?;
     let voters: Vec<NodeId> = leader.voters.iter().copied().map(NodeId).collect();
     if leader.is_joint || placement.wanted.iter().all(|node| voters.contains(node)) {
-        return Err(format!("group {group} has just changed its voters: wait, and move it back if you must"));
+        return Err(format!("partition {group} has just changed its voters: wait, and move it back if you must"));
     }
     let mut wanted: Vec<NodeId> = placement.wanted.iter().copied().filter(|node| voters.contains(node)).collect();
     wanted.extend(voters.into_iter().filter(|node| !placement.wanted.contains(node)));

@@ -79,26 +79,26 @@ impl Membership {
         if let Some((group, why)) =
             self.replicas.starting.lock().iter().find(|(group, _)| self.topology.is_settled_here(**group))
         {
-            return Err(format!("group {group} {why}"));
+            return Err(format!("partition {group} {why}"));
         }
         let stopped = self.settled_partitions().into_iter().find(|replica| !replica.group.is_running());
         match stopped {
-            Some(replica) => Err(format!("group {} has stopped", replica.group.id())),
+            Some(replica) => Err(format!("partition {} has stopped", replica.group.id())),
             None => Ok(format!("{} partition replicas run", self.replicas.partitions.read().len())),
         }
     }
 
     fn check_leaders(&self) -> Result<String, String> {
         match self.settled_partitions().iter().find(|replica| !replica.is_led()) {
-            Some(replica) => Err(format!("group {} has no leader that may decide", replica.group.id())),
-            None => Ok("every group here has one".to_owned()),
+            Some(replica) => Err(format!("partition {} has no leader that may decide", replica.group.id())),
+            None => Ok("every partition here has one".to_owned()),
         }
     }
 
     fn check_policy(&self) -> Result<String, String> {
         let lacks = |replica: &Arc<PartitionReplica>| replica.machine.lock().ledger.policy().is_none();
         match self.settled_partitions().iter().find(|replica| lacks(replica)) {
-            Some(replica) => Err(format!("no policy is in force in group {} yet", replica.group.id())),
+            Some(replica) => Err(format!("no policy is in force in partition {} yet", replica.group.id())),
             None => match self.rules.view().policy() {
                 Some((revision, _)) => Ok(format!("revision {revision} is in force")),
                 None => Err("this node has no policy bundle yet".to_owned()),
@@ -109,7 +109,7 @@ impl Membership {
     fn check_sealer(&self) -> Result<String, String> {
         let lags = |replica: &Arc<PartitionReplica>| replica.machine.lock().trail().is_lagging();
         match self.replicas.partitions().iter().find(|replica| lags(replica)) {
-            Some(replica) => Err(format!("the sealer of group {} is behind", replica.group.id())),
+            Some(replica) => Err(format!("the sealer of partition {} is behind", replica.group.id())),
             None => Ok("keeps up".to_owned()),
         }
     }

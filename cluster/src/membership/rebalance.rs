@@ -81,7 +81,7 @@ async fn step(membership: &Arc<Membership>, stale: Option<NodeId>) {
     tracing::info!(change = ?next, "the topology changes");
     let ask = AskV1::Topology(TopologyChangeV1 { bootstrapped: Some(topology), change: next });
     match propose_here(&membership.control, &control, "", ask).await {
-        ChangeResponseV1::Ack(_) => sometimes!(true, "a group was placed on other nodes"),
+        ChangeResponseV1::Ack(_) => sometimes!(true, "a partition was placed on other nodes"),
         ChangeResponseV1::Problem(problem) => tracing::debug!(%problem, "the topology changes later"),
         ChangeResponseV1::NotLeader(_) => {}
     }

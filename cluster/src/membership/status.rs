@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use nethical_protocol::ids::{GroupId, NodeId};
-use nethical_protocol::status::{ClusterStatus, GroupStatus, NodeStatus};
+use nethical_protocol::status::{ClusterStatus, NodeStatus, PartitionStatus};
 use nethical_protocol::topology::Member;
 
 use crate::membership::Membership;
@@ -15,7 +15,7 @@ pub async fn cluster_status(membership: &Arc<Membership>) -> ClusterStatus {
     let reports = reports(&membership.rpc).await;
     let topology = membership.topology.now();
     let now_ms = membership.world.clock.wall_ns() / 1_000_000;
-    let groups: Vec<GroupStatus> = membership
+    let groups: Vec<PartitionStatus> = membership
         .topology
         .groups()
         .map(|group| group_status(group, &membership.topology.placed(group), &reports))
@@ -30,7 +30,7 @@ pub async fn cluster_status(membership: &Arc<Membership>) -> ClusterStatus {
 }
 
 /// Status of a member. `now_ms` is the present time in milliseconds since 1970.
-fn node_status(member: &Member, groups: &[GroupStatus], reports: &[NodeReportV1], now_ms: u64) -> NodeStatus {
+fn node_status(member: &Member, groups: &[PartitionStatus], reports: &[NodeReportV1], now_ms: u64) -> NodeStatus {
     let (id, report) = (member.node.0, reports.iter().find(|report| report.node == member.node.0));
     NodeStatus {
         id,
@@ -60,18 +60,18 @@ fn silence(node: u64, reports: &[NodeReportV1]) -> Option<u64> {
 /// highest term.
 ///
 /// Only a leader's own word counts. Other replicas go on naming a leader that is dead.
-fn group_status(group: GroupId, wanted: &[NodeId], reports: &[NodeReportV1]) -> GroupStatus {
+fn group_status(group: GroupId, wanted: &[NodeId], reports: &[NodeReportV1]) -> PartitionStatus {
     let of_group = |report: &'_ NodeReportV1| report.groups.iter().find(|found| found.group == group.0).cloned();
     let seen: Vec<(u64, GroupReportV1)> =
         reports.iter().filter_map(|report| Some((report.node, of_group(report)?))).collect();
     let rank = |(node, found): &&(u64, GroupReportV1)| (found.leads, wanted.contains(&NodeId(*node)), found.term);
     let wanted_ids = || wanted.iter().map(|node| node.0).collect();
     let Some((node, best)) = seen.iter().max_by_key(rank) else {
-        return GroupStatus { id: group.0, replicas: wanted_ids(), ..GroupStatus::default() };
+        return PartitionStatus { id: group.0, replicas: wanted_ids(), ..PartitionStatus::default() };
     };
     // A replica that is new has not heard yet who votes.
     let replicas = if best.voters.is_empty() { wanted_ids() } else { best.voters.clone() };
-    GroupStatus {
+    PartitionStatus {
         id: group.0,
         leader: best.leads.then_some(*node),
         refuses: best.refuses.clone(),
@@ -106,7 +106,7 @@ mod tests {
         }
     }
 
-    fn status(reports: &[NodeReportV1]) -> GroupStatus {
+    fn status(reports: &[NodeReportV1]) -> PartitionStatus {
         group_status(GroupId(4), &[NodeId(1), NodeId(2), NodeId(3)], reports)
     }
 

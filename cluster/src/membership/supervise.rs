@@ -182,7 +182,7 @@ pub(crate) async fn round(
         successor(membership, group.id(), &progress.voting, &progress.matched, group.log().last_index())
     {
         sometimes!(true, "leadership was handed over");
-        tracing::info!(group = %group.id(), successor, "leadership goes to the preferred node");
+        tracing::info!(partition = %group.id(), successor, "leadership goes to the preferred node");
         group.transfer(nethical_protocol::ids::ReplicaId(successor)).await;
         *handed_over = true;
         memory.leads_since = Some(now);
@@ -210,8 +210,8 @@ fn fed(membership: &Membership, group: &Group) -> Option<u64> {
 async fn give_up_unanswered(membership: &Membership, group: &Group, progress: &Progress, silent_for: Duration) {
     let others = progress.voting.iter().filter(|(_, node)| **node != membership.options.node);
     let Some((successor, _)) = others.max_by_key(|(replica, _)| progress.matched.get(replica)) else { return };
-    sometimes!(true, "a leader that no quorum answered gave its group up");
-    tracing::warn!(group = %group.id(), successor, ?silent_for, "no quorum answers this leader: it gives its group up");
+    sometimes!(true, "a leader that no quorum answered gave its partition up");
+    tracing::warn!(partition = %group.id(), successor, ?silent_for, "no quorum answers this leader: it gives its partition up");
     group.transfer(nethical_protocol::ids::ReplicaId(*successor)).await;
 }
 
@@ -221,7 +221,7 @@ async fn give_up_full(membership: &Membership, group: &Group, progress: &Progres
     let has_capacity = |(_, node): &(&u64, &NodeId)| present.contains(node) && !machine.is_short(**node);
     let others = progress.voting.iter().filter(has_capacity);
     let Some((successor, _)) = others.max_by_key(|(replica, _)| progress.matched.get(replica)) else { return };
-    tracing::warn!(group = %group.id(), successor, "this leader's disk is nearly full: it gives its group up");
+    tracing::warn!(partition = %group.id(), successor, "this leader's disk is nearly full: it gives its partition up");
     group.transfer(nethical_protocol::ids::ReplicaId(*successor)).await;
 }
 

@@ -37,7 +37,7 @@ pub fn settle(membership: &Arc<Membership>, group: &Group, changing: &Changing) 
     membership.world.scope.clone().spawn(async move {
         let stepped = timeout(&*membership.world.clock, CHANGE_TIMEOUT, step(&membership, &group)).await;
         if let Some(Err(fault)) = stepped {
-            tracing::debug!(group = %group.id(), %fault, "the members are changed later");
+            tracing::debug!(partition = %group.id(), %fault, "the members are changed later");
         }
         changing.lock().remove(&group.id());
     });
@@ -58,7 +58,7 @@ async fn step(membership: &Arc<Membership>, group: &Group) -> Result<(), Fault> 
     let votes_now: BTreeSet<u64> = progress.voting.keys().copied().collect();
     if voters != votes_now || progress.is_joint {
         if let Some(successor) = successor(group.replica().0, &voters, &progress) {
-            sometimes!(true, "a leader that leaves its group handed it over first");
+            sometimes!(true, "a leader that leaves its partition handed it over first");
             group.transfer(ReplicaId(successor)).await;
             return Ok(());
         }
@@ -70,8 +70,8 @@ async fn step(membership: &Arc<Membership>, group: &Group) -> Result<(), Fault> 
                 return Ok(());
             }
         }
-        sometimes!(true, "the voters of a group were changed");
-        tracing::info!(group = %id, ?voters, former = ?votes_now, "the group gets other voters");
+        sometimes!(true, "the voters of a partition were changed");
+        tracing::info!(partition = %id, ?voters, former = ?votes_now, "the partition gets other voters");
         report(group, &voters, &progress);
         nethical_env::pass(&*membership.world.clock, "members.change").await;
         let has_lost = |replica: &u64| {

@@ -125,7 +125,8 @@ async fn fetch_once(quota: &Arc<Quota>, lead: &LeaderState, ask: LeaseAskV1) -> 
     if take.lease != ask.lease {
         return Err(unavailable("the parent answered for another limit"));
     }
-    let replica = quota.replicas.partition(lead.group()).ok_or_else(|| unavailable("the group has no replica here"))?;
+    let replica =
+        quota.replicas.partition(lead.group()).ok_or_else(|| unavailable("the partition has no replica here"))?;
     let said = if take.refused { LeaseOutcome::Refused } else { LeaseOutcome::Granted };
     let take = HeaderV1::LeaseTake(take);
     replica.propose(lead, take, Vec::new(), PROPOSE_TIMEOUT).await.map_err(|problem| unavailable(&problem.detail))?;

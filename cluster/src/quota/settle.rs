@@ -129,7 +129,7 @@ fn ended_otherwise(leaf: &LeafV1, end: u8) -> Problem {
 }
 
 fn forgotten(id: DecisionId) -> Problem {
-    let detail = format!("the reservation of decision {id} ended so long ago that the group forgot how");
+    let detail = format!("the reservation of decision {id} ended so long ago that the partition forgot how");
     Problem::new(Code::RequestTooOld, detail)
 }
 

@@ -157,7 +157,7 @@ pub async fn ask_leader<Q: RpcRequest<Response: FromLeader>>(
         }
         clock.sleep(PAUSE).await;
     }
-    Err(Problem::new(Code::NoQuorum, format!("group {group} has no leader that answers")).retry_after_ms(1_000))
+    Err(Problem::new(Code::NoQuorum, format!("partition {group} has no leader that answers")).retry_after_ms(1_000))
 }
 
 impl LocalReplicas {

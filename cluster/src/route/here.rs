@@ -207,7 +207,7 @@ async fn applied(
         }
         OutcomeV1::Conflict { leaf_index } => {
             let detail = format!(
-                "this request id was used for another action, which is leaf {leaf_index} of group {}",
+                "this request id was used for another action, which is leaf {leaf_index} of partition {}",
                 lead.group()
             );
             Err(Problem::new(Code::RequestConflict, detail))
@@ -218,7 +218,7 @@ async fn applied(
         }
         OutcomeV1::AgentsFull => Err(agents_full()),
         OutcomeV1::UnknownTenant => {
-            Err(Problem::new(Code::NotReady, "the tenant has not reached this group yet").retry_after_ms(100))
+            Err(Problem::new(Code::NotReady, "the tenant has not reached this partition yet").retry_after_ms(100))
         }
         other => Err(Problem::new(Code::Internal, format!("a decision ended as {other:?}"))),
     }
@@ -258,7 +258,7 @@ fn decision(
 /// Problem for an action of a new agent that the tenant has no capacity for.
 pub(super) fn agents_full() -> Problem {
     let detail = "the tenant has so many agents that are held or terminated, or were denied within the hour, \
-        that the group keeps no new one for it: release some";
+        that the partition keeps no new one for it: release some";
     Problem::new(Code::TenantFull, detail)
 }
 

@@ -98,7 +98,7 @@ from_leader!(PeekResponseV1 => Vec<PeekAnswer>; Peeked(answers) => Ok(answers), 
 async fn peek_here(router: &Router, lead: &LeaderState, actions: &[Action]) -> PeekResponseV1 {
     let now_ns = router.world.clock.wall_ns();
     if !has_expired(lead, now_ns).await {
-        let detail = "the group makes no progress, so expired entries still count there";
+        let detail = "the partition makes no progress, so expired entries still count there";
         return PeekResponseV1::Problem(Problem::new(Code::NoQuorum, detail).retry_after_ms(500));
     }
     let places: Vec<_> = actions.iter().map(|action| lead.peeks.enter(&action.tenant)).collect();
@@ -133,7 +133,7 @@ async fn has_expired(lead: &LeaderState, now_ns: u64) -> bool {
 /// Judges one action. Evaluates it again if its agent or the rules change meanwhile.
 fn judge(router: &Router, lead: &LeaderState, action: &Action, now_ns: u64) -> Result<Peek, Problem> {
     let view = router.rules.view();
-    let absent = || Problem::new(Code::NotReady, "the tenant has not reached this group yet").retry_after_ms(100);
+    let absent = || Problem::new(Code::NotReady, "the tenant has not reached this partition yet").retry_after_ms(100);
     let tenant = view.tenant(&action.tenant).ok_or_else(absent)?;
     let action = &mut action.clone();
     tenant.resolve_alias(action);

@@ -211,7 +211,7 @@ fn check_detectors(names: &[String]) -> Result<(), Problem> {
 
 fn place_hold(state: &ControlState, spec: &HoldSpec) -> Result<Option<EventV1>, Problem> {
     let tenant = match &spec.scope {
-        HoldScope::Agent { .. } => return Err(invalid("a hold on one agent goes to the agent's own group")),
+        HoldScope::Agent { .. } => return Err(invalid("a hold on one agent goes to the agent's own partition")),
         HoldScope::Cohort { tenant, cohort } => {
             check_name("the cohort's name", cohort)?;
             Some(tenant)

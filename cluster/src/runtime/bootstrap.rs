@@ -117,7 +117,7 @@ pub enum Refusal {
     Differs(String),
     /// The configuration leaves the number of partitions open, and the node has just learned it. It
     /// must be started again.
-    #[error("the node starts again with the number of partition groups that its cluster has")]
+    #[error("the node starts again with the number of partitions that its cluster has")]
     StartAgain,
     /// The node has left its cluster.
     #[error("this node has left its cluster, and its id is never used again")]

@@ -144,7 +144,7 @@ impl Stamp {
         let ahead_ms = last_ns.saturating_sub(base_ns) / 1_000_000;
         if ahead_ms > CLOCK_ERROR_MS_MAX {
             sometimes!(true, "log time was ahead of a new leader's clock");
-            let detail = format!("log time is {ahead_ms} ms ahead of this node's clock; the group waits for it");
+            let detail = format!("log time is {ahead_ms} ms ahead of this node's clock; the partition waits for it");
             return Err(Problem::new(Code::ClockUncertain, detail).retry_after_ms(ahead_ms));
         }
         Ok(Self { last_ns, estimate_ns: base_ns, at: clock.now() })

@@ -129,7 +129,7 @@ mod tests {
             let present = present.iter().map(|node| NodeId(*node)).collect();
             machine.check_space(&MEMBERS, || present).map_err(|problem| problem.code)
         };
-        assert_eq!(refusal(&[1]), Ok(()), "a group without a quorum has another problem");
+        assert_eq!(refusal(&[1]), Ok(()), "a partition without a quorum has another problem");
         machine.note_space(NodeId(2), true);
         machine.note_space(NodeId(9), true);
         assert_eq!(refusal(&[1, 2, 3]), Ok(()), "one full disk stops nobody");

@@ -126,7 +126,7 @@ impl Starter {
         // Peers answer from their own state, which may already have dropped this replica again.
         while !group.progress().voting.contains_key(&group.replica().0) {
             if !group.is_running() {
-                return Err(Fault(format!("the core of group {id} has stopped")));
+                return Err(Fault(format!("the core of partition {id} has stopped")));
             }
             if !self.handles.topology.placed(id).contains(&self.handles.options.node) {
                 return Ok(());
@@ -168,7 +168,7 @@ impl Starter {
                     sometimes!(is_ready, "a new replica was ready for a vote");
                     return;
                 }
-                Ok(Some(JoinResponseV2::Failed(why))) => tracing::warn!(group = %id, why, "not taken in yet"),
+                Ok(Some(JoinResponseV2::Failed(why))) => tracing::warn!(partition = %id, why, "not taken in yet"),
                 _ => {}
             }
         }

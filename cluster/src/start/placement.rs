@@ -119,7 +119,7 @@ impl Starter {
             let left = self.leave(placement.group).await;
             self.handles.replicas.ending.lock().remove(&placement.group);
             if let Err(fault) = left {
-                tracing::warn!(group = %placement.group, %fault, "a group that has moved away is deleted later");
+                tracing::warn!(partition = %placement.group, %fault, "a partition that has moved away is deleted later");
                 is_done = false;
             }
         }
@@ -130,7 +130,7 @@ impl Starter {
     async fn leave(&self, group: GroupId) -> Result<(), Fault> {
         let io = |error: std::io::Error| Fault(error.to_string());
         let (handles, log) = (&self.handles, LogId { group, era: FIRST_ERA });
-        tracing::info!(%group, "the group has moved to other nodes: its data here is deleted");
+        tracing::info!(partition = %group, "the partition has moved to other nodes: its data here is deleted");
         // Nobody may start the replica again meanwhile.
         handles.replicas.starting.lock().remove(&group);
         handles.replicas.ending.lock().insert(group);
@@ -156,7 +156,7 @@ impl Starter {
         nethical_env::pass(&*handles.world.clock, "leave.deleted").await;
         let wiped = Change::Wiped { group, node: handles.options.node };
         change(&handles.control, ChangeRulesV1::Topology(wiped)).await.map_err(|problem| Fault(problem.detail))?;
-        sometimes!(true, "a node deleted a group that had moved away");
+        sometimes!(true, "a node deleted a partition that had moved away");
         Ok(())
     }
 }

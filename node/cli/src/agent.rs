@@ -140,7 +140,7 @@ async fn list(args: ListArgs, format: Format) -> anyhow::Result<()> {
     let header = ["TENANT", "AGENT", "STATE", "RISK", "ACTIONS", "DENIED", "LAST"];
     format.list(&found, &header, found.agents.iter().map(row), "no agents")?;
     output::remark_cursor(found.cursor.as_ref().map(|cursor| format!("'{cursor}'")).as_deref(), format);
-    output::require_answers("groups", &found.awaiting, "their agents are missing")
+    output::require_answers("partitions", &found.awaiting, "their agents are missing")
 }
 
 fn row(listed: &ListedAgent) -> [String; 7] {

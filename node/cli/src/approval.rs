@@ -123,7 +123,7 @@ async fn list(args: ListArgs, format: Format) -> anyhow::Result<()> {
     let header = ["ID", "STATE", "TENANT", "AGENT", "ACTION", "EXPIRES", "WHY"];
     format.list(&found, &header, found.approvals.iter().map(row), "nothing waits")?;
     output::remark_cursor(found.cursor.as_deref(), format);
-    output::require_answers("groups", &found.awaiting, "what waits there is missing")
+    output::require_answers("partitions", &found.awaiting, "what waits there is missing")
 }
 
 /// Returns the state, with what a widened approval may still let through.

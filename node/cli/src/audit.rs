@@ -87,10 +87,10 @@ pub enum AuditCommand {
     #[command(after_help = "`nethical tenant put NAME --retention routine=30d,notable=7y` sets the times.\n\n\
         Example:\n  nethical audit retention --tenant bank")]
     Retention(legal::RetentionArgs),
-    /// Find entries in the logs of all groups.
+    /// Find entries in the logs of all partitions.
     #[command(after_help = "Lists the newest entries first. Each page ends with a cursor. --cursor continues there, \
         and neither skips nor repeats an entry.\n\n\
-        Exits with 10 if a group did not answer. It is named, and its entries are missing.\n\n\
+        Exits with 10 if a partition did not answer. It is named, and its entries are missing.\n\n\
         Examples:\n  nethical audit query --tenant airline --agent gpt-4o-airline-00 --limit 20\n  \
         nethical audit query --verdict block --from 7d -o json\n  \
         nethical audit query --tenant airline --tool refund --risk-min 700 --all")]
@@ -129,8 +129,8 @@ pub struct VerifyArgs {
     /// HTTP listener of any node, if --data is not given [env: NETHICAL_ENDPOINT].
     #[arg(long, value_name = "URL")]
     pub endpoint: Option<String>,
-    /// Verify only these groups (online).
-    #[arg(long, value_delimiter = ',', value_name = "GROUP", conflicts_with = "data")]
+    /// Verify only these partitions (online).
+    #[arg(long = "partition", value_delimiter = ',', value_name = "PARTITION", conflicts_with = "data")]
     pub group: Vec<u32>,
     /// Administrator's bearer token.
     #[arg(long, env = "NETHICAL_TOKEN", hide_env_values = true, value_name = "TOKEN")]
@@ -153,6 +153,7 @@ pub struct VerifyReport {
     /// Number of bodies that are only in the cold tier, which was not read.
     pub away: u64,
     /// Number of logs verified.
+    #[serde(rename = "partitions")]
     pub groups: u64,
     /// Number of replicas' copies verified (offline).
     pub copies: u64,
@@ -173,7 +174,8 @@ pub struct VerifyReport {
 /// The result for one log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct LogReport {
-    /// The log's group.
+    /// The log's partition.
+    #[serde(rename = "partition")]
     pub group: u32,
     /// The log's era.
     pub era: u32,
@@ -252,14 +254,14 @@ async fn verify(args: VerifyArgs, format: Format) -> anyhow::Result<()> {
             let (group, leaf_index, reason) = (bad.group, bad.leaf_index, &bad.reason);
             Err(stop(
                 Exit::Failed,
-                format!("the audit trail does not verify: group {group}, leaf {leaf_index}{place}: {reason}"),
+                format!("the audit trail does not verify: partition {group}, leaf {leaf_index}{place}: {reason}"),
             ))
         }
     }
 }
 
 fn print(report: &VerifyReport) -> anyhow::Result<()> {
-    let header = ["GROUP", "ERA", "ENTRIES", "ROOT", "VERIFIES"];
+    let header = ["PARTITION", "ERA", "ENTRIES", "ROOT", "VERIFIES"];
     let rows = report.logs.iter().map(|log| {
         let ok = if log.ok { "yes" } else { "NO" };
         row![log.group, log.era, log.entries, log.root, ok]

@@ -116,14 +116,14 @@ async fn list(args: PageArgs, format: Format) -> anyhow::Result<()> {
     let header = ["HELD", "EFFECT", "SINCE", "UNTIL", "BY", "WHY", "ENFORCED"];
     format.list(&found, &header, found.holds.iter().map(row), "nothing is held")?;
     output::remark_cursor(found.cursor.as_deref(), format);
-    output::require_answers("groups", &found.awaiting, "the agents that they hold are missing")
+    output::require_answers("partitions", &found.awaiting, "the agents that they hold are missing")
 }
 
 fn row(held: &HeldView) -> [String; 7] {
     let unknown = || "unknown".to_owned();
     let enforced = match held.awaiting.as_slice() {
         [] => "everywhere".to_owned(),
-        groups => format!("not yet by groups {groups:?}"),
+        groups => format!("not yet by partitions {groups:?}"),
     };
     row![
         held.scope,

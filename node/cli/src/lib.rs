@@ -6,7 +6,7 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 use callers::{issuer, key, login};
 
 use govern::{guard, hook};
-use member::{MemberCommand, rebalance, shard};
+use member::{MemberCommand, partition, rebalance};
 use output::Format;
 use watch::{aggregate, alarm, risk, sla, status};
 
@@ -46,7 +46,7 @@ pub enum Command {
     Guard(guard::GuardArgs),
     /// Put load on a cluster and measure its latency.
     Load(load::LoadArgs),
-    /// Show the health of nodes and groups.
+    /// Show the health of nodes and partitions.
     Status(status::StatusArgs),
     /// Show, quarantine and release agents.
     #[command(subcommand)]
@@ -90,7 +90,7 @@ pub enum Command {
 pub enum ClusterCommand {
     /// Show partitions with their replicas, and move replicas between nodes.
     #[command(subcommand)]
-    Partition(shard::ShardCommand),
+    Partition(partition::PartitionCommand),
     /// Follow the moves by which all nodes get equal shares.
     #[command(subcommand)]
     Rebalance(rebalance::RebalanceCommand),
@@ -146,7 +146,7 @@ impl Command {
             Self::Login(args) => block_on(login::login(args, format)),
             Self::Limit(command) => block_on(limit::run(command, format)),
             Self::Policy(command) => block_on(policy::run(command, format)),
-            Self::Cluster(ClusterCommand::Partition(command)) => block_on(shard::run(command, format)),
+            Self::Cluster(ClusterCommand::Partition(command)) => block_on(partition::run(command, format)),
             Self::Cluster(ClusterCommand::Rebalance(command)) => block_on(rebalance::run(command, format)),
             Self::Monitor(MonitorCommand::Sla(args)) => block_on(sla::run(args, format)),
             Self::Monitor(MonitorCommand::Alarm(command)) => block_on(alarm::run(command, format)),

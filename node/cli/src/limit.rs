@@ -337,7 +337,7 @@ fn require_all(usage: &[LimitUsage]) -> anyhow::Result<()> {
         .filter(|entry| entry.unknown > 0)
         .map(|entry| format!("; of {} they hold {} units, used or not", entry.limit.id, entry.unknown))
         .collect();
-    let message = format!("groups {:?} did not answer{}", first.awaiting, unknown.concat());
+    let message = format!("partitions {:?} did not answer{}", first.awaiting, unknown.concat());
     Err(stop(Exit::Unhealthy, message))
 }
 

@@ -16,7 +16,7 @@ use nethical_protocol::api::{
 };
 use nethical_protocol::error::Code;
 use nethical_protocol::ids::{GroupId, NodeId};
-use nethical_protocol::status::{ClusterStatus, GroupStatus};
+use nethical_protocol::status::{ClusterStatus, PartitionStatus};
 use nethical_protocol::topology::MemberState;
 
 use crate::connect::endpoint::EndpointArgs;
@@ -24,9 +24,9 @@ use crate::connect::http::{Admin, refusal};
 use crate::output::{self, Exit, Format, Stop, numbers, stop};
 use crate::when;
 
+pub mod partition;
 pub mod rebalance;
 mod servers;
-pub mod shard;
 mod tasks;
 mod wait;
 mod watch;
@@ -41,15 +41,15 @@ const ELECTION_WAIT: Duration = Duration::from_secs(10);
 /// List, drain and remove members of the cluster.
 #[derive(Debug, Subcommand)]
 pub enum MemberCommand {
-    /// List the members, and moves of groups between them.
+    /// List the members, and moves of partitions between them.
     #[command(after_help = "Exits with 10 if a member that should be there cannot be reached.\n\n\
         Examples:\n  nethical node list\n  nethical node list --endpoint http://127.0.0.1:8002 -o json")]
     List(EndpointArgs),
-    /// Let a node lead no group, so that it can be stopped. Its data stays.
-    #[command(after_help = "Exits with 3 if a group could not decide without the node.\n\n\
+    /// Let a node lead no partition, so that it can be stopped. Its data stays.
+    #[command(after_help = "Exits with 3 if a partition could not decide without the node.\n\n\
         Examples:\n  nethical node drain 2 --dry-run\n  nethical node drain 2 --wait")]
     Drain(OrderArgs),
-    /// Let a node lead groups again. This also ends a leave that is not complete.
+    /// Let a node lead partitions again. This also ends a leave that is not complete.
     #[command(after_help = "Example:\n  nethical node undrain 2")]
     Undrain(MemberArgs),
     /// Move all replicas of a node to others, then remove it for ever.
@@ -64,7 +64,7 @@ pub enum MemberCommand {
     #[command(
         after_help = "The other node must have joined (`nethical node invite`). It gets the replicas that it does \
         not have yet. The old node may be dead: then it stays `leaving` until `nethical node forget`.\n\n\
-        Exits with 3 if a group would then be in fewer regions, or if the nodes could not hold all replicas.\n\n\
+        Exits with 3 if a partition would then be in fewer regions, or if the nodes could not hold all replicas.\n\n\
         Examples:\n  nethical node replace 2 --with 5 --dry-run\n  nethical node replace 2 --with 5 --wait"
     )]
     Replace(ReplaceArgs),
@@ -74,7 +74,7 @@ pub enum MemberCommand {
         Exits with 3 if the node can be reached, or if the other nodes could not hold all replicas.\n\n\
         Example:\n  nethical node forget 2 --wait")]
     Forget(OrderArgs),
-    /// Tell live when nodes join, leave, restart or fail, and when groups move.
+    /// Tell live when nodes join, leave, restart or fail, and when partitions move.
     #[command(after_help = "Runs until Ctrl-C. With -o json, prints one document a line.\n\n\
         Examples:\n  nethical node watch\n  nethical node watch -o json")]
     Watch(EndpointArgs),
@@ -183,11 +183,11 @@ fn print(found: &MemberList) -> anyhow::Result<()> {
 }
 
 fn print_moves(moves: &[MoveView]) -> anyhow::Result<()> {
-    let mut table = output::table(&["GROUP", "FROM", "TO", "STEP", "WAITS FOR"]);
+    let mut table = output::table(&["PARTITION", "FROM", "TO", "STEP", "WAITS FOR"]);
     for MoveView { group, from, to, step, waits } in moves {
         table.add_row(row![group, numbers(from), numbers(to), step.as_str(), waits]);
     }
-    output::print_table(&table, "no group moves")
+    output::print_table(&table, "no partition moves")
 }
 
 /// Sends an order with further members of its body. Waits until it is done if asked to.
@@ -201,7 +201,7 @@ async fn order<O: Operation<Response = MemberList>>(
     let (admin, node) = (args.endpoint.connect()?, NodeId(args.id));
     let mut found = send(&admin, operation(node, DryRun { dry_run: args.dry_run })).await?;
     if let Some(region) = emptied_region(&found, node).filter(|_| verb == "leave") {
-        output::remark(&format!("node {node} is the last one in {region}: no group will have a copy there"));
+        output::remark(&format!("node {node} is the last one in {region}: no partition will have a copy there"));
     }
     if let Some(wait_s) = wait {
         let servers = ServerPool::new(admin, &found);
@@ -231,8 +231,8 @@ fn told(found: &MemberList, node: NodeId, verb: &str, dry_run: bool, waited: boo
     let state = found.members.iter().find(|view| view.member.node == node).map(|view| view.member.state);
     match (dry_run, state) {
         (true, _) if found.moves.is_empty() => format!("node {node}: {verb} would be accepted; nothing has changed"),
-        (true, _) => format!("node {node}: {verb} would be accepted, and move {} groups:", found.moves.len()),
-        (_, Some(MemberState::Draining)) if waited => format!("node {node} leads no group, and can be stopped"),
+        (true, _) => format!("node {node}: {verb} would be accepted, and move {} partitions:", found.moves.len()),
+        (_, Some(MemberState::Draining)) if waited => format!("node {node} leads no partition, and can be stopped"),
         (_, Some(MemberState::Leaving)) if waited => format!(
             "other nodes have all replicas of node {node}, which cannot be reached and still has its data.\n\
              If it never returns, destroy its disk and run: nethical node forget {node}"
@@ -274,7 +274,7 @@ pub async fn send<O: Operation>(admin: &Admin, operation: O) -> anyhow::Result<O
 }
 
 /// Returns why no order can be carried out, if this is the control group and it cannot elect.
-fn no_majority(group: &GroupStatus) -> Option<String> {
+fn no_majority(group: &PartitionStatus) -> Option<String> {
     let (reached, all) = (group.reached.len(), group.replicas.len());
     let why = format!("only {reached} of the control group's {all} nodes answer: start the others (nethical status)");
     (group.id == GroupId::CONTROL.0 && all > 0 && reached * 2 <= all).then_some(why)

@@ -23,7 +23,7 @@ pub enum TenantCommand {
     /// Create a tenant, or change its settings. Omitted settings stay as they are.
     #[command(
         after_help = "--placement single puts all agents into one partition. Every limit is exact, and the tenant \
-            has the throughput of one group. --placement spread uses all partitions. They share limits \
+            has the throughput of one partition. --placement spread uses all partitions. They share limits \
             that span them (docs/limits.md).\n\n\
             --storage-redaction cuts personal data out of actions before they are sealed into the audit \
             trail. What was sealed before stays.\n\n\

@@ -30,7 +30,7 @@ pub struct Plan {
     pub hosts: Vec<String>,
     /// Number of nodes.
     pub nodes: u64,
-    /// Number of partition groups.
+    /// Number of partitions.
     pub partitions: u32,
     /// Name of the residency policy.
     pub residency: String,

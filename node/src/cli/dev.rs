@@ -52,7 +52,7 @@ pub struct DevArgs {
     /// Base port: node k's QUIC listener listens on this port plus k.
     #[arg(long, default_value_t = 9000, value_name = "PORT")]
     pub quic_base: u16,
-    /// Number of partition groups; fixed at the first start.
+    /// Number of partitions; fixed at the first start.
     #[arg(long, default_value_t = 12, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=256))]
     pub partitions: u32,
     /// Witness of the cluster log, as `URL VKEY` (`nethical audit witness`); may be repeated.

@@ -24,7 +24,7 @@ const GENERATED: &str = "generated";
 #[command(
     after_help = "Makes an authority, the zone's keys and a directory for each node: DIR/node-1, DIR/node-2 and so on. Copy \
     each directory to its machine and start the node there. Keep DIR: `nethical node invite` needs it.\n\n\
-    One node is enough to begin. Each group has three replicas as soon as there are three nodes.\n\n\
+    One node is enough to begin. Each partition has three replicas as soon as there are three nodes.\n\n\
     Hosts and regions are used in turns. The first node on a host has the ports 8000 (HTTP), 9000 \
     and 9100 (UDP).\n\n\
     HTTP has TLS unless all hosts are loopback. Clients must trust DIR/ca/ca.pem.\n\n\
@@ -48,7 +48,7 @@ pub struct InitArgs {
     /// Number of nodes; one for each host if omitted.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=INITIAL_MEMBERS_MAX))]
     pub nodes: Option<u64>,
-    /// Number of partition groups, 12 for up to four nodes and three more for each further one.
+    /// Number of partitions, 12 for up to four nodes and three more for each further one.
     /// Never changes.
     #[arg(long, value_name = "N", default_value_t = 12, value_parser = clap::value_parser!(u32).range(1..=1024))]
     pub partitions: u32,

@@ -117,9 +117,9 @@ declare_settings! {
     residency: &'static ResidencyPolicy = "cluster.residency", Residency, REQUIRED,
         "Which regions the zone's data may be in. Unknown names are refused.";
     partitions: u32 = "cluster.partitions", Integer(1, 1024), default("12"),
-        "Partition groups. Fixed when the cluster is initialised.";
+        "Partitions. Fixed when the cluster is initialised.";
     replicas: u32 = "cluster.replicas", Integer(1, 7), default("3"),
-        "Voters of each group, as soon as there are as many members.";
+        "Voters of each partition, as soon as there are as many members.";
     bootstrap: bool = "cluster.bootstrap", Flag, default("false"),
         "These nodes may initialise the cluster when their directories are empty.";
     joined: bool = "cluster.joined", Flag, default("false"),
@@ -131,7 +131,7 @@ declare_settings! {
     data_dir: PathBuf = "node.data_dir", Path, REQUIRED,
         "Log, snapshots and audit segments.";
     ballast_bytes: u64 = "node.ballast_bytes", Integer(0, 1 << 40), default("67108864"),
-        "Bytes that this node holds in reserve on its disk. Below four times as many free ones, groups decide nothing; 0 for none.";
+        "Bytes that this node holds in reserve on its disk. Below four times as many free ones, partitions decide nothing; 0 for none.";
     undrain: bool = "node.undrain", Flag, default("false"),
         "This node ends its own drain whenever it starts.";
     http_listen: SocketAddr = "listen.http", Listen, default("127.0.0.1:8000"),
@@ -191,7 +191,7 @@ declare_settings! {
     promoted_bytes: u64 = "audit.promoted_bytes", Integer(0, 1 << 50), default("1073741824"),
         "Bytes of this node's disk for parts of cold files that were read again; 0 keeps none.";
     copy_bytes_per_s: u64 = "audit.copy_bytes_per_s", Integer(1, 1 << 40), default("67108864"),
-        "Bytes per second at which this node copies audit segments from others, when it gets new groups.";
+        "Bytes per second at which this node copies audit segments from others, when it gets new partitions.";
     otlp_url: Option<String> = "traces.otlp_url", Url, default(""),
         "Collector of OpenTelemetry that gets a span of each decision, as http://127.0.0.1:4318/v1/traces; empty for none.";
     log_level: String = "log.level", Text, default("info"),
@@ -206,7 +206,7 @@ trait FromSetting: Sized {
     fn from_setting(text: &str) -> Option<Self>;
 }
 
-/// Implements [`FromSetting`] for groups of types, each with its parser.
+/// Implements [`FromSetting`] for partitions of types, each with its parser.
 macro_rules! parsers {
     ($text:ident; $($($type:ty),+ => $parse:expr;)+) => {$($(
         impl FromSetting for $type {

@@ -138,7 +138,7 @@ impl Demo {
         self.tell("quota", format!("{tries} tries, {admitted} admitted under a limit of {SPENDER_CAP}{retry}"), broken)
     }
 
-    /// Kills (`kill -9`) the node that leads most groups while actions arrive, and restarts it.
+    /// Kills (`kill -9`) the node that leads most partitions while actions arrive, and restarts it.
     pub(super) async fn kill_under_load(&mut self) -> anyhow::Result<()> {
         let plan = Plan {
             generator: Generator::new(11, CROWD_AGENTS),
@@ -175,7 +175,7 @@ impl Demo {
             broken.push("nothing was decided while the load ran".to_owned());
         }
         let detail = format!(
-            "kill -9 of node {victim}, leader of {led} groups, under load: {} decided, {} refused, {} unknown; slowest answer {:.0} ms; \
+            "kill -9 of node {victim}, leader of {led} partitions, under load: {} decided, {} refused, {} unknown; slowest answer {:.0} ms; \
              back and ready {back_ms} ms after its restart",
             summary.decided,
             summary.failed - summary.unknown,
@@ -185,7 +185,7 @@ impl Demo {
         self.tell("leader killed", detail, broken)
     }
 
-    /// Returns the node that leads most groups, and their number.
+    /// Returns the node that leads most partitions, and their number.
     async fn busiest_leader(&self) -> anyhow::Result<(u64, usize)> {
         let status = self.status(1).await?;
         let mut led: BTreeMap<u64, usize> = (1..=NODES).map(|id| (id, 0)).collect();
@@ -219,7 +219,9 @@ impl Demo {
 pub(super) fn verify_files(dir: &Path, format: Format) -> anyhow::Result<Step> {
     let report = files::verify(dir)?;
     let broken: Vec<String> = match &report.first_bad {
-        Some(bad) => vec![format!("group {}, leaf {}: {} ({})", bad.group, bad.leaf_index, bad.reason, bad.segment)],
+        Some(bad) => {
+            vec![format!("partition {}, leaf {}: {} ({})", bad.group, bad.leaf_index, bad.reason, bad.segment)]
+        }
         None if report.ok => Vec::new(),
         None => vec!["the audit trail does not verify".to_owned()],
     };

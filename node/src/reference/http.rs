@@ -22,7 +22,7 @@ node serves the same as OpenAPI 3.1 at `/openapi.json`; [openapi.json](openapi.j
 - Unknown members and unknown query parameters are refused by name.
 ";
 
-/// Titles of the groups of routes, by their tag in the document.
+/// Titles of the partitions of routes, by their tag in the document.
 const TITLES: [(&str, &str); 6] = [
     ("decisions", "Decisions"),
     ("adapters", "Routes for clients of other systems"),

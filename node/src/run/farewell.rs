@@ -1,8 +1,8 @@
 //! Clears the directory of a node that has left its cluster.
 //!
-//! The node has deleted each group as it moved away. The write-ahead log that they shared still has
-//! old entries, and the keyring has the zone's keys. A mark stays, by which every later start is
-//! refused.
+//! The node has deleted each partition as it moved away. The write-ahead log that they shared still
+//! has old entries, and the keyring has the zone's keys. A mark stays, by which every later start
+//! is refused.
 #![allow(clippy::disallowed_methods, reason = "no node runs in this directory any more")]
 
 use std::io::{self, ErrorKind, Write};
@@ -14,7 +14,7 @@ use crate::ballast;
 use crate::bootstrap::LEFT;
 use crate::config::NodeConfig;
 
-/// Directories with data or keys of groups.
+/// Directories with data or keys of partitions.
 const DIRECTORIES: [&str; 7] = ["wal", "snap", "audit", "text", "promoted", "keys", "sled"];
 
 /// Deletes logs and keys. The next start completes what a crash has interrupted.

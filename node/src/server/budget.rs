@@ -1,6 +1,6 @@
 //! Divides the bounded capacity of a listener among its callers: bytes of requests, and live tails.
 //!
-//! A caller gets more while it holds less than is free, as tenants do in a group's tables
+//! A caller gets more while it holds less than is free, as tenants do in a partition's tables
 //! ([`nethical_governance::share`]). One caller can therefore take half of the capacity, a second
 //! one half of the rest, and whoever holds little always finds some. All callers of a tenant count
 //! as one.

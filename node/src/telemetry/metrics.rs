@@ -126,7 +126,7 @@ declare_metrics! {
         "Bytes that are free on the disk of the node's data directory",
         zero();
     Gauge SHORT = "nethical_storage_short",
-        "1 if that disk is nearly full; most nodes of a group like this decide nothing",
+        "1 if that disk is nearly full; most nodes of a partition like this decide nothing",
         zero();
     Gauge SECONDS_LEFT = "nethical_certificate_seconds_left", "Time until a certificate of this node ends, by its use";
     Gauge BANNED = "nethical_listener_banned_addresses", "Addresses that the listeners ignore at present", zero();
@@ -146,13 +146,13 @@ declare_metrics! {
     Gauge CPU_USAGE_PERCENT = "nethical_cpu_usage_percent",
         "CPU used by the process since the last scrape; 100 is one core",
         zero();
-    Gauge WITHOUT_LEADER, "Groups with a replica on this node that have no leader: their agents wait", zero();
-    Gauge UNDER_REPLICATED, "Groups led by this node with too few copies on nodes that can be reached", zero();
+    Gauge WITHOUT_LEADER, "Partitions with a replica on this node that have no leader: their agents wait", zero();
+    Gauge UNDER_REPLICATED, "Partitions led by this node with too few copies on nodes that can be reached", zero();
     Gauge REPLICAS_BEHIND,
-        "Entries that the slowest replica has lacked for seconds, of groups led by this node",
+        "Entries that the slowest replica has lacked for seconds, of partitions led by this node",
         zero();
     Gauge MEMBERS, "Members of the cluster, by state", zero("state" => MemberState::ALL.map(MemberState::as_str));
-    Gauge MOVES_OPEN, "Groups that are on their way to other nodes", zero();
+    Gauge MOVES_OPEN, "Partitions that are on their way to other nodes", zero();
     Gauge CONTROL_SILENT_SECONDS,
         "Time since this node reached the control group; from 10 on it decides nothing",
         zero();

@@ -69,9 +69,10 @@ pub struct AgentView {
     pub tenant: String,
     /// Its name.
     pub agent: String,
-    /// Its group.
+    /// Its partition.
+    #[serde(rename = "partition")]
     pub group: u32,
-    /// False if the group has no record of the agent yet.
+    /// False if the partition has no record of the agent yet.
     pub known: bool,
     /// State of the agent.
     pub state: AgentStatus,

@@ -13,7 +13,7 @@ use crate::schema;
 operations! {
     "audit";
 
-    /// Find audit entries of all groups, newest first by default.
+    /// Find audit entries of all partitions, newest first by default.
     ListEntries: GET "/v1/audit/entries" query: EntryQuery, -> EntryPage, Read in (query.tenant);
 
     /// Prove a decision against a published checkpoint, with a signature of every replica that
@@ -21,7 +21,7 @@ operations! {
     GetReceipt: GET "/v1/audit/receipts/{decision_id}" (decision_id: DecisionId) -> ReceiptView, Read in [decision_id];
 
     /// Get leaves and sealed bodies as stored, from an index on.
-    GetRawLeaves: GET "/v1/audit/raw/{group}" (group: GroupId) query: RawLeavesQuery, -> RawLeaves, Read in cluster;
+    GetRawLeaves: GET "/v1/audit/raw/{partition}" (partition: GroupId) query: RawLeavesQuery, -> RawLeaves, Read in cluster;
 }
 
 /// Selects consecutive leaves of one log.
@@ -39,7 +39,8 @@ pub struct RawLeavesQuery {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct EntryQuery {
-    /// One group, or all.
+    /// One partition, or all.
+    #[serde(rename = "partition")]
     pub group: Option<u32>,
     /// One tenant.
     pub tenant: Option<String>,
@@ -118,10 +119,10 @@ pub struct EntryPage {
     /// Cursor after this page. The same query with it continues there, now or when there are more
     /// entries.
     pub cursor: String,
-    /// False if no group that answered has more. A page may be short, even empty, and still have a
-    /// next page.
+    /// False if no partition that answered has more. A page may be short, even empty, and still
+    /// have a next page.
     pub more: bool,
-    /// Groups without an answer from any replica. Their entries come with a later page.
+    /// Partitions without an answer from any replica. Their entries come with a later page.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub incomplete: Vec<u32>,
     /// One cursor for each entry, if the query asked for them. The same query with one continues

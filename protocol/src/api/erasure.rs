@@ -36,19 +36,20 @@ pub struct ErasureView {
     pub reason: String,
     /// Time of the request, nanoseconds since 1970.
     pub at_ns: u64,
-    /// `pending`: some group may still show the data. `erasing`: nobody can read the data, but some
-    /// disk may still hold a key. `erased`: every key is destroyed.
+    /// `pending`: some partition may still show the data. `erasing`: nobody can read the data, but
+    /// some disk may still hold a key. `erased`: every key is destroyed.
     #[schema(value_type = schema::ErasureState)]
     pub state: String,
-    /// Groups that are not done.
+    /// Partitions that are not done.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub awaiting: Vec<ErasureAwaits>,
 }
 
-/// A group that has not completed an erasure.
+/// A partition that has not completed an erasure.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ErasureAwaits {
-    /// The group.
+    /// The partition.
+    #[serde(rename = "partition")]
     pub group: u32,
     /// The step that is not done.
     pub what: String,

@@ -1,4 +1,4 @@
-//! Groups with their replicas, and orders to move them, in the administration API.
+//! Partitions with their replicas, and orders to move them, in the administration API.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -10,29 +10,29 @@ use crate::ids::{GroupId, NodeId};
 operations! {
     "administration";
 
-    /// List the groups with their replicas and moves.
+    /// List the partitions with their replicas and moves.
     ///
-    /// With `tenant` and `agent`, only the group of this agent.
-    ListGroups: GET "/v1/groups" query: GroupQuery, -> GroupList, Read in cluster;
+    /// With `tenant` and `agent`, only the partition of this agent.
+    ListPartitions: GET "/v1/partitions" query: PartitionQuery, -> PartitionList, Read in cluster;
 
-    /// Move a replica of a group to another member.
+    /// Move a replica of a partition to another member.
     ///
-    /// Balancing then leaves the group there, until one of its nodes leaves. Refused if the group
-    /// could not decide meanwhile, would be in fewer regions, or is moving already.
-    MoveGroup: POST "/v1/groups/{group}/move" (group: GroupId) body: Json MoveRequest, -> GroupView,
+    /// Balancing then leaves the partition there, until one of its nodes leaves. Refused if the
+    /// partition could not decide meanwhile, would be in fewer regions, or is moving already.
+    MovePartition: POST "/v1/partitions/{partition}/move" (partition: GroupId) body: Json MoveRequest, -> PartitionView,
         Operate in cluster;
 
     /// End a move that is not complete.
     ///
-    /// The group stays on the nodes whose replicas vote now, and balancing leaves it there. Refused
-    /// once the voters have changed.
-    CancelMove: POST "/v1/groups/{group}/cancel" (group: GroupId) body: OptionalJson DryRun, -> GroupView,
+    /// The partition stays on the nodes whose replicas vote now, and balancing leaves it there.
+    /// Refused once the voters have changed.
+    CancelMove: POST "/v1/partitions/{partition}/cancel" (partition: GroupId) body: OptionalJson DryRun, -> PartitionView,
         Operate in cluster;
 
-    /// Let balancing move a group again that was moved by hand.
+    /// Let balancing move a partition again that was moved by hand.
     ///
     /// The replicas may then move to other members.
-    ReleaseGroup: POST "/v1/groups/{group}/release" (group: GroupId) body: OptionalJson DryRun, -> GroupView,
+    ReleasePartition: POST "/v1/partitions/{partition}/release" (partition: GroupId) body: OptionalJson DryRun, -> PartitionView,
         Operate in cluster;
 }
 
@@ -48,10 +48,11 @@ pub struct MoveRequest {
     pub dry_run: bool,
 }
 
-/// A group with its replicas.
+/// A partition with its replicas.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct GroupView {
-    /// The group.
+pub struct PartitionView {
+    /// The partition.
+    #[serde(rename = "partition")]
     pub group: GroupId,
     /// Nodes that should have a replica, the preferred leader first.
     pub wanted: Vec<NodeId>,
@@ -65,7 +66,7 @@ pub struct GroupView {
     pub behind: Vec<BehindView>,
     /// True if an administrator has chosen the nodes. Balancing then moves no replica.
     pub pinned: bool,
-    /// The group's move to other nodes, if it is not complete.
+    /// The partition's move to other nodes, if it is not complete.
     #[serde(rename = "move", default, skip_serializing_if = "Option::is_none")]
     pub moving: Option<MoveView>,
 }
@@ -79,41 +80,42 @@ pub struct BehindView {
     pub entries: u64,
 }
 
-/// Groups, ordered by number.
+/// Partitions, ordered by number.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct GroupList {
+pub struct PartitionList {
     /// Number of changes of the topology since bootstrap.
     pub epoch: u64,
-    /// The groups.
-    pub groups: Vec<GroupView>,
+    /// The partitions.
+    #[serde(rename = "partitions")]
+    pub groups: Vec<PartitionView>,
 }
 
-/// Selection of groups.
+/// Selection of partitions.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct GroupQuery {
+pub struct PartitionQuery {
     /// The tenant of `agent`.
     pub tenant: Option<String>,
-    /// Only the group of this agent.
+    /// Only the partition of this agent.
     pub agent: Option<String>,
 }
 
-/// An order to a group.
+/// An order to a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GroupOrder {
-    /// Move one replica to another node. Balancing leaves the group there.
+    /// Move one replica to another node. Balancing leaves the partition there.
     Move {
         /// The other node.
         to: NodeId,
         /// The node that the replica leaves. Chosen by the cluster if `None`.
         from: Option<NodeId>,
     },
-    /// End a move. The group stays on the nodes whose replicas vote now.
+    /// End a move. The partition stays on the nodes whose replicas vote now.
     Cancel,
-    /// Let balancing move the group again.
+    /// Let balancing move the partition again.
     Release,
 }
 
-/// A request to move a group.
+/// A request to move a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct GroupSpec {
     /// The order.

@@ -88,7 +88,7 @@ impl AgentHoldRequest {
 pub struct HoldView {
     /// The hold as requested.
     pub hold: HoldSpec,
-    /// `acknowledged` or `pending`, with the groups that have not confirmed it.
+    /// `acknowledged` or `pending`, with the partitions that have not confirmed it.
     pub ack: ControlAck,
     /// Number of approvers still needed for the release. Absent if none is needed or nothing is
     /// held.
@@ -175,7 +175,7 @@ pub struct HeldView {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<schema::BodyState>)]
     pub body_state: Option<String>,
-    /// Groups whose leader has not confirmed the hold.
+    /// Partitions whose leader has not confirmed the hold.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub awaiting: Vec<u32>,
 }

@@ -100,7 +100,7 @@ pub struct LegalHoldView {
     /// Time at which it was lifted. Absent while the hold stands.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lifted_at_ns: Option<u64>,
-    /// Groups whose leader has not confirmed the hold, or its end.
+    /// Partitions whose leader has not confirmed the hold, or its end.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub awaiting: Vec<u32>,
 }

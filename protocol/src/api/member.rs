@@ -1,4 +1,4 @@
-//! Members of the cluster and moves of groups between them, in the administration API.
+//! Members of the cluster and moves of partitions between them, in the administration API.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -9,7 +9,7 @@ use crate::topology::Member;
 operations! {
     "administration";
 
-    /// List the members of the cluster, and all moves of groups between them.
+    /// List the members of the cluster, and all moves of partitions between them.
     ListMembers: GET "/v1/members" -> MemberList, Read in cluster;
 
     /// Reserve an id for a new node, and let it join.
@@ -17,13 +17,13 @@ operations! {
     /// The node also needs a certificate and a keyring: `nethical node invite` makes them.
     InviteMember: POST "/v1/members" body: Json InviteSpec, -> Invitation, Operate in cluster;
 
-    /// Let a member lead no group, so that it can be stopped.
+    /// Let a member lead no partition, so that it can be stopped.
     ///
-    /// Its data stays. Refused if a group could not decide without it.
+    /// Its data stays. Refused if a partition could not decide without it.
     DrainMember: POST "/v1/members/{node}/drain" (node: NodeId) body: OptionalJson DryRun, -> MemberList,
         Operate in cluster;
 
-    /// Let a member lead groups again.
+    /// Let a member lead partitions again.
     ///
     /// This also ends a leave that is not complete.
     UndrainMember: POST "/v1/members/{node}/undrain" (node: NodeId) body: OptionalJson DryRun, -> MemberList,
@@ -45,7 +45,7 @@ operations! {
 
     /// Let a member leave, and give its replicas to another one.
     ///
-    /// The other one must have joined. Refused if a group would then be in fewer regions.
+    /// The other one must have joined. Refused if a partition would then be in fewer regions.
     ReplaceMember: POST "/v1/members/{node}/replace" (node: NodeId) body: Json ReplaceRequest, -> MemberList,
         Operate in cluster;
 
@@ -87,7 +87,7 @@ pub struct RestartTaskRequest {
     pub task: String,
 }
 
-/// A member with its share of the groups.
+/// A member with its share of the partitions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MemberView {
     /// The member.
@@ -95,9 +95,9 @@ pub struct MemberView {
     pub member: Member,
     /// True if the asked node can reach it.
     pub present: bool,
-    /// Number of groups that should have a replica here.
+    /// Number of partitions that should have a replica here.
     pub replicas: usize,
-    /// Groups whose data is still to be deleted here.
+    /// Partitions whose data is still to be deleted here.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub leaving: Vec<GroupId>,
 }
@@ -108,9 +108,9 @@ pub struct MemberView {
 pub enum MoveStep {
     /// Nothing has moved: this is the result of a dry run.
     Planned,
-    /// New nodes fetch the group's log, audit trail and keys.
+    /// New nodes fetch the partition's log, audit trail and keys.
     Copy,
-    /// The group's leader changes the voters.
+    /// The partition's leader changes the voters.
     Vote,
     /// A quorum of the new voters confirms the change.
     Confirm,
@@ -131,10 +131,11 @@ impl MoveStep {
     }
 }
 
-/// A group on its way to other nodes.
+/// A partition on its way to other nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MoveView {
-    /// The group.
+    /// The partition.
+    #[serde(rename = "partition")]
     pub group: GroupId,
     /// Nodes that it leaves.
     pub from: Vec<NodeId>,
@@ -184,7 +185,7 @@ pub struct Invitation {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum MemberOrder {
-    /// Hand all groups over to other leaders, so that the node can be stopped. Its data stays.
+    /// Hand all partitions over to other leaders, so that the node can be stopped. Its data stays.
     Drain,
     /// Take part again.
     Undrain,

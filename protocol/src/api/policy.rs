@@ -141,7 +141,7 @@ pub struct StoredPolicy {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PolicyList {
     /// Order: active, canary, shadow, previous, then stored bundles. Newest first within each
-    /// group.
+    /// partition.
     pub bundles: Vec<KeptPolicy>,
     /// Agreement of the shadow with the active bundle. Absent if there is no shadow.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -225,7 +225,7 @@ pub struct ReplayPage {
     pub flips: Vec<Flip>,
     /// Decisions that could not be judged again.
     pub lacking: Vec<Lacking>,
-    /// Cursor for the next page: the group and leaf at which it begins. Absent at the end.
+    /// Cursor for the next page: the partition and leaf at which it begins. Absent at the end.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cursor: Option<String>,
 }

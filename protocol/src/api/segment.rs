@@ -12,12 +12,12 @@ operations! {
     /// Show the tiers and sizes of all nodes' audit segments, and what was dropped from them.
     GetTiers: GET "/v1/audit/tiers" -> TierList, Read in cluster;
 
-    /// List the files of the cold tier, by group and in order of their entries.
+    /// List the files of the cold tier, by partition and in order of their entries.
     ListColdFiles: GET "/v1/audit/cold" query: ColdQuery, -> ColdList, Read in cluster;
 
     /// Get the key that opens one file. It opens every body in the file. Refused while the file
     /// holds bodies that must go.
-    GiveColdKey: POST "/v1/audit/cold/{group}/{first}/key" (group: GroupId, first: u64) -> ColdKeyView,
+    GiveColdKey: POST "/v1/audit/cold/{partition}/{first}/key" (partition: GroupId, first: u64) -> ColdKeyView,
         Operate in cluster;
 
     /// Show the damage in all nodes' audit segments.
@@ -66,7 +66,8 @@ pub struct FsckNode {
 /// A damaged segment of one node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct FsckDamage {
-    /// Its group.
+    /// Its partition.
+    #[serde(rename = "partition")]
     pub group: u32,
     /// Era of its log.
     pub era: u32,
@@ -86,7 +87,8 @@ pub struct FsckDamage {
 /// Entries that a node has not fetched yet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct FsckGap {
-    /// Their group.
+    /// Their partition.
+    #[serde(rename = "partition")]
     pub group: u32,
     /// The first one.
     pub first: u64,
@@ -151,7 +153,8 @@ pub struct TierView {
 pub struct FailedMove {
     /// The node.
     pub node: u64,
-    /// The group.
+    /// The partition.
+    #[serde(rename = "partition")]
     pub group: u32,
     /// First entry of the segment.
     pub first: u64,
@@ -163,11 +166,12 @@ pub struct FailedMove {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct ColdQuery {
-    /// Only this group.
+    /// Only this partition.
+    #[serde(rename = "partition")]
     pub group: Option<u32>,
     /// Starts at the file that contains this entry, or at the next file after it.
     pub from: u64,
-    /// Files per group. Default and maximum: 1000.
+    /// Files per partition. Default and maximum: 1000.
     #[schema(minimum = 1, maximum = 1000)]
     pub limit: Option<u32>,
 }
@@ -175,18 +179,19 @@ pub struct ColdQuery {
 /// Files of the cold tier.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ColdList {
-    /// The files by group, then by first entry.
+    /// The files by partition, then by first entry.
     pub files: Vec<ColdFileView>,
-    /// Groups with more files.
+    /// Partitions with more files.
     pub more: Vec<u32>,
-    /// Groups whose leader did not answer.
+    /// Partitions whose leader did not answer.
     pub awaiting: Vec<u32>,
 }
 
 /// A file of the cold tier.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ColdFileView {
-    /// Its group.
+    /// Its partition.
+    #[serde(rename = "partition")]
     pub group: u32,
     /// Its first entry.
     pub first: u64,
@@ -198,7 +203,7 @@ pub struct ColdFileView {
     pub bytes: u64,
     /// The object's name below `audit.cold_url`.
     pub object: String,
-    /// Last defect that the group's leader found in the file.
+    /// Last defect that the partition's leader found in the file.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub flaw: String,
 }

@@ -8,7 +8,7 @@ use crate::status::ClusterStatus;
 operations! {
     "health";
 
-    /// Show the state of all nodes and groups.
+    /// Show the state of all nodes and partitions.
     GetStatus: GET "/v1/status" -> ClusterStatus, Read in cluster;
 
     /// Compare availability and latency with each tenant's service level, a page of 100 at a time.

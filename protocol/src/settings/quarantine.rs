@@ -9,7 +9,7 @@ use crate::ids::KeyedId;
 
 /// Rules in one set. An agent is subject to at most 16: its tenant's set and the zone's set.
 pub const QUARANTINE_RULES_MAX: usize = 8;
-/// Violations that a rule may require. A group remembers this many per agent.
+/// Violations that a rule may require. A partition remembers this many per agent.
 pub const QUARANTINE_VIOLATIONS_MAX: u8 = 10;
 /// Consecutive actions with an elevated tier that a rule may require.
 pub const QUARANTINE_RUN_MAX: u16 = 1_000;

@@ -1,4 +1,4 @@
-//! Judges administrators' orders: says which group would suffer, before anything moves.
+//! Judges administrators' orders: says which partition would suffer, before anything moves.
 //!
 //! Pure functions. A node uses them for `--dry-run` and before it passes an order on. The control
 //! group uses them again, so that two orders at once are judged together.
@@ -12,14 +12,14 @@ use super::{Change, MemberState, Placement, Topology};
 use crate::ids::{GroupId, NodeId};
 use crate::probe;
 
-/// Maximum number of planned changes per group. Plans come to rest much earlier.
+/// Maximum number of planned changes per partition. Plans come to rest much earlier.
 const FORESEEN_MAX: usize = 16;
 
 impl Topology {
     /// Checks that a node can leave: the others must be able to hold all its replicas.
     ///
     /// # Errors
-    /// Names the first group that would lack a replica, and says what would help.
+    /// Names the first partition that would lack a replica, and says what would help.
     pub fn check_leave(&self, node: NodeId) -> Result<(), String> {
         let others = match probe::planted("veto-judges-alone") {
             true => self.active().filter(|member| member.node != node).count(),
@@ -27,24 +27,25 @@ impl Topology {
         };
         match self.groups.iter().find(|placement| placement.wanted.len() > others) {
             Some(Placement { group, wanted, .. }) => Err(format!(
-                "without node {node}, group {group} would have {others} of {} replicas: add a node first",
+                "without node {node}, partition {group} would have {others} of {} replicas: add a node first",
                 wanted.len()
             )),
             None => Ok(()),
         }
     }
 
-    /// Checks that a node can be drained: every group needs a majority of its replicas without it.
+    /// Checks that a node can be drained: every partition needs a majority of its replicas without
+    /// it.
     ///
     /// # Errors
-    /// Names the first group that could not decide while the node is away.
+    /// Names the first partition that could not decide while the node is away.
     pub fn check_drain(&self, node: NodeId, present: &BTreeSet<NodeId>) -> Result<(), String> {
         let mut held = self.groups.iter().filter(|placement| placement.wanted.contains(&node));
         held.try_for_each(|placement| self.check_without(placement, node, present))
     }
 
-    /// Checks that a group has a majority of its replicas without this node. Those count that are
-    /// present and not about to be restarted.
+    /// Checks that a partition has a majority of its replicas without this node. Those count that
+    /// are present and not about to be restarted.
     fn check_without(&self, placement: &Placement, node: NodeId, present: &BTreeSet<NodeId>) -> Result<(), String> {
         let is_away = |other: &&NodeId| {
             let draining = self.member(**other).is_some_and(|member| member.state == MemberState::Draining);
@@ -58,12 +59,12 @@ impl Topology {
             ..3 => "it has fewer than 3 replicas; add nodes first".to_owned(),
             _ => format!("it is on nodes {}, of which others are away", listed(wanted)),
         };
-        Err(format!("without node {node}, group {group} could not decide: {why}"))
+        Err(format!("without node {node}, partition {group} could not decide: {why}"))
     }
 
-    /// Nodes of a group after an administrator has moved one of its replicas to `to`. Without
+    /// Nodes of a partition after an administrator has moved one of its replicas to `to`. Without
     /// `from`, the replica moves that is away, or else the one on the fullest node, as long as this
-    /// keeps the group in as many regions.
+    /// keeps the partition in as many regions.
     ///
     /// # Errors
     /// Says why the replica cannot move.
@@ -81,10 +82,10 @@ impl Topology {
             return Ok(wanted.clone());
         }
         if wanted.contains(&to) {
-            return Err(format!("group {group} has a replica on node {to} already"));
+            return Err(format!("partition {group} has a replica on node {to} already"));
         }
         if let Some(from) = from.filter(|from| !wanted.contains(from)) {
-            return Err(format!("group {group} is not on node {from}, but on nodes {}", listed(wanted)));
+            return Err(format!("partition {group} is not on node {from}, but on nodes {}", listed(wanted)));
         }
         let after = |from: NodeId| with_swapped(wanted, from, to);
         let rank = |from: &NodeId| {
@@ -100,8 +101,8 @@ impl Topology {
         Ok(after(from))
     }
 
-    /// Checks that a group may be placed by hand. Returns false if it is on these nodes already,
-    /// and stays there.
+    /// Checks that a partition may be placed by hand. Returns false if it is on these nodes
+    /// already, and stays there.
     pub(super) fn check_pinned(&self, placement: &Placement, wanted: &[NodeId]) -> Result<bool, String> {
         let group = placement.group;
         if placement.has_exactly(wanted) {
@@ -115,18 +116,20 @@ impl Topology {
             let moving = self.groups.iter().filter(|one| !one.is_settled).count();
             if !placement.is_settled {
                 return Err(format!(
-                    "group {group} is moving already: `nethical cluster partition cancel {group}` ends that"
+                    "partition {group} is moving already: `nethical cluster partition cancel {group}` ends that"
                 ));
             }
             if moving >= MOVING_MAX {
-                return Err(format!("{moving} groups are moving, which is the most at a time: wait for one of them"));
+                return Err(format!(
+                    "{moving} partitions are moving, which is the most at a time: wait for one of them"
+                ));
             }
             if self.regions_of(wanted) < self.regions_of(&placement.wanted) {
-                return Err(format!("on nodes {}, group {group} would be in fewer regions", listed(wanted)));
+                return Err(format!("on nodes {}, partition {group} would be in fewer regions", listed(wanted)));
             }
         }
         if wanted.len() < placement.wanted.len() {
-            return Err(format!("group {group} needs {} replicas", placement.wanted.len()));
+            return Err(format!("partition {group} needs {} replicas", placement.wanted.len()));
         }
         self.check_placed(placement, wanted)
     }
@@ -153,7 +156,7 @@ impl Topology {
         if let Some(Placement { group, .. }) = self.groups.iter().filter(moves).find(thins) {
             let region = self.region(node);
             return Err(format!(
-                "with node {with} in place of node {node}, group {group} would be in fewer regions: add a node in {region}"
+                "with node {with} in place of node {node}, partition {group} would be in fewer regions: add a node in {region}"
             ));
         }
         Ok(true)
@@ -167,13 +170,13 @@ impl Topology {
         }
     }
 
-    /// Number of regions in which a group would be on these nodes.
+    /// Number of regions in which a partition would be on these nodes.
     fn regions_of(&self, nodes: &[NodeId]) -> usize {
         nodes.iter().map(|node| self.region(*node)).collect::<BTreeSet<&str>>().len()
     }
 
-    /// Groups that move because of a change, each with its nodes after the last move. Assumes that
-    /// nothing fails and nobody orders anything else.
+    /// Partitions that move because of a change, each with its nodes after the last move. Assumes
+    /// that nothing fails and nobody orders anything else.
     pub fn foresee(
         &self,
         change: &Change,
@@ -204,7 +207,7 @@ impl Topology {
     /// Checks that an order needs only nodes that are `present` and whose disks are not `full`.
     ///
     /// # Errors
-    /// Names the nodes, and the first group that would wait for them.
+    /// Names the nodes, and the first partition that would wait for them.
     pub fn check_space(
         &self,
         change: &Change,
@@ -228,11 +231,12 @@ impl Topology {
         let is_unfit = |node: &NodeId| full.contains(node) || !present.contains(node);
         match choices.find(|(_, nodes)| !nodes.is_empty() && nodes.iter().all(is_unfit)) {
             Some((group, nodes)) if nodes.iter().all(|node| !present.contains(node)) => {
-                Err(format!("group {group} has nowhere to move: node {} cannot be reached", listed(&nodes)))
+                Err(format!("partition {group} has nowhere to move: node {} cannot be reached", listed(&nodes)))
             }
-            Some((group, nodes)) => {
-                Err(format!("group {group} would move to a nearly full disk: make space on node {}", listed(&nodes)))
-            }
+            Some((group, nodes)) => Err(format!(
+                "partition {group} would move to a nearly full disk: make space on node {}",
+                listed(&nodes)
+            )),
             None => Ok(()),
         }
     }

@@ -1,10 +1,10 @@
-//! Chooses where groups are placed: at bootstrap, and one change at a time afterwards.
+//! Chooses where partitions are placed: at bootstrap, and one change at a time afterwards.
 //!
 //! Pure functions, so that every node, the simulator and `--dry-run` get the same result. The ring
 //! gives the first table and breaks ties. Later, as few replicas move as possible: from the fullest
 //! node to the emptiest one, only while they differ by two or more. So a new node gets its share,
 //! nothing moves between the others, and a balanced zone stays as it is. Regions come before
-//! shares: a group with two replicas in one region gives one of them to a region that has none.
+//! shares: a partition with two replicas in one region gives one of them to a region that has none.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -12,11 +12,11 @@ use super::{Addresses, Change, MOVES_MAX, Member, MemberState, Placement, Topolo
 use crate::ids::{GroupId, NodeId};
 use crate::ring::{RingNode, place_groups};
 
-/// Maximum number of groups that move at the same time.
+/// Maximum number of partitions that move at the same time.
 pub const MOVING_MAX: usize = 2;
 
 impl Topology {
-    /// Topology of a new zone. Its groups are settled, because the initial members are exactly
+    /// Topology of a new zone. Its partitions are settled, because the initial members are exactly
     /// these.
     pub fn bootstrapped(nodes: &[RingNode], groups: impl IntoIterator<Item = GroupId>, replicas: usize) -> Self {
         let member = |node: &RingNode| Member {
@@ -47,7 +47,7 @@ impl Topology {
 
     /// Returns the next change towards the wanted state. Replicas move only to nodes that are
     /// `present` and whose disks are not `full`. `None` if everything is in place, or if
-    /// [`MOVING_MAX`] groups are moving already.
+    /// [`MOVING_MAX`] partitions are moving already.
     pub fn next(&self, present: &BTreeSet<NodeId>, full: &BTreeSet<NodeId>) -> Option<Change> {
         let takers = &self.hosts().filter(|node| present.contains(node) && !full.contains(node)).collect();
         let is_lost = |node: &NodeId| match self.member(*node).map(|member| member.state) {
@@ -56,14 +56,14 @@ impl Topology {
         };
         let mut stuck =
             self.groups.iter().filter(|placement| !placement.is_settled && placement.wanted.iter().any(is_lost));
-        // A move to a dead node never ends. It goes elsewhere, however many groups are moving.
+        // A move to a dead node never ends. It goes elsewhere, however many partitions are moving.
         if let Some(elsewhere) = stuck.find_map(|placement| self.repaired(placement, takers)) {
             return Some(elsewhere);
         }
         if self.groups.iter().filter(|placement| !placement.is_settled).count() >= MOVING_MAX {
             return None;
         }
-        // A group without a quorum would keep its place among the moving ones from all others.
+        // A partition without a quorum would keep its place among the moving ones from all others.
         let reachable = |placement: &&Placement| {
             let there = placement.wanted.iter().filter(|node| present.contains(node)).count();
             placement.is_settled && placement.moves < MOVES_MAX && there * 2 > placement.wanted.len()
@@ -79,7 +79,7 @@ impl Topology {
         })
     }
 
-    /// Placement of a group after nodes that leave are replaced and missing replicas are added.
+    /// Placement of a partition after nodes that leave are replaced and missing replicas are added.
     /// `None` if nothing can be repaired.
     fn repaired(&self, placement: &Placement, takers: &BTreeSet<NodeId>) -> Option<Change> {
         let stays = |node: &NodeId| {
@@ -108,7 +108,8 @@ impl Topology {
         Some(Change::Became { node: empty, state: MemberState::Left })
     }
 
-    /// A move that brings a group into one more region, from its fullest node to the emptiest one.
+    /// A move that brings a partition into one more region, from its fullest node to the emptiest
+    /// one.
     fn spread(&self, takers: &BTreeSet<NodeId>) -> Option<Change> {
         self.groups.iter().find_map(|placement| {
             let crowded = placement.wanted.iter().filter(|node| self.repeats(&placement.wanted, **node) > 1);
@@ -129,8 +130,8 @@ impl Topology {
         uneven(&loads).filter(|(_, to)| takers.contains(to)).find_map(move_replica).or_else(|| self.balance_leaders())
     }
 
-    /// Passes one leadership on towards a node that leads at least two groups fewer. If the two
-    /// nodes share no group, it takes the shortest way over others, one change at a time.
+    /// Passes one leadership on towards a node that leads at least two partitions fewer. If the two
+    /// nodes share no partition, it takes the shortest way over others, one change at a time.
     fn balance_leaders(&self) -> Option<Change> {
         let leads: BTreeMap<NodeId, usize> = self.hosts().map(|node| (node, self.led_by(node).count())).collect();
         let hand_over = |(from, to)| {
@@ -161,12 +162,12 @@ impl Topology {
         None
     }
 
-    /// Groups whose preferred leader is this node.
+    /// Partitions whose preferred leader is this node.
     fn led_by(&self, node: NodeId) -> impl Iterator<Item = &Placement> {
         self.groups.iter().filter(move |placement| placement.wanted.first() == Some(&node))
     }
 
-    /// True if a replica can move without bringing more replicas of its group into one region.
+    /// True if a replica can move without bringing more replicas of its partition into one region.
     fn may_swap(&self, placement: &Placement, from: NodeId, to: NodeId) -> bool {
         let others: Vec<NodeId> = placement.wanted.iter().copied().filter(|node| *node != from).collect();
         placement.is_settled
@@ -187,7 +188,7 @@ impl Topology {
         self.members.iter().filter(|member| member.state == MemberState::Up).map(|member| member.node)
     }
 
-    /// Number of groups wanted on a node.
+    /// Number of partitions wanted on a node.
     pub fn load(&self, node: NodeId) -> usize {
         self.groups.iter().filter(|placement| placement.wanted.contains(&node)).count()
     }
@@ -205,8 +206,8 @@ pub(super) fn with_swapped(nodes: &[NodeId], from: NodeId, to: NodeId) -> Vec<No
     nodes.iter().map(|node| if *node == from { to } else { *node }).collect()
 }
 
-/// Number of voters that a group can have on this number of nodes: an odd number, because an even
-/// one survives no more failures than the odd one below it.
+/// Number of voters that a partition can have on this number of nodes: an odd number, because an
+/// even one survives no more failures than the odd one below it.
 fn voters_max(nodes: usize, replicas: usize) -> usize {
     let most = nodes.min(replicas).max(1);
     if most < replicas && most.is_multiple_of(2) { most - 1 } else { most }

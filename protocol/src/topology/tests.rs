@@ -114,7 +114,7 @@ fn a_single_node_grows_to_three_voters_at_once_and_never_has_two() {
 fn a_node_leaves_only_if_the_others_can_hold_its_replicas() {
     let mut topology = bootstrapped(3, 3, 12);
     let refused = topology.check_leave(NodeId(3)).expect_err("nobody is there for its replicas");
-    assert!(refused.contains("group 0 would have 2 of 3 replicas"), "{refused}");
+    assert!(refused.contains("partition 0 would have 2 of 3 replicas"), "{refused}");
     let four = join(&mut topology, "region-0");
     assert_eq!(topology.check_leave(NodeId(3)), Ok(()));
     make(&mut topology, &Change::Became { node: NodeId(3), state: MemberState::Leaving });
@@ -203,7 +203,7 @@ fn groups_on_their_way_to_a_node_that_is_lost_go_elsewhere() {
     assert_eq!(topology.load(new), plan::MOVING_MAX);
     make(&mut topology, &Change::Became { node: new, state: MemberState::Lost });
     for _ in 0..plan::MOVING_MAX {
-        let change = topology.next(&present, NONE).expect("a group waits for a node that never comes");
+        let change = topology.next(&present, NONE).expect("a partition waits for a node that never comes");
         make(&mut topology, &change);
     }
     assert_eq!(topology.load(new), 0);
@@ -259,7 +259,7 @@ fn a_move_by_hand_is_refused_in_words() {
     let present = all(&topology);
     for (from, to, told) in [
         (None, NodeId(9), "node 9 is not a member of this cluster"),
-        (Some(free), NodeId(9), "group 3 is not on node"),
+        (Some(free), NodeId(9), "partition 3 is not on node"),
         (Some(nodes[0]), nodes[1], "has a replica on node"),
     ] {
         assert!(refused(&topology, from, to, &present).contains(told), "{told}");
@@ -390,7 +390,7 @@ fn nothing_moves_to_a_node_that_is_away_or_has_no_capacity() {
         Change::Replaced { node: NodeId(1), with: four },
         Change::Pinned { group: GroupId(0), wanted: vec![NodeId(1), NodeId(2), four] },
     ] {
-        let why = "group 0 would move to a nearly full disk: make space on node 4";
+        let why = "partition 0 would move to a nearly full disk: make space on node 4";
         assert_eq!(topology.check_space(&order, &all(&topology), &[four].into()), Err(why.to_owned()));
         assert_eq!(topology.check_space(&order, &all(&topology), &old), Ok(()));
     }

@@ -159,7 +159,7 @@ impl Open {
             Code::RequestTooOld => return Some(self.answer(Err(problem))),
             Code::OutcomeUnknown => self.maybe_decided = true,
             // The node or its replica is broken; other nodes still work.
-            Code::GroupStopped | Code::Internal => {}
+            Code::PartitionStopped | Code::Internal => {}
             code if code.class() == Class::Retry => {}
             code if self.maybe_decided && says_nothing_of_the_action(code) => {}
             _ => return Some(self.answer(Err(problem))),

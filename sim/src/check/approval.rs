@@ -60,7 +60,7 @@ fn in_log(findings: &Findings<'_>, group: GroupId, log: &Log, words: &mut BTreeM
             }
             _ => None,
         };
-        found.extend(wrong.map(|what| format!("group {group} leaf {}: {what}", leaf.leaf_index)));
+        found.extend(wrong.map(|what| format!("partition {group} leaf {}: {what}", leaf.leaf_index)));
     }
     found
 }

@@ -41,7 +41,7 @@ fn in_log(log: &Log, shortest_ns: u64) -> Vec<String> {
                 let before = held.remove(&agent);
                 let (after, wrong) = judge(leaf, decision, before, shortest_ns);
                 held.extend(after.map(|after| (agent, after)));
-                found.extend(wrong.map(|what| format!("group {} leaf {}: {what}", leaf.group, leaf.leaf_index)));
+                found.extend(wrong.map(|what| format!("partition {} leaf {}: {what}", leaf.group, leaf.leaf_index)));
             }
             _ => {}
         }

@@ -47,7 +47,7 @@ fn shares(findings: &Findings<'_>, logs: &BTreeMap<GroupId, &Log>) -> Vec<String
         let LeafEvent::Decision(decision) = &leaf.event else { continue };
         let by_canary = decision.flags & FLAG_CANARY != 0;
         by_revision.entry(decision.policy_rev).or_default().push((decision.agent, by_canary));
-        let place = format!("group {} leaf {}", leaf.group, leaf.leaf_index);
+        let place = format!("partition {} leaf {}", leaf.group, leaf.leaf_index);
         found.extend(wrong_rules(decision, by_canary, is_strict_for_all).map(|what| format!("{place} {what}")));
     }
     for (revision, decided) in by_revision {
@@ -78,7 +78,7 @@ fn in_log(log: &Log, policies: &BTreeSet<u64>) -> Vec<String> {
     let mut revision = 0;
     let mut found = Vec::new();
     for leaf in &log.leaves {
-        let place = format!("group {} leaf {}", leaf.group, leaf.leaf_index);
+        let place = format!("partition {} leaf {}", leaf.group, leaf.leaf_index);
         match &leaf.event {
             LeafEvent::Control { from_rev, to_rev } => {
                 if *from_rev != revision || to_rev <= from_rev {

@@ -83,7 +83,7 @@ fn in_log(log: &Log) -> Vec<String> {
                 if decision.verdict < 2 && held.contains(&(decision.tenant, decision.agent)) =>
             {
                 let (group, index) = (leaf.group, leaf.leaf_index);
-                found.push(format!("group {group} leaf {index} allows an action of an agent that is held there"));
+                found.push(format!("partition {group} leaf {index} allows an action of an agent that is held there"));
             }
             _ => {}
         }

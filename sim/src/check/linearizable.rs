@@ -22,7 +22,7 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
                 let place = recorded.leaf.leaf_index;
                 let request = recorded.request;
                 found.push(format!(
-                    "{request} at leaf {place} of group {} was asked for at {:?}, after {later}, which stands behind it, was \
+                    "{request} at leaf {place} of partition {} was asked for at {:?}, after {later}, which stands behind it, was \
                      answered at {answered:?}",
                     recorded.leaf.group, operation.invoked
                 ));

@@ -64,7 +64,7 @@ fn gather(
     for leaf in &log.leaves {
         let LeafEvent::ReservationEnded(ended) = &leaf.event else { continue };
         let Some(held) = all.get_mut(&(group, ended.decision)) else {
-            found.push(format!("leaf {} of group {group} ends a reservation that nobody made", leaf.leaf_index));
+            found.push(format!("leaf {} of partition {group} ends a reservation that nobody made", leaf.leaf_index));
             continue;
         };
         found.extend(judge(findings, group, (leaf.leaf_index, leaf.now_ns), ended, held));
@@ -74,7 +74,7 @@ fn gather(
     let last_ns = log.leaves.last().map_or(0, |leaf| leaf.now_ns);
     for ((_, index), held) in all.range((group, 0)..=(group, u64::MAX)) {
         if held.end.is_none() && held.from_ns + held.ttl_ns + LATE_NS < last_ns {
-            found.push(format!("the reservation of leaf {index} of group {group} never ended"));
+            found.push(format!("the reservation of leaf {index} of partition {group} never ended"));
         }
     }
 }
@@ -87,7 +87,7 @@ fn judge(
     ended: &ReservationLeaf,
     held: &Held,
 ) -> Option<String> {
-    let place = format!("leaf {index} of group {group}");
+    let place = format!("leaf {index} of partition {group}");
     let (reserved, used) = ended.costs.first().map_or((0, 0), |(_, reserved, used)| (*reserved, *used));
     if held.end.is_some() {
         return Some(format!("{place} ends the reservation of leaf {} again", ended.decision));

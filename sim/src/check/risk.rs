@@ -15,7 +15,7 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
     let leaves = logs.values().flat_map(|log| &log.leaves);
     let wrong = leaves.filter_map(|leaf| {
         let LeafEvent::Decision(decision) = &leaf.event else { return None };
-        Some(format!("group {} leaf {} {}", leaf.group, leaf.leaf_index, judge(decision)?))
+        Some(format!("partition {} leaf {} {}", leaf.group, leaf.leaf_index, judge(decision)?))
     });
     wrong.collect()
 }

@@ -20,7 +20,7 @@ use crate::Output;
 
 /// Simulated seconds of each run, without its convergence and its restart.
 const SECONDS: u64 = 60;
-/// Five nodes, and six partition groups beside meta and control.
+/// Five nodes, and six partitions beside meta and control.
 const SHAPE: Shape = Shape {
     nodes: Some(5),
     partitions: Some(6),
@@ -161,7 +161,7 @@ fn print(figures: &Figures) {
     let runs = seeds.1 - seeds.0;
     println!("commit {commit}, profile {profile}, debug assertions {debug_assertions}, {cpu}, one thread");
     println!(
-        "{runs} runs of {seconds} s from seed {}, the fastest of {repeat} each: {nodes} nodes, {groups} groups, heartbeat \
+        "{runs} runs of {seconds} s from seed {}, the fastest of {repeat} each: {nodes} nodes, {groups} partitions, heartbeat \
          {heartbeat_ms} ms",
         seeds.0
     );

@@ -60,7 +60,7 @@ fn page(plan: &Plan, done: &Done) -> String {
     let summary = [
         ("seed", report.seed.to_string()),
         ("simulated", format!("{:.1} s", report.seconds)),
-        ("fleet", format!("{} nodes, {} partition groups", report.fleet.0, report.fleet.1)),
+        ("fleet", format!("{} nodes, {} partitions", report.fleet.0, report.fleet.1)),
         ("faults", report.faults.to_string()),
         ("decided", format!("{} of {} requests", report.decided, report.requests)),
         ("leader changes", report.leader_changes.to_string()),
@@ -121,7 +121,7 @@ fn print(plan: &Plan, report: &Report, cpu_ns: u64) {
     println!("  digest     {}", report.digest);
     let (nodes, partitions) = report.fleet;
     println!(
-        "  fleet      {nodes} nodes, {partitions} partition groups of {}, {} faults",
+        "  fleet      {nodes} nodes, {partitions} partitions of {}, {} faults",
         plan.fleet.replicas, report.faults
     );
     println!(
@@ -129,7 +129,7 @@ fn print(plan: &Plan, report: &Report, cpu_ns: u64) {
         report.requests, report.decided, report.allowed, report.unanswered, report.replays
     );
     println!(
-        "  logs       {} leaves, {} leader changes; all groups led again {healed}",
+        "  logs       {} leaves, {} leader changes; all partitions led again {healed}",
         report.leaves, report.leader_changes
     );
     if report.is_void {

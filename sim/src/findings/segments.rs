@@ -115,7 +115,7 @@ async fn look(handles: &NodeHandles, store: &AuditStore) -> (Vec<String>, Vec<St
     let view = handles.rules.view();
     let stays = |tenant| view.tenants().any(|known| known.id == tenant && known.tier_ages().warm == Some(Age::FOREVER));
     if !rule.is_current() {
-        return (wrong, vec![format!("group {group} has not caught up")]);
+        return (wrong, vec![format!("partition {group} has not caught up")]);
     }
     for first in store.closed_segments() {
         let Some((name, next)) = store.closed_segment(first).filter(|(name, _)| name.ends_with(".warm")) else {
@@ -131,17 +131,18 @@ async fn look(handles: &NodeHandles, store: &AuditStore) -> (Vec<String>, Vec<St
                     |rule: &Rule| gone.is_some_and(|gone| !rule.permits(&leaf, gone.sealed_for(), gone.reason));
                 // What this node applied during the read may have permitted more.
                 if is_wrong(&rule) && is_wrong(&handles.replicas.drop_rule(store)) {
-                    wrong
-                        .push(format!("the body of leaf {index} in {name} of group {group} is gone and should not be"));
+                    wrong.push(format!(
+                        "the body of leaf {index} in {name} of partition {group} is gone and should not be"
+                    ));
                 }
                 if rule.is_cold(index) && leaf.event.agent().is_some_and(|(_, tenant, _)| stays(tenant)) {
                     wrong.push(format!(
-                        "leaf {index} of group {group} is in a cold file, and its tenant does not want it to"
+                        "leaf {index} of partition {group} is in a cold file, and its tenant does not want it to"
                     ));
                 }
                 if gone.is_none() && rule.may_drop(&leaf, sealed_for(stored)).is_some() {
                     late.push(format!(
-                        "the body of leaf {index} in {name} of group {group} is there and should be gone"
+                        "the body of leaf {index} in {name} of partition {group} is there and should be gone"
                     ));
                 }
             }

@@ -111,7 +111,7 @@ async fn pages(service: &dyn Service, text: Option<String>, ascending: bool) -> 
         };
         let page = service.execute(ListEntries { query }).await.map_err(|problem| problem.to_string())?;
         if !page.incomplete.is_empty() {
-            return Err(format!("groups {:?} did not answer", page.incomplete));
+            return Err(format!("partitions {:?} did not answer", page.incomplete));
         }
         entries.extend(page.entries);
         if !page.more {

@@ -36,11 +36,12 @@ fn replica_of(fleet: &Fleet, group: GroupId, replica: u64, node: NodeId) -> Opti
 fn new_voter(fleet: &Fleet, group: GroupId, (replica, node): (u64, NodeId), last: u64) -> Option<String> {
     let found = replica_of(fleet, group, replica, node)?.log().last_index();
     if found + BEHIND_MAX < last {
-        return Some(format!("node {node} gets a vote in group {group}, and has {found} of {last} entries"));
+        return Some(format!("node {node} gets a vote in partition {group}, and has {found} of {last} entries"));
     }
     let store = fleet.node(node)?.handles.replicas.audit(group)?;
     let (stored, wanted) = (store.stored().0, store.trail.first());
-    (stored < wanted).then(|| format!("node {node} gets a vote in group {group}, and has {stored} of {wanted} leaves"))
+    (stored < wanted)
+        .then(|| format!("node {node} gets a vote in partition {group}, and has {stored} of {wanted} leaves"))
 }
 
 /// Checks that a leader keeps the entries that a new replica within its reach still needs.
@@ -59,5 +60,5 @@ fn purged(fleet: &Fleet, group: GroupId, leader: NodeId, up_to: u64) -> Option<S
         (found < up_to).then_some((node, found))
     });
     let (node, found) = lacking.next()?;
-    Some(format!("the leader of group {group} drops entries up to {up_to}, and node {node} has {found} of them"))
+    Some(format!("the leader of partition {group} drops entries up to {up_to}, and node {node} has {found} of them"))
 }

@@ -42,9 +42,9 @@ const REGIONS: [&str; 5] = ["us-east-1", "eu-west-1", "ap-south-1", "sa-east-1",
 pub struct Shape {
     /// Number of nodes.
     pub nodes: Option<usize>,
-    /// Number of partition groups.
+    /// Number of partitions.
     pub partitions: Option<u32>,
-    /// Number of replicas of each partition group.
+    /// Number of replicas of each partition.
     pub replicas: Option<usize>,
     /// Interval between heartbeats, in milliseconds.
     pub heartbeat_ms: Option<u64>,

@@ -6,7 +6,7 @@ use super::{Bounds, Expected, LONG, Scenario, USUAL};
 use crate::plan::Plan;
 use crate::plan::fault::Fault;
 
-const OFF: &str = "a leader whose clock was off gave its group up";
+const OFF: &str = "a leader whose clock was off gave its partition up";
 const HOUR_MS: i64 = 3_600_000;
 
 fn jump(node: u64, by_ms: i64) -> Fault {
@@ -75,7 +75,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "clock-of-a-leader-a-tenth-fast",
-        what: "A leader's clock runs a tenth too fast, beyond any bound, so that it has to give its groups up.",
+        what: "A leader's clock runs a tenth too fast, beyond any bound, so that it has to give its partitions up.",
         expected: Expected::Good,
         seen: &[OFF],
         bounds: LONG,

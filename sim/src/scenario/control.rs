@@ -99,7 +99,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "rules-are-compacted-while-nodes-are-away",
+        name: "compaction-with-nodes-away",
         what: "Limits change and keys are revoked while one node is cut off and another is down; both catch up from \
             a compacted history, and no revoked key is admitted.",
         expected: Expected::Good,
@@ -176,7 +176,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "memory-of-requests-is-small",
-        what: "Each group remembers only forty requests, so that a late retry must be refused and never executed again.",
+        what: "Each partition remembers only forty requests, so that a late retry must be refused and never executed again.",
         expected: Expected::Good,
         seen: &["a request was forgotten to make space", "a request that may have been forgotten was refused"],
         bounds: Bounds { unanswered_max: u64::MAX, ..USUAL },

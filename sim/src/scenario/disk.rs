@@ -152,7 +152,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "two-disks-replaced-at-once",
-        what: "Two of three disks are replaced at the same instant: nobody can rebuild the groups from one.",
+        what: "Two of three disks are replaced at the same instant: nobody can rebuild the partitions from one.",
         expected: Expected::Stopped,
         seen: &[],
         bounds: LONG,

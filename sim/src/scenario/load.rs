@@ -79,7 +79,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "leadership-handed-over",
-        what: "The preferred leader dies, comes back, and is given its groups again.",
+        what: "The preferred leader dies, comes back, and is given its partitions again.",
         expected: Expected::Good,
         seen: &["leadership was handed over"],
         bounds: Bounds { leader_changes: (8, u64::MAX), ..USUAL },
@@ -126,7 +126,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "many-groups-on-five-nodes",
-        what: "Sixteen groups share five nodes, and two machines lose their power one after the other.",
+        what: "Sixteen partitions share five nodes, and two machines lose their power one after the other.",
         expected: Expected::Good,
         seen: &["a request needed more than one attempt"],
         bounds: USUAL,

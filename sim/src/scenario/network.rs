@@ -65,7 +65,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "deaf-node",
         what: "Each node in turn is heard by everybody and hears nobody, so that a leader commits nothing and stays.",
         expected: Expected::Good,
-        seen: &["a request needed more than one attempt", "a leader that no quorum answered gave its group up"],
+        seen: &["a request needed more than one attempt", "a leader that no quorum answered gave its partition up"],
         bounds: Bounds { healed_ms_max: 4_000, leader_changes: (8, u64::MAX), ..USUAL },
         build: |seed| {
             let of = |node: u64| [1, 2, 3].into_iter().filter(|other| *other != node).collect::<Vec<_>>();

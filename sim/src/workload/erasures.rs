@@ -185,7 +185,8 @@ impl Stage {
             let Ok(remembered) = RingKeys::remembered(&disk, &self.fleet.keyring(node), node).await else { continue };
             for (group, ring) in remembered {
                 if groups.contains(&group) && is_in(before, &group, &ring) && !is_in(&now, &group, &ring) {
-                    let what = format!("node {node} remembers ring key {ring:016x} of group {group} after the erasure");
+                    let what =
+                        format!("node {node} remembers ring key {ring:016x} of partition {group} after the erasure");
                     self.fleet.watch().violated("erasure", what);
                 }
             }
@@ -196,7 +197,7 @@ impl Stage {
 /// Fails if some group may not have received the erasure yet.
 fn is_heard(view: ErasureView) -> Result<ErasureView, Problem> {
     match view.state.as_str() {
-        "pending" => Err(Problem::new(Code::NoQuorum, "some group has not heard of the erasure")),
+        "pending" => Err(Problem::new(Code::NoQuorum, "some partition has not heard of the erasure")),
         _ => Ok(view),
     }
 }

@@ -100,7 +100,7 @@ impl Stage {
                 return Ok(());
             }
         }
-        self.fleet.watch().violated("members", format!("node {node} does not get rid of its groups"));
+        self.fleet.watch().violated("members", format!("node {node} does not get rid of its partitions"));
         Err(Problem::new(Code::OutcomeUnknown, "it has not left"))
     }
 
@@ -151,10 +151,10 @@ impl Stage {
     async fn move_group(&self, group: GroupId, to: NodeId, rng: &mut ChaCha12Rng) -> Result<(), Problem> {
         let moved = self.administer(rng, move |service| async move {
             let body = MoveRequest { to, from: None, dry_run: false };
-            service.execute(MoveGroup { group, body }).await
+            service.execute(MovePartition { partition: group, body }).await
         });
         let moved = moved.await?;
-        sometimes!(moved.moving.is_some(), "a group was moved by hand");
+        sometimes!(moved.moving.is_some(), "a partition was moved by hand");
         Ok(())
     }
 

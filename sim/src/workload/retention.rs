@@ -111,6 +111,6 @@ impl Stage {
 fn is_heard(view: LegalHoldView) -> Result<LegalHoldView, Problem> {
     match view.awaiting.as_slice() {
         [] => Ok(view),
-        groups => Err(Problem::new(Code::NotReady, format!("groups {groups:?} are awaited"))),
+        groups => Err(Problem::new(Code::NotReady, format!("partitions {groups:?} are awaited"))),
     }
 }

@@ -85,7 +85,7 @@ fn conditions(cluster: &Cluster) -> anyhow::Result<()> {
         .map(|node| node["leader_of"].as_array().map_or(0, Vec::len))
         .collect();
     println!(
-        "policies  {}; limits matching each action 3; detectors on; partitions 12; groups led by node {led:?}",
+        "policies  {}; limits matching each action 3; detectors on; partitions 12; partitions led by node {led:?}",
         policy["policies"]
     );
     Ok(())

@@ -31,8 +31,8 @@ async fn decide(cluster: &Cluster, protocol: Protocol, nodes: &[u16], action: Ac
 
 fn leader_of(cluster: &Cluster, group: u64) -> u16 {
     let status = cluster.get(1, "/v1/status").expect("a status");
-    let groups = status["groups"].as_array().expect("groups");
-    let found = groups.iter().find(|found| found["id"] == group).expect("the group");
+    let groups = status["partitions"].as_array().expect("partitions");
+    let found = groups.iter().find(|found| found["id"] == group).expect("the partition");
     found["leader"].as_u64().expect("a leader") as u16
 }
 

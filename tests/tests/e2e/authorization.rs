@@ -82,7 +82,7 @@ impl Api {
             ("{decision_id}", &self.decision),
             ("{digest}", &"ab".repeat(32)),
             ("{node}", "9"),
-            ("{group}", "2"),
+            ("{partition}", "2"),
             ("{first}", "0"),
             ("{id}", "1"),
             ("{name}", "corp"),
@@ -92,7 +92,7 @@ impl Api {
         let parameters = operation["parameters"].as_array().into_iter().flatten();
         let takes_tenant = parameters.into_iter().any(|one| one["in"] == "query" && one["name"] == "tenant");
         match path {
-            "/v1/limits/usage" | "/v1/groups" => format!("{target}?tenant={OWN}&agent=clerk"),
+            "/v1/limits/usage" | "/v1/partitions" => format!("{target}?tenant={OWN}&agent=clerk"),
             _ if takes_tenant || path.starts_with("/hooks") => format!("{target}?tenant={OWN}"),
             _ => target,
         }
@@ -160,7 +160,7 @@ fn body_of(method: &str, path: &str) -> Value {
         "/v1/members" => json!({ "region": "nowhere" }),
         "/v1/members/{node}/replace" => json!({ "with": 8 }),
         "/v1/members/{node}/restart-task" => json!({ "task": "none" }),
-        "/v1/groups/{group}/move" => json!({ "to": 9 }),
+        "/v1/partitions/{partition}/move" => json!({ "to": 9 }),
         _ => json!({}),
     }
 }

@@ -55,7 +55,7 @@ fn slow_a_node_joins_gets_its_share_and_leaves_without_a_trace() {
 
     let node = Node::start(&["node", "join", text(&file), "--data", text(&dir)]);
     let list = || cluster.cli(2, &["node", "list"]).expect("it runs").1;
-    until("the move of groups to node 4", || {
+    until("the move of partitions to node 4", || {
         let found = list();
         let is_calm = found["moves"].as_array().is_some_and(Vec::is_empty);
         found["members"][3]["state"] == "up" && found["members"][3]["replicas"].as_u64() > Some(0) && is_calm
@@ -69,7 +69,7 @@ fn slow_a_node_joins_gets_its_share_and_leaves_without_a_trace() {
     assert_eq!(twin.0.wait().expect("ended").code(), Some(3));
 
     let (code, _) = cluster.cli(1, &["node", "drain", "4", "--wait=2m"]).expect("it runs");
-    assert_eq!(code, 0, "the others lead its groups: {}", list());
+    assert_eq!(code, 0, "the others lead its partitions: {}", list());
     let (code, _) = cluster.cli(1, &["node", "undrain", "4"]).expect("it runs");
     assert_eq!(code, 0);
 
@@ -109,18 +109,18 @@ fn slow_a_running_development_cluster_grows_moves_groups_and_shrinks() {
     };
     let (code, told) = dev(&["add-node", "--region", "eu-west-1"]);
     assert_eq!((code, &told["id"], &told["region"]), (Some(0), &json!(4), &json!("eu-west-1")), "{told}");
-    let groups = || cluster.cli(1, &["cluster", "partition", "list"]).expect("it runs").1["groups"].clone();
+    let groups = || cluster.cli(1, &["cluster", "partition", "list"]).expect("it runs").1["partitions"].clone();
     // Nodes 2 and 4 are in one region, and share its replicas of 14 groups.
     let (code, told) = cluster.cli(1, &["cluster", "rebalance", "status", "--wait=3m"]).expect("it runs");
     assert_eq!((code, &told["balanced"]), (0, &json!(true)), "{told}");
     assert_eq!(cluster.cli(1, &["node", "list"]).expect("it runs").1["members"][3]["replicas"], 7);
     let (code, told) = cluster.cli(2, &["audit", "verify"]).expect("it runs");
-    assert_eq!(code, 0, "a node verifies the groups that it does not have: {told}");
+    assert_eq!(code, 0, "a node verifies the partitions that it does not have: {told}");
 
     let all = groups();
     let without = |group: &&Value| group["wanted"].as_array().is_some_and(|nodes| !nodes.contains(&json!(4)));
-    let free = all.as_array().and_then(|all| all.iter().find(without)).expect("a group that node 4 does not have");
-    let number = free["group"].to_string();
+    let free = all.as_array().and_then(|all| all.iter().find(without)).expect("a partition that node 4 does not have");
+    let number = free["partition"].to_string();
     let (code, told) =
         cluster.cli(2, &["cluster", "partition", "move", &number, "--to", "4", "--wait=3m"]).expect("it runs");
     let nodes = told["wanted"].as_array().cloned().unwrap_or_default();

@@ -78,8 +78,8 @@ fn a_stop_leaves_no_entry_without_a_signed_checkpoint() {
     let report: Value = serde_json::from_slice(&output.expect("audit verify").stdout).expect("JSON");
     let logs = report["logs"].as_array().expect("logs");
     // Group 1 still adds checkpoints of the other logs while the nodes stop.
-    for log in logs.iter().filter(|log| log["group"].as_u64() > Some(1)) {
-        let group = log["group"].as_u64().expect("a number");
+    for log in logs.iter().filter(|log| log["partition"].as_u64() > Some(1)) {
+        let group = log["partition"].as_u64().expect("a number");
         let most = (1..=3).filter_map(|node| signed(&cluster, node, group)).max();
         assert_eq!(most, log["entries"].as_u64(), "{log}");
     }
@@ -146,7 +146,7 @@ fn slow_agents_of_all_partitions_are_listed_by_name_also_by_leaders_that_never_s
     let list = all_named(&cluster, 2);
     assert_eq!((names(&list), &list["awaiting"]), (known.clone(), &json!([])));
     let groups: std::collections::BTreeSet<u64> =
-        list["agents"].as_array().into_iter().flatten().filter_map(|agent| agent["group"].as_u64()).collect();
+        list["agents"].as_array().into_iter().flatten().filter_map(|agent| agent["partition"].as_u64()).collect();
     assert!(groups.len() > 2, "{groups:?}");
 
     let (mut listed, mut cursor) = (Vec::new(), String::new());
@@ -194,13 +194,13 @@ fn slow_without_a_majority_status_and_metrics_say_that_all_agents_wait() {
     cluster.kill(2).expect("node 2 is dead");
     cluster.kill(3).expect("node 3 is dead");
     let told = awaited_status(&cluster, 10, "2 of 3 nodes are gone: nothing is decided, all agents wait");
-    let groups = told["groups"].as_array().expect("groups");
+    let groups = told["partitions"].as_array().expect("partitions");
     assert!(groups.len() == 14 && groups.iter().all(|group| group["leader"].is_null()), "{told}");
     assert_eq!(cluster.cli(1, &["node", "leave", "2"]).expect("it runs").0, 3, "an order is refused at once");
 
     let headless = || {
         let text = cluster.get(1, "/metrics").expect("metrics");
-        let name = "nethical_groups_without_leader ";
+        let name = "nethical_partitions_without_leader ";
         text.as_str().expect("text").lines().any(|line| line.strip_prefix(name) == Some("14"))
     };
     let seen = (0..30).any(|_| {

@@ -69,7 +69,7 @@ fn handlers_refuse_invalid_requests() {
         ("GET", "/v1/audit/entries?session=s", Value::Null, 400),
         ("PUT", "/v1/policy", json!(" \n"), 422),
         ("GET", "/v1/audit/tail?agent=a", Value::Null, 400),
-        ("GET", "/v1/groups?tenant=t", Value::Null, 400),
+        ("GET", "/v1/partitions?tenant=t", Value::Null, 400),
         ("GET", "/v1/audit/legal-holds/999999", Value::Null, 404),
     ];
     for (method, path, body, expected) in cases {

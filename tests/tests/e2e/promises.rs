@@ -282,7 +282,7 @@ async fn slow_a_flipped_byte_in_a_stored_record_is_found_and_named() {
     std::fs::write(&segment, &bytes).expect("the doctored segment");
     let (code, report) = verify();
     assert_eq!((code, &report["ok"]), (Some(1), &json!(false)), "{report}");
-    assert!(report["first_bad"]["group"].as_u64().is_some_and(|group| group >= 2), "{report}");
+    assert!(report["first_bad"]["partition"].as_u64().is_some_and(|group| group >= 2), "{report}");
     assert!(report["first_bad"]["leaf_index"].is_u64(), "{report}");
 }
 

@@ -14,7 +14,7 @@ use crate::tree::Hash;
 /// Size and root of a log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Checkpoint {
-    /// Name of the log: `<cluster>/p/<group>/<era>`, see `LogId::origin`.
+    /// Name of the log: `<cluster>/p/<partition>/<era>`, see `LogId::origin`.
     pub origin: String,
     /// Leaves covered.
     pub size: u64,

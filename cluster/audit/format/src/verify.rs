@@ -66,6 +66,7 @@ pub struct Report {
     /// Valid entries before the first invalid one of each log.
     pub entries: u64,
     /// Logs read.
+    #[serde(rename = "partitions")]
     pub groups: u64,
     /// Checkpoints with the right root, and a valid signature if keys were given.
     pub checkpoints: u64,
@@ -126,6 +127,7 @@ pub struct Checked {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BadEntry {
     /// The group whose log it is in.
+    #[serde(rename = "partition")]
     pub group: u32,
     /// The log's era.
     pub era: u32,

@@ -86,7 +86,7 @@ impl Growth {
         match self.frontier.root() == stored.root {
             true => Ok(()),
             false => Err(Fault(format!(
-                "segments of group {} differ from the log at {} leaves",
+                "segments of partition {} differ from the log at {} leaves",
                 self.store.log().group,
                 stored.size
             ))),

@@ -100,7 +100,7 @@ impl AuditStore {
         (held.first, held.last) = (held.first.min(first), held.last.max(last));
         held.is_forged |= is_forged;
         if is_new {
-            tracing::error!(group = %self.log.group, segment = held.segment, first, last, why, "the audit trail's copy on this node is damaged");
+            tracing::error!(partition = %self.log.group, segment = held.segment, first, last, why, "the audit trail's copy on this node is damaged");
         }
     }
 

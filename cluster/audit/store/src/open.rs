@@ -167,7 +167,7 @@ impl Start<'_> {
         let is_warm = self.inner.closed.last().is_some_and(|segment| segment.warm.is_some());
         let segment = format!("{:020}{}", fault.first, if is_warm { WARM_ENDING } else { ENDING });
         let (group, first, last) = (self.log.group, fault.first, fault.last);
-        tracing::error!(%group, segment, first, last, why, "the audit trail's copy on this node is damaged");
+        tracing::error!(partition = %group, segment, first, last, why, "the audit trail's copy on this node is damaged");
         let damage = Damage { segment, first, last, why, is_forged: false, tried: String::new() };
         self.inner.damages.insert(first, damage);
     }
@@ -213,7 +213,7 @@ impl Start<'_> {
         if let Some((seal, places)) = self.read_warm(first, &path, successor).await? {
             if is_beside {
                 sometimes!(true, "a start finished a move to the warm tier");
-                tracing::info!(path, group = %self.log.group, "a move to the warm tier is finished");
+                tracing::info!(path, partition = %self.log.group, "a move to the warm tier is finished");
                 self.disk.remove(&self.path(first)).await?;
                 self.disk.sync_dir(&self.dir).await?;
                 self.files.remove(&first);
@@ -223,7 +223,7 @@ impl Start<'_> {
             return Ok(true);
         }
         if is_beside {
-            tracing::warn!(path, group = %self.log.group, "a move to the warm tier that was cut short is undone");
+            tracing::warn!(path, partition = %self.log.group, "a move to the warm tier that was cut short is undone");
             self.disk.remove(&path).await?;
             self.disk.sync_dir(&self.dir).await?;
             self.warm.remove(&first);
@@ -343,7 +343,7 @@ impl Start<'_> {
     /// Sets a file aside. After a segment without footer and seal, the order of later files is
     /// uncertain; other replicas have their content.
     async fn set_aside(&self, name: &str) -> io::Result<()> {
-        tracing::error!(name, group = %self.log.group, "a segment whose place in the tree is not known is set aside");
+        tracing::error!(name, partition = %self.log.group, "a segment whose place in the tree is not known is set aside");
         let path = format!("{}/{name}", self.dir);
         self.disk.rename(&path, &format!("{path}.aside")).await?;
         self.disk.sync_dir(&self.dir).await

@@ -63,7 +63,7 @@ impl AuditStore {
                 sometimes!(true, "a damaged audit segment was repaired");
                 metrics::counter!(damage::REPAIRED_LEAVES_TOTAL).increment(*fetched);
                 let (group, segment) = (self.log.group, &target.path);
-                tracing::warn!(%group, segment, fetched, "a damaged audit segment is whole again");
+                tracing::warn!(partition = %group, segment, fetched, "a damaged audit segment is whole again");
                 self.forget_damage(first);
                 // Records of other replicas may have brought back a body that was dropped here.
                 self.moves.lock().swept.remove(&first);
@@ -92,7 +92,7 @@ impl AuditStore {
                 let rebuilt = self.rebuild(replicas, target, kept, &turned, pace).await?;
                 let fits = rebuilt.digest == target.seal.content_digest;
                 if fits || probe::planted("repair-believes-peers") {
-                    always!(fits, "repaired-is-what-was-sealed", "{} of group {}", target.path, self.log.group);
+                    always!(fits, "repaired-is-what-was-sealed", "{} of partition {}", target.path, self.log.group);
                     return self.put_in_place(target, rebuilt).await.map_err(|error| error.to_string());
                 }
                 sometimes!(true, "a repair found that other bodies were sealed");

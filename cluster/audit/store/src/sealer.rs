@@ -52,7 +52,7 @@ impl AuditStore {
         let mut synced_at = clock.now();
         while !self.retired.load(Ordering::SeqCst) {
             if let Err(error) = self.seal_round(&*host, &mut synced_at).await {
-                tracing::error!(group = %self.log.group, %error, "audit segments cannot be written");
+                tracing::error!(partition = %self.log.group, %error, "audit segments cannot be written");
                 host.end(&error);
                 return;
             }

@@ -319,7 +319,7 @@ impl AuditStore {
             }
             Ok(None) => places,
             Err(error) => {
-                tracing::warn!(group = %self.log.group, first = segment.first(), %error, "a text index is passed over");
+                tracing::warn!(partition = %self.log.group, first = segment.first(), %error, "a text index is passed over");
                 places
             }
         }
@@ -362,7 +362,7 @@ impl AuditStore {
         file: &dyn File,
     ) -> io::Result<Vec<Loaded>> {
         let name = &segment.file_name();
-        tracing::error!(name, group = %self.log.group, "the search index of a segment is damaged and is made again");
+        tracing::error!(name, partition = %self.log.group, "the search index of a segment is damaged and is made again");
         metrics::counter!(INDEXES_REBUILT).increment(1);
         let bytes = file.read_at(0, file.len().await? as usize).await?;
         let index = if segment.warm.is_some() { rebuild::warm_index(&bytes) } else { rebuild::hot_index(&bytes) };

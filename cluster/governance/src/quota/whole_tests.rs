@@ -63,7 +63,7 @@ fn what_was_spent_of_a_rate_is_used_until_it_has_leaked() {
     let (mut quota, lease) = parent(LimitKind::Rate { amount: 1, period_s: 1, burst: 100 }, now_ns);
     let told = [(2, CountersV1 { spent: 5, ..ask(&mut quota, lease, 2, now_ns) })];
     let used = [0, 2, 9].map(|later| quota.whole(&lease, &told, now_ns + later * SECOND_NS).map(|whole| whole.used));
-    assert_eq!(used, [Some(5), Some(4), Some(0)], "clocks of groups may be half a second apart");
+    assert_eq!(used, [Some(5), Some(4), Some(0)], "clocks of partitions may be half a second apart");
 }
 
 #[test]

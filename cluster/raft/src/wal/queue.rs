@@ -325,7 +325,7 @@ impl State {
         let mut expected = self.index.next(group);
         for entry in entries {
             if expected.is_some_and(|expected| expected != entry.index) {
-                let message = format!("group {group}: entry {} does not follow; {expected:?} would", entry.index);
+                let message = format!("partition {group}: entry {} does not follow; {expected:?} would", entry.index);
                 return Err(Closed::Failed(io::ErrorKind::InvalidInput, message));
             }
             expected = Some(entry.index + 1);

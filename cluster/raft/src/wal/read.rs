@@ -84,7 +84,9 @@ fn plan(shared: &Shared, group: GroupId, range: Range<u64>) -> io::Result<(Vec<W
                     _ => {
                         let segment = state.files.get(&location.epoch).cloned();
                         let segment = segment.ok_or_else(|| {
-                            io::Error::other(format!("group {group}: entry {index} is in a segment that is not open"))
+                            io::Error::other(format!(
+                                "partition {group}: entry {index} is in a segment that is not open"
+                            ))
                         })?;
                         runs.push(Run {
                             segment,
@@ -107,9 +109,9 @@ fn plan(shared: &Shared, group: GroupId, range: Range<u64>) -> io::Result<(Vec<W
 /// recycled during the read, and the entry counts as purged.
 fn missing(shared: &Shared, group: GroupId, index: u64) -> io::Error {
     if shared.state.lock().index.contains(group, index) {
-        let message = format!("group {group}: entry {index} is damaged on disk");
+        let message = format!("partition {group}: entry {index} is damaged on disk");
         io::Error::new(io::ErrorKind::InvalidData, message)
     } else {
-        io::Error::new(io::ErrorKind::NotFound, format!("group {group}: entry {index} was purged"))
+        io::Error::new(io::ErrorKind::NotFound, format!("partition {group}: entry {index} was purged"))
     }
 }

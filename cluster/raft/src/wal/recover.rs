@@ -216,8 +216,9 @@ impl RecoveredLog {
         match header.kind {
             Kind::Entry => {
                 let pushed = self.index.restore(group, header.index, header.term, PayloadSource::Written(location));
-                pushed
-                    .map_err(|expected| format!("group {group} has entry {} in place of {expected}", header.index))?;
+                pushed.map_err(|expected| {
+                    format!("partition {group} has entry {} in place of {expected}", header.index)
+                })?;
             }
             Kind::Vote => self.heads.entry(group).or_default().vote = Some(payload()),
             Kind::Committed => self.heads.entry(group).or_default().committed = Some(payload()),
@@ -247,7 +248,7 @@ impl RecoveredLog {
             if let (Some(bounds), Some(purged)) = (bounds, purged)
                 && bounds.first > purged + 1
             {
-                let why = format!("group {group} is purged to {purged} and begins at {}", bounds.first);
+                let why = format!("partition {group} is purged to {purged} and begins at {}", bounds.first);
                 self.rot.get_or_insert(why);
             }
         }

@@ -191,7 +191,7 @@ impl Writer {
         }
         let (mut out, placed) = (body.out, body.placed);
         if at + out.len() as u64 > self.options.segment_bytes {
-            let message = "the groups' votes and positions leave no space in a log segment";
+            let message = "the partitions' votes and positions leave no space in a log segment";
             return Err(io::Error::new(io::ErrorKind::StorageFull, message));
         }
         let content = &out[mark_at + BatchMark::BYTES..];

@@ -99,7 +99,7 @@ async fn announce(proofs: &Arc<Proofs>, store: &Arc<AuditStore>, at: Duration) -
     let line = |answer| match answer {
         VouchResponseV1::Vouched(line) => Some(line),
         VouchResponseV1::Refused(why) => {
-            tracing::debug!(group = %log.group, size, why, "a replica does not vouch for a checkpoint");
+            tracing::debug!(partition = %log.group, size, why, "a replica does not vouch for a checkpoint");
             None
         }
     };
@@ -133,9 +133,9 @@ async fn vouch_for(proofs: &Proofs, ask: &VouchRequestV1) -> Result<String, Stri
     held.ok_or("not durable here yet")?.map_err(|error| error.to_string())?;
     let root = store.root_at(ask.size).await.map_err(|error| error.to_string())?;
     let is_ours = root == Some(ask.root);
-    always!(is_ours, "checkpoints-of-replicas-agree", "group {} at {} leaves", ask.group, ask.size);
+    always!(is_ours, "checkpoints-of-replicas-agree", "partition {} at {} leaves", ask.group, ask.size);
     if !is_ours {
-        tracing::error!(group = ask.group, size = ask.size, "another replica's checkpoint does not fit this log");
+        tracing::error!(partition = ask.group, size = ask.size, "another replica's checkpoint does not fit this log");
         return Err("another root".to_owned());
     }
     vouch(proofs, &store, ask.size, ask.root)

@@ -127,11 +127,11 @@ async fn fetch(proofs: Arc<Proofs>, group: GroupId) -> Option<(ClusterLeaf, Stri
         Ok((leaf, text)) => Some((leaf, text, note)),
         // A replica that has not received the latest key rotation still signs with an older key.
         Err(ClusterLeafError::Checkpoint(CheckpointError::Note(NoteError::NoKnownKey))) => {
-            tracing::debug!(%group, "a published checkpoint is signed by no key in force");
+            tracing::debug!(partition = %group, "a published checkpoint is signed by no key in force");
             None
         }
         Err(error) => {
-            tracing::error!(%group, %error, "a published checkpoint is not to be believed");
+            tracing::error!(partition = %group, %error, "a published checkpoint is not to be believed");
             None
         }
     }

@@ -55,7 +55,7 @@ pub async fn published(proofs: Arc<Proofs>, group: GroupId, resource: Resource) 
     match anywhere(&proofs, group, ask).await? {
         PublishedResponseV1::Found(bytes) => Ok(Bytes::from(bytes)),
         PublishedResponseV1::Problem(problem) => Err(problem),
-        _ => Err(Problem::new(Code::NotFound, format!("the log of group {group} has no {}", resource.path()))),
+        _ => Err(Problem::new(Code::NotFound, format!("the log of partition {group} has no {}", resource.path()))),
     }
 }
 
@@ -67,8 +67,8 @@ pub async fn newest(proofs: Arc<Proofs>, group: GroupId) -> Result<String, Probl
     match anywhere(&proofs, group, PublishedRequestV1::Newest { group: group.0 }).await? {
         PublishedResponseV1::Found(note) => Ok(String::from_utf8_lossy(&note).into_owned()),
         PublishedResponseV1::Problem(problem) => Err(problem),
-        _ if group.is_partition() => Err(Problem::new(Code::NotReady, format!("group {group} is starting"))),
-        _ => Err(Problem::new(Code::NotFound, format!("group {group} is not a partition"))),
+        _ if group.is_partition() => Err(Problem::new(Code::NotReady, format!("partition {group} is starting"))),
+        _ => Err(Problem::new(Code::NotFound, format!("partition {group} is not a partition"))),
     }
 }
 
@@ -116,7 +116,7 @@ async fn anywhere(
     ask: PublishedRequestV1,
 ) -> Result<PublishedResponseV1, Problem> {
     if !proofs.topology.has_audit(group) {
-        return Err(Problem::new(Code::NotFound, format!("there is no log of group {group}")));
+        return Err(Problem::new(Code::NotFound, format!("there is no log of partition {group}")));
     }
     let mut last = here(proofs, &ask).await;
     let is_had =
@@ -218,7 +218,7 @@ async fn fitting(proofs: &Proofs, store: &AuditStore, note: &str) -> Result<Opti
     let Some(own) = store.root_at(size).await.map_err(broken)? else { return Ok(None) };
     always!(own == root, "cluster-log-holds-this-tree", "{} at {size} leaves", store.log().group);
     if own != root {
-        tracing::error!(group = %store.log().group, size, "the cluster log holds another root of this log");
+        tracing::error!(partition = %store.log().group, size, "the cluster log holds another root of this log");
         return Err(Problem::new(Code::Internal, format!("the cluster log holds another root of {size} leaves")));
     }
     Ok(Some(size))

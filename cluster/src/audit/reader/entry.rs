@@ -134,7 +134,7 @@ pub(crate) fn internal(error: impl std::fmt::Display) -> Problem {
 /// Stored leaves and sealed bodies.
 pub async fn raw_leaves(reader: Arc<AuditReader>, group: GroupId, from: u64, count: u64) -> Result<RawLeaves, Problem> {
     if !reader.topology.has_partition(group) {
-        return Err(Problem::new(Code::NotFound, format!("group {group} has no audit log")));
+        return Err(Problem::new(Code::NotFound, format!("partition {group} has no audit log")));
     }
     let found = reader.leaves(group, from, count.min(RAW_MAX)).await?;
     let (leaves, bodies) =

@@ -87,7 +87,7 @@ pub async fn open(reader: &Arc<AuditReader>, group: GroupId, records: &[(u64, &[
                 left = &left[told..];
             }
             answer => {
-                let why = answer.err().unwrap_or_else(|| "the group's leader opened nothing".to_owned());
+                let why = answer.err().unwrap_or_else(|| "the partition's leader opened nothing".to_owned());
                 left.iter().for_each(|at| opened[*at] = Opened::Unavailable(why.clone()));
                 break;
             }
@@ -119,7 +119,7 @@ async fn ask(reader: &Arc<AuditReader>, ask: OpenBodiesRequestV1) -> Result<Vec<
             Some(OpenBodiesResponseV1::NotLeader(_)) | None => reader.world.clock.sleep(ASK_AGAIN).await,
         }
     }
-    Err("the group's leader does not answer".to_owned())
+    Err("the partition's leader does not answer".to_owned())
 }
 
 impl OpenBodiesRequestV1 {
@@ -195,7 +195,7 @@ async fn opened(reader: &AuditReader, replica: &PartitionReplica, leaf: &LeafV1,
         Ok(_) => unavailable("the body is not the one that the leaf commits to".to_owned()),
         Err(error) => {
             let group = replica.group.id();
-            always!(false, "bodies-open-under-their-keys", "group {group} leaf {}: {error}", leaf.leaf_index);
+            always!(false, "bodies-open-under-their-keys", "partition {group} leaf {}: {error}", leaf.leaf_index);
             unavailable(error.to_string())
         }
     }

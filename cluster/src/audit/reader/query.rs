@@ -77,7 +77,7 @@ pub async fn entries(reader: Arc<AuditReader>, query: EntryQuery) -> Result<Entr
     };
     if (cursor.ascending, cursor.question) != (ascending, question) {
         return Err(malformed(
-            "the cursor belongs to another question: filters, group and order must stay as they were",
+            "the cursor belongs to another question: filters, partition and order must stay as they were",
         ));
     }
     if cursor.since_ns > 0 {
@@ -127,7 +127,7 @@ struct Page {
 }
 
 fn found_of(group: u32, hit: Hit) -> Result<entry::StoredRecord, Problem> {
-    let broken = |error| Problem::new(Code::Internal, format!("leaf {} of group {group}: {error}", hit.leaf_index));
+    let broken = |error| Problem::new(Code::Internal, format!("leaf {} of partition {group}: {error}", hit.leaf_index));
     let leaf = LeafV1::decode(&hit.leaf).map_err(broken)?;
     Ok(entry::StoredRecord { leaf, bytes: hit.leaf, stored: hit.body })
 }
@@ -192,7 +192,7 @@ fn groups_of(reader: &AuditReader, group: Option<u32>) -> Result<Vec<GroupId>, P
     match group.map(GroupId) {
         None => Ok(all.collect()),
         Some(group) if all.any(|known| known == group) => Ok(vec![group]),
-        Some(group) => Err(malformed(format!("there is no partition group {group}"))),
+        Some(group) => Err(malformed(format!("there is no partition {group}"))),
     }
 }
 
@@ -287,7 +287,7 @@ async fn here(reader: &AuditReader, ask: &SearchRequestV1) -> Option<SearchResul
     match timeout(&*reader.world.clock, SEARCH_TIMEOUT, found).await? {
         Ok(found) => Some(found),
         Err(error) => {
-            tracing::warn!(group = ask.group, %error, "this replica cannot answer a question about its log");
+            tracing::warn!(partition = ask.group, %error, "this replica cannot answer a question about its log");
             None
         }
     }

@@ -299,7 +299,7 @@ impl Tier<'_> {
         metrics::counter!(PUTS_TOTAL).increment(1);
         sometimes!(true, "a segment's bodies went to the object store");
         sometimes!(replaces.is_some(), "a cold file was rebuilt");
-        tracing::info!(group = %self.replica.store.log().group, first, bodies, "bodies of a segment are in the object store");
+        tracing::info!(partition = %self.replica.store.log().group, first, bodies, "bodies of a segment are in the object store");
         if let Some(old) = replaces {
             let _ = self.objects.remove(&self.name(first, &old)).await;
         }
@@ -307,9 +307,9 @@ impl Tier<'_> {
     }
 
     fn wrap(&self, key: &[u8; 32]) -> Result<WrappedV1, String> {
-        let ring = self.replica.machine.lock().ledger.subjects().ring().ok_or("the group has no ring key")?;
+        let ring = self.replica.machine.lock().ledger.subjects().ring().ok_or("the partition has no ring key")?;
         let ring_key = self.storage.keys.ring_keys.get(self.replica.group.id(), ring);
-        let ring_key = ring_key.ok_or("the group's ring key is on its way to this node")?;
+        let ring_key = ring_key.ok_or("the partition's ring key is on its way to this node")?;
         let mut nonce = [0; 12];
         self.storage.world.scope.fill(&mut nonce);
         Ok(WrappedV1 { ring, bytes: wrap_subject(&ring_key, nonce, key) })
@@ -431,7 +431,7 @@ impl Tier<'_> {
             if let (Err(why), Some(lead), Some((file, _))) =
                 (&came, self.replica.lead(), file_with(self.replica, first))
             {
-                tracing::warn!(group = %self.replica.store.log().group, first, why, "a cold file is not what it has to be");
+                tracing::warn!(partition = %self.replica.store.log().group, first, why, "a cold file is not what it has to be");
                 if self.try_repair(&lead, &file).await == Ok(true) {
                     came = Ok(());
                 }

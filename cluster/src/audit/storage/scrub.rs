@@ -111,7 +111,9 @@ async fn try_repair(storage: &AuditStorage, store: &AuditStore, first: u64, rule
         Ok(fetched) => {
             storage.fsck.repaired.fetch_add(*fetched, Ordering::SeqCst);
         }
-        Err(why) => tracing::warn!(group = %store.log().group, first, why, "a damaged segment cannot be repaired yet"),
+        Err(why) => {
+            tracing::warn!(partition = %store.log().group, first, why, "a damaged segment cannot be repaired yet")
+        }
     }
     after_repair.is_ok()
 }

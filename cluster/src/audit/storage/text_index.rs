@@ -72,7 +72,7 @@ pub async fn pump(storage: Arc<AuditStorage>) {
             }
             if let Err(why) = Tend::of(&storage, &replica).look().await {
                 metrics::counter!(FAILED_TOTAL).increment(1);
-                tracing::warn!(group = %replica.group.id(), why, "a text index could not be made; it is tried again");
+                tracing::warn!(partition = %replica.group.id(), why, "a text index could not be made; it is tried again");
                 *left = REST_LOOKS;
             }
         }
@@ -93,7 +93,7 @@ pub async fn pump(storage: Arc<AuditStorage>) {
 pub async fn keep_clean(storage: Arc<AuditStorage>, replica: Arc<PartitionReplica>) {
     while !replica.has_retired() {
         if let Err(why) = purge(&storage, &replica).await {
-            tracing::warn!(group = %replica.group.id(), why, "erased words are still in text indexes; it is tried again");
+            tracing::warn!(partition = %replica.group.id(), why, "erased words are still in text indexes; it is tried again");
         }
         storage.world.clock.sleep(CLEAN_EVERY).await;
     }
@@ -333,7 +333,7 @@ impl<'a> Tend<'a> {
     /// be rebuilt.
     async fn take_out_erased(&self, first: u64) -> Result<(), String> {
         let Err(why) = self.try_take_out_erased(first).await else { return Ok(()) };
-        tracing::warn!(group = %self.replica.group.id(), first, why, "a text index is removed: erased words could not be taken out");
+        tracing::warn!(partition = %self.replica.group.id(), first, why, "a text index is removed: erased words could not be taken out");
         self.storage.reader.texts.remove(self.key(first)).await.map_err(|error| error.to_string())
     }
 

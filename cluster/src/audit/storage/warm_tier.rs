@@ -78,12 +78,12 @@ async fn look(storage: &AuditStorage, store: &AuditStore) -> bool {
     for first in old.into_iter().chain(store.unswept(&rule)) {
         match store.tend(first, &rule, &pace).await {
             Ok(Some(moved)) => {
-                tracing::info!(group = %store.log().group, first, dropped = moved.dropped, "an audit segment is warm");
+                tracing::info!(partition = %store.log().group, first, dropped = moved.dropped, "an audit segment is warm");
             }
             Ok(None) => {}
             Err(why) => {
                 metrics::counter!(MOVES_FAILED_TOTAL).increment(1);
-                tracing::error!(group = %store.log().group, first, why, "an audit segment could not be moved; it is tried again");
+                tracing::error!(partition = %store.log().group, first, why, "an audit segment could not be moved; it is tried again");
                 return false;
             }
         }

@@ -328,7 +328,7 @@ pub fn actor_keys(tenant: &Tenant, agent: &str) -> ActorKeys {
 fn policy_in_force(lead: &LeaderState, actor: &ActorKeys) -> Result<(PolicyInForce, Arc<Bundle>), Problem> {
     let in_force = lead.machine().lock().ledger.policy();
     let missing = |detail: &str| Problem::new(Code::NotReady, detail).retry_after_ms(200);
-    let in_force = in_force.ok_or_else(|| missing("no policy is in force in this group yet"))?;
+    let in_force = in_force.ok_or_else(|| missing("no policy is in force in this partition yet"))?;
     let bundle = lead.context().rules.view().bundle_at(in_force.revision, in_force.is_canary_for(actor.agent));
     Ok((in_force, bundle.ok_or_else(|| missing("the bundle in force is not on this node yet"))?))
 }

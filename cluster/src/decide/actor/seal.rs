@@ -90,7 +90,7 @@ impl Sealer {
             return Ok((key, KeyUseV1 { generation, fresh: None }));
         }
         let ring =
-            ring.ok_or_else(|| Problem::new(Code::NotReady, "the group has no ring key yet").retry_after_ms(200))?;
+            ring.ok_or_else(|| Problem::new(Code::NotReady, "the partition has no ring key yet").retry_after_ms(200))?;
         // Reuses a new key from an earlier command that is still under way, so that both commands
         // match.
         if let Some(known) = known.filter(|known| known.wrapped.ring == ring) {
@@ -147,5 +147,5 @@ pub fn open(keys: &Keys, group: GroupId, wrapped: &WrappedV1) -> Result<[u8; 32]
 }
 
 fn lacking() -> Problem {
-    Problem::new(Code::NotReady, "the group's ring key is on its way to this node").retry_after_ms(200)
+    Problem::new(Code::NotReady, "the partition's ring key is on its way to this node").retry_after_ms(200)
 }

@@ -23,7 +23,7 @@ impl Waiting {
     pub fn enter(&self, tenant: KeyedId) -> Result<QueuePermit, Problem> {
         let mut shares = self.0.lock();
         if !shares.admits(tenant, WAITING_PER_GROUP_MAX) {
-            let detail = format!("{} actions of this tenant are waiting in the group", shares.of(tenant));
+            let detail = format!("{} actions of this tenant are waiting in the partition", shares.of(tenant));
             return Err(Problem::new(Code::Overloaded, detail).retry_after_ms(200));
         }
         shares.add(tenant);

@@ -56,11 +56,11 @@ fn of_topology(change: &Change) -> String {
         Change::Invited(member) => format!("node {} invited to {}", member.node, member.region),
         Change::Announced { node, .. } => format!("addresses of node {node} set"),
         Change::Became { node, state } => format!("state of node {node} set to {}", state.as_str()),
-        Change::Placed { group, wanted } => format!("group {group} placed on nodes {}", list(wanted)),
-        Change::Settled { group, nodes } => format!("group {group} settled on nodes {}", list(nodes)),
-        Change::Wiped { group, node } => format!("group {group} deleted on node {node}"),
-        Change::Pinned { group, wanted } => format!("group {group} pinned to nodes {}", list(wanted)),
-        Change::Unpinned { group } => format!("group {group} unpinned"),
+        Change::Placed { group, wanted } => format!("partition {group} placed on nodes {}", list(wanted)),
+        Change::Settled { group, nodes } => format!("partition {group} settled on nodes {}", list(nodes)),
+        Change::Wiped { group, node } => format!("partition {group} deleted on node {node}"),
+        Change::Pinned { group, wanted } => format!("partition {group} pinned to nodes {}", list(wanted)),
+        Change::Unpinned { group } => format!("partition {group} unpinned"),
         Change::Replaced { node, with } => format!("node {node} to be replaced by node {with}"),
     }
 }

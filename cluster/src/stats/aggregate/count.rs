@@ -175,7 +175,7 @@ async fn count_here(stats: &Stats, group: GroupId, ask: &CountRequestV1) -> Resu
         let gone = || Problem::new(Code::NotLeader, "the replica is gone").retry_after_ms(200);
         let found = stats.reader.leaves_here(group, at, READ_LEAVES).await.ok_or_else(gone)??;
         for (bytes, _) in &found.records {
-            let broken = |_| Problem::new(Code::Internal, format!("leaf {at} of group {group} does not read"));
+            let broken = |_| Problem::new(Code::Internal, format!("leaf {at} of partition {group} does not read"));
             let leaf = LeafV1::decode(bytes).map_err(broken)?;
             if leaf.now_ns >= ask.to_ns {
                 return Ok(counter.counts());
@@ -192,7 +192,8 @@ async fn count_here(stats: &Stats, group: GroupId, ask: &CountRequestV1) -> Resu
             };
         }
         if at - start >= AGGREGATE_LEAVES_MAX {
-            let detail = format!("group {group} has more than {AGGREGATE_LEAVES_MAX} leaves in the window; narrow it");
+            let detail =
+                format!("partition {group} has more than {AGGREGATE_LEAVES_MAX} leaves in the window; narrow it");
             return Err(Problem::new(Code::TooLarge, detail));
         }
     }

@@ -81,7 +81,7 @@ fn columns_and_groups_that_changed_places_are_refused() {
     let file = encoded(0, &traffic(8_192 + 300));
     let footer = footer_of(&file);
     let second = part(&file, footer.whole_range(1));
-    assert!(footer.read_whole(0, &second).is_err(), "another group's bytes");
+    assert!(footer.read_whole(0, &second).is_err(), "another partition's bytes");
     let other = encoded(0, &traffic(300));
     assert!(footer.read_whole(1, &part(&other, footer_of(&other).whole_range(0))).is_err(), "another file's");
 }

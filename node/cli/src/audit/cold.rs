@@ -1,7 +1,7 @@
 //! `nethical audit cold`: lists the files of the cold tier, and prints the key of one for other
 //! programs.
 //!
-//! The command never reads the object store. It prints the answers of the groups' leaders.
+//! The command never reads the object store. It prints the answers of the partitions' leaders.
 
 use clap::{Args, Subcommand};
 
@@ -15,10 +15,10 @@ use crate::output::{self, Exit, Format, stop};
 /// List the files of the cold tier, and print the key of one for other programs.
 #[derive(Debug, Subcommand)]
 pub enum ColdCommand {
-    /// List the files of the cold tier by group.
-    #[command(after_help = "Lists up to a thousand files of each group. --from continues behind them.\n\n\
-        Exits with 10 if a group does not answer or a file has a flaw.\n\n\
-        Examples:\n  nethical audit cold list\n  nethical audit cold list --group 3 --from 1310720 -o json")]
+    /// List the files of the cold tier by partition.
+    #[command(after_help = "Lists up to a thousand files of each partition. --from continues behind them.\n\n\
+        Exits with 10 if a partition does not answer or a file has a flaw.\n\n\
+        Examples:\n  nethical audit cold list\n  nethical audit cold list --partition 3 --from 1310720 -o json")]
     List(ListArgs),
     /// Print the key that decrypts one file.
     #[command(after_help = "Keep the key safe. It opens every body in the file, of all tenants, and erasures do not \
@@ -30,8 +30,8 @@ pub enum ColdCommand {
 
 #[derive(Debug, Args)]
 pub struct ListArgs {
-    /// List only files of this group.
-    #[arg(long, value_name = "GROUP")]
+    /// List only files of this partition.
+    #[arg(long = "partition", value_name = "PARTITION")]
     pub group: Option<u32>,
     /// Start at the file that holds this entry, or at the next one.
     #[arg(long, default_value_t = 0, value_name = "ENTRY", requires = "group")]
@@ -42,8 +42,8 @@ pub struct ListArgs {
 
 #[derive(Debug, Args)]
 pub struct KeyArgs {
-    /// Group of the file.
-    #[arg(value_name = "GROUP")]
+    /// Partition of the file.
+    #[arg(value_name = "PARTITION")]
     pub group: u32,
     /// First entry of the file, as `audit cold list` shows it.
     #[arg(value_name = "ENTRY")]
@@ -64,7 +64,7 @@ async fn list(args: ListArgs, format: Format) -> anyhow::Result<()> {
     let query = ColdQuery { group: args.group, from: args.from, limit: None };
     let found = args.endpoint.call(ListColdFiles { query }).await?;
     format.print(&found, || print(&found))?;
-    output::require_answers("groups", &found.awaiting, "")?;
+    output::require_answers("partitions", &found.awaiting, "")?;
     match found.files.iter().filter(|file| !file.flaw.is_empty()).count() {
         0 => Ok(()),
         flawed => Err(stop(Exit::Unhealthy, format!("something is wrong with {flawed} files"))),
@@ -72,13 +72,13 @@ async fn list(args: ListArgs, format: Format) -> anyhow::Result<()> {
 }
 
 fn print(found: &ColdList) -> anyhow::Result<()> {
-    let header = ["GROUP", "ENTRIES", "BODIES", "SIZE", "OBJECT", "FLAW"];
+    let header = ["PARTITION", "ENTRIES", "BODIES", "SIZE", "OBJECT", "FLAW"];
     let rows = found.files.iter().map(row_of);
     output::print_rows(&header, rows, "no segment is in the object store")?;
     for group in &found.more {
         let behind = found.files.iter().filter(|file| file.group == *group).map(|file| file.last + 1).max();
         let from = behind.unwrap_or_default();
-        output::print_line(&format!("group {group} has more: --group {group} --from {from}"))?;
+        output::print_line(&format!("partition {group} has more: --partition {group} --from {from}"))?;
     }
     Ok(())
 }
@@ -89,7 +89,7 @@ fn row_of(file: &ColdFileView) -> [String; 6] {
 }
 
 async fn key(args: KeyArgs, format: Format) -> anyhow::Result<()> {
-    let found = args.endpoint.call(GiveColdKey { group: GroupId(args.group), first: args.first }).await?;
+    let found = args.endpoint.call(GiveColdKey { partition: GroupId(args.group), first: args.first }).await?;
     match format {
         Format::Json => output::print_json(&found),
         Format::Table => {

@@ -104,8 +104,8 @@ fn print(found: &[ErasureView]) -> anyhow::Result<()> {
 
 fn awaited(view: &ErasureView) -> String {
     let of_group = |awaits: &nethical_protocol::api::ErasureAwaits| match awaits.nodes.as_slice() {
-        [] => format!("group {}: {}", awaits.group, awaits.what),
-        nodes => format!("group {}: {} on nodes {nodes:?}", awaits.group, awaits.what),
+        [] => format!("partition {}: {}", awaits.group, awaits.what),
+        nodes => format!("partition {}: {} on nodes {nodes:?}", awaits.group, awaits.what),
     };
     view.awaiting.iter().map(of_group).collect::<Vec<_>>().join("; ")
 }
@@ -113,6 +113,6 @@ fn awaited(view: &ErasureView) -> String {
 fn progress(view: &ErasureView) -> String {
     match view.awaiting.len() {
         0 => "every key of it is destroyed".to_owned(),
-        groups => format!("{groups} groups are not done ({})", awaited(view)),
+        groups => format!("{groups} partitions are not done ({})", awaited(view)),
     }
 }

@@ -101,7 +101,7 @@ pub async fn run(mut args: ExportArgs, format: Format) -> anyhow::Result<()> {
     let spinner = output::spinner("exporting");
     let all =
         write_all(&mut pages, &mut sink, |entries| spinner.set_message(format!("exporting: {entries} entries"))).await;
-    // Keep the pages that came before a node or a group failed.
+    // Keep the pages that came before a node or a partition failed.
     let kept = sink.finish();
     spinner.finish_and_clear();
     let is_read = all?;
@@ -117,7 +117,7 @@ async fn write_all(pages: &mut Pages, sink: &mut Sink, progress: impl Fn(u64)) -
             return Ok(false);
         }
         progress(sink.entries());
-        // Continuing later skips nothing, but a file that lacks a group must not look complete.
+        // Continuing later skips nothing, but a file that lacks a partition must not look complete.
         complete(&page)?;
         if !page.more {
             return Ok(true);

@@ -98,7 +98,7 @@ fn print(found: &FsckList) -> anyhow::Result<()> {
         row![node.node, node.segments, node.read, node.done, node.repaired, damaged, whole]
     });
     output::print_rows(&header, rows, "no nodes")?;
-    let mut table = output::table(&["NODE", "GROUP", "SEGMENT", "ENTRIES", "WHAT", "WHY NOT REPAIRED"]);
+    let mut table = output::table(&["NODE", "PARTITION", "SEGMENT", "ENTRIES", "WHAT", "WHY NOT REPAIRED"]);
     for node in &found.nodes {
         for damage in &node.damage {
             let entries = format!("{}..{}", damage.first, damage.last);

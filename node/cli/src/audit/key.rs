@@ -25,12 +25,12 @@ pub enum KeyCommand {
     },
     /// Print C2SP verifier keys for other programs, one a line.
     #[command(
-        after_help = "Examples:\n  nethical audit key vkey > logs.vkeys\n  nethical audit key vkey --group 3\n  \
+        after_help = "Examples:\n  nethical audit key vkey > logs.vkeys\n  nethical audit key vkey --partition 3\n  \
         nethical audit key vkey --cluster --all\n  nethical audit key vkey --cosigners > nodes.vkeys"
     )]
     Vkey {
-        /// Print only the key of this group's log.
-        #[arg(long, conflicts_with = "cosigners")]
+        /// Print only the key of this partition's log.
+        #[arg(long = "partition", value_name = "PARTITION", conflicts_with = "cosigners")]
         group: Option<u32>,
         /// Print the key of the cluster log instead of the partitions' logs.
         #[arg(long, conflicts_with_all = ["group", "cosigners"])]

@@ -20,7 +20,7 @@ pub enum LegalHoldCommand {
     /// Set a legal hold: matching records neither expire nor are erased until it is lifted.
     #[command(after_help = "Without --agent or --person, the hold covers the whole tenant. It does not bring back \
         what was erased, or what expired more than an hour ago.\n\n\
-        Exits with 10 if a group has not heard of the hold yet.\n\n\
+        Exits with 10 if a partition has not heard of the hold yet.\n\n\
         Examples:\n  nethical audit legal-hold set --tenant bank --reason 'file 12-345' --by counsel\n  \
         nethical audit legal-hold set --tenant bank --agent assistant-7 --from 2026-01-01 --to 2026-02-01")]
     Set(SetArgs),
@@ -145,7 +145,7 @@ fn report(view: &LegalHoldView, format: Format) -> anyhow::Result<()> {
     }
     let look = format!("nethical audit legal-hold list {}", view.id);
     let detail =
-        format!("groups {:?} have not heard of it yet, and will by themselves; look again: {look}", view.awaiting);
+        format!("partitions {:?} have not heard of it yet, and will by themselves; look again: {look}", view.awaiting);
     Err(stop(Exit::Unhealthy, detail))
 }
 
@@ -167,7 +167,7 @@ fn state(view: &LegalHoldView) -> String {
     let state = lifted.map_or_else(|| "stands".to_owned(), |lifted| format!("lifted {lifted}"));
     match view.awaiting.as_slice() {
         [] => state,
-        groups => format!("{state}; groups {groups:?} have not heard of it"),
+        groups => format!("{state}; partitions {groups:?} have not heard of it"),
     }
 }
 

@@ -1,4 +1,4 @@
-//! `nethical audit query`: finds entries in the logs of all groups, page by page.
+//! `nethical audit query`: finds entries in the logs of all partitions, page by page.
 
 use clap::Args;
 use indicatif::ProgressBar;
@@ -19,8 +19,8 @@ const PAGE_MAX: u64 = 1_000;
 /// The filters of entries.
 #[derive(Debug, Clone, Args)]
 pub struct FilterArgs {
-    /// Select only entries of this group.
-    #[arg(long)]
+    /// Select only entries of this partition.
+    #[arg(long = "partition", value_name = "PARTITION")]
     pub group: Option<u32>,
     /// Select only entries of this tenant.
     #[arg(long)]
@@ -189,13 +189,16 @@ pub async fn run(args: QueryArgs, format: Format) -> anyhow::Result<()> {
     complete(&page)
 }
 
-/// Fails if groups are missing from a page.
+/// Fails if partitions are missing from a page.
 pub fn complete(page: &EntryPage) -> anyhow::Result<()> {
     match page.incomplete.is_empty() {
         true => Ok(()),
         false => {
             let groups = &page.incomplete;
-            Err(stop(Exit::Unhealthy, format!("no replica of groups {groups:?} answered: their entries are missing")))
+            Err(stop(
+                Exit::Unhealthy,
+                format!("no replica of partitions {groups:?} answered: their entries are missing"),
+            ))
         }
     }
 }

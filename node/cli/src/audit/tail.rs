@@ -163,14 +163,15 @@ async fn pause(wait: Duration) {
 #[derive(Default, serde::Deserialize)]
 #[serde(default)]
 struct Incomplete {
+    #[serde(rename = "partitions")]
     groups: Vec<u32>,
 }
 
 fn incomplete(data: &str) -> String {
     let Incomplete { groups } = serde_json::from_str(data).unwrap_or_default();
     match groups.is_empty() {
-        true => "all groups answer again".to_owned(),
-        false => format!("no replica of groups {groups:?} answers: their entries come once one does"),
+        true => "all partitions answer again".to_owned(),
+        false => format!("no replica of partitions {groups:?} answers: their entries come once one does"),
     }
 }
 
@@ -198,7 +199,7 @@ mod tests {
 
     #[test]
     fn silent_groups_are_named_and_so_is_their_return() {
-        assert!(incomplete(r#"{"groups":[3,7]}"#).contains("[3, 7]"));
-        assert_eq!(incomplete(r#"{"groups":[]}"#), "all groups answer again");
+        assert!(incomplete(r#"{"partitions":[3,7]}"#).contains("[3, 7]"));
+        assert_eq!(incomplete(r#"{"partitions":[]}"#), "all partitions answer again");
     }
 }

@@ -39,7 +39,7 @@ fn print(found: &TierList) -> anyhow::Result<()> {
         let words = format!("{} of objects are on nodes' disks, too, because they were read again", bytes(promoted));
         output::print_line(&words)?;
     }
-    let header = ["NODE", "GROUP", "FROM ENTRY", "WHY THE MOVE FAILED"];
+    let header = ["NODE", "PARTITION", "FROM ENTRY", "WHY THE MOVE FAILED"];
     let rows = found.failed.iter().map(|failed| row![failed.node, failed.group, failed.first, failed.why]);
     if found.failed.is_empty() { Ok(()) } else { output::print_rows(&header, rows, "") }
 }

@@ -26,7 +26,7 @@ pub mod files;
 /// Number of leaves requested at once; a leaf has at most 1 KiB, without its body.
 const PAGE_LEAVES: u64 = 1_000;
 
-/// Verifies the logs of all partition groups, or of the groups in `only`.
+/// Verifies the logs of all partitions, or of the partitions in `only`.
 pub async fn verify(admin: &Admin, only: &[u32]) -> anyhow::Result<VerifyReport> {
     let keys = admin.call(GetVerifierKeys {}).await?;
     let cluster = keys.cluster.clone();
@@ -64,8 +64,8 @@ pub async fn verify(admin: &Admin, only: &[u32]) -> anyhow::Result<VerifyReport>
     Ok(report)
 }
 
-/// Lists the groups that keep a log: those that a key names as `<cluster>/p/<group>/<era>`, else
-/// those in the status.
+/// Lists the partitions that keep a log: those that a key names as `<cluster>/p/<partition>/<era>`,
+/// else those in the status.
 async fn logs(keys: &[VerifierKey], admin: &Admin) -> anyhow::Result<Vec<u32>> {
     let named: BTreeMap<u32, ()> = keys.iter().filter_map(|key| Some((log_of(key.name())?.0, ()))).collect();
     if !named.is_empty() {
@@ -75,7 +75,7 @@ async fn logs(keys: &[VerifierKey], admin: &Admin) -> anyhow::Result<Vec<u32>> {
     Ok(status.groups.iter().map(|group| group.id).filter(|id| *id >= 2).collect())
 }
 
-/// Parses group and era of an origin `<cluster>/p/<group>/<era>`.
+/// Parses partition and era of an origin `<cluster>/p/<partition>/<era>`.
 fn log_of(origin: &str) -> Option<(u32, u32)> {
     let mut parts = origin.rsplit('/');
     let (era, group, p) = (parts.next()?, parts.next()?, parts.next()?);
@@ -99,7 +99,7 @@ async fn verify_log(admin: &Admin, log: &mut Log, keys: &[VerifierKey]) -> anyho
     while log.entries < checkpoint.size {
         let count = most.min(checkpoint.size - log.entries);
         let query = RawLeavesQuery { from: log.entries, count: Some(count) };
-        let page = match admin.call(GetRawLeaves { group: GroupId(log.group), query }).await {
+        let page = match admin.call(GetRawLeaves { partition: GroupId(log.group), query }).await {
             Ok(page) => page,
             // Ask for smaller pages, to get closer to an entry that no replica can read any more.
             Err(error) if exit_code(&error) == Exit::Unhealthy as u8 => match count {
@@ -166,7 +166,7 @@ impl Log {
         let bytes = STANDARD.decode(leaf).map_err(|_| "not base64".to_owned())?;
         let decoded = LeafV1::decode(&bytes).map_err(|error| format!("not a leaf: {error}"))?;
         if (decoded.group, decoded.era, decoded.leaf_index) != (self.group, self.era, self.entries) {
-            return Err(format!("says that it is leaf {} of group {}", decoded.leaf_index, decoded.group));
+            return Err(format!("says that it is leaf {} of partition {}", decoded.leaf_index, decoded.group));
         }
         let stored = stored.map(|stored| STANDARD.decode(stored)).transpose().map_err(|_| "its body is not base64")?;
         let stored = stored.unwrap_or_default();
@@ -215,7 +215,7 @@ mod tests {
         let mut log = Log::new(3);
         log.append(&leaf(3, 0), None).expect("the first leaf");
         assert!(log.append(&leaf(3, 2), None).expect_err("a hole").contains("leaf 2"));
-        assert!(log.append(&leaf(4, 1), None).expect_err("a stranger").contains("group 4"));
+        assert!(log.append(&leaf(4, 1), None).expect_err("a stranger").contains("partition 4"));
         assert!(log.append("AAAA", None).is_err() && log.append("?", None).is_err());
         assert_eq!(log.entries, 1);
     }

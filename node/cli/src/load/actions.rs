@@ -107,7 +107,7 @@ const OPENINGS: [&str; 24] = [
     "The contract allows",
     "Without hurry, tidy up",
     "The family travels with",
-    "Only for the pilot group, enable",
+    "Only for the pilot partition, enable",
 ];
 
 const WORDS: [&str; 96] = [

@@ -2,7 +2,7 @@
 //! leaders.
 #![allow(clippy::disallowed_methods, reason = "waits for nodes elsewhere; there is none in this process")]
 
-use nethical_protocol::api::{GroupList, GroupQuery, GroupView, ListGroups, ListMembers, MoveStep};
+use nethical_protocol::api::{ListMembers, ListPartitions, MoveStep, PartitionList, PartitionQuery, PartitionView};
 
 use super::*;
 
@@ -26,7 +26,7 @@ pub enum RebalanceCommand {
 pub async fn run(RebalanceCommand::Status { wait, endpoint }: RebalanceCommand, format: Format) -> anyhow::Result<()> {
     let admin = endpoint.connect()?;
     let mut found = admin.call(ListMembers {}).await?;
-    let list_groups = ListGroups { query: GroupQuery::default() };
+    let list_groups = ListPartitions { query: PartitionQuery::default() };
     let groups = match wait.map(|wait_s| Instant::now() + Duration::from_secs(wait_s)) {
         None => admin.call(list_groups).await?,
         Some(end) => {
@@ -46,7 +46,7 @@ pub async fn run(RebalanceCommand::Status { wait, endpoint }: RebalanceCommand, 
     }
 }
 
-fn print_shares(found: &MemberList, groups: &GroupList) -> anyhow::Result<()> {
+fn print_shares(found: &MemberList, groups: &PartitionList) -> anyhow::Result<()> {
     let mut table = output::table(&["NODE", "REGION", "STATE", "REPLICAS", "LEADS"]);
     for MemberView { member, replicas, .. } in
         found.members.iter().filter(|view| view.member.state != MemberState::Left)
@@ -70,16 +70,16 @@ fn unmoved(found: &MemberList) -> Option<String> {
     let is_present = |node: &NodeId| found.members.iter().any(|view| view.member.node == *node && view.present);
     let is_open = |one: &&MoveView| one.step != MoveStep::Delete || one.from.iter().any(is_present);
     let open: Vec<&MoveView> = found.moves.iter().filter(is_open).collect();
-    open.first().map(|first| format!("{} to go; group {}: {}", open.len(), first.group, first.waits))
+    open.first().map(|first| format!("{} to go; partition {}: {}", open.len(), first.group, first.waits))
 }
 
-/// Names a group that its preferred node does not lead yet.
-fn unled(groups: &GroupList, found: &MemberList) -> Option<String> {
+/// Names a partition that its preferred node does not lead yet.
+fn unled(groups: &PartitionList, found: &MemberList) -> Option<String> {
     let is_up = |node: &&NodeId| {
         found.members.iter().any(|view| view.member.node == **node && view.member.state == MemberState::Up)
     };
-    groups.groups.iter().find_map(|GroupView { group, wanted, leader, .. }| {
+    groups.groups.iter().find_map(|PartitionView { group, wanted, leader, .. }| {
         let preferred = wanted.iter().find(is_up).filter(|preferred| *leader != Some(**preferred))?;
-        Some(format!("node {preferred} does not lead group {group} yet"))
+        Some(format!("node {preferred} does not lead partition {group} yet"))
     })
 }

@@ -33,26 +33,26 @@ fn only_a_member_that_takes_part_can_be_missing() {
 #[test]
 fn a_leave_is_done_when_the_node_has_left_and_tells_its_reason_before() {
     let leaving = members(vec![view(2, MemberState::Leaving, true)]);
-    let why = wait::held(&leaving, NodeId(2)).expect("it holds groups");
-    assert_eq!(why, "node 2 still holds 4 groups; group 5: node 4 has not started its replica");
+    let why = wait::held(&leaving, NodeId(2)).expect("it holds partitions");
+    assert_eq!(why, "node 2 still holds 4 partitions; partition 5: node 4 has not started its replica");
     assert_eq!(wait::held(&members(vec![view(2, MemberState::Left, false)]), NodeId(2)), None);
 }
 
 #[test]
 fn a_node_can_be_stopped_once_every_group_has_another_leader() {
-    let group = |id, leader| GroupStatus { id, leader, ..GroupStatus::default() };
+    let group = |id, leader| PartitionStatus { id, leader, ..PartitionStatus::default() };
     let why = |leaders: [Option<u64>; 2]| {
         let groups = vec![group(4, leaders[0]), group(5, leaders[1])];
         wait::led(&ClusterStatus { groups, ..ClusterStatus::default() }, NodeId(2))
     };
-    assert_eq!(why([Some(2), None]).as_deref(), Some("node 2 still leads groups 4"));
-    assert_eq!(why([Some(1), None]).as_deref(), Some("groups 5 have no leader yet"));
+    assert_eq!(why([Some(2), None]).as_deref(), Some("node 2 still leads partitions 4"));
+    assert_eq!(why([Some(1), None]).as_deref(), Some("partitions 5 have no leader yet"));
     assert_eq!(why([Some(1), Some(3)]), None);
 }
 
 #[test]
 fn a_refusal_exits_with_3_in_the_clusters_own_words() {
-    let words = "without node 3, group 12 would have 2 of 3 replicas: add a node first";
+    let words = "without node 3, partition 12 would have 2 of 3 replicas: add a node first";
     let error = refused(422, &json!({ "code": "invalid-control", "detail": words }).to_string());
     assert_eq!((exit_code(&error), error.to_string().as_str()), (3, words));
     assert_eq!(exit_code(&refused(503, r#"{"code":"no-quorum","detail":"alone"}"#)), 10);

@@ -36,7 +36,7 @@ pub async fn until<O: Operation + Clone>(
     }
 }
 
-/// Waits until a node leads no group, and every group has another leader.
+/// Waits until a node leads no partition, and every partition has another leader.
 pub async fn until_idle(servers: ServerPool, node: NodeId, end: Instant) -> anyhow::Result<()> {
     until(servers, GetStatus {}, end, |status| led(status, node)).await.map(drop)
 }
@@ -65,8 +65,8 @@ pub fn led(status: &ClusterStatus, node: NodeId) -> Option<String> {
         led.map(|group| group.id.to_string()).collect::<Vec<_>>().join(" ")
     };
     match (groups(Some(node.0)), groups(None)) {
-        (led, _) if !led.is_empty() => Some(format!("node {node} still leads groups {led}")),
-        (_, headless) if !headless.is_empty() => Some(format!("groups {headless} have no leader yet")),
+        (led, _) if !led.is_empty() => Some(format!("node {node} still leads partitions {led}")),
+        (_, headless) if !headless.is_empty() => Some(format!("partitions {headless} have no leader yet")),
         _ => None,
     }
 }
@@ -81,9 +81,10 @@ pub fn held(found: &MemberList, node: NodeId) -> Option<String> {
     }
     let left = view.replicas + view.leaving.len();
     if left == 0 {
-        return Some(format!("node {node} holds no group any more, and is about to leave"));
+        return Some(format!("node {node} holds no partition any more, and is about to leave"));
     }
     let own = found.moves.iter().find(|one| one.from.contains(&node));
-    let why = own.map_or("its next move begins soon".to_owned(), |one| format!("group {}: {}", one.group, one.waits));
-    Some(format!("node {node} still holds {left} groups; {why}"))
+    let why =
+        own.map_or("its next move begins soon".to_owned(), |one| format!("partition {}: {}", one.group, one.waits));
+    Some(format!("node {node} still holds {left} partitions; {why}"))
 }

@@ -1,5 +1,5 @@
-//! `nethical node watch`: tells live what happens to members and groups, by comparing one look at
-//! the cluster with the next one.
+//! `nethical node watch`: tells live what happens to members and partitions, by comparing one look
+//! at the cluster with the next one.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ struct ClusterView {
 /// One thing that has happened.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 struct Event {
-    /// The node or group, as in `node 4`.
+    /// The node or partition, as in `node 4`.
     what: String,
     /// Rest of the sentence that tells what has happened to it.
     event: String,
@@ -113,7 +113,7 @@ fn new_state(before: Option<MemberState>, now: MemberState) -> Option<&'static s
         (None | Some(Invited), Up) => Some("has joined"),
         (_, Up) => Some("takes part again"),
         (_, Invited) => Some("is invited"),
-        (_, Draining) => Some("is drained: it leads no group, and can be stopped soon"),
+        (_, Draining) => Some("is drained: it leads no partition, and can be stopped soon"),
         (_, Leaving) => Some("leaves: its replicas move to others"),
         (_, Lost) => Some("is given up: its replicas are rebuilt elsewhere"),
         (_, Left) => Some("has left"),
@@ -150,11 +150,12 @@ fn moves(before: &[MoveView], now: &[MoveView]) -> Vec<Event> {
             _ if one.from.is_empty() => format!("grows to nodes {}: {}", numbers(&one.to), one.waits),
             _ => format!("moves from node {} to nodes {}: {}", numbers(&one.from), numbers(&one.to), one.waits),
         };
-        found.push(event(format!("group {group}"), told));
+        found.push(event(format!("partition {group}"), told));
     }
     let ended = before.iter().filter(|(group, _)| !now.contains_key(group));
-    found
-        .extend(ended.map(|(group, one)| event(format!("group {group}"), format!("is on nodes {}", numbers(&one.to)))));
+    found.extend(
+        ended.map(|(group, one)| event(format!("partition {group}"), format!("is on nodes {}", numbers(&one.to)))),
+    );
     found
 }
 
@@ -216,14 +217,14 @@ mod tests {
         let calm = seen(&[(1, Up, Some(5)), (2, Up, Some(5))], None);
         assert!(told(&calm, &calm).is_empty());
         let invited = seen(&[(1, Up, Some(9)), (2, Draining, None), (3, Invited, None)], None);
-        let first = ["node 2 is drained: it leads no group, and can be stopped soon", "node 3 is invited"];
+        let first = ["node 2 is drained: it leads no partition, and can be stopped soon", "node 3 is invited"];
         assert_eq!(told(&calm, &invited), [&first[..], &["node 1 has restarted", "node 2 does not answer"]].concat());
         let joined = seen(&[(1, Up, Some(9)), (2, Up, Some(7)), (3, Up, Some(8))], Some(MoveStep::Copy));
         let then = [
             "node 2 takes part again",
             "node 3 has joined",
             "node 2 answers again",
-            "group 5 moves from node 3 to nodes 1 4: soon",
+            "partition 5 moves from node 3 to nodes 1 4: soon",
         ];
         assert_eq!(told(&invited, &joined), then);
         let later = seen(&[], Some(MoveStep::Vote));

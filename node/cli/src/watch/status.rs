@@ -1,5 +1,5 @@
 //! `nethical status`: says if agents are being governed, and shows the present state of nodes and
-//! groups.
+//! partitions.
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 #[command(after_help = "The first line says if agents are being governed. `next:` names the next command, if one is \
     needed.\n\n\
     If --endpoint lists several listeners, separated by commas, the first that answers is used.\n\n\
-    Exits with 10 if a node is missing or not ready, or a group decides nothing, and with 1 if no node answers.\n\n\
+    Exits with 10 if a node is missing or not ready, or a partition decides nothing, and with 1 if no node answers.\n\n\
     Examples:\n  nethical status\n  nethical status --endpoint http://127.0.0.1:8002 -o json")]
 pub struct StatusArgs {
     #[command(flatten)]
@@ -78,8 +78,8 @@ async fn look(server: &Admin) -> Result<(u16, String), String> {
     server.prepare(&GetStatus {}).within(TIMEOUT).answer().await
 }
 
-/// Asks the nodes that the first one cannot reach, if groups seem to stand still. The first node
-/// may be the one that is cut off. Returns the status with the most groups that decide.
+/// Asks the nodes that the first one cannot reach, if partitions seem to stand still. The first
+/// node may be the one that is cut off. Returns the status with the most partitions that decide.
 async fn widest(first: ClusterStatus, server: &Admin) -> ClusterStatus {
     if decided(&first) == first.groups.len() {
         return first;
@@ -92,7 +92,7 @@ async fn widest(first: ClusterStatus, server: &Admin) -> ClusterStatus {
     others.chain([first]).max_by_key(decided).unwrap_or_default()
 }
 
-/// Number of groups that decide.
+/// Number of partitions that decide.
 fn decided(status: &ClusterStatus) -> usize {
     status.groups.iter().filter(|group| group.decides()).count()
 }
@@ -107,7 +107,7 @@ fn print(verdict: &Verdict, status: &ClusterStatus) -> anyhow::Result<()> {
     output::print_line("")?;
     output::print_table(&nodes_table(status), "no nodes")?;
     output::print_line("")?;
-    output::print_table(&groups_table(status), "no groups")
+    output::print_table(&groups_table(status), "no partitions")
 }
 
 fn nodes_table(status: &ClusterStatus) -> comfy_table::Table {
@@ -132,7 +132,7 @@ fn nodes_table(status: &ClusterStatus) -> comfy_table::Table {
 }
 
 fn groups_table(status: &ClusterStatus) -> comfy_table::Table {
-    let mut table = output::table(&["GROUP", "LEADER", "TERM", "APPLIED", "LEAVES", "REPLICAS", "REACHED"]);
+    let mut table = output::table(&["PARTITION", "LEADER", "TERM", "APPLIED", "LEAVES", "REPLICAS", "REACHED"]);
     for group in &status.groups {
         table.add_row(row![
             group.id,

@@ -14,7 +14,7 @@ use crate::bootstrap::join;
 #[command(
     after_help = "Writes configuration, certificates and keys into an empty directory, and runs the node until Ctrl-C. \
     Start it again with `nethical node --config DIR/config.toml`.\n\n\
-    The node answers and forwards at once, and gets its share of the groups: `nethical node list`.\n\n\
+    The node answers and forwards at once, and gets its share of the partitions: `nethical node list`.\n\n\
     Examples:\n  nethical node join node-4.join --data /var/lib/nethical\n  \
     nethical node join node-4.join --data zoo/node-4 --no-start"
 )]

@@ -12,21 +12,21 @@ use super::endpoint::endpoints;
 endpoints! {
     "audit";
 
-    /// Get a group's checkpoint, a C2SP signed note.
-    GetCheckpoint: GET "/v1/audit/checkpoint/{group}" None, Read => checkpoint,
-        |description| { description.path::<GroupId>("group").text(200, "The note."); };
+    /// Get a partition's checkpoint, a C2SP signed note.
+    GetCheckpoint: GET "/v1/audit/checkpoint/{partition}" None, Read => checkpoint,
+        |description| { description.path::<GroupId>("partition").text(200, "The note."); };
 
     /// Get a log's published checkpoint with cosignatures (c2sp.org/tlog-tiles).
-    GetLogCheckpoint: GET "/log/{group}/checkpoint" None, Open => log_checkpoint,
-        |description| { description.parameter::<String>("path", "group", LOG_NAME).text(200, "The note."); };
+    GetLogCheckpoint: GET "/log/{partition}/checkpoint" None, Open => log_checkpoint,
+        |description| { description.parameter::<String>("path", "partition", LOG_NAME).text(200, "The note."); };
 
     /// Get a tile of hashes or a bundle of leaves (c2sp.org/tlog-tiles).
     ///
     /// The path is `<level>/<index>[.p/<width>]` or `entries/<index>[.p/<width>]`. Its slashes are
     /// not escaped.
-    GetLogTile: GET "/log/{group}/tile/{*path}" None, Open => log_tile,
+    GetLogTile: GET "/log/{partition}/tile/{*path}" None, Open => log_tile,
         |description| {
-            description.parameter::<String>("path", "group", LOG_NAME).path::<String>("path");
+            description.parameter::<String>("path", "partition", LOG_NAME).path::<String>("path");
             description.response::<String>("200", "application/octet-stream", "Its bytes.");
         };
 }
@@ -42,28 +42,28 @@ const TILE_CACHE: &str = "public, max-age=31536000, immutable";
 /// Cache control of entries. They need a credential, so no proxy may give them to others.
 const ENTRIES_CACHE: &str = "private, max-age=31536000, immutable";
 
-/// `GET /v1/audit/checkpoint/{group}`, a C2SP signed note
+/// `GET /v1/audit/checkpoint/{partition}`, a C2SP signed note
 pub async fn checkpoint(call: Call) -> Handled {
-    let group = call.parsed("group")?;
+    let group = call.parsed("partition")?;
     Ok(Reply::text("text/plain; charset=utf-8", call.api.service.checkpoint(group).await?))
 }
 
 /// Returns the log named in the path: a partition's by its number, or the cluster log.
 fn log_of(call: &Call) -> Result<GroupId, Problem> {
-    if call.param("group") == CLUSTER_LOG {
+    if call.param("partition") == CLUSTER_LOG {
         return Ok(GroupId::CONTROL);
     }
     let none = || Problem::new(Code::NotFound, "logs are named by a partition's number, or `cluster`");
-    call.parsed("group").ok().filter(|group: &GroupId| group.is_partition()).ok_or_else(none)
+    call.parsed("partition").ok().filter(|group: &GroupId| group.is_partition()).ok_or_else(none)
 }
 
-/// `GET /log/{group}/checkpoint` (c2sp.org/tlog-tiles)
+/// `GET /log/{partition}/checkpoint` (c2sp.org/tlog-tiles)
 pub async fn log_checkpoint(call: Call) -> Handled {
     let note = call.api.service.published(log_of(&call)?, Resource::Checkpoint).await?;
     Ok(Reply::text("text/plain; charset=utf-8", note).header("cache-control", CHECKPOINT_CACHE))
 }
 
-/// `GET /log/{group}/tile/{*path}` (c2sp.org/tlog-tiles)
+/// `GET /log/{partition}/tile/{*path}` (c2sp.org/tlog-tiles)
 pub async fn log_tile(call: Call) -> Handled {
     let path = format!("tile/{}", call.param("path"));
     let none = || Problem::new(Code::NotFound, "tiles are <level>/<index>[.p/<width>] or entries/<index>[.p/<width>]");

@@ -54,7 +54,7 @@ mod tests {
         ("PUT", "/v1/limits"),
         ("POST", "/v1/decisions"),
         ("POST", "/v1/approvals/{decision_id}/deny"),
-        ("GET", "/log/{group}/tile/{*path}"),
+        ("GET", "/log/{partition}/tile/{*path}"),
     ];
 
     #[test]

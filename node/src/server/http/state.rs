@@ -10,8 +10,8 @@ use super::adapters::Memory;
 use crate::server::admission::Admission;
 use crate::server::budget::Budget;
 
-/// Maximum number of live tails of a node. Each holds a page of entries and asks every group four
-/// times a second.
+/// Maximum number of live tails of a node. Each holds a page of entries and asks every partition
+/// four times a second.
 const TAILS_MAX: usize = 64;
 
 /// The bounds of the server, and their cost.

@@ -33,7 +33,7 @@ const PAGE: usize = 100;
 endpoints! {
     "audit";
 
-    /// Follow new audit entries of all groups, oldest first, from now on by default.
+    /// Follow new audit entries of all partitions, oldest first, from now on by default.
     ///
     /// The events are `entry`, `incomplete` and `problem`, and their ids are cursors. An id without
     /// data comes every 15 seconds.

@@ -103,7 +103,7 @@ impl Scripted {
 fn views() -> Vec<Box<dyn Any>> {
     let (decision_id, tenant) = (decision("x").decision_id, || "t".to_owned());
     let agent = json!({
-        "tenant": "t", "agent": "a", "group": 2, "known": true, "state": decision("x").agent.state, "epoch": 1,
+        "tenant": "t", "agent": "a", "partition": 2, "known": true, "state": decision("x").agent.state, "epoch": 1,
         "risk": 10, "tier": "low", "actions": 3, "denied": 1, "violations": 0
     });
     let (group, wanted, voters) = (GroupId(4), vec![NodeId(1)], vec![NodeId(1)]);
@@ -114,7 +114,7 @@ fn views() -> Vec<Box<dyn Any>> {
         Box::new(PolicyView { revision: 1, digest: "d".into(), policies: 0, text: String::new(), canary: None }),
         Box::new(Explanation { decision: decision("r"), action: None, rules: vec![], lacking: None }),
         Box::new(Invitation { cluster: "dev".into(), node: NodeId(4), region: String::new(), members: vec![] }),
-        Box::new(GroupView { group, wanted, voters, leader: None, behind: vec![], pinned: false, moving: None }),
+        Box::new(PartitionView { group, wanted, voters, leader: None, behind: vec![], pinned: false, moving: None }),
         Box::new(ReceiptView { decision_id, leaf: String::new(), receipt: String::new(), cluster: None }),
         Box::new(RetentionView { tenant: tenant(), ages: Default::default(), dropped_after_s: 1, legal_holds: vec![] }),
     ]
@@ -124,7 +124,7 @@ fn empty_lists() -> Vec<Box<dyn Any>> {
     vec![
         Box::new(AlarmList { alarms: vec![], awaiting: vec![] }),
         Box::new(ApprovalList { approvals: vec![], awaiting: vec![], cursor: None }),
-        Box::new(GroupList { epoch: 0, groups: vec![] }),
+        Box::new(PartitionList { epoch: 0, groups: vec![] }),
         Box::new(RawLeaves { from: 0, leaves: vec![], bodies: vec![] }),
         Box::<AgentList>::default(),
         Box::<ClusterStatus>::default(),

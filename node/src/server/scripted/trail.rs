@@ -10,7 +10,7 @@ use nethical_protocol::json::Json;
 #[derive(Default)]
 pub(super) struct Trail {
     size: u64,
-    /// Groups that do not answer.
+    /// Partitions that do not answer.
     silent: Vec<u32>,
 }
 
@@ -20,7 +20,7 @@ impl super::Scripted {
         self.trail.lock().size += entries;
     }
 
-    /// From now on, these groups do not answer queries of the audit trail.
+    /// From now on, these partitions do not answer queries of the audit trail.
     pub(crate) fn silence(&self, groups: Vec<u32>) {
         self.trail.lock().silent = groups;
     }

@@ -74,7 +74,7 @@ fn problem_of(error: ClientError) -> Problem {
 /// Returns true if a retry would not change the answer.
 fn is_final(code: Code, maybe_settled: bool) -> bool {
     match code {
-        Code::OutcomeUnknown | Code::GroupStopped | Code::Internal => false,
+        Code::OutcomeUnknown | Code::PartitionStopped | Code::Internal => false,
         code if code.class() == Class::Retry => false,
         code => !(maybe_settled && says_nothing_of_the_action(code)),
     }

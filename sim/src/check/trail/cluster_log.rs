@@ -43,13 +43,13 @@ fn untrue(findings: &Findings<'_>, leaves: &[Vec<u8>]) -> Vec<String> {
         match claims.hold(log, hashes) {
             Ok([]) => None,
             Ok([beyond, ..]) => Some(format!(
-                "leaf {} covers {} leaves of group {}, only {} are anywhere",
+                "leaf {} covers {} leaves of partition {}, only {} are anywhere",
                 beyond.index,
                 beyond.size,
                 log.group,
                 hashes.len()
             )),
-            Err(unheld) => Some(format!("group {}: {}", log.group, unheld.reason)),
+            Err(unheld) => Some(format!("partition {}: {}", log.group, unheld.reason)),
         }
     });
     judged.collect()
@@ -65,5 +65,7 @@ fn split(findings: &Findings<'_>, leaves: &[Vec<u8>]) -> Vec<String> {
     }
     let group = GroupId::CONTROL;
     let other = findings.witnessed.iter().filter(|(size, root)| roots.get(size) != Some(root));
-    other.map(|(size, _)| format!("the witness signed a tree of {size} leaves that group {group} never had")).collect()
+    other
+        .map(|(size, _)| format!("the witness signed a tree of {size} leaves that partition {group} never had"))
+        .collect()
 }

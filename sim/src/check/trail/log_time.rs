@@ -16,7 +16,7 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
 fn in_log(log: &Log, end_ns: u64) -> Vec<String> {
     let mut found = Vec::new();
     for pair in log.leaves.windows(2) {
-        let place = format!("group {} leaf {}", pair[1].group, pair[1].leaf_index);
+        let place = format!("partition {} leaf {}", pair[1].group, pair[1].leaf_index);
         if pair[1].now_ns < pair[0].now_ns {
             found.push(format!("{place} is {} ns before the leaf in front of it", pair[0].now_ns - pair[1].now_ns));
         }

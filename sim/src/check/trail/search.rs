@@ -30,7 +30,7 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
             Err(why) => why.clone(),
         };
         let Searched { group, node, filter, .. } = searched;
-        Some(format!("group {group} on node {node}, asked for {filter:?}: {why}"))
+        Some(format!("partition {group} on node {node}, asked for {filter:?}: {why}"))
     });
     judged.collect()
 }

@@ -13,18 +13,20 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
             let copy = match copy {
                 Ok(copy) => copy,
                 Err(why) => {
-                    found.push(format!("group {group} on node {node}: the segment at leaf {first}: {why}"));
+                    found.push(format!("partition {group} on node {node}: the segment at leaf {first}: {why}"));
                     continue;
                 }
             };
             let (other, held) = *whole.get_or_insert((node, copy.records));
             if held != copy.records {
-                found.push(format!("group {group}: nodes {other} and {node} have other records from leaf {first} on"));
+                found.push(format!(
+                    "partition {group}: nodes {other} and {node} have other records from leaf {first} on"
+                ));
             }
             let Some(own) = copy.file else { continue };
             let (other, held) = *file.get_or_insert((node, own));
             if held != own {
-                found.push(format!("group {group}: nodes {other} and {node} have other segments at leaf {first}"));
+                found.push(format!("partition {group}: nodes {other} and {node} have other segments at leaf {first}"));
             }
         }
     }

@@ -33,7 +33,7 @@ layout!(RingKey: group, order, key);
 
 impl std::fmt::Debug for RingKey {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "RingKey(group {}, order {})", self.group, self.order)
+        write!(f, "RingKey(partition {}, order {})", self.group, self.order)
     }
 }
 
@@ -93,6 +93,6 @@ mod tests {
             assert_eq!(read(&bad, &[1; 32]), None, "byte {at} changed");
             assert_eq!(read(&bytes[..at], &[1; 32]), None, "cut at {at}");
         }
-        assert_eq!(format!("{:?}", rings.keys[0]), "RingKey(group 2, order 7)");
+        assert_eq!(format!("{:?}", rings.keys[0]), "RingKey(partition 2, order 7)");
     }
 }

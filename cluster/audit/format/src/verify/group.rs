@@ -197,7 +197,7 @@ impl<'a> GroupCheck<'a> {
             return Err(self.bad(next, format!("the segment is not of cluster {:?}", self.verifier.cluster)));
         }
         if meta.log != self.log {
-            return Err(self.bad(next, format!("the segment is of group {} era {}", meta.log.group, meta.log.era)));
+            return Err(self.bad(next, format!("the segment is of partition {} era {}", meta.log.group, meta.log.era)));
         }
         if meta.first_index != next {
             let reason = format!("the segment starts at leaf {}, leaf {next} is expected", meta.first_index);
@@ -234,7 +234,7 @@ impl<'a> GroupCheck<'a> {
             return Err(self.bad(at, format!("the leaf says that it is number {}", leaf.leaf_index)));
         }
         if (leaf.group, leaf.era) != (self.log.group.0, self.log.era) {
-            return Err(self.bad(at, format!("the leaf says that it is of group {} era {}", leaf.group, leaf.era)));
+            return Err(self.bad(at, format!("the leaf says that it is of partition {} era {}", leaf.group, leaf.era)));
         }
         let opens_era = matches!(leaf.event, LeafEvent::EraOpened { .. });
         if opens_era && at != 0 {

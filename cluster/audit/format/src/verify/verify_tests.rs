@@ -347,7 +347,7 @@ fn kinds_of_bytes(file: &[u8]) -> Vec<(&'static str, usize, u64)> {
     let leaf_bytes = record(3, leaf).0.len();
     vec![
         ("magic", 0, 0),
-        ("group in the header", 12, 0),
+        ("partition in the header", 12, 0),
         ("first index in the header", 24, 0),
         ("the header's checksum", 77, 0),
         ("length of a leaf", at, leaf),

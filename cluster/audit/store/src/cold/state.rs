@@ -74,7 +74,7 @@ impl ColdState {
         metrics::counter!(FAILED_TOTAL).increment(1);
         let before = failed.remove(&first);
         if before.as_ref().is_none_or(|before| before.why != *why) {
-            tracing::error!(group = %log.group, first, why, "a segment's bodies could not go to the object store; it is tried again");
+            tracing::error!(partition = %log.group, first, why, "a segment's bodies could not go to the object store; it is tried again");
         }
         let looks = before.map_or(1, |before| before.looks.saturating_mul(2).min(REST_LOOKS_MAX));
         failed.insert(first, Failed { why: why.clone(), is_led, looks, until: now + every * looks });

@@ -121,7 +121,7 @@ impl AuditStore {
         for node in host.nodes(self.log) {
             let Some(offer) = host.segment(node, self.log, first, trusted.0).await else { continue };
             let Some(seal) = self.judge(&offer, first, trusted) else {
-                tracing::warn!(group = %self.log.group, %node, first, "a segment of another log is refused");
+                tracing::warn!(partition = %self.log.group, %node, first, "a segment of another log is refused");
                 continue;
             };
             let Some((path, closed)) = self.fetch(host, node, &seal, offer.file_bytes).await? else { continue };
@@ -181,7 +181,7 @@ impl AuditStore {
         let closed = self.check_copy(&*file, &path, seal, host.clock()).await?;
         if closed.is_none() {
             sometimes!(true, "a copied audit segment was refused");
-            tracing::warn!(group = %self.log.group, %node, first, "the copy of a segment is not what was offered");
+            tracing::warn!(partition = %self.log.group, %node, first, "the copy of a segment is not what was offered");
             self.disk.remove(&path).await?;
         }
         Ok(closed.map(|closed| (path, closed)))

@@ -48,7 +48,7 @@ pub async fn list(storage: Arc<AuditStorage>, query: ColdQuery) -> Result<ColdLi
     let is_asked = |group: &GroupId| group.is_partition() && query.group.is_none_or(|asked| asked == group.0);
     let groups: Vec<GroupId> = storage.topology.groups().filter(is_asked).collect();
     if groups.is_empty() {
-        return Err(Problem::new(Code::NotFound, "there is no such partition group"));
+        return Err(Problem::new(Code::NotFound, "there is no such partition"));
     }
     let limit = query.limit.unwrap_or(FILES_MAX).clamp(1, FILES_MAX);
     let asked = groups.iter().map(|group| {
@@ -75,12 +75,12 @@ pub async fn list(storage: Arc<AuditStorage>, query: ColdQuery) -> Result<ColdLi
 /// leader does not answer.
 pub async fn key(storage: Arc<AuditStorage>, group: GroupId, first: u64) -> Result<ColdKeyView, Problem> {
     if !storage.topology.has_partition(group) {
-        return Err(Problem::new(Code::NotFound, format!("there is no partition group {group}")));
+        return Err(Problem::new(Code::NotFound, format!("there is no partition {group}")));
     }
     let ask = ColdFilesRequestV1 { group: group.0, from: first, limit: 1, with_key: true };
     let (files, _) = ask_leader(&storage.replicas, group, &ask, KEY_TIMEOUT).await?;
     let none = || {
-        let detail = format!("no file of the cold tier begins with entry {first} of group {group}");
+        let detail = format!("no file of the cold tier begins with entry {first} of partition {group}");
         Problem::new(Code::NotFound, detail)
     };
     let (file, key) = view(group.0, files.into_iter().next().ok_or_else(none)?);
@@ -156,7 +156,7 @@ async fn key_here(storage: &AuditStorage, replica: &PartitionReplica, first: u64
     match seal::open(&storage.keys, replica.group.id(), &wrapped) {
         Ok(key) => {
             metrics::counter!(KEYS_GIVEN_TOTAL).increment(1);
-            tracing::warn!(group = %replica.group.id(), first, "the key of a cold file was given out");
+            tracing::warn!(partition = %replica.group.id(), first, "the key of a cold file was given out");
             let file = told(storage, replica, &file, &[]);
             ColdFilesResponseV1::Files(vec![ColdFileV1 { key: key.to_vec(), ..file }], false)
         }

@@ -36,7 +36,8 @@ pub struct Report {
 pub struct DamagedSegment {
     /// The segment's directory.
     pub directory: String,
-    /// The segment's group; 0 if unknown.
+    /// The segment's partition; 0 if unknown.
+    #[serde(rename = "partition")]
     pub group: u32,
     /// The log's era.
     pub era: u32,

@@ -41,8 +41,8 @@ pub fn changed(text: &str, route: &str, wanted: &[(&str, Value)], version: Optio
     Ok(if is_same { text.to_owned() } else { format!("{}\n", new.trim_end()) })
 }
 
-/// Removes the hooks that ask at this path, and groups without others. Returns true if there were
-/// any.
+/// Removes the hooks that ask at this path, and partitions without others. Returns true if there
+/// were any.
 fn strip(entries: &CstArray, path: &str) -> bool {
     let mut found = false;
     for entry in entries.elements() {

@@ -4,7 +4,7 @@
 use serde::Serialize;
 
 use nethical_protocol::ids::GroupId;
-use nethical_protocol::status::{ClusterStatus, GroupStatus, NodeStatus};
+use nethical_protocol::status::{ClusterStatus, NodeStatus, PartitionStatus};
 use nethical_protocol::topology::MemberState;
 
 use crate::output::Exit;
@@ -52,12 +52,12 @@ struct Triage<'a> {
     status: &'a ClusterStatus,
     gone: Vec<&'a NodeStatus>,
     unready: Vec<&'a NodeStatus>,
-    /// The groups that host agents.
-    partitions: Vec<&'a GroupStatus>,
+    /// The partitions that host agents.
+    partitions: Vec<&'a PartitionStatus>,
     /// Those of them that decide nothing.
-    standing: Vec<&'a GroupStatus>,
+    standing: Vec<&'a PartitionStatus>,
     /// The control or the meta group, if it has no leader.
-    headless: Vec<&'a GroupStatus>,
+    headless: Vec<&'a PartitionStatus>,
 }
 
 impl<'a> Triage<'a> {
@@ -91,8 +91,8 @@ impl<'a> Triage<'a> {
     fn governed(&self) -> String {
         match (self.standing.len(), self.partitions.len()) {
             (standing, all) if standing == all => "nothing is decided, all agents wait".to_owned(),
-            (1, all) => format!("1 of {all} groups decides nothing, and its agents wait"),
-            (standing @ 1.., all) => format!("{standing} of {all} groups decide nothing, and their agents wait"),
+            (1, all) => format!("1 of {all} partitions decides nothing, and its agents wait"),
+            (standing @ 1.., all) => format!("{standing} of {all} partitions decide nothing, and their agents wait"),
             (0, _) if self.lacks_control() => "within 10 seconds nothing is decided, and all agents wait".to_owned(),
             (0, _) => format!("all agents are being governed{}", self.margin()),
         }
@@ -102,11 +102,11 @@ impl<'a> Triage<'a> {
     /// should fix.
     fn margin(&self) -> String {
         let copies = self.partitions.iter().map(|group| group.replicas.len()).min().unwrap_or(0);
-        let spare = |group: &&GroupStatus| group.reached.len().saturating_sub(group.replicas.len() / 2 + 1);
+        let spare = |group: &&PartitionStatus| group.reached.len().saturating_sub(group.replicas.len() / 2 + 1);
         let spare = self.partitions.iter().map(spare).min().unwrap_or(0);
         match (self.unready.first(), self.headless.first()) {
             (Some(node), _) if self.gone.is_empty() => format!(", but node {} is not ready", node.id),
-            (_, Some(group)) => format!(", but group {} has no leader", group.id),
+            (_, Some(group)) => format!(", but partition {} has no leader", group.id),
             _ if copies == 1 => ", but there is only 1 copy: if its node fails, agents wait".to_owned(),
             _ if spare == 0 => ", but if one more node fails, agents wait".to_owned(),
             _ => String::new(),
@@ -131,13 +131,13 @@ impl<'a> Triage<'a> {
         let states = states.map(|node| format!("node {} is {}", node.id, node.state.as_str()));
         let moves = match self.status.moves {
             0 => None,
-            1 => Some("1 group is on its way to other nodes".to_owned()),
-            moves => Some(format!("{moves} groups are on their way to other nodes")),
+            1 => Some("1 partition is on its way to other nodes".to_owned()),
+            moves => Some(format!("{moves} partitions are on their way to other nodes")),
         };
         gone.chain(unready).chain(self.standstills()).chain(self.thin()).chain(states).chain(moves).collect()
     }
 
-    /// Groups that do not work, together with others that have the same reason.
+    /// Partitions that do not work, together with others that have the same reason.
     fn standstills(&self) -> Vec<String> {
         let mut reasons: Vec<(&str, Vec<String>)> = Vec::new();
         for group in self.headless.iter().chain(&self.standing) {
@@ -148,13 +148,13 @@ impl<'a> Triage<'a> {
             }
         }
         let told = reasons.into_iter().map(|(why, groups)| match groups.len() {
-            1 => format!("group {}: {why}", groups[0]),
-            _ => format!("groups {}: {why}", groups.join(" ")),
+            1 => format!("partition {}: {why}", groups[0]),
+            _ => format!("partitions {}: {why}", groups.join(" ")),
         });
         told.collect()
     }
 
-    /// Says how many groups have fewer copies than they should, and how to get more.
+    /// Says how many partitions have fewer copies than they should, and how to get more.
     fn thin(&self) -> Option<String> {
         let copies = self.status.copies as usize;
         let thin = || self.status.groups.iter().filter(|group| group.reached.len() < copies);
@@ -165,7 +165,7 @@ impl<'a> Triage<'a> {
             more => format!("; add {more} nodes"),
         };
         let (thin, all) = (thin().count(), self.status.groups.len());
-        Some(format!("{thin} of {all} groups lack copies: {copies} are wanted, and the fewest are {fewest}{more}"))
+        Some(format!("{thin} of {all} partitions lack copies: {copies} are wanted, and the fewest are {fewest}{more}"))
     }
 
     /// The next command, by the most urgent of the details.

@@ -21,11 +21,11 @@ pub enum Event {
         /// The entry as `GET /v1/audit/entries` returns it.
         entry: Box<EntryView>,
     },
-    /// The set of groups that do not answer has changed. Their entries follow once they answer.
+    /// The set of partitions that do not answer has changed. Their entries follow once they answer.
     Incomplete {
-        /// The cursor after all entries sent so far. It skips no entry of the missing groups.
+        /// The cursor after all entries sent so far. It skips no entry of the missing partitions.
         id: String,
-        /// The groups that do not answer; empty if all answer again.
+        /// The partitions that do not answer; empty if all answer again.
         groups: Vec<u32>,
     },
     /// A sign of life: at the start of the tail, and after a silence.
@@ -78,6 +78,7 @@ struct Frame<'a> {
 
 #[derive(Serialize)]
 struct Silent<'a> {
+    #[serde(rename = "partitions")]
     groups: &'a [u32],
 }
 
@@ -103,7 +104,7 @@ mod tests {
         assert_eq!(sse(&alive), ": alive\nid: c1\n\n");
         assert_eq!(alive.to_json(), r#"{"event":"alive","id":"c1"}"#);
         let incomplete = Event::Incomplete { id: "c2".into(), groups: vec![3, 7] };
-        assert_eq!(sse(&incomplete), "id: c2\nevent: incomplete\ndata: {\"groups\":[3,7]}\n\n");
+        assert_eq!(sse(&incomplete), "id: c2\nevent: incomplete\ndata: {\"partitions\":[3,7]}\n\n");
         let problem = Event::Problem(Box::new(Document::new(&Problem::new(Code::UnknownTenant, "t"), "r")));
         assert!(sse(&problem).starts_with("event: problem\ndata: {") && !sse(&problem).contains("id: "));
     }

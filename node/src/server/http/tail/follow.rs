@@ -2,8 +2,8 @@
 //! until the reader or the node stops.
 //!
 //! Each page is requested with the cursor of the previous one, so no entry is skipped or sent
-//! twice. Groups that do not answer are named, and their entries follow on a later page. The next
-//! page is requested once the last one is sent.
+//! twice. Partitions that do not answer are named, and their entries follow on a later page. The
+//! next page is requested once the last one is sent.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -26,7 +26,7 @@ use crate::server::{Stop, stopped};
 #[derive(Debug, Clone, Copy)]
 pub struct Pace {
     /// Interval between two requests if there are no more entries, and so the maximum delay of an
-    /// entry. Each request asks every group once.
+    /// entry. Each request asks every partition once.
     pub idle: Duration,
     /// Silence after which the reader gets a sign of life.
     pub beat: Duration,
@@ -54,7 +54,7 @@ pub struct Follow {
     ready: VecDeque<Event>,
     /// The request for the next page, which starts when it is polled.
     asking: Asking,
-    /// Groups that did not answer the last request.
+    /// Partitions that did not answer the last request.
     missing: Vec<u32>,
     pace: Pace,
     beat: Interval,

@@ -28,7 +28,8 @@ async fn unknown_paths_and_methods_are_problems() {
 async fn every_route_of_the_table_is_routed() {
     let rig = rig(Scripted::deciding(vec![])).await;
     for route in routes::all() {
-        let path = route.path.replace("{decision_id}", "2.1.1").replace("{group}", "2").replace("keys/{id}", "keys/k1");
+        let path =
+            route.path.replace("{decision_id}", "2.1.1").replace("{partition}", "2").replace("keys/{id}", "keys/k1");
         let path = path.replace("{*path}", "0/000").replace(['{', '}'], "");
         let response = rig.json(route.method, &path, &json!({})).await;
         let missing = response.header("content-type") == Some("application/problem+json")

@@ -1,4 +1,4 @@
-//! Tests the routes for members and groups: each makes its call, and malformed requests are
+//! Tests the routes for members and partitions: each makes its call, and malformed requests are
 //! refused.
 
 use super::*;
@@ -20,11 +20,16 @@ async fn every_route_of_members_makes_its_call() {
             json!({ "with": 5, "dry_run": true }),
             "ReplaceMember with: NodeId(5), dry_run: true",
         ),
-        ("GET", "/v1/groups", Value::Null, "ListGroups tenant: None, agent: None"),
-        ("GET", "/v1/groups?tenant=t&agent=a%2Fb", Value::Null, r#"ListGroups Some("t"), agent: Some("a/b")"#),
-        ("POST", "/v1/groups/5/move", json!({ "to": 4 }), "MoveGroup to: NodeId(4), from: None, dry_run: false"),
-        ("POST", "/v1/groups/5/cancel", Value::Null, "CancelMove GroupId(5), body: DryRun { dry_run: false }"),
-        ("POST", "/v1/groups/5/release", dry_run(), "ReleaseGroup dry_run: true"),
+        ("GET", "/v1/partitions", Value::Null, "ListPartitions tenant: None, agent: None"),
+        ("GET", "/v1/partitions?tenant=t&agent=a%2Fb", Value::Null, r#"ListPartitions Some("t"), agent: Some("a/b")"#),
+        (
+            "POST",
+            "/v1/partitions/5/move",
+            json!({ "to": 4 }),
+            "MovePartition to: NodeId(4), from: None, dry_run: false",
+        ),
+        ("POST", "/v1/partitions/5/cancel", Value::Null, "CancelMove GroupId(5), body: DryRun { dry_run: false }"),
+        ("POST", "/v1/partitions/5/release", dry_run(), "ReleasePartition dry_run: true"),
     ];
     expect_calls(&rig, &cases).await;
 }
@@ -38,9 +43,9 @@ async fn malformed_requests_about_members_never_reach_the_service() {
         ("/v1/members/2/leave", json!({ "dry_run": "yes" })),
         ("/v1/members", json!({})),
         ("/v1/members/2/replace", json!({})),
-        ("/v1/groups/5/move", json!({ "from": 3 })),
-        ("/v1/groups/5/move", json!({ "to": 4, "form": 3 })),
-        ("/v1/groups/five/cancel", json!({})),
+        ("/v1/partitions/5/move", json!({ "from": 3 })),
+        ("/v1/partitions/5/move", json!({ "to": 4, "form": 3 })),
+        ("/v1/partitions/five/cancel", json!({})),
     ] {
         assert_eq!(rig.post(path, &body).await.status, 400, "{path} {body}");
     }

@@ -120,7 +120,7 @@ async fn silent_groups_are_an_event_of_their_own() {
     let mut open = Open::get(&rig, "/v1/audit/tail", "").await;
     open.head().await;
     open.event().await;
-    assert_eq!(open.event().await.as_deref(), Some("id: c0\nevent: incomplete\ndata: {\"groups\":[3,5]}\n\n"));
+    assert_eq!(open.event().await.as_deref(), Some("id: c0\nevent: incomplete\ndata: {\"partitions\":[3,5]}\n\n"));
 }
 
 #[tokio::test]

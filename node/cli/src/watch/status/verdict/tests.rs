@@ -2,17 +2,17 @@
 
 use super::*;
 
-/// Returns a cluster whose groups have three voters each, or one if there are fewer nodes. Nodes in
-/// `gone` do not answer; a group decides if a majority of its voters does.
+/// Returns a cluster whose partitions have three voters each, or one if there are fewer nodes.
+/// Nodes in `gone` do not answer; a partition decides if a majority of its voters does.
 fn cluster(nodes: u64, partitions: u32, gone: &[u64]) -> ClusterStatus {
     let voters = if nodes < 3 { 1 } else { 3 };
     let group = |id: u32| {
         let replicas: Vec<u64> = (0..voters).map(|at| (u64::from(id) + at) % nodes + 1).collect();
         let reached: Vec<u64> = replicas.iter().copied().filter(|node| !gone.contains(node)).collect();
         let leader = reached.first().copied().filter(|_| reached.len() > replicas.len() / 2);
-        GroupStatus { id, leader, replicas, reached, ..GroupStatus::default() }
+        PartitionStatus { id, leader, replicas, reached, ..PartitionStatus::default() }
     };
-    let groups: Vec<GroupStatus> = (0..GroupId::FIRST_PARTITION + partitions).map(group).collect();
+    let groups: Vec<PartitionStatus> = (0..GroupId::FIRST_PARTITION + partitions).map(group).collect();
     let node = |id: u64| NodeStatus {
         id,
         region: "eu-west-1".into(),
@@ -48,7 +48,7 @@ fn one_of_three_may_be_gone() {
     let details = expect(&cluster(3, 12, &[3]), said, Some("on n3.example.org: nethical node --config CONFIG"), 10);
     let node = "node 3 (eu-west-1, n3.example.org:8000, up) does not answer node 1: nobody has heard from it since \
         2026-12-23T04:26:40Z";
-    assert_eq!(details, [node, "14 of 14 groups lack copies: 3 are wanted, and the fewest are 2"]);
+    assert_eq!(details, [node, "14 of 14 partitions lack copies: 3 are wanted, and the fewest are 2"]);
 }
 
 #[test]
@@ -56,13 +56,14 @@ fn without_two_of_three_all_agents_wait() {
     let said = "2 of 3 nodes are gone: nothing is decided, all agents wait";
     let next = "on n2.example.org, n3.example.org: nethical node --config CONFIG";
     let details = expect(&cluster(3, 2, &[2, 3]), said, Some(next), 10);
-    assert_eq!(details[2], "groups 0 1 2 3: no leader");
+    assert_eq!(details[2], "partitions 0 1 2 3: no leader");
 }
 
 #[test]
 fn without_two_of_five_some_agents_wait() {
-    // Groups 0 and 5 are on nodes 1, 2 and 3, groups 1 and 6 on nodes 2, 3 and 4, and so on.
-    let said = "2 of 5 nodes are gone: 2 of 5 groups decide nothing, and their agents wait";
+    // Partitions 0 and 5 are on nodes 1, 2 and 3, partitions 1 and 6 on nodes 2, 3 and 4, and so
+    // on.
+    let said = "2 of 5 nodes are gone: 2 of 5 partitions decide nothing, and their agents wait";
     let next = "on n4.example.org, n5.example.org: nethical node --config CONFIG";
     expect(&cluster(5, 5, &[4, 5]), said, Some(next), 10);
 }
@@ -72,21 +73,27 @@ fn without_the_control_groups_majority_everything_stops_soon() {
     // The control group is on nodes 2, 3 and 4.
     let mut status = cluster(5, 1, &[3, 4]);
     let voters = vec![5, 1, 2];
-    status.groups[2] =
-        GroupStatus { id: 2, leader: Some(5), replicas: voters.clone(), reached: voters, ..GroupStatus::default() };
+    status.groups[2] = PartitionStatus {
+        id: 2,
+        leader: Some(5),
+        replicas: voters.clone(),
+        reached: voters,
+        ..PartitionStatus::default()
+    };
     let next = Some("on n3.example.org, n4.example.org: nethical node --config CONFIG");
     expect(&status, "2 of 5 nodes are gone: within 10 seconds nothing is decided, and all agents wait", next, 10);
     status.groups[2].refuses = Some("the control group has not been reached for too long".into());
     let details = expect(&status, "2 of 5 nodes are gone: nothing is decided, all agents wait", next, 10);
-    assert!(details.contains(&"group 2: the control group has not been reached for too long".to_owned()));
+    assert!(details.contains(&"partition 2: the control group has not been reached for too long".to_owned()));
 }
 
 #[test]
 fn a_group_without_a_leader_is_told_though_all_nodes_answer() {
     let mut status = cluster(3, 12, &[]);
     status.groups[4].leader = None;
-    let details = expect(&status, "1 of 12 groups decides nothing, and its agents wait", Some("nethical status"), 10);
-    assert_eq!(details, ["group 4: no leader"]);
+    let details =
+        expect(&status, "1 of 12 partitions decides nothing, and its agents wait", Some("nethical status"), 10);
+    assert_eq!(details, ["partition 4: no leader"]);
     status = cluster(3, 12, &[]);
     status.groups[1].leader = None;
     let said = "The control group has no leader: within 10 seconds nothing is decided, and all agents wait";
@@ -98,7 +105,7 @@ fn one_node_has_one_copy_and_is_told_how_to_get_three() {
     let said = "All agents are being governed, but there is only 1 copy: if its node fails, agents wait";
     let next = Some("nethical node invite --cluster DIR --region REGION --host HOST --out node.join");
     let details = expect(&cluster(1, 12, &[]), said, next, 0);
-    assert_eq!(details, ["14 of 14 groups lack copies: 3 are wanted, and the fewest are 1; add 2 nodes"]);
+    assert_eq!(details, ["14 of 14 partitions lack copies: 3 are wanted, and the fewest are 1; add 2 nodes"]);
     let details = expect(&cluster(2, 12, &[]), said, next, 0);
     assert!(details[0].ends_with("; add 1 node"), "{details:?}");
 }
@@ -111,7 +118,7 @@ fn a_node_that_drains_and_moves_under_way_are_no_fault() {
     assert_eq!(details, ["node 2 is draining"]);
     status.moves = 3;
     let details = expect(&status, "All agents are being governed", Some("nethical node list"), 0);
-    assert_eq!(details, ["node 2 is draining", "3 groups are on their way to other nodes"]);
+    assert_eq!(details, ["node 2 is draining", "3 partitions are on their way to other nodes"]);
 }
 
 #[test]

@@ -1,5 +1,5 @@
-//! Tests that a tail sends everything exactly once and in order, names silent groups, sends signs
-//! of life, and ends when the node stops.
+//! Tests that a tail sends everything exactly once and in order, names silent partitions, sends
+//! signs of life, and ends when the node stops.
 
 use std::sync::Arc;
 

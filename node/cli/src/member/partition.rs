@@ -1,9 +1,9 @@
-//! `nethical cluster partition`: shows groups with their replicas, and moves replicas between
+//! `nethical cluster partition`: shows partitions with their replicas, and moves replicas between
 //! nodes.
 
 use nethical_protocol::api::{
-    CancelMove, DryRun, GroupList, GroupQuery, GroupView, ListGroups, ListMembers, MoveGroup, MoveRequest, MoveStep,
-    Operation, ReleaseGroup,
+    CancelMove, DryRun, ListMembers, ListPartitions, MovePartition, MoveRequest, MoveStep, Operation, PartitionList,
+    PartitionQuery, PartitionView, ReleasePartition,
 };
 use nethical_protocol::ids::GroupId;
 
@@ -11,36 +11,36 @@ use super::*;
 
 /// Show groups of agents with their replicas, and move replicas between nodes.
 #[derive(Debug, Subcommand)]
-pub enum ShardCommand {
-    /// List the groups with their replicas, leaders and moves.
+pub enum PartitionCommand {
+    /// List the partitions with their replicas, leaders and moves.
     #[command(
-        after_help = "BEHIND lists replicas that lack more than 64 entries of the leader's log, as NODE:ENTRIES. Group 0 is \
-        the meta group, group 1 the control group. The others host agents.\n\n\
+        after_help = "BEHIND lists replicas that lack more than 64 entries of the leader's log, as NODE:ENTRIES. Partition 0 is \
+        the meta group, partition 1 the control group. The others host agents.\n\n\
         Examples:\n  nethical cluster partition list\n  nethical cluster partition list -o json"
     )]
     List(EndpointArgs),
-    /// Show the group that decides about an agent.
+    /// Show the partition that decides about an agent.
     #[command(after_help = "Example:\n  nethical cluster partition where airline booking-bot")]
     Where(WhereArgs),
-    /// Move a replica of a group to another node.
+    /// Move a replica of a partition to another node.
     #[command(
         after_help = "The new node first gets all data, then the vote. Nobody waits meanwhile. Balancing leaves the \
-        group there, until one of its nodes leaves or `nethical cluster partition release`.\n\n\
-        Exits with 3 if the group could not decide meanwhile, would be in fewer regions, or is moving \
+        partition there, until one of its nodes leaves or `nethical cluster partition release`.\n\n\
+        Exits with 3 if the partition could not decide meanwhile, would be in fewer regions, or is moving \
         already.\n\n\
         Examples:\n  nethical cluster partition move 7 --to 4 --dry-run\n  \
         nethical cluster partition move 7 --to 4 --from 2 --wait"
     )]
     Move(MoveArgs),
-    /// End a move that is not complete. The group stays where it votes now.
-    #[command(after_help = "Balancing would begin some moves again, so it leaves the group alone until \
+    /// End a move that is not complete. The partition stays where it votes now.
+    #[command(after_help = "Balancing would begin some moves again, so it leaves the partition alone until \
         `nethical cluster partition release`.\n\n\
-        Exits with 3 if the group is not moving, or has changed its voters already.\n\n\
+        Exits with 3 if the partition is not moving, or has changed its voters already.\n\n\
         Example:\n  nethical cluster partition cancel 7")]
-    Cancel(GroupArgs),
-    /// Let balancing move a group again that was moved by hand.
+    Cancel(PartitionArgs),
+    /// Let balancing move a partition again that was moved by hand.
     #[command(after_help = "Example:\n  nethical cluster partition release 7")]
-    Release(GroupArgs),
+    Release(PartitionArgs),
 }
 
 #[derive(Debug, Args)]
@@ -54,9 +54,9 @@ pub struct WhereArgs {
 }
 
 #[derive(Debug, Args)]
-pub struct GroupArgs {
-    /// Number of the group.
-    #[arg(value_name = "GROUP")]
+pub struct PartitionArgs {
+    /// Number of the partition.
+    #[arg(value_name = "PARTITION")]
     pub group: u32,
     /// Only check if the cluster would accept this.
     #[arg(long)]
@@ -68,7 +68,7 @@ pub struct GroupArgs {
 #[derive(Debug, Args)]
 pub struct MoveArgs {
     #[command(flatten)]
-    pub group: GroupArgs,
+    pub group: PartitionArgs,
     /// Id of the node that gets the replica.
     #[arg(long, value_name = "ID")]
     pub to: u64,
@@ -83,24 +83,28 @@ pub struct MoveArgs {
 }
 
 /// Runs the command.
-pub async fn run(command: ShardCommand, format: Format) -> anyhow::Result<()> {
+pub async fn run(command: PartitionCommand, format: Format) -> anyhow::Result<()> {
     match command {
-        ShardCommand::List(endpoint) => list(&endpoint, GroupQuery::default(), format).await,
-        ShardCommand::Where(WhereArgs { tenant, agent, endpoint }) => {
-            list(&endpoint, GroupQuery { tenant: Some(tenant), agent: Some(agent) }, format).await
+        PartitionCommand::List(endpoint) => list(&endpoint, PartitionQuery::default(), format).await,
+        PartitionCommand::Where(WhereArgs { tenant, agent, endpoint }) => {
+            list(&endpoint, PartitionQuery { tenant: Some(tenant), agent: Some(agent) }, format).await
         }
-        ShardCommand::Move(MoveArgs { group, to, from, wait }) => {
+        PartitionCommand::Move(MoveArgs { group, to, from, wait }) => {
             let body = MoveRequest { to: NodeId(to), from: from.map(NodeId), dry_run: group.dry_run };
-            order(&group, |group, _| MoveGroup { group, body }, wait, format).await
+            order(&group, |group, _| MovePartition { partition: group, body }, wait, format).await
         }
-        ShardCommand::Cancel(args) => order(&args, |group, body| CancelMove { group, body }, None, format).await,
-        ShardCommand::Release(args) => order(&args, |group, body| ReleaseGroup { group, body }, None, format).await,
+        PartitionCommand::Cancel(args) => {
+            order(&args, |group, body| CancelMove { partition: group, body }, None, format).await
+        }
+        PartitionCommand::Release(args) => {
+            order(&args, |group, body| ReleasePartition { partition: group, body }, None, format).await
+        }
     }
 }
 
-async fn list(endpoint: &EndpointArgs, query: GroupQuery, format: Format) -> anyhow::Result<()> {
-    let found = endpoint.call(ListGroups { query }).await?;
-    let header = ["GROUP", "NODES", "VOTERS", "LEADER", "BEHIND", "MOVE"];
+async fn list(endpoint: &EndpointArgs, query: PartitionQuery, format: Format) -> anyhow::Result<()> {
+    let found = endpoint.call(ListPartitions { query }).await?;
+    let header = ["PARTITION", "NODES", "VOTERS", "LEADER", "BEHIND", "MOVE"];
     let rows = found.groups.iter().map(|view| {
         let by_hand = if view.pinned { " (by hand)" } else { "" };
         let behind: Vec<String> = view.behind.iter().map(|one| format!("{}:{}", one.node, one.entries)).collect();
@@ -114,11 +118,11 @@ async fn list(endpoint: &EndpointArgs, query: GroupQuery, format: Format) -> any
             moving.unwrap_or_else(|| "-".to_owned())
         ]
     });
-    format.list(&found, &header, rows, "no groups")
+    format.list(&found, &header, rows, "no partitions")
 }
 
-async fn order<O: Operation<Response = GroupView>>(
-    args: &GroupArgs,
+async fn order<O: Operation<Response = PartitionView>>(
+    args: &PartitionArgs,
     operation: impl FnOnce(GroupId, DryRun) -> O,
     wait: Option<u64>,
     format: Format,
@@ -129,30 +133,30 @@ async fn order<O: Operation<Response = GroupView>>(
         let members = admin.call(ListMembers {}).await?;
         let servers = ServerPool::new(admin, &members);
         let until = Instant::now() + Duration::from_secs(wait_s);
-        let list_groups = ListGroups { query: GroupQuery::default() };
+        let list_groups = ListPartitions { query: PartitionQuery::default() };
         let found = wait::until(servers, list_groups, until, |found| moves(found, group)).await?;
         view = found.groups.into_iter().find(|one| one.group == group).unwrap_or(view);
     }
     format.line(&view, &told(&view))
 }
 
-/// Returns the reason why a group has not moved yet.
-fn moves(found: &GroupList, group: GroupId) -> Option<String> {
+/// Returns the reason why a partition has not moved yet.
+fn moves(found: &PartitionList, group: GroupId) -> Option<String> {
     let moving = found.groups.iter().find(|view| view.group == group)?.moving.as_ref()?;
     Some(format!("{}: {}", moving.step.as_str(), moving.waits))
 }
 
-/// Returns the sentence about a group after an order.
-fn told(view: &GroupView) -> String {
-    let GroupView { group, wanted, pinned, moving, .. } = view;
+/// Returns the sentence about a partition after an order.
+fn told(view: &PartitionView) -> String {
+    let PartitionView { group, wanted, pinned, moving, .. } = view;
     let stays = if *pinned { ", and balancing leaves it there" } else { "" };
     match moving {
         Some(planned) if planned.step == MoveStep::Planned => {
             let (from, to) = (numbers(&planned.from), numbers(&planned.to));
-            format!("group {group} would leave node {from} and be on nodes {to}; nothing has changed")
+            format!("partition {group} would leave node {from} and be on nodes {to}; nothing has changed")
         }
-        Some(moving) => format!("group {group} moves to nodes {}{stays}. {}", numbers(wanted), moving.waits),
-        None => format!("group {group} is on nodes {}{stays}", numbers(wanted)),
+        Some(moving) => format!("partition {group} moves to nodes {}{stays}. {}", numbers(wanted), moving.waits),
+        None => format!("partition {group} is on nodes {}{stays}", numbers(wanted)),
     }
 }
 
@@ -162,7 +166,7 @@ mod tests {
 
     use super::*;
 
-    fn view(step: Option<MoveStep>, pinned: bool) -> GroupView {
+    fn view(step: Option<MoveStep>, pinned: bool) -> PartitionView {
         let wanted = [1, 2, 4].map(NodeId).to_vec();
         let moving = step.map(|step| MoveView {
             group: GroupId(7),
@@ -171,21 +175,21 @@ mod tests {
             step,
             waits: "node 4 fetches the log".to_owned(),
         });
-        GroupView { group: GroupId(7), voters: vec![], wanted, leader: None, behind: vec![], pinned, moving }
+        PartitionView { group: GroupId(7), voters: vec![], wanted, leader: None, behind: vec![], pinned, moving }
     }
 
     #[test]
     fn an_order_is_told_in_one_sentence() {
-        let planned = "group 7 would leave node 3 and be on nodes 1 2 4; nothing has changed";
+        let planned = "partition 7 would leave node 3 and be on nodes 1 2 4; nothing has changed";
         assert_eq!(told(&view(Some(MoveStep::Planned), false)), planned);
-        let moving = "group 7 moves to nodes 1 2 4, and balancing leaves it there. node 4 fetches the log";
+        let moving = "partition 7 moves to nodes 1 2 4, and balancing leaves it there. node 4 fetches the log";
         assert_eq!(told(&view(Some(MoveStep::Copy), true)), moving);
-        assert_eq!(told(&view(None, false)), "group 7 is on nodes 1 2 4");
+        assert_eq!(told(&view(None, false)), "partition 7 is on nodes 1 2 4");
     }
 
     #[test]
     fn a_move_waits_until_its_former_node_has_deleted_everything() {
-        let list = |step| GroupList { epoch: 1, groups: vec![view(step, true)] };
+        let list = |step| PartitionList { epoch: 1, groups: vec![view(step, true)] };
         assert!(moves(&list(Some(MoveStep::Delete)), GroupId(7)).is_some_and(|why| why.starts_with("delete: ")));
         assert_eq!(moves(&list(None), GroupId(7)), None);
     }
