@@ -44,7 +44,7 @@ pub fn register(auth: &Arc<Auth>, handlers: &mut Handlers) {
             check_role(&caller, body.role)?;
             // All tenants share the authorities. One of them could claim another one's workload.
             if body.certificate.is_some() && caller.tenant.is_some() {
-                return Err(forbidden("only a zone_admin says to which tenant a certificate belongs"));
+                return Err(forbidden("only a cluster_admin says to which tenant a certificate belongs"));
             }
             let key = credentials::create(auth.clone(), &caller.credential, body).await?;
             await_revision(&auth.control, key.ack.revision).await;
@@ -57,7 +57,7 @@ pub fn register(auth: &Arc<Auth>, handlers: &mut Handlers) {
             Ok(key)
         })
         .on(async |auth, caller, RevokeKey { id, query: RevokeSpec { keep_children } }| {
-            // A repeat finds nothing in the list. Only a caller of the zone may ask on.
+            // A repeat finds nothing in the list. Only a caller of the cluster may ask on.
             match role_of(&auth, &caller, &id) {
                 Ok(role) => check_role(&caller, role)?,
                 Err(problem) if caller.tenant.is_some() => return Err(problem),
@@ -93,8 +93,8 @@ fn role_of(auth: &Auth, caller: &Caller, id: &str) -> Result<Role, Problem> {
 
 /// Fails if a credential could do what the caller may not do itself.
 fn check_role(caller: &Caller, role: Role) -> Result<(), Problem> {
-    match role == Role::ZoneAdmin && !caller.role.may(Verb::Operate) {
-        true => Err(forbidden("only a zone_admin creates, renews or revokes a zone_admin")),
+    match role == Role::ClusterAdmin && !caller.role.may(Verb::Operate) {
+        true => Err(forbidden("only a cluster_admin creates, renews or revokes a cluster_admin")),
         false => Ok(()),
     }
 }

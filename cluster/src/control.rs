@@ -55,7 +55,7 @@ pub struct ControlClient {
 }
 
 impl ControlClient {
-    /// Requests the creation of a tenant in an open zone. It happens in the background.
+    /// Requests the creation of a tenant in an open cluster. It happens in the background.
     pub fn ask_for_tenant(&self, name: &str) {
         let mut asked = self.asked_tenants.lock();
         if asked.len() < TENANTS_ASKED_MAX && !asked.iter().any(|known| known == name) {

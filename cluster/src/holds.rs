@@ -87,7 +87,7 @@ fn checked(caller: &Caller, spec: HoldSpec) -> Result<HoldSpec, Problem> {
 async fn place(holds: Arc<Holds>, caller: Arc<Caller>, spec: HoldSpec) -> Result<HoldView, Problem> {
     let spec = checked(&caller, spec)?;
     let remark = seen::check(&holds, &spec).await?;
-    // In an open zone, a hold may come before its tenant's first action.
+    // In an open cluster, a hold may come before its tenant's first action.
     let is_new = |name: &&str| holds.options.open_tenants && holds.rules.view().tenant(name).is_none();
     if let Some(name) = spec.scope.tenant().filter(is_new) {
         holds.rules.may_create(name)?;

@@ -99,7 +99,7 @@ pub fn register(membership: &Arc<Membership>, handlers: &mut Handlers) {
         });
 }
 
-/// Invites a node, unless the zone's data may not be in its region.
+/// Invites a node, unless the cluster's data may not be in its region.
 async fn invite(
     membership: Arc<Membership>,
     by: Arc<Caller>,
@@ -107,7 +107,8 @@ async fn invite(
 ) -> Result<Invitation, Problem> {
     let region = body.region.as_str();
     if let Some(allowed) = membership.options.allowed_regions.filter(|allowed| !allowed.contains(&region)) {
-        let detail = format!("no member may be in region {region:?}: this zone's regions are {}", allowed.join(", "));
+        let detail =
+            format!("no member may be in region {region:?}: this cluster's regions are {}", allowed.join(", "));
         return Err(Problem::new(Code::InvalidControl, detail));
     }
     members::invite(membership, &by.credential, body).await

@@ -133,7 +133,7 @@ impl Decider {
         let mut parts: BTreeMap<GroupId, GroupBatch> = BTreeMap::new();
         let mut refused = Vec::new();
         let Some(bootstrap_record) = self.router.topology.bootstrap_record() else {
-            let problem = Problem::new(Code::NotReady, "this node has not joined its zone yet").retry_after_ms(500);
+            let problem = Problem::new(Code::NotReady, "this node has not joined its cluster yet").retry_after_ms(500);
             return (Vec::new(), (0..actions.len()).map(|place| (place, problem.clone())).collect());
         };
         if let Err(problem) = self.router.context.check_clock() {

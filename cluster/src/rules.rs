@@ -40,7 +40,7 @@ pub mod view;
 pub use change::{AskV1, ChangeV1, Changed, ControlEntryV1};
 pub use machine::ControlMachine;
 
-/// A change of the zone's rules. Frozen per version.
+/// A change of the cluster's rules. Frozen per version.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum EventV1 {
     /// A tenant was created or changed. Its key is encrypted under a ring key.
@@ -185,7 +185,7 @@ impl EventV1 {
         }
     }
 
-    /// True for events that may wait until the zone has capacity for more rules. Whatever stops
+    /// True for events that may wait until the cluster has capacity for more rules. Whatever stops
     /// somebody, removes a rule or keeps the cluster running must not.
     fn adds_rule(&self) -> bool {
         match self {
@@ -196,7 +196,7 @@ impl EventV1 {
     }
 }
 
-/// An erasure as recorded in the zone.
+/// An erasure as recorded in the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct ErasureV1 {
     /// Tenant of the subject.
@@ -297,7 +297,9 @@ impl ControlState {
         };
         if event.adds_rule() && self.bytes >= RULES_BYTES_MAX {
             let next = "remove limits, keys or issuers, and check that every partition has a leader";
-            return Changed::Refused(invalid(format!("the zone's rules fill their {RULES_BYTES_MAX} bytes; {next}")));
+            return Changed::Refused(invalid(format!(
+                "the cluster's rules fill their {RULES_BYTES_MAX} bytes; {next}"
+            )));
         }
         if let EventV1::Limit { number, .. } = &event {
             self.limits_numbered = self.limits_numbered.max(number.0);

@@ -1,4 +1,4 @@
-// The bundle that a new zone starts with: ordinary work goes on, what destroys or leaks does not.
+// The bundle that a new cluster starts with: ordinary work goes on, what destroys or leaks does not.
 //
 // Every rule has an id (decisions name it), and a reason that callers read. A forbid blocks unless @verdict says
 // otherwise; the most severe verdict of all matching rules wins; without a permit nothing is allowed. Agents that are

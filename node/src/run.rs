@@ -185,7 +185,7 @@ async fn serve_in(scope: &Scope, (disk, ballast): (RealDisk, Ballast), config: &
     if config.undrain {
         scope.spawn(undrain::until_up(Arc::new(handles.service(|_| ())), config.node));
     }
-    tracing::info!(node = %config.node, region = %config.region, zone = %config.zone, http = %config.http_listen, quic = %config.quic_listen, "listeners are open");
+    tracing::info!(node = %config.node, region = %config.region, residency_domain = %config.residency_domain, http = %config.http_listen, quic = %config.quic_listen, "listeners are open");
     let (mut refusal, clock) = (handles.membership.refusal.subscribe(), handles.world.clock.clone());
     let ended = tokio::select! {
         Some(words) = nethical_env::timeout(&*clock, TWIN_WAIT, wire.refused_as_twin()) => Err(twin(&words)),

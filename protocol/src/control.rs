@@ -156,7 +156,7 @@ pub enum HoldScope {
         /// The tenant.
         tenant: String,
     },
-    /// Everything in the zone (kill switch).
+    /// Everything in the cluster (kill switch).
     All,
     /// One session of a tenant's agents, as they name it.
     Session {
@@ -305,7 +305,7 @@ pub struct TenantFact {
     pub placement: Placement,
 }
 
-/// A hold on a tenant or the zone as partitions know it. A field with [`KeyedId::NONE`]
+/// A hold on a tenant or the cluster as partitions know it. A field with [`KeyedId::NONE`]
 /// matches everything.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct HoldFact {

@@ -125,7 +125,7 @@ codes! {
     Internal = "internal", Broken, 500, "Report it with the request id.";
     /// The partition has spent its share of a limit and could not ask the limit's parent for more.
     LeaseUnavailable = "lease-unavailable", Retry, 503, "Wait for Retry-After, then send it again with the same request id; the limit may have capacity elsewhere.";
-    /// The zone has the maximum number of policy bundles.
+    /// The cluster has the maximum number of policy bundles.
     PolicyStoreFull = "policy-store-full", Refused, 422, "Remove a bundle that nobody needs: `nethical policy list`, then `nethical policy remove DIGEST`.";
     /// The action repeats a recent denial. The node answered from memory.
     DenialRepeated = "denial-repeated", Refused, 429, "Stop asking for the same thing; come back after Retry-After, or have the limit raised.";

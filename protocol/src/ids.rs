@@ -46,7 +46,7 @@ numeric_id! {
     ReplicaId(u64)
 }
 numeric_id! {
-    /// A Raft group. 0 is the meta group, 1 the zone's control group, partitions start at 2.
+    /// A Raft group. 0 is the meta group, 1 the cluster's control group, partitions start at 2.
     GroupId(u32)
 }
 numeric_id! {
@@ -60,15 +60,15 @@ numeric_id! {
     LimitNumber(u32)
 }
 numeric_id! {
-    /// A position in a zone's history of control changes. Each partition reports the latest that it
-    /// has applied.
+    /// A position in a cluster's history of control changes. Each partition reports the latest that
+    /// it has applied.
     ControlRevision(u64)
 }
 
 impl GroupId {
     /// Holds members, certificates, zones and slot tables. Never holds tenant content.
     pub const META: GroupId = GroupId(0);
-    /// Holds tenants, limits, bundles and tenant-wide holds of the zone.
+    /// Holds tenants, limits, bundles and tenant-wide holds of the cluster.
     pub const CONTROL: GroupId = GroupId(1);
     /// The first partition that hosts agents.
     pub const FIRST_PARTITION: u32 = 2;

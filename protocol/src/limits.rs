@@ -3,7 +3,7 @@
 //!
 //! Configurable bounds have their defaults here. Nothing here is computed at run time.
 
-/// Slots per zone. Fixed for ever: an agent's slot depends only on its name.
+/// Slots per cluster. Fixed for ever: an agent's slot depends only on its name.
 pub const SLOTS: u16 = 4096;
 /// Points of each node on the hash ring. 256 points give a max/avg load of 1.06 and cost 45 KB at
 /// eleven nodes.
@@ -151,7 +151,7 @@ pub const APPROVAL_KEPT_S: u64 = 3_600;
 pub const REASON_BYTES_MAX: usize = 1_024;
 /// Approvals in one page of a list.
 pub const APPROVALS_PAGE_MAX: usize = 200;
-/// Holds in force per zone.
+/// Holds in force per cluster.
 pub const HOLDS_MAX: usize = 4_096;
 /// Holds in a page.
 pub const HOLDS_PAGE_MAX: usize = 200;
@@ -163,11 +163,11 @@ pub const HOLD_APPROVERS_MAX: usize = 8;
 pub const TERMINATED_APPROVERS: u8 = 2;
 /// Names of permitted approvers in one hold (16 B each for a hold on one agent).
 pub const HOLD_APPROVER_NAMES_MAX: usize = 16;
-/// Credentials of one tenant, and those of the whole zone (about 300 B each on every node).
+/// Credentials of one tenant, and those of the whole cluster (about 300 B each on every node).
 pub const CREDENTIALS_PER_TENANT_MAX: usize = 1_024;
 /// Patterns of agents in one credential.
 pub const CREDENTIAL_AGENTS_MAX: usize = 64;
-/// Issuers of tokens in a zone, each with its keys on every node.
+/// Issuers of tokens in a cluster, each with its keys on every node.
 pub const ISSUERS_MAX: usize = 32;
 /// Grants of an issuer. A new token is compared with them in order.
 pub const ISSUER_GRANTS_MAX: usize = 256;
@@ -175,22 +175,22 @@ pub const ISSUER_GRANTS_MAX: usize = 256;
 pub const JWKS_BYTES_MAX: usize = 64 * 1024;
 /// Longest overlap of an old key with the new one, in seconds: 90 days.
 pub const KEY_OVERLAP_S_MAX: u64 = 90 * 86_400;
-/// Encoded bytes of all control events that a zone keeps, without the texts of policy bundles.
+/// Encoded bytes of all control events that a cluster keeps, without the texts of policy bundles.
 /// Every node loads them at its start. Beyond it, changes that add rules are refused.
 pub const RULES_BYTES_MAX: u64 = 256 * 1024 * 1024;
 /// Control revisions whose descriptions and removals outlive compaction (up to 700 B each on every
 /// node).
 pub const CONTROL_REVISIONS_RETAINED: u64 = 100_000;
-/// Tenants per zone in this release.
+/// Tenants per cluster in this release.
 pub const TENANTS_MAX: usize = 10_000;
-/// Tenants in an open zone up to which the first action of an unknown tenant creates it. Beyond it,
-/// administrators create them.
+/// Tenants in an open cluster up to which the first action of an unknown tenant creates it. Beyond
+/// it, administrators create them.
 pub const TENANTS_OPEN_MAX: usize = 1_000;
 /// Tenants whose service level a node counts (up to 55 KB each, 56 MB at the bound). A new tenant
 /// evicts the longest idle one.
 pub const SLA_TENANTS_MAX: usize = 1_024;
 /// Tenants whose scores a node counts separately (about 600 B each). Other tenants count only in
-/// the zone's sum.
+/// the cluster's sum.
 pub const SCORED_TENANTS_MAX: usize = 1_024;
 /// Tenants in one page of service levels (up to 12 KB each between nodes).
 pub const SLA_PAGE_MAX: usize = 100;
@@ -211,9 +211,9 @@ pub const EPSILON_MICROS_MAX: u64 = 10_000_000;
 pub const POLICY_BYTES_MAX: usize = 512 * 1024;
 /// Limits that one bundle may name in `context.quota`. Each costs one counter look-up per action.
 pub const POLICY_BANDS_MAX: usize = 16;
-/// Bundles that a zone keeps.
+/// Bundles that a cluster keeps.
 pub const POLICY_BUNDLES_MAX: usize = 32;
-/// Bytes of all bundles of a zone. Each node uses about twice that.
+/// Bytes of all bundles of a cluster. Each node uses about twice that.
 pub const POLICY_STORE_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Cuts that a decision's `transform` lists (about 100 B each). The bound lets a batch's answer fit
 /// a frame.
@@ -271,16 +271,17 @@ pub const SEED_DEPTH: u8 = 48;
 /// Files of one partition in the cold tier (about 250 B each in state and snapshot). Enough for
 /// four thousand million records.
 pub const COLD_FILES_PER_GROUP_MAX: usize = 65_536;
-/// Erasures that a zone remembers (about 150 B each).
+/// Erasures that a cluster remembers (about 150 B each).
 pub const ERASURES_MAX: usize = 65_536;
-/// Longest overlap of two signing keys of a zone, in seconds: a year.
+/// Longest overlap of two signing keys of a cluster, in seconds: a year.
 pub const OVERLAP_S_MAX: u64 = 366 * 24 * 3_600;
 /// Default overlap of two signing keys, in seconds: a week. Verifiers learn the new key in that
 /// time.
 pub const OVERLAP_S_DEFAULT: u64 = 7 * 24 * 3_600;
 /// Ring keys of a partition that wait for destruction at once. Beyond it, the next erasure waits.
 pub const RINGS_PAST_MAX: usize = 16;
-/// Legal holds that a zone remembers, lifted ones included (about 150 B each in every partition).
+/// Legal holds that a cluster remembers, lifted ones included (about 150 B each in every
+/// partition).
 pub const LEGAL_HOLDS_MAX: usize = 4_096;
 /// Legal holds in force at once.
 pub const LEGAL_HOLDS_STANDING_MAX: usize = 256;

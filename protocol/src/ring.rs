@@ -86,18 +86,18 @@ fn walk(ring: &HashRing<Point>, count: usize, key: &[u8]) -> Vec<u64> {
     Vec::new()
 }
 
-/// Fills a new zone's slot table: 4,096 slots over partitions, by consistent hashing.
+/// Fills a new cluster's slot table: 4,096 slots over partitions, by consistent hashing.
 ///
 /// `partitions` is the number of partitions, numbered from [`GroupId::FIRST_PARTITION`]. Used only
-/// once, when the zone is created. Later the table is replicated state with an epoch, and only slot
-/// moves change it.
+/// once, when the cluster is created. Later the table is replicated state with an epoch, and only
+/// slot moves change it.
 pub fn fill_slots(partitions: u32) -> Vec<GroupId> {
     let ring = ring_of((0..partitions).map(|n| u64::from(GroupId::FIRST_PARTITION + n)));
     (0..SLOTS)
         .map(|slot| {
             let mut key = *b"slot00";
             key[4..].copy_from_slice(&Slot(slot).0.to_le_bytes());
-            let point = ring.get(&Raw(&key)).expect("a zone has at least one partition");
+            let point = ring.get(&Raw(&key)).expect("a cluster has at least one partition");
             GroupId(point.owner as u32)
         })
         .collect()

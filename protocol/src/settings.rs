@@ -1,4 +1,4 @@
-//! Settings of a tenant or the zone, as administrators write them. One file each.
+//! Settings of a tenant or the cluster, as administrators write them. One file each.
 
 pub mod model;
 pub mod privacy;

@@ -1,4 +1,4 @@
-//! Topology of a zone: its members, and the nodes that hold the replicas of each partition.
+//! Topology of a cluster: its members, and the nodes that hold the replicas of each partition.
 //!
 //! The control group replicates [`Change`]s, and every node folds them into the same topology. It
 //! says which nodes are *wanted* for a partition, and which may still hold its data. The
@@ -98,7 +98,7 @@ pub struct Addresses {
     pub quic: String,
 }
 
-/// A node of the zone.
+/// A node of the cluster.
 #[derive(
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
 )]
@@ -160,7 +160,7 @@ impl Placement {
     }
 }
 
-/// Members and placements of a zone after a number of changes.
+/// Members and placements of a cluster after a number of changes.
 #[derive(
     Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
 )]
@@ -169,7 +169,7 @@ pub struct Topology {
     pub epoch: u64,
     /// Number of voters that each partition should have.
     pub replicas: u32,
-    /// All members that the zone ever had, ordered by id.
+    /// All members that the cluster ever had, ordered by id.
     pub members: Vec<Member>,
     /// Placements of all partitions, ordered by partition.
     #[serde(rename = "partitions")]

@@ -318,9 +318,9 @@ pub enum OrderKind {
     },
     /// Rotate signing keys, and watch the published checkpoints meanwhile.
     RotateKeys {
-        /// Time in which the zone's old key signs beside the new one, in seconds.
+        /// Time in which the cluster's old key signs beside the new one, in seconds.
         overlap_s: u64,
-        /// Node whose own key is rotated; 0 for the zone's key.
+        /// Node whose own key is rotated; 0 for the cluster's key.
         node: u64,
     },
 }

@@ -43,7 +43,7 @@ pub struct World {
     pub directory: Arc<dyn Directory>,
     /// Runs long computations.
     pub heavy: Arc<dyn Heavy>,
-    /// The zone's object store, if it has one. Without it no segment moves to the cold tier.
+    /// The cluster's object store, if it has one. Without it no segment moves to the cold tier.
     pub objects: Option<Arc<dyn Objects>>,
 }
 
@@ -219,8 +219,8 @@ pub trait File: Send + Sync {
 /// A seed that the keyring's file may hold.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum KeyringSeed {
-    /// Seed of the zone's first signing key.
-    Zone,
+    /// Seed of the cluster's first signing key.
+    Cluster,
     /// Seed of this node's own first key.
     Own,
 }
@@ -277,7 +277,7 @@ pub struct ObjectInfo {
     pub bytes: u64,
 }
 
-/// An object store shared by all nodes of a zone. Objects never change, and all but the one that
+/// An object store shared by all nodes of a cluster. Objects never change, and all but the one that
 /// names the owner are named by their content. Callers do not trust the bytes they get back. Every
 /// implementation bounds the time and the size of each call.
 pub trait Objects: Send + Sync {

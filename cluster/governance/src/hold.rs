@@ -1,4 +1,4 @@
-//! Holds on tenants and the zone, as received from the control group. Each agent's own order
+//! Holds on tenants and the cluster, as received from the control group. Each agent's own order
 //! is stored with the agent.
 //!
 //! Orders are indexed by scope. A decision costs one look-up for each kind of scope in use. There
@@ -37,7 +37,7 @@ pub struct HoldTarget<'a> {
 
 /// Holds in force, except those on single agents.
 #[derive(Debug, Clone, Default)]
-pub struct ZoneHolds {
+pub struct ClusterHolds {
     orders: BTreeMap<ControlRevision, HoldFact>,
     /// Ids by scope, ascending. Index built from `orders`.
     by_scope: BTreeMap<Scope, Vec<ControlRevision>>,
@@ -45,7 +45,7 @@ pub struct ZoneHolds {
     shapes: BTreeMap<[bool; 5], usize>,
 }
 
-impl ZoneHolds {
+impl ClusterHolds {
     /// Activates an order. Replaces an order with the same id.
     pub fn place(&mut self, fact: HoldFact) {
         self.lift(fact.id);
@@ -171,7 +171,7 @@ mod tests {
         }
     }
 
-    fn found(holds: &ZoneHolds, action: [u8; 5]) -> Vec<u64> {
+    fn found(holds: &ClusterHolds, action: [u8; 5]) -> Vec<u64> {
         let [tenant, cohort, tool, session, region] = action.map(id);
         let mut ids = Vec::new();
         holds.matching(HoldTarget { tenant, cohort, tool, also: &[], session, region }, |id, _| ids.push(id.0));
@@ -181,7 +181,7 @@ mod tests {
 
     #[test]
     fn the_index_finds_what_a_scan_finds() {
-        let mut holds = ZoneHolds::default();
+        let mut holds = ClusterHolds::default();
         let every = |n: u32| [n / 81, n / 27 % 3, n / 9 % 3, n / 3 % 3, n % 3].map(|part| part as u8);
         (0..243).for_each(|n| holds.place(order(u64::from(n) + 1, every(n))));
         for lifted in [5, 17, 100] {
@@ -198,7 +198,7 @@ mod tests {
 
     #[test]
     fn an_order_on_a_tool_binds_all_its_names_and_any_other_order_counts_once() {
-        let mut holds = ZoneHolds::default();
+        let mut holds = ClusterHolds::default();
         (1..).zip([[1, 0, 7, 0, 0], [1, 0, 8, 0, 0], [1, 0, 9, 0, 0], [1, 0, 0, 0, 0]]).for_each(|(at, scope)| {
             holds.place(order(at, scope));
         });
@@ -212,7 +212,7 @@ mod tests {
 
     #[test]
     fn lifting_an_order_twice_changes_nothing() {
-        let mut holds = ZoneHolds::default();
+        let mut holds = ClusterHolds::default();
         holds.place(order(1, [0, 0, 0, 0, 0]));
         holds.place(order(1, [1, 0, 0, 0, 0]));
         assert_eq!((found(&holds, [2, 2, 2, 2, 2]), found(&holds, [1, 2, 2, 2, 2])), (vec![], vec![1]));

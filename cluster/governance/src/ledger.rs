@@ -24,7 +24,7 @@ use crate::command::{
     APPLY_VERSION, ActorKeys, CommandV1, CostV1, CountersV1, EntryV1, HeaderV1, LeaseKey, RequestKey,
 };
 use crate::dedup::{Dedup, DedupBounds};
-use crate::hold::ZoneHolds;
+use crate::hold::ClusterHolds;
 use crate::outcome::{OutcomeV1, ReviewedV1, SettledV1, Stale};
 use crate::policy::canary::Canary;
 use crate::quota::band::Band;
@@ -128,7 +128,7 @@ pub struct Ledger {
     pub(crate) patterns_rev: ControlRevision,
     pub(crate) policy: Option<PolicyInForce>,
     pub(crate) tenants: BTreeMap<KeyedId, Placement>,
-    pub(crate) holds: ZoneHolds,
+    pub(crate) holds: ClusterHolds,
     pub(crate) quarantine: QuarantineRules,
     pub(crate) quota: Quota,
     pub(crate) agents: FairMap<AgentKey, AgentEntry>,
@@ -171,7 +171,7 @@ impl Ledger {
             patterns_rev: ControlRevision(0),
             policy: None,
             tenants: BTreeMap::new(),
-            holds: ZoneHolds::default(),
+            holds: ClusterHolds::default(),
             quarantine: QuarantineRules::default(),
             quota: Quota::default(),
             agents: FairMap::default(),

@@ -166,7 +166,7 @@ pub enum ReasonV1 {
     AgentState(AgentStatus),
     /// A hold on the agent.
     AgentHold,
-    /// A hold on the tenant or the zone, by id.
+    /// A hold on the tenant or the cluster, by id.
     Hold(ControlRevision),
     /// A limit is exhausted.
     QuotaExceeded(LimitNumber),

@@ -93,7 +93,7 @@ pub fn rule_count(text: &str) -> usize {
     read::statements(text).len()
 }
 
-/// Bundle of a new zone.
+/// Bundle of a new cluster.
 pub fn default_bundle_text() -> &'static str {
     include_str!("../../../config/policies/default.cedar")
 }
@@ -278,7 +278,7 @@ impl Bundle {
         self.digest
     }
 
-    /// First bytes of the digest. They tell the bundles of a zone apart.
+    /// First bytes of the digest. They tell the bundles of a cluster apart.
     pub fn id(&self) -> [u8; 8] {
         *self.digest.first_chunk().expect("a digest has 32 bytes")
     }

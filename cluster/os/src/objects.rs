@@ -1,5 +1,5 @@
-//! The zone's object store: a directory, S3 or a compatible service, Google Cloud Storage or Azure
-//! Blob Storage. It holds old audit segments.
+//! The cluster's object store: a directory, S3 or a compatible service, Google Cloud Storage or
+//! Azure Blob Storage. It holds old audit segments.
 //!
 //! The crate object_store talks to all of them; only this module uses it. This module adds the
 //! guarantees of [`Objects`]. Every call ends. Few calls run at a time. No call reads more than was

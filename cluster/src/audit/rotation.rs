@@ -19,7 +19,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use parking_lot::Mutex;
 
-use nethical_audit::keys::seeds::{OwnSeed, ZoneSeed};
+use nethical_audit::keys::seeds::{ClusterSeed, OwnSeed};
 use nethical_audit_store::checkpoint::Public;
 use nethical_env::{self, World, timeout};
 use nethical_protocol::api::{VerifierKeys, *};
@@ -34,7 +34,7 @@ use crate::api::Handlers;
 use crate::audit::proofs::Proofs;
 use crate::audit::reader::entry::internal;
 use crate::audit::rotation::messages::{SeedsRequestV1, SeedsResponseV1};
-use crate::audit::signing::keys::{cosigner_keys, zone_keys};
+use crate::audit::signing::keys::{cluster_keys, cosigner_keys};
 use crate::audit::signing::signing_seeds::public_of;
 use crate::audit::signing::{self, CheckpointSigner, check_heard, in_force, own_public};
 use crate::control::ControlClient;
@@ -43,7 +43,7 @@ use crate::control::messages::{ChangeResponseV1, ChangeRulesV1, TurnKeyV1};
 use crate::replicas::leaders::{confirmed_leader, control_here, control_leader};
 use crate::replicas::{LocalReplicas, Plain};
 use crate::rules::cache::Rules;
-use crate::rules::signing_keys::{Signing, SigningAskV1, ZoneKey};
+use crate::rules::signing_keys::{ClusterKey, Signing, SigningAskV1};
 use crate::rules::{AskV1, ControlMachine};
 use crate::runtime::log_time::Timekeeper;
 use crate::runtime::options::Options;
@@ -196,13 +196,13 @@ async fn fetch(rotation: &KeyRotation, number: u32, public: Public) -> Result<()
             && public_of(&seed) == public
         {
             sometimes!(true, "a node fetched a signing seed that it lacked");
-            return rotation.signer.seeds.put(ZoneSeed { generation, term, seed }).await.map_err(broken);
+            return rotation.signer.seeds.put(ClusterSeed { generation, term, seed }).await.map_err(broken);
         }
     }
-    let detail = format!("no node that can be reached holds generation {number} of the zone's signing key");
+    let detail = format!("no node that can be reached holds generation {number} of the cluster's signing key");
     tracing::warn!(
         generation = number,
-        "this node signs nothing: no node that can be reached holds the zone's signing key"
+        "this node signs nothing: no node that can be reached holds the cluster's signing key"
     );
     Err(Problem::new(Code::NotReady, detail))
 }
@@ -254,12 +254,12 @@ async fn lead(rotation: &Arc<KeyRotation>) -> Result<Look, Problem> {
     if let Some(old) = signing.overlapping() {
         return retire(rotation, &control, old, log_ns).await;
     }
-    let retiring: Vec<ZoneKey> = signing.retiring().cloned().collect();
+    let retiring: Vec<ClusterKey> = signing.retiring().cloned().collect();
     settle(rotation, &control, &retiring).await?;
     Ok(Look::Again)
 }
 
-/// Creates a seed, stores it on enough nodes and makes the zone use it.
+/// Creates a seed, stores it on enough nodes and makes the cluster use it.
 async fn turn(rotation: &Arc<KeyRotation>, control: &Plain<ControlMachine>, signing: &Signing) -> Result<(), Problem> {
     let seeds = &rotation.signer.seeds;
     let (generation, term) = (signing.newest() + 1, control.group.leadership().borrow().term);
@@ -287,16 +287,16 @@ async fn turn(rotation: &Arc<KeyRotation>, control: &Plain<ControlMachine>, sign
     nethical_env::pass(&*rotation.world.clock, "seeds.held").await;
     let public = public_of(&made.seed);
     propose(rotation, control, SigningAskV1::Turn { generation, public, before, term }).await?;
-    sometimes!(true, "the zone turned to a new signing key");
-    tracing::info!(generation, "the zone has a new signing key");
+    sometimes!(true, "the cluster turned to a new signing key");
+    tracing::info!(generation, "the cluster has a new signing key");
     Ok(())
 }
 
 /// Creates a seed and stores it durably on this node.
-async fn make(rotation: &KeyRotation, generation: u32, term: u64) -> Result<ZoneSeed, Problem> {
+async fn make(rotation: &KeyRotation, generation: u32, term: u64) -> Result<ClusterSeed, Problem> {
     let mut seed = [0; 32];
     rotation.world.scope.fill(&mut seed);
-    let made = ZoneSeed { generation, term, seed };
+    let made = ClusterSeed { generation, term, seed };
     rotation.signer.seeds.put(made).await.map_err(broken)?;
     Ok(made)
 }
@@ -305,7 +305,7 @@ async fn make(rotation: &KeyRotation, generation: u32, term: u64) -> Result<Zone
 async fn retire(
     rotation: &Arc<KeyRotation>,
     control: &Plain<ControlMachine>,
-    old: &ZoneKey,
+    old: &ClusterKey,
     log_ns: u64,
 ) -> Result<Look, Problem> {
     let now_ns = rotation.timekeeper.base_ns(&*rotation.world.clock, rotation.topology.size()).unwrap_or(0).max(log_ns);
@@ -315,7 +315,7 @@ async fn retire(
     let generation = old.generation.number;
     propose(rotation, control, SigningAskV1::Retire { generation }).await?;
     sometimes!(true, "a signing key was retired");
-    tracing::info!(generation, "a signing key of the zone is retired");
+    tracing::info!(generation, "a signing key of the cluster is retired");
     Ok(Look::Again)
 }
 
@@ -323,7 +323,7 @@ async fn retire(
 async fn settle(
     rotation: &Arc<KeyRotation>,
     control: &Plain<ControlMachine>,
-    retiring: &[ZoneKey],
+    retiring: &[ClusterKey],
 ) -> Result<(), Problem> {
     let past: Vec<Public> = retiring.iter().map(|key| key.generation.public).collect();
     // Generations are retired in order.
@@ -388,12 +388,12 @@ async fn answer(rotation: &Arc<KeyRotation>, ask: SeedsRequestV1) -> Result<Seed
     let seeds = &rotation.signer.seeds;
     Ok(match ask {
         SeedsRequestV1::Put { generation, term, seed } => {
-            seeds.put(ZoneSeed { generation, term, seed }).await.map_err(broken)?;
+            seeds.put(ClusterSeed { generation, term, seed }).await.map_err(broken)?;
             SeedsResponseV1::Kept
         }
         SeedsRequestV1::Get { public } => {
             let absent = || Problem::new(Code::NotFound, "that signing seed is not here");
-            let ZoneSeed { generation, term, seed } = seeds.zone(&public).ok_or_else(absent)?;
+            let ClusterSeed { generation, term, seed } = seeds.zone(&public).ok_or_else(absent)?;
             SeedsResponseV1::Seed { generation, term, seed }
         }
         SeedsRequestV1::Held { past, least } => {
@@ -501,7 +501,7 @@ async fn rotate_keys(
     let ack = match node {
         Some(node) => turn_own(&rotation, &caller.credential, NodeId(node), reason).await?,
         None => {
-            commit(rotation.control.clone(), caller, ChangeRulesV1::TurnKey(TurnKeyV1::Zone { overlap_s, reason }))
+            commit(rotation.control.clone(), caller, ChangeRulesV1::TurnKey(TurnKeyV1::Cluster { overlap_s, reason }))
                 .await?
         }
     };
@@ -520,7 +520,7 @@ fn known_keys(rotation: &KeyRotation, awaits: &[u64]) -> Result<VerifierKeys, Pr
     let vkeys = rotation.topology.partitions().map(vkey).collect::<Result<_, _>>()?;
     let cluster_log = vkey(GroupId::CONTROL)?;
     let witnesses = rotation.options.witnesses.iter().map(|witness| witness.key.to_string()).collect();
-    let signing = zone_keys(view.signing(), &newest, awaits);
+    let signing = cluster_keys(view.signing(), &newest, awaits);
     let nodes = view.signing().cosigners().iter();
     let name = |node: u64| signing::own_name(&rotation.signer, NodeId(node));
     let cosigner_keys = nodes.flat_map(|(node, keys)| cosigner_keys(*node, &name(*node), keys)).collect();

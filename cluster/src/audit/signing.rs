@@ -1,4 +1,4 @@
-//! Signs checkpoints with the zone's current keys, and vouches for them with the node's own key.
+//! Signs checkpoints with the cluster's current keys, and vouches for them with the node's own key.
 
 use std::sync::Arc;
 
@@ -39,7 +39,7 @@ pub fn vkey(signer: &CheckpointSigner) -> Option<String> {
     VerifierKey::new(&name, KeyKind::Cosigner, own_public(signer)?).ok().map(|key| key.to_string())
 }
 
-/// Current public keys of the zone, newest first, as far as this node knows.
+/// Current public keys of the cluster, newest first, as far as this node knows.
 pub fn in_force(signer: &CheckpointSigner) -> Vec<Public> {
     let view = signer.rules.view();
     let Generations(generations) = generations(signer, view.signing());
@@ -47,7 +47,7 @@ pub fn in_force(signer: &CheckpointSigner) -> Vec<Public> {
     in_force.map(|generation| generation.public).collect()
 }
 
-/// All generations of the zone's key. Before the first rotation, the one from the keyring.
+/// All generations of the cluster's key. Before the first rotation, the one from the keyring.
 pub fn generations(signer: &CheckpointSigner, signing: &Signing) -> Generations {
     let known = signing.generations();
     if !known.0.is_empty() {
@@ -91,7 +91,7 @@ pub fn signers(this: &CheckpointSigner, store: &AuditStore) -> Result<Arc<Signer
     if signers.is_empty() {
         return Err(Problem::new(Code::NotReady, "this node has no signing key"));
     }
-    sometimes!(signers.len() > 1, "a checkpoint was signed by two generations of the zone's key");
+    sometimes!(signers.len() > 1, "a checkpoint was signed by two generations of the cluster's key");
     let made = Arc::new(Signers { by, signers });
     *known = Some(made.clone());
     Ok(made)
@@ -124,7 +124,7 @@ pub fn own_name(signer: &CheckpointSigner, node: NodeId) -> String {
     format!("{}/n/{node}", signer.options.cluster)
 }
 
-/// Signs a checkpoint over stored leaves with the zone's current keys, under the log's origin.
+/// Signs a checkpoint over stored leaves with the cluster's current keys, under the log's origin.
 pub fn sign(signer: &CheckpointSigner, store: &AuditStore, size: u64, root: Hash) -> Option<String> {
     let signers = signers(signer, store).ok()?;
     sign_with(signer, store, &signers, size, root)

@@ -196,7 +196,7 @@ fn complete(client: &ControlClient, control: &Plain<ControlMachine>, ask: Change
         }
         ChangeRulesV1::EraseTenant(part) => AskV1::EraseTenant(part),
         ChangeRulesV1::TurnKey(ask) => AskV1::Signing(match ask {
-            TurnKeyV1::Zone { reason, overlap_s } => SigningAskV1::Rotate { reason, overlap_s },
+            TurnKeyV1::Cluster { reason, overlap_s } => SigningAskV1::Rotate { reason, overlap_s },
             TurnKeyV1::Node { node, before, public, reason } => SigningAskV1::Cosigner { node, before, public, reason },
         }),
     })

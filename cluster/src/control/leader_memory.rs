@@ -131,8 +131,8 @@ impl Heard {
     }
 
     /// Nodes that do not know `revision`, without those that have been silent beyond the admission
-    /// bound: they admit nobody. `nodes` are all members that the zone ever had. One that has left
-    /// may not have heard so, and an earlier leader may have told it the rules just before.
+    /// bound: they admit nobody. `nodes` are all members that the cluster ever had. One that has
+    /// left may not have heard so, and an earlier leader may have told it the rules just before.
     pub(crate) fn awaiting_nodes(
         &self,
         term: u64,

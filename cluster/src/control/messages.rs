@@ -1,4 +1,4 @@
-//! Messages about changes of the zone's rules.
+//! Messages about changes of the cluster's rules.
 
 use nethical_protocol::control::{ControlAck, Credential, EraseSpec, HoldSpec, IssuerSpec, LimitSpec, TenantSpec};
 use nethical_protocol::error::Problem;
@@ -15,7 +15,7 @@ use crate::runtime::message::message;
 pub const KIND_NUDGE: u16 = 50;
 
 message! {
-    /// Asks for the next page of the zone's rules.
+    /// Asks for the next page of the cluster's rules.
     struct FetchRulesRequestV1 {
         /// The asking node.
         pub node: u64,
@@ -35,7 +35,7 @@ message! {
         NotLeader(Option<u64>),
     }
 
-    /// Asks for a change of the zone's rules.
+    /// Asks for a change of the cluster's rules.
     struct ChangeRequestV1 {
         /// Id of the credential that asks. Empty for the cluster itself.
         pub by: String,
@@ -43,7 +43,7 @@ message! {
         pub change: ChangeRulesV1,
     }
 
-    /// A change of the zone's rules.
+    /// A change of the cluster's rules.
     enum ChangeRulesV1 {
         /// Create a tenant.
         PutTenant(TenantSpec),
@@ -139,8 +139,8 @@ message! {
 
     /// Key to rotate.
     enum TurnKeyV1 {
-        /// Signing key of the zone.
-        Zone {
+        /// Signing key of the cluster.
+        Cluster {
             /// Reason.
             reason: String,
             /// Time in seconds during which both the old and the new key sign.

@@ -1,8 +1,8 @@
 //! Bounds how fast a tenant's own administrators change its rules.
 //!
 //! Every change makes a leaf in each partition, and the control group serves all tenants. Nobody
-//! may therefore fill them with changes that go back and forth. Keys of the whole zone are trusted
-//! with it.
+//! may therefore fill them with changes that go back and forth. Keys of the whole cluster are
+//! trusted with it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

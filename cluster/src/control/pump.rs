@@ -1,5 +1,5 @@
-//! Fetches the zone's rules from the control group and writes them into every partition that this
-//! node leads.
+//! Fetches the cluster's rules from the control group and writes them into every partition that
+//! this node leads.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -179,7 +179,7 @@ impl FactsV2 {
     }
 }
 
-/// Gives a new zone its first policy, and creates requested tenants. Runs until the node stops.
+/// Gives a new cluster its first policy, and creates requested tenants. Runs until the node stops.
 pub async fn attend(client: Arc<ControlClient>) {
     loop {
         give_first_policy(&client).await;
@@ -193,7 +193,7 @@ pub async fn attend(client: Arc<ControlClient>) {
     }
 }
 
-/// Activates the first policy bundle if this node leads the control group and the zone never had
+/// Activates the first policy bundle if this node leads the control group and the cluster never had
 /// one. Apply makes the final check: this leader's state may be behind its log, or an administrator
 /// may be faster.
 async fn give_first_policy(client: &Arc<ControlClient>) {

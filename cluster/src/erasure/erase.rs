@@ -393,8 +393,8 @@ pub async fn reports(erasure: &Arc<Erasure>) -> Vec<GroupErasureV1> {
     answers.into_iter().filter_map(|(_, told)| told).flat_map(|told| told.groups).collect()
 }
 
-/// All erasures of the zone, newest first, or a single one. Contains the progress reported by the
-/// groups' leaders.
+/// All erasures of the cluster, newest first, or a single one. Contains the progress reported by
+/// the groups' leaders.
 pub async fn views(this: Arc<Erasure>, only: Option<u64>) -> Vec<ErasureView> {
     let told: BTreeMap<u32, GroupErasureV1> =
         reports(&this).await.into_iter().map(|report| (report.group, report)).collect();

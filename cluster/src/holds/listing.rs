@@ -1,5 +1,5 @@
 //! Lists active holds. Those on agents come from every partition's leader. All others come
-//! from the zone's rules, with the partitions that enforce them.
+//! from the cluster's rules, with the partitions that enforce them.
 //!
 //! Only reads. For a hold on an agent, the agent's name, the person who ordered it and the reason
 //! are in the sealed body of its record.
@@ -36,7 +36,7 @@ const PAGE_DEFAULT: usize = 50;
 /// Time limit for a partition's leader.
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Start of a page: after an order from the zone's rules, or after one on an agent.
+/// Start of a page: after an order from the cluster's rules, or after one on an agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum After {
     Revision(u64),
@@ -104,7 +104,7 @@ pub async fn list(this: Arc<Holds>, query: HoldQuery) -> Result<HoldList, Proble
     Ok(HoldList { holds, awaiting, cursor })
 }
 
-/// Orders from the zone's rules after a revision, with the partitions that have not confirmed
+/// Orders from the cluster's rules after a revision, with the partitions that have not confirmed
 /// enforcing them.
 fn of_rules(
     holds: &Holds,

@@ -22,7 +22,7 @@ impl Membership {
         let refusal = self.refusal.borrow().as_ref().map(Refusal::to_string);
         let admits = self.rules.contact.check_admission(self.rules.view().revision(), self.world.clock.now());
         let mut checks = vec![
-            check("configuration", refusal.map_or_else(|| Ok("fits the zone".to_owned()), Err)),
+            check("configuration", refusal.map_or_else(|| Ok("fits the cluster".to_owned()), Err)),
             check("bootstrap", self.check_bootstrap()),
             check(
                 "clock",
@@ -42,7 +42,7 @@ impl Membership {
         checks
     }
 
-    /// Fails until this node knows its zone, and the zone counts it as a member.
+    /// Fails until this node knows its cluster, and the cluster counts it as a member.
     pub(crate) fn check_bootstrap(&self) -> Result<String, String> {
         let state = self.topology.now().member(self.options.node).map(|member| member.state);
         let (peers, present) = (self.topology.peers(), self.world.directory.present());
@@ -50,11 +50,11 @@ impl Membership {
             Some(_) if matches!(state, None | Some(MemberState::Invited)) => Err("this node is joining".to_owned()),
             Some(bootstrap_record) => Ok(format!("epoch {}", bootstrap_record.zone.epoch)),
             None if !peers.is_empty() && !peers.iter().any(|peer| present.contains(peer)) => {
-                Err("the zone's bootstrap record is not known yet, and no node in [[peers]] answers. If they have \
+                Err("the cluster's bootstrap record is not known yet, and no node in [[peers]] answers. If they have \
                     left, list the present members there, and set cluster.joined"
                     .to_owned())
             }
-            None => Err("the zone's bootstrap record is not known yet".to_owned()),
+            None => Err("the cluster's bootstrap record is not known yet".to_owned()),
         }
     }
 

@@ -251,7 +251,7 @@ fn successor(
     (last.saturating_sub(*matched.get(replica)?) < 64).then_some(*replica)
 }
 
-/// Public half of the zone's first signing key, for the bootstrap record.
+/// Public half of the cluster's first signing key, for the bootstrap record.
 pub fn public_key(membership: &Membership) -> [u8; 32] {
     membership.signer.seeds.first().unwrap_or_default()
 }

@@ -1,5 +1,5 @@
-//! Describes the zone's policy bundles, from the node's view of the rules and reports of all nodes.
-//! Only reads.
+//! Describes the cluster's policy bundles, from the node's view of the rules and reports of all
+//! nodes. Only reads.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

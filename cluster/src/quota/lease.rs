@@ -117,7 +117,7 @@ async fn tell_ahead(quota: &Arc<Quota>, lead: &Arc<LeaderState>, ahead: AheadV1)
 
 async fn fetch_once(quota: &Arc<Quota>, lead: &LeaderState, ask: LeaseAskV1) -> Result<LeaseOutcome, Problem> {
     let bootstrap_record =
-        quota.topology.bootstrap_record().ok_or_else(|| unavailable("this node has not joined its zone yet"))?;
+        quota.topology.bootstrap_record().ok_or_else(|| unavailable("this node has not joined its cluster yet"))?;
     let parent = meta::group_of(&bootstrap_record, ask.lease.slot);
     let question = LeaseRequestV1 { group: parent.0, ask };
     let take = ask_leader(&quota.replicas, parent, &question, PARENT_TIMEOUT).await;

@@ -38,7 +38,7 @@ pub fn group_of_agent(replicas: &LocalReplicas, tenant: &str, agent: &str) -> Re
     let bootstrap_record = replicas
         .topology
         .bootstrap_record()
-        .ok_or_else(|| Problem::new(Code::NotReady, "this node has not joined its zone yet").retry_after_ms(500))?;
+        .ok_or_else(|| Problem::new(Code::NotReady, "this node has not joined its cluster yet").retry_after_ms(500))?;
     let slot = nethical_protocol::slot::slot_of(&tenant.spec.tenant, agent, tenant.spec.placement);
     Ok(meta::group_of(&bootstrap_record, slot))
 }

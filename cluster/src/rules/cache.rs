@@ -1,4 +1,4 @@
-//! This node's copy of the zone's rules, and the checks that depend on its freshness.
+//! This node's copy of the cluster's rules, and the checks that depend on its freshness.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use crate::rules::contact::Contact;
 use crate::rules::view::{ControlView, ViewError};
 use crate::runtime::options::Options;
 
-/// This node's copy of the zone's rules, and how fresh it is.
+/// This node's copy of the cluster's rules, and how fresh it is.
 pub struct Rules {
     pub world: World,
     pub options: Arc<Options>,
@@ -33,7 +33,7 @@ pub struct Rules {
 }
 
 impl Rules {
-    /// Rules of the zone as known to this node.
+    /// Rules of the cluster as known to this node.
     pub fn view(&self) -> Arc<ControlView> {
         self.view.read().clone()
     }
@@ -63,7 +63,7 @@ impl Rules {
         Ok(revision)
     }
 
-    /// Fails if this node has not heard all of the zone's rules lately, for example after its
+    /// Fails if this node has not heard all of the cluster's rules lately, for example after its
     /// start.
     pub fn check_heard(&self) -> Result<(), Problem> {
         self.contact.check(self.view().revision(), self.world.clock.now())
@@ -78,7 +78,7 @@ impl Rules {
         }
     }
 
-    /// Checks that an unknown tenant may be created. Only open zones allow this, and only if the
+    /// Checks that an unknown tenant may be created. Only open clusters allow this, and only if the
     /// name is not probably a misspelling. Only there, the problem reveals a similar tenant's name.
     pub fn may_create(&self, name: &str) -> Result<(), Problem> {
         if !self.options.open_tenants {
@@ -99,13 +99,13 @@ impl Rules {
     }
 
     /// Checks that the first action of an unknown tenant may create it. Strangers must not use up
-    /// the zone's capacity for tenants, so a part of it is left to administrators.
+    /// the cluster's capacity for tenants, so a part of it is left to administrators.
     pub fn may_appear(&self, name: &str) -> Result<(), Problem> {
         self.may_create(name)?;
         match self.view().tenants().count() < TENANTS_OPEN_MAX {
             true => Ok(()),
             false => {
-                let why = format!("the zone has {TENANTS_OPEN_MAX} tenants, and actions create no more");
+                let why = format!("the cluster has {TENANTS_OPEN_MAX} tenants, and actions create no more");
                 let detail = format!("there is no tenant {name:?}: {why}; create it: `nethical tenant put {name}`");
                 Err(Problem::new(Code::UnknownTenant, detail))
             }

@@ -16,7 +16,7 @@ use crate::rules::topology::TopologyChangeV1;
 #[allow(clippy::large_enum_variant, reason = "administrators ask seldom")]
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum ControlEntryV1 {
-    /// A change of the zone's rules.
+    /// A change of the cluster's rules.
     Change(ChangeV1),
     /// Checkpoints of partitions' logs for the cluster log, as notes with only their own log's
     /// signature.
@@ -78,7 +78,7 @@ pub enum AskV1 {
     PlaceHold(HoldSpec),
     /// Lift the holds of this scope.
     LiftHold(HoldSpec),
-    /// Activate a policy bundle if the zone never had one.
+    /// Activate a policy bundle if the cluster never had one.
     FirstPolicy {
         /// SHA-256 of the text.
         digest: [u8; 32],
@@ -116,7 +116,7 @@ pub enum AskV1 {
         /// Percentage of agents, from 1 to 100.
         percent: u8,
     },
-    /// Set the rules for automatic quarantine of a tenant or the zone.
+    /// Set the rules for automatic quarantine of a tenant or the cluster.
     PutQuarantine(QuarantineSpec),
     /// Erase the bodies about a subject.
     Erase(ErasureV1),

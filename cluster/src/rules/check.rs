@@ -1,4 +1,4 @@
-//! Checks a requested change against the zone's current rules. Gives the same result on every
+//! Checks a requested change against the cluster's current rules. Gives the same result on every
 //! replica.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -112,7 +112,7 @@ fn erase(state: &ControlState, erasure: &ErasureV1) -> Result<Option<EventV1>, P
     let is_erasure = |event: &&RevisedEventV1| matches!(event.event, EventV1::SubjectErased(_));
     if state.events().iter().filter(is_erasure).count() >= ERASURES_MAX {
         return Err(invalid(format!(
-            "the zone remembers {ERASURES_MAX} erasures, and has no capacity for another one"
+            "the cluster remembers {ERASURES_MAX} erasures, and has no capacity for another one"
         )));
     }
     legal_holds::check_erasure(state, erasure)?;
@@ -159,7 +159,7 @@ fn put_tenant(state: &ControlState, spec: &TenantSpec, wrapped_key: &[u8]) -> Re
             Ok((spec != *old).then(|| EventV1::Tenant { spec, wrapped_key: key.to_vec() }))
         }
         None if tenants(state).len() >= TENANTS_MAX => {
-            Err(invalid(format!("a zone has at most {TENANTS_MAX} tenants")))
+            Err(invalid(format!("a cluster has at most {TENANTS_MAX} tenants")))
         }
         None => Ok(Some(EventV1::Tenant { spec, wrapped_key: wrapped_key.to_vec() })),
     }

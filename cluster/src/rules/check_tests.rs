@@ -1,4 +1,4 @@
-//! Tests changes of the zone's rules: accepted ones, repeats without effect, and refusals with
+//! Tests changes of the cluster's rules: accepted ones, repeats without effect, and refusals with
 //! their codes.
 
 use nethical_protocol::control::caller::Authority;

@@ -16,7 +16,8 @@
 //!   snapshot from its beginning ([`super::view::ControlView::apply_page`]).
 //!
 //! Only rules that are replaced as a whole are compacted. Events about policies, members, signing
-//! keys, erasures and legal holds stay: they are small, and only operators of the zone cause them.
+//! keys, erasures and legal holds stay: they are small, and only operators of the cluster cause
+//! them.
 
 use std::collections::BTreeSet;
 

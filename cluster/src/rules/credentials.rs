@@ -1,4 +1,4 @@
-//! Credentials of the zone: the ones in force, and the rules for creating and revoking them.
+//! Credentials of the cluster: the ones in force, and the rules for creating and revoking them.
 //!
 //! The control group and every node's view build this state from the same events. A listener asks
 //! its node's view, so nothing is fetched while a caller waits.
@@ -282,8 +282,8 @@ fn check_rights(
     match tenant {
         _ if matches!(role, Role::Root | Role::Public) => Err(invalid(format!("no credential has the role {word}"))),
         "" if role.needs_tenant() => Err(invalid(format!("a credential of role {word} needs a tenant"))),
-        tenant if role == Role::ZoneAdmin && !tenant.is_empty() => {
-            Err(invalid(format!("a zone_admin is of all tenants, not of {tenant:?}; use tenant_admin")))
+        tenant if role == Role::ClusterAdmin && !tenant.is_empty() => {
+            Err(invalid(format!("a cluster_admin is of all tenants, not of {tenant:?}; use tenant_admin")))
         }
         tenant if !tenant.is_empty() && known.is_some_and(|known| !known.contains_key(tenant)) => {
             Err(Problem::new(Code::UnknownTenant, format!("there is no tenant {tenant:?}")))

@@ -12,7 +12,7 @@ use nethical_protocol::settings::retention::LegalScope;
 
 use super::{ControlState, ErasureV1, EventV1, invalid};
 
-/// A legal hold as recorded in the zone. Contains no name of an agent or person.
+/// A legal hold as recorded in the cluster. Contains no name of an agent or person.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct LegalHoldV1 {
     /// Tenant of the records.
@@ -89,7 +89,7 @@ pub(super) fn set(state: &ControlState, asked: &LegalHoldV1) -> Result<Option<Ev
     }
     if held.len() >= LEGAL_HOLDS_MAX {
         return Err(invalid(format!(
-            "the zone remembers {LEGAL_HOLDS_MAX} legal holds, and has no capacity for another one"
+            "the cluster remembers {LEGAL_HOLDS_MAX} legal holds, and has no capacity for another one"
         )));
     }
     if standing.by_ref().count() >= LEGAL_HOLDS_STANDING_MAX {

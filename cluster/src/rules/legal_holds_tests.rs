@@ -1,4 +1,4 @@
-//! Tests legal holds as changes of the zone: forbidden erasures, bounds and repeats.
+//! Tests legal holds as changes of the cluster: forbidden erasures, bounds and repeats.
 
 use nethical_protocol::control::TenantSpec;
 use nethical_protocol::ids::KeyedId;

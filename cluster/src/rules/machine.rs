@@ -1,4 +1,4 @@
-//! State machine of the control group: applies its log to the zone's rules and the cluster log.
+//! State machine of the control group: applies its log to the cluster's rules and the cluster log.
 
 use bytes::Bytes;
 use rkyv::rancor::Error;
@@ -21,14 +21,14 @@ struct ControlSnapshotV1 {
 
 /// State machine of the control group.
 pub struct ControlMachine {
-    /// The zone's rules. Readers lock the machine only briefly.
+    /// The cluster's rules. Readers lock the machine only briefly.
     pub state: ControlState,
     /// The cluster log.
     pub log: ClusterLog,
 }
 
 impl ControlMachine {
-    /// Creates a zone without rules, with an empty cluster log.
+    /// Creates a cluster without rules, with an empty cluster log.
     pub fn new(log: ClusterLog) -> Self {
         Self { state: ControlState::default(), log }
     }

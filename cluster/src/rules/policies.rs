@@ -1,4 +1,4 @@
-//! Policy bundles of the zone by digest: the stored ones, the active one, and the order in which
+//! Policy bundles of the cluster by digest: the stored ones, the active one, and the order in which
 //! old ones are removed.
 //!
 //! The control group and every node's view build this state from the same events. Removing a bundle
@@ -28,7 +28,7 @@ pub struct StoredBundle {
     pub was_active: bool,
 }
 
-/// All bundles of the zone at one revision.
+/// All bundles of the cluster at one revision.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Bundles {
     kept: BTreeMap<BundleDigest, StoredBundle>,

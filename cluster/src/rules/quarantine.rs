@@ -70,7 +70,7 @@ fn problems_of(rule: &QuarantineRule) -> Vec<String> {
     when.into_iter().flatten().chain(ttl).collect()
 }
 
-/// Current sets by tenant. An empty name stands for the zone.
+/// Current sets by tenant. An empty name stands for the cluster.
 #[derive(Debug, Clone, Default)]
 pub struct Sets(BTreeMap<String, QuarantineSpec>);
 
@@ -84,7 +84,7 @@ impl Sets {
         }
     }
 
-    /// All sets, with the zone's first.
+    /// All sets, with the cluster's first.
     pub fn iter(&self) -> impl Iterator<Item = &QuarantineSpec> {
         self.0.values()
     }
@@ -147,7 +147,7 @@ mod tests {
             sets.iter().map(|set| (set.tenant.as_str(), set.rules.len())).collect::<Vec<_>>(),
             [("", 2), ("t", 1)]
         );
-        let fact = fact_of(KeyedId::NONE, sets.iter().next().expect("the zone's"));
+        let fact = fact_of(KeyedId::NONE, sets.iter().next().expect("the cluster's"));
         let exfiltration = QuarantineWhenFact::Finding { detector: 134, severity: 500 };
         assert_eq!((fact.rules[1].when, fact.rules[1].effect), (exfiltration, HoldEffect::Block));
         assert_eq!(put(&mut state, "t", "[]"), Changed::Revision(ControlRevision(4)));

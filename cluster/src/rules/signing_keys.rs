@@ -1,4 +1,4 @@
-//! History of signing keys: the generations of the zone's key with their ranges of leaves in the
+//! History of signing keys: the generations of the cluster's key with their ranges of leaves in the
 //! cluster log, and each node's own keys for vouching. Contains only public keys.
 //!
 //! Built from events and equal on every node. A rotation is requested, prepared by the leader and
@@ -18,7 +18,7 @@ const NANOS: u64 = 1_000_000_000;
 /// Events about signing keys. Frozen per version.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum SigningEventV1 {
-    /// A rotation of the zone's key was requested.
+    /// A rotation of the cluster's key was requested.
     Asked {
         /// Reason for the rotation.
         reason: String,
@@ -27,7 +27,7 @@ pub enum SigningEventV1 {
         /// Log time of the request.
         at_ns: u64,
     },
-    /// The zone has a new key. From now on, both keys sign.
+    /// The cluster has a new key. From now on, both keys sign.
     Turned {
         /// Generation of the new key.
         generation: u32,
@@ -74,7 +74,7 @@ pub enum SigningEventV1 {
 /// Requests about signing keys. Frozen per version.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum SigningAskV1 {
-    /// Rotate the zone's key. During an overlap, `overlap_s` 0 ends the overlap.
+    /// Rotate the cluster's key. During an overlap, `overlap_s` 0 ends the overlap.
     Rotate {
         /// Reason for the rotation.
         reason: String,
@@ -125,9 +125,9 @@ pub struct EventPosition {
     pub leaves: u64,
 }
 
-/// One generation of the zone's key with its history.
+/// One generation of the cluster's key with its history.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ZoneKey {
+pub struct ClusterKey {
     /// Number, public key and range of leaves in the cluster log.
     pub generation: Generation,
     /// Reason for the key. Empty for the first one.
@@ -169,7 +169,7 @@ pub struct CosignerKey {
 /// All signing keys and their history.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Signing {
-    keys: Vec<ZoneKey>,
+    keys: Vec<ClusterKey>,
     asked: Option<PendingRotation>,
     cosigners: BTreeMap<u64, Vec<CosignerKey>>,
 }
@@ -210,7 +210,7 @@ impl Signing {
     }
 
     fn turn(&mut self, number: u32, public: [u8; 32], before: [u8; 32], leaf: u64, at_ns: u64) {
-        let key = |number, public, since_leaf, since_ns, reason| ZoneKey {
+        let key = |number, public, since_leaf, since_ns, reason| ClusterKey {
             generation: Generation { number, public, since_leaf, until_leaf: None },
             reason,
             since_ns,
@@ -227,13 +227,13 @@ impl Signing {
         self.keys.push(key(number, public, leaf, at_ns, asked.map(|asked| asked.reason).unwrap_or_default()));
     }
 
-    fn key_mut(&mut self, generation: u32) -> Option<&mut ZoneKey> {
+    fn key_mut(&mut self, generation: u32) -> Option<&mut ClusterKey> {
         self.keys.iter_mut().find(|key| key.generation.number == generation)
     }
 
-    /// All generations of the zone's key, oldest first. Empty before the first rotation; then only
-    /// the keyring's key exists.
-    pub fn keys(&self) -> &[ZoneKey] {
+    /// All generations of the cluster's key, oldest first. Empty before the first rotation; then
+    /// only the keyring's key exists.
+    pub fn keys(&self) -> &[ClusterKey] {
         &self.keys
     }
 
@@ -253,13 +253,13 @@ impl Signing {
     }
 
     /// Older generation that still signs beside the newest one.
-    pub fn overlapping(&self) -> Option<&ZoneKey> {
+    pub fn overlapping(&self) -> Option<&ClusterKey> {
         let (_, older) = self.keys.split_last()?;
         older.iter().find(|key| key.generation.is_in_force())
     }
 
     /// Retired generations whose seeds may still exist.
-    pub fn retiring(&self) -> impl Iterator<Item = &ZoneKey> {
+    pub fn retiring(&self) -> impl Iterator<Item = &ClusterKey> {
         self.keys.iter().filter(|key| !key.generation.is_in_force() && !key.is_destroyed)
     }
 
@@ -292,13 +292,13 @@ pub(super) fn event_of(
             Some(SigningEventV1::Turned { generation, public, before, leaf, at_ns })
         }
         SigningAskV1::Retire { generation } => {
-            let is_over = |key: &&ZoneKey| {
+            let is_over = |key: &&ClusterKey| {
                 key.generation.number == *generation && key.retires_ns.is_some_and(|until_ns| until_ns <= at_ns)
             };
             signing.overlapping().filter(is_over).map(|_| retired(*generation, place, at_ns))
         }
         SigningAskV1::Destroyed { generation } => {
-            let is_it = |key: &ZoneKey| key.generation.number == *generation;
+            let is_it = |key: &ClusterKey| key.generation.number == *generation;
             let generation = *generation;
             signing.retiring().any(is_it).then_some(SigningEventV1::Destroyed { generation, at_ns })
         }
@@ -332,14 +332,14 @@ fn rotate(
         return match overlap_s {
             0 => Ok(Some(retired(generation, place, at_ns))),
             _ => Err(invalid(format!(
-                "generation {generation} of the zone's key still signs beside generation {}; an overlap of 0 (--now) ends that",
+                "generation {generation} of the cluster's key still signs beside generation {}; an overlap of 0 (--now) ends that",
                 signing.newest()
             ))),
         };
     }
     if signing.keys.len().max(1) >= GENERATIONS_MAX {
         return Err(invalid(format!(
-            "the zone has had {GENERATIONS_MAX} signing keys, and has no capacity for another one"
+            "the cluster has had {GENERATIONS_MAX} signing keys, and has no capacity for another one"
         )));
     }
     let overlap_ns = overlap_s.saturating_mul(NANOS);

@@ -1,4 +1,4 @@
-//! Changes of the zone's topology as control events.
+//! Changes of the cluster's topology as control events.
 //!
 //! The first event also records the topology from before it. All replicas of the control group and
 //! all nodes therefore get the same result, whatever this release would compute for the initial

@@ -1,4 +1,4 @@
-//! The zone's rules as known to a node, with names: tenants with their keys, limits, holds and
+//! The cluster's rules as known to a node, with names: tenants with their keys, limits, holds and
 //! bundles. Built from control events.
 //!
 //! A view never goes back to an older revision. Listeners and actors share it in an `Arc`.
@@ -43,7 +43,7 @@ const BUNDLES_KEPT_MAX: usize = 16;
 /// Legal holds by the revision that set them, with the revision that lifted them.
 pub type LegalHolds = BTreeMap<ControlRevision, (LegalHoldV1, Option<(ControlRevision, LegalHoldLiftedV1)>)>;
 
-/// Rules of the zone at one revision.
+/// Rules of the cluster at one revision.
 #[derive(Clone, Default)]
 pub struct ControlView {
     revision: ControlRevision,
@@ -368,7 +368,7 @@ impl ControlView {
         self.names.get(&number).cloned().unwrap_or_else(|| format!("#{number}"))
     }
 
-    /// Current rules for automatic quarantine, with the zone's first.
+    /// Current rules for automatic quarantine, with the cluster's first.
     pub fn quarantine(&self) -> &quarantine::Sets {
         &self.quarantine
     }
@@ -422,7 +422,7 @@ impl ControlView {
         &self.legal_holds
     }
 
-    /// Signing keys of the zone and of the nodes.
+    /// Signing keys of the cluster and of the nodes.
     pub fn signing(&self) -> &Arc<Signing> {
         &self.signing
     }
@@ -437,7 +437,7 @@ impl ControlView {
         &self.issuers
     }
 
-    /// Topology of the zone. `None` if it has not changed since bootstrap.
+    /// Topology of the cluster. `None` if it has not changed since bootstrap.
     pub fn topology(&self) -> Option<&Topology> {
         self.topology.as_ref()
     }

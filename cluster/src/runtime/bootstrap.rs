@@ -39,7 +39,7 @@ message! {
         pub slots: Vec<u32>,
         /// (node, region) of each initial member.
         pub nodes: Vec<(u64, String)>,
-        /// Public half of the zone's signing key.
+        /// Public half of the cluster's signing key.
         pub public_key: [u8; 32],
     }
 }

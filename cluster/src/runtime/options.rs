@@ -15,7 +15,7 @@ pub struct Options {
     pub node: NodeId,
     /// Process id, shown in the status.
     pub pid: u32,
-    /// Nodes of the zone at bootstrap including this one, sorted by id. Later ones are in the
+    /// Nodes of the cluster at bootstrap including this one, sorted by id. Later ones are in the
     /// topology.
     pub nodes: Vec<RingNode>,
     /// Addresses of these nodes.
@@ -23,7 +23,7 @@ pub struct Options {
     /// True if this node was invited into an existing cluster. `nodes` then has the members of that
     /// time, which may differ from the initial ones.
     pub joins: bool,
-    /// Number of partitions in the zone.
+    /// Number of partitions in the cluster.
     pub partitions: u32,
     /// True if the configuration does not set the number of partitions. An existing cluster then
     /// keeps its number.
@@ -50,7 +50,7 @@ pub struct Options {
     pub copy_bytes_per_s: u64,
     /// Witnesses for the checkpoints of the cluster log.
     pub witnesses: Vec<Witness>,
-    /// First policy bundle of a new zone.
+    /// First policy bundle of a new cluster.
     pub first_policy: String,
 }
 

@@ -172,7 +172,7 @@ impl Rpc {
         }
     }
 
-    /// Asks all nodes of the zone. This node's answer comes first.
+    /// Asks all nodes of the cluster. This node's answer comes first.
     pub async fn ask_all<Q: RpcRequest>(&self, question: &Q, timeout: Duration) -> Vec<(NodeId, Option<Q::Response>)> {
         let own = self.options.node;
         let mut answers = vec![(own, self.ask(own, question, timeout).await)];

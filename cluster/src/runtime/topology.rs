@@ -1,4 +1,4 @@
-//! This node's copy of the zone's topology. It never goes back to an older state, and the data
+//! This node's copy of the cluster's topology. It never goes back to an older state, and the data
 //! directory has a copy, so that a restarted node knows its peers and its groups.
 
 use std::collections::BTreeMap;
@@ -86,7 +86,7 @@ impl TopologyWatch {
     }
 }
 
-/// All groups of a zone with this number of partitions.
+/// All groups of a cluster with this number of partitions.
 pub fn groups_of(partitions: u32) -> impl Iterator<Item = GroupId> + use<> {
     (0..GroupId::FIRST_PARTITION + partitions).map(GroupId)
 }
@@ -146,7 +146,7 @@ pub async fn save(disk: &Arc<dyn Disk>, topology: &Topology) -> io::Result<()> {
 }
 
 impl TopologyWatch {
-    /// Bootstrap record of the zone, after it is known and matches the configuration.
+    /// Bootstrap record of the cluster, after it is known and matches the configuration.
     pub fn bootstrap_record(&self) -> Option<Arc<BootstrapRecordV3>> {
         self.bootstrap_record.borrow().clone()
     }
@@ -169,7 +169,7 @@ impl TopologyWatch {
         group != GroupId::META && self.groups().any(|known| known == group)
     }
 
-    /// All groups of the zone.
+    /// All groups of the cluster.
     pub fn groups(&self) -> impl Iterator<Item = GroupId> + use<> {
         groups_of(self.partitions)
     }
@@ -179,7 +179,7 @@ impl TopologyWatch {
         self.groups().filter(|group| group.is_partition())
     }
 
-    /// True if the zone has this partition.
+    /// True if the cluster has this partition.
     pub fn has_partition(&self, group: GroupId) -> bool {
         self.partitions().any(|known| known == group)
     }
@@ -196,7 +196,7 @@ impl TopologyWatch {
         topology.placement(group).map(|placement| placement.holders().collect()).unwrap_or_default()
     }
 
-    /// All other nodes of the zone.
+    /// All other nodes of the cluster.
     pub fn peers(&self) -> Vec<NodeId> {
         let own = self.own;
         self.now().active().map(|member| member.node).filter(|node| *node != own).collect()

@@ -1,5 +1,5 @@
-//! Exports counts of a tenant's decisions from the zone, exact or with noise. Every export is first
-//! decided and charged like an action.
+//! Exports counts of a tenant's decisions from the cluster, exact or with noise. Every export is
+//! first decided and charged like an action.
 //!
 //! An export is an action of kind `data_access`, named `aggregate.export`, by a reserved subject of
 //! the tenant. Policy, holds, limits and approvals therefore apply, its ε is a cost that

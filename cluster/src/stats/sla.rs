@@ -31,7 +31,7 @@ impl SlaRequestV1 {
 /// One page of service levels, from this node or from all nodes that answer.
 ///
 /// # Errors
-/// `unknown-tenant` if the named tenant is unknown to the zone and in no counter.
+/// `unknown-tenant` if the named tenant is unknown to the cluster and in no counter.
 pub async fn list(stats: Arc<Stats>, query: SlaQuery) -> Result<SlaList, Problem> {
     let ask = SlaRequestV1 { tenant: query.tenant.clone(), after: query.cursor.unwrap_or_default() };
     let own = stats.options.node;

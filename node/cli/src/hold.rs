@@ -11,7 +11,7 @@ use crate::connect::endpoint::{EndpointArgs, PageArgs};
 use crate::output::{self, Exit, Format, require_acknowledged, stop};
 use crate::when::time;
 
-/// Stop tenants, cohorts, tools, sessions, regions or the whole zone, and release them.
+/// Stop tenants, cohorts, tools, sessions, regions or the whole cluster, and release them.
 #[derive(Debug, Subcommand)]
 pub enum HoldCommand {
     /// Place a hold: stop all actions in its scope.
@@ -39,7 +39,7 @@ pub enum HoldCommand {
 /// The scope of a hold.
 #[derive(Debug, Args)]
 pub struct ScopeArgs {
-    /// Hold everything in the zone.
+    /// Hold everything in the cluster.
     #[arg(long, conflicts_with_all = ["tenant", "region"])]
     pub all: bool,
     /// Hold this tenant, or the part of it that another flag names.

@@ -51,7 +51,7 @@ pub enum Command {
     /// Show, quarantine and release agents.
     #[command(subcommand)]
     Agent(agent::AgentCommand),
-    /// Stop tenants, sessions, regions or the whole zone, and release them.
+    /// Stop tenants, sessions, regions or the whole cluster, and release them.
     #[command(subcommand)]
     Hold(hold::HoldCommand),
     /// List, approve and deny actions that policy escalated.

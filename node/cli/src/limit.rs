@@ -32,7 +32,7 @@ pub enum LimitCommand {
         nethical limit set bank per-day --rolling 20 --window 1d --tool transfer --key agent\n  \
         nethical limit set bank trial --lifetime 1000000 --unit tokens.input --key agent --mode soft\n  \
         nethical limit set acme plan --plan standard --key tenant\n  \
-        nethical limit set '*' everybody --rate 5000 --period 1s --burst 15000 --key zone\n  \
+        nethical limit set '*' everybody --rate 5000 --period 1s --burst 15000 --key cluster\n  \
         nethical limit set airline refunds --budget 5 --window 1h --tool issue_refund --key agent --mode shadow")]
     Set(Box<SetArgs>),
     /// List the limits of all tenants or of one.
@@ -53,7 +53,7 @@ pub enum LimitCommand {
 
 #[derive(Debug, Args)]
 pub struct SetArgs {
-    /// Tenant that the limit binds; '*' for all tenants of the zone together (requests only).
+    /// Tenant that the limit binds; '*' for all tenants of the cluster together (requests only).
     pub tenant: String,
     /// Id of the limit, unique within the tenant.
     pub id: String,
@@ -139,7 +139,7 @@ pub enum PlanArg {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum KeyArg {
     /// One counter for everything that the limit binds.
-    Zone,
+    Cluster,
     Tenant,
     Cohort,
     Agent,
@@ -239,7 +239,7 @@ impl SetArgs {
 impl KeyArg {
     fn part(self) -> Option<KeyPart> {
         Some(match self {
-            KeyArg::Zone => return None,
+            KeyArg::Cluster => return None,
             KeyArg::Tenant => KeyPart::Tenant,
             KeyArg::Cohort => KeyPart::Cohort,
             KeyArg::Agent => KeyPart::Agent,

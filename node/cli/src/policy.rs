@@ -40,7 +40,7 @@ pub enum PolicyCommand {
     Test(cases::TestArgs),
     /// Upload a bundle: the cluster validates and stores it, but does not activate it.
     #[command(
-        after_help = "A zone keeps up to 32 bundles, of 4 MiB in all. The SHA-256 of its text names a bundle.\n\n\
+        after_help = "A cluster keeps up to 32 bundles, of 4 MiB in all. The SHA-256 of its text names a bundle.\n\n\
             Examples:\n  nethical policy put airline.cedar\n  nethical policy put airline.cedar --activate"
     )]
     Put(bundles::PutArgs),

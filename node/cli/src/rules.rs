@@ -16,17 +16,17 @@ pub const HELP: &str = "The rules replace the tenant's earlier ones. Without any
     The action that triggers a rule is itself blocked or restricted. `nethical agent release` ends \
     the quarantine.\n\n\
     Examples:\n  nethical tenant put-rules airline --finding exfiltration:500 --elevated 3\n  \
-    nethical tenant put-rules --zone --violations 5:500:60s --effect restrict --ttl 1h\n  \
+    nethical tenant put-rules --cluster --violations 5:500:60s --effect restrict --ttl 1h\n  \
     nethical tenant put-rules airline";
 
 #[derive(Debug, Args)]
 pub struct PutRulesArgs {
     /// Tenant whose agents the rules apply to.
-    #[arg(required_unless_present = "zone", conflicts_with = "zone")]
+    #[arg(required_unless_present = "cluster", conflicts_with = "cluster")]
     pub tenant: Option<String>,
     /// Apply the rules to the agents of all tenants.
     #[arg(long)]
-    pub zone: bool,
+    pub cluster: bool,
     /// Quarantine after this many judged actions in a row with an elevated risk tier.
     #[arg(long, value_name = "ACTIONS")]
     pub elevated: Vec<u16>,
@@ -76,10 +76,10 @@ fn number<T: FromStr>(text: &str) -> Result<T, String> {
     text.parse().map_err(|_| format!("{text:?} is not a number that fits here"))
 }
 
-/// Sets the rules of a tenant or of the zone.
+/// Sets the rules of a tenant or of the cluster.
 pub async fn put(args: PutRulesArgs, format: Format) -> anyhow::Result<()> {
     let spec = spec_of(&args);
-    let whose = if args.zone { "all tenants".to_owned() } else { format!("tenant {}", spec.tenant) };
+    let whose = if args.cluster { "all tenants".to_owned() } else { format!("tenant {}", spec.tenant) };
     let what = format!("{} rules of {whose}", spec.rules.len());
     report(&args.endpoint.call(PutQuarantineRules { body: spec }).await?, &what, format)
 }
@@ -100,7 +100,7 @@ fn spec_of(args: &PutRulesArgs) -> QuarantineSpec {
     QuarantineSpec { tenant: args.tenant.clone().unwrap_or_default(), rules }
 }
 
-/// Lists the rules of all tenants and of the zone.
+/// Lists the rules of all tenants and of the cluster.
 pub async fn list(endpoint: EndpointArgs, format: Format) -> anyhow::Result<()> {
     let sets = endpoint.call(ListQuarantineRules {}).await?;
     if format == Format::Json {

@@ -1,4 +1,4 @@
-//! Reads the directory of a cluster: its authority, the zone's keys, and the settings that all
+//! Reads the directory of a cluster: its authority, the cluster's keys, and the settings that all
 //! nodes have in common.
 
 use std::path::{Path, PathBuf};
@@ -31,7 +31,7 @@ pub struct Home {
     pub dir: PathBuf,
     /// Issues the nodes' certificates.
     pub authority: CaFiles,
-    /// The zone's keys, as one node has them.
+    /// The cluster's keys, as one node has them.
     pub zone: Keyring,
     /// Settings that a new node takes over.
     pub shared: Settings,

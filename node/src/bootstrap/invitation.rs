@@ -1,5 +1,5 @@
 //! The file with which one new node joins a cluster. It holds secrets: the node's private key and
-//! the zone's keys.
+//! the cluster's keys.
 
 use serde::{Deserialize, Serialize};
 

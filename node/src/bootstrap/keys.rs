@@ -1,6 +1,6 @@
 //! Makes authorities, certificates and keyrings, and keeps those that are there.
 //!
-//! The zone's keys are stored only in the nodes' sealed keyrings. Each keyring has a
+//! The cluster's keys are stored only in the nodes' sealed keyrings. Each keyring has a
 //! key-encryption key and a cosigning seed of its own.
 #![allow(clippy::disallowed_methods, reason = "these files are made before a node runs with them")]
 
@@ -79,7 +79,7 @@ pub fn read_keyring(dir: &Path) -> anyhow::Result<Option<Keyring>> {
     Keyring::decode_sealed(&kek, &sealed).map(Some).with_context(|| keyring_path.display().to_string())
 }
 
-/// Returns the zone's keys from a node's directory, and makes them if it has none.
+/// Returns the cluster's keys from a node's directory, and makes them if it has none.
 pub fn zone(first: &Path, cluster: &str) -> anyhow::Result<Keyring> {
     if let Some(kept) = read_keyring(first)? {
         return Ok(kept);
@@ -97,7 +97,7 @@ pub struct Sealed {
     pub kek: [u8; KEY_BYTES],
 }
 
-/// Seals the zone's keys for a node, with a new cosigning seed.
+/// Seals the cluster's keys for a node, with a new cosigning seed.
 pub fn seal(zone: &Keyring, kek: [u8; KEY_BYTES]) -> anyhow::Result<Sealed> {
     let own = Keyring { cosigning_seed: Some(random()?), ..zone.clone() };
     Ok(Sealed { keyring: own.encode_sealed(&kek, random()?), kek })

@@ -22,7 +22,7 @@ const GENERATED: &str = "generated";
 /// See `nethical init --help`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Makes an authority, the zone's keys and a directory for each node: DIR/node-1, DIR/node-2 and so on. Copy \
+    after_help = "Makes an authority, the cluster's keys and a directory for each node: DIR/node-1, DIR/node-2 and so on. Copy \
     each directory to its machine and start the node there. Keep DIR: `nethical node invite` needs it.\n\n\
     One node is enough to begin. Each partition has three replicas as soon as there are three nodes.\n\n\
     Hosts and regions are used in turns. The first node on a host has the ports 8000 (HTTP), 9000 \

@@ -112,10 +112,10 @@ macro_rules! declare_settings {
 declare_settings! {
     cluster: String = "cluster.name", Text, REQUIRED,
         "The cluster's name, in every audit log's origin. Never changes.";
-    zone: String = "cluster.zone", Text, default("global"),
-        "The residency zone that this cluster's members form.";
+    zone: String = "cluster.residency_domain", Text, default("global"),
+        "The residency domain that this cluster's members form.";
     residency: &'static ResidencyPolicy = "cluster.residency", Residency, REQUIRED,
-        "Which regions the zone's data may be in. Unknown names are refused.";
+        "Which regions the cluster's data may be in. Unknown names are refused.";
     partitions: u32 = "cluster.partitions", Integer(1, 1024), default("12"),
         "Partitions. Fixed when the cluster is initialised.";
     replicas: u32 = "cluster.replicas", Integer(1, 7), default("3"),

@@ -1,7 +1,7 @@
 //! The regions and residency policies of this release. All others are refused.
 //!
-//! A policy lists the regions that may hold a zone's data. A member outside that list prevents the
-//! start. (The older system treated an unknown policy as the most permissive one.)
+//! A policy lists the regions that may hold a cluster's data. A member outside that list prevents
+//! the start. (The older system treated an unknown policy as the most permissive one.)
 
 /// The ten regions, in the order in which `nethical dev` uses them.
 pub const REGIONS: [&str; 10] = [
@@ -22,7 +22,7 @@ pub const REGIONS: [&str; 10] = [
 pub struct ResidencyPolicy {
     /// Name of the policy in configuration files.
     pub name: &'static str,
-    /// Regions in which members of the zone may be.
+    /// Regions in which members of the cluster may be.
     pub regions: &'static [&'static str],
     /// Days after which the policy's law lets decisions be dropped. Advice for operators; not
     /// enforced here.

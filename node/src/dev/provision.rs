@@ -21,7 +21,7 @@ use crate::bootstrap::settings::{Settings, settings};
 use crate::bootstrap::{self, REPLICAS, join};
 use crate::config::PeerConfig;
 
-/// Name and zone of every development cluster.
+/// Name and residency domain of every development cluster.
 const CLUSTER: &str = "nethical-dev";
 const ZONE: &str = "global";
 /// Reserve on the disk of each node: less than that of a node with a machine of its own, and twice
@@ -101,7 +101,7 @@ pub fn provision(
 fn shared(options: &DevOptions) -> Settings {
     settings([
         ("cluster.name", CLUSTER.to_owned()),
-        ("cluster.zone", ZONE.to_owned()),
+        ("cluster.residency_domain", ZONE.to_owned()),
         ("cluster.residency", "GLOBAL_DEFAULT".to_owned()),
         ("cluster.partitions", options.partitions.to_string()),
         ("cluster.replicas", REPLICAS.to_string()),
@@ -143,10 +143,10 @@ mod tests {
         let options = options(dir.path(), 3);
         let places = options.places().expect("good ports");
         provision(&directory, &options, &places, &places).expect("provisioned");
-        let zone_keys = || read_keyring(&directory.dir().join("node-1")).expect("whole").expect("there");
-        let before = zone_keys();
+        let cluster_keys = || read_keyring(&directory.dir().join("node-1")).expect("whole").expect("there");
+        let before = cluster_keys();
         provision(&directory, &options, &places, &places).expect("again");
-        assert!(zone_keys() == before, "a restart made new keys: old data would be unreadable");
+        assert!(cluster_keys() == before, "a restart made new keys: old data would be unreadable");
         let mut seeds = std::collections::BTreeSet::new();
         for place in &places {
             let node = directory.dir().join(format!("node-{}", place.id));
@@ -161,7 +161,7 @@ mod tests {
             let keyring = read_keyring(&node).expect("it opens").expect("there");
             assert!(seeds.insert(keyring.cosigning_seed.expect("each vouches")), "two nodes vouch by one key");
             let zone = |keyring: Keyring| Keyring { cosigning_seed: None, ..keyring };
-            assert!(zone(keyring) == zone(before.clone()), "all nodes share the zone's keys");
+            assert!(zone(keyring) == zone(before.clone()), "all nodes share the cluster's keys");
         }
     }
 

@@ -1,8 +1,8 @@
 //! Clears the directory of a node that has left its cluster.
 //!
 //! The node has deleted each partition as it moved away. The write-ahead log that they shared still
-//! has old entries, and the keyring has the zone's keys. A mark stays, by which every later start
-//! is refused.
+//! has old entries, and the keyring has the cluster's keys. A mark stays, by which every later
+//! start is refused.
 #![allow(clippy::disallowed_methods, reason = "no node runs in this directory any more")]
 
 use std::io::{self, ErrorKind, Write};

@@ -30,7 +30,7 @@ const BUFFERED_BYTES_MAX: usize = 48 * 1024 * 1024;
 enum Holder {
     /// Everybody at an address who has shown no credential.
     Address(IpAddr),
-    /// The credentials of a tenant, or one of the zone, from whatever address.
+    /// The credentials of a tenant, or one of the cluster, from whatever address.
     Credential(Arc<str>),
 }
 

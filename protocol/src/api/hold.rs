@@ -36,10 +36,11 @@ operations! {
     ReleaseAgent: POST "/v1/agents/{tenant}/{agent}/release" (tenant: String, agent: String)
         body: OptionalJson AgentHoldRequest, -> HoldView, Hold in (tenant), pending if HoldView::awaits_release;
 
-    /// List the rules for automatic quarantine, the zone's first.
+    /// List the rules for automatic quarantine, the cluster's first.
     ListQuarantineRules: GET "/v1/quarantine-rules" -> Vec<QuarantineSpec>, Read in any;
 
-    /// Replace the rules for automatic quarantine of a tenant or the zone. An empty list ends them.
+    /// Replace the rules for automatic quarantine of a tenant or the cluster. An empty list ends
+    /// them.
     PutQuarantineRules: PUT "/v1/quarantine-rules" body: Json QuarantineSpec, -> ControlAck,
         Manage in (body.tenant), pending if ControlAck::is_pending;
 }

@@ -12,7 +12,7 @@ operations! {
     /// List the keys that verify checkpoints.
     GetVerifierKeys: GET "/v1/audit/keys" -> VerifierKeys, Read in any;
 
-    /// Rotate the signing key of the zone's logs, or of one node. The rotation continues in the
+    /// Rotate the signing key of the cluster's logs, or of one node. The rotation continues in the
     /// background.
     RotateKeys: POST "/v1/audit/keys/rotate" body: Json RotateSpec, -> VerifierKeys, Operate in cluster;
 }
@@ -32,17 +32,17 @@ pub struct VerifierKeys {
     /// Current cosigning keys of the nodes that answered.
     #[serde(default)]
     pub cosigners: Vec<String>,
-    /// All generations of the zone's signing key, oldest first.
+    /// All generations of the cluster's signing key, oldest first.
     #[serde(default)]
-    pub signing: Vec<ZoneKeyView>,
+    pub signing: Vec<ClusterKeyView>,
     /// All cosigning keys of nodes that ever rotated theirs, oldest first.
     #[serde(default)]
     pub cosigner_keys: Vec<CosignerKeyView>,
 }
 
-/// One generation of the zone's signing key.
+/// One generation of the cluster's signing key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct ZoneKeyView {
+pub struct ClusterKeyView {
     /// From 1.
     pub generation: u32,
     /// `turning`, `current`, `overlapping`, `retiring` (signs nothing, but some node still has its
@@ -91,11 +91,11 @@ pub struct CosignerKeyView {
 pub struct RotateSpec {
     /// Reason for the record, at most 256 bytes.
     pub reason: String,
-    /// Seconds during which the old and the new zone key both sign. Default: one week. 0 ends an
+    /// Seconds during which the old and the new cluster key both sign. Default: one week. 0 ends an
     /// overlap that is under way.
     #[schema(maximum = 31622400)]
     pub overlap_s: Option<u64>,
-    /// Rotates this node's cosigning key instead of the zone's key.
+    /// Rotates this node's cosigning key instead of the cluster's key.
     pub node: Option<u64>,
 }
 

@@ -34,7 +34,7 @@ operations! {
     ExplainDecision: GET "/v1/policy/explain/{decision_id}" (decision_id: DecisionId) -> Explanation,
         Read in [decision_id];
 
-    /// List the bundles that the zone stores.
+    /// List the bundles that the cluster stores.
     ListPolicies: GET "/v1/policies" -> PolicyList, Read in cluster;
 
     /// Validate a Cedar bundle and store it, without activating it.
@@ -137,11 +137,11 @@ pub struct StoredPolicy {
     pub ack: ControlAck,
 }
 
-/// All bundles of the zone.
+/// All bundles of the cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PolicyList {
     /// Order: active, canary, shadow, previous, then stored bundles. Newest first within each
-    /// partition.
+    /// group.
     pub bundles: Vec<KeptPolicy>,
     /// Agreement of the shadow with the active bundle. Absent if there is no shadow.
     #[serde(default, skip_serializing_if = "Option::is_none")]

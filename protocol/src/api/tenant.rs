@@ -9,7 +9,7 @@ use crate::control::{ControlAck, TenantSpec};
 operations! {
     "administration";
 
-    /// List the tenants of the zone.
+    /// List the tenants of the cluster.
     ListTenants: GET "/v1/tenants" -> Vec<TenantSpec>, Read in any;
 
     /// Create a tenant, or change its settings.

@@ -25,8 +25,8 @@ word_enum! {
         Operator = "operator",
         /// Manages a tenant's limits and credentials.
         TenantAdmin = "tenant_admin",
-        /// Manages the zone: tenants, policies, members, erasures.
-        ZoneAdmin = "zone_admin",
+        /// Manages the cluster: tenants, policies, members, erasures.
+        ClusterAdmin = "cluster_admin",
         /// May do everything: the admin token of a node's configuration, and the developer of a
         /// `nethical dev` cluster. No credential is created with it.
         Root = "root",
@@ -61,7 +61,7 @@ pub const GRANTS: [(Role, &[Verb]); Role::ALL.len()] = [
     (Role::Auditor, &[Verb::Read]),
     (Role::Operator, &[Verb::Read, Verb::Hold, Verb::Approve]),
     (Role::TenantAdmin, &[Verb::Read, Verb::Hold, Verb::Approve, Verb::Manage]),
-    (Role::ZoneAdmin, &[Verb::Read, Verb::Hold, Verb::Manage, Verb::Operate]),
+    (Role::ClusterAdmin, &[Verb::Read, Verb::Hold, Verb::Manage, Verb::Operate]),
     (Role::Root, &Verb::ALL),
 ];
 
@@ -170,7 +170,7 @@ impl Caller {
         Err(forbidden(format!("role {role} may not {verb}; {} may", others.join(", "))))
     }
 
-    /// Fails if the caller may not do this in a tenant. `None` stands for the whole zone.
+    /// Fails if the caller may not do this in a tenant. `None` stands for the whole cluster.
     ///
     /// # Errors
     /// `forbidden`.
@@ -251,9 +251,9 @@ mod tests {
             assert_eq!(GRANTS.iter().filter(|(listed, _)| *listed == role).count(), 1, "{role:?}");
         }
         assert!(!Role::Agent.may(Verb::Vouch) && !Role::Gateway.may(Verb::Read));
-        assert!(!Role::ZoneAdmin.may(Verb::Approve), "who writes the rules does not make the exceptions");
+        assert!(!Role::ClusterAdmin.may(Verb::Approve), "who writes the rules does not make the exceptions");
         let refused = caller(Role::Auditor, None).check(Verb::Hold).expect_err("an auditor reads");
-        assert_eq!(refused.detail, "role auditor may not hold; operator, tenant_admin, zone_admin may");
+        assert_eq!(refused.detail, "role auditor may not hold; operator, tenant_admin, cluster_admin may");
     }
 
     #[test]
@@ -262,7 +262,7 @@ mod tests {
         assert_eq!(own.narrowed(Verb::Read, None), Ok(Some("bank".to_owned())));
         assert_eq!(own.narrowed(Verb::Read, Some("bank".into())), Ok(Some("bank".to_owned())));
         assert!(own.narrowed(Verb::Read, Some("shop".into())).is_err());
-        assert!(own.check_in(Verb::Hold, None).is_err(), "the whole zone is not its own");
+        assert!(own.check_in(Verb::Hold, None).is_err(), "the whole cluster is not its own");
         let all = caller(Role::Operator, None);
         assert_eq!(all.narrowed(Verb::Read, None), Ok(None));
         assert!(all.check_in(Verb::Hold, None).is_ok());

@@ -7,7 +7,7 @@ use utoipa::ToSchema;
 
 use crate::ids::KeyedId;
 
-/// Rules in one set. An agent is subject to at most 16: its tenant's set and the zone's set.
+/// Rules in one set. An agent is subject to at most 16: its tenant's set and the cluster's set.
 pub const QUARANTINE_RULES_MAX: usize = 8;
 /// Violations that a rule may require. A partition remembers this many per agent.
 pub const QUARANTINE_VIOLATIONS_MAX: u8 = 10;
@@ -16,12 +16,13 @@ pub const QUARANTINE_RUN_MAX: u16 = 1_000;
 /// Longest time that a rule may look back or hold an agent: a year.
 pub const QUARANTINE_SECONDS_MAX: u64 = 366 * 86_400;
 
-/// Rules of a tenant or of the whole zone. A new set replaces the old one. An empty set removes it.
+/// Rules of a tenant or of the whole cluster. A new set replaces the old one. An empty set removes
+/// it.
 #[derive(
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
 )]
 pub struct QuarantineSpec {
-    /// The tenant; empty for all tenants of the zone.
+    /// The tenant; empty for all tenants of the cluster.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub tenant: String,
     /// If several match, the first blocking rule applies, otherwise the first.
@@ -78,7 +79,7 @@ pub enum QuarantineWhen {
 /// A set of rules as partitions know it.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct QuarantineFact {
-    /// The tenant; none for the whole zone.
+    /// The tenant; none for the whole cluster.
     pub tenant: KeyedId,
     /// In the order of the spec.
     pub rules: Vec<QuarantineRuleFact>,

@@ -3,7 +3,7 @@
 //! Pure functions, so that every node, the simulator and `--dry-run` get the same result. The ring
 //! gives the first table and breaks ties. Later, as few replicas move as possible: from the fullest
 //! node to the emptiest one, only while they differ by two or more. So a new node gets its share,
-//! nothing moves between the others, and a balanced zone stays as it is. Regions come before
+//! nothing moves between the others, and a balanced cluster stays as it is. Regions come before
 //! shares: a partition with two replicas in one region gives one of them to a region that has none.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -16,8 +16,8 @@ use crate::ring::{RingNode, place_groups};
 pub const MOVING_MAX: usize = 2;
 
 impl Topology {
-    /// Topology of a new zone. Its partitions are settled, because the initial members are exactly
-    /// these.
+    /// Topology of a new cluster. Its partitions are settled, because the initial members are
+    /// exactly these.
     pub fn bootstrapped(nodes: &[RingNode], groups: impl IntoIterator<Item = GroupId>, replicas: usize) -> Self {
         let member = |node: &RingNode| Member {
             node: node.node,
@@ -120,7 +120,8 @@ impl Topology {
         })
     }
 
-    /// The one move that balances the zone best, first of replicas and then of preferred leaders.
+    /// The one move that balances the cluster best, first of replicas and then of preferred
+    /// leaders.
     fn balance(&self, takers: &BTreeSet<NodeId>) -> Option<Change> {
         let loads: BTreeMap<NodeId, usize> = self.hosts().map(|node| (node, self.load(node))).collect();
         let move_replica = |(from, to)| {

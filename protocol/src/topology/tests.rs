@@ -55,7 +55,7 @@ fn settle(topology: &mut Topology) -> (usize, BTreeSet<NodeId>) {
             make(topology, &Change::Wiped { group: open.group, node });
         }
     }
-    panic!("the zone never comes to rest: {topology:?}");
+    panic!("the cluster never comes to rest: {topology:?}");
 }
 
 fn spread(topology: &Topology, number: impl Fn(NodeId) -> usize) -> usize {

@@ -58,7 +58,7 @@ pub fn seen_before(what: &str, at: Duration, operations: &BTreeMap<String, Opera
 }
 
 /// Returns true if a hold covers the action: by tenant, agent, session or region. Regions belong to
-/// the zone.
+/// the cluster.
 fn is_held(what: &str, operation: &Operation) -> bool {
     if let Some(region) = what.strip_prefix("region ") {
         return operation.region == region;

@@ -8,7 +8,7 @@ use crate::plan::fault::Fault;
 
 const USED: &str = "an approval was used";
 const EXPIRED: &str = "an approval expired";
-const ENFORCED: &str = "a hold on a tenant or the zone was enforced";
+const ENFORCED: &str = "a hold on a tenant or the cluster was enforced";
 
 /// The scenarios in their usual order.
 pub const SCENARIOS: &[Scenario] = &[

@@ -8,8 +8,8 @@ use super::{Expected, LONG, Scenario};
 use crate::plan::OrderKind;
 use crate::plan::fault::Fault;
 
-const TURNED: &str = "the zone turned to a new signing key";
-const BOTH: &str = "a checkpoint was signed by two generations of the zone's key";
+const TURNED: &str = "the cluster turned to a new signing key";
+const BOTH: &str = "a checkpoint was signed by two generations of the cluster's key";
 const RETIRED: &str = "a signing key was retired";
 const DESTROYED: &str = "a signing seed was destroyed";
 
@@ -21,7 +21,7 @@ pub const PLACES: [&str; 5] = ["seeds.made", "seeds.held", "seeds.destroyed", "s
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "keys-turn-while-a-node-is-down",
-        what: "The zone's key is turned twice while a node is away: it fetches the new seeds, and is waited for with the old.",
+        what: "The cluster's key is turned twice while a node is away: it fetches the new seeds, and is waited for with the old.",
         expected: Expected::Good,
         seen: &[TURNED, BOTH, RETIRED, DESTROYED, "a node fetched a signing seed that it lacked"],
         bounds: LONG,
@@ -48,7 +48,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "keys-turn-of-a-lost-disk",
-        what: "A machine's disk is lost between two turns of the zone's key, and each leader of the control group dies in turn.",
+        what: "A machine's disk is lost between two turns of the cluster's key, and each leader of the control group dies in turn.",
         expected: Expected::Good,
         seen: &[TURNED, RETIRED, DESTROYED, "a node fetched a signing seed that it lacked"],
         bounds: LONG,
@@ -61,7 +61,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
 ];
 
-/// Rotates the zone's key twice, the second time without overlap, and a node's key in between.
+/// Rotates the cluster's key twice, the second time without overlap, and a node's key in between.
 fn turning(draft: Draft) -> Draft {
     let turn = |overlap_s, node| OrderKind::RotateKeys { overlap_s, node };
     draft.order(8_000, turn(3, 0)).order(12_000, turn(0, 2)).order(18_000, turn(0, 0))

@@ -32,7 +32,7 @@ const LOOKS_BEHIND: usize = 12;
 /// Time after the revocation bound in which a checkpoint that was made earlier may still arrive.
 const ON_ITS_WAY: Duration = Duration::from_secs(4);
 
-/// The zone's keys, and the time since when each is known to be retired.
+/// The cluster's keys, and the time since when each is known to be retired.
 #[derive(Default)]
 struct Seen(BTreeMap<[u8; 32], Option<Duration>>);
 
@@ -67,7 +67,7 @@ impl Seen {
 }
 
 impl Stage {
-    /// Rotates the zone's key, or a node's own if `node` is not 0. Watches until the rotation is
+    /// Rotates the cluster's key, or a node's own if `node` is not 0. Watches until the rotation is
     /// complete, and for some time after that.
     pub async fn rotate_keys(self, overlap_s: u64, node: u64, rng: &mut ChaCha12Rng) {
         let spec = RotateSpec { overlap_s: Some(overlap_s), node: (node > 0).then_some(node), ..RotateSpec::default() };

@@ -192,7 +192,7 @@ fn hold(scope: HoldScope) -> HoldSpec {
     HoldSpec { reason: "the drill of this run".to_owned(), ..HoldSpec::new(scope) }
 }
 
-/// Returns the zone's rule, which counts what policy blocks; 0 violations end it.
+/// Returns the cluster's rule, which counts what policy blocks; 0 violations end it.
 fn rules(count: u8, within_s: u64, ttl_s: u64) -> QuarantineSpec {
     let when = QuarantineWhen::Violations { count, severity: 500, within_s };
     let rule = QuarantineRule { when, effect: HoldEffect::Block, ttl_s };

@@ -33,7 +33,7 @@ pub struct SimKeyring {
 }
 
 impl SimKeyring {
-    /// Creates a node's first keys. All nodes share the zone's keys, and all keys depend on the
+    /// Creates a node's first keys. All nodes share the cluster's keys, and all keys depend on the
     /// seed.
     pub fn new(seed: u64, node: NodeId, clock: SimClock) -> Self {
         let held = Keyring {
@@ -60,7 +60,7 @@ impl KeyringFile for SimKeyring {
             file.clock.sleep(REPLACED_IN).await;
             let mut held = file.held.lock();
             match seed {
-                KeyringSeed::Zone => held.signing_seed = None,
+                KeyringSeed::Cluster => held.signing_seed = None,
                 KeyringSeed::Own => held.cosigning_seed = None,
             }
             Ok(())

@@ -1,4 +1,4 @@
-//! The zone's object store, which all nodes share and no machine's death affects. It can be
+//! The cluster's object store, which all nodes share and no machine's death affects. It can be
 //! unreachable, slow or unreliable, and lose or change objects. If a node dies during a put, the
 //! put succeeds or not at random.
 //!

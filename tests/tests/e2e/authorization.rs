@@ -15,10 +15,10 @@ const OWN: &str = "bank";
 const POLICY: &str = "@id(\"p\") permit(principal, action, resource);\n\
     @id(\"ask\") @verdict(\"escalate\") forbid(principal, action, resource == Tool::\"wire\");\n";
 const TENANT_ROLES: [&str; 5] = ["agent", "gateway", "auditor", "operator", "tenant_admin"];
-const CLUSTER_ROLES: [&str; 4] = ["gateway", "auditor", "operator", "zone_admin"];
+const CLUSTER_ROLES: [&str; 4] = ["gateway", "auditor", "operator", "cluster_admin"];
 const LEGEND: &str = "\
 # Columns: no credential; agent, gateway, auditor, operator and tenant_admin of the tenant; the same of
-# another tenant; gateway, auditor, operator and zone_admin of the whole cluster.
+# another tenant; gateway, auditor, operator and cluster_admin of the whole cluster.
 # + authorized   U unauthenticated   F forbidden   N told that the record does not exist
 ";
 

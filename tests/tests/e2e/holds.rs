@@ -80,7 +80,7 @@ fn an_order_for_what_may_come_holds_it_when_it_comes() {
     assert_eq!(code, 0, "no known tool has a similar name: {told}");
     assert!(told.to_string().contains("ever used a tool `wire`"), "{told}");
     assert_eq!(act(&cluster, "booking-bot", "wire")["allowed"], false);
-    // In a zone without an admin token, an order creates a missing tenant.
+    // In a cluster without an admin token, an order creates a missing tenant.
     let stranger = ["agent", "quarantine", "hotel", "desk", "--unseen"];
     assert_eq!(cluster.cli(3, &stranger).expect("it runs").0, 0);
     assert_eq!(cluster.cli(3, &["agent", "release", "hotel", "desk"]).expect("it runs").0, 0);

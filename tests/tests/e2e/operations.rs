@@ -119,7 +119,7 @@ fn names_rights_and_authority_are_those_of_the_credential() {
     let [operator, admin, root] = [
         json!({ "name": "ann", "role": "operator", "tenant": "airline" }),
         json!({ "name": "tom", "role": "tenant_admin", "tenant": "airline" }),
-        json!({ "name": "zoe", "role": "zone_admin" }),
+        json!({ "name": "zoe", "role": "cluster_admin" }),
     ]
     .map(|spec| succeed(cluster, "", "POST", "/v1/keys", &spec)["key"].as_str().expect("a key").to_owned());
     check_approvers(cluster, &operator);
@@ -155,7 +155,7 @@ fn check_new_keys(cluster: &Cluster, operator: &str, admin: &str, root: &str) {
         json!({ "name": "y", "role": "gateway", "tenant": "airline", "certificate": "spiffe://bank/gateway" });
     for (key, spec) in [
         (admin, json!({ "name": "y", "role": "operator", "tenant": "bank" })),
-        (admin, json!({ "name": "y", "role": "zone_admin" })),
+        (admin, json!({ "name": "y", "role": "cluster_admin" })),
         (admin, claimed.clone()),
         (operator, json!({ "name": "y", "role": "auditor" })),
     ] {

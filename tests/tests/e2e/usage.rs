@@ -32,7 +32,7 @@ fn what_is_said_of_a_shared_limit_is_true_over_all_partitions() {
     let cluster = Cluster::start().expect("a cluster");
     assert_eq!(cluster.cli(1, &["tenant", "put", "t"]).expect("it runs").0, 0);
     let budget = ["--budget", "1000", "--window-s", "315360000"];
-    for key in ["tenant", "zone", "cohort"] {
+    for key in ["tenant", "cluster", "cohort"] {
         for mode in ["enforce", "shadow", "soft"] {
             set(&cluster, &format!("budget-{key}-{mode}"), &[&budget[..], &["--key", key, "--mode", mode]].concat());
         }

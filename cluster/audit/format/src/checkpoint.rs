@@ -140,7 +140,7 @@ mod tests {
         let wrong = NoteError::WrongSignature("demo/p/2/1".into());
         let changed = signed.replace("20852163", "20852164");
         assert_eq!(Checkpoint::open(&changed, "demo/p/2/1", &keys), Err(wrong.into()));
-        // A key of the same zone for another log does not count here.
+        // A key of the same cluster for another log does not count here.
         let stranger = Signer::from_seed("demo/p/9/1", &[7; 32]).expect("a good name");
         let by_stranger = stranger.sign(&checkpoint().text());
         let both = [keys[0].clone(), stranger.verifier_key()];

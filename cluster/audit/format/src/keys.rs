@@ -1,7 +1,7 @@
 //! Tenant keys. They turn names into keyed ids for leaves and state, and travel only encrypted
 //! ("wrapped").
 //!
-//! A tenant key is 32 secret bytes. Logs contain it only wrapped under the zone's ring key. That
+//! A tenant key is 32 secret bytes. Logs contain it only wrapped under the cluster's ring key. That
 //! key is in the [`keyring::Keyring`] file and never in a log. Bodies are sealed under their
 //! subjects' keys ([`subject`]), which have ring keys of their own (ARCHITECTURE 4). This module
 //! creates no random numbers: keys and nonces are arguments.

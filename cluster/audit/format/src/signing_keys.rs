@@ -1,15 +1,15 @@
-//! Generations of the zone's signing key. Each is one Ed25519 key that signs for all logs, and is
-//! valid for a range of leaves in the cluster log.
+//! Generations of the cluster's signing key. Each is one Ed25519 key that signs for all logs, and
+//! is valid for a range of leaves in the cluster log.
 //!
 //! A checkpoint contains no time, but the cluster log has an order. The control group activates and
 //! retires keys between two of its leaves. This determines the exact leaves for which a generation
 //! was in force. Public keys only.
 
-use nethical_protocol::api::{VerifierKeys, ZoneKeyView};
+use nethical_protocol::api::{ClusterKeyView, VerifierKeys};
 
 use crate::note::{KeyKind, NoteError, VerifierKey};
 
-/// Generations that a zone may have.
+/// Generations that a cluster may have.
 pub const GENERATIONS_MAX: usize = 256;
 
 /// One generation.
@@ -78,22 +78,22 @@ impl Generations {
         match self.of_key(origin, key_id) {
             Some(generation) if generation.covers(leaf) => Ok(()),
             Some(Generation { number, .. }) => {
-                Err(format!("it is signed by generation {number} of the zone's key, which was not in force then"))
+                Err(format!("it is signed by generation {number} of the cluster's key, which was not in force then"))
             }
-            None => Err(format!("the zone never had the key {key_id:08x}")),
+            None => Err(format!("the cluster never had the key {key_id:08x}")),
         }
     }
 }
 
-/// Reads all generations of the zone's key from a node's answer. Empty if the node reports none.
+/// Reads all generations of the cluster's key from a node's answer. Empty if the node reports none.
 pub fn generations_of(keys: &VerifierKeys) -> Generations {
     Generations(keys.signing.iter().filter_map(generation_of).collect())
 }
 
-/// Reads one generation of the zone's key. `None` while it is `turning`.
-pub fn generation_of(view: &ZoneKeyView) -> Option<Generation> {
+/// Reads one generation of the cluster's key. `None` while it is `turning`.
+pub fn generation_of(view: &ClusterKeyView) -> Option<Generation> {
     let public = hex::decode(&view.public).ok()?.try_into().ok()?;
-    let ZoneKeyView { generation: number, since_leaf, until_leaf, .. } = *view;
+    let ClusterKeyView { generation: number, since_leaf, until_leaf, .. } = *view;
     Some(Generation { number, public, since_leaf, until_leaf })
 }
 

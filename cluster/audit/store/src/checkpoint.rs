@@ -16,7 +16,7 @@ pub struct Announced {
     pub at: Duration,
     /// True if every other replica has vouched for it.
     pub is_whole: bool,
-    /// Zone keys that signed it, newest first.
+    /// Cluster keys that signed it, newest first.
     pub signed_by: Vec<Public>,
 }
 

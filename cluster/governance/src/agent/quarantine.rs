@@ -14,7 +14,7 @@ use crate::agent::risk::{Assessment, RECENT_MAX, RiskProfile};
 use crate::command::DetectionV1;
 use crate::outcome::{RiskTier, RuleNumber};
 
-/// Rules in force by tenant. [`KeyedId::NONE`] stands for the zone.
+/// Rules in force by tenant. [`KeyedId::NONE`] stands for the cluster.
 #[derive(Debug, Clone, Default)]
 pub struct QuarantineRules {
     sets: BTreeMap<KeyedId, (ControlRevision, Vec<QuarantineRuleFact>)>,
@@ -47,7 +47,7 @@ impl QuarantineRules {
     }
 
     /// Returns the rule that the action triggers: the first blocking one, otherwise the first. The
-    /// tenant's rules come before the zone's.
+    /// tenant's rules come before the cluster's.
     pub(crate) fn tripped(&self, tenant: KeyedId, deed: &Deed<'_>) -> Option<(RuleNumber, QuarantineRuleFact)> {
         if self.sets.is_empty() {
             return None;

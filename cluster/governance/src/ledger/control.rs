@@ -1,4 +1,4 @@
-//! `ApplyControl`: applies facts of the zone's control group, each once and in order.
+//! `ApplyControl`: applies facts of the cluster's control group, each once and in order.
 //!
 //! The sender may repeat or overlap batches. Facts already applied have no effect. Of an
 //! overlapping batch, only new facts are applied. A batch after a gap has no effect, and the sender
@@ -52,9 +52,9 @@ impl Ledger {
             }
             ControlFact::Hold(fact) => {
                 self.note_pattern(revision, fact.has_pattern);
-                self.place_zone_hold(fact);
+                self.place_cluster_hold(fact);
             }
-            ControlFact::HoldLifted(id) => self.lift_zone_hold(*id),
+            ControlFact::HoldLifted(id) => self.lift_cluster_hold(*id),
             ControlFact::Nothing => {}
             ControlFact::PolicyCanary { digest, percent } => {
                 self.set_canary(revision, Some(Canary { digest: *digest, percent: *percent }));
@@ -102,8 +102,8 @@ impl Ledger {
         self.policy = self.policy.map(|policy| PolicyInForce { revision, canary, ..policy });
     }
 
-    fn place_zone_hold(&mut self, fact: &HoldFact) {
-        self.lift_zone_hold(fact.id);
+    fn place_cluster_hold(&mut self, fact: &HoldFact) {
+        self.lift_cluster_hold(fact.id);
         let early_ns = if probe::planted("hold-lapses-early") { EARLY_NS } else { 0 };
         let until_ns = fact.until_ns.saturating_sub(early_ns);
         let lapsed = fact.until_ns != 0 && until_ns <= self.now_ns;
@@ -113,7 +113,7 @@ impl Ledger {
         }
     }
 
-    fn lift_zone_hold(&mut self, id: ControlRevision) {
+    fn lift_cluster_hold(&mut self, id: ControlRevision) {
         if let Some(lifted) = self.holds.lift(id) {
             self.disarm(lifted.until_ns, Timer::Zone(id));
         }

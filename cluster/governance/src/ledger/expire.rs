@@ -9,7 +9,7 @@ use nethical_protocol::sometimes;
 use super::Ledger;
 use crate::agent::{AgentEntry, AgentKey};
 use crate::approval::ApprovalKey;
-use crate::hold::ZoneHolds;
+use crate::hold::ClusterHolds;
 use crate::outcome::OutcomeV1;
 use crate::quota::reservation::ReservationKey;
 
@@ -25,7 +25,7 @@ const SWEPT_IF_FULL: usize = 16;
 pub(super) enum Timer {
     /// Hold on an agent.
     Agent(AgentKey),
-    /// Hold on a tenant or the zone.
+    /// Hold on a tenant or the cluster.
     Zone(ControlRevision),
     /// A reservation.
     Reservation(ReservationKey),
@@ -94,7 +94,7 @@ impl Ledger {
     /// Ends every hold. Only the planted bug `quarantine-lost-at-failover` calls it.
     pub fn release_all(&mut self) {
         self.timers.retain(|(_, timer)| matches!(timer, Timer::Reservation(_) | Timer::Approval(_)));
-        self.holds = ZoneHolds::default();
+        self.holds = ClusterHolds::default();
         self.releases.clear();
         for agent in self.agents.values_mut() {
             agent.release();

@@ -182,7 +182,7 @@ impl Ledger {
             say(verdict_of(hold.effect), hold.rule.map_or(ReasonV1::AgentHold, ReasonV1::AutomaticHold));
         }
         self.holds.matching(held_of(decide), |id, verdict| {
-            sometimes!(true, "a hold on a tenant or the zone was enforced");
+            sometimes!(true, "a hold on a tenant or the cluster was enforced");
             say(verdict, ReasonV1::Hold(id));
         });
         judgement.refusals().for_each(|reason| say(Verdict::Block, reason));

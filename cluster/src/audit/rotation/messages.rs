@@ -7,7 +7,7 @@ use nethical_protocol::error::Problem;
 use crate::runtime::message::message;
 
 message! {
-    /// Requests about seeds of the zone's signing key and of a node's own key.
+    /// Requests about seeds of the cluster's signing key and of a node's own key.
     enum SeedsRequestV1 {
         /// Store this seed durably. It will be used soon.
         Put {

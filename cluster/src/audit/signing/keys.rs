@@ -2,14 +2,14 @@
 
 use nethical_audit::note::{KeyKind, VerifierKey};
 use nethical_audit::signing_keys::Generation;
-use nethical_protocol::api::{CosignerKeyView, ZoneKeyView};
+use nethical_protocol::api::{ClusterKeyView, CosignerKeyView};
 
-use crate::rules::signing_keys::{CosignerKey, Signing, ZoneKey};
+use crate::rules::signing_keys::{ClusterKey, CosignerKey, Signing};
 
-/// Lists all generations of the zone's signing key. Before the first rotation, `newest` is the only
-/// one.
-pub(crate) fn zone_keys(signing: &Signing, newest: &Generation, awaits: &[u64]) -> Vec<ZoneKeyView> {
-    let mut views: Vec<_> = signing.keys().iter().map(|key| zone_key(key, signing.newest(), awaits)).collect();
+/// Lists all generations of the cluster's signing key. Before the first rotation, `newest` is the
+/// only one.
+pub(crate) fn cluster_keys(signing: &Signing, newest: &Generation, awaits: &[u64]) -> Vec<ClusterKeyView> {
+    let mut views: Vec<_> = signing.keys().iter().map(|key| cluster_key(key, signing.newest(), awaits)).collect();
     if views.is_empty() {
         views.push(bare(*newest, "current"));
     }
@@ -18,12 +18,12 @@ pub(crate) fn zone_keys(signing: &Signing, newest: &Generation, awaits: &[u64]) 
         let turning = bare(next, "turning");
         let (reason, awaits) = (asked.reason.clone(), awaits.to_vec());
         let (public, since_ns) = (String::new(), asked.at_ns);
-        views.push(ZoneKeyView { public, since_ns, since_leaf: 0, reason, awaits, ..turning });
+        views.push(ClusterKeyView { public, since_ns, since_leaf: 0, reason, awaits, ..turning });
     }
     views
 }
 
-fn zone_key(key: &ZoneKey, newest: u32, awaits: &[u64]) -> ZoneKeyView {
+fn cluster_key(key: &ClusterKey, newest: u32, awaits: &[u64]) -> ClusterKeyView {
     let state = match (key.generation.is_in_force(), key.is_destroyed) {
         (true, _) if key.generation.number == newest => "current",
         (true, _) => "overlapping",
@@ -32,12 +32,12 @@ fn zone_key(key: &ZoneKey, newest: u32, awaits: &[u64]) -> ZoneKeyView {
     };
     let awaits = if state == "retiring" { awaits.to_vec() } else { Vec::new() };
     let (since_ns, until_ns, reason) = (key.since_ns, key.retired_ns.or(key.retires_ns), key.reason.clone());
-    ZoneKeyView { since_ns, until_ns, reason, awaits, ..bare(key.generation, state) }
+    ClusterKeyView { since_ns, until_ns, reason, awaits, ..bare(key.generation, state) }
 }
 
-fn bare(generation: Generation, state: &str) -> ZoneKeyView {
+fn bare(generation: Generation, state: &str) -> ClusterKeyView {
     let Generation { number, public, since_leaf, until_leaf } = generation;
-    ZoneKeyView {
+    ClusterKeyView {
         generation: number,
         state: state.to_owned(),
         public: hex::encode(public),

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use parking_lot::RwLock;
 
-use nethical_audit::keys::seeds::{DIR, KIND, OwnSeed, SEEDS_MAX, SLOTS, Seeds, ZoneSeed, at_rest};
+use nethical_audit::keys::seeds::{ClusterSeed, DIR, KIND, OwnSeed, SEEDS_MAX, SLOTS, Seeds, at_rest};
 use nethical_audit::keys::{KEY_BYTES, Keyring};
 use nethical_audit::note::Signer;
 use nethical_audit::signing_keys::Generations;
@@ -34,9 +34,9 @@ pub struct SigningSeeds {
 #[derive(Clone, Default)]
 struct SeedFileState {
     /// Seeds from the keyring, with their public keys.
-    first: Option<(Public, ZoneSeed)>,
+    first: Option<(Public, ClusterSeed)>,
     first_own: Option<(Public, OwnSeed)>,
-    zone: Vec<(Public, ZoneSeed)>,
+    zone: Vec<(Public, ClusterSeed)>,
     own: Vec<(Public, OwnSeed)>,
     published: Generations,
     /// [`Seeds::least`].
@@ -56,7 +56,7 @@ impl SeedFileState {
         (self.published, self.least) = (seeds.published, seeds.least);
     }
 
-    fn zone(&self) -> impl Iterator<Item = &(Public, ZoneSeed)> {
+    fn zone(&self) -> impl Iterator<Item = &(Public, ClusterSeed)> {
         self.first.iter().chain(&self.zone)
     }
 
@@ -92,8 +92,10 @@ impl SigningSeeds {
         let (contents, sequence) = newest.map_or((None, 0), |(contents, sequence)| (Some(contents), sequence));
         let mut held = SeedFileState::default();
         contents.and_then(|contents| Seeds::decode(&contents)).into_iter().for_each(|seeds| held.take(seeds));
-        held.first =
-            keyring.signing_seed.take().map(|seed| (public_of(&seed), ZoneSeed { generation: FIRST, term: 0, seed }));
+        held.first = keyring
+            .signing_seed
+            .take()
+            .map(|seed| (public_of(&seed), ClusterSeed { generation: FIRST, term: 0, seed }));
         held.first_own =
             keyring.cosigning_seed.take().map(|seed| (public_of(&seed), OwnSeed { generation: FIRST, seed }));
         let seeds = Self { slots, file, held: RwLock::new(held), writing: tokio::sync::Mutex::new(sequence) };
@@ -105,7 +107,7 @@ impl SigningSeeds {
         Ok(seeds)
     }
 
-    /// Public key of the zone's first seed, if it is on this node.
+    /// Public key of the cluster's first seed, if it is on this node.
     pub fn first(&self) -> Option<Public> {
         self.held.read().first.map(|(public, _)| public)
     }
@@ -115,8 +117,8 @@ impl SigningSeeds {
         self.held.read().first_own.map(|(public, _)| public)
     }
 
-    /// Seed of the zone with this public key.
-    pub fn zone(&self, public: &Public) -> Option<ZoneSeed> {
+    /// Seed of the cluster with this public key.
+    pub fn zone(&self, public: &Public) -> Option<ClusterSeed> {
         self.held.read().zone().find(|(known, _)| known == public).map(|(_, held)| *held)
     }
 
@@ -127,7 +129,7 @@ impl SigningSeeds {
 
     /// Seed created for a generation in this term. A leader may have created it without using it
     /// yet.
-    pub fn made_in(&self, generation: u32, term: u64) -> Option<ZoneSeed> {
+    pub fn made_in(&self, generation: u32, term: u64) -> Option<ClusterSeed> {
         let held = self.held.read();
         held.zone().map(|(_, held)| *held).find(|held| (held.generation, held.term) == (generation, term))
     }
@@ -137,13 +139,13 @@ impl SigningSeeds {
         self.held.read().own().find(|(_, held)| held.generation == generation).copied()
     }
 
-    /// Stores a seed of the zone durably. Replaces one of the same generation from an earlier
+    /// Stores a seed of the cluster durably. Replaces one of the same generation from an earlier
     /// leader, which will never be used.
     ///
     /// # Errors
     /// Fails if the disk fails, if there are too many seeds, if a later leader's seed is already
     /// stored, or if a promise forbids this seed. The seed is then not stored.
-    pub async fn put(&self, seed: ZoneSeed) -> io::Result<()> {
+    pub async fn put(&self, seed: ClusterSeed) -> io::Result<()> {
         let public = public_of(&seed.seed);
         self.change(|held| {
             if seed.generation < held.least {
@@ -182,7 +184,7 @@ impl SigningSeeds {
         .await
     }
 
-    /// Records the zone's key generations for offline verification of this node's files.
+    /// Records the cluster's key generations for offline verification of this node's files.
     ///
     /// # Errors
     /// Fails if the disk fails.
@@ -197,8 +199,8 @@ impl SigningSeeds {
         .await
     }
 
-    /// Destroys the selected seeds of the zone and of this node. The functions select by generation
-    /// and public key. Returns true if there were any.
+    /// Destroys the selected seeds of the cluster and of this node. The functions select by
+    /// generation and public key. Returns true if there were any.
     ///
     /// # Errors
     /// Fails if the disk fails or if the keyring file cannot be written. The seeds may then still
@@ -208,7 +210,7 @@ impl SigningSeeds {
         zone_goes: impl Fn(u32, &Public) -> bool,
         own_goes: impl Fn(u32, &Public) -> bool,
     ) -> io::Result<bool> {
-        let zone_goes = |(public, held): &(Public, ZoneSeed)| zone_goes(held.generation, public);
+        let zone_goes = |(public, held): &(Public, ClusterSeed)| zone_goes(held.generation, public);
         let own_goes = |(public, held): &(Public, OwnSeed)| own_goes(held.generation, public);
         let (first, first_own, others) = {
             let held = self.held.read();
@@ -224,7 +226,7 @@ impl SigningSeeds {
             .await?;
         }
         if first {
-            self.file.drop_seed(KeyringSeed::Zone).await?;
+            self.file.drop_seed(KeyringSeed::Cluster).await?;
             self.held.write().first = None;
         }
         if first_own {
@@ -234,7 +236,7 @@ impl SigningSeeds {
         Ok(first || first_own || others)
     }
 
-    /// Lists which of these zone seeds are still stored. If none is, promises to accept no
+    /// Lists which of these cluster seeds are still stored. If none is, promises to accept no
     /// generation below `least`, because a seed may still be on its way. Durable on return.
     ///
     /// # Errors
@@ -251,8 +253,8 @@ impl SigningSeeds {
         Ok(left)
     }
 
-    /// Public keys of all zone seeds in any slot on a disk. Used to check that destroyed seeds are
-    /// gone.
+    /// Public keys of all cluster seeds in any slot on a disk. Used to check that destroyed seeds
+    /// are gone.
     ///
     /// # Errors
     /// Fails if the disk fails or if the keyring has no key for this file.

@@ -18,7 +18,7 @@ impl KeyringFile for File {
     fn drop_seed(&self, seed: KeyringSeed) -> BoxFuture<'static, io::Result<()>> {
         let mut held = self.0.lock();
         match seed {
-            KeyringSeed::Zone => held.signing_seed = None,
+            KeyringSeed::Cluster => held.signing_seed = None,
             KeyringSeed::Own => held.cosigning_seed = None,
         }
         async { Ok(()) }.boxed()
@@ -46,8 +46,8 @@ async fn remembered(disk: &MemoryDisk, file: &File) -> Vec<Public> {
     SigningSeeds::remembered(disk, &keyring).await.expect("it reads")
 }
 
-fn seed(generation: u32, term: u64, byte: u8) -> ZoneSeed {
-    ZoneSeed { generation, term, seed: [byte; 32] }
+fn seed(generation: u32, term: u64, byte: u8) -> ClusterSeed {
+    ClusterSeed { generation, term, seed: [byte; 32] }
 }
 
 fn public(byte: u8) -> Public {

@@ -1,4 +1,4 @@
-//! The cold tier: moves bodies of old segments from the nodes' disks to the zone's object store.
+//! The cold tier: moves bodies of old segments from the nodes' disks to the cluster's object store.
 //! They are decrypted and encrypted again under a separate key for each file. Leaves stay on the
 //! nodes, so proofs, searches and counts do not need the store.
 //!

@@ -107,7 +107,7 @@ fn issuer(jwks: String) -> IssuerSpec {
     IssuerSpec { name, url, audience, grants, jwks, lifetime_s_max: Some(u64::MAX), ..IssuerSpec::default() }
 }
 
-/// A zone with the tenant `bank` and these issuers, declared one after the other.
+/// A cluster with the tenant `bank` and these issuers, declared one after the other.
 fn zone(issuers: &[IssuerSpec]) -> ControlView {
     let ring = Keyring { ring_keys: [(1, [7; 32])].into(), ..Keyring::default() };
     let tenant = EventV1::Tenant { spec: TenantSpec::named("bank"), wrapped_key: wrap(&[7; 32], 1, [0; 12], &[9; 32]) };
@@ -265,7 +265,7 @@ fn keys_are_asked_for_once_in_a_while_and_not_by_every_token() {
 #[test]
 fn a_claim_that_nobody_has_verified_grants_nothing() {
     let (maker, tokens) = (Maker::new(), Tokens::default());
-    let grants = vec![grant(("email", "*@example.org"), Some(Role::ZoneAdmin), "", &[])];
+    let grants = vec![grant(("email", "*@example.org"), Some(Role::ClusterAdmin), "", &[])];
     let view = zone(&[IssuerSpec { grants, ..issuer(maker.jwks()) }]);
     for (verified, counts) in [(json!(true), true), (json!(false), false), (json!("false"), false)] {
         let token = maker.token(&json!({ "email": "chief@example.org", "email_verified": verified }));

@@ -1,4 +1,4 @@
-//! Checks a requested limit against the zone's current rules.
+//! Checks a requested limit against the cluster's current rules.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -82,7 +82,7 @@ pub(in crate::rules) fn put(state: &ControlState, spec: &IssuerSpec) -> Result<O
     }
     match held.get(&spec.name) {
         Some(declared) if declared.spec == *spec => Ok(None),
-        None if held.0.len() >= ISSUERS_MAX => Err(invalid(format!("a zone has at most {ISSUERS_MAX} issuers"))),
+        None if held.0.len() >= ISSUERS_MAX => Err(invalid(format!("a cluster has at most {ISSUERS_MAX} issuers"))),
         _ => Ok(Some(EventV1::Issuer(spec.clone()))),
     }
 }
@@ -200,8 +200,8 @@ fn check_grant(known: &BTreeMap<&str, Placement>, grant: &Grant) -> Result<(), P
     }
     grant.agents.iter().try_for_each(|agent| check_name("an agent's name", agent))?;
     match claim_of(&grant.tenant) {
-        Some(claim) if role == Role::ZoneAdmin => {
-            Err(invalid(format!("a zone_admin is of all tenants, not of {claim}")))
+        Some(claim) if role == Role::ClusterAdmin => {
+            Err(invalid(format!("a cluster_admin is of all tenants, not of {claim}")))
         }
         Some(claim) => {
             check_name("a claim's name", claim)?;

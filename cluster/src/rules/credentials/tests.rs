@@ -67,7 +67,7 @@ fn credentials_that_fit_no_role_are_refused() {
         credential("a", Role::Root, ""),
         credential("a", Role::Agent, ""),
         credential("a", Role::TenantAdmin, ""),
-        credential("a", Role::ZoneAdmin, "bank"),
+        credential("a", Role::ClusterAdmin, "bank"),
         credential("a", Role::Gateway, "nobody"),
         nameless,
         agentless,
@@ -144,7 +144,7 @@ fn create(state: &mut ControlState, by: &str, id: &str, old: Option<&str>) -> Ch
     ask(state, 1, AskV1::PutCredential { credential, ttl_s: 0, replaces: old.map(|old| (old.to_owned(), 60)) })
 }
 
-/// A zone with the issuer `corp` and these keys, each after its creator.
+/// A cluster with the issuer `corp` and these keys, each after its creator.
 fn family(keys: &[(&str, &str)]) -> ControlState {
     let mut state = zone();
     let (name, url, audience) = ("corp".into(), "https://a.example".into(), vec!["nethical".into()]);

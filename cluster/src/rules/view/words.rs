@@ -30,10 +30,10 @@ fn of(event: &EventV1) -> String {
         EventV1::PolicyShadowed { digest: None } => "shadow policy ended".to_owned(),
         EventV1::CanarySet { digest, percent } => format!("{} given to {percent} % of agents", policy(digest)),
         EventV1::CanaryEnded => "canary ended".to_owned(),
-        EventV1::Hold { spec, .. } => format!("hold in {} placed", or_zone(spec.scope.tenant().unwrap_or(""))),
+        EventV1::Hold { spec, .. } => format!("hold in {} placed", or_cluster(spec.scope.tenant().unwrap_or(""))),
         EventV1::HoldVoiced { id, .. } => format!("release of hold {id} asked for"),
         EventV1::HoldLifted { id, .. } => format!("hold {id} lifted"),
-        EventV1::Quarantine(spec) => format!("quarantine rules of {} set", or_zone(&spec.tenant)),
+        EventV1::Quarantine(spec) => format!("quarantine rules of {} set", or_cluster(&spec.tenant)),
         EventV1::SubjectErased(erasure) => format!("erasure in {} ordered", erasure.tenant),
         EventV1::LegalHold(hold) => format!("legal hold in {} set", hold.tenant),
         EventV1::LegalHoldLifted(lifted) => format!("legal hold {} lifted", lifted.id),
@@ -41,7 +41,7 @@ fn of(event: &EventV1) -> String {
         EventV1::Topology(changed) => of_topology(&changed.change),
         EventV1::Credential { credential: Credential { id, role, tenant, .. }, replaces } => {
             let old = replaces.as_ref().map_or(String::new(), |(old, _)| format!(" in place of {old}"));
-            format!("credential {id} ({} of {}) created{old}", role.as_str(), or_zone(tenant))
+            format!("credential {id} ({} of {}) created{old}", role.as_str(), or_cluster(tenant))
         }
         EventV1::CredentialExpiry { id, .. } => format!("credential {id} replaced"),
         EventV1::CredentialRevoked { id, .. } => format!("credential {id} revoked"),
@@ -65,6 +65,6 @@ fn of_topology(change: &Change) -> String {
     }
 }
 
-fn or_zone(tenant: &str) -> &str {
-    if tenant.is_empty() { "the zone" } else { tenant }
+fn or_cluster(tenant: &str) -> &str {
+    if tenant.is_empty() { "the cluster" } else { tenant }
 }

@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use nethical_audit::note::{KeyKind, VerifierKey};
 use nethical_audit::signing_keys::generation_of;
-use nethical_protocol::api::{GetVerifierKeys, VerifierKeys, ZoneKeyView};
+use nethical_protocol::api::{ClusterKeyView, GetVerifierKeys, VerifierKeys};
 use nethical_protocol::ids::NodeId;
 
 use super::{EndpointArgs, keys_of, time};
@@ -47,7 +47,7 @@ pub enum KeyCommand {
         #[command(flatten)]
         endpoint: EndpointArgs,
     },
-    /// Rotate the zone's key, or the key of one node.
+    /// Rotate the cluster's key, or the key of one node.
     #[command(after_help = rotate::EXAMPLES)]
     Rotate(rotate::RotateArgs),
 }
@@ -153,7 +153,7 @@ fn rows(keys: &VerifierKeys) -> anyhow::Result<Vec<KeyRow>> {
     Ok(rows)
 }
 
-fn log_row(origin: &str, view: &ZoneKeyView) -> Option<KeyRow> {
+fn log_row(origin: &str, view: &ClusterKeyView) -> Option<KeyRow> {
     let generation = generation_of(view)?;
     let key = VerifierKey::new(origin, KeyKind::Log, generation.public).ok()?;
     let (state, since_ns, until_ns) = (view.state.clone(), view.since_ns, view.until_ns);
@@ -177,17 +177,23 @@ fn list(keys: &VerifierKeys, format: Format) -> anyhow::Result<()> {
 }
 
 /// Describes the step that a generation waits for.
-fn pending(view: &ZoneKeyView) -> Option<String> {
+fn pending(view: &ClusterKeyView) -> Option<String> {
     let (generation, nodes) =
         (view.generation, view.awaits.iter().map(|node| NodeId(*node).to_string()).collect::<Vec<_>>());
     let waits = if nodes.is_empty() { String::new() } else { format!("; nodes {} are waited for", nodes.join(", ")) };
     match view.state.as_str() {
-        "turning" => Some(format!("generation {generation} of the zone's key is turning: nodes are given it{waits}")),
+        "turning" => {
+            Some(format!("generation {generation} of the cluster's key is turning: nodes are given it{waits}"))
+        }
         "overlapping" => {
             let until = view.until_ns.map_or(String::new(), |until_ns| format!(" until {}", time(until_ns)));
-            Some(format!("generation {generation} of the zone's key signs beside the newest{until}; --now ends that"))
+            Some(format!(
+                "generation {generation} of the cluster's key signs beside the newest{until}; --now ends that"
+            ))
         }
-        "retiring" => Some(format!("generation {generation} of the zone's key signs nothing; nodes destroy it{waits}")),
+        "retiring" => {
+            Some(format!("generation {generation} of the cluster's key signs nothing; nodes destroy it{waits}"))
+        }
         _ => None,
     }
 }
@@ -200,7 +206,7 @@ mod tests {
     #[test]
     fn each_log_is_listed_with_all_generations_the_newest_first() {
         let key = |origin: &str, seed| Signer::from_seed(origin, &[seed; 32]).expect("a good name").verifier_key();
-        let view = |generation, state: &str, seed| ZoneKeyView {
+        let view = |generation, state: &str, seed| ClusterKeyView {
             generation,
             state: state.to_owned(),
             public: hex::encode(key("any", seed).public()),
@@ -227,7 +233,10 @@ mod tests {
         );
         assert_eq!(found[1].vkey, key(partition, 1).to_string());
         let waits: Vec<String> = keys.signing.iter().filter_map(pending).collect();
-        assert_eq!(waits, ["generation 1 of the zone's key signs nothing; nodes destroy it; nodes 3 are waited for"]);
+        assert_eq!(
+            waits,
+            ["generation 1 of the cluster's key signs nothing; nodes destroy it; nodes 3 are waited for"]
+        );
         let bare = VerifierKeys { signing: Vec::new(), ..keys };
         assert_eq!(rows(&bare).expect("they read").len(), 2);
     }

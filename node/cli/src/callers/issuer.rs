@@ -27,7 +27,7 @@ pub enum IssuerCommand {
         ROLE is one of `nethical key create`, or nobody. * stands for any text. {claim} takes a tenant \
         or agent from the token. /a/b names claim b inside of a.\n\n\
         Examples:\n  nethical auth issuer put corp --url https://login.example.org --audience nethical \\\n    \
-        --grant 'zone-admin if groups=platform' --grant 'operator of airline if groups=airline-ops'\n  \
+        --grant 'cluster-admin if groups=platform' --grant 'operator of airline if groups=airline-ops'\n  \
         nethical auth issuer put ci --url https://token.actions.githubusercontent.com --audience nethical \\\n    \
         --grant 'gateway of airline for deploy-* if repository=example/airline'\n  \
         nethical auth issuer put k8s --url https://kubernetes.default.svc --audience nethical --jwks keys.json \\\n    \

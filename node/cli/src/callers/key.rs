@@ -21,7 +21,7 @@ pub enum KeyCommand {
         gateway       an enforcement point that asks for agents: a proxy, a hook, an agent framework\n  \
         auditor       reads the audit trail\n  operator      stops and releases agents, answers approvals\n  \
         tenant-admin  an operator who also sets limits and creates credentials\n  \
-        zone-admin    manages tenants, policies and nodes\n\n\
+        cluster-admin manages tenants, policies and nodes\n\n\
         Examples:\n  nethical key create booking-gateway --role gateway --tenant airline\n  \
         nethical key create booking-bot --role agent --tenant airline --agent booking-bot --ttl 30d\n  \
         nethical key create ann --role operator --tenant airline\n  \
@@ -73,7 +73,7 @@ pub enum RoleArg {
     Auditor,
     Operator,
     TenantAdmin,
-    ZoneAdmin,
+    ClusterAdmin,
 }
 
 impl RoleArg {
@@ -84,7 +84,7 @@ impl RoleArg {
             Self::Auditor => Role::Auditor,
             Self::Operator => Role::Operator,
             Self::TenantAdmin => Role::TenantAdmin,
-            Self::ZoneAdmin => Role::ZoneAdmin,
+            Self::ClusterAdmin => Role::ClusterAdmin,
         }
     }
 }

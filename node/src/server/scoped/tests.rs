@@ -27,7 +27,7 @@ async fn an_action_is_decided_only_for_the_callers_own_agents() {
         ("agent.airline", None),
         ("gateway.bank", Some(Code::Forbidden)),
         ("auditor.airline", Some(Code::Forbidden)),
-        ("zone_admin.", Some(Code::Forbidden)),
+        ("cluster_admin.", Some(Code::Forbidden)),
         ("", Some(Code::Unauthenticated)),
     ] {
         let script = Scripted::deciding(vec![Ok(decision("b"))]);
@@ -50,7 +50,7 @@ async fn a_callers_questions_are_narrowed_to_its_tenant_and_others_are_refused()
     assert!(script.calls().last().is_some_and(|call| call.contains("airline")), "{:?}", script.calls());
     let of_bank = EntryQuery { tenant: Some("bank".into()), ..EntryQuery::default() };
     assert_eq!(code(auditor.call(ListEntries { query: of_bank }).await), Some(Code::Forbidden));
-    assert_eq!(code(auditor.call(GetPolicy {}).await), Some(Code::Forbidden), "policies are of the zone");
+    assert_eq!(code(auditor.call(GetPolicy {}).await), Some(Code::Forbidden), "policies are of the cluster");
     let id = decision("x").decision_id;
     assert!(auditor.call(GetReceipt { decision_id: id }).await.is_ok());
     let other = script.as_caller("auditor.bank");

@@ -1,6 +1,6 @@
 //! Anybody can verify the audit trail (SPEC, section 3; RFC 6962, C2SP tlog-proof and
 //! tlog-cosignature). A receipt leads from the leaf hash that the client received to a checkpoint
-//! that the zone signed and a quorum of replicas cosigned.
+//! that the cluster signed and a quorum of replicas cosigned.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -67,7 +67,7 @@ fn judge(findings: &Findings<'_>, given: &Given) -> Result<(), String> {
 }
 
 /// Parses a receipt, and verifies that it leads from the received leaf hash to a checkpoint that
-/// the zone signed.
+/// the cluster signed.
 fn proven(findings: &Findings<'_>, leaf: &[u8], id: DecisionId, told: &str, receipt: &str) -> Result<Proof, String> {
     if hex::encode(tree::leaf_hash(leaf)) != told {
         return Err("its leaf is not the one that was told".to_owned());

@@ -14,7 +14,7 @@ use crate::world::CLUSTER;
 pub struct Keys {
     /// Descriptions of incomplete rotations.
     pub unfinished: Vec<String>,
-    /// All generations of the zone's key.
+    /// All generations of the cluster's key.
     pub generations: Generations,
     /// The public keys of all seeds that each machine stores, wherever.
     pub remembered: Vec<(NodeId, [u8; 32])>,

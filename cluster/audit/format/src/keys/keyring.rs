@@ -1,4 +1,4 @@
-//! The keyring file. It holds the cluster's id, the zone's signing seed and ring keys, encrypted
+//! The keyring file. It holds the cluster's id, the cluster's signing seed and ring keys, encrypted
 //! under the operator's key-encryption key.
 //!
 //! All members of a cluster need its keys, and no two clusters share them. The cluster's id is
@@ -33,7 +33,7 @@ pub const CLUSTER_NAME_BYTES_MAX: usize = 256;
 /// Bytes before the sealed part.
 const HEAD_BYTES: usize = 26;
 
-/// One node's keys for its zone.
+/// One node's keys for its cluster.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct Keyring {
     /// The cluster's name, first part of every log's origin.
@@ -42,7 +42,7 @@ pub struct Keyring {
     pub cluster_id: [u8; 32],
     /// Ring keys by id. New keys are wrapped under the one with the greatest id.
     pub ring_keys: BTreeMap<u32, [u8; KEY_BYTES]>,
-    /// Seed of the zone's Ed25519 key that signs checkpoints. `None` on nodes that do not sign.
+    /// Seed of the cluster's Ed25519 key that signs checkpoints. `None` on nodes that do not sign.
     pub signing_seed: Option<[u8; KEY_BYTES]>,
     /// Seed of this node's own Ed25519 key, which cosigns checkpoints. No other node may have it.
     pub cosigning_seed: Option<[u8; KEY_BYTES]>,

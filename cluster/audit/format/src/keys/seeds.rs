@@ -30,9 +30,9 @@ pub const SEEDS_MAX: usize = 8;
 const AT_REST: &[u8] = b"nethical seeds at rest 1";
 const IN_FORCE: u64 = u64::MAX;
 
-/// A seed of the zone's signing key.
+/// A seed of the cluster's signing key.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub struct ZoneSeed {
+pub struct ClusterSeed {
     /// Generation of the seed.
     pub generation: u32,
     /// Term of the control group in which it was made.
@@ -50,25 +50,26 @@ pub struct OwnSeed {
     pub seed: [u8; KEY_BYTES],
 }
 
-layout!(ZoneSeed: generation, term, seed);
+layout!(ClusterSeed: generation, term, seed);
 layout!(OwnSeed: generation, seed);
 
 /// Contents of the file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Seeds {
-    /// Seeds of the zone's signing key.
-    pub zone: Vec<ZoneSeed>,
+    /// Seeds of the cluster's signing key.
+    pub zone: Vec<ClusterSeed>,
     /// Seeds of this node's cosigning key.
     pub own: Vec<OwnSeed>,
-    /// Latest generations of the zone's key that this node knows. None before the first rotation.
+    /// Latest generations of the cluster's key that this node knows. None before the first
+    /// rotation.
     pub published: Generations,
-    /// The node has promised never again to hold an earlier generation of the zone's seeds.
+    /// The node has promised never again to hold an earlier generation of the cluster's seeds.
     pub least: u32,
 }
 
-impl std::fmt::Debug for ZoneSeed {
+impl std::fmt::Debug for ClusterSeed {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "ZoneSeed(generation {}, term {})", self.generation, self.term)
+        write!(f, "ClusterSeed(generation {}, term {})", self.generation, self.term)
     }
 }
 
@@ -96,7 +97,7 @@ impl Seeds {
     /// Decodes the contents. `None` if they are invalid.
     pub fn decode(contents: &[u8]) -> Option<Self> {
         let mut reader = Reader::new(contents);
-        let (zone, own, count): (Vec<ZoneSeed>, Vec<OwnSeed>, u16) = reader.field()?;
+        let (zone, own, count): (Vec<ClusterSeed>, Vec<OwnSeed>, u16) = reader.field()?;
         if zone.len() > SEEDS_MAX || own.len() > SEEDS_MAX || usize::from(count) > GENERATIONS_MAX {
             return None;
         }
@@ -133,7 +134,7 @@ mod tests {
     fn seeds() -> Seeds {
         let generation = |number: u32, until_leaf| Generation { number, public: [9; 32], since_leaf: 4, until_leaf };
         Seeds {
-            zone: vec![ZoneSeed { generation: 2, term: 7, seed: [3; 32] }],
+            zone: vec![ClusterSeed { generation: 2, term: 7, seed: [3; 32] }],
             own: vec![OwnSeed { generation: 2, seed: [4; 32] }, OwnSeed { generation: 3, seed: [5; 32] }],
             published: Generations(vec![generation(1, Some(12)), generation(2, None)]),
             least: 2,
@@ -148,7 +149,7 @@ mod tests {
         let bytes = seeds().encode();
         (0..bytes.len()).for_each(|at| assert_eq!(Seeds::decode(&bytes[..at]), None, "cut at {at}"));
         assert_eq!(Seeds::decode(&[bytes, vec![0]].concat()), None, "bytes behind the end");
-        assert_eq!(format!("{:?}", seeds().zone[0]), "ZoneSeed(generation 2, term 7)");
+        assert_eq!(format!("{:?}", seeds().zone[0]), "ClusterSeed(generation 2, term 7)");
     }
 
     #[test]

@@ -74,7 +74,7 @@ fn declarations_that_would_admit_the_wrong_ones_are_refused() {
         granting(Some(Role::Root), "", &[]),
         granting(Some(Role::Agent), "bank", &[]),
         granting(Some(Role::TenantAdmin), "", &[]),
-        granting(Some(Role::ZoneAdmin), "{team}", &[]),
+        granting(Some(Role::ClusterAdmin), "{team}", &[]),
         granting(Some(Role::Operator), "shop", &[]),
         granting(None, "bank", &[]),
     ];
@@ -85,7 +85,7 @@ fn declarations_that_would_admit_the_wrong_ones_are_refused() {
         spec("corp", "http://localhost:5556/dex"),
         spec("corp", "http://[::1]:80"),
         granting(Some(Role::Agent), "{team}", &["{sub}"]),
-        granting(Some(Role::ZoneAdmin), "", &[]),
+        granting(Some(Role::ClusterAdmin), "", &[]),
         granting(None, "", &[]),
     ] {
         assert!(matches!(put(&zone(), &spec), Ok(Some(_))), "{spec:?}");

@@ -1,5 +1,5 @@
-//! `nethical audit key rotate`: gives the zone's logs or one node a new key, and waits until that
-//! key signs.
+//! `nethical audit key rotate`: gives the cluster's logs or one node a new key, and waits until
+//! that key signs.
 #![allow(clippy::disallowed_methods, reason = "a command at a person's terminal: no simulator runs it")]
 
 use std::time::{Duration, Instant};
@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 
-use nethical_protocol::api::{GetVerifierKeys, RotateKeys, RotateSpec, VerifierKeys, ZoneKeyView};
+use nethical_protocol::api::{ClusterKeyView, GetVerifierKeys, RotateKeys, RotateSpec, VerifierKeys};
 
 use super::super::EndpointArgs;
 use crate::output::{Exit, Format, stop};
@@ -19,7 +19,7 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(12);
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 /// The text below `nethical audit key rotate --help`.
-pub const EXAMPLES: &str = "Without --node, rotates the zone's key. Every node gets a new key. Both keys then sign each \
+pub const EXAMPLES: &str = "Without --node, rotates the cluster's key. Every node gets a new key. Both keys then sign each \
     checkpoint for a week, or for --overlap. Verifiers that know the old key continue to work in \
     that time. Give them the new one: `nethical audit key vkey`. Afterwards every node destroys the \
     old key. A node that is down is named, and destroys it when it is back.\n\n\
@@ -41,7 +41,7 @@ pub struct RotateArgs {
     /// Rotate without overlap. If two keys sign already, the old one ends now.
     #[arg(long, conflicts_with = "node")]
     pub now: bool,
-    /// Rotate the cosigning key of this node instead of the zone's key.
+    /// Rotate the cosigning key of this node instead of the cluster's key.
     #[arg(long, value_name = "NODE")]
     pub node: Option<u64>,
     /// Time to wait until the new key signs, such as 60 or 2m. With --now: until the old key is
@@ -79,8 +79,8 @@ pub async fn run(args: RotateArgs, format: Format) -> anyhow::Result<()> {
 }
 
 /// Returns the generation that still has to become active, or with `now` to be destroyed.
-fn open(keys: &VerifierKeys, now: bool) -> Option<&ZoneKeyView> {
-    let is_open = |view: &&ZoneKeyView| match view.state.as_str() {
+fn open(keys: &VerifierKeys, now: bool) -> Option<&ClusterKeyView> {
+    let is_open = |view: &&ClusterKeyView| match view.state.as_str() {
         "turning" => true,
         "overlapping" | "retiring" => now,
         _ => false,

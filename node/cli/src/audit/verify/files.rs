@@ -44,7 +44,7 @@ struct Copy {
     checkpoints: Vec<String>,
     /// The cluster's name and signing seed, from the nearest keyring above the directory.
     keyring: Option<Keyring>,
-    /// The generations of the zone's key that the node knew; none if the key was never rotated.
+    /// The generations of the cluster's key that the node knew; none if the key was never rotated.
     generations: Generations,
 }
 
@@ -158,7 +158,7 @@ fn open(directory: &Path, top: &Path) -> Result<Copy, BadEntry> {
     Ok(Copy { log: meta.log, files, checkpoints, keyring, generations })
 }
 
-/// Reads the generations of the zone's key from the slots that the node's keyring opens.
+/// Reads the generations of the cluster's key from the slots that the node's keyring opens.
 fn generations_above(directory: &Path, top: &Path, keyring: &Keyring) -> Generations {
     let limit = top.parent().unwrap_or(top);
     let slots_in = |dir: &Path| -> Vec<Vec<u8>> {

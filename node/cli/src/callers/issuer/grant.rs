@@ -70,7 +70,7 @@ mod tests {
     #[test]
     fn grants_are_written_as_they_are_read() {
         for text in [
-            "zone-admin if groups=platform",
+            "cluster-admin if groups=platform",
             "operator of airline if groups=Domain Admins",
             "agent of {/kubernetes.io/namespace} for {sub} if sub=system:serviceaccount:*",
             "gateway of shop for a,b-* if groups=Sales and Marketing and sub=*",
