@@ -12,7 +12,7 @@ use nethical_protocol::action::Action;
 use nethical_protocol::api::{Answered, RefusedCall};
 use nethical_protocol::control::Proof;
 use nethical_protocol::control::caller::Caller;
-use nethical_protocol::decision::peek::PeekAnswer;
+use nethical_protocol::decision::peek::DryRunAnswer;
 use nethical_protocol::decision::{ActionOutcome, ItemAnswer, Settlement};
 use nethical_protocol::error::Problem;
 use nethical_protocol::ids::{DecisionId, GroupId};
@@ -48,7 +48,7 @@ impl Service for ClusterService {
         self.decider.decide(actions, deadline)
     }
 
-    fn peek(&self, actions: Vec<Action>, deadline: Duration) -> BoxFuture<'_, Vec<PeekAnswer>> {
+    fn peek(&self, actions: Vec<Action>, deadline: Duration) -> BoxFuture<'_, Vec<DryRunAnswer>> {
         self.decider.peek(actions, deadline)
     }
 

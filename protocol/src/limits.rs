@@ -47,8 +47,8 @@ pub const ENTRIES_IN_FLIGHT_MAX: usize = 4;
 pub const WAITING_PER_GROUP_MAX: usize = 16_384;
 /// Waiting actions of one agent.
 pub const AGENT_PENDING_MAX: usize = 64;
-/// Peeks of one tenant that one partition's leader works on at once: two full batches.
-pub const PEEKS_PER_TENANT_MAX: usize = 2 * BATCH_ACTIONS_MAX;
+/// Dry runs of one tenant that one partition's leader works on at once: two full batches.
+pub const DRY_RUNS_PER_TENANT_MAX: usize = 2 * BATCH_ACTIONS_MAX;
 /// Agents that one partition's leader keeps in memory (10–13 KB each). A tenant may have as many as
 /// it leaves free; beyond it, a new one evicts the least recently used of its idle ones.
 pub const ACTORS_PER_GROUP_MAX: usize = 4_096;

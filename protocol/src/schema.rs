@@ -21,6 +21,10 @@ macro_rules! words {
 }
 
 schemas! {
+    /// Purpose of a request. `peek` means the same as `dry_run`.
+    #[serde(rename_all = "snake_case")]
+    pub enum EvaluationMode { Enforce, DryRun, Peek }
+
     /// Any JSON object.
     pub struct Object {}
 
@@ -54,7 +58,6 @@ words! {
     }
     ErasureState { Pending, Erasing, Erased }
     EthicsDimension { Privacy, Manipulation, Fairness, Safety }
-    EvaluationMode { Enforce, Peek }
     LimitPlan { Standard, Premium }
     PromotionCheck { FalsePositives, TruePositives, GraySamples }
     Scorer { Heuristic, Client, Blended }

@@ -51,7 +51,7 @@ pub fn decision_of(
     recorded: &DecisionLeaf,
     wish: ReplyOptions,
 ) -> Decision {
-    let said = peek_of(words, request_id, recorded, wish.explain);
+    let said = dry_run_of(words, request_id, recorded, wish.explain);
     let log = LogId { group: GroupId(leaf.group), era: leaf.era };
     Decision {
         request_id: said.request_id,
@@ -84,8 +84,8 @@ pub fn decision_of(
     }
 }
 
-/// Answer to a peek, from the record that the decision would leave.
-pub fn peek_of(Words { view, .. }: Words<'_>, request_id: &str, foretold: &DecisionLeaf, explain: bool) -> Peek {
+/// Answer to a dry run, from the record that the decision would leave.
+pub fn dry_run_of(Words { view, .. }: Words<'_>, request_id: &str, foretold: &DecisionLeaf, explain: bool) -> Peek {
     let verdict = Verdict::ALL[usize::from(foretold.verdict).min(4)];
     // 0 means that no enforced limit refused the action, or that waiting would not help. Then no
     // time is given.

@@ -2,7 +2,7 @@
 
 use nethical_protocol::action::Action;
 use nethical_protocol::decision::ItemAnswer;
-use nethical_protocol::decision::peek::PeekAnswer;
+use nethical_protocol::decision::peek::DryRunAnswer;
 use nethical_protocol::error::Problem;
 
 use crate::runtime::message::message;
@@ -44,10 +44,10 @@ message! {
         pub actions: Vec<Action>,
     }
 
-    /// Answer to a peek.
+    /// Answer to a dry run.
     enum PeekResponseV1 {
         /// Answers, one per action, in order.
-        Peeked(Vec<PeekAnswer>),
+        Peeked(Vec<DryRunAnswer>),
         /// The leader may not decide now.
         Problem(Problem),
         /// Not the leader. Names the node to ask, if known.

@@ -1,4 +1,4 @@
-//! Peeks: says what the decisions on actions would be now. One question goes to each group's
+//! Dry runs: says what the decisions on actions would be now. One question goes to each group's
 //! leader, which evaluates the actions as for a decision and judges them on its applied state.
 //!
 //! Nothing is written, charged, opened or taught, and no actor takes part.
@@ -12,7 +12,7 @@ use futures::future::{BoxFuture, join_all};
 use nethical_env::timeout;
 use nethical_governance::ledger::Unfit;
 use nethical_protocol::action::Action;
-use nethical_protocol::decision::peek::{Peek, PeekAnswer};
+use nethical_protocol::decision::peek::{DryRunAnswer, Peek};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::limits::{MESSAGE_PAGE_BYTES_MAX, STALE_RETRIES_MAX};
@@ -21,7 +21,7 @@ use nethical_protocol::size::page_len;
 use crate::decide::actor::command::Builder;
 use crate::decide::actor::term::LeaderState;
 use crate::decide::apply::leaf;
-use crate::decide::reply::{Words, bundle_of, peek_of};
+use crate::decide::reply::{Words, bundle_of, dry_run_of};
 use crate::replicas::leaders::{ask_leader, confirmed_lead};
 use crate::route::here::{agents_full, danger_of, tell_danger};
 use crate::route::messages::{PeekRequestV1, PeekResponseV1};
@@ -33,7 +33,7 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Decider {
     /// Judges a batch without deciding it. Returns one answer for each action, in order.
-    pub fn peek(&self, actions: Vec<Action>, max_wait: Duration) -> BoxFuture<'static, Vec<PeekAnswer>> {
+    pub fn peek(&self, actions: Vec<Action>, max_wait: Duration) -> BoxFuture<'static, Vec<DryRunAnswer>> {
         let ids: Vec<String> = actions.iter().map(|action| action.request_id.clone()).collect();
         let (parts, refused) = self.split(actions, |tenant| Err(self.unknown(tenant)));
         let router = self.router.clone();
@@ -44,12 +44,12 @@ impl Decider {
             for (places, answers) in join_all(parts.into_iter().map(|part| ask(&router, part, max_wait))).await {
                 places.into_iter().zip(answers).for_each(|(place, answer)| results[place] = answer);
             }
-            ids.into_iter().zip(results).map(|(request_id, result)| PeekAnswer { request_id, result }).collect()
+            ids.into_iter().zip(results).map(|(request_id, result)| DryRunAnswer { request_id, result }).collect()
         }
         .boxed()
     }
 
-    /// Problem for a tenant that does not exist. A peek creates none.
+    /// Problem for a tenant that does not exist. A dry run creates none.
     fn unknown(&self, tenant: &str) -> Problem {
         let problem = self.router.rules.no_tenant(tenant);
         match problem.code == Code::UnknownTenant && self.router.options.open_tenants {
@@ -88,24 +88,24 @@ impl PeekRequestV1 {
         match lead.check_may_decide() {
             Err(problem) if problem.code == Code::NotLeader => PeekResponseV1::NotLeader(None),
             Err(problem) => PeekResponseV1::Problem(problem),
-            Ok(()) => peek_here(&router, &lead, &self.actions).await,
+            Ok(()) => dry_run_here(&router, &lead, &self.actions).await,
         }
     }
 }
 
-from_leader!(PeekResponseV1 => Vec<PeekAnswer>; Peeked(answers) => Ok(answers), Problem(problem) => Err(problem));
+from_leader!(PeekResponseV1 => Vec<DryRunAnswer>; Peeked(answers) => Ok(answers), Problem(problem) => Err(problem));
 
-async fn peek_here(router: &Router, lead: &LeaderState, actions: &[Action]) -> PeekResponseV1 {
+async fn dry_run_here(router: &Router, lead: &LeaderState, actions: &[Action]) -> PeekResponseV1 {
     let now_ns = router.world.clock.wall_ns();
     if !has_expired(lead, now_ns).await {
         let detail = "the partition makes no progress, so expired entries still count there";
         return PeekResponseV1::Problem(Problem::new(Code::NoQuorum, detail).retry_after_ms(500));
     }
-    let places: Vec<_> = actions.iter().map(|action| lead.peeks.enter(&action.tenant)).collect();
-    let mut answers: Vec<PeekAnswer> = Vec::with_capacity(actions.len());
+    let places: Vec<_> = actions.iter().map(|action| lead.dry_runs.enter(&action.tenant)).collect();
+    let mut answers: Vec<DryRunAnswer> = Vec::with_capacity(actions.len());
     for (action, place) in actions.iter().zip(&places) {
         let result = place.as_ref().map_err(Clone::clone).and_then(|_| judge(router, lead, action, now_ns));
-        answers.push(PeekAnswer { request_id: action.request_id.clone(), result });
+        answers.push(DryRunAnswer { request_id: action.request_id.clone(), result });
         // Decisions on this node need not wait for a whole batch.
         tokio::task::yield_now().await;
     }
@@ -145,7 +145,7 @@ fn judge(router: &Router, lead: &LeaderState, action: &Action, now_ns: u64) -> R
                 let (cluster, taxonomy) = (&router.options.cluster, &router.prepared.taxonomy);
                 let foretold = leaf::decision(&asked, &decided);
                 let words = Words { cluster, view: &view, taxonomy };
-                let mut peek = peek_of(words, &action.request_id, &foretold, action.explain);
+                let mut peek = dry_run_of(words, &action.request_id, &foretold, action.explain);
                 tell_danger(&mut peek.reasons, &foretold, danger_of(action));
                 peek.barred = bundle_of(&view, &foretold).is_some_and(|bundle| bundle.bars(action, &foretold.rules));
                 return Ok(peek);

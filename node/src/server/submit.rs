@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 pub(crate) use nethical_client::request::{Item, Refusal, check, id, refuse};
-use nethical_protocol::decision::peek::PeekAnswer;
+use nethical_protocol::decision::peek::DryRunAnswer;
 use nethical_protocol::decision::{ItemAnswer, Verdict};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::limits::{DEADLINE_DEFAULT_MS, DEADLINE_MAX_MS};
@@ -24,7 +24,7 @@ pub enum Answer {
     /// The action was decided, or refused.
     Decided(ItemAnswer),
     /// The action was only judged.
-    Peeked(PeekAnswer),
+    Peeked(DryRunAnswer),
 }
 
 impl Answer {
@@ -32,7 +32,7 @@ impl Answer {
     pub fn failed(mode: Mode, request_id: String, problem: Problem) -> Self {
         match mode {
             Mode::Enforce => Self::Decided(ItemAnswer { request_id, result: Err(problem) }),
-            Mode::Peek => Self::Peeked(PeekAnswer { request_id, result: Err(problem) }),
+            Mode::Peek => Self::Peeked(DryRunAnswer { request_id, result: Err(problem) }),
         }
     }
 

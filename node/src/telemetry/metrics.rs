@@ -119,7 +119,7 @@ declare_metrics! {
     Counter ACTIONS_TOTAL = "nethical_actions_total",
         "Actions decided, by verdict and listener",
         zero("verdict" => Verdict::ALL.map(Verdict::as_str), "listener" => ["http", "quic"]);
-    Counter PEEKS_TOTAL = "nethical_peeks_total", "Questions answered without a decision, by verdict and listener";
+    Counter DRY_RUNS_TOTAL = "nethical_dry_runs_total", "Questions answered without a decision, by verdict and listener";
     Gauge ACTIVE_AGENTS = "nethical_active_agents", "Agents whose actor lives on this node", zero();
     Gauge STORAGE_BYTES = "nethical_storage_bytes", "Bytes in the node's data directory", zero();
     Gauge FREE_BYTES = "nethical_storage_free_bytes",
@@ -224,7 +224,8 @@ impl Batch {
         now().duration_since(self.started)
     }
 
-    /// Counts the answers to a request's decisions, and to its peeks. Only decisions have a latency.
+    /// Counts the answers to a request's decisions, and to its dry runs. Only decisions have a
+    /// latency.
     pub fn finish(self, outcomes: impl Iterator<Item = (Mode, Result<Verdict, Code>)>) {
         let (mut verdicts, mut codes) = ([[0; Verdict::ALL.len()]; 2], BTreeMap::<&'static str, u64>::new());
         let mut decides = false;
@@ -235,7 +236,7 @@ impl Batch {
                 Err(code) => *codes.entry(code.as_str()).or_default() += 1,
             }
         }
-        for (name, counts) in [ACTIONS_TOTAL, PEEKS_TOTAL].into_iter().zip(verdicts) {
+        for (name, counts) in [ACTIONS_TOTAL, DRY_RUNS_TOTAL].into_iter().zip(verdicts) {
             for (verdict, count) in Verdict::ALL.into_iter().zip(counts).filter(|(_, count)| *count > 0) {
                 counter!(name, "verdict" => verdict.as_str(), "listener" => self.server).increment(count);
             }

@@ -9,7 +9,7 @@ use utoipa::ToSchema;
 use crate::decision::{AgentSummary, Obligation, QuotaState, Reason, Revision, Risk, Verdict};
 use crate::error::Problem;
 
-/// Answer to a peek.
+/// Answer to a dry run.
 #[derive(
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
 )]
@@ -44,7 +44,7 @@ pub struct Peek {
 
 /// The answer to one question, or the problem that prevented it.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub struct PeekAnswer {
+pub struct DryRunAnswer {
     /// The request id of the question.
     pub request_id: String,
     /// Answer or problem.

@@ -54,8 +54,8 @@ impl Options {
     pub(super) fn mode(&self) -> Result<Mode, Problem> {
         match self.mode.as_deref() {
             None | Some("enforce") => Ok(Mode::Enforce),
-            Some("peek") => Ok(Mode::Peek),
-            Some(other) => Err(unknown("mode", other, "options", &["enforce", "peek"])),
+            Some("dry_run" | "peek") => Ok(Mode::Peek),
+            Some(other) => Err(unknown("mode", other, "options", &["enforce", "dry_run", "peek"])),
         }
     }
 

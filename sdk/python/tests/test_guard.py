@@ -73,9 +73,9 @@ def test_an_approved_action_is_asked_again_with_its_approval(monkeypatch: pytest
         assert node.guard(approval_wait=5).tool(lambda cents: cents)(7) == 7
     asked, *again = node.requests
     assert "approval" not in asked and {request["approval"] for request in again} == {"4.1.6"}
-    assert [request["options"].get("mode") for request in again] == ["peek", "peek", None]
+    assert [request["options"].get("mode") for request in again] == ["dry_run", "dry_run", None]
     assert len({request["request_id"] for request in node.requests}) == 4 and again[2]["args"] == asked["args"]
-    # A node that does not peek is asked for decisions.
+    # A node that does not make dry runs is asked for decisions.
     with FakeNode(escalates, problem("malformed-request", "refused", 400), waits, allows) as node:
         assert asyncio.run(node.guard(approval_wait=5).aio.allowed("refund"))
     boxed = answers(

@@ -16,7 +16,7 @@ pub fn from_line(line: &str) -> Result<Action, Problem> {
         return refuse("options.deadline_ms is the client's own setting, not an action's");
     }
     if request.mode != Mode::Enforce {
-        return refuse("options.mode: this client has actions decided, and does not peek");
+        return refuse("options.mode: this client has actions decided, and does not make dry runs");
     }
     let issued_at_ms = match request.issued_at {
         None => 0,

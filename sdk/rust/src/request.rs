@@ -34,14 +34,15 @@ pub fn decode(text: &str, dialect: Dialect) -> Decoded {
 /// Decodes one request of a caller for a decision. `own` is the tenant that the caller means if it
 /// names none.
 pub fn decode_for(text: &str, dialect: Dialect, own: Option<&str>) -> Decoded {
-    let only = "this request is only decided: send a peek to /v1/decisions or /v1/decisions:batch";
+    let only = "this request is only decided: send a dry run to /v1/decisions or /v1/decisions:batch";
     match decode_any(text, dialect, own) {
         (decoded, Mode::Enforce) => decoded,
         (decoded, Mode::Peek) => refused(Some(decoded.request_id), Problem::new(Code::MalformedRequest, only)),
     }
 }
 
-/// Like [`decode_for`], for a decision or for a peek. The mode of a refused request is `Enforce`.
+/// Like [`decode_for`], for a decision or for a dry run. The mode of a refused request is
+/// `Enforce`.
 pub fn decode_any(text: &str, dialect: Dialect, own: Option<&str>) -> (Decoded, Mode) {
     match action(text, dialect, own) {
         Ok((action, deadline_ms, mode)) => {

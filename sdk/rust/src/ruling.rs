@@ -119,8 +119,8 @@ fn lacking(decision: &Decision, can: &Can) -> Option<String> {
     (!lacking.is_empty()).then(|| format!("this needs {}, which this caller does not do", lacking.join(" and ")))
 }
 
-/// True if an enforcement point with these abilities fulfils all obligations. This is for peeks and
-/// escalations, which have no `transform` yet: a redaction then needs [`Can::transform`].
+/// True if an enforcement point with these abilities fulfils all obligations. This is for dry runs
+/// and escalations, which have no `transform` yet: a redaction then needs [`Can::transform`].
 pub fn fulfils(obligations: &[Obligation], can: &Can) -> bool {
     obligations.iter().all(|duty| match duty.id.as_str() {
         id if redacts(id) => can.transform,

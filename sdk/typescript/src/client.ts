@@ -1,8 +1,8 @@
 /** The client: asks a cluster before an agent acts. */
 
 import { Cluster, sleep } from "./cluster.js";
-import { checked, read, repeated, Unreadable, type Decision, type Json } from "./decision.js";
-import { Denied, Misconfigured, NethicalError, Refused, Withheld } from "./errors.js";
+import { checked, Denied, read, repeated, Unreadable, type Decision, type Json } from "./decision.js";
+import { Misconfigured, NethicalError, Refused, Withheld } from "./errors.js";
 import { action, checkName, isData, newId, parts, plain, replaced, type Options } from "./request.js";
 
 declare const process: { env: Record<string, string | undefined> };
@@ -124,12 +124,12 @@ export class Nethical {
 
   /** Asks what a decision would be. This leaves no record, and its answer is not permission to act. */
   async #stillWaits(request: Json): Promise<boolean> {
-    const peek: Json = { ...request, request_id: newId(), options: { ...(request.options as Json), mode: "peek" } };
+    const peek: Json = { ...request, request_id: newId(), options: { ...(request.options as Json), mode: "dry_run" } };
     try {
       const answer = await this.#cluster.ask("/v1/decisions", peek, String(peek.request_id), ({ body }) => body);
       return answer.verdict === "escalate";
     } catch (error) {
-      if (error instanceof Refused) return false; // This node does not peek.
+      if (error instanceof Refused) return false; // This node does not make dry runs.
       throw error;
     }
   }

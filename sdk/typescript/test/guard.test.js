@@ -63,13 +63,13 @@ test("an approved action is asked again with its approval", async (t) => {
     node.requests.map(({ approval, options }) => [approval, options.mode]),
     [
       [undefined, undefined],
-      ["4.1.6", "peek"],
-      ["4.1.6", "peek"],
+      ["4.1.6", "dry_run"],
+      ["4.1.6", "dry_run"],
       ["4.1.6", undefined],
     ],
   );
   assert.equal(new Set(node.requests.map((request) => request.request_id)).size, 4);
-  // A node that does not peek is asked for decisions.
+  // A node that does not make dry runs is asked for decisions.
   const older = await fakeNode(t, escalates, problem("malformed-request", "refused", 400), waits, allows);
   await older.guard(settings).allowed("refund");
   // A person's yes would not help a program without a sandbox.

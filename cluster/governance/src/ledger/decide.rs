@@ -16,8 +16,8 @@
 //!    sealed the body.
 //! 6. From here on, the action is decided and gets a leaf, whatever the verdict.
 //!
-//! [`super::judge`] has the checks from 3 on, and the verdict. It changes nothing, so that a peek
-//! can use it too. Here is what a decision changes.
+//! [`super::judge`] has the checks from 3 on, and the verdict. It changes nothing, so that a dry
+//! run can use it too. Here is what a decision changes.
 
 use nethical_protocol::decision::{AgentStatus, Verdict};
 use nethical_protocol::{probe, sometimes};

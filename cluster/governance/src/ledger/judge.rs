@@ -1,5 +1,5 @@
 //! Judges an action at one log time: its verdict, the reasons, and what becomes of its agent.
-//! Changes nothing. [`super::decide`] carries a judgement out, and a peek only reports it.
+//! Changes nothing. [`super::decide`] carries a judgement out, and a dry run only reports it.
 
 use std::cmp::Reverse;
 

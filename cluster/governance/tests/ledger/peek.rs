@@ -1,4 +1,4 @@
-//! Tests that a peek says what the decision that follows says, and changes nothing.
+//! Tests that a dry run says what the decision that follows says, and changes nothing.
 
 use nethical_governance::command::{DecideV1, HeaderV1, LeaseAskV1, LeaseTakeV1};
 use nethical_governance::ledger::{Ledger, Unfit};
@@ -90,7 +90,7 @@ fn a_shared_limit_is_judged_by_its_parents_last_word() {
             asks.into_iter().for_each(|ask| fetch(&mut bench, ask));
         }
     }
-    // Long after the refusal, a decision would ask again. A peek does not.
+    // Long after the refusal, a decision would ask again. A dry run does not.
     bench.now_ns += 60_000_000_000;
     let decided = bench.ledger.peek(bench.now_ns, &bench.decision("a")).expect("it fits");
     assert_eq!((decided.verdict, decided.reasons.len()), (Verdict::Block, 1));

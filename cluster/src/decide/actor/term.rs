@@ -24,8 +24,8 @@ use nethical_raft::group::Group;
 use crate::decide::LeaderContext;
 use crate::decide::actor::agents::{Active, AgentName, is_alive};
 use crate::decide::actor::ask::{Ask, Envelope, Settled};
+use crate::decide::actor::dry_runs::DryRuns;
 use crate::decide::actor::lease_asks::Fetches;
-use crate::decide::actor::peeks::Peeks;
 use crate::decide::actor::repeated_denials::Repeats;
 use crate::decide::actor::waiting::{Pending, Waiting};
 use crate::decide::actor::{AgentActor, supervisor};
@@ -51,8 +51,8 @@ pub struct LeaderState {
     pub fetches: Fetches,
     /// Repeated denials that are not yet written to the log.
     pub repeats: Repeats,
-    /// Peeks under way.
-    pub peeks: Peeks,
+    /// Dry runs under way.
+    pub dry_runs: DryRuns,
     ended: AtomicBool,
 }
 
@@ -70,7 +70,7 @@ impl LeaderState {
         let stamp = Stamp::begin(last_ns, base, &*clock)?;
         let supervisor = supervisor::start(group.id())?;
         let proposer = Proposer::start(&context.world.scope, group.clone(), term, stamp, clock);
-        let (actors, waiting, fetches, repeats, peeks, ended) = Default::default();
+        let (actors, waiting, fetches, repeats, dry_runs, ended) = Default::default();
         Ok(Arc::new(Self {
             term,
             group,
@@ -82,7 +82,7 @@ impl LeaderState {
             waiting,
             fetches,
             repeats,
-            peeks,
+            dry_runs,
             ended,
         }))
     }

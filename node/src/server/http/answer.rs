@@ -8,7 +8,7 @@ use axum::http::StatusCode;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use nethical_protocol::decision::peek::{Peek, PeekAnswer};
+use nethical_protocol::decision::peek::{DryRunAnswer, Peek};
 use nethical_protocol::decision::{
     AgentStatus, Decision, ItemAnswer, LimitMode, QuotaState, RESET_NEVER_S, Reason, Verdict,
 };
@@ -23,7 +23,7 @@ pub const PREFER_STRICT: &str = "`status=strict` maps verdicts onto 200/200/202/
 /// Largest integer of a structured field (RFC 9651).
 const FIELD_INTEGER_MAX: u64 = 999_999_999_999_999;
 
-/// The part of a decision that statuses and headers depend on. A peek has it too.
+/// The part of a decision that statuses and headers depend on. A dry run has it too.
 #[derive(Clone, Copy)]
 pub struct Said<'a> {
     verdict: Verdict,
@@ -100,8 +100,8 @@ pub fn single<T: Serialize>(
     Ok(finished(reply, strict, echo))
 }
 
-/// Replies to one peek.
-pub fn peeked(answer: &PeekAnswer, strict: bool, echo: &str) -> Handled {
+/// Replies to one dry run.
+pub fn peeked(answer: &DryRunAnswer, strict: bool, echo: &str) -> Handled {
     let reply = match &answer.result {
         Ok(peek) => decided(peek, strict, peek)?,
         Err(refusal) => problem::reply(refusal, &answer.request_id),
@@ -169,11 +169,11 @@ fn item(answer: &Answer, strict: bool) -> BatchItem<'_> {
         Answer::Decided(ItemAnswer { request_id, result: Ok(decision) }) => {
             BatchItem { decision: Some(decision), ..blank(request_id, status_of(decision, strict).as_u16()) }
         }
-        Answer::Peeked(PeekAnswer { request_id, result: Ok(peek) }) => {
+        Answer::Peeked(DryRunAnswer { request_id, result: Ok(peek) }) => {
             BatchItem { peek: Some(peek), ..blank(request_id, status_of(peek, strict).as_u16()) }
         }
         Answer::Decided(ItemAnswer { request_id, result: Err(refusal) })
-        | Answer::Peeked(PeekAnswer { request_id, result: Err(refusal) }) => {
+        | Answer::Peeked(DryRunAnswer { request_id, result: Err(refusal) }) => {
             let (class, problem) = (Some(refusal.code.class()), Some(Document::new(refusal, request_id)));
             BatchItem { class, problem, ..blank(request_id, refusal.code.status()) }
         }

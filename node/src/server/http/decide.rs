@@ -28,7 +28,7 @@ endpoints! {
     Decide: POST "/v1/decisions" Json, Decide => one,
         |description| {
             description.header("Prefer", PREFER_STRICT).body::<DecisionRequest>();
-            description.json::<DecisionOrPeek>(200, "A decision, or the answer to a peek. Denials are 200 too.");
+            description.json::<DecisionOrDryRun>(200, "A decision, or the answer to a dry run. Denials are 200 too.");
             description.response_headers(200, &["RateLimit", "RateLimit-Policy", "Retry-After", "X-Request-ID"]);
         };
 
@@ -54,7 +54,7 @@ endpoints! {
 
 nethical_protocol::schemas! {
     #[serde(untagged)]
-    enum DecisionOrPeek { Decided(Decision), Peeked(Peek) }
+    enum DecisionOrDryRun { Decided(Decision), Peeked(Peek) }
 
     /// A settlement, or the decision about `content`.
     #[serde(untagged)]

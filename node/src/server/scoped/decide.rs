@@ -17,7 +17,7 @@ use nethical_protocol::action::{Action, Cost};
 use nethical_protocol::api::Answered;
 use nethical_protocol::control::caller::{Verb, forbidden};
 use nethical_protocol::decision::ItemAnswer;
-use nethical_protocol::decision::peek::PeekAnswer;
+use nethical_protocol::decision::peek::DryRunAnswer;
 use nethical_protocol::error::{Class, Code, Problem};
 use nethical_protocol::request::Mode;
 
@@ -50,7 +50,7 @@ impl Authorized {
     }
 
     /// Has items judged without deciding them.
-    pub async fn peek(&self, items: Vec<Item>, deadline: Duration) -> Vec<PeekAnswer> {
+    pub async fn peek(&self, items: Vec<Item>, deadline: Duration) -> Vec<DryRunAnswer> {
         let answers = self.submit(items.into_iter().map(|item| (item, Mode::Peek)).collect(), deadline).await;
         answers.into_iter().filter_map(|answer| if let Answer::Peeked(it) = answer { Some(it) } else { None }).collect()
     }

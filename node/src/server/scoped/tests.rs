@@ -6,7 +6,7 @@ use nethical_protocol::action::Cost;
 use nethical_protocol::api::{EntryQuery, GetPolicy, GetReceipt, ListEntries, PlaceHold, PutTenant};
 use nethical_protocol::control::{HoldScope, HoldSpec, TenantSpec};
 use nethical_protocol::decision::ItemAnswer;
-use nethical_protocol::decision::peek::PeekAnswer;
+use nethical_protocol::decision::peek::DryRunAnswer;
 use nethical_protocol::settings::privacy::{EPSILON_UNIT, EXPORT_SUBJECT};
 
 use super::*;
@@ -172,7 +172,7 @@ async fn a_peek_decides_nothing_and_counts_for_no_promise() {
     let api = script.as_caller("developer");
     let early = refuse("a", Problem::new(Code::UnknownKind, "no"));
     let answers = api.peek(vec![Err(early.clone()), Ok(action("b"))], deadline(None)).await;
-    assert_eq!(answers[0], PeekAnswer::from(early));
+    assert_eq!(answers[0], DryRunAnswer::from(early));
     assert!(answers[1].result.as_ref().is_ok_and(|peek| peek.peek && peek.would_allow));
     assert_eq!(script.answered_lines(), []);
     let api = Scripted::silent().as_caller("developer");

@@ -13,7 +13,7 @@ use nethical_protocol::action::Action;
 use nethical_protocol::api::{Answered, RefusedCall};
 use nethical_protocol::control::Proof;
 use nethical_protocol::control::caller::{Caller, Role};
-use nethical_protocol::decision::peek::{Peek, PeekAnswer};
+use nethical_protocol::decision::peek::{DryRunAnswer, Peek};
 use nethical_protocol::decision::{ActionOutcome, AuditPosition, Decision, ItemAnswer, Settlement};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{DecisionId, GroupId};
@@ -37,7 +37,7 @@ impl Service for Scripted {
         if self.silent { futures::future::pending().boxed() } else { async move { answers }.boxed() }
     }
 
-    fn peek(&self, actions: Vec<Action>, deadline: Duration) -> BoxFuture<'_, Vec<PeekAnswer>> {
+    fn peek(&self, actions: Vec<Action>, deadline: Duration) -> BoxFuture<'_, Vec<DryRunAnswer>> {
         let peek = |answer: ItemAnswer| {
             let result = answer.result.map(|decision| Peek {
                 request_id: decision.request_id,
@@ -53,7 +53,7 @@ impl Service for Scripted {
                 retry_after_ms: decision.retry_after_ms,
                 revision: decision.revision,
             });
-            PeekAnswer { request_id: answer.request_id, result }
+            DryRunAnswer { request_id: answer.request_id, result }
         };
         self.decide(actions, deadline).map(move |answers| answers.into_iter().map(peek).collect()).boxed()
     }

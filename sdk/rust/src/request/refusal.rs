@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use nethical_protocol::action::Action;
 use nethical_protocol::decision::ItemAnswer;
-use nethical_protocol::decision::peek::PeekAnswer;
+use nethical_protocol::decision::peek::DryRunAnswer;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::settings::model::score_in;
 use nethical_protocol::settings::privacy::{EPSILON_UNIT, EXPORT_SUBJECT};
@@ -54,7 +54,7 @@ impl From<Refusal> for ItemAnswer {
     }
 }
 
-impl From<Refusal> for PeekAnswer {
+impl From<Refusal> for DryRunAnswer {
     fn from(refusal: Refusal) -> Self {
         Self { request_id: refusal.request_id, result: Err(refusal.problem) }
     }

@@ -41,7 +41,7 @@ struct Bound {
 /// Knows the agent and the server, and asks the cluster.
 pub struct Judge {
     cluster: Arc<dyn Decider>,
-    /// The same listeners, for peeks.
+    /// The same listeners, for dry runs.
     servers: Vec<Admin>,
     can: Can,
     agent: Option<String>,
@@ -68,7 +68,7 @@ impl Judge {
         Ok(Self { servers, ..Self::with(Arc::new(client), args) })
     }
 
-    /// Creates a judge that asks a given cluster, which cannot peek.
+    /// Creates a judge that asks a given cluster, which cannot make dry runs.
     pub fn with(cluster: Arc<dyn Decider>, args: &GuardArgs) -> Self {
         let (tenant, agent, session) = (args.tenant.clone(), args.agent.clone(), id::mint());
         let can = Can { obligations: args.obligations.clone(), transform: true, wait: false };
@@ -172,7 +172,7 @@ impl Judge {
         let Action { tenant, agent, session, name, resource_type, resource_id, .. } = self.action(tool, "{}");
         json!({
             "tenant": tenant, "agent_id": agent, "session": session, "kind": "tool_call", "name": name,
-            "resource": { "type": resource_type, "id": resource_id }, "options": { "mode": "peek" }
+            "resource": { "type": resource_type, "id": resource_id }, "options": { "mode": "dry_run" }
         })
     }
 }

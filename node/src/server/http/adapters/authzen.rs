@@ -8,7 +8,7 @@ use serde::Serialize;
 use nethical_client::request::id;
 use nethical_protocol::control::caller::Verb;
 use nethical_protocol::decision::ItemAnswer;
-use nethical_protocol::decision::peek::PeekAnswer;
+use nethical_protocol::decision::peek::DryRunAnswer;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::DecisionId;
 use nethical_protocol::schema::{EvaluationMode, Object};
@@ -184,7 +184,7 @@ async fn decide(call: &Call, read: &[Read]) -> Vec<ItemAnswer> {
 }
 
 /// Asks what would be decided. Charges, records and opens nothing.
-async fn peek(call: &Call, read: &[Read]) -> Vec<PeekAnswer> {
+async fn peek(call: &Call, read: &[Read]) -> Vec<DryRunAnswer> {
     let answers = call.api.peek(items(read), deadline(read)).await;
     remember(call, read, answers.iter().map(|answer| answer.result.is_ok()));
     answers

@@ -7,7 +7,7 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 
 use nethical_client::ruling::{Can, FULFILLED, fulfils, rule};
-use nethical_protocol::decision::peek::{Peek, PeekAnswer};
+use nethical_protocol::decision::peek::{DryRunAnswer, Peek};
 use nethical_protocol::decision::{ApprovalRef, Decision, ItemAnswer, Obligation, Reason, Verdict};
 use nethical_protocol::error::Problem;
 use nethical_protocol::ids::DecisionId;
@@ -112,7 +112,7 @@ impl Evaluation {
     }
 
     /// Writes the answer to a question.
-    pub fn peeked(question: &Question, answer: &PeekAnswer) -> Self {
+    pub fn peeked(question: &Question, answer: &DryRunAnswer) -> Self {
         let peek = match &answer.result {
             Ok(peek) => peek,
             Err(problem) => return Self::failed(problem),

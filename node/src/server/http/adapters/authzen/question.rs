@@ -33,6 +33,7 @@ pub enum Mode {
     #[default]
     Enforce,
     /// Somebody wants to know what the decision would be.
+    #[serde(alias = "dry_run")]
     Peek,
 }
 
