@@ -52,7 +52,7 @@ macro_rules! codes {
 }
 
 codes! {
-    /// The request is not JSON or UTF-8, lacks a required member, or has one that is unknown or
+    /// The request is not JSON or UTF-8, lacks a required field, or has one that is unknown or
     /// comes twice.
     MalformedRequest = "malformed-request", Refused, 400, "Correct the field that the detail names and send it again.";
     /// `kind` is not one of the eight.

@@ -1,8 +1,8 @@
-//! Parser for decision requests: AuthZEN's members, one flat line, or a mix of both.
+//! Parser for decision requests: AuthZEN's fields, one flat line, or a mix of both.
 //!
-//! No member is dropped. Known members are read; arguments are accepted under every name that agent
-//! protocols use. Members of the caller's own are kept in the context, where detectors read them.
-//! All other members are refused by name. This is the only parser for actions: the HTTP API,
+//! No field is dropped. Known fields are read; arguments are accepted under every name that agent
+//! protocols use. Fields of the caller's own are kept in the context, where detectors read them.
+//! All other fields are refused by name. This is the only parser for actions: the HTTP API,
 //! command files and the SDK use it.
 
 use std::borrow::Cow;
@@ -13,7 +13,7 @@ use serde_json::value::RawValue;
 use crate::action::money;
 use crate::action::{Action, ActionKind, Cost};
 use crate::error::{Code, Problem};
-use crate::members::{Member, Members, edits, malformed, shown, unknown};
+use crate::fields::{JsonField, JsonFields, edits, malformed, shown, unknown};
 
 mod call;
 mod id;
@@ -35,12 +35,12 @@ pub const TENANT_DEFAULT: &str = "default";
 /// Action name in MCP's AuthZEN binding for every tool call. The resource names the tool.
 const MCP_CALL: &str = "tools/call";
 
-/// Treatment of missing and unknown members.
+/// Treatment of missing and unknown fields.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Dialect {
-    /// Tenant, agent, kind and name are required. Unknown members are refused.
+    /// Tenant, agent, kind and name are required. Unknown fields are refused.
     Native,
-    /// AuthZEN 1.0. Default kind: `tool_call`. Default tenant: [`TENANT_DEFAULT`]. Unknown members
+    /// AuthZEN 1.0. Default kind: `tool_call`. Default tenant: [`TENANT_DEFAULT`]. Unknown fields
     /// are accepted, as section 10.1 requires.
     AuthZen,
     /// An example action from a file. Like `Native`, but tenant and agent are optional.
@@ -73,7 +73,7 @@ pub struct Request {
 /// Reads one request.
 ///
 /// # Errors
-/// `malformed-request` and `unknown-kind`, with the member. Bounds are the action's own
+/// `malformed-request` and `unknown-kind`, with the field. Bounds are the action's own
 /// ([`Action::check_bounds`]).
 pub fn read(text: &str, dialect: Dialect) -> Result<Request, Problem> {
     read_for(text, dialect, None)
@@ -84,7 +84,7 @@ pub fn read(text: &str, dialect: Dialect) -> Result<Request, Problem> {
 /// # Errors
 /// As [`read`].
 pub fn read_for(text: &str, dialect: Dialect, own: Option<&str>) -> Result<Request, Problem> {
-    let mut line = Members::of("", text)?;
+    let mut line = JsonFields::of("", text)?;
     let (subject, resource, what) = (line.object("subject")?, line.object("resource")?, line.object("action")?);
     let (context, cost) = (line.take("context"), line.object("cost")?);
     let (request_id, issued_at) = (line.read::<String>("request_id")?, line.read("issued_at")?);
@@ -100,7 +100,7 @@ pub fn read_for(text: &str, dialect: Dialect, own: Option<&str>) -> Result<Reque
     let (action, has_kind) = called(action, &mut line, what, &mut beside)?;
     let (deadline_ms, mode) = (options.deadline_ms()?, options.mode()?);
     let action = options.onto(action, &mut line)?;
-    // Report a misspelt member before the required one that it leaves missing.
+    // Report a misspelt field before the required one that it leaves missing.
     line.end()?;
     let needed = [("tenant", &*action.tenant), ("agent_id or subject.id", &action.agent), ("name", &action.name)];
     let lacking = needed.into_iter().find(|(_, text)| text.is_empty()).map(|(what, _)| what);
@@ -114,8 +114,8 @@ pub fn read_for(text: &str, dialect: Dialect, own: Option<&str>) -> Result<Reque
 /// Reads the agent and its tenant.
 fn who<'a>(
     action: Action,
-    line: &mut Members<'a>,
-    mut subject: Members<'a>,
+    line: &mut JsonFields<'a>,
+    mut subject: JsonFields<'a>,
     beside: &mut Beside<'a>,
     (dialect, own_tenant): (Dialect, Option<&str>),
 ) -> Result<Action, Problem> {
@@ -129,9 +129,9 @@ fn who<'a>(
     {
         *place = agreed(what, [line.read(name)?, own.read(name)?])?.unwrap_or_default();
     }
-    // Refuse a misspelt `tenant`, even if unknown members are accepted.
+    // Refuse a misspelt `tenant`, even if unknown fields are accepted.
     if let Some((slip, _)) = own.left().iter().find(|(name, _)| tenant.is_none() && edits(name, "tenant") <= 2) {
-        return Err(unknown("member", slip, "subject.properties", &["tenant"]));
+        return Err(unknown("field", slip, "subject.properties", &["tenant"]));
     }
     let default = own_tenant.or((dialect != Dialect::Native).then_some(TENANT_DEFAULT)).map(str::to_owned);
     let tenant = tenant.or(default).unwrap_or_default();
@@ -144,8 +144,8 @@ fn who<'a>(
 /// Reads the resource.
 fn on<'a>(
     action: Action,
-    line: &mut Members<'a>,
-    mut resource: Members<'a>,
+    line: &mut JsonFields<'a>,
+    mut resource: JsonFields<'a>,
     beside: &mut Beside<'a>,
 ) -> Result<Action, Problem> {
     let kind = agreed("resource types", [line.read("resource_type")?, resource.read("type")?])?;
@@ -158,8 +158,8 @@ fn on<'a>(
 /// Reads kind, name and arguments. The flag is false if no kind is named.
 fn called<'a>(
     action: Action,
-    line: &mut Members<'a>,
-    mut what: Members<'a>,
+    line: &mut JsonFields<'a>,
+    mut what: JsonFields<'a>,
     beside: &mut Beside<'a>,
 ) -> Result<(Action, bool), Problem> {
     let mut own = what.object("properties")?;
@@ -181,11 +181,11 @@ fn called<'a>(
     Ok((Action { kind, name, args_json, ..action }, has_kind))
 }
 
-/// Members without a field in [`Action`]. They are kept in the context, each under its original
+/// Fields without a field in [`Action`]. They are kept in the context, each under its original
 /// path.
 struct Beside<'a> {
     is_free: bool,
-    kept: Vec<Member<'a>>,
+    kept: Vec<JsonField<'a>>,
 }
 
 impl<'a> Beside<'a> {
@@ -193,20 +193,20 @@ impl<'a> Beside<'a> {
         self.kept.extend(raw.filter(|raw| raw.get() != "{}").map(|raw| (Cow::Owned(path), raw)));
     }
 
-    /// Keeps unknown members if the dialect accepts them, and refuses them otherwise.
-    fn keep(&mut self, members: Members<'a>) -> Result<(), Problem> {
+    /// Keeps unknown fields if the dialect accepts them, and refuses them otherwise.
+    fn keep(&mut self, fields: JsonFields<'a>) -> Result<(), Problem> {
         if !self.is_free {
-            return members.end();
+            return fields.end();
         }
-        let path = |name: &str| match members.path(name) {
+        let path = |name: &str| match fields.path(name) {
             path if path == name => format!("request.{name}"),
             path => path,
         };
-        self.kept.extend(members.left().iter().map(|(name, raw)| (Cow::Owned(path(name)), *raw)));
+        self.kept.extend(fields.left().iter().map(|(name, raw)| (Cow::Owned(path(name)), *raw)));
         Ok(())
     }
 
-    /// Adds the kept members to the context. Leaves a context that is not an object unchanged; it
+    /// Adds the kept fields to the context. Leaves a context that is not an object unchanged; it
     /// is refused later.
     fn context(self, given: Option<&RawValue>) -> Result<String, Problem> {
         let given = given.map_or("{}", RawValue::get);
@@ -218,7 +218,7 @@ impl<'a> Beside<'a> {
 }
 
 /// Reads `{unit: amount}`. Sorted by unit, so that equal requests have equal forms.
-fn costs(mut cost: Members<'_>) -> Result<Vec<Cost>, Problem> {
+fn costs(mut cost: JsonFields<'_>) -> Result<Vec<Cost>, Problem> {
     let place = cost.path("");
     let units = cost.take_where(|_, _| true).into_iter();
     let costs: Result<Vec<Cost>, _> = units.map(|(unit, raw)| amount(&format!("{place}{unit}"), &unit, raw)).collect();
@@ -240,7 +240,7 @@ fn amount(place: &str, unit: &str, raw: &RawValue) -> Result<Cost, Problem> {
     if !raw.get().starts_with('{') {
         return counted(raw).map(|amount| of(amount, 0));
     }
-    let mut reserved = Members::of(place, raw.get())?;
+    let mut reserved = JsonFields::of(place, raw.get())?;
     let (reserve, ttl_s) = (reserved.take("reserve"), reserved.whole("ttl_s")?);
     reserved.end()?;
     match (reserve, ttl_s) {
@@ -255,7 +255,7 @@ pub fn kind_from(word: &str) -> Result<ActionKind, Problem> {
     ActionKind::from_word(word).ok_or_else(refuse)
 }
 
-/// Builds the problem for a missing member.
+/// Builds the problem for a missing field.
 pub fn missing(what: &str) -> Problem {
     Problem::new(Code::MalformedRequest, format!("{what} is missing"))
 }

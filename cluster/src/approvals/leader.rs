@@ -14,9 +14,9 @@ use nethical_governance::command::{ActorKeys, CommonV1, HeaderV1, ReachV1, WordV
 use nethical_governance::outcome::{ApprovalState, OutcomeV1};
 use nethical_protocol::api::Reach;
 use nethical_protocol::error::{Code, Problem};
+use nethical_protocol::fields::{JsonFields, unknown};
 use nethical_protocol::ids::{DecisionId, GroupId, KeyedId, LogId, NodeId, Slot};
 use nethical_protocol::limits::{APPROVAL_ANY_MAX, APPROVALS_PAGE_MAX};
-use nethical_protocol::members::{Members, unknown};
 
 use crate::approvals::Approvals;
 use crate::approvals::messages::{
@@ -102,7 +102,7 @@ async fn reach_of(
     if !any.is_empty() && is_redacted {
         return Err(refuse("the tenant keeps the action redacted, so nobody can compare the other arguments"));
     }
-    let args = Members::of("args", &action.args_json)?;
+    let args = JsonFields::of("args", &action.args_json)?;
     let known: Vec<&str> = args.left().iter().map(|(name, _)| name.as_ref()).collect();
     if let Some(name) = any.iter().find(|name| !known.contains(&name.as_str())) {
         return Err(Problem { code: Code::NotFound, ..unknown("argument", name, "the action", &known) });

@@ -8,9 +8,9 @@ use tokio::sync::watch;
 use nethical_audit::keys::Keyring;
 use nethical_env::World;
 use nethical_protocol::error::{Code, Problem};
+use nethical_protocol::fields::is_slip;
 use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::limits::TENANTS_OPEN_MAX;
-use nethical_protocol::members::is_slip;
 
 use crate::rules::RulesPageV1;
 use crate::rules::compiled::Prepared;

@@ -18,8 +18,8 @@ use nethical_audit::keys::Keyring;
 use nethical_env::{Clock, Scope, World};
 use nethical_protocol::api::TaskView;
 use nethical_protocol::error::{Code, Problem};
+use nethical_protocol::fields::unknown;
 use nethical_protocol::ids::NodeId;
-use nethical_protocol::members::unknown;
 
 use crate::runtime::options::Options;
 use crate::runtime::topology::TopologyWatch;

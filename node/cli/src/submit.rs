@@ -252,7 +252,7 @@ mod tests {
         let (_dir, path) = file("{\"tenat\":\"t\",\"agent_id\":\"a\",\"kind\":\"message\",\"name\":\"n\"}\n");
         let error = read(&path).expect_err("a slip").to_string();
         assert!(
-            error.ends_with("a.jsonl:1: malformed-request: unknown member `tenat`: did you mean `tenant`?"),
+            error.ends_with("a.jsonl:1: malformed-request: unknown field `tenat`: did you mean `tenant`?"),
             "{error}"
         );
         let (_dir, path) = file("{\"tenant\":\"\",\"agent_id\":\"a\",\"kind\":\"message\",\"name\":\"n\"}\n");

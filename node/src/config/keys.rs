@@ -6,8 +6,8 @@ use std::path::PathBuf;
 
 use nethical_cluster::runtime::options::Witness;
 use nethical_os::objects::StoreLocation;
+use nethical_protocol::fields::edits;
 use nethical_protocol::ids::NodeId;
-use nethical_protocol::members::edits;
 
 use super::networks::Network;
 use super::region::{self, ResidencyPolicy};
@@ -112,7 +112,7 @@ macro_rules! declare_settings {
 declare_settings! {
     cluster: String = "cluster.name", Text, REQUIRED,
         "The cluster's name, in every audit log's origin. Never changes.";
-    zone: String = "cluster.residency_domain", Text, default("global"),
+    residency_domain: String = "cluster.residency_domain", Text, default("global"),
         "The residency domain that this cluster's members form.";
     residency: &'static ResidencyPolicy = "cluster.residency", Residency, REQUIRED,
         "Which regions the cluster's data may be in. Unknown names are refused.";

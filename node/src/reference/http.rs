@@ -19,7 +19,7 @@ node serves the same as OpenAPI 3.1 at `/openapi.json`; [openapi.json](openapi.j
   Send the key as `Authorization: Bearer nth_…`. A development cluster needs none on its own machine.
 - A failed call is answered with a [problem](#problem) as in RFC 9457. [Errors](../errors.md) says what
   each code means and what to do.
-- Unknown members and unknown query parameters are refused by name.
+- Unknown fields and unknown query parameters are refused by name.
 ";
 
 /// Titles of the partitions of routes, by their tag in the document.

@@ -7,7 +7,7 @@
 use std::borrow::Cow;
 
 use crate::error::{Code, Problem};
-use crate::members::shown;
+use crate::fields::shown;
 
 /// Ending of the unit in which a currency is counted.
 const MICROS: &str = "_micros";

@@ -29,9 +29,9 @@ use serde::de::DeserializeOwned;
 use super::openapi::Description;
 use crate::control::caller::{Caller, Verb};
 use crate::error::{Code, Problem};
+use crate::fields::malformed;
 use crate::ids::DecisionId;
 use crate::limits::NAME_BYTES_MAX;
-use crate::members::malformed;
 
 /// Method, path and permission of an operation, and what documents it.
 #[derive(Debug, Clone, Copy)]

@@ -1,7 +1,7 @@
 //! Parser for calls in the formats of agent protocols: the called name and its arguments, under
 //! many names and in many wrappers.
 //!
-//! Several members may carry arguments. All are merged. Two values for the same argument are
+//! Several fields may carry arguments. All are merged. Two values for the same argument are
 //! refused.
 
 use serde::Deserialize;
@@ -9,9 +9,9 @@ use serde_json::value::RawValue;
 
 use super::join::{joined, object};
 use crate::error::{Code, Problem};
-use crate::members::{Member, Members, check_unique, letters, malformed, shown};
+use crate::fields::{JsonField, JsonFields, check_unique, letters, malformed, shown};
 
-/// Member names for arguments, without case, `_` and `-`. MCP, OpenAI and Mistral use `arguments`,
+/// Field names for arguments, without case, `_` and `-`. MCP, OpenAI and Mistral use `arguments`,
 /// Anthropic `input`, Gemini and LangChain `args`, Cohere `parameters`, hooks of coding agents
 /// `tool_input` or `toolArgs`.
 const ARGUMENTS: [&str; 15] = [
@@ -31,11 +31,11 @@ const ARGUMENTS: [&str; 15] = [
     "functionarguments",
     "actioninput",
 ];
-/// Member names for the called tool or function.
+/// Field names for the called tool or function.
 const NAMES: [&str; 4] = ["name", "tool", "toolname", "functionname"];
 /// Objects that wrap name and arguments. `params` is a wrapper if it has both (MCP's `tools/call`).
 const WRAPPERS: [&str; 5] = ["function", "functioncall", "toolcall", "toolcalls", "tooluse"];
-/// Members that mark an object as a call, with their permitted values. Other values are refused: an
+/// Fields that mark an object as a call, with their permitted values. Other values are refused: an
 /// HTTP `method` is an argument.
 const MARKS: [(&str, &[&str]); 4] = [
     ("type", &["function", "functioncall", "toolcall", "tooluse", "custom", "customtoolcall", "servertooluse"]),
@@ -62,16 +62,16 @@ pub struct Call {
 }
 
 impl Call {
-    /// Removes and reads all members of the object that describe the call.
-    pub fn take(&mut self, members: &mut Members<'_>) -> Result<(), Problem> {
-        members.know(&["name", "args"]);
-        self.take_labels(members)?;
-        for (name, raw) in members.take_where(|name, _| is_like(name, &NAMES)) {
-            self.named(read(&members.path(&name), raw)?)?;
+    /// Removes and reads all fields of the object that describe the call.
+    pub fn take(&mut self, fields: &mut JsonFields<'_>) -> Result<(), Problem> {
+        fields.know(&["name", "args"]);
+        self.take_labels(fields)?;
+        for (name, raw) in fields.take_where(|name, _| is_like(name, &NAMES)) {
+            self.named(read(&fields.path(&name), raw)?)?;
         }
-        let carried = members.take_where(|name, _| is_like(name, &ARGUMENTS) || is_like(name, &WRAPPERS));
+        let carried = fields.take_where(|name, _| is_like(name, &ARGUMENTS) || is_like(name, &WRAPPERS));
         for (name, raw) in carried.into_iter().filter(|(_, raw)| raw.get() != "null") {
-            let place = members.path(&name);
+            let place = fields.path(&name);
             match is_like(&name, &WRAPPERS) || (is_like(&name, &["params"]) && self.is_call(raw)) {
                 true => self.unwrap(&place, raw)?,
                 false => self.argue(&place, (name, raw))?,
@@ -80,18 +80,18 @@ impl Call {
         Ok(())
     }
 
-    /// Reads an object with members of the caller's own. Unpacks those that carry arguments. All
+    /// Reads an object with fields of the caller's own. Unpacks those that carry arguments. All
     /// others are arguments themselves.
-    pub fn free(&mut self, mut members: Members<'_>) -> Result<(), Problem> {
-        self.take_carried(&mut members)?;
-        self.add(&object(members.left()))
+    pub fn free(&mut self, mut fields: JsonFields<'_>) -> Result<(), Problem> {
+        self.take_carried(&mut fields)?;
+        self.add(&object(fields.left()))
     }
 
-    /// Removes and unpacks the members that carry an object of arguments.
-    pub(super) fn take_carried(&mut self, members: &mut Members<'_>) -> Result<(), Problem> {
-        let carried = members.take_where(|name, raw| is_like(name, &ARGUMENTS) && holds_object(raw));
+    /// Removes and unpacks the fields that carry an object of arguments.
+    pub(super) fn take_carried(&mut self, fields: &mut JsonFields<'_>) -> Result<(), Problem> {
+        let carried = fields.take_where(|name, raw| is_like(name, &ARGUMENTS) && holds_object(raw));
         for (name, raw) in carried {
-            self.argue(&members.path(&name), (name, raw))?;
+            self.argue(&fields.path(&name), (name, raw))?;
         }
         Ok(())
     }
@@ -107,24 +107,24 @@ impl Call {
         Ok(())
     }
 
-    fn take_labels(&self, members: &mut Members<'_>) -> Result<(), Problem> {
+    fn take_labels(&self, fields: &mut JsonFields<'_>) -> Result<(), Problem> {
         let words = |name: &str| MARKS.iter().find(|(mark, _)| is_like(name, &[*mark])).map(|(_, words)| *words);
-        let marks = members.take_where(|name, _| words(name).is_some());
+        let marks = fields.take_where(|name, _| words(name).is_some());
         for (name, raw) in &marks {
             if !is_like(raw.get().trim_matches('"'), words(name).unwrap_or_default()) {
                 let given = shown(raw.get());
-                return Err(refusal(format!("{} is {given}, which marks no call", members.path(name))));
+                return Err(refusal(format!("{} is {given}, which marks no call", fields.path(name))));
             }
         }
         let is_call = self.depth > 0 || !marks.is_empty();
-        let ids = members.take_where(|name, _| is_like(name, &IDS) || (is_call && is_like(name, &OWN_IDS)));
-        ids.into_iter().try_for_each(|(name, raw)| check_id(&members.path(&name), raw))
+        let ids = fields.take_where(|name, _| is_like(name, &IDS) || (is_call && is_like(name, &OWN_IDS)));
+        ids.into_iter().try_for_each(|(name, raw)| check_id(&fields.path(&name), raw))
     }
 
     /// True if `params` has MCP's form: the tool's name and its arguments.
     fn is_call(&self, raw: &RawValue) -> bool {
-        let has = |inner: &Members<'_>, names| inner.left().iter().any(|(name, _)| is_like(name, names));
-        Members::of("", raw.get())
+        let has = |inner: &JsonFields<'_>, names| inner.left().iter().any(|(name, _)| is_like(name, names));
+        JsonFields::of("", raw.get())
             .is_ok_and(|inner| has(&inner, &NAMES) && (self.name.is_none() || has(&inner, &ARGUMENTS)))
     }
 
@@ -146,7 +146,7 @@ impl Call {
             return Err(refusal(format!("{place} has {} calls: {how}", calls.len())));
         }
         calls.into_iter().try_for_each(|call| {
-            let mut inner = Members::of(place, call.get())?;
+            let mut inner = JsonFields::of(place, call.get())?;
             self.take(&mut inner)?;
             let meta = inner.take_where(|name, _| name == "_meta");
             self.add(&object(&meta))?;
@@ -154,9 +154,9 @@ impl Call {
         })
     }
 
-    /// Reads one member that carries arguments: an object, an object as text, or another text. Such
+    /// Reads one field that carries arguments: an object, an object as text, or another text. Such
     /// a text is itself an argument.
-    fn argue(&mut self, place: &str, (name, raw): Member<'_>) -> Result<(), Problem> {
+    fn argue(&mut self, place: &str, (name, raw): JsonField<'_>) -> Result<(), Problem> {
         if raw.get().starts_with('{') {
             return self.add(raw.get());
         }
@@ -190,7 +190,7 @@ impl Call {
     }
 }
 
-/// Returns the value that several members give. Refuses different values, because one would be
+/// Returns the value that several fields give. Refuses different values, because one would be
 /// lost.
 pub fn agreed<const N: usize>(what: &str, said: [Option<String>; N]) -> Result<Option<String>, Problem> {
     let mut said = said.into_iter().flatten();

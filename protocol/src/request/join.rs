@@ -6,22 +6,22 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use crate::error::{Code, Problem};
-use crate::members::{Member, Members, shown};
+use crate::fields::{JsonField, JsonFields, shown};
 
-/// Builds an object from these members.
-pub fn object(members: &[Member<'_>]) -> String {
-    let member = |(name, raw): &Member<'_>| format!("{}:{}", Value::from(name.as_ref()), raw.get());
-    format!("{{{}}}", members.iter().map(member).collect::<Vec<_>>().join(","))
+/// Builds an object from these fields.
+pub fn object(fields: &[JsonField<'_>]) -> String {
+    let field = |(name, raw): &JsonField<'_>| format!("{}:{}", Value::from(name.as_ref()), raw.get());
+    format!("{{{}}}", fields.iter().map(field).collect::<Vec<_>>().join(","))
 }
 
-/// Merges two objects. Refuses a member with two different values, because one would be lost.
+/// Merges two objects. Refuses a field with two different values, because one would be lost.
 pub fn joined<'a>(what: &str, one: &'a str, other: &'a str) -> Result<Cow<'a, str>, Problem> {
-    let (first, second) = (Members::of(what, one)?, Members::of(what, other)?);
+    let (first, second) = (JsonFields::of(what, one)?, JsonFields::of(what, other)?);
     if first.left().is_empty() || second.left().is_empty() {
         return Ok(Cow::Borrowed(if first.left().is_empty() { other } else { one }));
     }
     let own: BTreeMap<&str, &str> = first.left().iter().map(|(name, raw)| (name.as_ref(), raw.get())).collect();
-    let (said, new): (Vec<Member<'_>>, _) =
+    let (said, new): (Vec<JsonField<'_>>, _) =
         second.left().iter().cloned().partition(|(name, _)| own.contains_key(name.as_ref()));
     if let Some((twice, _)) = said.iter().find(|(name, raw)| own[name.as_ref()] != raw.get()) {
         let detail = format!("`{}` comes twice in the {what}: send it once", shown(twice));

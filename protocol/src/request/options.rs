@@ -6,7 +6,7 @@ use serde_json::value::RawValue;
 use super::call::agreed;
 use crate::action::Action;
 use crate::error::Problem;
-use crate::members::{Members, unknown, whole};
+use crate::fields::{JsonFields, unknown, whole};
 
 /// Purpose of a request.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -65,7 +65,7 @@ impl Options {
     }
 
     /// Sets the options on the action, together with the options of a flat line.
-    pub(super) fn onto(self, action: Action, line: &mut Members<'_>) -> Result<Action, Problem> {
+    pub(super) fn onto(self, action: Action, line: &mut JsonFields<'_>) -> Result<Action, Problem> {
         let mut says = |name: &'static str| line.read::<bool>(name).map(Option::unwrap_or_default);
         let (explain, critical, receipt) = (says("explain")?, says("critical")?, says("receipt")?);
         let approval = agreed("approvals", [self.approval, line.read("approval")?])?;

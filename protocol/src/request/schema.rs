@@ -1,5 +1,5 @@
 //! Describes requests for decisions in the OpenAPI document. The parser does not use these types,
-//! because it accepts most members under several names.
+//! because it accepts most fields under several names.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use crate::ids::DecisionId;
 use crate::schema::{EvaluationMode, Name, Object};
 
 crate::schemas! {
-    /// An action in either form. Members of both forms may be mixed; what is said twice must be the
+    /// An action in either form. Fields of both forms may be mixed; what is said twice must be the
     /// same.
     #[serde(untagged)]
     pub enum DecisionRequest { Nested(ActionRequest), Flat(ActionLine) }
@@ -51,7 +51,7 @@ crate::schemas! {
     }
 
     struct SubjectProperties {
-        /// Here or as a member of the request. It may be left out if the caller's key has a tenant.
+        /// Here or as a field of the request. It may be left out if the caller's key has a tenant.
         tenant: Name,
         session: Option<String>,
         cohort: Option<String>,
@@ -104,7 +104,7 @@ crate::schemas! {
         receipt: Option<bool>,
     }
 
-    /// The members that both forms of an action have.
+    /// The fields that both forms of an action have.
     struct ActionMembers {
         /// A UUIDv7 or ULID, remembered for an hour. An id without a time, such as `call_9f2`,
         /// stands for one action with one content, for a minute, or for an hour with `issued_at`.
@@ -127,8 +127,8 @@ crate::schemas! {
     /// The call's arguments. They are also accepted as protocols of agents send them: as
     /// `arguments`, `input`, `parameters`, `params`, `tool_input`, `tool_args` and the like in any
     /// case, as JSON text, and in `function`, `function_call`, `tool_call`, `tool_use`,
-    /// `tool_calls` (of one call) or MCP's `params` together with the name. Several such members
-    /// are merged. A text that is not a JSON object is an argument under the member's own name.
+    /// `tool_calls` (of one call) or MCP's `params` together with the name. Several such fields
+    /// are merged. A text that is not a JSON object is an argument under the field's own name.
     #[serde(untagged)]
     enum Arguments { Members(Object), Text(String) }
 
@@ -145,7 +145,7 @@ crate::schemas! {
         },
     }
 
-    /// Facts that policies read. It may have any further members.
+    /// Facts that policies read. It may have any further fields.
     struct Context {
         /// The score that the caller's model gives the action. It overrides `features.ml_score`, a
         /// number from 0 to 1.

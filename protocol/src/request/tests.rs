@@ -88,16 +88,16 @@ fn whole_numbers_may_have_a_point() {
 #[test]
 fn what_is_unknown_is_refused_with_the_name_that_was_meant() {
     for (more, expected) in [
-        (r#""tenat":"u""#, "unknown member `tenat`: did you mean `tenant`?"),
-        (r#""Session":"s""#, "unknown member `Session`: did you mean `session`?"),
-        (r#""option":{}"#, "unknown member `option`: did you mean `options`?"),
-        (r#""options":{"explian":true}"#, "unknown member `explian` in options: did you mean `explain`?"),
-        (r#""cost":{"usd":{"reserve":1,"ttl":5}}"#, "unknown member `ttl` in cost.usd: did you mean `ttl_s`?"),
-        (r#""resource":{"typ":"order"}"#, "unknown member `typ` in resource: did you mean `type`?"),
-        (r#""action":{"knid":"message"}"#, "unknown member `knid` in action: did you mean `kind`?"),
+        (r#""tenat":"u""#, "unknown field `tenat`: did you mean `tenant`?"),
+        (r#""Session":"s""#, "unknown field `Session`: did you mean `session`?"),
+        (r#""option":{}"#, "unknown field `option`: did you mean `options`?"),
+        (r#""options":{"explian":true}"#, "unknown field `explian` in options: did you mean `explain`?"),
+        (r#""cost":{"usd":{"reserve":1,"ttl":5}}"#, "unknown field `ttl` in cost.usd: did you mean `ttl_s`?"),
+        (r#""resource":{"typ":"order"}"#, "unknown field `typ` in resource: did you mean `type`?"),
+        (r#""action":{"knid":"message"}"#, "unknown field `knid` in action: did you mean `kind`?"),
         (
             r#""subject":{"properties":{"cohrt":"c"}}"#,
-            "unknown member `cohrt` in subject.properties: did you mean `cohort`?",
+            "unknown field `cohrt` in subject.properties: did you mean `cohort`?",
         ),
         (r#""subject":{"properties":{"tenant":"u"}}"#, r#"two tenants are named: "t" and "u""#),
     ] {
@@ -105,7 +105,7 @@ fn what_is_unknown_is_refused_with_the_name_that_was_meant() {
     }
     assert_eq!(told(r#"{"agent_id":"a","kind":"message","name":"n"}"#), "tenant is missing");
     let slip = told(r#"{"tenat":"t","agent_id":"a","kind":"message","name":"n"}"#);
-    assert_eq!(slip, "unknown member `tenat`: did you mean `tenant`?");
+    assert_eq!(slip, "unknown field `tenat`: did you mean `tenant`?");
     assert!(
         told(r#"{"tenant":"t","agent_id":"a","kind":"message","name":"n","name":"m"}"#)
             .starts_with("`name` comes twice")
@@ -122,7 +122,7 @@ fn ids_of_a_call_are_labels() {
         assert!(told(&with(id)).starts_with("id is an id of the call"), "{id}");
     }
     let unmarked = told(&with("7").replace(r#""type":"tool_use","#, ""));
-    assert!(unmarked.starts_with("unknown member `id`"), "it may be meant as the request's: {unmarked}");
+    assert!(unmarked.starts_with("unknown field `id`"), "it may be meant as the request's: {unmarked}");
     let deletes = told(&with("7").replace(r#""type":"tool_use""#, r#""method":"DELETE""#));
     assert_eq!(deletes, r#"method is "DELETE", which marks no call"#);
 }
@@ -143,7 +143,7 @@ fn what_authzen_leaves_free_stands_in_the_context() {
     assert_eq!(context, expected);
     let slip = text.replace("role", "tenat");
     let refused = read(&slip, Dialect::AuthZen).expect_err("no tenant is made by a slip");
-    assert_eq!(refused.detail, "unknown member `tenat` in subject.properties: did you mean `tenant`?");
+    assert_eq!(refused.detail, "unknown field `tenat` in subject.properties: did you mean `tenant`?");
 }
 
 #[test]

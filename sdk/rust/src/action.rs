@@ -4,7 +4,7 @@ use nethical_protocol::action::Action;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::request::{Dialect, IssuedAt, Mode, read};
 
-/// Parses one line: `{tenant, agent_id, session, kind, name, args, …}` or AuthZEN's members.
+/// Parses one line: `{tenant, agent_id, session, kind, name, args, …}` or AuthZEN's fields.
 /// Without a `request_id`, the client adds one when it sends the action.
 ///
 /// # Errors

@@ -4,8 +4,8 @@ use serde_json::value::RawValue;
 
 use nethical_protocol::action::Action;
 use nethical_protocol::error::{Code, Problem};
+use nethical_protocol::fields::JsonFields;
 use nethical_protocol::limits::BATCH_ACTIONS_MAX;
-use nethical_protocol::members::Members;
 use nethical_protocol::request::{self, Dialect, IssuedAt, Mode};
 
 use crate::request::json::malformed;
@@ -73,7 +73,7 @@ pub fn split_batch(text: &str) -> Result<(Vec<&RawValue>, Option<u64>), Problem>
     let (actions, deadline_ms) = if text.trim_start().starts_with('[') {
         (serde_json::from_str::<Vec<&RawValue>>(text).map_err(|error| malformed(&error))?, None)
     } else {
-        let mut batch = Members::of("", text)?;
+        let mut batch = JsonFields::of("", text)?;
         let actions = batch.read("actions")?.ok_or_else(|| request::missing("actions"))?;
         let mut options = batch.object("options")?;
         let deadline_ms = options.whole("deadline_ms")?;

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use nethical_governance::command::RequestKey;
 use nethical_protocol::action::Action;
+use nethical_protocol::fields::JsonFields;
 use nethical_protocol::ids::KeyedId;
-use nethical_protocol::members::Members;
 use nethical_protocol::request::{object, time_in};
 
 use crate::rules::view::Tenant;
@@ -89,7 +89,7 @@ pub fn common_digest(tenant: &Tenant, action: &Action, any: &[KeyedId], rules: &
 
 /// The other arguments, sorted by name.
 fn others(tenant: &Tenant, args_json: &str, any: &[KeyedId]) -> String {
-    let Ok(args) = Members::of("args", args_json) else { return args_json.to_owned() };
+    let Ok(args) = JsonFields::of("args", args_json) else { return args_json.to_owned() };
     let kept = args.left().iter().filter(|(name, _)| !any.contains(&argument_id(tenant, name)));
     let kept: BTreeMap<_, _> = kept.map(|(name, raw)| (name.clone(), *raw)).collect();
     object(&kept.into_iter().collect::<Vec<_>>())

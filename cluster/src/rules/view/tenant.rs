@@ -5,8 +5,8 @@ use nethical_governance::analysis::names::with_server;
 use nethical_governance::detect::{self, DetectorSet};
 use nethical_protocol::action::Action;
 use nethical_protocol::control::{Redaction, TenantSpec};
+use nethical_protocol::fields::JsonFields;
 use nethical_protocol::ids::KeyedId;
-use nethical_protocol::members::Members;
 use nethical_protocol::request::object;
 use nethical_protocol::settings::model::ModelBlending;
 use nethical_protocol::settings::privacy::PrivacyMode;
@@ -37,9 +37,9 @@ impl Tenant {
         };
         let alias = serde_json::value::to_raw_value(&std::mem::replace(&mut action.name, tool.clone()));
         let context = if action.context_json.is_empty() { "{}" } else { &action.context_json };
-        if let (Ok(alias), Ok(mut members)) = (alias, Members::of("context", context)) {
-            members.take(CALLED_AS);
-            action.context_json = object(&[members.left(), &[(CALLED_AS.into(), &*alias)]].concat());
+        if let (Ok(alias), Ok(mut fields)) = (alias, JsonFields::of("context", context)) {
+            fields.take(CALLED_AS);
+            action.context_json = object(&[fields.left(), &[(CALLED_AS.into(), &*alias)]].concat());
         }
     }
 

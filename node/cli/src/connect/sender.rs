@@ -20,8 +20,8 @@ use nethical_protocol::api::{GetStatus, ListTenants, PutTenant};
 use nethical_protocol::control::TenantSpec;
 use nethical_protocol::decision::ItemAnswer;
 use nethical_protocol::error::Code;
+use nethical_protocol::fields::is_slip;
 use nethical_protocol::limits;
-use nethical_protocol::members::is_slip;
 use nethical_protocol::status::ClusterStatus;
 
 use crate::connect::certificates;

@@ -9,7 +9,7 @@ use nethical_governance::analysis;
 use nethical_governance::detect::examples::LISTS;
 use nethical_governance::detect::score::{Labelled, Score, Tally};
 use nethical_governance::detect::{DETECTORS_VERSION, Detectors, injection};
-use nethical_protocol::members::malformed;
+use nethical_protocol::fields::malformed;
 
 use super::ScoreArgs;
 use crate::output::{self, Exit, Format, stop};

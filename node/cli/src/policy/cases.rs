@@ -19,7 +19,7 @@ use nethical_governance::policy::{AgentFacts, Bundle, LocalTime, evaluate_action
 use nethical_governance::quota::band::Band;
 use nethical_protocol::action::Action;
 use nethical_protocol::decision::{AgentStatus, Verdict};
-use nethical_protocol::members::{check_unique, malformed};
+use nethical_protocol::fields::{check_unique, malformed};
 use nethical_protocol::request::Dialect;
 
 use super::validate;

@@ -32,7 +32,7 @@ endpoints! {
         };
 }
 
-/// Unknown members are refused: a typing error could spend privacy budget by mistake.
+/// Unknown fields are refused: a typing error could spend privacy budget by mistake.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = AggregateRequest)]

@@ -11,8 +11,8 @@ use nethical_protocol::action::money;
 use nethical_protocol::decision::peek::Peek;
 use nethical_protocol::decision::{ActionOutcome, Decision, ItemAnswer, Settlement};
 use nethical_protocol::error::{Code, Problem};
+use nethical_protocol::fields::{JsonFields, malformed, unknown};
 use nethical_protocol::ids::DecisionId;
-use nethical_protocol::members::{Members, malformed, unknown};
 use nethical_protocol::request::schema::{BatchRequest, DecisionRequest, Observation};
 use nethical_protocol::request::{self, Dialect, Mode, missing, object};
 
@@ -107,14 +107,14 @@ async fn observe_result(call: &Call, decision: DecisionId, content: &RawValue) -
     let names =
         [("tenant", action.tenant), ("agent_id", action.agent), ("session", action.session), ("source", action.name)];
     let given = names.into_iter().filter(|(_, text)| !text.is_empty());
-    let members: Vec<String> =
+    let fields: Vec<String> =
         given.map(|(name, text)| format!(r#""{name}":{}"#, serde_json::Value::from(text))).collect();
-    observe(call, &format!(r#"{{{},"content":{content}}}"#, members.join(","))).await
+    observe(call, &format!(r#"{{{},"content":{content}}}"#, fields.join(","))).await
 }
 
 /// Rewrites `{source, from, content, …}` as an action of the kind `observation`.
 fn observed(body: &str) -> Result<String, Problem> {
-    let mut line = Members::of("", body)?;
+    let mut line = JsonFields::of("", body)?;
     // A tool that returns nothing has the result null.
     let null = line.left().iter().any(|(name, _)| name == "content").then_some(RawValue::NULL);
     let (content, source) = (line.take("content").or(null), line.take("source"));
@@ -131,7 +131,7 @@ fn observed(body: &str) -> Result<String, Problem> {
     let text = object(&[line.left(), &own].concat());
     let lacking = [("content", content), ("source", source)].into_iter().find(|(_, given)| given.is_none());
     match lacking {
-        // Report a misspelt member before the required one that it leaves missing.
+        // Report a misspelt field before the required one that it leaves missing.
         Some((what, _)) => request::read(&text, Dialect::Native).and(Err(missing(what))),
         None => Ok(text),
     }

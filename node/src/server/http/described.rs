@@ -1,8 +1,8 @@
-//! Checks query parameters and body members against a route's OpenAPI description, and refuses
+//! Checks query parameters and body fields against a route's OpenAPI description, and refuses
 //! unknown ones.
 //!
 //! The description is the only list of these names, so everything accepted is documented. Handlers
-//! check the values. `protocol::request` reads requests for decisions, whose members have several
+//! check the values. `protocol::request` reads requests for decisions, whose fields have several
 //! names.
 
 use std::collections::BTreeMap;
@@ -13,10 +13,10 @@ use serde_json::value::RawValue;
 use nethical_protocol::api::openapi::Description;
 use nethical_protocol::api::{BodyKind, Route, check_bytes, check_name, decode_query};
 use nethical_protocol::error::Problem;
+use nethical_protocol::fields::{JsonField, JsonFields, check_unique, malformed, unknown};
 use nethical_protocol::limits::NAME_BYTES_MAX;
-use nethical_protocol::members::{Member, Members, check_unique, malformed, unknown};
 
-/// The names of the query parameters and body members that a route accepts.
+/// The names of the query parameters and body fields that a route accepts.
 pub struct Fields {
     description: Description,
     has_json_body: bool,
@@ -45,7 +45,7 @@ impl Fields {
         })
     }
 
-    /// Refuses unknown and duplicate members of a JSON body, at any depth. Accepts an empty body,
+    /// Refuses unknown and duplicate fields of a JSON body, at any depth. Accepts an empty body,
     /// and any body of a route that takes no JSON.
     pub fn check_body(&self, body: &str) -> Result<(), Problem> {
         let body = body.trim();
@@ -66,19 +66,19 @@ impl Fields {
         if !given.starts_with('{') {
             return Ok(());
         }
-        let (members, mut known) = (Members::of(place, given)?, BTreeMap::new());
+        let (members, mut known) = (JsonFields::of(place, given)?, BTreeMap::new());
         self.collect(schema, members.left(), &mut known);
         members.left().iter().try_for_each(|(name, value)| match known.get(&**name) {
             Some(schema) => self.check(schema, value.get(), name),
-            // An object without a list of members may have any.
+            // An object without a list of fields may have any.
             None if known.is_empty() => Ok(()),
-            None => Err(unknown("member", name, place, &known.keys().copied().collect::<Vec<_>>())),
+            None => Err(unknown("field", name, place, &known.keys().copied().collect::<Vec<_>>())),
         })
     }
 
-    /// Lists the members that an object may have, given those that it has: a limit by rate, for
+    /// Lists the fields that an object may have, given those that it has: a limit by rate, for
     /// example, has no window.
-    fn collect<'a>(&'a self, schema: &'a Value, given: &[Member<'_>], known: &mut BTreeMap<&'a str, &'a Value>) {
+    fn collect<'a>(&'a self, schema: &'a Value, given: &[JsonField<'_>], known: &mut BTreeMap<&'a str, &'a Value>) {
         let schema = self.description.resolve(schema);
         known.extend(schema["properties"].as_object().into_iter().flatten().map(|(name, of)| (name.as_str(), of)));
         let forms = schema["oneOf"].as_array().into_iter().flatten();
@@ -91,7 +91,7 @@ impl Fields {
     }
 
     /// True unless the object contradicts a tag of the form. A tag is an enum with a single value.
-    fn fits(&self, form: &Value, given: &[Member<'_>]) -> bool {
+    fn fits(&self, form: &Value, given: &[JsonField<'_>]) -> bool {
         let properties = &self.description.resolve(form)["properties"];
         given.iter().all(|(name, value)| {
             match self.description.resolve(&properties[&**name])["enum"].as_array().map(Vec::as_slice) {
@@ -148,18 +148,18 @@ mod tests {
         };
         assert_eq!(limit(json!({ "mode": "shadow" })), None);
         let slip = limit(json!({ "modes": "shadow" }));
-        assert_eq!(slip.as_deref(), Some("unknown member `modes`: did you mean `mode`?"));
-        assert!(limit(json!({ "burst": 5 })).is_some_and(|told| told.starts_with("unknown member `burst`")));
+        assert_eq!(slip.as_deref(), Some("unknown field `modes`: did you mean `mode`?"));
+        assert!(limit(json!({ "burst": 5 })).is_some_and(|told| told.starts_with("unknown field `burst`")));
         let hold = |hold: Value| refused("POST", "/v1/holds", &hold);
         assert_eq!(hold(json!({ "scope": "tool", "tenant": "t", "tool": "x", "ttl_s": 60 })), None);
         let slip = hold(json!({ "scope": "tool", "tenant": "t", "tool": "x", "ttlS": 60 }));
-        assert_eq!(slip.as_deref(), Some("unknown member `ttlS`: did you mean `ttl_s`?"));
+        assert_eq!(slip.as_deref(), Some("unknown field `ttlS`: did you mean `ttl_s`?"));
         assert!(hold(json!({ "scope": "all", "tenant": "t" })).is_some(), "it would hold all tenants");
         assert!(hold(json!({ "scope": "tenant", "tenant": "t", "agent": "a" })).is_some(), "it would hold all agents");
         let tenant = |tenant: Value| refused("PUT", "/v1/tenants/{tenant}", &tenant);
         assert_eq!(tenant(json!({ "sla": { "p95_ms": 5 }, "retention": { "routine": "30d" } })), None);
         let slip = tenant(json!({ "retention": { "rutine": "30d" } }));
-        assert_eq!(slip.as_deref(), Some("unknown member `rutine` in retention: did you mean `routine`?"));
+        assert_eq!(slip.as_deref(), Some("unknown field `rutine` in retention: did you mean `routine`?"));
         let rules = json!({ "rules": [{ "when": "elevated", "actions": 3, "severity": 5 }] });
         assert!(refused("PUT", "/v1/quarantine-rules", &rules).is_some());
         assert_eq!(refused("POST", "/v1/decisions/{decision_id}/outcome", &json!({ "used": { "tokens": 1 } })), None);

@@ -3,7 +3,7 @@
 
 use nethical_protocol::api::{BodyKind, Route};
 use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::members::{nearest, shown};
+use nethical_protocol::fields::{nearest, shown};
 
 /// The route under which such requests are admitted.
 pub const ROUTE: Route =

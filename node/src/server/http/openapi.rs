@@ -11,7 +11,7 @@ use nethical_protocol::limits::POLICY_BYTES_MAX;
 use super::problem::Document;
 
 const ABOUT: &str = "Decisions on what AI agents want to do. A denied action is 200; 4xx and 5xx are for the call \
-    itself, as problems with a stable code. Members and query parameters that are not described here are refused by \
+    itself, as problems with a stable code. Fields and query parameters that are not described here are refused by \
     name, and so is a member that comes twice in one object.";
 
 /// Returns the document that `/openapi.json` serves.

@@ -7,7 +7,7 @@ use nethical_governance::taint::SELF_REPORTED;
 use nethical_protocol::action::{Action, ActionKind, Cost};
 use nethical_protocol::control::caller::forbidden;
 use nethical_protocol::error::Problem;
-use nethical_protocol::members::{Member, Members};
+use nethical_protocol::fields::{JsonField, JsonFields};
 use nethical_protocol::request::{joined, object};
 
 /// Members of the context that detectors, limits and policies believe.
@@ -49,18 +49,18 @@ fn is_implied(cost: &Cost) -> bool {
 
 /// Renames the members of a context that would be believed. `None` if there are none.
 fn claimed(context: &str) -> Result<Option<String>, Problem> {
-    let members = Members::of("context", context)?;
-    if !members.left().iter().any(|(name, _)| is_fact(name)) {
+    let fields = JsonFields::of("context", context)?;
+    if !fields.left().iter().any(|(name, _)| is_fact(name)) {
         return Ok(None);
     }
-    Ok(Some(object(&members.left().iter().map(renamed).collect::<Vec<_>>())))
+    Ok(Some(object(&fields.left().iter().map(renamed).collect::<Vec<_>>())))
 }
 
 fn is_fact(name: &str) -> bool {
     FACTS.contains(&name) || name.starts_with(SUBJECT)
 }
 
-fn renamed<'a>((name, raw): &Member<'a>) -> Member<'a> {
+fn renamed<'a>((name, raw): &JsonField<'a>) -> JsonField<'a> {
     match is_fact(name) {
         true => (Cow::Owned(format!("{CLAIMED}{name}")), *raw),
         false => (name.clone(), *raw),

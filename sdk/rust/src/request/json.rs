@@ -1,10 +1,10 @@
-//! Checks JSON text before it is parsed: nesting, and that it is one object with unique members.
+//! Checks JSON text before it is parsed: nesting, and that it is one object with unique fields.
 //!
 //! serde_json validates the rest, without building values that nobody needs.
 
 use nethical_protocol::error::{Code, Problem};
+use nethical_protocol::fields::{self, check_unique};
 use nethical_protocol::limits::JSON_DEPTH_MAX;
-use nethical_protocol::members::{self, check_unique};
 
 /// Returns the nesting depth of brackets outside of strings. Correct for valid JSON, meaningless
 /// for other text.
@@ -41,12 +41,12 @@ pub fn check_object(what: &str, text: &str) -> Result<(), Problem> {
     if !text.trim_start().starts_with('{') {
         return Err(Problem::new(Code::MalformedRequest, format!("{what} is not a JSON object")));
     }
-    check_unique(text).map_err(|error| members::malformed(what, &error))
+    check_unique(text).map_err(|error| fields::malformed(what, &error))
 }
 
 /// Returns the problem for a body that serde refused.
 pub fn malformed(error: &serde_json::Error) -> Problem {
-    members::malformed("", error)
+    fields::malformed("", error)
 }
 
 #[cfg(test)]

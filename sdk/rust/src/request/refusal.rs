@@ -39,7 +39,7 @@ impl Refusal {
     }
 }
 
-/// The members of a request that name tenant and agent, whatever they hold.
+/// The fields of a request that name tenant and agent, whatever they hold.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct ClaimedIdentity {

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use serde_json::Value;
 
-use nethical_protocol::members::malformed;
+use nethical_protocol::fields::malformed;
 
 use super::{DIMENSIONS, Scores, TAXONOMY_BYTES_MAX, Taxonomy, violation_types};
 

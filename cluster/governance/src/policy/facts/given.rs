@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cedar_policy::RestrictedExpression;
 
-use nethical_protocol::members::letters;
+use nethical_protocol::fields::letters;
 
 use crate::analysis::{Value, amounts};
 use crate::policy::facts::cedar::{Pairs, record, text, texts};

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use nethical_protocol::members::letters;
+use nethical_protocol::fields::letters;
 
 use super::given::{Kind, member};
 use crate::analysis::{Value, names};

@@ -7,7 +7,7 @@ use serde_json::Value as Json;
 
 use nethical_protocol::action::ActionKind;
 use nethical_protocol::decision::AgentStatus;
-use nethical_protocol::members::nearest;
+use nethical_protocol::fields::nearest;
 
 use super::Parsed;
 use crate::analysis::hosts::Host;

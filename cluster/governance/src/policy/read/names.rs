@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use nethical_protocol::fields::is_slip;
 use nethical_protocol::limits::POLICY_BANDS_MAX;
-use nethical_protocol::members::is_slip;
 
 use super::Parsed;
 use crate::detect;

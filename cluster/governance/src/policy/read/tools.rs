@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value as Json;
 
-use nethical_protocol::members::{is_slip, nearest};
+use nethical_protocol::fields::{is_slip, nearest};
 
 use super::Parsed;
 use crate::analysis::names;

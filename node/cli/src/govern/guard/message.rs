@@ -8,7 +8,7 @@ use serde_json::json;
 use serde_json::value::RawValue;
 
 use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::members::{Member, Members};
+use nethical_protocol::fields::{JsonField, JsonFields};
 use nethical_protocol::request::{missing, object};
 
 /// JSON-RPC code for a text that is not a message.
@@ -29,19 +29,19 @@ pub struct Message<'a> {
 impl<'a> Message<'a> {
     /// Reads one object. Refuses one that could mean something else to another reader.
     pub fn read(line: &'a str) -> Result<Self, Problem> {
-        let mut members = Members::of("", line)?;
-        members.check_case(&NAMES)?;
-        let method: Option<String> = members.read("method")?;
-        let [result, error] = ["result", "error"].map(|name| members.take(name).map(|value| (name, value)));
+        let mut fields = JsonFields::of("", line)?;
+        fields.check_case(&NAMES)?;
+        let method: Option<String> = fields.read("method")?;
+        let [result, error] = ["result", "error"].map(|name| fields.take(name).map(|value| (name, value)));
         if usize::from(method.is_some()) + result.iter().chain(&error).count() > 1 {
             return Err(Problem::new(Code::MalformedRequest, "a message has one of method, result and error"));
         }
-        Ok(Self { id: members.take("id"), method, params: members.take("params"), outcome: result.or(error) })
+        Ok(Self { id: fields.take("id"), method, params: fields.take("params"), outcome: result.or(error) })
     }
 
     /// Returns the tool and the arguments of `tools/call`.
     pub fn call(&self) -> Result<(String, &'a str), Problem> {
-        let mut params = Members::of("params", self.params.map_or("{}", RawValue::get))?;
+        let mut params = JsonFields::of("params", self.params.map_or("{}", RawValue::get))?;
         params.check_case(&["name", "arguments"])?;
         let tool = params.read("name")?.ok_or_else(|| missing("params.name"))?;
         Ok((tool, params.take("arguments").map_or("{}", RawValue::get)))
@@ -69,11 +69,11 @@ pub fn with(message: &str, path: &[&str], value: &str) -> Option<String> {
 
 fn replaced(text: &str, path: &[&str], value: &str) -> Option<String> {
     let Some((name, rest)) = path.split_first() else { return Some(value.to_owned()) };
-    let members = Members::of("", text).ok()?;
-    let old = members.left().iter().find(|(found, _)| found == name).map(|(_, raw)| *raw);
+    let fields = JsonFields::of("", text).ok()?;
+    let old = fields.left().iter().find(|(found, _)| found == name).map(|(_, raw)| *raw);
     let new = RawValue::from_string(replaced(old.map_or("{}", RawValue::get), rest, value)?).ok()?;
-    let kept = members.left().iter().filter(|(found, _)| found != name).cloned();
-    let all: Vec<Member<'_>> = kept.chain([(Cow::Borrowed(*name), &*new)]).collect();
+    let kept = fields.left().iter().filter(|(found, _)| found != name).cloned();
+    let all: Vec<JsonField<'_>> = kept.chain([(Cow::Borrowed(*name), &*new)]).collect();
     Some(object(&all))
 }
 

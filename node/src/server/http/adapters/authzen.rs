@@ -36,7 +36,7 @@ endpoints! {
 
     /// Decide one action in the form of OpenID AuthZEN.
     ///
-    /// Unknown members are accepted, as AuthZEN 1.0 demands, and become part of the action's
+    /// Unknown fields are accepted, as AuthZEN 1.0 demands, and become part of the action's
     /// context. Without `subject.properties.tenant`, the tenant is the caller's, or `default`; the
     /// answer says so.
     EvaluateAuthZen: POST "/access/v1/evaluation" Json, Decide => evaluation,
@@ -47,7 +47,7 @@ endpoints! {
 
     /// Decide several actions in the form of OpenID AuthZEN.
     ///
-    /// Members beside `evaluations` complete those that lack them.
+    /// Fields beside `evaluations` complete those that lack them.
     EvaluateManyAuthZen: POST "/access/v1/evaluations" Json, Decide => evaluations,
         |description| {
             description.parameter::<EvaluationMode>("query", "mode", MODE_IN_QUERY).body::<AuthZenEvaluations>();

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 
 use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::members::{Member, Members};
+use nethical_protocol::fields::{JsonField, JsonFields};
 use nethical_protocol::request::object;
 
 use super::super::call::Call;
@@ -104,11 +104,11 @@ async fn request(call: Call, passing: Passing) -> Result<Outcome, Problem> {
         if passing.method != CALL {
             return Some(args.to_owned());
         }
-        let mut members = Members::of("params", params.map_or("{}", RawValue::get)).ok()?;
-        members.take("arguments");
+        let mut fields = JsonFields::of("params", params.map_or("{}", RawValue::get)).ok()?;
+        fields.take("arguments");
         let args: &RawValue = serde_json::from_str(args).ok()?;
-        let own: [Member<'_>; 1] = [(Cow::Borrowed("arguments"), args)];
-        Some(object(&[members.left(), &own].concat()))
+        let own: [JsonField<'_>; 1] = [(Cow::Borrowed("arguments"), args)];
+        Some(object(&[fields.left(), &own].concat()))
     })
 }
 

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use nethical_protocol::api::openapi::Description;
-use nethical_protocol::members::Members;
+use nethical_protocol::fields::JsonFields;
 use nethical_protocol::request::missing;
 use nethical_protocol::schema::{Name, Object};
 
@@ -78,9 +78,9 @@ async fn judge(call: &Call, kind: &str, name: &str) -> Handled {
         tenant: Option<String>,
     }
     let Query { agent, tenant } = call.query()?;
-    let mut members = Members::of("", &call.body)?;
-    let body = members.take("body");
-    members.end()?;
+    let mut fields = JsonFields::of("", &call.body)?;
+    let body = fields.take("body");
+    fields.end()?;
     let body = body.ok_or_else(|| missing("body"))?;
     let named = call.headers.get("x-agent-id").and_then(|value| value.to_str().ok());
     let line = Line {

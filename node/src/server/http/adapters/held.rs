@@ -22,7 +22,7 @@ use crate::server::submit::{self, Item};
 /// Agent of requests that name none.
 pub const UNNAMED: &str = "unnamed";
 
-/// An action as `POST /v1/decisions` takes it. Empty members are left out.
+/// An action as `POST /v1/decisions` takes it. Empty fields are left out.
 #[derive(Clone, Copy, Default, Serialize)]
 pub struct Line<'a> {
     #[serde(skip_serializing_if = "str::is_empty")]

@@ -1,7 +1,7 @@
 //! Hooks of coding agents: they ask before a tool runs, and report what their model is shown.
 //!
 //! All of them send nearly the same. They differ in the answers that stop them: some go on as if
-//! there were no hook after an error status or an unknown member. Each has a file of its own, which
+//! there were no hook after an error status or an unknown field. Each has a file of its own, which
 //! says what it understands.
 
 use std::time::Duration;
@@ -52,7 +52,7 @@ endpoints! {
 
     /// Decide a tool call of Codex before it runs, or take its report of what the model is shown.
     ///
-    /// The answer is `{}` or has exactly three members, because Codex goes on if it does not know
+    /// The answer is `{}` or has exactly three fields, because Codex goes on if it does not know
     /// one.
     HookCodex: POST "/hooks/codex" Json, Decide => codex,
         |description| { describe(description).without("headless"); };

@@ -19,7 +19,7 @@ use nethical_protocol::action::{Action, ActionKind};
 use nethical_protocol::api::openapi::Description;
 use nethical_protocol::decision::{AgentStatus, Decision, Reason};
 use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::members::{Member, Members};
+use nethical_protocol::fields::{JsonField, JsonFields};
 use nethical_protocol::request::{self, TENANT_DEFAULT, joined, kind_from, missing, object};
 use nethical_protocol::schema::{LegacyVerdict, Name, Object};
 
@@ -28,7 +28,7 @@ use crate::server::http::call::{Call, Handled};
 use crate::server::http::decide::{echo_of, submit_one};
 use crate::server::http::endpoint::endpoints;
 
-/// Members of the older request that are copied into the context, so that policies can read them.
+/// Fields of the older request that are copied into the context, so that policies can read them.
 const CONTEXT_MEMBERS: [&str; 13] = [
     "action_id",
     "action_type",
@@ -58,7 +58,7 @@ endpoints! {
 }
 
 nethical_protocol::schemas! {
-    /// A request in the older format. These members are accepted too, and are copied into the
+    /// A request in the older format. These fields are accepted too, and are copied into the
     /// context: `action_id`, `violation_detected`, `violation_type`, `violation_severity`,
     /// `features`, `rule_risk_score`, `rule_classification`, `compliance_requirements`,
     /// `stated_intent`, `priority`, `detector_invocations` and `require_explanation`.
@@ -127,10 +127,10 @@ fn decode(text: &str, own: Option<&str>) -> Decoded {
 }
 
 fn action(text: &str, own: Option<&str>) -> Result<(Action, Option<u64>), Problem> {
-    let mut body = Members::of("", text)?;
+    let mut body = JsonFields::of("", text)?;
     let id = id::resolve(body.read("request_id")?, body.whole("issued_at_ms")?);
     let context = body.take("context");
-    let beside: Vec<Member<'_>> =
+    let beside: Vec<JsonField<'_>> =
         CONTEXT_MEMBERS.into_iter().filter_map(|name| Some((name.into(), body.take(name)?))).collect();
     let action_type = beside.iter().find(|(name, _)| name == "action_type");
     let action_type = action_type.map(|(_, raw)| serde_json::from_str::<String>(raw.get())).transpose();
@@ -160,27 +160,27 @@ fn action(text: &str, own: Option<&str>) -> Result<(Action, Option<u64>), Proble
         is_critical: false,
         wants_receipt: false,
     };
-    // Report a misspelt member first: it explains the missing one.
+    // Report a misspelt field first: it explains the missing one.
     body.end()?;
     let lacking = if agent.is_none() { Some("agent_id") } else { said.is_none().then_some("action") };
     lacking.map_or(Ok((action, deadline_ms)), |what| Err(missing(what)))
 }
 
-/// Returns name and arguments. A text becomes `{"content": text}`. An object keeps its members, and
+/// Returns name and arguments. A text becomes `{"content": text}`. An object keeps its fields, and
 /// may hold the name.
-fn call(body: &mut Members<'_>, action: Option<&RawValue>) -> Result<(Option<String>, String), Problem> {
+fn call(body: &mut JsonFields<'_>, action: Option<&RawValue>) -> Result<(Option<String>, String), Problem> {
     let mut call = request::Call::default();
     match action {
         None => {}
         Some(text) if text.get().starts_with('"') => call.add(&object(&[("content".into(), text)]))?,
         Some(action) if action.get().starts_with('{') => {
-            let members = Members::of("action", action.get())?;
+            let fields = JsonFields::of("action", action.get())?;
             let text = |key: &str| {
-                let (_, raw) = members.left().iter().find(|(name, _)| name == key)?;
+                let (_, raw) = fields.left().iter().find(|(name, _)| name == key)?;
                 serde_json::from_str(raw.get()).ok()
             };
             call.named(["name", "tool"].into_iter().find_map(text))?;
-            call.free(members)?;
+            call.free(fields)?;
         }
         Some(_) => return Err(Problem::new(Code::MalformedRequest, "action is a text or an object with content")),
     }
@@ -188,16 +188,16 @@ fn call(body: &mut Members<'_>, action: Option<&RawValue>) -> Result<(Option<Str
     Ok(call.end())
 }
 
-/// Adds the older members to the caller's context. If both have a name, the older member moves to
+/// Adds the older fields to the caller's context. If both have a name, the older field moves to
 /// `request.`.
-fn context_of(given: Option<&RawValue>, beside: &[Member<'_>]) -> Result<String, Problem> {
+fn context_of(given: Option<&RawValue>, beside: &[JsonField<'_>]) -> Result<String, Problem> {
     let given = given.map_or("{}", RawValue::get);
-    let own = Members::of("context", given)?;
+    let own = JsonFields::of("context", given)?;
     let path = |name: &str| match own.left().iter().any(|(own, _)| own == name) {
         true => format!("request.{name}"),
         false => name.to_owned(),
     };
-    let beside: Vec<Member<'_>> = beside.iter().map(|(name, raw)| (path(name).into(), *raw)).collect();
+    let beside: Vec<JsonField<'_>> = beside.iter().map(|(name, raw)| (path(name).into(), *raw)).collect();
     joined("context", given, &object(&beside)).map(Cow::into_owned)
 }
 
@@ -298,8 +298,8 @@ fn quota_enforcement(decision: &Decision, allowed: bool, reason: Option<&str>) -
 }
 
 fn without_nulls(mut value: Value) -> Value {
-    if let Value::Object(members) = &mut value {
-        members.retain(|_, member| !member.is_null());
+    if let Value::Object(fields) = &mut value {
+        fields.retain(|_, field| !field.is_null());
     }
     value
 }

@@ -7,7 +7,7 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 
 use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::members::Members;
+use nethical_protocol::fields::JsonFields;
 
 use super::held::Line;
 
@@ -48,28 +48,28 @@ pub struct Call<'a> {
 /// # Errors
 /// `malformed-request` for JSON-RPC that two readers could understand differently.
 pub fn call_in<'a>(body: &'a [u8], host: &str) -> Result<Option<Call<'a>>, Problem> {
-    let mut members = match std::str::from_utf8(body).map(|text| Members::of("", text)) {
-        Ok(Ok(members)) => members,
+    let mut fields = match std::str::from_utf8(body).map(|text| JsonFields::of("", text)) {
+        Ok(Ok(fields)) => fields,
         _ if may_hide_call(body) => {
             let detail = "send one JSON-RPC message in a request: strict JSON in UTF-8, and no batch";
             return Err(Problem::new(Code::MalformedRequest, detail));
         }
         _ => return Ok(None),
     };
-    if !is_message(&members) {
+    if !is_message(&fields) {
         return Ok(None);
     }
-    members.check_case(&["jsonrpc", "method", "params"])?;
-    let id = members.take("id").unwrap_or(RawValue::NULL);
-    match members.read::<Cow<'_, str>>("method")? {
-        Some(method) => Call::of(id, method, members.take("params"), host),
+    fields.check_case(&["jsonrpc", "method", "params"])?;
+    let id = fields.take("id").unwrap_or(RawValue::NULL);
+    match fields.read::<Cow<'_, str>>("method")? {
+        Some(method) => Call::of(id, method, fields.take("params"), host),
         None => Ok(None),
     }
 }
 
 /// True if a lenient server takes an object for a message.
-fn is_message(members: &Members<'_>) -> bool {
-    members.left().iter().any(|(name, value)| match name.to_uppercase().as_str() {
+fn is_message(fields: &JsonFields<'_>) -> bool {
+    fields.left().iter().any(|(name, value)| match name.to_uppercase().as_str() {
         "JSONRPC" => true,
         "METHOD" => serde_json::from_str::<String>(value.get()).is_ok_and(|method| method == CALL),
         _ => false,
@@ -83,7 +83,7 @@ fn may_hide_call(body: &[u8]) -> bool {
         let text: String = bytes.iter().filter(|byte| byte.is_ascii_graphic()).map(|byte| char::from(*byte)).collect();
         text.starts_with(['{', '[']) && (text.to_lowercase().contains("\"method\"") || text.contains("\\u00"))
     };
-    let hides = |one: &str| Members::of("", one).map_or_else(|_| is_suspect(one.as_bytes()), |one| is_message(&one));
+    let hides = |one: &str| JsonFields::of("", one).map_or_else(|_| is_suspect(one.as_bytes()), |one| is_message(&one));
     match serde_json::from_slice::<Vec<&RawValue>>(body) {
         Ok(all) => all.iter().any(|one| hides(one.get())),
         Err(_) => is_suspect(body),
@@ -101,9 +101,9 @@ impl<'a> Call<'a> {
         if PLUMBING.contains(&method.as_ref()) || method.starts_with(NOTIFICATION) {
             return Ok(None);
         }
-        let mut inner = params.map_or(Ok(Members::default()), |params| Members::of("params", params.get()))?;
+        let mut inner = params.map_or(Ok(JsonFields::default()), |params| JsonFields::of("params", params.get()))?;
         inner.check_case(&["name", "uri", "arguments"])?;
-        // A member that the method does not read must not stand in for the one that it reads.
+        // A field that the method does not read must not stand in for the one that it reads.
         let named = inner.read::<String>(match method.split('/').next() {
             Some("resources") => "uri",
             Some("tasks") => "taskId",

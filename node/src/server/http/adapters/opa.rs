@@ -16,9 +16,9 @@ use nethical_governance::analysis::names::with_server;
 use nethical_protocol::api::openapi::Description;
 use nethical_protocol::decision::{Decision, ItemAnswer};
 use nethical_protocol::error::{Code, Problem};
+use nethical_protocol::fields::{JsonFields, malformed};
 use nethical_protocol::ids::DecisionId;
 use nethical_protocol::limits::BATCH_ACTIONS_MAX;
-use nethical_protocol::members::{Members, malformed};
 use nethical_protocol::request::missing;
 use nethical_protocol::schema::{Name, Object};
 
@@ -84,7 +84,7 @@ fn describe_parameters(description: &mut Description) -> &mut Description {
 
 /// `POST /v1/data/{path}`
 pub async fn evaluate(call: Call) -> Handled {
-    let mut body = Members::of("", &call.body)?;
+    let mut body = JsonFields::of("", &call.body)?;
     let input = body.take("input");
     body.end()?;
     let input = input.ok_or_else(|| missing("input"))?;
@@ -101,7 +101,7 @@ pub async fn evaluate_many(call: Call) -> Handled {
     struct Many<'a> {
         responses: BTreeMap<&'a str, One<'a>>,
     }
-    let mut body = Members::of("", &call.body)?;
+    let mut body = JsonFields::of("", &call.body)?;
     let inputs: Option<BTreeMap<String, &RawValue>> = body.read("inputs")?;
     body.end()?;
     let inputs = inputs.ok_or_else(|| missing("inputs"))?;
@@ -130,16 +130,16 @@ fn item(input: &RawValue, path: &str, own: Option<&str>) -> Result<Item, Problem
     if is_rule_of(path, &NO) {
         return Err(Problem::new(Code::MalformedRequest, "no rule lists denials here: ask for …/allow"));
     }
-    let members = Members::of("input", input.get())?;
+    let fields = JsonFields::of("input", input.get())?;
     let name = |names: &[&str], key: &str| -> Result<Option<String>, Problem> {
-        let given = names.iter().find_map(|name| members.left().iter().find(|(given, _)| given == name));
+        let given = names.iter().find_map(|name| fields.left().iter().find(|(given, _)| given == name));
         given.map_or(Ok(None), |(name, raw)| named(name, raw, key))
     };
     let agent = name(&["agent", "user", "subject"], "id")?;
     let rule = path.strip_suffix(ALLOW).map_or(path, |package| package.trim_end_matches('/'));
     let action = name(&["action"], "name")?.unwrap_or_else(|| rule.to_owned());
     let (resource, tenant) = (name(&["resource"], "id")?, name(&["tenant"], "id")?);
-    let kind = members.left().iter().find(|(name, _)| name == "resource");
+    let kind = fields.left().iter().find(|(name, _)| name == "resource");
     let kind = kind
         .map_or(Ok(None), |(name, raw)| if raw.get().starts_with('{') { named(name, raw, "type") } else { Ok(None) })?;
     let line = Line {
@@ -161,14 +161,14 @@ fn is_rule_of(path: &str, words: &[&str]) -> bool {
     with_server(rule).split('_').any(|word| words.contains(&word))
 }
 
-/// Reads a name: a text, or an object with this member.
+/// Reads a name: a text, or an object with this field.
 fn named(place: &str, raw: &RawValue, key: &str) -> Result<Option<String>, Problem> {
     let refuse = |error: serde_json::Error| malformed(&format!("input.{place}"), &error);
     if !raw.get().starts_with('{') {
         return serde_json::from_str(raw.get()).map_err(refuse);
     }
-    let members: BTreeMap<String, &RawValue> = serde_json::from_str(raw.get()).map_err(refuse)?;
-    members.get(key).map_or(Ok(None), |raw| serde_json::from_str(raw.get()).map_err(refuse))
+    let fields: BTreeMap<String, &RawValue> = serde_json::from_str(raw.get()).map_err(refuse)?;
+    fields.get(key).map_or(Ok(None), |raw| serde_json::from_str(raw.get()).map_err(refuse))
 }
 
 #[derive(Serialize)]

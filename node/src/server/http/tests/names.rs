@@ -53,7 +53,7 @@ async fn every_route_refuses_a_member_that_it_does_not_have() {
         let response = rig.json(route.method, &path(route.path), &body).await;
         assert_eq!((response.status, response.problem().0.as_str()), (400, "malformed-request"), "{}", route.path);
         let detail = response.json()["detail"].as_str().expect("a detail").to_owned();
-        assert!(detail.starts_with("unknown member `zebra`: "), "{} {}: {detail}", route.method, route.path);
+        assert!(detail.starts_with("unknown field `zebra`: "), "{} {}: {detail}", route.method, route.path);
         let twice = rig.send(route.method, &path(route.path), &[], br#"{"reason":"a","reason":"b"}"#).await;
         assert!(twice.body.contains("`reason` comes twice"), "{}: {twice:?}", route.path);
     }

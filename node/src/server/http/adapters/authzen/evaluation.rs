@@ -10,8 +10,8 @@ use nethical_client::ruling::{Can, FULFILLED, fulfils, rule};
 use nethical_protocol::decision::peek::{DryRunAnswer, Peek};
 use nethical_protocol::decision::{ApprovalRef, Decision, ItemAnswer, Obligation, Reason, Verdict};
 use nethical_protocol::error::Problem;
+use nethical_protocol::fields::{JsonField, JsonFields};
 use nethical_protocol::ids::DecisionId;
-use nethical_protocol::members::{Member, Members};
 use nethical_protocol::request::object;
 
 use super::question::Question;
@@ -29,7 +29,7 @@ pub struct Evaluation {
     context: Box<RawValue>,
 }
 
-/// Members of the context beside those of our own decision.
+/// Fields of the context beside those of our own decision.
 #[derive(Default, Serialize)]
 struct Beside<'a> {
     #[serde(skip_serializing_if = "str::is_empty")]
@@ -181,14 +181,14 @@ pub fn timestamp(at_ns: u64) -> String {
     jiff::Timestamp::from_nanosecond(i128::from(at_ns)).map_or_else(|_| at_ns.to_string(), |time| time.to_string())
 }
 
-/// Returns an object with the members of both. Where both have one, the first one's counts.
+/// Returns an object with the fields of both. Where both have one, the first one's counts.
 fn with(first: &impl Serialize, second: &impl Serialize) -> Box<RawValue> {
     let (first, second) = (written(first), written(second));
-    let own = Members::of("", &first).unwrap_or_default();
-    let rest = Members::of("", &second).unwrap_or_default();
+    let own = JsonFields::of("", &first).unwrap_or_default();
+    let rest = JsonFields::of("", &second).unwrap_or_default();
     let is_new = |name: &str| !own.left().iter().any(|(given, _)| given == name);
     let rest = rest.left().iter().filter(|(name, _)| is_new(name));
-    let all: Vec<Member<'_>> = own.left().iter().chain(rest).cloned().collect();
+    let all: Vec<JsonField<'_>> = own.left().iter().chain(rest).cloned().collect();
     RawValue::from_string(object(&all)).expect("members are JSON")
 }
 

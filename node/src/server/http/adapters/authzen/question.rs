@@ -1,4 +1,4 @@
-//! Reads AuthZEN's requests. Members that the standard requires must be there. Unknown ones become
+//! Reads AuthZEN's requests. Fields that the standard requires must be there. Unknown ones become
 //! part of the action's context, because the standard forbids refusing them.
 
 use std::borrow::Cow;
@@ -9,9 +9,9 @@ use serde_json::value::RawValue;
 use nethical_client::request::decode_for;
 use nethical_protocol::action::Action;
 use nethical_protocol::error::{Code, Problem};
+use nethical_protocol::fields::{JsonField, JsonFields, malformed};
 use nethical_protocol::ids::DecisionId;
 use nethical_protocol::limits::BATCH_ACTIONS_MAX;
-use nethical_protocol::members::{Member, Members, malformed};
 use nethical_protocol::request::{Dialect, missing, object};
 
 use super::super::super::call::Call;
@@ -20,7 +20,7 @@ use super::super::super::call::Call;
 const EXPANSION_BYTES_MAX: usize = 384 * 1024;
 /// Options of `/v1/decisions` that an evaluation may have as well. Others are ignored.
 const OPTIONS: [&str; 5] = ["deadline_ms", "explain", "approval", "priority", "receipt"];
-/// Members of a context that serve AuthZEN's profiles, or tell the time. An approved action may
+/// Fields of a context that serve AuthZEN's profiles, or tell the time. An approved action may
 /// come again with others.
 const PASSING: [&str; 7] =
     ["time", "approval", "access_request", "evaluation_id", "evaluated_at", "reason", "supported_obligations"];
@@ -59,7 +59,7 @@ impl Part {
     /// All parts, in the order of [`Parts`].
     pub const ALL: [Self; 3] = [Self::Subject, Self::Action, Self::Resource];
 
-    /// The part's member in a request.
+    /// The part's field in a request.
     pub fn member(self) -> &'static str {
         ["subject", "action", "resource"][self as usize]
     }
@@ -139,13 +139,14 @@ pub struct Question {
 impl Question {
     /// Reads one evaluation. `own` is the tenant that the client means if it names none.
     pub fn read(text: &str, own: Option<&str>) -> Result<Self, Problem> {
-        let mut members = Members::of("", text)?;
+        let mut members = JsonFields::of("", text)?;
         let parts = parts_of(text, None)?;
         let options = members.object("options")?.take_where(|name, _| OPTIONS.contains(&name));
         let mut context = members.object("context")?;
         let passing = context.take_where(|name, _| PASSING.contains(&name));
         let (options, context) = (raw(&options), raw(context.left()));
-        let rewritten: [Member<'_>; 2] = [(Cow::Borrowed("options"), &options), (Cow::Borrowed("context"), &context)];
+        let rewritten: [JsonField<'_>; 2] =
+            [(Cow::Borrowed("options"), &options), (Cow::Borrowed("context"), &context)];
         let text = object(&[members.left(), &rewritten].concat());
         let decoded = decode_for(&text, Dialect::AuthZen, own);
         let mut action = decoded.item.map_err(|refusal| refusal.problem)?;
@@ -159,7 +160,7 @@ impl Question {
 }
 
 /// Returns the approval that the client presents, as in AuthZEN's profile for access requests.
-fn approval_in(passing: &[Member<'_>]) -> Option<DecisionId> {
+fn approval_in(passing: &[JsonField<'_>]) -> Option<DecisionId> {
     #[derive(Deserialize)]
     struct Approval {
         id: String,
@@ -168,7 +169,7 @@ fn approval_in(passing: &[Member<'_>]) -> Option<DecisionId> {
     serde_json::from_str::<Approval>(raw.get()).ok()?.id.parse().ok()
 }
 
-fn raw(members: &[Member<'_>]) -> Box<RawValue> {
+fn raw(members: &[JsonField<'_>]) -> Box<RawValue> {
     RawValue::from_string(object(members)).expect("members are JSON")
 }
 
@@ -191,10 +192,10 @@ impl Request {
         struct Query {
             mode: Option<Mode>,
         }
-        let mut members = Members::of("", &call.body)?;
+        let mut members = JsonFields::of("", &call.body)?;
         let mut options = match members.left().iter().find(|(name, _)| name == "options") {
-            Some((_, raw)) if raw.get() != "null" => Members::of("options", raw.get())?,
-            _ => Members::default(),
+            Some((_, raw)) if raw.get() != "null" => JsonFields::of("options", raw.get())?,
+            _ => JsonFields::default(),
         };
         let Query { mode } = call.query()?;
         let mode = options.read("mode")?.or(mode).unwrap_or_default();
@@ -214,7 +215,7 @@ impl Request {
 
 /// Refuses a request whose `count` evaluations share so much that their copies would be far larger
 /// than the request.
-pub fn check_expansion(call: &Call, count: usize, shared: &[Member<'_>]) -> Result<(), Problem> {
+pub fn check_expansion(call: &Call, count: usize, shared: &[JsonField<'_>]) -> Result<(), Problem> {
     let shared_bytes: usize = shared.iter().map(|(name, raw)| name.len() + raw.get().len()).sum();
     let fit = (call.body.len() + EXPANSION_BYTES_MAX) / shared_bytes.max(1);
     if count <= fit {
@@ -224,10 +225,10 @@ pub fn check_expansion(call: &Call, count: usize, shared: &[Member<'_>]) -> Resu
     Err(Problem::new(Code::TooLarge, detail))
 }
 
-/// Adds the members that an evaluation lacks. Leaves one that is not an object; it fails by itself.
-fn with_defaults(one: &str, defaults: &[Member<'_>]) -> String {
-    let Ok(own) = Members::of("", one) else { return one.to_owned() };
+/// Adds the fields that an evaluation lacks. Leaves one that is not an object; it fails by itself.
+fn with_defaults(one: &str, defaults: &[JsonField<'_>]) -> String {
+    let Ok(own) = JsonFields::of("", one) else { return one.to_owned() };
     let lacks = |name: &str| !own.left().iter().any(|(given, _)| given == name);
-    let others: Vec<Member<'_>> = defaults.iter().filter(|(name, _)| lacks(name)).cloned().collect();
+    let others: Vec<JsonField<'_>> = defaults.iter().filter(|(name, _)| lacks(name)).cloned().collect();
     object(&[own.left(), &others].concat())
 }

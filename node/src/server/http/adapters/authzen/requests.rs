@@ -10,15 +10,15 @@ use serde_json::json;
 
 use nethical_protocol::api::ApprovalView;
 use nethical_protocol::error::{Code, Problem};
+use nethical_protocol::fields::JsonFields;
 use nethical_protocol::ids::DecisionId;
-use nethical_protocol::members::Members;
 
 use super::super::super::call::{Call, Handled, Reply};
 use super::discovery;
 use super::evaluation::timestamp;
 use super::question::Question;
 
-/// Members of a request that would promise something that is not done.
+/// Fields of a request that would promise something that is not done.
 const NOT_OFFERED: [&str; 2] = ["items", "callback"];
 
 /// `POST /access/v1/requests`
@@ -27,13 +27,13 @@ pub async fn create(call: Call) -> Handled {
     struct Denial {
         evaluation_id: String,
     }
-    let mut members = Members::of("", &call.body)?;
-    if let Some((name, _)) = members.left().iter().find(|(name, _)| NOT_OFFERED.contains(&name.as_ref())) {
+    let mut fields = JsonFields::of("", &call.body)?;
+    if let Some((name, _)) = fields.left().iter().find(|(name, _)| NOT_OFFERED.contains(&name.as_ref())) {
         let detail = format!("{name} is not offered: request each access by itself, and read its status");
         return Err(Problem::new(Code::MalformedRequest, detail));
     }
     let question = Question::read(&call.body, call.own_tenant())?;
-    let Some(Denial { evaluation_id }) = members.read("denial")? else {
+    let Some(Denial { evaluation_id }) = fields.read("denial")? else {
         return Ok(refused("invalid_denial_binding", StatusCode::BAD_REQUEST, "denial is missing"));
     };
     let approval = match evaluation_id.parse::<DecisionId>() {

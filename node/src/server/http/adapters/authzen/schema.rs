@@ -1,5 +1,5 @@
 //! Describes AuthZEN's bodies in the OpenAPI document, as far as this implementation reads and
-//! writes them. Every object of a request may have further members.
+//! writes them. Every object of a request may have further fields.
 
 use serde_json::Value;
 
@@ -13,7 +13,7 @@ nethical_protocol::schemas! {
         subject: AuthZenEntity,
         action: AuthZenAction,
         resource: AuthZenEntity,
-        /// `time` and members of AuthZEN's profiles are not part of what a person approves.
+        /// `time` and fields of AuthZEN's profiles are not part of what a person approves.
         /// `approval.id` presents an approval.
         context: Option<Object>,
         options: Option<AuthZenOptions>,

@@ -11,8 +11,8 @@ use serde_json::value::{RawValue, to_raw_value};
 
 use nethical_protocol::control::caller::Verb;
 use nethical_protocol::error::{Code, Problem};
+use nethical_protocol::fields::{JsonField, JsonFields, malformed, whole};
 use nethical_protocol::limits::BATCH_ACTIONS_MAX;
-use nethical_protocol::members::{Member, Members, malformed, whole};
 use nethical_protocol::request::{TENANT_DEFAULT, object};
 
 use super::super::super::call::{Call, Handled, Reply};
@@ -21,7 +21,7 @@ use super::known::Names;
 use super::question::{Entity, Part, Parts, Question, check_expansion, parts_of};
 use super::{echo, peek, shares_names};
 
-/// Members of a search that no evaluation has.
+/// Fields of a search that no evaluation has.
 const OWN: [&str; 5] = ["subject", "action", "resource", "page", "candidates"];
 
 /// `POST /access/v1/search/subject`
@@ -65,7 +65,7 @@ async fn search(call: &Call, sought: Part) -> Handled {
         page: Page,
         candidates: Option<Vec<Box<RawValue>>>,
     }
-    let mut members = Members::of("", &call.body)?;
+    let mut members = JsonFields::of("", &call.body)?;
     let parts = parts_of(&call.body, Some(sought))?;
     let Asked { page, candidates } = serde_json::from_str(&call.body).map_err(|error| malformed("", &error))?;
     members.take_where(|name, _| OWN.contains(&name));
@@ -148,13 +148,13 @@ fn completed(parts: Parts, names: &Names) -> Parts {
     })
 }
 
-/// Writes the evaluation of one candidate. `others` are the members that it shares with the search.
-fn evaluation(others: &Members<'_>, parts: &Parts, sought: Part, candidate: &Entity) -> String {
+/// Writes the evaluation of one candidate. `others` are the fields that it shares with the search.
+fn evaluation(others: &JsonFields<'_>, parts: &Parts, sought: Part, candidate: &Entity) -> String {
     let written = Part::ALL.map(|part| {
         let entity = if part == sought { candidate } else { &parts[part as usize] };
         (part, to_raw_value(entity).unwrap_or_else(|_| RawValue::NULL.to_owned()))
     });
-    let own: Vec<Member<'_>> = written.iter().map(|(part, raw)| (Cow::Borrowed(part.member()), &**raw)).collect();
+    let own: Vec<JsonField<'_>> = written.iter().map(|(part, raw)| (Cow::Borrowed(part.member()), &**raw)).collect();
     object(&[others.left(), &own].concat())
 }
 

@@ -26,7 +26,7 @@ pub(super) const PROTOCOL: Protocol = Protocol {
     after,
 };
 
-/// Members of results that name things. Claude Code ignores a result in which they are wrong.
+/// Fields of results that name things. Claude Code ignores a result in which they are wrong.
 const NAMES: [&str; 8] = ["filePath", "file_path", "id", "mimeType", "media_type", "mode", "status", "type"];
 
 #[derive(Serialize, Default)]

@@ -9,7 +9,7 @@ use nethical_client::request::json::malformed;
 use nethical_client::ruling::shown::Source;
 use nethical_protocol::action::{Action, ActionKind};
 use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::members::shown;
+use nethical_protocol::fields::shown;
 use nethical_protocol::request::time_in;
 
 use super::tools;
@@ -17,7 +17,7 @@ use super::tools;
 /// Shorter ids of tool calls, such as `call_7`, start over with each turn of a conversation.
 const UNIQUE_BYTES_MIN: usize = 16;
 
-/// A hook's request. Unknown members are ignored, because each version of the agents adds some.
+/// A hook's request. Unknown fields are ignored, because each version of the agents adds some.
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(default)]
 #[schema(as = HookEvent)]
@@ -77,7 +77,7 @@ impl<'a> Event<'a> {
         serde_json::from_str(body).map_err(|error| malformed(&error))
     }
 
-    /// Returns the moment. An event without a name tells it by its members.
+    /// Returns the moment. An event without a name tells it by its fields.
     ///
     /// # Errors
     /// `malformed-request` for an unknown event about a tool, which must not pass in silence.
@@ -148,7 +148,7 @@ impl<'a> Event<'a> {
     }
 
     /// Returns the arguments as one object. Some agents send it as a text; other values become its
-    /// member `input`.
+    /// field `input`.
     fn arguments(&self) -> String {
         let Some(input) = self.tool_input.map(RawValue::get).filter(|input| *input != "null") else {
             return "{}".to_owned();

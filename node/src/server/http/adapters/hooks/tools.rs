@@ -1,7 +1,7 @@
 //! The tools that coding agents bring along, by the names that they give them.
 
 use nethical_protocol::action::ActionKind;
-use nethical_protocol::members::letters;
+use nethical_protocol::fields::letters;
 
 const SHELLS: [&str; 10] = [
     "bash",

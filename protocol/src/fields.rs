@@ -1,4 +1,4 @@
-//! Strict reading of JSON objects from callers. A member that is unknown or comes twice is refused
+//! Strict reading of JSON objects from callers. A field that is unknown or comes twice is refused
 //! by name.
 //!
 //! The HTTP API, the SDK and command files read requests with this module. Clients read answers
@@ -17,18 +17,18 @@ use crate::error::{Code, Problem};
 /// Longer names are not compared: they are hardly typing errors, and the comparison costs too much.
 const SLIP_BYTES_MAX: usize = 64;
 
-/// The members of one object in their order, each with its value as text.
+/// The fields of one object in their order, each with its value as text.
 #[derive(Debug, Default)]
-pub struct Members<'a> {
+pub struct JsonFields<'a> {
     place: String,
-    left: Vec<Member<'a>>,
+    left: Vec<JsonField<'a>>,
     known: Vec<&'static str>,
 }
 
-/// A member's name and its value as text.
-pub type Member<'a> = (Cow<'a, str>, &'a RawValue);
+/// A field's name and its value as text.
+pub type JsonField<'a> = (Cow<'a, str>, &'a RawValue);
 
-impl<'a> Members<'a> {
+impl<'a> JsonFields<'a> {
     /// Reads an object. `place` names the object in error messages. It is empty for a whole
     /// request.
     pub fn of(place: &str, text: &'a str) -> Result<Self, Problem> {
@@ -36,25 +36,25 @@ impl<'a> Members<'a> {
         Ok(Self { place: place.to_owned(), left, known: Vec::new() })
     }
 
-    /// Removes and returns a member. Null counts as absent.
+    /// Removes and returns a field. Null counts as absent.
     pub fn take(&mut self, name: &'static str) -> Option<&'a RawValue> {
         self.known.push(name);
         let at = self.left.iter().position(|(found, _)| found == name)?;
         Some(self.left.remove(at).1).filter(|raw| raw.get() != "null")
     }
 
-    /// Removes a member and parses its value.
+    /// Removes a field and parses its value.
     pub fn read<T: Deserialize<'a>>(&mut self, name: &'static str) -> Result<Option<T>, Problem> {
         let Some(raw) = self.take(name) else { return Ok(None) };
         serde_json::from_str(raw.get()).map(Some).map_err(|error| malformed(&self.path(name), &error))
     }
 
-    /// Removes a member and reads it as a whole number.
+    /// Removes a field and reads it as a whole number.
     pub fn whole(&mut self, name: &'static str) -> Result<Option<u64>, Problem> {
         self.take(name).map(|raw| whole(&self.path(name), raw)).transpose()
     }
 
-    /// Removes a member and reads it as an object. An absent one has no members.
+    /// Removes a field and reads it as an object. An absent one has no fields.
     pub fn object(&mut self, name: &'static str) -> Result<Self, Problem> {
         match self.take(name) {
             Some(raw) => Self::of(&self.path(name), raw.get()),
@@ -62,8 +62,8 @@ impl<'a> Members<'a> {
         }
     }
 
-    /// Removes all members that `wanted` selects, null ones included.
-    pub fn take_where(&mut self, mut wanted: impl FnMut(&str, &RawValue) -> bool) -> Vec<Member<'a>> {
+    /// Removes all fields that `wanted` selects, null ones included.
+    pub fn take_where(&mut self, mut wanted: impl FnMut(&str, &RawValue) -> bool) -> Vec<JsonField<'a>> {
         let all = std::mem::take(&mut self.left);
         let (taken, left) = all.into_iter().partition(|(name, raw)| wanted(name, raw));
         self.left = left;
@@ -75,27 +75,27 @@ impl<'a> Members<'a> {
         self.known.extend(names);
     }
 
-    /// The remaining members in their order.
-    pub fn left(&self) -> &[Member<'a>] {
+    /// The remaining fields in their order.
+    pub fn left(&self) -> &[JsonField<'a>] {
         &self.left
     }
 
-    /// The member's full path.
+    /// The field's full path.
     pub fn path(&self, name: &str) -> String {
         if self.place.is_empty() { name.to_owned() } else { format!("{}.{name}", self.place) }
     }
 
-    /// Refuses a member that differs from one of these names only by case. Some parsers take it for
+    /// Refuses a field that differs from one of these names only by case. Some parsers take it for
     /// that name.
     pub fn check_case(&self, names: &[&str]) -> Result<(), Problem> {
         let is_like = |given: &str, name: &str| given != name && given.to_uppercase() == name.to_uppercase();
         let odd = self.left.iter().find(|(given, _)| names.iter().any(|name| is_like(given, name)));
-        odd.map_or(Ok(()), |(given, _)| Err(unknown("member", given, &self.place, names)))
+        odd.map_or(Ok(()), |(given, _)| Err(unknown("field", given, &self.place, names)))
     }
 
-    /// Refuses the object if any member remains.
+    /// Refuses the object if any field remains.
     pub fn end(self) -> Result<(), Problem> {
-        self.left.first().map_or(Ok(()), |(name, _)| Err(unknown("member", name, &self.place, &self.known)))
+        self.left.first().map_or(Ok(()), |(name, _)| Err(unknown("field", name, &self.place, &self.known)))
     }
 }
 
@@ -162,7 +162,7 @@ pub fn malformed(place: &str, error: &impl fmt::Display) -> Problem {
     if let Some((_, rest)) = text.split_once("unknown field `") {
         let quoted: Vec<&str> = rest.split('`').collect();
         let known: Vec<&str> = quoted.iter().copied().skip(2).step_by(2).collect();
-        let mut problem = unknown("member", quoted[0], place, &known);
+        let mut problem = unknown("field", quoted[0], place, &known);
         // For a nested object, serde counts lines from the object's start. The line is then left
         // out.
         if let Some((_, at)) = text.rsplit_once(" at line ").filter(|_| place.is_empty()) {
@@ -174,12 +174,12 @@ pub fn malformed(place: &str, error: &impl fmt::Display) -> Problem {
     Problem::new(Code::MalformedRequest, text)
 }
 
-/// Refuses JSON with a duplicate member in any object. Two parsers could read different values.
+/// Refuses JSON with a duplicate field in any object. Two parsers could read different values.
 pub fn check_unique(text: &str) -> Result<(), serde_json::Error> {
     serde_json::from_str::<Unique>(text).map(|_| ())
 }
 
-struct Listed<'a>(Vec<Member<'a>>);
+struct Listed<'a>(Vec<JsonField<'a>>);
 
 impl<'de> Deserialize<'de> for Listed<'de> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
@@ -197,7 +197,7 @@ impl<'de> Deserialize<'de> for Listed<'de> {
     }
 }
 
-/// Any JSON without duplicate members.
+/// Any JSON without duplicate fields.
 struct Unique;
 
 impl<'de> Deserialize<'de> for Unique {
@@ -233,20 +233,20 @@ impl<'de> Visitor<'de> for Unique {
     }
 }
 
-/// A member's name, borrowed unless it has escapes.
+/// A field's name, borrowed unless it has escapes.
 #[derive(Deserialize)]
 struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
 
-/// Reads the members of an object. Refuses duplicates.
+/// Reads the fields of an object. Refuses duplicates.
 fn entries<'de, A: MapAccess<'de>, V: Deserialize<'de>>(mut map: A) -> Result<Vec<(Cow<'de, str>, V)>, A::Error> {
-    let (mut members, mut seen) = (Vec::new(), BTreeSet::new());
+    let (mut fields, mut seen) = (Vec::new(), BTreeSet::new());
     while let Some(Name(name)) = map.next_key()? {
         if !seen.insert(name.clone()) {
             return Err(A::Error::custom(format!("`{name}` comes twice in one object")));
         }
-        members.push((name, map.next_value()?));
+        fields.push((name, map.next_value()?));
     }
-    Ok(members)
+    Ok(fields)
 }
 
 #[cfg(test)]
@@ -254,16 +254,16 @@ mod tests {
     use super::*;
 
     fn refused(text: &str) -> String {
-        let mut members = Members::of("options", text).expect("an object");
-        let _ = (members.take("tenant"), members.take("ttl_s"), members.take("mode"));
-        members.end().expect_err(text).detail
+        let mut fields = JsonFields::of("options", text).expect("an object");
+        let _ = (fields.take("tenant"), fields.take("ttl_s"), fields.take("mode"));
+        fields.end().expect_err(text).detail
     }
 
     #[test]
     fn an_unknown_member_is_named_with_the_one_that_was_meant() {
         for (typed, meant) in [("tenat", "tenant"), ("tenant_id", "tenant"), ("ttlS", "ttl_s"), ("modes", "mode")] {
             let told = refused(&format!(r#"{{"mode":1,"{typed}":2}}"#));
-            assert_eq!(told, format!("unknown member `{typed}` in options: did you mean `{meant}`?"));
+            assert_eq!(told, format!("unknown field `{typed}` in options: did you mean `{meant}`?"));
         }
         assert!(refused(r#"{"colour":1}"#).ends_with("`colour` in options: known are `tenant`, `ttl_s`, `mode`"));
         assert!(refused(&format!(r#"{{"{}":1}}"#, "x".repeat(1_000))).len() < 200);
@@ -280,8 +280,8 @@ mod tests {
             right: Option<u8>,
         }
         let told = |text: &str| malformed("", &serde_json::from_str::<Pair>(text).expect_err(text)).detail;
-        assert_eq!(told(r#"{"lefd":1}"#), "unknown member `lefd`: did you mean `left`? (line 1 column 7)");
-        assert_eq!(told(r#"{"up":1}"#), "unknown member `up`: known are `left`, `right` (line 1 column 5)");
+        assert_eq!(told(r#"{"lefd":1}"#), "unknown field `lefd`: did you mean `left`? (line 1 column 7)");
+        assert_eq!(told(r#"{"up":1}"#), "unknown field `up`: known are `left`, `right` (line 1 column 5)");
         assert!(told(r#"{"left":"x"}"#).starts_with("invalid type"));
     }
 
@@ -291,7 +291,7 @@ mod tests {
             let told = check_unique(text).expect_err(text).to_string();
             assert!(told.starts_with("`a` comes twice"), "{told}");
         }
-        assert!(Members::of("", r#"{"a":1,"a":2}"#).is_err());
+        assert!(JsonFields::of("", r#"{"a":1,"a":2}"#).is_err());
         assert!(
             check_unique(r#"{"a":[{"a":1},{"a":2.5e3}],"b":{"a":"a"},"n":123456789012345678901234567890}"#).is_ok()
         );
