@@ -43,7 +43,7 @@ pub use machine::ControlMachine;
 /// A change of the cluster's rules. Frozen per version.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum EventV1 {
-    /// A tenant was created or changed. Its key is encrypted under a ring key.
+    /// A tenant was created or changed. Its key is encrypted under a key-encryption key.
     Tenant {
         /// Specification as requested.
         spec: TenantSpec,

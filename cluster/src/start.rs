@@ -135,7 +135,7 @@ async fn begin(
     world.objects = world.objects.take().map(own);
     let (wal, recovered) = open_log(&world, &mut identity, on_fatal.clone()).await?;
     let ring_keys = RingKeys::open(world.disk.clone(), scope.clone(), &keyring, options.node).await;
-    let ring_keys = ring_keys.map_err(|error| fault("the ring keys", error.to_string()))?;
+    let ring_keys = ring_keys.map_err(|error| fault("the key-encryption keys", error.to_string()))?;
     let parts = (world.disk.clone(), world.heavy.clone());
     let texts = Texts::open(parts, scope.clone(), &keyring, options.node).await;
     let texts = texts.map_err(|error| fault("the text indexes", error.to_string()))?;
@@ -393,7 +393,8 @@ impl Starter {
         self.join_in(&group).await
     }
 
-    /// Opens a group's audit segments and starts their sealer. Ends the sealer of an earlier start.
+    /// Opens a group's audit segments and starts their segment writer. Ends the segment writer of
+    /// an earlier start.
     async fn audit_store(&self, group: GroupId) -> Result<(Arc<AuditStore>, SealBarrier), Fault> {
         if let Some(former) = self.handles.replicas.audit(group) {
             former.retire();

@@ -1,9 +1,9 @@
 //! The keyring's file: a node opens it at its start, and rewrites it without a seed that is
 //! retired.
 //!
-//! The file holds the cluster's ring key, without which no record can be decrypted, so a rewrite
-//! must never lose it. The old file must not stay readable either: its bytes are overwritten before
-//! its name is removed. This does not reach backups.
+//! The file holds the cluster's key-encryption key, without which no record can be decrypted, so a
+//! rewrite must never lose it. The old file must not stay readable either: its bytes are
+//! overwritten before its name is removed. This does not reach backups.
 #![allow(clippy::disallowed_methods, reason = "the keyring is not part of the node's data directory")]
 
 use std::io::{self, Write};

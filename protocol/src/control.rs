@@ -218,8 +218,8 @@ pub struct HoldSpec {
     /// Block or restrict. Default: `block`.
     #[serde(default)]
     pub effect: HoldEffect,
-    /// Reason. For an order on one agent it is kept in the sealed body of its leaf. For all others
-    /// it is kept in the clear until the order ends.
+    /// Reason. For an order on one agent it is kept in the encrypted body of its leaf. For all
+    /// others it is kept in the clear until the order ends.
     #[serde(default)]
     pub reason: String,
     /// Seconds of log time until the order lapses; 0 for never.

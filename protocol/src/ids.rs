@@ -196,8 +196,8 @@ impl<'de> Deserialize<'de> for DecisionId {
 /// A 16-byte keyed hash in place of a name (tenant, agent, session, tool …) in replicated and
 /// logged bytes.
 ///
-/// HMAC-SHA-256 under the tenant key, truncated (audit::keys). Names themselves never leave sealed
-/// bodies.
+/// HMAC-SHA-256 under the tenant key, truncated (audit::keys). Names themselves never leave
+/// encrypted bodies.
 #[derive(
     Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
 )]

@@ -278,7 +278,8 @@ pub const OVERLAP_S_MAX: u64 = 366 * 24 * 3_600;
 /// Default overlap of two signing keys, in seconds: a week. Verifiers learn the new key in that
 /// time.
 pub const OVERLAP_S_DEFAULT: u64 = 7 * 24 * 3_600;
-/// Ring keys of a partition that wait for destruction at once. Beyond it, the next erasure waits.
+/// Key-encryption keys of a partition that wait for destruction at once. Beyond it, the next
+/// erasure waits.
 pub const RINGS_PAST_MAX: usize = 16;
 /// Legal holds that a cluster remembers, lifted ones included (about 150 B each in every
 /// partition).

@@ -96,7 +96,7 @@ fn slow_planted_bugs_that_seeds_seldom_show_are_found_by_scenarios() {
         ("erased-words-kept", "erased-words-leave-indexes", "has words of"),
         ("vote-without-audit-trail", "a-group-is-moved-by-hand", "new-voter"),
         ("vote-without-log", "a-group-is-moved-by-hand", "new-voter"),
-        ("former-holders-not-asked", "a-node-leaves", "remembers ring key"),
+        ("former-holders-not-asked", "a-node-leaves", "remembers key-encryption key"),
         ("revocation-counts-partitions", "quarantine-during-a-split", "callers: node"),
         ("veto-judges-alone", "orders-that-would-stop-groups", "are drained at the same time"),
     ] {

@@ -75,7 +75,7 @@ async fn make_warm(stores: &[Arc<AuditStore>]) {
     let (mut hot, mut warm, started) = (TierSums::default(), TierSums::default(), Instant::now());
     for store in stores {
         hot.add(&store.tiers().hot);
-        // All written records are durable. This is set here because no sealer runs.
+        // All written records are durable. This is set here because no segment writer runs.
         store.trail.release(store.stored().0);
         for first in store.closed_segments() {
             store.tend(first, &Rule::default(), &pace).await.expect("it moves");

@@ -1,5 +1,5 @@
-//! Writes logs like a node's sealer: compresses and seals bodies, writes full frames, and syncs
-//! each segment before it counts.
+//! Writes logs like a node's segment writer: compresses and seals bodies, writes full frames, and
+//! syncs each segment before it counts.
 
 use std::fs::File;
 use std::io::Write;

@@ -103,11 +103,11 @@ pub enum HeaderV1 {
     DecideApproval(WordV1),
     /// Take an erased subject out of the seeds.
     Puncture(PunctureV1),
-    /// Use this ring key for wrapping keys from now on. A quorum has the key.
+    /// Use this key-encryption key for wrapping keys from now on. A quorum has the key.
     TurnRing(TurnV1),
-    /// Replace subject keys that were wrapped under an older ring key.
+    /// Replace subject keys that were wrapped under an older key-encryption key.
     Rewrap(RewrapV1),
-    /// Record that no replica has these past ring keys any more.
+    /// Record that no replica has these past key-encryption keys any more.
     SettleErasures(Vec<u64>),
     /// Record that a closed segment is in the object store, where all replicas can read it.
     PutCold(Box<ColdPutV1>),
@@ -192,7 +192,7 @@ pub struct ActorKeys {
 }
 
 /// Command to decide an action: ids, the actor's evaluation, costs, and the commitment to the
-/// sealed body.
+/// encrypted body.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct DecideV1 {
     /// Idempotency key.

@@ -84,7 +84,7 @@ pub enum OutcomeV1 {
     Reviewed(ReviewedV1),
     /// The approval does not exist, or ended too long ago. No leaf.
     NoApproval,
-    /// Ring keys, or the wrapping of subject keys, changed. No leaf.
+    /// Key-encryption keys, or the wrapping of subject keys, changed. No leaf.
     KeysChanged,
     /// The keys of these subjects were destroyed. Adds a leaf. At least one, at most
     /// [`ERASED_PER_LEAF`](crate::subject::ERASED_PER_LEAF).
@@ -118,7 +118,7 @@ pub enum Stale {
     Agent,
     /// No policy is in force.
     NoPolicy,
-    /// The body was sealed under a key that is not the subject's current one.
+    /// The body was encrypted under a key that is not the subject's current one.
     Keys,
     /// The proposer did not know the newest pattern of tools in a limit or hold.
     Patterns,

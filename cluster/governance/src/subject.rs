@@ -1,13 +1,14 @@
-//! Subject keys in the ledger, and their erasure. They seal the bodies of agents' actions. State
+//! Subject keys in the ledger, and their erasure. They encrypt the bodies of agents' actions. State
 //! contains them only wrapped.
 //!
 //! A subject is an agent, or a person whom actions concern. Its first key follows from a seed of
-//! the group (`seed`) and takes no space. Seeds are wrapped under the group's ring key and never
-//! stored in the clear. An erasure forbids the subject's key at one log position. From then on,
-//! nobody opens the bodies sealed under it. The group then takes the subject out of its seeds,
-//! changes to a new ring key and wraps the remaining keys again. The erasure is complete when no
-//! replica has the old ring key any more: copies in old logs and snapshots can then never be opened
-//! (ARCHITECTURE 4). An erased subject that acts again gets a key of its own.
+//! the group (`seed`) and takes no space. Seeds are wrapped under the group's key-encryption key
+//! and never stored in the clear. An erasure forbids the subject's key at one log position. From
+//! then on, nobody opens the bodies encrypted under it. The group then takes the subject out of its
+//! seeds, changes to a new key-encryption key and wraps the remaining keys again. The erasure is
+//! complete when no replica has the old key-encryption key any more: copies in old logs and
+//! snapshots can then never be opened (ARCHITECTURE 4). An erased subject that acts again gets a
+//! key of its own.
 //!
 //! Pure. This module can neither unwrap nor create a key.
 
@@ -50,7 +51,7 @@ pub enum KeyId {
 /// A wrapped key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct WrappedV1 {
-    /// Number of the ring key.
+    /// Number of the key-encryption key.
     pub ring: u64,
     /// Nonce, key and tag.
     pub bytes: [u8; WRAPPED_BYTES],
@@ -74,12 +75,12 @@ pub struct SealingV1 {
     pub person: Option<Box<(KeyedId, KeyUseV1)>>,
 }
 
-/// A new ring key.
+/// A new key-encryption key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct TurnV1 {
-    /// Number of the ring key.
+    /// Number of the key-encryption key.
     pub ring: u64,
-    /// The group's first seed under this ring key. None if the group has seeds.
+    /// The group's first seed under this key-encryption key. None if the group has seeds.
     pub root: Option<WrappedV1>,
 }
 
@@ -90,11 +91,11 @@ pub struct PunctureV1 {
     pub subject: SubjectId,
     /// The seed above it.
     pub seed: Seed,
-    /// The seeds [beside](Seed::beside) the path, wrapped under the current ring key.
+    /// The seeds [beside](Seed::beside) the path, wrapped under the current key-encryption key.
     pub beside: Vec<WrappedV1>,
 }
 
-/// Remaining keys after an erasure, wrapped under the new ring key.
+/// Remaining keys after an erasure, wrapped under the new key-encryption key.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct RewrapV1 {
     /// Keys with their generations. Keys that were erased in the meantime are ignored.
@@ -116,14 +117,14 @@ pub(crate) struct Entry {
     pub(crate) key: Option<WrappedV1>,
 }
 
-/// Ring keys of the group, by number.
+/// Key-encryption keys of the group, by number.
 #[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub(crate) struct Ring {
-    /// Ring key for wrapping.
+    /// Key-encryption key for wrapping.
     pub(crate) current: Option<u64>,
-    /// Earlier ring keys that must be destroyed and are not confirmed yet.
+    /// Earlier key-encryption keys that must be destroyed and are not confirmed yet.
     pub(crate) past: Vec<u64>,
-    /// Erasures up to this revision were made before the last change of the ring key.
+    /// Erasures up to this revision were made before the last change of the key-encryption key.
     pub(crate) turned_rev: ControlRevision,
     /// Erasures up to this revision are complete.
     pub(crate) done_rev: ControlRevision,
@@ -161,7 +162,8 @@ pub struct Subjects {
     pub(crate) erasing: Vec<(ControlRevision, ErasedV1)>,
     /// Cold files by first leaf. Their keys are in `entries`.
     pub(crate) cold: BTreeMap<u64, ColdFile>,
-    /// Number of keys under another ring key than the current one. Computed from `entries`.
+    /// Number of keys under another key-encryption key than the current one. Computed from
+    /// `entries`.
     pub(crate) unturned: usize,
 }
 
@@ -185,7 +187,7 @@ impl Subjects {
     }
 
     /// An erased subject whose key still follows from a seed, with that seed. It must be taken out
-    /// before the ring key changes.
+    /// before the key-encryption key changes.
     pub fn to_puncture(&self) -> Option<(SubjectId, Seed, WrappedSecret)> {
         let first = self.erasing.iter().filter(|(_, erased)| erased.below == 1);
         let mut due = first.filter_map(|(_, ErasedV1 { subject, .. })| {
@@ -195,29 +197,30 @@ impl Subjects {
         due.next()
     }
 
-    /// Ring key for wrapping.
+    /// Key-encryption key for wrapping.
     pub fn ring(&self) -> Option<u64> {
         self.ring.current
     }
 
-    /// Ring keys that must be destroyed.
+    /// Key-encryption keys that must be destroyed.
     pub fn past(&self) -> &[u64] {
         &self.ring.past
     }
 
-    /// True if the group needs a new ring key: it has none, or a key was erased under the current
-    /// one, and no seed gives it any more.
+    /// True if the group needs a new key-encryption key: it has none, or a key was erased under the
+    /// current one, and no seed gives it any more.
     pub fn needs_turn(&self) -> bool {
         let is_due = self.ring.current.is_none() || self.ring.erased_rev > self.ring.turned_rev;
         is_due && self.ring.past.len() < RINGS_PAST_MAX && self.to_puncture().is_none()
     }
 
-    /// True if ring keys must be destroyed and no subject key is wrapped under them any more.
+    /// True if key-encryption keys must be destroyed and no subject key is wrapped under them any
+    /// more.
     pub fn may_settle(&self) -> bool {
         self.unturned == 0 && !self.ring.past.is_empty()
     }
 
-    /// Up to `count` keys under earlier ring keys, after this one.
+    /// Up to `count` keys under earlier key-encryption keys, after this one.
     pub fn unturned(&self, from: Option<KeyId>, count: usize) -> Vec<(KeyId, u32, WrappedV1)> {
         if self.unturned == 0 {
             return Vec::new();
@@ -230,7 +233,7 @@ impl Subjects {
     }
 
     /// Subjects with destroyed keys, each with the generation below which they are destroyed. No
-    /// replica can open bodies sealed under them.
+    /// replica can open bodies encrypted under them.
     pub fn gone(&self) -> BTreeMap<SubjectId, u32> {
         let erased = self.entries.iter().filter(|(_, entry)| entry.generation > 0);
         let mut gone: BTreeMap<SubjectId, u32> = erased
@@ -315,7 +318,7 @@ impl Subjects {
         true
     }
 
-    /// Changes to a new ring key. The first one brings the group's first seed.
+    /// Changes to a new key-encryption key. The first one brings the group's first seed.
     pub(crate) fn turn(&mut self, turn: &TurnV1, control_rev: ControlRevision) -> bool {
         let TurnV1 { ring, root } = *turn;
         if self.ring.current == Some(ring) || self.ring.past.contains(&ring) || !self.needs_turn() {
@@ -332,7 +335,7 @@ impl Subjects {
         true
     }
 
-    /// Replaces keys under earlier ring keys by the same keys under the current one.
+    /// Replaces keys under earlier key-encryption keys by the same keys under the current one.
     pub(crate) fn rewrap(&mut self, rewrap: &RewrapV1) -> bool {
         let current = self.ring.current;
         let mut changed = false;
@@ -348,8 +351,8 @@ impl Subjects {
         changed
     }
 
-    /// Completes erasures after all past ring keys were destroyed, up to [`ERASED_PER_LEAF`] at a
-    /// time. `None` if `past` does not match or nothing is due.
+    /// Completes erasures after all past key-encryption keys were destroyed, up to
+    /// [`ERASED_PER_LEAF`] at a time. `None` if `past` does not match or nothing is due.
     pub(crate) fn settle(&mut self, past: &[u64]) -> Option<Vec<ErasedV1>> {
         if !self.may_settle() || past != self.ring.past {
             return None;

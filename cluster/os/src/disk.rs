@@ -374,8 +374,8 @@ mod tests {
         assert_eq!((error.kind(), left()), (io::ErrorKind::StorageFull, 0));
     }
 
-    /// A task may finish its current step while its node stops. Regression test: a sealer that
-    /// signed at that moment got a disk error and ended the process.
+    /// A task may finish its current step while its node stops. Regression test: a segment writer
+    /// that signed at that moment got a disk error and ended the process.
     #[test]
     fn a_runtime_that_shuts_down_is_no_failure_of_the_disk() {
         let directory = tempfile::tempdir().unwrap();

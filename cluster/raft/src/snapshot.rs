@@ -1,7 +1,7 @@
 //! Snapshots of a group on disk: one file with a checksum, replaced atomically.
 //!
-//! A snapshot used for a restart must not cover more than the sealer has made durable (ARCHITECTURE
-//! 5). `save` therefore waits for the sealer first.
+//! A snapshot used for a restart must not cover more than the segment writer has made durable
+//! (ARCHITECTURE 5). `save` therefore waits for the segment writer first.
 
 use std::io;
 use std::sync::Arc;
@@ -75,8 +75,8 @@ impl SnapshotStore {
         self.write(&LoadedSnapshot { meta: meta.clone(), body }).await
     }
 
-    /// Writes a snapshot unless a newer one exists. While a local snapshot waits for the sealer, a
-    /// leader's newer one may arrive, and the log before that one is gone.
+    /// Writes a snapshot unless a newer one exists. While a local snapshot waits for the segment
+    /// writer, a leader's newer one may arrive, and the log before that one is gone.
     async fn write(&self, found: &LoadedSnapshot) -> io::Result<()> {
         let mut newest = self.newest.lock().await;
         if *newest > found.meta.last_log_id {

@@ -1,9 +1,9 @@
 //! Fills the directory of agents' names, and forgets those that nobody may read any more.
 //!
 //! A group's leader hears names from its actors. What it lacks, after an election or with an empty
-//! map, it reads from the newest bodies of the group's trail. Each name is sealed under its agent's
-//! key: without that key it cannot be read. The directory has the names of the agents that the
-//! ledger remembers, which bounds it. A name counts only if its keyed id is that of the agent.
+//! map, it reads from the newest bodies of the group's trail. Each name is encrypted under its
+//! agent's key: without that key it cannot be read. The directory has the names of the agents that
+//! the ledger remembers, which bounds it. A name counts only if its keyed id is that of the agent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

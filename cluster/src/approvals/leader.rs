@@ -1,7 +1,7 @@
 //! Approvals in a partition. The leader records people's decisions on them and lists those that
 //! wait.
 //!
-//! The leaf of the escalated decision has keyed ids, and its sealed body has the action as text.
+//! The leaf of the escalated decision has keyed ids, and its encrypted body has the action as text.
 //! Only nodes with the tenant's key can show it. Apply checks if a person's decision counts.
 
 use std::collections::BTreeSet;
@@ -24,7 +24,7 @@ use crate::approvals::messages::{
 };
 use crate::audit::reader::entry::recorded;
 use crate::decide::actor::content::{argument_id, common_digest, request_key};
-use crate::decide::actor::seal::Sealer;
+use crate::decide::actor::seal::BodyEncryptor;
 use crate::decide::actor::term::LeaderState;
 use crate::decide::replica::PartitionReplica;
 use crate::replicas::leaders::{confirmed_lead, lead_of};
@@ -113,7 +113,7 @@ async fn reach_of(
     Ok(ReachV1 { common, ..exact })
 }
 
-/// Creates the command. Person and reason are in its sealed body.
+/// Creates the command. Person and reason are in its encrypted body.
 fn word_of(
     lead: &LeaderState,
     tenant: &Tenant,
@@ -126,7 +126,7 @@ fn word_of(
     let words = WordsV1 { approves: ask.approves, approver, reason, reach: told };
     let plaintext = BodyV1::Word(words).to_bytes();
     let actor = ActorKeys { slot: Slot(escalated.slot), tenant: escalated.tenant, agent: escalated.agent };
-    let sealed = Sealer::default().seal(lead, &actor, None, &plaintext)?;
+    let sealed = BodyEncryptor::default().seal(lead, &actor, None, &plaintext)?;
     let word = WordV1 {
         slot: Slot(escalated.slot),
         decision: ask.approval.leaf_index,

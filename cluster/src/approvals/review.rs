@@ -1,4 +1,5 @@
-//! Lists approvals for people: asks every partition's leader and adds the text from sealed bodies.
+//! Lists approvals for people: asks every partition's leader and adds the text from encrypted
+//! bodies.
 //!
 //! Only reads. If a partition does not answer, the list names it, so that an incomplete list is
 //! recognisable.
@@ -112,7 +113,7 @@ async fn ask(this: &Arc<Approvals>, ask: ApprovalsRequestV1) -> Result<Partition
     Ok(PartitionApprovals { log: LogId { group, era }, policy, approvals })
 }
 
-/// Adds the text of the sealed bodies to an approval, as far as this node can decrypt them.
+/// Adds the text of the encrypted bodies to an approval, as far as this node can decrypt them.
 async fn shown(approvals: &Arc<Approvals>, log: LogId, policy: u64, approval: &ApprovalV1) -> ApprovalView {
     let id = DecisionId { log, leaf_index: approval.leaf_index };
     let at = |leaf_index: u64| (leaf_index > 0).then_some(DecisionId { log, leaf_index });

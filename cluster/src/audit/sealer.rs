@@ -1,5 +1,5 @@
-//! Supports the sealers of this node's logs: fetches records and segments from other replicas,
-//! signs checkpoints and evaluates the written records. Gives segments to other nodes.
+//! Supports the segment writers of this node's logs: fetches records and segments from other
+//! replicas, signs checkpoints and evaluates the written records. Gives segments to other nodes.
 
 use std::io;
 use std::sync::Arc;
@@ -38,7 +38,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// Time limit for a part of a segment's file. Several are on their way at once.
 const PART_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Serves the sealers of this node's logs, and checks what they write.
+/// Serves the segment writers of this node's logs, and checks what they write.
 pub struct SealerHost {
     pub world: World,
     pub options: Arc<Options>,

@@ -232,7 +232,7 @@ fn erasure_of(client: &ControlClient, spec: EraseSpec) -> Result<ErasureV1, Prob
 
 fn fresh_wrapped_key(client: &ControlClient) -> Result<Vec<u8>, Problem> {
     let newest = client.keyring.ring_keys.last_key_value();
-    let (id, ring_key) = newest.ok_or_else(|| Problem::new(Code::NotReady, "this node has no ring key"))?;
+    let (id, ring_key) = newest.ok_or_else(|| Problem::new(Code::NotReady, "this node has no key-encryption key"))?;
     let (mut key, mut nonce) = ([0; 32], [0; 12]);
     client.world.scope.fill(&mut key);
     client.world.scope.fill(&mut nonce);

@@ -1,5 +1,5 @@
 //! One actor per active agent on the group's leader. It orders the agent's actions, evaluates each
-//! one (detections and policy), seals the body and proposes a command. Only apply changes state.
+//! one (detections and policy), encrypts the body and proposes a command. Only apply changes state.
 //!
 //! An actor exists during one term of leadership. It is a ractor actor without a name or process
 //! group, linked to the term's [`supervisor`], and its handle stops working when the term ends.

@@ -13,14 +13,14 @@ use crate::runtime::options::Options;
 pub struct Keys {
     pub world: World,
     pub options: Arc<Options>,
-    /// Ring keys of the groups on this node. Subjects' keys are encrypted under them.
+    /// Key-encryption keys of the groups on this node. Subjects' keys are encrypted under them.
     pub ring_keys: RingKeys,
     pub(crate) process_random: u64,
     pub(crate) sealed_bodies: AtomicU64,
 }
 
 impl Keys {
-    /// Unique id for a sealed body.
+    /// Unique id for an encrypted body.
     pub fn command_id(&self) -> [u8; COMMAND_ID_BYTES] {
         let counter = self.sealed_bodies.fetch_add(1, Ordering::Relaxed);
         command_id(self.options.node.0, self.process_random, counter)

@@ -44,7 +44,8 @@ pub struct PartitionReplica {
     led_at: Mutex<Option<Duration>>,
     /// Notes on the cold tier.
     pub cold: ColdState,
-    /// Nodes that may still hold ring keys to be destroyed, as last reported to the leader.
+    /// Nodes that may still hold key-encryption keys to be destroyed, as last reported to the
+    /// leader.
     pub ring_awaiting: Mutex<Vec<NodeId>>,
 }
 

@@ -1,5 +1,5 @@
-//! Ring keys on this node. A key is durable before it is used, and gone from the disk before its
-//! destruction is reported (ARCHITECTURE 4).
+//! Key-encryption keys on this node. A key is durable before it is used, and gone from the disk
+//! before its destruction is reported (ARCHITECTURE 4).
 //!
 //! The file has two slots ([`crate::runtime::key_file`]), so that no copy survives a destruction.
 //! Other modules decide which keys to destroy.
@@ -24,7 +24,7 @@ const SLOTS: [&str; 2] = ["rings-0", "rings-1"];
 /// Purpose string for deriving the key that encrypts the file.
 const AT_REST: &[u8] = b"nethical rings at rest 1";
 
-/// Ring keys of all groups on this node.
+/// Key-encryption keys of all groups on this node.
 pub struct RingKeys {
     slots: Slots,
     held: RwLock<KeyFileState>,
@@ -77,12 +77,12 @@ impl RingKeys {
         Ok(keys)
     }
 
-    /// Ring key with this number.
+    /// Key-encryption key with this number.
     pub fn get(&self, group: GroupId, ring: u64) -> Option<[u8; 32]> {
         self.find(group, ring).map(|held| held.key)
     }
 
-    /// Ring key with this number, together with its order.
+    /// Key-encryption key with this number, together with its order.
     pub fn find(&self, group: GroupId, ring: u64) -> Option<RingKey> {
         let held = self.held.read();
         held.keys.iter().find(|(number, held)| held.group == group.0 && *number == ring).map(|(_, held)| *held)
@@ -109,8 +109,9 @@ impl RingKeys {
             }
             let is_new = !held.keys.contains(&(number, key));
             refused = match held.forbids(&key) {
-                true => Some("this node has promised not to hold a ring key as old as this one"),
-                false => (is_new && held.keys.len() >= RING_KEYS_MAX).then_some("this node holds too many ring keys"),
+                true => Some("this node has promised not to hold a key-encryption key as old as this one"),
+                false => (is_new && held.keys.len() >= RING_KEYS_MAX)
+                    .then_some("this node holds too many key-encryption keys"),
             };
             let adds = is_new && refused.is_none();
             held.keys.extend(adds.then_some((number, key)));
@@ -206,7 +207,7 @@ impl RingKeys {
 /// Key that encrypts a node's file.
 fn at_rest(keyring: &Keyring, node: NodeId) -> io::Result<[u8; 32]> {
     let zone = keyring.ring_keys.last_key_value().map(|(_, key)| key);
-    let zone = zone.ok_or_else(|| io::Error::other("the keyring has no ring key"))?;
+    let zone = zone.ok_or_else(|| io::Error::other("the keyring has no key-encryption key"))?;
     Ok(TenantKeys::new(zone).derive(AT_REST, &node.0.to_le_bytes()))
 }
 

@@ -1,5 +1,5 @@
-//! Tests that late ring keys are refused: a node that reported having none must not accept them
-//! afterwards.
+//! Tests that late key-encryption keys are refused: a node that reported having none must not
+//! accept them afterwards.
 
 use nethical_fakes::MemoryDisk;
 

@@ -1,13 +1,13 @@
-//! Completes erasures: takes erased subjects out of the group's seeds, changes its ring key,
-//! encrypts the remaining keys again, and waits until no replica has the old ring key any more
-//! (ARCHITECTURE 4).
+//! Completes erasures: takes erased subjects out of the group's seeds, changes its key-encryption
+//! key, encrypts the remaining keys again, and waits until no replica has the old key-encryption
+//! key any more (ARCHITECTURE 4).
 //!
 //! The log records which keys must be destroyed. This task does it in small steps. It may stop
-//! after any step; the next leader continues from the replicated state. A new ring key is used only
-//! after a quorum of the group's nodes holds it durably. Each node destroys the old keys named in
-//! its own applied state. A node that reports having none of them never accepts them again, however
-//! late they arrive. Decisions do not wait for this, except that a group without any ring key
-//! cannot decide.
+//! after any step; the next leader continues from the replicated state. A new key-encryption key is
+//! used only after a quorum of the group's nodes holds it durably. Each node destroys the old keys
+//! named in its own applied state. A node that reports having none of them never accepts them
+//! again, however late they arrive. Decisions do not wait for this, except that a group without any
+//! key-encryption key cannot decide.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -40,15 +40,15 @@ use crate::rules::ended::Ending;
 
 /// Interval between checks of a group that needs nothing.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// Interval between checks of a group that lacks its ring key or has unfinished erasures.
+/// Interval between checks of a group that lacks its key-encryption key or has unfinished erasures.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 /// Time limit for another node.
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of keys encrypted again in one command.
 const REWRAPPED_MAX: usize = 256;
 
-/// Shown while nobody can read the data any more but old ring keys still exist.
-const DESTROYING: &str = "ring keys to be destroyed";
+/// Shown while nobody can read the data any more but old key-encryption keys still exist.
+const DESTROYING: &str = "key-encryption keys to be destroyed";
 /// Shown before that, while cold files must be replaced.
 const RENEWING: &str = "files of the cold tier to be rebuilt";
 /// Maximum number of erasures in one answer.
@@ -63,15 +63,15 @@ enum Look {
     Again,
 }
 
-/// Provides a replica with ring keys, and completes erasures while it leads its group. Runs until
-/// the replica is retired.
+/// Provides a replica with key-encryption keys, and completes erasures while it leads its group.
+/// Runs until the replica is retired.
 pub async fn tend(erasure: Arc<Erasure>, replica: Arc<PartitionReplica>) {
     let group = replica.group.id();
     erasure.world.scope.spawn(text_index::keep_clean(erasure.storage.clone(), replica.clone()));
     while !replica.has_retired() {
         let look = look(&erasure, &replica).await;
         if let Err(problem) = &look {
-            tracing::debug!(partition = %group, %problem, "ring keys are looked after later");
+            tracing::debug!(partition = %group, %problem, "key-encryption keys are looked after later");
         }
         let is_bootstrap = replica.machine.lock().ledger.subjects().ring().is_none();
         let wait = if is_bootstrap || look == Ok(Look::Again) { LOOK_AGAIN } else { LOOK_EVERY };
@@ -91,8 +91,8 @@ async fn look(erasure: &Arc<Erasure>, replica: &Arc<PartitionReplica>) -> Result
     };
     if needs_turn {
         if !cold_tier::clear(&erasure.storage, replica, &lead).await {
-            // Files of the cold tier still contain erased bodies. A new ring key now would also
-            // preserve their keys.
+            // Files of the cold tier still contain erased bodies. A new key-encryption key now
+            // would also preserve their keys.
             return Ok(Look::Rest);
         }
         turn(erasure, replica, &lead).await?;
@@ -110,7 +110,7 @@ async fn look(erasure: &Arc<Erasure>, replica: &Arc<PartitionReplica>) -> Result
     Ok(supplied)
 }
 
-/// Fetches a missing current ring key from another node and stores it before use.
+/// Fetches a missing current key-encryption key from another node and stores it before use.
 async fn supply(erasure: &Erasure, replica: &PartitionReplica) -> Result<Look, Problem> {
     let group = replica.group.id();
     let Some(ring) = replica.machine.lock().ledger.subjects().ring() else { return Ok(Look::Rest) };
@@ -123,15 +123,15 @@ async fn supply(erasure: &Erasure, replica: &PartitionReplica) -> Result<Look, P
         if let Some(RingKeyResponseV1::Key { order, key }) = answer
             && ring_number(&key) == ring
         {
-            sometimes!(true, "a replica fetched a ring key that it lacked");
+            sometimes!(true, "a replica fetched a key-encryption key that it lacked");
             erasure.keys.ring_keys.put(RingKey { group: group.0, order, key }).await.map_err(broken)?;
             return Ok(Look::Again);
         }
     }
-    Err(Problem::new(Code::NotReady, "no node that can be reached holds the partition's ring key"))
+    Err(Problem::new(Code::NotReady, "no node that can be reached holds the partition's key-encryption key"))
 }
 
-/// Destroys old ring keys named in this replica's applied state.
+/// Destroys old key-encryption keys named in this replica's applied state.
 async fn destroy(erasure: &Erasure, replica: &PartitionReplica) -> Result<(), Problem> {
     let group = replica.group.id();
     let (past, may_settle) = {
@@ -153,8 +153,8 @@ async fn destroy(erasure: &Erasure, replica: &PartitionReplica) -> Result<(), Pr
         names::forget(&erasure.agents, replica);
     }
     if erasure.keys.ring_keys.destroy(group, &past).await.map_err(broken)? {
-        sometimes!(true, "a ring key was destroyed");
-        tracing::info!(partition = %group, "a ring key was destroyed");
+        sometimes!(true, "a key-encryption key was destroyed");
+        tracing::info!(partition = %group, "a key-encryption key was destroyed");
     }
     Ok(())
 }
@@ -177,7 +177,7 @@ async fn puncture(erasure: &Erasure, replica: &PartitionReplica, lead: &LeaderSt
     Ok(entry.results[at].outcome == OutcomeV1::KeysChanged)
 }
 
-/// Creates a ring key, stores it on a quorum and makes the group use it.
+/// Creates a key-encryption key, stores it on a quorum and makes the group use it.
 async fn turn(erasure: &Erasure, replica: &PartitionReplica, lead: &LeaderState) -> Result<(), Problem> {
     let group = replica.group.id();
     let order = order(erasure, replica)? + 1;
@@ -194,7 +194,7 @@ async fn turn(erasure: &Erasure, replica: &PartitionReplica, lead: &LeaderState)
     let kept = join_all(others.map(|node| call(erasure, *node, &ask))).await;
     let holders = 1 + kept.into_iter().filter(|answer| *answer == Some(RingKeyResponseV1::Kept)).count();
     if holders <= placed.len() / 2 {
-        return Err(Problem::new(Code::NoQuorum, "too few nodes hold the new ring key"));
+        return Err(Problem::new(Code::NoQuorum, "too few nodes hold the new key-encryption key"));
     }
     nethical_env::pass(&*erasure.world.clock, "ring.held").await;
     let turn = TurnV1 { ring: ring_number(&key), root: root(erasure, replica, ring_number(&key))? };
@@ -202,7 +202,8 @@ async fn turn(erasure: &Erasure, replica: &PartitionReplica, lead: &LeaderState)
     Ok(())
 }
 
-/// The first seed of a new group, encrypted under its first ring key. None for other groups.
+/// The first seed of a new group, encrypted under its first key-encryption key. None for other
+/// groups.
 fn root(erasure: &Erasure, replica: &PartitionReplica, ring: u64) -> Result<Option<WrappedV1>, Problem> {
     if replica.machine.lock().ledger.subjects().ring().is_some() {
         return Ok(None);
@@ -212,14 +213,15 @@ fn root(erasure: &Erasure, replica: &PartitionReplica, ring: u64) -> Result<Opti
     seal::wrap(&erasure.keys, replica.group.id(), ring, &seed).map(Some)
 }
 
-/// Order of the current ring key. 0 if there is none yet.
+/// Order of the current key-encryption key. 0 if there is none yet.
 fn order(erasure: &Erasure, replica: &PartitionReplica) -> Result<u64, Problem> {
     let Some(ring) = replica.machine.lock().ledger.subjects().ring() else { return Ok(0) };
     let held = erasure.keys.ring_keys.find(replica.group.id(), ring);
-    held.map(|held| held.order).ok_or_else(|| Problem::new(Code::NotReady, "the ring key in force is not here"))
+    held.map(|held| held.order)
+        .ok_or_else(|| Problem::new(Code::NotReady, "the key-encryption key in force is not here"))
 }
 
-/// Creates a ring key and stores it durably on this node.
+/// Creates a key-encryption key and stores it durably on this node.
 async fn make(erasure: &Erasure, group: GroupId, order: u64) -> Result<RingKey, Problem> {
     let mut key = [0; 32];
     erasure.world.scope.fill(&mut key);
@@ -228,7 +230,7 @@ async fn make(erasure: &Erasure, group: GroupId, order: u64) -> Result<RingKey, 
     Ok(made)
 }
 
-/// Encrypts the remaining keys under the current ring key.
+/// Encrypts the remaining keys under the current key-encryption key.
 async fn rewrap(erasure: &Erasure, replica: &PartitionReplica, lead: &LeaderState) -> Result<(), Problem> {
     let group = replica.group.id();
     let mut from = None;
@@ -256,7 +258,8 @@ fn renewed(
     Ok((*id, *generation, seal::wrap(&erasure.keys, group, ring, &key)?))
 }
 
-/// Asks every node of the group for old ring keys. If none has any, records this in the log.
+/// Asks every node of the group for old key-encryption keys. If none has any, records this in the
+/// log.
 async fn settle(
     erasure: &Erasure,
     replica: &PartitionReplica,
@@ -306,7 +309,7 @@ async fn call(erasure: &Erasure, node: NodeId, ask: &RingKeyRequestV1) -> Option
 }
 
 impl RingKeyRequestV1 {
-    /// Answers about ring keys. Refuses nodes without a replica of the group.
+    /// Answers about key-encryption keys. Refuses nodes without a replica of the group.
     pub(crate) async fn handle(self, erasure: Arc<Erasure>, from: NodeId) -> RingKeyResponseV1 {
         let (Self::Put { group, .. } | Self::Get { group, .. } | Self::Held { group, .. }) = &self;
         let group = GroupId(*group);
@@ -487,5 +490,5 @@ fn awaits(revision: ControlRevision, group: u32, told: Option<&GroupErasureV1>) 
 }
 
 fn broken(error: std::io::Error) -> Problem {
-    Problem::new(Code::Internal, format!("the ring keys: {error}"))
+    Problem::new(Code::Internal, format!("the key-encryption keys: {error}"))
 }

@@ -1,9 +1,9 @@
-//! Messages about ring keys and the progress of erasures.
+//! Messages about key-encryption keys and the progress of erasures.
 
 use crate::runtime::message::message;
 
 message! {
-    /// Requests about a group's ring keys.
+    /// Requests about a group's key-encryption keys.
     enum RingKeyRequestV1 {
         /// Store this key durably. Subjects' keys will be encrypted under it.
         Put {
@@ -35,7 +35,7 @@ message! {
         },
     }
 
-    /// Answer about ring keys.
+    /// Answer about key-encryption keys.
     enum RingKeyResponseV1 {
         /// The key is stored durably.
         Kept,
@@ -76,7 +76,7 @@ pub struct GroupErasureV1 {
     pub erased_rev: u64,
     /// Revision up to which all erasures are complete in this group.
     pub done_rev: u64,
-    /// Nodes that still hold a ring key to be destroyed, or that do not answer.
+    /// Nodes that still hold a key-encryption key to be destroyed, or that do not answer.
     pub awaiting: Vec<u64>,
     /// True if files of the cold tier still contain erased bodies.
     pub in_files: bool,

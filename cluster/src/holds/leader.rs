@@ -15,7 +15,7 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{DecisionId, NodeId};
 
 use crate::decide::actor::command::actor_keys;
-use crate::decide::actor::seal::Sealer;
+use crate::decide::actor::seal::BodyEncryptor;
 use crate::decide::actor::term::LeaderState;
 use crate::decide::replica::PartitionReplica;
 use crate::holds::Holds;
@@ -53,7 +53,7 @@ impl HoldAgentRequestV1 {
         let Some(tenant) = view.tenant(&tenant_name) else { return HoldAgentResponseV1::NotLeader(None) };
         let plaintext = BodyV1::Hold(self.spec.clone()).to_bytes();
         let actor = actor_keys(tenant, &agent);
-        let sealed = match Sealer::default().seal(&lead, &actor, None, &plaintext) {
+        let sealed = match BodyEncryptor::default().seal(&lead, &actor, None, &plaintext) {
             Ok(sealed) => sealed,
             Err(problem) => return HoldAgentResponseV1::Problem(problem),
         };

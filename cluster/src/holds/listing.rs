@@ -2,7 +2,7 @@
 //! from the cluster's rules, with the partitions that enforce them.
 //!
 //! Only reads. For a hold on an agent, the agent's name, the person who ordered it and the reason
-//! are in the sealed body of its record.
+//! are in the encrypted body of its record.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -112,7 +112,7 @@ impl JoinRequestV2 {
 
 impl Membership {
     /// Describes what this node's replica of a group must still fetch before it can vote: the audit
-    /// trail or the ring key. `None` if it has both.
+    /// trail or the key-encryption key. `None` if it has both.
     pub fn lacks(&self, group: GroupId) -> Option<String> {
         if let Some((stored, wanted)) = self.replicas.audit(group).and_then(|store| store.durable_gap()) {
             return Some(format!("has {stored} of {wanted} entries of the audit trail"));
@@ -120,7 +120,7 @@ impl Membership {
         let ring =
             self.replicas.partition(group).and_then(|replica| replica.machine.lock().ledger.subjects().ring())?;
         let has_key = self.keys.ring_keys.get(group, ring).is_some();
-        (!has_key).then(|| "lacks the partition's ring key".to_owned())
+        (!has_key).then(|| "lacks the partition's key-encryption key".to_owned())
     }
 }
 

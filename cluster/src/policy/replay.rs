@@ -1,7 +1,7 @@
 //! Replays recorded decisions with a candidate bundle and reports the policy verdicts that would
 //! change.
 //!
-//! All input comes from the sealed bodies: the action, the original detections and the agent's
+//! All input comes from the encrypted bodies: the action, the original detections and the agent's
 //! state at that time. Missing data is reported, never guessed. Decisions by a canary are included
 //! and marked. Holds, limits and risk are not replayed, because different verdicts would have
 //! changed the agents' later state. Only reads; each page is bounded in leaves.

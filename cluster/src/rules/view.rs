@@ -539,6 +539,7 @@ impl ControlView {
 
 fn unwrap_with(ring: &Keyring, wrapped: &[u8]) -> Result<[u8; 32], String> {
     let id = keys::wrapped_key_id(wrapped).ok_or("the wrapped key is cut short")?;
-    let ring_key = ring.ring_keys.get(&id).ok_or_else(|| format!("ring key {id} is not in this node's keyring"))?;
+    let ring_key =
+        ring.ring_keys.get(&id).ok_or_else(|| format!("key-encryption key {id} is not in this node's keyring"))?;
     keys::unwrap(ring_key, wrapped).map_err(|error| error.to_string())
 }

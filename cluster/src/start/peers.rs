@@ -174,8 +174,9 @@ impl Starter {
         }
     }
 
-    /// True if this replica has all that a voter needs: the audit log and the ring key. One that
-    /// replaces a lost replica of this node votes at once, because its group lacks that vote.
+    /// True if this replica has all that a voter needs: the audit log and the key-encryption key.
+    /// One that replaces a lost replica of this node votes at once, because its group lacks that
+    /// vote.
     fn is_ready_to_vote(&self, group: &Group) -> bool {
         replaces_voter(&group.progress(), group.replica().0, self.handles.options.node)
             || self.handles.membership.lacks(group.id()).is_none()

@@ -1,5 +1,5 @@
-//! Alarms about coordinated behaviour of many agents, collected from all nodes. The sealers supply
-//! the data, so no request waits for it.
+//! Alarms about coordinated behaviour of many agents, collected from all nodes. The segment writers
+//! supply the data, so no request waits for it.
 //!
 //! Each node correlates the leaves of its groups and remembers a bounded number of alarms. A query
 //! asks every node and merges alarms about the same event. Alarms are advisory and never change a

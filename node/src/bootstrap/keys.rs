@@ -17,7 +17,7 @@ use super::host;
 use crate::certs::{self, CaFiles};
 use crate::config::PeerConfig;
 
-/// The id of the first ring key.
+/// The id of the first key-encryption key.
 const RING_KEY_FIRST: u32 = 1;
 /// File beside the authority with the names that all nodes' certificates have, one a line.
 pub const ALIASES: &str = "aliases";

@@ -198,7 +198,7 @@ pub struct ApprovalWord {
     pub approves: bool,
     /// Name of the approver.
     pub approver: String,
-    /// The approver's reason. Kept in the sealed body of the leaf, never in state.
+    /// The approver's reason. Kept in the encrypted body of the leaf, never in state.
     pub reason: String,
     /// Reach of an approval. Means nothing for a denial.
     pub reach: Reach,

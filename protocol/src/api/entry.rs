@@ -20,7 +20,7 @@ operations! {
     /// holds it.
     GetReceipt: GET "/v1/audit/receipts/{decision_id}" (decision_id: DecisionId) -> ReceiptView, Read in [decision_id];
 
-    /// Get leaves and sealed bodies as stored, from an index on.
+    /// Get leaves and encrypted bodies as stored, from an index on.
     GetRawLeaves: GET "/v1/audit/raw/{partition}" (partition: GroupId) query: RawLeavesQuery, -> RawLeaves, Read in cluster;
 }
 
@@ -147,7 +147,7 @@ pub struct EntryView {
     /// The decision as it was answered; absent for other kinds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub decision: Option<Decision>,
-    /// The sealed body, opened: the action, or the reason of a hold.
+    /// The encrypted body, opened: the action, or the reason of a hold.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Value>)]
     pub body: Option<Json>,
@@ -191,6 +191,6 @@ pub struct RawLeaves {
     pub from: u64,
     /// Canonical leaf bytes, base64.
     pub leaves: Vec<String>,
-    /// Sealed bodies, base64, one for each leaf.
+    /// Encrypted bodies, base64, one for each leaf.
     pub bodies: Vec<String>,
 }

@@ -1,7 +1,7 @@
 //! People in an action's context: whom the action concerns, and for whom the agent works.
 //!
-//! Data about a person is sealed under the person's own key, together with the agent's. Erasing the
-//! person therefore covers every agent's records.
+//! Data about a person is encrypted under the person's own key, together with the agent's. Erasing
+//! the person therefore covers every agent's records.
 
 use serde::Deserialize;
 use serde_json::value::RawValue;

@@ -1,7 +1,7 @@
-//! Retention of sealed bodies: classes, a time for each class, and legal holds.
+//! Retention of encrypted bodies: classes, a time for each class, and legal holds.
 //!
-//! Leaves and proofs stay for ever. Only the sealed body behind a leaf expires. This module judges
-//! nothing.
+//! Leaves and proofs stay for ever. Only the encrypted body behind a leaf expires. This module
+//! judges nothing.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use utoipa::ToSchema;

@@ -126,7 +126,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "crash-of-the-sealer",
-        what: "A node loses power before and after its sealer syncs an audit segment.",
+        what: "A node loses power before and after its segment writer syncs an audit segment.",
         expected: Expected::Good,
         seen: &["seal.before", "seal.after", "an audit segment was closed"],
         bounds: USUAL,

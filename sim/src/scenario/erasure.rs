@@ -8,13 +8,13 @@ use crate::plan::fault::Fault;
 
 const ERASED: &str = "a subject's key was erased";
 const COMPLETE: &str = "an erasure was complete";
-const DESTROYED: &str = "a ring key was destroyed";
+const DESTROYED: &str = "a key-encryption key was destroyed";
 
 /// The scenarios in their usual order.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "erasure-survives-every-step",
-        what: "Machines lose their power when a ring key is made, held, used, and destroyed.",
+        what: "Machines lose their power when a key-encryption key is made, held, used, and destroyed.",
         expected: Expected::Good,
         seen: &[ERASED, COMPLETE, DESTROYED],
         bounds: LONG,
@@ -43,9 +43,9 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "erasure-of-a-lost-disk",
-        what: "A machine's disk is lost while agents are erased: it gets its ring keys from the others.",
+        what: "A machine's disk is lost while agents are erased: it gets its key-encryption keys from the others.",
         expected: Expected::Good,
-        seen: &[ERASED, COMPLETE, "a replica fetched a ring key that it lacked"],
+        seen: &[ERASED, COMPLETE, "a replica fetched a key-encryption key that it lacked"],
         bounds: LONG,
         build: |seed| erasing(Draft::five(seed)).at(9_000, 3_000, Fault::Wipe { node: 2 }).done(),
     },

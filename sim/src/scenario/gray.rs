@@ -124,7 +124,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "snapshot-over-a-broken-link",
         what: "A node that was away needs a snapshot over a link that is cut for 300 ms of every 600.",
         expected: Expected::Good,
-        seen: &["a leader's snapshot was installed", "the sealer fetched leaves that were never applied here"],
+        seen: &["a leader's snapshot was installed", "the segment writer fetched leaves that were never applied here"],
         bounds: LONG,
         build: |seed| {
             let flap = |from: &[u64], to: &[u64]| Fault::Flap { from: from.to_vec(), to: to.to_vec(), period_ms: 300 };

@@ -91,9 +91,9 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "sealer-falls-behind",
-        what: "Audit segments are written so slowly that the sealer lags and the listener has to shed.",
+        what: "Audit segments are written so slowly that the segment writer lags and the listener has to shed.",
         expected: Expected::Good,
-        seen: &["the sealer lagged so far that the listener shed"],
+        seen: &["the segment writer lagged so far that the listener shed"],
         bounds: LONG,
         build: |seed| {
             Draft::three(seed).knob("seal.lag-bytes", 8 * 1024).at(8_000, 10_000, wait("seal.before", 4_000)).done()

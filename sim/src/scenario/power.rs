@@ -110,7 +110,7 @@ pub const SCENARIOS: &[Scenario] = &[
         expected: Expected::Good,
         seen: &[
             "a leader's snapshot was installed",
-            "the sealer fetched leaves that were never applied here",
+            "the segment writer fetched leaves that were never applied here",
             "a log segment was used again",
         ],
         bounds: USUAL,

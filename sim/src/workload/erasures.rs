@@ -85,7 +85,7 @@ impl Stage {
         own.filter_map(|operation| Some(operation.told.as_ref()?.id)).collect()
     }
 
-    /// Returns the ring keys of each group, from any of its replicas.
+    /// Returns the key-encryption keys of each group, from any of its replicas.
     fn ring_keys(&self) -> BTreeMap<GroupId, BTreeSet<u64>> {
         let mut found: BTreeMap<GroupId, BTreeSet<u64>> = BTreeMap::new();
         for (_, living) in self.fleet.living() {
@@ -173,8 +173,8 @@ impl Stage {
         self.fleet.living().iter().filter_map(|(_, living)| of(living)).max().unwrap_or(0)
     }
 
-    /// Checks that no disk, of a running machine or not, stores a ring key that its group has
-    /// replaced.
+    /// Checks that no disk, of a running machine or not, stores a key-encryption key that its group
+    /// has replaced.
     async fn look_at_disks(&self, groups: &BTreeSet<GroupId>, before: &BTreeMap<GroupId, BTreeSet<u64>>) {
         let now = self.ring_keys();
         let is_in = |of: &BTreeMap<GroupId, BTreeSet<u64>>, group: &GroupId, ring: &u64| {
@@ -185,8 +185,9 @@ impl Stage {
             let Ok(remembered) = RingKeys::remembered(&disk, &self.fleet.keyring(node), node).await else { continue };
             for (group, ring) in remembered {
                 if groups.contains(&group) && is_in(before, &group, &ring) && !is_in(&now, &group, &ring) {
-                    let what =
-                        format!("node {node} remembers ring key {ring:016x} of partition {group} after the erasure");
+                    let what = format!(
+                        "node {node} remembers key-encryption key {ring:016x} of partition {group} after the erasure"
+                    );
                     self.fleet.watch().violated("erasure", what);
                 }
             }

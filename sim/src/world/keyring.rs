@@ -39,7 +39,7 @@ impl SimKeyring {
         let held = Keyring {
             cluster: CLUSTER.to_owned(),
             cluster_id: rng::seed_of(seed, "cluster id"),
-            ring_keys: BTreeMap::from([(1, rng::seed_of(seed, "ring key"))]),
+            ring_keys: BTreeMap::from([(1, rng::seed_of(seed, "key-encryption key"))]),
             signing_seed: Some(rng::seed_of(seed, "signing seed")),
             cosigning_seed: Some(first_cosigning_seed(seed, node)),
             bootstrapped: false,

@@ -1,4 +1,5 @@
-//! Sealed bodies: the personal data of an action, encrypted before it is proposed (ARCHITECTURE 4).
+//! Encrypted bodies: the personal data of an action, encrypted before it is proposed (ARCHITECTURE
+//! 4).
 //!
 //! Replicas, logs, snapshots and segments hold only the output of [`seal`]. The leaf holds the
 //! commitment. Destroying the agent's key, or the person's, makes the body unreadable. It also
@@ -81,7 +82,7 @@ pub fn command_id(node: u64, process_random: u64, counter: u64) -> [u8; COMMAND_
     id
 }
 
-/// Identifies the keys that seal a body.
+/// Identifies the keys that encrypt a body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SealedFor {
     /// Generation of the agent's key.
@@ -126,7 +127,7 @@ impl<'a> Head<'a> {
     }
 }
 
-/// Seals a body. Returns the stored bytes and the commitment for the leaf. `command_id` must be
+/// Encrypts a body. Returns the stored bytes and the commitment for the leaf. `command_id` must be
 /// unique, see above. Costs about 2 µs for 500 B and two allocations, plus the compression.
 pub fn seal(
     keys: &BodyKeys,

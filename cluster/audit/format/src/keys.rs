@@ -1,10 +1,10 @@
 //! Tenant keys. They turn names into keyed ids for leaves and state, and travel only encrypted
 //! ("wrapped").
 //!
-//! A tenant key is 32 secret bytes. Logs contain it only wrapped under the cluster's ring key. That
-//! key is in the [`keyring::Keyring`] file and never in a log. Bodies are sealed under their
-//! subjects' keys ([`subject`]), which have ring keys of their own (ARCHITECTURE 4). This module
-//! creates no random numbers: keys and nonces are arguments.
+//! A tenant key is 32 secret bytes. Logs contain it only wrapped under the cluster's key-encryption
+//! key. That key is in the [`keyring::Keyring`] file and never in a log. Bodies are encrypted under
+//! their subjects' keys ([`subject`]), which have key-encryption keys of their own (ARCHITECTURE
+//! 4). This module creates no random numbers: keys and nonces are arguments.
 
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::{hkdf, hmac};
@@ -49,8 +49,8 @@ pub enum WrapError {
     /// Wrong length.
     #[error("a wrapped key has {WRAPPED_BYTES} bytes; these are {0}")]
     Length(usize),
-    /// Wrong ring key, or changed bytes.
-    #[error("the wrapped key does not open under this ring key")]
+    /// Wrong key-encryption key, or changed bytes.
+    #[error("the wrapped key does not open under this key-encryption key")]
     Sealed,
 }
 
@@ -119,9 +119,9 @@ impl std::fmt::Debug for TenantKeys {
     }
 }
 
-/// Wraps a tenant key: ring key's id (u32 little endian) ‖ nonce ‖ AES-256-GCM(tenant key). The
-/// nonce must be random and fresh. Below 2^32 wraps under one ring key, a repeated nonce stays
-/// improbable (NIST SP 800-38D, 8.3).
+/// Wraps a tenant key: key-encryption key's id (u32 little endian) ‖ nonce ‖ AES-256-GCM(tenant
+/// key). The nonce must be random and fresh. Below 2^32 wraps under one key-encryption key, a
+/// repeated nonce stays improbable (NIST SP 800-38D, 8.3).
 pub fn wrap(ring_key: &[u8; KEY_BYTES], key_id: u32, nonce: NonceBytes, tenant_key: &[u8; KEY_BYTES]) -> Vec<u8> {
     let mut out = Vec::with_capacity(WRAPPED_BYTES);
     out.extend_from_slice(&key_id.to_le_bytes());
@@ -130,7 +130,7 @@ pub fn wrap(ring_key: &[u8; KEY_BYTES], key_id: u32, nonce: NonceBytes, tenant_k
     out
 }
 
-/// Id of the ring key that opens a wrapped key.
+/// Id of the key-encryption key that opens a wrapped key.
 pub fn wrapped_key_id(wrapped: &[u8]) -> Option<u32> {
     wrapped.first_chunk().map(|id| u32::from_le_bytes(*id))
 }

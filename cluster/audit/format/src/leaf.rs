@@ -59,12 +59,12 @@ pub enum LeafEvent {
     ApprovalDecided(ApprovalLeaf),
     /// A denied action was repeated, and the leader answered from memory.
     DenialsRepeated(RepeatsLeaf),
-    /// Subject keys were destroyed. Nothing sealed under them can be opened any more.
+    /// Subject keys were destroyed. Nothing encrypted under them can be opened any more.
     SubjectsErased(Vec<ErasedLeaf>),
 }
 
 impl LeafEvent {
-    /// (slot, tenant, agent) of an event about one agent. That agent's key seals the body.
+    /// (slot, tenant, agent) of an event about one agent. That agent's key encrypts the body.
     pub fn agent(&self) -> Option<(u16, KeyedId, KeyedId)> {
         match self {
             Self::Decision(found) => Some((found.slot, found.tenant, found.agent)),

@@ -1,4 +1,4 @@
-//! The transparency log: leaves, RFC 6962 tree, signed C2SP checkpoints, proofs, sealed bodies,
+//! The transparency log: leaves, RFC 6962 tree, signed C2SP checkpoints, proofs, encrypted bodies,
 //! segments and verification.
 //!
 //! Pure code: bytes in, bytes out. Callers read and write the files. A leaf contains only a

@@ -13,7 +13,7 @@ pub const TIER_HIGH: u8 = 2;
 /// Bit of a limit's flags in a leaf: the limit was violated.
 const VIOLATED: u8 = 1;
 
-/// Retention class of the body behind a leaf. None for leaves without a sealed body.
+/// Retention class of the body behind a leaf. None for leaves without an encrypted body.
 pub fn class_of(event: &LeafEvent) -> Option<RetentionClass> {
     match event {
         LeafEvent::Decision(found) if is_routine(found) => Some(RetentionClass::Routine),

@@ -72,7 +72,7 @@ pub struct Report {
     pub checkpoints: u64,
     /// Opened bodies with the right commitment.
     pub bodies_opened: u64,
-    /// Sealed bodies without a key, and entries without a body.
+    /// Encrypted bodies without a key, and entries without a body.
     pub bodies_closed: u64,
     /// Bodies whose keys were destroyed according to the log, stored or not.
     pub bodies_erased: u64,

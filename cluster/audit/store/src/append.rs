@@ -1,5 +1,5 @@
 //! The growing end of a log: the Merkle frontier over all leaves, and the tail from which the
-//! sealer writes them.
+//! segment writer writes them.
 //!
 //! Partitions and the cluster log both use it. The content of a leaf does not matter here.
 
@@ -59,8 +59,8 @@ impl Growth {
     pub fn restore(&mut self, leaves: u64, hashes: Vec<Hash>) -> Option<()> {
         self.frontier = Frontier::from_hashes(leaves, hashes)?;
         if self.store.trail.end() < leaves {
-            // This replica never applied the leaves in between. The sealer fetches them and checks
-            // them against this root.
+            // This replica never applied the leaves in between. The segment writer fetches them and
+            // checks them against this root.
             self.store.trail.reset(leaves);
             self.store.expect(leaves, self.frontier.root());
         }

@@ -1,4 +1,4 @@
-//! Content of a leaf's sealed body: an action with its evaluation, or the text of a hold or
+//! Content of a leaf's encrypted body: an action with its evaluation, or the text of a hold or
 //! approval.
 //!
 //! Encoded with rkyv in a protocol frame. Kind and version are checked first, so old bodies stay

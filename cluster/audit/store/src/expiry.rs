@@ -10,8 +10,8 @@ use nethical_governance::ledger::Ledger;
 use nethical_governance::outcome::RiskTier;
 use nethical_governance::retention::BodyFacts;
 
-/// Facts about a sealed body, even if it was dropped. `None` if the record never had one, or if its
-/// leaf has no retention class.
+/// Facts about an encrypted body, even if it was dropped. `None` if the record never had one, or if
+/// its leaf has no retention class.
 pub fn facts_of(leaf: &LeafV1, sealed_for: Option<SealedFor>) -> Option<BodyFacts> {
     let person = sealed_for?.person.map(|(person, _)| person);
     let class = retention::class_of(&leaf.event)?;

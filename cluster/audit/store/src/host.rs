@@ -42,7 +42,7 @@ pub trait Replicas: Send + Sync {
     fn records(&self, node: NodeId, log: LogId, from: u64, count: u64) -> BoxFuture<'_, Vec<Pair>>;
 }
 
-/// Node services for a log's sealer.
+/// Node services for a log's segment writer.
 pub trait Host: Replicas {
     /// The node's clock.
     fn clock(&self) -> &dyn Clock;

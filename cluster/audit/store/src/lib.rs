@@ -59,7 +59,7 @@ pub struct AuditStore {
     pub trail: Arc<Trail>,
     inner: Mutex<Inner>,
     sealed: watch::Sender<Sealed>,
-    /// Notified when a caller waits for the sealer.
+    /// Notified when a caller waits for the segment writer.
     demand: Notify,
     wanted: Mutex<u64>,
     expected: Mutex<Option<(u64, Hash)>>,
@@ -75,7 +75,7 @@ pub struct AuditStore {
     files: tokio::sync::RwLock<()>,
     /// Locked while the manifest grows.
     manifest: tokio::sync::Mutex<()>,
-    /// Locked during each round of the sealer, including its signed checkpoint.
+    /// Locked during each round of the segment writer, including its signed checkpoint.
     round: tokio::sync::Mutex<()>,
     /// Locked while a segment is rewritten as a warm one.
     rewriting: tokio::sync::Mutex<()>,
@@ -247,18 +247,18 @@ impl AuditStore {
         (inner.tree.size(), inner.tree.root())
     }
 
-    /// Current progress of the sealer and all later changes.
+    /// Current progress of the segment writer and all later changes.
     pub fn sealed(&self) -> watch::Receiver<Sealed> {
         self.sealed.subscribe()
     }
 
-    /// Ends the sealer, because another store replaces this one.
+    /// Ends the segment writer, because another store replaces this one.
     pub fn retire(&self) {
         self.retired.store(true, Ordering::SeqCst);
         self.demand.notify_one();
     }
 
-    /// Ends the sealer and removes all segments, because the log has moved to other nodes.
+    /// Ends the segment writer and removes all segments, because the log has moved to other nodes.
     ///
     /// # Errors
     /// Fails if the disk fails. Some files may then still be there.
@@ -293,7 +293,7 @@ impl AuditStore {
         self.demand.notify_one();
         let mut sealed = self.sealed.subscribe();
         let reached = sealed.wait_for(|sealed| sealed.durable >= leaves).await;
-        reached.map(|_| ()).map_err(|_| io::Error::other("the sealer has ended"))
+        reached.map(|_| ()).map_err(|_| io::Error::other("the segment writer has ended"))
     }
 
     /// Reads at most `count` leaves with their bodies from an index on, first from segments, then

@@ -95,7 +95,7 @@ impl AuditStore {
                     always!(fits, "repaired-is-what-was-sealed", "{} of partition {}", target.path, self.log.group);
                     return self.put_in_place(target, rebuilt).await.map_err(|error| error.to_string());
                 }
-                sometimes!(true, "a repair found that other bodies were sealed");
+                sometimes!(true, "a repair found that other bodies were encrypted");
                 last = "no replica's bodies are those that were sealed".to_owned();
             }
             if peers.is_empty() {

@@ -1,10 +1,10 @@
-//! The sealer: a background task per group that writes each applied record once to segments, in
-//! leaf order.
+//! The segment writer: a background task per group that writes each applied record once to
+//! segments, in leaf order.
 //!
 //! It never delays an acknowledgement. After a snapshot from a leader, it first fetches the leaves
 //! that this replica never applied and checks them against the snapshot's root: whole segments as
 //! files ([`copy`]), and the rest as records. A snapshot may be used for a restart only up to the
-//! leaves that the sealer has synced.
+//! leaves that the segment writer has synced.
 
 use std::io;
 use std::sync::Arc;
@@ -227,7 +227,7 @@ impl AuditStore {
                 continue;
             };
             let Some(_held) = self.begin_round().await else { return Ok(()) };
-            sometimes!(true, "the sealer fetched leaves that were never applied here");
+            sometimes!(true, "the segment writer fetched leaves that were never applied here");
             self.write_fetched(&found, host.clock()).await?;
         }
         if has_gap && !self.retired.load(Ordering::SeqCst) {

@@ -228,7 +228,7 @@ impl AuditStore {
             let limit = walk.search.limit - walk.found.hits.len();
             let (first, records) =
                 self.trail.matching(walk.left(), walk.is_ascending(), limit, |leaf| filter.matches(leaf));
-            // The sealer may have emptied the tail meanwhile.
+            // The segment writer may have emptied the tail meanwhile.
             if index >= first {
                 let hit = |record: &Arc<crate::tail::Record>| Hit {
                     leaf_index: record.index,

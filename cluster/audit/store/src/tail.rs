@@ -1,7 +1,7 @@
 //! Tail of a group's audit log: leaves that are applied but not yet written to a segment.
 //!
-//! Apply adds records, the sealer removes them after writing them to a segment, and readers find
-//! them by index. If the tail grows too large, the node refuses new requests
+//! Apply adds records, the segment writer removes them after writing them to a segment, and readers
+//! find them by index. If the tail grows too large, the node refuses new requests
 //! ([`Trail::is_lagging`]). No record is ever lost.
 
 use std::collections::VecDeque;
@@ -18,7 +18,7 @@ use nethical_audit::tree::leaf_hash;
 use nethical_protocol::limits::SEAL_LAG_BYTES_MAX;
 use nethical_protocol::{probe, sometimes};
 
-/// One leaf with its sealed body.
+/// One leaf with its encrypted body.
 #[derive(Debug)]
 pub struct Record {
     /// Index in the log.
@@ -29,7 +29,7 @@ pub struct Record {
     pub bytes: Bytes,
     /// RFC 6962 leaf hash.
     pub hash: [u8; 32],
-    /// Sealed body.
+    /// Encrypted body.
     pub body: Bytes,
 }
 
@@ -40,7 +40,7 @@ impl Record {
     }
 }
 
-/// The tail. Apply, the sealer and readers share it.
+/// The tail. Apply, the segment writer and readers share it.
 pub struct Trail {
     inner: Mutex<Inner>,
     bytes: AtomicU64,
@@ -115,8 +115,8 @@ impl Trail {
     }
 
     /// Matching records within a range, at most `limit`, in the requested order. Also returns the
-    /// index of the tail's first record. Runs under the lock, which is short because the sealer
-    /// keeps the tail small.
+    /// index of the tail's first record. Runs under the lock, which is short because the segment
+    /// writer keeps the tail small.
     pub fn matching(
         &self,
         stretch: Range<u64>,
@@ -171,10 +171,10 @@ impl Trail {
         self.inner.lock().first
     }
 
-    /// True if the sealer is so far behind that the node must refuse new requests.
+    /// True if the segment writer is so far behind that the node must refuse new requests.
     pub fn is_lagging(&self) -> bool {
         let is_lagging = self.bytes.load(Ordering::Relaxed) > probe::knob("seal.lag-bytes", SEAL_LAG_BYTES_MAX);
-        sometimes!(is_lagging, "the sealer lagged so far that the listener shed");
+        sometimes!(is_lagging, "the segment writer lagged so far that the listener shed");
         is_lagging
     }
 }

@@ -35,7 +35,7 @@ impl Ledger {
         match used.is_none_or(|used| self.subjects.fits(id, used)) {
             true => Ok(()),
             false => {
-                sometimes!(true, "a subject's key changed while a body was sealed");
+                sometimes!(true, "a subject's key changed while a body was encrypted");
                 Err(Stale::Keys)
             }
         }
@@ -89,7 +89,7 @@ impl Ledger {
         }
     }
 
-    /// Completes erasures. An erasure without any sealed body needs no leaf.
+    /// Completes erasures. An erasure without any encrypted body needs no leaf.
     pub(super) fn settle_erasures(&mut self, past: &[u64]) -> OutcomeV1 {
         match self.subjects.settle(past) {
             None => OutcomeV1::NoEffect,

@@ -48,7 +48,7 @@ pub struct Evaluated<'a> {
     pub lifted: Verdict,
     /// Time for an approval in seconds.
     pub approval_ttl_s: u32,
-    /// Findings with positions, for redaction before the body is sealed.
+    /// Findings with positions, for redaction before the body is encrypted.
     pub findings: Findings,
 }
 

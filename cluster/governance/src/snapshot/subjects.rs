@@ -1,4 +1,4 @@
-//! Snapshot records of wrapped keys and of ring keys by number.
+//! Snapshot records of wrapped keys and of key-encryption keys by number.
 
 use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::limits::{COLD_FILES_PER_GROUP_MAX, ERASURES_MAX, RINGS_PAST_MAX};

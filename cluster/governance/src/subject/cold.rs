@@ -2,9 +2,9 @@
 //! store only keeps bytes.
 //!
 //! A file holds bodies in the clear under its own key. That key is stored among the subjects' keys,
-//! so it is wrapped again whenever the group changes its ring key. To erase a subject's bodies, the
-//! file is written again without them, under another key. [`ColdFile::control_rev`] gives the
-//! erasures that a file already includes. Pure; this module opens no files.
+//! so it is wrapped again whenever the group changes its key-encryption key. To erase a subject's
+//! bodies, the file is written again without them, under another key. [`ColdFile::control_rev`]
+//! gives the erasures that a file already includes. Pure; this module opens no files.
 
 use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::limits::COLD_FILES_PER_GROUP_MAX;
@@ -83,7 +83,8 @@ impl Subjects {
     }
 
     /// Adds a file, or replaces one and removes its key. False in three cases: it may contain a
-    /// subject erased since, its key is under another ring key, or another file has its place.
+    /// subject erased since, its key is under another key-encryption key, or another file has its
+    /// place.
     pub(crate) fn put_cold(&mut self, put: &ColdPutV1, next_leaf: u64) -> bool {
         let ColdPutV1 { first, leaves, object, bytes, bodies, key, control_rev, replaces } = *put;
         let file = ColdFile { first, leaves, object, bytes, bodies, control_rev };

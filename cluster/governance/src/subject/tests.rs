@@ -47,7 +47,7 @@ fn rewrap(subjects: &mut Subjects, count: usize) -> bool {
     subjects.rewrap(&RewrapV1 { keys })
 }
 
-/// A group with a ring key and subjects 0 to 39, who have records.
+/// A group with a key-encryption key and subjects 0 to 39, who have records.
 fn forty() -> Subjects {
     let mut subjects = Subjects::default();
     assert!(turn(&mut subjects, 1, 0));
@@ -58,7 +58,7 @@ fn forty() -> Subjects {
 #[test]
 fn a_subject_costs_nothing_until_it_is_erased_and_gets_its_own_key_afterwards() {
     let mut subjects = Subjects::default();
-    assert!(!subjects.fits(&id(7), &held(0)), "there is no ring key yet");
+    assert!(!subjects.fits(&id(7), &held(0)), "there is no key-encryption key yet");
     assert!(!subjects.turn(&TurnV1 { ring: 1, root: None }, ControlRevision(0)), "and no seed");
     assert!(turn(&mut subjects, 1, 0) && !subjects.needs_turn() && !subjects.may_settle());
     for subject in 0..=255 {
@@ -69,7 +69,7 @@ fn a_subject_costs_nothing_until_it_is_erased_and_gets_its_own_key_afterwards() 
     assert!(erase(&mut subjects, 7, 5) && !erase(&mut subjects, 7, 6));
     assert_eq!(subjects.key(&id(7)), (1, None));
     assert!(!subjects.fits(&id(7), &held(0)) && !subjects.fits(&id(7), &fresh(0, 1, 1)));
-    assert!(!subjects.fits(&id(7), &fresh(1, 2, 3)), "under another ring key");
+    assert!(!subjects.fits(&id(7), &fresh(1, 2, 3)), "under another key-encryption key");
     assert!(subjects.fits(&id(7), &fresh(1, 1, 3)), "who acts on gets a key of the next generation");
     subjects.take(id(7), &fresh(1, 1, 3));
     assert!(subjects.fits(&id(7), &held(1)) && subjects.fits(&id(7), &fresh(1, 1, 3)));
@@ -96,9 +96,12 @@ fn an_erasure_is_complete_once_survivors_are_wrapped_again_and_the_old_ring_key_
     }
     assert_eq!(punctured, 20);
     assert!(turn(&mut subjects, 2, 24) && !subjects.needs_turn());
-    assert!(!subjects.may_settle() && subjects.settle(&[1]).is_none(), "survivors are still under the old ring key");
+    assert!(
+        !subjects.may_settle() && subjects.settle(&[1]).is_none(),
+        "survivors are still under the old key-encryption key"
+    );
     while rewrap(&mut subjects, 100) {}
-    assert!(subjects.settle(&[3]).is_none(), "of other ring keys");
+    assert!(subjects.settle(&[3]).is_none(), "of other key-encryption keys");
     let incomplete = subjects.state(ControlRevision(24));
     assert!(!incomplete.is_complete(ControlRevision(5)) && !incomplete.is_complete(ControlRevision(24)));
     let first = subjects.settle(&[1]).expect("due");
@@ -158,13 +161,13 @@ fn step() -> impl Strategy<Value = Step> {
 
 proptest! {
     /// A key reported as gone was erased and is reported once. Every wrapped copy of it, and of
-    /// every seed from which it follows, is under a destroyed ring key.
+    /// every seed from which it follows, is under a destroyed key-encryption key.
     #[test]
     fn what_is_told_as_gone_cannot_come_back(steps in proptest::collection::vec(step(), 1..120)) {
         let mut subjects = Subjects::default();
         let (mut ring, mut revision, mut told) = (0u64, 0u64, BTreeSet::new());
-        // All ring keys that ever wrapped a secret that gives each (subject, generation), and the
-        // destroyed ring keys.
+        // All key-encryption keys that ever wrapped a secret that gives each (subject, generation),
+        // and the destroyed key-encryption keys.
         let mut under: BTreeMap<(SubjectId, u32), BTreeSet<u64>> = BTreeMap::new();
         let mut destroyed = BTreeSet::new();
         for step in steps {

@@ -56,7 +56,7 @@ pub async fn shown(proofs: &Arc<Proofs>, store: &Arc<AuditStore>, size: u64) -> 
 /// # Errors
 /// `not-ready` if the node may not sign. `overloaded` if its disk is too slow.
 pub async fn announced(proofs: &Arc<Proofs>, store: &Arc<AuditStore>, size: u64) -> Result<Announced, Problem> {
-    let late = || Problem::new(Code::Overloaded, "the audit sealer is behind").retry_after_ms(1_000);
+    let late = || Problem::new(Code::Overloaded, "the audit segment writer is behind").retry_after_ms(1_000);
     let turn = timeout(&*proofs.world.clock, TURN_TIMEOUT, store.announced.lock()).await;
     let mut last = turn.ok_or_else(late)?;
     let now = proofs.world.clock.now();
@@ -123,8 +123,8 @@ async fn vouch_for(proofs: &Proofs, ask: &VouchRequestV1) -> Result<String, Stri
     if store.log().era != ask.era {
         return Err("another era".to_owned());
     }
-    // Waits until the leaves are applied before asking the sealer. Otherwise the sealer would hurry
-    // for a size that may never be reached.
+    // Waits until the leaves are applied before asking the segment writer. Otherwise the segment
+    // writer would hurry for a size that may never be reached.
     let held = async {
         store.trail.reach(ask.size).await;
         store.barrier(ask.size).await

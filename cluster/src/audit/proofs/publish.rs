@@ -30,7 +30,7 @@ use crate::audit::signing;
 use crate::decide::replica::PartitionReplica;
 use crate::replicas::leaders::control_leader;
 
-/// Maximum wait of a proof or checkpoint for the sealer.
+/// Maximum wait of a proof or checkpoint for the segment writer.
 const SEAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Time limit for another node to return a resource.
@@ -224,10 +224,10 @@ async fn fitting(proofs: &Proofs, store: &AuditStore, note: &str) -> Result<Opti
     Ok(Some(size))
 }
 
-/// Waits until segments contain this many leaves. Gives up after a time limit, because the sealer
-/// may have stopped.
+/// Waits until segments contain this many leaves. Gives up after a time limit, because the segment
+/// writer may have stopped.
 async fn sealed(proofs: &Proofs, replica: &PartitionReplica, leaves: u64) -> Result<(), Problem> {
-    let late = || Problem::new(Code::Overloaded, "the audit sealer is behind").retry_after_ms(1_000);
+    let late = || Problem::new(Code::Overloaded, "the audit segment writer is behind").retry_after_ms(1_000);
     let barrier = timeout(&*proofs.world.clock, SEAL_TIMEOUT, replica.store.barrier(leaves)).await;
     barrier.ok_or_else(late)?.map_err(internal)
 }

@@ -131,7 +131,7 @@ pub(crate) fn internal(error: impl std::fmt::Display) -> Problem {
     Problem::new(Code::Internal, error.to_string())
 }
 
-/// Stored leaves and sealed bodies.
+/// Stored leaves and encrypted bodies.
 pub async fn raw_leaves(reader: Arc<AuditReader>, group: GroupId, from: u64, count: u64) -> Result<RawLeaves, Problem> {
     if !reader.topology.has_partition(group) {
         return Err(Problem::new(Code::NotFound, format!("partition {group} has no audit log")));

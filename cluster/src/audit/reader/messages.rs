@@ -19,7 +19,7 @@ message! {
     struct LeavesV1 {
         /// Total number of leaves applied by the replica.
         pub size: u64,
-        /// (canonical leaf, sealed body), in order from the requested index.
+        /// (canonical leaf, encrypted body), in order from the requested index.
         pub records: Vec<(Vec<u8>, Vec<u8>)>,
     }
 

@@ -96,7 +96,7 @@ pub async fn open(reader: &Arc<AuditReader>, group: GroupId, records: &[(u64, &[
     opened
 }
 
-/// Result for a record that never had a sealed body, or has none any more.
+/// Result for a record that never had an encrypted body, or has none any more.
 fn without_body(stored: &[u8]) -> Opened {
     match body::dropped(stored).map(|dropped| dropped.reason) {
         Some(body::Reason::Erased) => Opened::Erased,

@@ -41,7 +41,7 @@ pub(crate) fn has_keys(replica: &PartitionReplica, leaf: &LeafV1, of: SealedFor)
 /// Keys of a leaf's body. `None` if one of them was erased.
 ///
 /// # Errors
-/// `not-ready` if the group's ring key is not on this node.
+/// `not-ready` if the group's key-encryption key is not on this node.
 pub(crate) fn keys_for(
     reader: &AuditReader,
     replica: &PartitionReplica,

@@ -83,7 +83,7 @@ impl SigningSeeds {
         keyring: &mut Keyring,
         file: Arc<dyn KeyringFile>,
     ) -> io::Result<Self> {
-        let at_rest = at_rest(keyring).ok_or_else(|| io::Error::other("the keyring has no ring key"))?;
+        let at_rest = at_rest(keyring).ok_or_else(|| io::Error::other("the keyring has no key-encryption key"))?;
         disk.create_dir(DIR).await?;
         let slots = Slots { disk, scope, kind: KIND, at_rest, dir: DIR, names: SLOTS };
         let whole = slots.whole().await?;
@@ -259,7 +259,7 @@ impl SigningSeeds {
     /// # Errors
     /// Fails if the disk fails or if the keyring has no key for this file.
     pub async fn remembered(disk: &dyn Disk, keyring: &Keyring) -> io::Result<Vec<Public>> {
-        let at_rest = at_rest(keyring).ok_or_else(|| io::Error::other("the keyring has no ring key"))?;
+        let at_rest = at_rest(keyring).ok_or_else(|| io::Error::other("the keyring has no key-encryption key"))?;
         let whole = Slots::read(disk, KIND, &at_rest, DIR, SLOTS).await?;
         let seeds = whole.into_iter().filter_map(|(contents, _)| Seeds::decode(&contents));
         let in_slots = seeds.flat_map(|seeds| seeds.zone).map(|held| public_of(&held.seed));

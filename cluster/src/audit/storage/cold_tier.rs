@@ -6,8 +6,8 @@
 //! reads it back and records it in the group's log. Each replica then reads the file itself and
 //! checks every body against its leaf before it drops its own copy. When bodies in a file must be
 //! erased or have expired, the file is replaced by a new one under another key. The old key is
-//! destroyed with the next change of ring key, so a store that keeps old objects cannot reveal
-//! them. Decisions never wait for this, but erasures wait for the new files ([`clear`]).
+//! destroyed with the next change of key-encryption key, so a store that keeps old objects cannot
+//! reveal them. Decisions never wait for this, but erasures wait for the new files ([`clear`]).
 //! [`crate::audit::reader::open_body`] decides who may read a body.
 
 use std::collections::BTreeMap;
@@ -120,8 +120,8 @@ fn every() -> Duration {
 }
 
 /// Replaces files with bodies of subjects that are being erased. Returns true if none is left. Only
-/// then may the group change its ring key, because the change also encrypts the remaining files'
-/// keys again.
+/// then may the group change its key-encryption key, because the change also encrypts the remaining
+/// files' keys again.
 pub async fn clear(storage: &AuditStorage, replica: &PartitionReplica, lead: &LeaderState) -> bool {
     let erased_in = |file: &ColdFile| replica.machine.lock().ledger.subjects().erased_since(file).next().is_some();
     let files: Vec<ColdFile> = replica.machine.lock().ledger.subjects().cold_files().copied().collect();
@@ -292,7 +292,7 @@ impl Tier<'_> {
             // No log names this object. If removing it fails, the garbage collection removes it
             // later.
             let _ = self.objects.remove(&name).await;
-            return Err("what is erased, or the ring key, changed meanwhile".to_owned());
+            return Err("what is erased, or the key-encryption key, changed meanwhile".to_owned());
         }
         nethical_env::pass(self.clock(), "cold.noted").await;
         self.replica.cold.note_flaw(first, Ok(()));
@@ -307,9 +307,10 @@ impl Tier<'_> {
     }
 
     fn wrap(&self, key: &[u8; 32]) -> Result<WrappedV1, String> {
-        let ring = self.replica.machine.lock().ledger.subjects().ring().ok_or("the partition has no ring key")?;
+        let ring =
+            self.replica.machine.lock().ledger.subjects().ring().ok_or("the partition has no key-encryption key")?;
         let ring_key = self.storage.keys.ring_keys.get(self.replica.group.id(), ring);
-        let ring_key = ring_key.ok_or("the partition's ring key is on its way to this node")?;
+        let ring_key = ring_key.ok_or("the partition's key-encryption key is on its way to this node")?;
         let mut nonce = [0; 12];
         self.storage.world.scope.fill(&mut nonce);
         Ok(WrappedV1 { ring, bytes: wrap_subject(&ring_key, nonce, key) })

@@ -2,8 +2,9 @@
 //! removes words that nobody may read any more.
 //!
 //! An erasure is complete on a node only after no index file contains words of the subject. Old
-//! ring keys are destroyed after that ([`is_clean`]). Words of expired bodies are removed later,
-//! like the bodies. Searches never wait for an index; without one, bodies are decrypted one by one.
+//! key-encryption keys are destroyed after that ([`is_clean`]). Words of expired bodies are removed
+//! later, like the bodies. Searches never wait for an index; without one, bodies are decrypted one
+//! by one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Turns an action into a command: keyed ids, evaluation, sealed body and its commitment.
+//! Turns an action into a command: keyed ids, evaluation, encrypted body and its commitment.
 //!
 //! Briefly reads the group's applied state. The command names the versions it used (`policy_rev`,
 //! `agent_version`), and apply refuses it as stale if they have changed. The remaining capacity
@@ -32,7 +32,7 @@ use nethical_protocol::{buggify, probe};
 use crate::decide::actor::ask::Ask;
 use crate::decide::actor::content::{common_digest, request_key};
 use crate::decide::actor::redact;
-use crate::decide::actor::seal::{Sealed, Sealer};
+use crate::decide::actor::seal::{BodyEncryptor, Sealed};
 use crate::decide::actor::term::LeaderState;
 use crate::decide::observers::canary::Judged;
 use crate::decide::observers::scores::Foreseen;
@@ -50,12 +50,12 @@ pub struct Builder {
     ids: BTreeMap<(&'static str, String), KeyedId>,
     /// Tools by the name that the agent calls them, at this control revision.
     tools: (ControlRevision, BTreeMap<String, ToolMatcher>),
-    sealer: Sealer,
+    sealer: BodyEncryptor,
 }
 
 /// An action that was evaluated against the applied state.
 pub struct Evaluated<'a> {
-    /// Header of its command, without the sealed body.
+    /// Header of its command, without the encrypted body.
     pub decide: DecideV1,
     reading: Analysis<'a>,
     seen: SeenV1,

@@ -4,8 +4,8 @@
 //! A subject's first key follows from a seed of the group. A subject that was erased and acts again
 //! gets a new key. The command that carries the encrypted body also carries this key, itself
 //! encrypted. Apply stores the key, or reports the command as stale if another command was faster.
-//! Only a group's leader encrypts, with keys from the group's own state and its own ring keys.
-//! Decryption for readers is in [`crate::audit::reader::open_body`].
+//! Only a group's leader encrypts, with keys from the group's own state and its own key-encryption
+//! keys. Decryption for readers is in [`crate::audit::reader::open_body`].
 
 use std::collections::BTreeMap;
 
@@ -26,7 +26,7 @@ const REMEMBERED_MAX: usize = 32;
 
 /// Recently used subject keys in the clear. The replicated state takes precedence over them.
 #[derive(Default)]
-pub struct Sealer {
+pub struct BodyEncryptor {
     known: BTreeMap<SubjectId, CachedKey>,
 }
 
@@ -47,11 +47,11 @@ pub struct Sealed {
     pub sealing: SealingV1,
 }
 
-impl Sealer {
+impl BodyEncryptor {
     /// Encrypts a body for an agent, and for a person if one is named.
     ///
     /// # Errors
-    /// `not-ready` if the group's ring key is not on this node yet.
+    /// `not-ready` if the group's key-encryption key is not on this node yet.
     pub fn seal(
         &mut self,
         lead: &LeaderState,
@@ -89,8 +89,9 @@ impl Sealer {
             self.remember(id, CachedKey { generation, wrapped: held.wrapped, key });
             return Ok((key, KeyUseV1 { generation, fresh: None }));
         }
-        let ring =
-            ring.ok_or_else(|| Problem::new(Code::NotReady, "the partition has no ring key yet").retry_after_ms(200))?;
+        let ring = ring.ok_or_else(|| {
+            Problem::new(Code::NotReady, "the partition has no key-encryption key yet").retry_after_ms(200)
+        })?;
         // Reuses a new key from an earlier command that is still under way, so that both commands
         // match.
         if let Some(known) = known.filter(|known| known.wrapped.ring == ring) {
@@ -110,17 +111,17 @@ impl Sealer {
     }
 }
 
-/// Creates a key and encrypts it under a ring key of this node.
+/// Creates a key and encrypts it under a key-encryption key of this node.
 fn fresh(keys: &Keys, group: GroupId, ring: u64, generation: u32) -> Result<CachedKey, Problem> {
     let mut key = [0; 32];
     keys.world.scope.fill(&mut key);
     Ok(CachedKey { generation, wrapped: wrap(keys, group, ring, &key)?, key })
 }
 
-/// Encrypts a secret under a ring key of this node.
+/// Encrypts a secret under a key-encryption key of this node.
 ///
 /// # Errors
-/// `not-ready` if the ring key is not on this node.
+/// `not-ready` if the key-encryption key is not on this node.
 pub fn wrap(keys: &Keys, group: GroupId, ring: u64, secret: &[u8; 32]) -> Result<WrappedV1, Problem> {
     let ring_key = keys.ring_keys.get(group, ring).ok_or_else(lacking)?;
     let mut nonce = [0; 12];
@@ -131,21 +132,21 @@ pub fn wrap(keys: &Keys, group: GroupId, ring: u64, secret: &[u8; 32]) -> Result
 /// Decrypts a subject's key, or computes it from the decrypted seed.
 ///
 /// # Errors
-/// `not-ready` if the ring key is not on this node.
+/// `not-ready` if the key-encryption key is not on this node.
 pub fn open_held(keys: &Keys, group: GroupId, held: &WrappedSecret) -> Result<[u8; 32], Problem> {
     Ok(descend(open(keys, group, &held.wrapped)?, held.turns()))
 }
 
-/// Decrypts a secret with a ring key of this node.
+/// Decrypts a secret with a key-encryption key of this node.
 ///
 /// # Errors
-/// `not-ready` if the ring key is not on this node.
+/// `not-ready` if the key-encryption key is not on this node.
 pub fn open(keys: &Keys, group: GroupId, wrapped: &WrappedV1) -> Result<[u8; 32], Problem> {
     let ring_key = keys.ring_keys.get(group, wrapped.ring).ok_or_else(lacking)?;
-    let broken = || Problem::new(Code::Internal, "a subject's key does not open under its ring key");
+    let broken = || Problem::new(Code::Internal, "a subject's key does not open under its key-encryption key");
     unwrap_subject(&ring_key, &wrapped.bytes).ok_or_else(broken)
 }
 
 fn lacking() -> Problem {
-    Problem::new(Code::NotReady, "the partition's ring key is on its way to this node").retry_after_ms(200)
+    Problem::new(Code::NotReady, "the partition's key-encryption key is on its way to this node").retry_after_ms(200)
 }

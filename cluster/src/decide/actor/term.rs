@@ -139,7 +139,7 @@ impl LeaderState {
         self.check_contact()?;
         self.check_space()?;
         match self.machine.lock().trail().is_lagging() {
-            true => Err(Problem::new(Code::Overloaded, "the audit sealer is behind").retry_after_ms(500)),
+            true => Err(Problem::new(Code::Overloaded, "the audit segment writer is behind").retry_after_ms(500)),
             false => Ok(()),
         }
     }

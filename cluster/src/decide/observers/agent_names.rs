@@ -1,7 +1,7 @@
 //! Directory of agents' names. The ledger and the leaves have only keyed ids.
 //!
 //! The map is local and can be deleted at any time: it is filled again from the audit trail. Each
-//! name is sealed under its agent's own key, like a body, so an erasure makes every copy
+//! name is encrypted under its agent's own key, like a body, so an erasure makes every copy
 //! unreadable, even one that sled has not yet overwritten. A name expires with the record in which
 //! it was seen. [`crate::agents::names`] seals, opens and forgets names.
 

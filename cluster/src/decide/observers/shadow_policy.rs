@@ -1,7 +1,7 @@
 //! Evaluates a candidate bundle in the shadow of the active policy and counts their agreement.
 //!
 //! The result influences neither the command's header nor the answer. The candidate's verdict is
-//! stored in the sealed body and counted on this node. The counters restart with the process and
+//! stored in the encrypted body and counted on this node. The counters restart with the process and
 //! with each new candidate; they are no permanent record.
 
 use parking_lot::Mutex;

@@ -1,4 +1,4 @@
-//! Explains a recorded decision from its sealed body: the rules behind policy's verdict, and the
+//! Explains a recorded decision from its encrypted body: the rules behind policy's verdict, and the
 //! facts that they read. Only reads.
 
 use std::sync::Arc;

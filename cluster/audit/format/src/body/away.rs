@@ -14,7 +14,7 @@ pub fn away_of(stored: &[u8]) -> Option<Dropped<'_>> {
     dropped(stored).filter(|gone| gone.reason == Reason::Away)
 }
 
-/// Computes the commitment to a plaintext body. `head` is the stored head of the sealed body.
+/// Computes the commitment to a plaintext body. `head` is the stored head of the encrypted body.
 ///
 /// # Errors
 /// If `head` is not a valid head.

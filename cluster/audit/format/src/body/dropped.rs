@@ -57,7 +57,7 @@ impl<'a> Dropped<'a> {
         Head::read(self.head).map(|head| head.sealed_for)
     }
 
-    /// The head of the sealed body.
+    /// The head of the encrypted body.
     pub fn head(&self) -> &'a [u8] {
         self.head
     }
@@ -131,7 +131,7 @@ pub fn stored_hash(stored: &[u8]) -> Hash {
     Sha256::new_with_prefix(head).chain_update(rest_hash).finalize().into()
 }
 
-/// Builds the placeholder for a sealed body that a cold file holds. None for all other bodies.
+/// Builds the placeholder for an encrypted body that a cold file holds. None for all other bodies.
 pub fn away(stored: &[u8]) -> Option<Vec<u8>> {
     let head = Head::read(stored)?;
     Some(of_parts(Reason::Away, stored.len() as u32, &[0; 32], head.bytes))

@@ -1,5 +1,5 @@
-//! The keyring file. It holds the cluster's id, the cluster's signing seed and ring keys, encrypted
-//! under the operator's key-encryption key.
+//! The keyring file. It holds the cluster's id, the cluster's signing seed and key-encryption keys,
+//! encrypted under the operator's key-encryption key.
 //!
 //! All members of a cluster need its keys, and no two clusters share them. The cluster's id is
 //! therefore here, and tells apart two clusters of the same name.
@@ -26,7 +26,8 @@ use crate::reader::Reader;
 pub const MAGIC: [u8; 8] = *b"NTHLKEYS";
 /// Version of the layout.
 pub const VERSION: u16 = 3;
-/// Ring keys in one keyring. More than two exist only while keys are rewrapped after an erasure.
+/// Key-encryption keys in one keyring. More than two exist only while keys are rewrapped after an
+/// erasure.
 pub const RING_KEYS_MAX: usize = 4_096;
 /// Bytes of a cluster's name.
 pub const CLUSTER_NAME_BYTES_MAX: usize = 256;
@@ -40,7 +41,7 @@ pub struct Keyring {
     pub cluster: String,
     /// The cluster's id: random, and never changed. Names may repeat, ids do not.
     pub cluster_id: [u8; 32],
-    /// Ring keys by id. New keys are wrapped under the one with the greatest id.
+    /// Key-encryption keys by id. New keys are wrapped under the one with the greatest id.
     pub ring_keys: BTreeMap<u32, [u8; KEY_BYTES]>,
     /// Seed of the cluster's Ed25519 key that signs checkpoints. `None` on nodes that do not sign.
     pub signing_seed: Option<[u8; KEY_BYTES]>,
@@ -111,11 +112,11 @@ impl Keyring {
         Self::from_contents(&contents).ok_or(KeyringError::Contents)
     }
 
-    /// Layout: name with u16 length, the cluster's id, ring keys with u16 count as {id u32, key},
-    /// each seed after a byte that says if it is present, one byte for `bootstrapped`.
+    /// Layout: name with u16 length, the cluster's id, key-encryption keys with u16 count as {id
+    /// u32, key}, each seed after a byte that says if it is present, one byte for `bootstrapped`.
     fn contents(&self) -> Vec<u8> {
         assert!(self.cluster.len() <= CLUSTER_NAME_BYTES_MAX, "the configuration bounds the cluster's name");
-        assert!(self.ring_keys.len() <= RING_KEYS_MAX, "old ring keys are destroyed after an erasure");
+        assert!(self.ring_keys.len() <= RING_KEYS_MAX, "old key-encryption keys are destroyed after an erasure");
         let mut out = Vec::new();
         put!(&mut out, self.cluster.len() as u16);
         out.extend_from_slice(self.cluster.as_bytes());
@@ -166,7 +167,7 @@ impl std::fmt::Debug for Keyring {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let ids: Vec<&u32> = self.ring_keys.keys().collect();
         let (signs, vouches) = (self.signing_seed.is_some(), self.cosigning_seed.is_some());
-        write!(f, "Keyring({}, ring keys {ids:?}, signs {signs}, cosigns {vouches})", self.cluster)
+        write!(f, "Keyring({}, key-encryption keys {ids:?}, signs {signs}, cosigns {vouches})", self.cluster)
     }
 }
 
@@ -210,7 +211,7 @@ mod tests {
         for secret in [[2u8; 8], [3; 8], [4; 8], [6; 8]] {
             assert!(!bytes.windows(8).any(|window| window == secret));
         }
-        assert_eq!(format!("{:?}", keyring()), "Keyring(demo, ring keys [1, 7], signs true, cosigns true)");
+        assert_eq!(format!("{:?}", keyring()), "Keyring(demo, key-encryption keys [1, 7], signs true, cosigns true)");
     }
 
     #[test]

@@ -1,9 +1,9 @@
-//! The file of ring keys. They wrap a group's subject keys. Logs and snapshots never contain them,
-//! so that they can be destroyed (ARCHITECTURE 4).
+//! The file of key-encryption keys. They wrap a group's subject keys. Logs and snapshots never
+//! contain them, so that they can be destroyed (ARCHITECTURE 4).
 //!
 //! The file has two slots ([`super::key_slot`]); each change is written to both, so no slot retains
 //! a destroyed key. Encrypted contents: count (u32), then group (u32), order (u64) and key (32) of
-//! each ring key; count (u32), then group (u32) and order (u64) of each promise.
+//! each key-encryption key; count (u32), then group (u32) and order (u64) of each promise.
 
 use std::collections::BTreeMap;
 
@@ -14,16 +14,16 @@ use crate::reader::Reader;
 
 /// Type of the file's slots.
 pub const KIND: Kind = Kind { magic: *b"NTHLRING", version: 1 };
-/// Ring keys in one file.
+/// Key-encryption keys in one file.
 pub const RING_KEYS_MAX: usize = 65_536;
 
-/// A group's ring key.
+/// A group's key-encryption key.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct RingKey {
     /// The group.
     pub group: u32,
-    /// One more than the order of the ring key that it replaces. If several keys have one order, at
-    /// most one is ever used.
+    /// One more than the order of the key-encryption key that it replaces. If several keys have one
+    /// order, at most one is ever used.
     pub order: u64,
     /// The key.
     pub key: [u8; KEY_BYTES],
@@ -37,10 +37,10 @@ impl std::fmt::Debug for RingKey {
     }
 }
 
-/// A node's ring keys and promises.
+/// A node's key-encryption keys and promises.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Rings {
-    /// Ring keys that the node holds.
+    /// Key-encryption keys that the node holds.
     pub keys: Vec<RingKey>,
     /// By group: the node has promised never again to hold a key of a lower order.
     pub promised: BTreeMap<u32, u64>,

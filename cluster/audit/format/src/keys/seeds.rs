@@ -112,7 +112,7 @@ impl Seeds {
     }
 }
 
-/// Derives the key that encrypts the file. None if the keyring has no ring key.
+/// Derives the key that encrypts the file. None if the keyring has no key-encryption key.
 pub fn at_rest(keyring: &Keyring) -> Option<[u8; KEY_BYTES]> {
     let (_, zone) = keyring.ring_keys.last_key_value()?;
     Some(TenantKeys::new(zone).derive(AT_REST, b""))
@@ -155,7 +155,7 @@ mod tests {
     #[test]
     fn the_newer_whole_slot_counts_and_a_torn_one_does_not() {
         let keyring = Keyring { ring_keys: [(1, [8; 32])].into(), ..Keyring::default() };
-        let at_rest = at_rest(&keyring).expect("a ring key");
+        let at_rest = at_rest(&keyring).expect("a key-encryption key");
         let (old, new) = (Seeds::default(), seeds());
         let slots = [
             key_slot::seal(KIND, 6, &at_rest, [1; 12], &new.encode()),

@@ -1,37 +1,39 @@
-//! Subject keys. They seal the bodies of an agent's actions. Destroying the key erases the bodies
-//! (ARCHITECTURE 4).
+//! Subject keys. They encrypt the bodies of an agent's actions. Destroying the key erases the
+//! bodies (ARCHITECTURE 4).
 //!
 //! A subject's first key follows from a seed of its group ([`descend`]), a later one is random.
-//! Both have 32 bytes. Logs and state contain seeds and keys only wrapped under the group's ring
-//! key. Ring keys are in a separate file and are replaced after an erasure. This module creates no
-//! random numbers and stores no keys.
+//! Both have 32 bytes. Logs and state contain seeds and keys only wrapped under the group's
+//! key-encryption key. Key-encryption keys are in a separate file and are replaced after an
+//! erasure. This module creates no random numbers and stores no keys.
 
 use ring::hkdf;
 use sha2::{Digest, Sha256};
 
 use super::{KEY_BYTES, NonceBytes, TAG_BYTES, open_copy, seal_onto};
 
-/// Bytes of a wrapped subject key: nonce, key, tag. The ring key's number is stored beside it.
+/// Bytes of a wrapped subject key: nonce, key, tag. The key-encryption key's number is stored
+/// beside it.
 pub const WRAPPED_SUBJECT_BYTES: usize = 12 + KEY_BYTES + TAG_BYTES;
 
-/// Associated data of every wrapped key, together with its ring key's number.
+/// Associated data of every wrapped key, together with its key-encryption key's number.
 const WRAP_LABEL: &[u8] = b"nethical subject wrap 1";
 /// Salt of the extraction that [`BodyKeys::derive`] expands from.
 const EXTRACT_LABEL: &[u8] = b"nethical body keys 1";
 /// Domain separation for the secrets of a group's tree of seeds.
 const SEED_LABEL: &[u8] = b"nethical seed 1";
-/// Domain separation for ring key numbers.
+/// Domain separation for key-encryption key numbers.
 const RING_LABEL: &[u8] = b"nethical ring key 1";
 
-/// Computes the number of a ring key: the first eight bytes of a digest of the key. Two keys
-/// therefore have two numbers, whoever made them.
+/// Computes the number of a key-encryption key: the first eight bytes of a digest of the key. Two
+/// keys therefore have two numbers, whoever made them.
 pub fn ring_number(ring_key: &[u8; KEY_BYTES]) -> u64 {
     let digest = Sha256::new_with_prefix(RING_LABEL).chain_update(ring_key).finalize();
     u64::from_le_bytes(*digest.first_chunk().expect("a digest has 32 bytes"))
 }
 
 /// Wraps a subject key: nonce ‖ AES-256-GCM(subject key). The nonce must be random and fresh.
-/// Below 2^32 wraps under one ring key, a repeated nonce stays improbable (NIST SP 800-38D, 8.3).
+/// Below 2^32 wraps under one key-encryption key, a repeated nonce stays improbable (NIST SP
+/// 800-38D, 8.3).
 pub fn wrap_subject(
     ring_key: &[u8; KEY_BYTES],
     nonce: NonceBytes,
@@ -43,7 +45,7 @@ pub fn wrap_subject(
     out.try_into().expect("nonce, key and tag have fixed lengths")
 }
 
-/// Unwraps a subject key. `None` for a wrong ring key or changed bytes.
+/// Unwraps a subject key. `None` for a wrong key-encryption key or changed bytes.
 pub fn unwrap_subject(ring_key: &[u8; KEY_BYTES], wrapped: &[u8; WRAPPED_SUBJECT_BYTES]) -> Option<[u8; KEY_BYTES]> {
     let (nonce, sealed) = wrapped.split_first_chunk()?;
     open_copy(ring_key, *nonce, &label(ring_key), sealed)?.try_into().ok()

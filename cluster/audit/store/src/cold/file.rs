@@ -68,7 +68,7 @@ pub enum Body {
     Stored(Vec<u8>),
     /// Decrypted.
     Clear {
-        /// Head of the sealed body: form, generation, command id and person; 29 or 49 bytes.
+        /// Head of the encrypted body: form, generation, command id and person; 29 or 49 bytes.
         head: Vec<u8>,
         /// The decrypted body.
         plaintext: Vec<u8>,
@@ -98,7 +98,7 @@ pub enum ColdError {
         most: u64,
     },
     /// A decrypted body has an invalid head.
-    #[error("what should stand in front of a sealed body does not")]
+    #[error("what should stand in front of an encrypted body does not")]
     Head,
     /// The Parquet library failed to write the file.
     #[error("the cold file cannot be written: {0}")]

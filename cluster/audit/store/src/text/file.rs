@@ -349,7 +349,7 @@ impl Texts {
 
 fn at_rest(keyring: &Keyring, node: NodeId) -> io::Result<[u8; 32]> {
     let zone = keyring.ring_keys.last_key_value().map(|(_, key)| key);
-    let zone = zone.ok_or_else(|| io::Error::other("the keyring has no ring key"))?;
+    let zone = zone.ok_or_else(|| io::Error::other("the keyring has no key-encryption key"))?;
     Ok(TenantKeys::new(zone).derive(AT_REST, &node.0.to_le_bytes()))
 }
 

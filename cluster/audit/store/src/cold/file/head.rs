@@ -1,4 +1,4 @@
-//! Splits the head of a sealed body into columns. The heads differ in their bytes, but most of
+//! Splits the head of an encrypted body into columns. The heads differ in their bytes, but most of
 //! their fields are equal.
 
 use super::row::Row;
@@ -7,7 +7,8 @@ use super::schema::Column;
 const OF_AGENT: u8 = 1;
 const ABOUT_A_PERSON: u8 = 2;
 
-/// Splits the head of a sealed body into columns. `None` if the bytes are not exactly such a head.
+/// Splits the head of an encrypted body into columns. `None` if the bytes are not exactly such a
+/// head.
 pub(super) fn split<'a>(head: &'a [u8], row: &mut Row<'a>) -> Option<()> {
     let (&[form], rest) = head.split_first_chunk()?;
     let (generation, rest) = rest.split_first_chunk()?;
