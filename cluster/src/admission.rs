@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use nethical_env::World;
+use nethical_env::Env;
 
 use crate::admission::bans::{Bans, BansV1};
 use crate::admission::fairness::CrowdRequestV1;
@@ -17,7 +17,7 @@ pub mod gossip;
 
 /// The state of admission control that nodes share.
 pub struct AdmissionState {
-    pub world: World,
+    pub world: Env,
     pub topology: Arc<TopologyWatch>,
     pub rpc: Arc<Rpc>,
     /// Addresses that the listeners ignore.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use nethical_env::World;
+use nethical_env::Env;
 use nethical_protocol::api::*;
 use nethical_protocol::error::Problem;
 
@@ -24,7 +24,7 @@ pub mod names;
 
 /// Shows agents, and keeps the directory of their names.
 pub struct Agents {
-    pub world: World,
+    pub world: Env,
     pub topology: Arc<TopologyWatch>,
     pub rules: Arc<Rules>,
     pub keys: Arc<Keys>,

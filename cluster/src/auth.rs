@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use nethical_env::World;
+use nethical_env::Env;
 use nethical_protocol::api::*;
 use nethical_protocol::control::caller::{Caller, Role, Verb, forbidden};
 use nethical_protocol::control::{ControlAck, IssuerSpec};
@@ -28,7 +28,7 @@ const ATTEMPTS: usize = 7;
 
 /// Identifies callers, and manages their credentials.
 pub struct Auth {
-    pub world: World,
+    pub world: Env,
     pub rules: Arc<Rules>,
     pub control: Arc<ControlClient>,
     /// Issuers' keys, and the callers that they prove.

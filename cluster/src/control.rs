@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use nethical_audit::keys::Keyring;
-use nethical_env::World;
+use nethical_env::Env;
 use nethical_protocol::ids::NodeId;
 
 use crate::control::leader_memory::Heard;
@@ -34,7 +34,7 @@ const TENANTS_ASKED_MAX: usize = 256;
 
 /// Commits changes to the control group, and fetches the rules from it.
 pub struct ControlClient {
-    pub world: World,
+    pub world: Env,
     pub options: Arc<Options>,
     pub topology: Arc<TopologyWatch>,
     pub keyring: Arc<Keyring>,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use nethical_env::World;
+use nethical_env::Env;
 use nethical_protocol::error::Problem;
 
 use crate::decide::keys::Keys;
@@ -25,7 +25,7 @@ pub mod ring_keys;
 
 /// What the leader of a partition needs to decide.
 pub struct LeaderContext {
-    pub world: World,
+    pub world: Env,
     pub options: Arc<Options>,
     pub topology: Arc<TopologyWatch>,
     pub prepared: Arc<Prepared>,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use nethical_env::World;
+use nethical_env::Env;
 use nethical_protocol::api::*;
 use nethical_protocol::control::caller::Caller;
 use nethical_protocol::error::{Code, Problem};
@@ -31,7 +31,7 @@ pub mod messages;
 
 /// Erases subjects, unless a legal hold forbids it.
 pub struct Erasure {
-    pub world: World,
+    pub world: Env,
     pub options: Arc<Options>,
     pub topology: Arc<TopologyWatch>,
     pub rpc: Arc<Rpc>,

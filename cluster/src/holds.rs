@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use nethical_env::World;
+use nethical_env::Env;
 use nethical_protocol::api::*;
 use nethical_protocol::control::caller::Caller;
 use nethical_protocol::control::{AckState, ControlAck, HoldScope, HoldSpec, TenantSpec};
@@ -37,7 +37,7 @@ const REASON_BYTES_MAX: usize = 2_048;
 
 /// Places, lifts and lists holds.
 pub struct Holds {
-    pub world: World,
+    pub world: Env,
     pub options: Arc<Options>,
     pub topology: Arc<TopologyWatch>,
     pub rules: Arc<Rules>,

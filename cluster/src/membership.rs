@@ -8,7 +8,7 @@ use futures::FutureExt;
 use tokio::sync::watch;
 
 use nethical_audit::keys::Keyring;
-use nethical_env::World;
+use nethical_env::Env;
 use nethical_protocol::api::*;
 use nethical_protocol::control::caller::Caller;
 use nethical_protocol::error::{Code, Problem};
@@ -52,7 +52,7 @@ pub mod voters;
 
 /// Manages the members of the cluster and the placement of replicas.
 pub struct Membership {
-    pub world: World,
+    pub world: Env,
     pub options: Arc<Options>,
     pub topology: Arc<TopologyWatch>,
     pub keyring: Arc<Keyring>,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use nethical_env::World;
+use nethical_env::Env;
 use nethical_protocol::api::*;
 use nethical_protocol::control::LimitSpec;
 use nethical_protocol::decision::{ActionOutcome, Settlement};
@@ -34,7 +34,7 @@ pub mod usage;
 
 /// Manages limits, their leases and their reservations.
 pub struct Quota {
-    pub world: World,
+    pub world: Env,
     pub options: Arc<Options>,
     pub topology: Arc<TopologyWatch>,
     pub rules: Arc<Rules>,

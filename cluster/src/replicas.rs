@@ -7,7 +7,7 @@ use parking_lot::{Mutex, RwLock};
 
 use nethical_audit_store::AuditStore;
 use nethical_audit_store::drop_rule::Rule;
-use nethical_env::World;
+use nethical_env::Env;
 use nethical_protocol::control::TenantSpec;
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::slot::slot_of;
@@ -29,7 +29,7 @@ pub mod meta;
 
 /// The Raft replicas on this node.
 pub struct LocalReplicas {
-    pub world: World,
+    pub world: Env,
     pub options: Arc<Options>,
     pub topology: Arc<TopologyWatch>,
     pub machine: Arc<Machine>,

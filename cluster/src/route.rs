@@ -15,7 +15,7 @@ use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
 use tracing::Instrument as _;
 
-use nethical_env::{Lane, WireError, World};
+use nethical_env::{Env, Lane, TransportError};
 use nethical_protocol::action::Action;
 use nethical_protocol::control::Placement;
 use nethical_protocol::decision::ItemAnswer;
@@ -54,7 +54,7 @@ const HOP_MARGIN: Duration = Duration::from_millis(5);
 
 /// What routing needs to reach a leader and to answer for it.
 pub struct Router {
-    pub world: World,
+    pub world: Env,
     pub options: Arc<Options>,
     pub topology: Arc<TopologyWatch>,
     pub prepared: Arc<Prepared>,
@@ -247,11 +247,11 @@ impl Decider {
                     }
                     _ => all(Problem::new(Code::OutcomeUnknown, "the leader's answer cannot be decoded")),
                 },
-                Err(WireError::NotSent { why, .. }) => {
+                Err(TransportError::NotSent { why, .. }) => {
                     all(Problem::new(Code::NoQuorum, format!("the partition's leader cannot be reached: {why}"))
                         .retry_after_ms(500))
                 }
-                Err(WireError::Lost { why, .. }) => {
+                Err(TransportError::Lost { why, .. }) => {
                     all(Problem::new(Code::OutcomeUnknown, format!("the partition's leader did not answer: {why}")))
                 }
             }

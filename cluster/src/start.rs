@@ -16,7 +16,7 @@ use nethical_audit::keys::Keyring;
 use nethical_audit_store::AuditStore;
 use nethical_audit_store::cold::cache::Promoted;
 use nethical_audit_store::text::file::Texts;
-use nethical_env::{Fault, Objects, World};
+use nethical_env::{Env, Fault, Objects};
 use nethical_protocol::ids::{GroupId, LogId, ReplicaId};
 use nethical_protocol::sometimes;
 use nethical_protocol::topology::{Placement, Topology};
@@ -106,7 +106,7 @@ pub struct Starter {
 /// Starts a node and returns its handles. Groups start in the background; `/readyz` reports when
 /// all are running.
 pub fn start(
-    world: World,
+    world: Env,
     prepared: Arc<Prepared>,
     options: Options,
     keyring: Keyring,
@@ -116,7 +116,7 @@ pub fn start(
 }
 
 async fn begin(
-    (mut world, prepared): (World, Arc<Prepared>),
+    (mut world, prepared): (Env, Arc<Prepared>),
     mut options: Options,
     mut keyring: Keyring,
     on_fatal: OnFatal,
@@ -196,7 +196,7 @@ fn spawn_task(
 
 /// Topology with which a node starts: the last one that it knew, or that of the bootstrap.
 async fn first_topology(
-    world: &World,
+    world: &Env,
     bootstrap_record: Option<&BootstrapRecordV3>,
     options: &Options,
 ) -> std::io::Result<Topology> {
@@ -207,7 +207,7 @@ async fn first_topology(
 
 /// Opens the write-ahead log. If it has lost acknowledged changes, starts it over and marks every
 /// replica as lost.
-async fn open_log(world: &World, identity: &mut Identity, on_fatal: OnFatal) -> Result<(Wal, Recovered), Fault> {
+async fn open_log(world: &Env, identity: &mut Identity, on_fatal: OnFatal) -> Result<(Wal, Recovered), Fault> {
     let fault = |error: nethical_raft::wal::WalError| Fault(format!("the write-ahead log: {error}"));
     let options = WalOptions::new(on_fatal, world.clock.clone());
     let (wal, recovered) = Wal::open(world.disk.clone(), world.scope.clone(), options.clone()).await.map_err(fault)?;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use nethical_env::World;
+use nethical_env::Env;
 use nethical_protocol::api::{Answered, RefusedCall, *};
 
 use crate::agents::Agents;
@@ -32,7 +32,7 @@ pub mod sla_counts;
 
 /// Collects statistics.
 pub struct Stats {
-    pub world: World,
+    pub world: Env,
     pub options: Arc<Options>,
     pub topology: Arc<TopologyWatch>,
     pub rpc: Arc<Rpc>,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use nethical_env::World;
+use nethical_env::Env;
 use nethical_protocol::api::*;
 use nethical_protocol::control::TenantSpec;
 use nethical_protocol::error::{Code, Problem};
@@ -22,7 +22,7 @@ pub mod deletion;
 
 /// Creates, lists and deletes tenants.
 pub struct Tenants {
-    pub world: World,
+    pub world: Env,
     pub topology: Arc<TopologyWatch>,
     pub rules: Arc<Rules>,
     pub replicas: Arc<LocalReplicas>,

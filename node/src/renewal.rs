@@ -16,7 +16,7 @@ use rustls_pki_types::UnixTime;
 use tokio::sync::watch;
 
 use nethical_cli::connect::certificates::load_certificates;
-use nethical_os::quic::QuicWire;
+use nethical_os::quic::QuicPeerTransport;
 
 use crate::certs::{Identity, load_key};
 use crate::config::NodeConfig;
@@ -117,7 +117,7 @@ pub fn http_tls(files: &Files) -> anyhow::Result<Arc<rustls::ServerConfig>> {
 /// Everything in a node that shows a certificate.
 pub struct Shown {
     /// Connections to and from other nodes.
-    pub wire: Arc<QuicWire>,
+    pub wire: Arc<QuicPeerTransport>,
     /// The QUIC listener.
     pub quic: Endpoint,
     /// The HTTP listener; `None` if it has no TLS.

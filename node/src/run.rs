@@ -27,13 +27,13 @@ use nethical_cluster::runtime::options::Options;
 use nethical_cluster::runtime::topology;
 use nethical_cluster::start::handles::NodeHandles;
 use nethical_env::clock::RealClock;
-use nethical_env::{Clock, KeyringFile, Objects, Scope, World};
+use nethical_env::{Clock, Env, KeyringFile, Objects, Scope};
 use nethical_governance::policy::default_bundle_text;
 use nethical_os::disk::RealDisk;
 use nethical_os::http::HttpOutside;
 use nethical_os::objects::StoreObjects;
 use nethical_os::presence::PresenceTable;
-use nethical_os::quic::{Ground, QuicOptions, QuicWire, find_twin};
+use nethical_os::quic::{Ground, QuicOptions, QuicPeerTransport, find_twin};
 use nethical_os::sled::SledKv;
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::ring::RingNode;
@@ -243,7 +243,7 @@ fn world(
     disk: RealDisk,
     (cluster_id, keyring): ([u8; 32], Arc<dyn KeyringFile>),
     identity: Identity,
-) -> anyhow::Result<(World, Arc<QuicWire>)> {
+) -> anyhow::Result<(Env, Arc<QuicPeerTransport>)> {
     let clock: Arc<dyn Clock> = Arc::new(RealClock::new());
     let quic = QuicOptions {
         node: config.node,
@@ -255,7 +255,7 @@ fn world(
         ca: identity.authorities,
         queue: Default::default(),
     };
-    let wire = QuicWire::bind(scope.clone(), clock.clone(), quic)?;
+    let wire = QuicPeerTransport::bind(scope.clone(), clock.clone(), quic)?;
     let kv = SledKv::open(&config.data_dir.join("sled"), "directory").context("the local index (it may be deleted)")?;
     let directory = Arc::new(PresenceTable::new(config.node, clock.clone()));
     let (disk, kv) = (Arc::new(disk), Arc::new(kv));
@@ -263,7 +263,7 @@ fn world(
     let heavy = Arc::new(nethical_os::disk::Aside::default());
     let objects = objects(config, &clock)?;
     let (scope, seen) = (scope.clone(), wire.clone());
-    Ok((World { clock, scope, wire, outside, disk, keyring, kv, directory, heavy, objects }, seen))
+    Ok((Env { clock, scope, wire, outside, disk, keyring, kv, directory, heavy, objects }, seen))
 }
 
 /// Opens the store of the cold tier. Its credentials come from the environment variables of its own

@@ -80,7 +80,7 @@ mod tests {
     use std::collections::BTreeSet;
     use std::path::{Path, PathBuf};
 
-    use nethical_os::quic::WireCounts;
+    use nethical_os::quic::TransportCounts;
 
     use super::*;
 
@@ -91,7 +91,7 @@ mod tests {
         metrics::Batch::start("test").finish(std::iter::empty());
         metrics::touch();
         process::watch_storage(std::env::temp_dir());
-        ::metrics::counter!(WireCounts::METRICS[0].0).increment(1);
+        ::metrics::counter!(TransportCounts::METRICS[0].0).increment(1);
         let text = render();
         for name in metrics::PROMISED {
             assert!(text.contains(name), "{name} is missing in\n{text}");

@@ -16,7 +16,7 @@ use nethical_audit::keys::Keyring;
 use nethical_cluster::rules::compiled::Prepared;
 use nethical_cluster::service::ClusterService;
 use nethical_cluster::start;
-use nethical_env::{Clock, Scope, Wire, World};
+use nethical_env::{Clock, Env, Scope, Transport};
 use nethical_fakes::{DiskLatency, MemoryDisk, MemoryKv};
 use nethical_os::presence::PresenceTable;
 use nethical_protocol::ids::{GroupId, NodeId};
@@ -441,12 +441,12 @@ impl Fleet {
     }
 
     /// Starts a node's next life, in its own runtime if nodes have them.
-    fn begin(&self, node: NodeId) -> (World, Scope) {
+    fn begin(&self, node: NodeId) -> (Env, Scope) {
         let Some(lives) = &self.inner.lives else { return self.world(node) };
         lives.begin(node, || self.world(node)).expect("the system gives runtimes")
     }
 
-    fn world(&self, node: NodeId) -> (World, Scope) {
+    fn world(&self, node: NodeId) -> (Env, Scope) {
         let seed = self.inner.seed;
         let mut machines = self.inner.machines.lock();
         let machine = machines.get_mut(&node).expect("looked up before");
@@ -455,13 +455,13 @@ impl Fleet {
         let scope = Scope::labelled(rng::seed_of(seed, &purpose), node.0);
         machine.scope = Some(scope.clone());
         let clock: Arc<dyn Clock> = Arc::new(machine.clock.clone());
-        let wire: Arc<dyn Wire> = match &self.inner.quic {
+        let wire: Arc<dyn Transport> = match &self.inner.quic {
             None => self.inner.network.attach(node, scope.clone()),
             Some(quic) => {
                 quic.attach(node, scope.clone(), clock.clone()).expect("certificates made from a seed are good")
             }
         };
-        let world = World {
+        let world = Env {
             clock: clock.clone(),
             scope: scope.clone(),
             wire,

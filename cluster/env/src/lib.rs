@@ -24,15 +24,15 @@ pub use scope::Scope;
 
 /// Everything that a node may access. Cheap to clone.
 #[derive(Clone)]
-pub struct World {
+pub struct Env {
     /// Time.
     pub clock: Arc<dyn Clock>,
     /// Tasks and random numbers of this node. Ends with the node.
     pub scope: Scope,
     /// The other nodes.
-    pub wire: Arc<dyn Wire>,
+    pub wire: Arc<dyn Transport>,
     /// Services outside the cluster.
-    pub outside: Arc<dyn Outside>,
+    pub outside: Arc<dyn HttpClient>,
     /// This node's data directory.
     pub disk: Arc<dyn Disk>,
     /// Sealed file with this node's first keys. It is stored apart from the data.
@@ -42,7 +42,7 @@ pub struct World {
     /// Presence of the other nodes.
     pub directory: Arc<dyn Directory>,
     /// Runs long computations.
-    pub heavy: Arc<dyn Heavy>,
+    pub heavy: Arc<dyn BlockingPool>,
     /// The cluster's object store, if it has one. Without it no segment moves to the cold tier.
     pub objects: Option<Arc<dyn Objects>>,
 }
@@ -101,7 +101,7 @@ impl Lane {
 
 /// Reasons for a call without an answer.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum WireError {
+pub enum TransportError {
     /// The call was never sent. The other node did not act on it.
     #[error("not sent to node {to}: {why}")]
     NotSent {
@@ -121,10 +121,10 @@ pub enum WireError {
 }
 
 /// Calls to other nodes.
-pub trait Wire: Send + Sync {
+pub trait Transport: Send + Sync {
     /// Sends `body` and returns the answer. The call is queued before this function returns. The
-    /// queue is bounded; a full one answers [`WireError::NotSent`]. Calls on one lane to one node
-    /// arrive in the order in which they were made.
+    /// queue is bounded; a full one answers [`TransportError::NotSent`]. Calls on one lane to one
+    /// node arrive in the order in which they were made.
     fn call(
         &self,
         to: NodeId,
@@ -132,7 +132,7 @@ pub trait Wire: Send + Sync {
         kind: u16,
         body: Bytes,
         deadline: Duration,
-    ) -> BoxFuture<'static, Result<Bytes, WireError>>;
+    ) -> BoxFuture<'static, Result<Bytes, TransportError>>;
 
     /// Hands incoming calls to `service` from now on. Called once, before the node starts its
     /// groups.
@@ -166,7 +166,7 @@ pub struct Posted {
 pub const POSTED_BYTES_MAX: usize = 64 * 1024;
 
 /// Services outside the cluster, such as witnesses and issuers of tokens.
-pub trait Outside: Send + Sync {
+pub trait HttpClient: Send + Sync {
     /// Reads a resource of a service that this machine trusts. Returns the reason if there is no
     /// answer within `deadline`.
     fn get(&self, url: &str, deadline: Duration) -> BoxFuture<'static, Result<Posted, String>>;
@@ -235,7 +235,7 @@ pub trait KeyringFile: Send + Sync {
 }
 
 /// Runs work that would occupy a core for too long, such as compressing tens of megabytes.
-pub trait Heavy: Send + Sync {
+pub trait BlockingPool: Send + Sync {
     /// Runs the work beside the node's other tasks.
     fn run(&self, work: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()>;
 }
@@ -243,7 +243,7 @@ pub trait Heavy: Send + Sync {
 /// Runs the work at once, in the caller. For worlds in which computing takes no time.
 pub struct AtOnce;
 
-impl Heavy for AtOnce {
+impl BlockingPool for AtOnce {
     fn run(&self, work: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()> {
         work();
         Box::pin(std::future::ready(()))
@@ -251,7 +251,10 @@ impl Heavy for AtOnce {
 }
 
 /// Runs long work and returns its result. Returns `None` if the work ended without one.
-pub async fn heavy<T: Send + 'static>(heavy: &dyn Heavy, work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+pub async fn heavy<T: Send + 'static>(
+    heavy: &dyn BlockingPool,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Option<T> {
     let (done, came) = tokio::sync::oneshot::channel();
     heavy.run(Box::new(move || drop(done.send(work())))).await;
     came.await.ok()

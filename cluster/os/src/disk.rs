@@ -125,7 +125,7 @@ impl Default for Aside {
     }
 }
 
-impl nethical_env::Heavy for Aside {
+impl nethical_env::BlockingPool for Aside {
     fn run(&self, work: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()> {
         let permits = self.permits.clone();
         Box::pin(async move {

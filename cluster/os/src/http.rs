@@ -1,4 +1,4 @@
-//! Talks to services outside the cluster over HTTP. Implements [`Outside`].
+//! Talks to services outside the cluster over HTTP. Implements [`HttpClient`].
 //!
 //! Follows no redirects, uses no proxy and keeps no cookies. The size of an answer is bounded; its
 //! content is not checked here.
@@ -10,7 +10,7 @@ use bytes::{Bytes, BytesMut};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
-use nethical_env::{Outside, POSTED_BYTES_MAX, Posted};
+use nethical_env::{HttpClient, POSTED_BYTES_MAX, Posted};
 
 /// Maximum time for making a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -76,7 +76,7 @@ fn cause(error: &reqwest::Error) -> String {
     causes.last().map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}"))
 }
 
-impl Outside for HttpOutside {
+impl HttpClient for HttpOutside {
     fn get(&self, url: &str, deadline: Duration) -> BoxFuture<'static, Result<Posted, String>> {
         match self.trusting.get_or_init(trusting) {
             Ok(client) => answer(client.get(url).timeout(deadline).header("accept", "application/json")).boxed(),

@@ -1,4 +1,4 @@
-//! The production [`Wire`]: calls between nodes over QUIC, with certificates on both sides
+//! The production [`Transport`]: calls between nodes over QUIC, with certificates on both sides
 //! (ARCHITECTURE 16).
 //!
 //! Carries all calls between two nodes, such as forwarded decisions and log replication, as plain
@@ -13,7 +13,7 @@
 //! ```
 //!
 //! A peer is known by a name, which is looked up before each dial. Only members of the cluster may
-//! call a node; [`Wire::set_members`] says who they are.
+//! call a node; [`Transport::set_members`] says who they are.
 //!
 //! Each node opens two connections to each peer: one only for [`Lane::Pulse`], one for all other
 //! lanes. It sends its own calls over them; the peer sends its calls over its own two. Each lane is
@@ -41,7 +41,7 @@ use rustls::crypto::CryptoProvider;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use tokio::sync::watch;
 
-use nethical_env::{Clock, Lane, Scope, Service, Wire, WireError};
+use nethical_env::{Clock, Lane, Scope, Service, Transport, TransportError};
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::limits::FRAME_BYTES_MAX;
 
@@ -66,7 +66,7 @@ mod warnings;
 
 use accept::Home;
 pub use addresses::{Resolution, Resolve};
-pub use counters::{WireCounters, WireCounts};
+pub use counters::{TransportCounters, TransportCounts};
 pub use ground::Ground;
 use peer::Peer;
 pub use queue::QueueBounds;
@@ -81,7 +81,7 @@ pub struct QuicOptions {
     pub cluster_id: [u8; 32],
     /// Socket at which peers reach this node, their resolver, and cryptography for handshakes.
     pub ground: Ground,
-    /// First table of members and their names, as in [`Wire::set_members`].
+    /// First table of members and their names, as in [`Transport::set_members`].
     pub peers: BTreeMap<NodeId, String>,
     /// This node's certificate, followed by the certificates up to the authority. Must name
     /// `node-<id>.nethical`.
@@ -114,7 +114,7 @@ pub enum QuicError {
 }
 
 /// The wire of one node. All its tasks end with the scope in which it was bound.
-pub struct QuicWire {
+pub struct QuicPeerTransport {
     scope: Scope,
     clock: Arc<dyn Clock>,
     home: Home,
@@ -126,13 +126,13 @@ pub struct QuicWire {
     bounds: QueueBounds,
     peers: RwLock<BTreeMap<NodeId, Arc<Peer>>>,
     service: OnceLock<Arc<dyn Service>>,
-    counters: Arc<WireCounters>,
+    counters: Arc<TransportCounters>,
     twin: watch::Sender<Option<String>>,
 }
 
-impl QuicWire {
+impl QuicPeerTransport {
     /// Takes over the socket and starts dialling the peers. Incoming connections wait until
-    /// [`Wire::serve`].
+    /// [`Transport::serve`].
     pub fn bind(scope: Scope, clock: Arc<dyn Clock>, options: QuicOptions) -> Result<Arc<Self>, QuicError> {
         let QuicOptions { node, cluster_id, ground, peers, certificate_chain, key, ca, queue } = options;
         check_name(node, &certificate_chain)?;
@@ -183,7 +183,7 @@ impl QuicWire {
     }
 
     /// Counts so far, for metrics and tests.
-    pub fn counts(&self) -> WireCounts {
+    pub fn counts(&self) -> TransportCounts {
         self.counters.read()
     }
 
@@ -227,7 +227,7 @@ impl QuicWire {
             tokio::select! {
                 biased;
                 answer = work => Ok(answer),
-                () = sleep => Err(WireError::Lost { to, why: "the deadline ran out".into() }),
+                () = sleep => Err(TransportError::Lost { to, why: "the deadline ran out".into() }),
             }
         }
         .boxed()
@@ -242,13 +242,13 @@ fn check_name(node: NodeId, chain: &[CertificateDer<'static>]) -> Result<(), Qui
     Err(QuicError::Certificates(format!("the node's own certificate does not name {name}")))
 }
 
-type Answering = BoxFuture<'static, Result<Bytes, WireError>>;
+type Answering = BoxFuture<'static, Result<Bytes, TransportError>>;
 
 fn refuse(to: NodeId, why: impl Into<String>) -> Answering {
-    futures::future::ready(Err(WireError::NotSent { to, why: why.into() })).boxed()
+    futures::future::ready(Err(TransportError::NotSent { to, why: why.into() })).boxed()
 }
 
-impl Wire for QuicWire {
+impl Transport for QuicPeerTransport {
     fn call(&self, to: NodeId, lane: Lane, kind: u16, body: Bytes, deadline: Duration) -> Answering {
         if body.len() > FRAME_BYTES_MAX {
             return refuse(to, format!("{} bytes; at most {FRAME_BYTES_MAX} fit a frame", body.len()));
@@ -263,7 +263,7 @@ impl Wire for QuicWire {
             // The peer has failed repeatedly. Answer soon, so that the caller tries another node.
             // But do not answer at once, or a caller that retries here would spin.
             let pause = self.clock.sleep(deadline.min(dial::BREAKER_PAUSE));
-            return pause.map(move |()| Err(WireError::NotSent { to, why })).boxed();
+            return pause.map(move |()| Err(TransportError::NotSent { to, why })).boxed();
         }
         match peer.lane(lane).push(kind, body) {
             Ok(waiting) => waiting.answer(to, self.clock.sleep(deadline)).boxed(),
@@ -272,7 +272,7 @@ impl Wire for QuicWire {
     }
 
     fn serve(&self, service: Arc<dyn Service>) {
-        assert!(self.service.set(service.clone()).is_ok(), "Wire::serve is called once");
+        assert!(self.service.set(service.clone()).is_ok(), "Transport::serve is called once");
         let server = accept::PeerAcceptor::new(
             self.scope.clone(),
             self.clock.clone(),
@@ -301,7 +301,7 @@ impl Wire for QuicWire {
     }
 }
 
-impl Drop for QuicWire {
+impl Drop for QuicPeerTransport {
     fn drop(&mut self) {
         self.endpoint.close(transport::CLOSE_STOPPING, b"the node stops");
     }

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 use tokio::sync::{mpsc, oneshot, watch};
 
-use nethical_env::{Fault, Lane, Scope, World};
+use nethical_env::{Env, Fault, Lane, Scope};
 use nethical_protocol::ids::{GroupId, NodeId, ReplicaId};
 use nethical_protocol::limits::SNAPSHOT_BYTES_MAX;
 use nethical_protocol::probe;
@@ -134,7 +134,7 @@ pub struct GroupParts {
     /// Timers.
     pub timing: Timing,
     /// Access to time, tasks, network and disk.
-    pub world: World,
+    pub world: Env,
     /// The group's log.
     pub log: LogStore,
     /// The group's snapshots.

@@ -20,7 +20,7 @@ use openraft::raft::{
 };
 use sha2::{Digest, Sha256};
 
-use nethical_env::{Lane, Wire};
+use nethical_env::{Lane, Transport};
 use nethical_protocol::buggify;
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::limits::SNAPSHOT_CHUNK_BYTES;
@@ -36,14 +36,14 @@ const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
 /// Creates a [`Peer`] for each replica of a group.
 pub struct Network {
     /// The other nodes.
-    pub wire: Arc<dyn Wire>,
+    pub wire: Arc<dyn Transport>,
     /// The group.
     pub group: GroupId,
 }
 
 /// Connection to one replica.
 pub struct Peer {
-    wire: Arc<dyn Wire>,
+    wire: Arc<dyn Transport>,
     group: u32,
     target: u64,
     node: NodeId,

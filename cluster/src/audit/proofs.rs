@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use nethical_env::World;
+use nethical_env::Env;
 use nethical_protocol::api::*;
 
 use crate::api::Handlers;
@@ -25,7 +25,7 @@ pub mod witness;
 
 /// Publishes checkpoints and proves records against them.
 pub struct Proofs {
-    pub world: World,
+    pub world: Env,
     pub options: Arc<Options>,
     pub topology: Arc<TopologyWatch>,
     pub rpc: Arc<Rpc>,

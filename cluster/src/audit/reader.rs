@@ -9,7 +9,7 @@ use nethical_audit_store::body::BodyV1;
 use nethical_audit_store::cold::cache::Promoted;
 use nethical_audit_store::cold::parts::ColdParts;
 use nethical_audit_store::text::file::Texts;
-use nethical_env::World;
+use nethical_env::Env;
 use nethical_protocol::action::Action;
 use nethical_protocol::api::*;
 use nethical_protocol::error::{Code, Problem};
@@ -49,7 +49,7 @@ const RAW_LEAVES_DEFAULT: u64 = 256;
 
 /// Reads and searches the records of all groups.
 pub struct AuditReader {
-    pub world: World,
+    pub world: Env,
     pub options: Arc<Options>,
     pub topology: Arc<TopologyWatch>,
     pub prepared: Arc<Prepared>,

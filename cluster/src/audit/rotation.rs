@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 
 use nethical_audit::keys::seeds::{ClusterSeed, OwnSeed};
 use nethical_audit_store::checkpoint::Public;
-use nethical_env::{self, World, timeout};
+use nethical_env::{self, Env, timeout};
 use nethical_protocol::api::{VerifierKeys, *};
 use nethical_protocol::control::ControlAck;
 use nethical_protocol::control::caller::Caller;
@@ -62,7 +62,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Rotates signing keys.
 pub struct KeyRotation {
-    pub world: World,
+    pub world: Env,
     pub options: Arc<Options>,
     pub topology: Arc<TopologyWatch>,
     pub timekeeper: Arc<Timekeeper>,

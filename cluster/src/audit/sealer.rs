@@ -15,7 +15,7 @@ use nethical_audit_store::AuditStore;
 use nethical_audit_store::host::{Host, Offer, Pair, Replicas};
 use nethical_audit_store::sealer::copy::Throttle;
 use nethical_audit_store::tail::Record;
-use nethical_env::{Clock, World};
+use nethical_env::{Clock, Env};
 use nethical_protocol::ids::{GroupId, LogId, NodeId};
 use nethical_protocol::{always, buggify};
 use nethical_raft::wal::OnFatal;
@@ -40,7 +40,7 @@ const PART_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Serves the segment writers of this node's logs, and checks what they write.
 pub struct SealerHost {
-    pub world: World,
+    pub world: Env,
     pub options: Arc<Options>,
     pub topology: Arc<TopologyWatch>,
     pub rpc: Arc<Rpc>,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use nethical_audit_store::scrub::Fsck;
-use nethical_env::World;
+use nethical_env::Env;
 use nethical_protocol::api::*;
 
 use crate::api::Handlers;
@@ -30,7 +30,7 @@ pub mod warm_tier;
 
 /// Moves, indexes and repairs closed audit segments.
 pub struct AuditStorage {
-    pub world: World,
+    pub world: Env,
     pub options: Arc<Options>,
     pub topology: Arc<TopologyWatch>,
     pub rpc: Arc<Rpc>,

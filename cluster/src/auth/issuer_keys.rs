@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use nethical_env::{Outside, timeout};
+use nethical_env::{HttpClient, timeout};
 use nethical_protocol::limits::JWKS_BYTES_MAX;
 
 use crate::auth::Auth;
@@ -68,7 +68,7 @@ async fn ask(auth: Arc<Auth>, issuer: Arc<Declared>) {
 
 /// Returns an issuer's key set. Asks the issuer for its address, if the declaration does not have
 /// it.
-async fn fetch(outside: &dyn Outside, issuer: &Declared) -> Result<bytes::Bytes, String> {
+async fn fetch(outside: &dyn HttpClient, issuer: &Declared) -> Result<bytes::Bytes, String> {
     let spec = &issuer.spec;
     if !spec.jwks_url.is_empty() {
         return read(outside, &spec.jwks_url).await;
@@ -84,7 +84,7 @@ async fn fetch(outside: &dyn Outside, issuer: &Declared) -> Result<bytes::Bytes,
     if is_safe { read(outside, keys).await } else { Err(format!("the keys' address {keys:?} is not https://")) }
 }
 
-async fn read(outside: &dyn Outside, url: &str) -> Result<bytes::Bytes, String> {
+async fn read(outside: &dyn HttpClient, url: &str) -> Result<bytes::Bytes, String> {
     let answer = outside.get(url, TIMEOUT).await?;
     match answer.status {
         200 if answer.body.len() <= JWKS_BYTES_MAX => Ok(answer.body),

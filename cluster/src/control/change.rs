@@ -13,7 +13,7 @@ use bytes::Bytes;
 use sha2::{Digest, Sha256};
 
 use nethical_audit::keys;
-use nethical_env::{Lane, WireError, timeout};
+use nethical_env::{Lane, TransportError, timeout};
 use nethical_governance::policy::Bundle;
 use nethical_protocol::control::caller::Caller;
 use nethical_protocol::control::{AckState, ControlAck, EraseSpec};
@@ -345,7 +345,7 @@ async fn change_at(client: &ControlClient, leader: NodeId, ask: &ChangeRequestV1
     let asked = client.rpc.call(leader, ask, ACK_TIMEOUT + CALL_TIMEOUT);
     match client.replicas.while_leading(GroupId::CONTROL, leader, asked).await {
         Some(Ok(Some(answer))) => Ok(answer),
-        Some(Err(WireError::Lost { why, .. })) => Err(Problem::new(Code::OutcomeUnknown, why)),
+        Some(Err(TransportError::Lost { why, .. })) => Err(Problem::new(Code::OutcomeUnknown, why)),
         Some(_) => Ok(ChangeResponseV1::NotLeader(None)),
         None => {
             look_for_control(&client.replicas, Some(leader), None);

@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use nethical_audit::body::{COMMAND_ID_BYTES, command_id};
-use nethical_env::World;
+use nethical_env::Env;
 
 use crate::decide::ring_keys::RingKeys;
 use crate::runtime::options::Options;
 
 /// The keys and ids under which this node seals bodies.
 pub struct Keys {
-    pub world: World,
+    pub world: Env,
     pub options: Arc<Options>,
     /// Key-encryption keys of the groups on this node. Subjects' keys are encrypted under them.
     pub ring_keys: RingKeys,

@@ -6,7 +6,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
 use nethical_audit::keys::Keyring;
-use nethical_env::World;
+use nethical_env::Env;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::fields::is_slip;
 use nethical_protocol::ids::ControlRevision;
@@ -20,7 +20,7 @@ use crate::runtime::options::Options;
 
 /// This node's copy of the cluster's rules, and how fresh it is.
 pub struct Rules {
-    pub world: World,
+    pub world: Env,
     pub options: Arc<Options>,
     pub keyring: Arc<Keyring>,
     pub prepared: Arc<Prepared>,

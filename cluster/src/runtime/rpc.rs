@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 
-use nethical_env::{Lane, WireError, World};
+use nethical_env::{Env, Lane, TransportError};
 use nethical_protocol::error::Problem;
 use nethical_protocol::ids::NodeId;
 
@@ -24,7 +24,7 @@ pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Sends requests to nodes.
 pub struct Rpc {
-    pub world: World,
+    pub world: Env,
     pub options: Arc<Options>,
     pub topology: Arc<TopologyWatch>,
     /// Handles the requests to this node itself. Weak, because features hold the client.
@@ -159,7 +159,7 @@ impl Rpc {
         node: NodeId,
         question: &Q,
         timeout: Duration,
-    ) -> impl Future<Output = Result<Option<Q::Response>, WireError>> + Send + use<Q> {
+    ) -> impl Future<Output = Result<Option<Q::Response>, TransportError>> + Send + use<Q> {
         let answer = self.world.wire.call(node, Q::LANE, Q::KIND, question.to_bytes(), timeout);
         async move { Ok(Q::Response::from_bytes(&answer.await?).ok()) }
     }

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, ActorRuntime, SupervisionEvent};
 
 use nethical_audit::keys::Keyring;
-use nethical_env::{Clock, Scope, World};
+use nethical_env::{Clock, Env, Scope};
 use nethical_protocol::api::TaskView;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::fields::unknown;
@@ -33,7 +33,7 @@ const BACKOFF_MAX: Duration = Duration::from_secs(60);
 
 /// The node's background tasks, and what a supervisor needs to reach those of other nodes.
 pub struct Supervision {
-    pub world: World,
+    pub world: Env,
     pub options: Arc<Options>,
     pub topology: Arc<TopologyWatch>,
     pub keyring: Arc<Keyring>,

@@ -9,7 +9,7 @@ use nethical_audit_store::IndexCache;
 use nethical_audit_store::cold::cache::Promoted;
 use nethical_audit_store::sealer::copy::Throttle;
 use nethical_audit_store::text::file::Texts;
-use nethical_env::World;
+use nethical_env::Env;
 use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::limits::INDEX_CACHE_BYTES_MAX;
 use nethical_protocol::topology::Topology;
@@ -55,7 +55,7 @@ use crate::tenants::{self, Tenants};
 
 /// The handles of a running node. Only start-up code and the simulator get all of them.
 pub struct NodeHandles {
-    pub world: World,
+    pub world: Env,
     pub options: Arc<Options>,
     pub topology: Arc<TopologyWatch>,
     pub keyring: Arc<Keyring>,
@@ -91,7 +91,7 @@ pub struct NodeHandles {
 
 /// What a node has read from its disk and its configuration.
 pub(super) struct Opened {
-    pub world: World,
+    pub world: Env,
     pub prepared: Arc<Prepared>,
     pub options: Options,
     pub topology: Topology,

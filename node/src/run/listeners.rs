@@ -12,7 +12,7 @@ use nethical_cluster::admission::fairness;
 use nethical_cluster::api::Service;
 use nethical_cluster::start::handles::NodeHandles;
 use nethical_env::Scope;
-use nethical_os::quic::QuicWire;
+use nethical_os::quic::QuicPeerTransport;
 
 use crate::config::NodeConfig;
 use crate::config::networks::Network;
@@ -77,7 +77,7 @@ pub async fn open(
     listener: TcpListener,
     handles: &NodeHandles,
     (stop, bans): (Stop, &Arc<Bans>),
-    (files, wire): (renewal::Files, Arc<QuicWire>),
+    (files, wire): (renewal::Files, Arc<QuicPeerTransport>),
 ) -> anyhow::Result<Vec<ListenerTask>> {
     let supervisor = Arc::new(TaskSupervisor(handles.supervision.clone()));
     let service: Arc<dyn Service> = Arc::new(handles.service(|handlers| supervisor.register(handlers)));

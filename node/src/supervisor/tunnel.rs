@@ -16,7 +16,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf};
 use tokio::sync::mpsc;
 
 use nethical_cluster::runtime::tasks::Supervision;
-use nethical_env::{Lane, Service, Wire, WireError, World, timeout};
+use nethical_env::{Env, Lane, Service, Transport, TransportError, timeout};
 use nethical_protocol::ids::NodeId;
 
 /// Message kind, far above those of the cluster.
@@ -45,9 +45,9 @@ pub struct Tunnels {
 
 impl Tunnels {
     /// Returns a world whose wire passes the calls of tunnels to them.
-    pub fn through(world: World) -> (World, Arc<Self>) {
+    pub fn through(world: Env) -> (Env, Arc<Self>) {
         let tunnels = Arc::new(Self::default());
-        (World { wire: Arc::new(Beside(world.wire, tunnels.clone())), ..world }, tunnels)
+        (Env { wire: Arc::new(Beside(world.wire, tunnels.clone())), ..world }, tunnels)
     }
 
     /// Keeps a tunnel open to each member, and to nobody else. Never returns. The tunnels of an
@@ -106,7 +106,7 @@ impl Tunnels {
 }
 
 /// Sends a stream until it ends or a call fails.
-async fn send(world: &World, (peer, number): (NodeId, Number), mut opens: bool, mut read: ReadHalf<DuplexStream>) {
+async fn send(world: &Env, (peer, number): (NodeId, Number), mut opens: bool, mut read: ReadHalf<DuplexStream>) {
     let mut part = vec![0; PART_BYTES];
     loop {
         let length = match timeout(&*world.clock, PULSE, read.read(&mut part)).await {
@@ -124,7 +124,7 @@ async fn send(world: &World, (peer, number): (NodeId, Number), mut opens: bool, 
 /// A wire or its service, with tunnels beside it.
 struct Beside<T: ?Sized>(Arc<T>, Arc<Tunnels>);
 
-impl Wire for Beside<dyn Wire> {
+impl Transport for Beside<dyn Transport> {
     fn call(
         &self,
         to: NodeId,
@@ -132,7 +132,7 @@ impl Wire for Beside<dyn Wire> {
         kind: u16,
         body: Bytes,
         deadline: Duration,
-    ) -> BoxFuture<'static, Result<Bytes, WireError>> {
+    ) -> BoxFuture<'static, Result<Bytes, TransportError>> {
         self.0.call(to, lane, kind, body, deadline)
     }
 

@@ -34,7 +34,7 @@ use nethical_cluster::membership::health::{
 };
 use nethical_cluster::runtime::tasks::PANICS_TOTAL;
 use nethical_governance::correlate::Pattern;
-use nethical_os::quic::WireCounts;
+use nethical_os::quic::TransportCounts;
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::error::Code;
 use nethical_protocol::request::Mode;
@@ -104,8 +104,8 @@ macro_rules! declare_metrics {
         $($(#[doc = $meaning] pub const $name: &str = $text;)?)+
 
         /// The table of metrics: type, name and meaning, which becomes the `# HELP` line at
-        /// `/metrics`. [`WireCounts::METRICS`] lists those of the wire. A test fails for a metric
-        /// that is in neither table.
+        /// `/metrics`. [`TransportCounts::METRICS`] lists those of the wire. A test fails for a
+        /// metric that is in neither table.
         pub const METRICS: &[(Kind, &str, &str)] = &[$(($kind, $name, $meaning)),+];
 
         /// Creates all promised series, so that rates start at zero and alerts resolve.
@@ -279,7 +279,7 @@ pub fn describe() {
                 Histogram => describe_histogram!(*name, *meaning),
             }
         }
-        for (name, meaning) in WireCounts::METRICS {
+        for (name, meaning) in TransportCounts::METRICS {
             describe_counter!(*name, meaning.trim());
         }
         metrics_process::Collector::default().describe();

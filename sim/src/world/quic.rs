@@ -17,7 +17,7 @@ use rcgen::{
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 
 use nethical_env::{Clock, Scope};
-use nethical_os::quic::{Ground, QueueBounds, QuicError, QuicOptions, QuicWire, Resolution};
+use nethical_os::quic::{Ground, QueueBounds, QuicError, QuicOptions, QuicPeerTransport, Resolution};
 use nethical_protocol::ids::NodeId;
 
 use crate::engine::clock::{EPOCH_NS, SimClock};
@@ -75,7 +75,12 @@ impl QuicNetwork {
     }
 
     /// Creates the wire of a starting node. Its earlier wires are dead.
-    pub fn attach(&self, node: NodeId, scope: Scope, clock: Arc<dyn Clock>) -> Result<Arc<QuicWire>, QuicError> {
+    pub fn attach(
+        &self,
+        node: NodeId,
+        scope: Scope,
+        clock: Arc<dyn Clock>,
+    ) -> Result<Arc<QuicPeerTransport>, QuicError> {
         let Some(own) = self.nodes.get(&node) else {
             return Err(QuicError::Certificates(format!("there is none for node {node}")));
         };
@@ -90,7 +95,7 @@ impl QuicNetwork {
             ca: vec![self.ca.clone()],
             queue: QueueBounds::default(),
         };
-        QuicWire::bind(scope, clock, options)
+        QuicPeerTransport::bind(scope, clock, options)
     }
 
     /// Removes a node: nothing listens at its address, and its wire is dead.

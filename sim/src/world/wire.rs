@@ -1,7 +1,7 @@
-//! The simulated network with whole calls: an in-memory [`Wire`] for each node.
+//! The simulated network with whole calls: an in-memory [`Transport`] for each node.
 //!
 //! Each lane from one node to another is an ordered queue. The present state of the
-//! [`Link`](crate::world::links::Link) decides whether a message is late, lost or duplicated; a cut
+//! [`Link`] decides whether a message is late, lost or duplicated; a cut
 //! drops messages on their way. Handles belong to one incarnation of a node, and die with it. A
 //! caller gets `NotSent` only if there is no connection and none can be made. On a connection that
 //! has only been silent for a moment, the call is sent and may be `Lost`.
@@ -18,7 +18,7 @@ use rand::RngExt;
 use rand_chacha::ChaCha12Rng;
 use tokio::sync::{mpsc, oneshot};
 
-use nethical_env::{Clock, Lane, Scope, Service, Wire, WireError};
+use nethical_env::{Clock, Lane, Scope, Service, Transport, TransportError};
 use nethical_protocol::ids::NodeId;
 
 use crate::engine::clock::SimClock;
@@ -102,13 +102,13 @@ impl Network {
     }
 
     /// Creates the wire of a starting node. Its earlier wires are dead.
-    pub fn attach(&self, node: NodeId, scope: Scope) -> Arc<SimWire> {
+    pub fn attach(&self, node: NodeId, scope: Scope) -> Arc<SimTransport> {
         let mut state = self.inner.state.lock();
         let end = state.ends.entry(node).or_default();
         let incarnation = end.incarnation + 1;
         *end = End { incarnation, scope: Some(scope), ..End::default() };
         state.heard.retain(|(from, _), _| *from != node);
-        Arc::new(SimWire { network: self.clone(), node, incarnation })
+        Arc::new(SimTransport { network: self.clone(), node, incarnation })
     }
 
     /// Removes a node: nothing listens there, and its wire is dead.
@@ -127,7 +127,7 @@ impl Network {
     /// Sends a message. The error names the obstacle.
     fn post(
         &self,
-        wire: &SimWire,
+        wire: &SimTransport,
         to: NodeId,
         lane: Lane,
         kind: u16,
@@ -328,36 +328,36 @@ impl State {
 }
 
 /// One incarnation of a node on the network.
-pub struct SimWire {
+pub struct SimTransport {
     network: Network,
     node: NodeId,
     incarnation: u64,
 }
 
-impl SimWire {
+impl SimTransport {
     fn call_self(
         &self,
         lane: Lane,
         kind: u16,
         body: Bytes,
         deadline: Duration,
-    ) -> BoxFuture<'static, Result<Bytes, WireError>> {
+    ) -> BoxFuture<'static, Result<Bytes, TransportError>> {
         let to = self.node;
         let service = self.network.inner.state.lock().ends.get(&to).and_then(|end| end.service.clone());
         let Some(service) = service else {
-            let error = WireError::NotSent { to, why: "this node does not serve yet".to_owned() };
+            let error = TransportError::NotSent { to, why: "this node does not serve yet".to_owned() };
             return async move { Err(error) }.boxed();
         };
         let (work, clock) = (service.handle(to, lane, kind, body), self.network.inner.clock.clone());
         async move {
             let answer = nethical_env::timeout(&clock, deadline, work).await;
-            answer.ok_or_else(|| WireError::Lost { to, why: "the deadline ran out".to_owned() })
+            answer.ok_or_else(|| TransportError::Lost { to, why: "the deadline ran out".to_owned() })
         }
         .boxed()
     }
 }
 
-impl Wire for SimWire {
+impl Transport for SimTransport {
     fn call(
         &self,
         to: NodeId,
@@ -365,7 +365,7 @@ impl Wire for SimWire {
         kind: u16,
         body: Bytes,
         deadline: Duration,
-    ) -> BoxFuture<'static, Result<Bytes, WireError>> {
+    ) -> BoxFuture<'static, Result<Bytes, TransportError>> {
         if to == self.node {
             return self.call_self(lane, kind, body, deadline);
         }
@@ -376,7 +376,7 @@ impl Wire for SimWire {
                 Ok(answer) => answer,
                 Err(why) => {
                     clock.sleep(DIAL_TIMEOUT.min(deadline)).await;
-                    return Err(WireError::NotSent { to, why: why.to_owned() });
+                    return Err(TransportError::NotSent { to, why: why.to_owned() });
                 }
             };
             let begun = clock.now();
@@ -385,7 +385,7 @@ impl Wire for SimWire {
                 Some(Err(_)) => clock.sleep(timeout.saturating_sub(clock.now().saturating_sub(begun))).await,
                 None => {}
             }
-            Err(WireError::Lost { to, why: "no answer came in time".to_owned() })
+            Err(TransportError::Lost { to, why: "no answer came in time".to_owned() })
         }
         .boxed()
     }

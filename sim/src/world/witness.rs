@@ -16,7 +16,7 @@ use nethical_audit::note::{Signer, VerifierKey};
 use nethical_audit::tree::Hash;
 use nethical_audit::witness::{self, CosignedTree, Refusal, Submission};
 use nethical_cluster::runtime::options::Witness;
-use nethical_env::{Clock, Outside, Posted};
+use nethical_env::{Clock, HttpClient, Posted};
 use nethical_protocol::ids::{GroupId, LogId};
 
 use crate::engine::clock::SimClock;
@@ -105,7 +105,7 @@ impl SimWitness {
     }
 }
 
-impl Outside for SimWitness {
+impl HttpClient for SimWitness {
     fn get(&self, url: &str, _: Duration) -> BoxFuture<'static, Result<Posted, String>> {
         std::future::ready(Err(format!("nothing can be read at {url}"))).boxed()
     }

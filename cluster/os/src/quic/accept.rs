@@ -12,7 +12,7 @@ use nethical_env::{Clock, Scope, Service};
 use nethical_protocol::ids::NodeId;
 
 use super::answer::Stream;
-use super::counters::WireCounters;
+use super::counters::TransportCounters;
 use super::gates::Gates;
 use super::members::Members;
 use super::transport::{self, CLOSE_IDENTITY, CLOSE_TWIN, IDLE_TIMEOUT};
@@ -34,7 +34,7 @@ pub(super) struct PeerAcceptor {
     scope: Scope,
     clock: Arc<dyn Clock>,
     service: Arc<dyn Service>,
-    counters: Arc<WireCounters>,
+    counters: Arc<TransportCounters>,
     home: Home,
     endpoint: Endpoint,
     handshakes: Arc<Semaphore>,
@@ -58,7 +58,7 @@ impl PeerAcceptor {
         home: Home,
         endpoint: Endpoint,
         service: Arc<dyn Service>,
-        counters: Arc<WireCounters>,
+        counters: Arc<TransportCounters>,
     ) -> Self {
         Self {
             scope,

@@ -17,7 +17,7 @@ use nethical_protocol::frame;
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::limits::FRAME_BYTES_MAX;
 
-use super::counters::WireCounters;
+use super::counters::TransportCounters;
 use super::framing::{Frame, FrameReader};
 use super::gates::{Gate, Gates};
 use super::hello::{KIND_NO_ANSWER, read_hello};
@@ -51,7 +51,7 @@ const _: () = assert!(FRAME_BYTES_MAX / UNIT_BYTES + 1 < 2_048, "the largest cal
 pub(super) struct Stream {
     pub(super) scope: Scope,
     pub(super) service: Arc<dyn Service>,
-    pub(super) counters: Arc<WireCounters>,
+    pub(super) counters: Arc<TransportCounters>,
     pub(super) gates: Gates,
     pub(super) cluster_id: [u8; 32],
     pub(super) from: NodeId,
@@ -192,7 +192,7 @@ struct Answer {
 /// Writes answers in the order in which they became ready, many per write.
 struct AnswerWriter {
     connection: Connection,
-    counters: Arc<WireCounters>,
+    counters: Arc<TransportCounters>,
 }
 
 impl AnswerWriter {

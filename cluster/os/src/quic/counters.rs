@@ -8,19 +8,19 @@ macro_rules! counters {
     ($(#[doc = $meaning:literal] $name:ident;)*) => {
         /// The counters of one wire.
         #[derive(Default)]
-        pub struct WireCounters { $($name: AtomicU64,)* }
+        pub struct TransportCounters { $($name: AtomicU64,)* }
 
         /// The counters at one moment.
         #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-        pub struct WireCounts { $(#[doc = $meaning] pub $name: u64,)* }
+        pub struct TransportCounts { $(#[doc = $meaning] pub $name: u64,)* }
 
-        impl WireCounts {
+        impl TransportCounts {
             /// Name and meaning of each metric.
             pub const METRICS: &[(&str, &str)] =
                 &[$((concat!("nethical_wire_", stringify!($name), "_total"), $meaning),)*];
         }
 
-        impl WireCounters {
+        impl TransportCounters {
             $(
                 pub(super) fn $name(&self) {
                     self.$name.fetch_add(1, Ordering::Relaxed);
@@ -29,8 +29,8 @@ macro_rules! counters {
             )*
 
             /// Reads all of them.
-            pub fn read(&self) -> WireCounts {
-                WireCounts { $($name: self.$name.load(Ordering::Relaxed),)* }
+            pub fn read(&self) -> TransportCounts {
+                TransportCounts { $($name: self.$name.load(Ordering::Relaxed),)* }
             }
         }
     };

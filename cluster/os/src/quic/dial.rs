@@ -18,7 +18,7 @@ use nethical_env::{Clock, Scope};
 use nethical_protocol::ids::NodeId;
 
 use super::addresses::{Addresses, Resolve};
-use super::counters::WireCounters;
+use super::counters::TransportCounters;
 use super::warnings::Warnings;
 use super::{tls, transport, twin};
 
@@ -63,7 +63,7 @@ pub(super) struct Dialer {
     pub(super) resolve: Arc<Resolve>,
     pub(super) cluster_id: [u8; 32],
     pub(super) to: NodeId,
-    pub(super) counters: Arc<WireCounters>,
+    pub(super) counters: Arc<TransportCounters>,
     /// Warnings already given. Both dialers of a peer share them.
     pub(super) warnings: Arc<Warnings>,
     /// Receives the words of a peer that knows another process as this node.

@@ -13,11 +13,11 @@ use parking_lot::Mutex;
 use quinn::{Connection, RecvStream, SendStream};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 
-use nethical_env::{Clock, Lane, Scope, WireError};
+use nethical_env::{Clock, Lane, Scope, TransportError};
 use nethical_protocol::frame;
 use nethical_protocol::ids::NodeId;
 
-use super::counters::WireCounters;
+use super::counters::TransportCounters;
 use super::dial::{Dialer, Link};
 use super::framing::{Frame, FrameReader};
 use super::hello::{KIND_NO_ANSWER, hello};
@@ -38,7 +38,7 @@ const SWEEP_EVERY: Duration = Duration::from_millis(10);
 pub(super) struct LaneTask {
     scope: Scope,
     clock: Arc<dyn Clock>,
-    counters: Arc<WireCounters>,
+    counters: Arc<TransportCounters>,
     to: NodeId,
     lane: Lane,
     /// First frame of every stream.
@@ -79,7 +79,7 @@ impl LaneTask {
     fn refuse_queued(&mut self, why: &str) {
         while let Some(call) = self.held.pop_front().or_else(|| self.calls.try_recv().ok()) {
             if call.ticket.abandon() {
-                let _gone = call.answer.send(Err(WireError::NotSent { to: self.to, why: why.to_owned() }));
+                let _gone = call.answer.send(Err(TransportError::NotSent { to: self.to, why: why.to_owned() }));
             }
         }
     }
@@ -152,7 +152,7 @@ struct Unanswered {
 #[derive(Default)]
 struct Table {
     last: u32,
-    callers: BTreeMap<u32, oneshot::Sender<Result<Bytes, WireError>>>,
+    callers: BTreeMap<u32, oneshot::Sender<Result<Bytes, TransportError>>>,
 }
 
 impl Unanswered {
@@ -180,7 +180,7 @@ impl Unanswered {
 
     fn lose_all(&self, to: NodeId, why: &str) {
         for (_, caller) in std::mem::take(&mut self.table.lock().callers) {
-            let _gone = caller.send(Err(WireError::Lost { to, why: why.to_owned() }));
+            let _gone = caller.send(Err(TransportError::Lost { to, why: why.to_owned() }));
         }
     }
 }
@@ -195,7 +195,7 @@ impl Table {
 
     /// Adds a caller under the next number. Numbers wrap around after 2^32 calls; those still in
     /// use are skipped.
-    fn enter(&mut self, caller: oneshot::Sender<Result<Bytes, WireError>>) -> u32 {
+    fn enter(&mut self, caller: oneshot::Sender<Result<Bytes, TransportError>>) -> u32 {
         loop {
             self.last = self.last.wrapping_add(1);
             if !self.callers.contains_key(&self.last) {
@@ -212,7 +212,7 @@ struct AnswerReader {
     to: NodeId,
     connection: Connection,
     unanswered: Arc<Unanswered>,
-    counters: Arc<WireCounters>,
+    counters: Arc<TransportCounters>,
     _over: oneshot::Sender<()>,
 }
 
@@ -244,7 +244,7 @@ impl AnswerReader {
         let Some(caller) = table.callers.remove(&frame.number) else { return };
         let answer = match frame.kind {
             KIND_NO_ANSWER => {
-                Err(WireError::Lost { to: self.to, why: String::from_utf8_lossy(&frame.body).into_owned() })
+                Err(TransportError::Lost { to: self.to, why: String::from_utf8_lossy(&frame.body).into_owned() })
             }
             _ => Ok(frame.body),
         };

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use tokio::sync::{mpsc, oneshot};
 
-use nethical_env::WireError;
+use nethical_env::TransportError;
 use nethical_protocol::ids::NodeId;
 
 /// Bounds of one lane's queue to one peer. A call that exceeds them is answered `NotSent` at once.
@@ -27,7 +27,7 @@ impl Default for QueueBounds {
     }
 }
 
-type Answer = Result<Bytes, WireError>;
+type Answer = Result<Bytes, TransportError>;
 
 /// Sending end of a lane's queue.
 pub(super) struct LaneQueue {
@@ -130,8 +130,8 @@ impl Waiting {
             () = deadline => "the deadline ran out",
         };
         match self.ticket.abandon() {
-            true => Err(WireError::NotSent { to, why: why.into() }),
-            false => Err(WireError::Lost { to, why: why.into() }),
+            true => Err(TransportError::NotSent { to, why: why.into() }),
+            false => Err(TransportError::Lost { to, why: why.into() }),
         }
     }
 }
@@ -147,9 +147,9 @@ mod tests {
         let (one, two) = (queue.push(1, Bytes::new()).expect("it fits"), queue.push(2, Bytes::new()).expect("it fits"));
         assert!(receiver.recv().await.expect("queued").ticket.write());
         let over = || futures::future::ready(()).boxed();
-        assert!(matches!(two.answer(NodeId(2), over()).await, Err(WireError::NotSent { .. })));
+        assert!(matches!(two.answer(NodeId(2), over()).await, Err(TransportError::NotSent { .. })));
         assert!(!receiver.recv().await.expect("queued").ticket.write(), "an abandoned call is never written");
-        assert!(matches!(one.answer(NodeId(2), over()).await, Err(WireError::Lost { .. })));
+        assert!(matches!(one.answer(NodeId(2), over()).await, Err(TransportError::Lost { .. })));
     }
 
     #[tokio::test]

@@ -49,7 +49,7 @@ fn fresh_scope() -> Scope {
 /// A node of a test; killed when dropped.
 struct Node {
     scope: Scope,
-    wire: Arc<QuicWire>,
+    wire: Arc<QuicPeerTransport>,
     address: SocketAddr,
 }
 
@@ -80,12 +80,12 @@ impl Node {
 
     fn with(options: QuicOptions) -> Result<Self, QuicError> {
         let scope = fresh_scope();
-        let wire = QuicWire::bind(scope.clone(), Arc::new(RealClock::new()), options)?;
+        let wire = QuicPeerTransport::bind(scope.clone(), Arc::new(RealClock::new()), options)?;
         let address = wire.local_address().expect("bound");
         Ok(Self { scope, wire, address })
     }
 
-    async fn call(&self, to: u64, lane: Lane, body: &[u8], deadline: Duration) -> Result<Bytes, WireError> {
+    async fn call(&self, to: u64, lane: Lane, body: &[u8], deadline: Duration) -> Result<Bytes, TransportError> {
         self.wire.call(NodeId(to), lane, 7, Bytes::copy_from_slice(body), deadline).await
     }
 }
@@ -161,13 +161,13 @@ async fn a_call_to_nobody_is_not_sent() {
     let nobody = std::net::UdpSocket::bind("127.0.0.1:0").expect("a port that never answers");
     one.wire.set_members(&BTreeMap::from([(NodeId(2), nobody.local_addr().expect("bound").to_string())]));
     let unknown = one.call(9, Lane::Pulse, b"x", LONG).await;
-    assert!(matches!(unknown, Err(WireError::NotSent { to: NodeId(9), .. })), "{unknown:?}");
+    assert!(matches!(unknown, Err(TransportError::NotSent { to: NodeId(9), .. })), "{unknown:?}");
     let early = one.call(2, Lane::Pulse, b"x", Duration::from_millis(50)).await;
-    assert!(matches!(early, Err(WireError::NotSent { .. })), "by its own deadline: {early:?}");
+    assert!(matches!(early, Err(TransportError::NotSent { .. })), "by its own deadline: {early:?}");
     let late = one.call(2, Lane::Decide, b"x", LONG).await;
-    assert!(matches!(late, Err(WireError::NotSent { .. })), "by the dial that failed: {late:?}");
+    assert!(matches!(late, Err(TransportError::NotSent { .. })), "by the dial that failed: {late:?}");
     let large = one.call(2, Lane::Bulk, &vec![0; FRAME_BYTES_MAX + 1], LONG).await;
-    assert!(matches!(large, Err(WireError::NotSent { .. })));
+    assert!(matches!(large, Err(TransportError::NotSent { .. })));
 }
 
 #[tokio::test]
@@ -179,13 +179,13 @@ async fn a_call_that_was_sent_and_not_answered_is_lost() {
     let by_deadline = one.wire.call(NodeId(2), Lane::Log, 7, Bytes::from_static(b"never"), Duration::from_secs(1));
     let by_death = one.wire.call(NodeId(2), Lane::Log, 7, Bytes::from_static(b"never"), LONG);
     let by_panic = one.call(2, Lane::Log, b"panic", LONG).await;
-    assert_eq!(by_panic, Err(WireError::Lost { to: NodeId(2), why: "the service panicked".into() }));
-    assert!(matches!(by_deadline.await, Err(WireError::Lost { .. })));
+    assert_eq!(by_panic, Err(TransportError::Lost { to: NodeId(2), why: "the service panicked".into() }));
+    assert!(matches!(by_deadline.await, Err(TransportError::Lost { .. })));
     for _ in 0..3 {
         heard.recv().await.expect("handled");
     }
     two.scope.kill();
-    assert!(matches!(by_death.await, Err(WireError::Lost { .. })));
+    assert!(matches!(by_death.await, Err(TransportError::Lost { .. })));
 }
 
 #[tokio::test]
@@ -268,11 +268,11 @@ async fn who_has_no_certificate_of_the_cluster_is_refused() {
     let trusts_wrong = Node::bind(1, chain, key, &foreign, "127.0.0.1:0".parse().expect("an address")).expect("bound");
     introduce(&[&trusts_wrong, &two], &[3]);
     let answer = trusts_wrong.call(2, Lane::Decide, b"x", LONG).await;
-    assert!(matches!(answer, Err(WireError::NotSent { .. })), "{answer:?}");
+    assert!(matches!(answer, Err(TransportError::NotSent { .. })), "{answer:?}");
     let impostor = Node::start(&authority, 3);
     impostor.wire.set_members(&BTreeMap::from([(NodeId(4), two.address.to_string())]));
     let answer = impostor.call(4, Lane::Decide, b"x", LONG).await;
-    assert!(matches!(answer, Err(WireError::NotSent { .. })), "node 2 answered for node 4: {answer:?}");
+    assert!(matches!(answer, Err(TransportError::NotSent { .. })), "node 2 answered for node 4: {answer:?}");
     assert!(heard.try_recv().is_err(), "none of these was handled");
     let (chain, key) = authority.issue("node-7.nethical");
     let misnamed = Node::bind(8, chain, key, &authority, "127.0.0.1:0".parse().expect("an address"));

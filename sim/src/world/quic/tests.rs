@@ -5,7 +5,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
-use nethical_env::{Lane, Service, Wire, WireError};
+use nethical_env::{Lane, Service, Transport, TransportError};
 
 use super::*;
 use crate::engine::clock::SimClock;
@@ -30,9 +30,9 @@ struct Pair {
     clock: SimClock,
     trace: Trace,
     link: Arc<Mutex<Link>>,
-    a: Arc<QuicWire>,
+    a: Arc<QuicPeerTransport>,
     b_scope: Scope,
-    _b: Arc<QuicWire>,
+    _b: Arc<QuicPeerTransport>,
 }
 
 fn pair(seed: u64) -> Pair {
@@ -47,7 +47,7 @@ fn pair(seed: u64) -> Pair {
     Pair { network, clock, trace, link, a, b_scope, _b: b }
 }
 
-fn start(network: &QuicNetwork, node: NodeId, life: u64, clock: SimClock) -> (Scope, Arc<QuicWire>) {
+fn start(network: &QuicNetwork, node: NodeId, life: u64, clock: SimClock) -> (Scope, Arc<QuicPeerTransport>) {
     let scope = Scope::new(rng::seed_of(life, &format!("node {node}")));
     let wire = network.attach(node, scope.clone(), Arc::new(clock)).expect("good certificates");
     wire.serve(Arc::new(Echo));
@@ -55,7 +55,7 @@ fn start(network: &QuicNetwork, node: NodeId, life: u64, clock: SimClock) -> (Sc
 }
 
 impl Pair {
-    async fn call(&self, body: &'static [u8]) -> Result<Bytes, WireError> {
+    async fn call(&self, body: &'static [u8]) -> Result<Bytes, TransportError> {
         self.a.call(B, Lane::Decide, 7, Bytes::from_static(body), LONG).await
     }
 }
@@ -83,11 +83,11 @@ async fn a_cut_is_noticed_and_a_repaired_link_is_found_again() {
     assert!(pair.call(b"before").await.is_ok());
     pair.link.lock().is_cut = true;
     let cut_at = pair.clock.now();
-    assert!(matches!(pair.call(b"in the dark").await, Err(WireError::Lost { .. })));
+    assert!(matches!(pair.call(b"in the dark").await, Err(TransportError::Lost { .. })));
     let silence = pair.clock.now() - cut_at;
     assert!(silence < Duration::from_secs(4), "noticed after {silence:?}");
     pair.clock.sleep(LONG).await;
-    assert!(matches!(pair.call(b"still").await, Err(WireError::NotSent { .. })));
+    assert!(matches!(pair.call(b"still").await, Err(TransportError::NotSent { .. })));
     pair.link.lock().is_cut = false;
     pair.clock.sleep(LONG).await;
     assert!(pair.call(b"after").await.is_ok());
@@ -113,5 +113,5 @@ async fn certificates_lapse_by_the_machines_wall() {
     let late = pair.clock.machine(2 * VALID.as_millis() as i64);
     let (_scope, wire) = start(&pair.network, A, 2, late);
     let answer = wire.call(B, Lane::Decide, 7, Bytes::from_static(b"too late"), LONG).await;
-    assert!(matches!(answer, Err(WireError::NotSent { .. })), "{answer:?}");
+    assert!(matches!(answer, Err(TransportError::NotSent { .. })), "{answer:?}");
 }

@@ -32,7 +32,7 @@ struct Pair {
     network: Network,
     links: Links,
     clock: SimClock,
-    wire: Arc<SimWire>,
+    wire: Arc<SimTransport>,
     echo: Echo,
 }
 
@@ -49,7 +49,7 @@ fn pair(work: Duration) -> Pair {
 }
 
 impl Pair {
-    fn call(&self, body: &'static str) -> BoxFuture<'static, Result<Bytes, WireError>> {
+    fn call(&self, body: &'static str) -> BoxFuture<'static, Result<Bytes, TransportError>> {
         self.wire.call(B, Lane::Log, 7, Bytes::from_static(body.as_bytes()), Duration::from_secs(10))
     }
 }
@@ -69,7 +69,7 @@ async fn a_lane_keeps_its_order_and_takes_its_time() {
 async fn a_cut_link_sends_nothing_and_a_repaired_one_does() {
     let pair = pair(Duration::ZERO);
     pair.links.begin(1, &[1], &[2], Effect::Cut(None));
-    assert!(matches!(pair.call("a").await, Err(WireError::NotSent { .. })));
+    assert!(matches!(pair.call("a").await, Err(TransportError::NotSent { .. })));
     assert!(pair.echo.got.lock().is_empty());
     pair.links.end(1);
     assert_eq!(pair.call("b").await, Ok(Bytes::from_static(b"b")));
@@ -79,7 +79,7 @@ async fn a_cut_link_sends_nothing_and_a_repaired_one_does() {
 async fn a_call_whose_way_back_is_cut_has_happened_and_is_lost() {
     let pair = pair(Duration::ZERO);
     pair.links.begin(1, &[2], &[1], Effect::Cut(None));
-    assert!(matches!(pair.call("a").await, Err(WireError::Lost { .. })));
+    assert!(matches!(pair.call("a").await, Err(TransportError::Lost { .. })));
     assert_eq!(pair.echo.got.lock().len(), 1);
 }
 
@@ -88,7 +88,7 @@ async fn what_is_under_way_when_the_link_is_cut_is_gone() {
     let pair = pair(Duration::ZERO);
     let call = pair.call("a");
     pair.links.begin(1, &[1], &[2], Effect::Cut(None));
-    assert!(matches!(call.await, Err(WireError::Lost { .. })));
+    assert!(matches!(call.await, Err(TransportError::Lost { .. })));
     assert!(pair.echo.got.lock().is_empty());
 }
 
@@ -98,11 +98,11 @@ async fn a_dead_node_answers_nobody_and_its_wire_is_dead() {
     let call = pair.call("a");
     pair.clock.sleep(Duration::from_millis(500)).await;
     pair.network.detach(B);
-    assert!(matches!(call.await, Err(WireError::Lost { .. })), "it was sent and the node died over it");
-    assert!(matches!(pair.call("b").await, Err(WireError::NotSent { .. })), "nobody listens");
+    assert!(matches!(call.await, Err(TransportError::Lost { .. })), "it was sent and the node died over it");
+    assert!(matches!(pair.call("b").await, Err(TransportError::NotSent { .. })), "nobody listens");
     pair.network.detach(A);
     let again = pair.network.attach(A, Scope::new([3; 32]));
-    assert!(matches!(pair.call("c").await, Err(WireError::NotSent { .. })), "the wire of the life before is dead");
+    assert!(matches!(pair.call("c").await, Err(TransportError::NotSent { .. })), "the wire of the life before is dead");
     drop(again);
 }
 
@@ -111,8 +111,11 @@ async fn a_link_that_was_heard_from_just_now_loses_calls_and_a_silent_one_refuse
     let pair = pair(Duration::ZERO);
     assert!(pair.call("a").await.is_ok());
     pair.links.begin(1, &[1], &[2], Effect::Cut(None));
-    assert!(matches!(pair.call("b").await, Err(WireError::Lost { .. })), "the connection stands as far as A can tell");
-    assert!(matches!(pair.call("c").await, Err(WireError::NotSent { .. })), "it was given up meanwhile");
+    assert!(
+        matches!(pair.call("b").await, Err(TransportError::Lost { .. })),
+        "the connection stands as far as A can tell"
+    );
+    assert!(matches!(pair.call("c").await, Err(TransportError::NotSent { .. })), "it was given up meanwhile");
     assert_eq!(*pair.echo.got.lock(), ["a"]);
 }
 
@@ -120,7 +123,7 @@ async fn a_link_that_was_heard_from_just_now_loses_calls_and_a_silent_one_refuse
 async fn a_lossy_link_loses_and_a_doubling_one_delivers_twice() {
     let pair = pair(Duration::ZERO);
     pair.links.begin(1, &[1], &[2], Effect::Loss(1_000));
-    assert!(matches!(pair.call("a").await, Err(WireError::Lost { .. })));
+    assert!(matches!(pair.call("a").await, Err(TransportError::Lost { .. })));
     pair.links.end(1);
     pair.links.begin(2, &[], &[], Effect::Duplicate(1_000));
     assert!(pair.call("b").await.is_ok());
@@ -143,14 +146,14 @@ async fn a_node_that_is_no_member_is_neither_called_nor_heard() {
     b.serve(Arc::new(EchoService(pair.echo.clone(), pair.clock.clone())));
     let table = |nodes: &[NodeId]| nodes.iter().map(|node| (*node, String::new())).collect();
     b.set_members(&table(&[B]));
-    assert!(matches!(pair.call("a").await, Err(WireError::NotSent { .. })), "A left, as B knows");
+    assert!(matches!(pair.call("a").await, Err(TransportError::NotSent { .. })), "A left, as B knows");
     b.set_members(&table(&[A, B]));
     assert!(pair.call("b").await.is_ok());
     let call = pair.call("c");
     b.set_members(&table(&[B]));
-    assert!(matches!(call.await, Err(WireError::Lost { .. })), "it was on its way");
+    assert!(matches!(call.await, Err(TransportError::Lost { .. })), "it was on its way");
     b.set_members(&table(&[A, B]));
     pair.wire.set_members(&table(&[A]));
-    assert!(matches!(pair.call("d").await, Err(WireError::NotSent { .. })), "B left, as A knows");
+    assert!(matches!(pair.call("d").await, Err(TransportError::NotSent { .. })), "B left, as A knows");
     assert_eq!(*pair.echo.got.lock(), ["b"]);
 }

@@ -24,7 +24,7 @@ use nethical_audit::keys::key_slot::{self, Kind};
 use nethical_audit::keys::{Keyring, TenantKeys};
 use nethical_audit::reader::Reader;
 use nethical_env;
-use nethical_env::{Clock, Disk, Heavy, Scope, heavy};
+use nethical_env::{BlockingPool, Clock, Disk, Scope, heavy};
 use nethical_protocol::ids::{ControlRevision, GroupId, KeyedId, LogId, NodeId};
 use nethical_protocol::sometimes;
 
@@ -62,7 +62,7 @@ pub type FileKey = (LogId, u64);
 pub struct Texts {
     disk: Arc<dyn Disk>,
     scope: Scope,
-    heavy: Arc<dyn Heavy>,
+    heavy: Arc<dyn BlockingPool>,
     at_rest: [u8; 32],
     /// Coverage and size of every file on disk.
     known: Mutex<BTreeMap<FileKey, (Covers, u64)>>,
@@ -88,7 +88,7 @@ impl Texts {
     /// # Errors
     /// Fails if the disk fails or if the keyring has no key for encrypting files.
     pub async fn open(
-        (disk, heavy): (Arc<dyn Disk>, Arc<dyn Heavy>),
+        (disk, heavy): (Arc<dyn Disk>, Arc<dyn BlockingPool>),
         scope: Scope,
         keyring: &Keyring,
         node: NodeId,
