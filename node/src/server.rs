@@ -6,17 +6,14 @@
 
 pub mod adapt;
 pub mod admission;
-pub mod bans;
-pub mod budget;
+pub mod authorized;
 pub mod http;
 pub mod listen;
-pub mod places;
 pub mod quic;
-pub mod scoped;
-mod steady;
 pub mod submit;
 pub mod tls;
 pub mod token;
+mod write_timeout;
 
 #[cfg(test)]
 pub(crate) mod scripted;

@@ -13,7 +13,7 @@ use nethical_cluster::stats::Stats;
 use nethical_protocol::ids::NodeId;
 
 use crate::ballast::Ballast;
-use crate::server::bans::Bans;
+use crate::server::admission::bans::Bans;
 use crate::telemetry;
 
 /// Interval between two rounds of metrics maintenance.

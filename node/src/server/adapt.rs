@@ -1,5 +1,6 @@
-//! Lets other systems' protocols ask for decisions. An adapter decodes a request to an [`Asked`]
-//! and encodes the [`Ruled`]. It judges nothing itself, and knows nothing below [`Authorized`].
+//! Lets other systems' protocols ask for decisions. An adapter decodes a request to an
+//! [`AdapterRequest`] and encodes the [`Ruled`]. It judges nothing itself, and knows nothing below
+//! [`Authorized`].
 
 use std::time::Duration;
 
@@ -7,12 +8,12 @@ use nethical_protocol::decision::ItemAnswer;
 
 pub use nethical_client::ruling::{Can, Ruling, Waiting, rule};
 
-use super::scoped::Authorized;
+use super::authorized::Authorized;
 use super::submit::Item;
 
 /// A request of another protocol.
 #[derive(Debug, Clone)]
-pub struct Asked {
+pub struct AdapterRequest {
     /// The action, or the reason why the request is none.
     pub item: Item,
     /// Time until the answer.
@@ -33,7 +34,7 @@ pub struct Ruled {
 }
 
 /// Has an action decided.
-pub async fn ask(api: &Authorized, asked: Asked) -> Ruled {
+pub async fn ask(api: &Authorized, asked: AdapterRequest) -> Ruled {
     let answers = api.decide(vec![asked.item], asked.deadline).await;
     let answer = answers.into_iter().next().expect("submit answers every item");
     let (ruling, text) = rule(&answer, &asked.can);
@@ -42,9 +43,9 @@ pub async fn ask(api: &Authorized, asked: Asked) -> Ruled {
 
 /// As [`ask`], for agents that try the same action again once a person has approved it, but do not
 /// name the approval.
-pub async fn ask_until_approved(api: &Authorized, waiting: &Waiting, asked: Asked) -> Ruled {
-    let Asked { item, deadline, can } = asked;
-    let one = |item: Item| ask(api, Asked { item, deadline, can: can.clone() });
+pub async fn ask_until_approved(api: &Authorized, waiting: &Waiting, asked: AdapterRequest) -> Ruled {
+    let AdapterRequest { item, deadline, can } = asked;
+    let one = |item: Item| ask(api, AdapterRequest { item, deadline, can: can.clone() });
     let action = match item {
         Ok(action) => waiting.named(action),
         refused => return one(refused).await,

@@ -3,9 +3,9 @@
 //!
 //! | Resource | Bound | Where |
 //! |---|---|---|
-//! | requests of an address | bans, and an optional rate limit | [`super::bans`], [`Admission::admit_address`] |
-//! | connections, and responses that wait to be read | the greediest client is disconnected | [`super::places`] |
-//! | bytes of requests; bulk reads | a fair share for each tenant | [`super::budget`] |
+//! | requests of an address | bans, and an optional rate limit | [`bans`], [`Admission::admit_address`] |
+//! | connections, and responses that wait to be read | the greediest client is disconnected | [`connections`] |
+//! | bytes of requests; bulk reads | a fair share for each tenant | [`fair_share`] |
 //! | CPU time beside decisions | a rate limit for each credential and tenant | [`cpu`] |
 //! | actions | load shedding for tenants that flood | [`rates`] |
 
@@ -19,11 +19,14 @@ use nethical_protocol::control::caller::{Caller, Role};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::limits::BODIES_BYTES_MAX;
 
-use super::bans::Bans;
-use super::budget::{Budget, holder_of};
 use crate::config::networks::client_of;
+use bans::Bans;
+use fair_share::{FairShare, holder_of};
 
+pub mod bans;
+pub mod connections;
 pub mod cpu;
+pub mod fair_share;
 mod gcra;
 pub mod rates;
 
@@ -62,8 +65,8 @@ pub struct Admission {
     /// CPU time of callers.
     pub cpu: CpuLimiter,
     /// Bytes of the requests that are being answered.
-    pub request_bytes: Arc<Budget>,
-    reads: Arc<Budget>,
+    pub request_bytes: Arc<FairShare>,
+    reads: Arc<FairShare>,
     addresses: Gcra<IpAddr>,
     clock: Arc<dyn Clock>,
 }
@@ -74,8 +77,8 @@ impl Admission {
         Arc::new(Self {
             rates: Rates::new(settings.actions_per_second, floods.clone(), clock.clone()),
             cpu: CpuLimiter::new(floods, clock.clone()),
-            request_bytes: Budget::new(BODIES_BYTES_MAX),
-            reads: Budget::new(READS_MAX),
+            request_bytes: FairShare::new(BODIES_BYTES_MAX),
+            reads: FairShare::new(READS_MAX),
             addresses: Gcra::new(Duration::from_secs(1)),
             settings,
             bans,

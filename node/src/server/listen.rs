@@ -1,7 +1,8 @@
 //! Listens for HTTP/1.1 and HTTP/2, in clear text or under TLS, and hands requests to a router.
 //!
 //! Everything that a client could keep busy is bounded: places, headers, and the time for which a
-//! connection may rest, begin or not read. [`Places`] says who has to go when all places are taken.
+//! connection may rest, begin or not read. [`ConnectionTable`] says who has to go when all places
+//! are taken.
 
 use std::error::Error;
 use std::io::ErrorKind;
@@ -31,10 +32,10 @@ use tower::ServiceExt;
 
 use nethical_env::Scope;
 
-use super::bans::{Bad, Bans};
-use super::places::{Buffered, Place, Places};
-use super::steady::Steady;
+use super::admission::bans::{Bad, Bans};
+use super::admission::connections::{Buffered, ConnectionPermit, ConnectionTable};
 use super::tls::names_in;
+use super::write_timeout::WriteTimeout;
 use super::{Stop, stopped};
 
 /// Protocols of the listener under TLS (ALPN), the preferred one first.
@@ -98,7 +99,7 @@ pub struct Link {
     /// Address of the client.
     pub address: SocketAddr,
     /// Its place at the listener.
-    pub place: Arc<Place>,
+    pub place: Arc<ConnectionPermit>,
     /// Names in the client's certificate; empty if it has shown none.
     pub names: Arc<[String]>,
     /// True if its address is banned at the time of the request.
@@ -119,7 +120,7 @@ pub async fn serve(
     scope: Scope,
     mut stop: Stop,
 ) -> std::io::Result<()> {
-    let places = Places::new(options.name, options.connections_max);
+    let places = ConnectionTable::new(options.name, options.connections_max);
     let host = Host { router, options, scope, stop: stop.clone() };
     loop {
         let accepted = tokio::select! {
@@ -164,7 +165,7 @@ struct Host {
 
 impl Host {
     /// Serves one client until it leaves, breaks a bound or loses its place to somebody else.
-    async fn connection(self, stream: TcpStream, peer: SocketAddr, place: Arc<Place>) {
+    async fn connection(self, stream: TcpStream, peer: SocketAddr, place: Arc<ConnectionPermit>) {
         let (bans, mut stop) = (self.options.bans.clone(), self.stop.clone());
         let begun = tokio::select! {
             begun = tokio::time::timeout(self.options.header_wait, self.begin(stream)) => begun,
@@ -213,8 +214,8 @@ impl Host {
         Ok(Begun::Secret(Box::new(secret)))
     }
 
-    fn steady(&self, stream: TcpStream) -> Steady<TcpStream> {
-        Steady::new(stream, self.options.write_wait)
+    fn steady(&self, stream: TcpStream) -> WriteTimeout<TcpStream> {
+        WriteTimeout::new(stream, self.options.write_wait)
     }
 
     /// Answers requests until the client leaves, rests for too long or has to go, or the node
@@ -224,13 +225,13 @@ impl Host {
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
         builder: auto::Builder<InScope>,
         peer: SocketAddr,
-        (place, names): (&Arc<Place>, Vec<String>),
+        (place, names): (&Arc<ConnectionPermit>, Vec<String>),
     ) -> Result<(), Box<dyn Error + Send + Sync>> {
         let Self { router, options, mut stop, scope } = self;
         let (names, has_tls) = (names.into(), options.tls.is_some());
         let link =
             Link { address: peer, place: place.clone(), names, is_banned: false, has_tls, scope, stop: stop.clone() };
-        let service = Known { router, link, bans: options.bans.clone() };
+        let service = ConnectionService { router, link, bans: options.bans.clone() };
         let builder = bounded(builder, options.header_wait);
         let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
         tokio::pin!(connection);
@@ -252,8 +253,8 @@ impl Host {
 
 /// The beginning of a connection.
 enum Begun {
-    Clear(Steady<TcpStream>),
-    Secret(Box<tokio_rustls::server::TlsStream<Steady<TcpStream>>>),
+    Clear(WriteTimeout<TcpStream>),
+    Secret(Box<tokio_rustls::server::TlsStream<WriteTimeout<TcpStream>>>),
     /// The client has left, or was told to speak TLS.
     Over,
 }
@@ -274,7 +275,7 @@ fn bounded(mut builder: auto::Builder<InScope>, header_wait: Duration) -> auto::
 
 /// Completes once a connection has rested between two looks.
 #[allow(clippy::disallowed_methods, reason = "the node's outermost layer waits for a client's next request")]
-async fn rested(place: &Place, wait: Duration) {
+async fn rested(place: &ConnectionPermit, wait: Duration) {
     let mut seen = None;
     loop {
         tokio::time::sleep(wait).await;
@@ -317,13 +318,13 @@ where
 }
 
 /// A router that knows its connection, and counts what the connection buffers.
-struct Known {
+struct ConnectionService {
     router: Router,
     link: Link,
     bans: Arc<Bans>,
 }
 
-impl Service<Request<Incoming>> for Known {
+impl Service<Request<Incoming>> for ConnectionService {
     type Response = Response;
     type Error = std::io::Error;
     type Future = BoxFuture<'static, std::io::Result<Response>>;
@@ -345,7 +346,7 @@ impl Service<Request<Incoming>> for Known {
 
 /// Counts a whole response as buffered until its last byte is written. A stream is produced only as
 /// fast as its client reads.
-fn counted(response: Response, place: &Arc<Place>, request: Buffered) -> std::io::Result<Response> {
+fn counted(response: Response, place: &Arc<ConnectionPermit>, request: Buffered) -> std::io::Result<Response> {
     struct Unread {
         bytes: Bytes,
         _counted: Arc<[Buffered; 2]>,

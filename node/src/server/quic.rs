@@ -2,9 +2,9 @@
 //! (protocol::frame, ::message).
 //!
 //! Connections, streams, frames and bytes in flight are bounded. If all places are taken,
-//! [`super::places`] says whose connection ends. A client that breaks the framing gets one problem
-//! frame, and its connection is closed. A client that sends a whole frame with invalid content gets
-//! a problem and can continue.
+//! [`super::admission::connections`] says whose connection ends. A client that breaks the framing
+//! gets one problem frame, and its connection is closed. A client that sends a whole frame with
+//! invalid content gets a problem and can continue.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -26,11 +26,11 @@ use nethical_protocol::error::{Class, Problem};
 use nethical_protocol::message::ALPN_CLIENT;
 
 use super::admission::Admission;
-use super::bans::{Bad, Bans};
-use super::budget::{Budget, holder_of};
+use super::admission::bans::{Bad, Bans};
+use super::admission::connections::{ConnectionPermit, ConnectionTable};
+use super::admission::fair_share::{FairShare, holder_of};
+use super::authorized::{Authorized, Origin};
 use super::listen::CONNECTIONS_MAX;
-use super::places::{Place, Places};
-use super::scoped::{Authorized, Origin};
 use super::{Stop, stopped, tls, token};
 use crate::certs::Identity;
 
@@ -85,7 +85,7 @@ struct QuicServer {
     /// The caller before a stream has shown a key.
     first: Arc<Caller>,
     /// Bytes of the unanswered frames of clients without a credential.
-    strangers_bytes: Arc<Budget>,
+    strangers_bytes: Arc<FairShare>,
     scope: Scope,
     stop: Stop,
 }
@@ -104,7 +104,7 @@ impl QuicServer {
 /// The state that the streams of one connection share.
 struct Client {
     connection: Connection,
-    place: Arc<Place>,
+    place: Arc<ConnectionPermit>,
     /// True if its last credential is served at a banned address.
     passes: AtomicBool,
 }
@@ -172,8 +172,8 @@ pub async fn serve(
     scope: Scope,
     mut stop: Stop,
 ) -> anyhow::Result<()> {
-    let places = Places::new("quic", options.connections_max);
-    let (first, strangers_bytes) = (Arc::new(Caller::public()), Budget::new(STRANGERS_BYTES_MAX));
+    let places = ConnectionTable::new("quic", options.connections_max);
+    let (first, strangers_bytes) = (Arc::new(Caller::public()), FairShare::new(STRANGERS_BYTES_MAX));
     let server = QuicServer { service, admission, first, strangers_bytes, scope: scope.clone(), stop: stop.clone() };
     loop {
         let incoming = tokio::select! {
@@ -195,7 +195,7 @@ pub async fn serve(
 
 /// Gives a client a place, or refuses it. If the listener is crowded, a client must first prove
 /// that it receives at its address: nobody loses a place to a made-up one.
-fn admit(incoming: Incoming, places: &Arc<Places>) -> Option<(Incoming, Arc<Place>)> {
+fn admit(incoming: Incoming, places: &Arc<ConnectionTable>) -> Option<(Incoming, Arc<ConnectionPermit>)> {
     let address = incoming.remote_address().ip();
     if places.is_crowded() && !incoming.remote_address_validated() && incoming.may_retry() {
         let _sent = incoming.retry();
@@ -210,7 +210,7 @@ fn admit(incoming: Incoming, places: &Arc<Places>) -> Option<(Incoming, Arc<Plac
     }
 }
 
-async fn handshake(server: QuicServer, incoming: Incoming, place: Arc<Place>) {
+async fn handshake(server: QuicServer, incoming: Incoming, place: Arc<ConnectionPermit>) {
     let (address, bans) = (incoming.remote_address().ip(), server.admission.bans.clone());
     let connected = async { incoming.accept()?.await };
     let connection = match tokio::time::timeout(HANDSHAKE_WAIT, connected).await {

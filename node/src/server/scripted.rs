@@ -20,7 +20,7 @@ use nethical_protocol::json::Json;
 use nethical_protocol::status::ReadyCheck;
 
 use super::admission::{Admission, Settings};
-use super::scoped::{Authorized, Origin};
+use super::authorized::{Authorized, Origin};
 
 mod operations;
 mod service;

@@ -28,7 +28,7 @@ use nethical_protocol::error::{Code, Problem};
 
 use super::gcra::Gcra;
 use crate::config::networks::client_of;
-use crate::server::budget::holder_of;
+use crate::server::admission::fair_share::holder_of;
 use crate::telemetry::metrics::THROTTLED_TOTAL;
 
 /// CPU time that comes with each small action. An optimised build needs a tenth of it.
@@ -150,7 +150,7 @@ mod tests {
 
     fn limiter_beside(tenant: &str) -> CpuLimiter {
         let limiter = CpuLimiter::new(Arc::default(), Arc::new(RealClock::new()));
-        let (holder, now) = (crate::server::budget::holder_for(tenant), limiter.clock.now());
+        let (holder, now) = (crate::server::admission::fair_share::holder_for(tenant), limiter.clock.now());
         limiter.floods.open(&holder, 1, now);
         (0..5).for_each(|_| limiter.floods.stay(&holder, now));
         limiter

@@ -28,7 +28,7 @@ pub struct Memory {
     /// Approvals that agents wait for who cannot name them.
     pub waiting: Waiting,
     /// Names for AuthZEN's searches.
-    pub known: authzen::known::Known,
+    pub known: authzen::known::NameCache,
     /// Hits that the cluster has charged, for Envoy's rate limits.
     pub blocks: envoy::blocks::Blocks,
 }

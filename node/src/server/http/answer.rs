@@ -25,7 +25,7 @@ const FIELD_INTEGER_MAX: u64 = 999_999_999_999_999;
 
 /// The part of a decision that statuses and headers depend on. A dry run has it too.
 #[derive(Clone, Copy)]
-pub struct Said<'a> {
+pub struct AnswerBody<'a> {
     verdict: Verdict,
     reasons: &'a [Reason],
     state: AgentStatus,
@@ -33,14 +33,14 @@ pub struct Said<'a> {
     retry_after_ms: Option<u64>,
 }
 
-impl<'a> From<&'a Decision> for Said<'a> {
+impl<'a> From<&'a Decision> for AnswerBody<'a> {
     fn from(decision: &'a Decision) -> Self {
         let Decision { verdict, reasons, agent, quota, retry_after_ms, .. } = decision;
         Self { verdict: *verdict, reasons, state: agent.state, quota, retry_after_ms: *retry_after_ms }
     }
 }
 
-impl<'a> From<&'a Peek> for Said<'a> {
+impl<'a> From<&'a Peek> for AnswerBody<'a> {
     fn from(peek: &'a Peek) -> Self {
         let Peek { verdict, reasons, agent, quota, retry_after_ms, .. } = peek;
         Self { verdict: *verdict, reasons, state: agent.state, quota, retry_after_ms: *retry_after_ms }
@@ -72,7 +72,7 @@ struct BatchItem<'a> {
 
 /// Returns the status of a decision: 200, or that of its verdict if the caller prefers strict
 /// statuses.
-pub fn status_of<'a>(said: impl Into<Said<'a>>, strict: bool) -> StatusCode {
+pub fn status_of<'a>(said: impl Into<AnswerBody<'a>>, strict: bool) -> StatusCode {
     let said = said.into();
     match said.verdict {
         _ if !strict => StatusCode::OK,
@@ -121,7 +121,7 @@ pub fn denied(decision: &Decision, echo: &str) -> Handled {
 
 /// Replies with a decision. A denial that fits a registered problem type becomes a document of that
 /// type.
-fn decided<'a>(said: impl Into<Said<'a>>, strict: bool, body: &impl Serialize) -> Handled {
+fn decided<'a>(said: impl Into<AnswerBody<'a>>, strict: bool, body: &impl Serialize) -> Handled {
     let said = said.into();
     let status = status_of(said, strict);
     let reply = match (status, abnormal(said)) {
@@ -138,7 +138,7 @@ fn decided<'a>(said: impl Into<Said<'a>>, strict: bool, body: &impl Serialize) -
 
 /// Returns the rule of automatic quarantine that holds the agent, set off by this action or an
 /// earlier one. Ignores rules that only restrict, because they deny nothing.
-fn abnormal(said: Said<'_>) -> Option<&str> {
+fn abnormal(said: AnswerBody<'_>) -> Option<&str> {
     let rule = said.reasons.iter().find(|reason| reason.code == "automatic-hold")?;
     (said.state == AgentStatus::Quarantined).then_some(rule.detail.as_str())
 }
@@ -182,7 +182,7 @@ fn item(answer: &Answer, strict: bool) -> BatchItem<'_> {
 
 /// Adds RateLimit, RateLimit-Policy and Retry-After. Omits limits that refuse nothing, because
 /// clients stop when a limit has nothing left.
-fn with_quota(mut reply: Reply, said: Said<'_>) -> Reply {
+fn with_quota(mut reply: Reply, said: AnswerBody<'_>) -> Reply {
     let wait_s = said.retry_after_ms.map(|wait_ms| wait_ms.div_ceil(1_000).max(1));
     let enforced: Vec<&QuotaState> = said.quota.iter().filter(|quota| quota.mode.is_enforce()).collect();
     if !enforced.is_empty() {

@@ -21,8 +21,8 @@ use nethical_protocol::limits::{JSON_DEPTH_MAX, REQUEST_ID_BYTES_MAX};
 
 use super::described::Fields;
 use super::state::HttpServer;
+use crate::server::authorized::Authorized;
 use crate::server::listen::Link;
-use crate::server::scoped::Authorized;
 
 /// Maximum nesting around arguments and context: the batch, the item, `action`, `properties` and so
 /// on.

@@ -31,9 +31,9 @@ use nethical_protocol::limits::{BODY_BYTES_MAX, POLICY_BYTES_MAX};
 use super::call::{Admitted, Handled, Routed, correlation_of};
 use super::state::HttpServer;
 use super::{adapters, health, problem, who};
-use crate::server::budget::{Portion, holder_of};
+use crate::server::admission::fair_share::{Permit, holder_of};
+use crate::server::authorized::{Authorized, Origin};
 use crate::server::listen::Link;
-use crate::server::scoped::{Authorized, Origin};
 use crate::telemetry::{metrics, traces};
 
 /// Size from which a response is compressed. A single decision is smaller.
@@ -182,7 +182,7 @@ async fn collect(
     body: Body,
     bytes_max: usize,
     (server, caller): (&HttpServer, &Caller),
-    memory: &mut Option<Portion>,
+    memory: &mut Option<Permit>,
 ) -> Result<Vec<u8>, Problem> {
     let (holder, mut stream, mut bytes) = (holder_of(caller, None), body.into_data_stream(), Vec::new());
     while let Some(chunk) = stream.next().await {

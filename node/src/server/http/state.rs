@@ -8,7 +8,7 @@ use nethical_protocol::limits::{BODY_BYTES_DEFAULT, BODY_BYTES_MAX};
 
 use super::adapters::Memory;
 use crate::server::admission::Admission;
-use crate::server::budget::Budget;
+use crate::server::admission::fair_share::FairShare;
 
 /// Maximum number of live tails of a node. Each holds a page of entries and asks every partition
 /// four times a second.
@@ -38,7 +38,7 @@ pub struct HttpServer {
     pub(super) admission: Arc<Admission>,
     pub(super) options: Options,
     /// Permits for live tails.
-    pub(super) tails: Arc<Budget>,
+    pub(super) tails: Arc<FairShare>,
     /// Memory of the adapters for other protocols.
     pub(super) adapters: Memory,
 }
@@ -48,7 +48,7 @@ impl HttpServer {
     /// protocol's.
     pub fn new(service: Arc<dyn Service>, admission: Arc<Admission>, mut options: Options) -> Arc<Self> {
         options.body_bytes_max = options.body_bytes_max.clamp(1, BODY_BYTES_MAX);
-        let tails = Budget::new(options.tails_max.min(TAILS_MAX));
+        let tails = FairShare::new(options.tails_max.min(TAILS_MAX));
         Arc::new(Self { service, admission, options, tails, adapters: Memory::default() })
     }
 }

@@ -18,7 +18,7 @@ use nethical_protocol::error::{Code, Problem};
 
 use super::call::{Call, Handled, Reply};
 use super::endpoint::endpoints;
-use crate::server::budget::holder_of;
+use crate::server::admission::fair_share::holder_of;
 use crate::server::listen::Link;
 
 mod event;

@@ -143,8 +143,8 @@ mod tests {
     use nethical_protocol::control::caller::DEVELOPER;
 
     use super::*;
+    use crate::server::admission::connections::ConnectionTable;
     use crate::server::http::Options;
-    use crate::server::places::Places;
     use crate::server::scripted::{Scripted, admission};
 
     fn asked(token: Option<&str>, address: &str, headers: &[(&str, &str)]) -> Result<String, Code> {
@@ -154,7 +154,7 @@ mod tests {
         let address: std::net::SocketAddr = address.parse().expect("an address");
         request.extensions.insert(Link {
             address,
-            place: Places::new("test", 1).take(address.ip()).expect("a free slot"),
+            place: ConnectionTable::new("test", 1).take(address.ip()).expect("a free slot"),
             names: Vec::new().into(),
             is_banned: false,
             has_tls: false,

@@ -14,15 +14,15 @@ use nethical_protocol::frame::{FrameError, HEADER_BYTES, check_body, decode_head
 use nethical_protocol::limits::FRAME_BYTES_MAX;
 use nethical_protocol::message::KIND_IDENTIFY;
 
-use crate::server::budget::{Budget, Portion};
-use crate::server::scoped::Authorized;
+use crate::server::admission::fair_share::{FairShare, Permit};
+use crate::server::authorized::Authorized;
 
 /// The caller of a stream's next frames. It changes once the client has shown a key.
 #[derive(Clone)]
 pub(super) struct User {
     pub(super) api: Authorized,
     /// The memory that its frames take, and its name there.
-    pub(super) budget: Arc<Budget>,
+    pub(super) budget: Arc<FairShare>,
     pub(super) holder: Arc<str>,
 }
 
@@ -40,7 +40,7 @@ pub(super) struct Frame {
     pub(super) kind: u16,
     pub(super) number: u32,
     pub(super) body: Vec<u8>,
-    pub(super) _bytes: Option<Portion>,
+    pub(super) _bytes: Option<Permit>,
 }
 
 /// Streams the frames of a QUIC stream. Ends after the first problem, when the client ends, or when

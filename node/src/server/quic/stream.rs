@@ -26,7 +26,7 @@ use nethical_protocol::message::{
 
 use super::frames::{Frame, User, frames};
 use super::{Client, QuicServer};
-use crate::server::scoped::Authorized;
+use crate::server::authorized::Authorized;
 use crate::server::submit;
 use crate::server::{stopped, token};
 use crate::telemetry::{metrics, traces};

@@ -302,7 +302,7 @@ async fn strangers_that_waste_cpu_time_keep_no_caller_from_showing_its_key() {
     admission.cpu.charge(&Account::of(&Caller::public(), [10, 0, 0, 1].into()), Duration::from_secs(60), 0, |_| true);
     let rig = rig_with(Scripted::deciding(vec![]), admission).await;
     let neighbour = async {
-        let tenant = crate::server::budget::holder_for("bank");
+        let tenant = crate::server::admission::fair_share::holder_for("bank");
         floods.open(&tenant, 1, clock.now());
         for _ in 0..200 {
             floods.stay(&tenant, clock.now());

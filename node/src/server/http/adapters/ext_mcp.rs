@@ -19,7 +19,7 @@ use super::super::endpoint::endpoints;
 use super::grpc::{Layout, STRUCT, string_field, timeout, unary};
 use super::held::{Line, UNNAMED};
 use super::mcp::{self, CALL};
-use crate::server::adapt::{Asked, Can, Ruled, Ruling, ask_until_approved};
+use crate::server::adapt::{AdapterRequest, Can, Ruled, Ruling, ask_until_approved};
 
 /// Codes of a refusal.
 const PERMISSION_DENIED: i32 = 1;
@@ -95,7 +95,7 @@ endpoints! {
 async fn request(call: Call, passing: Passing) -> Result<Outcome, Problem> {
     let params = passing.json()?;
     let method = Cow::Borrowed(passing.method.as_str());
-    let Some(asked) = mcp::Call::of(RawValue::NULL, method, params, &passing.services.join(","))? else {
+    let Some(asked) = mcp::McpCall::of(RawValue::NULL, method, params, &passing.services.join(","))? else {
         return Ok(Outcome { pass: Some(Pass {}), ..Outcome::default() });
     };
     let ruled = judge(&call, asked.on(passing.line())).await;
@@ -120,7 +120,7 @@ async fn response(call: Call, passing: Passing) -> Result<Outcome, Problem> {
         content: Option<&'a RawValue>,
     }
     #[derive(Deserialize)]
-    struct Kept<'a> {
+    struct FilteredList<'a> {
         #[serde(borrow)]
         content: &'a RawValue,
     }
@@ -128,7 +128,7 @@ async fn response(call: Call, passing: Passing) -> Result<Outcome, Problem> {
     let name = format!("{}/{}", passing.services.join(","), passing.method);
     let line = Line { kind: "observation", name: &name, args: Some(&args), ..passing.line() };
     let ruled = judge(&call, line).await;
-    outcome(ruled, |args| Some(serde_json::from_str::<Kept<'_>>(args).ok()?.content.get().to_owned()))
+    outcome(ruled, |args| Some(serde_json::from_str::<FilteredList<'_>>(args).ok()?.content.get().to_owned()))
 }
 
 impl Passing {
@@ -151,8 +151,12 @@ impl Passing {
 async fn judge(call: &Call, line: Line<'_>) -> Ruled {
     let item = line.item(call.caller.tenant.as_deref());
     let can = Can { transform: true, ..Can::default() };
-    ask_until_approved(&call.api, &call.server.adapters.waiting, Asked { item, deadline: timeout(&call.headers), can })
-        .await
+    ask_until_approved(
+        &call.api,
+        &call.server.adapters.waiting,
+        AdapterRequest { item, deadline: timeout(&call.headers), can },
+    )
+    .await
 }
 
 /// Writes a ruling. `replace` puts redacted arguments back into their place.

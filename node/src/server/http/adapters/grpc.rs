@@ -20,7 +20,7 @@ use nethical_protocol::error::{Class, Code, Problem};
 use nethical_protocol::limits::DEADLINE_DEFAULT_MS;
 
 use super::super::call::{Call, Handled, Reply};
-use crate::server::budget::{Portion, holder_of};
+use crate::server::admission::fair_share::{Permit, holder_of};
 
 /// Number of fields that a small message may have: 1 MB at 256 bytes each. An empty entry of a list
 /// or a map takes 2 bytes on the wire, and up to that much once it is decoded.
@@ -151,7 +151,7 @@ where
 }
 
 /// Counts the bytes by which decompression has enlarged a message against the caller's share.
-fn reserve(call: &Call, bytes: usize) -> Result<Option<Portion>, Problem> {
+fn reserve(call: &Call, bytes: usize) -> Result<Option<Permit>, Problem> {
     let take = || call.server.admission.request_bytes.take(&holder_of(&call.caller, None), bytes);
     let refuse = || Problem::new(Code::Overloaded, "this caller's messages take up its share of the node's memory");
     if bytes == 0 { Ok(None) } else { take().map(Some).ok_or_else(refuse) }

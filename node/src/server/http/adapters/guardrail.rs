@@ -14,7 +14,7 @@ use nethical_protocol::schema::{Name, Object};
 use super::super::call::{Call, Handled, Reply};
 use super::super::endpoint::endpoints;
 use super::held::{Line, UNNAMED};
-use crate::server::adapt::{Asked, Can, Ruling, ask};
+use crate::server::adapt::{AdapterRequest, Can, Ruling, ask};
 use crate::server::submit::deadline;
 
 endpoints! {
@@ -91,7 +91,7 @@ async fn judge(call: &Call, kind: &str, name: &str) -> Handled {
         args: Some(body),
         ..Line::default()
     };
-    let asked = Asked {
+    let asked = AdapterRequest {
         item: line.item(call.own_tenant()),
         deadline: deadline(None),
         can: Can { transform: true, ..Can::default() },

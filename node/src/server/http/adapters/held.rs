@@ -16,7 +16,7 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::request::{Dialect, TENANT_DEFAULT};
 
 use super::super::call::Call;
-use crate::server::adapt::{Asked, Ruled, ask_until_approved};
+use crate::server::adapt::{AdapterRequest, Ruled, ask_until_approved};
 use crate::server::submit::{self, Item};
 
 /// Agent of requests that name none.
@@ -53,7 +53,7 @@ impl Line<'_> {
 }
 
 /// An HTTP request.
-pub struct Held<'a> {
+pub struct ProxiedRequest<'a> {
     pub method: &'a str,
     pub host: &'a str,
     /// Path and query.
@@ -62,12 +62,12 @@ pub struct Held<'a> {
     pub from: Line<'a>,
 }
 
-impl Held<'_> {
+impl ProxiedRequest<'_> {
     /// Has the request decided, by the tool that it calls if there is one. Once a person has
     /// approved it, the same request passes.
     pub async fn judge(&self, call: &Call, tool: Option<Line<'_>>, own: Option<&str>, deadline: Duration) -> Ruled {
         let (api, waiting) = (&call.api, &call.server.adapters.waiting);
-        let decide = |item| ask_until_approved(api, waiting, Asked { item, deadline, can: Can::default() });
+        let decide = |item| ask_until_approved(api, waiting, AdapterRequest { item, deadline, can: Can::default() });
         let Some(tool) = tool else { return decide(self.item(own)).await };
         let plain = self.item(own);
         let answer = call.api.peek(vec![plain.clone()], deadline).await.remove(0);

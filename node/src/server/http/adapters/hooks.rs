@@ -21,7 +21,7 @@ use nethical_protocol::json::Json;
 use nethical_protocol::request::TENANT_DEFAULT;
 use nethical_protocol::schema::Object;
 
-use crate::server::adapt::{Asked, Can, Ruled, Ruling, ask_until_approved, rule};
+use crate::server::adapt::{AdapterRequest, Can, Ruled, Ruling, ask_until_approved, rule};
 use crate::server::http::call::{Call, Handled, Reply};
 use crate::server::http::endpoint::endpoints;
 
@@ -162,7 +162,7 @@ async fn answer(protocol: &Protocol, call: Call) -> Handled {
     match event.moment()? {
         Moment::Before => {
             let can = Can { obligations: setup.obligations(), transform: event.has_arguments(), wait: protocol.waits };
-            let asked = Asked { item: Ok(event.action(who)), deadline: DEADLINE, can };
+            let asked = AdapterRequest { item: Ok(event.action(who)), deadline: DEADLINE, can };
             let ruled = ask_until_approved(&call.api, &call.server.adapters.waiting, asked).await;
             protocol.reply(&ruled, &setup)
         }

@@ -32,7 +32,7 @@ const REFUSED: i32 = -32_001;
 
 /// A call in a request's body.
 #[derive(Debug)]
-pub struct Call<'a> {
+pub struct McpCall<'a> {
     id: &'a RawValue,
     method: Cow<'a, str>,
     /// Name of the tool; empty for other methods.
@@ -47,7 +47,7 @@ pub struct Call<'a> {
 ///
 /// # Errors
 /// `malformed-request` for JSON-RPC that two readers could understand differently.
-pub fn call_in<'a>(body: &'a [u8], host: &str) -> Result<Option<Call<'a>>, Problem> {
+pub fn call_in<'a>(body: &'a [u8], host: &str) -> Result<Option<McpCall<'a>>, Problem> {
     let mut fields = match std::str::from_utf8(body).map(|text| JsonFields::of("", text)) {
         Ok(Ok(fields)) => fields,
         _ if may_hide_call(body) => {
@@ -62,7 +62,7 @@ pub fn call_in<'a>(body: &'a [u8], host: &str) -> Result<Option<Call<'a>>, Probl
     fields.check_case(&["jsonrpc", "method", "params"])?;
     let id = fields.take("id").unwrap_or(RawValue::NULL);
     match fields.read::<Cow<'_, str>>("method")? {
-        Some(method) => Call::of(id, method, fields.take("params"), host),
+        Some(method) => McpCall::of(id, method, fields.take("params"), host),
         None => Ok(None),
     }
 }
@@ -90,7 +90,7 @@ fn may_hide_call(body: &[u8]) -> bool {
     }
 }
 
-impl<'a> Call<'a> {
+impl<'a> McpCall<'a> {
     /// Reads a method with its parameters. `None` if it only serves the protocol.
     pub fn of(
         id: &'a RawValue,
@@ -125,7 +125,7 @@ impl<'a> Call<'a> {
     }
 }
 
-impl Call<'_> {
+impl McpCall<'_> {
     /// Completes a line with the call.
     pub fn on<'s>(&'s self, line: Line<'s>) -> Line<'s> {
         let (resource_type, resource_id) = (self.resource.0, self.resource.1.as_str());
@@ -143,11 +143,11 @@ impl Call<'_> {
             jsonrpc: &'static str,
             id: &'a RawValue,
             #[serde(flatten)]
-            said: Said<'a>,
+            said: ReplyBody<'a>,
         }
         #[derive(Serialize)]
         #[serde(rename_all = "camelCase")]
-        enum Said<'a> {
+        enum ReplyBody<'a> {
             #[serde(rename_all = "camelCase")]
             Result {
                 content: [Content<'a>; 1],
@@ -166,8 +166,10 @@ impl Call<'_> {
             text: &'a str,
         }
         let said = match self.method.as_ref() {
-            CALL => Said::Result { content: [Content { kind: "text", text }], is_error: true, result_type: "complete" },
-            _ => Said::Error { code: REFUSED, message: text },
+            CALL => {
+                ReplyBody::Result { content: [Content { kind: "text", text }], is_error: true, result_type: "complete" }
+            }
+            _ => ReplyBody::Error { code: REFUSED, message: text },
         };
         serde_json::to_string(&Answer { jsonrpc: "2.0", id: self.id, said }).expect("texts serialise")
     }

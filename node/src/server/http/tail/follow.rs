@@ -16,10 +16,10 @@ use nethical_protocol::api::{EntryPage, EntryQuery, ListEntries};
 use nethical_protocol::error::{Code, Problem};
 
 use super::event::Event;
-use crate::server::budget::Portion;
+use crate::server::admission::connections::Work;
+use crate::server::admission::fair_share::Permit;
+use crate::server::authorized::Authorized;
 use crate::server::http::problem::Document;
-use crate::server::places::Work;
-use crate::server::scoped::Authorized;
 use crate::server::{Stop, stopped};
 
 /// The intervals of a tail.
@@ -39,7 +39,7 @@ impl Default for Pace {
 }
 
 /// One of the node's few tails, and the client's place at the listener.
-type Place = (Portion, Work);
+type TailPermit = (Permit, Work);
 
 type Asking = BoxFuture<'static, Result<EntryPage, Problem>>;
 
@@ -60,7 +60,7 @@ pub struct Follow {
     beat: Interval,
     stop: Stop,
     is_over: bool,
-    _place: Place,
+    _place: TailPermit,
 }
 
 impl Follow {
@@ -75,7 +75,7 @@ impl Follow {
         correlation: String,
         pace: Pace,
         stop: Stop,
-        place: Place,
+        place: TailPermit,
     ) -> Result<Self, Problem> {
         let page = api.call(ListEntries { query: query.clone() }).await?;
         let mut beat = tokio::time::interval(pace.beat);

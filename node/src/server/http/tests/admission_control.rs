@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::server::admission::Settings;
-use crate::server::bans::Bad;
+use crate::server::admission::bans::Bad;
 use crate::server::scripted::decision;
 
 const STRONG_TOKEN: &str = "0123456789abcdef0123456789abcdef";

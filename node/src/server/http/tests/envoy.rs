@@ -14,7 +14,7 @@ use prost::Message;
 
 use super::super::adapters::ext_mcp::{Outcome, Passing};
 use super::*;
-use crate::server::budget::holder_of;
+use crate::server::admission::fair_share::holder_of;
 use crate::server::scripted::{decision, over_quota, overloaded, with_verdict};
 
 /// A call of a tool, as a request's body.

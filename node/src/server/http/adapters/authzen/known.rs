@@ -20,9 +20,9 @@ pub type Names = [VecDeque<Entity>; 3];
 
 /// Names that clients have used, by tenant.
 #[derive(Default)]
-pub struct Known(Mutex<VecDeque<(String, Names)>>);
+pub struct NameCache(Mutex<VecDeque<(String, Names)>>);
 
-impl Known {
+impl NameCache {
     /// Remembers the parts of an evaluation.
     pub fn see(&self, tenant: &str, parts: &Parts) {
         let mut tenants = self.0.lock();
@@ -68,7 +68,7 @@ mod tests {
 
     #[test]
     fn names_are_remembered_once_with_their_last_properties_and_within_bounds() {
-        let known = Known::default();
+        let known = NameCache::default();
         known.see("t", &subject("ann", r#"{"role":"chief"}"#));
         known.see("t", &subject("ann", "null"));
         let [subjects, actions, _] = known.names("t");

@@ -49,13 +49,13 @@ pub enum Semantic {
 
 /// A part of an evaluation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Part {
+pub enum EntityKind {
     Subject,
     Action,
     Resource,
 }
 
-impl Part {
+impl EntityKind {
     /// All parts, in the order of [`Parts`].
     pub const ALL: [Self; 3] = [Self::Subject, Self::Action, Self::Resource];
 
@@ -94,7 +94,7 @@ pub type Parts = [Entity; 3];
 
 /// Reads the parts of a request. `sought` is the one that a search looks for: its id or name may be
 /// missing.
-pub fn parts_of(text: &str, sought: Option<Part>) -> Result<Parts, Problem> {
+pub fn parts_of(text: &str, sought: Option<EntityKind>) -> Result<Parts, Problem> {
     #[derive(Deserialize)]
     struct Given {
         subject: Option<Entity>,
@@ -105,13 +105,13 @@ pub fn parts_of(text: &str, sought: Option<Part>) -> Result<Parts, Problem> {
     let [subject, action, resource] = [given.subject, given.action, given.resource].map(Option::unwrap_or_default);
     let needed = [
         ("subject.type", &subject.kind, None),
-        ("subject.id", &subject.id, Some(Part::Subject)),
-        ("action.name", &action.name, Some(Part::Action)),
+        ("subject.id", &subject.id, Some(EntityKind::Subject)),
+        ("action.name", &action.name, Some(EntityKind::Action)),
         ("resource.type", &resource.kind, None),
-        ("resource.id", &resource.id, Some(Part::Resource)),
+        ("resource.id", &resource.id, Some(EntityKind::Resource)),
     ];
     let lacks =
-        |(_, text, part): &(&str, &String, Option<Part>)| text.is_empty() && (part.is_none() || *part != sought);
+        |(_, text, part): &(&str, &String, Option<EntityKind>)| text.is_empty() && (part.is_none() || *part != sought);
     if let Some((what, ..)) = needed.iter().find(|one| lacks(one)) {
         return Err(missing(what));
     }

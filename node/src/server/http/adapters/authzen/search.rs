@@ -18,7 +18,7 @@ use nethical_protocol::request::{TENANT_DEFAULT, object};
 use super::super::super::call::{Call, Handled, Reply};
 use super::evaluation::{Duty, custom, would_permit};
 use super::known::Names;
-use super::question::{Entity, Part, Parts, Question, check_expansion, parts_of};
+use super::question::{Entity, EntityKind, Parts, Question, check_expansion, parts_of};
 use super::{echo, peek, shares_names};
 
 /// Fields of a search that no evaluation has.
@@ -26,17 +26,17 @@ const OWN: [&str; 5] = ["subject", "action", "resource", "page", "candidates"];
 
 /// `POST /access/v1/search/subject`
 pub async fn subject(call: Call) -> Handled {
-    search(&call, Part::Subject).await
+    search(&call, EntityKind::Subject).await
 }
 
 /// `POST /access/v1/search/action`
 pub async fn action(call: Call) -> Handled {
-    search(&call, Part::Action).await
+    search(&call, EntityKind::Action).await
 }
 
 /// `POST /access/v1/search/resource`
 pub async fn resource(call: Call) -> Handled {
-    search(&call, Part::Resource).await
+    search(&call, EntityKind::Resource).await
 }
 
 /// The part of the results that the client wants.
@@ -51,23 +51,23 @@ struct Page {
 
 /// One result.
 #[derive(Serialize)]
-struct Found<'a> {
+struct SearchResults<'a> {
     #[serde(flatten)]
     name: &'a Entity,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     obligations: Vec<Duty<'a>>,
 }
 
-async fn search(call: &Call, sought: Part) -> Handled {
+async fn search(call: &Call, sought: EntityKind) -> Handled {
     #[derive(Deserialize)]
-    struct Asked {
+    struct SearchRequest {
         #[serde(default)]
         page: Page,
         candidates: Option<Vec<Box<RawValue>>>,
     }
     let mut members = JsonFields::of("", &call.body)?;
     let parts = parts_of(&call.body, Some(sought))?;
-    let Asked { page, candidates } = serde_json::from_str(&call.body).map_err(|error| malformed("", &error))?;
+    let SearchRequest { page, candidates } = serde_json::from_str(&call.body).map_err(|error| malformed("", &error))?;
     members.take_where(|name, _| OWN.contains(&name));
 
     let tenant = tenant_of(call, &parts[0])?;
@@ -93,7 +93,7 @@ async fn search(call: &Call, sought: Part) -> Handled {
     for ((name, question), answer) in bare.iter().zip(&questions).zip(&answers) {
         match &answer.result {
             Ok(peek) if would_permit(question, peek) => {
-                found.push(Found { name, obligations: custom(&peek.obligations).collect() })
+                found.push(SearchResults { name, obligations: custom(&peek.obligations).collect() })
             }
             // The caller may not ask about this one.
             Err(problem) if problem.code != Code::Forbidden => return Err(problem.clone()),
@@ -104,12 +104,12 @@ async fn search(call: &Call, sought: Part) -> Handled {
 }
 
 /// Reads something to ask about. A text is an id, or the name of an action.
-fn candidate(raw: &RawValue, sought: Part, parts: &Parts) -> Result<Entity, Problem> {
+fn candidate(raw: &RawValue, sought: EntityKind, parts: &Parts) -> Result<Entity, Problem> {
     let refuse = |error: serde_json::Error| malformed("candidates", &error);
     let entity = match raw.get().starts_with('"') {
         false => serde_json::from_str(raw.get()).map_err(refuse)?,
         true => match serde_json::from_str(raw.get()).map_err(refuse)? {
-            name if sought == Part::Action => Entity { name, ..Entity::default() },
+            name if sought == EntityKind::Action => Entity { name, ..Entity::default() },
             id => Entity { id, ..Entity::default() },
         },
     };
@@ -129,9 +129,9 @@ fn tenant_of(call: &Call, subject: &Entity) -> Result<String, Problem> {
 
 /// Returns the names that clients have used for the part. Nothing if nobody has used the names of
 /// the other parts: a rule that permits everybody must not invent people.
-fn known(names: &Names, parts: &Parts, sought: Part) -> Vec<Entity> {
-    let is_known = |part: Part| names[part as usize].iter().any(|known| known.is(&parts[part as usize]));
-    if Part::ALL.into_iter().any(|part| part != sought && !is_known(part)) {
+fn known(names: &Names, parts: &Parts, sought: EntityKind) -> Vec<Entity> {
+    let is_known = |part: EntityKind| names[part as usize].iter().any(|known| known.is(&parts[part as usize]));
+    if EntityKind::ALL.into_iter().any(|part| part != sought && !is_known(part)) {
         return Vec::new();
     }
     let kind = &parts[sought as usize].kind;
@@ -149,8 +149,8 @@ fn completed(parts: Parts, names: &Names) -> Parts {
 }
 
 /// Writes the evaluation of one candidate. `others` are the fields that it shares with the search.
-fn evaluation(others: &JsonFields<'_>, parts: &Parts, sought: Part, candidate: &Entity) -> String {
-    let written = Part::ALL.map(|part| {
+fn evaluation(others: &JsonFields<'_>, parts: &Parts, sought: EntityKind, candidate: &Entity) -> String {
+    let written = EntityKind::ALL.map(|part| {
         let entity = if part == sought { candidate } else { &parts[part as usize] };
         (part, to_raw_value(entity).unwrap_or_else(|_| RawValue::NULL.to_owned()))
     });
@@ -165,11 +165,11 @@ fn key(name: &Entity) -> &str {
 
 impl Page {
     /// Replies with this page of the results.
-    fn reply(&self, found: Vec<Found<'_>>) -> Handled {
+    fn reply(&self, found: Vec<SearchResults<'_>>) -> Handled {
         #[derive(Serialize)]
         struct Answer<'a> {
             page: Next<'a>,
-            results: &'a [Found<'a>],
+            results: &'a [SearchResults<'a>],
         }
         #[derive(Serialize)]
         struct Next<'a> {

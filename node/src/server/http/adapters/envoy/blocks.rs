@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 
 use nethical_protocol::decision::QuotaState;
 
-use crate::server::budget::Budget;
+use crate::server::admission::fair_share::FairShare;
 
 /// Time in which the hits of a block are admitted, so at most this long after they were charged.
 const LIFE: Duration = Duration::from_secs(1);
@@ -37,12 +37,12 @@ const ASKS_MAX: usize = 1_024;
 pub struct Blocks {
     counters: Mutex<BTreeMap<Key, Arc<Counter>>>,
     /// Places for requests to the cluster.
-    pub asks: Arc<Budget>,
+    pub asks: Arc<FairShare>,
 }
 
 impl Default for Blocks {
     fn default() -> Self {
-        Self { counters: Mutex::default(), asks: Budget::new(ASKS_MAX) }
+        Self { counters: Mutex::default(), asks: FairShare::new(ASKS_MAX) }
     }
 }
 

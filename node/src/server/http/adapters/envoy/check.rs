@@ -19,7 +19,7 @@ use nethical_protocol::error::{Class, Code, Problem};
 
 use super::super::super::call::Call;
 use super::super::grpc::{FLAT, Layout, STRUCT, string_field, timeout};
-use super::super::held::{Held, Line, UNNAMED};
+use super::super::held::{Line, ProxiedRequest, UNNAMED};
 use super::super::mcp;
 use crate::server::adapt::{Ruled, Ruling};
 
@@ -70,7 +70,7 @@ pub async fn check(call: Call, request: CheckRequest) -> Result<CheckResponse, P
         approval: header(http, "x-nethical-approval"),
         ..Line::default()
     };
-    let held = Held { method: &http.method, host: &http.host, target: &http.path, from };
+    let held = ProxiedRequest { method: &http.method, host: &http.host, target: &http.path, from };
     let deadline = timeout(&call.headers).mul_f64(SHARE_USED);
     let line = tool.as_ref().map(|tool| tool.on(from));
     let ruled = held.judge(&call, line, call.caller.tenant.as_deref(), deadline).await;
@@ -131,7 +131,7 @@ fn agent_of<'a>(attributes: &'a AttributeContext, http: &'a HttpRequest) -> &'a 
     candidates.into_iter().find(|name| !name.is_empty()).unwrap_or(UNNAMED)
 }
 
-fn answer(ruled: &Ruled, tool: Option<&mcp::Call<'_>>) -> CheckResponse {
+fn answer(ruled: &Ruled, tool: Option<&mcp::McpCall<'_>>) -> CheckResponse {
     let decision = ruled.answer.result.as_ref().map(|decision| decision.decision_id.to_string()).unwrap_or_default();
     let stamp = option(DECISION, &decision);
     let retry_after_ms = match &ruled.ruling {

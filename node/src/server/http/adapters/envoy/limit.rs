@@ -22,8 +22,8 @@ use super::super::super::call::Call;
 use super::super::grpc::{FLAT, Layout};
 use super::super::held::Line;
 use super::blocks::{Counter, Taken};
-use crate::server::adapt::{Asked, Can, Ruling, ask};
-use crate::server::budget::holder_of;
+use crate::server::adapt::{AdapterRequest, Can, Ruling, ask};
+use crate::server::admission::fair_share::holder_of;
 use crate::server::submit::deadline;
 
 /// Units of a hit.
@@ -47,7 +47,7 @@ pub async fn should_rate_limit(call: Call, request: RateLimitRequest) -> Result<
     let mut wait_ms = None;
     for descriptor in &request.descriptors {
         let hits = descriptor.hits_addend.as_ref().map_or(u64::from(request.hits_addend), |number| number.value);
-        let taken = take(&call, Counted::of(descriptor, &request.domain), hits.max(1)).await?;
+        let taken = take(&call, LimitDescriptor::of(descriptor, &request.domain), hits.max(1)).await?;
         wait_ms = wait_ms.max(taken.retry_after_ms);
         let code = if taken.passes { OK } else { OVER_LIMIT };
         response.overall_code = response.overall_code.max(code);
@@ -69,14 +69,14 @@ type Fetched = Result<Taken, Problem>;
 
 /// The meaning of a descriptor.
 #[derive(Clone)]
-struct Counted {
+struct LimitDescriptor {
     tenant: String,
     agent: String,
     descriptor: String,
     domain: String,
 }
 
-impl Counted {
+impl LimitDescriptor {
     /// Reads a descriptor. One without an agent is an agent of its own, and one without a tenant
     /// belongs to its domain.
     fn of(descriptor: &RateLimitDescriptor, domain: &str) -> Self {
@@ -107,7 +107,7 @@ impl Counted {
 }
 
 /// Takes hits from memory, or else from the cluster. Fetches the next block before it is needed.
-async fn take(call: &Arc<Call>, counted: Counted, hits: u64) -> Result<Taken, Problem> {
+async fn take(call: &Arc<Call>, counted: LimitDescriptor, hits: u64) -> Result<Taken, Problem> {
     let own = call.caller.tenant.as_ref().unwrap_or(&counted.tenant);
     let key = [&call.caller.credential, own, &counted.domain, &counted.agent, &counted.descriptor].map(Clone::clone);
     let counter = call.server.adapters.blocks.counter(key, now());
@@ -123,7 +123,7 @@ async fn take(call: &Arc<Call>, counted: Counted, hits: u64) -> Result<Taken, Pr
 
 /// Begins to fetch a block; `None` if too many are under way. A proxy may give up sooner than the
 /// cluster answers. The block is then there for its next request.
-fn begin(call: &Arc<Call>, counted: Counted, counter: Arc<Counter>, hits: u64) -> Option<JoinHandle<Fetched>> {
+fn begin(call: &Arc<Call>, counted: LimitDescriptor, counter: Arc<Counter>, hits: u64) -> Option<JoinHandle<Fetched>> {
     let place = call.server.adapters.blocks.asks.take(&holder_of(&call.caller, None), 1)?;
     let work = fetch(call.clone(), counted, counter, hits);
     let work = async move {
@@ -135,7 +135,7 @@ fn begin(call: &Arc<Call>, counted: Counted, counter: Arc<Counter>, hits: u64) -
 
 /// Asks the cluster for a block, of which these hits pass. If there is no capacity for a block,
 /// asks for the hits alone.
-async fn fetch(call: Arc<Call>, counted: Counted, counter: Arc<Counter>, hits: u64) -> Fetched {
+async fn fetch(call: Arc<Call>, counted: LimitDescriptor, counter: Arc<Counter>, hits: u64) -> Fetched {
     let _turn = counter.turn.lock().await;
     if let Some(taken) = counter.take(hits, now()).filter(|_| hits > 0) {
         return Ok(taken);
@@ -158,11 +158,11 @@ async fn fetch(call: Arc<Call>, counted: Counted, counter: Arc<Counter>, hits: u
 }
 
 /// Has hits charged. Returns the ruling and the tightest limit.
-async fn charge(call: &Call, counted: &Counted, hits: u64) -> (Ruling, Option<QuotaState>) {
+async fn charge(call: &Call, counted: &LimitDescriptor, hits: u64) -> (Ruling, Option<QuotaState>) {
     let own = call.caller.tenant.as_deref().or(Some(&counted.domain));
     let cost = UNITS.map(|unit| Cost::charged(unit, hits)).to_vec();
     let item = counted.line().item(own).map(|action| Action { cost, ..action });
-    let ruled = ask(&call.api, Asked { item, deadline: deadline(None), can: Can::default() }).await;
+    let ruled = ask(&call.api, AdapterRequest { item, deadline: deadline(None), can: Can::default() }).await;
     (ruled.ruling, tightest(&ruled.answer))
 }
 

@@ -6,15 +6,15 @@ use std::sync::Arc;
 use tokio::sync::watch;
 
 use super::*;
-use crate::server::budget::Budget;
-use crate::server::places::Places;
+use crate::server::admission::connections::ConnectionTable;
+use crate::server::admission::fair_share::FairShare;
 use crate::server::scripted::Scripted;
 
 /// Creates a tail with very short intervals, and the switch that stops it.
 async fn follow(script: &Arc<Scripted>, query: EntryQuery, beat: Duration) -> (Follow, watch::Sender<bool>) {
     let (stop, stopping) = watch::channel(false);
-    let place = Budget::new(1).take(&"x".into(), 1).expect("a place");
-    let connection = Places::new("test", 1).take([127, 0, 0, 1].into()).expect("a free slot");
+    let place = FairShare::new(1).take(&"x".into(), 1).expect("a place");
+    let connection = ConnectionTable::new("test", 1).take([127, 0, 0, 1].into()).expect("a free slot");
     let pace = Pace { idle: Duration::from_millis(1), beat };
     let follow =
         Follow::begin(script.as_caller("developer"), query, "r".into(), pace, stopping, (place, connection.work()))

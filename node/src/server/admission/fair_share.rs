@@ -1,9 +1,10 @@
-//! Divides the bounded capacity of a listener among its callers: bytes of requests, and live tails.
+//! Fair-share admission control for a listener's bounded resources: bytes of requests, and live
+//! tails. A caller that gets no permit meets backpressure or is shed.
 //!
-//! A caller gets more while it holds less than is free, as tenants do in a partition's tables
-//! ([`nethical_governance::share`]). One caller can therefore take half of the capacity, a second
-//! one half of the rest, and whoever holds little always finds some. All callers of a tenant count
-//! as one.
+//! A caller gets a permit while it holds less than is free. This is the dynamic threshold of
+//! Choudhury and Hahne ("Dynamic queue length thresholds for shared-memory packet switches", 1998).
+//! One caller can therefore take half of the capacity, a second one half of the rest, and whoever
+//! holds little always finds some. All callers of a tenant count as one.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -18,27 +19,27 @@ use crate::config::networks::client_of;
 
 /// Capacity that callers share.
 #[derive(Debug)]
-pub struct Budget {
+pub struct FairShare {
     most: usize,
-    held: Mutex<Held>,
+    held: Mutex<Usage>,
     /// Notified when somebody gives something back.
     freed: Notify,
 }
 
 #[derive(Debug, Default)]
-struct Held {
+struct Usage {
     total: usize,
     by_holder: BTreeMap<Arc<str>, usize>,
 }
 
-impl Budget {
+impl FairShare {
     /// Creates a capacity of this size.
     pub fn new(most: usize) -> Arc<Self> {
         Arc::new(Self { most, held: Mutex::default(), freed: Notify::new() })
     }
 
     /// Returns a portion of the capacity. `None` if the holder has as much as is free.
-    pub fn take(self: &Arc<Self>, holder: &Arc<str>, size: usize) -> Option<Portion> {
+    pub fn take(self: &Arc<Self>, holder: &Arc<str>, size: usize) -> Option<Permit> {
         let mut held = self.held.lock();
         let (free, own) = (self.most - held.total, held.by_holder.get(holder).copied().unwrap_or(0));
         if own >= free || size > free {
@@ -46,11 +47,11 @@ impl Budget {
         }
         held.total += size;
         *held.by_holder.entry(holder.clone()).or_default() += size;
-        Some(Portion { budget: self.clone(), holder: holder.clone(), size })
+        Some(Permit { budget: self.clone(), holder: holder.clone(), size })
     }
 
     /// Waits for a portion.
-    pub async fn wait(self: &Arc<Self>, holder: &Arc<str>, size: usize) -> Portion {
+    pub async fn wait(self: &Arc<Self>, holder: &Arc<str>, size: usize) -> Permit {
         loop {
             let freed = self.freed.notified();
             if let Some(portion) = self.take(holder, size.min(self.most)) {
@@ -63,20 +64,20 @@ impl Budget {
 
 /// A part of the capacity. Dropping it gives it back.
 #[derive(Debug)]
-pub struct Portion {
-    budget: Arc<Budget>,
+pub struct Permit {
+    budget: Arc<FairShare>,
     holder: Arc<str>,
     size: usize,
 }
 
-impl Portion {
+impl Permit {
     /// Adds another portion of the same holder.
     pub fn merge(&mut self, mut more: Self) {
         self.size += std::mem::take(&mut more.size);
     }
 }
 
-impl Drop for Portion {
+impl Drop for Permit {
     fn drop(&mut self) {
         let mut held = self.budget.held.lock();
         held.total -= self.size;
@@ -114,10 +115,10 @@ mod tests {
 
     #[test]
     fn whoever_holds_little_finds_capacity_beside_a_greedy_caller() {
-        let (budget, [greedy, modest]) = (Budget::new(64), ["greedy", "modest"].map(Arc::<str>::from));
-        let taken: Vec<Portion> = std::iter::from_fn(|| budget.take(&greedy, 1)).collect();
+        let (budget, [greedy, modest]) = (FairShare::new(64), ["greedy", "modest"].map(Arc::<str>::from));
+        let taken: Vec<Permit> = std::iter::from_fn(|| budget.take(&greedy, 1)).collect();
         assert_eq!(taken.len(), 32);
-        let own: Vec<Portion> = std::iter::from_fn(|| budget.take(&modest, 1)).collect();
+        let own: Vec<Permit> = std::iter::from_fn(|| budget.take(&modest, 1)).collect();
         assert_eq!(own.len(), 16);
         assert!(budget.wait(&greedy, 1).now_or_never().is_none());
         drop((taken, own));

@@ -22,8 +22,8 @@ use nethical_protocol::error::{Class, Code, Problem};
 use nethical_protocol::request::Mode;
 
 use super::{Authorized, claims};
+use crate::server::admission::fair_share::holder_for;
 use crate::server::admission::rates::failed;
-use crate::server::budget::holder_for;
 use crate::server::submit::{Answer, Item, Refusal, check, id, refuse};
 use crate::telemetry::metrics::Batch;
 use crate::telemetry::traces::Spans;

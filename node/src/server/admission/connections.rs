@@ -1,12 +1,13 @@
-//! Places of a listener: who has how many, and whose connection ends when the listener is full.
+//! The connection table of a listener: admission control for connections, with LRU eviction.
 //!
-//! A newcomer to a full listener gets the place of the connection that has rested longest, of
-//! whoever has most. A client that opens thousands of connections therefore ends its own, and
-//! nobody else waits. A connection works while it is owed an answer, and rests otherwise. Callers
-//! with a credential keep their places longer than others.
+//! When the table is full, a new connection evicts the least recently used one of the client that
+//! has most. A client that opens thousands of connections therefore evicts its own, and nobody else
+//! waits. A connection is busy while it is owed an answer, and idle otherwise. Callers with a
+//! credential keep their permits longer than others.
 //!
 //! Requests in progress and responses that wait to be read count against one bound for all
-//! connections. Beyond it, the connection that buffers most ends, of whoever buffers most.
+//! connections. Beyond it, load shedding ends the connection that buffers most, of the client that
+//! buffers most.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -18,7 +19,7 @@ use tokio::sync::Notify;
 
 use nethical_protocol::control::caller::{Caller, Role};
 
-use super::budget::holder_of;
+use super::fair_share::holder_of;
 use crate::config::networks::client_of;
 use crate::telemetry::metrics::TAKEN_TOTAL;
 
@@ -36,7 +37,7 @@ enum Holder {
 
 /// The places of one listener.
 #[derive(Debug)]
-pub struct Places {
+pub struct ConnectionTable {
     server: &'static str,
     places_max: usize,
     table: Mutex<Table>,
@@ -49,7 +50,7 @@ struct Table {
     /// Counts everything that happens. Connections that rest are ordered by it.
     turn: u64,
     connections: BTreeMap<u64, Connection>,
-    holders: BTreeMap<Holder, Held>,
+    holders: BTreeMap<Holder, Connections>,
     /// Bytes that all connections buffer.
     buffered: usize,
 }
@@ -66,14 +67,14 @@ struct Connection {
 }
 
 #[derive(Debug, Default)]
-struct Held {
+struct Connections {
     places: usize,
     buffered: usize,
     /// Connections that rest, by the turn since which they do.
     resting: BTreeMap<u64, u64>,
 }
 
-impl Places {
+impl ConnectionTable {
     /// Creates the places of a listener, which is named so in metrics.
     pub fn new(server: &'static str, places_max: usize) -> Arc<Self> {
         Arc::new(Self { server, places_max: places_max.max(1), table: Mutex::default(), freed: Notify::new() })
@@ -81,7 +82,7 @@ impl Places {
 
     /// Returns a place for a newcomer. `None` if every connection works, and nobody has more than
     /// half of them.
-    pub fn take(self: &Arc<Self>, address: IpAddr) -> Option<Arc<Place>> {
+    pub fn take(self: &Arc<Self>, address: IpAddr) -> Option<Arc<ConnectionPermit>> {
         let newcomer = Holder::Address(client_of(address));
         let mut table = self.table.lock();
         if table.connections.len() >= self.places_max {
@@ -91,7 +92,7 @@ impl Places {
             self.evict(&mut table, victim);
         }
         let (id, taken) = table.enter(newcomer);
-        Some(Arc::new(Place { places: self.clone(), id, taken }))
+        Some(Arc::new(ConnectionPermit { places: self.clone(), id, taken }))
     }
 
     fn evict(&self, table: &mut Table, id: u64) {
@@ -102,7 +103,7 @@ impl Places {
     }
 
     /// Waits for a place.
-    pub async fn wait(self: &Arc<Self>, address: IpAddr) -> Arc<Place> {
+    pub async fn wait(self: &Arc<Self>, address: IpAddr) -> Arc<ConnectionPermit> {
         loop {
             let freed = self.freed.notified();
             if let Some(place) = self.take(address) {
@@ -230,20 +231,20 @@ impl Table {
 
 /// The place of one connection. Dropping it frees it.
 #[derive(Debug)]
-pub struct Place {
-    places: Arc<Places>,
+pub struct ConnectionPermit {
+    places: Arc<ConnectionTable>,
     id: u64,
     taken: Arc<Notify>,
 }
 
-impl Place {
+impl ConnectionPermit {
     /// Ends the connection.
     pub fn end(&self) {
         self.taken.notify_one();
     }
 
-    /// Completes when somebody else needs the place, or after [`Place::end`]. The connection must
-    /// then end.
+    /// Completes when somebody else needs the place, or after [`ConnectionPermit::end`]. The
+    /// connection must then end.
     pub async fn taken(&self) {
         self.taken.notified().await;
     }
@@ -281,7 +282,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for ConnectionPermit {
     fn drop(&mut self) {
         self.places.table.lock().leave(self.id);
         self.places.freed.notify_waiters();
@@ -291,7 +292,7 @@ impl Drop for Place {
 /// Bytes that a connection buffers.
 #[derive(Debug)]
 pub struct Buffered {
-    place: Arc<Place>,
+    place: Arc<ConnectionPermit>,
     bytes: usize,
 }
 
@@ -304,7 +305,7 @@ impl Drop for Buffered {
 /// An answer that a connection is owed.
 #[derive(Debug)]
 pub struct Work {
-    place: Arc<Place>,
+    place: Arc<ConnectionPermit>,
 }
 
 impl Drop for Work {
@@ -323,17 +324,17 @@ mod tests {
     const GREEDY: &str = "10.0.0.1";
     const MODEST: &str = "10.0.0.2";
 
-    fn take(places: &Arc<Places>, address: &str) -> Option<Arc<Place>> {
+    fn take(places: &Arc<ConnectionTable>, address: &str) -> Option<Arc<ConnectionPermit>> {
         places.take(address.parse().expect("an address"))
     }
 
-    fn is_taken(place: &Place) -> bool {
+    fn is_taken(place: &ConnectionPermit) -> bool {
         place.taken().now_or_never().is_some()
     }
 
     #[test]
     fn a_newcomer_gets_the_place_of_whoever_has_most_and_rests_longest() {
-        let places = Places::new("test", 4);
+        let places = ConnectionTable::new("test", 4);
         let modest = take(&places, MODEST).expect("free");
         let greedy: Vec<_> = (0..3).map(|_| take(&places, GREEDY).expect("free")).collect();
         drop(greedy[0].work());
@@ -344,7 +345,7 @@ mod tests {
 
     #[test]
     fn callers_with_a_credential_keep_their_places_longer() {
-        let places = Places::new("test", 3);
+        let places = ConnectionTable::new("test", 3);
         let known: Vec<_> = (0..2).map(|_| take(&places, GREEDY).expect("free")).collect();
         known.iter().for_each(|place| place.belongs_to(&Caller::root("key")));
         let stranger = take(&places, MODEST).expect("free");
@@ -354,10 +355,10 @@ mod tests {
 
     #[test]
     fn work_is_ended_only_for_others_and_only_of_whoever_has_more_than_half() {
-        let places = Places::new("test", 4);
+        let places = ConnectionTable::new("test", 4);
         let greedy: Vec<_> = (0..3).map(|_| take(&places, GREEDY).expect("free")).collect();
         let modest = take(&places, MODEST).expect("free");
-        let _work: Vec<_> = greedy.iter().chain([&modest]).map(Place::work).collect();
+        let _work: Vec<_> = greedy.iter().chain([&modest]).map(ConnectionPermit::work).collect();
         assert!(take(&places, GREEDY).is_none(), "its own work is not ended for it");
         let newcomer = take(&places, MODEST).expect("a place");
         let _more = newcomer.work();
@@ -367,7 +368,7 @@ mod tests {
 
     #[test]
     fn unread_responses_end_the_greediest_connection_and_strangers_go_first() {
-        let places = Places::new("test", 8);
+        let places = ConnectionTable::new("test", 8);
         let [known, small, large] = [MODEST, GREEDY, GREEDY].map(|address| take(&places, address).expect("free"));
         known.belongs_to(&Caller::root("key"));
         let eighth = BUFFERED_BYTES_MAX / 8;
@@ -382,7 +383,7 @@ mod tests {
 
     #[tokio::test]
     async fn who_waits_gets_the_next_place_and_an_empty_listener_is_told() {
-        let places = Places::new("test", 2);
+        let places = ConnectionTable::new("test", 2);
         let first = take(&places, GREEDY).expect("free");
         let other = take(&places, "10.0.0.9").expect("free");
         let (work, more) = (first.work(), other.work());
@@ -400,7 +401,7 @@ mod tests {
 
     #[test]
     fn a_caller_that_fills_the_listener_leaves_newcomers_time_to_show_their_credentials() {
-        let places = Places::new("test", 16);
+        let places = ConnectionTable::new("test", 16);
         let greedy: Vec<_> = (0..15).map(|_| take(&places, GREEDY).expect("free")).collect();
         greedy.iter().for_each(|place| place.belongs_to(&Caller::root("key")));
         let newcomer = take(&places, MODEST).expect("free");

@@ -9,14 +9,14 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 
 /// Fails if the other side takes no byte for a while. Reading is not limited.
-pub struct Steady<T> {
+pub struct WriteTimeout<T> {
     inner: T,
     wait: Duration,
     /// Runs out while a write waits.
     stuck: Option<Pin<Box<Sleep>>>,
 }
 
-impl<T> Steady<T> {
+impl<T> WriteTimeout<T> {
     /// Limits the time for which a write may wait.
     pub fn new(inner: T, wait: Duration) -> Self {
         Self { inner, wait, stuck: None }
@@ -37,13 +37,13 @@ impl<T> Steady<T> {
     }
 }
 
-impl<T: AsyncRead + Unpin> AsyncRead for Steady<T> {
+impl<T: AsyncRead + Unpin> AsyncRead for WriteTimeout<T> {
     fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.inner).poll_read(context, into)
     }
 }
 
-impl<T: AsyncWrite + Unpin> AsyncWrite for Steady<T> {
+impl<T: AsyncWrite + Unpin> AsyncWrite for WriteTimeout<T> {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let done = Pin::new(&mut self.inner).poll_write(context, bytes);
         self.limited(context, done)
@@ -82,7 +82,7 @@ mod tests {
     #[tokio::test]
     async fn a_client_that_does_not_read_is_let_go_and_a_slow_one_is_not() {
         let (near, mut far) = tokio::io::duplex(4);
-        let mut near = Steady::new(near, Duration::from_millis(50));
+        let mut near = WriteTimeout::new(near, Duration::from_millis(50));
         let reads = async {
             let mut bytes = [0; 2];
             far.read_exact(&mut bytes).await.expect("sent");
