@@ -10,6 +10,7 @@ mod edges;
 mod ignored;
 mod modules;
 mod purity;
+mod retired;
 mod shape;
 mod source;
 mod tree;
@@ -147,4 +148,9 @@ fn dashboards_and_alerts_use_metrics_that_exist() {
 #[test]
 fn every_alert_has_its_entry_in_the_runbook() {
     expect_none(documents::unexplained_alerts(&read("deploy/alerts.yml"), &read("docs/runbook.md")));
+}
+
+#[test]
+fn no_file_uses_a_retired_word() {
+    over_text(retired::words);
 }
