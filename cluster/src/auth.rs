@@ -14,7 +14,7 @@ use crate::auth::credentials::issuers;
 use crate::auth::tokens::Tokens;
 use crate::control::ControlClient;
 use crate::control::change::{await_revision, commit};
-use crate::control::messages::ChangeRulesV1;
+use crate::rules::AskV1;
 use crate::rules::cache::Rules;
 use crate::rules::credentials::cascade::issuer_prefix;
 
@@ -63,8 +63,7 @@ pub fn register(auth: &Arc<Auth>, handlers: &mut Handlers) {
                 Err(problem) if caller.tenant.is_some() => return Err(problem),
                 Err(_) => {}
             }
-            let ack =
-                enforce(&auth, &caller, ChangeRulesV1::RevokeCredential { id: id.clone(), keep_children }).await?;
+            let ack = enforce(&auth, &caller, AskV1::RevokeCredential { id: id.clone(), keep_children }).await?;
             Ok(credentials::revocation(&auth, &id, ack))
         })
         .on(async |_, caller, GetCaller {}| Ok(WhoAmI::from(&*caller)))
@@ -76,11 +75,11 @@ pub fn register(auth: &Arc<Auth>, handlers: &mut Handlers) {
             }
             let spec = IssuerSpec { name, ..body };
             issuers::check(&spec)?;
-            enforce(&auth, &caller, ChangeRulesV1::PutIssuer(spec)).await
+            enforce(&auth, &caller, AskV1::PutIssuer(spec)).await
         })
         .on(async |auth, caller, RemoveIssuer { name, query: RevokeSpec { keep_children } }| {
             let cause = issuer_prefix(&name);
-            let ack = enforce(&auth, &caller, ChangeRulesV1::RemoveIssuer { name, keep_children }).await?;
+            let ack = enforce(&auth, &caller, AskV1::RemoveIssuer { name, keep_children }).await?;
             Ok(credentials::revocation(&auth, &cause, ack))
         });
 }
@@ -101,7 +100,7 @@ fn check_role(caller: &Caller, role: Role) -> Result<(), Problem> {
 
 /// Repeats a change that shuts callers out until it is acknowledged. A tenant's administrator could
 /// not: it no longer finds the credential.
-async fn enforce(auth: &Arc<Auth>, caller: &Arc<Caller>, change: ChangeRulesV1) -> Result<ControlAck, Problem> {
+async fn enforce(auth: &Arc<Auth>, caller: &Arc<Caller>, change: AskV1) -> Result<ControlAck, Problem> {
     until_acknowledged(|| commit(auth.control.clone(), caller.clone(), change.clone())).await
 }
 

@@ -22,6 +22,7 @@ use crate::holds::messages::{
 };
 use crate::replicas::LocalReplicas;
 use crate::replicas::leaders::{ask_leader, group_of_agent};
+use crate::rules::AskV1;
 use crate::rules::cache::Rules;
 use crate::runtime::options::Options;
 use crate::runtime::rpc::{REQUEST_TIMEOUT, rpcs};
@@ -61,7 +62,7 @@ pub fn register(holds: &Arc<Holds>, handlers: &mut Handlers) {
         })
         .on(async |holds, caller, PutQuarantineRules { body }| {
             check_bytes("tenant", &body.tenant, NAME_BYTES_MAX)?;
-            commit(holds.control.clone(), caller, ChangeRulesV1::PutQuarantine(body)).await
+            commit(holds.control.clone(), caller, AskV1::PutQuarantine(body)).await
         });
 }
 
@@ -96,7 +97,7 @@ async fn place(holds: Arc<Holds>, caller: Arc<Caller>, spec: HoldSpec) -> Result
     if let HoldScope::Agent { tenant, agent } = &spec.scope {
         return Ok(HoldView { remark, ..on_agent(&holds, (tenant, agent), &spec, false).await? });
     }
-    let ack = commit(holds.control.clone(), caller, ChangeRulesV1::PlaceHold(spec.clone())).await?;
+    let ack = commit(holds.control.clone(), caller, AskV1::PlaceHold(spec.clone())).await?;
     Ok(HoldView { missing: missing(&holds, &spec), hold: spec, ack, decision_id: None, remark })
 }
 

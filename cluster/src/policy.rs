@@ -12,6 +12,7 @@ use crate::control::ControlClient;
 use crate::control::change::commit;
 use crate::control::messages::ChangeRulesV1;
 use crate::policy::replay::explain;
+use crate::rules::AskV1;
 use crate::rules::cache::Rules;
 use crate::rules::compiled::Prepared;
 use crate::runtime::report::reports;
@@ -43,12 +44,12 @@ pub fn register(policy: &Arc<Policies>, handlers: &mut Handlers) {
         .on(async |policy, by, PutPolicy { body }| {
             commit(policy.control.clone(), by, ChangeRulesV1::PutPolicy(bundle(body)?)).await
         })
-        .on(|policy, by, RollbackPolicy {}| commit(policy.control.clone(), by, ChangeRulesV1::RollbackPolicy))
+        .on(|policy, by, RollbackPolicy {}| commit(policy.control.clone(), by, AskV1::RollbackPolicy))
         .on(async |policy, by, ShadowPolicy { body }| {
             commit(
                 policy.control.clone(),
                 by,
-                ChangeRulesV1::ShadowPolicy(body.digest.as_deref().map(parse).transpose()?),
+                AskV1::ShadowPolicy { digest: body.digest.as_deref().map(parse).transpose()? },
             )
             .await
         })
@@ -68,12 +69,12 @@ pub fn register(policy: &Arc<Policies>, handlers: &mut Handlers) {
         })
         .on(async |policy, _, GetStoredPolicy { digest }| bundles::kept(&policy.rules.view(), &parse(&digest)?))
         .on(async |policy, by, RemovePolicy { digest }| {
-            commit(policy.control.clone(), by, ChangeRulesV1::RemoveBundle(parse(&digest)?)).await
+            commit(policy.control.clone(), by, AskV1::RemoveBundle { digest: parse(&digest)? }).await
         })
         .on(async |policy, by, ActivatePolicy { digest, query }| {
             let change = match query.canary_percent {
-                None => ChangeRulesV1::ActivateBundle(parse(&digest)?),
-                Some(percent) => ChangeRulesV1::CanaryBundle(parse(&digest)?, percent),
+                None => AskV1::ActivateBundle { digest: parse(&digest)? },
+                Some(percent) => AskV1::CanaryBundle { digest: parse(&digest)?, percent },
             };
             commit(policy.control.clone(), by, change).await
         });

@@ -13,7 +13,6 @@ use crate::api::Handlers;
 use crate::audit::reader::AuditReader;
 use crate::control::ControlClient;
 use crate::control::change::commit;
-use crate::control::messages::ChangeRulesV1;
 use crate::quota::messages::{
     LeaseRequestV1, LeaseResponseV1, LeaseTotalsRequestV1, LeaseTotalsResponseV1, RecallRequestV1, RecallResponseV1,
     SettleRequestV1, SettleResponseV1, SharesRequestV1, SharesResponseV1, UsageRequestV1, UsageResponseV1,
@@ -21,6 +20,7 @@ use crate::quota::messages::{
 use crate::quota::timezone::clocks_of;
 use crate::replicas::LocalReplicas;
 use crate::replicas::leaders::ask_leader;
+use crate::rules::AskV1;
 use crate::rules::cache::Rules;
 use crate::runtime::options::Options;
 use crate::runtime::rpc::{REQUEST_TIMEOUT, rpcs};
@@ -55,10 +55,10 @@ pub fn register(quota: &Arc<Quota>, handlers: &mut Handlers) {
         .on(async |quota, by, PutLimit { body }| {
             let mut spec = body.spec()?;
             spec.offsets = clocks_of(&spec.timezone, quota.world.clock.wall_ns())?;
-            commit(quota.control.clone(), by, ChangeRulesV1::PutLimit(spec)).await
+            commit(quota.control.clone(), by, AskV1::PutLimit(spec)).await
         })
         .on(|quota, by, RemoveLimit { tenant, id }| {
-            commit(quota.control.clone(), by, ChangeRulesV1::RemoveLimit { tenant, id })
+            commit(quota.control.clone(), by, AskV1::RemoveLimit { tenant, id })
         })
         .on(async |quota, _, GetLimitUsage { query }| {
             check_name("agent", &query.agent)?;

@@ -5,6 +5,9 @@
 //! event into their own logs (ARCHITECTURE 2). Nodes build a [`view::ControlView`] with all names
 //! from the same events. Superseded events are dropped ([`compaction`]). Actions are not decided
 //! here.
+//!
+//! This file declares every change ([`AskV1`]) and every event ([`EventV1`]), with the properties
+//! that differ between them. The checks and the state of each kind of rule are in a module below.
 
 use std::collections::BTreeMap;
 
@@ -12,10 +15,11 @@ use nethical_protocol::control::{Credential, HoldSpec, IssuerSpec, LimitSpec, Pl
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, KeyedId, LimitNumber};
 use nethical_protocol::limits::{NAME_BYTES_MAX, RULES_BYTES_MAX};
+use nethical_protocol::probe;
 use nethical_protocol::settings::quarantine::QuarantineSpec;
 use nethical_protocol::size::encoded_bytes;
 
-use crate::rules::signing_keys::{EventPosition, SigningEventV1};
+use crate::rules::signing_keys::{EventPosition, SigningAskV1, SigningEventV1};
 use crate::rules::topology::TopologyChangeV1;
 
 pub mod cache;
@@ -37,8 +41,223 @@ pub mod tools;
 pub mod topology;
 pub mod view;
 
-pub use change::{AskV1, ChangeV1, Changed, ControlEntryV1};
+pub use change::{ChangeV1, Changed, ControlEntryV1};
 pub use machine::ControlMachine;
+
+/// Requests to the control group.
+#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub enum AskV1 {
+    /// Create a tenant.
+    PutTenant {
+        /// The tenant.
+        spec: TenantSpec,
+        /// Encrypted key of the tenant. Unused if the tenant exists.
+        wrapped_key: Vec<u8>,
+    },
+    /// Set a limit.
+    PutLimit(LimitSpec),
+    /// Remove a limit.
+    RemoveLimit {
+        /// Tenant of the limit.
+        tenant: String,
+        /// Id of the limit.
+        id: String,
+    },
+    /// Store and activate a policy bundle.
+    PutPolicy {
+        /// SHA-256 of the text.
+        digest: [u8; 32],
+        /// Text of the bundle, validated by the proposer.
+        text: String,
+    },
+    /// Place a hold.
+    PlaceHold(HoldSpec),
+    /// Lift the holds of this scope.
+    LiftHold(HoldSpec),
+    /// Activate a policy bundle if the cluster never had one.
+    FirstPolicy {
+        /// SHA-256 of the text.
+        digest: [u8; 32],
+        /// Text of the bundle, validated by the proposer.
+        text: String,
+    },
+    /// Store a policy bundle.
+    StoreBundle {
+        /// SHA-256 of the text.
+        digest: [u8; 32],
+        /// Text of the bundle, validated by the proposer.
+        text: String,
+    },
+    /// Activate a stored bundle.
+    ActivateBundle {
+        /// Digest of the bundle.
+        digest: [u8; 32],
+    },
+    /// End the canary. Without one, activate the previous bundle again.
+    RollbackPolicy,
+    /// Remove a stored bundle.
+    RemoveBundle {
+        /// Digest of the bundle.
+        digest: [u8; 32],
+    },
+    /// Evaluate a stored bundle in the shadow of the active one.
+    ShadowPolicy {
+        /// Digest of the bundle. `None` ends the shadow policy.
+        digest: Option<[u8; 32]>,
+    },
+    /// Let a stored bundle decide for a share of agents.
+    CanaryBundle {
+        /// Digest of the bundle.
+        digest: [u8; 32],
+        /// Percentage of agents, from 1 to 100.
+        percent: u8,
+    },
+    /// Set the rules for automatic quarantine of a tenant or the cluster.
+    PutQuarantine(QuarantineSpec),
+    /// Erase the bodies about a subject.
+    Erase(ErasureV1),
+    /// Set a legal hold.
+    SetLegalHold(legal_holds::LegalHoldV1),
+    /// Lift a legal hold.
+    LiftLegalHold {
+        /// Revision that set the hold.
+        id: ControlRevision,
+        /// Name of the person who asks, as given.
+        by: String,
+    },
+    /// Rotate or retire signing keys.
+    Signing(SigningAskV1),
+    /// Change the members, or the nodes of a group. Contains the topology at bootstrap, which
+    /// the first change records.
+    Topology(TopologyChangeV1),
+    /// Create a credential.
+    PutCredential {
+        /// The credential. Its times are set by apply.
+        credential: Credential,
+        /// Seconds until it ends; 0 for never.
+        ttl_s: u64,
+        /// Credential that it replaces, with the seconds for which that one stays valid.
+        replaces: Option<(String, u64)>,
+    },
+    /// Revoke a credential.
+    RevokeCredential {
+        /// Id of the credential.
+        id: String,
+        /// True to keep the credentials that it created.
+        keep_children: bool,
+    },
+    /// Declare an issuer of tokens.
+    PutIssuer(IssuerSpec),
+    /// Remove an issuer of tokens.
+    RemoveIssuer {
+        /// Name of the issuer.
+        name: String,
+        /// True to keep the credentials that bearers of its tokens created.
+        keep_children: bool,
+    },
+    /// End a tenant.
+    EndTenant(ended::TenantEndedV1),
+    /// Give up keys of an ended tenant's agents.
+    EraseTenant(ended::TenantErasedV1),
+}
+
+impl AskV1 {
+    /// Checks the change against the current rules. Returns its event, or `None` if nothing has to
+    /// change.
+    fn event(&self, state: &ControlState, place: EventPosition) -> Result<Option<EventV1>, Problem> {
+        let bundles = || policies::Bundles::of(state.events());
+        match self {
+            Self::PutTenant { spec, wrapped_key } => check::put_tenant(state, spec, wrapped_key),
+            Self::PutLimit(spec) => check::limit::put(state, spec),
+            Self::RemoveLimit { tenant, id } => check::limit::remove(state, tenant, id),
+            Self::PutPolicy { digest, text } => policies::ask::put(&bundles(), digest, text),
+            Self::FirstPolicy { .. } if state.has_had_policy() => Ok(None),
+            Self::FirstPolicy { digest, text } => policies::ask::put(&bundles(), digest, text),
+            Self::PlaceHold(spec) => check::place_hold(state, spec),
+            Self::LiftHold(spec) => check::lift_hold(state, spec),
+            Self::StoreBundle { digest, text } => policies::ask::store(&bundles(), digest, text),
+            Self::ActivateBundle { digest } => policies::ask::activate(&bundles(), digest),
+            Self::RollbackPolicy => policies::ask::rollback(&bundles()),
+            Self::RemoveBundle { digest } => policies::ask::remove(&bundles(), digest),
+            Self::ShadowPolicy { digest } => policies::ask::shadow(&bundles(), digest),
+            Self::CanaryBundle { digest, percent } => policies::ask::canary(&bundles(), digest, *percent),
+            Self::PutQuarantine(spec) => quarantine::event_of(state, spec),
+            Self::Erase(erasure) => check::erase(state, erasure),
+            Self::SetLegalHold(hold) => legal_holds::set(state, hold),
+            Self::LiftLegalHold { id, by } => legal_holds::lift(state, *id, by),
+            Self::Signing(ask) => signing_keys::event_of(state, ask, place),
+            Self::Topology(ask) => topology::event_of(state, ask),
+            Self::PutCredential { credential, ttl_s, replaces } => {
+                credentials::put(state, credential, *ttl_s, replaces.as_ref())
+            }
+            Self::RevokeCredential { id, .. } => credentials::revoke(state, id),
+            Self::PutIssuer(spec) => credentials::issuers::put(state, spec),
+            Self::RemoveIssuer { name, .. } => credentials::issuers::remove(state, name),
+            Self::EndTenant(ask) => check::ending::end(state, ask),
+            Self::EraseTenant(part) => check::ending::erase(state, part),
+        }
+    }
+
+    /// True if any node may request the change as it is. The others contain something that only the
+    /// leader may provide, such as a key, a keyed id or the digest of a validated bundle.
+    pub fn is_requestable(&self) -> bool {
+        matches!(
+            self,
+            Self::PutLimit(_)
+                | Self::RemoveLimit { .. }
+                | Self::PlaceHold(_)
+                | Self::LiftHold(_)
+                | Self::ActivateBundle { .. }
+                | Self::RollbackPolicy
+                | Self::RemoveBundle { .. }
+                | Self::ShadowPolicy { .. }
+                | Self::CanaryBundle { .. }
+                | Self::PutQuarantine(_)
+                | Self::LiftLegalHold { .. }
+                | Self::PutCredential { .. }
+                | Self::RevokeCredential { .. }
+                | Self::PutIssuer(_)
+                | Self::RemoveIssuer { .. }
+                | Self::EraseTenant(_)
+        )
+    }
+
+    /// Parties that must confirm the change.
+    pub(crate) fn awaited(&self) -> Awaited {
+        let is_planted = probe::planted("revocation-counts-partitions");
+        match self {
+            Self::Signing(_) | Self::Topology(_) => Awaited::Nobody,
+            Self::PutCredential { .. } | Self::RevokeCredential { .. } if !is_planted => Awaited::Nodes,
+            Self::PutIssuer(_) | Self::RemoveIssuer { .. } => Awaited::Nodes,
+            Self::EndTenant(_) => Awaited::Everybody,
+            _ => Awaited::Partitions,
+        }
+    }
+
+    /// The account of a tenant on which the change counts, if its rate is limited.
+    pub(crate) fn pacing_account(&self) -> Option<&'static str> {
+        match self {
+            Self::PlaceHold(_) | Self::LiftHold(_) => Some("holds"),
+            Self::PutLimit(_) | Self::RemoveLimit { .. } | Self::PutQuarantine(_) | Self::PutCredential { .. } => {
+                Some("rules")
+            }
+            _ => None,
+        }
+    }
+}
+
+/// Parties that must confirm a change before it is acknowledged.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Awaited {
+    /// Every partition, because its ledger enforces the change.
+    Partitions,
+    /// Every node, because its listeners enforce the change.
+    Nodes,
+    /// Both.
+    Everybody,
+    /// Nobody.
+    Nobody,
+}
 
 /// A change of the cluster's rules. Frozen per version.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
@@ -194,6 +413,76 @@ impl EventV1 {
             _ => false,
         }
     }
+
+    /// The rule that the event replaces as a whole, and whether it removes that rule. Compaction
+    /// keeps other events, unless it has a case of its own for them.
+    fn rule(&self) -> Option<(RuleKey<'_>, bool)> {
+        Some(match self {
+            Self::Tenant { spec, .. } => (RuleKey::Tenant(&spec.tenant), false),
+            Self::Limit { number, .. } => (RuleKey::Limit(*number), false),
+            Self::LimitRemoved { number, .. } => (RuleKey::Limit(*number), true),
+            Self::Quarantine(spec) => (RuleKey::Quarantine(&spec.tenant), false),
+            Self::CredentialExpiry { id, .. } => (RuleKey::CredentialExpiry(id), false),
+            Self::Issuer(spec) => (RuleKey::Issuer(&spec.name), false),
+            Self::IssuerRemoved { name } => (RuleKey::Issuer(name), true),
+            _ => return None,
+        })
+    }
+
+    /// Describes the event for readers of the audit trail. The text names no agent, session or
+    /// person, because those can be erased. Control leaves contain its digest, so it must never
+    /// change.
+    fn describe(&self) -> String {
+        let policy = |digest: &[u8; 32]| format!("policy {}", hex::encode(&digest[..6]));
+        match self {
+            Self::Tenant { spec, .. } => format!("tenant {} set", spec.tenant),
+            Self::TenantEnded(ended) => format!("tenant {} deleted", ended.tenant),
+            Self::TenantErased(part) => format!("keys of {} agents of {} given up", part.agents.len(), part.tenant),
+            Self::Limit { spec, .. } => format!("limit {} of {} set", spec.id, spec.tenant),
+            Self::LimitRemoved { tenant, id, .. } => format!("limit {id} of {tenant} removed"),
+            Self::Policy { digest, .. } | Self::PolicyActivated { digest } => format!("{} activated", policy(digest)),
+            Self::BundleStored { digest, .. } => format!("{} stored", policy(digest)),
+            Self::BundleRemoved { digest } => format!("{} removed", policy(digest)),
+            Self::PolicyShadowed { digest: Some(digest) } => format!("{} put in the shadow", policy(digest)),
+            Self::PolicyShadowed { digest: None } => "shadow policy ended".to_owned(),
+            Self::CanarySet { digest, percent } => format!("{} given to {percent} % of agents", policy(digest)),
+            Self::CanaryEnded => "canary ended".to_owned(),
+            Self::Hold { spec, .. } => format!("hold in {} placed", or_cluster(spec.scope.tenant().unwrap_or(""))),
+            Self::HoldVoiced { id, .. } => format!("release of hold {id} asked for"),
+            Self::HoldLifted { id, .. } => format!("hold {id} lifted"),
+            Self::Quarantine(spec) => format!("quarantine rules of {} set", or_cluster(&spec.tenant)),
+            Self::SubjectErased(erasure) => format!("erasure in {} ordered", erasure.tenant),
+            Self::LegalHold(hold) => format!("legal hold in {} set", hold.tenant),
+            Self::LegalHoldLifted(lifted) => format!("legal hold {} lifted", lifted.id),
+            Self::Signing(_) => "signing keys changed".to_owned(),
+            Self::Topology(changed) => changed.describe(),
+            Self::Credential { credential: Credential { id, role, tenant, .. }, replaces } => {
+                let old = replaces.as_ref().map_or(String::new(), |(old, _)| format!(" in place of {old}"));
+                format!("credential {id} ({} of {}) created{old}", role.as_str(), or_cluster(tenant))
+            }
+            Self::CredentialExpiry { id, .. } => format!("credential {id} replaced"),
+            Self::CredentialRevoked { id, .. } => format!("credential {id} revoked"),
+            Self::Issuer(spec) => format!("issuer {} declared", spec.name),
+            Self::IssuerRemoved { name } => format!("issuer {name} removed"),
+        }
+    }
+}
+
+fn or_cluster(tenant: &str) -> &str {
+    if tenant.is_empty() { "the cluster" } else { tenant }
+}
+
+/// The rule that an event sets or removes.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum RuleKey<'a> {
+    Tenant(&'a str),
+    Limit(LimitNumber),
+    Hold(ControlRevision),
+    Quarantine(&'a str),
+    Credential(&'a str),
+    /// The expiry that a credential got when another one replaced it.
+    CredentialExpiry(&'a str),
+    Issuer(&'a str),
 }
 
 /// An erasure as recorded in the cluster.
@@ -223,6 +512,10 @@ pub struct RevisedEventV1 {
 }
 
 impl RevisedEventV1 {
+    fn summary(&self) -> ChangeSummaryV1 {
+        ChangeSummaryV1 { revision: self.revision, by: self.by.clone(), what: self.event.describe() }
+    }
+
     /// Encoded bytes that count towards [`RULES_BYTES_MAX`]. Bundles have a bound of their own.
     fn counted_bytes(&self) -> u64 {
         encoded_bytes(self).saturating_sub(self.event.text().len()) as u64
@@ -290,7 +583,7 @@ impl ControlState {
             Ok(events) => events,
             Err(problem) => return Changed::Refused(problem),
         };
-        let event = match check::event_of(self, &entry.change, place) {
+        let event = match entry.change.event(self, place) {
             Ok(Some(event)) => event,
             Ok(None) => return Changed::Unchanged(self.revision()),
             Err(problem) => return Changed::Refused(problem),

@@ -13,7 +13,7 @@ use nethical_protocol::error::{Code, Problem};
 use crate::auth::Auth;
 use crate::auth::tokens::is_token;
 use crate::control::change::change_by;
-use crate::control::messages::ChangeRulesV1;
+use crate::rules::AskV1;
 use crate::rules::credentials::{caller_of, mark_of};
 use crate::rules::view::ControlView;
 
@@ -117,8 +117,7 @@ async fn put(
 ) -> Result<NewKey, Problem> {
     let id = credential.id.clone();
     let ack =
-        change_by(&auth.control, by, ChangeRulesV1::PutCredential { credential: credential.clone(), ttl_s, replaces })
-            .await?;
+        change_by(&auth.control, by, AskV1::PutCredential { credential: credential.clone(), ttl_s, replaces }).await?;
     let held = auth.rules.view().credentials().get(&id).cloned();
     Ok(NewKey { key, credential: held.unwrap_or(credential).into(), ack })
 }

@@ -15,12 +15,11 @@ use sha2::{Digest, Sha256};
 use nethical_audit::keys;
 use nethical_env::{Lane, TransportError, timeout};
 use nethical_governance::policy::Bundle;
-use nethical_protocol::control::caller::Caller;
+use nethical_protocol::control::caller::{Caller, forbidden};
 use nethical_protocol::control::{AckState, ControlAck, EraseSpec};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, GroupId, NodeId};
 use nethical_protocol::limits::ENTRY_BYTES_MAX;
-use nethical_protocol::probe;
 use nethical_protocol::settings::retention::{LegalHoldSpec, LegalScope};
 use nethical_protocol::size::encoded_bytes;
 use nethical_protocol::topology::Topology;
@@ -36,7 +35,7 @@ use crate::rules::legal_holds::LegalHoldV1;
 use crate::rules::policies::Bundles;
 use crate::rules::signing_keys::SigningAskV1;
 use crate::rules::topology::{self, TopologyChangeV1};
-use crate::rules::{AskV1, ChangeV1, Changed, ControlEntryV1, ControlMachine, ErasureV1};
+use crate::rules::{AskV1, Awaited, ChangeV1, Changed, ControlEntryV1, ControlMachine, ErasureV1};
 use crate::runtime::rpc::REQUEST_TIMEOUT;
 
 /// Maximum wait for the acknowledgement. After it, the change is reported as pending.
@@ -98,7 +97,7 @@ pub(crate) async fn propose_here(
         Ok(now_ns) => now_ns,
         Err(problem) => return ChangeResponseV1::Problem(problem),
     };
-    let awaited = Awaited::of(&change);
+    let awaited = change.awaited();
     let entry = ControlEntryV1::Change(ChangeV1 { now_ns, by: by.to_owned(), change });
     let unknown =
         || ChangeResponseV1::Problem(Problem::new(Code::OutcomeUnknown, "the control group did not answer in time"));
@@ -115,78 +114,36 @@ pub(crate) async fn propose_here(
     }
 }
 
-/// Parties that must confirm a change before it is acknowledged.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Awaited {
-    /// Every partition, because its ledger enforces the change.
-    Partitions,
-    /// Every node, because its listeners enforce the change.
-    Nodes,
-    /// Both.
-    Everybody,
-    /// Nobody.
-    Nobody,
-}
-
-impl Awaited {
-    fn of(change: &AskV1) -> Self {
-        let is_planted = probe::planted("revocation-counts-partitions");
-        match change {
-            AskV1::Signing(_) | AskV1::Topology(_) => Self::Nobody,
-            AskV1::PutCredential { .. } | AskV1::RevokeCredential { .. } if !is_planted => Self::Nodes,
-            AskV1::PutIssuer(_) | AskV1::RemoveIssuer { .. } => Self::Nodes,
-            AskV1::EndTenant(_) => Self::Everybody,
-            _ => Self::Partitions,
-        }
-    }
-}
-
 /// Adds the parts that only the leader can provide: new keys, and the validation of a policy
 /// bundle.
 fn complete(client: &ControlClient, control: &Plain<ControlMachine>, ask: ChangeRulesV1) -> Result<AskV1, Problem> {
     let prepared = &client.prepared;
     Ok(match ask {
+        ChangeRulesV1::Ask(ask) => {
+            check_requestable(&ask)?;
+            if let AskV1::ActivateBundle { digest }
+            | AskV1::ShadowPolicy { digest: Some(digest) }
+            | AskV1::CanaryBundle { digest, .. } = &ask
+            {
+                check_kept(prepared, control, digest)?;
+            }
+            ask
+        }
         ChangeRulesV1::PutTenant(spec) => AskV1::PutTenant { spec, wrapped_key: fresh_wrapped_key(client)? },
-        ChangeRulesV1::PutLimit(spec) => AskV1::PutLimit(spec),
-        ChangeRulesV1::RemoveLimit { tenant, id } => AskV1::RemoveLimit { tenant, id },
         ChangeRulesV1::PutPolicy(text) => {
             check_policy(prepared, &text)?;
             AskV1::PutPolicy { digest: Sha256::digest(&text).into(), text }
         }
-        ChangeRulesV1::PlaceHold(spec) => AskV1::PlaceHold(spec),
-        ChangeRulesV1::LiftHold(spec) => AskV1::LiftHold(spec),
         ChangeRulesV1::StoreBundle(text) => {
             check_policy(prepared, &text)?;
             AskV1::StoreBundle { digest: Sha256::digest(&text).into(), text }
         }
-        ChangeRulesV1::ActivateBundle(digest) => {
-            check_kept(prepared, control, &digest)?;
-            AskV1::ActivateBundle { digest }
-        }
-        ChangeRulesV1::RollbackPolicy => AskV1::RollbackPolicy,
-        ChangeRulesV1::RemoveBundle(digest) => AskV1::RemoveBundle { digest },
-        ChangeRulesV1::ShadowPolicy(digest) => {
-            digest.map_or(Ok(()), |digest| check_kept(prepared, control, &digest))?;
-            AskV1::ShadowPolicy { digest }
-        }
-        ChangeRulesV1::CanaryBundle(digest, percent) => {
-            check_kept(prepared, control, &digest)?;
-            AskV1::CanaryBundle { digest, percent }
-        }
-        ChangeRulesV1::PutQuarantine(spec) => AskV1::PutQuarantine(spec),
         ChangeRulesV1::Erase(spec) => AskV1::Erase(erasure_of(client, spec)?),
         ChangeRulesV1::SetLegalHold(spec) => AskV1::SetLegalHold(hold_of(client, spec)?),
-        ChangeRulesV1::LiftLegalHold { id, by } => AskV1::LiftLegalHold { id, by },
         ChangeRulesV1::Topology(change) => {
             let bootstrapped = Some((*client.topology.now()).clone());
             AskV1::Topology(TopologyChangeV1 { bootstrapped, change })
         }
-        ChangeRulesV1::PutCredential { credential, ttl_s, replaces } => {
-            AskV1::PutCredential { credential, ttl_s, replaces }
-        }
-        ChangeRulesV1::RevokeCredential { id, keep_children } => AskV1::RevokeCredential { id, keep_children },
-        ChangeRulesV1::PutIssuer(spec) => AskV1::PutIssuer(spec),
-        ChangeRulesV1::RemoveIssuer { name, keep_children } => AskV1::RemoveIssuer { name, keep_children },
         ChangeRulesV1::EndTenant { tenant, reason } => {
             let view = client.rules.view();
             let known = view.tenant(&tenant).map(|known| known.id);
@@ -194,12 +151,16 @@ fn complete(client: &ControlClient, control: &Plain<ControlMachine>, ask: Change
             let id = known.ok_or_else(|| client.rules.no_tenant(&tenant))?;
             AskV1::EndTenant(TenantEndedV1 { tenant, id, reason, at_ns: 0 })
         }
-        ChangeRulesV1::EraseTenant(part) => AskV1::EraseTenant(part),
         ChangeRulesV1::TurnKey(ask) => AskV1::Signing(match ask {
             TurnKeyV1::Cluster { reason, overlap_s } => SigningAskV1::Rotate { reason, overlap_s },
             TurnKeyV1::Node { node, before, public, reason } => SigningAskV1::Cosigner { node, before, public, reason },
         }),
     })
+}
+
+/// Refuses a change that only the leader may make.
+fn check_requestable(ask: &AskV1) -> Result<(), Problem> {
+    if ask.is_requestable() { Ok(()) } else { Err(forbidden("only the control group's leader makes this change")) }
 }
 
 /// Refuses an invalid policy bundle before anything is proposed. The active bundle stays active.
@@ -299,13 +260,17 @@ fn nudge(client: &ControlClient) {
 }
 
 /// Sends a change that the cluster itself makes to the leader of the control group.
-pub async fn change(client: &Arc<ControlClient>, change: ChangeRulesV1) -> Result<ControlAck, Problem> {
+pub async fn change(client: &Arc<ControlClient>, change: impl Into<ChangeRulesV1>) -> Result<ControlAck, Problem> {
     change_by(client, "", change).await
 }
 
 /// Sends a change to the leader of the control group. `by` is the id of the credential that asks.
-pub async fn change_by(client: &Arc<ControlClient>, by: &str, change: ChangeRulesV1) -> Result<ControlAck, Problem> {
-    let ask = ChangeRequestV1 { by: by.to_owned(), change };
+pub async fn change_by(
+    client: &Arc<ControlClient>,
+    by: &str,
+    change: impl Into<ChangeRulesV1>,
+) -> Result<ControlAck, Problem> {
+    let ask = ChangeRequestV1 { by: by.to_owned(), change: change.into() };
     check_size(&ask)?;
     let clock = client.world.clock.clone();
     let until = clock.now() + ACK_TIMEOUT + CALL_TIMEOUT;
@@ -373,7 +338,7 @@ pub(crate) fn hold_of(client: &ControlClient, spec: LegalHoldSpec) -> Result<Leg
 pub async fn commit(
     client: Arc<ControlClient>,
     caller: Arc<Caller>,
-    change: ChangeRulesV1,
+    change: impl Into<ChangeRulesV1>,
 ) -> Result<ControlAck, Problem> {
     let ack = change_by(&client, &caller.credential, change).await?;
     await_revision(&client, ack.revision).await;
@@ -407,6 +372,35 @@ mod tests {
         heard.note(7, (2, 5), &[], at(100));
         assert_eq!(awaiting(at(101)), [3]);
         assert!(awaiting(at(111)).is_empty(), "it has been silent for longer than the bound");
+    }
+
+    #[test]
+    fn a_peer_cannot_request_what_only_the_leader_may_make() {
+        let (digest, text, name) = ([0; 32], String::new, || "bank".to_owned());
+        let id = nethical_protocol::ids::KeyedId::NONE;
+        let scope = LegalScope::Tenant;
+        for ask in [
+            AskV1::PutTenant { spec: nethical_protocol::control::TenantSpec::named("bank"), wrapped_key: vec![1] },
+            AskV1::PutPolicy { digest, text: text() },
+            AskV1::FirstPolicy { digest, text: text() },
+            AskV1::StoreBundle { digest, text: text() },
+            AskV1::Erase(ErasureV1 { tenant: name(), subject: id, is_person: true, reason: text(), at_ns: 0 }),
+            AskV1::SetLegalHold(LegalHoldV1 {
+                tenant: name(),
+                scope,
+                from_ns: 0,
+                to_ns: 0,
+                reason: text(),
+                by: text(),
+                at_ns: 0,
+            }),
+            AskV1::Signing(SigningAskV1::Rotate { reason: text(), overlap_s: 0 }),
+            AskV1::Topology(TopologyChangeV1 { bootstrapped: None, change: Change::Unpinned { group: GroupId::META } }),
+            AskV1::EndTenant(TenantEndedV1 { tenant: name(), id, reason: text(), at_ns: 0 }),
+        ] {
+            assert_eq!(check_requestable(&ask).map_err(|problem| problem.code), Err(Code::Forbidden), "{ask:?}");
+        }
+        assert_eq!(check_requestable(&AskV1::RollbackPolicy), Ok(()));
     }
 
     #[test]

@@ -1,14 +1,11 @@
 //! Messages about changes of the cluster's rules.
 
-use nethical_protocol::control::{ControlAck, Credential, EraseSpec, HoldSpec, IssuerSpec, LimitSpec, TenantSpec};
+use nethical_protocol::control::{ControlAck, EraseSpec, TenantSpec};
 use nethical_protocol::error::Problem;
-use nethical_protocol::ids::ControlRevision;
-use nethical_protocol::settings::quarantine::QuarantineSpec;
 use nethical_protocol::settings::retention::LegalHoldSpec;
 use nethical_protocol::topology::Change;
 
-use crate::rules::RulesPageV1;
-use crate::rules::ended::TenantErasedV1;
+use crate::rules::{AskV1, RulesPageV1};
 use crate::runtime::message::message;
 
 /// Control leader → nodes: new events exist. Body and answer are empty.
@@ -43,79 +40,25 @@ message! {
         pub change: ChangeRulesV1,
     }
 
-    /// A change of the cluster's rules.
+    /// A requested change of the cluster's rules. The leader completes all but the first variant.
+    #[allow(clippy::large_enum_variant, reason = "administrators ask seldom")]
     enum ChangeRulesV1 {
+        /// A change to log as it is. The leader refuses it unless [`AskV1::is_requestable`].
+        Ask(AskV1),
         /// Create a tenant.
         PutTenant(TenantSpec),
-        /// Set a limit.
-        PutLimit(LimitSpec),
-        /// Remove a limit.
-        RemoveLimit {
-            /// Tenant of the limit.
-            tenant: String,
-            /// Id of the limit.
-            id: String,
-        },
         /// Store and activate a policy bundle.
         PutPolicy(String),
-        /// Place a hold on more than one agent.
-        PlaceHold(HoldSpec),
-        /// Lift a hold.
-        LiftHold(HoldSpec),
         /// Store a policy bundle.
         StoreBundle(String),
-        /// Activate a stored bundle.
-        ActivateBundle([u8; 32]),
-        /// End the canary. Without one, activate the previous bundle again.
-        RollbackPolicy,
-        /// Remove a stored bundle.
-        RemoveBundle([u8; 32]),
-        /// Evaluate a stored bundle in the shadow of the active one. `None` stops this.
-        ShadowPolicy(Option<[u8; 32]>),
-        /// Let a stored bundle decide for this percentage of agents.
-        CanaryBundle([u8; 32], u8),
-        /// Set the rules for automatic quarantine.
-        PutQuarantine(QuarantineSpec),
         /// Erase the bodies about a subject.
         Erase(EraseSpec),
         /// Set a legal hold.
         SetLegalHold(LegalHoldSpec),
-        /// Lift a legal hold.
-        LiftLegalHold {
-            /// Revision that set the hold.
-            id: ControlRevision,
-            /// Name of the person who asks, as given.
-            by: String,
-        },
         /// Rotate a signing key.
         TurnKey(TurnKeyV1),
         /// Change the members, or the nodes of a group.
         Topology(Change),
-        /// Create a credential.
-        PutCredential {
-            /// The credential. Its times are set by the control group.
-            credential: Credential,
-            /// Seconds until it ends; 0 for never.
-            ttl_s: u64,
-            /// Credential that it replaces, with the seconds for which that one stays valid.
-            replaces: Option<(String, u64)>,
-        },
-        /// Revoke a credential.
-        RevokeCredential {
-            /// Id of the credential.
-            id: String,
-            /// True to keep the credentials that it created.
-            keep_children: bool,
-        },
-        /// Declare an issuer of tokens.
-        PutIssuer(IssuerSpec),
-        /// Remove an issuer of tokens.
-        RemoveIssuer {
-            /// Name of the issuer.
-            name: String,
-            /// True to keep the credentials that bearers of its tokens created.
-            keep_children: bool,
-        },
         /// End a tenant.
         EndTenant {
             /// Name of the tenant.
@@ -123,8 +66,6 @@ message! {
             /// Reason, as given.
             reason: String,
         },
-        /// Give up keys of an ended tenant's agents.
-        EraseTenant(TenantErasedV1),
     }
 
     /// Result of a change.
@@ -157,5 +98,11 @@ message! {
             /// Reason.
             reason: String,
         },
+    }
+}
+
+impl From<AskV1> for ChangeRulesV1 {
+    fn from(ask: AskV1) -> Self {
+        Self::Ask(ask)
     }
 }

@@ -41,12 +41,8 @@ impl Pace {
 /// Holds have an account of their own and revocations have none, so that nobody uses up the
 /// means to stop it. A token's tenant is not known here: each of its bearers has an account.
 pub(crate) fn account_of(ask: &ChangeRequestV1, tenant: Option<&str>) -> Option<String> {
-    use ChangeRulesV1::{LiftHold, PlaceHold, PutCredential, PutLimit, PutQuarantine, RemoveLimit};
-    let what = match ask.change {
-        PlaceHold(_) | LiftHold(_) => "holds",
-        PutLimit(_) | RemoveLimit { .. } | PutQuarantine(_) | PutCredential { .. } => "rules",
-        _ => return None,
-    };
+    let ChangeRulesV1::Ask(change) = &ask.change else { return None };
+    let what = change.pacing_account()?;
     match tenant {
         Some("") => None,
         Some(tenant) => Some(format!("{what} of tenant {tenant:?}")),
@@ -81,6 +77,7 @@ mod tests {
     use nethical_protocol::control::{HoldScope, HoldSpec};
 
     use super::*;
+    use crate::rules::AskV1;
 
     #[test]
     fn who_changes_rules_without_end_is_slowed_down_and_others_are_not() {
@@ -97,13 +94,15 @@ mod tests {
 
     #[test]
     fn tokens_are_slowed_down_too_and_nobody_uses_up_the_means_to_stop_it() {
-        let of = |by: &str, tenant, change| account_of(&ChangeRequestV1 { by: by.into(), change }, tenant);
-        let rule = || ChangeRulesV1::RemoveLimit { tenant: "bank".into(), id: "x".into() };
+        let of = |by: &str, tenant, change: AskV1| {
+            account_of(&ChangeRequestV1 { by: by.into(), change: change.into() }, tenant)
+        };
+        let rule = || AskV1::RemoveLimit { tenant: "bank".into(), id: "x".into() };
         assert!(of("corp:1f", None, rule()).is_some() && of("a1", Some("bank"), rule()).is_some());
         assert!(of("admin-token", None, rule()).is_none() && of("a1", Some(""), rule()).is_none());
-        let hold = ChangeRulesV1::PlaceHold(HoldSpec::new(HoldScope::Tenant { tenant: "bank".into() }));
+        let hold = AskV1::PlaceHold(HoldSpec::new(HoldScope::Tenant { tenant: "bank".into() }));
         assert_ne!(of("a1", Some("bank"), hold), of("a1", Some("bank"), rule()));
-        let revoke = ChangeRulesV1::RevokeCredential { id: "a2".into(), keep_children: false };
+        let revoke = AskV1::RevokeCredential { id: "a2".into(), keep_children: false };
         assert_eq!(of("a1", Some("bank"), revoke), None);
     }
 }

@@ -22,12 +22,12 @@ use nethical_protocol::limits::{HOLDS_MAX, HOLDS_PAGE_MAX};
 use crate::audit::reader::entry::{self, StoredRecord};
 use crate::audit::reader::open_body::Opened;
 use crate::control::change::change_by;
-use crate::control::messages::ChangeRulesV1;
 use crate::decide::replica::PartitionReplica;
 use crate::holds::Holds;
 use crate::holds::messages::{HeldAgentV1, HeldAgentsRequestV1, HeldAgentsResponseV1};
 use crate::holds::seen::nearest;
 use crate::replicas::leaders::{ask_leader, confirmed_lead};
+use crate::rules::AskV1;
 use crate::rules::view::{ControlView, HeldScope};
 use crate::runtime::rpc::{REQUEST_TIMEOUT, from_leader};
 
@@ -255,7 +255,7 @@ fn of_agent(
 /// # Errors
 /// `not-held` if there was none.
 pub async fn lift_all(holds: &Arc<Holds>, by: &str, spec: &HoldSpec) -> Result<ControlAck, Problem> {
-    let lift = || change_by(&holds.control, by, ChangeRulesV1::LiftHold(spec.clone()));
+    let lift = || change_by(&holds.control, by, AskV1::LiftHold(spec.clone()));
     let mut ack = lift().await?;
     for _ in 0..HOLDS_MAX {
         match lift().await {

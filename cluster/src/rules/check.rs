@@ -12,53 +12,12 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::limits::{ERASURES_MAX, HOLDS_MAX, NAME_BYTES_MAX, TENANTS_MAX, TOOL_PATTERNS_MAX};
 
-use super::{AskV1, ControlState, ErasureV1, EventV1, RevisedEventV1, check_name, invalid, quarantine};
-use crate::rules::credentials::issuers;
-use crate::rules::policies::{Bundles, ask};
-use crate::rules::signing_keys::{self, EventPosition};
+use super::{ControlState, ErasureV1, EventV1, RevisedEventV1, check_name, invalid};
 use crate::rules::tools::{TOOL_ALIASES_MAX, is_pattern, meant};
-use crate::rules::{credentials, legal_holds, tenants, tools, topology};
+use crate::rules::{legal_holds, tenants, tools};
 
 pub(super) mod ending;
-mod limit;
-
-/// Event for a request. `None` if nothing has to change.
-pub(super) fn event_of(state: &ControlState, ask: &AskV1, place: EventPosition) -> Result<Option<EventV1>, Problem> {
-    match ask {
-        AskV1::PutTenant { spec, wrapped_key } => put_tenant(state, spec, wrapped_key),
-        AskV1::PutLimit(spec) => limit::put(state, spec),
-        AskV1::RemoveLimit { tenant, id } => limit::remove(state, tenant, id),
-        AskV1::PutPolicy { digest, text } => ask::put(&bundles(state), digest, text),
-        AskV1::FirstPolicy { .. } if state.has_had_policy() => Ok(None),
-        AskV1::FirstPolicy { digest, text } => ask::put(&bundles(state), digest, text),
-        AskV1::PlaceHold(spec) => place_hold(state, spec),
-        AskV1::LiftHold(spec) => lift_hold(state, spec),
-        AskV1::StoreBundle { digest, text } => ask::store(&bundles(state), digest, text),
-        AskV1::ActivateBundle { digest } => ask::activate(&bundles(state), digest),
-        AskV1::RollbackPolicy => ask::rollback(&bundles(state)),
-        AskV1::RemoveBundle { digest } => ask::remove(&bundles(state), digest),
-        AskV1::ShadowPolicy { digest } => ask::shadow(&bundles(state), digest),
-        AskV1::CanaryBundle { digest, percent } => ask::canary(&bundles(state), digest, *percent),
-        AskV1::PutQuarantine(spec) => quarantine::event_of(state, spec),
-        AskV1::Erase(erasure) => erase(state, erasure),
-        AskV1::SetLegalHold(hold) => legal_holds::set(state, hold),
-        AskV1::LiftLegalHold { id, by } => legal_holds::lift(state, *id, by),
-        AskV1::Signing(ask) => signing_keys::event_of(state, ask, place),
-        AskV1::Topology(ask) => topology::event_of(state, ask),
-        AskV1::PutCredential { credential, ttl_s, replaces } => {
-            credentials::put(state, credential, *ttl_s, replaces.as_ref())
-        }
-        AskV1::RevokeCredential { id, .. } => credentials::revoke(state, id),
-        AskV1::PutIssuer(spec) => issuers::put(state, spec),
-        AskV1::RemoveIssuer { name, .. } => issuers::remove(state, name),
-        AskV1::EndTenant(ask) => ending::end(state, ask),
-        AskV1::EraseTenant(part) => ending::erase(state, part),
-    }
-}
-
-fn bundles(state: &ControlState) -> Bundles {
-    Bundles::of(state.events())
-}
+pub(super) mod limit;
 
 /// An active hold with the persons who requested its release.
 struct ActiveHold<'a> {
@@ -105,7 +64,7 @@ fn check_patterns(state: &ControlState, tenant: &str, new: &BTreeSet<&str>) -> R
 }
 
 /// Every erasure gets its own event, because it also covers everything recorded since the last one.
-fn erase(state: &ControlState, erasure: &ErasureV1) -> Result<Option<EventV1>, Problem> {
+pub(super) fn erase(state: &ControlState, erasure: &ErasureV1) -> Result<Option<EventV1>, Problem> {
     if erasure.reason.len() > NAME_BYTES_MAX {
         return Err(invalid(format!("the reason has more than {NAME_BYTES_MAX} bytes")));
     }
@@ -122,7 +81,11 @@ fn erase(state: &ControlState, erasure: &ErasureV1) -> Result<Option<EventV1>, P
     }
 }
 
-fn put_tenant(state: &ControlState, spec: &TenantSpec, wrapped_key: &[u8]) -> Result<Option<EventV1>, Problem> {
+pub(super) fn put_tenant(
+    state: &ControlState,
+    spec: &TenantSpec,
+    wrapped_key: &[u8],
+) -> Result<Option<EventV1>, Problem> {
     check_name("the tenant's name", &spec.tenant)?;
     ending::check_name_is_free(state, &spec.tenant)?;
     let mut spec = spec.clone();
@@ -209,7 +172,7 @@ fn check_detectors(names: &[String]) -> Result<(), Problem> {
     unknown.map_or(Ok(()), |name| Err(said(name)))
 }
 
-fn place_hold(state: &ControlState, spec: &HoldSpec) -> Result<Option<EventV1>, Problem> {
+pub(super) fn place_hold(state: &ControlState, spec: &HoldSpec) -> Result<Option<EventV1>, Problem> {
     let tenant = match &spec.scope {
         HoldScope::Agent { .. } => return Err(invalid("a hold on one agent goes to the agent's own partition")),
         HoldScope::Cohort { tenant, cohort } => {
@@ -255,7 +218,7 @@ fn place_hold(state: &ControlState, spec: &HoldSpec) -> Result<Option<EventV1>, 
     Ok(Some(EventV1::Hold { spec, at_ns: state.now_ns(), until_ns }))
 }
 
-fn lift_hold(state: &ControlState, spec: &HoldSpec) -> Result<Option<EventV1>, Problem> {
+pub(super) fn lift_hold(state: &ControlState, spec: &HoldSpec) -> Result<Option<EventV1>, Problem> {
     // Each revision lifts one order. If a scope is held twice, the caller repeats the request until
     // nothing changes or nothing is held.
     let mut refused = None;

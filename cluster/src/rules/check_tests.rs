@@ -8,7 +8,8 @@ use nethical_protocol::limits::LIMIT_NAMES_MAX;
 use nethical_protocol::settings::model::ModelBlending;
 use nethical_protocol::settings::sla::SlaTargets;
 
-use super::super::{ChangeV1, Changed};
+use super::super::signing_keys::EventPosition;
+use super::super::{AskV1, ChangeV1, Changed};
 use super::*;
 
 fn change(state: &mut ControlState, change: AskV1) -> Changed {

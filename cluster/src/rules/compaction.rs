@@ -21,28 +21,14 @@
 
 use std::collections::BTreeSet;
 
-use nethical_protocol::ids::{ControlRevision, LimitNumber};
+use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::limits::RULES_BYTES_MAX;
 use nethical_protocol::size::page_len;
 
-use super::view::words;
-use super::{ControlState, EventV1, RevisedEventV1, RulesPageV1, is_long_expired};
+use super::{ControlState, EventV1, RevisedEventV1, RuleKey, RulesPageV1, is_long_expired};
 
 /// Growth of the history, in encoded bytes, after which it is compacted.
 const COMPACT_AFTER_BYTES: u64 = 4 * 1024 * 1024;
-
-/// The rule that an event sets or removes.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-enum RuleKey<'a> {
-    Tenant(&'a str),
-    Limit(LimitNumber),
-    Hold(ControlRevision),
-    Quarantine(&'a str),
-    Credential(&'a str),
-    /// The expiry that a credential got when another one replaced it.
-    CredentialExpiry(&'a str),
-    Issuer(&'a str),
-}
 
 /// What compaction does with an event.
 enum Disposition {
@@ -76,9 +62,9 @@ impl ControlState {
         for mut event in std::mem::take(&mut self.events) {
             match planned.pop().unwrap_or(Disposition::Keep) {
                 Disposition::Keep => self.events.push(event),
-                Disposition::Discard => self.summaries.push(words::summary(&event)),
+                Disposition::Discard => self.summaries.push(event.summary()),
                 Disposition::KeepExpiry { id, until_ns } => {
-                    self.summaries.push(words::summary(&event));
+                    self.summaries.push(event.summary());
                     event.event = EventV1::CredentialExpiry { id, until_ns };
                     self.events.push(event);
                 }
@@ -136,20 +122,16 @@ fn disposition<'a>(
 ) -> Disposition {
     let is_recent = revised.revision > horizon;
     let is_needed = match &revised.event {
-        EventV1::Tenant { spec, .. } => later.insert(RuleKey::Tenant(&spec.tenant)),
         EventV1::TenantEnded(ended) => {
             later.insert(RuleKey::Tenant(&ended.tenant));
             true
         }
-        EventV1::Limit { number, .. } => later.insert(RuleKey::Limit(*number)),
-        EventV1::LimitRemoved { number, .. } => later.insert(RuleKey::Limit(*number)) && is_recent,
         EventV1::Hold { .. } => !later.contains(&RuleKey::Hold(revised.revision)),
         EventV1::HoldVoiced { id, .. } => !later.contains(&RuleKey::Hold(*id)),
         EventV1::HoldLifted { id, .. } => {
             later.insert(RuleKey::Hold(*id));
             is_recent
         }
-        EventV1::Quarantine(spec) => later.insert(RuleKey::Quarantine(&spec.tenant)),
         EventV1::Credential { credential, replaces } => {
             let is_current = later.insert(RuleKey::Credential(&credential.id));
             if let Some((old, until_ns)) = replaces
@@ -160,14 +142,11 @@ fn disposition<'a>(
             }
             is_current
         }
-        EventV1::CredentialExpiry { id, .. } => later.insert(RuleKey::CredentialExpiry(id)),
         EventV1::CredentialRevoked { id, .. } => {
             later.insert(RuleKey::CredentialExpiry(id));
             later.insert(RuleKey::Credential(id)) && is_recent
         }
-        EventV1::Issuer(spec) => later.insert(RuleKey::Issuer(&spec.name)),
-        EventV1::IssuerRemoved { name } => later.insert(RuleKey::Issuer(name)) && is_recent,
-        _ => true,
+        event => event.rule().is_none_or(|(key, is_removal)| later.insert(key) && (is_recent || !is_removal)),
     };
     if is_needed { Disposition::Keep } else { Disposition::Discard }
 }

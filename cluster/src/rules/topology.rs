@@ -5,6 +5,7 @@
 //! members.
 
 use nethical_protocol::error::Problem;
+use nethical_protocol::ids::NodeId;
 use nethical_protocol::topology::{Change, Topology};
 
 use super::{ControlState, EventV1, RevisedEventV1, invalid};
@@ -16,6 +17,24 @@ pub struct TopologyChangeV1 {
     pub bootstrapped: Option<Topology>,
     /// The change.
     pub change: Change,
+}
+
+impl TopologyChangeV1 {
+    /// Describes the change for readers of the audit trail.
+    pub(super) fn describe(&self) -> String {
+        let list = |nodes: &[NodeId]| nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(", ");
+        match &self.change {
+            Change::Invited(member) => format!("node {} invited to {}", member.node, member.region),
+            Change::Announced { node, .. } => format!("addresses of node {node} set"),
+            Change::Became { node, state } => format!("state of node {node} set to {}", state.as_str()),
+            Change::Placed { group, wanted } => format!("partition {group} placed on nodes {}", list(wanted)),
+            Change::Settled { group, nodes } => format!("partition {group} settled on nodes {}", list(nodes)),
+            Change::Wiped { group, node } => format!("partition {group} deleted on node {node}"),
+            Change::Pinned { group, wanted } => format!("partition {group} pinned to nodes {}", list(wanted)),
+            Change::Unpinned { group } => format!("partition {group} unpinned"),
+            Change::Replaced { node, with } => format!("node {node} to be replaced by node {with}"),
+        }
+    }
 }
 
 /// Topology after these events. `None` if it has never changed.
@@ -48,7 +67,7 @@ pub(super) fn event_of(state: &ControlState, ask: &TopologyChangeV1) -> Result<O
 
 #[cfg(test)]
 mod tests {
-    use nethical_protocol::ids::{GroupId, NodeId};
+    use nethical_protocol::ids::GroupId;
     use nethical_protocol::ring::RingNode;
     use nethical_protocol::topology::MemberState;
 

@@ -33,7 +33,6 @@ use crate::rules::signing_keys::Signing;
 use crate::rules::tools::{Patterns, ToolMatcher};
 
 mod tenant;
-pub(super) mod words;
 
 pub use tenant::Tenant;
 
@@ -214,7 +213,7 @@ impl ControlView {
         self.revision = event.revision;
         let fact = self.fact_of(event);
         Arc::make_mut(&mut self.facts).push(fact);
-        self.summaries.write().entry(event.revision.0).or_insert_with(|| Arc::new(words::summary(event)));
+        self.summaries.write().entry(event.revision.0).or_insert_with(|| Arc::new(event.summary()));
         Ok(())
     }
 

@@ -17,9 +17,9 @@ use nethical_protocol::ids::{ControlRevision, GroupId, KeyedId, NodeId};
 use nethical_protocol::sometimes;
 
 use crate::control::change::change;
-use crate::control::messages::ChangeRulesV1;
 use crate::decide::replica::PartitionReplica;
 use crate::replicas::leaders::{ask_leader, confirmed_lead, control_here};
+use crate::rules::AskV1;
 use crate::rules::ended::{Ending, TenantErasedV1};
 use crate::runtime::message::message;
 use crate::runtime::rpc::FromLeader;
@@ -109,7 +109,7 @@ async fn complete(tenants: &Arc<Tenants>, ending: &Ending) -> Result<(), Problem
 async fn give_up(tenants: &Arc<Tenants>, ending: &Ending, agents: Vec<KeyedId>, is_last: bool) -> Result<(), Problem> {
     let (tenant, id) = (ending.event.tenant.clone(), ending.event.id);
     let part = TenantErasedV1 { tenant, id, agents, is_last };
-    change(&tenants.control, ChangeRulesV1::EraseTenant(part)).await.map(drop)
+    change(&tenants.control, AskV1::EraseTenant(part)).await.map(drop)
 }
 
 impl AgentsLeftRequestV1 {

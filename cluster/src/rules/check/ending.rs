@@ -21,7 +21,7 @@ pub(super) fn check_name_is_free(state: &ControlState, tenant: &str) -> Result<(
 }
 
 /// Event for the end of a tenant. `None` if it has ended before.
-pub(super) fn end(state: &ControlState, asked: &TenantEndedV1) -> Result<Option<EventV1>, Problem> {
+pub(in crate::rules) fn end(state: &ControlState, asked: &TenantEndedV1) -> Result<Option<EventV1>, Problem> {
     if asked.reason.len() > NAME_BYTES_MAX {
         return Err(invalid(format!("the reason has more than {NAME_BYTES_MAX} bytes")));
     }
@@ -36,7 +36,7 @@ pub(super) fn end(state: &ControlState, asked: &TenantEndedV1) -> Result<Option<
 }
 
 /// Event for more agents of an ended tenant. `None` if all of them are known.
-pub(super) fn erase(state: &ControlState, part: &TenantErasedV1) -> Result<Option<EventV1>, Problem> {
+pub(in crate::rules) fn erase(state: &ControlState, part: &TenantErasedV1) -> Result<Option<EventV1>, Problem> {
     match Ended::of(state).get(&part.tenant) {
         None => Err(invalid(format!("tenant {:?} has not ended", part.tenant))),
         Some(ending) if ending.last.is_some() => Ok(None),

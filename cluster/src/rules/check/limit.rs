@@ -28,7 +28,7 @@ pub(super) fn limits(state: &ControlState) -> BTreeMap<(&str, &str), (LimitNumbe
     found
 }
 
-pub(super) fn put(state: &ControlState, spec: &LimitSpec) -> Result<Option<EventV1>, Problem> {
+pub(in crate::rules) fn put(state: &ControlState, spec: &LimitSpec) -> Result<Option<EventV1>, Problem> {
     let bad = |detail: String| Problem::new(Code::InvalidLimit, detail);
     check_name("the limit's id", &spec.id)?;
     check_name("the limit's unit", &spec.unit)?;
@@ -137,7 +137,7 @@ fn check_kind(kind: &LimitKind) -> Result<(), String> {
     }
 }
 
-pub(super) fn remove(state: &ControlState, tenant: &str, id: &str) -> Result<Option<EventV1>, Problem> {
+pub(in crate::rules) fn remove(state: &ControlState, tenant: &str, id: &str) -> Result<Option<EventV1>, Problem> {
     match limits(state).get(&(tenant, id)) {
         Some((number, _)) => Ok(Some(EventV1::LimitRemoved { number: *number, tenant: tenant.into(), id: id.into() })),
         None => Err(Problem::new(Code::NotFound, format!("tenant {tenant} has no limit {id}"))),
