@@ -307,6 +307,7 @@ fn options(config: &NodeConfig) -> Options {
         },
         bootstrap: config.bootstrap,
         open_tenants: config.admin_token.is_none(),
+        proxies: config.proxies.clone(),
         allowed_regions: Some(config.residency.regions),
         warm_after_s: config.warm_after_s,
         cold_after_s: config.cold_after_s,

@@ -18,6 +18,7 @@ pub mod ids;
 pub mod json;
 pub mod limits;
 pub mod message;
+pub mod network;
 pub mod probe;
 pub mod request;
 pub mod ring;

@@ -28,6 +28,7 @@ fn options(nodes: impl IntoIterator<Item = u64>) -> Options {
         timing: Timing::default(),
         bootstrap: true,
         open_tenants: false,
+        proxies: Vec::new(),
         allowed_regions: None,
         warm_after_s: 0,
         cold_after_s: 0,

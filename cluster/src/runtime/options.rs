@@ -2,6 +2,7 @@
 
 use nethical_audit::note::{KeyKind, VerifierKey};
 use nethical_protocol::ids::NodeId;
+use nethical_protocol::network::Network;
 use nethical_protocol::ring::RingNode;
 use nethical_protocol::topology::Addresses;
 use nethical_raft::group::Timing;
@@ -36,6 +37,8 @@ pub struct Options {
     pub bootstrap: bool,
     /// True if naming an unknown tenant creates it, as in development clusters.
     pub open_tenants: bool,
+    /// Proxies in front of the listeners. All their clients have one address.
+    pub proxies: Vec<Network>,
     /// Regions in which members may be; `None` for any.
     pub allowed_regions: Option<&'static [&'static str]>,
     /// Age in seconds of a segment's newest leaf at which the segment moves to the warm tier. 0

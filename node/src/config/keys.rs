@@ -8,8 +8,8 @@ use nethical_cluster::runtime::options::Witness;
 use nethical_os::objects::StoreLocation;
 use nethical_protocol::fields::edits;
 use nethical_protocol::ids::NodeId;
+use nethical_protocol::network::Network;
 
-use super::networks::Network;
 use super::region::{self, ResidencyPolicy};
 use super::{LogFormat, PeerConfig};
 use Kind::{Flag, Integer, Listen, Networks, Objects, Path, Region, Residency, Text, Url, Witnesses, Word};

@@ -13,9 +13,9 @@ use nethical_cluster::api::Service;
 use nethical_cluster::start::handles::NodeHandles;
 use nethical_env::Scope;
 use nethical_os::quic::QuicPeerTransport;
+use nethical_protocol::network::Network;
 
 use crate::config::NodeConfig;
-use crate::config::networks::Network;
 use crate::renewal;
 use crate::server::admission::bans::Bans;
 use crate::server::admission::{Admission, Settings};

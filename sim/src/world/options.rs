@@ -31,6 +31,7 @@ impl Fleet {
             replicas: spec.replicas,
             timing: Timing { heartbeat_ms: spec.heartbeat_ms, election_min_ms, election_max_ms },
             open_tenants: false,
+            proxies: Vec::new(),
             allowed_regions: None,
             // Plans shorten these.
             warm_after_s: 7 * 24 * 60 * 60,

@@ -14,8 +14,9 @@ use nethical_cluster::admission::bans::{BAD_MAX, Bans as Table};
 use nethical_env::Clock;
 use nethical_env::clock::RealClock;
 use nethical_protocol::error::Code;
+use nethical_protocol::network::Network;
 
-use crate::config::networks::{Network, client_of};
+use crate::config::networks::client_of;
 use crate::telemetry::metrics::{BAD_TOTAL, BANNED};
 
 /// Reasons for a ban.
