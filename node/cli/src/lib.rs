@@ -6,7 +6,7 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 use callers::{issuer, key, login};
 
 use govern::{guard, hook};
-use member::{MemberCommand, partition, rebalance};
+use member::MemberCommand;
 use output::Format;
 use watch::{aggregate, alarm, risk, sla, status};
 
@@ -17,6 +17,7 @@ pub mod agent;
 pub mod approval;
 pub mod audit;
 pub mod callers;
+pub mod cluster;
 pub mod connect;
 pub mod detect;
 pub mod files;
@@ -51,7 +52,7 @@ pub enum Command {
     /// Show, quarantine and release agents.
     #[command(subcommand)]
     Agent(agent::AgentCommand),
-    /// Stop tenants, sessions, regions or the whole cluster, and release them.
+    /// Stop tenants, sessions, regions or the cluster, and release them.
     #[command(subcommand)]
     Hold(hold::HoldCommand),
     /// List, approve and deny actions that policy escalated.
@@ -74,26 +75,15 @@ pub enum Command {
     /// Read, prove and verify the audit trail.
     #[command(subcommand)]
     Audit(audit::AuditCommand),
-    /// Show and move partitions, and follow rebalancing.
+    /// Operate the cluster as a whole, for example its partitions.
     #[command(subcommand)]
-    Cluster(ClusterCommand),
+    Cluster(cluster::ClusterCommand),
     /// Show service levels, alarms, risk and aggregates.
     #[command(subcommand)]
     Monitor(MonitorCommand),
     /// Manage identity providers, show who you are, and log out.
     #[command(subcommand)]
     Auth(AuthCommand),
-}
-
-/// The commands of `nethical cluster`.
-#[derive(Debug, Subcommand)]
-pub enum ClusterCommand {
-    /// Show partitions with their replicas, and move replicas between nodes.
-    #[command(subcommand)]
-    Partition(partition::PartitionCommand),
-    /// Follow the moves by which all nodes get equal shares.
-    #[command(subcommand)]
-    Rebalance(rebalance::RebalanceCommand),
 }
 
 /// The commands of `nethical monitor`.
@@ -146,8 +136,7 @@ impl Command {
             Self::Login(args) => block_on(login::login(args, format)),
             Self::Limit(command) => block_on(limit::run(command, format)),
             Self::Policy(command) => block_on(policy::run(command, format)),
-            Self::Cluster(ClusterCommand::Partition(command)) => block_on(partition::run(command, format)),
-            Self::Cluster(ClusterCommand::Rebalance(command)) => block_on(rebalance::run(command, format)),
+            Self::Cluster(command) => block_on(cluster::run(command, format)),
             Self::Monitor(MonitorCommand::Sla(args)) => block_on(sla::run(args, format)),
             Self::Monitor(MonitorCommand::Alarm(command)) => block_on(alarm::run(command, format)),
             Self::Monitor(MonitorCommand::Risk(command)) => block_on(risk::run(command, format)),
