@@ -1,5 +1,5 @@
-//! Handles the operations on credentials and issuers. Nobody gets a credential that may do more
-//! than their own.
+//! Handles the operations on credentials, issuers and blocked addresses. Nobody gets a credential
+//! that may do more than their own.
 
 use std::sync::Arc;
 
@@ -14,9 +14,9 @@ use crate::auth::credentials::issuers;
 use crate::auth::tokens::Tokens;
 use crate::control::ControlClient;
 use crate::control::change::{await_revision, commit};
-use crate::rules::AskV1;
 use crate::rules::cache::Rules;
 use crate::rules::credentials::cascade::issuer_prefix;
+use crate::rules::{AskV1, blocklist};
 
 pub mod credentials;
 pub mod issuer_keys;
@@ -81,6 +81,20 @@ pub fn register(auth: &Arc<Auth>, handlers: &mut Handlers) {
             let cause = issuer_prefix(&name);
             let ack = enforce(&auth, &caller, AskV1::RemoveIssuer { name, keep_children }).await?;
             Ok(credentials::revocation(&auth, &cause, ack))
+        });
+    register_blocklist(auth, handlers);
+}
+
+fn register_blocklist(auth: &Arc<Auth>, handlers: &mut Handlers) {
+    handlers
+        .of(auth)
+        .on(async |auth, _, ListBlockedAddresses {}| Ok(auth.rules.view().blocklist().entries()))
+        .on(async |auth, caller, BlockAddresses { body: BlockSpec { network, reason } }| {
+            blocklist::check_proxies(&network, &auth.rules.options.proxies)?;
+            enforce(&auth, &caller, AskV1::Block { network, reason }).await
+        })
+        .on(|auth, caller, UnblockAddresses { query }| {
+            commit(auth.control.clone(), caller, AskV1::Unblock(query.network))
         });
 }
 

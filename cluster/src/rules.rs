@@ -22,6 +22,7 @@ use nethical_protocol::size::encoded_bytes;
 use crate::rules::signing_keys::{EventPosition, SigningAskV1, SigningEventV1};
 use crate::rules::topology::TopologyChangeV1;
 
+pub mod blocklist;
 pub mod cache;
 mod change;
 pub mod check;
@@ -159,6 +160,15 @@ pub enum AskV1 {
     EndTenant(ended::TenantEndedV1),
     /// Give up keys of an ended tenant's agents.
     EraseTenant(ended::TenantErasedV1),
+    /// Block a network.
+    Block {
+        /// The network as given.
+        network: String,
+        /// Reason, as given.
+        reason: String,
+    },
+    /// Remove a network, as given, from the block list.
+    Unblock(String),
 }
 
 impl AskV1 {
@@ -195,6 +205,8 @@ impl AskV1 {
             Self::RemoveIssuer { name, .. } => credentials::issuers::remove(state, name),
             Self::EndTenant(ask) => check::ending::end(state, ask),
             Self::EraseTenant(part) => check::ending::erase(state, part),
+            Self::Block { network, reason } => blocklist::add(state, network, reason),
+            Self::Unblock(network) => blocklist::remove(state, network),
         }
     }
 
@@ -219,6 +231,8 @@ impl AskV1 {
                 | Self::PutIssuer(_)
                 | Self::RemoveIssuer { .. }
                 | Self::EraseTenant(_)
+                | Self::Block { .. }
+                | Self::Unblock(_)
         )
     }
 
@@ -228,7 +242,7 @@ impl AskV1 {
         match self {
             Self::Signing(_) | Self::Topology(_) => Awaited::Nobody,
             Self::PutCredential { .. } | Self::RevokeCredential { .. } if !is_planted => Awaited::Nodes,
-            Self::PutIssuer(_) | Self::RemoveIssuer { .. } => Awaited::Nodes,
+            Self::PutIssuer(_) | Self::RemoveIssuer { .. } | Self::Block { .. } | Self::Unblock(_) => Awaited::Nodes,
             Self::EndTenant(_) => Awaited::Everybody,
             _ => Awaited::Partitions,
         }
@@ -393,6 +407,17 @@ pub enum EventV1 {
         /// Time at which it ends.
         until_ns: u64,
     },
+    /// A network was blocked, or the reason for its block was replaced.
+    Blocked {
+        /// The network in canonical form.
+        network: String,
+        /// Reason, as given.
+        reason: String,
+        /// Time of the request by the control leader's wall clock, in nanoseconds since 1970.
+        at_ns: u64,
+    },
+    /// A network, in canonical form, was removed from the block list.
+    Unblocked(String),
 }
 
 impl EventV1 {
@@ -425,6 +450,8 @@ impl EventV1 {
             Self::CredentialExpiry { id, .. } => (RuleKey::CredentialExpiry(id), false),
             Self::Issuer(spec) => (RuleKey::Issuer(&spec.name), false),
             Self::IssuerRemoved { name } => (RuleKey::Issuer(name), true),
+            Self::Blocked { network, .. } => (RuleKey::Block(network), false),
+            Self::Unblocked(network) => (RuleKey::Block(network), true),
             _ => return None,
         })
     }
@@ -464,6 +491,8 @@ impl EventV1 {
             Self::CredentialRevoked { id, .. } => format!("credential {id} revoked"),
             Self::Issuer(spec) => format!("issuer {} declared", spec.name),
             Self::IssuerRemoved { name } => format!("issuer {name} removed"),
+            Self::Blocked { network, .. } => format!("network {network} blocked"),
+            Self::Unblocked(network) => format!("network {network} unblocked"),
         }
     }
 }
@@ -483,6 +512,7 @@ enum RuleKey<'a> {
     /// The expiry that a credential got when another one replaced it.
     CredentialExpiry(&'a str),
     Issuer(&'a str),
+    Block(&'a str),
 }
 
 /// An erasure as recorded in the cluster.

@@ -23,6 +23,7 @@ use super::{
     ChangeSummaryV1, ErasureV1, EventV1, RevisedEventV1, RulesPageV1, facts, is_long_expired, quarantine, tools,
     topology,
 };
+use crate::rules::blocklist::Blocklist;
 use crate::rules::compiled::Prepared;
 use crate::rules::credentials::Credentials;
 use crate::rules::credentials::issuers::Issuers;
@@ -73,6 +74,7 @@ pub struct ControlView {
     signing: Arc<Signing>,
     credentials: Arc<Credentials>,
     issuers: Arc<Issuers>,
+    blocklist: Arc<Blocklist>,
     topology: Option<Topology>,
     /// Facts after the compacted revision, which partitions may still need.
     facts: Arc<Vec<RevisedFact>>,
@@ -209,6 +211,7 @@ impl ControlView {
                 Arc::make_mut(&mut self.credentials).fold(event);
             }
             EventV1::Issuer(_) | EventV1::IssuerRemoved { .. } => self.fold_issuer(event),
+            EventV1::Blocked { .. } | EventV1::Unblocked(_) => Arc::make_mut(&mut self.blocklist).fold(event),
         }
         self.revision = event.revision;
         let fact = self.fact_of(event);
@@ -436,6 +439,11 @@ impl ControlView {
         &self.issuers
     }
 
+    /// Blocked networks.
+    pub fn blocklist(&self) -> &Blocklist {
+        &self.blocklist
+    }
+
     /// Topology of the cluster. `None` if it has not changed since bootstrap.
     pub fn topology(&self) -> Option<&Topology> {
         self.topology.as_ref()
@@ -508,6 +516,7 @@ impl ControlView {
                 ControlFact::Nothing
             }
             EventV1::Issuer(_) | EventV1::IssuerRemoved { .. } => ControlFact::Nothing,
+            EventV1::Blocked { .. } | EventV1::Unblocked(_) => ControlFact::Nothing,
             EventV1::SubjectErased(erasure) => match self.tenant(&erasure.tenant) {
                 Some(tenant) => ControlFact::Erase { tenant: tenant.id, subject: erasure.subject },
                 None => ControlFact::Nothing,

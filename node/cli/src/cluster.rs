@@ -2,8 +2,12 @@
 
 use clap::Subcommand;
 
+use nethical_protocol::api::{BlockAddresses, BlockSpec, ListBlockedAddresses, NetworkQuery, UnblockAddresses};
+
+use crate::connect::endpoint::EndpointArgs;
 use crate::member::{partition, rebalance};
-use crate::output::Format;
+use crate::output::{Format, report};
+use crate::when;
 
 /// The commands of `nethical cluster`.
 #[derive(Debug, Subcommand)]
@@ -14,6 +18,36 @@ pub enum ClusterCommand {
     /// Follow the moves by which all nodes get equal shares.
     #[command(subcommand)]
     Rebalance(rebalance::RebalanceCommand),
+    /// Block networks at all listeners, list them, and unblock them.
+    #[command(subcommand)]
+    Block(BlockCommand),
+}
+
+/// Block networks at all listeners, list them, and unblock them.
+#[derive(Debug, Subcommand)]
+pub enum BlockCommand {
+    /// Block an address or a network until it is removed.
+    #[command(after_help = "Example:\n  nethical cluster block add 203.0.113.0/24 --reason scans")]
+    Add {
+        /// An address, or a network in CIDR notation.
+        network: String,
+        /// Reason, for other administrators.
+        #[arg(long, value_name = "TEXT")]
+        reason: Option<String>,
+        #[command(flatten)]
+        endpoint: EndpointArgs,
+    },
+    /// Remove a network from the block list.
+    #[command(after_help = "Example:\n  nethical cluster block remove 203.0.113.0/24")]
+    Remove {
+        /// The network as it is listed.
+        network: String,
+        #[command(flatten)]
+        endpoint: EndpointArgs,
+    },
+    /// List the blocked networks.
+    #[command(after_help = "Example:\n  nethical cluster block list")]
+    List(EndpointArgs),
 }
 
 /// Runs the command.
@@ -21,5 +55,26 @@ pub async fn run(command: ClusterCommand, format: Format) -> anyhow::Result<()> 
     match command {
         ClusterCommand::Partition(command) => partition::run(command, format).await,
         ClusterCommand::Rebalance(command) => rebalance::run(command, format).await,
+        ClusterCommand::Block(command) => block(command, format).await,
+    }
+}
+
+async fn block(command: BlockCommand, format: Format) -> anyhow::Result<()> {
+    match command {
+        BlockCommand::Add { network, reason, endpoint } => {
+            let what = format!("block of {network}");
+            let body = BlockSpec { network, reason: reason.unwrap_or_default() };
+            report(&endpoint.call(BlockAddresses { body }).await?, &what, format)
+        }
+        BlockCommand::Remove { network, endpoint } => {
+            let what = format!("block of {network} removed");
+            report(&endpoint.call(UnblockAddresses { query: NetworkQuery { network } }).await?, &what, format)
+        }
+        BlockCommand::List(endpoint) => {
+            let entries = endpoint.call(ListBlockedAddresses {}).await?;
+            let rows =
+                entries.iter().map(|entry| row![entry.network, when::time(entry.since_ns), entry.by, entry.reason]);
+            format.list(&entries, &["NETWORK", "SINCE", "BY", "REASON"], rows, "no network is blocked")
+        }
     }
 }

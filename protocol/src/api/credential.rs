@@ -1,4 +1,4 @@
-//! Credentials in the administration API.
+//! Credentials, issuers and blocked addresses in the administration API.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -56,6 +56,53 @@ operations! {
     /// After an acknowledged answer no node admits its tokens.
     RemoveIssuer: DELETE "/v1/issuers/{name}" (name: String) query: RevokeSpec, -> Revocation,
         Operate in cluster, pending if |revocation| revocation.ack.is_pending();
+
+    /// List the blocked networks.
+    ListBlockedAddresses: GET "/v1/blocked-addresses" -> Vec<BlockedNetwork>, Operate in cluster;
+
+    /// Block a network, or replace the reason for its block.
+    ///
+    /// A network that overlaps `listener.proxies` of the asked node is refused.
+    BlockAddresses: PUT "/v1/blocked-addresses" body: Json BlockSpec, -> ControlAck,
+        Operate in cluster, pending if ControlAck::is_pending;
+
+    /// Remove a network from the block list.
+    ///
+    /// The answer is `not-found` unless exactly this network is listed.
+    UnblockAddresses: DELETE "/v1/blocked-addresses" query: NetworkQuery, -> ControlAck,
+        Operate in cluster, pending if ControlAck::is_pending;
+}
+
+/// Asks to block a network.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct BlockSpec {
+    /// An address, or a network in CIDR notation.
+    pub network: String,
+    /// Reason, for other administrators.
+    #[serde(default)]
+    pub reason: String,
+}
+
+/// Selects a network of the block list.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NetworkQuery {
+    /// An address, or a network in CIDR notation.
+    pub network: String,
+}
+
+/// An entry of the block list.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct BlockedNetwork {
+    /// The network in canonical CIDR notation.
+    pub network: String,
+    /// Reason, as given.
+    pub reason: String,
+    /// Id of the credential that blocked it.
+    pub by: String,
+    /// Time of the block, nanoseconds since 1970.
+    pub since_ns: u64,
 }
 
 /// A key without a tenant belongs to the caller's own.

@@ -93,6 +93,7 @@ impl Api {
         let takes_tenant = parameters.into_iter().any(|one| one["in"] == "query" && one["name"] == "tenant");
         match path {
             "/v1/limits/usage" | "/v1/partitions" => format!("{target}?tenant={OWN}&agent=clerk"),
+            "/v1/blocked-addresses" if method == "DELETE" => format!("{target}?network=198.51.100.7"),
             _ if takes_tenant || path.starts_with("/hooks") => format!("{target}?tenant={OWN}"),
             _ => target,
         }
@@ -157,6 +158,7 @@ fn body_of(method: &str, path: &str) -> Value {
         "/v1/audit/keys/rotate" => json!({ "node": 9 }),
         "/v1/keys" => json!({ "name": "ben", "role": "auditor", "tenant": OWN }),
         "/v1/issuers/{name}" if method == "PUT" => json!({ "url": "ftp://corp", "audience": ["nethical"] }),
+        "/v1/blocked-addresses" => json!({ "network": "192.0.2.0/24" }),
         "/v1/members" => json!({ "region": "nowhere" }),
         "/v1/members/{node}/replace" => json!({ "with": 8 }),
         "/v1/members/{node}/restart-task" => json!({ "task": "none" }),

@@ -1,0 +1,153 @@
+//! The block list: networks that administrators have shut out. Unlike a ban, which a node imposes
+//! for a while, a block lasts until it is removed.
+
+use std::collections::BTreeMap;
+
+use nethical_protocol::api::{BlockedNetwork, check_bytes};
+use nethical_protocol::error::{Code, Problem};
+use nethical_protocol::limits::NAME_BYTES_MAX;
+use nethical_protocol::network::Network;
+
+use super::{ControlState, EventV1, RevisedEventV1, invalid};
+
+/// Maximum number of blocked networks. A request's address is compared with each of them.
+const NETWORKS_MAX: usize = 1_024;
+
+/// The blocked networks.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Blocklist(BTreeMap<Network, BlockedNetwork>);
+
+impl Blocklist {
+    fn of(state: &ControlState) -> Self {
+        let mut list = Self::default();
+        state.events().iter().for_each(|event| list.fold(event));
+        list
+    }
+
+    /// Applies one more event.
+    pub fn fold(&mut self, event: &RevisedEventV1) {
+        if let EventV1::Blocked { network, reason, at_ns } = &event.event
+            && let Ok(key) = network.parse::<Network>()
+        {
+            let (network, reason, by) = (network.clone(), reason.clone(), event.by.clone());
+            self.0.insert(key, BlockedNetwork { network, reason, by, since_ns: *at_ns });
+        } else if let EventV1::Unblocked(network) = &event.event
+            && let Ok(key) = network.parse::<Network>()
+        {
+            self.0.remove(&key);
+        }
+    }
+
+    /// All entries in order of address.
+    pub fn entries(&self) -> Vec<BlockedNetwork> {
+        self.0.values().cloned().collect()
+    }
+}
+
+fn parse(text: &str) -> Result<Network, Problem> {
+    check_bytes("the network", text, NAME_BYTES_MAX)?;
+    text.parse::<Network>().map_err(invalid)
+}
+
+/// Refuses a network that overlaps a proxy. A block would hit all clients of the proxy alike.
+pub fn check_proxies(text: &str, proxies: &[Network]) -> Result<(), Problem> {
+    let network = parse(text)?;
+    match proxies.iter().find(|proxy| proxy.overlaps(&network)) {
+        Some(proxy) => Err(invalid(format!(
+            "{network} overlaps {proxy} of listener.proxies, which is never blocked; block its clients at the proxy"
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Event for a new block or a new reason. `None` if the network is listed with this reason.
+pub(super) fn add(state: &ControlState, text: &str, reason: &str) -> Result<Option<EventV1>, Problem> {
+    let (network, list) = (parse(text)?, Blocklist::of(state));
+    check_bytes("the reason", reason, NAME_BYTES_MAX)?;
+    match list.0.get(&network) {
+        Some(listed) if listed.reason == reason => Ok(None),
+        None if list.0.len() >= NETWORKS_MAX => {
+            Err(invalid(format!("{NETWORKS_MAX} networks are blocked; remove some, or merge them into larger ones")))
+        }
+        _ => Ok(Some(EventV1::Blocked {
+            network: network.to_string(),
+            reason: reason.to_owned(),
+            at_ns: state.now_ns(),
+        })),
+    }
+}
+
+/// Event for the end of a block.
+pub(super) fn remove(state: &ControlState, text: &str) -> Result<Option<EventV1>, Problem> {
+    let (network, list) = (parse(text)?, Blocklist::of(state));
+    if list.0.contains_key(&network) {
+        return Ok(Some(EventV1::Unblocked(network.to_string())));
+    }
+    let hint = match list.0.keys().find(|listed| listed.overlaps(&network)) {
+        Some(listed) => format!("it overlaps {listed}, which stays blocked"),
+        None => "`nethical cluster block list` shows it".to_owned(),
+    };
+    Err(Problem::new(Code::NotFound, format!("{network} is not on the block list; {hint}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::rules::signing_keys::EventPosition;
+    use crate::rules::{AskV1, ChangeV1, Changed};
+
+    fn ask(state: &mut ControlState, change: AskV1) -> Result<u64, Code> {
+        match state.apply(&ChangeV1 { now_ns: 7, by: "a1".into(), change }, EventPosition::default()) {
+            Changed::Revision(revision) | Changed::Unchanged(revision) => Ok(revision.0),
+            Changed::Refused(problem) => Err(problem.code),
+        }
+    }
+
+    fn block(network: &str, reason: &str) -> AskV1 {
+        AskV1::Block { network: network.into(), reason: reason.into() }
+    }
+
+    #[test]
+    fn a_network_is_listed_once_however_it_is_written() {
+        let mut state = ControlState::default();
+        assert_eq!(ask(&mut state, block("10.1.2.3/8", "scans")), Ok(1));
+        assert_eq!(ask(&mut state, block("::ffff:10.0.0.0/104", "scans")), Ok(1));
+        assert_eq!(ask(&mut state, block("10.0.0.0/8", "floods")), Ok(2));
+        let entry =
+            BlockedNetwork { network: "10.0.0.0/8".into(), reason: "floods".into(), by: "a1".into(), since_ns: 7 };
+        assert_eq!(Blocklist::of(&state).entries(), [entry]);
+        assert_eq!(ask(&mut state, AskV1::Unblock("10.0.0.7".into())), Err(Code::NotFound));
+        assert_eq!(ask(&mut state, AskV1::Unblock("10.9.9.9/8".into())), Ok(3));
+        assert_eq!(ask(&mut state, AskV1::Unblock("10.0.0.0/8".into())), Err(Code::NotFound));
+    }
+
+    #[test]
+    fn the_list_and_its_entries_are_bounded() {
+        let mut state = ControlState::default();
+        assert_eq!(ask(&mut state, block("example.org", "")), Err(Code::InvalidControl));
+        assert_eq!(ask(&mut state, block("10.0.0.7", &"r".repeat(NAME_BYTES_MAX + 1))), Err(Code::TooLarge));
+        for at in 0..NETWORKS_MAX {
+            ask(&mut state, block(&format!("10.0.{}.{}", at / 256, at % 256), "")).expect("it fits");
+        }
+        assert_eq!(ask(&mut state, block("11.0.0.0", "")), Err(Code::InvalidControl));
+        assert!(ask(&mut state, block("10.0.0.7", "another reason")).is_ok());
+    }
+
+    #[test]
+    fn compaction_keeps_only_the_blocks_in_force() {
+        let mut state = ControlState::default();
+        for change in [block("::1", "a"), block("::2", ""), block("::1", "b"), AskV1::Unblock("::2".into())] {
+            ask(&mut state, change).expect("it is valid");
+        }
+        let before = Blocklist::of(&state);
+        state.compact(state.revision(), 0);
+        assert_eq!((Blocklist::of(&state), state.events().len()), (before, 1));
+    }
+
+    #[test]
+    fn a_network_that_overlaps_a_proxy_is_refused() {
+        let proxies = Network::parse_list("10.1.0.0/16").expect("a network");
+        let is_accepted = |network| check_proxies(network, &proxies).is_ok();
+        assert_eq!(["10.0.0.0/8", "::ffff:10.1.0.7", "10.2.0.0/16"].map(is_accepted), [false, false, true]);
+    }
+}
