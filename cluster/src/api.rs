@@ -6,6 +6,7 @@
 
 use std::any::Any;
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -64,6 +65,11 @@ pub trait Service: Send + Sync + 'static {
     /// # Errors
     /// As [`Service::identify`].
     fn check_caller(&self, caller: &Caller) -> Result<(), Problem>;
+    /// Fails if an address is on the block list. Never waits.
+    ///
+    /// # Errors
+    /// `forbidden`.
+    fn check_address(&self, address: IpAddr) -> Result<(), Problem>;
 
     /// Tenant of a record of the audit trail.
     ///

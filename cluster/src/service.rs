@@ -1,5 +1,6 @@
 //! Implements [`Service`], the interface for listeners, by passing each call to its feature.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -86,6 +87,11 @@ impl Service for ClusterService {
 
     fn check_caller(&self, caller: &Caller) -> Result<(), Problem> {
         credentials::check_caller(&self.auth, caller)
+    }
+
+    fn check_address(&self, address: IpAddr) -> Result<(), Problem> {
+        let rules = &self.auth.rules;
+        rules.view.read().blocklist().check(address, &rules.options.proxies)
     }
 
     fn tenant_of(&self, id: DecisionId) -> Answer<'_, String> {

@@ -2,8 +2,10 @@
 //! for a while, a block lasts until it is removed.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use nethical_protocol::api::{BlockedNetwork, check_bytes};
+use nethical_protocol::control::caller::forbidden;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::limits::NAME_BYTES_MAX;
 use nethical_protocol::network::Network;
@@ -36,6 +38,16 @@ impl Blocklist {
         {
             self.0.remove(&key);
         }
+    }
+
+    /// Fails if an address is blocked and is not a proxy's. The reason is not told to the client.
+    pub fn check(&self, address: IpAddr, proxies: &[Network]) -> Result<(), Problem> {
+        let contains = |network: &Network| network.contains(address);
+        if !self.0.keys().any(contains) || proxies.iter().any(contains) {
+            return Ok(());
+        }
+        let address = address.to_canonical();
+        Err(forbidden(format!("the address {address} is blocked, whatever credential it shows; ask an administrator")))
     }
 
     /// All entries in order of address.
@@ -142,6 +154,15 @@ mod tests {
         let before = Blocklist::of(&state);
         state.compact(state.revision(), 0);
         assert_eq!((Blocklist::of(&state), state.events().len()), (before, 1));
+    }
+
+    #[test]
+    fn addresses_of_a_blocked_network_are_refused_unless_they_are_proxies() {
+        let mut state = ControlState::default();
+        ask(&mut state, block("10.0.0.0/8", "")).expect("it is valid");
+        let (list, proxies) = (Blocklist::of(&state), Network::parse_list("10.0.0.1").expect("a network"));
+        let passes = |address: &str| list.check(address.parse().expect("an address"), &proxies).is_ok();
+        assert_eq!(["10.0.0.7", "::ffff:10.0.0.7", "10.0.0.1", "11.0.0.7"].map(passes), [false, false, true, true]);
     }
 
     #[test]

@@ -159,7 +159,7 @@ declare_settings! {
     admin_token: Option<String> = "listener.admin_token", Text, SECRET,
         "Bearer token of administrators; absent leaves administration open.";
     proxies: Vec<Network> = "listener.proxies", Networks, default(""),
-        "Proxies in front of the listeners, as 10.0.0.7 or 10.0.0.0/8, with commas between several: they are never banned.";
+        "Proxies in front of the listeners, as 10.0.0.7 or 10.0.0.0/8, with commas between several: they are never banned or blocked.";
     ca_path: PathBuf = "tls.ca", Path, REQUIRED,
         "The cluster's certificate authority, PEM.";
     cert_path: PathBuf = "tls.cert", Path, REQUIRED,

@@ -3,7 +3,7 @@
 //!
 //! | Resource | Bound | Where |
 //! |---|---|---|
-//! | requests of an address | bans, and an optional rate limit | [`bans`], [`Admission::admit_address`] |
+//! | requests of an address | blocks, bans, a rate limit | [`bans`], [`Admission::admit_address`] |
 //! | connections, and responses that wait to be read | the greediest client is disconnected | [`connections`] |
 //! | bytes of requests; bulk reads | a fair share for each tenant | [`fair_share`] |
 //! | CPU time beside decisions | a rate limit for each credential and tenant | [`cpu`] |
@@ -122,6 +122,12 @@ impl Admission {
         }
     }
 
+    /// True if a caller is served at a blocked address, so that no block can lock everybody out.
+    /// The developer, and an admin token that is short enough to guess, pass only over loopback.
+    pub fn passes_blocks(&self, caller: &Caller, address: IpAddr) -> bool {
+        caller.role == Role::Root && (self.passes_bans(caller) || address.to_canonical().is_loopback())
+    }
+
     /// Waits for a caller's turn at a bulk read. The turn lasts until the result is dropped.
     ///
     /// # Errors
@@ -141,6 +147,17 @@ impl Admission {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_strong_admin_token_passes_a_block_from_another_machine() {
+        let (near, far) = (IpAddr::from([127, 0, 0, 1]), IpAddr::from([10, 0, 0, 7]));
+        let (root, key) = (Caller::root("admin-token"), Caller { role: Role::ClusterAdmin, ..Caller::root("a1") });
+        for (token, is_strong) in [("sesame".to_owned(), false), ("x".repeat(STRONG_TOKEN_BYTES), true)] {
+            let admission = Admission::standalone(Settings { admin_token: Some(token), ..Settings::default() });
+            assert_eq!(admission.passes_blocks(&root, far), is_strong);
+            assert!(admission.passes_blocks(&root, near) && !admission.passes_blocks(&key, near));
+        }
+    }
 
     #[test]
     fn an_address_has_a_burst_of_one_second_and_others_are_not_affected() {

@@ -81,6 +81,14 @@ impl Authorized {
         self.admission.cpu.admit(&self.account).await
     }
 
+    /// Fails if the caller may not use the address, because that is blocked.
+    ///
+    /// # Errors
+    /// `forbidden`.
+    pub fn check_address(&self, address: IpAddr) -> Result<(), Problem> {
+        if self.admission.passes_blocks(&self.caller, address) { Ok(()) } else { self.service.check_address(address) }
+    }
+
     /// Runs a request, and charges its CPU time to the caller. If it is refused, leaves a trace of
     /// that under `request_id`.
     pub async fn run<T>(&self, request_id: &str, work: impl Future<Output = Result<T, Problem>>) -> Result<T, Problem> {
@@ -112,8 +120,10 @@ impl Authorized {
     /// Authorizes and executes an operation.
     ///
     /// # Errors
-    /// Those of the service's `call`.
+    /// `forbidden` at a blocked address, or those of the service's `call`.
     pub async fn call<O: Operation>(&self, operation: O) -> Result<O::Response, Problem> {
+        // A live tail outlasts the admission of its request.
+        self.check_address(self.origin.address)?;
         self.service.call(&self.caller, operation).await
     }
 

@@ -44,6 +44,7 @@ pub(crate) struct Scripted {
     trail: Mutex<trail::Trail>,
     /// Problem with which identified callers are refused.
     revoked: Mutex<Option<Problem>>,
+    is_blocking: Mutex<bool>,
     signers: Mutex<Vec<String>>,
     handlers: Handlers,
 }
@@ -94,6 +95,11 @@ impl Scripted {
     /// From now on, refuses all callers but the developer and the admin token.
     pub(crate) fn revoke(&self) {
         *self.revoked.lock() = Some(Problem::new(Code::Unauthenticated, "the credential is unknown or revoked"));
+    }
+
+    /// From now on, has every address on the block list.
+    pub(crate) fn block_addresses(&self) {
+        *self.is_blocking.lock() = true;
     }
 
     /// Credentials under which operations were executed.

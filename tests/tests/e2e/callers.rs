@@ -51,3 +51,32 @@ fn a_tenant_neither_lifts_a_cluster_wide_hold_nor_keeps_keys_that_a_revoked_one_
     assert_eq!(revocation["revoked"][0]["id"], twin["credential"]["id"]);
     assert_ne!(run(cluster, Some(&twin), "hold list").0, 0);
 }
+
+#[test]
+fn a_blocked_address_is_refused_by_every_node_until_it_is_unblocked_even_after_a_crash() {
+    let mut cluster = Cluster::start_with(|_| vec!["--partitions=1".to_owned()]).expect("a cluster");
+    let key = succeed(&cluster, None, "key create ann --role cluster-admin");
+    let token = key["key"].as_str().expect("a key");
+    let is_served = |cluster: &Cluster, node: u16| {
+        let mut command = nethical_tests::cluster::nethical();
+        command.args(["auth", "whoami", "--token", token, "--endpoint", &cluster.http(node)]);
+        let output = command.output().expect("it runs");
+        let is_blocked = String::from_utf8_lossy(&output.stderr).contains("blocked");
+        assert_ne!(output.status.success(), is_blocked, "{output:?}");
+        !is_blocked
+    };
+    assert!(is_served(&cluster, 1));
+    succeed(&cluster, Some(&key), "cluster block add ::ffff:127.0.0.9/104 --reason drill");
+    assert!((1..=3).all(|node| !is_served(&cluster, node)));
+
+    cluster.kill_all().expect("it ends");
+    cluster.run_dev().expect("it is ready again");
+    assert!((1..=3).all(|node| !is_served(&cluster, node)));
+    let listed = succeed(&cluster, None, "cluster block list");
+    assert!(listed[0]["network"] == "127.0.0.0/8" && listed[0]["reason"] == "drill", "{listed}");
+    assert_ne!(run(&cluster, None, "cluster block remove 127.0.0.1").0, 0, "only the whole network is listed");
+    succeed(&cluster, None, "cluster block remove 127.0.0.0/8");
+    assert!((1..=3).all(|node| is_served(&cluster, node)));
+    let trail = cluster.get(1, "/v1/audit/entries?kind=control").expect("a page").to_string();
+    assert!(trail.contains("network 127.0.0.0/8 blocked"), "{trail}");
+}

@@ -1,7 +1,7 @@
 //! The middleware around every route, for HTTP and gRPC alike. From the outside in:
 //!
-//! 1. [`admit`] applies bans and rate limits, authenticates the caller, checks the route's verb and
-//!    charges CPU time. It writes every problem in the form that the route's clients read.
+//! 1. [`admit`] applies bans, blocks and rate limits, authenticates the caller, checks the route's
+//!    verb and charges CPU time. It writes every problem in the form that the route's clients read.
 //! 2. tower-http compresses responses and decompresses requests with gzip.
 //! 3. [`read`] reads the body within the caller's share of memory.
 //!
@@ -101,6 +101,7 @@ async fn admit(State(routed): State<Arc<Routed>>, request: Request, next: Next) 
     let work = async {
         if !is_probe {
             api.throttle().await?;
+            api.check_address(address)?;
             server.admission.admit_address(address)?;
         }
         permitted?;

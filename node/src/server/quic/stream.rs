@@ -64,8 +64,11 @@ pub(super) async fn run(server: QuicServer, client: Arc<Client>, send: SendStrea
                 Some(Ok(frame)) => {
                     let api = user.lock().api.next_request();
                     let identified = (frame.kind == KIND_IDENTIFY).then(|| identify(&server, &client, &frame, &user));
-                    let admitted = server.admission.admit_address(connection.remote_address().ip());
-                    in_flight.push(answer(api, frame, identified.or(admitted.err().map(Err))));
+                    // The connection may have migrated, and a key may have changed the caller.
+                    let address = connection.remote_address().ip();
+                    let blocked = user.lock().api.check_address(address).err().map(Err);
+                    let admitted = server.admission.admit_address(address);
+                    in_flight.push(answer(api, frame, blocked.or(identified).or(admitted.err().map(Err))));
                     true
                 }
                 Some(Err(problem)) => {

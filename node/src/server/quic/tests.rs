@@ -320,3 +320,20 @@ async fn strangers_that_waste_cpu_time_keep_no_caller_from_showing_its_key() {
         kind = identified => assert_eq!(kind, KIND_IDENTIFIED),
     }
 }
+
+#[tokio::test]
+async fn a_block_refuses_the_next_frame_of_an_open_stream() {
+    let script = Scripted::deciding(vec![Ok(decision("")); 2]);
+    let rig = rig_with(script.clone(), admission(Some("sesame"))).await;
+    let show = |number, key: &str| frame::encode(KIND_IDENTIFY, number, &IdentifyV1 { key: key.to_owned() }.to_bytes());
+    let (mut send, mut receive) = open(&rig, &show(1, "gateway.airline")).await;
+    assert_eq!(next(&mut receive).await.0, KIND_IDENTIFIED);
+    script.block_addresses();
+    for frame in [ask(2, vec![dated("a")]), show(3, "cluster_admin."), show(4, "wrong")] {
+        send.write_all(&frame).await.expect("written");
+        assert_eq!(problem(&mut receive).await.1.detail, "the address is blocked");
+    }
+    assert!(script.actions().is_empty());
+    send.write_all(&show(5, "sesame")).await.expect("written");
+    assert_eq!(next(&mut receive).await.0, KIND_IDENTIFIED);
+}

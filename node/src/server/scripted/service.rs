@@ -1,6 +1,7 @@
 //! Implements the service by the script. It knows callers by their keys: `ROLE.TENANT`, such as
 //! `operator.bank`. A certificate counts like the key at the end of its first name.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -119,6 +120,10 @@ impl Service for Scripted {
 
     fn check_caller(&self, _caller: &Caller) -> Result<(), Problem> {
         self.revoked.lock().clone().map_or(Ok(()), Err)
+    }
+
+    fn check_address(&self, _address: IpAddr) -> Result<(), Problem> {
+        if *self.is_blocking.lock() { Err(Problem::new(Code::Forbidden, "the address is blocked")) } else { Ok(()) }
     }
 
     fn tenant_of(&self, id: DecisionId) -> Answer<'_, String> {

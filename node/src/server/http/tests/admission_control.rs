@@ -148,3 +148,21 @@ async fn guesses_count_towards_a_ban_even_if_they_are_refused_as_overloaded() {
     }
     assert!(admission.bans.is_banned(rig.address.ip()));
 }
+
+#[tokio::test]
+async fn a_blocked_address_is_told_so_and_keeps_probes_and_the_admin_token() {
+    let script = Scripted::deciding(vec![]);
+    let rig = rig_under(script.clone(), admission(Some(STRONG_TOKEN))).await;
+    let tail = script.as_caller("operator.airline");
+    assert_eq!(status_line(&rig, "/v1/tenants", "operator.airline").await, "HTTP/1.1 200 OK");
+    script.block_addresses();
+    for token in ["operator.airline", "wrong"] {
+        for path in ["/v1/tenants", "/openapi.json"] {
+            assert_eq!(status_line(&rig, path, token).await, "HTTP/1.1 403 Forbidden");
+        }
+    }
+    assert_eq!(status_line(&rig, "/v1/tenants", STRONG_TOKEN).await, "HTTP/1.1 200 OK");
+    assert_eq!(rig.get("/livez").await.status, 200);
+    let later = tail.call(nethical_protocol::api::GetCaller {}).await;
+    assert!(later.is_err_and(|problem| problem.detail.contains("blocked")), "a request that was admitted before");
+}
