@@ -147,7 +147,7 @@ impl Membership {
             record.replicas = options.replicas as u32;
         }
         bootstrap::save(&self.world.disk, &record).await?;
-        if record.zone.partitions != options.partitions {
+        if record.layout.partitions != options.partitions {
             return Err(Refusal::StartAgain);
         }
         self.topology.set_bootstrap_record(record, options);

@@ -20,8 +20,8 @@ pub mod host;
 pub mod invitation;
 pub mod join;
 pub mod keys;
+pub mod plan;
 pub mod settings;
-pub mod zone;
 
 use settings::Settings;
 
@@ -37,7 +37,7 @@ pub const LEFT: &str = "left";
 pub fn provision(dir: &Path, head: &str, shared: &Settings, nodes: &[PeerConfig]) -> anyhow::Result<()> {
     let authority = keys::authority(&dir.join("ca"))?;
     let first = home::nodes(dir)?.into_iter().find(|own| own.join("keyring").exists());
-    let zone = keys::zone(
+    let cluster_keys = keys::cluster_keys(
         &first.unwrap_or_else(|| dir.join("node-1")),
         shared.get("cluster.name").map_or("", String::as_str),
     )?;
@@ -48,7 +48,7 @@ pub fn provision(dir: &Path, head: &str, shared: &Settings, nodes: &[PeerConfig]
         }
         files::make(own.join("data"))?;
         keys::keep_certificate(&own, &authority, node)?;
-        keys::keep_keyring(&own, &zone)?;
+        keys::keep_keyring(&own, &cluster_keys)?;
         let mut settings = settings::of_node(node);
         settings.extend(shared.clone());
         files::replace(&own.join("config.toml"), settings::text(head, &settings, nodes).as_bytes())?;

@@ -66,7 +66,7 @@ numeric_id! {
 }
 
 impl GroupId {
-    /// Holds members, certificates, zones and slot tables. Never holds tenant content.
+    /// Holds members, certificates and slot tables. Never holds tenant content.
     pub const META: GroupId = GroupId(0);
     /// Holds tenants, limits, bundles and tenant-wide holds of the cluster.
     pub const CONTROL: GroupId = GroupId(1);

@@ -242,7 +242,7 @@ pub struct DecideV1 {
     pub has_asked: bool,
     /// Id of the region that is the same for all tenants (`hold::region_id`). Holds on
     /// regions use it.
-    pub region_in_zone: KeyedId,
+    pub region_in_cluster: KeyedId,
     /// Score from the caller's model, 0..1000, if the tenant's setting is to blend it; otherwise
     /// none.
     pub model_score: Option<u16>,

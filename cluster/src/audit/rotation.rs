@@ -182,7 +182,7 @@ async fn supply(rotation: &KeyRotation, signing: &Signing) -> Result<Look, Probl
         return Ok(Look::Rest);
     }
     let in_force = signing.keys().iter().map(|key| key.generation).filter(|generation| generation.is_in_force());
-    let lacking: Vec<_> = in_force.filter(|known| rotation.signer.seeds.zone(&known.public).is_none()).collect();
+    let lacking: Vec<_> = in_force.filter(|known| rotation.signer.seeds.cluster(&known.public).is_none()).collect();
     for generation in &lacking {
         fetch(rotation, generation.number, generation.public).await?;
     }
@@ -212,7 +212,7 @@ async fn destroy(rotation: &KeyRotation, signing: &Signing) -> Result<(), Proble
     if probe::planted("signing-seed-kept") {
         return Ok(());
     }
-    let zone_goes = |number: u32, public: &Public| {
+    let cluster_goes = |number: u32, public: &Public| {
         let key = signing.keys().iter().find(|key| key.generation.number == number);
         key.is_some_and(|key| key.generation.public != *public || !key.generation.is_in_force())
     };
@@ -222,7 +222,7 @@ async fn destroy(rotation: &KeyRotation, signing: &Signing) -> Result<(), Proble
             number as usize <= keys.len() && keys.last().is_some_and(|newest| newest.public != *public)
         })
     };
-    if rotation.signer.seeds.destroy(zone_goes, own_goes).await.map_err(broken)? {
+    if rotation.signer.seeds.destroy(cluster_goes, own_goes).await.map_err(broken)? {
         sometimes!(true, "a signing seed was destroyed");
         tracing::info!("a signing seed was destroyed");
         nethical_env::pass(&*rotation.world.clock, "seeds.destroyed").await;
@@ -393,7 +393,7 @@ async fn answer(rotation: &Arc<KeyRotation>, ask: SeedsRequestV1) -> Result<Seed
         }
         SeedsRequestV1::Get { public } => {
             let absent = || Problem::new(Code::NotFound, "that signing seed is not here");
-            let ClusterSeed { generation, term, seed } = seeds.zone(&public).ok_or_else(absent)?;
+            let ClusterSeed { generation, term, seed } = seeds.cluster(&public).ok_or_else(absent)?;
             SeedsResponseV1::Seed { generation, term, seed }
         }
         SeedsRequestV1::Held { past, least } => {

@@ -84,7 +84,7 @@ pub fn signers(this: &CheckpointSigner, store: &AuditStore) -> Result<Arc<Signer
     let origin = store.log().origin(&this.options.cluster);
     let signer = |public: &Public| {
         let lacking = || Problem::new(Code::NotReady, "a signing key that is in force is on its way to this node");
-        let held = this.seeds.zone(public).ok_or_else(lacking)?;
+        let held = this.seeds.cluster(public).ok_or_else(lacking)?;
         Signer::from_seed(&origin, &held.seed).map_err(|error| Problem::new(Code::Internal, error.to_string()))
     };
     let signers = by.iter().map(signer).collect::<Result<Vec<_>, Problem>>()?;

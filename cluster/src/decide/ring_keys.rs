@@ -206,9 +206,9 @@ impl RingKeys {
 
 /// Key that encrypts a node's file.
 fn at_rest(keyring: &Keyring, node: NodeId) -> io::Result<[u8; 32]> {
-    let zone = keyring.ring_keys.last_key_value().map(|(_, key)| key);
-    let zone = zone.ok_or_else(|| io::Error::other("the keyring has no key-encryption key"))?;
-    Ok(TenantKeys::new(zone).derive(AT_REST, &node.0.to_le_bytes()))
+    let ring_key = keyring.ring_keys.last_key_value().map(|(_, key)| key);
+    let ring_key = ring_key.ok_or_else(|| io::Error::other("the keyring has no key-encryption key"))?;
+    Ok(TenantKeys::new(ring_key).derive(AT_REST, &node.0.to_le_bytes()))
 }
 
 /// Decodes the valid slots, with their sequence numbers.

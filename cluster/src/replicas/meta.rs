@@ -46,5 +46,5 @@ impl Machine for MetaMachine {
 
 /// Group of a slot.
 pub fn group_of(record: &BootstrapRecordV3, slot: nethical_protocol::ids::Slot) -> GroupId {
-    GroupId(record.zone.slots[usize::from(slot.0)])
+    GroupId(record.layout.slots[usize::from(slot.0)])
 }

@@ -47,7 +47,7 @@ message! {
 /// Second version of the bootstrap record.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 struct BootstrapRecordV2 {
-    zone: BootstrapRecordV1,
+    layout: BootstrapRecordV1,
     replicas: u32,
 }
 
@@ -55,7 +55,7 @@ struct BootstrapRecordV2 {
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct BootstrapRecordV3 {
     /// Name, partitions and members.
-    pub zone: BootstrapRecordV1,
+    pub layout: BootstrapRecordV1,
     /// Number of voters per group. 0 in records from older releases without this field.
     pub replicas: u32,
     /// Id of the cluster. [`UNKNOWN`] in records from older releases without this field.
@@ -65,7 +65,7 @@ pub struct BootstrapRecordV3 {
 impl BootstrapRecordV3 {
     /// Creates the record from a node's options.
     pub fn of(options: &Options, public_key: [u8; 32], cluster_id: [u8; 32]) -> Self {
-        let zone = BootstrapRecordV1 {
+        let layout = BootstrapRecordV1 {
             cluster: options.cluster.clone(),
             partitions: options.partitions,
             epoch: 1,
@@ -73,7 +73,7 @@ impl BootstrapRecordV3 {
             nodes: options.nodes.iter().map(|node| (node.node.0, node.region.clone())).collect(),
             public_key,
         };
-        Self { zone, replicas: options.replicas as u32, cluster_id }
+        Self { layout, replicas: options.replicas as u32, cluster_id }
     }
 
     /// Encodes the record as a frame for sending and storing.
@@ -87,8 +87,8 @@ impl BootstrapRecordV3 {
         if bytes.starts_with(&frame::MAGIC) {
             return Self::from_frame(bytes);
         }
-        let zone = BootstrapRecordV1::from_bytes(bytes).map_err(|error| error.to_string())?;
-        Ok(Self { zone, replicas: 0, cluster_id: UNKNOWN })
+        let layout = BootstrapRecordV1::from_bytes(bytes).map_err(|error| error.to_string())?;
+        Ok(Self { layout, replicas: 0, cluster_id: UNKNOWN })
     }
 
     fn from_frame(bytes: &[u8]) -> Result<Self, String> {
@@ -103,8 +103,8 @@ impl BootstrapRecordV3 {
 }
 
 impl From<BootstrapRecordV2> for BootstrapRecordV3 {
-    fn from(BootstrapRecordV2 { zone, replicas }: BootstrapRecordV2) -> Self {
-        Self { zone, replicas, cluster_id: UNKNOWN }
+    fn from(BootstrapRecordV2 { layout, replicas }: BootstrapRecordV2) -> Self {
+        Self { layout, replicas, cluster_id: UNKNOWN }
     }
 }
 
@@ -157,7 +157,7 @@ pub async fn fit(disk: &dyn Disk, options: &mut Options) -> Result<Option<Bootst
     }
     refuse(&differences)?;
     if let Some(record) = record.as_ref().filter(|_| options.partitions_left_out) {
-        options.partitions = record.zone.partitions;
+        options.partitions = record.layout.partitions;
     }
     Ok(record)
 }
@@ -181,13 +181,13 @@ pub fn refuse(differences: &[String]) -> Result<(), Refusal> {
 
 /// Describes the differences between configuration and record.
 pub fn differences(record: &BootstrapRecordV3, options: &Options) -> Vec<String> {
-    let BootstrapRecordV3 { zone, replicas, .. } = record;
+    let BootstrapRecordV3 { layout, replicas, .. } = record;
     let mut found = Vec::new();
-    if zone.cluster != options.cluster {
-        found.push(changed("cluster.name", &options.cluster, &zone.cluster));
+    if layout.cluster != options.cluster {
+        found.push(changed("cluster.name", &options.cluster, &layout.cluster));
     }
-    if zone.partitions != options.partitions && !options.partitions_left_out {
-        found.push(changed("cluster.partitions", options.partitions, zone.partitions));
+    if layout.partitions != options.partitions && !options.partitions_left_out {
+        found.push(changed("cluster.partitions", options.partitions, layout.partitions));
     }
     if options.joins {
         // This node lists the members of the time when it was invited.
@@ -197,7 +197,7 @@ pub fn differences(record: &BootstrapRecordV3, options: &Options) -> Vec<String>
         found.push(changed("cluster.replicas", options.replicas, replicas));
     }
     let initial_members: BTreeMap<u64, &str> =
-        zone.nodes.iter().map(|(node, region)| (*node, region.as_str())).collect();
+        layout.nodes.iter().map(|(node, region)| (*node, region.as_str())).collect();
     let members: BTreeMap<u64, &str> = options.nodes.iter().map(|node| (node.node.0, node.region.as_str())).collect();
     for (node, region) in &members {
         match initial_members.get(node) {

@@ -182,11 +182,11 @@ fn a_record_of_another_cluster_is_a_difference_and_one_without_an_id_is_none() {
 
 #[test]
 fn records_of_earlier_versions_read_and_say_nothing_of_what_they_lack() {
-    let BootstrapRecordV3 { zone, replicas, .. } = record();
-    let second = rkyv::to_bytes::<Error>(&BootstrapRecordV2 { zone, replicas }).unwrap();
+    let BootstrapRecordV3 { layout, replicas, .. } = record();
+    let second = rkyv::to_bytes::<Error>(&BootstrapRecordV2 { layout, replicas }).unwrap();
     let second = BootstrapRecordV3::from_bytes(&frame::encode(KIND_WITHOUT_ID, 0, &second)).unwrap();
     assert_eq!(second, BootstrapRecordV3 { cluster_id: UNKNOWN, ..record() });
-    let found = BootstrapRecordV3::from_bytes(&record().zone.to_bytes()).unwrap();
+    let found = BootstrapRecordV3::from_bytes(&record().layout.to_bytes()).unwrap();
     assert_eq!(found, BootstrapRecordV3 { replicas: 0, cluster_id: UNKNOWN, ..record() });
     assert!(differences(&found, &Options { replicas: 5, ..options(1..=3) }).is_empty());
     assert_eq!(BootstrapRecordV3::from_bytes(&record().to_bytes()), Ok(record()));

@@ -94,9 +94,9 @@ pub fn groups_of(partitions: u32) -> impl Iterator<Item = GroupId> + use<> {
 /// Topology at bootstrap, as recorded.
 pub fn of_bootstrap(record: &BootstrapRecordV3, options: &Options) -> Topology {
     let node = |(node, region): &(u64, String)| RingNode { node: NodeId(*node), region: region.clone() };
-    let nodes: Vec<RingNode> = record.zone.nodes.iter().map(node).collect();
+    let nodes: Vec<RingNode> = record.layout.nodes.iter().map(node).collect();
     let replicas = if record.replicas == 0 { options.replicas } else { record.replicas as usize };
-    with_addresses(Topology::bootstrapped(&nodes, groups_of(record.zone.partitions), replicas), options)
+    with_addresses(Topology::bootstrapped(&nodes, groups_of(record.layout.partitions), replicas), options)
 }
 
 /// Topology with which a node starts, before it hears of a newer one. A node that joins an existing

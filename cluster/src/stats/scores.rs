@@ -43,7 +43,7 @@ impl ScoresRequestV1 {
 /// Counts of all nodes, for one tenant or all.
 ///
 /// # Errors
-/// `unknown-tenant` if the zone does not know the named tenant.
+/// `unknown-tenant` if the cluster does not know the named tenant.
 pub async fn report(stats: Arc<Stats>, query: ScoreQuery) -> Result<ScoreReport, Problem> {
     let view = stats.rules.view();
     let tenant = match &query.tenant {

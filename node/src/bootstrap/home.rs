@@ -32,7 +32,7 @@ pub struct Home {
     /// Issues the nodes' certificates.
     pub authority: CaFiles,
     /// The cluster's keys, as one node has them.
-    pub zone: Keyring,
+    pub cluster_keys: Keyring,
     /// Settings that a new node takes over.
     pub shared: Settings,
 }
@@ -60,10 +60,10 @@ impl Home {
         let lacks = |what: &str| stop(Exit::Usage, format!("{} has no {what}; {HINT}", dir.display()));
         let authority = keys::read_authority(&dir.join("ca")).ok_or_else(|| lacks("authority (ca/ca-key.pem)"))?;
         for node in nodes(dir)? {
-            if let Some(zone) = keys::read_keyring(&node)? {
+            if let Some(cluster_keys) = keys::read_keyring(&node)? {
                 let shared = shared(&node.join("config.toml"));
                 anyhow::ensure!(shared.contains_key("cluster.name"), "{} has no usable config.toml", node.display());
-                return Ok(Self { dir: dir.to_owned(), authority, zone, shared });
+                return Ok(Self { dir: dir.to_owned(), authority, cluster_keys, shared });
             }
         }
         Err(lacks("node's directory with a keyring (copy config.toml, keyring and kek of a member to node-ID in it)"))

@@ -57,7 +57,7 @@ impl JoinFile {
     pub fn new(home: &Home, invited: Invitation, host: String, ports: Ports) -> anyhow::Result<Self> {
         let node = place(invited.node, &invited.region, &host, ports);
         let (cert, key) = keys::issue(&home.authority, &node)?;
-        let sealed = keys::seal(&home.zone, random()?)?;
+        let sealed = keys::seal(&home.cluster_keys, random()?)?;
         Ok(Self {
             id: invited.node,
             region: invited.region,

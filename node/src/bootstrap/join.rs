@@ -64,7 +64,7 @@ mod tests {
     use super::*;
     use crate::bootstrap::home::Home;
     use crate::bootstrap::invitation::ports;
-    use crate::bootstrap::zone::Plan;
+    use crate::bootstrap::plan::Plan;
     use crate::config::Layers;
 
     fn member(node: &PeerConfig) -> Member {
@@ -109,7 +109,7 @@ mod tests {
         assert_eq!(config.http_listen.to_string(), "0.0.0.0:8000");
         assert!(config.has_http_tls && home.authority.aliases == plan.aliases, "as the first nodes");
         let own = keys::read_keyring(&directory).expect("it opens").expect("there");
-        assert!(own.ring_keys == home.zone.ring_keys && own.cosigning_seed != home.zone.cosigning_seed);
+        assert!(own.ring_keys == home.cluster_keys.ring_keys && own.cosigning_seed != home.cluster_keys.cosigning_seed);
 
         let error = write(&directory, &file).expect_err("the directory is in use");
         assert_eq!(exit_code(&error), Exit::Refused as u8);

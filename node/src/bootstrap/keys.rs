@@ -80,7 +80,7 @@ pub fn read_keyring(dir: &Path) -> anyhow::Result<Option<Keyring>> {
 }
 
 /// Returns the cluster's keys from a node's directory, and makes them if it has none.
-pub fn zone(first: &Path, cluster: &str) -> anyhow::Result<Keyring> {
+pub fn cluster_keys(first: &Path, cluster: &str) -> anyhow::Result<Keyring> {
     if let Some(kept) = read_keyring(first)? {
         return Ok(kept);
     }
@@ -98,13 +98,13 @@ pub struct Sealed {
 }
 
 /// Seals the cluster's keys for a node, with a new cosigning seed.
-pub fn seal(zone: &Keyring, kek: [u8; KEY_BYTES]) -> anyhow::Result<Sealed> {
-    let own = Keyring { cosigning_seed: Some(random()?), ..zone.clone() };
+pub fn seal(cluster_keys: &Keyring, kek: [u8; KEY_BYTES]) -> anyhow::Result<Sealed> {
+    let own = Keyring { cosigning_seed: Some(random()?), ..cluster_keys.clone() };
     Ok(Sealed { keyring: own.encode_sealed(&kek, random()?), kek })
 }
 
 /// Writes the keyring, sealed with the node's own key, if the node has none.
-pub fn keep_keyring(dir: &Path, zone: &Keyring) -> anyhow::Result<()> {
+pub fn keep_keyring(dir: &Path, cluster_keys: &Keyring) -> anyhow::Result<()> {
     let (keyring_path, kek_path) = (dir.join("keyring"), dir.join("kek"));
     let kek = match std::fs::read_to_string(&kek_path) {
         Ok(kek) => parse_kek(&kek).with_context(|| format!("{} is damaged", kek_path.display()))?,
@@ -114,7 +114,7 @@ pub fn keep_keyring(dir: &Path, zone: &Keyring) -> anyhow::Result<()> {
         Keyring::decode_sealed(&kek, &sealed).with_context(|| keyring_path.display().to_string())?;
         return Ok(());
     }
-    write(dir, &seal(zone, kek)?)
+    write(dir, &seal(cluster_keys, kek)?)
 }
 
 /// Writes a sealed keyring and its key into a node's directory.

@@ -11,7 +11,7 @@ use nethical_cli::output::{self, Format};
 
 use crate::bootstrap::files::random;
 use crate::bootstrap::host;
-use crate::bootstrap::zone::{INITIAL_MEMBERS_MAX, Plan, TOKEN};
+use crate::bootstrap::plan::{INITIAL_MEMBERS_MAX, Plan, TOKEN};
 use crate::config::PeerConfig;
 use crate::config::check::token_weakness;
 use crate::config::region::{POLICIES, REGIONS};

@@ -23,7 +23,7 @@ use crate::config::PeerConfig;
 
 /// Name and residency domain of every development cluster.
 const CLUSTER: &str = "nethical-dev";
-const ZONE: &str = "global";
+const RESIDENCY_DOMAIN: &str = "global";
 /// Reserve on the disk of each node: less than that of a node with a machine of its own, and twice
 /// a segment of the log.
 const BALLAST_BYTES: u64 = 32 * 1024 * 1024;
@@ -101,7 +101,7 @@ pub fn provision(
 fn shared(options: &DevOptions) -> Settings {
     settings([
         ("cluster.name", CLUSTER.to_owned()),
-        ("cluster.residency_domain", ZONE.to_owned()),
+        ("cluster.residency_domain", RESIDENCY_DOMAIN.to_owned()),
         ("cluster.residency", "GLOBAL_DEFAULT".to_owned()),
         ("cluster.partitions", options.partitions.to_string()),
         ("cluster.replicas", REPLICAS.to_string()),
@@ -160,8 +160,8 @@ mod tests {
             assert_eq!((&config.keyring_path, &config.kek_path), (&node.join("keyring"), &node.join("kek")));
             let keyring = read_keyring(&node).expect("it opens").expect("there");
             assert!(seeds.insert(keyring.cosigning_seed.expect("each vouches")), "two nodes vouch by one key");
-            let zone = |keyring: Keyring| Keyring { cosigning_seed: None, ..keyring };
-            assert!(zone(keyring) == zone(before.clone()), "all nodes share the cluster's keys");
+            let cluster_keys = |keyring: Keyring| Keyring { cosigning_seed: None, ..keyring };
+            assert!(cluster_keys(keyring) == cluster_keys(before.clone()), "all nodes share the cluster's keys");
         }
     }
 

@@ -9,7 +9,7 @@ use crate::decision::LimitMode;
 use crate::ids::{KeyedId, LimitNumber};
 use crate::schema;
 
-/// Stands for all tenants of the zone together, in place of a tenant's name.
+/// Stands for all tenants of the cluster together, in place of a tenant's name.
 pub const EVERY_TENANT: &str = "*";
 
 /// Algorithm of a limit.

@@ -68,7 +68,7 @@ fn leads(topology: &Topology, node: NodeId) -> usize {
 }
 
 #[test]
-fn a_zone_is_bootstrapped_balanced_and_then_rests() {
+fn a_cluster_is_bootstrapped_balanced_and_then_rests() {
     for (count, regions) in [(1, 1), (2, 1), (3, 3), (5, 5), (6, 3), (9, 3), (30, 10)] {
         let mut topology = bootstrapped(count, regions, 48);
         assert!(spread(&topology, |node| topology.load(node)) <= 1, "{count} nodes");
@@ -91,7 +91,7 @@ fn a_new_node_gets_its_share_and_nothing_moves_between_the_others() {
 }
 
 #[test]
-fn a_zone_of_two_nodes_is_bootstrapped_with_one_voter_a_group() {
+fn a_cluster_of_two_nodes_is_bootstrapped_with_one_voter_a_group() {
     let topology = bootstrapped(2, 2, 6);
     assert_eq!(topology.replicas, 3);
     assert!(topology.groups.iter().all(|placement| placement.wanted.len() == 1));
@@ -348,7 +348,7 @@ fn a_change_that_moves_nothing_foresees_nothing() {
 }
 
 #[test]
-fn a_zone_stays_balanced_while_it_grows_and_shrinks() {
+fn a_cluster_stays_balanced_while_it_grows_and_shrinks() {
     for (regions, partitions) in [(1, 12), (3, 6), (3, 12), (3, 48), (5, 12), (5, 30)] {
         let mut topology = bootstrapped(3, regions, partitions);
         for turn in 4..19 {
@@ -369,7 +369,7 @@ fn a_zone_stays_balanced_while_it_grows_and_shrinks() {
 }
 
 #[test]
-fn a_zone_that_grows_into_three_regions_survives_the_loss_of_each() {
+fn a_cluster_that_grows_into_three_regions_survives_the_loss_of_each() {
     let mut topology = bootstrapped(3, 1, 12);
     for region in ["b", "c"] {
         join(&mut topology, region);

@@ -108,14 +108,14 @@ impl Ledger {
         let until_ns = fact.until_ns.saturating_sub(early_ns);
         let lapsed = fact.until_ns != 0 && until_ns <= self.now_ns;
         if !lapsed {
-            self.arm(until_ns, Timer::Zone(fact.id));
+            self.arm(until_ns, Timer::ControlHold(fact.id));
             self.holds.place(HoldFact { until_ns, ..fact.clone() });
         }
     }
 
     fn lift_cluster_hold(&mut self, id: ControlRevision) {
         if let Some(lifted) = self.holds.lift(id) {
-            self.disarm(lifted.until_ns, Timer::Zone(id));
+            self.disarm(lifted.until_ns, Timer::ControlHold(id));
         }
     }
 }

@@ -39,7 +39,7 @@ impl Ledger {
                 out.id(*tenant).byte(placement_byte(*placement));
             }),
             section(self.quota.limits.iter(), |out, limit| out.limit(limit)),
-            section(self.holds.iter(), |out, fact| out.zone_hold(fact)),
+            section(self.holds.iter(), |out, fact| out.control_hold(fact)),
             section(self.agents.iter(), |out, (key, entry)| out.agent(key, entry)),
             section(self.quota.buckets.iter(), |out, (key, bucket)| out.bucket(key, bucket)),
             section(self.dedup.tenants.iter(), |out, (tenant, memory)| out.memory(*tenant, memory)),
@@ -212,7 +212,7 @@ impl Canonical {
         }
     }
 
-    fn zone_hold(&mut self, fact: &HoldFact) {
+    fn control_hold(&mut self, fact: &HoldFact) {
         let HoldFact { id, tenant, cohort, tool, has_pattern, effect, until_ns, session, region } = fact;
         self.u64(id.0).id(*tenant).id(*cohort).id(*tool).byte(effect_byte(*effect)).u64(*until_ns);
         self.id(*session).id(*region).byte(u8::from(*has_pattern));

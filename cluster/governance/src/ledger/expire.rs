@@ -26,7 +26,7 @@ pub(super) enum Timer {
     /// Hold on an agent.
     Agent(AgentKey),
     /// Hold on a tenant or the cluster.
-    Zone(ControlRevision),
+    ControlHold(ControlRevision),
     /// A reservation.
     Reservation(ReservationKey),
     /// An approval. It expires, and is forgotten later.
@@ -48,7 +48,7 @@ impl Ledger {
                 break;
             }
             self.timers.pop_first();
-            sometimes!(matches!(timer, Timer::Agent(_) | Timer::Zone(_)), "a hold lapsed");
+            sometimes!(matches!(timer, Timer::Agent(_) | Timer::ControlHold(_)), "a hold lapsed");
             sometimes!(matches!(timer, Timer::Reservation(_)), "a reservation expired");
             match timer {
                 Timer::Reservation(key) => self.expire_reservation(key),
@@ -60,7 +60,7 @@ impl Ledger {
                         agent.last_ns = due_ns;
                     }
                 }
-                Timer::Zone(id) => {
+                Timer::ControlHold(id) => {
                     self.holds.lift(id);
                 }
             }
@@ -85,10 +85,11 @@ impl Ledger {
     /// Rebuilds all timers from holds, reservations and approvals after a restore.
     pub(crate) fn rearm_all(&mut self) {
         let agents = self.agents.iter().filter_map(|(key, agent)| Some((agent.hold?.until_ns, Timer::Agent(*key))));
-        let zone = self.holds.iter().map(|fact| (fact.until_ns, Timer::Zone(fact.id)));
+        let control_holds = self.holds.iter().map(|fact| (fact.until_ns, Timer::ControlHold(fact.id)));
         let reserved = self.reservations.iter().map(|(key, held)| (held.until_ns, Timer::Reservation(*key)));
         let asked = self.approvals.iter().map(|(key, known)| (known.due_ns(self.now_ns), Timer::Approval(*key)));
-        self.timers = agents.chain(zone).chain(reserved).chain(asked).filter(|(until_ns, _)| *until_ns != 0).collect();
+        self.timers =
+            agents.chain(control_holds).chain(reserved).chain(asked).filter(|(until_ns, _)| *until_ns != 0).collect();
     }
 
     /// Ends every hold. Only the planted bug `quarantine-lost-at-failover` calls it.

@@ -237,8 +237,15 @@ impl Ledger {
 }
 
 pub(super) fn held_of(decide: &DecideV1) -> HoldTarget<'_> {
-    let DecideV1 { actor, cohort, tool, also, session, region_in_zone, .. } = decide;
-    HoldTarget { tenant: actor.tenant, cohort: *cohort, tool: *tool, also, session: *session, region: *region_in_zone }
+    let DecideV1 { actor, cohort, tool, also, session, region_in_cluster, .. } = decide;
+    HoldTarget {
+        tenant: actor.tenant,
+        cohort: *cohort,
+        tool: *tool,
+        also,
+        session: *session,
+        region: *region_in_cluster,
+    }
 }
 
 /// Verdict and reason of one check. Sorts by severity.

@@ -81,7 +81,7 @@ impl Whole {
             agent_version: view.version,
             evaluation,
             body_commitment: [0; 32],
-            region_in_zone: KeyedId::NONE,
+            region_in_cluster: KeyedId::NONE,
             model_score: None,
             review: ReviewV1::default(),
             is_critical: false,

@@ -113,8 +113,8 @@ impl LimitTable {
 
     /// Limits for a tenant's actions: the tenant's own by number, then those for all tenants.
     pub fn binding(&self, tenant: KeyedId) -> impl Iterator<Item = &Limit> {
-        let zone = if tenant.is_none() { &[] } else { self.of(KeyedId::NONE) };
-        self.of(tenant).iter().chain(zone)
+        let cluster_wide = if tenant.is_none() { &[] } else { self.of(KeyedId::NONE) };
+        self.of(tenant).iter().chain(cluster_wide)
     }
 
     /// Limits of a tenant, by number.

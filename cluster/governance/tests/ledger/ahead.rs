@@ -43,7 +43,7 @@ enum Message {
 
 /// A parent, its children, and the messages between them. The requests follow
 /// `cluster/src/quota/lease.rs`.
-struct Zone {
+struct Cluster {
     parent: Bench,
     children: Vec<Bench>,
     way: BTreeMap<(u64, u64), Message>,
@@ -54,7 +54,7 @@ struct Zone {
     is_cut: bool,
 }
 
-impl Zone {
+impl Cluster {
     fn new(limits: &[LimitFact], seed: u64) -> Self {
         let children = (0..CHILDREN as u32).map(|at| ready(3 + at, Placement::Spread, limits)).collect();
         Self {
@@ -270,10 +270,10 @@ fn exact(kind: LimitKind, mode: LimitMode) -> Bench {
 
 /// Units reported as violations: (by the partitions, by one exact counter).
 fn violated(kind: LimitKind, mode: LimitMode, demand: &Demand, seed: u64) -> (u64, u64) {
-    let (mut zone, mut one) = (Zone::new(&[in_mode(1, kind, mode)], seed), exact(kind, mode));
+    let (mut cluster, mut one) = (Cluster::new(&[in_mode(1, kind, mode)], seed), exact(kind, mode));
     let mut sums = (0, 0);
     for (turn, (now_ns, child, cost)) in demand.iter().enumerate() {
-        let decided = zone.decide(*child, *cost, *now_ns);
+        let decided = cluster.decide(*child, *cost, *now_ns);
         assert!(decided.verdict.is_allowed() && decided.retry_after_ns == 0, "{decided:?}");
         sums.0 += if report(&decided, 1).violated { *cost } else { 0 };
         one.now_ns = *now_ns;
@@ -281,7 +281,7 @@ fn violated(kind: LimitKind, mode: LimitMode, demand: &Demand, seed: u64) -> (u6
         decide.costs = vec![CostV1 { unit: id("requests"), amount: *cost, is_reserved: false }];
         sums.1 += if report(&one.decide(decide), 1).violated { *cost } else { 0 };
         if turn % 97 == 0 {
-            zone.restore();
+            cluster.restore();
         }
     }
     sums
@@ -341,7 +341,7 @@ proptest! {
             in_mode(4, LimitKind::Lifetime { cap: 50 }, LimitMode::Soft),
             in_mode(5, BUDGET, LimitMode::Shadow),
         ];
-        let (mut alone, mut among) = (Zone::new(&[enforced], seed), Zone::new(&beside, seed));
+        let (mut alone, mut among) = (Cluster::new(&[enforced], seed), Cluster::new(&beside, seed));
         for (now_ns, child, cost) in demand(&[pace], costs, seed) {
             let (one, other) = (alone.decide(child, cost, now_ns), among.decide(child, cost, now_ns));
             prop_assert_eq!(one.verdict, other.verdict);
@@ -356,15 +356,15 @@ proptest! {
     fn an_enforced_limit_that_only_counted_for_a_while_admits_no_more_than_it_says(
         (mode, kind, phases, seed) in (modes(), prop_oneof![Just(RATE), Just(ROLLING), Just(BUDGET)], phases(), any::<u64>())
     ) {
-        let mut zone = Zone::new(&[in_mode(1, kind, LimitMode::Enforce)], seed);
+        let mut cluster = Cluster::new(&[in_mode(1, kind, LimitMode::Enforce)], seed);
         let (mut admitted, mut total): (History, u64) = (History::new(), 0);
         for (turn, (now_ns, child, cost)) in demand(&phases, 3, seed).into_iter().enumerate() {
             let now = if turn % 150 < 75 { LimitMode::Enforce } else { mode };
             if turn % 75 == 0 {
-                zone.run_to(now_ns);
-                zone.fact(&in_mode(1, kind, now));
+                cluster.run_to(now_ns);
+                cluster.fact(&in_mode(1, kind, now));
             }
-            let decided = zone.decide(child, cost, now_ns);
+            let decided = cluster.decide(child, cost, now_ns);
             if now.is_enforce() && decided.verdict.is_allowed() {
                 admitted.push((now_ns, cost));
             }
@@ -372,19 +372,19 @@ proptest! {
         }
         check_never_over(&kind, &admitted);
         // The last windows end, and debt leaks or is forgotten.
-        zone.fact(&in_mode(1, kind, LimitMode::Enforce));
+        cluster.fact(&in_mode(1, kind, LimitMode::Enforce));
         // Only this makes the parent notice void shares. It counts them as spent at that time.
         let later_ns = total + 3_600 * SECOND_NS;
-        (0..CHILDREN).for_each(|child| drop(zone.decide(child, 1, later_ns + child as u64)));
+        (0..CHILDREN).for_each(|child| drop(cluster.decide(child, 1, later_ns + child as u64)));
         let later_ns = later_ns + 40 * SECOND_NS;
-        prop_assert!((0..CHILDREN).all(|child| zone.decide(child, 3, later_ns + child as u64).verdict.is_allowed()));
+        prop_assert!((0..CHILDREN).all(|child| cluster.decide(child, 3, later_ns + child as u64).verdict.is_allowed()));
     }
 }
 
 /// Runs actions of one unit at one child. Returns the units reported as within the limit, and each
 /// child's debt.
-fn counted(zone: &mut Zone, times: u64, now_ns: u64) -> (u64, Vec<u64>) {
-    let had_capacity = (0..times).filter(|turn| !report(&zone.decide(0, 1, now_ns + turn * MS), 1).violated).count();
+fn counted(cluster: &mut Cluster, times: u64, now_ns: u64) -> (u64, Vec<u64>) {
+    let had_capacity = (0..times).filter(|turn| !report(&cluster.decide(0, 1, now_ns + turn * MS), 1).violated).count();
     let lease = LeaseKey {
         slot: slot_of_lease(LimitNumber(1), KeyedId::NONE),
         limit: LimitNumber(1),
@@ -393,22 +393,22 @@ fn counted(zone: &mut Zone, times: u64, now_ns: u64) -> (u64, Vec<u64>) {
         tenant: id("t"),
         window_ns: 0,
     };
-    let owed = zone.children.iter().map(|child| child.ledger.share(&lease).debt(child.now_ns)).collect();
+    let owed = cluster.children.iter().map(|child| child.ledger.share(&lease).debt(child.now_ns)).collect();
     (had_capacity as u64, owed)
 }
 
 #[test]
 fn a_partition_that_cannot_ask_owes_one_cap_at_most_and_nothing_later() {
     for mode in [LimitMode::Shadow, LimitMode::Soft] {
-        let mut zone = Zone::new(&[in_mode(1, RATE, mode)], 7);
-        zone.is_cut = true;
-        assert_eq!(counted(&mut zone, 500, START_NS + SECOND_NS), (60, vec![60, 0, 0]));
-        zone.is_cut = false;
+        let mut cluster = Cluster::new(&[in_mode(1, RATE, mode)], 7);
+        cluster.is_cut = true;
+        assert_eq!(counted(&mut cluster, 500, START_NS + SECOND_NS), (60, vec![60, 0, 0]));
+        cluster.is_cut = false;
         // It is forgotten ten seconds later. The parent never knew it.
-        let (had_capacity, owed) = counted(&mut zone, 1, START_NS + 3_600 * SECOND_NS);
+        let (had_capacity, owed) = counted(&mut cluster, 1, START_NS + 3_600 * SECOND_NS);
         assert_eq!((had_capacity, &owed[1..]), (1, &[0, 0][..]));
-        zone.run_to(START_NS + 3_601 * SECOND_NS);
-        let (had_capacity, owed) = counted(&mut zone, 10, START_NS + 3_602 * SECOND_NS);
+        cluster.run_to(START_NS + 3_601 * SECOND_NS);
+        let (had_capacity, owed) = counted(&mut cluster, 10, START_NS + 3_602 * SECOND_NS);
         assert_eq!((had_capacity, owed[0]), (10, 8), "two were granted beyond the one that was owed");
     }
 }
@@ -416,30 +416,30 @@ fn a_partition_that_cannot_ask_owes_one_cap_at_most_and_nothing_later() {
 #[test]
 fn what_is_owed_of_a_stock_is_paid_before_anything_is_admitted_again() {
     let lifetime = |mode| in_mode(1, LimitKind::Lifetime { cap: 50 }, mode);
-    let mut zone = Zone::new(&[lifetime(LimitMode::Soft)], 7);
-    zone.is_cut = true;
-    assert_eq!(counted(&mut zone, 30, START_NS + SECOND_NS), (30, vec![30, 0, 0]));
-    zone.is_cut = false;
-    zone.fact(&lifetime(LimitMode::Enforce));
+    let mut cluster = Cluster::new(&[lifetime(LimitMode::Soft)], 7);
+    cluster.is_cut = true;
+    assert_eq!(counted(&mut cluster, 30, START_NS + SECOND_NS), (30, vec![30, 0, 0]));
+    cluster.is_cut = false;
+    cluster.fact(&lifetime(LimitMode::Enforce));
     // The first child has used thirty of fifty units. Its first grant pays for them, and twenty are
     // left for all.
     let at = |turn: u64| START_NS + (5 + 2 * turn) * SECOND_NS;
-    assert!(zone.decide(0, 15, at(0)).verdict.is_allowed());
-    assert!(!zone.decide(1, 6, at(1)).verdict.is_allowed());
-    assert!(zone.decide(1, 5, at(2)).verdict.is_allowed());
-    assert!((0..CHILDREN).all(|child| !zone.decide(child, 1, at(3 + child as u64)).verdict.is_allowed()));
+    assert!(cluster.decide(0, 15, at(0)).verdict.is_allowed());
+    assert!(!cluster.decide(1, 6, at(1)).verdict.is_allowed());
+    assert!(cluster.decide(1, 5, at(2)).verdict.is_allowed());
+    assert!((0..CHILDREN).all(|child| !cluster.decide(child, 1, at(3 + child as u64)).verdict.is_allowed()));
 }
 
 #[test]
 fn costs_beyond_all_bounds_overflow_nothing() {
     for mode in [LimitMode::Shadow, LimitMode::Soft] {
         for kind in [RATE, ROLLING, BUDGET, LimitKind::Lifetime { cap: 1 << 48 }] {
-            let mut zone = Zone::new(&[in_mode(1, kind, mode)], 7);
+            let mut cluster = Cluster::new(&[in_mode(1, kind, mode)], 7);
             for turn in 0..40 {
-                let decided = zone.decide(turn as usize % CHILDREN, u64::MAX, START_NS + turn * SECOND_NS);
+                let decided = cluster.decide(turn as usize % CHILDREN, u64::MAX, START_NS + turn * SECOND_NS);
                 assert!(decided.verdict.is_allowed() && report(&decided, 1).violated);
             }
-            zone.restore();
+            cluster.restore();
         }
     }
 }

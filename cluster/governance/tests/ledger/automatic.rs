@@ -58,18 +58,19 @@ proptest! {
     #[test]
     fn agents_are_held_where_the_rules_say_and_once(
         rules in prop::collection::vec(any_rule(), 1..5),
-        zone in 0..5usize,
+        cluster_wide in 0..5usize,
         // Severity (0 without a finding), seconds since the previous action, and true to release
         // the agent first.
         steps in prop::collection::vec((prop_oneof![Just(0u16), 1..1_001u16], 0..15u64, any::<bool>()), 1..80),
     ) {
         let (mut bench, mut model, mut epoch) = (Bench::ready(), Model::default(), 0);
-        let zone = zone.min(rules.len());
-        for (tenant, rules) in [(id("t"), &rules[zone..]), (KeyedId::NONE, &rules[..zone])] {
+        let cluster_wide = cluster_wide.min(rules.len());
+        for (tenant, rules) in [(id("t"), &rules[cluster_wide..]), (KeyedId::NONE, &rules[..cluster_wide])] {
             bench.fact(ControlFact::Quarantine(QuarantineFact { tenant, rules: rules.to_vec() }));
         }
         // The tenant's rules come first.
-        let in_order: Vec<QuarantineRuleFact> = rules[zone..].iter().chain(&rules[..zone]).copied().collect();
+        let in_order: Vec<QuarantineRuleFact> =
+            rules[cluster_wide..].iter().chain(&rules[..cluster_wide]).copied().collect();
         for (severity, wait_s, is_released) in steps {
             bench.now_ns += wait_s * SECOND_NS;
             if is_released && model.held.is_some() {

@@ -225,7 +225,7 @@ impl Script {
             decide.patterns_rev = ControlRevision(revision.parse()?);
         }
         decide.user = id(words.key("user").unwrap_or(""));
-        decide.region_in_zone = region_id(words.key("region").unwrap_or(""));
+        decide.region_in_cluster = region_id(words.key("region").unwrap_or(""));
         decide.costs.clear();
         for (unit, amount) in [("requests", "1"), ("tokens", "")] {
             let amount = words.key(unit).unwrap_or(amount);

@@ -36,7 +36,7 @@ struct SeedFileState {
     /// Seeds from the keyring, with their public keys.
     first: Option<(Public, ClusterSeed)>,
     first_own: Option<(Public, OwnSeed)>,
-    zone: Vec<(Public, ClusterSeed)>,
+    cluster: Vec<(Public, ClusterSeed)>,
     own: Vec<(Public, OwnSeed)>,
     published: Generations,
     /// [`Seeds::least`].
@@ -45,19 +45,19 @@ struct SeedFileState {
 
 impl SeedFileState {
     fn contents(&self) -> Vec<u8> {
-        let (zone, own) = (self.zone.iter().map(|(_, seed)| *seed), self.own.iter().map(|(_, seed)| *seed));
-        let (zone, own, published) = (zone.collect(), own.collect(), self.published.clone());
-        Seeds { zone, own, published, least: self.least }.encode()
+        let (cluster, own) = (self.cluster.iter().map(|(_, seed)| *seed), self.own.iter().map(|(_, seed)| *seed));
+        let (cluster, own, published) = (cluster.collect(), own.collect(), self.published.clone());
+        Seeds { cluster, own, published, least: self.least }.encode()
     }
 
     fn take(&mut self, seeds: Seeds) {
-        self.zone = seeds.zone.into_iter().map(|held| (public_of(&held.seed), held)).collect();
+        self.cluster = seeds.cluster.into_iter().map(|held| (public_of(&held.seed), held)).collect();
         self.own = seeds.own.into_iter().map(|held| (public_of(&held.seed), held)).collect();
         (self.published, self.least) = (seeds.published, seeds.least);
     }
 
-    fn zone(&self) -> impl Iterator<Item = &(Public, ClusterSeed)> {
-        self.first.iter().chain(&self.zone)
+    fn cluster(&self) -> impl Iterator<Item = &(Public, ClusterSeed)> {
+        self.first.iter().chain(&self.cluster)
     }
 
     fn own(&self) -> impl Iterator<Item = &(Public, OwnSeed)> {
@@ -118,8 +118,8 @@ impl SigningSeeds {
     }
 
     /// Seed of the cluster with this public key.
-    pub fn zone(&self, public: &Public) -> Option<ClusterSeed> {
-        self.held.read().zone().find(|(known, _)| known == public).map(|(_, held)| *held)
+    pub fn cluster(&self, public: &Public) -> Option<ClusterSeed> {
+        self.held.read().cluster().find(|(known, _)| known == public).map(|(_, held)| *held)
     }
 
     /// This node's own seed with this public key.
@@ -131,7 +131,7 @@ impl SigningSeeds {
     /// yet.
     pub fn made_in(&self, generation: u32, term: u64) -> Option<ClusterSeed> {
         let held = self.held.read();
-        held.zone().map(|(_, held)| *held).find(|held| (held.generation, held.term) == (generation, term))
+        held.cluster().map(|(_, held)| *held).find(|held| (held.generation, held.term) == (generation, term))
     }
 
     /// This node's own seed for a generation.
@@ -151,17 +151,17 @@ impl SigningSeeds {
             if seed.generation < held.least {
                 return Err(io::Error::other("this node has promised not to hold this generation's seed any more"));
             }
-            if held.zone().any(|(known, _)| *known == public) {
+            if held.cluster().any(|(known, _)| *known == public) {
                 return Ok(false);
             }
-            if held.zone.iter().any(|(_, other)| other.generation == seed.generation && other.term > seed.term) {
+            if held.cluster.iter().any(|(_, other)| other.generation == seed.generation && other.term > seed.term) {
                 return Err(io::Error::other("a later leader has made this generation's seed"));
             }
-            held.zone.retain(|(_, other)| other.generation != seed.generation);
-            if held.zone.len() >= SEEDS_MAX {
+            held.cluster.retain(|(_, other)| other.generation != seed.generation);
+            if held.cluster.len() >= SEEDS_MAX {
                 return Err(io::Error::other("this node holds too many signing seeds"));
             }
-            held.zone.push((public, seed));
+            held.cluster.push((public, seed));
             Ok(true)
         })
         .await
@@ -207,19 +207,19 @@ impl SigningSeeds {
     /// be on disk and stay in use.
     pub async fn destroy(
         &self,
-        zone_goes: impl Fn(u32, &Public) -> bool,
+        cluster_goes: impl Fn(u32, &Public) -> bool,
         own_goes: impl Fn(u32, &Public) -> bool,
     ) -> io::Result<bool> {
-        let zone_goes = |(public, held): &(Public, ClusterSeed)| zone_goes(held.generation, public);
+        let cluster_goes = |(public, held): &(Public, ClusterSeed)| cluster_goes(held.generation, public);
         let own_goes = |(public, held): &(Public, OwnSeed)| own_goes(held.generation, public);
         let (first, first_own, others) = {
             let held = self.held.read();
-            let others = held.zone.iter().any(zone_goes) || held.own.iter().any(own_goes);
-            (held.first.as_ref().is_some_and(zone_goes), held.first_own.as_ref().is_some_and(own_goes), others)
+            let others = held.cluster.iter().any(cluster_goes) || held.own.iter().any(own_goes);
+            (held.first.as_ref().is_some_and(cluster_goes), held.first_own.as_ref().is_some_and(own_goes), others)
         };
         if others {
             self.change(|held| {
-                held.zone.retain(|held| !zone_goes(held));
+                held.cluster.retain(|held| !cluster_goes(held));
                 held.own.retain(|held| !own_goes(held));
                 Ok(true)
             })
@@ -244,7 +244,7 @@ impl SigningSeeds {
     pub async fn promise(&self, past: &[Public], least: u32) -> io::Result<Vec<Public>> {
         let mut left = Vec::new();
         self.change(|held| {
-            left = held.zone().map(|(public, _)| *public).filter(|public| past.contains(public)).collect();
+            left = held.cluster().map(|(public, _)| *public).filter(|public| past.contains(public)).collect();
             let promises = left.is_empty() && held.least < least;
             held.least = if promises { least } else { held.least };
             Ok(promises)
@@ -262,7 +262,7 @@ impl SigningSeeds {
         let at_rest = at_rest(keyring).ok_or_else(|| io::Error::other("the keyring has no key-encryption key"))?;
         let whole = Slots::read(disk, KIND, &at_rest, DIR, SLOTS).await?;
         let seeds = whole.into_iter().filter_map(|(contents, _)| Seeds::decode(&contents));
-        let in_slots = seeds.flat_map(|seeds| seeds.zone).map(|held| public_of(&held.seed));
+        let in_slots = seeds.flat_map(|seeds| seeds.cluster).map(|held| public_of(&held.seed));
         Ok(in_slots.chain(keyring.signing_seed.as_ref().map(public_of)).collect())
     }
 

@@ -55,11 +55,11 @@ fn public(byte: u8) -> Public {
 }
 
 #[tokio::test]
-async fn a_zone_that_never_turned_its_key_writes_nothing_and_signs_by_the_keyring() {
+async fn a_cluster_that_never_turned_its_key_writes_nothing_and_signs_by_the_keyring() {
     let (disk, file) = (MemoryDisk::new(), File(Arc::new(Mutex::new(keyring()))));
     let seeds = open(&disk, &file).await;
     assert_eq!((seeds.first(), seeds.first_own()), (Some(public(1)), Some(public(11))));
-    assert_eq!(seeds.zone(&public(1)).map(|held| held.generation), Some(1));
+    assert_eq!(seeds.cluster(&public(1)).map(|held| held.generation), Some(1));
     assert!(disk.list(DIR).await.expect("a directory").is_empty());
     assert_eq!(SigningSeeds::remembered(&disk, &keyring()).await.expect("it reads"), [public(1)]);
 }
@@ -73,9 +73,9 @@ async fn a_later_leaders_seed_takes_the_place_of_an_earlier_ones_and_never_the_o
     assert!(seeds.put(seed(2, 4, 2)).await.is_err(), "an earlier leader's");
     seeds.put(seed(2, 5, 3)).await.expect("the same again");
     assert_eq!(seeds.made_in(2, 5).map(|held| held.seed), Some([3; 32]));
-    assert_eq!((seeds.made_in(2, 4), seeds.zone(&public(2))), (None, None), "nothing piles up");
+    assert_eq!((seeds.made_in(2, 4), seeds.cluster(&public(2))), (None, None), "nothing piles up");
     let again = open(&disk.reincarnate(), &file).await;
-    assert_eq!(again.zone(&public(3)), Some(seed(2, 5, 3)));
+    assert_eq!(again.cluster(&public(3)), Some(seed(2, 5, 3)));
 }
 
 #[tokio::test]
@@ -123,11 +123,11 @@ async fn a_power_loss_at_any_step_loses_nothing_that_was_kept_and_the_next_start
             disk.crash(&mut ChaCha12Rng::seed_from_u64(rng));
             let disk = disk.reincarnate();
             let seeds = open(&disk, &file).await;
-            assert!(seeds.zone(&public(number)).is_some(), "generation {number} was kept before the power went");
+            assert!(seeds.cluster(&public(number)).is_some(), "generation {number} was kept before the power went");
             // After a start, the two slots contain exactly the stored seeds. The older slot hides
             // nothing more.
             let left = remembered(&disk, &file).await;
-            assert!(left.iter().all(|public| seeds.zone(public).is_some()), "a slot remembers more than is held");
+            assert!(left.iter().all(|public| seeds.cluster(public).is_some()), "a slot remembers more than is held");
         }
     }
 }

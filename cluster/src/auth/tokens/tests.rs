@@ -108,7 +108,7 @@ fn issuer(jwks: String) -> IssuerSpec {
 }
 
 /// A cluster with the tenant `bank` and these issuers, declared one after the other.
-fn zone(issuers: &[IssuerSpec]) -> ControlView {
+fn view_with(issuers: &[IssuerSpec]) -> ControlView {
     let ring = Keyring { ring_keys: [(1, [7; 32])].into(), ..Keyring::default() };
     let tenant = EventV1::Tenant { spec: TenantSpec::named("bank"), wrapped_key: wrap(&[7; 32], 1, [0; 12], &[9; 32]) };
     let events = std::iter::once(tenant).chain(issuers.iter().cloned().map(EventV1::Issuer));
@@ -127,7 +127,7 @@ fn why(found: Result<Caller, Problem>) -> String {
 #[test]
 fn tokens_of_all_three_kinds_prove_their_bearers() {
     let (maker, tokens) = (Maker::new(), Tokens::default());
-    let view = zone(&[issuer(maker.jwks())]);
+    let view = view_with(&[issuer(maker.jwks())]);
     let ann = tokens.caller(&view, &at(0), &maker.token(&json!({}))).expect("it counts");
     assert_eq!((ann.name.as_str(), ann.role, ann.tenant.as_deref()), ("corp:ann", Role::Operator, Some("bank")));
     assert!(ann.credential.starts_with("corp:") && !ann.credential.contains("ann"), "{}", ann.credential);
@@ -141,7 +141,7 @@ fn tokens_of_all_three_kinds_prove_their_bearers() {
 #[test]
 fn what_is_signed_wrongly_or_for_others_or_at_another_time_is_refused() {
     let (maker, tokens) = (Maker::new(), Tokens::default());
-    let view = zone(&[issuer(maker.jwks())]);
+    let view = view_with(&[issuer(maker.jwks())]);
     let told = |token: &str| why(tokens.caller(&view, &at(0), token));
     let good = maker.token(&json!({}));
     let (message, _) = good.rsplit_once('.').expect("three parts");
@@ -181,7 +181,7 @@ fn what_is_signed_wrongly_or_for_others_or_at_another_time_is_refused() {
 fn tokens_that_last_too_long_or_belong_to_another_client_or_key_are_refused() {
     let (maker, tokens) = (Maker::new(), Tokens::default());
     let (client_id, authorized_parties) = ("cli".to_owned(), vec!["deploy-*".to_owned()]);
-    let view = zone(&[IssuerSpec { client_id, authorized_parties, lifetime_s_max: None, ..issuer(maker.jwks()) }]);
+    let view = view_with(&[IssuerSpec { client_id, authorized_parties, lifetime_s_max: None, ..issuer(maker.jwks()) }]);
     for (other, reason) in [
         (json!({ "exp": NOW_S + 2 * LIFETIME_S_DEFAULT }), "lifetime"),
         (json!({ "iat": NOW_S - LIFETIME_S_DEFAULT }), "lifetime"),
@@ -201,7 +201,7 @@ fn tokens_that_last_too_long_or_belong_to_another_client_or_key_are_refused() {
 #[test]
 fn a_claim_names_one_agent_of_a_tenant_that_exists() {
     let (maker, tokens) = (Maker::new(), Tokens::default());
-    let view = zone(&[issuer(maker.jwks())]);
+    let view = view_with(&[issuer(maker.jwks())]);
     let bot = |team: Value, sub: &str| {
         let claims = json!({ "groups": null, "org": { "unit": "bots" }, "team": team, "sub": sub });
         tokens.caller(&view, &at(0), &maker.token(&claims))
@@ -219,24 +219,24 @@ fn a_claim_names_one_agent_of_a_tenant_that_exists() {
 fn a_caller_stays_until_its_token_ends_or_its_issuer_grants_something_else() {
     let (maker, tokens) = (Maker::new(), Tokens::default());
     let first = issuer(maker.jwks());
-    let view = zone(std::slice::from_ref(&first));
+    let view = view_with(std::slice::from_ref(&first));
     let caller = tokens.caller(&view, &at(0), &maker.token(&json!({}))).expect("it counts");
     let token = caller.token.clone().expect("its token");
     assert_eq!(tokens.check(&view, &at(599), &caller, &token), Ok(()));
     assert!(tokens.check(&view, &at(600), &caller, &token).is_err());
     let more = IssuerSpec { client_id: "cli".into(), ..first.clone() };
-    assert_eq!(tokens.check(&zone(&[first.clone(), more.clone()]), &at(1), &caller, &token), Ok(()));
+    assert_eq!(tokens.check(&view_with(&[first.clone(), more.clone()]), &at(1), &caller, &token), Ok(()));
     let refusing = grant(("sub", "ann"), None, "", &[]);
     let grants = std::iter::once(refusing).chain(first.grants.clone()).collect();
-    let view = zone(&[first.clone(), more, IssuerSpec { grants, ..first.clone() }]);
+    let view = view_with(&[first.clone(), more, IssuerSpec { grants, ..first.clone() }]);
     assert!(tokens.check(&view, &at(1), &caller, &token).is_err(), "she was shut out");
-    assert!(tokens.check(&zone(&[]), &at(1), &caller, &token).is_err(), "the issuer is gone");
+    assert!(tokens.check(&view_with(&[]), &at(1), &caller, &token).is_err(), "the issuer is gone");
 }
 
 #[test]
 fn keys_are_asked_for_once_in_a_while_and_not_by_every_token() {
     let (maker, tokens) = (Maker::new(), Tokens::default());
-    let view = zone(&[issuer(String::new())]);
+    let view = view_with(&[issuer(String::new())]);
     let declared = view.issuers().get("corp").expect("the issuer");
     let code = |at: &Still, token: &str| tokens.caller(&view, at, token).map(|_| ()).map_err(|problem| problem.code);
     let good = maker.token(&json!({}));
@@ -266,7 +266,7 @@ fn keys_are_asked_for_once_in_a_while_and_not_by_every_token() {
 fn a_claim_that_nobody_has_verified_grants_nothing() {
     let (maker, tokens) = (Maker::new(), Tokens::default());
     let grants = vec![grant(("email", "*@example.org"), Some(Role::ClusterAdmin), "", &[])];
-    let view = zone(&[IssuerSpec { grants, ..issuer(maker.jwks()) }]);
+    let view = view_with(&[IssuerSpec { grants, ..issuer(maker.jwks()) }]);
     for (verified, counts) in [(json!(true), true), (json!(false), false), (json!("false"), false)] {
         let token = maker.token(&json!({ "email": "chief@example.org", "email_verified": verified }));
         assert_eq!(tokens.caller(&view, &at(0), &token).is_ok(), counts, "{verified}");
@@ -276,7 +276,7 @@ fn a_claim_that_nobody_has_verified_grants_nothing() {
 #[test]
 fn a_caller_stays_when_tokens_of_others_take_the_memory() {
     let (maker, tokens) = (Maker::new(), Tokens::default());
-    let (view, text) = (zone(&[issuer(maker.jwks())]), maker.token(&json!({})));
+    let (view, text) = (view_with(&[issuer(maker.jwks())]), maker.token(&json!({})));
     let caller = tokens.caller(&view, &at(0), &text).expect("it counts");
     tokens.seen.lock().clear();
     assert_eq!(tokens.check(&view, &at(1), &caller, caller.token.as_ref().expect("its token")), Ok(()));
@@ -285,7 +285,7 @@ fn a_caller_stays_when_tokens_of_others_take_the_memory() {
 
 #[test]
 fn a_remembered_token_ends_with_the_keys_of_its_issuer() {
-    let (maker, tokens, view) = (Maker::new(), Tokens::default(), zone(&[issuer(String::new())]));
+    let (maker, tokens, view) = (Maker::new(), Tokens::default(), view_with(&[issuer(String::new())]));
     let declared = view.issuers().get("corp").expect("the issuer");
     let counts_after = |text: &str, seconds| {
         tokens.learn(tokens.known(declared).with_answer(Ok(text.to_owned().into()), Duration::from_secs(seconds)));
@@ -305,7 +305,7 @@ proptest::proptest! {
         parts[part][at] ^= bits;
         let text = parts.iter().map(|part| BASE64.encode(part)).collect::<Vec<_>>().join(".");
         let (tokens, clock) = (Tokens::default(), Still(Duration::ZERO, NOW_S * SECOND_NS));
-        static ZONE: LazyLock<ControlView> = LazyLock::new(|| zone(&[issuer(Maker::new().jwks())]));
-        assert!(tokens.caller(&ZONE, &clock, &text).is_err(), "{text}");
+        static VIEW: LazyLock<ControlView> = LazyLock::new(|| view_with(&[issuer(Maker::new().jwks())]));
+        assert!(tokens.caller(&VIEW, &clock, &text).is_err(), "{text}");
     }
 }

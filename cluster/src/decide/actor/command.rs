@@ -145,7 +145,7 @@ impl Builder {
             body_commitment: [0; 32],
             sealing: None,
             marks,
-            region_in_zone: region_id(region_of(lead, action)),
+            region_in_cluster: region_id(region_of(lead, action)),
             model_score: tenant.model_blending().carried(model),
             is_critical: action.is_critical,
             has_asked: false,

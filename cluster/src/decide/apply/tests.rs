@@ -56,7 +56,7 @@ fn decide(ledger: &Ledger, amount: u64, ttl_s: u32) -> HeaderV1 {
         review: ReviewV1::default(),
         is_critical: false,
         has_asked: false,
-        region_in_zone: KeyedId::NONE,
+        region_in_cluster: KeyedId::NONE,
         model_score: None,
         sealing: None,
         marks: Default::default(),

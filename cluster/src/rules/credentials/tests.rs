@@ -24,7 +24,7 @@ fn credential(id: &str, role: Role, tenant: &str) -> Credential {
     }
 }
 
-fn zone() -> ControlState {
+fn initial_state() -> ControlState {
     let mut state = ControlState::default();
     let spec = TenantSpec::named("bank");
     let change = AskV1::PutTenant { spec, wrapped_key: vec![] };
@@ -42,7 +42,7 @@ fn put(state: &mut ControlState, credential: Credential) -> Changed {
 
 #[test]
 fn a_key_proves_its_credential_until_it_is_revoked() {
-    let mut state = zone();
+    let mut state = initial_state();
     assert_eq!(put(&mut state, credential("a1", Role::Gateway, "bank")), Changed::Revision(ControlRevision(2)));
     let held = Credentials::of(&state);
     assert!(held.proven(&Proof::Key(KEY.into())).is_some());
@@ -60,7 +60,7 @@ fn a_key_proves_its_credential_until_it_is_revoked() {
 
 #[test]
 fn credentials_that_fit_no_role_are_refused() {
-    let mut state = zone();
+    let mut state = initial_state();
     let nameless = Credential { name: String::new(), ..credential("a", Role::Gateway, "bank") };
     let agentless = Credential { agents: vec![], ..credential("a", Role::Agent, "bank") };
     let refused = [
@@ -81,7 +81,7 @@ fn credentials_that_fit_no_role_are_refused() {
 
 #[test]
 fn an_old_key_stays_for_the_overlap_and_no_longer_than_its_own_end() {
-    let mut state = zone();
+    let mut state = initial_state();
     put(&mut state, credential("a1", Role::Gateway, "bank"));
     let newer = Credential { mark: mark_of("nth_a2_11"), ..credential("a2", Role::Gateway, "bank") };
     let replaces = Some(("a1".to_owned(), 60));
@@ -101,7 +101,7 @@ fn an_old_key_stays_for_the_overlap_and_no_longer_than_its_own_end() {
 
 #[test]
 fn a_certificate_stands_for_one_credential() {
-    let mut state = zone();
+    let mut state = initial_state();
     let named = |id: &str| Credential {
         mark: CredentialMatch::Certificate("spiffe://bank/gateway".into()),
         ..credential(id, Role::Gateway, "bank")
@@ -116,7 +116,7 @@ fn a_certificate_stands_for_one_credential() {
 
 #[test]
 fn a_certificate_is_free_again_once_its_credential_has_ended() {
-    let mut state = zone();
+    let mut state = initial_state();
     for (id, now_s) in [("c1", 1), ("c2", 99)] {
         let credential =
             Credential { mark: CredentialMatch::Certificate("gate".into()), ..credential(id, Role::Gateway, "bank") };
@@ -127,7 +127,7 @@ fn a_certificate_is_free_again_once_its_credential_has_ended() {
 
 #[test]
 fn no_name_stands_for_somebody_else() {
-    let mut state = zone();
+    let mut state = initial_state();
     let (name, url, audience) = ("corp".into(), "https://a.example".into(), vec!["nethical".into()]);
     ask(&mut state, 1, AskV1::PutIssuer(IssuerSpec { name, url, audience, ..IssuerSpec::default() }));
     for (name, is_refused) in [("admin-token", true), ("corp:ann", true), ("night:ann", true), ("night-ann", false)] {
@@ -146,7 +146,7 @@ fn create(state: &mut ControlState, by: &str, id: &str, old: Option<&str>) -> Ch
 
 /// A cluster with the issuer `corp` and these keys, each after its creator.
 fn family(keys: &[(&str, &str)]) -> ControlState {
-    let mut state = zone();
+    let mut state = initial_state();
     let (name, url, audience) = ("corp".into(), "https://a.example".into(), vec!["nethical".into()]);
     ask(&mut state, 1, AskV1::PutIssuer(IssuerSpec { name, url, audience, ..IssuerSpec::default() }));
     for (by, id) in keys {
@@ -277,7 +277,7 @@ fn no_flood_of_keys_evicts_an_expired_key_that_has_descendants() {
 
 #[test]
 fn expired_keys_that_have_descendants_are_bounded() {
-    let (mut state, mut parent) = (zone(), "admin-token".to_owned());
+    let (mut state, mut parent) = (initial_state(), "admin-token".to_owned());
     for turn in 1..=CREDENTIALS_KEPT_MAX {
         let (id, until_ns) = (format!("k{turn}"), u64::from(turn < CREDENTIALS_KEPT_MAX));
         let lineage = Lineage { parent, ..Lineage::default() };

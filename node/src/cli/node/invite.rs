@@ -72,7 +72,8 @@ pub async fn run(args: InviteArgs, format: Format) -> anyhow::Result<()> {
     let admin = args.endpoint.connect()?;
     // Check everything first: an id is never used again.
     let found = admin.call(ListMembers {}).await?;
-    let Some(mut home) = homes.into_iter().find(|home| hex::encode(home.zone.cluster_id) == found.cluster_id) else {
+    let Some(mut home) = homes.into_iter().find(|home| hex::encode(home.cluster_keys.cluster_id) == found.cluster_id)
+    else {
         let message = format!("the directory is of another cluster than the node at {}", admin.address());
         return Err(stop(Exit::Refused, format!("{message}; correct --cluster or --endpoint")));
     };

@@ -92,7 +92,7 @@ mod tests {
     use nethical_cli::output::exit_code;
 
     use super::*;
-    use crate::bootstrap::zone::Plan;
+    use crate::bootstrap::plan::Plan;
 
     #[test]
     fn the_named_node_gets_a_new_certificate_and_no_other() {

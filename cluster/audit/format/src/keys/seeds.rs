@@ -5,7 +5,7 @@
 //! a destroyed seed. The first generation of each key stays in the keyring until it is retired.
 //!
 //! ```text
-//! u8   seeds of the zone     {generation u32, term u64, seed 32} each
+//! u8   seeds of the cluster  {generation u32, term u64, seed 32} each
 //! u8   seeds of this node    {generation u32, seed 32} each
 //! u16  generations published {number u32, public 32, since leaf u64, until leaf u64} each;
 //!                             until leaf is all ones while the generation is in force
@@ -57,7 +57,7 @@ layout!(OwnSeed: generation, seed);
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Seeds {
     /// Seeds of the cluster's signing key.
-    pub zone: Vec<ClusterSeed>,
+    pub cluster: Vec<ClusterSeed>,
     /// Seeds of this node's cosigning key.
     pub own: Vec<OwnSeed>,
     /// Latest generations of the cluster's key that this node knows. None before the first
@@ -82,11 +82,11 @@ impl std::fmt::Debug for OwnSeed {
 impl Seeds {
     /// Encodes the contents before encryption.
     pub fn encode(&self) -> Vec<u8> {
-        let Self { zone, own, published: Generations(published), least } = self;
-        assert!(zone.len() <= SEEDS_MAX && own.len() <= SEEDS_MAX, "the caller bounds the seeds that it takes");
+        let Self { cluster, own, published: Generations(published), least } = self;
+        assert!(cluster.len() <= SEEDS_MAX && own.len() <= SEEDS_MAX, "the caller bounds the seeds that it takes");
         assert!(published.len() <= GENERATIONS_MAX, "the control group bounds generations");
         let mut out = Vec::new();
-        put!(&mut out, zone, own, published.len() as u16);
+        put!(&mut out, cluster, own, published.len() as u16);
         for Generation { number, public, since_leaf, until_leaf } in published {
             put!(&mut out, number, public, since_leaf, until_leaf.unwrap_or(IN_FORCE));
         }
@@ -97,8 +97,8 @@ impl Seeds {
     /// Decodes the contents. `None` if they are invalid.
     pub fn decode(contents: &[u8]) -> Option<Self> {
         let mut reader = Reader::new(contents);
-        let (zone, own, count): (Vec<ClusterSeed>, Vec<OwnSeed>, u16) = reader.field()?;
-        if zone.len() > SEEDS_MAX || own.len() > SEEDS_MAX || usize::from(count) > GENERATIONS_MAX {
+        let (cluster, own, count): (Vec<ClusterSeed>, Vec<OwnSeed>, u16) = reader.field()?;
+        if cluster.len() > SEEDS_MAX || own.len() > SEEDS_MAX || usize::from(count) > GENERATIONS_MAX {
             return None;
         }
         let published = (0..count).map(|_| {
@@ -108,14 +108,14 @@ impl Seeds {
         });
         let published = Generations(published.collect::<Option<Vec<_>>>()?);
         let least = reader.u32()?;
-        reader.is_empty().then_some(Self { zone, own, published, least })
+        reader.is_empty().then_some(Self { cluster, own, published, least })
     }
 }
 
 /// Derives the key that encrypts the file. None if the keyring has no key-encryption key.
 pub fn at_rest(keyring: &Keyring) -> Option<[u8; KEY_BYTES]> {
-    let (_, zone) = keyring.ring_keys.last_key_value()?;
-    Some(TenantKeys::new(zone).derive(AT_REST, b""))
+    let (_, ring_key) = keyring.ring_keys.last_key_value()?;
+    Some(TenantKeys::new(ring_key).derive(AT_REST, b""))
 }
 
 /// Contents of the newer valid slot. None if neither slot is valid.
@@ -134,7 +134,7 @@ mod tests {
     fn seeds() -> Seeds {
         let generation = |number: u32, until_leaf| Generation { number, public: [9; 32], since_leaf: 4, until_leaf };
         Seeds {
-            zone: vec![ClusterSeed { generation: 2, term: 7, seed: [3; 32] }],
+            cluster: vec![ClusterSeed { generation: 2, term: 7, seed: [3; 32] }],
             own: vec![OwnSeed { generation: 2, seed: [4; 32] }, OwnSeed { generation: 3, seed: [5; 32] }],
             published: Generations(vec![generation(1, Some(12)), generation(2, None)]),
             least: 2,
@@ -149,7 +149,7 @@ mod tests {
         let bytes = seeds().encode();
         (0..bytes.len()).for_each(|at| assert_eq!(Seeds::decode(&bytes[..at]), None, "cut at {at}"));
         assert_eq!(Seeds::decode(&[bytes, vec![0]].concat()), None, "bytes behind the end");
-        assert_eq!(format!("{:?}", seeds().zone[0]), "ClusterSeed(generation 2, term 7)");
+        assert_eq!(format!("{:?}", seeds().cluster[0]), "ClusterSeed(generation 2, term 7)");
     }
 
     #[test]

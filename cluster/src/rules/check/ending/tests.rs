@@ -16,7 +16,7 @@ fn ask(state: &mut ControlState, change: AskV1) -> Changed {
     state.apply(&ChangeV1 { now_ns: 1, by: String::new(), change }, EventPosition::default())
 }
 
-fn zone() -> ControlState {
+fn initial_state() -> ControlState {
     let mut state = ControlState::default();
     for tenant in ["bank", "shop"] {
         ask(&mut state, AskV1::PutTenant { spec: TenantSpec::named(tenant), wrapped_key: vec![1] });
@@ -39,7 +39,7 @@ fn end(state: &mut ControlState, tenant: &str) -> Changed {
 
 #[test]
 fn everything_of_a_tenant_ends_with_it_and_nothing_of_others() {
-    let mut state = zone();
+    let mut state = initial_state();
     assert!(matches!(end(&mut state, "bank"), Changed::Revision(_)));
     assert_eq!(tenants(&state).into_keys().collect::<Vec<_>>(), ["shop"]);
     assert_eq!(Credentials::of(&state).all().map(|one| one.id.as_str()).collect::<Vec<_>>(), ["shop"]);
@@ -55,7 +55,7 @@ fn everything_of_a_tenant_ends_with_it_and_nothing_of_others() {
 
 #[test]
 fn a_name_is_never_given_again() {
-    let mut state = zone();
+    let mut state = initial_state();
     end(&mut state, "bank");
     let again = AskV1::PutTenant { spec: TenantSpec::named("bank"), wrapped_key: vec![2] };
     assert!(matches!(ask(&mut state, again), Changed::Refused(problem) if problem.detail.contains("deleted")));
@@ -63,7 +63,7 @@ fn a_name_is_never_given_again() {
 
 #[test]
 fn a_legal_hold_keeps_its_tenant() {
-    let mut state = zone();
+    let mut state = initial_state();
     let (tenant, scope) = ("bank".to_owned(), LegalScope::Agent(KeyedId([1; 16])));
     let (reason, by) = (String::new(), String::new());
     let hold = LegalHoldV1 { tenant, scope, from_ns: 0, to_ns: 0, reason, by, at_ns: 0 };
@@ -76,7 +76,7 @@ fn a_legal_hold_keeps_its_tenant() {
 
 #[test]
 fn the_tenants_key_goes_with_the_last_of_its_agents() {
-    let mut state = zone();
+    let mut state = initial_state();
     let erase = |state: &mut ControlState, is_last: bool| {
         let (tenant, agents) = ("bank".to_owned(), vec![KeyedId([1; 16])]);
         ask(state, AskV1::EraseTenant(TenantErasedV1 { tenant, id: ID, agents, is_last }))

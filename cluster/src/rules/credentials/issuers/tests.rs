@@ -10,7 +10,7 @@ fn ask(state: &mut ControlState, change: AskV1) -> Changed {
     state.apply(&ChangeV1 { now_ns: 1, by: String::new(), change }, EventPosition::default())
 }
 
-fn zone() -> ControlState {
+fn initial_state() -> ControlState {
     let mut state = ControlState::default();
     ask(&mut state, AskV1::PutTenant { spec: TenantSpec::named("bank"), wrapped_key: vec![] });
     state
@@ -30,7 +30,7 @@ fn granting(role: Option<Role>, tenant: &str, agents: &[&str]) -> IssuerSpec {
 
 #[test]
 fn an_issuer_is_declared_changed_and_removed() {
-    let mut state = zone();
+    let mut state = initial_state();
     let put = |state: &mut ControlState, spec: IssuerSpec| ask(state, AskV1::PutIssuer(spec));
     assert_eq!(put(&mut state, spec("corp", "https://a.example")), Changed::Revision(ControlRevision(2)));
     assert_eq!(put(&mut state, spec("corp", "https://a.example")), Changed::Unchanged(ControlRevision(2)));
@@ -79,7 +79,7 @@ fn declarations_that_would_admit_the_wrong_ones_are_refused() {
         granting(None, "bank", &[]),
     ];
     for spec in refused {
-        assert!(put(&zone(), &spec).is_err(), "{spec:?}");
+        assert!(put(&initial_state(), &spec).is_err(), "{spec:?}");
     }
     for spec in [
         spec("corp", "http://localhost:5556/dex"),
@@ -88,6 +88,6 @@ fn declarations_that_would_admit_the_wrong_ones_are_refused() {
         granting(Some(Role::ClusterAdmin), "", &[]),
         granting(None, "", &[]),
     ] {
-        assert!(matches!(put(&zone(), &spec), Ok(Some(_))), "{spec:?}");
+        assert!(matches!(put(&initial_state(), &spec), Ok(Some(_))), "{spec:?}");
     }
 }

@@ -64,7 +64,7 @@ fn sound_copies_verify_and_count_once() {
 }
 
 #[test]
-fn checkpoints_are_believed_only_with_the_zones_signature_and_debris_of_a_crash_is_left_out() {
+fn checkpoints_are_believed_only_with_the_clusters_signature_and_debris_of_a_crash_is_left_out() {
     let bytes = segment("demo", 5, 1);
     let leaves: Vec<Hash> = SegmentScan::new(&bytes).expect("own").map(|record| tree::leaf_hash(record.leaf)).collect();
     let checkpoint = Checkpoint { origin: "demo/p/3/1".into(), size: 5, root: tree::root_of(&leaves) };
