@@ -3,6 +3,6 @@
 pub mod proofs;
 pub mod reader;
 pub mod rotation;
-pub mod sealer;
+pub mod segment_writer;
 pub mod signing;
 pub mod storage;

@@ -408,7 +408,7 @@ impl Starter {
             let store = sealing.clone();
             async move { store.barrier(leaves).await }.boxed()
         });
-        self.handles.world.scope.spawn(store.clone().seal(self.handles.sealer.clone()));
+        self.handles.world.scope.spawn(store.clone().seal(self.handles.segment_writer.clone()));
         Ok((store, barrier))
     }
 }

@@ -8,7 +8,7 @@ use nethical_protocol::api::{Answered, RefusedCall, *};
 use crate::agents::Agents;
 use crate::api::Handlers;
 use crate::audit::reader::AuditReader;
-use crate::audit::sealer::SealerHost;
+use crate::audit::segment_writer::SegmentWriterHost;
 use crate::decide::observers::Observers;
 use crate::replicas::LocalReplicas;
 use crate::rules::cache::Rules;
@@ -40,7 +40,7 @@ pub struct Stats {
     pub observers: Arc<Observers>,
     pub replicas: Arc<LocalReplicas>,
     pub reader: Arc<AuditReader>,
-    pub sealer: Arc<SealerHost>,
+    pub segment_writer: Arc<SegmentWriterHost>,
     pub agents: Arc<Agents>,
     /// Counts of the listeners' answers to each tenant.
     pub sla: Monitor,

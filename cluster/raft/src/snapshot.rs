@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_snapshot_that_waited_for_the_sealer_never_replaces_a_newer_one() {
+    async fn a_snapshot_that_waited_for_the_segment_writer_never_replaces_a_newer_one() {
         let sealed = Arc::new(tokio::sync::Notify::new());
         let told = sealed.clone();
         let barrier: SealBarrier = Arc::new(move |_| {

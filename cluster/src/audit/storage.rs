@@ -9,7 +9,7 @@ use nethical_protocol::api::*;
 use crate::api::Handlers;
 use crate::audit::reader::AuditReader;
 use crate::audit::reader::messages::{LeavesV1, RecordsRequestV1};
-use crate::audit::sealer::SealerHost;
+use crate::audit::segment_writer::SegmentWriterHost;
 use crate::audit::storage::cold_tier::files;
 use crate::audit::storage::messages::{
     ColdFilesRequestV1, ColdFilesResponseV1, FsckRequestV1, FsckResponseV1, TiersRequestV1, TiersResponseV1,
@@ -38,7 +38,7 @@ pub struct AuditStorage {
     pub keys: Arc<Keys>,
     pub replicas: Arc<LocalReplicas>,
     pub reader: Arc<AuditReader>,
-    pub sealer: Arc<SealerHost>,
+    pub segment_writer: Arc<SegmentWriterHost>,
     /// Progress of the scrubber.
     pub fsck: Fsck,
 }

@@ -33,7 +33,7 @@ impl Membership {
             check("leaders", self.check_leaders()),
             check("control", admits.map(|()| "reached".to_owned()).map_err(|problem| problem.detail)),
             check("policy", self.check_policy()),
-            check("segment-writer", self.check_sealer()),
+            check("segment-writer", self.check_segment_writer()),
         ];
         // Connections outlive a certificate. A node that still decides stays ready.
         let certificate = self.machine.check_certificate(self.world.clock.wall_ns());
@@ -106,7 +106,7 @@ impl Membership {
         }
     }
 
-    fn check_sealer(&self) -> Result<String, String> {
+    fn check_segment_writer(&self) -> Result<String, String> {
         let lags = |replica: &Arc<PartitionReplica>| replica.machine.lock().trail().is_lagging();
         match self.replicas.partitions().iter().find(|replica| lags(replica)) {
             Some(replica) => Err(format!("the segment writer of partition {} is behind", replica.group.id())),

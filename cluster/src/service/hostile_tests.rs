@@ -17,7 +17,7 @@ use crate::approvals::messages::{ApprovalsRequestV1, ReviewRequestV1};
 use crate::audit::proofs::messages::{CoverRequestV1, PublishedRequestV1, VouchRequestV1};
 use crate::audit::reader::messages::{LeavesRequestV1, OpenBodiesRequestV1, RecordsRequestV1, SearchRequestV1};
 use crate::audit::rotation::messages::SeedsRequestV1;
-use crate::audit::sealer::{SegmentPartRequestV1, SegmentRequestV1};
+use crate::audit::segment_writer::{SegmentPartRequestV1, SegmentRequestV1};
 use crate::audit::storage::messages::{ColdFilesRequestV1, FsckRequestV1, TiersRequestV1};
 use crate::control::messages::{
     ChangeRequestV1, ChangeResponseV1, ChangeRulesV1, FetchRulesRequestV1, FetchRulesResponseV1,

@@ -7,7 +7,7 @@ use tokio::sync::watch;
 use nethical_audit::keys::Keyring;
 use nethical_audit_store::IndexCache;
 use nethical_audit_store::cold::cache::Promoted;
-use nethical_audit_store::sealer::copy::Throttle;
+use nethical_audit_store::segment_writer::copy::Throttle;
 use nethical_audit_store::text::file::Texts;
 use nethical_env::Env;
 use nethical_protocol::ids::ControlRevision;
@@ -22,7 +22,7 @@ use crate::approvals::{self, Approvals};
 use crate::audit::proofs::{self, Proofs};
 use crate::audit::reader::{self, AuditReader};
 use crate::audit::rotation::{self, KeyRotation};
-use crate::audit::sealer::{self, SealerHost};
+use crate::audit::segment_writer::{self, SegmentWriterHost};
 use crate::audit::signing::CheckpointSigner;
 use crate::audit::signing::signing_seeds::SigningSeeds;
 use crate::audit::storage::{self, AuditStorage};
@@ -71,7 +71,7 @@ pub struct NodeHandles {
     pub signer: Arc<CheckpointSigner>,
     pub proofs: Arc<Proofs>,
     pub rotation: Arc<KeyRotation>,
-    pub sealer: Arc<SealerHost>,
+    pub segment_writer: Arc<SegmentWriterHost>,
     pub storage: Arc<AuditStorage>,
     pub agents: Arc<Agents>,
     pub erasure: Arc<Erasure>,
@@ -149,9 +149,9 @@ impl NodeHandles {
             proofs = Proofs { uses: world, options, topology, rpc, replicas, signer; defaults: gathered, witnessed; }
             rotation = KeyRotation { uses: world, options, topology, timekeeper, rpc, rules, replicas, control, signer,
                 proofs; defaults: signing_awaits; }
-            sealer = SealerHost { uses: world, options, topology, rpc, replicas, signer; owns: copies, on_fatal;
+            segment_writer = SegmentWriterHost { uses: world, options, topology, rpc, replicas, signer; owns: copies, on_fatal;
                 defaults: overshoot, correlation; }
-            storage = AuditStorage { uses: world, options, topology, rpc, rules, keys, replicas, reader, sealer;
+            storage = AuditStorage { uses: world, options, topology, rpc, rules, keys, replicas, reader, segment_writer;
                 defaults: fsck; }
             agents = Agents { uses: world, topology, rules, keys, observers, replicas, reader; }
             erasure = Erasure { uses: world, options, topology, rpc, rules, keys, replicas, control, reader, storage,
@@ -166,7 +166,7 @@ impl NodeHandles {
             tenants = Tenants { uses: world, topology, rules, replicas, control, reader; }
             router = Router { uses: world, options, topology, prepared, rules, context, replicas, control, reader,
                 signer, proofs, quota; }
-            stats = Stats { uses: world, options, topology, rpc, rules, observers, replicas, reader, sealer, agents;
+            stats = Stats { uses: world, options, topology, rpc, rules, observers, replicas, reader, segment_writer, agents;
                 defaults: sla, refusals; }
             admission = AdmissionState { uses: world, topology, rpc; defaults: bans, floods; }
         }
@@ -174,7 +174,7 @@ impl NodeHandles {
         let decider = Decider::new(router.clone());
         features! {
             handles = NodeHandles { uses: world, options, topology, keyring, machine, rpc, supervision, rules, keys,
-                context, replicas, control, reader, signer, proofs, rotation, sealer, storage, agents, erasure,
+                context, replicas, control, reader, signer, proofs, rotation, segment_writer, storage, agents, erasure,
                 approvals, auth, holds, membership, policy, quota, tenants, router, stats, admission; owns: decider;
                 defaults: rpc_handlers; }
         }
@@ -188,7 +188,7 @@ impl NodeHandles {
         reader::register_rpcs(&self.reader, &mut handlers);
         proofs::register_rpcs(&self.proofs, &mut handlers);
         rotation::register_rpcs(&self.rotation, &mut handlers);
-        sealer::register_rpcs(&self.sealer, &mut handlers);
+        segment_writer::register_rpcs(&self.segment_writer, &mut handlers);
         storage::register_rpcs(&self.storage, &mut handlers);
         agents::register_rpcs(&self.agents, &mut handlers);
         erasure::register_rpcs(&self.erasure, &mut handlers);

@@ -36,7 +36,7 @@ message! {
 
 impl AlarmsRequestV1 {
     pub(crate) async fn handle(self, stats: Arc<Stats>, _: NodeId) -> AlarmsResponseV1 {
-        AlarmsResponseV1 { alarms: stats.sealer.correlation.lock().alarms() }
+        AlarmsResponseV1 { alarms: stats.segment_writer.correlation.lock().alarms() }
     }
 }
 

@@ -18,8 +18,8 @@ use nethical_audit_store::search::INDEXES_REBUILT;
 use nethical_audit_store::text::file::DAMAGED_TOTAL as TEXT_DAMAGED_TOTAL;
 use nethical_audit_store::warm::{DROPPED_TOTAL, MOVES_FAILED_TOTAL, MOVES_TOTAL};
 use nethical_cluster::audit::proofs::witness::{CONFLICTS_TOTAL, COSIGNED_TOTAL};
-use nethical_cluster::audit::sealer::correlation::ALARMS_TOTAL;
-use nethical_cluster::audit::sealer::overshoot::OVERSHOOT_TOTAL;
+use nethical_cluster::audit::segment_writer::correlation::ALARMS_TOTAL;
+use nethical_cluster::audit::segment_writer::overshoot::OVERSHOOT_TOTAL;
 use nethical_cluster::audit::storage::cold_tier::PUTS_TOTAL;
 use nethical_cluster::audit::storage::cold_tier::files::KEYS_GIVEN_TOTAL;
 use nethical_cluster::audit::storage::text_index::{

@@ -125,7 +125,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "crash-of-the-sealer",
+        name: "crash-of-the-segment-writer",
         what: "A node loses power before and after its segment writer syncs an audit segment.",
         expected: Expected::Good,
         seen: &["seal.before", "seal.after", "an audit segment was closed"],

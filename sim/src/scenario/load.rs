@@ -90,7 +90,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "sealer-falls-behind",
+        name: "segment-writer-falls-behind",
         what: "Audit segments are written so slowly that the segment writer lags and the listener has to shed.",
         expected: Expected::Good,
         seen: &["the segment writer lagged so far that the listener shed"],

@@ -1,7 +1,7 @@
 //! Finds words that the glossary in ARCHITECTURE.md has replaced by standard terms.
 
 /// Each retired word, with what to write instead.
-const RETIRED: [(&str, &str); 14] = [
+const RETIRED: [(&str, &str); 15] = [
     ("anew", "again"),
     ("dice", "rng"),
     ("door", "listener"),
@@ -14,6 +14,7 @@ const RETIRED: [(&str, &str); 14] = [
     ("mend", "repair"),
     ("patience", "timeout"),
     ("room", "capacity or space"),
+    ("sealer", "segment writer"),
     ("shard", "partition"),
     ("upkeep", "maintenance"),
 ];

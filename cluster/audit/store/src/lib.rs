@@ -1,6 +1,6 @@
 //! Audit log of a group on this node: its stored segments and the Merkle tree over their leaves.
 //!
-//! The [`sealer`] writes each committed record once, in leaf order. Readers find records by index
+//! The [`segment_writer`] writes each committed record once, in leaf order. Readers find records by index
 //! or through a [`search`]. Segments only grow and are equal on all replicas. A file is rewritten
 //! only to repair damage ([`repair`]) or to move an old segment to the warm tier ([`warm`]). A
 //! store starts even if segments are damaged or missing, because the manifest has their part of the
@@ -38,8 +38,8 @@ pub mod host;
 pub mod open;
 pub mod repair;
 pub mod scrub;
-pub mod sealer;
 pub mod search;
+pub mod segment_writer;
 pub mod tail;
 pub mod text;
 pub mod tiles;

@@ -106,7 +106,7 @@ async fn repair_all(storage: &AuditStorage) -> bool {
 }
 
 async fn try_repair(storage: &AuditStorage, store: &AuditStore, first: u64, rule: &Rule, pace: &Pace<'_>) -> bool {
-    let after_repair = store.try_repair(&*storage.sealer, first, rule, pace).await;
+    let after_repair = store.try_repair(&*storage.segment_writer, first, rule, pace).await;
     match &after_repair {
         Ok(fetched) => {
             storage.fsck.repaired.fetch_add(*fetched, Ordering::SeqCst);

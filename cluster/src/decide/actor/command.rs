@@ -50,7 +50,7 @@ pub struct Builder {
     ids: BTreeMap<(&'static str, String), KeyedId>,
     /// Tools by the name that the agent calls them, at this control revision.
     tools: (ControlRevision, BTreeMap<String, ToolMatcher>),
-    sealer: BodyEncryptor,
+    encryptor: BodyEncryptor,
 }
 
 /// An action that was evaluated against the applied state.
@@ -83,7 +83,7 @@ impl Builder {
         let detectors = &lead.context().prepared.detectors;
         let plaintext = sealed_words(detectors, tenant, (action, &reading), evaluation, seen, shadow);
         let person = person.map(|name| self.id(tenant, "person", &name));
-        let Sealed { bytes, commitment, sealing } = self.sealer.seal(lead, &decide.actor, person, &plaintext)?;
+        let Sealed { bytes, commitment, sealing } = self.encryptor.seal(lead, &decide.actor, person, &plaintext)?;
         (decide.body_commitment, decide.sealing, decide.has_asked) = (commitment, Some(sealing), ask.has_asked);
         Ok((CommandV1 { header: HeaderV1::Decide(decide), body: bytes }, counted))
     }

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use nethical_audit::tree::Hash;
 use nethical_audit_store::AuditStore;
 use nethical_audit_store::host::{Host, Offer, Pair, Replicas};
-use nethical_audit_store::sealer::copy::Throttle;
+use nethical_audit_store::segment_writer::copy::Throttle;
 use nethical_audit_store::tail::Record;
 use nethical_env::{Clock, Env};
 use nethical_protocol::ids::{GroupId, LogId, NodeId};
@@ -21,8 +21,8 @@ use nethical_protocol::{always, buggify};
 use nethical_raft::wal::OnFatal;
 
 use crate::audit::reader::messages::{LeavesRequestV1, LeavesV1, RecordsRequestV1};
-use crate::audit::sealer::correlation::Correlation;
-use crate::audit::sealer::overshoot::{OVERSHOOT_TOTAL, Overshoot};
+use crate::audit::segment_writer::correlation::Correlation;
+use crate::audit::segment_writer::overshoot::{OVERSHOOT_TOTAL, Overshoot};
 use crate::audit::signing::{CheckpointSigner, sign};
 use crate::replicas::LocalReplicas;
 use crate::runtime::message::message;
@@ -39,7 +39,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const PART_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Serves the segment writers of this node's logs, and checks what they write.
-pub struct SealerHost {
+pub struct SegmentWriterHost {
     pub world: Env,
     pub options: Arc<Options>,
     pub topology: Arc<TopologyWatch>,
@@ -101,7 +101,7 @@ message! {
     }
 }
 
-impl Replicas for SealerHost {
+impl Replicas for SegmentWriterHost {
     fn nodes(&self, log: LogId) -> Vec<NodeId> {
         let own = self.options.node;
         self.topology.holders(log.group).into_iter().filter(|node| *node != own).collect()
@@ -118,12 +118,16 @@ impl Replicas for SealerHost {
     }
 }
 
-async fn fetch<Q: RpcRequest<Response = Option<LeavesV1>>>(sealer: &SealerHost, node: NodeId, ask: Q) -> Vec<Pair> {
-    let answer = sealer.rpc.call(node, &ask, TIMEOUT).await.ok().flatten().flatten();
+async fn fetch<Q: RpcRequest<Response = Option<LeavesV1>>>(
+    host: &SegmentWriterHost,
+    node: NodeId,
+    ask: Q,
+) -> Vec<Pair> {
+    let answer = host.rpc.call(node, &ask, TIMEOUT).await.ok().flatten().flatten();
     answer.map(|found| found.records).unwrap_or_default()
 }
 
-impl Host for SealerHost {
+impl Host for SegmentWriterHost {
     fn clock(&self) -> &dyn Clock {
         &*self.world.clock
     }
@@ -160,20 +164,20 @@ impl Host for SealerHost {
 }
 
 /// This node's copy of a log.
-fn store(sealer: &SealerHost, group: u32, era: u32) -> Option<Arc<AuditStore>> {
-    sealer.replicas.audit(GroupId(group)).filter(|store| store.log().era == era)
+fn store(host: &SegmentWriterHost, group: u32, era: u32) -> Option<Arc<AuditStore>> {
+    host.replicas.audit(GroupId(group)).filter(|store| store.log().era == era)
 }
 
 impl SegmentRequestV1 {
-    pub(crate) async fn handle(self, sealer: Arc<SealerHost>, _: NodeId) -> Option<SegmentResponseV1> {
-        let offer = store(&sealer, self.group, self.era)?.offer(self.first, self.size).await.ok().flatten();
+    pub(crate) async fn handle(self, host: Arc<SegmentWriterHost>, _: NodeId) -> Option<SegmentResponseV1> {
+        let offer = store(&host, self.group, self.era)?.offer(self.first, self.size).await.ok().flatten();
         offer.map(|Offer { seal, proof, file_bytes }| SegmentResponseV1 { seal, proof, file_bytes })
     }
 }
 
 impl SegmentPartRequestV1 {
-    pub(crate) async fn handle(self, sealer: Arc<SealerHost>, _: NodeId) -> Option<SegmentPartResponseV1> {
-        let part = store(&sealer, self.group, self.era)?.part(self.first, self.digest, self.at).await;
+    pub(crate) async fn handle(self, host: Arc<SegmentWriterHost>, _: NodeId) -> Option<SegmentPartResponseV1> {
+        let part = store(&host, self.group, self.era)?.part(self.first, self.digest, self.at).await;
         let mut bytes = part.ok().flatten()?.to_vec();
         if buggify!("copy.other-bytes") && !bytes.is_empty() {
             // Simulates a faulty node. The receiver must notice this.
@@ -185,9 +189,9 @@ impl SegmentPartRequestV1 {
 }
 
 /// Adds up the amounts allowed by limits. Any excess is a defect.
-fn add_up(sealer: &SealerHost, group: GroupId, records: &[Arc<Record>]) {
-    let Some(replica) = sealer.replicas.partition(group) else { return };
-    let mut overshoot = sealer.overshoot.lock();
+fn add_up(host: &SegmentWriterHost, group: GroupId, records: &[Arc<Record>]) {
+    let Some(replica) = host.replicas.partition(group) else { return };
+    let mut overshoot = host.overshoot.lock();
     let limit_of = |number| replica.machine.lock().ledger.limit(number).cloned();
     let beyond: u64 =
         records.iter().filter_map(|record| Some(overshoot.note(group, record.leaf.as_ref()?, limit_of))).sum();
@@ -199,7 +203,7 @@ fn add_up(sealer: &SealerHost, group: GroupId, records: &[Arc<Record>]) {
 }
 
 rpcs! {
-    SealerHost;
+    SegmentWriterHost;
     112 on Bulk: SegmentRequestV1 => Option<SegmentResponseV1>;
     113 on Bulk: SegmentPartRequestV1 => Option<SegmentPartResponseV1>;
 }
