@@ -129,17 +129,17 @@ impl Ledger {
         let review = self.review(decide, now_ns);
         let blended = blended(decide, &assessment);
         let risk = blended.map_or(assessment.score, |blended| blended.score);
-        let (mut said, review_says) = self.voices(decide, &before, risk, &judgement, review, is_full);
-        said.extend(blended.and_then(|blended| blended.voice()));
-        said.extend(stuck(&findings).map(|calls| (Reverse(Verdict::Restrict), ReasonV1::Repetition(calls))));
-        let tripped = self.tripped(now_ns, decide, &before, &assessment, &findings, verdict_among(&said));
+        let (mut results, review_says) = self.check_results(decide, &before, risk, &judgement, review, is_full);
+        results.extend(blended.and_then(|blended| blended.check_result()));
+        results.extend(stuck(&findings).map(|calls| (Reverse(Verdict::Restrict), ReasonV1::Repetition(calls))));
+        let tripped = self.tripped(now_ns, decide, &before, &assessment, &findings, verdict_among(&results));
         if let Some((rule, fact)) = tripped {
-            said.push((Reverse(verdict_of(fact.effect)), ReasonV1::AutomaticHold(rule)));
+            results.push((Reverse(verdict_of(fact.effect)), ReasonV1::AutomaticHold(rule)));
         }
-        let verdict = verdict_among(&said);
+        let verdict = verdict_among(&results);
         let review_says = review_says.filter(|_| review.is_told(verdict));
         let last: Vec<ReasonV1> = blended.map(|blended| blended.reason).into_iter().chain(review_says).collect();
-        let reasons = reasons_among(said, tripped.map(|(rule, _)| rule), &last);
+        let reasons = reasons_among(results, tripped.map(|(rule, _)| rule), &last);
         let agent = self.taught(now_ns, decide, before, &assessment, verdict, tripped);
         let decided = DecidedV1 {
             verdict,
@@ -159,7 +159,7 @@ impl Ledger {
     }
 
     /// Collects the verdicts and reasons of all checks, and the reason about an approval.
-    fn voices(
+    fn check_results(
         &self,
         decide: &DecideV1,
         agent: &AgentEntry,
@@ -167,11 +167,11 @@ impl Ledger {
         judgement: &Judgement,
         review: Review,
         reservations_full: bool,
-    ) -> (Vec<Voice>, Option<ReasonV1>) {
-        let mut said: Vec<Voice> = Vec::new();
+    ) -> (Vec<CheckResult>, Option<ReasonV1>) {
+        let mut results: Vec<CheckResult> = Vec::new();
         let mut say = |verdict: Verdict, reason: ReasonV1| {
             if verdict > Verdict::Allow {
-                said.push((Reverse(verdict), reason));
+                results.push((Reverse(verdict), reason));
             }
         };
         let (by_policy, review_says) = review.verdict(decide);
@@ -195,7 +195,7 @@ impl Ledger {
         if tier == RiskTier::Elevated {
             say(Verdict::Restrict, ReasonV1::RiskTier(tier));
         }
-        (said, review_says)
+        (results, review_says)
     }
 
     /// The agent after the decision: counts the action, teaches the profiles, and applies a hold or
@@ -249,11 +249,11 @@ pub(super) fn held_of(decide: &DecideV1) -> HoldTarget<'_> {
 }
 
 /// Verdict and reason of one check. Sorts by severity.
-type Voice = (Reverse<Verdict>, ReasonV1);
+type CheckResult = (Reverse<Verdict>, ReasonV1);
 
 /// Returns the most severe verdict.
-fn verdict_among(said: &[Voice]) -> Verdict {
-    said.iter().map(|(Reverse(verdict), _)| *verdict).max().unwrap_or(Verdict::Allow)
+fn verdict_among(results: &[CheckResult]) -> Verdict {
+    results.iter().map(|(Reverse(verdict), _)| *verdict).max().unwrap_or(Verdict::Allow)
 }
 
 /// The rules' score blended with a model's score.
@@ -265,7 +265,7 @@ struct Blended {
 
 impl Blended {
     /// Restricts the action if the blended score is a denial. A blend never allows anything.
-    fn voice(self) -> Option<Voice> {
+    fn check_result(self) -> Option<CheckResult> {
         sometimes!(true, "a model's score was blended in");
         (Class::of(self.score) == Class::Deny).then_some((Reverse(Verdict::Restrict), self.reason))
     }
@@ -279,11 +279,11 @@ fn blended(decide: &DecideV1, assessment: &Assessment) -> Option<Blended> {
 
 /// Selects the most severe reasons. Always includes the rule of a hold that begins here, because
 /// the leaf must contain it. Reasons in `last` come at the end and are never cut.
-fn reasons_among(mut said: Vec<Voice>, begins: Option<RuleNumber>, last: &[ReasonV1]) -> Vec<ReasonV1> {
-    said.retain(|(_, reason)| !last.contains(reason));
-    said.sort_unstable();
+fn reasons_among(mut results: Vec<CheckResult>, begins: Option<RuleNumber>, last: &[ReasonV1]) -> Vec<ReasonV1> {
+    results.retain(|(_, reason)| !last.contains(reason));
+    results.sort_unstable();
     let most = REASONS_MAX - last.len();
-    let mut reasons: Vec<ReasonV1> = said.into_iter().take(most).map(|(_, reason)| reason).collect();
+    let mut reasons: Vec<ReasonV1> = results.into_iter().take(most).map(|(_, reason)| reason).collect();
     if let Some(begins) = begins.map(ReasonV1::AutomaticHold).filter(|begins| !reasons.contains(begins)) {
         reasons.pop();
         reasons.push(begins);
