@@ -18,15 +18,15 @@ pub const PRESENT_FOR: Duration = Duration::from_secs(3);
 /// Nodes heard from, with the time. Only members are heard, so the table never outgrows their
 /// number.
 pub struct PresenceTable {
-    this: NodeId,
+    own: NodeId,
     clock: Arc<dyn Clock>,
     heard: Mutex<BTreeMap<NodeId, Duration>>,
 }
 
 impl PresenceTable {
-    /// Creates the table of node `this`, which always counts itself as present.
-    pub fn new(this: NodeId, clock: Arc<dyn Clock>) -> Self {
-        Self { this, clock, heard: Mutex::new(BTreeMap::new()) }
+    /// Creates the table of node `own`, which always counts itself as present.
+    pub fn new(own: NodeId, clock: Arc<dyn Clock>) -> Self {
+        Self { own, clock, heard: Mutex::new(BTreeMap::new()) }
     }
 }
 
@@ -34,14 +34,14 @@ impl Directory for PresenceTable {
     fn present(&self) -> Vec<NodeId> {
         let silence = self.silence().into_iter();
         let recent = silence.filter(|(_, silent)| *silent <= PRESENT_FOR).map(|(node, _)| node);
-        let mut nodes: Vec<NodeId> = recent.chain([self.this]).collect();
+        let mut nodes: Vec<NodeId> = recent.chain([self.own]).collect();
         nodes.sort();
         nodes
     }
 
     fn silence(&self) -> BTreeMap<NodeId, Duration> {
         let (now, heard) = (self.clock.now(), self.heard.lock());
-        let others = heard.iter().filter(|(node, _)| **node != self.this);
+        let others = heard.iter().filter(|(node, _)| **node != self.own);
         others.map(|(node, at)| (*node, now.saturating_sub(*at))).collect()
     }
 

@@ -34,17 +34,17 @@ pub(crate) const ANSWER_MAX: usize = 1_024;
 const _: () = assert!(AGENTS_PAGE_MAX < ANSWER_MAX);
 
 /// One page of agents.
-pub async fn list(this: Arc<Agents>, query: AgentQuery) -> Result<AgentList, Problem> {
+pub async fn list(agents: Arc<Agents>, query: AgentQuery) -> Result<AgentList, Problem> {
     let limit = query.limit.unwrap_or(PAGE_DEFAULT).clamp(1, AGENTS_PAGE_MAX);
-    let (view, sort) = (this.rules.view(), query.sort);
+    let (view, sort) = (agents.rules.view(), query.sort);
     let tenant = match &query.tenant {
-        Some(name) => Some(view.tenant(name).ok_or_else(|| this.rules.no_tenant(name))?.id),
+        Some(name) => Some(view.tenant(name).ok_or_else(|| agents.rules.no_tenant(name))?.id),
         None => None,
     };
     let after = query.cursor.as_deref().map(|cursor| place_in(sort, cursor)).transpose()?;
     let count = limit as u64 + 1;
     let ask = AgentsRequestV1 { group: 0, tenant, state: query.state, only: Vec::new(), sort, after, count };
-    let (mut found, awaiting) = all(&this, &ask, ASK_TIMEOUT).await;
+    let (mut found, awaiting) = all(&agents, &ask, ASK_TIMEOUT).await;
     found.sort_unstable_by(|left, right| left.place.cmp(&right.place));
     let has_more = found.len() > limit;
     found.truncate(limit);
@@ -74,11 +74,11 @@ pub async fn names(agents: &Arc<Agents>, only: Vec<KeyedId>, timeout: Duration) 
 }
 
 /// Answers of all partitions, and the partitions that did not answer.
-async fn all(this: &Arc<Agents>, ask: &AgentsRequestV1, timeout: Duration) -> (Vec<ListedAgentV1>, Vec<u32>) {
-    let groups: Vec<u32> = this.topology.partitions().map(|group| group.0).collect();
+async fn all(agents: &Arc<Agents>, ask: &AgentsRequestV1, timeout: Duration) -> (Vec<ListedAgentV1>, Vec<u32>) {
+    let groups: Vec<u32> = agents.topology.partitions().map(|group| group.0).collect();
     let asked = groups.iter().map(|group| async move {
         let ask = AgentsRequestV1 { group: *group, ..ask.clone() };
-        ask_leader(&this.replicas, GroupId(*group), &ask, timeout).await.ok()
+        ask_leader(&agents.replicas, GroupId(*group), &ask, timeout).await.ok()
     });
     let (mut found, mut awaiting) = (Vec::new(), Vec::new());
     for (group, answer) in groups.iter().zip(join_all(asked).await) {

@@ -189,12 +189,12 @@ from_leader!(ApprovalsResponseV1 => (u32, u64, Vec<ApprovalV1>);
     Found { era, policy, approvals } => Ok((era, policy, approvals)),
 );
 
-async fn approvals_here(this: &Approvals, ask: ApprovalsRequestV1) -> ApprovalsResponseV1 {
-    let replica = match confirmed_lead(&this.replicas, GroupId(ask.group), REQUEST_TIMEOUT).await {
+async fn approvals_here(approvals: &Approvals, ask: ApprovalsRequestV1) -> ApprovalsResponseV1 {
+    let replica = match confirmed_lead(&approvals.replicas, GroupId(ask.group), REQUEST_TIMEOUT).await {
         Ok((replica, _)) => replica,
         Err(hint) => return ApprovalsResponseV1::NotLeader(hint),
     };
-    let ended: BTreeSet<_> = this.rules.view().ended().all().map(|ending| ending.event.id).collect();
+    let ended: BTreeSet<_> = approvals.rules.view().ended().all().map(|ending| ending.event.id).collect();
     let machine = replica.machine.lock();
     let LogId { era, .. } = machine.log();
     let fits = |key: &ApprovalKey, known: &Approval| {

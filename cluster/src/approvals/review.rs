@@ -34,21 +34,21 @@ struct PartitionApprovals {
 }
 
 /// One page of approvals, sorted by id.
-pub async fn list(this: Arc<Approvals>, query: ApprovalQuery) -> Result<ApprovalList, Problem> {
+pub async fn list(approvals: Arc<Approvals>, query: ApprovalQuery) -> Result<ApprovalList, Problem> {
     let limit = query.limit.unwrap_or(PAGE_DEFAULT).clamp(1, APPROVALS_PAGE_MAX);
-    let (tenant, state) = (tenant_of(&this, &query)?, state_of(&query)?);
+    let (tenant, state) = (tenant_of(&approvals, &query)?, state_of(&query)?);
     let after: Option<DecisionId> = match &query.cursor {
         None => None,
         Some(cursor) => {
             Some(cursor.parse().map_err(|error| Problem::new(Code::MalformedRequest, format!("cursor: {error}")))?)
         }
     };
-    let groups = this.topology.partitions();
+    let groups = approvals.topology.partitions();
     let groups: Vec<GroupId> = groups.filter(|group| after.is_none_or(|id| *group >= id.log.group)).collect();
     let asked = groups.iter().map(|group| {
         let after = after.filter(|id| id.log.group == *group).map_or(0, |id| id.leaf_index);
         let count = limit as u64 + 1;
-        ask(&this, ApprovalsRequestV1 { group: group.0, after, only: None, tenant, state, count })
+        ask(&approvals, ApprovalsRequestV1 { group: group.0, after, only: None, tenant, state, count })
     });
     let (mut awaiting, mut found) = (Vec::new(), Vec::new());
     for (group, answer) in groups.iter().zip(join_all(asked).await) {
@@ -59,12 +59,12 @@ pub async fn list(this: Arc<Approvals>, query: ApprovalQuery) -> Result<Approval
     }
     let more = found.len() > limit;
     found.truncate(limit);
-    let mut approvals = Vec::with_capacity(found.len());
+    let mut page = Vec::with_capacity(found.len());
     for (log, policy, approval) in &found {
-        approvals.push(shown(&this, *log, *policy, approval).await);
+        page.push(shown(&approvals, *log, *policy, approval).await);
     }
-    let cursor = approvals.last().filter(|_| more).map(|last| last.id.to_string());
-    Ok(ApprovalList { approvals, awaiting, cursor })
+    let cursor = page.last().filter(|_| more).map(|last| last.id.to_string());
+    Ok(ApprovalList { approvals: page, awaiting, cursor })
 }
 
 /// One approval.
@@ -107,10 +107,10 @@ fn state_of(query: &ApprovalQuery) -> Result<Option<ApprovalState>, Problem> {
     known.map(Some).ok_or_else(refuse)
 }
 
-async fn ask(this: &Arc<Approvals>, ask: ApprovalsRequestV1) -> Result<PartitionApprovals, Problem> {
+async fn ask(approvals: &Arc<Approvals>, ask: ApprovalsRequestV1) -> Result<PartitionApprovals, Problem> {
     let group = GroupId(ask.group);
-    let (era, policy, approvals) = ask_leader(&this.replicas, group, &ask, TIMEOUT).await?;
-    Ok(PartitionApprovals { log: LogId { group, era }, policy, approvals })
+    let (era, policy, found) = ask_leader(&approvals.replicas, group, &ask, TIMEOUT).await?;
+    Ok(PartitionApprovals { log: LogId { group, era }, policy, approvals: found })
 }
 
 /// Adds the text of the encrypted bodies to an approval, as far as this node can decrypt them.

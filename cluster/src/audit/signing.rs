@@ -74,20 +74,20 @@ pub(crate) fn check_heard(signer: &CheckpointSigner) -> Result<(), Problem> {
 /// # Errors
 /// `not-ready` if a current seed is missing or if the node does not sign. `control-stale` if it has
 /// not confirmed the current keys recently.
-pub fn signers(this: &CheckpointSigner, store: &AuditStore) -> Result<Arc<Signers>, Problem> {
-    check_heard(this)?;
-    let by = in_force(this);
+pub fn signers(signer: &CheckpointSigner, store: &AuditStore) -> Result<Arc<Signers>, Problem> {
+    check_heard(signer)?;
+    let by = in_force(signer);
     let mut known = store.signers.lock();
     if let Some(known) = known.as_ref().filter(|known| known.by == by) {
         return Ok(known.clone());
     }
-    let origin = store.log().origin(&this.options.cluster);
-    let signer = |public: &Public| {
+    let origin = store.log().origin(&signer.options.cluster);
+    let signer_of = |public: &Public| {
         let lacking = || Problem::new(Code::NotReady, "a signing key that is in force is on its way to this node");
-        let held = this.seeds.cluster(public).ok_or_else(lacking)?;
+        let held = signer.seeds.cluster(public).ok_or_else(lacking)?;
         Signer::from_seed(&origin, &held.seed).map_err(|error| Problem::new(Code::Internal, error.to_string()))
     };
-    let signers = by.iter().map(signer).collect::<Result<Vec<_>, Problem>>()?;
+    let signers = by.iter().map(signer_of).collect::<Result<Vec<_>, Problem>>()?;
     if signers.is_empty() {
         return Err(Problem::new(Code::NotReady, "this node has no signing key"));
     }

@@ -398,14 +398,14 @@ pub async fn reports(erasure: &Arc<Erasure>) -> Vec<GroupErasureV1> {
 
 /// All erasures of the cluster, newest first, or a single one. Contains the progress reported by
 /// the groups' leaders.
-pub async fn views(this: Arc<Erasure>, only: Option<u64>) -> Vec<ErasureView> {
+pub async fn views(erasure: Arc<Erasure>, only: Option<u64>) -> Vec<ErasureView> {
     let told: BTreeMap<u32, GroupErasureV1> =
-        reports(&this).await.into_iter().map(|report| (report.group, report)).collect();
-    let groups: Vec<u32> = this.topology.partitions().map(|group| group.0).collect();
-    let view = this.rules.view();
+        reports(&erasure).await.into_iter().map(|report| (report.group, report)).collect();
+    let groups: Vec<u32> = erasure.topology.partitions().map(|group| group.0).collect();
+    let view = erasure.rules.view();
     let is_asked = |revision: ControlRevision| only.is_none_or(|only| revision.0 == only);
     let asked = view.erasures().iter().rev().filter(|(revision, _)| is_asked(**revision)).take(VIEWS_MAX);
-    let subjects = asked.map(|(revision, erasure)| view_of(*revision, erasure, &groups, &told));
+    let subjects = asked.map(|(revision, order)| view_of(*revision, order, &groups, &told));
     let ended = view.ended().all().filter(|ending| is_asked(ending.revision));
     let mut views: Vec<ErasureView> = subjects.chain(ended.map(|ending| view_of_end(ending, &groups, &told))).collect();
     views.sort_by_key(|view| std::cmp::Reverse(view.id));

@@ -70,38 +70,38 @@ struct PartitionHolds {
 }
 
 /// One page of active holds.
-pub async fn list(this: Arc<Holds>, query: HoldQuery) -> Result<HoldList, Problem> {
+pub async fn list(holds: Arc<Holds>, query: HoldQuery) -> Result<HoldList, Problem> {
     let limit = query.limit.unwrap_or(PAGE_DEFAULT).clamp(1, HOLDS_PAGE_MAX);
-    let (view, after) = (this.rules.view(), After::parse(query.cursor.as_deref())?);
+    let (view, after) = (holds.rules.view(), After::parse(query.cursor.as_deref())?);
     let tenant = match &query.tenant {
-        Some(name) => Some(view.tenant(name).ok_or_else(|| this.rules.no_tenant(name))?.id),
+        Some(name) => Some(view.tenant(name).ok_or_else(|| holds.rules.no_tenant(name))?.id),
         None => None,
     };
-    let groups = this.topology.partitions();
+    let groups = holds.topology.partitions();
     let asks: Vec<HeldAgentsRequestV1> = groups
         .filter_map(|group| Some((group.0, after.in_group(group)?)))
         .map(|(group, after)| HeldAgentsRequestV1 { group, after, tenant, count: limit as u64 + 1 })
         .collect();
-    let said = join_all(asks.iter().map(|held| ask(&this, held))).await;
+    let said = join_all(asks.iter().map(|held| ask(&holds, held))).await;
     let awaiting: Vec<u32> =
         asks.iter().zip(&said).filter(|(_, said)| said.is_none()).map(|(ask, _)| ask.group).collect();
     let told: Vec<PartitionHolds> = said.into_iter().flatten().collect();
-    let mut holds = match after {
-        After::Revision(after) => of_rules(&this, &view, after, &query, (&told, &awaiting)),
+    let mut page = match after {
+        After::Revision(after) => of_rules(&holds, &view, after, &query, (&told, &awaiting)),
         After::Record(_) => Vec::new(),
     };
-    holds.truncate(limit + 1);
+    page.truncate(limit + 1);
     let agents = told.iter().flat_map(|said| said.held.iter().map(|held| (said.log, held)));
-    let agents: Vec<(LogId, &HeldAgentV1)> = agents.take(limit + 1 - holds.len()).collect();
-    let more = holds.len() + agents.len() > limit;
-    holds.extend(shown(&this, &view, &agents).await);
-    holds.truncate(limit);
+    let agents: Vec<(LogId, &HeldAgentV1)> = agents.take(limit + 1 - page.len()).collect();
+    let more = page.len() + agents.len() > limit;
+    page.extend(shown(&holds, &view, &agents).await);
+    page.truncate(limit);
     let place = |last: &HeldView| match (last.revision, last.decision_id) {
         (Some(revision), _) => Some(revision.to_string()),
         (None, id) => id.map(|id| id.to_string()),
     };
-    let cursor = holds.last().filter(|_| more).and_then(place);
-    Ok(HoldList { holds, awaiting, cursor })
+    let cursor = page.last().filter(|_| more).and_then(place);
+    Ok(HoldList { holds: page, awaiting, cursor })
 }
 
 /// Orders from the cluster's rules after a revision, with the partitions that have not confirmed
