@@ -78,7 +78,7 @@ pub async fn settle(quota: &Arc<Quota>, decision: DecisionId, outcome: ActionOut
 rpcs! {
     Quota;
     60: LeaseRequestV1 => LeaseResponseV1;
-    61: RecallRequestV1 => Option<RecallResponseV1>;
+    61: RecallRequestV1 => RecallResponseV1;
     64: SettleRequestV1 => SettleResponseV1;
     103: UsageRequestV1 => UsageResponseV1;
     104: SharesRequestV1 => SharesResponseV1;

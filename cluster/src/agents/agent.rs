@@ -11,28 +11,20 @@ use crate::agents::Agents;
 use crate::agents::messages::{AgentReportV1, AgentRequestV1, AgentResponseV1};
 use crate::decide::actor::command::actor_keys;
 use crate::replicas::leaders::{confirmed_lead, group_of_agent};
-use crate::runtime::rpc::{REQUEST_TIMEOUT, from_leader};
+use crate::runtime::rpc::{LeaderError, REQUEST_TIMEOUT};
 
 impl AgentRequestV1 {
     /// Answers with an agent's state, if a quorum has confirmed this node as leader of its group.
     pub(crate) async fn handle(self, agents: Arc<Agents>, _: NodeId) -> AgentResponseV1 {
-        let group = match group_of_agent(&agents.replicas, &self.tenant, &self.agent) {
-            Ok(group) => group,
-            Err(problem) => return AgentResponseV1::Problem(problem),
-        };
-        let lead = match confirmed_lead(&agents.replicas, group, REQUEST_TIMEOUT).await {
-            Ok((_, lead)) => lead,
-            Err(hint) => return AgentResponseV1::NotLeader(hint),
-        };
+        let group = group_of_agent(&agents.replicas, &self.tenant, &self.agent)?;
+        let (_, lead) = confirmed_lead(&agents.replicas, group, REQUEST_TIMEOUT).await?;
         let view = agents.rules.view();
-        let Some(tenant) = view.tenant(&self.tenant) else { return AgentResponseV1::NotLeader(None) };
+        let tenant = view.tenant(&self.tenant).ok_or(LeaderError::NotLeader(None))?;
         let actor = actor_keys(tenant, &self.agent);
         let machine = lead.machine().lock();
-        AgentResponseV1::Agent(report(group, &machine.ledger.agent_view(&actor)))
+        Ok(report(group, &machine.ledger.agent_view(&actor)))
     }
 }
-
-from_leader!(AgentResponseV1 => AgentReportV1; Agent(report) => Ok(report), Problem(problem) => Err(problem));
 
 /// State of an agent, for other nodes.
 pub fn report(group: GroupId, facts: &AgentFacts) -> AgentReportV1 {

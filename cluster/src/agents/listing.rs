@@ -23,7 +23,7 @@ use crate::agents::agent::{report, shown};
 use crate::agents::messages::{AgentPlaceV1, AgentsRequestV1, AgentsResponseV1, ListedAgentV1};
 use crate::agents::names::{AGENTS_READ, Names};
 use crate::replicas::leaders::{ask_leader, confirmed_lead};
-use crate::runtime::rpc::{REQUEST_TIMEOUT, from_leader};
+use crate::runtime::rpc::REQUEST_TIMEOUT;
 
 /// Default page size.
 const PAGE_DEFAULT: usize = 50;
@@ -94,10 +94,7 @@ impl AgentsRequestV1 {
     /// Answers with a group's first agents, if a quorum has confirmed this node as its leader.
     pub(crate) async fn handle(self, agents: Arc<Agents>, _: NodeId) -> AgentsResponseV1 {
         let group = GroupId(self.group);
-        let replica = match confirmed_lead(&agents.replicas, group, REQUEST_TIMEOUT).await {
-            Ok((replica, _)) => replica,
-            Err(hint) => return AgentsResponseV1::NotLeader(hint),
-        };
+        let (replica, _) = confirmed_lead(&agents.replicas, group, REQUEST_TIMEOUT).await?;
         let names = Names::new(agents.clone(), replica.clone());
         let next = move |after| replica.machine.lock().ledger.agents_after(after, AGENTS_READ);
         let found = heavy(&*agents.world.heavy, move || first(&self, next, |key| names.of(key))).await;
@@ -105,11 +102,9 @@ impl AgentsRequestV1 {
         if found.iter().any(|agent| agent.name.is_none()) {
             agents.observers.agent_names.lack(group);
         }
-        AgentsResponseV1::Found(found)
+        Ok(found)
     }
 }
-
-from_leader!(AgentsResponseV1 => Vec<ListedAgentV1>; Found(agents) => Ok(agents));
 
 /// First agents in the order asked for. `next` returns the agents after a key, a few at a time.
 fn first(

@@ -2,10 +2,9 @@
 
 use nethical_protocol::api::AgentSort;
 use nethical_protocol::decision::AgentStatus;
-use nethical_protocol::error::Problem;
 use nethical_protocol::ids::KeyedId;
 
-use crate::runtime::message::message;
+use crate::runtime::message::{leader_responses, message};
 
 message! {
     /// Asks for an agent's state.
@@ -14,16 +13,6 @@ message! {
         pub tenant: String,
         /// Name.
         pub agent: String,
-    }
-
-    /// Answer with an agent's state.
-    enum AgentResponseV1 {
-        /// Applied state, confirmed by a quorum.
-        Agent(AgentReportV1),
-        /// Not available.
-        Problem(Problem),
-        /// Not the leader. Names the node to ask, if known.
-        NotLeader(Option<u64>),
     }
 
     /// State of an agent.
@@ -66,14 +55,6 @@ message! {
         pub count: u64,
     }
 
-    /// Agents in the order asked for.
-    enum AgentsResponseV1 {
-        /// Applied state, confirmed by a quorum.
-        Found(Vec<ListedAgentV1>),
-        /// Not the leader. Names the node to ask, if known.
-        NotLeader(Option<u64>),
-    }
-
     /// An agent in a list.
     struct ListedAgentV1 {
         /// Place in the list.
@@ -98,4 +79,11 @@ message! {
         /// Keyed id of the agent.
         pub agent: KeyedId,
     }
+}
+
+leader_responses! {
+    /// Applied state of an agent, confirmed by a quorum.
+    AgentResponseV1 = AgentReportV1;
+    /// Agents in the order asked for, confirmed by a quorum.
+    AgentsResponseV1 = Vec<ListedAgentV1>;
 }

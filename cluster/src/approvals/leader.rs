@@ -29,27 +29,15 @@ use crate::decide::actor::term::LeaderState;
 use crate::decide::replica::PartitionReplica;
 use crate::replicas::leaders::{confirmed_lead, lead_of};
 use crate::rules::view::Tenant;
-use crate::runtime::rpc::{REQUEST_TIMEOUT, from_leader};
+use crate::runtime::rpc::REQUEST_TIMEOUT;
 
 impl ReviewRequestV1 {
     /// Records a person's decision, if this node leads the approval's group.
     pub(crate) async fn handle(self, approvals: Arc<Approvals>, _: NodeId) -> ReviewResponseV1 {
-        let (replica, lead) = match lead_of(&approvals.replicas, self.approval.log.group) {
-            Ok(found) => found,
-            Err(hint) => return ReviewResponseV1::NotLeader(hint),
-        };
-        match word_here(&approvals, &replica, &lead, &self).await {
-            Ok((approval, replayed)) => ReviewResponseV1::Done { approval, replayed },
-            Err(problem) if problem.code == Code::NotLeader => ReviewResponseV1::NotLeader(None),
-            Err(problem) => ReviewResponseV1::Problem(problem),
-        }
+        let (replica, lead) = lead_of(&approvals.replicas, self.approval.log.group)?;
+        Ok(word_here(&approvals, &replica, &lead, &self).await?)
     }
 }
-
-from_leader!(ReviewResponseV1 => (ApprovalV1, bool);
-    Done { approval, replayed } => Ok((approval, replayed)),
-    Problem(problem) => Err(problem),
-);
 
 async fn word_here(
     approvals: &Arc<Approvals>,
@@ -185,15 +173,8 @@ impl ApprovalsRequestV1 {
     }
 }
 
-from_leader!(ApprovalsResponseV1 => (u32, u64, Vec<ApprovalV1>);
-    Found { era, policy, approvals } => Ok((era, policy, approvals)),
-);
-
 async fn approvals_here(approvals: &Approvals, ask: ApprovalsRequestV1) -> ApprovalsResponseV1 {
-    let replica = match confirmed_lead(&approvals.replicas, GroupId(ask.group), REQUEST_TIMEOUT).await {
-        Ok((replica, _)) => replica,
-        Err(hint) => return ApprovalsResponseV1::NotLeader(hint),
-    };
+    let (replica, _) = confirmed_lead(&approvals.replicas, GroupId(ask.group), REQUEST_TIMEOUT).await?;
     let ended: BTreeSet<_> = approvals.rules.view().ended().all().map(|ending| ending.event.id).collect();
     let machine = replica.machine.lock();
     let LogId { era, .. } = machine.log();
@@ -209,7 +190,7 @@ async fn approvals_here(approvals: &Approvals, ask: ApprovalsRequestV1) -> Appro
     let policy = machine.ledger.policy().map_or(0, |policy| policy.revision.0);
     found.sort_unstable_by_key(|approval| approval.leaf_index);
     found.truncate((ask.count as usize).min(APPROVALS_PAGE_MAX + 1));
-    ApprovalsResponseV1::Found { era, policy, approvals: found }
+    Ok((era, policy, found))
 }
 
 fn record(key: &ApprovalKey, known: &Approval) -> ApprovalV1 {

@@ -2,10 +2,9 @@
 
 use nethical_governance::outcome::ApprovalState;
 use nethical_protocol::api::Reach;
-use nethical_protocol::error::Problem;
 use nethical_protocol::ids::{DecisionId, KeyedId};
 
-use crate::runtime::message::message;
+use crate::runtime::message::{leader_responses, message};
 
 message! {
     /// A person's decision on an approval.
@@ -22,21 +21,6 @@ message! {
         pub reach: Reach,
     }
 
-    /// Result of a decision on an approval.
-    enum ReviewResponseV1 {
-        /// The decision counts.
-        Done {
-            /// The approval after the decision.
-            approval: ApprovalV1,
-            /// True if this is a repeat of an earlier decision.
-            replayed: bool,
-        },
-        /// The decision does not count, or the result is unknown.
-        Problem(Problem),
-        /// Not the leader. Names the node to ask, if known.
-        NotLeader(Option<u64>),
-    }
-
     /// Asks for approvals.
     struct ApprovalsRequestV1 {
         /// Group.
@@ -51,21 +35,6 @@ message! {
         pub state: Option<ApprovalState>,
         /// Maximum number.
         pub count: u64,
-    }
-
-    /// Approvals ordered by leaf index.
-    enum ApprovalsResponseV1 {
-        /// Applied state, confirmed by a quorum.
-        Found {
-            /// Era of the log.
-            era: u32,
-            /// Active policy revision.
-            policy: u64,
-            /// The approvals.
-            approvals: Vec<ApprovalV1>,
-        },
-        /// Not the leader. Names the node to ask, if known.
-        NotLeader(Option<u64>),
     }
 
     /// State of one approval.
@@ -87,4 +56,11 @@ message! {
         /// Leaf index of the approval's use or expiry. 0 if there is none.
         pub end_leaf: u64,
     }
+}
+
+leader_responses! {
+    /// The approval after a decision, and true if that repeats an earlier decision.
+    ReviewResponseV1 = (ApprovalV1, bool);
+    /// Era of the log, active policy revision, and approvals ordered by leaf index.
+    ApprovalsResponseV1 = (u32, u64, Vec<ApprovalV1>);
 }

@@ -21,7 +21,7 @@ use crate::decide::replica::PartitionReplica;
 use crate::holds::Holds;
 use crate::holds::messages::{HoldAgentRequestV1, HoldAgentResponseV1};
 use crate::replicas::leaders::{confirmed_lead, group_of_agent, lead_of};
-use crate::runtime::rpc::FromLeader;
+use crate::runtime::rpc::LeaderError;
 
 /// Time limit for an administrative proposal.
 pub const TIMEOUT: Duration = Duration::from_secs(5);
@@ -29,34 +29,30 @@ pub const TIMEOUT: Duration = Duration::from_secs(5);
 impl HoldAgentRequestV1 {
     /// Places or lifts an agent's hold, if this node leads the agent's group.
     pub(crate) async fn handle(self, holds: Arc<Holds>, _: NodeId) -> HoldAgentResponseV1 {
+        match self.place_or_lift(holds).await {
+            // The group has not received the tenant yet, so the sender asks again.
+            Err(LeaderError::Problem(problem)) if problem.code == Code::NotReady => Err(LeaderError::NotLeader(None)),
+            response => response,
+        }
+    }
+
+    async fn place_or_lift(self, holds: Arc<Holds>) -> HoldAgentResponseV1 {
         let HoldScope::Agent { tenant: tenant_name, agent } = self.spec.scope.clone() else {
-            return HoldAgentResponseV1::Problem(Problem::new(
-                Code::InvalidControl,
-                "only a hold on one agent goes to its partition",
-            ));
+            return Err(Problem::new(Code::InvalidControl, "only a hold on one agent goes to its partition").into());
         };
-        let group = match group_of_agent(&holds.replicas, &tenant_name, &agent) {
-            Ok(group) => group,
-            Err(problem) => return HoldAgentResponseV1::Problem(problem),
-        };
+        let group = group_of_agent(&holds.replicas, &tenant_name, &agent)?;
         // Only a leader confirmed by a quorum can be sure that nothing is held.
         let found = if self.lift {
             confirmed_lead(&holds.replicas, group, TIMEOUT).await
         } else {
             lead_of(&holds.replicas, group)
         };
-        let (replica, lead) = match found {
-            Ok(found) => found,
-            Err(hint) => return HoldAgentResponseV1::NotLeader(hint),
-        };
+        let (replica, lead) = found?;
         let view = holds.rules.view();
-        let Some(tenant) = view.tenant(&tenant_name) else { return HoldAgentResponseV1::NotLeader(None) };
+        let tenant = view.tenant(&tenant_name).ok_or(LeaderError::NotLeader(None))?;
         let plaintext = BodyV1::Hold(self.spec.clone()).to_bytes();
         let actor = actor_keys(tenant, &agent);
-        let sealed = match BodyEncryptor::default().seal(&lead, &actor, None, &plaintext) {
-            Ok(sealed) => sealed,
-            Err(problem) => return HoldAgentResponseV1::Problem(problem),
-        };
+        let sealed = BodyEncryptor::default().seal(&lead, &actor, None, &plaintext)?;
         let request = RequestKey {
             id: tenant.keys.keyed_id("request", &self.request_id),
             content: tenant.keys.content_mac(&[agent.as_bytes(), &[u8::from(self.lift)]]),
@@ -76,26 +72,9 @@ impl HoldAgentRequestV1 {
             authority: self.spec.authority,
             control_rev: view.revision(),
         };
-        if let Err(problem) = check_release(&lead, &order, &self, holds.world.clock.wall_ns()) {
-            return HoldAgentResponseV1::Problem(problem);
-        }
+        check_release(&lead, &order, &self, holds.world.clock.wall_ns())?;
         let header = if self.lift { HeaderV1::LiftHold(order) } else { HeaderV1::PlaceHold(order) };
         held(&holds, &replica, &lead, header, sealed.bytes).await
-    }
-}
-
-impl FromLeader for HoldAgentResponseV1 {
-    /// Id of the order's record, and the number of further persons needed for the release.
-    type Value = (DecisionId, u8);
-
-    fn value(self) -> Result<Result<Self::Value, Problem>, Option<u64>> {
-        match self {
-            Self::Done { decision_id, missing, .. } => Ok(Ok((decision_id, missing))),
-            // The group has not received the tenant yet. Ask again.
-            Self::Problem(problem) if problem.code == Code::NotReady => Err(None),
-            Self::Problem(problem) => Ok(Err(problem)),
-            Self::NotLeader(hint) => Err(hint),
-        }
     }
 }
 
@@ -157,35 +136,19 @@ async fn held(
     header: HeaderV1,
     sealed: Vec<u8>,
 ) -> HoldAgentResponseV1 {
-    let (entry, at) = match replica.propose(lead, header, sealed, TIMEOUT).await {
-        Ok(applied) => applied,
-        Err(problem) if problem.code == Code::NotLeader => return HoldAgentResponseV1::NotLeader(None),
-        Err(problem) => return HoldAgentResponseV1::Problem(problem),
-    };
+    let (entry, at) = replica.propose(lead, header, sealed, TIMEOUT).await?;
     let log = replica.machine.lock().log();
     match &entry.results[at].outcome {
-        OutcomeV1::HoldChanged { status, missing, .. } => {
+        OutcomeV1::HoldChanged { missing, .. } => {
             let leaf_index = entry.results[at].record.as_ref().map_or(0, |record| record.leaf.leaf_index);
-            HoldAgentResponseV1::Done {
-                decision_id: DecisionId { log, leaf_index },
-                status: *status,
-                missing: *missing,
-            }
+            Ok((DecisionId { log, leaf_index }, *missing))
         }
-        OutcomeV1::Duplicate { leaf_index } => match holds.reader.leaf(log.group, *leaf_index).await {
-            Ok((leaf, _)) => {
-                let (status, missing) = told_in(&leaf);
-                HoldAgentResponseV1::Done { decision_id: DecisionId { log, leaf_index: *leaf_index }, status, missing }
-            }
-            Err(problem) => HoldAgentResponseV1::Problem(problem),
-        },
-        OutcomeV1::Stale(_) => HoldAgentResponseV1::NotLeader(None),
-        OutcomeV1::UnknownTenant => HoldAgentResponseV1::Problem(
-            Problem::new(Code::NotReady, "the tenant has not reached the agent's partition yet").retry_after_ms(200),
-        ),
-        other => {
-            HoldAgentResponseV1::Problem(Problem::new(Code::RequestConflict, format!("the hold ended as {other:?}")))
+        OutcomeV1::Duplicate { leaf_index } => {
+            let (leaf, _) = holds.reader.leaf(log.group, *leaf_index).await?;
+            Ok((DecisionId { log, leaf_index: *leaf_index }, told_in(&leaf).1))
         }
+        OutcomeV1::Stale(_) | OutcomeV1::UnknownTenant => Err(LeaderError::NotLeader(None)),
+        other => Err(Problem::new(Code::RequestConflict, format!("the hold ended as {other:?}")).into()),
     }
 }
 

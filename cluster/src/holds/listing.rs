@@ -29,7 +29,7 @@ use crate::holds::seen::nearest;
 use crate::replicas::leaders::{ask_leader, confirmed_lead};
 use crate::rules::AskV1;
 use crate::rules::view::{ControlView, HeldScope};
-use crate::runtime::rpc::{REQUEST_TIMEOUT, from_leader};
+use crate::runtime::rpc::REQUEST_TIMEOUT;
 
 /// Default page size.
 const PAGE_DEFAULT: usize = 50;
@@ -154,16 +154,10 @@ async fn ask(holds: &Arc<Holds>, ask: &HeldAgentsRequestV1) -> Option<PartitionH
 impl HeldAgentsRequestV1 {
     /// Answers with a group's held agents, if a quorum has confirmed this node as its leader.
     pub(crate) async fn handle(self, holds: Arc<Holds>, _: NodeId) -> HeldAgentsResponseV1 {
-        match confirmed_lead(&holds.replicas, GroupId(self.group), REQUEST_TIMEOUT).await {
-            Ok((replica, _)) => held_here(&replica, &self),
-            Err(hint) => HeldAgentsResponseV1::NotLeader(hint),
-        }
+        let (replica, _) = confirmed_lead(&holds.replicas, GroupId(self.group), REQUEST_TIMEOUT).await?;
+        held_here(&replica, &self)
     }
 }
-
-from_leader!(HeldAgentsResponseV1 => (u32, u64, Vec<HeldAgentV1>);
-    Found { era, control_rev, held } => Ok((era, control_rev, held)),
-);
 
 fn held_here(replica: &PartitionReplica, ask: &HeldAgentsRequestV1) -> HeldAgentsResponseV1 {
     let machine = replica.machine.lock();
@@ -185,7 +179,7 @@ fn held_here(replica: &PartitionReplica, ask: &HeldAgentsRequestV1) -> HeldAgent
     held.sort_unstable_by_key(|held| held.leaf_index);
     held.truncate((ask.count as usize).min(HOLDS_PAGE_MAX + 1));
     let (LogId { era, .. }, control_rev) = (machine.log(), machine.ledger.control_revision().0);
-    HeldAgentsResponseV1::Found { era, control_rev, held }
+    Ok((era, control_rev, held))
 }
 
 /// Adds the text of the records to held agents, as far as they can be decrypted.

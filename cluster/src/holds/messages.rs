@@ -2,12 +2,10 @@
 
 use nethical_audit::filter::Filter;
 use nethical_protocol::control::HoldSpec;
-use nethical_protocol::decision::AgentStatus;
-use nethical_protocol::error::Problem;
 use nethical_protocol::ids::{DecisionId, KeyedId};
 use nethical_protocol::settings::quarantine::HoldEffect;
 
-use crate::runtime::message::message;
+use crate::runtime::message::{leader_responses, message};
 
 message! {
     /// Places or lifts a hold on an agent.
@@ -22,41 +20,12 @@ message! {
         pub issued_at_ms: u64,
     }
 
-    /// Result of placing or lifting a hold.
-    enum HoldAgentResponseV1 {
-        /// The order was recorded.
-        Done {
-            /// Id of the record in the audit trail.
-            decision_id: DecisionId,
-            /// Status of the agent afterwards.
-            status: AgentStatus,
-            /// Number of further persons needed for the release.
-            missing: u8,
-        },
-        /// Failed.
-        Problem(Problem),
-        /// Not the leader. Names the node to ask, if known.
-        NotLeader(Option<u64>),
-    }
-
     /// Asks if any decision matches.
     struct HasActedRequestV1 {
         /// The group.
         pub group: u32,
         /// Filters. One of them must match.
         pub any: Vec<Filter>,
-    }
-
-    /// Result of a leader's search.
-    enum HasActedResponseV1 {
-        /// A decision matches.
-        Seen,
-        /// No decision in the whole log matches.
-        Never,
-        /// No match was found, but the search is incomplete.
-        Unsure,
-        /// Not the leader. Names the node to ask, if known.
-        NotLeader(Option<u64>),
     }
 
     /// Asks for held agents.
@@ -69,21 +38,6 @@ message! {
         pub tenant: Option<KeyedId>,
         /// Maximum number.
         pub count: u64,
-    }
-
-    /// Held agents, ordered by leaf index of their records.
-    enum HeldAgentsResponseV1 {
-        /// Applied state, confirmed by a quorum.
-        Found {
-            /// Era of the log.
-            era: u32,
-            /// Control revision applied by the group.
-            control_rev: u64,
-            /// Held agents.
-            held: Vec<HeldAgentV1>,
-        },
-        /// Not the leader. Names the node to ask, if known.
-        NotLeader(Option<u64>),
     }
 
     /// A held agent.
@@ -103,4 +57,13 @@ message! {
         /// Number of further persons needed for the release.
         pub missing: u8,
     }
+}
+
+leader_responses! {
+    /// Id of the order's audit record, and the number of further persons needed for the release.
+    HoldAgentResponseV1 = (DecisionId, u8);
+    /// True if a decision matches, false if none does. `None` if the search is incomplete.
+    HasActedResponseV1 = Option<bool>;
+    /// Era of the log, applied control revision, and held agents ordered by leaf index.
+    HeldAgentsResponseV1 = (u32, u64, Vec<HeldAgentV1>);
 }

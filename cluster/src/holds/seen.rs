@@ -33,7 +33,6 @@ use crate::holds::messages::{HasActedRequestV1, HasActedResponseV1};
 use crate::replicas::leaders::{ask_leader, confirmed_lead, group_of_agent};
 use crate::rules::tools::{canonical_id, is_pattern};
 use crate::rules::view::Tenant;
-use crate::runtime::rpc::FromLeader;
 
 /// Maximum wait for partitions that do not answer.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -139,22 +138,22 @@ enum MatchResult {
 }
 
 /// Waits for the first match, or for all answers.
-async fn first_word(mut asked: impl Stream<Item = (u32, HasActedResponseV1)> + Unpin) -> MatchResult {
+async fn first_word(mut asked: impl Stream<Item = (u32, Option<bool>)> + Unpin) -> MatchResult {
     let mut unsure = Vec::new();
     while let Some((group, answer)) = asked.next().await {
         match answer {
-            HasActedResponseV1::Seen => return MatchResult::Seen,
-            HasActedResponseV1::Never => {}
-            HasActedResponseV1::Unsure | HasActedResponseV1::NotLeader(_) => unsure.push(group),
+            Some(true) => return MatchResult::Seen,
+            Some(false) => {}
+            None => unsure.push(group),
         }
     }
     unsure.sort_unstable();
     if unsure.is_empty() { MatchResult::Never } else { MatchResult::Unsure(unsure) }
 }
 
-async fn ask(holds: &Arc<Holds>, group: GroupId, any: Vec<Filter>) -> (u32, HasActedResponseV1) {
+async fn ask(holds: &Arc<Holds>, group: GroupId, any: Vec<Filter>) -> (u32, Option<bool>) {
     let ask = HasActedRequestV1 { group: group.0, any };
-    (group.0, ask_leader(&holds.replicas, group, &ask, TIMEOUT).await.unwrap_or(HasActedResponseV1::Unsure))
+    (group.0, ask_leader(&holds.replicas, group, &ask, TIMEOUT).await.ok().flatten())
 }
 
 impl HasActedRequestV1 {
@@ -165,37 +164,23 @@ impl HasActedRequestV1 {
     }
 }
 
-impl FromLeader for HasActedResponseV1 {
-    type Value = Self;
-
-    fn value(self) -> Result<Result<Self, Problem>, Option<u64>> {
-        match self {
-            Self::NotLeader(hint) => Err(hint),
-            answer => Ok(Ok(answer)),
-        }
-    }
-}
-
 async fn look(holds: &Holds, ask: HasActedRequestV1, until: Duration) -> HasActedResponseV1 {
     let clock = &*holds.world.clock;
-    let replica = match confirmed_lead(&holds.replicas, GroupId(ask.group), LOOK_TIMEOUT).await {
-        Ok((replica, _)) => replica,
-        Err(hint) => return HasActedResponseV1::NotLeader(hint),
-    };
+    let (replica, _) = confirmed_lead(&holds.replicas, GroupId(ask.group), LOOK_TIMEOUT).await?;
     for filter in ask.any {
         let mut search = Search { filter, order: Order::Descending, from: None, limit: 1, bytes_max: 1 };
         loop {
             let left = until.saturating_sub(clock.now());
             let found = replica.store.search(&holds.reader.index_cache, &search);
             match timeout(clock, left, found).await {
-                Some(Ok(found)) if !found.hits.is_empty() => return HasActedResponseV1::Seen,
+                Some(Ok(found)) if !found.hits.is_empty() => return Ok(Some(true)),
                 Some(Ok(found)) if found.is_end => break,
                 Some(Ok(found)) if !left.is_zero() => search.from = Some(found.reached),
-                _ => return HasActedResponseV1::Unsure,
+                _ => return Ok(None),
             }
         }
     }
-    HasActedResponseV1::Never
+    Ok(Some(false))
 }
 
 /// Refuses an order that matches nobody, with similar names. An order on a tool is placed if no
@@ -269,16 +254,16 @@ pub fn nearest(name: &str, known: impl Iterator<Item = String>) -> String {
 mod tests {
     use super::*;
 
-    async fn word(answers: &[(u32, HasActedResponseV1)]) -> MatchResult {
+    async fn word(answers: &[(u32, Option<bool>)]) -> MatchResult {
         first_word(futures::stream::iter(answers.to_vec())).await
     }
 
     #[tokio::test]
     async fn an_order_fails_only_where_every_partition_has_looked_and_found_nobody() {
-        use HasActedResponseV1::{Never, NotLeader, Seen, Unsure};
-        assert_eq!(word(&[(2, Never), (3, Never)]).await, MatchResult::Never);
-        assert_eq!(word(&[(2, Unsure), (3, Seen), (4, Never)]).await, MatchResult::Seen);
-        assert_eq!(word(&[(4, Unsure), (3, Never), (2, NotLeader(None))]).await, MatchResult::Unsure(vec![2, 4]));
+        let (seen, never, unsure) = (Some(true), Some(false), None);
+        assert_eq!(word(&[(2, never), (3, never)]).await, MatchResult::Never);
+        assert_eq!(word(&[(2, unsure), (3, seen), (4, never)]).await, MatchResult::Seen);
+        assert_eq!(word(&[(4, unsure), (3, never), (2, unsure)]).await, MatchResult::Unsure(vec![2, 4]));
     }
 
     #[test]

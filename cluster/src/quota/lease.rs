@@ -23,7 +23,7 @@ use crate::quota::Quota;
 use crate::quota::messages::{LeaseRequestV1, LeaseResponseV1, RecallRequestV1, RecallResponseV1};
 use crate::replicas::leaders::{ask_leader, lead_of};
 use crate::replicas::meta;
-use crate::runtime::rpc::{FromLeader, from_leader};
+use crate::runtime::rpc::LeaderError;
 
 /// Maximum wait of a child for its parent.
 const PARENT_TIMEOUT: Duration = Duration::from_millis(1_500);
@@ -142,32 +142,27 @@ pub fn unavailable(why: &str) -> Problem {
 impl LeaseRequestV1 {
     /// Answers a child's request, if this node leads the parent group.
     pub(crate) async fn handle(self, quota: Arc<Quota>, _: NodeId) -> LeaseResponseV1 {
-        match lead_of(&quota.replicas, GroupId(self.group)) {
-            Ok((replica, lead)) => grant(&quota, &replica, &lead, self.ask).await,
-            Err(hint) => LeaseResponseV1::NotLeader(hint),
-        }
+        let (replica, lead) = lead_of(&quota.replicas, GroupId(self.group))?;
+        grant(&quota, &replica, &lead, self.ask).await.map_err(|why| Problem::new(Code::LeaseUnavailable, why).into())
     }
 }
 
-from_leader!(LeaseResponseV1 => LeaseTakeV1;
-    Granted(take) => Ok(take),
-    Unavailable(why) => Err(Problem::new(Code::LeaseUnavailable, why)),
-);
-
 /// Grants from the remaining units. If they are too few, makes other groups return unused ones and
 /// tries again.
-async fn grant(quota: &Arc<Quota>, replica: &PartitionReplica, lead: &LeaderState, ask: LeaseAskV1) -> LeaseResponseV1 {
-    let first = match granted_in(replica, lead, ask).await {
-        Ok(first) => first,
-        Err(why) => return LeaseResponseV1::Unavailable(why),
-    };
+async fn grant(
+    quota: &Arc<Quota>,
+    replica: &PartitionReplica,
+    lead: &LeaderState,
+    ask: LeaseAskV1,
+) -> Result<LeaseTakeV1, String> {
+    let first = granted_in(replica, lead, ask).await?;
     if first.covers(&ask) {
-        return LeaseResponseV1::Granted(first.take(&ask, false));
+        return Ok(first.take(&ask, false));
     }
     let now = quota.world.clock.now();
     if lead.fetches.is_drained(&ask, now) {
         sometimes!(true, "a lease was refused without another recall");
-        return LeaseResponseV1::Granted(first.take(&ask, true));
+        return Ok(first.take(&ask, true));
     }
     let rest = first.rest_of(&ask);
     let freed = join_all(first.others.iter().map(|child| freed_by(quota, replica, lead, (*child, rest)))).await;
@@ -178,16 +173,16 @@ async fn grant(quota: &Arc<Quota>, replica: &PartitionReplica, lead: &LeaderStat
     let again = if came_back { granted_in(replica, lead, rest).await } else { Ok(first) };
     let again = again.map(|again| Answered { used: again.used.max(used), ..again });
     match again {
-        Ok(again) if again.covers(&ask) => LeaseResponseV1::Granted(again.take(&ask, false)),
+        Ok(again) if again.covers(&ask) => Ok(again.take(&ask, false)),
         // Only if every group has answered, it is certain that nothing is left.
         Ok(again) if everybody => {
             sometimes!(again.given(&ask) > 0, "a parent had less left than who waited needed");
             lead.fetches.note_drained(&ask, now);
-            LeaseResponseV1::Granted(again.take(&ask, true))
+            Ok(again.take(&ask, true))
         }
-        Ok(again) if again.given(&ask) > 0 => LeaseResponseV1::Granted(again.take(&ask, false)),
-        Ok(_) => LeaseResponseV1::Unavailable("a partition that may hold some of the limit does not answer".to_owned()),
-        Err(why) => LeaseResponseV1::Unavailable(why),
+        Ok(again) if again.given(&ask) > 0 => Ok(again.take(&ask, false)),
+        Ok(_) => Err("a partition that may hold some of the limit does not answer".to_owned()),
+        Err(why) => Err(why),
     }
 }
 
@@ -200,9 +195,9 @@ async fn freed_by(
     (child, ask): (u32, LeaseAskV1),
 ) -> Option<Answered> {
     let recall = RecallRequestV1 { group: child, lease: ask.lease };
-    let told = ask_leader(&quota.replicas, GroupId(child), &recall, RECALL_TIMEOUT).await.ok()?;
+    let counters = ask_leader(&quota.replicas, GroupId(child), &recall, RECALL_TIMEOUT).await.ok()?;
     let (need, waiting, want, pinned, spends) = (0, 0, 0, 0, 0);
-    let noted = LeaseAskV1 { child, counters: told.counters, need, waiting, want, pinned, spends, ..ask };
+    let noted = LeaseAskV1 { child, counters, need, waiting, want, pinned, spends, ..ask };
     granted_in(replica, lead, noted).await.ok()
 }
 
@@ -272,35 +267,21 @@ async fn granted_in(replica: &PartitionReplica, lead: &LeaderState, ask: LeaseAs
 
 impl RecallRequestV1 {
     /// Answers a parent's recall, if this node leads the child group.
-    pub(crate) async fn handle(self, quota: Arc<Quota>, _: NodeId) -> Option<RecallResponseV1> {
-        match lead_of(&quota.replicas, GroupId(self.group)) {
-            Ok((replica, lead)) => give_back(&replica, &lead, self.lease).await,
-            Err(hint) => Some(RecallResponseV1 { leads: false, hint, counters: CountersV1::default() }),
-        }
-    }
-}
-
-impl FromLeader for Option<RecallResponseV1> {
-    type Value = RecallResponseV1;
-
-    fn value(self) -> Result<Result<RecallResponseV1, Problem>, Option<u64>> {
-        match self {
-            Some(told) if told.leads => Ok(Ok(told)),
-            told => Err(told.and_then(|told| told.hint)),
-        }
+    pub(crate) async fn handle(self, quota: Arc<Quota>, _: NodeId) -> RecallResponseV1 {
+        let (replica, lead) = lead_of(&quota.replicas, GroupId(self.group))?;
+        give_back(&replica, &lead, self.lease).await.ok_or(LeaderError::NotLeader(None))
     }
 }
 
 /// Returns unused units, and answers after this is in the log. A child without unused units answers
 /// at once. If waiting actions hold units, the child first waits until they have used or released
 /// them.
-async fn give_back(replica: &PartitionReplica, lead: &LeaderState, lease: LeaseKey) -> Option<RecallResponseV1> {
-    let told = |counters| RecallResponseV1 { leads: true, hint: None, counters };
+async fn give_back(replica: &PartitionReplica, lead: &LeaderState, lease: LeaseKey) -> Option<CountersV1> {
     let until = lead.now() + KEPT_TIMEOUT;
     loop {
         let (share, clock) = (replica.machine.lock().ledger.share(&lease), &lead.context().world.clock);
         if share.counters.balance() == 0 {
-            return Some(told(share.counters));
+            return Some(share.counters);
         }
         if share.counters.balance() > share.kept(clock.wall_ns()) || lead.now() >= until {
             break;
@@ -311,7 +292,7 @@ async fn give_back(replica: &PartitionReplica, lead: &LeaderState, lease: LeaseK
     let proposed = replica.propose(lead, HeaderV1::LeaseReturn(lease), Vec::new(), PROPOSE_TIMEOUT).await;
     let (entry, at) = proposed.ok()?;
     match entry.results[at].outcome {
-        OutcomeV1::LeaseChanged(counters) => Some(told(counters)),
+        OutcomeV1::LeaseChanged(counters) => Some(counters),
         _ => None,
     }
 }

@@ -20,24 +20,15 @@ use crate::quota::Quota;
 use crate::quota::messages::{SettleRequestV1, SettleResponseV1};
 use crate::replicas::leaders::lead_of;
 use crate::rules::view::Tenant;
-use crate::runtime::rpc::{REQUEST_TIMEOUT, from_leader};
+use crate::runtime::rpc::REQUEST_TIMEOUT;
 
 impl SettleRequestV1 {
     /// Settles a reservation, if this node leads the decision's group.
     pub(crate) async fn handle(self, quota: Arc<Quota>, _: NodeId) -> SettleResponseV1 {
-        let (replica, lead) = match lead_of(&quota.replicas, self.decision.log.group) {
-            Ok(found) => found,
-            Err(hint) => return SettleResponseV1::NotLeader(hint),
-        };
-        match settle_here(&quota, &replica, &lead, &self).await {
-            Ok(settlement) => SettleResponseV1::Done(settlement),
-            Err(problem) if problem.code == Code::NotLeader => SettleResponseV1::NotLeader(None),
-            Err(problem) => SettleResponseV1::Problem(problem),
-        }
+        let (replica, lead) = lead_of(&quota.replicas, self.decision.log.group)?;
+        Ok(settle_here(&quota, &replica, &lead, &self).await?)
     }
 }
-
-from_leader!(SettleResponseV1 => Settlement; Done(settlement) => Ok(settlement), Problem(problem) => Err(problem));
 
 async fn settle_here(
     quota: &Quota,

@@ -37,7 +37,7 @@ use crate::quota::messages::{
 use crate::replicas::leaders::{ask_leader, confirmed_lead, group_of_agent};
 use crate::replicas::meta;
 use crate::rules::tools::is_pattern;
-use crate::runtime::rpc::{REQUEST_TIMEOUT, from_leader};
+use crate::runtime::rpc::{LeaderError, REQUEST_TIMEOUT};
 
 /// Time limit for a partition's leader.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -170,16 +170,10 @@ impl UsageRequestV1 {
     /// Answers with an agent's limits, if a quorum has confirmed this node as leader of the agent's
     /// group.
     pub(crate) async fn handle(self, quota: Arc<Quota>, _: NodeId) -> UsageResponseV1 {
-        let group = match group_of_agent(&quota.replicas, &self.tenant, &self.agent) {
-            Ok(group) => group,
-            Err(problem) => return UsageResponseV1::Problem(problem),
-        };
-        let replica = match confirmed_lead(&quota.replicas, group, REQUEST_TIMEOUT).await {
-            Ok((replica, _)) => replica,
-            Err(hint) => return UsageResponseV1::NotLeader(hint),
-        };
+        let group = group_of_agent(&quota.replicas, &self.tenant, &self.agent)?;
+        let (replica, _) = confirmed_lead(&quota.replicas, group, REQUEST_TIMEOUT).await?;
         let view = quota.rules.view();
-        let Some(tenant) = view.tenant(&self.tenant) else { return UsageResponseV1::NotLeader(None) };
+        let tenant = view.tenant(&self.tenant).ok_or(LeaderError::NotLeader(None))?;
         let actor = actor_keys(tenant, &self.agent);
         let last = last_decision(&quota, &replica, &actor).await;
         let (index, DecisionLeaf { session, cohort, tool, region, .. }) = last.unwrap_or_default();
@@ -189,14 +183,9 @@ impl UsageRequestV1 {
         let limits = machine.ledger.usage(&subject, quota.world.clock.wall_ns());
         // Leaf 0 opens the log and is not a decision.
         let last = (index > 0).then(|| DecisionId { log: machine.log(), leaf_index: index });
-        UsageResponseV1::Used { limits, last }
+        Ok((limits, last))
     }
 }
-
-from_leader!(UsageResponseV1 => (Vec<UsedV1>, Option<DecisionId>);
-    Used { limits, last } => Ok((limits, last)),
-    Problem(problem) => Err(problem),
-);
 
 async fn last_decision(quota: &Quota, replica: &PartitionReplica, actor: &ActorKeys) -> Option<(u64, DecisionLeaf)> {
     let (tenant, agent, kind) = (Some(actor.tenant), Some(actor.agent), Some(DECISION));
@@ -214,33 +203,23 @@ async fn last_decision(quota: &Quota, replica: &PartitionReplica, actor: &ActorK
 impl SharesRequestV1 {
     /// Answers with a group's shares of leases, if a quorum has confirmed this node as its leader.
     pub(crate) async fn handle(self, quota: Arc<Quota>, _: NodeId) -> SharesResponseV1 {
-        let replica = match confirmed_lead(&quota.replicas, GroupId(self.group), ASK_TIMEOUT).await {
-            Ok((replica, _)) => replica,
-            Err(hint) => return SharesResponseV1::NotLeader(hint),
-        };
+        let (replica, _) = confirmed_lead(&quota.replicas, GroupId(self.group), ASK_TIMEOUT).await?;
         let (machine, now_ns) = (replica.machine.lock(), quota.world.clock.wall_ns());
         // Debts older than the allowed period are dropped, here as in the parent.
         let lives = |share: &Share| share.counters.debt() == share.debt(now_ns);
         let shares = self.leases.iter().map(|lease| machine.ledger.share(lease));
         let told = shares.map(|share| if lives(&share) { share.counters } else { CountersV1::default() });
-        SharesResponseV1::Shares(told.collect())
+        Ok(told.collect())
     }
 }
-
-from_leader!(SharesResponseV1 => Vec<CountersV1>; Shares(shares) => Ok(shares));
 
 impl LeaseTotalsRequestV1 {
     /// Answers with the total usage of leases, if a quorum has confirmed this node as leader of
     /// their parent group.
     pub(crate) async fn handle(self, quota: Arc<Quota>, _: NodeId) -> LeaseTotalsResponseV1 {
-        let replica = match confirmed_lead(&quota.replicas, GroupId(self.group), ASK_TIMEOUT).await {
-            Ok((replica, _)) => replica,
-            Err(hint) => return LeaseTotalsResponseV1::NotLeader(hint),
-        };
+        let (replica, _) = confirmed_lead(&quota.replicas, GroupId(self.group), ASK_TIMEOUT).await?;
         let (machine, now_ns) = (replica.machine.lock(), quota.world.clock.wall_ns());
         let wholes = self.told.iter().map(|(lease, told)| machine.ledger.whole(lease, told, now_ns));
-        LeaseTotalsResponseV1::Wholes(wholes.collect())
+        Ok(wholes.collect())
     }
 }
-
-from_leader!(LeaseTotalsResponseV1 => Vec<Option<WholeV1>>; Wholes(wholes) => Ok(wholes));

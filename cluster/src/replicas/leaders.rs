@@ -12,7 +12,7 @@ use crate::decide::actor::term::LeaderState;
 use crate::decide::replica::PartitionReplica;
 use crate::replicas::{LocalReplicas, Plain, meta};
 use crate::rules::ControlMachine;
-use crate::runtime::rpc::{FromLeader, RpcRequest};
+use crate::runtime::rpc::{LeaderError, LeaderResponse, RpcRequest};
 
 /// Pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -135,12 +135,12 @@ pub(crate) async fn confirmed_leader(replicas: &LocalReplicas) -> Result<Plain<C
 /// # Errors
 /// The leader's problem, or `no-quorum` if no leader answered in time. The question may then still
 /// have been processed.
-pub async fn ask_leader<Q: RpcRequest<Response: FromLeader>>(
+pub async fn ask_leader<T, Q: RpcRequest<Response = LeaderResponse<T>>>(
     replicas: &Arc<LocalReplicas>,
     group: GroupId,
     question: &Q,
     max_wait: Duration,
-) -> Result<<Q::Response as FromLeader>::Value, Problem> {
+) -> Result<T, Problem> {
     let (clock, own) = (&replicas.world.clock, replicas.options.node);
     let until = clock.now() + max_wait;
     let mut hint: Option<NodeId> = None;
@@ -150,9 +150,10 @@ pub async fn ask_leader<Q: RpcRequest<Response: FromLeader>>(
         let to = hint.take().or_else(|| replicas.followed(group)).or_else(|| holders.next()).unwrap_or(own);
         let asked = replicas.rpc.ask(to, question, until.saturating_sub(clock.now()));
         let answer = replicas.while_leading(group, to, asked).await.flatten();
-        match answer.map(FromLeader::value) {
-            Some(Ok(result)) => return result,
-            Some(Err(leader)) => hint = leader.map(NodeId),
+        match answer {
+            Some(Ok(value)) => return Ok(value),
+            Some(Err(LeaderError::Problem(problem))) => return Err(problem),
+            Some(Err(LeaderError::NotLeader(leader))) => hint = leader.map(NodeId),
             None => {}
         }
         clock.sleep(PAUSE).await;

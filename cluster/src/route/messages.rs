@@ -3,9 +3,8 @@
 use nethical_protocol::action::Action;
 use nethical_protocol::decision::ItemAnswer;
 use nethical_protocol::decision::peek::DryRunAnswer;
-use nethical_protocol::error::Problem;
 
-use crate::runtime::message::message;
+use crate::runtime::message::{leader_responses, message};
 use crate::runtime::spans::TraceParentV1;
 
 /// Listener → leader: decide these actions ([`ForwardRequestV1`] → [`ForwardResponseV1`]).
@@ -43,14 +42,9 @@ message! {
         /// Actions in order.
         pub actions: Vec<Action>,
     }
+}
 
-    /// Answer to a dry run.
-    enum PeekResponseV1 {
-        /// Answers, one per action, in order.
-        Peeked(Vec<DryRunAnswer>),
-        /// The leader may not decide now.
-        Problem(Problem),
-        /// Not the leader. Names the node to ask, if known.
-        NotLeader(Option<u64>),
-    }
+leader_responses! {
+    /// Answers to a dry run, one per action, in order.
+    PeekResponseV1 = Vec<DryRunAnswer>;
 }

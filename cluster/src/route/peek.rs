@@ -26,7 +26,6 @@ use crate::replicas::leaders::{ask_leader, confirmed_lead};
 use crate::route::here::{agents_full, danger_of, tell_danger};
 use crate::route::messages::{PeekRequestV1, PeekResponseV1};
 use crate::route::{Decider, GroupBatch, Router};
-use crate::runtime::rpc::from_leader;
 
 /// Longest wait for a quorum to confirm the leader.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
@@ -81,25 +80,17 @@ impl PeekRequestV1 {
     /// Judges the actions, if a quorum has confirmed this node as leader of their group.
     pub(crate) async fn handle(self, router: Arc<Router>, _: NodeId) -> PeekResponseV1 {
         let max_wait = Duration::from_millis(self.deadline_ms).min(CONFIRM_TIMEOUT);
-        let lead = match confirmed_lead(&router.replicas, GroupId(self.group), max_wait).await {
-            Ok((_, lead)) => lead,
-            Err(hint) => return PeekResponseV1::NotLeader(hint),
-        };
-        match lead.check_may_decide() {
-            Err(problem) if problem.code == Code::NotLeader => PeekResponseV1::NotLeader(None),
-            Err(problem) => PeekResponseV1::Problem(problem),
-            Ok(()) => dry_run_here(&router, &lead, &self.actions).await,
-        }
+        let (_, lead) = confirmed_lead(&router.replicas, GroupId(self.group), max_wait).await?;
+        lead.check_may_decide()?;
+        dry_run_here(&router, &lead, &self.actions).await
     }
 }
-
-from_leader!(PeekResponseV1 => Vec<DryRunAnswer>; Peeked(answers) => Ok(answers), Problem(problem) => Err(problem));
 
 async fn dry_run_here(router: &Router, lead: &LeaderState, actions: &[Action]) -> PeekResponseV1 {
     let now_ns = router.world.clock.wall_ns();
     if !has_expired(lead, now_ns).await {
         let detail = "the partition makes no progress, so expired entries still count there";
-        return PeekResponseV1::Problem(Problem::new(Code::NoQuorum, detail).retry_after_ms(500));
+        return Err(Problem::new(Code::NoQuorum, detail).retry_after_ms(500).into());
     }
     let places: Vec<_> = actions.iter().map(|action| lead.dry_runs.enter(&action.tenant)).collect();
     let mut answers: Vec<DryRunAnswer> = Vec::with_capacity(actions.len());
@@ -111,7 +102,7 @@ async fn dry_run_here(router: &Router, lead: &LeaderState, actions: &[Action]) -
     }
     // The asking node asks again for the answers that do not fit.
     answers.truncate(page_len(&answers, MESSAGE_PAGE_BYTES_MAX));
-    PeekResponseV1::Peeked(answers)
+    Ok(answers)
 }
 
 /// Waits until everything that is due by now has expired. The leader writes a tick for that twice a

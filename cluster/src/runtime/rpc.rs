@@ -12,7 +12,7 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 
 use nethical_env::{Env, Lane, TransportError};
-use nethical_protocol::error::Problem;
+use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::NodeId;
 
 use crate::runtime::message::Message;
@@ -75,32 +75,32 @@ macro_rules! rpcs {
 }
 pub(crate) use rpcs;
 
-/// An answer that only the leader of a group can give.
-pub trait FromLeader: Message {
-    /// Result of asking the leader.
-    type Value;
+/// A response that only the leader of a group can give.
+pub type LeaderResponse<T> = Result<T, LeaderError>;
 
-    /// Returns the leader's result. The outer error names the node to ask instead, if known.
-    fn value(self) -> Result<Result<Self::Value, Problem>, Option<u64>>;
+/// Why a request to a group's leader has no result.
+#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub enum LeaderError {
+    /// The receiver cannot answer as leader, so the sender asks again. Names the node to ask, if
+    /// known.
+    NotLeader(Option<u64>),
+    /// The request failed, and the sender does not ask again.
+    Problem(Problem),
 }
 
-/// Implements [`FromLeader`] for an answer with a variant `NotLeader`, from the results of all
-/// other variants.
-macro_rules! from_leader {
-    ($answer:ident => $value:ty; $($variant:ident $fields:tt => $result:expr),* $(,)?) => {
-        impl $crate::runtime::rpc::FromLeader for $answer {
-            type Value = $value;
-
-            fn value(self) -> Result<Result<$value, nethical_protocol::error::Problem>, Option<u64>> {
-                match self {
-                    $(Self::$variant $fields => Ok($result),)*
-                    Self::NotLeader(hint) => Err(hint),
-                }
-            }
-        }
-    };
+/// Converts the error of `lead_of` and `confirmed_lead`, which names the node to ask.
+impl From<Option<u64>> for LeaderError {
+    fn from(hint: Option<u64>) -> Self {
+        Self::NotLeader(hint)
+    }
 }
-pub(crate) use from_leader;
+
+/// The problem `not-leader` makes the sender ask again.
+impl From<Problem> for LeaderError {
+    fn from(problem: Problem) -> Self {
+        if problem.code == Code::NotLeader { Self::NotLeader(None) } else { Self::Problem(problem) }
+    }
+}
 
 /// The feature that handles a request on this node. `None` once the node has been dropped.
 fn local_feature<Q: RpcRequest>(handlers: &OnceLock<Weak<RpcHandlers>>) -> Option<Arc<Q::Feature>> {

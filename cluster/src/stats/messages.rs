@@ -1,10 +1,9 @@
 //! Messages about counts of decisions and refused calls.
 
 use nethical_protocol::api::RefusedCall;
-use nethical_protocol::error::Problem;
 use nethical_protocol::settings::privacy::AggregateBy;
 
-use crate::runtime::message::message;
+use crate::runtime::message::{leader_responses, message};
 
 message! {
     /// Asks to count a tenant's decisions in a group.
@@ -23,16 +22,6 @@ message! {
         pub to_ns: u64,
         /// Maximum contribution of one agent to all counts together. `None` means no maximum.
         pub per_agent_max: Option<u32>,
-    }
-
-    /// Answer with the counts.
-    enum CountResponseV1 {
-        /// Counts in the order of the cells.
-        Counts(Vec<u64>),
-        /// Reason for missing counts.
-        Problem(Problem),
-        /// Not the leader. Names the node to ask, if known.
-        NotLeader(Option<u64>),
     }
 
     /// Asks for the calls that a node has refused.
@@ -60,4 +49,9 @@ message! {
         /// Time of the last call, nanoseconds since 1970.
         pub last_ns: u64,
     }
+}
+
+leader_responses! {
+    /// Counts in the order of the cells.
+    CountResponseV1 = Vec<u64>;
 }

@@ -21,8 +21,8 @@ use crate::decide::replica::PartitionReplica;
 use crate::replicas::leaders::{ask_leader, confirmed_lead, control_here};
 use crate::rules::AskV1;
 use crate::rules::ended::{Ending, TenantErasedV1};
-use crate::runtime::message::message;
-use crate::runtime::rpc::FromLeader;
+use crate::runtime::message::{leader_responses, message};
+use crate::runtime::rpc::LeaderError;
 use crate::tenants::Tenants;
 
 /// Interval between two looks for ended tenants.
@@ -48,23 +48,11 @@ message! {
         /// First leaf to look at.
         pub from: u64,
     }
+}
 
-    /// Answer about an ended tenant's agents.
-    enum AgentsLeftResponseV1 {
-        /// Not the leader. Names the node to ask, if known.
-        NotLeader(Option<u64>),
-        /// The group may still decide for the tenant, or its records cannot be read now.
-        NotYet,
-        /// Agents whose records were found.
-        Found {
-            /// Their keyed ids.
-            agents: Vec<KeyedId>,
-            /// First leaf that was not looked at.
-            reached: u64,
-            /// True if that was the whole log.
-            is_end: bool,
-        },
-    }
+leader_responses! {
+    /// Agents, first leaf that was not looked at, and whether that was the whole log.
+    AgentsLeftResponseV1 = (Vec<KeyedId>, u64, bool);
 }
 
 /// Completes the ends of tenants while this node leads the control group. Runs until the node
@@ -115,28 +103,17 @@ async fn give_up(tenants: &Arc<Tenants>, ending: &Ending, agents: Vec<KeyedId>, 
 impl AgentsLeftRequestV1 {
     /// Lists agents of an ended tenant whose keys still exist, if this node leads the group.
     pub(crate) async fn handle(self, tenants: Arc<Tenants>, _: NodeId) -> AgentsLeftResponseV1 {
-        let replica = match confirmed_lead(&tenants.replicas, GroupId(self.group), TIMEOUT).await {
-            Ok((replica, _)) => replica,
-            Err(hint) => return AgentsLeftResponseV1::NotLeader(hint),
-        };
+        let (replica, _) = confirmed_lead(&tenants.replicas, GroupId(self.group), TIMEOUT).await?;
         if replica.machine.lock().ledger.control_revision() < ControlRevision(self.ended) {
-            return AgentsLeftResponseV1::NotYet;
+            return Err(not_yet());
         }
         left(&tenants, &replica, &self).await
     }
 }
 
-impl FromLeader for AgentsLeftResponseV1 {
-    /// Agents, first leaf that was not looked at, and whether that was the whole log.
-    type Value = (Vec<KeyedId>, u64, bool);
-
-    fn value(self) -> Result<Result<Self::Value, Problem>, Option<u64>> {
-        match self {
-            Self::NotLeader(hint) => Err(hint),
-            Self::NotYet => Ok(Err(Problem::new(Code::NotReady, "a partition cannot tell yet which agents it has"))),
-            Self::Found { agents, reached, is_end } => Ok(Ok((agents, reached, is_end))),
-        }
-    }
+/// The group may still decide for the tenant, or its records cannot be read now.
+fn not_yet() -> LeaderError {
+    Problem::new(Code::NotReady, "a partition cannot tell yet which agents it has").into()
 }
 
 async fn left(tenants: &Tenants, replica: &PartitionReplica, ask: &AgentsLeftRequestV1) -> AgentsLeftResponseV1 {
@@ -144,11 +121,11 @@ async fn left(tenants: &Tenants, replica: &PartitionReplica, ask: &AgentsLeftReq
     let (from, order) = (Some(ask.from), Order::Ascending);
     let search = Search { filter, order, from, limit: RECORDS_MAX, bytes_max: BYTES_MAX };
     let Ok(found) = replica.store.search(&tenants.reader.index_cache, &search).await else {
-        return AgentsLeftResponseV1::NotYet;
+        return Err(not_yet());
     };
     let mut agents = BTreeSet::new();
     for hit in &found.hits {
-        let Ok(leaf) = LeafV1::decode(&hit.leaf) else { return AgentsLeftResponseV1::NotYet };
+        let Ok(leaf) = LeafV1::decode(&hit.leaf) else { return Err(not_yet()) };
         agents.extend(leaf.event.agent().map(|(_, _, agent)| agent));
     }
     let machine = replica.machine.lock();
@@ -157,5 +134,5 @@ async fn left(tenants: &Tenants, replica: &PartitionReplica, ask: &AgentsLeftReq
         machine.ledger.subjects().key(&id).1.is_some()
     };
     let agents = agents.into_iter().filter(has_key).collect();
-    AgentsLeftResponseV1::Found { agents, reached: found.reached, is_end: found.is_end }
+    Ok((agents, found.reached, found.is_end))
 }

@@ -2,7 +2,7 @@
 
 use nethical_audit::filter::Filter;
 
-use crate::runtime::message::message;
+use crate::runtime::message::{leader_responses, message};
 
 message! {
     /// Asks for leaves and bodies of a group.
@@ -29,14 +29,6 @@ message! {
         pub group: u32,
         /// Leaf indexes, ascending.
         pub indexes: Vec<u64>,
-    }
-
-    /// Answer with decrypted bodies.
-    enum OpenBodiesResponseV1 {
-        /// Not the leader. Names the node to ask, if known.
-        NotLeader(Option<u64>),
-        /// Bodies of the first requested leaves, in order. May be fewer than requested.
-        Bodies(Vec<OpenedBodyV1>),
     }
 
     /// Asks for records of a log. Returns as many as fit into one answer ([`LeavesV1`]).
@@ -98,6 +90,11 @@ message! {
         /// Stored body.
         pub body: Vec<u8>,
     }
+}
+
+leader_responses! {
+    /// Bodies of the first requested leaves, in order. May be fewer than requested.
+    OpenBodiesResponseV1 = Vec<OpenedBodyV1>;
 }
 
 /// Result for one body.

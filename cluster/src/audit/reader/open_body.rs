@@ -23,6 +23,7 @@ use crate::audit::reader::subject_keys::{has_keys, keys_for, of};
 use crate::audit::reader::{AuditReader, cold_body};
 use crate::decide::replica::PartitionReplica;
 use crate::replicas::leaders::confirmed_lead;
+use crate::runtime::rpc::LeaderError;
 
 /// Maximum number of bodies in one request.
 const ASKED_MAX: usize = 256;
@@ -114,9 +115,9 @@ async fn ask(reader: &Arc<AuditReader>, ask: OpenBodiesRequestV1) -> Result<Vec<
         let node = next.take().or_else(|| placed.get(attempt % placed.len().max(1)).copied());
         let Some(node) = node else { break };
         match reader.rpc.ask(node, &ask, TIMEOUT).await {
-            Some(OpenBodiesResponseV1::Bodies(bodies)) => return Ok(bodies),
-            Some(OpenBodiesResponseV1::NotLeader(Some(hint))) if NodeId(hint) != node => next = Some(NodeId(hint)),
-            Some(OpenBodiesResponseV1::NotLeader(_)) | None => reader.world.clock.sleep(ASK_AGAIN).await,
+            Some(Ok(bodies)) => return Ok(bodies),
+            Some(Err(LeaderError::NotLeader(Some(hint)))) if NodeId(hint) != node => next = Some(NodeId(hint)),
+            Some(Err(_)) | None => reader.world.clock.sleep(ASK_AGAIN).await,
         }
     }
     Err("the partition's leader does not answer".to_owned())
@@ -124,10 +125,7 @@ async fn ask(reader: &Arc<AuditReader>, ask: OpenBodiesRequestV1) -> Result<Vec<
 
 impl OpenBodiesRequestV1 {
     pub(crate) async fn handle(self, reader: Arc<AuditReader>, _: NodeId) -> OpenBodiesResponseV1 {
-        let (replica, lead) = match confirmed_lead(&reader.replicas, GroupId(self.group), CONFIRM_TIMEOUT).await {
-            Ok(found) => found,
-            Err(hint) => return OpenBodiesResponseV1::NotLeader(hint),
-        };
+        let (replica, lead) = confirmed_lead(&reader.replicas, GroupId(self.group), CONFIRM_TIMEOUT).await?;
         let (mut bodies, mut bytes, mut has_passed) = (Vec::new(), 0, false);
         for index in self.indexes.iter().take(ASKED_MAX) {
             let told = match read(&reader, self.group, *index).await {
@@ -147,7 +145,7 @@ impl OpenBodiesRequestV1 {
                 break;
             }
         }
-        OpenBodiesResponseV1::Bodies(bodies)
+        Ok(bodies)
     }
 }
 

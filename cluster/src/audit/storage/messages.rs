@@ -1,6 +1,6 @@
 //! Messages about storage tiers and damaged segments.
 
-use crate::runtime::message::message;
+use crate::runtime::message::{leader_responses, message};
 
 message! {
     /// Asks for the state of a node's segments.
@@ -69,16 +69,6 @@ message! {
         pub limit: u32,
         /// True to get only the file that begins with that leaf, together with its key.
         pub with_key: bool,
-    }
-
-    /// Answer of a replica.
-    enum ColdFilesResponseV1 {
-        /// Not the leader. Names the node to ask, if known.
-        NotLeader(Option<u64>),
-        /// Files, and true if more follow.
-        Files(Vec<ColdFileV1>, bool),
-        /// The leader could not answer. Contains the reason.
-        Refused(String),
     }
 
     /// A file of the cold tier.
@@ -151,4 +141,9 @@ message! {
         /// Reason.
         pub why: String,
     }
+}
+
+leader_responses! {
+    /// Files, and true if more follow.
+    ColdFilesResponseV1 = (Vec<ColdFileV1>, bool);
 }

@@ -23,7 +23,7 @@ use crate::audit::reader::first_at;
 use crate::replicas::leaders::lead_of;
 use crate::rules::tools::canonical_id;
 use crate::rules::view::Tenant;
-use crate::runtime::rpc::from_leader;
+use crate::runtime::rpc::LeaderError;
 use crate::stats::Stats;
 use crate::stats::messages::{CountRequestV1, CountResponseV1};
 
@@ -151,14 +151,10 @@ impl CountRequestV1 {
     /// Answers with the counts, if this node leads the group.
     pub(crate) async fn handle(self, stats: Arc<Stats>, _: NodeId) -> CountResponseV1 {
         let group = GroupId(self.group);
-        if let Err(hint) = lead_of(&stats.replicas, group) {
-            return CountResponseV1::NotLeader(hint);
-        }
-        count_here(&stats, group, &self).await.map_or_else(CountResponseV1::Problem, CountResponseV1::Counts)
+        lead_of(&stats.replicas, group)?;
+        count_here(&stats, group, &self).await.map_err(LeaderError::Problem)
     }
 }
-
-from_leader!(CountResponseV1 => Vec<u64>; Counts(counts) => Ok(counts), Problem(problem) => Err(problem));
 
 async fn count_here(stats: &Stats, group: GroupId, ask: &CountRequestV1) -> Result<Vec<u64>, Problem> {
     let closed_ns = stats.world.clock.wall_ns().saturating_sub(AGGREGATE_CLOSED_AFTER_MS / 2 * 1_000_000);

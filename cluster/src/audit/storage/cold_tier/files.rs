@@ -26,7 +26,7 @@ use crate::audit::storage::messages::{ColdFileV1, ColdFilesRequestV1, ColdFilesR
 use crate::decide::actor::seal;
 use crate::decide::replica::PartitionReplica;
 use crate::replicas::leaders::{ask_leader, confirmed_lead};
-use crate::runtime::rpc::from_leader;
+use crate::runtime::rpc::LeaderError;
 
 /// Number of cold-file keys given out since the start.
 pub const KEYS_GIVEN_TOTAL: &str = "nethical_audit_cold_keys_given_total";
@@ -95,21 +95,13 @@ fn view(group: u32, file: ColdFileV1) -> (ColdFileView, Vec<u8>) {
 
 impl ColdFilesRequestV1 {
     pub(crate) async fn handle(self, storage: Arc<AuditStorage>, _: NodeId) -> ColdFilesResponseV1 {
-        let replica = match confirmed_lead(&storage.replicas, GroupId(self.group), CONFIRM_TIMEOUT).await {
-            Ok((replica, _)) => replica,
-            Err(hint) => return ColdFilesResponseV1::NotLeader(hint),
-        };
+        let (replica, _) = confirmed_lead(&storage.replicas, GroupId(self.group), CONFIRM_TIMEOUT).await?;
         match self.with_key {
             true => key_here(&storage, &replica, self.from).await,
             false => files_here(&storage, &replica, &self),
         }
     }
 }
-
-from_leader!(ColdFilesResponseV1 => (Vec<ColdFileV1>, bool);
-    Files(files, has_more) => Ok((files, has_more)),
-    Refused(why) => Err(Problem::new(Code::NotReady, why).retry_after_ms(5_000)),
-);
 
 fn files_here(storage: &AuditStorage, replica: &PartitionReplica, ask: &ColdFilesRequestV1) -> ColdFilesResponseV1 {
     let limit = ask.limit.clamp(1, FILES_MAX) as usize;
@@ -125,7 +117,7 @@ fn files_here(storage: &AuditStorage, replica: &PartitionReplica, ask: &ColdFile
     let mut page: Vec<ColdFileV1> = files.iter().map(|file| told(storage, replica, file, &flaws)).collect();
     page.truncate(page_len(&page, MESSAGE_PAGE_BYTES_MAX));
     let has_more = has_more || page.len() < files.len();
-    ColdFilesResponseV1::Files(page, has_more)
+    Ok((page, has_more))
 }
 
 fn told(storage: &AuditStorage, replica: &PartitionReplica, file: &ColdFile, flaws: &[(u64, String)]) -> ColdFileV1 {
@@ -139,8 +131,8 @@ fn told(storage: &AuditStorage, replica: &PartitionReplica, file: &ColdFile, fla
 /// Key of a file, if all its bodies may be read.
 async fn key_here(storage: &AuditStorage, replica: &PartitionReplica, first: u64) -> ColdFilesResponseV1 {
     let found = file_with(replica, first).filter(|(file, _)| file.first == first);
-    let Some((file, wrapped)) = found else { return ColdFilesResponseV1::Files(Vec::new(), false) };
-    let refused = |why: String| ColdFilesResponseV1::Refused(why);
+    let Some((file, wrapped)) = found else { return Ok((Vec::new(), false)) };
+    let refused = |why: String| Err(LeaderError::Problem(Problem::new(Code::NotReady, why).retry_after_ms(5_000)));
     match Tier::has_to_go(storage, replica, &file).await {
         Ok(false) => {}
         Ok(true) => {
@@ -158,7 +150,7 @@ async fn key_here(storage: &AuditStorage, replica: &PartitionReplica, first: u64
             metrics::counter!(KEYS_GIVEN_TOTAL).increment(1);
             tracing::warn!(partition = %replica.group.id(), first, "the key of a cold file was given out");
             let file = told(storage, replica, &file, &[]);
-            ColdFilesResponseV1::Files(vec![ColdFileV1 { key: key.to_vec(), ..file }], false)
+            Ok((vec![ColdFileV1 { key: key.to_vec(), ..file }], false))
         }
         Err(problem) => refused(problem.detail),
     }
