@@ -145,17 +145,17 @@ async fn held(
         }
         OutcomeV1::Duplicate { leaf_index } => {
             let (leaf, _) = holds.reader.leaf(log.group, *leaf_index).await?;
-            Ok((DecisionId { log, leaf_index: *leaf_index }, told_in(&leaf).1))
+            Ok((DecisionId { log, leaf_index: *leaf_index }, missing_in(&leaf)))
         }
         OutcomeV1::Stale(_) | OutcomeV1::UnknownTenant => Err(LeaderError::NotLeader(None)),
         other => Err(Problem::new(Code::RequestConflict, format!("the hold ended as {other:?}")).into()),
     }
 }
 
-fn told_in(leaf: &LeafV1) -> (AgentStatus, u8) {
-    let (status, missing) = match &leaf.event {
-        LeafEvent::HoldPlaced(hold) | LeafEvent::HoldLifted(hold) => (hold.status, hold.missing),
-        _ => (0, 0),
-    };
-    (AgentStatus::ALL[usize::from(status).min(3)], missing)
+/// Number of further persons that a release needed, according to an order's record.
+fn missing_in(leaf: &LeafV1) -> u8 {
+    match &leaf.event {
+        LeafEvent::HoldPlaced(hold) | LeafEvent::HoldLifted(hold) => hold.missing,
+        _ => 0,
+    }
 }
