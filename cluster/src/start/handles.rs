@@ -149,7 +149,8 @@ impl NodeHandles {
             proofs = Proofs { uses: world, options, topology, rpc, replicas, signer; defaults: gathered, witnessed; }
             rotation = KeyRotation { uses: world, options, topology, timekeeper, rpc, rules, replicas, control, signer,
                 proofs; defaults: signing_awaits; }
-            segment_writer = SegmentWriterHost { uses: world, options, topology, rpc, replicas, signer; owns: copies, on_fatal;
+            segment_writer = SegmentWriterHost { uses: world, options, topology, rpc, replicas, signer;
+                owns: copies, on_fatal;
                 defaults: overshoot, correlation; }
             storage = AuditStorage { uses: world, options, topology, rpc, rules, keys, replicas, reader, segment_writer;
                 defaults: fsck; }
@@ -166,7 +167,8 @@ impl NodeHandles {
             tenants = Tenants { uses: world, topology, rules, replicas, control, reader; }
             router = Router { uses: world, options, topology, prepared, rules, context, replicas, control, reader,
                 signer, proofs, quota; }
-            stats = Stats { uses: world, options, topology, rpc, rules, observers, replicas, reader, segment_writer, agents;
+            stats = Stats { uses: world, options, topology, rpc, rules, observers, replicas, reader,
+                segment_writer, agents;
                 defaults: sla, refusals; }
             admission = AdmissionState { uses: world, topology, rpc; defaults: bans, floods; }
         }

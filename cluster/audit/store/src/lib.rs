@@ -1,11 +1,10 @@
 //! Audit log of a group on this node: its stored segments and the Merkle tree over their leaves.
 //!
-//! The [`segment_writer`] writes each committed record once, in leaf order. Readers find records
-//! by index
-//! or through a [`search`]. Segments only grow and are equal on all replicas. A file is rewritten
-//! only to repair damage ([`repair`]) or to move an old segment to the warm tier ([`warm`]). A
-//! store starts even if segments are damaged or missing, because the manifest has their part of the
-//! tree ([`open`]).
+//! The [`segment_writer`] writes each committed record once, in leaf order. Readers find records by
+//! index or through a [`search`]. Segments only grow and are equal on all replicas. A file is
+//! rewritten only to repair damage ([`repair`]) or to move an old segment to the warm tier
+//! ([`warm`]). A store starts even if segments are damaged or missing, because the manifest has
+//! their part of the tree ([`open`]).
 
 use std::io;
 use std::sync::Arc;
