@@ -184,4 +184,22 @@ impl Rpc {
         answers.extend(join_all(asked).await);
         answers
     }
+
+    /// Asks all nodes. Returns the answers by node id, and the nodes that gave none.
+    pub async fn gather<Q: RpcRequest>(
+        &self,
+        question: &Q,
+        timeout: Duration,
+    ) -> (BTreeMap<u64, Q::Response>, Vec<u64>) {
+        let (mut answers, mut awaiting) = (BTreeMap::new(), Vec::new());
+        for (node, answer) in self.ask_all(question, timeout).await {
+            if let Some(answer) = answer {
+                answers.insert(node.0, answer);
+            } else {
+                awaiting.push(node.0);
+            }
+        }
+        awaiting.sort_unstable();
+        (answers, awaiting)
+    }
 }

@@ -47,13 +47,10 @@ pub async fn list(stats: Arc<Stats>, query: AlarmQuery) -> Result<AlarmList, Pro
         None => None,
         Some(name) => Some(view.tenant(name).ok_or_else(|| stats.rules.no_tenant(name))?.id),
     };
-    let said = stats.rpc.ask_all(&AlarmsRequestV1 {}, TIMEOUT).await;
+    let (answers, awaiting) = stats.rpc.gather(&AlarmsRequestV1 {}, TIMEOUT).await;
     let names: BTreeMap<KeyedId, &str> =
         view.tenants().map(|tenant| (tenant.id, tenant.spec.tenant.as_str())).collect();
-    let awaiting = said.iter().filter(|(_, alarms)| alarms.is_none()).map(|(node, _)| node.0).collect();
-    let told = said.into_iter().flat_map(|(node, alarms)| {
-        alarms.into_iter().flat_map(|alarms| alarms.alarms).map(move |alarm| (node.0, alarm))
-    });
+    let told = answers.into_iter().flat_map(|(node, answer)| answer.alarms.into_iter().map(move |alarm| (node, alarm)));
     let told = told.filter(|(_, alarm)| only.is_none_or(|tenant| tenant == alarm.tenant));
     let told = told.map(|(node, alarm)| shown(&names, node, alarm)).collect();
     let mut alarms = merged(told);

@@ -27,19 +27,15 @@ impl RefusalsRequestV1 {
 /// Refused calls of all nodes that answer, the newest first.
 pub async fn list(stats: Arc<Stats>, query: RefusalQuery) -> Result<RefusalList, Problem> {
     let count = query.limit.unwrap_or(COUNT_DEFAULT).clamp(1, REFUSALS_PAGE_MAX);
-    let said = stats.rpc.ask_all(&RefusalsRequestV1 { tenant: query.tenant, count: count as u64 }, TIMEOUT).await;
-    let awaiting = said.iter().filter(|(_, answer)| answer.is_none()).map(|(node, _)| node.0).collect();
-    let of_node = |(node, answer): (NodeId, Option<RefusalsResponseV1>)| {
-        let refusals = answer.map(|answer| answer.refusals).unwrap_or_default();
-        refusals.into_iter().map(move |refusal| shown(node, refusal))
-    };
-    let mut refusals: Vec<RefusalView> = said.into_iter().flat_map(of_node).collect();
+    let ask = RefusalsRequestV1 { tenant: query.tenant, count: count as u64 };
+    let (answers, awaiting) = stats.rpc.gather(&ask, TIMEOUT).await;
+    let mut refusals = Vec::new();
+    for (node, answer) in answers {
+        for RefusalV1 { call, count, first_ns, last_ns } in answer.refusals {
+            refusals.push(RefusalView { node, call, count, first_ns, last_ns });
+        }
+    }
     refusals.sort_by_key(|refusal| Reverse(refusal.last_ns));
     refusals.truncate(count);
     Ok(RefusalList { refusals, awaiting })
-}
-
-fn shown(node: NodeId, refusal: RefusalV1) -> RefusalView {
-    let RefusalV1 { call, count, first_ns, last_ns } = refusal;
-    RefusalView { node: node.0, call, count, first_ns, last_ns }
 }

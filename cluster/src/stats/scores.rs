@@ -51,17 +51,12 @@ pub async fn report(stats: Arc<Stats>, query: ScoreQuery) -> Result<ScoreReport,
         Some(name) => Some(view.tenant(name).ok_or_else(|| stats.rules.no_tenant(name))?),
     };
     let ask = ScoresRequestV1 { tenant: tenant.map(|tenant| tenant.id.0) };
-    let (mut sums, mut nodes, mut awaiting) = (SCORERS.map(|_| Tally::default()), vec![], vec![]);
-    for (node, answer) in stats.rpc.ask_all(&ask, TIMEOUT).await {
-        match answer {
-            Some(counted) => {
-                sums.iter_mut().zip(&counted.tallies).for_each(|(sum, tally)| sum.add(tally));
-                nodes.push(node.0);
-            }
-            None => awaiting.push(node.0),
-        }
+    let (answers, awaiting) = stats.rpc.gather(&ask, TIMEOUT).await;
+    let mut sums = SCORERS.map(|_| Tally::default());
+    for counted in answers.values() {
+        sums.iter_mut().zip(&counted.tallies).for_each(|(sum, tally)| sum.add(tally));
     }
-    nodes.sort_unstable();
+    let nodes = answers.into_keys().collect();
     let scorers = SCORERS.into_iter().zip(&sums).map(|(scorer, tally)| shown(scorer, tally)).collect();
     let model_blending = tenant.map(|tenant| tenant.model_blending());
     Ok(ScoreReport { tenant: query.tenant, model_blending, scorers, nodes, awaiting })
