@@ -12,9 +12,9 @@ use rand_chacha::ChaCha12Rng;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinHandle;
 
-use nethical_cluster::audit::storage::messages::FsckResponseV1;
 use nethical_cluster::audit::storage::scrub;
 use nethical_env::{Clock, Scope, timeout};
+use nethical_protocol::api::FsckNode;
 use nethical_protocol::decision::ItemAnswer;
 use nethical_protocol::error::Code;
 use nethical_protocol::ids::{GroupId, NodeId};
@@ -331,15 +331,14 @@ impl Run {
 
     /// Checks that all damage in closed audit segments is soon repaired, after healing.
     async fn check_segments_repair(&self) {
-        let reports = |run: &Self| -> Vec<(NodeId, FsckResponseV1)> {
+        let reports = |run: &Self| -> Vec<(NodeId, FsckNode)> {
             let living = run.stage.fleet.living().into_iter();
             living.map(|(node, living)| (node, scrub::report(&living.handles.storage))).collect()
         };
         for (_, living) in self.stage.fleet.living() {
             living.handles.storage.fsck.begin();
         }
-        let is_whole =
-            |said: &FsckResponseV1| said.done >= said.wanted && said.damage.is_empty() && said.gaps.is_empty();
+        let is_whole = |said: &FsckNode| said.done >= said.wanted && said.damage.is_empty() && said.gaps.is_empty();
         if !self.until(|run| reports(run).iter().all(|(_, said)| is_whole(said))).await {
             for (node, said) in reports(self).into_iter().filter(|(_, said)| !is_whole(said)) {
                 self.violated("convergence", format!("node {node} does not repair its audit segments: {said:?}"));

@@ -11,9 +11,7 @@ use crate::audit::reader::AuditReader;
 use crate::audit::reader::messages::{LeavesV1, RecordsRequestV1};
 use crate::audit::segment_writer::SegmentWriterHost;
 use crate::audit::storage::cold_tier::files;
-use crate::audit::storage::messages::{
-    ColdFilesRequestV1, ColdFilesResponseV1, FsckRequestV1, FsckResponseV1, TiersRequestV1, TiersResponseV1,
-};
+use crate::audit::storage::messages::{ColdFilesRequestV1, ColdFilesResponseV1, FsckRequestV1, TiersRequestV1};
 use crate::decide::keys::Keys;
 use crate::replicas::LocalReplicas;
 use crate::rules::cache::Rules;
@@ -56,8 +54,8 @@ pub fn register(storage: &Arc<AuditStorage>, handlers: &mut Handlers) {
 
 rpcs! {
     AuditStorage;
-    87: FsckRequestV1 => FsckResponseV1;
+    87: FsckRequestV1 => FsckNode;
     88 on Bulk: RecordsRequestV1 => Option<LeavesV1>;
-    97: TiersRequestV1 => TiersResponseV1;
+    97: TiersRequestV1 => TierList;
     98: ColdFilesRequestV1 => ColdFilesResponseV1;
 }

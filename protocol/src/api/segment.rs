@@ -39,7 +39,19 @@ pub struct FsckList {
 }
 
 /// Integrity of the audit segments on one node.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(
+    Debug,
+    Clone,
+    Default,
+    PartialEq,
+    Eq,
+    Serialize,
+    Deserialize,
+    ToSchema,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+)]
 pub struct FsckNode {
     /// The node.
     pub node: u64,
@@ -64,7 +76,9 @@ pub struct FsckNode {
 }
 
 /// A damaged segment of one node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
 pub struct FsckDamage {
     /// Its partition.
     #[serde(rename = "partition")]
@@ -85,7 +99,9 @@ pub struct FsckDamage {
 }
 
 /// Entries that a node has not fetched yet.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
 pub struct FsckGap {
     /// Their partition.
     #[serde(rename = "partition")]
@@ -104,7 +120,19 @@ impl FsckNode {
 }
 
 /// Storage tiers of all nodes.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(
+    Debug,
+    Clone,
+    Default,
+    PartialEq,
+    Eq,
+    Serialize,
+    Deserialize,
+    ToSchema,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+)]
 pub struct TierList {
     /// Tiers of each node, hot first.
     pub tiers: Vec<TierView>,
@@ -117,7 +145,19 @@ pub struct TierList {
 }
 
 /// One tier of one node, over all logs of which the node has a replica.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(
+    Debug,
+    Clone,
+    Default,
+    PartialEq,
+    Eq,
+    Serialize,
+    Deserialize,
+    ToSchema,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+)]
 pub struct TierView {
     /// The node.
     pub node: u64,
@@ -149,7 +189,9 @@ pub struct TierView {
 }
 
 /// A move that failed.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
 pub struct FailedMove {
     /// The node.
     pub node: u64,
@@ -188,7 +230,19 @@ pub struct ColdList {
 }
 
 /// A file of the cold tier.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(
+    Debug,
+    Clone,
+    Default,
+    PartialEq,
+    Eq,
+    Serialize,
+    Deserialize,
+    ToSchema,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+)]
 pub struct ColdFileView {
     /// Its partition.
     #[serde(rename = "partition")]

@@ -22,7 +22,7 @@ use nethical_protocol::{buggify, probe};
 use crate::audit::reader::messages::{LeavesV1, RecordsRequestV1};
 use crate::audit::storage::AuditStorage;
 use crate::audit::storage::cold_tier::{self, Flaw};
-use crate::audit::storage::messages::{DamageV1, FsckRequestV1, FsckResponseV1, GapV1};
+use crate::audit::storage::messages::FsckRequestV1;
 
 /// Time in milliseconds from the start of one pass to the start of the next.
 const EVERY_MS: u64 = 6 * 60 * 60 * 1_000;
@@ -119,7 +119,7 @@ async fn try_repair(storage: &AuditStorage, store: &AuditStore, first: u64, rule
 }
 
 impl FsckRequestV1 {
-    pub(crate) async fn handle(self, storage: Arc<AuditStorage>, _: NodeId) -> FsckResponseV1 {
+    pub(crate) async fn handle(self, storage: Arc<AuditStorage>, _: NodeId) -> FsckNode {
         if self.begin {
             storage.fsck.begin();
         }
@@ -128,15 +128,15 @@ impl FsckRequestV1 {
 }
 
 /// State of this node's segments.
-pub fn report(storage: &AuditStorage) -> FsckResponseV1 {
+pub fn report(storage: &AuditStorage) -> FsckNode {
     let fsck = &storage.fsck;
     let (mut segments, mut damage, mut gaps) = (0, Vec::new(), Vec::new());
     for store in storage.replicas.audits() {
         let log = store.log();
         segments += store.closed_segments().len() as u64;
-        let named = |gap: (u64, u64)| GapV1 { group: log.group.0, first: gap.0, last: gap.1 - 1 };
+        let named = |gap: (u64, u64)| FsckGap { group: log.group.0, first: gap.0, last: gap.1 - 1 };
         gaps.extend(store.gap().map(named));
-        damage.extend(store.damages().into_iter().map(|found| DamageV1 {
+        damage.extend(store.damages().into_iter().map(|found| FsckDamage {
             group: log.group.0,
             era: log.era,
             segment: found.segment,
@@ -149,44 +149,26 @@ pub fn report(storage: &AuditStorage) -> FsckResponseV1 {
     for replica in storage.replicas.partitions() {
         damage.extend(cold_tier::flaws(storage, &replica).into_iter().map(of_object));
     }
-    let shown = page_len::<DamageV1>(&damage, MESSAGE_PAGE_BYTES_MAX).min(DAMAGE_MAX);
+    let shown = page_len::<FsckDamage>(&damage, MESSAGE_PAGE_BYTES_MAX).min(DAMAGE_MAX);
     let more = (damage.len() - shown) as u64;
     damage.truncate(shown);
     let (begun, done) = (fsck.begun.load(Ordering::SeqCst), fsck.done.load(Ordering::SeqCst));
     let read = if begun == done { segments } else { fsck.read.load(Ordering::SeqCst).min(segments) };
     let (wanted, repaired) = (fsck.wanted.load(Ordering::SeqCst), fsck.repaired.load(Ordering::SeqCst));
-    FsckResponseV1 { begun, done, wanted, segments, read, repaired, damage, more, gaps }
+    FsckNode { node: storage.options.node.0, begun, done, wanted, segments, read, repaired, damage, more, gaps }
 }
 
-fn of_object(flaw: Flaw) -> DamageV1 {
+fn of_object(flaw: Flaw) -> FsckDamage {
     let Flaw { log, object, first, last, why, tried } = flaw;
-    DamageV1 { group: log.group.0, era: log.era, segment: object, first, last, why, tried }
+    FsckDamage { group: log.group.0, era: log.era, segment: object, first, last, why, tried }
 }
 
 /// State of all nodes' segments. With `begin`, starts a new pass on every node.
 pub async fn list(storage: Arc<AuditStorage>, begin: bool) -> FsckList {
-    let mut said = storage.rpc.ask_all(&FsckRequestV1 { begin }, TIMEOUT).await;
-    said.sort_by_key(|(node, _)| *node);
-    let awaiting: Vec<u64> = said.iter().filter(|(_, said)| said.is_none()).map(|(node, _)| node.0).collect();
-    let nodes: Vec<FsckNode> = said.into_iter().filter_map(|(node, said)| Some(shown(node, said?))).collect();
+    let (answers, awaiting) = storage.rpc.gather(&FsckRequestV1 { begin }, TIMEOUT).await;
+    let nodes: Vec<FsckNode> = answers.into_values().collect();
     let ok = awaiting.is_empty() && nodes.iter().all(FsckNode::is_whole);
     FsckList { ok, nodes, awaiting }
-}
-
-fn shown(node: NodeId, said: FsckResponseV1) -> FsckNode {
-    let FsckResponseV1 { begun, done, wanted, segments, read, repaired, damage, more, gaps } = said;
-    let damage = damage.into_iter().map(|DamageV1 { group, era, segment, first, last, why, tried }| FsckDamage {
-        group,
-        era,
-        segment,
-        first,
-        last,
-        why,
-        tried,
-    });
-    let gaps = gaps.into_iter().map(|GapV1 { group, first, last }| FsckGap { group, first, last });
-    let (damage, gaps) = (damage.collect(), gaps.collect());
-    FsckNode { node: node.0, begun, done, wanted, segments, read, repaired, damage, more, gaps }
 }
 
 impl RecordsRequestV1 {

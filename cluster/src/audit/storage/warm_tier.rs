@@ -19,7 +19,7 @@ use nethical_protocol::probe;
 use nethical_protocol::size::page_len;
 
 use crate::audit::storage::AuditStorage;
-use crate::audit::storage::messages::{FailedMoveV1, TierV1, TiersRequestV1, TiersResponseV1};
+use crate::audit::storage::messages::TiersRequestV1;
 use crate::decide::replica::PartitionReplica;
 
 pub(crate) use crate::audit::storage::segment_ages::Ages;
@@ -144,44 +144,44 @@ fn object_bytes(storage: &AuditStorage) -> u64 {
 }
 
 impl TiersRequestV1 {
-    pub(crate) async fn handle(self, storage: Arc<AuditStorage>, _: NodeId) -> TiersResponseV1 {
+    pub(crate) async fn handle(self, storage: Arc<AuditStorage>, _: NodeId) -> TierList {
         report(&storage)
     }
 }
 
 /// State of this node's tiers.
-fn report(storage: &AuditStorage) -> TiersResponseV1 {
+fn report(storage: &AuditStorage) -> TierList {
     let Sums { hot, warm, cold } = sums(storage);
+    let node = storage.options.node.0;
     let (mut under_way, mut failed) = (0, Vec::new());
     for store in storage.replicas.audits() {
         let tiers = store.tiers();
         under_way += tiers.under_way;
         let group = store.log().group.0;
-        failed.extend(tiers.failed.into_iter().map(|(first, why)| FailedMoveV1 { group, first, why }));
+        failed.extend(tiers.failed.into_iter().map(|(first, why)| FailedMove { node, group, first, why }));
     }
     for replica in storage.replicas.partitions() {
         let group = replica.group.id().0;
-        failed.extend(replica.cold.failed().into_iter().map(|(first, why)| FailedMoveV1 { group, first, why }));
+        failed.extend(replica.cold.failed().into_iter().map(|(first, why)| FailedMove { node, group, first, why }));
     }
-    failed.truncate(page_len::<FailedMoveV1>(&failed, MESSAGE_PAGE_BYTES_MAX).min(FAILED_MAX));
-    let object_bytes = object_bytes(storage);
-    let promoted_bytes = storage.reader.promoted.sums().1;
-    TiersResponseV1 {
-        hot: told(&hot),
-        warm: told(&warm),
-        cold: told(&cold),
-        object_bytes,
-        promoted_bytes,
-        under_way,
-        failed,
+    failed.truncate(page_len::<FailedMove>(&failed, MESSAGE_PAGE_BYTES_MAX).min(FAILED_MAX));
+    let mut tiers = vec![view(node, "hot", &hot), view(node, "warm", &warm)];
+    if cold.segments > 0 {
+        let (object_bytes, promoted_bytes) = (object_bytes(storage), storage.reader.promoted.sums().1);
+        tiers.push(TierView { object_bytes, promoted_bytes, ..view(node, "cold", &cold) });
     }
+    TierList { tiers, under_way, failed, awaiting: Vec::new() }
 }
 
-fn told(sums: &TierSums) -> TierV1 {
-    TierV1 {
+fn view(node: u64, tier: &str, sums: &TierSums) -> TierView {
+    TierView {
+        node,
+        tier: tier.to_owned(),
         segments: sums.segments,
         leaves: sums.leaves,
         file_bytes: sums.file_bytes,
+        object_bytes: 0,
+        promoted_bytes: 0,
         raw_bytes: sums.raw_bytes,
         leaf_bytes: sums.leaf_bytes,
         packed_bytes: sums.packed_bytes,
@@ -193,39 +193,12 @@ fn told(sums: &TierSums) -> TierV1 {
 
 /// State of all nodes' tiers.
 pub async fn list(storage: Arc<AuditStorage>) -> TierList {
-    let mut said = storage.rpc.ask_all(&TiersRequestV1 {}, TIMEOUT).await;
-    said.sort_by_key(|(node, _)| *node);
-    let mut list = TierList::default();
-    for (node, said) in said {
-        let Some(TiersResponseV1 { hot, warm, cold, object_bytes, promoted_bytes, under_way, failed }) = said else {
-            list.awaiting.push(node.0);
-            continue;
-        };
-        list.tiers.extend([shown(node, "hot", hot), shown(node, "warm", warm)]);
-        if cold.segments > 0 {
-            list.tiers.push(TierView { object_bytes, promoted_bytes, ..shown(node, "cold", cold) });
-        }
-        list.under_way += under_way;
-        let named = |FailedMoveV1 { group, first, why }| FailedMove { node: node.0, group, first, why };
-        list.failed.extend(failed.into_iter().map(named));
+    let (answers, awaiting) = storage.rpc.gather(&TiersRequestV1 {}, TIMEOUT).await;
+    let mut list = TierList { awaiting, ..TierList::default() };
+    for answer in answers.into_values() {
+        list.tiers.extend(answer.tiers);
+        list.under_way += answer.under_way;
+        list.failed.extend(answer.failed);
     }
     list
-}
-
-fn shown(node: NodeId, tier: &str, said: TierV1) -> TierView {
-    TierView {
-        node: node.0,
-        tier: tier.to_owned(),
-        segments: said.segments,
-        leaves: said.leaves,
-        file_bytes: said.file_bytes,
-        object_bytes: 0,
-        promoted_bytes: 0,
-        raw_bytes: said.raw_bytes,
-        leaf_bytes: said.leaf_bytes,
-        packed_bytes: said.packed_bytes,
-        erased: said.erased,
-        expired: said.expired,
-        freed_bytes: said.freed_bytes,
-    }
 }

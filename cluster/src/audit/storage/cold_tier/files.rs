@@ -62,7 +62,7 @@ pub async fn list(storage: Arc<AuditStorage>, query: ColdQuery) -> Result<ColdLi
             list.awaiting.push(group);
             continue;
         };
-        list.files.extend(files.into_iter().map(|file| view(group, file).0));
+        list.files.extend(files.into_iter().map(|file| file.view));
         list.more.extend(has_more.then_some(group));
     }
     Ok(list)
@@ -83,14 +83,8 @@ pub async fn key(storage: Arc<AuditStorage>, group: GroupId, first: u64) -> Resu
         let detail = format!("no file of the cold tier begins with entry {first} of partition {group}");
         Problem::new(Code::NotFound, detail)
     };
-    let (file, key) = view(group.0, files.into_iter().next().ok_or_else(none)?);
+    let ColdFileV1 { view: file, key } = files.into_iter().next().ok_or_else(none)?;
     Ok(ColdKeyView { file, key: STANDARD.encode(key) })
-}
-
-fn view(group: u32, file: ColdFileV1) -> (ColdFileView, Vec<u8>) {
-    let ColdFileV1 { name: object, first, leaves, bodies, bytes, flaw, key } = file;
-    let last = first.saturating_add(u64::from(leaves)).saturating_sub(1);
-    (ColdFileView { group, first, last, bodies, bytes, object, flaw }, key)
 }
 
 impl ColdFilesRequestV1 {
@@ -125,7 +119,8 @@ fn told(storage: &AuditStorage, replica: &PartitionReplica, file: &ColdFile, fla
     let name =
         crate::audit::reader::cold_body::object_name(&storage.options.cluster, replica.store.log(), first, &object);
     let flaw = flaws.iter().find(|(at, _)| *at == first).map(|(_, why)| why.clone()).unwrap_or_default();
-    ColdFileV1 { name, first, leaves, bodies, bytes, flaw, key: Vec::new() }
+    let (group, last) = (replica.group.id().0, first.saturating_add(u64::from(leaves)).saturating_sub(1));
+    ColdFileV1 { view: ColdFileView { group, first, last, bodies, bytes, object: name, flaw }, key: Vec::new() }
 }
 
 /// Key of a file, if all its bodies may be read.
