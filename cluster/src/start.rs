@@ -27,31 +27,37 @@ use nethical_raft::snapshot::{SealBarrier, SnapshotStore};
 use nethical_raft::wal::{OnFatal, Recovered, Wal, WalOptions};
 
 use crate::admission::gossip;
-use crate::agents::names;
+use crate::agents::{Agents, names};
 use crate::audit::proofs::{cluster_log, witness};
+use crate::audit::reader::AuditReader;
 use crate::audit::rotation;
+use crate::audit::segment_writer::SegmentWriterHost;
+use crate::audit::signing::CheckpointSigner;
 use crate::audit::signing::signing_seeds::SigningSeeds;
 use crate::audit::storage::cold_tier::owner::OwnObjects;
 use crate::audit::storage::{cold_tier, scrub, text_index, warm_tier};
 use crate::auth::issuer_keys;
-use crate::control::{compact, pump};
+use crate::control::{ControlClient, compact, pump};
+use crate::decide::LeaderContext;
 use crate::decide::apply::PartitionMachine;
+use crate::decide::keys::Keys;
 use crate::decide::replica::PartitionReplica;
 use crate::decide::ring_keys::RingKeys;
-use crate::erasure::erase;
+use crate::erasure::{Erasure, erase};
 use crate::membership::supervise::{self, Memory, round};
 use crate::membership::voters::Changing;
-use crate::membership::{rebalance, standing};
-use crate::replicas::Plain;
+use crate::membership::{Membership, rebalance, standing};
 use crate::replicas::meta::MetaMachine;
+use crate::replicas::{LocalReplicas, Plain};
 use crate::rules::ControlMachine;
 use crate::rules::cluster_log::ClusterLog;
 use crate::rules::compiled::Prepared;
 use crate::runtime::bootstrap::{self, BootstrapRecordV3};
 use crate::runtime::identity::{Identity, life_of};
 use crate::runtime::options::Options;
+use crate::runtime::rpc::Rpc;
 use crate::runtime::tasks::Kind;
-use crate::runtime::topology;
+use crate::runtime::topology::{self, TopologyWatch};
 use crate::start::handles::{NodeHandles, Opened};
 use crate::tenants::deletion;
 
@@ -95,8 +101,21 @@ const MAINTENANCE: [(&str, Kind, Start); 18] = [
 
 /// Everything needed to start groups.
 pub struct Starter {
-    /// Handles of the node.
-    pub handles: Arc<NodeHandles>,
+    world: Env,
+    options: Arc<Options>,
+    topology: Arc<TopologyWatch>,
+    keyring: Arc<Keyring>,
+    rpc: Arc<Rpc>,
+    keys: Arc<Keys>,
+    context: Arc<LeaderContext>,
+    replicas: Arc<LocalReplicas>,
+    control: Arc<ControlClient>,
+    reader: Arc<AuditReader>,
+    signer: Arc<CheckpointSigner>,
+    segment_writer: Arc<SegmentWriterHost>,
+    agents: Arc<Agents>,
+    erasure: Arc<Erasure>,
+    membership: Arc<Membership>,
     identity: tokio::sync::Mutex<Identity>,
     recovered: Recovered,
     /// Groups whose recovered log was dropped after the start.
@@ -163,12 +182,7 @@ async fn begin(
         );
     }
     handles.world.wire.serve(handles.peer_service());
-    let starter = Arc::new(Starter {
-        handles: handles.clone(),
-        identity: tokio::sync::Mutex::new(identity),
-        recovered,
-        forgotten: Mutex::default(),
-    });
+    let starter = Arc::new(Starter::new(&handles, identity, recovered));
     starter.start_placed();
     scope.spawn(starter.clone().follow_topology());
     for (name, kind, start) in MAINTENANCE {
@@ -178,7 +192,7 @@ async fn begin(
         scope.spawn(witness::attend(handles.proofs.clone(), seat));
     }
     scope.spawn(starter.clone().remind_leaders());
-    spawn_task(&handles, "replicas", Kind::Writes, move |handles| supervise_replicas(handles, starter.clone()).boxed());
+    spawn_task(&handles, "replicas", Kind::Writes, move |_| supervise_replicas(starter.clone()).boxed());
     Ok(handles)
 }
 
@@ -222,11 +236,34 @@ async fn open_log(world: &Env, identity: &mut Identity, on_fatal: OnFatal) -> Re
 }
 
 impl Starter {
+    fn new(handles: &NodeHandles, identity: Identity, recovered: Recovered) -> Self {
+        Self {
+            world: handles.world.clone(),
+            options: handles.options.clone(),
+            topology: handles.topology.clone(),
+            keyring: handles.keyring.clone(),
+            rpc: handles.rpc.clone(),
+            keys: handles.keys.clone(),
+            context: handles.context.clone(),
+            replicas: handles.replicas.clone(),
+            control: handles.control.clone(),
+            reader: handles.reader.clone(),
+            signer: handles.signer.clone(),
+            segment_writer: handles.segment_writer.clone(),
+            agents: handles.agents.clone(),
+            erasure: handles.erasure.clone(),
+            membership: handles.membership.clone(),
+            identity: tokio::sync::Mutex::new(identity),
+            recovered,
+            forgotten: Mutex::default(),
+        }
+    }
+
     async fn launch(self: Arc<Self>, group: GroupId) {
         // A node with data belongs to an existing cluster. Until it knows the bootstrap record, it
         // only runs the meta group, which contains that record.
         if group != GroupId::META && !self.recovered.groups.is_empty() {
-            self.handles.topology.bootstrapped().await;
+            self.topology.bootstrapped().await;
         }
         let (replica, log) = loop {
             match self.recovered_replica(group).await {
@@ -241,29 +278,29 @@ impl Starter {
     async fn recovered_replica(&self, group: GroupId) -> Result<(ReplicaId, LogStore), Fault> {
         let (replica, found) = self.settle_life(group).await?;
         let recovered = if found { self.recovered.groups.get(&group) } else { None };
-        let log = LogStore::new(self.handles.replicas.wal.clone(), group, recovered);
+        let log = LogStore::new(self.replicas.wal.clone(), group, recovered);
         Ok((replica, log.map_err(|error| Fault(error.to_string()))?))
     }
 
     /// Starts a replica, also after its Raft core has stopped. Repeats this until it succeeds,
     /// because the disk may be full for a while.
     pub async fn run(self: Arc<Self>, group: GroupId, replica: ReplicaId, log: LogStore) {
-        let own = self.handles.options.node;
-        let runs_here = || self.handles.topology.now().placement(group).is_some_and(|one| one.runs_on(own));
+        let own = self.options.node;
+        let runs_here = || self.topology.now().placement(group).is_some_and(|one| one.runs_on(own));
         while runs_here()
             && let Err(fault) = self.run_group(group, replica, log.clone()).await
         {
             // No other core may write to the same log.
-            self.handles.replicas.end_replica(group).await;
+            self.replicas.end_replica(group).await;
             self.pause_after(group, &fault).await;
         }
-        self.handles.replicas.starting.lock().remove(&group);
+        self.replicas.starting.lock().remove(&group);
     }
 
     async fn pause_after(&self, group: GroupId, fault: &Fault) {
         tracing::error!(partition = %group, %fault, "a partition does not start");
-        self.handles.replicas.starting.lock().insert(group, format!("does not start: {fault}"));
-        self.handles.world.clock.sleep(Duration::from_secs(2)).await;
+        self.replicas.starting.lock().insert(group, format!("does not start: {fault}"));
+        self.world.clock.sleep(Duration::from_secs(2)).await;
     }
 
     /// Starts a group's replica from its log and snapshot. Bootstraps the group if that has not
@@ -273,14 +310,14 @@ impl Starter {
         match group {
             GroupId::META => {
                 let plain = self.plain(group, replica, log, MetaMachine::default(), no_barrier()).await?;
-                *self.handles.replicas.meta.write() = Some(plain.clone());
+                *self.replicas.meta.write() = Some(plain.clone());
                 self.join_in(&plain.group).await
             }
             GroupId::CONTROL => {
                 let (store, barrier) = self.audit_store(group).await?;
-                let cluster_log = ClusterLog::new(&self.handles.options.cluster, store);
+                let cluster_log = ClusterLog::new(&self.options.cluster, store);
                 let plain = self.plain(group, replica, log, ControlMachine::new(cluster_log), barrier).await?;
-                *self.handles.replicas.control.write() = Some(plain.clone());
+                *self.replicas.control.write() = Some(plain.clone());
                 self.join_in(&plain.group).await
             }
             _ => self.partition(group, replica, log).await,
@@ -307,8 +344,8 @@ impl Starter {
         // A replica begins its life only if the configuration matches the cluster, and after the
         // node has heard of all moves: otherwise it could use a number again.
         if known.is_none() && word.bootstrapped {
-            self.handles.topology.bootstrapped().await;
-            self.handles.topology.current().await;
+            self.topology.bootstrapped().await;
+            self.topology.current().await;
         }
         // A damaged snapshot is a loss too, because the log no longer has the entries that it
         // covered.
@@ -328,28 +365,28 @@ impl Starter {
                 // First records the end of this life, then drops its log, and only then begins the
                 // next one. After any crash, no life begins with the log of another.
                 identity.lose(group);
-                identity.save(&self.handles.world.disk).await.map_err(io)?;
+                identity.save(&self.world.disk).await.map_err(io)?;
                 // A group that has moved away and returns has lost nothing.
-                if !was_lost || self.handles.topology.is_settled_here(group) {
+                if !was_lost || self.topology.is_settled_here(group) {
                     tracing::error!(partition = %group, acknowledged = word.acknowledged, found = ?last, "the replica has lost acknowledged log");
                 }
             }
             None => {}
         }
-        self.handles.replicas.wal.forget_group(group);
-        self.handles.replicas.wal.flush().await.map_err(io)?;
+        self.replicas.wal.forget_group(group);
+        self.replicas.wal.flush().await.map_err(io)?;
         self.snapshot_store(group, no_barrier()).forget().await.map_err(io)?;
         self.forgotten.lock().insert(group);
-        let topology = self.handles.topology.now();
+        let topology = self.topology.now();
         let before = topology.placement(group).map_or(0, Placement::lives_before);
         let heard_of = word.replica.map_or(0, life_of).max(before);
         let replica = identity.begin(group, heard_of);
-        identity.save(&self.handles.world.disk).await.map_err(io)?;
+        identity.save(&self.world.disk).await.map_err(io)?;
         Ok((replica, false))
     }
 
     fn snapshot_store(&self, group: GroupId, barrier: SealBarrier) -> SnapshotStore {
-        let world = &self.handles.world;
+        let world = &self.world;
         SnapshotStore::new(world.disk.clone(), world.clock.clone(), group, barrier)
     }
 
@@ -362,7 +399,7 @@ impl Starter {
         barrier: SealBarrier,
     ) -> Result<Group, Fault> {
         let (timing, world, snapshot_store) =
-            (self.handles.options.timing, self.handles.world.clone(), self.snapshot_store(id, barrier));
+            (self.options.timing, self.world.clone(), self.snapshot_store(id, barrier));
         Group::start(GroupParts { id, replica, timing, world, log, snapshot_store, machine }).await
     }
 
@@ -380,35 +417,35 @@ impl Starter {
     }
 
     async fn partition(self: &Arc<Self>, id: GroupId, replica: ReplicaId, log: LogStore) -> Result<(), Fault> {
-        self.handles.keys.ring_keys.reopen(id);
+        self.keys.ring_keys.reopen(id);
         let (store, barrier) = self.audit_store(id).await?;
         let machine = Arc::new(Mutex::new(PartitionMachine::new(store.clone())?));
         let group = self.group_of(id, replica, log, machine.clone(), barrier).await?;
-        let replica = PartitionReplica::new(self.handles.context.clone(), group.clone(), machine, store);
-        self.handles.replicas.put_partition(replica.clone());
-        self.handles.world.scope.spawn(replica.clone().follow());
-        self.handles.world.scope.spawn(erase::tend(self.handles.erasure.clone(), replica.clone()));
-        self.handles.world.scope.spawn(names::tend(self.handles.agents.clone(), replica.clone()));
-        self.handles.world.scope.spawn(replica.keep_house());
+        let replica = PartitionReplica::new(self.context.clone(), group.clone(), machine, store);
+        self.replicas.put_partition(replica.clone());
+        self.world.scope.spawn(replica.clone().follow());
+        self.world.scope.spawn(erase::tend(self.erasure.clone(), replica.clone()));
+        self.world.scope.spawn(names::tend(self.agents.clone(), replica.clone()));
+        self.world.scope.spawn(replica.keep_house());
         self.join_in(&group).await
     }
 
     /// Opens a group's audit segments and starts their segment writer. Ends the segment writer of
     /// an earlier start.
     async fn audit_store(&self, group: GroupId) -> Result<(Arc<AuditStore>, SealBarrier), Fault> {
-        if let Some(former) = self.handles.replicas.audit(group) {
+        if let Some(former) = self.replicas.audit(group) {
             former.retire();
         }
         let log = LogId { group, era: FIRST_ERA };
-        let store = AuditStore::open(self.handles.world.disk.clone(), &self.handles.options.cluster, log).await;
+        let store = AuditStore::open(self.world.disk.clone(), &self.options.cluster, log).await;
         let store = store.map_err(|error| Fault(format!("audit segments of partition {group}: {error}")))?;
-        self.handles.replicas.put_audit(store.clone());
+        self.replicas.put_audit(store.clone());
         let sealing = store.clone();
         let barrier: SealBarrier = Arc::new(move |leaves| {
             let store = sealing.clone();
             async move { store.barrier(leaves).await }.boxed()
         });
-        self.handles.world.scope.spawn(store.clone().seal(self.handles.segment_writer.clone()));
+        self.world.scope.spawn(store.clone().seal(self.segment_writer.clone()));
         Ok((store, barrier))
     }
 }
@@ -422,36 +459,36 @@ fn no_barrier() -> SealBarrier {
 }
 
 /// Runs the node's rounds until the node stops.
-async fn supervise_replicas(handles: Arc<NodeHandles>, starter: Arc<Starter>) {
+async fn supervise_replicas(starter: Arc<Starter>) {
     let mut memories: BTreeMap<GroupId, Memory> = BTreeMap::new();
     let changing = Changing::default();
     loop {
-        handles.world.clock.sleep(ROUND).await;
+        starter.world.clock.sleep(ROUND).await;
         let mut handed_over = false;
-        for group in handles.replicas.replicas() {
-            round(&handles.membership, &group, &changing, memories.entry(group.id()).or_default(), &mut handed_over)
+        for group in starter.replicas.replicas() {
+            round(&starter.membership, &group, &changing, memories.entry(group.id()).or_default(), &mut handed_over)
                 .await;
         }
-        restart_stopped(&handles, &starter).await;
+        restart_stopped(&starter).await;
     }
 }
 
 /// Restarts replicas whose Raft core has stopped. openraft ends a core after an internal error; the
 /// replica then continues from its log.
-async fn restart_stopped(handles: &Arc<NodeHandles>, starter: &Arc<Starter>) {
-    for group in handles.replicas.replicas() {
+async fn restart_stopped(starter: &Arc<Starter>) {
+    for group in starter.replicas.replicas() {
         let id = group.id();
         if group.is_running()
-            || handles.replicas.starting.lock().contains_key(&id)
-            || handles.replicas.ending.lock().contains(&id)
+            || starter.replicas.starting.lock().contains_key(&id)
+            || starter.replicas.ending.lock().contains(&id)
         {
             continue;
         }
         sometimes!(true, "a replica whose core had stopped was started again");
         tracing::error!(partition = %id, "the replica's core has stopped; it is started again from its log");
-        handles.replicas.starting.lock().insert(id, "is starting again".to_owned());
-        handles.replicas.end_replica(id).await;
+        starter.replicas.starting.lock().insert(id, "is starting again".to_owned());
+        starter.replicas.end_replica(id).await;
         let (log, life) = (group.log().clone(), group.replica());
-        handles.world.scope.spawn(starter.clone().run(id, life, log));
+        starter.world.scope.spawn(starter.clone().run(id, life, log));
     }
 }

@@ -27,52 +27,49 @@ const AGAIN: Duration = Duration::from_secs(1);
 impl Starter {
     /// Starts replicas of all groups that this node should have and does not have yet.
     pub(super) fn start_placed(self: &Arc<Self>) {
-        let (handles, own) = (&self.handles, self.handles.options.node);
-        let topology = handles.topology.now();
+        let own = self.options.node;
+        let topology = self.topology.now();
         for placement in &topology.groups {
             let group = placement.group;
             // A former node only goes on with what it has. If it has deleted that, it has no vote.
             let has_data = self.recovered.groups.contains_key(&group) && !self.forgotten.lock().contains(&group);
             let is_here = placement.wanted.contains(&own) || (placement.runs_on(own) && has_data);
-            if !is_here
-                || handles.replicas.replica(group).is_some()
-                || handles.replicas.starting.lock().contains_key(&group)
+            if !is_here || self.replicas.replica(group).is_some() || self.replicas.starting.lock().contains_key(&group)
             {
                 continue;
             }
-            handles.replicas.starting.lock().insert(group, "is starting".to_owned());
-            handles.world.scope.spawn(self.clone().launch(group));
+            self.replicas.starting.lock().insert(group, "is starting".to_owned());
+            self.world.scope.spawn(self.clone().launch(group));
         }
     }
 
     /// Follows the topology until the node stops: keeps a copy on disk, tells the wire who is a
     /// member, and starts and ends replicas.
     pub(super) async fn follow_topology(self: Arc<Self>) {
-        let handles = &self.handles;
-        let mut changes = handles.topology.subscribe();
+        let mut changes = self.topology.subscribe();
         let mut saved = changes.borrow().epoch;
         loop {
             let now = changes.borrow_and_update().clone();
             if now.epoch != saved {
-                match topology::save(&handles.world.disk, &now).await {
+                match topology::save(&self.world.disk, &now).await {
                     Ok(()) => saved = now.epoch,
                     Err(error) => tracing::warn!(%error, "the topology is not kept on disk yet"),
                 }
             }
-            let (world, is_current) = (&handles.world, handles.topology.is_current());
+            let (world, is_current) = (&self.world, self.topology.is_current());
             // All addresses may have changed while this node was down. Tries those in its
             // configuration in turn with those that it knew.
             let turn = world.clock.now().as_secs() / TURN_S % 2 == 1;
             let configured = now.epoch == 0 || (!is_current && turn);
-            let configured = if configured { &handles.options.addresses[..] } else { &[] };
+            let configured = if configured { &self.options.addresses[..] } else { &[] };
             world.wire.set_members(&callers(&now, configured));
-            if now.has_left(handles.options.node) {
+            if now.has_left(self.options.node) {
                 return self.end_membership().await;
             }
-            let (told, known) = (handles.options.region(), now.region(handles.options.node));
+            let (told, known) = (self.options.region(), now.region(self.options.node));
             if !known.is_empty() && !told.is_empty() && told != known {
                 let why = format!("node.region is {told} in the configuration, but this node joined in {known}");
-                return drop(handles.membership.refusal.send_replace(Some(Refusal::Differs(why))));
+                return drop(self.membership.refusal.send_replace(Some(Refusal::Differs(why))));
             }
             self.start_placed();
             let is_done = self.leave_settled(&now).await;
@@ -81,43 +78,43 @@ impl Starter {
             if is_done && saved == now.epoch && is_current {
                 let _ = changed.await;
             } else {
-                let _ = timeout(&*handles.world.clock, AGAIN, changed).await;
+                let _ = timeout(&*self.world.clock, AGAIN, changed).await;
             }
         }
     }
 
     /// Ends this node, because it is not a member any more.
     async fn end_membership(&self) {
-        if let Err(error) = self.handles.signer.seeds.destroy(|_, _| true, |_, _| true).await {
+        if let Err(error) = self.signer.seeds.destroy(|_, _| true, |_, _| true).await {
             tracing::error!(%error, "signing seeds are still on this node's disk: destroy it");
         }
         let forgotten = self.forgotten.lock().clone();
         let has_data = self.recovered.groups.keys().any(|group| !forgotten.contains(group));
-        let has_data = has_data || !self.handles.replicas.replicas().is_empty();
+        let has_data = has_data || !self.replicas.replicas().is_empty();
         let refusal = if has_data { Refusal::Removed } else { Refusal::Left };
-        self.handles.membership.refusal.send_replace(Some(refusal));
+        self.membership.refusal.send_replace(Some(refusal));
     }
 
     /// Deletes the groups that have settled on other nodes. Returns false if one must be tried
     /// again.
     async fn leave_settled(&self, topology: &Topology) -> bool {
-        let own = self.handles.options.node;
+        let own = self.options.node;
         let mut is_done = true;
         let is_early = probe::planted("moved-away-too-early");
         // A replica that began on an old topology may belong nowhere.
         let is_stray = |one: &Placement| {
             let is_holder = one.holders().any(|holder| holder == own);
-            !is_holder && self.handles.topology.is_current() && self.handles.replicas.replica(one.group).is_some()
+            !is_holder && self.topology.is_current() && self.replicas.replica(one.group).is_some()
         };
         let moved = |one: &&Placement| ((one.is_settled || is_early) && one.former.contains(&own)) || is_stray(one);
         for placement in topology.groups.iter().filter(moved) {
             // A replica that is just starting would run on without its data. Its start ends soon.
-            if self.handles.replicas.starting.lock().contains_key(&placement.group) {
+            if self.replicas.starting.lock().contains_key(&placement.group) {
                 is_done = false;
                 continue;
             }
             let left = self.leave(placement.group).await;
-            self.handles.replicas.ending.lock().remove(&placement.group);
+            self.replicas.ending.lock().remove(&placement.group);
             if let Err(fault) = left {
                 tracing::warn!(partition = %placement.group, %fault, "a partition that has moved away is deleted later");
                 is_done = false;
@@ -129,33 +126,33 @@ impl Starter {
     /// Ends this node's replica of a group, deletes all its data and keys, and reports it.
     async fn leave(&self, group: GroupId) -> Result<(), Fault> {
         let io = |error: std::io::Error| Fault(error.to_string());
-        let (handles, log) = (&self.handles, LogId { group, era: FIRST_ERA });
+        let log = LogId { group, era: FIRST_ERA };
         tracing::info!(partition = %group, "the partition has moved to other nodes: its data here is deleted");
         // Nobody may start the replica again meanwhile.
-        handles.replicas.starting.lock().remove(&group);
-        handles.replicas.ending.lock().insert(group);
-        handles.replicas.end_replica(group).await;
-        let store = handles.replicas.audit(group);
-        handles.replicas.drop_replica(group);
+        self.replicas.starting.lock().remove(&group);
+        self.replicas.ending.lock().insert(group);
+        self.replicas.end_replica(group).await;
+        let store = self.replicas.audit(group);
+        self.replicas.drop_replica(group);
         let mut identity = self.identity.lock().await;
         // If the group returns, it begins a new life here, also after a crash halfway.
         identity.lose(group);
-        identity.save(&handles.world.disk).await.map_err(io)?;
+        identity.save(&self.world.disk).await.map_err(io)?;
         drop(identity);
-        nethical_env::pass(&*handles.world.clock, "leave.lost").await;
-        handles.replicas.wal.forget_group(group);
-        handles.replicas.wal.flush().await.map_err(io)?;
+        nethical_env::pass(&*self.world.clock, "leave.lost").await;
+        self.replicas.wal.forget_group(group);
+        self.replicas.wal.flush().await.map_err(io)?;
         self.forgotten.lock().insert(group);
         self.snapshot_store(group, no_barrier()).forget().await.map_err(io)?;
         match store {
             Some(store) => store.delete().await.map_err(io)?,
-            None => nethical_audit_store::remove(&*handles.world.disk, log).await.map_err(io)?,
+            None => nethical_audit_store::remove(&*self.world.disk, log).await.map_err(io)?,
         }
-        handles.reader.texts.remove_log(log).await.map_err(io)?;
-        handles.keys.ring_keys.forget(group).await.map_err(io)?;
-        nethical_env::pass(&*handles.world.clock, "leave.deleted").await;
-        let wiped = Change::Wiped { group, node: handles.options.node };
-        change(&handles.control, ChangeRulesV1::Topology(wiped)).await.map_err(|problem| Fault(problem.detail))?;
+        self.reader.texts.remove_log(log).await.map_err(io)?;
+        self.keys.ring_keys.forget(group).await.map_err(io)?;
+        nethical_env::pass(&*self.world.clock, "leave.deleted").await;
+        let wiped = Change::Wiped { group, node: self.options.node };
+        change(&self.control, ChangeRulesV1::Topology(wiped)).await.map_err(|problem| Fault(problem.detail))?;
         sometimes!(true, "a node deleted a partition that had moved away");
         Ok(())
     }
