@@ -40,8 +40,8 @@ resources:
   requests: { cpu: 500m, memory: 1Gi }
   limits: { memory: 2Gi }
 
-# A stopping node hands its partitions to others for at most this long. Then it has 30 seconds to
-# end.
+# A stopping node hands its partitions to others for at most this long. Then it has 30 seconds
+# to end.
 drainSeconds: 30
 
 # Nodes are spread over zones and machines. DoNotSchedule rather leaves a pod pending than have two
