@@ -49,9 +49,9 @@ pub struct DevOptions {
     pub nodes: u64,
     /// Directory of the cluster.
     pub data: PathBuf,
-    /// Base port: node k's HTTP listener listens on this port plus k.
+    /// Base port: node k serves HTTP on this port plus k.
     pub http_base: u16,
-    /// Base port: node k's QUIC listener listens on this port plus k, and its peer endpoint 100
+    /// Base port: node k serves QUIC on this port plus k, and its peer endpoint 100
     /// above that.
     pub quic_base: u16,
     /// Number of partitions.

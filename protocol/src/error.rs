@@ -136,13 +136,13 @@ codes! {
     /// The tenant exports aggregates with noise, but no limit counts their privacy cost.
     NoPrivacyBudget = "no-privacy-budget", Refused, 422, "Set an enforced limit in the unit epsilon_micros that binds every export of the tenant; docs/privacy.md shows one.";
     /// A legal hold covers data that the request would erase.
-    LegalHold = "legal-hold", Refused, 409, "Erase it once the order that the detail names is lifted: `nethical audit legal-hold list`.";
+    LegalHold = "legal-hold", Refused, 409, "Erase it once the hold that the detail names is lifted: `nethical audit legal-hold list`.";
     /// The hold matches nobody.
-    HoldMatchesNobody = "hold-matches-nobody", Refused, 404, "Correct the name; or place the order for what may come, with `--unseen` or `\"unseen\": true`.";
+    HoldMatchesNobody = "hold-matches-nobody", Refused, 404, "Correct the name; or place the hold for what may come, with `--unseen` or `\"unseen\": true`.";
     /// The release matches no hold.
     NotHeld = "not-held", Refused, 409, "Look up what is held: `nethical hold list`.";
     /// The disks of most of the partition's nodes are nearly full.
-    StorageFull = "storage-full", Retry, 503, "Free space on the nodes' disks; orders, releases, settlements and reads go on.";
+    StorageFull = "storage-full", Retry, 503, "Free space on the nodes' disks; holds, releases, settlements and reads go on.";
 }
 
 impl std::fmt::Display for Code {

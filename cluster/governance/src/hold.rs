@@ -1,4 +1,4 @@
-//! Holds on tenants and the cluster, as received from the control group. Each agent's own order
+//! Holds on tenants and the cluster, as received from the control group. Each agent's own hold
 //! is stored with the agent.
 //!
 //! Orders are indexed by scope. A decision costs one look-up for each kind of scope in use. There

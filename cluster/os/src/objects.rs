@@ -141,7 +141,7 @@ impl Inner {
     fn path(&self, name: &str) -> Result<Path, ObjectError> {
         match Path::parse(name) {
             Ok(path) if path.as_ref() == name && !name.is_empty() => Ok(self.below(&path)),
-            _ => Err(unavailable(format!("{name:?} is not a name of an object"))),
+            _ => Err(unavailable(format!("{name:?} is not a valid object name"))),
         }
     }
 

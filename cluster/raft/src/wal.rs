@@ -132,7 +132,7 @@ impl WalOptions {
             return refuse("a batch has at most half a segment");
         }
         if self.queue_bytes_max < self.batch_bytes_max || self.queue_bytes_max > 1 << 30 {
-            return refuse("the queue has capacity for a batch and has at most 1 GiB");
+            return refuse("the queue must hold at least one batch, and at most 1 GiB");
         }
         if self.mark_every == 0 {
             return refuse("the mark is written every 1 or more batches");

@@ -1,7 +1,7 @@
 //! State of the machines below the cluster: full disks, and the end of this node's certificate.
 //!
 //! All replicas of a group fill their disks together. A group therefore decides nothing more once
-//! most of its nodes are short of disk space, while there still is enough for orders, releases and
+//! most of its nodes are short of disk space, while there still is enough for holds, releases and
 //! retention. One full disk alone stops nobody: its node rests until there is space again, and
 //! takes no entries that the others can commit without it.
 
@@ -153,7 +153,7 @@ mod tests {
         machine.note_space(NodeId(3), true);
         assert!(!rests(&[1, 2, 3]), "orders need a majority too");
         machine.note_full(true);
-        assert!(rests(&[1, 2, 3]), "there is no capacity for anything");
+        assert!(rests(&[1, 2, 3]), "there is no space for anything");
     }
 
     #[test]

@@ -70,7 +70,7 @@ impl Starter {
         let silent: Vec<String> = word.silent.iter().map(|node| format!("node {node}")).collect();
         match silent.as_slice() {
             [] if word.bootstrapped => "waits for its leader".to_owned(),
-            [] if self.may_bootstrap() => "waits until all its nodes are there to bootstrap it".to_owned(),
+            [] if self.may_bootstrap() => "waits for all its nodes before it is bootstrapped".to_owned(),
             [] if self.keyring.bootstrapped => "has lost its data, and must join its cluster again: set \
                 cluster.joined, and list the present members in [[peers]]"
                 .to_owned(),

@@ -163,7 +163,7 @@ async fn show(args: AgentArgs, format: Format) -> anyhow::Result<()> {
     let row = row![view.tenant, view.agent, view.state.as_str(), risk, view.actions, view.denied, view.violations];
     format.list(&view, &header, [row], "")?;
     if !view.known && format == Format::Table {
-        output::remark("nothing is known of this agent yet: it has not acted and no order names it");
+        output::remark("nothing is known of this agent yet: it has not acted and no hold names it");
     }
     Ok(())
 }
@@ -180,7 +180,7 @@ pub fn state_of(ack: &ControlAck) -> &'static str {
     if ack.state == AckState::Acknowledged { "acknowledged" } else { "PENDING" }
 }
 
-/// Prints the node's remark on an order that was placed, if it has one.
+/// Prints the node's remark on a hold that was placed, if it has one.
 pub fn tell_remark(view: &HoldView) {
     if let Some(remark) = &view.remark {
         output::remark(&format!("it was placed, and may stop nobody: {remark}"));

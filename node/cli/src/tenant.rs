@@ -25,8 +25,8 @@ pub enum TenantCommand {
         after_help = "--placement single puts all agents into one partition. Every limit is exact, and the tenant \
             has the throughput of one partition. --placement spread uses all partitions. They share limits \
             that span them (docs/limits.md).\n\n\
-            --storage-redaction cuts personal data out of actions before they are sealed into the audit \
-            trail. What was sealed before stays.\n\n\
+            --storage-redaction cuts personal data out of actions before they are stored in the audit \
+            trail. What was stored before stays.\n\n\
             --detectors-off hides findings from policy and risk. Redaction still uses all detectors.\n\n\
             --model-blending enforce lets a model's score change the risk in the gray zone. shadow only \
             measures it.\n\n\
@@ -68,7 +68,7 @@ pub struct PutArgs {
     /// Placement of the tenant's agents: over all partitions or in one. Fixed at creation.
     #[arg(long, default_value = "spread", value_parser = one_of([Placement::Spread, Placement::Single], Placement::as_str))]
     pub placement: Placement,
-    /// Personal data to cut out of actions before they are sealed into the audit trail.
+    /// Personal data to cut out of actions before they are stored in the audit trail.
     #[arg(long, value_parser = one_of(Redaction::ALL, Redaction::as_str), value_name = "POLICY")]
     pub storage_redaction: Option<Redaction>,
     /// Detectors to ignore for this tenant, separated by commas; '' for none.

@@ -46,7 +46,7 @@ impl Home {
         let dirs = std::fs::read_dir(".")?.filter_map(|entry| Some(entry.ok()?.path()));
         let homes: Vec<Self> = dirs.filter_map(|dir| Self::open(&dir).ok()).collect();
         if homes.is_empty() {
-            Err(stop(Exit::Usage, format!("no cluster has its directory here; {HINT}")))
+            Err(stop(Exit::Usage, format!("this is not a cluster's directory; {HINT}")))
         } else {
             Ok(homes)
         }

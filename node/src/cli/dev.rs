@@ -46,10 +46,10 @@ pub struct DevArgs {
     /// Data directory of the cluster.
     #[arg(long, default_value = "nethical-data", value_name = "DIR")]
     pub data: PathBuf,
-    /// Base port: node k's HTTP listener listens on this port plus k.
+    /// Base port: node k serves HTTP on this port plus k.
     #[arg(long, default_value_t = 8000, value_name = "PORT")]
     pub http_base: u16,
-    /// Base port: node k's QUIC listener listens on this port plus k.
+    /// Base port: node k serves QUIC on this port plus k.
     #[arg(long, default_value_t = 9000, value_name = "PORT")]
     pub quic_base: u16,
     /// Number of partitions; fixed at the first start.

@@ -94,7 +94,7 @@ pub struct OverrideArgs {
     /// Log format, text or json [log.format].
     #[arg(long, value_name = "FORMAT")]
     pub log_format: Option<String>,
-    /// Initialise the cluster if the data directory is empty [cluster.bootstrap].
+    /// Bootstrap the cluster if the data directory is empty [cluster.bootstrap].
     #[arg(long)]
     pub bootstrap: bool,
     /// Set any setting by its path, such as raft.heartbeat_ms=100; may be repeated.

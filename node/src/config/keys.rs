@@ -117,11 +117,11 @@ declare_settings! {
     residency: &'static ResidencyPolicy = "cluster.residency", Residency, REQUIRED,
         "Which regions the cluster's data may be in. Unknown names are refused.";
     partitions: u32 = "cluster.partitions", Integer(1, 1024), default("12"),
-        "Partitions. Fixed when the cluster is initialised.";
+        "Partitions. Fixed when the cluster is bootstrapped.";
     replicas: u32 = "cluster.replicas", Integer(1, 7), default("3"),
         "Voters of each partition, as soon as there are as many members.";
     bootstrap: bool = "cluster.bootstrap", Flag, default("false"),
-        "These nodes may initialise the cluster when their directories are empty.";
+        "These nodes may bootstrap the cluster when their directories are empty.";
     joined: bool = "cluster.joined", Flag, default("false"),
         "This node was invited into an existing cluster.";
     node: NodeId = "node.id", Integer(1, u64::MAX), REQUIRED,
@@ -175,9 +175,9 @@ declare_settings! {
     client_ca_path: Option<PathBuf> = "tls.client_ca", Path, OPTIONAL,
         "An authority of clients' certificates, PEM, beside tls.ca; absent for none.";
     keyring_path: PathBuf = "keys.keyring", Path, REQUIRED,
-        "Ring and signing keys, sealed. Back it up apart from the data.";
+        "Key-encryption and signing keys, encrypted. Back it up apart from the data.";
     kek_path: PathBuf = "keys.kek", Path, REQUIRED,
-        "64 hex digits: the key under which the keyring is sealed. Keep it apart from the keyring.";
+        "64 hex digits: the key under which the keyring is encrypted. Keep it apart from the keyring.";
     taxonomy_path: Option<PathBuf> = "taxonomy.file", Path, OPTIONAL,
         "The ethical taxonomy that explains decisions; absent takes the built-in one.";
     witnesses: Vec<Witness> = "audit.witnesses", Witnesses, default(""),

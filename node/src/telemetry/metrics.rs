@@ -137,7 +137,7 @@ declare_metrics! {
         "Requests that may lead to a ban of their address, by reason",
         zero("why" => ["credential", "size", "protocol"]);
     Counter TAKEN_TOTAL = "nethical_listener_places_taken_total",
-        "Connections that were ended because others needed their places, by listener",
+        "Connections that a full listener evicted, by listener",
         zero("listener" => ["http", "quic", "health"]);
     Histogram LATENCY_SECONDS = "nethical_latency_seconds", "From a request's decoding to its answer, by listener";
     Counter ERRORS_TOTAL = "nethical_errors_total",

@@ -114,7 +114,7 @@ impl EntryQuery {
 /// Some entries.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct EntryPage {
-    /// The entries by log time; within a group by leaf index.
+    /// The entries by log time; within a partition by leaf index.
     pub entries: Vec<EntryView>,
     /// Cursor after this page. The same query with it continues there, now or when there are more
     /// entries.
@@ -169,7 +169,7 @@ pub struct ReceiptView {
     pub receipt: String,
     /// Proof that the cluster log contains the checkpoint. Null until the cluster log has a
     /// checkpoint that covers the decision and that a quorum cosigned. Null also if the control
-    /// group's leader does not answer.
+    /// partition's leader does not answer.
     #[serde(default)]
     pub cluster: Option<ClusterProofView>,
 }

@@ -29,7 +29,7 @@ operations! {
     CancelMove: POST "/v1/partitions/{partition}/cancel" (partition: GroupId) body: OptionalJson DryRun, -> PartitionView,
         Operate in cluster;
 
-    /// Let balancing move a partition again that was moved by hand.
+    /// Return a partition that was moved by hand to automatic balancing.
     ///
     /// The replicas may then move to other members.
     ReleasePartition: POST "/v1/partitions/{partition}/release" (partition: GroupId) body: OptionalJson DryRun, -> PartitionView,

@@ -95,7 +95,7 @@ pub struct HoldView {
     /// held.
     #[serde(default, skip_serializing_if = "HoldView::is_zero")]
     pub missing: u8,
-    /// Record of the order in the audit trail. Only for agent scope.
+    /// Record of the hold in the audit trail. Only for agent scope.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub decision_id: Option<DecisionId>,
     /// Set if the node could not find out whether the hold matches anybody. The hold is in force
@@ -151,7 +151,7 @@ pub struct HeldView {
     /// True if a rule of automatic quarantine placed it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub automatic: bool,
-    /// Reason as given. For an automatic order: the rule.
+    /// Reason as given. For an automatic hold: the rule.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,
     /// Name of the person who ordered it, as given.

@@ -51,13 +51,12 @@ operations! {
 
     /// List the background tasks of nodes.
     ///
-    /// A node answers for itself. Built with the feature `presence`, it answers for all.
+    /// Any node answers for all.
     ListTasks: GET "/v1/tasks" -> TaskList, Read in cluster;
 
     /// Start a background task of a member again.
     ///
-    /// Refused if the task writes files. Only a build with the feature `presence` reaches the tasks
-    /// of other nodes.
+    /// Refused if the task writes files.
     RestartTask: POST "/v1/members/{node}/restart-task" (node: NodeId) body: Json RestartTaskRequest, -> TaskView,
         Operate in cluster;
 }

@@ -68,7 +68,7 @@ pub async fn newest(proofs: Arc<Proofs>, group: GroupId) -> Result<String, Probl
         PublishedResponseV1::Found(note) => Ok(String::from_utf8_lossy(&note).into_owned()),
         PublishedResponseV1::Problem(problem) => Err(problem),
         _ if group.is_partition() => Err(Problem::new(Code::NotReady, format!("partition {group} is starting"))),
-        _ => Err(Problem::new(Code::NotFound, format!("partition {group} is not a partition"))),
+        _ => Err(Problem::new(Code::NotFound, format!("there is no partition {group}"))),
     }
 }
 

@@ -9,7 +9,7 @@ use nethical_protocol::ids::GroupId;
 
 use super::*;
 
-/// Show groups of agents with their replicas, and move replicas between nodes.
+/// Show partitions with their replicas, and move replicas between nodes.
 #[derive(Debug, Subcommand)]
 pub enum PartitionCommand {
     /// List the partitions with their replicas, leaders and moves.
@@ -38,7 +38,7 @@ pub enum PartitionCommand {
         Exits with 3 if the partition is not moving, or has changed its voters already.\n\n\
         Example:\n  nethical cluster partition cancel 7")]
     Cancel(PartitionArgs),
-    /// Let balancing move a partition again that was moved by hand.
+    /// Return a partition that was moved by hand to automatic balancing.
     #[command(after_help = "Example:\n  nethical cluster partition release 7")]
     Release(PartitionArgs),
 }

@@ -1,5 +1,5 @@
 //! The keyring file. It holds the cluster's id, the cluster's signing seed and key-encryption keys,
-//! encrypted under the operator's key-encryption key.
+//! encrypted under the operator's key (`keys.kek`).
 //!
 //! All members of a cluster need its keys, and no two clusters share them. The cluster's id is
 //! therefore here, and tells apart two clusters of the same name.

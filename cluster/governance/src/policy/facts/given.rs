@@ -258,7 +258,7 @@ fn turns_back(text: &str) -> bool {
     is_path && parts.any(|part| part == "..")
 }
 
-/// A value that is not a list and no map, as text.
+/// A value that is neither a list nor a map, as text.
 fn word(value: &Value<'_>) -> Option<String> {
     match value {
         Value::Text(text) | Value::Number(text) => Some(text.to_string()),

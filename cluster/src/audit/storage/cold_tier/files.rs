@@ -131,7 +131,7 @@ async fn key_here(storage: &AuditStorage, replica: &PartitionReplica, first: u64
     match Tier::has_to_go(storage, replica, &file).await {
         Ok(false) => {}
         Ok(true) => {
-            return refused("the file holds bodies that are to go, and is rebuilt without them first".to_owned());
+            return refused("the file holds bodies that are to go, and must be rebuilt without them first".to_owned());
         }
         Err(why) => return refused(why),
     }

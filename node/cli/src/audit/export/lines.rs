@@ -44,7 +44,7 @@ impl Lines {
         }
         let place = match ExportProgress::read(&place_file(path), path, &question)? {
             None if path.exists() => {
-                return refuse("is not an export that can be gone on with; name another file, or remove it");
+                return refuse("is not an export that can be continued; name another file, or remove it");
             }
             Some(found) => found,
             None => {

@@ -54,7 +54,7 @@ impl Parts {
             Some(kept) => kept,
             None if is_foreign(dir)? => {
                 return refuse(
-                    "is not empty and no export that can be gone on with; name another directory, or empty it".into(),
+                    "is neither empty nor an export that can be continued; name another directory, or empty it".into(),
                 );
             }
             None => {

@@ -38,7 +38,7 @@ fn claims_of(conditions: &str) -> Result<BTreeMap<String, String>, String> {
         match (part.split_once('='), claims.last_mut()) {
             (Some((name, value)), _) => claims.push((name.trim().to_owned(), value.trim().to_owned())),
             (None, Some((_, value))) => *value = format!("{value} and {part}"),
-            (None, None) => return Err(format!("{part:?} is not a CLAIM=VALUE")),
+            (None, None) => return Err(format!("{part:?} does not have the form CLAIM=VALUE")),
         }
     }
     let (count, claims) = (claims.len(), claims.into_iter().collect::<BTreeMap<_, _>>());

@@ -46,7 +46,7 @@ pub fn import(file: &Json) -> Result<Imported, String> {
     let lists = [&file["result"]["tools"], &file["tools"], file];
     let list = lists.into_iter().find_map(Json::as_array);
     let list =
-        list.ok_or("this is not an answer to tools/list (no `tools`) and no OpenAPI description (no `paths`)")?;
+        list.ok_or("this is neither an answer to tools/list (no `tools`) nor an OpenAPI description (no `paths`)")?;
     let mut imported = Imported::default();
     for (place, tool) in list.iter().enumerate() {
         // Model APIs put a function around it.
