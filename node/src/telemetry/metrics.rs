@@ -136,7 +136,7 @@ declare_metrics! {
     Counter BAD_TOTAL = "nethical_listener_bad_requests_total",
         "Requests that may lead to a ban of their address, by reason",
         zero("why" => ["credential", "size", "protocol"]);
-    Counter TAKEN_TOTAL = "nethical_listener_places_taken_total",
+    Counter TAKEN_TOTAL = "nethical_listener_connections_evicted_total",
         "Connections that a full listener evicted, by listener",
         zero("listener" => ["http", "quic", "health"]);
     Histogram LATENCY_SECONDS = "nethical_latency_seconds", "From a request's decoding to its answer, by listener";

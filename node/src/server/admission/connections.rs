@@ -25,6 +25,8 @@ use crate::telemetry::metrics::TAKEN_TOTAL;
 
 /// Maximum bytes of requests in progress and unread responses, of all connections together.
 const BUFFERED_BYTES_MAX: usize = 48 * 1024 * 1024;
+/// Bytes that a connection buffers for one small request and its response.
+const MODEST_BYTES_MAX: usize = 12 * 1024;
 
 /// Somebody who has places.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -53,6 +55,10 @@ struct Table {
     holders: BTreeMap<Holder, Connections>,
     /// Bytes that all connections buffer.
     buffered: usize,
+    /// The same, with those of evicted connections whose tasks have not ended yet.
+    unreleased: usize,
+    /// Holder of the connection that was evicted last.
+    evicted: Option<Holder>,
 }
 
 #[derive(Debug)]
@@ -98,6 +104,7 @@ impl ConnectionTable {
     fn evict(&self, table: &mut Table, id: u64) {
         if let Some(ended) = table.leave(id) {
             ended.taken.notify_one();
+            table.evicted = Some(ended.holder);
             counter!(TAKEN_TOTAL, "listener" => self.server).increment(1);
         }
     }
@@ -208,6 +215,17 @@ impl Table {
         holder.into_iter().chain([&mut connection.buffered, &mut self.buffered]).for_each(|sum| *sum = change(*sum));
     }
 
+    /// True if evicted connections still hold much memory, and this one adds to it for the same
+    /// holder. A busy node ends their tasks more slowly than a flood opens new connections.
+    fn outruns_evictions(&self, id: u64) -> bool {
+        let is_suspect = |connection: &Connection| match (&connection.holder, &self.evicted) {
+            (Holder::Address(_), Some(Holder::Address(_))) => true,
+            (holder, evicted) => Some(holder) == evicted.as_ref(),
+        };
+        let connection = self.connections.get(&id).filter(|_| self.unreleased > BUFFERED_BYTES_MAX * 3 / 2);
+        connection.is_some_and(|connection| connection.buffered > MODEST_BYTES_MAX && is_suspect(connection))
+    }
+
     /// The connection that buffers most, of the holder that buffers most. Callers without a
     /// credential come first if together they buffer more than an eighth of the bound.
     fn fullest(&self) -> Option<u64> {
@@ -266,7 +284,12 @@ impl ConnectionPermit {
         {
             self.places.evict(&mut table, victim);
         }
-        table.connections.contains_key(&self.id).then(|| Buffered { place: self.clone(), bytes })
+        if table.outruns_evictions(self.id) {
+            self.places.evict(&mut table, self.id);
+        }
+        table.connections.get(&self.id)?;
+        table.unreleased += bytes;
+        Some(Buffered { place: self.clone(), bytes })
     }
 
     /// Lets the connection work until the returned value is dropped.
@@ -298,7 +321,9 @@ pub struct Buffered {
 
 impl Drop for Buffered {
     fn drop(&mut self) {
-        self.place.places.table.lock().buffer(self.place.id, |sum| sum - self.bytes);
+        let mut table = self.place.places.table.lock();
+        table.buffer(self.place.id, |sum| sum - self.bytes);
+        table.unreleased -= self.bytes;
     }
 }
 
@@ -379,6 +404,15 @@ mod tests {
         assert!(large.buffer(1).is_none(), "it buffers nothing more while it ends");
         drop(unread);
         assert_eq!(places.table.lock().buffered, 0);
+    }
+
+    #[test]
+    fn a_flood_cannot_buffer_faster_than_its_evicted_connections_end() {
+        let places = ConnectionTable::new("test", 64);
+        let flood = |_| take(&places, GREEDY).and_then(|place| place.buffer(BUFFERED_BYTES_MAX / 4));
+        let unread: Vec<Buffered> = (0..32).filter_map(flood).collect();
+        assert_eq!(unread.len(), 7, "none of them has ended, so all of them still count");
+        assert!(take(&places, MODEST).and_then(|place| place.buffer(MODEST_BYTES_MAX)).is_some());
     }
 
     #[tokio::test]
