@@ -1,7 +1,7 @@
 //! Listens for HTTP/1.1 and HTTP/2, in clear text or under TLS, and hands requests to a router.
 //!
-//! Everything that a client could keep busy is bounded: places, headers, and the time for which a
-//! connection may rest, begin or not read. [`ConnectionTable`] says who has to go when all places
+//! Everything that a client could keep busy is bounded: permits, headers, and the time for which a
+//! connection may rest, begin or not read. [`ConnectionTable`] says who has to go when all permits
 //! are taken.
 
 use std::error::Error;
@@ -98,8 +98,8 @@ impl Default for Options {
 pub struct Link {
     /// Address of the client.
     pub address: SocketAddr,
-    /// Its place at the listener.
-    pub place: Arc<ConnectionPermit>,
+    /// Its permit at the listener.
+    pub permit: Arc<ConnectionPermit>,
     /// Names in the client's certificate; empty if it has shown none.
     pub names: Arc<[String]>,
     /// True if its address is banned at the time of the request.
@@ -120,7 +120,7 @@ pub async fn serve(
     scope: Scope,
     mut stop: Stop,
 ) -> std::io::Result<()> {
-    let places = ConnectionTable::new(options.name, options.connections_max);
+    let permits = ConnectionTable::new(options.name, options.connections_max);
     let host = Host { router, options, scope, stop: stop.clone() };
     loop {
         let accepted = tokio::select! {
@@ -130,18 +130,18 @@ pub async fn serve(
         };
         match accepted {
             Ok((stream, address)) => {
-                let place = tokio::select! {
+                let permit = tokio::select! {
                     biased;
                     () = stopped(&mut stop) => break,
-                    place = places.wait(address.ip()) => place,
+                    permit = permits.wait(address.ip()) => permit,
                 };
-                host.scope.spawn(host.clone().connection(stream, address, place));
+                host.scope.spawn(host.clone().connection(stream, address, permit));
             }
             Err(error) => pause_after(error).await,
         }
     }
     drop(listener);
-    let drained = tokio::time::timeout(host.options.drain_wait, places.emptied()).await.is_ok();
+    let drained = tokio::time::timeout(host.options.drain_wait, permits.emptied()).await.is_ok();
     tracing::info!(drained, "{} listener closed", host.options.name);
     Ok(())
 }
@@ -164,18 +164,18 @@ struct Host {
 }
 
 impl Host {
-    /// Serves one client until it leaves, breaks a bound or loses its place to somebody else.
-    async fn connection(self, stream: TcpStream, peer: SocketAddr, place: Arc<ConnectionPermit>) {
+    /// Serves one client until it leaves, breaks a bound or loses its permit to somebody else.
+    async fn connection(self, stream: TcpStream, peer: SocketAddr, permit: Arc<ConnectionPermit>) {
         let (bans, mut stop) = (self.options.bans.clone(), self.stop.clone());
         let begun = tokio::select! {
             begun = tokio::time::timeout(self.options.header_wait, self.begin(stream)) => begun,
-            () = place.taken() => return,
+            () = permit.taken() => return,
             () = stopped(&mut stop) => return,
         };
         let served = match begun {
             Ok(Ok(Begun::Clear(stream))) => {
                 let builder = auto::Builder::new(InScope(self.scope.clone()));
-                self.talk(stream, builder, peer, (&place, Vec::new())).await
+                self.talk(stream, builder, peer, (&permit, Vec::new())).await
             }
             Ok(Ok(Begun::Secret(stream))) => {
                 let session = stream.get_ref().1;
@@ -183,7 +183,7 @@ impl Host {
                 let speaks_http2 = session.alpn_protocol() == Some(PROTOCOLS[0]);
                 let builder = auto::Builder::new(InScope(self.scope.clone()));
                 let builder = if speaks_http2 { builder.http2_only() } else { builder.http1_only() };
-                self.talk(*stream, builder, peer, (&place, names)).await
+                self.talk(*stream, builder, peer, (&permit, names)).await
             }
             _ => return,
         };
@@ -225,12 +225,12 @@ impl Host {
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
         builder: auto::Builder<InScope>,
         peer: SocketAddr,
-        (place, names): (&Arc<ConnectionPermit>, Vec<String>),
+        (permit, names): (&Arc<ConnectionPermit>, Vec<String>),
     ) -> Result<(), Box<dyn Error + Send + Sync>> {
         let Self { router, options, mut stop, scope } = self;
         let (names, has_tls) = (names.into(), options.tls.is_some());
         let link =
-            Link { address: peer, place: place.clone(), names, is_banned: false, has_tls, scope, stop: stop.clone() };
+            Link { address: peer, permit: permit.clone(), names, is_banned: false, has_tls, scope, stop: stop.clone() };
         let service = ConnectionService { router, link, bans: options.bans.clone() };
         let builder = bounded(builder, options.header_wait);
         let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
@@ -238,12 +238,12 @@ impl Host {
         let over = async {
             tokio::select! {
                 () = stopped(&mut stop) => options.drain_wait,
-                () = rested(place, options.idle_wait) => options.header_wait,
+                () = rested(permit, options.idle_wait) => options.header_wait,
             }
         };
         let wait = tokio::select! {
             result = &mut connection => return result,
-            () = place.taken() => return Ok(()),
+            () = permit.taken() => return Ok(()),
             wait = over => wait,
         };
         connection.as_mut().graceful_shutdown();
@@ -275,11 +275,11 @@ fn bounded(mut builder: auto::Builder<InScope>, header_wait: Duration) -> auto::
 
 /// Completes once a connection has rested between two looks.
 #[allow(clippy::disallowed_methods, reason = "the node's outermost layer waits for a client's next request")]
-async fn rested(place: &ConnectionPermit, wait: Duration) {
+async fn rested(permit: &ConnectionPermit, wait: Duration) {
     let mut seen = None;
     loop {
         tokio::time::sleep(wait).await;
-        let since = place.rests_since();
+        let since = permit.rests_since();
         if since.is_some() && since == seen {
             return;
         }
@@ -330,23 +330,23 @@ impl Service<Request<Incoming>> for ConnectionService {
     type Future = BoxFuture<'static, std::io::Result<Response>>;
 
     fn call(&self, mut request: Request<Incoming>) -> Self::Future {
-        let place = self.link.place.clone();
-        let Some(in_progress) = place.buffer(REQUEST_BYTES) else {
+        let permit = self.link.permit.clone();
+        let Some(in_progress) = permit.buffer(REQUEST_BYTES) else {
             return ready(Err(ErrorKind::OutOfMemory.into())).boxed();
         };
         // Whoever asks has not rested, even if nobody says that the answer is work.
-        drop(place.work());
+        drop(permit.work());
         request
             .extensions_mut()
             .insert(Link { is_banned: self.bans.is_banned(self.link.address.ip()), ..self.link.clone() });
         let responded = self.router.clone().oneshot(request);
-        responded.map(move |Ok(response)| counted(response, &place, in_progress)).boxed()
+        responded.map(move |Ok(response)| counted(response, &permit, in_progress)).boxed()
     }
 }
 
 /// Counts a whole response as buffered until its last byte is written. A stream is produced only as
 /// fast as its client reads.
-fn counted(response: Response, place: &Arc<ConnectionPermit>, request: Buffered) -> std::io::Result<Response> {
+fn counted(response: Response, permit: &Arc<ConnectionPermit>, request: Buffered) -> std::io::Result<Response> {
     struct Unread {
         bytes: Bytes,
         _counted: Arc<[Buffered; 2]>,
@@ -360,7 +360,7 @@ fn counted(response: Response, place: &Arc<ConnectionPermit>, request: Buffered)
         return Ok(response);
     }
     let size = response.body().size_hint();
-    let response_bytes = place.buffer(size.lower() as usize).ok_or(ErrorKind::OutOfMemory)?;
+    let response_bytes = permit.buffer(size.lower() as usize).ok_or(ErrorKind::OutOfMemory)?;
     let counted = Arc::new([request, response_bytes]);
     let count = move |frame: Frame<Bytes>| {
         frame.map_data(|bytes| Bytes::from_owner(Unread { bytes, _counted: counted.clone() }))

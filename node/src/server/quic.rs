@@ -1,7 +1,7 @@
 //! The QUIC listener: an endpoint with ALPN `nethical/1`, and long-lived streams of frames
 //! (protocol::frame, ::message).
 //!
-//! Connections, streams, frames and bytes in flight are bounded. If all places are taken,
+//! Connections, streams, frames and bytes in flight are bounded. If all permits are taken,
 //! [`super::admission::connections`] says whose connection ends. A client that breaks the framing
 //! gets one problem frame, and its connection is closed. A client that sends a whole frame with
 //! invalid content gets a problem and can continue.
@@ -59,7 +59,7 @@ const SOCKET_BUFFER_BYTES: usize = 4 * 1024 * 1024;
 const REST_AFTER: Duration = Duration::from_secs(1);
 /// Close code of an orderly end.
 const CLOSED_ORDERLY: VarInt = VarInt::from_u32(0);
-/// Close code for a client whose place somebody else needs.
+/// Close code for a client whose permit somebody else needs.
 const CLOSED_FOR_OTHERS: VarInt = VarInt::from_u32(2);
 
 /// The bounds of the listener, and their cost.
@@ -104,7 +104,7 @@ impl QuicServer {
 /// The state that the streams of one connection share.
 struct Client {
     connection: Connection,
-    place: Arc<ConnectionPermit>,
+    permit: Arc<ConnectionPermit>,
     /// True if its last credential is served at a banned address.
     passes: AtomicBool,
 }
@@ -114,7 +114,7 @@ impl Client {
     fn belongs_to(&self, caller: &Caller, admission: &Admission) {
         self.passes.store(admission.passes_bans(caller), Ordering::Relaxed);
         if caller.role != Role::Public {
-            self.place.belongs_to(caller);
+            self.permit.belongs_to(caller);
             self.connection.set_receive_window(CALLERS_WINDOW);
         }
     }
@@ -172,7 +172,7 @@ pub async fn serve(
     scope: Scope,
     mut stop: Stop,
 ) -> anyhow::Result<()> {
-    let places = ConnectionTable::new("quic", options.connections_max);
+    let permits = ConnectionTable::new("quic", options.connections_max);
     let (first, strangers_bytes) = (Arc::new(Caller::public()), FairShare::new(STRANGERS_BYTES_MAX));
     let server = QuicServer { service, admission, first, strangers_bytes, scope: scope.clone(), stop: stop.clone() };
     loop {
@@ -182,27 +182,27 @@ pub async fn serve(
             incoming = endpoint.accept() => incoming,
         };
         let Some(incoming) = incoming else { break };
-        if let Some((incoming, place)) = admit(incoming, &places) {
-            scope.spawn(handshake(server.clone(), incoming, place));
+        if let Some((incoming, permit)) = admit(incoming, &permits) {
+            scope.spawn(handshake(server.clone(), incoming, permit));
         }
     }
     endpoint.set_server_config(None);
-    let drained = tokio::time::timeout(options.drain_wait, places.emptied()).await.is_ok();
+    let drained = tokio::time::timeout(options.drain_wait, permits.emptied()).await.is_ok();
     endpoint.close(CLOSED_ORDERLY, b"stopping");
     tracing::info!(drained, "quic listener closed");
     Ok(())
 }
 
-/// Gives a client a place, or refuses it. If the listener is crowded, a client must first prove
-/// that it receives at its address: nobody loses a place to a made-up one.
-fn admit(incoming: Incoming, places: &Arc<ConnectionTable>) -> Option<(Incoming, Arc<ConnectionPermit>)> {
+/// Gives a client a permit, or refuses it. If the listener is crowded, a client must first prove
+/// that it receives at its address: nobody loses a permit to a made-up one.
+fn admit(incoming: Incoming, permits: &Arc<ConnectionTable>) -> Option<(Incoming, Arc<ConnectionPermit>)> {
     let address = incoming.remote_address().ip();
-    if places.is_crowded() && !incoming.remote_address_validated() && incoming.may_retry() {
+    if permits.is_crowded() && !incoming.remote_address_validated() && incoming.may_retry() {
         let _sent = incoming.retry();
         return None;
     }
-    match places.take(address) {
-        Some(place) => Some((incoming, place)),
+    match permits.take(address) {
+        Some(permit) => Some((incoming, permit)),
         None => {
             incoming.refuse();
             None
@@ -210,7 +210,7 @@ fn admit(incoming: Incoming, places: &Arc<ConnectionTable>) -> Option<(Incoming,
     }
 }
 
-async fn handshake(server: QuicServer, incoming: Incoming, place: Arc<ConnectionPermit>) {
+async fn handshake(server: QuicServer, incoming: Incoming, permit: Arc<ConnectionPermit>) {
     let (address, bans) = (incoming.remote_address().ip(), server.admission.bans.clone());
     let connected = async { incoming.accept()?.await };
     let connection = match tokio::time::timeout(HANDSHAKE_WAIT, connected).await {
@@ -222,12 +222,12 @@ async fn handshake(server: QuicServer, incoming: Incoming, place: Arc<Connection
         Ok(caller) => Arc::new(caller),
         Err(problem) => return connection.close(CLOSED_ORDERLY, problem.code.as_str().as_bytes()),
     };
-    let client = Arc::new(Client { connection: connection.clone(), place: place.clone(), passes: false.into() });
+    let client = Arc::new(Client { connection: connection.clone(), permit: permit.clone(), passes: false.into() });
     client.belongs_to(&first, &server.admission);
     let (server, stop) = (QuicServer { first, ..server.clone() }, server.stop);
     tokio::select! {
         () = run(server, &client) => {}
-        () = place.taken() => return connection.close(CLOSED_FOR_OTHERS, b"others need the place"),
+        () = permit.taken() => return connection.close(CLOSED_FOR_OTHERS, b"others need the permit"),
         () = attend(&client, &bans) => return connection.close(CLOSED_FOR_OTHERS, b"too many errors"),
     }
     // A stream closes the connection of a client that breaks the framing.
@@ -236,7 +236,7 @@ async fn handshake(server: QuicServer, incoming: Incoming, place: Arc<Connection
     }
 }
 
-/// Returns the caller by the client's certificate or its place on this machine.
+/// Returns the caller by the client's certificate or its address.
 ///
 /// # Errors
 /// Fails if the node cannot know at present who has which rights. A client that comes back may
@@ -264,12 +264,12 @@ fn certificate_names(connection: &Connection) -> Vec<String> {
 /// Lets a connection work while something moves on its streams. Returns if its address is banned,
 /// and it has had time to show a credential that passes.
 #[allow(clippy::disallowed_methods, reason = "the node's outermost layer looks at a connection from time to time")]
-async fn attend(Client { connection, place, passes }: &Client, bans: &Bans) {
+async fn attend(Client { connection, permit, passes }: &Client, bans: &Bans) {
     let mut seen = None;
     while seen.is_none() || passes.load(Ordering::Relaxed) || !bans.is_banned(connection.remote_address().ip()) {
         let stats = connection.stats();
         let moved = Some(stats.frame_rx.stream + stats.frame_tx.stream);
-        let _work = (moved != seen).then(|| place.work());
+        let _work = (moved != seen).then(|| permit.work());
         seen = moved;
         tokio::time::sleep(REST_AFTER).await;
     }

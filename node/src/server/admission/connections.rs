@@ -28,7 +28,7 @@ const BUFFERED_BYTES_MAX: usize = 48 * 1024 * 1024;
 /// Bytes that a connection buffers for one small request and its response.
 const MODEST_BYTES_MAX: usize = 12 * 1024;
 
-/// Somebody who has places.
+/// Somebody who has permits.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Holder {
     /// Everybody at an address who has shown no credential.
@@ -37,11 +37,11 @@ enum Holder {
     Credential(Arc<str>),
 }
 
-/// The places of one listener.
+/// The permits of one listener.
 #[derive(Debug)]
 pub struct ConnectionTable {
     server: &'static str,
-    places_max: usize,
+    permits_max: usize,
     table: Mutex<Table>,
     /// Notified when a connection ends or begins to rest.
     freed: Notify,
@@ -74,31 +74,31 @@ struct Connection {
 
 #[derive(Debug, Default)]
 struct Connections {
-    places: usize,
+    permits: usize,
     buffered: usize,
     /// Connections that rest, by the turn since which they do.
     resting: BTreeMap<u64, u64>,
 }
 
 impl ConnectionTable {
-    /// Creates the places of a listener, which is named so in metrics.
-    pub fn new(server: &'static str, places_max: usize) -> Arc<Self> {
-        Arc::new(Self { server, places_max: places_max.max(1), table: Mutex::default(), freed: Notify::new() })
+    /// Creates the permits of a listener, which is named so in metrics.
+    pub fn new(server: &'static str, permits_max: usize) -> Arc<Self> {
+        Arc::new(Self { server, permits_max: permits_max.max(1), table: Mutex::default(), freed: Notify::new() })
     }
 
-    /// Returns a place for a newcomer. `None` if every connection works, and nobody has more than
+    /// Returns a permit for a newcomer. `None` if every connection works, and nobody has more than
     /// half of them.
     pub fn take(self: &Arc<Self>, address: IpAddr) -> Option<Arc<ConnectionPermit>> {
         let newcomer = Holder::Address(client_of(address));
         let mut table = self.table.lock();
-        if table.connections.len() >= self.places_max {
+        if table.connections.len() >= self.permits_max {
             let victim = table
-                .longest_rested(self.places_max / 8)
-                .or_else(|| table.greediest(&newcomer, self.places_max / 2))?;
+                .longest_rested(self.permits_max / 8)
+                .or_else(|| table.greediest(&newcomer, self.permits_max / 2))?;
             self.evict(&mut table, victim);
         }
         let (id, taken) = table.enter(newcomer);
-        Some(Arc::new(ConnectionPermit { places: self.clone(), id, taken }))
+        Some(Arc::new(ConnectionPermit { permits: self.clone(), id, taken }))
     }
 
     fn evict(&self, table: &mut Table, id: u64) {
@@ -109,20 +109,20 @@ impl ConnectionTable {
         }
     }
 
-    /// Waits for a place.
+    /// Waits for a permit.
     pub async fn wait(self: &Arc<Self>, address: IpAddr) -> Arc<ConnectionPermit> {
         loop {
             let freed = self.freed.notified();
-            if let Some(place) = self.take(address) {
-                return place;
+            if let Some(permit) = self.take(address) {
+                return permit;
             }
             freed.await;
         }
     }
 
-    /// True if more than half of the places are taken.
+    /// True if more than half of the permits are taken.
     pub fn is_crowded(&self) -> bool {
-        self.table.lock().connections.len() > self.places_max / 2
+        self.table.lock().connections.len() > self.permits_max / 2
     }
 
     /// Waits until all connections have ended.
@@ -146,21 +146,21 @@ impl Table {
     fn enter(&mut self, holder: Holder) -> (u64, Arc<Notify>) {
         let (id, taken) = (self.next_turn(), Arc::new(Notify::new()));
         let held = self.holders.entry(holder.clone()).or_default();
-        held.places += 1;
+        held.permits += 1;
         held.resting.insert(id, id);
         self.connections.insert(id, Connection { holder, since: id, owed: 0, buffered: 0, taken: taken.clone() });
         (id, taken)
     }
 
-    /// Removes a connection. `None` if somebody else already has its place.
+    /// Removes a connection. `None` if somebody else already has its permit.
     fn leave(&mut self, id: u64) -> Option<Connection> {
         let connection = self.connections.remove(&id)?;
         self.buffered -= connection.buffered;
         if let Some(held) = self.holders.get_mut(&connection.holder) {
             held.buffered -= connection.buffered;
-            held.places -= 1;
+            held.permits -= 1;
             held.resting.remove(&connection.since);
-            if held.places == 0 {
+            if held.permits == 0 {
                 self.holders.remove(&connection.holder);
             }
         }
@@ -187,7 +187,7 @@ impl Table {
         }
         let Some(connection) = self.leave(id) else { return };
         let held = self.holders.entry(holder.clone()).or_default();
-        held.places += 1;
+        held.permits += 1;
         held.buffered += connection.buffered;
         self.buffered += connection.buffered;
         if connection.owed == 0 {
@@ -196,15 +196,15 @@ impl Table {
         self.connections.insert(id, Connection { holder, ..connection });
     }
 
-    /// The connection that has rested longest, of the holder with most places. Callers without a
-    /// credential come first if they have more than `spared` places: every newcomer is one of them
+    /// The connection that has rested longest, of the holder with most permits. Callers without a
+    /// credential come first if they have more than `spared` permits: every newcomer is one of them
     /// until it has shown its own.
     fn longest_rested(&self, spared: usize) -> Option<u64> {
         let is_stranger = |holder: &Holder| matches!(holder, Holder::Address(_));
         let strangers = self.holders.iter().filter(|(holder, _)| is_stranger(holder));
-        let are_many = strangers.map(|(_, held)| held.places).sum::<usize>() > spared;
+        let are_many = strangers.map(|(_, held)| held.permits).sum::<usize>() > spared;
         let resting = self.holders.iter().filter(|(_, held)| !held.resting.is_empty());
-        let (_, held) = resting.max_by_key(|(holder, held)| (are_many && is_stranger(holder), held.places))?;
+        let (_, held) = resting.max_by_key(|(holder, held)| (are_many && is_stranger(holder), held.permits))?;
         held.resting.values().next().copied()
     }
 
@@ -239,18 +239,18 @@ impl Table {
         own.max_by_key(|(_, connection)| connection.buffered).map(|(id, _)| *id)
     }
 
-    /// The first connection of somebody else who has more than a number of places.
-    fn greediest(&self, newcomer: &Holder, places: usize) -> Option<u64> {
-        let mut others = self.holders.iter().filter(|(holder, held)| *holder != newcomer && held.places > places);
+    /// The first connection of somebody else who has more than a number of permits.
+    fn greediest(&self, newcomer: &Holder, permits: usize) -> Option<u64> {
+        let mut others = self.holders.iter().filter(|(holder, held)| *holder != newcomer && held.permits > permits);
         let (greedy, _) = others.next()?;
         self.connections.iter().find(|(_, connection)| connection.holder == *greedy).map(|(id, _)| *id)
     }
 }
 
-/// The place of one connection. Dropping it frees it.
+/// The permit of one connection. Dropping it frees it.
 #[derive(Debug)]
 pub struct ConnectionPermit {
-    places: Arc<ConnectionTable>,
+    permits: Arc<ConnectionTable>,
     id: u64,
     taken: Arc<Notify>,
 }
@@ -261,7 +261,7 @@ impl ConnectionPermit {
         self.taken.notify_one();
     }
 
-    /// Completes when somebody else needs the place, or after [`ConnectionPermit::end`]. The
+    /// Completes when somebody else needs the permit, or after [`ConnectionPermit::end`]. The
     /// connection must then end.
     pub async fn taken(&self) {
         self.taken.notified().await;
@@ -270,59 +270,59 @@ impl ConnectionPermit {
     /// Counts the connection for a caller from now on, if it has shown a credential.
     pub fn belongs_to(&self, caller: &Caller) {
         if caller.role != Role::Public {
-            self.places.table.lock().hand_over(self.id, Holder::Credential(holder_of(caller, None)));
+            self.permits.table.lock().hand_over(self.id, Holder::Credential(holder_of(caller, None)));
         }
     }
 
     /// Counts bytes as buffered for this connection until the returned value is dropped. `None` if
     /// the connection must end.
     pub fn buffer(self: &Arc<Self>, bytes: usize) -> Option<Buffered> {
-        let mut table = self.places.table.lock();
+        let mut table = self.permits.table.lock();
         table.buffer(self.id, |sum| sum + bytes);
         while table.buffered > BUFFERED_BYTES_MAX
             && let Some(victim) = table.fullest()
         {
-            self.places.evict(&mut table, victim);
+            self.permits.evict(&mut table, victim);
         }
         if table.outruns_evictions(self.id) {
-            self.places.evict(&mut table, self.id);
+            self.permits.evict(&mut table, self.id);
         }
         table.connections.get(&self.id)?;
         table.unreleased += bytes;
-        Some(Buffered { place: self.clone(), bytes })
+        Some(Buffered { permit: self.clone(), bytes })
     }
 
     /// Lets the connection work until the returned value is dropped.
     pub fn work(self: &Arc<Self>) -> Work {
-        self.places.table.lock().owe(self.id, true);
-        Work { place: self.clone() }
+        self.permits.table.lock().owe(self.id, true);
+        Work { permit: self.clone() }
     }
 
     /// The turn since which the connection rests. `None` while it works.
     pub fn rests_since(&self) -> Option<u64> {
-        let table = self.places.table.lock();
+        let table = self.permits.table.lock();
         table.connections.get(&self.id).filter(|connection| connection.owed == 0).map(|connection| connection.since)
     }
 }
 
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
-        self.places.table.lock().leave(self.id);
-        self.places.freed.notify_waiters();
+        self.permits.table.lock().leave(self.id);
+        self.permits.freed.notify_waiters();
     }
 }
 
 /// Bytes that a connection buffers.
 #[derive(Debug)]
 pub struct Buffered {
-    place: Arc<ConnectionPermit>,
+    permit: Arc<ConnectionPermit>,
     bytes: usize,
 }
 
 impl Drop for Buffered {
     fn drop(&mut self) {
-        let mut table = self.place.places.table.lock();
-        table.buffer(self.place.id, |sum| sum - self.bytes);
+        let mut table = self.permit.permits.table.lock();
+        table.buffer(self.permit.id, |sum| sum - self.bytes);
         table.unreleased -= self.bytes;
     }
 }
@@ -330,13 +330,13 @@ impl Drop for Buffered {
 /// An answer that a connection is owed.
 #[derive(Debug)]
 pub struct Work {
-    place: Arc<ConnectionPermit>,
+    permit: Arc<ConnectionPermit>,
 }
 
 impl Drop for Work {
     fn drop(&mut self) {
-        self.place.places.table.lock().owe(self.place.id, false);
-        self.place.places.freed.notify_waiters();
+        self.permit.permits.table.lock().owe(self.permit.id, false);
+        self.permit.permits.freed.notify_waiters();
     }
 }
 
@@ -349,97 +349,98 @@ mod tests {
     const GREEDY: &str = "10.0.0.1";
     const MODEST: &str = "10.0.0.2";
 
-    fn take(places: &Arc<ConnectionTable>, address: &str) -> Option<Arc<ConnectionPermit>> {
-        places.take(address.parse().expect("an address"))
+    fn take(permits: &Arc<ConnectionTable>, address: &str) -> Option<Arc<ConnectionPermit>> {
+        permits.take(address.parse().expect("an address"))
     }
 
-    fn is_taken(place: &ConnectionPermit) -> bool {
-        place.taken().now_or_never().is_some()
+    fn is_taken(permit: &ConnectionPermit) -> bool {
+        permit.taken().now_or_never().is_some()
     }
 
     #[test]
-    fn a_newcomer_gets_the_place_of_whoever_has_most_and_rests_longest() {
-        let places = ConnectionTable::new("test", 4);
-        let modest = take(&places, MODEST).expect("free");
-        let greedy: Vec<_> = (0..3).map(|_| take(&places, GREEDY).expect("free")).collect();
+    fn a_newcomer_gets_the_permit_of_whoever_has_most_and_rests_longest() {
+        let permits = ConnectionTable::new("test", 4);
+        let modest = take(&permits, MODEST).expect("free");
+        let greedy: Vec<_> = (0..3).map(|_| take(&permits, GREEDY).expect("free")).collect();
         drop(greedy[0].work());
-        let newcomer = take(&places, "10.0.0.3").expect("a place");
-        assert!(!is_taken(&modest) && !is_taken(&newcomer), "they have one place each");
-        assert_eq!(greedy.iter().map(|place| is_taken(place)).collect::<Vec<_>>(), [false, true, false]);
+        let newcomer = take(&permits, "10.0.0.3").expect("a permit");
+        assert!(!is_taken(&modest) && !is_taken(&newcomer), "they have one permit each");
+        assert_eq!(greedy.iter().map(|permit| is_taken(permit)).collect::<Vec<_>>(), [false, true, false]);
     }
 
     #[test]
-    fn callers_with_a_credential_keep_their_places_longer() {
-        let places = ConnectionTable::new("test", 3);
-        let known: Vec<_> = (0..2).map(|_| take(&places, GREEDY).expect("free")).collect();
-        known.iter().for_each(|place| place.belongs_to(&Caller::root("key")));
-        let stranger = take(&places, MODEST).expect("free");
-        let _newcomer = take(&places, MODEST).expect("a place");
-        assert!(is_taken(&stranger) && !known.iter().any(|place| is_taken(place)));
+    fn callers_with_a_credential_keep_their_permits_longer() {
+        let permits = ConnectionTable::new("test", 3);
+        let known: Vec<_> = (0..2).map(|_| take(&permits, GREEDY).expect("free")).collect();
+        known.iter().for_each(|permit| permit.belongs_to(&Caller::root("key")));
+        let stranger = take(&permits, MODEST).expect("free");
+        let _newcomer = take(&permits, MODEST).expect("a permit");
+        assert!(is_taken(&stranger) && !known.iter().any(|permit| is_taken(permit)));
     }
 
     #[test]
     fn work_is_ended_only_for_others_and_only_of_whoever_has_more_than_half() {
-        let places = ConnectionTable::new("test", 4);
-        let greedy: Vec<_> = (0..3).map(|_| take(&places, GREEDY).expect("free")).collect();
-        let modest = take(&places, MODEST).expect("free");
+        let permits = ConnectionTable::new("test", 4);
+        let greedy: Vec<_> = (0..3).map(|_| take(&permits, GREEDY).expect("free")).collect();
+        let modest = take(&permits, MODEST).expect("free");
         let _work: Vec<_> = greedy.iter().chain([&modest]).map(ConnectionPermit::work).collect();
-        assert!(take(&places, GREEDY).is_none(), "its own work is not ended for it");
-        let newcomer = take(&places, MODEST).expect("a place");
+        assert!(take(&permits, GREEDY).is_none(), "its own work is not ended for it");
+        let newcomer = take(&permits, MODEST).expect("a permit");
         let _more = newcomer.work();
         assert!(is_taken(&greedy[0]) && !is_taken(&modest));
-        assert!(take(&places, "10.0.0.3").is_none(), "nobody has more than half any more");
+        assert!(take(&permits, "10.0.0.3").is_none(), "nobody has more than half any more");
     }
 
     #[test]
     fn unread_responses_end_the_greediest_connection_and_strangers_go_first() {
-        let places = ConnectionTable::new("test", 8);
-        let [known, small, large] = [MODEST, GREEDY, GREEDY].map(|address| take(&places, address).expect("free"));
+        let permits = ConnectionTable::new("test", 8);
+        let [known, small, large] = [MODEST, GREEDY, GREEDY].map(|address| take(&permits, address).expect("free"));
         known.belongs_to(&Caller::root("key"));
         let eighth = BUFFERED_BYTES_MAX / 8;
         let unread = [known.buffer(5 * eighth), small.buffer(eighth), large.buffer(2 * eighth)];
         assert!(unread.iter().all(Option::is_some) && !is_taken(&large), "everything fits");
         assert!(small.buffer(1).is_some());
-        assert_eq!([&known, &small, &large].map(|place| is_taken(place)), [false, false, true]);
+        assert_eq!([&known, &small, &large].map(|permit| is_taken(permit)), [false, false, true]);
         assert!(large.buffer(1).is_none(), "it buffers nothing more while it ends");
         drop(unread);
-        assert_eq!(places.table.lock().buffered, 0);
+        assert_eq!(permits.table.lock().buffered, 0);
     }
 
     #[test]
     fn a_flood_cannot_buffer_faster_than_its_evicted_connections_end() {
-        let places = ConnectionTable::new("test", 64);
-        let flood = |_| take(&places, GREEDY).and_then(|place| place.buffer(BUFFERED_BYTES_MAX / 4));
+        let permits = ConnectionTable::new("test", 64);
+        // The older connections are the larger ones, so each newcomer evicts another one.
+        let flood = |age| take(&permits, GREEDY).and_then(|permit| permit.buffer(BUFFERED_BYTES_MAX / 4 - age));
         let unread: Vec<Buffered> = (0..32).filter_map(flood).collect();
         assert_eq!(unread.len(), 7, "none of them has ended, so all of them still count");
-        assert!(take(&places, MODEST).and_then(|place| place.buffer(MODEST_BYTES_MAX)).is_some());
+        assert!(take(&permits, MODEST).and_then(|permit| permit.buffer(MODEST_BYTES_MAX)).is_some());
     }
 
     #[tokio::test]
-    async fn who_waits_gets_the_next_place_and_an_empty_listener_is_told() {
-        let places = ConnectionTable::new("test", 2);
-        let first = take(&places, GREEDY).expect("free");
-        let other = take(&places, "10.0.0.9").expect("free");
+    async fn who_waits_gets_the_next_permit_and_an_empty_listener_is_told() {
+        let permits = ConnectionTable::new("test", 2);
+        let first = take(&permits, GREEDY).expect("free");
+        let other = take(&permits, "10.0.0.9").expect("free");
         let (work, more) = (first.work(), other.work());
-        let mut waiting = Box::pin(places.wait(MODEST.parse().expect("an address")));
+        let mut waiting = Box::pin(permits.wait(MODEST.parse().expect("an address")));
         assert!(waiting.as_mut().now_or_never().is_none(), "both connections work");
         drop(work);
         let second = waiting.await;
         assert!(is_taken(&first) && !is_taken(&other));
         drop(more);
         drop((first, other));
-        assert!(places.emptied().now_or_never().is_none(), "the second is there");
+        assert!(permits.emptied().now_or_never().is_none(), "the second is there");
         drop(second);
-        places.emptied().await;
+        permits.emptied().await;
     }
 
     #[test]
     fn a_caller_that_fills_the_listener_leaves_newcomers_time_to_show_their_credentials() {
-        let places = ConnectionTable::new("test", 16);
-        let greedy: Vec<_> = (0..15).map(|_| take(&places, GREEDY).expect("free")).collect();
-        greedy.iter().for_each(|place| place.belongs_to(&Caller::root("key")));
-        let newcomer = take(&places, MODEST).expect("free");
-        let _more = take(&places, GREEDY).expect("a place");
+        let permits = ConnectionTable::new("test", 16);
+        let greedy: Vec<_> = (0..15).map(|_| take(&permits, GREEDY).expect("free")).collect();
+        greedy.iter().for_each(|permit| permit.belongs_to(&Caller::root("key")));
+        let newcomer = take(&permits, MODEST).expect("free");
+        let _more = take(&permits, GREEDY).expect("a permit");
         assert!(is_taken(&greedy[0]) && !is_taken(&newcomer));
     }
 }

@@ -82,7 +82,7 @@ async fn admit(State(routed): State<Arc<Routed>>, request: Request, next: Next) 
     }
     if link.is_banned && !identified.as_ref().is_ok_and(|caller| server.admission.passes_bans(caller)) {
         if !is_probe {
-            link.place.end();
+            link.permit.end();
             return std::future::pending().await;
         }
         // The answer to a probe must not tell whether a guessed token was right.
@@ -90,7 +90,7 @@ async fn admit(State(routed): State<Arc<Routed>>, request: Request, next: Next) 
     }
     let caller = identified.clone().unwrap_or_else(|_| Arc::new(Caller::public()));
     let is_known = shows_credential && caller.role != Role::Public;
-    link.place.belongs_to(&caller);
+    link.permit.belongs_to(&caller);
     let origin = Origin { listener: "http", route: (route.method, route.path), address };
     let api = Authorized::new(&server.service, &server.admission, caller, origin);
     let permitted = identified.and_then(|caller| who::check_verb(server, &request, &caller, route.verb));
@@ -156,7 +156,7 @@ async fn read(State(routed): State<Arc<Routed>>, request: Request, next: Next) -
             api.throttle().await?;
         }
         // A client is owed an answer only once it has sent everything.
-        let _work = parts.extensions.get::<Link>().map(|link| link.place.work());
+        let _work = parts.extensions.get::<Link>().map(|link| link.permit.work());
         let _turn = match route.verb {
             Some(Verb::Read) => Some(server.admission.admit_read(&api.caller).await?),
             _ => None,

@@ -50,9 +50,9 @@ endpoints! {
 pub async fn tail(call: Call) -> Handled {
     let query = question(&call)?;
     let permit = call.server.tails.take(&holder_of(&call.caller, None), 1).ok_or_else(full)?;
-    let (socket, place) = (call.socket.transpose()?, (permit, call.link.place.work()));
+    let (socket, permits) = (call.socket.transpose()?, (permit, call.link.permit.work()));
     let follow =
-        Follow::begin(call.api, query, call.correlation, Pace::default(), call.link.stop.clone(), place).await?;
+        Follow::begin(call.api, query, call.correlation, Pace::default(), call.link.stop.clone(), permits).await?;
     Ok(Reply::live(match socket {
         Some(upgrade) => over_socket(upgrade, follow, call.link),
         None => events(follow),

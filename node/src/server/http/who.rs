@@ -61,12 +61,12 @@ fn caller(server: &HttpServer, request: &Parts) -> Result<Caller, Problem> {
         if !names.is_empty() {
             return server.service.identify(&Proof::Certificate(names.to_vec()));
         }
-        return Ok(by_place(admin_token, request));
+        return Ok(by_address(admin_token, request));
     };
     match token::caller_of(&server.service, admin_token, given) {
         // Some clients always send a text. On a development cluster, one that is not a key is none.
         Err(_) if admin_token.is_none() && !given.is_empty() && !is_meant(server, given) => {
-            Ok(by_place(admin_token, request))
+            Ok(by_address(admin_token, request))
         }
         found => found,
     }
@@ -89,7 +89,7 @@ fn shown(request: &Parts) -> Result<Option<&str>, Problem> {
 }
 
 /// Returns the caller of a request without a credential.
-fn by_place(admin_token: Option<&str>, request: &Parts) -> Caller {
+fn by_address(admin_token: Option<&str>, request: &Parts) -> Caller {
     let address = request.extensions.get::<Link>().map(|link| link.address.ip());
     if names_this_machine(request) { token::without_token(admin_token, address) } else { Caller::public() }
 }
@@ -154,7 +154,7 @@ mod tests {
         let address: std::net::SocketAddr = address.parse().expect("an address");
         request.extensions.insert(Link {
             address,
-            place: ConnectionTable::new("test", 1).take(address.ip()).expect("a free slot"),
+            permit: ConnectionTable::new("test", 1).take(address.ip()).expect("a free slot"),
             names: Vec::new().into(),
             is_banned: false,
             has_tls: false,

@@ -38,7 +38,7 @@ impl Default for Pace {
     }
 }
 
-/// One of the node's few tails, and the client's place at the listener.
+/// One of the node's few tails, and the client's permit at the listener.
 type TailPermit = (Permit, Work);
 
 type Asking = BoxFuture<'static, Result<EntryPage, Problem>>;
@@ -60,7 +60,7 @@ pub struct Follow {
     beat: Interval,
     stop: Stop,
     is_over: bool,
-    _place: TailPermit,
+    _permits: TailPermit,
 }
 
 impl Follow {
@@ -75,7 +75,7 @@ impl Follow {
         correlation: String,
         pace: Pace,
         stop: Stop,
-        place: TailPermit,
+        permit: TailPermit,
     ) -> Result<Self, Problem> {
         let page = api.call(ListEntries { query: query.clone() }).await?;
         let mut beat = tokio::time::interval(pace.beat);
@@ -91,7 +91,7 @@ impl Follow {
             beat,
             stop,
             is_over: false,
-            _place: place,
+            _permits: permit,
         };
         // Send the starting cursor, for readers that lose the connection before the first entry.
         if page.entries.is_empty() {

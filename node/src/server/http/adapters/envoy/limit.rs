@@ -124,10 +124,10 @@ async fn take(call: &Arc<Call>, counted: LimitDescriptor, hits: u64) -> Result<T
 /// Begins to fetch a block; `None` if too many are under way. A proxy may give up sooner than the
 /// cluster answers. The block is then there for its next request.
 fn begin(call: &Arc<Call>, counted: LimitDescriptor, counter: Arc<Counter>, hits: u64) -> Option<JoinHandle<Fetched>> {
-    let place = call.server.adapters.blocks.asks.take(&holder_of(&call.caller, None), 1)?;
+    let permit = call.server.adapters.blocks.asks.take(&holder_of(&call.caller, None), 1)?;
     let work = fetch(call.clone(), counted, counter, hits);
     let work = async move {
-        let _place = place;
+        let _permit = permit;
         work.await
     };
     Some(call.link.scope.spawn(work))
