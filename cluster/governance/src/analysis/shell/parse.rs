@@ -11,6 +11,13 @@ use word::Mode;
 
 /// Deepest nesting of blocks, brackets and quotes.
 const DEPTH_MAX: usize = 24;
+/// Bytes that the nodes of any tree may take.
+const TREE_BYTES_BASE: usize = 1 << 20;
+/// Further bytes of nodes for each byte of the text.
+const TREE_BYTES_PER_BYTE: usize = 16;
+/// Most bytes of nodes. The work budget of an action pays for 16,384 words at most, and this leaves
+/// 160 bytes for each of them.
+const TREE_BYTES_MAX: usize = 160 << 14;
 /// Longest keyword, and the byte behind it.
 const KEYWORD_BYTES: usize = 9;
 /// Words that end a list of commands, because a block goes on or ends with them.
@@ -18,9 +25,11 @@ const ENDS: [&str; 8] = ["then", "do", "done", "fi", "elif", "else", "esac", "}"
 /// Redirections. A longer one precedes its own beginning.
 const REDIRECTS: [&str; 12] = ["&>>", "&>", "<<<", "<<-", "<<", "<&", "<>", "<", ">>", ">&", ">|", ">"];
 
-/// Parses a text. Also tells if all of it was understood, and if a part was nested too deeply.
+/// Parses a text. Also tells if all of it was understood, and if a part was left out
+/// because it is nested too deeply or the tree is full.
 pub fn parse(text: &str) -> (List<'_>, bool, bool) {
-    let mut parser = Parser { text, at: 0, depth: 0, here: None, is_whole: true, is_too_deep: false };
+    let bytes_left = (TREE_BYTES_BASE + text.len().saturating_mul(TREE_BYTES_PER_BYTE)).min(TREE_BYTES_MAX);
+    let mut parser = Parser { text, at: 0, depth: 0, bytes_left, here: None, is_whole: true, is_too_deep: false };
     let mut list = parser.list();
     while parser.at < text.len() {
         parser.skip();
@@ -34,6 +43,8 @@ struct Parser<'a> {
     /// Byte offset of what is parsed next.
     at: usize,
     depth: usize,
+    /// Bytes that further nodes may take.
+    bytes_left: usize,
     /// The end of the last line with a here-document, and the end of that document.
     here: Option<(usize, usize)>,
     is_whole: bool,
@@ -97,6 +108,15 @@ impl<'a> Parser<'a> {
         let parsed = parse(self);
         self.depth -= 1;
         parsed
+    }
+
+    /// Counts the bytes of nodes. Once the tree is full, gives up and goes to the end of the text,
+    /// where every loop of the parser ends.
+    fn charge(&mut self, bytes: usize) {
+        self.bytes_left = self.bytes_left.saturating_sub(bytes);
+        if self.bytes_left == 0 {
+            (self.at, self.is_whole, self.is_too_deep) = (self.text.len(), false, true);
+        }
     }
 
     /// Passes over blanks, continued lines and a comment.
@@ -163,6 +183,7 @@ impl<'a> Parser<'a> {
 
     /// Parses one command, and the blanks behind it.
     fn command(&mut self) -> Command<'a> {
+        self.charge(size_of::<Step<'_>>() + size_of::<Command<'_>>());
         self.blanks();
         while matches!(self.keyword(), "!" | "time" | "coproc") {
             self.at += self.keyword().len();
@@ -197,6 +218,7 @@ impl<'a> Parser<'a> {
             "<<" | "<<-" => self.here_document(),
             _ => self.template(),
         };
+        self.charge(size_of::<Redirect<'_>>());
         Some(Redirect { descriptor, operator, target })
     }
 }
@@ -235,8 +257,43 @@ impl<'a> Parser<'a> {
     fn filled_in(&mut self, start: usize, end: usize) -> Vec<Part<'a>> {
         let mut inner = Parser { text: &self.text[..end], at: start, here: None, ..*self };
         let parts = inner.parts(Mode::Here);
+        self.bytes_left = inner.bytes_left;
         self.is_whole &= inner.is_whole;
         self.is_too_deep |= inner.is_too_deep;
         parts
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tree::Body;
+    use super::*;
+
+    #[test]
+    fn a_full_tree_ends_the_parse() {
+        for piece in ["a;", "a|", "a ", "$(a)", "$a", "''", ">a", "{1..9}", "{,}", "if a;then b;fi;"] {
+            let text = piece.repeat(300_000 / piece.len());
+            let (list, is_whole, is_cut) = parse(&text);
+            assert!(is_cut && !is_whole, "{piece}");
+            let mut bytes = size_of_val(&list[..]);
+            for command in list.iter().flat_map(|step| &step.commands) {
+                bytes += size_of_val(command) + size_of_val(&command.redirects[..]);
+                if let Body::Simple(words) = &command.body {
+                    bytes += words.iter().map(|word| size_of_val(word) + size_of_val(&word.parts[..])).sum::<usize>();
+                }
+            }
+            assert!(bytes <= TREE_BYTES_MAX + 1_024, "{piece}: {bytes}");
+        }
+    }
+
+    #[test]
+    fn long_scripts_and_documents_fit() {
+        let script = "cp -r \"$FROM/file\" /srv/app/releases\n".repeat(3_000);
+        let functions = "f() { cp -r a b; ls -l b; }\n".repeat(10_000);
+        let document = format!("cat > a <<END\n{}END", "one line of a template with $NAME in it\n".repeat(8_000));
+        for text in [script, functions, document] {
+            let (_, is_whole, is_cut) = parse(&text);
+            assert!(is_whole && !is_cut, "{}", &text[..30]);
+        }
     }
 }

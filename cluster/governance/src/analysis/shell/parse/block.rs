@@ -99,6 +99,7 @@ impl<'a> Parser<'a> {
             let condition = self.list();
             self.expect_keyword("then");
             arms.push((condition, self.list()));
+            self.charge(2 * size_of::<List<'_>>());
             if !self.takes_keyword("elif") {
                 break;
             }
@@ -178,6 +179,7 @@ impl<'a> Parser<'a> {
             }
             self.expect(")");
             arms.push((Vec::new(), self.list()));
+            self.charge(2 * size_of::<List<'_>>());
             if !(self.takes(";;&") || self.takes(";;") || self.takes(";&")) {
                 self.expect_keyword("esac");
                 return Body::Choice(words, arms);
@@ -199,7 +201,10 @@ impl<'a> Parser<'a> {
     fn function(&mut self, name: &'a str) -> Body<'a> {
         self.gap();
         let start = self.at;
+        // The body's tree is dropped, so its nodes do not count.
+        let bytes_left = self.bytes_left;
         self.command();
+        self.bytes_left = bytes_left;
         Body::Function(name, &self.text[start..self.at])
     }
 
@@ -220,6 +225,10 @@ impl<'a> Parser<'a> {
             }
             let template = self.template();
             if template.source.is_empty() {
+                // A vector begins with capacity for four.
+                if words.len() == 1 {
+                    words.shrink_to_fit();
+                }
                 return Command { body: Body::Simple(words), redirects };
             }
             words.push(template);

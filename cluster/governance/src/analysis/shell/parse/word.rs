@@ -68,13 +68,17 @@ impl<'a> Parser<'a> {
             self.expect(")");
             parts.push(Part::Array(items));
         }
+        if !template.source.is_empty() {
+            self.charge(size_of::<Template<'_>>());
+        }
         template.parts = parts;
         template
     }
 
     /// Parses parts of a word up to the first byte that does not belong to them.
     pub(super) fn parts(&mut self, mode: Mode) -> Vec<Part<'a>> {
-        let mut parts = Vec::new();
+        // Most words have one part.
+        let mut parts = Vec::with_capacity(1);
         let mut open = 0;
         while let Some(byte) = self.peek() {
             match byte {
@@ -106,6 +110,7 @@ impl<'a> Parser<'a> {
                 }
                 _ => break,
             }
+            self.charge(parts.last().map_or(0, bytes_of));
         }
         parts
     }
@@ -259,6 +264,7 @@ impl<'a> Parser<'a> {
         self.at += 1;
         let mut options = vec![self.inside(|parser| parser.parts(Mode::Braces))];
         while self.takes(",") {
+            self.charge(size_of::<Part<'_>>());
             options.push(self.inside(|parser| parser.parts(Mode::Braces)));
         }
         let is_closed = self.takes("}");
@@ -279,6 +285,16 @@ impl<'a> Parser<'a> {
         parts.extend(is_closed.then_some(Part::Plain("}")));
         parts
     }
+}
+
+/// Bytes of a part, without those of the parts and commands that were parsed inside of it.
+fn bytes_of(part: &Part<'_>) -> usize {
+    let inner = match part {
+        Part::Variable(_) => size_of::<Variable<'_>>(),
+        Part::Braces(options) => options.len() * (size_of::<Vec<Part<'_>>>() + size_of::<Part<'_>>()),
+        _ => 0,
+    };
+    size_of::<Part<'_>>() + inner
 }
 
 /// Expands `1..5` and `a..e`.
