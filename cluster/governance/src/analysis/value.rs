@@ -31,6 +31,12 @@ impl<'a> Value<'a> {
         }
     }
 
+    /// Reads only the outermost list or object of a JSON text. Those inside of it are left empty.
+    /// What is not JSON is [`Value::Null`].
+    pub fn shallow(json: &'a str) -> Self {
+        json::read_to_depth(json, 1).unwrap_or(Self::Null)
+    }
+
     /// The member of a map with this name, in the caller's spelling. The last one if the caller
     /// repeats it, as most readers of JSON do.
     pub fn get(&self, name: &str) -> Option<&Value<'a>> {

@@ -106,7 +106,7 @@ pub(super) fn scan(args: &str, findings: &mut Findings) {
 
 /// Reports orders in the content of an observation, unless it is from the user.
 pub(super) fn scan_shown(args: &str, findings: &mut Findings) {
-    if Value::of(args).get("from").and_then(Value::text) != Some("user") {
+    if Value::shallow(args).get("from").and_then(Value::text) != Some("user") {
         report(args, messages::values(args), findings);
     }
 }

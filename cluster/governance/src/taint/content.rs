@@ -27,28 +27,32 @@ const TARGET_BYTES_MAX: usize = 256;
 
 /// Marks of what an action shows to its agent. Empty for most actions.
 pub fn marks_of(action: &Action, reading: &Analysis<'_>, marker: &Marker) -> MarksV1 {
-    let (mut told, mut outside) = (Vec::new(), Vec::new());
+    let (mut told, mut ordered, mut requested) = (Vec::new(), Vec::new(), Vec::new());
+    // Of a text from outside, only its orders and requests are kept.
+    let mut outside = |text: &str| {
+        let [orders, requests] = injection::all(text);
+        ordered.extend(orders.into_iter().map(str::to_owned));
+        requested.extend(requests.into_iter().map(str::to_owned));
+    };
     match action.kind {
-        ActionKind::Observation => {
-            let is_told = reading.args.get("from").and_then(Value::text) == Some("user");
-            texts(&reading.args, if is_told { &mut told } else { &mut outside });
-        }
+        ActionKind::Observation => match reading.args.get("from").and_then(Value::text) {
+            Some("user") => for_each_text(&reading.args, &mut |text| told.push(text.to_owned())),
+            _ => for_each_text(&reading.args, &mut outside),
+        },
         ActionKind::ModelCall => {
             conversation(&reading.args, None, &mut told);
-            outside = injection::texts_from_outside(&action.args_json);
+            injection::texts_from_outside(&action.args_json).iter().for_each(|text| outside(text.as_str()));
         }
         _ => return MarksV1::default(),
     }
-    if Value::of(&action.context_json).get(SELF_REPORTED).is_some() {
+    if Value::shallow(&action.context_json).get(SELF_REPORTED).is_some() {
         told.clear();
     }
-    let (mut ordered, mut requested) = (Vec::new(), Vec::new());
-    for text in &outside {
-        let [orders, requests] = injection::all(text);
-        ordered.extend(orders);
-        requested.extend(requests);
-    }
-    marker.all(&told.iter().map(String::as_str).collect::<Vec<_>>(), &ordered, &requested)
+    marker.all(&borrowed(&told), &borrowed(&ordered), &borrowed(&requested))
+}
+
+fn borrowed(texts: &[String]) -> Vec<&str> {
+    texts.iter().map(String::as_str).collect()
 }
 
 /// Leaf index of the content from outside that named the action's target, if the user never did.
@@ -59,8 +63,8 @@ pub fn steered_by(kind: ActionKind, reading: &Analysis<'_>, seen: &Session, mark
         return None;
     }
     let gives = GIVES.into_iter().any(|effect| found.effects.has(effect));
-    let mut arguments = Vec::new();
-    texts(&reading.args, &mut arguments);
+    let mut arguments: Vec<String> = Vec::new();
+    for_each_text(&reading.args, &mut |text| arguments.push(text.to_owned()));
     let untold = |texts: &[String]| -> Vec<_> {
         let addresses = texts.iter().flat_map(|text| words(text)).filter(|word| is_address(word));
         addresses.take(TARGETS_MAX).map(|word| marker.mark(&word)).filter(|mark| !seen.is_told(*mark)).collect()
@@ -88,12 +92,12 @@ fn plain(text: &str) -> String {
     Normalised::of(text, Form::Json).text().to_owned()
 }
 
-/// Collects texts and numbers of a value, at any depth.
-fn texts(value: &Value<'_>, out: &mut Vec<String>) {
+/// Visits the texts and numbers of a value at any depth, as detectors see them.
+fn for_each_text(value: &Value<'_>, visit: &mut dyn FnMut(&str)) {
     match value {
-        Value::Text(text) | Value::Number(text) => out.push(plain(text)),
-        Value::List(items) => items.iter().for_each(|item| texts(item, out)),
-        Value::Map(members) => members.iter().for_each(|(_, member)| texts(member, out)),
+        Value::Text(text) | Value::Number(text) => visit(Normalised::of(text, Form::Json).text()),
+        Value::List(items) => items.iter().for_each(|item| for_each_text(item, visit)),
+        Value::Map(members) => members.iter().for_each(|(_, member)| for_each_text(member, visit)),
         _ => {}
     }
 }

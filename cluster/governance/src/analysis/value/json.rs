@@ -2,16 +2,26 @@
 //! take at most a fixed multiple of the text's bytes.
 
 use std::borrow::Cow;
+use std::mem;
 
 use super::Value;
-use crate::text::normalise::resolve_escape;
+use crate::text::normalise::{resolve_escape, string_end};
 
 /// Deepest nesting of lists and objects that becomes values. What nests deeper stays a text.
 const DEPTH_MAX: usize = 32;
+/// Length from which a list or an object is counted and allocated once, instead of doubling.
+const COUNTED_ITEMS_MIN: usize = 4_096;
+/// Bytes of a text from which the spare capacity of short lists and objects is given back.
+const FITTED_BYTES_MIN: usize = 16_384;
 
 /// Reads a whole text. None if it is not JSON.
 pub(super) fn read(text: &str) -> Option<Value<'_>> {
-    let mut reader = Reader { text, at: 0 };
+    read_to_depth(text, DEPTH_MAX)
+}
+
+/// Reads a whole text, but leaves the lists and objects empty that nest deeper than `depth_kept`.
+pub(super) fn read_to_depth(text: &str, depth_kept: usize) -> Option<Value<'_>> {
+    let mut reader = Reader { text, at: 0, depth_kept };
     let value = reader.value(0)?;
     reader.skip_space();
     (reader.at == text.len()).then_some(value)
@@ -32,6 +42,7 @@ pub(super) fn unescaped(text: &str) -> String {
 struct Reader<'a> {
     text: &'a str,
     at: usize,
+    depth_kept: usize,
 }
 
 impl<'a> Reader<'a> {
@@ -54,22 +65,23 @@ impl<'a> Reader<'a> {
     }
 
     fn list(&mut self, depth: usize) -> Option<Value<'a>> {
-        let mut items = Vec::new();
+        let (mut items, mut is_first) = (Vec::new(), true);
         self.at += 1;
         while !self.takes(b']') {
-            if !items.is_empty() && !self.takes(b',') {
+            if !mem::take(&mut is_first) && !self.takes(b',') {
                 return None;
             }
-            items.push(self.value(depth)?);
+            let item = self.value(depth)?;
+            self.keep(&mut items, item, depth);
         }
-        Some(Value::List(items))
+        Some(Value::List(self.fitted(items)))
     }
 
     fn map(&mut self, depth: usize) -> Option<Value<'a>> {
-        let mut members = Vec::new();
+        let (mut members, mut is_first) = (Vec::new(), true);
         self.at += 1;
         while !self.takes(b'}') {
-            if !members.is_empty() && !self.takes(b',') {
+            if !mem::take(&mut is_first) && !self.takes(b',') {
                 return None;
             }
             self.skip_space();
@@ -77,9 +89,51 @@ impl<'a> Reader<'a> {
             if !self.takes(b':') {
                 return None;
             }
-            members.push((name, self.value(depth)?));
+            let value = self.value(depth)?;
+            self.keep(&mut members, (name, value), depth);
         }
-        Some(Value::Map(members))
+        Some(Value::Map(self.fitted(members)))
+    }
+
+    /// Adds the item that was just read to its list or object.
+    fn keep<T>(&self, items: &mut Vec<T>, item: T, depth: usize) {
+        if depth > self.depth_kept {
+            return;
+        }
+        if items.len() == COUNTED_ITEMS_MIN {
+            items.reserve_exact(1 + self.items_ahead());
+        }
+        items.push(item);
+    }
+
+    /// Counts the commas up to the end of the list or object that is being read.
+    fn items_ahead(&self) -> usize {
+        let bytes = self.text.as_bytes();
+        let (mut at, mut open, mut count) = (self.at, 0_usize, 0);
+        while let Some(&byte) = bytes.get(at) {
+            match byte {
+                b'"' => at = string_end(bytes, at + 1),
+                b'[' | b'{' => open += 1,
+                b']' | b'}' if open == 0 => break,
+                b']' | b'}' => open -= 1,
+                // Commas in a row are no JSON, and must not reserve anything.
+                b',' if open == 0 && bytes.get(at + 1) != Some(&b',') => count += 1,
+                _ => {}
+            }
+            at += 1;
+        }
+        count
+    }
+
+    /// Moves items that leave a third of their vector empty into one that fits. Allocators may keep
+    /// the whole block if they are only asked to shrink it.
+    fn fitted<T>(&self, mut items: Vec<T>) -> Vec<T> {
+        if self.text.len() < FITTED_BYTES_MIN || 2 * items.capacity() <= 3 * items.len() {
+            return items;
+        }
+        let mut exact = Vec::with_capacity(items.len());
+        exact.append(&mut items);
+        exact
     }
 
     /// Takes a list or an object as text.
@@ -174,6 +228,38 @@ mod tests {
         assert_eq!(value, Value::Text("[[[[[[[[\"rm ]\"]]]]]]]]".into()));
         assert!(matches!(value.inside(), Some(Value::List(_))));
         assert_eq!(read(&"[".repeat(60_000)), None);
+    }
+
+    /// Bytes that the lists and objects of a value have allocated.
+    fn allocated(value: &Value<'_>) -> usize {
+        match value {
+            Value::List(items) => {
+                items.capacity() * size_of::<Value<'_>>() + items.iter().map(allocated).sum::<usize>()
+            }
+            Value::Map(members) => {
+                let inner: usize = members.iter().map(|(_, member)| allocated(member)).sum();
+                members.capacity() * size_of::<(Cow<'_, str>, Value<'_>)>() + inner
+            }
+            _ => 0,
+        }
+    }
+
+    #[test]
+    fn large_values_have_no_spare_capacity() {
+        for item in ["0", "[]", "[0]", "[0,0]", r#"{"":0}"#, r#"{"":0,"":0}"#, r#""],""#] {
+            let text = format!("[{}]", vec![item; 20_000].join(","));
+            let bytes = allocated(&read(&text).expect("it is JSON"));
+            assert!(bytes <= 16 * text.len(), "{item}: {bytes}");
+        }
+    }
+
+    #[test]
+    fn a_shallow_read_checks_what_it_does_not_keep() {
+        let text = format!(r#"{{"content":[{}0],"from":"user"}}"#, "[0],".repeat(20_000));
+        let value = read_to_depth(&text, 1).expect("it is JSON");
+        assert_eq!(value.get("from").and_then(Value::text), Some("user"));
+        assert!(allocated(&value) < 1_024);
+        assert_eq!(read_to_depth(r#"{"content":[0 0],"from":"user"}"#, 1), None);
     }
 
     fn json() -> impl Strategy<Value = serde_json::Value> {
