@@ -6,6 +6,7 @@
 
 use std::borrow::Cow;
 
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 
@@ -67,6 +68,7 @@ async fn search(call: &Call, sought: EntityKind) -> Handled {
     }
     let mut members = JsonFields::of("", &call.body)?;
     let parts = parts_of(&call.body, Some(sought))?;
+    check_listed(&call.body)?;
     let SearchRequest { page, candidates } = serde_json::from_str(&call.body).map_err(|error| malformed("", &error))?;
     members.take_where(|name, _| OWN.contains(&name));
 
@@ -76,10 +78,7 @@ async fn search(call: &Call, sought: EntityKind) -> Handled {
         Some(listed) => listed.iter().map(|one| candidate(one, sought, &parts)).collect::<Result<_, Problem>>()?,
         None => known(&names, &parts, sought),
     };
-    if candidates.len() > BATCH_ACTIONS_MAX {
-        let detail = format!("{} candidates; at most {BATCH_ACTIONS_MAX} are accepted", candidates.len());
-        return Err(Problem::new(Code::TooLarge, detail));
-    }
+    check_count(candidates.len())?;
     candidates.sort_by(|one, other| key(one).cmp(key(other)));
     candidates.dedup_by(|one, other| one.is(other));
 
@@ -101,6 +100,25 @@ async fn search(call: &Call, sought: EntityKind) -> Handled {
         }
     }
     Ok(page.reply(found)?.header("x-request-id", echo(call)))
+}
+
+/// Refuses a request that lists too many candidates, before any of them is allocated.
+fn check_listed(body: &str) -> Result<(), Problem> {
+    #[derive(Deserialize)]
+    struct Counted {
+        /// The items have no size, so the vector only counts them.
+        candidates: Option<Vec<IgnoredAny>>,
+    }
+    let Counted { candidates } = serde_json::from_str(body).map_err(|error| malformed("", &error))?;
+    check_count(candidates.map_or(0, |listed| listed.len()))
+}
+
+fn check_count(candidates: usize) -> Result<(), Problem> {
+    if candidates > BATCH_ACTIONS_MAX {
+        let detail = format!("{candidates} candidates; at most {BATCH_ACTIONS_MAX} are accepted");
+        return Err(Problem::new(Code::TooLarge, detail));
+    }
+    Ok(())
 }
 
 /// Reads something to ask about. A text is an id, or the name of an action.
@@ -184,5 +202,17 @@ impl Page {
         let has_more = last < found.len();
         let next_token = results.last().filter(|_| has_more).map_or("", |one| key(one.name));
         Reply::json(&Answer { page: Next { next_token, count: results.len(), total: found.len() }, results })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn candidates_are_counted_without_being_read() {
+        let body = |count: usize| format!(r#"{{"candidates":[{}]}}"#, vec!["0"; count].join(","));
+        assert!(check_listed("{}").is_ok() && check_listed(&body(BATCH_ACTIONS_MAX)).is_ok());
+        assert_eq!(check_listed(&body(BATCH_ACTIONS_MAX + 1)).expect_err("too many").code, Code::TooLarge);
     }
 }
