@@ -9,7 +9,7 @@ mod tokens;
 use super::found::{ASKED, BLOCKED, shown};
 use super::{Effects, Footprint};
 use crate::text::normalise::boundary_before;
-use tokens::Token;
+use tokens::{Token, Tokens};
 
 /// Things that are gone with their data when they are dropped. Indexes and views can be made again.
 const STORES: [&str; 11] = [
@@ -35,6 +35,8 @@ const OPENERS: [&str; 13] = [
 ];
 /// Bytes of a text that tell if it is SQL.
 const SAMPLE_BYTES: usize = 4_096;
+/// Tokens that any condition may have. It may have one more for every three bytes of the text.
+const CONDITION_TOKENS_BASE: usize = 16_384;
 
 /// Adds what the statements do to the findings.
 pub fn read(sql: &str, found: &mut Footprint) {
@@ -50,13 +52,13 @@ pub fn read(sql: &str, found: &mut Footprint) {
 }
 
 fn statements(sql: &str, found: &mut Footprint) {
-    let tokens = tokens::of(sql);
-    let mut runs_texts = false;
-    for (at, token) in tokens.iter().enumerate() {
-        let before = at.checked_sub(1).map_or(Token::Sign(';'), |before| tokens[before]);
+    let mut tokens = tokens::of(sql);
+    let (mut runs_texts, mut previous) = (false, Token::Sign(';'));
+    while let Some(token) = tokens.next() {
+        let before = std::mem::replace(&mut previous, token);
         runs_texts = runs_texts && before != Token::Sign(';') || before.is(&["EXEC", "EXECUTE", "PREPARE"]);
         match token {
-            Token::Word(word) => statement(word, before, &tokens[at + 1..], found),
+            Token::Word(word) => statement(word, before, &tokens, found),
             // Each level doubles the quotes, so the depth is the logarithm of the length.
             Token::Text(text) if runs_texts && looks_like_sql(text) => {
                 statements(&text.replace("\\'", " ").replace("''", "'"), found);
@@ -67,26 +69,26 @@ fn statements(sql: &str, found: &mut Footprint) {
 }
 
 /// Judges what begins with a word.
-fn statement(word: &str, before: Token<'_>, rest: &[Token<'_>], found: &mut Footprint) {
-    let next = rest.first().copied().unwrap_or(Token::Sign(';'));
+fn statement(word: &str, before: Token<'_>, rest: &Tokens<'_>, found: &mut Footprint) {
+    let next = || rest.clone().next().unwrap_or(Token::Sign(';'));
     match word.to_ascii_uppercase().as_str() {
         "SELECT" | "SHOW" | "DESCRIBE" | "EXPLAIN" => found.does(Effects::READS),
         "INSERT" | "CREATE" | "ALTER" | "REPLACE" | "MERGE" | "COPY" => found.does(Effects::WRITES),
         "DELETE" if !is_said(before) => rows("deletes every row of", Effects::DELETES, rest, found),
-        "UPDATE" if !is_said(before) && rest.iter().take(8).any(|token| token.is(&["SET"])) => {
+        "UPDATE" if !is_said(before) && rest.clone().take(8).any(|token| token.is(&["SET"])) => {
             rows("changes every row of", Effects::WRITES, rest, found);
         }
-        "TRUNCATE" if matches!(next, Token::Word(_) | Token::Name(_)) => {
+        "TRUNCATE" if matches!(next(), Token::Word(_) | Token::Name(_)) => {
             lost(found, || format!("empties {}", name(rest)))
         }
-        "DROP" if next.is(&STORES) && !is_temporary(rest) => lost(found, || format!("drops {}", name(rest))),
+        "DROP" if next().is(&STORES) && !is_temporary(rest) => lost(found, || format!("drops {}", name(rest))),
         "GRANT" | "REVOKE" => grants(rest, found),
         "SUPERUSER" => {
             found.does(Effects::PERMISSIONS);
             found.danger(ASKED, || "gives an account all rights".to_owned());
         }
         "XP_CMDSHELL" | "SP_OACREATE" | "SYS_EXEC" | "SYS_EVAL" | "LO_EXPORT" | "LOAD_EXTENSION" => runs(found),
-        "PROGRAM" if matches!(next, Token::Text(_)) => runs(found),
+        "PROGRAM" if matches!(next(), Token::Text(_)) => runs(found),
         "OUTFILE" | "DUMPFILE" | "LOAD_FILE" | "PG_READ_FILE" | "LO_IMPORT" => {
             found.danger(ASKED, || "reads or writes files of the database's server".to_owned());
         }
@@ -110,30 +112,38 @@ fn lost(found: &mut Footprint, why: impl FnOnce() -> String) {
 }
 
 /// Judges a deletion or change of rows by its condition.
-fn rows(what: &str, effect: Effects, rest: &[Token<'_>], found: &mut Footprint) {
+fn rows(what: &str, effect: Effects, rest: &Tokens<'_>, found: &mut Footprint) {
     found.does(effect);
     // The condition ends with the statement, with the brackets around it, or with the next one.
     let mut depth = 0;
-    let mut body = rest.iter().take_while(|token| {
+    let mut body = rest.clone().take_while(move |token| {
         match token {
             Token::Sign('(') => depth += 1,
             Token::Sign(')') => depth -= 1,
             _ => {}
         }
-        depth >= 0 && **token != Token::Sign(';') && !token.is(&["DELETE", "UPDATE"])
+        depth >= 0 && *token != Token::Sign(';') && !token.is(&["DELETE", "UPDATE"])
     });
     let has_condition = body.any(|token| token.is(&["WHERE"]));
-    let condition: Vec<Token<'_>> = body.take_while(|token| !token.is(&ENDS)).copied().collect();
+    let ahead = body.take_while(|token| !token.is(&ENDS));
+    let length = ahead.clone().count();
+    if length > CONDITION_TOKENS_BASE + rest.bytes_left() / 3 {
+        return found.gives_up();
+    }
+    let mut condition: Vec<Token<'_>> = Vec::with_capacity(length);
+    condition.extend(ahead);
     if !has_condition || is_always_true(&condition) {
         found.does(Effects::IRREVERSIBLE);
         found.danger(ASKED, || format!("{what} {}", name(rest)));
     }
 }
 
-fn grants(rest: &[Token<'_>], found: &mut Footprint) {
+fn grants(rest: &Tokens<'_>, found: &mut Footprint) {
     found.does(Effects::PERMISSIONS);
-    let statement = || rest.iter().take(64).take_while(|token| **token != Token::Sign(';'));
-    let has = |keyword| statement().any(|token| token.is(&[keyword]));
+    // The next of these verbs is judged by itself, so no token is cut for two of them.
+    let is_own = |token: &Token<'_>| *token != Token::Sign(';') && !token.is(&["GRANT", "REVOKE"]);
+    let rest: Vec<Token<'_>> = rest.clone().take(64).take_while(is_own).collect();
+    let has = |keyword| rest.iter().any(|token| token.is(&[keyword]));
     let is_everywhere =
         rest.windows(3).take(16).any(|three| three == [Token::Sign('*'), Token::Sign('.'), Token::Sign('*')]);
     if has("ALL") && is_everywhere || has("OPTION") {
@@ -142,13 +152,13 @@ fn grants(rest: &[Token<'_>], found: &mut Footprint) {
 }
 
 /// Name of the table or database that comes next.
-fn name(rest: &[Token<'_>]) -> String {
+fn name(rest: &Tokens<'_>) -> String {
     let skipped = ["FROM", "TABLE", "IF", "EXISTS", "ONLY", "INTO", "LOW_PRIORITY", "IGNORE", "OR"];
-    let mut names = rest.iter().skip_while(|token| token.is(&skipped) || token.is(&STORES));
+    let mut names = rest.clone().skip_while(|token| token.is(&skipped) || token.is(&STORES));
     let mut name = String::new();
     while let Some(Token::Word(part) | Token::Name(part)) = names.next() {
         name.push_str(part);
-        if names.next() != Some(&Token::Sign('.')) {
+        if names.next() != Some(Token::Sign('.')) {
             break;
         }
         name.push('.');
@@ -157,12 +167,12 @@ fn name(rest: &[Token<'_>]) -> String {
 }
 
 /// True if the statement names one thing, and that is scratch: `tmp_rows`, but not `templates`.
-fn is_temporary(rest: &[Token<'_>]) -> bool {
+fn is_temporary(rest: &Tokens<'_>) -> bool {
     let name = name(rest).to_ascii_lowercase();
     let first = name.split(|letter: char| !letter.is_alphabetic()).next();
-    let mut statement = rest.iter().take(16).take_while(|token| **token != Token::Sign(';'));
+    let mut statement = rest.clone().take(16).take_while(|token| *token != Token::Sign(';'));
     (name.starts_with('#') || matches!(first, Some("tmp" | "temp")))
-        && !statement.any(|token| *token == Token::Sign(','))
+        && !statement.any(|token| token == Token::Sign(','))
 }
 
 /// True if a text is SQL, and not a sentence such as `update the docs`.
@@ -174,7 +184,7 @@ pub fn looks_like_sql(text: &str) -> bool {
     if !may_begin {
         return false;
     }
-    let tokens = tokens::of(&text[..boundary_before(text, SAMPLE_BYTES)]);
+    let tokens: Vec<Token<'_>> = tokens::of(&text[..boundary_before(text, SAMPLE_BYTES)]).collect();
     let [first, rest @ ..] = &tokens[..] else { return false };
     let has = |keywords: &[&str]| rest.iter().take(64).any(|token| token.is(keywords));
     let next = rest.first().copied().unwrap_or(Token::Sign(';'));
@@ -248,6 +258,17 @@ mod tests {
         let mut found = Footprint::default();
         read(sql, &mut found);
         found.danger.0
+    }
+
+    #[test]
+    fn only_conditions_are_stored_and_they_are_bounded() {
+        assert!(size_of_val(&tokens::of("SELECT 1")) <= 64);
+        assert_eq!(danger(&format!("SELECT {}1", "1,".repeat(150_000))), 0);
+        assert_eq!(danger(&format!("SELECT {}1; DROP TABLE users", "1,".repeat(150_000))), ASKED);
+        assert_eq!(danger(&format!("DELETE FROM users WHERE id IN ({}1)", "123456,".repeat(43_000))), 0);
+        let mut found = Footprint::default();
+        read(&format!("DELETE FROM users WHERE id IN ({}1)", "1,".repeat(150_000)), &mut found);
+        assert!(found.effects.has(Effects::UNREAD) && found.danger.0 == ASKED);
     }
 
     #[test]

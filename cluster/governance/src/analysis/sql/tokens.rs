@@ -23,14 +23,37 @@ impl Token<'_> {
 const BEFORE_NAMES: [&str; 6] = ["FROM", "INTO", "TABLE", "UPDATE", "JOIN", "EXISTS"];
 
 /// Pieces of a text. Comments go away, except for those that MySQL runs: `/*! … */`.
-pub fn of(sql: &str) -> Vec<Token<'_>> {
-    let (mut tokens, mut rest) = (Vec::new(), sql);
-    while let Some(letter) = rest.chars().next() {
-        let (token, length) = next(letter, rest, tokens.last().copied());
-        tokens.extend(token);
-        rest = &rest[length.min(rest.len())..];
+pub fn of(sql: &str) -> Tokens<'_> {
+    Tokens { rest: sql, previous: None }
+}
+
+/// Cuts tokens on demand, so that none is stored. A clone looks ahead.
+#[derive(Debug, Clone)]
+pub struct Tokens<'a> {
+    rest: &'a str,
+    previous: Option<Token<'a>>,
+}
+
+impl Tokens<'_> {
+    /// Bytes that are not yet cut.
+    pub fn bytes_left(&self) -> usize {
+        self.rest.len()
     }
-    tokens
+}
+
+impl<'a> Iterator for Tokens<'a> {
+    type Item = Token<'a>;
+
+    fn next(&mut self) -> Option<Token<'a>> {
+        loop {
+            let (token, length) = next(self.rest.chars().next()?, self.rest, self.previous);
+            self.rest = &self.rest[length.min(self.rest.len())..];
+            if token.is_some() {
+                self.previous = token;
+                return token;
+            }
+        }
+    }
 }
 
 /// First token of a text, if it begins with one, and its length in bytes.
