@@ -17,7 +17,7 @@ use super::found::BLOCKED;
 use super::programs::text::unescaped;
 use super::programs::{Flow, UNKNOWN, Word};
 use super::{Footprint, run_text};
-use tokens::{Quote, Token};
+use tokens::{Quote, Token, Tokens};
 
 /// Most brackets in each other that are followed.
 const NESTED_MAX: usize = 64;
@@ -36,7 +36,7 @@ pub fn read(code: &str, language: &str, depth: usize, found: &mut Footprint) {
     let names = BTreeMap::new();
     let mut reader =
         Reader { tokens, at: 0, names, language, depth, nested: 0, is_connected: false, has_shell: false, found };
-    while reader.at < reader.tokens.len() {
+    while reader.at < reader.tokens.count() {
         let before = reader.at;
         reader.statement();
         // A sign that begins nothing is skipped.
@@ -45,9 +45,10 @@ pub fn read(code: &str, language: &str, depth: usize, found: &mut Footprint) {
 }
 
 /// True for a loop around `fork`.
-fn forks_for_ever(tokens: &[Token<'_>]) -> bool {
-    let names =
-        |wanted: &[&str]| tokens.iter().any(|token| matches!(token, Token::Name(name) if wanted.contains(name)));
+fn forks_for_ever(tokens: &Tokens<'_>) -> bool {
+    let names = |wanted: &[&str]| {
+        tokens.starting_at(0).any(|token| matches!(token, Token::Name(name) if wanted.contains(&name)))
+    };
     names(&["fork"]) && names(&["while", "loop", "until"])
 }
 
@@ -121,7 +122,7 @@ struct CallArguments<'a> {
 }
 
 struct Reader<'a, 'f> {
-    tokens: Vec<Token<'a>>,
+    tokens: Tokens<'a>,
     at: usize,
     names: BTreeMap<&'a str, Value>,
     language: &'a str,
@@ -136,7 +137,7 @@ struct Reader<'a, 'f> {
 
 impl<'a> Reader<'a, '_> {
     fn peek(&self) -> Option<Token<'a>> {
-        self.tokens.get(self.at).copied()
+        self.tokens.get(self.at)
     }
 
     /// Takes a sign, if it comes next.
@@ -243,7 +244,7 @@ impl<'a> Reader<'a, '_> {
     /// Reads a name, and what it is set to.
     fn named(&mut self, name: &'a str) -> Value {
         let adds = matches!(self.peek(), Some(Token::Sign('+' | '.')))
-            && self.tokens.get(self.at + 1) == Some(&Token::Sign('='));
+            && self.tokens.get(self.at + 1) == Some(Token::Sign('='));
         if adds || self.peek() == Some(Token::Sign('=')) {
             self.at += 1 + usize::from(adds);
             let value = self.expression();
@@ -321,7 +322,7 @@ impl<'a> Reader<'a, '_> {
     /// Follows `.name`, `['name']` and calls.
     fn members(&mut self, mut value: Value) -> Value {
         loop {
-            match (self.peek(), self.tokens.get(self.at + 1).copied()) {
+            match (self.peek(), self.tokens.get(self.at + 1)) {
                 (Some(Token::Sign('.')), Some(Token::Name(name))) => {
                     self.at += 2;
                     value.becomes_member(name);

@@ -6,7 +6,7 @@ use super::{Reader, Value};
 impl<'a> Reader<'a, '_> {
     /// Reads one statement, or the beginning of one.
     pub(super) fn statement(&mut self) {
-        let next = self.tokens.get(self.at + 1).copied();
+        let next = self.tokens.get(self.at + 1);
         match (self.peek(), next) {
             (Some(Token::Name("from")), Some(Token::Name(_))) => self.part_of_module(),
             (Some(Token::Name("import")), Some(Token::Name(_) | Token::Sign('{' | '*'))) => self.import(),
@@ -18,8 +18,8 @@ impl<'a> Reader<'a, '_> {
 
     /// Takes the tokens up to the end of the statement.
     fn line(&mut self) -> Vec<Token<'a>> {
-        let rest = &self.tokens[self.at..];
-        let line: Vec<Token<'a>> = rest.iter().take_while(|token| **token != Token::End).copied().collect();
+        let rest = self.tokens.starting_at(self.at);
+        let line: Vec<Token<'a>> = rest.take_while(|token| *token != Token::End).collect();
         self.at += line.len();
         line
     }
@@ -55,9 +55,10 @@ impl<'a> Reader<'a, '_> {
 
     /// `const { rmSync: r } = require('fs')`.
     fn take_apart(&mut self) {
-        let end = self.tokens[self.at..].iter().position(|token| *token == Token::Sign('}'));
-        let end = self.at + end.unwrap_or(self.tokens.len() - self.at - 1);
-        let parts: Vec<_> = aliases(&self.tokens[self.at + 1..end]).collect();
+        let end = self.tokens.starting_at(self.at).position(|token| token == Token::Sign('}'));
+        let end = self.at + end.unwrap_or(self.tokens.count() - self.at - 1);
+        let inside: Vec<Token<'a>> = (self.at + 1..end).filter_map(|at| self.tokens.get(at)).collect();
+        let parts: Vec<_> = aliases(&inside).collect();
         self.at = end + 1;
         if self.takes('=') {
             let module = self.expression();

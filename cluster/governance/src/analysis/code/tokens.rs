@@ -25,6 +25,64 @@ pub enum Token<'a> {
     End,
 }
 
+/// Bits of a packed token that hold its length or its sign. The others hold its kind.
+const VALUE_BITS: u32 = 28;
+
+/// The tokens of some code, in eight bytes each: an offset into the code, then a kind and a value.
+/// The work budget keeps code far shorter than these can count.
+pub struct Tokens<'a> {
+    code: &'a str,
+    packed: Vec<(u32, u32)>,
+}
+
+impl<'a> Tokens<'a> {
+    pub fn count(&self) -> usize {
+        self.packed.len()
+    }
+
+    pub fn get(&self, at: usize) -> Option<Token<'a>> {
+        let (start, tagged) = *self.packed.get(at)?;
+        let (code, value) = (self.code, tagged & ((1 << VALUE_BITS) - 1));
+        let text = move || code.get(start as usize..start as usize + value as usize);
+        Some(match tagged >> VALUE_BITS {
+            0 => Token::Name(text()?),
+            1 => Token::Number(text()?),
+            2 => Token::Text(text()?, Quote::Raw),
+            3 => Token::Text(text()?, Quote::Plain),
+            4 => Token::Text(text()?, Quote::Template),
+            5 => Token::Text(text()?, Quote::Command),
+            6 => Token::Sign(char::from_u32(value)?),
+            _ => Token::End,
+        })
+    }
+
+    /// The tokens from an index on.
+    pub fn starting_at(&self, start: usize) -> impl Iterator<Item = Token<'a>> {
+        (start..self.count()).filter_map(move |at| self.get(at))
+    }
+
+    fn last(&self) -> Option<Token<'a>> {
+        self.get(self.count().checked_sub(1)?)
+    }
+
+    /// Adds a token whose text is a slice of the code.
+    fn push(&mut self, token: Token<'a>) {
+        let base = self.code.as_ptr() as usize;
+        let span = |text: &str| ((text.as_ptr() as usize - base) as u32, text.len() as u32);
+        let (kind, (start, value)): (u32, (u32, u32)) = match token {
+            Token::Name(text) => (0, span(text)),
+            Token::Number(text) => (1, span(text)),
+            Token::Text(text, Quote::Raw) => (2, span(text)),
+            Token::Text(text, Quote::Plain) => (3, span(text)),
+            Token::Text(text, Quote::Template) => (4, span(text)),
+            Token::Text(text, Quote::Command) => (5, span(text)),
+            Token::Sign(sign) => (6, (0, u32::from(sign))),
+            Token::End => (7, (0, 0)),
+        };
+        self.packed.push((start, (kind << VALUE_BITS) | value));
+    }
+}
+
 /// Signs of more than one letter, with those that they stand for.
 const SIGNS: [(&str, char); 14] = [
     ("===", '~'),
@@ -47,14 +105,16 @@ const SIGNS: [(&str, char); 14] = [
 struct Scanner<'a> {
     language: &'a str,
     rest: &'a str,
-    tokens: Vec<Token<'a>>,
+    tokens: Tokens<'a>,
     /// Round and square brackets that are open. Lines go on inside of them.
     open: usize,
 }
 
 /// Pieces of code in a language.
-pub fn of<'a>(code: &'a str, language: &'a str) -> Vec<Token<'a>> {
-    let mut scanner = Scanner { language, rest: code, tokens: Vec::new(), open: 0 };
+pub fn of<'a>(code: &'a str, language: &'a str) -> Tokens<'a> {
+    // A token takes at least one byte, so the vector never grows.
+    let tokens = Tokens { code, packed: Vec::with_capacity(code.len()) };
+    let mut scanner = Scanner { language, rest: code, tokens, open: 0 };
     while let Some(letter) = scanner.rest.chars().next() {
         scanner.step(letter);
     }
@@ -129,7 +189,7 @@ impl<'a> Scanner<'a> {
     /// True if a slash begins a pattern, and divides nothing.
     fn starts_pattern(&self) -> bool {
         let is_value = match self.tokens.last() {
-            Some(Token::Name(name)) => *name != "return",
+            Some(Token::Name(name)) => name != "return",
             Some(Token::Number(_) | Token::Text(..) | Token::Sign(')' | ']' | '}')) => true,
             _ => false,
         };
@@ -139,12 +199,12 @@ impl<'a> Scanner<'a> {
     fn text(&mut self, mark: char) {
         let prefix = match self.tokens.last() {
             // A letter in front of a text says how to read it: `f'…'`.
-            Some(Token::Name(name)) if self.language == "python" && name.len() < 3 && self.touches(name) => *name,
+            Some(Token::Name(name)) if self.language == "python" && name.len() < 3 && self.touches(name) => name,
             _ => "",
         };
         let is_prefix = !prefix.is_empty() && prefix.chars().all(|letter| "rRbBfFuU".contains(letter));
         if is_prefix {
-            self.tokens.pop();
+            self.tokens.packed.pop();
         }
         let triple = ["\"\"\"", "'''"].into_iter().find(|triple| self.rest.starts_with(triple));
         let end_mark = triple.filter(|_| self.is(&["python", "java"])).unwrap_or(match mark {
@@ -180,7 +240,7 @@ impl<'a> Scanner<'a> {
 
     /// Reads `qx(ls)`, `q(x)` and `%x(ls)`. Returns false if the name is none of these.
     fn delimited(&mut self, name: &str) -> bool {
-        let is_ruby = self.language == "ruby" && self.tokens.last() == Some(&Token::Sign('%'));
+        let is_ruby = self.language == "ruby" && self.tokens.last() == Some(Token::Sign('%'));
         let quote = match name {
             "qx" if self.language == "perl" => Quote::Command,
             "x" if is_ruby => Quote::Command,
@@ -237,7 +297,7 @@ mod tests {
     fn comments_and_patterns_are_no_code() {
         let names = |code, language| -> Vec<&str> {
             let name = |token| if let Token::Name(name) = token { Some(name) } else { None };
-            of(code, language).into_iter().filter_map(name).collect()
+            of(code, language).starting_at(0).filter_map(name).collect()
         };
         assert_eq!(names("a # b\nc", "python"), ["a", "c"]);
         assert_eq!(names("a // b\n/* c\n */ d", "javascript"), ["a", "d"]);
@@ -246,10 +306,19 @@ mod tests {
     }
 
     #[test]
+    fn tokens_take_eight_bytes_for_each_byte_at_most() {
+        let code = "a(1);".repeat(60_000);
+        let tokens = of(&code, "python");
+        assert!(tokens.packed.capacity() * size_of_val(&tokens.packed[0]) <= 8 * code.len());
+        let last: Vec<Token<'_>> = tokens.starting_at(code.len() - 5).collect();
+        assert_eq!(last, [Token::Name("a"), Token::Sign('('), Token::Number("1"), Token::Sign(')'), Token::End]);
+    }
+
+    #[test]
     fn texts_know_how_they_are_read() {
         let texts = |code, language| -> Vec<(&str, Quote)> {
             let text = |token| if let Token::Text(text, quote) = token { Some((text, quote)) } else { None };
-            of(code, language).into_iter().filter_map(text).collect()
+            of(code, language).starting_at(0).filter_map(text).collect()
         };
         assert_eq!(
             texts("f'a' r'b' '''c'\n'''", "python"),
