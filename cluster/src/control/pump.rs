@@ -69,9 +69,12 @@ pub async fn catch_up(client: &Arc<ControlClient>) -> bool {
 /// Keeps this node's view and the partitions that it leads up to date. Runs until the node stops.
 pub async fn pump(client: Arc<ControlClient>) {
     loop {
+        let known = client.rules.view().revision();
         let more = fetch_once(&client).await;
         let behind = carry_all(&client).await;
-        if more != Some(true) && !behind {
+        // The next fetch reports a new revision, and a change may be waiting for that.
+        let has_news = client.rules.view().revision() > known;
+        if more != Some(true) && !behind && !has_news {
             let wanted = async {
                 tokio::select! {
                     biased;

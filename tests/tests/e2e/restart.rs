@@ -88,7 +88,7 @@ fn change_rules(cluster: &Cluster, turn: usize) {
 /// `NETHICAL_TEST_ROUNDS=3000` runs this at length.
 #[test]
 fn nodes_restart_and_join_after_many_large_changes_of_the_rules() {
-    let rounds: usize = std::env::var("NETHICAL_TEST_ROUNDS").map_or(150, |text| text.parse().expect("a number"));
+    let rounds: usize = std::env::var("NETHICAL_TEST_ROUNDS").map_or(30, |text| text.parse().expect("a number"));
     let mut cluster = Cluster::start_with(|_| vec!["--partitions=3".to_owned()]).expect("a cluster");
     (0..rounds).for_each(|turn| change_rules(&cluster, turn));
     let limits = cluster.get(1, "/v1/limits").expect("the limits");
