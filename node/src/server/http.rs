@@ -14,6 +14,7 @@ mod endpoint;
 mod health;
 mod layers;
 mod lost;
+mod memory;
 pub mod openapi;
 mod problem;
 pub mod routes;

@@ -3,7 +3,6 @@
 //! An adapter decodes a request and encodes the answer. It judges nothing: whether an action may
 //! pass is said by `nethical_client::ruling` alone.
 
-use nethical_client::ruling::Waiting;
 use nethical_protocol::api::{BodyKind, Route};
 use nethical_protocol::error::Problem;
 
@@ -21,17 +20,6 @@ pub mod opa;
 mod grpc;
 mod held;
 mod mcp;
-
-/// Memory of the adapters between requests.
-#[derive(Default)]
-pub struct Memory {
-    /// Approvals that agents wait for who cannot name them.
-    pub waiting: Waiting,
-    /// Names for AuthZEN's searches.
-    pub known: authzen::known::NameCache,
-    /// Hits that the cluster has charged, for Envoy's rate limits.
-    pub blocks: envoy::blocks::Blocks,
-}
 
 /// Returns the reply to a request that failed, for clients that would go on after a problem
 /// document. `None` for all others.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use nethical_cluster::api::Service;
 use nethical_protocol::limits::{BODY_BYTES_DEFAULT, BODY_BYTES_MAX};
 
-use super::adapters::Memory;
+use super::memory::Memory;
 use crate::server::admission::Admission;
 use crate::server::admission::fair_share::FairShare;
 

@@ -19,7 +19,6 @@ use super::super::endpoint::endpoints;
 use crate::server::submit::{self, Item, refuse};
 
 pub mod discovery;
-pub mod known;
 pub mod requests;
 pub mod search;
 

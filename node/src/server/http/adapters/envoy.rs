@@ -4,8 +4,6 @@
 use super::super::endpoint::endpoints;
 use super::grpc::unary;
 
-pub mod blocks;
-
 mod check;
 mod limit;
 

@@ -15,6 +15,7 @@ use nethical_protocol::limits::BATCH_ACTIONS_MAX;
 use nethical_protocol::request::{Dialect, missing, object};
 
 use super::super::super::call::Call;
+use crate::server::http::memory::names::{Entity, Parts};
 
 /// Bytes by which the copies of what evaluations share may exceed their request.
 const EXPANSION_BYTES_MAX: usize = 384 * 1024;
@@ -64,33 +65,6 @@ impl EntityKind {
         ["subject", "action", "resource"][self as usize]
     }
 }
-
-/// A subject, an action or a resource.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub struct Entity {
-    /// The type of a subject or resource; empty for an action.
-    #[serde(rename = "type", default, skip_serializing_if = "String::is_empty")]
-    pub kind: String,
-    /// The id of a subject or resource; empty for none.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub id: String,
-    /// The name of an action.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub name: String,
-    /// Further attributes.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub properties: Option<Box<RawValue>>,
-}
-
-impl Entity {
-    /// True if both name the same thing.
-    pub fn is(&self, other: &Self) -> bool {
-        (&self.kind, &self.id, &self.name) == (&other.kind, &other.id, &other.name)
-    }
-}
-
-/// Subject, action and resource.
-pub type Parts = [Entity; 3];
 
 /// Reads the parts of a request. `sought` is the one that a search looks for: its id or name may be
 /// missing.

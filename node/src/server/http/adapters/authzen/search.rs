@@ -18,9 +18,9 @@ use nethical_protocol::request::{TENANT_DEFAULT, object};
 
 use super::super::super::call::{Call, Handled, Reply};
 use super::evaluation::{Duty, custom, would_permit};
-use super::known::Names;
-use super::question::{Entity, EntityKind, Parts, Question, check_expansion, parts_of};
+use super::question::{EntityKind, Question, check_expansion, parts_of};
 use super::{echo, peek, shares_names};
+use crate::server::http::memory::names::{Entity, Names, Parts};
 
 /// Fields of a search that no evaluation has.
 const OWN: [&str; 5] = ["subject", "action", "resource", "page", "candidates"];

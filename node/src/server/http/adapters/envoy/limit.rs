@@ -21,9 +21,9 @@ use nethical_protocol::error::{Code, Problem};
 use super::super::super::call::Call;
 use super::super::grpc::{FLAT, Layout};
 use super::super::held::Line;
-use super::blocks::{Counter, Taken};
 use crate::server::adapt::{AdapterRequest, Can, Ruling, ask};
 use crate::server::admission::fair_share::holder_of;
+use crate::server::http::memory::blocks::{Counter, Taken};
 use crate::server::submit::deadline;
 
 /// Units of a hit.

@@ -4,8 +4,35 @@
 use std::collections::VecDeque;
 
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 
-use super::question::{Entity, Parts};
+/// A subject, an action or a resource.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct Entity {
+    /// The type of a subject or resource; empty for an action.
+    #[serde(rename = "type", default, skip_serializing_if = "String::is_empty")]
+    pub kind: String,
+    /// The id of a subject or resource; empty for none.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub id: String,
+    /// The name of an action.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub name: String,
+    /// Further attributes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub properties: Option<Box<RawValue>>,
+}
+
+impl Entity {
+    /// True if both name the same thing.
+    pub fn is(&self, other: &Self) -> bool {
+        (&self.kind, &self.id, &self.name) == (&other.kind, &other.id, &other.name)
+    }
+}
+
+/// Subject, action and resource.
+pub type Parts = [Entity; 3];
 
 /// Tenants that a node remembers. A new one evicts the longest idle one.
 const TENANTS_MAX: usize = 32;
