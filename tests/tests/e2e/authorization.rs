@@ -78,7 +78,8 @@ impl Api {
         let rest = if path.starts_with("/log") { "entries/000" } else { "nethical/allow" };
         let values = [
             ("{tenant}", tenant),
-            ("{agent}", "clerk"),
+            // Who may lift a hold depends on who placed it, so lifts name what nobody holds.
+            ("{agent}", if path.ends_with("/release") { "idle" } else { "clerk" }),
             ("{decision_id}", &self.decision),
             ("{digest}", &"ab".repeat(32)),
             ("{node}", "9"),
@@ -149,6 +150,7 @@ fn body_of(method: &str, path: &str) -> Value {
         "/v1/limits" => json!({ "tenant": OWN, "id": "l", "plan": "premium", "key": ["agent"], "agent": "clerk" }),
         "/v1/policy" | "/v1/policies" | "/v1/policy/replay" => json!(POLICY),
         "/v1/policy/shadow" => json!({ "digest": null }),
+        "/v1/holds" if method == "DELETE" => json!({ "scope": "tool", "tenant": OWN, "tool": "never_held" }),
         "/v1/holds" => json!({ "scope": "tool", "tenant": OWN, "tool": "unused", "unseen": true }),
         "/v1/quarantine-rules" => json!({ "tenant": OWN, "rules": [] }),
         _ if path.starts_with("/v1/approvals") => json!({ "approver": "ann" }),
@@ -158,7 +160,7 @@ fn body_of(method: &str, path: &str) -> Value {
         "/v1/audit/keys/rotate" => json!({ "node": 9 }),
         "/v1/keys" => json!({ "name": "ben", "role": "auditor", "tenant": OWN }),
         "/v1/issuers/{name}" if method == "PUT" => json!({ "url": "ftp://corp", "audience": ["nethical"] }),
-        "/v1/blocked-addresses" => json!({ "network": "192.0.2.0/24" }),
+        "/v1/blocked-addresses" if method == "PUT" => json!({ "network": "192.0.2.0/24" }),
         "/v1/members" => json!({ "region": "nowhere" }),
         "/v1/members/{node}/replace" => json!({ "with": 8 }),
         "/v1/members/{node}/restart-task" => json!({ "task": "none" }),
