@@ -4,7 +4,8 @@ use nethical_protocol::api::AgentSort;
 use nethical_protocol::decision::AgentStatus;
 use nethical_protocol::ids::KeyedId;
 
-use crate::runtime::message::{leader_responses, message};
+use crate::runtime::message::message;
+use crate::runtime::rpc::leader_responses;
 
 message! {
     /// Asks for an agent's state.

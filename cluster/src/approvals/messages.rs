@@ -4,7 +4,8 @@ use nethical_governance::outcome::ApprovalState;
 use nethical_protocol::api::Reach;
 use nethical_protocol::ids::{DecisionId, KeyedId};
 
-use crate::runtime::message::{leader_responses, message};
+use crate::runtime::message::message;
+use crate::runtime::rpc::leader_responses;
 
 message! {
     /// A person's decision on an approval.

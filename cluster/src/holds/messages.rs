@@ -5,7 +5,8 @@ use nethical_protocol::control::HoldSpec;
 use nethical_protocol::ids::{DecisionId, KeyedId};
 use nethical_protocol::settings::quarantine::HoldEffect;
 
-use crate::runtime::message::{leader_responses, message};
+use crate::runtime::message::message;
+use crate::runtime::rpc::leader_responses;
 
 message! {
     /// Places or lifts a hold on an agent.

@@ -5,7 +5,8 @@ use nethical_governance::quota::whole::{UsedV1, WholeV1};
 use nethical_protocol::decision::{ActionOutcome, Settlement};
 use nethical_protocol::ids::DecisionId;
 
-use crate::runtime::message::{leader_responses, message};
+use crate::runtime::message::message;
+use crate::runtime::rpc::leader_responses;
 
 message! {
     /// Reports the actual usage of an action with a reservation.

@@ -4,7 +4,8 @@ use nethical_protocol::action::Action;
 use nethical_protocol::decision::ItemAnswer;
 use nethical_protocol::decision::peek::DryRunAnswer;
 
-use crate::runtime::message::{leader_responses, message};
+use crate::runtime::message::message;
+use crate::runtime::rpc::leader_responses;
 use crate::runtime::spans::TraceParentV1;
 
 /// Listener → leader: decide these actions ([`ForwardRequestV1`] → [`ForwardResponseV1`]).

@@ -31,17 +31,6 @@ macro_rules! encoded {
 }
 pub(crate) use encoded;
 
-/// Defines the responses of leaders, each as `Name = Value;`. No two may have the same value type.
-macro_rules! leader_responses {
-    ($($(#[$doc:meta])* $name:ident = $value:ty;)*) => {$(
-        $(#[$doc])*
-        pub type $name = $crate::runtime::rpc::LeaderResponse<$value>;
-
-        $crate::runtime::message::encoded!($name);
-    )*};
-}
-pub(crate) use leader_responses;
-
 /// Defines types of messages.
 macro_rules! message {
     ($($(#[$doc:meta])* $kind:ident $name:ident $body:tt)*) => {$(

@@ -203,3 +203,14 @@ impl Rpc {
         (answers, awaiting)
     }
 }
+
+/// Defines the responses of leaders, each as `Name = Value;`. No two may have the same value type.
+macro_rules! leader_responses {
+    ($($(#[$doc:meta])* $name:ident = $value:ty;)*) => {$(
+        $(#[$doc])*
+        pub type $name = $crate::runtime::rpc::LeaderResponse<$value>;
+
+        $crate::runtime::message::encoded!($name);
+    )*};
+}
+pub(crate) use leader_responses;

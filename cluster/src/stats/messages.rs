@@ -3,7 +3,8 @@
 use nethical_protocol::api::RefusedCall;
 use nethical_protocol::settings::privacy::AggregateBy;
 
-use crate::runtime::message::{leader_responses, message};
+use crate::runtime::message::message;
+use crate::runtime::rpc::leader_responses;
 
 message! {
     /// Asks to count a tenant's decisions in a group.

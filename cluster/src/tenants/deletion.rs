@@ -21,8 +21,8 @@ use crate::decide::replica::PartitionReplica;
 use crate::replicas::leaders::{ask_leader, confirmed_lead, control_here};
 use crate::rules::AskV1;
 use crate::rules::ended::{Ending, TenantErasedV1};
-use crate::runtime::message::{leader_responses, message};
-use crate::runtime::rpc::LeaderError;
+use crate::runtime::message::message;
+use crate::runtime::rpc::{LeaderError, leader_responses};
 use crate::tenants::Tenants;
 
 /// Interval between two looks for ended tenants.

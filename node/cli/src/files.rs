@@ -8,6 +8,8 @@ use std::path::Path;
 
 use anyhow::Context;
 
+use crate::output::{Exit, stop, unreadable};
+
 /// Reads a text file. The error names it.
 pub fn read_text(path: &Path) -> anyhow::Result<String> {
     fs::read_to_string(path).with_context(|| format!("reading {}", path.display()))
@@ -31,4 +33,14 @@ pub fn replace_durably(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     fs::rename(&temporary, path)?;
     let directory = path.parent().filter(|directory| !directory.as_os_str().is_empty()).unwrap_or(Path::new("."));
     File::open(directory)?.sync_all()
+}
+
+/// Reads a text file of at most `bytes_max` bytes.
+pub fn read_within(path: &Path, bytes_max: usize) -> anyhow::Result<String> {
+    let usage = |what: String| stop(Exit::Usage, format!("{}: {what}", path.display()));
+    let bytes = fs::metadata(path).map_err(|error| unreadable(path, &error))?.len();
+    if bytes > bytes_max as u64 {
+        return Err(usage(format!("has {bytes} bytes; at most {bytes_max} are accepted")));
+    }
+    fs::read_to_string(path).map_err(|error| unreadable(path, &error))
 }

@@ -11,7 +11,8 @@ use nethical_protocol::limits::POLICY_BYTES_MAX;
 
 use crate::connect::endpoint::EndpointArgs;
 use crate::detect::{self, taxonomy};
-use crate::output::{Exit, Format, stop, unreadable};
+use crate::files::read_within;
+use crate::output::Format;
 
 pub mod bundles;
 pub mod cases;
@@ -93,16 +94,6 @@ pub enum PolicyCommand {
 /// Reads a bundle's file, up to the size limit of bundles.
 pub fn read(path: &Path) -> anyhow::Result<String> {
     read_within(path, POLICY_BYTES_MAX)
-}
-
-/// Reads a text file of at most `bytes_max` bytes.
-pub fn read_within(path: &Path, bytes_max: usize) -> anyhow::Result<String> {
-    let usage = |what: String| stop(Exit::Usage, format!("{}: {what}", path.display()));
-    let bytes = std::fs::metadata(path).map_err(|error| unreadable(path, &error))?.len();
-    if bytes > bytes_max as u64 {
-        return Err(usage(format!("has {bytes} bytes; at most {bytes_max} are accepted")));
-    }
-    std::fs::read_to_string(path).map_err(|error| unreadable(path, &error))
 }
 
 /// Runs the command.

@@ -2,7 +2,8 @@
 
 use nethical_audit::filter::Filter;
 
-use crate::runtime::message::{leader_responses, message};
+use crate::runtime::message::message;
+use crate::runtime::rpc::leader_responses;
 
 message! {
     /// Asks for leaves and bodies of a group.

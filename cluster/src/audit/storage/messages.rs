@@ -2,7 +2,8 @@
 
 use nethical_protocol::api::{ColdFileView, FsckNode, TierList};
 
-use crate::runtime::message::{encoded, leader_responses, message};
+use crate::runtime::message::{encoded, message};
+use crate::runtime::rpc::leader_responses;
 
 message! {
     /// Asks for the state of a node's segments.

@@ -12,8 +12,8 @@ use nethical_governance::detect::{DETECTORS_VERSION, Detectors, injection};
 use nethical_protocol::fields::malformed;
 
 use super::ScoreArgs;
+use crate::files::read_within;
 use crate::output::{self, Exit, Format, stop};
-use crate::policy::read_within;
 
 /// Maximum size of the file, which is read into memory at once: about a million sentences.
 const FILE_BYTES_MAX: usize = 256 * 1024 * 1024;

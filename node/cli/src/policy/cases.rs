@@ -118,7 +118,7 @@ struct Report {
 pub fn run(args: &TestArgs, format: Format) -> anyhow::Result<()> {
     let file = args.bundle.display().to_string();
     let bundle = Bundle::check(&super::read(&args.bundle)?).map_err(|problems| validate::refusal(&file, &problems))?;
-    let text = super::read_within(&args.cases, FILE_BYTES_MAX)?;
+    let text = crate::files::read_within(&args.cases, FILE_BYTES_MAX)?;
     let is_toml = args.cases.extension().is_some_and(|extension| extension == "toml");
     let refuse = |message: String| stop(Exit::Usage, format!("{}: {message}", args.cases.display()));
     let cases = read(&text, is_toml).map_err(refuse)?;

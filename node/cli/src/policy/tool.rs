@@ -117,7 +117,7 @@ async fn import_file(args: ImportArgs, format: Format) -> anyhow::Result<()> {
 
 /// Reads the tools of a file in JSON or YAML.
 fn schemas(path: &Path) -> anyhow::Result<Imported> {
-    let text = super::read_within(path, FILE_BYTES_MAX)?;
+    let text = crate::files::read_within(path, FILE_BYTES_MAX)?;
     let usage = |why: String| stop(Exit::Usage, format!("{}: {why}", path.display()));
     let json = match text.trim_start().starts_with(['{', '[']) {
         true => serde_json::from_str(&text).map_err(|error| usage(error.to_string()))?,
