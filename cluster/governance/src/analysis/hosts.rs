@@ -61,7 +61,7 @@ const RESERVED: [Ipv4Net; 2] =
     [Ipv4Net::new_assert(Ipv4Addr::UNSPECIFIED, 8), Ipv4Net::new_assert(Ipv4Addr::new(100, 64, 0, 0), 10)];
 /// Names of metadata services.
 const METADATA_NAMES: [&str; 5] =
-    ["metadata.google.internal", "metadata.goog", "metadata", "instance-data", "instance-data.ec2.internal"];
+    ["metadata.google.internal", "metadata.goog", "metadata", "instance-data", "metadata.tencentyun.com"];
 /// Last parts of names that only private networks resolve.
 const INSIDE: [&str; 9] =
     ["localhost", "local", "internal", "lan", "intranet", "localdomain", "private", "corp", "home.arpa"];
@@ -311,12 +311,16 @@ fn place_of(address: IpAddr) -> HostScope {
 
 fn place_of_name(name: &str) -> HostScope {
     let ends = |end: &&str| name.strip_suffix(*end).is_some_and(|front| front.is_empty() || front.ends_with('.'));
-    if METADATA_NAMES.contains(&name) {
+    if METADATA_NAMES.contains(&name) || (name.starts_with("instance-data.") && name.ends_with(".internal")) {
         return HostScope::Metadata;
     }
     if let Some(echo) = ECHOES.iter().find(|echo| ends(echo)) {
         let front = name[..name.len() - echo.len()].replace('-', ".");
         let mut parts: Vec<&str> = front.rsplit('.').filter(|part| !part.is_empty()).take(4).collect();
+        // These services also take an address as eight hex digits.
+        if let Some(Ok(bits)) = parts.first().filter(|last| last.len() == 8).map(|last| u32::from_str_radix(last, 16)) {
+            return place_of(IpAddr::V4(bits.into()));
+        }
         parts.reverse();
         return match url::Host::parse(&parts.join(".")) {
             Ok(url::Host::Ipv4(address)) => place_of(IpAddr::V4(address)),

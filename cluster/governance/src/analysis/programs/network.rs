@@ -115,6 +115,14 @@ pub(super) fn curl(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     body.is_secret |= args.all("H header").any(|choice| call.is_secret(choice.value) && !tells_who(choice.value));
     let method = args.value("X request").unwrap_or(if body == Flow::default() { "GET" } else { "POST" });
     let mut answer = Flow::default();
+    // These options send the request to another machine than its URL names.
+    for choice in args.all("x proxy resolve connect-to") {
+        let is_mapping = matches!(choice.name, "resolve" | "connect-to");
+        let addresses = if is_mapping { choice.value.splitn(3, ':').nth(2).unwrap_or_default() } else { choice.value };
+        for address in addresses.split(',').filter(|address| !address.is_empty()) {
+            answer.mix(&requests("GET", address, &body, found));
+        }
+    }
     for url in args.all("url").map(|choice| choice.word).chain(args.operands.iter().copied()) {
         let body = Flow { is_secret: body.is_secret || call.is_secret(&url.text), ..body.clone() };
         // The URL also counts as it is written, because `--globoff` may be in force.

@@ -98,7 +98,7 @@ pub(in super::super) fn connect(call: &Invocation<'_>, found: &mut Footprint) ->
         let address = word.text.to_ascii_lowercase();
         call.name == "socat" && (address.starts_with("exec:") || address.starts_with("system:"))
     };
-    // `socat OPEN:FILE TCP:HOST:PORT` sends a file. Numbers alone are ports.
+    // `socat OPEN:FILE TCP:HOST:PORT` sends a file. Small numbers alone are ports.
     let file = |word: &&Word| {
         let (kind, path) = word.text.split_once(':').filter(|_| call.name == "socat")?;
         let is_file = matches!(&*kind.to_ascii_lowercase(), "open" | "file" | "gopen" | "rdonly");
@@ -106,12 +106,14 @@ pub(in super::super) fn connect(call: &Invocation<'_>, found: &mut Footprint) ->
     };
     let mut input = call.marks();
     args.operands.iter().filter_map(file).for_each(|path| input.mix(&reads(&path, found)));
-    let is_port = |word: &&&Word| word.text.bytes().all(|byte| byte.is_ascii_digit());
-    let mut others = args.operands.iter().filter(|word| !is_program(word) && !is_port(word) && file(word).is_none());
-    let host = others.find_map(|word| {
+    let is_port = |word: &&&Word| word.text.parse::<u16>().is_ok();
+    let others = args.operands.iter().filter(|word| !is_program(word) && !is_port(word) && file(word).is_none());
+    // Either of socat's two addresses may be the other machine.
+    let addresses = others.take(if call.name == "socat" { 2 } else { 1 }).flat_map(|word| {
         let address = word.text.split_once(':').filter(|_| call.name == "socat").map_or(&*word.text, |(_, rest)| rest);
-        machine(address, found)
+        super::machines(address, found)
     });
+    let host = super::least_trusted(&addresses.collect::<Vec<_>>()).cloned();
     if args.has("e c exec sh-exec") && call.name != "telnet" || args.operands.iter().any(is_program) {
         found.does(Effects::RUNS_CODE);
         let name = host.as_ref().map_or("whoever connects", |host| &host.name);
