@@ -108,9 +108,9 @@ async fn lift(holds: Arc<Holds>, caller: Arc<Caller>, spec: HoldSpec) -> Result<
         if let HoldScope::Agent { tenant, agent } = &spec.scope {
             return on_agent(&holds, (tenant, agent), &spec, true).await;
         }
-        let ack = listing::lift_all(&holds, &caller.credential, &spec).await?;
+        let (ack, remark) = listing::lift_all(&holds, &caller.credential, &spec).await?;
         await_revision(&holds.control, ack.revision).await;
-        Ok(HoldView { missing: missing(&holds, &spec), hold: spec.clone(), ack, decision_id: None, remark: None })
+        Ok(HoldView { missing: missing(&holds, &spec), hold: spec.clone(), ack, decision_id: None, remark })
     };
     match lifted.await {
         Err(problem) if problem.code == Code::NotHeld => Err(listing::not_held(holds, &spec.scope, problem).await),

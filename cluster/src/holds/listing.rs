@@ -248,7 +248,8 @@ fn of_agent(
 ///
 /// # Errors
 /// `not-held` if there was none.
-pub async fn lift_all(holds: &Arc<Holds>, by: &str, spec: &HoldSpec) -> Result<ControlAck, Problem> {
+/// Returns the reason too if a hold remains that this caller may not lift.
+pub async fn lift_all(holds: &Arc<Holds>, by: &str, spec: &HoldSpec) -> Result<(ControlAck, Option<String>), Problem> {
     let lift = || change_by(&holds.control, by, AskV1::LiftHold(spec.clone()));
     let mut ack = lift().await?;
     for _ in 0..HOLDS_MAX {
@@ -256,13 +257,13 @@ pub async fn lift_all(holds: &Arc<Holds>, by: &str, spec: &HoldSpec) -> Result<C
             Ok(next) if next.revision == ack.revision => break,
             Ok(next) => ack = next,
             Err(problem) if problem.code == Code::NotHeld => break,
-            // A remaining order of the scope cannot be lifted with this request. The returned count
-            // shows that it is still active.
-            Err(problem) if matches!(problem.code, Code::InvalidControl | Code::Forbidden) => break,
+            // A remaining hold of the scope cannot be lifted with this request.
+            Err(problem) if problem.code == Code::Forbidden => return Ok((ack, Some(problem.detail))),
+            Err(problem) if problem.code == Code::InvalidControl => break,
             Err(problem) => return Err(problem),
         }
     }
-    Ok(ack)
+    Ok((ack, None))
 }
 
 /// Adds names of similar held scopes to the problem of a release that lifted nothing.

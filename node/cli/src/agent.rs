@@ -191,6 +191,10 @@ pub fn tell_remark(view: &HoldView) {
 pub fn require_lifted(view: &HoldView) -> anyhow::Result<()> {
     match view.missing {
         0 => Ok(()),
-        missing => Err(stop(Exit::Refused, format!("nothing is released yet: {missing} more approvers must ask"))),
+        missing => {
+            let remains = view.remark.as_ref().map(|why| format!("another hold stays in force: {why}"));
+            let waits = || format!("nothing is released yet: {missing} more approvers must ask");
+            Err(stop(Exit::Refused, remains.unwrap_or_else(waits)))
+        }
     }
 }
