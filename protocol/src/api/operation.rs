@@ -66,7 +66,7 @@ impl Route {
 /// The body that a route accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BodyKind {
-    /// No body. One that is sent is ignored unread.
+    /// No body. A change refuses one, and a `GET` ignores it.
     None,
     /// JSON.
     Json,

@@ -145,7 +145,14 @@ async fn read(State(routed): State<Arc<Routed>>, request: Request, next: Next) -
     let mut admitted: Admitted = parts.extensions.remove().expect("the outer layer attaches the caller");
     let (api, mut memory) = (admitted.api.clone(), None);
     let answered = async {
-        if route.body != BodyKind::None {
+        // `{"dry_run": true}` must not be ignored by an operation that then makes its change.
+        if route.body == BodyKind::None && route.verb.is_some() && route.method != "GET" {
+            let is_empty = |bytes: &[u8]| matches!(bytes.trim_ascii(), b"" | b"{}" | b"null");
+            let read = tokio::time::timeout(server.options.body_wait, axum::body::to_bytes(body, 16)).await;
+            if !read.is_ok_and(|bytes| bytes.is_ok_and(|bytes| is_empty(&bytes))) {
+                return Err(malformed(format!("{} {} takes no body", route.method, route.path)));
+            }
+        } else if route.body != BodyKind::None {
             let bytes_max = if route.body == BodyKind::Text { POLICY_BYTES_MAX } else { server.options.body_bytes_max };
             check_head(&parts.headers, bytes_max)?;
             let timeout = server.options.body_wait;

@@ -292,6 +292,7 @@ async fn malformed_control_requests_are_refused_before_the_service() {
     let cases = [
         ("PUT", format!("/v1/tenants/{long}"), json!({}), 413),
         ("PUT", "/v1/tenants/t".into(), json!({ "placement": "moon" }), 400),
+        ("DELETE", "/v1/keys/k1".into(), json!({ "dry_run": true }), 400),
         ("GET", "/v1/sla?scope=moon".into(), Value::Null, 400),
         ("PUT", "/v1/tenants/t".into(), json!({ "sla": { "p96_ms": 3 } }), 400),
         ("GET", "/v1/sla?tenat=t".into(), Value::Null, 400),
