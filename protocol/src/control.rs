@@ -212,17 +212,17 @@ impl std::fmt::Display for HoldScope {
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
 )]
 pub struct HoldSpec {
-    /// Scope of the order.
+    /// Scope of the hold.
     #[serde(flatten)]
     pub scope: HoldScope,
     /// Block or restrict. Default: `block`.
     #[serde(default)]
     pub effect: HoldEffect,
-    /// Reason. For an order on one agent it is kept in the encrypted body of its leaf. For all
-    /// others it is kept in the clear until the order ends.
+    /// Reason. For a hold on one agent it is kept in the encrypted body of its leaf. For all
+    /// others it is kept in the clear until the hold ends.
     #[serde(default)]
     pub reason: String,
-    /// Seconds of log time until the order lapses; 0 for never.
+    /// Seconds of log time until the hold lapses; 0 for never.
     #[serde(default)]
     pub ttl_s: u64,
     /// Number of different approvers needed for the release. 0 means the same as 1.
@@ -230,21 +230,21 @@ pub struct HoldSpec {
     #[schema(maximum = 8)]
     pub approvers: u8,
     /// Names of the people who may approve the release. Empty for anybody. A key that the tenant
-    /// created counts only if the tenant placed the order, and the key is older than the order.
+    /// created counts only if the tenant placed the hold, and the key is older than the hold.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(max_items = 16)]
     pub approver_names: Vec<String>,
     /// Name of the person who asks for the release.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub approver: String,
-    /// Name of the person who orders it. Kept like the reason.
+    /// Name of the person who places it. Kept like the reason.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub by: String,
-    /// Places the order even if it matches nobody yet.
+    /// Places the hold even if it matches nobody yet.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unseen: bool,
     /// Authority of the caller who places or lifts it. It comes from the credential, never from the
-    /// request. Of an order that a cluster-wide caller placed, a tenant can lift or weaken nothing.
+    /// request. Of a hold that a cluster-wide caller placed, a tenant can lift or weaken nothing.
     #[serde(skip)]
     pub authority: Authority,
 }
@@ -276,7 +276,7 @@ impl HoldSpec {
             return refuse(format!("approver_names: each once, of 1 to {NAME_BYTES_MAX} bytes"));
         }
         if !names.is_empty() && names.len() < usize::from(self.approvers) {
-            return refuse(format!("approvers: {} words of {} names could never be said", self.approvers, names.len()));
+            return refuse(format!("approvers: {} are needed, but only {} are named", self.approvers, names.len()));
         }
         if self.approver.len() > NAME_BYTES_MAX {
             return refuse(format!("approver: at most {NAME_BYTES_MAX} bytes"));

@@ -124,7 +124,7 @@ fn check_approver(release: &Release, order: &HoldCommandV1, who: &str) -> Result
     }
     let detail = match who.is_empty() {
         true => format!("approver is empty: the release needs {} different approvers", release.needed),
-        false => format!("{who:?} is not among the order's approvers"),
+        false => format!("{who:?} is not among the hold's approvers"),
     };
     Err(Problem::new(Code::InvalidControl, detail))
 }

@@ -98,8 +98,8 @@ pub struct HoldView {
     /// Record of the hold in the audit trail. Only for agent scope.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub decision_id: Option<DecisionId>,
-    /// Set if the node could not find out whether the hold matches anybody. The hold is in force
-    /// all the same.
+    /// After placing: set if the node could not find out whether the hold matches anybody. It is in
+    /// force all the same. After lifting: the reason why another hold of the scope stays.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub remark: Option<String>,
 }
@@ -154,7 +154,7 @@ pub struct HeldView {
     /// Reason as given. For an automatic hold: the rule.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,
-    /// Name of the person who ordered it, as given.
+    /// Name of the person who placed it, as given.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub by: String,
     /// Log time of the hold, nanoseconds since 1970. Absent if its record cannot be read now.

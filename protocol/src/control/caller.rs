@@ -209,7 +209,7 @@ impl Caller {
         match () {
             () if self.credential == DEVELOPER => Ok(typed),
             () if typed.is_empty() || typed == self.name => Ok(self.name.clone()),
-            () => Err(forbidden(format!("{what} is who asks, {:?}, and nobody else", self.name))),
+            () => Err(forbidden(format!("{what} must be the caller's own name, {:?}", self.name))),
         }
     }
 
