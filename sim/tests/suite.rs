@@ -100,8 +100,12 @@ fn slow_planted_bugs_that_seeds_seldom_show_are_found_by_scenarios() {
         ("revocation-counts-partitions", "quarantine-during-a-split", "callers: node"),
         ("veto-judges-alone", "orders-that-would-stop-groups", "are drained at the same time"),
     ] {
-        let planted = run(&["run", "--scenario", scenario, "--seed", "1", "--planted", bug]);
-        assert!(!planted.status.success() && said(&planted).contains(words), "{bug}: {}", said(&planted));
+        // Some of these bugs need a race, which not every seed of their scenario wins.
+        let is_found = |seed: u64| {
+            let planted = run(&["run", "--scenario", scenario, "--seed", &seed.to_string(), "--planted", bug]);
+            !planted.status.success() && said(&planted).contains(words)
+        };
+        assert!((1..=8).any(is_found), "{bug} is not found by eight seeds of {scenario}");
     }
 }
 
