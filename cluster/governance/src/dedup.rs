@@ -7,7 +7,7 @@
 //! A full memory forgets the oldest id of the tenant that holds most ([`crate::share`]), and moves
 //! that tenant's low-water time to it. A flood of ids therefore costs only its own tenant.
 //!
-//! The time in an id is the client's word. It is believed up to [`REQUEST_AHEAD_MAX_MS`] ahead of
+//! The time in an id is the client's word. It is believed up to `REQUEST_AHEAD_MAX_MS` ahead of
 //! log time. An id that is further ahead counts as issued at the log time of its decision: a client
 //! with a wrong clock is decided like any other, and its retries are recognised as long as the
 //! tenant's memory reaches back to the first one. No clock but the log's moves a low-water time.

@@ -1,6 +1,6 @@
 //! Reads whole files, one ahead of the consumer: while one file is verified, the next one is read
 //! from disk. For tools on the files of a stopped node. A running node reads only through
-//! [`Disk`](super::Disk).
+//! [`Disk`](nethical_env::Disk).
 //!
 //! Files arrive in the given order, and each is read once. An unreadable file arrives as empty
 //! bytes in its place; the caller decides what that means. The result therefore never depends on

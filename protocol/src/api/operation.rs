@@ -1,4 +1,4 @@
-//! Declares the operations of the HTTP API. Each one is declared once, with [`operations!`]. The
+//! Declares the operations of the HTTP API. Each one is declared once, with `operations!`. The
 //! router, authorization, the OpenAPI document, the reference page and the command line's client
 //! all follow from that declaration.
 //!
@@ -89,7 +89,7 @@ pub struct RequestParts {
     pub body: String,
 }
 
-/// A typed request. [`operations!`] implements this trait.
+/// A typed request. The `operations!` macro implements this trait.
 pub trait Operation: std::fmt::Debug + Send + Sized + 'static {
     /// The operation's route.
     const ROUTE: Route;

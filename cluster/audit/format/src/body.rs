@@ -16,7 +16,7 @@
 //! ```
 //! A plain body is form ‖ codec ‖ body. Zero bytes mean that there never was a body. Form 3
 //! A plain body is form ‖ codec ‖ body. An empty value means that there never was a body. Form
-//! 3 marks a body that was dropped or moved to the cold tier ([`dropped`], [`away`]).
+//! 3 marks a body that was dropped or moved to the cold tier ([`mod@dropped`], [`mod@away`]).
 //! data key = HKDF(subject keys, "nethical body key 1" ‖ command id); salt = HKDF(subject keys,
 //! "nethical body salt 1" ‖ command id); commitment = SHA-256(salt ‖ body), for a plain body
 //! SHA-256(body). The codec names the compression ([`pack`]). It is outside the commitment, so that

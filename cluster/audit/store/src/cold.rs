@@ -1,6 +1,6 @@
 //! Prepares a log's segments for the cold tier: finds segments that are old enough, and removes
 //! bodies from this node after a cold file has them.
-//! [`nethical_cluster::audit::storage::cold_tier`] manages the files themselves.
+//! `nethical_cluster::audit::storage::cold_tier` manages the files themselves.
 
 use std::collections::BTreeSet;
 

@@ -1,6 +1,6 @@
 //! Extracts the facts that decide a record's retention: subject, class and time.
 //!
-//! The ledger decides from these facts. [`nethical_cluster::audit::storage::warm_tier`] drops the
+//! The ledger decides from these facts. `nethical_cluster::audit::storage::warm_tier` drops the
 //! bodies.
 
 use nethical_audit::body::{self, SealedFor};

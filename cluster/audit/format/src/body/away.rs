@@ -1,7 +1,7 @@
 //! Placeholders for bodies that are in the cold tier, and the check of a body read from there.
 //!
 //! A cold file holds a body in the clear, under the file's own key. The record here keeps a
-//! placeholder, as for a dropped body ([`super::dropped`]), with [`Reason::Away`]. It has neither
+//! placeholder, as for a dropped body ([`mod@super::dropped`]), with [`Reason::Away`]. It has neither
 //! the sealed bytes nor their hash; zeros replace the hash. The leaf's commitment, salted by the
 //! subject's keys, still proves that a body from the cold tier is the right one. After an erasure
 //! this check is impossible. This module reads no cold files.

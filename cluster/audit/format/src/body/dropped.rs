@@ -4,7 +4,7 @@
 //! A stored body has a *head*, which names its keys, and a *rest*. Its stored hash is SHA-256(head
 //! ‖ SHA-256(rest)). The placeholder keeps the head and SHA-256(rest), so the stored hash stays
 //! the same. A segment's body roots therefore stay valid, and no placeholder can stand for another
-//! body. Exception: bodies in the cold tier have no hash ([`super::away`]). This module does not
+//! body. Exception: bodies in the cold tier have no hash ([`mod@super::away`]). This module does not
 //! decide which bodies to drop.
 
 use sha2::{Digest, Sha256};

@@ -2,7 +2,7 @@
 //! rewrites the segment.
 //!
 //! The *body root* of 256 leaves is SHA-256 over the stored hashes of their bodies. Dropping a body
-//! keeps its hash ([`crate::body::dropped`]), so all replicas have the same body roots. A body in
+//! keeps its hash ([`mod@crate::body::dropped`]), so all replicas have the same body roots. A body in
 //! the cold tier has no hash here. Only its leaf's commitment can verify it.
 
 use std::collections::BTreeSet;
