@@ -183,7 +183,8 @@ fn land(lead: &LeaderState, actor: ActorRef<Envelope>, mut ask: Ask, fate: Propo
     }
     match fate {
         Ok((entry, at)) if !matches!(entry.results[at].outcome, OutcomeV1::Stale(_)) => {
-            ask.settle(Settled::Applied(entry, at));
+            let args_json = std::mem::take(&mut ask.action.args_json);
+            ask.settle(Settled::Applied(entry, at, args_json));
         }
         Ok(_) if ask.stale < STALE_RETRIES_MAX && lead.now() < ask.deadline && !lead.has_ended() => {
             ask.stale += 1;

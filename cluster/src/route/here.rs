@@ -49,8 +49,6 @@ struct ReplyContext {
     explain: bool,
     wants_receipt: bool,
     tenant: Option<Arc<Tenant>>,
-    /// Arguments, for obligations that require redacting them. A repeat has the same ones.
-    args_json: String,
     /// Danger of the action in words, for callers that want explanations. Empty for none.
     danger: String,
 }
@@ -84,7 +82,6 @@ pub fn decide_here(
                 explain: action.explain,
                 wants_receipt: action.wants_receipt,
                 tenant: tenant.cloned(),
-                args_json: action.args_json.clone(),
                 danger: danger_of(&action),
             };
             let pending = match tenant {
@@ -110,6 +107,8 @@ pub fn decide_here(
     .boxed()
 }
 
+/// Waits for one action's answer. A batch has a thousand of these futures at once, so the large
+/// futures of rare cases are boxed.
 async fn answer(
     router: &Arc<Router>,
     lead: &Arc<LeaderState>,
@@ -120,9 +119,15 @@ async fn answer(
     let result = match see_through(router, lead, pending, until).await {
         Err(problem) => Err(problem),
         Ok(settled) => match settled {
-            Some(Ok(Settled::Applied(entry, at))) => {
+            Some(Ok(Settled::Applied(entry, at, args_json))) => {
                 let _span = spans::reply(&asked.request_id);
-                applied(router, lead, &asked, (&entry, at), until).await
+                applied(router, lead, &asked, (&entry, at), until).await.map(|mut decision| {
+                    // A repeat has the same arguments, and so gets the same transform.
+                    if let Some(tenant) = &asked.tenant {
+                        redact::oblige(&router.prepared.detectors, tenant, &args_json, &mut decision);
+                    }
+                    decision
+                })
             }
             Some(Ok(Settled::Problem(problem))) => Err(problem),
             Some(Ok(Settled::Short(_))) => {
@@ -164,7 +169,7 @@ async fn see_through(
         rounds += 1;
         let (asks, tenant, action) = *short;
         let left = until.saturating_sub(lead.now());
-        let fetched = timeout(&*router.world.clock, left, lease::fetch_all(&router.quota, lead, asks)).await;
+        let fetched = timeout(&*router.world.clock, left, lease::fetch_all(&router.quota, lead, asks).boxed()).await;
         fetched.unwrap_or_else(|| Err(lease::unavailable("the deadline ran out")))?;
         waiting = lead.submit(tenant, action, until, true)?;
     }
@@ -195,11 +200,11 @@ async fn applied(
             Ok(decision)
         }
         OutcomeV1::Duplicate { leaf_index } => {
-            let (leaf, hash) = router.reader.leaf(lead.group(), *leaf_index).await?;
+            let (leaf, hash) = router.reader.leaf(lead.group(), *leaf_index).boxed().await?;
             let mut decision = decision(router, asked, &leaf, &hash, true)?;
             if asked.wants_receipt {
                 let left = until.saturating_sub(lead.now());
-                let found = publish::receipt(router.proofs.clone(), decision.decision_id);
+                let found = publish::receipt(router.proofs.clone(), decision.decision_id).boxed();
                 let found = timeout(&*router.world.clock, left, found).await;
                 decision.audit.receipt = found.and_then(Result::ok).map(|view| view.receipt);
             }
@@ -249,9 +254,6 @@ fn decision(
     let mut decision =
         decision_of(Words { cluster, view: &view, taxonomy }, &asked.request_id, leaf, hash, recorded, wish);
     tell_danger(&mut decision.reasons, recorded, asked.danger.clone());
-    if let Some(tenant) = &asked.tenant {
-        redact::oblige(&router.prepared.detectors, tenant, &asked.args_json, &mut decision);
-    }
     Ok(decision)
 }
 

@@ -17,8 +17,9 @@ use crate::runtime::spans::StageSpan;
 
 /// Result of an ask.
 pub enum Settled {
-    /// The command was applied. Its result is at this position of the entry.
-    Applied(Arc<AppliedEntry>, usize),
+    /// The command was applied. Its result is at this position of the entry. The action's arguments
+    /// come back with it, for obligations that require redacting them.
+    Applied(Arc<AppliedEntry>, usize, String),
     /// The group's shares of leased limits are too small. The action is returned and must be
     /// submitted again.
     Short(Box<(Vec<LeaseAskV1>, Arc<Tenant>, Action)>),

@@ -81,7 +81,7 @@ impl Builder {
         let counted =
             Observations { foreseen, ..Observations::of(&policy, decide.by_canary, evaluation, shadow.as_ref()) };
         let detectors = &lead.context().prepared.detectors;
-        let plaintext = sealed_words(detectors, tenant, (action, &reading), evaluation, seen, shadow);
+        let plaintext = sealed_words(detectors, tenant, (action, reading), evaluation, seen, shadow);
         let person = person.map(|name| self.id(tenant, "person", &name));
         let Sealed { bytes, commitment, sealing } = self.encryptor.seal(lead, &decide.actor, person, &plaintext)?;
         (decide.body_commitment, decide.sealing, decide.has_asked) = (commitment, Some(sealing), ask.has_asked);
@@ -306,13 +306,16 @@ fn count_memo(remembered: bool) {
 fn sealed_words(
     detectors: &Detectors,
     tenant: &Tenant,
-    (action, reading): (&Action, &Analysis<'_>),
+    (action, reading): (&Action, Analysis<'_>),
     evaluation: &EvaluationV1,
     seen: SeenV1,
     shadow: Option<ShadowV1>,
 ) -> Vec<u8> {
     let redaction = tenant.storage_redaction();
-    let (action, read) = redact::stored(detectors, redaction, action, ReadV1::of(reading));
+    let read = ReadV1::of(&reading);
+    // The parsed arguments may be many times as large as the copies that are made next.
+    drop(reading);
+    let (action, read) = redact::stored(detectors, redaction, action, read);
     let (evaluation, seen) = (evaluation.clone(), SeenV1 { read, ..seen });
     BodyV1::Decision { action, evaluation, seen, shadow, detectors: DETECTORS_VERSION, redaction }.to_bytes()
 }
