@@ -18,6 +18,9 @@ pub const BODY_BYTES_MAX: usize = 2 * 1024 * 1024;
 pub const BODIES_BYTES_MAX: usize = 128 * 1024 * 1024;
 /// Actions in one batch request.
 pub const BATCH_ACTIONS_MAX: usize = 1_000;
+/// Actions of all batches that a node works on at once (up to 8 KB each beside their text, so
+/// 256 MB at the bound). A tenant may have as many as it leaves free.
+pub const BATCHED_ACTIONS_MAX: usize = 32_768;
 /// One action with all its text, after decoding: a file that a tool writes, or a model's whole
 /// prompt. Detectors read 100 KiB in a millisecond, and hostile text in four.
 pub const ACTION_BYTES_MAX: usize = 384 * 1024;

@@ -5,7 +5,7 @@
 //! |---|---|---|
 //! | requests of an address | blocks, bans, a rate limit | [`bans`], [`Admission::admit_address`] |
 //! | connections, and responses that wait to be read | the greediest client is disconnected | [`connections`] |
-//! | bytes of requests; bulk reads | a fair share for each tenant | [`fair_share`] |
+//! | bytes of requests; actions of batches; bulk reads | a fair share for each tenant | [`fair_share`] |
 //! | CPU time beside decisions | a rate limit for each credential and tenant | [`cpu`] |
 //! | actions | load shedding for tenants that flood | [`rates`] |
 
@@ -17,11 +17,11 @@ use nethical_cluster::admission::floods::Floods;
 use nethical_env::Clock;
 use nethical_protocol::control::caller::{Caller, Role};
 use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::limits::BODIES_BYTES_MAX;
+use nethical_protocol::limits::{BATCHED_ACTIONS_MAX, BODIES_BYTES_MAX};
 
 use crate::config::networks::client_of;
 use bans::Bans;
-use fair_share::{FairShare, holder_of};
+use fair_share::{FairShare, Permit, holder_of};
 
 pub mod bans;
 pub mod connections;
@@ -66,6 +66,7 @@ pub struct Admission {
     pub cpu: CpuLimiter,
     /// Bytes of the requests that are being answered.
     pub request_bytes: Arc<FairShare>,
+    batched_actions: Arc<FairShare>,
     reads: Arc<FairShare>,
     addresses: Gcra<IpAddr>,
     clock: Arc<dyn Clock>,
@@ -78,6 +79,7 @@ impl Admission {
             rates: Rates::new(settings.actions_per_second, floods.clone(), clock.clone()),
             cpu: CpuLimiter::new(floods, clock.clone()),
             request_bytes: FairShare::new(BODIES_BYTES_MAX),
+            batched_actions: FairShare::new(BATCHED_ACTIONS_MAX),
             reads: FairShare::new(READS_MAX),
             addresses: Gcra::new(Duration::from_secs(1)),
             settings,
@@ -128,6 +130,17 @@ impl Admission {
         caller.role == Role::Root && (self.passes_bans(caller) || address.to_canonical().is_loopback())
     }
 
+    /// Takes a permit for the items of a batch. Each takes a few kilobytes on its way, however few
+    /// bytes it has in the request. A single action needs none.
+    ///
+    /// # Errors
+    /// `overloaded` if the caller's other batches take up its share.
+    pub fn admit_batch(&self, caller: &Caller, items: usize) -> Result<Option<Permit>, Problem> {
+        let detail = "this caller's other batches take up its share of the node's memory";
+        let crowded = || Problem::new(Code::Overloaded, detail).retry_after_ms(200);
+        (items > 1).then(|| self.batched_actions.take(&holder_of(caller, None), items).ok_or_else(crowded)).transpose()
+    }
+
     /// Waits for a caller's turn at a bulk read. The turn lasts until the result is dropped.
     ///
     /// # Errors
@@ -157,6 +170,18 @@ mod tests {
             assert_eq!(admission.passes_blocks(&root, far), is_strong);
             assert!(admission.passes_blocks(&root, near) && !admission.passes_blocks(&key, near));
         }
+    }
+
+    #[test]
+    fn the_batches_of_one_tenant_take_at_most_half_of_the_pool() {
+        let admission = Admission::standalone(Settings::default());
+        let [greedy, modest] =
+            ["greedy", "modest"].map(|tenant| Caller { tenant: Some(tenant.to_owned()), ..Caller::root("a1") });
+        let held: Vec<_> = std::iter::from_fn(|| admission.admit_batch(&greedy, 512).ok()).take(1_000).collect();
+        assert_eq!(held.len() * 512, BATCHED_ACTIONS_MAX / 2);
+        assert!(admission.admit_batch(&greedy, 1).is_ok() && admission.admit_batch(&modest, 1_000).is_ok());
+        drop(held);
+        assert!(admission.admit_batch(&greedy, 512).is_ok());
     }
 
     #[test]

@@ -58,10 +58,11 @@ impl Authorized {
     /// Has each item decided or judged, as its mode says.
     pub async fn submit(&self, items: Vec<(Item, Mode)>, deadline: Duration) -> Vec<Answer> {
         let batch = Batch::start(self.origin.listener);
+        let permit = self.admission.admit_batch(&self.caller, items.len());
         let mut answers: Vec<Option<Answer>> = Vec::with_capacity(items.len());
         let mut split: BTreeMap<(String, Mode), SubBatch> = BTreeMap::new();
         for (position, (item, mode)) in items.into_iter().enumerate() {
-            answers.push(match item.and_then(|action| self.admissible(action)) {
+            answers.push(match item.and_then(|action| self.admissible(action, permit.as_ref().err())) {
                 Ok(action) => {
                     self.weight.fetch_add(weight(&action) as u32, Ordering::Relaxed);
                     let own = split.entry((action.tenant.clone(), mode)).or_default();
@@ -100,9 +101,9 @@ impl Authorized {
     }
 
     /// Returns an action that is within its bounds and that the caller may ask for, without facts
-    /// that the caller may not state.
-    fn admissible(&self, mut action: Action) -> Item {
-        match self.check_action(&mut action) {
+    /// that the caller may not state. `shed` is the problem of a batch that was not admitted.
+    fn admissible(&self, mut action: Action, shed: Option<&Problem>) -> Item {
+        match self.check_action(&mut action).and(shed.cloned().map_or(Ok(()), Err)) {
             Ok(()) => Ok(action),
             Err(problem) => {
                 let Action { request_id, tenant, agent, .. } = action;
