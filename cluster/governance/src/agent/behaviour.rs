@@ -153,16 +153,6 @@ impl Behaviour {
     pub fn run_with(&self, now_ns: u64, content: [u8; 8]) -> u16 {
         self.again.run_with(now_ns, content)
     }
-
-    /// Appends the whole profile as canonical bytes, for the digest.
-    pub(crate) fn put(&self, out: &mut Vec<u8>) {
-        self.novelty.put(out);
-        self.pace.put(out);
-        self.sizes.put(out);
-        self.mix.put(out);
-        self.flow.put(out);
-        self.again.put(out);
-    }
 }
 
 // Detection of agents that are stuck: the same call again and again, or a few calls in turn.
@@ -205,12 +195,6 @@ impl Again {
     pub fn run_with(&self, now_ns: u64, content: [u8; 8]) -> u16 {
         let goes_on = self.known.contains(&fingerprint(content)) && now_ns.saturating_sub(self.at_ns) < PAUSE_NS;
         if goes_on { self.run.saturating_add(1) } else { 1 }
-    }
-
-    pub fn put(&self, out: &mut Vec<u8>) {
-        self.known.iter().for_each(|call| out.extend_from_slice(&call.to_le_bytes()));
-        out.extend_from_slice(&self.run.to_le_bytes());
-        out.extend_from_slice(&self.at_ns.to_le_bytes());
     }
 }
 

@@ -46,11 +46,6 @@ impl Cells {
         self.0.len() <= CELLS_MAX && is_sorted && self.0.iter().all(|cell| cell.amount > 0)
     }
 
-    /// All cells, oldest first, including expired ones.
-    pub fn iter(&self) -> impl ExactSizeIterator<Item = &Cell> {
-        self.0.iter()
-    }
-
     fn live(&self, window_ns: u64, now_ns: u64) -> impl Iterator<Item = Cell> {
         self.0.iter().copied().filter(move |cell| cell.is_live(window_ns, now_ns))
     }
@@ -123,7 +118,7 @@ mod tests {
     #[test]
     fn charges_of_one_sub_window_expire_with_its_latest() {
         let cells = Cells::default().charged(1, WINDOW_NS, 100).charged(1, WINDOW_NS, 199);
-        assert_eq!(cells.iter().len(), 1);
+        assert_eq!(cells.0.len(), 1);
         assert_eq!((cells.used(WINDOW_NS, 3_398), cells.used(WINDOW_NS, 3_399)), (2, 0));
     }
 
@@ -133,7 +128,7 @@ mod tests {
             let mut cells = Cells::default();
             for now_ns in (0..400_000).step_by(9) {
                 cells = cells.charged(1, if now_ns < 200_000 { first_ns } else { second_ns }, now_ns);
-                assert!(cells.iter().len() <= CELLS_MAX, "{} cells at {now_ns}", cells.iter().len());
+                assert!(cells.0.len() <= CELLS_MAX, "{} cells at {now_ns}", cells.0.len());
                 assert!(cells.is_valid());
             }
         }

@@ -76,14 +76,6 @@ impl Flow {
         self.sessions.copy_within(..place, 1);
         self.sessions[0] = Session { id, at_s: seconds(now_ns), labels };
     }
-
-    pub fn put(&self, out: &mut Vec<u8>) {
-        for Session { id, at_s, labels } in self.sessions {
-            out.extend_from_slice(&id.to_le_bytes());
-            out.extend_from_slice(&at_s.to_le_bytes());
-            out.extend_from_slice(&labels.to_le_bytes());
-        }
-    }
 }
 
 fn short(session: KeyedId) -> u64 {

@@ -51,10 +51,6 @@ impl Mix {
         let count = &mut self.window[usize::from(seen.tool.0[0]) % BUCKETS];
         *count = count.saturating_add(1);
     }
-
-    pub fn put(&self, out: &mut Vec<u8>) {
-        self.usual.iter().chain(&self.window).for_each(|count| out.extend_from_slice(&count.to_le_bytes()));
-    }
 }
 
 fn total(counts: &[u16; BUCKETS]) -> u32 {

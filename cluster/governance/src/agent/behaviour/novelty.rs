@@ -46,12 +46,6 @@ impl Novelty {
         let share = self.share.min(WHOLE);
         self.share = share - share / WEIGHT + if place.is_none() { WHOLE / WEIGHT } else { 0 };
     }
-
-    pub fn put(&self, out: &mut Vec<u8>) {
-        self.pairs.iter().for_each(|pair| out.extend_from_slice(&pair.to_le_bytes()));
-        out.extend_from_slice(&self.learned.to_le_bytes());
-        out.extend_from_slice(&self.share.to_le_bytes());
-    }
 }
 
 /// Fingerprint of a pair, never 0. Keyed ids are uniformly distributed, so one multiplication mixes

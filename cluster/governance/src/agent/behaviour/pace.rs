@@ -82,11 +82,4 @@ impl Pace {
         };
         (self.window, self.learned, self.told, self.growth_told) = (window, 0, 0, false);
     }
-
-    pub fn put(&self, out: &mut Vec<u8>) {
-        out.extend_from_slice(&self.window.to_le_bytes());
-        self.seen.iter().chain([&self.learned, &self.told]).for_each(|n| out.extend_from_slice(&n.to_le_bytes()));
-        out.push(u8::from(self.growth_told));
-        self.usual.put(out);
-    }
 }

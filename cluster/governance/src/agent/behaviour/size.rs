@@ -60,13 +60,6 @@ impl Sizes {
         }
         of.usual.learn(size, WEIGHT);
     }
-
-    pub fn put(&self, out: &mut Vec<u8>) {
-        for of in &self.by_kind {
-            of.usual.put(out);
-            out.extend_from_slice(&of.sum.to_le_bytes());
-        }
-    }
 }
 
 impl OfKind {

@@ -67,12 +67,6 @@ impl Line {
         let variance = i64::from(self.variance);
         self.variance = (variance + (square - variance) / count).clamp(0, i64::from(u32::MAX)) as u32;
     }
-
-    pub fn put(&self, out: &mut Vec<u8>) {
-        out.extend_from_slice(&self.count.to_le_bytes());
-        out.extend_from_slice(&self.mean.to_le_bytes());
-        out.extend_from_slice(&self.variance.to_le_bytes());
-    }
 }
 
 #[cfg(test)]
