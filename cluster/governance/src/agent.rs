@@ -8,7 +8,7 @@
 use sha2::{Digest, Sha256};
 
 use nethical_protocol::decision::{AgentStatus, Verdict};
-use nethical_protocol::ids::{KeyedId, Slot};
+use nethical_protocol::ids::KeyedId;
 use nethical_protocol::settings::quarantine::HoldEffect;
 
 use crate::agent::behaviour::Behaviour;
@@ -28,22 +28,8 @@ pub const FORGET_AFTER_NS: u64 = 7 * 24 * 3_600_000_000_000;
 /// Idle time after which an agent with violations or denials may make space for others (1 hour).
 const MAKES_SPACE_AFTER_NS: u64 = 3_600_000_000_000;
 
-/// Key of an agent in the ledger. The slot comes first, so that a slot is one contiguous range.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub struct AgentKey {
-    /// The slot.
-    pub slot: Slot,
-    /// The tenant.
-    pub tenant: KeyedId,
-    /// The agent.
-    pub agent: KeyedId,
-}
-
-impl From<ActorKeys> for AgentKey {
-    fn from(actor: ActorKeys) -> Self {
-        Self { slot: actor.slot, tenant: actor.tenant, agent: actor.agent }
-    }
-}
+/// Key of an agent in the ledger's tables: the ids that commands carry.
+pub type AgentKey = ActorKeys;
 
 impl TenantOwned<AgentEntry> for AgentKey {
     fn tenant(&self, _: &AgentEntry) -> KeyedId {

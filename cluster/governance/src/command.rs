@@ -180,7 +180,7 @@ impl RequestKey {
 }
 
 /// Keyed ids of an agent.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct ActorKeys {
     /// The slot. It is the first part of every key in state, so that a slot is one contiguous
     /// range.
@@ -317,7 +317,7 @@ impl SettleV1 {
 #[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct EvaluationV1 {
     /// Policy's verdict; `Allow` if no rule matched.
-    pub verdict: PolicyVerdict,
+    pub verdict: VerdictWord,
     /// Rules behind the verdict: first 8 bytes of SHA-256 of each rule's id, sorted, at most
     /// `REASONS_MAX`.
     pub rules: Vec<[u8; 8]>,
@@ -332,9 +332,6 @@ pub struct EvaluationV1 {
     /// Effects of the action, as bits of [`Effects`](crate::analysis::Effects).
     pub effects: u16,
 }
-
-/// Verdict of the policy alone.
-pub type PolicyVerdict = VerdictWord;
 
 /// [`Verdict`] with the default `Allow`, for evaluations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]

@@ -299,28 +299,28 @@ impl Ledger {
 
     /// Current value for `agent_version` in commands about this agent.
     pub fn agent_version(&self, actor: &ActorKeys) -> [u8; 8] {
-        self.agents.get(&AgentKey::from(*actor)).copied().unwrap_or_default().version()
+        self.agents.get(actor).copied().unwrap_or_default().version()
     }
 
     /// Marks of what an agent was shown in a session.
     pub fn shown(&self, actor: &ActorKeys, session: KeyedId) -> Session {
-        self.origins.of(&(AgentKey::from(*actor), session)).cloned().unwrap_or_default()
+        self.origins.of(&(*actor, session)).cloned().unwrap_or_default()
     }
 
     /// State of an agent's release, if it has conditions.
     pub fn release_of(&self, actor: &ActorKeys) -> Option<&Release> {
-        self.releases.get(&AgentKey::from(*actor))
+        self.releases.get(actor)
     }
 
     /// Facts about an agent. An unknown agent has those of a new one.
     pub fn agent_view(&self, actor: &ActorKeys) -> AgentFacts {
-        AgentFacts::of(self.agents.get(&AgentKey::from(*actor)), self.now_ns)
+        AgentFacts::of(self.agents.get(actor), self.now_ns)
     }
 
     /// Risk terms of an agent's history, at the later of `now_ns` and log time. None without a
     /// history.
     pub fn past(&self, actor: &ActorKeys, now_ns: u64) -> Option<Past> {
-        self.agents.get(&AgentKey::from(*actor))?.risk.past(now_ns.max(self.now_ns))
+        self.agents.get(actor)?.risk.past(now_ns.max(self.now_ns))
     }
 
     /// Usage of the limits that may bind a subject, by limit number, at the later of `now_ns` and

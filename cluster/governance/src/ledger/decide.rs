@@ -25,8 +25,8 @@ use nethical_protocol::{probe, sometimes};
 use super::Ledger;
 use super::expire::{SWEPT_PER_DECISION, Timer};
 use super::judge::{Ruling, held_of, subject_of};
+use crate::agent::AgentEntry;
 use crate::agent::release::Release;
-use crate::agent::{AgentEntry, AgentKey};
 use crate::command::{DecideV1, RepeatsV1};
 use crate::outcome::{DecidedV1, OutcomeV1};
 
@@ -59,7 +59,7 @@ impl Ledger {
     /// True if a hold stops the action. What looks like a repeat may then be another call
     /// under the same id, and must not be allowed from memory.
     fn is_held(&self, decide: &DecideV1) -> bool {
-        let agent = self.agents.get(&AgentKey::from(decide.actor));
+        let agent = self.agents.get(&decide.actor);
         let mut is_held = agent.is_some_and(|agent| !agent.status_verdict().is_allowed());
         self.holds.matching(held_of(decide), |_, verdict| is_held |= !verdict.is_allowed());
         is_held
@@ -88,7 +88,7 @@ impl Ledger {
     /// Stores the agent as the decision leaves it, with the timer of its hold and the marks
     /// of what it was shown.
     fn keep_agent(&mut self, decide: &DecideV1, agent: AgentEntry, verdict: Verdict) {
-        let key = AgentKey::from(decide.actor);
+        let key = decide.actor;
         if !decide.marks.is_empty() {
             sometimes!(true, "an agent was shown content");
             self.origins.learn(self.now_ns, (key, decide.session), &decide.marks, self.next_leaf);
@@ -109,7 +109,7 @@ impl Ledger {
 
     /// Counts repeats of a denial that were answered from memory as further denials of the agent.
     pub(super) fn note_repeats(&mut self, repeats: &RepeatsV1) -> OutcomeV1 {
-        let Some(agent) = self.agents.get_mut(&AgentKey::from(repeats.actor)) else { return OutcomeV1::NoEffect };
+        let Some(agent) = self.agents.get_mut(&repeats.actor) else { return OutcomeV1::NoEffect };
         if repeats.count == 0 {
             return OutcomeV1::NoEffect;
         }

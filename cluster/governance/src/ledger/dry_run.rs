@@ -7,8 +7,8 @@ use nethical_protocol::decision::AgentStatus;
 use nethical_protocol::ids::{ControlRevision, KeyedId, Slot};
 
 use super::Ledger;
+use crate::agent::AgentEntry;
 use crate::agent::risk::RiskProfile;
-use crate::agent::{AgentEntry, AgentKey};
 use crate::command::{ActorKeys, ApplyControlV1, CommandV1, DecideV1, EvaluationV1, HeaderV1, RequestKey, ReviewV1};
 use crate::outcome::{DecidedV1, OutcomeV1};
 
@@ -24,7 +24,7 @@ pub fn decide_alone(evaluation: EvaluationV1, kind: ActionKind, status: AgentSta
     let mut ledger = Ledger::new(0);
     apply(&mut ledger, HeaderV1::ApplyControl(rules()));
     let risk = RiskProfile { score: score.min(1_000), at_ns: NOW_NS, ..RiskProfile::default() };
-    ledger.agents.insert(AgentKey::from(actor), AgentEntry { status, risk, ..AgentEntry::default() });
+    ledger.agents.insert(actor, AgentEntry { status, risk, ..AgentEntry::default() });
     let agent_version = ledger.agent_version(&actor);
     match apply(&mut ledger, HeaderV1::Decide(command(evaluation, kind, actor, agent_version))) {
         OutcomeV1::Decided(decided) => Some(decided),

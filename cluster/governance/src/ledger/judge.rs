@@ -13,9 +13,9 @@ use nethical_protocol::{probe, sometimes};
 use super::Ledger;
 use super::quarantine::Tripped;
 use super::review::Review;
+use crate::agent::AgentEntry;
 use crate::agent::behaviour::{ActionSample, stuck};
 use crate::agent::risk::Assessment;
-use crate::agent::{AgentEntry, AgentKey};
 use crate::command::DecideV1;
 use crate::hold::{HoldTarget, verdict_of};
 use crate::outcome::{DecidedV1, OutcomeV1, ReasonV1, RiskTier, RuleNumber, Stale};
@@ -101,7 +101,7 @@ impl Ledger {
         if decide.patterns_rev < self.patterns_rev {
             return Err(Unfit::Stale(Stale::Patterns));
         }
-        let agent = self.agents.get(&AgentKey::from(decide.actor)).copied();
+        let agent = self.agents.get(&decide.actor).copied();
         if agent.is_none() && !self.admits_agent(decide.actor.tenant) {
             return Err(Unfit::AgentsFull);
         }
@@ -226,7 +226,7 @@ impl Ledger {
         }
         if let Some(tripped) = tripped {
             // A tenant writes such rules, so their holds have a tenant's authority.
-            let (key, new) = (AgentKey::from(decide.actor), self.automatic_hold(now_ns, tripped));
+            let (key, new) = (decide.actor, self.automatic_hold(now_ns, tripped));
             agent.place(self.hold_after(&key, agent.hold, new, Authority::default()));
         }
         if verdict == Verdict::Terminate {

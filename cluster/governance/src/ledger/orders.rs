@@ -37,7 +37,7 @@ impl Ledger {
             return OutcomeV1::Stale(stale);
         }
         self.take_key(subject, order.sealing.as_ref());
-        let key = AgentKey::from(order.actor);
+        let key = order.actor;
         let mut agent = self.agents.get(&key).copied().unwrap_or_default();
         let until_ns = if order.ttl_ns == 0 { 0 } else { self.now_ns.saturating_add(order.ttl_ns) };
         let new = AgentHold { effect: order.effect, until_ns, leaf_index: self.next_leaf, rule: None };
@@ -100,7 +100,7 @@ impl Ledger {
             return OutcomeV1::Stale(stale);
         }
         self.take_key(subject, order.sealing.as_ref());
-        let key = AgentKey::from(order.actor);
+        let key = order.actor;
         let now_ns = self.now_ns;
         let missing = self.releases.get_mut(&key).map_or(0, |release| release.say(order.approver, order.authority));
         let Some(agent) = self.agents.get_mut(&key) else { return self.changed(&key, &AgentEntry::default()) };

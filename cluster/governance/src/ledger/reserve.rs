@@ -13,7 +13,6 @@ use nethical_protocol::limits::LIMITS_MATCHING_MAX;
 
 use super::expire::Timer;
 use super::{Lapsed, LapsedV1, Ledger};
-use crate::agent::AgentKey;
 use crate::command::{DecideV1, SettleV1};
 use crate::outcome::{EndV1, OutcomeV1, SettledV1};
 use crate::quota::judgement::Hold;
@@ -29,8 +28,7 @@ impl Ledger {
 
     /// True if agent and tenant are within their bounds for a reservation with these holds.
     pub(super) fn may_reserve(&self, decide: &DecideV1, holds: &[Hold]) -> bool {
-        let has_capacity = self.reservations.has_capacity(&AgentKey::from(decide.actor));
-        has_capacity && holds.len() <= LIMITS_MATCHING_MAX && decide.reserve_ttl_s > 0
+        self.reservations.has_capacity(&decide.actor) && holds.len() <= LIMITS_MATCHING_MAX && decide.reserve_ttl_s > 0
     }
 
     /// Stores the holds of an allowed decision. Its leaf is the next one.
@@ -38,7 +36,7 @@ impl Ledger {
         let key = ReservationKey { slot: decide.actor.slot, leaf_index: self.next_leaf };
         let until_ns = self.now_ns.saturating_add(u64::from(decide.reserve_ttl_s).saturating_mul(SECOND_NS));
         let costs = decide.costs.iter().filter(|cost| cost.is_reserved).copied().collect();
-        let (agent, at_ns) = (AgentKey::from(decide.actor), self.now_ns);
+        let (agent, at_ns) = (decide.actor, self.now_ns);
         self.arm(until_ns, Timer::Reservation(key));
         self.reservations.insert(key, Reservation { agent, at_ns, until_ns, costs, holds });
     }

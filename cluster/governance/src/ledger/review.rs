@@ -19,7 +19,6 @@ use nethical_protocol::{probe, sometimes};
 
 use super::expire::Timer;
 use super::{Lapsed, LapsedV1, Ledger};
-use crate::agent::AgentKey;
 use crate::approval::{Approval, ApprovalKey};
 use crate::command::{ActorKeys, CommonV1, CoveredV1, DecideV1, ReachV1, WordV1};
 use crate::outcome::{ApprovalState, OutcomeV1, ReasonV1, ReviewedV1, Unapproved};
@@ -83,7 +82,7 @@ impl Ledger {
 
     /// Approvals of an agent that cover more than one exact action and count now, the newest first.
     pub fn widened<'a>(&'a self, actor: &ActorKeys) -> impl Iterator<Item = (u64, CommonV1)> + use<'a> {
-        self.approvals.widened(&AgentKey::from(*actor))
+        self.approvals.widened(actor)
     }
 
     /// Judges policy's escalation at this log time. Changes nothing.
@@ -105,8 +104,7 @@ impl Ledger {
     }
 
     fn may_open(&self, decide: &DecideV1, now_ns: u64) -> Review {
-        let agent = AgentKey::from(decide.actor);
-        if decide.review.digest.is_none() || !self.approvals.has_capacity(&agent, now_ns) {
+        if decide.review.digest.is_none() || !self.approvals.has_capacity(&decide.actor, now_ns) {
             sometimes!(true, "an agent asked for too many approvals");
             return Review::Full;
         }
@@ -116,8 +114,7 @@ impl Ledger {
 
     /// Reason why the named approval is invalid. `None` if it is valid.
     fn unapproved(&self, decide: &DecideV1, key: &ApprovalKey) -> Option<Unapproved> {
-        let agent = AgentKey::from(decide.actor);
-        let Some(known) = self.approvals.get(key).filter(|known| known.agent == agent) else {
+        let Some(known) = self.approvals.get(key).filter(|known| known.agent == decide.actor) else {
             return Some(Unapproved::Unknown);
         };
         let claim = CoveredV1 { approval: key.leaf_index, digest: known.common.digest };
@@ -142,7 +139,7 @@ impl Ledger {
             Review::Open(until_ns) if verdict == Verdict::Escalate => {
                 let key = ApprovalKey { slot: decide.actor.slot, leaf_index };
                 let opened = Approval {
-                    agent: AgentKey::from(decide.actor),
+                    agent: decide.actor,
                     digest: decide.review.digest,
                     policy_rev: decide.policy_rev,
                     at_ns,
