@@ -41,12 +41,10 @@ use crate::taint::{Origins, Session};
 mod control;
 mod decide;
 mod digest;
+mod dry_run;
 mod expire;
 mod judge;
 mod lease;
-
-use expire::Timer;
-mod dry_run;
 #[cfg(test)]
 mod measured;
 mod orders;
@@ -54,6 +52,9 @@ mod quarantine;
 mod reserve;
 mod review;
 mod sealing;
+
+use expire::Timer;
+use sealing::keys_outcome;
 
 pub use dry_run::decide_alone;
 pub use judge::Unfit;
@@ -235,11 +236,11 @@ impl Ledger {
             HeaderV1::SettleReservation(settle) => self.settle_reservation(settle),
             HeaderV1::NoteRepeats(repeats) => self.note_repeats(repeats),
             HeaderV1::DecideApproval(word) => self.decide_approval(word),
-            HeaderV1::Puncture(puncture) => self.puncture(puncture),
-            HeaderV1::TurnRing(turn) => self.turn_ring(turn),
-            HeaderV1::Rewrap(rewrap) => self.rewrap(rewrap),
+            HeaderV1::Puncture(puncture) => keys_outcome(self.subjects.puncture(puncture)),
+            HeaderV1::TurnRing(turn) => keys_outcome(self.subjects.turn(turn, self.control_rev)),
+            HeaderV1::Rewrap(rewrap) => keys_outcome(self.subjects.rewrap(rewrap)),
             HeaderV1::SettleErasures(past) => self.settle_erasures(past),
-            HeaderV1::PutCold(put) => self.put_cold(put),
+            HeaderV1::PutCold(put) => keys_outcome(self.subjects.put_cold(put, self.next_leaf)),
         };
         let leaf_index = outcome.makes_leaf().then(|| {
             let leaf_index = self.next_leaf;

@@ -17,7 +17,6 @@ use nethical_protocol::settings::quarantine::HoldEffect;
 
 use super::Ledger;
 use super::expire::Timer;
-use super::sealing::subject_id;
 use crate::agent::release::Release;
 use crate::agent::{AgentEntry, AgentFacts, AgentHold, AgentKey};
 use crate::command::HoldCommandV1;
@@ -32,11 +31,9 @@ impl Ledger {
             None | Some(OutcomeV1::TooOld { .. }) => {}
             Some(answer) => return answer,
         }
-        let subject = subject_id(&order.actor);
-        if let Err(stale) = self.check_key(&subject, order.sealing.as_ref()) {
+        if let Err(stale) = self.use_agent_key(&order.actor, order.sealing.as_ref()) {
             return OutcomeV1::Stale(stale);
         }
-        self.take_key(subject, order.sealing.as_ref());
         let key = order.actor;
         let mut agent = self.agents.get(&key).copied().unwrap_or_default();
         let until_ns = if order.ttl_ns == 0 { 0 } else { self.now_ns.saturating_add(order.ttl_ns) };
@@ -95,11 +92,9 @@ impl Ledger {
         if let Some(answer) = self.orders.answer(order.actor.tenant, &order.request, self.now_ms()) {
             return answer;
         }
-        let subject = subject_id(&order.actor);
-        if let Err(stale) = self.check_key(&subject, order.sealing.as_ref()) {
+        if let Err(stale) = self.use_agent_key(&order.actor, order.sealing.as_ref()) {
             return OutcomeV1::Stale(stale);
         }
-        self.take_key(subject, order.sealing.as_ref());
         let key = order.actor;
         let now_ns = self.now_ns;
         let missing = self.releases.get_mut(&key).map_or(0, |release| release.say(order.approver, order.authority));

@@ -22,7 +22,6 @@ use super::{Lapsed, LapsedV1, Ledger};
 use crate::approval::{Approval, ApprovalKey};
 use crate::command::{ActorKeys, CommonV1, CoveredV1, DecideV1, ReachV1, WordV1};
 use crate::outcome::{ApprovalState, OutcomeV1, ReasonV1, ReviewedV1, Unapproved};
-use crate::subject::SubjectId;
 
 const SECOND_NS: u64 = 1_000_000_000;
 
@@ -55,9 +54,7 @@ impl Review {
             Self::Refused(why, named) => (Verdict::Block, Some(ReasonV1::Unapproved(why, named))),
         }
     }
-}
 
-impl Review {
     /// True if the answer must mention the approval. It is not mentioned if it was neither opened
     /// nor used in the end.
     pub(super) fn is_told(self, verdict: Verdict) -> bool {
@@ -167,8 +164,7 @@ impl Ledger {
         let Some(known) = self.approvals.get(&key).copied() else { return OutcomeV1::NoApproval };
         let state = if word.approves { ApprovalState::Approved } else { ApprovalState::Denied };
         if known.state == ApprovalState::Pending {
-            let subject = SubjectId { tenant: known.agent.tenant, subject: known.agent.agent };
-            if let Err(stale) = self.check_key(&subject, word.sealing.as_ref()) {
+            if let Err(stale) = self.use_agent_key(&known.agent, word.sealing.as_ref()) {
                 return OutcomeV1::Stale(stale);
             }
             let leaf_index = self.next_leaf;
@@ -176,7 +172,6 @@ impl Ledger {
                 self.widen(key, &known, &word.reach);
             }
             let Some(now) = self.approvals.move_on(&key, state, leaf_index) else { return OutcomeV1::NoApproval };
-            self.take_key(subject, word.sealing.as_ref());
             return OutcomeV1::Reviewed(reviewed(&key, &now, word.approver));
         }
         // A denied approval never changes its state. All other states with an answer were approved.

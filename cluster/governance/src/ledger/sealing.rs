@@ -6,7 +6,7 @@ use nethical_protocol::sometimes;
 use super::Ledger;
 use crate::command::{ActorKeys, DecideV1};
 use crate::outcome::{OutcomeV1, Stale};
-use crate::subject::{ColdPutV1, ErasureState, KeyUseV1, PunctureV1, RewrapV1, SubjectId, Subjects, TurnV1};
+use crate::subject::{ErasureState, KeyUseV1, SubjectId, Subjects};
 
 impl Ledger {
     /// The wrapped subject keys.
@@ -22,71 +22,34 @@ impl Ledger {
     /// Checks that the keys in state can open the body. Otherwise the command is stale, and the
     /// proposer must seal again.
     pub(super) fn check_keys(&self, decide: &DecideV1) -> Result<(), Stale> {
-        let Some(sealing) = &decide.sealing else { return Ok(()) };
-        self.check_key(&subject_id(&decide.actor), Some(&sealing.agent))?;
-        match sealing.person.as_deref() {
-            Some((person, used)) => self.check_key(&person_id(&decide.actor, *person), Some(used)),
-            None => Ok(()),
-        }
+        keys_of(decide).try_for_each(|(id, used)| self.check_key(&id, used))
     }
 
-    /// Like [`Ledger::check_keys`], for a body sealed only under the agent's key.
-    pub(super) fn check_key(&self, id: &SubjectId, used: Option<&KeyUseV1>) -> Result<(), Stale> {
-        match used.is_none_or(|used| self.subjects.fits(id, used)) {
-            true => Ok(()),
-            false => {
-                sometimes!(true, "a subject's key changed while a body was encrypted");
-                Err(Stale::Keys)
-            }
+    fn check_key(&self, id: &SubjectId, used: &KeyUseV1) -> Result<(), Stale> {
+        if self.subjects.fits(id, used) {
+            return Ok(());
         }
+        sometimes!(true, "a subject's key changed while a body was encrypted");
+        Err(Stale::Keys)
     }
 
     pub(super) fn take_keys(&mut self, decide: &DecideV1) {
-        let Some(sealing) = &decide.sealing else { return };
-        self.take_key(subject_id(&decide.actor), Some(&sealing.agent));
-        if let Some((person, used)) = sealing.person.as_deref() {
-            self.take_key(person_id(&decide.actor, *person), Some(used));
-        }
+        keys_of(decide).for_each(|(id, used)| self.subjects.take(id, used));
     }
 
-    pub(super) fn take_key(&mut self, id: SubjectId, used: Option<&KeyUseV1>) {
+    /// Checks and takes the key of a body that is sealed only under its agent's key.
+    pub(super) fn use_agent_key(&mut self, agent: &ActorKeys, used: Option<&KeyUseV1>) -> Result<(), Stale> {
         if let Some(used) = used {
-            self.subjects.take(id, used);
+            self.check_key(&subject_id(agent), used)?;
+            self.subjects.take(subject_id(agent), used);
         }
+        Ok(())
     }
 
     pub(super) fn erase_subject(&mut self, tenant: KeyedId, subject: KeyedId, at: ControlRevision) {
         let is_erased = self.subjects.erase(SubjectId { tenant, subject }, at);
         self.origins.forget(tenant, subject);
         sometimes!(is_erased, "a subject's key was erased");
-    }
-
-    pub(super) fn puncture(&mut self, puncture: &PunctureV1) -> OutcomeV1 {
-        match self.subjects.puncture(puncture) {
-            true => OutcomeV1::KeysChanged,
-            false => OutcomeV1::NoEffect,
-        }
-    }
-
-    pub(super) fn turn_ring(&mut self, turn: &TurnV1) -> OutcomeV1 {
-        match self.subjects.turn(turn, self.control_rev) {
-            true => OutcomeV1::KeysChanged,
-            false => OutcomeV1::NoEffect,
-        }
-    }
-
-    pub(super) fn rewrap(&mut self, rewrap: &RewrapV1) -> OutcomeV1 {
-        match self.subjects.rewrap(rewrap) {
-            true => OutcomeV1::KeysChanged,
-            false => OutcomeV1::NoEffect,
-        }
-    }
-
-    pub(super) fn put_cold(&mut self, put: &ColdPutV1) -> OutcomeV1 {
-        match self.subjects.put_cold(put, self.next_leaf) {
-            true => OutcomeV1::KeysChanged,
-            false => OutcomeV1::NoEffect,
-        }
     }
 
     /// Completes erasures. An erasure without any encrypted body needs no leaf.
@@ -100,6 +63,20 @@ impl Ledger {
             }
         }
     }
+}
+
+/// Outcome of a command that may have changed keys.
+pub(super) fn keys_outcome(is_changed: bool) -> OutcomeV1 {
+    if is_changed { OutcomeV1::KeysChanged } else { OutcomeV1::NoEffect }
+}
+
+/// The keys that sealed a decision's body: the agent's, then the person's.
+fn keys_of(decide: &DecideV1) -> impl Iterator<Item = (SubjectId, &KeyUseV1)> {
+    let actor = &decide.actor;
+    decide.sealing.iter().flat_map(move |sealing| {
+        let person = sealing.person.as_deref().map(|(person, used)| (person_id(actor, *person), used));
+        std::iter::once((subject_id(actor), &sealing.agent)).chain(person)
+    })
 }
 
 /// Id of the key for a person whom this agent's actions concern.
