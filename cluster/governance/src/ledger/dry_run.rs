@@ -2,46 +2,33 @@
 //! Used to try out a policy bundle. The cluster never calls it.
 
 use nethical_protocol::action::ActionKind;
-use nethical_protocol::control::{ControlFact, Placement, RevisedFact, TenantFact};
+use nethical_protocol::control::Placement;
 use nethical_protocol::decision::AgentStatus;
 use nethical_protocol::ids::{ControlRevision, KeyedId, Slot};
 
-use super::Ledger;
+use super::{Ledger, PolicyInForce};
 use crate::agent::AgentEntry;
 use crate::agent::risk::RiskProfile;
-use crate::command::{ActorKeys, ApplyControlV1, CommandV1, DecideV1, EvaluationV1, HeaderV1, RequestKey, ReviewV1};
-use crate::outcome::{DecidedV1, OutcomeV1};
+use crate::command::{ActorKeys, DecideV1, EvaluationV1, RequestKey, ReviewV1};
+use crate::outcome::DecidedV1;
 
 /// Log time of the action. Any time without expired items will do.
 const NOW_NS: u64 = 1_000_000_000_000;
 const SOMEBODY: KeyedId = KeyedId([1; 16]);
 const POLICY_REV: ControlRevision = ControlRevision(2);
 
-/// Decides an action of an agent with this status and risk score (0..1000). Uses the same apply as
-/// replicas.
+/// Decides an action of an agent with this status and risk score (0..1000). Judges it as replicas
+/// do.
 pub fn decide_alone(evaluation: EvaluationV1, kind: ActionKind, status: AgentStatus, score: u16) -> Option<DecidedV1> {
     let actor = ActorKeys { slot: Slot(0), tenant: SOMEBODY, agent: SOMEBODY };
-    let mut ledger = Ledger::new(0);
-    apply(&mut ledger, HeaderV1::ApplyControl(rules()));
     let risk = RiskProfile { score: score.min(1_000), at_ns: NOW_NS, ..RiskProfile::default() };
-    ledger.agents.insert(actor, AgentEntry { status, risk, ..AgentEntry::default() });
-    let agent_version = ledger.agent_version(&actor);
-    match apply(&mut ledger, HeaderV1::Decide(command(evaluation, kind, actor, agent_version))) {
-        OutcomeV1::Decided(decided) => Some(decided),
-        _ => None,
-    }
-}
-
-fn apply(ledger: &mut Ledger, header: HeaderV1) -> OutcomeV1 {
-    ledger.apply(NOW_NS, &CommandV1 { header, body: Vec::new() }).outcome
-}
-
-fn rules() -> ApplyControlV1 {
-    let tenant = ControlFact::Tenant(TenantFact { tenant: SOMEBODY, placement: Placement::Single });
-    let policy = ControlFact::Policy { digest: [0; 32] };
-    let fact = |(number, fact)| RevisedFact { revision: ControlRevision(number), by: String::new(), fact };
-    let facts = [(1, tenant), (2, policy)].into_iter().map(fact).collect();
-    ApplyControlV1 { from_rev: ControlRevision(0), to_rev: POLICY_REV, facts }
+    let agent = AgentEntry { status, risk, ..AgentEntry::default() };
+    let mut ledger = Ledger::new(0);
+    ledger.control_rev = POLICY_REV;
+    ledger.policy = Some(PolicyInForce { revision: POLICY_REV, digest: [0; 32], canary: None });
+    ledger.tenants.insert(SOMEBODY, Placement::Single);
+    ledger.agents.insert(actor, agent);
+    ledger.peek(NOW_NS, &command(evaluation, kind, actor, agent.version())).ok()
 }
 
 fn command(evaluation: EvaluationV1, kind: ActionKind, actor: ActorKeys, agent_version: [u8; 8]) -> DecideV1 {
