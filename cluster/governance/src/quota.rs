@@ -20,8 +20,6 @@
 //! placement `single`. For others it is *leased*, see [`lease`], and [`overdraft`] if it never
 //! refuses.
 
-use std::ops::Bound;
-
 use sha2::{Digest, Sha256};
 
 use nethical_protocol::control::{KeyPart, Overrun};
@@ -312,7 +310,7 @@ impl Quota {
     /// not apply to lifetime and concurrency limits. Units spent from a share of a flow also stay
     /// spent, because the parent may have refilled them.
     pub fn settle_hold(&mut self, hold: &Hold, used: u64, held_ns: u64, now_ns: u64) -> Option<SettledQuotaV1> {
-        let limit = self.limits.get(hold.key.limit).filter(|limit| limit.born == hold.key.born)?.clone();
+        let limit = self.limits.version(hold.key.limit, hold.key.born)?.clone();
         let meter = limit.meter(now_ns);
         let used = if meter.counts_reservations() { 0 } else { used };
         let over = used.saturating_sub(hold.amount);
@@ -337,22 +335,11 @@ impl Quota {
     /// Visits the next `count` counters in turn. Removes unused ones, and those of removed limits.
     /// This changes no verdict under the limits in force.
     pub fn sweep(&mut self, now_ns: u64, count: usize) {
-        let from = self.swept_to.map_or(Bound::Unbounded, Bound::Excluded);
-        let mut last = None;
-        let mut seen = 0;
-        let mut dead = Vec::new();
-        for (key, bucket) in self.buckets.range((from, Bound::Unbounded)).take(count) {
-            let limit = self.limits.get(key.limit).filter(|limit| limit.born == key.born);
-            if limit.is_none_or(|limit| limit.meter(now_ns).used(Some(bucket), now_ns) == 0) {
-                dead.push(*key);
-            }
-            last = Some(*key);
-            seen += 1;
-        }
-        self.swept_to = last.filter(|_| seen == count);
-        for key in dead {
-            self.buckets.remove(&key);
-        }
+        let limits = &self.limits;
+        self.swept_to = self.buckets.sweep(self.swept_to, count, |key, bucket, _| {
+            let limit = limits.version(key.limit, key.born);
+            limit.is_none_or(|limit| limit.meter(now_ns).used(Some(bucket), now_ns) == 0)
+        });
     }
 }
 

@@ -11,7 +11,7 @@
 //! Both follow from the numbers of places held, so they need no clock and no history.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::{Deref, RangeBounds};
+use std::ops::{Bound, Deref, RangeBounds};
 
 use nethical_protocol::ids::KeyedId;
 
@@ -153,6 +153,26 @@ impl<K: TenantOwned<V>, V> FairMap<K, V> {
     /// Items in a range of keys, to change them.
     pub fn range_mut(&mut self, range: impl RangeBounds<K>) -> impl Iterator<Item = (&K, &mut V)> {
         self.items.range_mut(range)
+    }
+
+    /// Visits the next `count` items after a key and removes the obsolete ones. Returns the key
+    /// after which the next sweep goes on; `None` if it must start over.
+    pub fn sweep(&mut self, after: Option<K>, count: usize, is_obsolete: impl Fn(&K, &V, &Shares) -> bool) -> Option<K>
+    where
+        K: Copy,
+    {
+        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
+        let (mut last, mut obsolete) = (None, Vec::new());
+        for (seen, (key, value)) in (1..=count).zip(self.items.range::<K, _>((from, Bound::Unbounded))) {
+            if is_obsolete(key, value, &self.shares) {
+                obsolete.push(*key);
+            }
+            last = (seen == count).then_some(*key);
+        }
+        for key in obsolete {
+            self.remove(&key);
+        }
+        last
     }
 
     /// All items, to change them.

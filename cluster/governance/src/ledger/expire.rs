@@ -1,13 +1,11 @@
 //! Passing of log time: due items expire, and obsolete state is removed in small steps.
 
-use std::ops::Bound;
-
 use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::limits::AGENTS_PER_GROUP_MAX;
 use nethical_protocol::sometimes;
 
 use super::Ledger;
-use crate::agent::{AgentEntry, AgentKey};
+use crate::agent::AgentKey;
 use crate::approval::ApprovalKey;
 use crate::hold::ClusterHolds;
 use crate::outcome::OutcomeV1;
@@ -114,21 +112,9 @@ impl Ledger {
     pub(super) fn sweep_agents(&mut self, count: usize) {
         let is_full = self.agents.len() > AGENTS_PER_GROUP_MAX;
         let count = if is_full { count.max(SWEPT_IF_FULL) } else { count };
-        let makes_space = |key: &AgentKey, agent: &AgentEntry| {
-            is_full && agent.may_make_space(self.now_ns) && self.agents.tenants().gives(key.tenant)
-        };
-        let from = self.swept_to.map_or(Bound::Unbounded, Bound::Excluded);
-        let (mut last, mut seen, mut dead) = (None, 0, Vec::new());
-        for (key, agent) in self.agents.range((from, Bound::Unbounded)).take(count) {
-            if agent.is_forgettable(self.now_ns) || makes_space(key, agent) {
-                dead.push(*key);
-            }
-            last = Some(*key);
-            seen += 1;
-        }
-        self.swept_to = last.filter(|_| seen == count);
-        for key in dead {
-            self.agents.remove(&key);
-        }
+        let now_ns = self.now_ns;
+        self.swept_to = self.agents.sweep(self.swept_to, count, |key, agent, tenants| {
+            agent.is_forgettable(now_ns) || (is_full && agent.may_make_space(now_ns) && tenants.gives(key.tenant))
+        });
     }
 }

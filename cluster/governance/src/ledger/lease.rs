@@ -113,7 +113,7 @@ impl Ledger {
     /// Returns the limit of a lease. The sender must mean the same version of the limit, and the
     /// window must be neither past nor far ahead.
     fn leased(&self, lease: &LeaseKey) -> Option<&Limit> {
-        let limit = self.quota.limits.get(lease.limit).filter(|limit| limit.is_leased && limit.born == lease.born)?;
+        let limit = self.quota.limits.version(lease.limit, lease.born).filter(|limit| limit.is_leased)?;
         let meter = limit.meter(self.now_ns);
         let here_ns = meter.lease_window(self.now_ns);
         let is_near = match here_ns {

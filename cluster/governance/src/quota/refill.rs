@@ -181,7 +181,7 @@ impl Quota {
     }
 
     fn meter_of(&self, lease: &LeaseKey, now_ns: u64) -> Option<Meter> {
-        self.limits.get(lease.limit).filter(|limit| limit.born == lease.born).map(|limit| limit.meter(now_ns))
+        self.limits.version(lease.limit, lease.born).map(|limit| limit.meter(now_ns))
     }
 }
 

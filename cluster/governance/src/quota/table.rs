@@ -128,6 +128,11 @@ impl LimitTable {
         limits.binary_search_by_key(&number, |limit| limit.fact.number).ok().map(|at| &limits[at])
     }
 
+    /// Returns a limit, unless it was removed or started counting again since `born`.
+    pub fn version(&self, number: LimitNumber, born: ControlRevision) -> Option<&Limit> {
+        self.get(number).filter(|limit| limit.born == born)
+    }
+
     /// All limits, by tenant and number.
     pub fn iter(&self) -> impl Iterator<Item = &Limit> {
         self.by_tenant.values().flatten()

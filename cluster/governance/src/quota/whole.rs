@@ -101,7 +101,7 @@ impl Quota {
     /// Total use of a lease. This group is the parent; `told` holds the children's current
     /// counters. `None` if this group does not know this version of the limit. Changes nothing.
     pub fn whole(&self, lease: &LeaseKey, told: &[(u32, CountersV1)], now_ns: u64) -> Option<WholeV1> {
-        let limit = self.limits.get(lease.limit).filter(|limit| limit.is_leased && limit.born == lease.born)?;
+        let limit = self.limits.version(lease.limit, lease.born).filter(|limit| limit.is_leased)?;
         let (meter, mut scratch) = (limit.meter(now_ns), Self::default());
         let last = if meter.is_flow() { LeaseKey { window_ns: u64::MAX, ..*lease } } else { *lease };
         let accounts = self.leases.accounts.range((*lease, 0)..=(last, u32::MAX));
