@@ -22,12 +22,12 @@
 
 use sha2::{Digest, Sha256};
 
-use nethical_protocol::control::{KeyPart, Overrun};
+use nethical_protocol::control::{KeyPart, LimitFact, Overrun};
 use nethical_protocol::decision::LimitMode;
 use nethical_protocol::ids::{ControlRevision, KeyedId, LimitNumber, Slot};
 use nethical_protocol::limits::{COUNTERS_PER_GROUP_MAX, LIMITS_MATCHING_MAX};
 
-use crate::command::{ActorKeys, CostV1, LeaseKey};
+use crate::command::{ActorKeys, CostV1};
 use crate::outcome::{QuotaV1, SettledQuotaV1};
 use crate::quota::judgement::{Hold, Judged, Judgement, report};
 use crate::share::{FairMap, TenantOwned};
@@ -207,44 +207,53 @@ impl Quota {
         Judgement { now_ns, items }
     }
 
-    fn judge_one(&self, limit: &Limit, key: BucketKey, claim: Claim, now_ns: u64) -> Judged {
-        let (meter, bucket) = (limit.meter(now_ns), self.buckets.get(&key));
-        let cost = if meter.counts_reservations() { claim.cost.min(1) } else { claim.cost };
-        if let Some(lease) = limit.lease_at(key, now_ns) {
-            return self.judge_share(limit, (key, lease), Claim { cost, ..claim }, now_ns);
+    fn judge_one(&self, limit: &Limit, key: BucketKey, mut claim: Claim, now_ns: u64) -> Judged {
+        let (meter, lease) = (limit.meter(now_ns), limit.lease_at(key, now_ns));
+        if meter.counts_reservations() {
+            claim.cost = claim.cost.min(1);
         }
-        let fit = match limit.open_to(claim.is_critical, now_ns).fit(bucket, cost, now_ns) {
-            Fit::Available if cost > 0 && bucket.is_none() && !self.admits(key.tenant) => Fit::NoCounter,
-            fit => fit,
+        let LimitFact { mode, unit, .. } = limit.fact;
+        let (cost, kept) = (claim.cost, limit.kept_from(claim.is_critical));
+        let open = meter.keeping(kept);
+        let (fit, used, reset_ns) = if let Some(lease) = &lease {
+            let share = self.leases.share(lease);
+            let fit = match mode {
+                LimitMode::Enforce => open.fit_of(&share, claim, now_ns),
+                LimitMode::Shadow | LimitMode::Soft if cost > 0 && self.leases.has_no_share(lease) => Fit::NoCounter,
+                LimitMode::Shadow | LimitMode::Soft => open.fit_ahead(&share, claim, now_ns),
+            };
+            // Units that this group holds are certainly available, even if the parent's information
+            // is old.
+            let most = meter.scaled(meter.cap().saturating_sub(share.balance(now_ns)));
+            let used = share.used_by_all(meter, now_ns).min(most);
+            (fit, used, meter.whole_in(used, now_ns))
+        } else {
+            let bucket = self.buckets.get(&key);
+            let fit = match open.fit(bucket, cost, now_ns) {
+                Fit::Available if cost > 0 && bucket.is_none() && !self.admits(key.tenant) => Fit::NoCounter,
+                fit => fit,
+            };
+            (fit, meter.used(bucket, now_ns), meter.reset_ns(bucket, now_ns))
         };
-        let (used, reset_ns) = (meter.used(bucket, now_ns), meter.reset_ns(bucket, now_ns));
-        let (mode, unit, changed) = (limit.fact.mode, limit.fact.unit, limit.changed);
-        let (is_held, lease, kept) = (false, None, limit.kept_from(claim.is_critical));
-        Judged { key, meter, mode, used, reset_ns, cost, fit, unit, changed, is_held, lease, kept }
+        Judged {
+            key,
+            meter,
+            mode,
+            used,
+            reset_ns,
+            cost,
+            fit,
+            unit,
+            changed: limit.changed,
+            is_held: false,
+            lease,
+            kept,
+        }
     }
 
     /// True if there is capacity for another counter of the tenant.
     fn admits(&self, tenant: KeyedId) -> bool {
         self.buckets.tenants().admits(tenant, COUNTERS_PER_GROUP_MAX)
-    }
-
-    /// Like [`Quota::judge_one`], for a leased limit.
-    fn judge_share(&self, limit: &Limit, (key, lease): (BucketKey, LeaseKey), claim: Claim, now_ns: u64) -> Judged {
-        let (meter, share, cost) = (limit.meter(now_ns), self.leases.share(&lease), claim.cost);
-        // Units that this group holds are certainly available, even if the parent's information is
-        // old.
-        let most = meter.scaled(meter.cap().saturating_sub(share.balance(now_ns)));
-        let used = share.used_by_all(meter, now_ns).min(most);
-        let open = limit.open_to(claim.is_critical, now_ns);
-        let fit = match limit.fact.mode {
-            LimitMode::Enforce => open.fit_of(&share, claim, now_ns),
-            LimitMode::Shadow | LimitMode::Soft if cost > 0 && self.leases.has_no_share(&lease) => Fit::NoCounter,
-            LimitMode::Shadow | LimitMode::Soft => open.fit_ahead(&share, claim, now_ns),
-        };
-        let reset_ns = meter.whole_in(used, now_ns);
-        let (mode, unit, changed) = (limit.fact.mode, limit.fact.unit, limit.changed);
-        let (is_held, lease, kept) = (false, Some(lease), limit.kept_from(claim.is_critical));
-        Judged { key, meter, mode, used, reset_ns, cost, fit, unit, changed, is_held, lease, kept }
     }
 
     /// Charges the judged limits if the action goes ahead. Returns the state of the limits, by
@@ -364,7 +373,7 @@ fn cost_of(costs: &[CostV1], limit: &Limit) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
-    use nethical_protocol::control::{LimitFact, LimitKind, Placement};
+    use nethical_protocol::control::{LimitKind, Placement};
 
     use super::*;
     use crate::outcome::ReasonV1;

@@ -319,10 +319,7 @@ impl Meter {
 
     /// Nanoseconds until the counter is unused again; 0 if it is now, `u64::MAX` for never.
     pub fn reset_ns(&self, bucket: Option<&Bucket>, now_ns: u64) -> u64 {
-        match self.used(bucket, now_ns) {
-            0 => 0,
-            _ => self.wait_ns(bucket, 0, now_ns),
-        }
+        self.wait_for(bucket, 0, now_ns)
     }
 
     /// Nanoseconds until the counter, now above `capacity`, has fallen to it.

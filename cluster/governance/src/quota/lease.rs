@@ -374,9 +374,15 @@ impl Meter {
         }
         sometimes!(matches!(self, Self::Budget { .. }), "a leased budget ran out");
         sometimes!(self.is_flow(), "a leased rate or rolling window had no capacity");
+        self.refusal(share.enough_at_ns, now_ns)
+    }
+
+    /// Result for a cost that the parent has refused. It expects a flow to have enough again at
+    /// `enough_at_ns`.
+    pub(super) fn refusal(&self, enough_at_ns: u64, now_ns: u64) -> Fit {
         match *self {
             Self::Budget { window, .. } => Fit::After(window.left_ns(now_ns)),
-            Self::Rate { .. } | Self::Rolling { .. } => Fit::After(share.enough_at_ns.saturating_sub(now_ns).max(1)),
+            Self::Rate { .. } | Self::Rolling { .. } => Fit::After(enough_at_ns.saturating_sub(now_ns).max(1)),
             Self::Lifetime { .. } | Self::Concurrency { .. } => Fit::Exhausted,
         }
     }

@@ -41,7 +41,11 @@ const TIGHT_NS_MAX: u64 = 86_400 * 1_000_000_000;
 impl Share {
     /// True if the parent has refused and is not expected to have enough yet.
     pub fn is_tight(&self, is_critical: bool, now_ns: u64) -> bool {
-        now_ns < if is_critical { self.tight_critical_until_ns } else { self.tight_until_ns }
+        now_ns < self.tight_until(is_critical)
+    }
+
+    fn tight_until(&self, is_critical: bool) -> u64 {
+        if is_critical { self.tight_critical_until_ns } else { self.tight_until_ns }
     }
 
     /// Updates the state from the parent's answer. A refusal of a critical request applies to
@@ -128,14 +132,7 @@ impl Meter {
         if owed <= self.cap() && !share.is_tight(claim.is_critical, now_ns) {
             return Fit::Ahead;
         }
-        match *self {
-            Self::Budget { window, .. } => Fit::After(window.left_ns(now_ns)),
-            Self::Rate { .. } | Self::Rolling { .. } => {
-                let until_ns = if claim.is_critical { share.tight_critical_until_ns } else { share.tight_until_ns };
-                Fit::After(until_ns.saturating_sub(now_ns).max(1))
-            }
-            Self::Lifetime { .. } | Self::Concurrency { .. } => Fit::Exhausted,
-        }
+        self.refusal(share.tight_until(claim.is_critical), now_ns)
     }
 }
 

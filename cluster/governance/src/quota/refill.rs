@@ -68,7 +68,7 @@ impl Quota {
         let news = self.advance(meter, &ask.lease, Some((ask.child, ask.counters)), now_ns);
         let used = meter.units(self.in_use(meter, &ask.lease, now_ns));
         let (bucket, held) = (self.buckets.get(&counter), news.held());
-        let free = free_of(meter, bucket, held, now_ns);
+        let free = meter.remaining(used_of(meter, bucket, held, now_ns));
         // Units taken over as debt need no grant.
         let need = ask.need.saturating_sub(news.ahead).max(ask.need.min(1));
         let waiting = ask.waiting.saturating_sub(news.ahead).max(need);
@@ -227,11 +227,6 @@ fn level(meter: Meter, bucket: Option<&Bucket>, news: &News, now_ns: u64) -> Buc
     let before = then.saturating_sub(leaked).max(floor(news.held_before.saturating_sub(news.spent)));
     let after = before.saturating_sub(floor(news.returned)).max(floor(news.held()));
     Bucket::Rate { at_ns: now_ns, level: after, period_ns }
-}
-
-/// Whole units that the parent can grant.
-fn free_of(meter: Meter, bucket: Option<&Bucket>, held: u64, now_ns: u64) -> u64 {
-    meter.remaining(used_of(meter, bucket, held, now_ns))
 }
 
 /// Units used or held, in the meter's scale.

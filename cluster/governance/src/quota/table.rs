@@ -41,8 +41,7 @@ impl Limit {
     /// The part of the limit that an action may fill: everything, or everything except the reserve
     /// for critical actions.
     pub fn open_to(&self, is_critical: bool, now_ns: u64) -> Meter {
-        let meter = self.meter(now_ns);
-        if is_critical { meter } else { meter.keeping(self.fact.reserve) }
+        self.meter(now_ns).keeping(self.kept_from(is_critical))
     }
 
     /// Units that the action may not use, because they are reserved for critical actions.
