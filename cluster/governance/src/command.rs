@@ -394,7 +394,9 @@ pub struct HoldCommandV1 {
 
 /// Key of a lease: a limit's counter in one calendar window. The slot comes first, so that a slot
 /// is one contiguous range.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
 pub struct LeaseKey {
     /// Slot of the parent's group, see [`slot_of_lease`](crate::quota::lease::slot_of_lease).
     pub slot: Slot,
@@ -440,7 +442,7 @@ impl CountersV1 {
 }
 
 /// A child's request to the parent of a lease.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct LeaseAskV1 {
     /// The lease.
     pub lease: LeaseKey,

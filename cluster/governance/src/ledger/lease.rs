@@ -12,7 +12,7 @@ use super::Ledger;
 use crate::command::{LeaseAskV1, LeaseKey, LeaseTakeV1};
 use crate::outcome::{AheadV1, OutcomeV1};
 use crate::quota::judgement::Judgement;
-use crate::quota::lease::{Granted, PINNED_AFTER_NS, PINNED_NS};
+use crate::quota::lease::{Granted, PINNED_AFTER_NS, PINNED_NS, Share};
 use crate::quota::table::Limit;
 
 /// Smallest share of the cap in one request: 1/16.
@@ -45,12 +45,13 @@ impl Ledger {
         let share = self.quota.leases.share(&lease);
         let cap = self.leased(&lease).map_or(0, |limit| limit.meter(self.now_ns).cap());
         let need = need.saturating_add(share.debt(self.now_ns));
-        // The reserved part of a limit is granted only when needed.
-        let soon = if is_critical { need } else { (cap / PIECES).max(share.counters.spent / OF_SPENT) };
-        let want = need.max(soon);
-        let (child, counters) = (self.group, share.counters);
-        let (waiting, pinned, pinned_ns, spends) = (need, need, 0, 0);
-        LeaseAskV1 { lease, child, counters, need, waiting, want, pinned, pinned_ns, spends, is_critical }
+        let want = need.max(soon_needed(cap, &share, is_critical));
+        LeaseAskV1 { need, waiting: need, want, pinned: need, ..self.empty_ask(lease, &share, is_critical) }
+    }
+
+    /// Builds a request for no units. It reports the share's counters and gets the total use.
+    fn empty_ask(&self, lease: LeaseKey, share: &Share, is_critical: bool) -> LeaseAskV1 {
+        LeaseAskV1 { lease, child: self.group, counters: share.counters, is_critical, ..LeaseAskV1::default() }
     }
 
     /// Builds a request to a parent in advance, when no action waits. For a limit that never
@@ -60,19 +61,13 @@ impl Ledger {
         let AheadV1 { lease, is_critical } = *ahead;
         let limit = self.leased(&lease)?;
         let (share, now_ns, cap) = (self.quota.leases.share(&lease), self.now_ns, limit.meter(self.now_ns).cap());
-        let (owed, child, counters) = (share.debt(now_ns), self.group, share.counters);
+        let (owed, ask) = (share.debt(now_ns), self.empty_ask(lease, &share, is_critical));
         let has_enough = owed == 0 && share.balance(now_ns) > 0 && !share.is_tight(is_critical, now_ns);
         if has_enough || limit.fact.mode.is_enforce() {
-            let (need, waiting, want, pinned, pinned_ns, spends) = (0, 0, 0, 0, 0, 0);
-            let ask =
-                LeaseAskV1 { lease, child, counters, need, waiting, want, pinned, pinned_ns, spends, is_critical };
             return share.has_old_word(now_ns).then_some(ask);
         }
         let waiting = owed.saturating_add(1);
-        let soon = if is_critical { 0 } else { (cap / PIECES).max(counters.spent / OF_SPENT) };
-        let want = waiting.max(soon);
-        let (need, pinned, pinned_ns, spends) = (1, 0, 0, 0);
-        Some(LeaseAskV1 { lease, child, counters, need, waiting, want, pinned, pinned_ns, spends, is_critical })
+        Some(LeaseAskV1 { need: 1, waiting, want: waiting.max(soon_needed(cap, &share, is_critical)), ..ask })
     }
 
     /// Parent's side: grants a share.
@@ -122,4 +117,9 @@ impl Ledger {
         };
         is_near.then_some(limit)
     }
+}
+
+/// Units that the group will soon need. The reserved part of a limit is granted only when needed.
+fn soon_needed(cap: u64, share: &Share, is_critical: bool) -> u64 {
+    if is_critical { 0 } else { (cap / PIECES).max(share.counters.spent / OF_SPENT) }
 }
