@@ -111,13 +111,8 @@ impl Approvals {
     }
 
     /// Number of approvals, ended ones included.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.known.len()
-    }
-
-    /// True if there are no approvals.
-    pub fn is_empty(&self) -> bool {
-        self.known.is_empty()
     }
 
     /// All approvals, by key.

@@ -179,13 +179,8 @@ impl Dedup {
     }
 
     /// Number of requests remembered.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.shares.total()
-    }
-
-    /// True if no request is remembered.
-    pub fn is_empty(&self) -> bool {
-        self.len() == 0
     }
 
     /// Age up to which every tenant's request ids are recognised, in milliseconds. It shrinks under

@@ -102,13 +102,8 @@ impl ClusterHolds {
     }
 
     /// Number of orders in force.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.orders.len()
-    }
-
-    /// True if no order is in force.
-    pub fn is_empty(&self) -> bool {
-        self.orders.is_empty()
     }
 }
 
@@ -218,6 +213,6 @@ mod tests {
         assert_eq!((found(&holds, [2, 2, 2, 2, 2]), found(&holds, [1, 2, 2, 2, 2])), (vec![], vec![1]));
         assert!(holds.lift(ControlRevision(1)).is_some());
         assert!(holds.lift(ControlRevision(1)).is_none());
-        assert!(holds.is_empty() && holds.by_scope.is_empty() && holds.shapes.is_empty());
+        assert!(holds.orders.is_empty() && holds.by_scope.is_empty() && holds.shapes.is_empty());
     }
 }

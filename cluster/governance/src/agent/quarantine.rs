@@ -37,13 +37,8 @@ impl QuarantineRules {
     }
 
     /// Number of sets in force.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.sets.len()
-    }
-
-    /// True if no rule is in force.
-    pub fn is_empty(&self) -> bool {
-        self.sets.is_empty()
     }
 
     /// Returns the rule that the action triggers: the first blocking one, otherwise the first. The

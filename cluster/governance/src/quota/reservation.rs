@@ -83,13 +83,8 @@ impl Reservations {
     }
 
     /// Number of live reservations.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.live.len()
-    }
-
-    /// True if there are no live reservations.
-    pub fn is_empty(&self) -> bool {
-        self.live.is_empty()
     }
 
     /// All reservations, by key.

@@ -138,13 +138,8 @@ impl LimitTable {
     }
 
     /// Number of limits.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.tenant_of.len()
-    }
-
-    /// True if there are no limits.
-    pub fn is_empty(&self) -> bool {
-        self.tenant_of.is_empty()
     }
 }
 
