@@ -291,9 +291,8 @@ fn severity(excess: &Excess) -> u16 {
 
 /// Reduces a keyed id to 64 bits. It is already a keyed hash.
 fn fold(id: KeyedId) -> u64 {
-    let [first, second] =
-        [&id.0[..8], &id.0[8..]].map(|half| half.iter().fold(0, |sum, byte| sum << 8 | u64::from(*byte)));
-    mix(first ^ second.rotate_left(32))
+    let both = u128::from_be_bytes(id.0);
+    mix((both >> 64) as u64 ^ (both as u64).rotate_left(32))
 }
 
 /// Finalizer of SplitMix64 (Steele, Lea and Flood, 2014).

@@ -15,7 +15,7 @@ const DEEDS_MIN: u32 = 3;
 const _: () = assert!(SILENT_CELLS as usize >= PROBE_CELLS);
 
 /// One agent.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Agent {
     /// Minute of its first action.
     first: u64,
@@ -36,9 +36,7 @@ pub(super) struct Agent {
 
 impl Agent {
     pub fn new(cell: u64, returned: bool) -> Self {
-        let (violations, probes, sum, steps, deeds) = (0, [0; PROBE_CELLS], 0, 0, 0);
-        let payloads = Payloads::default();
-        Self { first: cell, returned, last: cell, violations, probes, sum, steps, deeds, payloads }
+        Self { first: cell, returned, last: cell, ..Self::default() }
     }
 
     pub fn step(&mut self, cell: u64, seen: &DecidedAction) {

@@ -10,21 +10,22 @@ const PLACES: u32 = 4;
 /// Filter size in bits per hash, for an error rate of about one in a hundred.
 const BITS_EACH: u32 = 10;
 
-/// A set of hashes in a fixed number of bytes.
+/// A set of hashes in two generations of `WORDS` × 8 bytes. `WORDS` must be a power of two.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Filter {
+pub(super) struct Filter<const WORDS: usize> {
     young: Vec<u64>,
     old: Vec<u64>,
     /// Number of hashes in the young generation.
     count: u32,
 }
 
-impl Filter {
-    /// Creates two generations of `words` × 8 bytes. `words` must be a power of two.
-    pub fn new(words: usize) -> Self {
-        Self { young: vec![0; words], old: vec![0; words], count: 0 }
+impl<const WORDS: usize> Default for Filter<WORDS> {
+    fn default() -> Self {
+        Self { young: vec![0; WORDS], old: vec![0; WORDS], count: 0 }
     }
+}
 
+impl<const WORDS: usize> Filter<WORDS> {
     pub fn knows(&self, hash: u64) -> bool {
         has(&self.young, hash) || has(&self.old, hash)
     }
@@ -34,12 +35,12 @@ impl Filter {
         if has(&self.young, hash) {
             return;
         }
-        if self.count.saturating_mul(BITS_EACH) >= self.young.len() as u32 * 64 {
+        if self.count.saturating_mul(BITS_EACH) >= WORDS as u32 * 64 {
             std::mem::swap(&mut self.young, &mut self.old);
             self.young.fill(0);
             self.count = 0;
         }
-        places(self.young.len(), hash).for_each(|(word, bit)| self.young[word] |= bit);
+        places(WORDS, hash).for_each(|(word, bit)| self.young[word] |= bit);
         self.count += 1;
     }
 }
@@ -64,7 +65,7 @@ mod tests {
 
     #[test]
     fn what_went_in_lately_is_known_and_little_else_is() {
-        let mut filter = Filter::new(1_024);
+        let mut filter = Filter::<1_024>::default();
         (0..6_000).for_each(|thing| filter.insert(mix(thing)));
         assert!((0..6_000).all(|thing| filter.knows(mix(thing))));
         let mistaken = (10_000..20_000).filter(|thing| filter.knows(mix(*thing))).count();
@@ -73,7 +74,7 @@ mod tests {
 
     #[test]
     fn what_comes_again_stays_and_what_does_not_is_forgotten() {
-        let mut filter = Filter::new(1_024);
+        let mut filter = Filter::<1_024>::default();
         filter.insert(mix(1));
         for thing in 10..60_000 {
             filter.insert(mix(thing));

@@ -17,6 +17,8 @@ const CLUSTER_MIN: u64 = 4;
 const GROUPS_MAX: usize = 8;
 /// Octaves above the usual size of such a group.
 const OCTAVES: u32 = 1;
+/// Signatures remembered per minute. With more, each is shared by too few agents to matter.
+const SIGNATURES_MAX: usize = 200;
 /// 8 KiB a generation: 6,500 signatures.
 const SIGNATURES_WORDS: usize = 1_024;
 
@@ -35,10 +37,10 @@ struct Suspect {
 }
 
 /// Lockstep state of a tenant.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct Lockstep {
     /// Signatures shared before the window.
-    known: Filter,
+    known: Filter<SIGNATURES_WORDS>,
     /// Signatures shared within the window, with their minutes, oldest first.
     shared: VecDeque<(u64, u64)>,
     suspects: VecDeque<Suspect>,
@@ -46,11 +48,6 @@ pub(super) struct Lockstep {
 }
 
 impl Lockstep {
-    pub fn new() -> Self {
-        let (shared, suspects, usual) = (VecDeque::new(), VecDeque::new(), Usual::default());
-        Self { known: Filter::new(SIGNATURES_WORDS), shared, suspects, usual }
-    }
-
     /// Ends a minute. `signed` holds the agents' signatures in order of agents, `acted` the number
     /// of agents that acted.
     pub fn close(&mut self, cell: u64, signed: Vec<(u64, KeyedId)>, acted: u64) -> Option<(Excess, Vec<KeyedId>)> {
@@ -66,45 +63,30 @@ impl Lockstep {
         let mut shared: Vec<(u64, Group)> = groups.into_iter().filter(|(_, group)| group.count > 1).collect();
         shared.sort_by_key(|(signature, group)| (u64::MAX - group.count, *signature));
         let is_minority = |group: &Group| group.count * 2 <= acted;
-        let known = &self.known;
-        let fresh = shared.iter().filter(|(signature, group)| !known.knows(mix(*signature)) && is_minority(group));
-        let fresh: Vec<Group> = fresh.take(GROUPS_MAX).map(|(_, group)| group.clone()).collect();
-        self.remember(cell, shared.iter().map(|(signature, _)| *signature));
+        let fresh = shared.iter().filter(|(signature, group)| !self.known.knows(mix(*signature)) && is_minority(group));
+        let fresh: Vec<&Group> = fresh.take(GROUPS_MAX).map(|(_, group)| group).collect();
+        self.shared.extend(shared.iter().take(SIGNATURES_MAX).map(|(signature, _)| (cell, *signature)));
         let found = fresh.iter().filter_map(|group| self.judge(cell, group)).max_by_key(|(excess, _)| excess.observed);
-        let suspect = |group: &&Group| self.excess(group).is_some();
-        let suspects: Vec<Vec<KeyedId>> = fresh.iter().filter(suspect).map(|group| group.sample.clone()).collect();
-        self.suspects.extend(suspects.into_iter().map(|sample| Suspect { cell, sample }));
         self.usual.learn(fresh.first().map_or(0, |group| group.count));
         found
     }
 
-    fn excess(&self, group: &Group) -> Option<Excess> {
-        self.usual.excess(group.count, CLUSTER_MIN, OCTAVES, 0)
-    }
-
-    /// Reports a group if it contains most agents of an earlier group.
-    fn judge(&self, cell: u64, group: &Group) -> Option<(Excess, Vec<KeyedId>)> {
-        let excess = self.excess(group)?;
+    /// Notes an unusually large group as a suspect. Reports it if it contains most agents of an
+    /// earlier suspect.
+    fn judge(&mut self, cell: u64, group: &Group) -> Option<(Excess, Vec<KeyedId>)> {
+        let excess = self.usual.excess(group.count, CLUSTER_MIN, OCTAVES, 0)?;
         let again = self.suspects.iter().any(|suspect| suspect.cell < cell && overlap(&suspect.sample, &group.sample));
+        self.suspects.push_back(Suspect { cell, sample: group.sample.clone() });
         again.then(|| (excess, group.sample.clone()))
     }
 
-    /// Remembers up to 200 signatures per minute. With more, each is shared by too few agents to
-    /// matter.
-    fn remember(&mut self, cell: u64, signatures: impl Iterator<Item = u64>) {
-        self.shared.extend(signatures.take(200).map(|signature| (cell, signature)));
-    }
-
     fn forget(&mut self, cell: u64) {
-        let over = |then: u64| cell >= then + Pattern::AnomalousCluster.cells();
-        let (shared, suspects) = (&self.shared, &self.suspects);
-        let (old, ended) = (
-            shared.iter().take_while(|(then, _)| over(*then)).count(),
-            suspects.iter().take_while(|suspect| over(suspect.cell)).count(),
-        );
-        let known = &mut self.known;
-        self.shared.drain(..old).for_each(|(_, signature)| known.insert(mix(signature)));
-        self.suspects.drain(..ended);
+        let is_over = |then: u64| cell >= then + Pattern::AnomalousCluster.cells();
+        let old = self.shared.partition_point(|(then, _)| is_over(*then));
+        for (_, signature) in self.shared.drain(..old) {
+            self.known.insert(mix(signature));
+        }
+        self.suspects.retain(|suspect| !is_over(suspect.cell));
     }
 }
 

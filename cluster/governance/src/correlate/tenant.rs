@@ -27,7 +27,7 @@ const TOUCHES_WORDS: usize = 4_096;
 const CALM_CELLS: usize = 3;
 
 /// One tenant.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct Tenant {
     /// The current minute.
     pub cell: u64,
@@ -39,9 +39,9 @@ pub(super) struct Tenant {
     named: [u64; Pattern::ALL.len()],
     agents: BTreeMap<KeyedId, Agent>,
     /// Earlier agents that are silent now.
-    gone: Filter,
+    gone: Filter<AGENTS_WORDS>,
     /// Pairs of agent and resource.
-    touches: Filter,
+    touches: Filter<TOUCHES_WORDS>,
     waves: Waves,
     lockstep: Lockstep,
     violators: u64,
@@ -58,26 +58,7 @@ pub(super) struct Tenant {
 
 impl Tenant {
     pub fn new(cell: u64) -> Self {
-        Self {
-            cell,
-            told: [None; Pattern::ALL.len()],
-            work: 0,
-            named: [0; Pattern::ALL.len()],
-            agents: BTreeMap::new(),
-            gone: Filter::new(AGENTS_WORDS),
-            touches: Filter::new(TOUCHES_WORDS),
-            waves: Waves::new(),
-            lockstep: Lockstep::new(),
-            violators: 0,
-            probers: 0,
-            shifted: 0,
-            calm: [0; CALM_CELLS],
-            usual_wave: Usual::default(),
-            usual_violators: Usual::default(),
-            usual_probers: Usual::default(),
-            usual_calm: Usual::default(),
-            usual_shifted: Usual::default(),
-        }
+        Self { cell, ..Self::default() }
     }
 
     /// Processes an action of the current minute. Ignores agents beyond the bound.

@@ -46,23 +46,25 @@ impl Wave {
 pub(super) struct Waves {
     places: Vec<Option<Wave>>,
     /// Deeds of known agents.
-    deeds: Filter,
+    deeds: Filter<DEEDS_WORDS>,
     /// Deeds that several new agents tried earlier.
-    shared: Filter,
+    shared: Filter<SHARED_WORDS>,
     /// Weight of the heaviest wave in this minute.
     pub heaviest: u64,
 }
 
-impl Waves {
-    pub fn new() -> Self {
+impl Default for Waves {
+    fn default() -> Self {
         Self {
             places: vec![None; CORRELATE_DEEDS_MAX],
-            deeds: Filter::new(DEEDS_WORDS),
-            shared: Filter::new(SHARED_WORDS),
+            deeds: Filter::default(),
+            shared: Filter::default(),
             heaviest: 0,
         }
     }
+}
 
+impl Waves {
     /// Records a deed of a known agent.
     pub fn note_known(&mut self, seen: &DecidedAction) {
         if !seen.violates {
