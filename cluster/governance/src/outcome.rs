@@ -306,7 +306,7 @@ pub struct SettledQuotaV1 {
 
 /// Risk tiers: low < 250 ≤ normal < 500 ≤ high < 750 ≤ elevated.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
 )]
 #[repr(u8)]
 pub enum RiskTier {

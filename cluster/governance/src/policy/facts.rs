@@ -7,6 +7,8 @@ mod redacted;
 pub mod time;
 pub mod tools;
 
+use std::hash::{Hash, Hasher};
+
 use nethical_protocol::action::ActionKind;
 use nethical_protocol::decision::AgentStatus;
 
@@ -21,7 +23,7 @@ use places::is_outside;
 use tools::Tools;
 
 /// Longest key of the cache. An action with a longer one is evaluated each time.
-const KEY_BYTES_MAX: usize = 512;
+const KEY_BYTES_MAX: usize = 640;
 
 /// Names that a bundle reads, and for which the context has an attribute each.
 #[derive(Debug, Default)]
@@ -39,7 +41,7 @@ pub(super) struct Names {
 }
 
 /// Facts about an action that policies may see.
-#[derive(Debug)]
+#[derive(Debug, Hash)]
 pub(super) struct Facts<'a> {
     pub kind: ActionKind,
     /// The tool's canonical name.
@@ -129,45 +131,30 @@ impl<'a> Facts<'a> {
         }
     }
 
-    /// Encodes all facts in a fixed order. Each text follows its length, so that no two actions
-    /// with different facts share a key. None if it is too long to be remembered.
+    /// Encodes all facts. The encodings of `Hash` are prefix-free, so no two actions with different
+    /// facts share a key. None if it is too long to be remembered.
     pub(super) fn key(&self) -> Option<Vec<u8>> {
-        let mut key = Vec::with_capacity(256);
-        let texts = [
-            self.tool,
-            &self.tool_of_server,
-            self.tenant,
-            self.agent,
-            self.session,
-            self.cohort,
-            self.region,
-            self.resource_type,
-            self.resource_id,
-            self.weekday,
-            &self.date,
-        ];
-        let lists = [self.paths, self.hosts, self.programs, self.recipients];
-        let counts = lists.iter().map(|list| list.len() as u32);
-        counts.for_each(|count| key.extend_from_slice(&count.to_le_bytes()));
-        for text in texts.into_iter().chain(lists.into_iter().flatten().map(String::as_str)) {
-            key.extend_from_slice(&(text.len() as u32).to_le_bytes());
-            key.extend_from_slice(text.as_bytes());
-            if key.len() > KEY_BYTES_MAX {
-                return None;
-            }
+        let mut key = KeyWriter(Some(Vec::with_capacity(KEY_BYTES_MAX)));
+        self.hash(&mut key);
+        key.0
+    }
+}
+
+/// Keeps the bytes that `Hash` writes, without hashing them. None once they exceed
+/// [`KEY_BYTES_MAX`].
+struct KeyWriter(Option<Vec<u8>>);
+
+impl Hasher for KeyWriter {
+    fn write(&mut self, bytes: &[u8]) {
+        match &mut self.0 {
+            Some(key) if key.len() + bytes.len() <= KEY_BYTES_MAX => key.extend_from_slice(bytes),
+            _ => self.0 = None,
         }
-        for number in [self.epoch, self.amount, self.bytes, self.usd_micros, self.tokens, self.hour] {
-            key.extend_from_slice(&number.to_le_bytes());
-        }
-        let (status, tier) = (self.status as u8, self.tier as u8);
-        key.extend_from_slice(&[self.kind as u8, status, tier, self.privileged.into(), self.automated.into()]);
-        key.extend_from_slice(&self.effects.bits().to_le_bytes());
-        self.severities.iter().for_each(|severity| key.extend_from_slice(&severity.to_le_bytes()));
-        // A bundle always names the same number of these.
-        key.extend(self.bands.iter().map(|band| *band as u8));
-        key.extend(self.outside.iter().chain(&self.changes_outside).map(|outside| u8::from(*outside)));
-        self.given.iter().for_each(|(_, fact)| fact.key(&mut key));
-        Some(key).filter(|key| key.len() <= KEY_BYTES_MAX)
+    }
+
+    /// Not used: the cache compares whole keys.
+    fn finish(&self) -> u64 {
+        0
     }
 }
 

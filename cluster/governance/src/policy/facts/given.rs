@@ -59,8 +59,9 @@ pub struct AttributeShape {
     inner: BTreeMap<String, AttributeShape>,
 }
 
-/// Value of an attribute in one action.
-#[derive(Debug, Clone, PartialEq)]
+/// Value of an attribute in one action. Its tag takes one byte in the cache's key.
+#[derive(Debug, Clone, PartialEq, Hash)]
+#[repr(u8)]
 pub enum Fact {
     /// The action has none.
     Absent,
@@ -185,37 +186,6 @@ impl AttributeShape {
         let Fact::Record(facts) = fact else { return RestrictedExpression::new_bool(true) };
         let there = self.inner.iter().zip(facts).filter(|(_, fact)| **fact != Fact::Absent);
         record(there.map(|((name, named), fact)| (name.clone(), named.present(fact))))
-    }
-}
-
-impl Fact {
-    /// Appends the value to a key. Different values give different bytes.
-    pub fn key(&self, key: &mut Vec<u8>) {
-        let count = |key: &mut Vec<u8>, tag: u8, count: usize| {
-            key.push(tag);
-            key.extend_from_slice(&(count as u32).to_le_bytes());
-        };
-        match self {
-            Self::Absent => key.push(0),
-            Self::Unread => key.push(1),
-            Self::Flag(flag) => key.extend_from_slice(&[2, u8::from(*flag)]),
-            Self::Number(number) => {
-                key.push(3);
-                key.extend_from_slice(&number.to_le_bytes());
-            }
-            Self::Text(text) => {
-                count(key, 4, text.len());
-                key.extend_from_slice(text.as_bytes());
-            }
-            Self::Texts(texts) => {
-                count(key, 5, texts.len());
-                texts.iter().for_each(|text| {
-                    count(key, 4, text.len());
-                    key.extend_from_slice(text.as_bytes());
-                });
-            }
-            Self::Record(facts) => facts.iter().for_each(|fact| fact.key(key)),
-        }
     }
 }
 
