@@ -3,14 +3,13 @@
 use std::collections::BTreeSet;
 
 use cedar_policy::{Context, EvalResult};
-use serde_json::Value as Json;
 
 use super::PolicyInput;
 use super::diff::{RuleView, view};
 use super::error::PolicyError;
 use super::facts::Facts;
 use super::read;
-use super::reads::{Reads, path_of};
+use super::reads::{Reads, paths_in};
 use super::request::Vocabulary;
 
 /// A rule with the facts that its conditions read.
@@ -36,21 +35,11 @@ pub fn explain(text: &str, rules: &[[u8; 8]], input: &PolicyInput<'_>) -> Result
     let asked = statements.iter().filter(|statement| rules.contains(&statement.rule.hash()));
     let explained = asked.map(|statement| {
         let mut paths = BTreeSet::new();
-        collect(&statement.json["conditions"], &mut paths);
+        paths_in(&statement.json["conditions"], &mut paths);
         let value = |path: Vec<&str>| (shown(&path), value_at(context, &path).map(|value| value.to_string()));
         Explained { rule: view(statement, text), facts: paths.into_iter().map(value).collect() }
     });
     Ok(explained.collect())
-}
-
-/// Collects the attributes of the context that an expression reads.
-fn collect<'j>(expression: &'j Json, paths: &mut BTreeSet<Vec<&'j str>>) {
-    match (path_of(expression), expression) {
-        (Some(path), _) => drop(paths.insert(path)),
-        (None, Json::Object(fields)) => fields.values().for_each(|field| collect(field, paths)),
-        (None, Json::Array(items)) => items.iter().for_each(|item| collect(item, paths)),
-        _ => {}
-    }
 }
 
 fn value_at(context: &Context, path: &[&str]) -> Option<EvalResult> {

@@ -136,16 +136,13 @@ impl Reads {
         if let Some(path) = path_of(expression) {
             return if is_named(&path) { Self::NAMED } else { Self::of_path(&path.join(".")) };
         }
-        match expression {
-            Value::Object(fields) => match fields.get("Var").filter(|_| fields.len() == 1) {
-                Some(Value::String(name)) if name == "principal" => Self::PRINCIPAL,
-                Some(Value::String(name)) if name == "resource" => Self::RESOURCE_ABOVE,
-                Some(Value::String(name)) if name == "action" => Self::NOTHING,
-                Some(_) => Self::EVERYTHING,
-                None => fields.values().fold(Self::NOTHING, |reads, field| reads.or(Self::of_expression(field))),
-            },
-            Value::Array(items) => items.iter().fold(Self::NOTHING, |reads, item| reads.or(Self::of_expression(item))),
-            _ => Self::NOTHING,
+        let variable = expression.as_object().filter(|fields| fields.len() == 1).and_then(|fields| fields.get("Var"));
+        match variable.map(Value::as_str) {
+            Some(Some("principal")) => Self::PRINCIPAL,
+            Some(Some("resource")) => Self::RESOURCE_ABOVE,
+            Some(Some("action")) => Self::NOTHING,
+            Some(_) => Self::EVERYTHING,
+            None => children(expression).map(Self::of_expression).fold(Self::NOTHING, Self::or),
         }
     }
 
@@ -154,23 +151,19 @@ impl Reads {
         let below = |longer: &str, shorter: &str| {
             longer.strip_prefix(shorter).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
         };
-        let touches = |known: &str| below(known, path) || below(path, known);
-        let mut touched = Self::TABLE
-            .iter()
-            .filter(|(_, paths)| paths.iter().any(|known| touches(known)))
-            .fold(Self::NOTHING, |reads, (fact, _)| reads.or(*fact));
+        let mut all: Vec<(String, Reads)> = Vec::new();
+        for (fact, paths) in Self::TABLE {
+            all.extend(paths.iter().map(|known| (known.to_string(), *fact)));
+        }
         for (place, name) in detect::NAMES.into_iter().enumerate() {
-            let each =
-                [(format!("detect.{name}"), Self::found(place)), (format!("severity.{name}"), Self::severity(place))];
-            touched =
-                each.into_iter().filter(|(known, _)| touches(known)).fold(touched, |reads, (_, fact)| reads.or(fact));
+            all.push((format!("detect.{name}"), Self::found(place)));
+            all.push((format!("severity.{name}"), Self::severity(place)));
         }
         for (place, name) in Effects::NAMES.into_iter().enumerate() {
-            if touches(&format!("effects.{name}")) {
-                touched = touched.or(Self::effect(place));
-            }
+            all.push((format!("effects.{name}"), Self::effect(place)));
         }
-        if touched == Self::NOTHING { Self::EVERYTHING } else { touched }
+        let touched = all.iter().filter(|(known, _)| below(known, path) || below(path, known));
+        touched.map(|(_, fact)| *fact).reduce(Self::or).unwrap_or(Self::EVERYTHING)
     }
 }
 
@@ -197,11 +190,26 @@ pub(super) fn names_in(record: &str, expression: &Value, found: &mut BTreeSet<St
     {
         found.insert((*name).to_owned());
     }
-    match expression {
-        Value::Object(fields) => fields.values().for_each(|field| names_in(record, field, found)),
-        Value::Array(items) => items.iter().for_each(|item| names_in(record, item, found)),
-        _ => {}
+    for child in children(expression) {
+        names_in(record, child, found);
     }
+}
+
+/// Adds the attributes of the context that an expression reads, each with its full path.
+pub(super) fn paths_in<'j>(expression: &'j Value, found: &mut BTreeSet<Vec<&'j str>>) {
+    if let Some(path) = path_of(expression) {
+        found.insert(path);
+        return;
+    }
+    for child in children(expression) {
+        paths_in(child, found);
+    }
+}
+
+/// The values directly inside a part of a policy's JSON form.
+pub(super) fn children(expression: &Value) -> impl Iterator<Item = &Value> {
+    let fields = expression.as_object().into_iter().flat_map(|fields| fields.values());
+    fields.chain(expression.as_array().into_iter().flatten())
 }
 
 /// Returns `["agent", "tier"]` for `context.agent.tier` and `context.agent has tier`. None if the

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 use super::facts::Facts;
-use super::reads::{Reads, path_of};
+use super::reads::{Reads, children, path_of};
 
 /// The numbers, with their paths in the context.
 const NUMBERS: [(Reads, [&str; 2]); 4] = [
@@ -39,15 +39,13 @@ impl Thresholds {
 
     fn search(&mut self, expression: &Value) {
         if let Some((number, constant)) = comparison(expression) {
-            return self.steps[number].extend([constant, constant.saturating_add(1)]);
-        }
-        match expression {
-            _ if path_of(expression).is_some() || expression.get("Var").is_some() => {
-                self.exact = self.exact.or(Reads::of_expression(expression));
+            self.steps[number].extend([constant, constant.saturating_add(1)]);
+        } else if path_of(expression).is_some() || expression.get("Var").is_some() {
+            self.exact = self.exact.or(Reads::of_expression(expression));
+        } else {
+            for child in children(expression) {
+                self.search(child);
             }
-            Value::Object(fields) => fields.values().for_each(|field| self.search(field)),
-            Value::Array(items) => items.iter().for_each(|item| self.search(item)),
-            _ => {}
         }
     }
 

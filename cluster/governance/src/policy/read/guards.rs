@@ -15,7 +15,7 @@ use crate::outcome::RiskTier;
 use crate::policy::error::PolicyError;
 use crate::policy::facts::places::is_directory;
 use crate::policy::facts::time::WEEKDAYS;
-use crate::policy::reads::path_of;
+use crate::policy::reads::{children, path_of};
 use crate::quota::band::Band;
 
 /// A comparison of an attribute of the context with a value in the policy. The attribute stands on
@@ -134,14 +134,8 @@ fn range(path: &[&str]) -> Option<(i64, i64)> {
 
 /// Collects all comparisons in an expression.
 fn collect<'j>(expression: &'j Json, found: &mut Vec<Comparison<'j>>) {
-    match expression {
-        Json::Object(fields) => {
-            compared(expression, found);
-            fields.values().for_each(|field| collect(field, found));
-        }
-        Json::Array(items) => items.iter().for_each(|item| collect(item, found)),
-        _ => {}
-    }
+    compared(expression, found);
+    children(expression).for_each(|child| collect(child, found));
 }
 
 /// Collects the comparisons that must all hold.

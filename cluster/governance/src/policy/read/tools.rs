@@ -2,8 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::Value as Json;
-
 use nethical_protocol::fields::{is_slip, nearest};
 
 use super::Parsed;
@@ -11,7 +9,7 @@ use crate::analysis::names;
 use crate::policy::error::PolicyError;
 use crate::policy::facts::given::{AttributeShape, CENTS, Kind};
 use crate::policy::facts::tools::{Arg, Is, ToolSignature, Tools, found as argument};
-use crate::policy::reads::path_of;
+use crate::policy::reads::paths_in;
 
 /// Problems of one policy: tools that are probably misspelt, arguments that the tool does not have,
 /// and uses that contradict its types. A policy for any tool may read what some tools lack.
@@ -31,18 +29,9 @@ pub fn check(text: &str, parsed: &Parsed, tools: &Tools, given: Option<&Attribut
         return slip.map(told).into_iter().collect();
     }
     let mut paths = BTreeSet::new();
-    collect(&parsed.json["conditions"], &mut paths);
+    paths_in(&parsed.json["conditions"], &mut paths);
+    paths.retain(|path| matches!(path[..], ["args", _, ..]));
     paths.into_iter().filter_map(|path| fault(text, parsed, (name, &meant), &path[1..], given)).collect()
-}
-
-/// Collects the arguments that an expression reads.
-fn collect<'j>(expression: &'j Json, paths: &mut BTreeSet<Vec<&'j str>>) {
-    match (path_of(expression), expression) {
-        (Some(path), _) if path.len() > 1 && path[0] == "args" => drop(paths.insert(path)),
-        (_, Json::Object(fields)) => fields.values().for_each(|field| collect(field, paths)),
-        (_, Json::Array(items)) => items.iter().for_each(|item| collect(item, paths)),
-        _ => {}
-    }
 }
 
 /// The problem of one argument, if it has one.
