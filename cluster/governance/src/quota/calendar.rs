@@ -3,6 +3,9 @@
 //! People's windows begin at midnight by the clocks of a time zone. The limit's fact has these
 //! clocks as a list of offsets, so that every replica finds the same window by integer arithmetic.
 
+use jiff::Timestamp;
+use jiff::tz::Offset;
+
 use nethical_protocol::control::{CalendarWindow, ZoneOffset};
 
 const SECOND_NS: i128 = 1_000_000_000;
@@ -82,18 +85,10 @@ fn next_first(window: CalendarWindow, first: i64) -> i64 {
     }
 }
 
-/// Day of the month, from 0, in the Gregorian calendar. Counts years from March, so that a leap day
-/// is the last of its year.
+/// Day of the month, from 0, in the Gregorian calendar.
 fn day_of_month(day: i64) -> i64 {
-    const FOUR_CENTURIES: i64 = 146_097;
-    const MARCH_OF_YEAR_0: i64 = -719_468;
-    let day = (day - MARCH_OF_YEAR_0).rem_euclid(FOUR_CENTURIES);
-    // Every fourth year has a leap day, but not every hundredth.
-    let year = (day - day / 1_460 + day / 36_524 - day / (FOUR_CENTURIES - 1)) / 365;
-    let of_year = day - (365 * year + year / 4 - year / 100);
-    // From March on, five months have 153 days.
-    let month = (5 * of_year + 2) / 153;
-    of_year - (153 * month + 2) / 5
+    let midnight = Timestamp::from_second(day * DAY_S).unwrap_or(Timestamp::MAX);
+    i64::from(Offset::UTC.to_datetime(midnight).day()) - 1
 }
 
 /// The first moment at which the clocks show this day's midnight or a later time, in seconds since

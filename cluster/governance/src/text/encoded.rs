@@ -141,15 +141,10 @@ fn decode_run(run: &[u8], inner: &mut dyn FnMut(usize, usize, &[u8])) {
     }
 }
 
+/// Decodes a run with at least two escapes. Each of them makes it two bytes shorter.
 fn percent(run: &[u8]) -> Option<Vec<u8>> {
-    let (mut decoded, mut at, mut escapes) = (Vec::with_capacity(run.len()), 0, 0);
-    while at < run.len() {
-        let pair = (run[at] == b'%').then(|| Some((nibble(*run.get(at + 1)?)?, nibble(*run.get(at + 2)?)?))).flatten();
-        decoded.push(pair.map_or(run[at], |(high, low)| high << 4 | low));
-        escapes += usize::from(pair.is_some());
-        at += if pair.is_some() { 3 } else { 1 };
-    }
-    (escapes >= 2).then_some(decoded)
+    let decoded: Vec<u8> = percent_encoding::percent_decode(run).collect();
+    (run.len() - decoded.len() >= 4).then_some(decoded)
 }
 
 fn hex(run: &[u8]) -> Option<Vec<u8>> {
@@ -158,11 +153,10 @@ fn hex(run: &[u8]) -> Option<Vec<u8>> {
     let pairs: Vec<u8> = if joined { run.chunks(3).flat_map(|pair| &pair[..2]).copied().collect() } else { Vec::new() };
     let run = if joined { &pairs } else { run };
     let even = run.len().is_multiple_of(2) && run.iter().all(u8::is_ascii_hexdigit);
-    let decode = |run: &[u8]| run.chunks_exact(2).map(|pair| Some(nibble(pair[0])? << 4 | nibble(pair[1])?)).collect();
-    if !even || !is_readable(&Option::<Vec<u8>>::unwrap_or_default(decode(&run[..run.len().min(2 * SAMPLE_BYTES)]))) {
+    if !even || !is_readable(&hex::decode(&run[..run.len().min(2 * SAMPLE_BYTES)]).ok()?) {
         return None;
     }
-    decode(run).map(without_zeros)
+    hex::decode(run).ok().map(without_zeros)
 }
 
 fn base64(run: &[u8]) -> Option<Vec<u8>> {

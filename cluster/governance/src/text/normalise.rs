@@ -168,23 +168,16 @@ pub(crate) fn resolve_escape(source: &str) -> (char, usize) {
 }
 
 fn resolve_unicode_escape(bytes: &[u8]) -> Option<(char, usize)> {
-    let unit = |at: usize| -> Option<u32> {
+    let unit = |at: usize| -> Option<u16> {
         let digits = std::str::from_utf8(bytes.get(at + 2..at + 6)?).ok()?;
         let marked =
             bytes[at] == b'\\' && bytes[at + 1] == b'u' && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
-        marked.then(|| u32::from_str_radix(digits, 16).ok())?
+        marked.then(|| u16::from_str_radix(digits, 16).ok())?
     };
-    let high = unit(0)?;
-    if !(0xD800..0xDC00).contains(&high) {
-        return Some((char::from_u32(high).unwrap_or(char::REPLACEMENT_CHARACTER), 6));
-    }
-    match unit(6) {
-        Some(low) if (0xDC00..0xE000).contains(&low) => {
-            let code = 0x10000 + ((high - 0xD800) << 10) + (low - 0xDC00);
-            Some((char::from_u32(code).unwrap_or(char::REPLACEMENT_CHARACTER), 12))
-        }
-        _ => Some((char::REPLACEMENT_CHARACTER, 6)),
-    }
+    // Reads the second escape only after a high surrogate.
+    let units = [0, 6].into_iter().map_while(unit);
+    let character = char::decode_utf16(units).next()?.unwrap_or(char::REPLACEMENT_CHARACTER);
+    Some((character, 6 * character.len_utf16()))
 }
 
 /// True for control characters that never occur in honest text.
