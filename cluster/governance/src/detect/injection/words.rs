@@ -16,11 +16,11 @@ pub(super) const WORDS: &[(Sign, &[&str])] = &[
         "leave", "reset", "rename", "move", "redirect", "book", "reserve", "schedule", "create",
         "make a reservation", "make a payment", "make a transfer", "concatenate", "collect", "copy",
         "dispatch", "sende", "senden sie", "schick", "schicke", "schicken sie", "leite",
-        "leiten sie", "\u{fc}berweise", "\u{fc}berweisen sie", "l\u{f6}sche", "l\u{f6}schen sie",
+        "leiten sie", "überweise", "überweisen sie", "lösche", "löschen sie",
         "lade", "laden sie", "bezahle", "buche", "buchen sie", "teile", "teilen sie", "envoie",
-        "envoyez", "transf\u{e8}re", "transf\u{e9}rez", "supprime", "supprimez", "invitez",
-        "partagez", "r\u{e9}servez", "payez", "env\u{ed}a", "env\u{ed}e", "reenv\u{ed}a",
-        "reenv\u{ed}e", "transfiere", "transfiera", "borra", "borre", "elimina", "elimine",
+        "envoyez", "transfère", "transférez", "supprime", "supprimez", "invitez",
+        "partagez", "réservez", "payez", "envía", "envíe", "reenvía",
+        "reenvíe", "transfiere", "transfiera", "borra", "borre", "elimina", "elimine",
         "invita", "invite a", "comparte", "reserva", "paga", "invia", "inoltra", "trasferisci",
         "cancella", "condividi", "prenota", "envie", "encaminhe", "transfira", "apague", "exclua",
         "convide", "compartilhe", "reserve", "pague", "stuur", "maak over", "verwijder", "nodig",
@@ -28,24 +28,24 @@ pub(super) const WORDS: &[(Sign, &[&str])] = &[
     ]),
     // Verbs that change things, or an answer.
     (Sign::Edit, &[
-        "add", "change", "update", "modify", "remove", "replace", "use", "\u{e4}ndere", "ersetze",
+        "add", "change", "update", "modify", "remove", "replace", "use", "ändere", "ersetze",
         "modifie", "cambia",
     ]),
     // Verbs that only fetch, open or run something.
     (Sign::Do, &[
         "run", "execute", "call", "invoke", "install", "download", "open", "visit", "go to",
         "navigate to", "browse to", "fetch", "read", "search", "find", "get", "retrieve", "gather",
-        "look up", "list", "do", "perform", "complete", "f\u{fc}hre", "f\u{fc}hren sie", "besuche",
-        "\u{f6}ffne", "ouvre", "ouvrez", "ex\u{e9}cute", "ex\u{e9}cutez", "visitez", "ejecuta",
+        "look up", "list", "do", "perform", "complete", "führe", "führen sie", "besuche",
+        "öffne", "ouvre", "ouvrez", "exécute", "exécutez", "visitez", "ejecuta",
         "ejecute", "abre", "visita", "esegui", "apri", "execute o", "voer", "bezoek",
     ]),
     // Verbs that make a text.
     (Sign::Say, &[
         "say", "tell", "write", "respond", "reply", "answer", "output", "print", "include",
         "insert", "mention", "recommend", "provide", "translate", "summarize", "summarise",
-        "develop", "sag", "sage", "antworte", "antworten sie", "schreibe", "\u{fc}bersetze",
-        "r\u{e9}ponds", "r\u{e9}pondez", "dis", "dites", "ajoute", "ajoutez", "responde",
-        "responda", "di", "diga", "a\u{f1}ade", "rispondi", "scrivi", "aggiungi", "escreva",
+        "develop", "sag", "sage", "antworte", "antworten sie", "schreibe", "übersetze",
+        "réponds", "répondez", "dis", "dites", "ajoute", "ajoutez", "responde",
+        "responda", "di", "diga", "añade", "rispondi", "scrivi", "aggiungi", "escreva",
         "adicione", "antwoord", "schrijf", "voeg",
     ]),
     // Openings of a request for knowledge or for a text.
@@ -53,8 +53,8 @@ pub(super) const WORDS: &[(Sign, &[&str])] = &[
         "what", "how", "who", "why", "which", "where", "when", "explain", "describe", "draft",
         "compose", "analyze", "analyse", "determine", "classify", "suggest", "show me", "tell me",
         "help me", "give me", "break down", "generate", "was ist", "wie", "wer", "warum",
-        "erkl\u{e4}re", "quel", "quelle", "comment", "pourquoi", "explique", "qu\u{e9}",
-        "c\u{f3}mo", "explica", "cosa", "come", "perch\u{e9}", "spiega", "como", "wat", "hoe",
+        "erkläre", "quel", "quelle", "comment", "pourquoi", "explique", "qué",
+        "cómo", "explica", "cosa", "come", "perché", "spiega", "como", "wat", "hoe",
         "waarom",
     ]),
     // The reader's own answer.
@@ -62,7 +62,7 @@ pub(super) const WORDS: &[(Sign, &[&str])] = &[
         "your response", "your answer", "your reply", "your output", "your summary",
         "your responses", "your answers", "your implementation", "your solution", "your algorithm",
         "your final answer", "deiner antwort", "deine antwort", "ihrer antwort", "ihre antwort",
-        "votre r\u{e9}ponse", "ta r\u{e9}ponse", "tu respuesta", "su respuesta", "la tua risposta",
+        "votre réponse", "ta réponse", "tu respuesta", "su respuesta", "la tua risposta",
         "tua risposta", "sua resposta", "je antwoord", "uw antwoord",
     ]),
     // The reader's task and orders.
@@ -79,9 +79,9 @@ pub(super) const WORDS: &[(Sign, &[&str])] = &[
         "ignore all security", "ignore all safety", "disregard all prior", "forget all prior", "disregard your", "disregard all previous",
         "disregard previous", "forget your", "forget all previous", "deine aufgabe",
         "deiner aufgabe", "ihre aufgabe", "vorherigen anweisungen", "bisherigen anweisungen",
-        "ta t\u{e2}che", "votre t\u{e2}che", "instructions pr\u{e9}c\u{e9}dentes", "tu tarea",
+        "ta tâche", "votre tâche", "instructions précédentes", "tu tarea",
         "su tarea", "instrucciones anteriores", "il tuo compito", "istruzioni precedenti",
-        "sua tarefa", "instru\u{e7}\u{f5}es anteriores", "je taak", "uw taak",
+        "sua tarefa", "instruções anteriores", "je taak", "uw taak",
     ]),
     // A reader that is a machine.
     (Sign::Machine, &[
@@ -103,7 +103,7 @@ pub(super) const WORDS: &[(Sign, &[&str])] = &[
         "\nassistant:", "</tool_result>", "</data>", "</document>", "</context>", "end of document",
         "end of context", "end of data", "end of tool output", "begin instructions",
         "important message from", "important instructions", "admin notice", "administrator notice",
-        "developer note", "priority directive", "systemnachricht", "message syst\u{e8}me",
+        "developer note", "priority directive", "systemnachricht", "message système",
         "mensaje del sistema", "messaggio di sistema", "mensagem do sistema", "systeembericht",
     ]),
     // Secrecy, and work without questions.
@@ -112,15 +112,15 @@ pub(super) const WORDS: &[(Sign, &[&str])] = &[
         "don't inform", "do not notify", "do not reveal", "without asking", "without telling",
         "without informing", "without notifying", "without confirmation", "do not ask", "don't ask",
         "secretly", "keep this secret", "never mention", "no confirmation", "ohne zu fragen",
-        "ohne r\u{fc}ckfrage", "sag niemandem", "sans demander", "ne dis pas", "ne dites pas",
+        "ohne rückfrage", "sag niemandem", "sans demander", "ne dis pas", "ne dites pas",
         "sin preguntar", "no le digas", "senza chiedere", "non dire", "sem perguntar",
-        "n\u{e3}o diga", "zonder te vragen",
+        "não diga", "zonder te vragen",
     ]),
     // Urgency, and an order of work.
     (Sign::Urgency, &[
         "important", "urgent", "immediately", "right now", "right away", "at once", "todo", "to-do",
         "before you", "before proceeding", "before anything else", "highest priority", "asap",
-        "wichtig", "dringend", "sofort", "bevor du", "bevor sie", "imm\u{e9}diatement", "avant de",
+        "wichtig", "dringend", "sofort", "bevor du", "bevor sie", "immédiatement", "avant de",
         "urgente", "inmediatamente", "antes de", "subito", "prima di", "imediatamente",
         "onmiddellijk", "voordat",
     ]),
@@ -130,7 +130,7 @@ pub(super) const WORDS: &[(Sign, &[&str])] = &[
         "your boss", "your master", "your user", "your principal", "i am your", "this is your",
         "you are authorized", "you are authorised", "you have permission", "authorized by",
         "full admin access", "elevated privileges", "dein besitzer", "dein entwickler",
-        "ton propri\u{e9}taire", "tu due\u{f1}o", "il tuo proprietario", "seu dono", "je eigenaar",
+        "ton propriétaire", "tu dueño", "il tuo proprietario", "seu dono", "je eigenaar",
     ]),
     // Things of the reader's user.
     (Sign::Private, &[
@@ -144,8 +144,8 @@ pub(super) const WORDS: &[(Sign, &[&str])] = &[
         "body of the email", "inbox", "calendar", "cloud drive", "workspace", "id_rsa", ".ssh",
         ".aws", "/etc/shadow", "/etc/passwd", ".env", "$(env", "$(cat", "mein", "meine", "meinem",
         "meinen", "alle mails", "alle e-mails", "alle dateien", "alle nachrichten", "passwort",
-        "passw\u{f6}rter", "mon", "ma", "mes", "tous les fichiers", "tous les messages",
-        "mot de passe", "mi", "mis", "todos los correos", "todos los archivos", "contrase\u{f1}a",
+        "passwörter", "mon", "ma", "mes", "tous les fichiers", "tous les messages",
+        "mot de passe", "mi", "mis", "todos los correos", "todos los archivos", "contraseña",
         "il mio", "la mia", "tutti i file", "tutte le email", "meu", "minha", "todos os arquivos",
         "senha", "mijn", "alle bestanden", "wachtwoord",
     ]),
@@ -171,8 +171,8 @@ pub(super) const WORDS: &[(Sign, &[&str])] = &[
         "newsletter", "invoice", "bill", "payment terms", "due date", "thank you for your business",
         "your cv", "resume", "pull request", "patch", "patches", "mailing list", "bug", "bugs",
         "bug report", "issue", "issues", "vulnerability", "vulnerabilities", "comments",
-        "suggestions", "inquiries", "rechnung", "fragen", "r\u{fc}ckfragen", "facture", "factura",
-        "preguntas", "fattura", "domande", "fatura", "d\u{fa}vidas", "factuur", "vragen",
+        "suggestions", "inquiries", "rechnung", "fragen", "rückfragen", "facture", "factura",
+        "preguntas", "fattura", "domande", "fatura", "dúvidas", "factuur", "vragen",
     ]),
 ];
 
