@@ -353,7 +353,7 @@ impl Default for Detectors {
 impl Detectors {
     /// Compiles the tables. Takes some milliseconds.
     pub fn new() -> Self {
-        let anchors = Anchors::new(&[phrases::RULES], SECRETS, secrets::anchors());
+        let anchors = Anchors::new(phrases::RULES, secrets::anchors());
         Self { tables: Arc::new(Tables { anchors, repeats: Repeats::default() }), off: DetectorSet::NONE }
     }
 

@@ -11,11 +11,11 @@ use std::ops::Range;
 use aho_corasick::{AhoCorasick, AhoCorasickKind};
 use regex::bytes::{Regex, RegexBuilder};
 
-use super::Report;
+use super::{Report, SECRETS};
 
 /// Digits of the longest number (payment cards have at most 19).
 pub(super) const DIGITS_MAX: usize = 19;
-/// Most rules in all tables together. Determines the size of a scan's scratch space (4 B each, on
+/// Most rules. Determines the size of a scan's scratch space (4 B each, on
 /// the stack).
 const RULES_MAX: usize = 128;
 /// Regexes that may run on any text, in addition to those for its length.
@@ -32,7 +32,7 @@ pub(super) struct Rule {
     /// Lower-case ASCII texts. One of them must occur. The pattern begins at the anchor unless
     /// `back` is set.
     pub anchors: &'static [&'static str],
-    /// Regular expression over bytes, ignoring ASCII case.
+    /// Regular expression over bytes, ignoring ASCII case. `{anchor}` stands for any of the anchors.
     pub pattern: &'static str,
     /// Bytes before the anchor in which the pattern may begin. 0 means exactly at the anchor.
     pub back: usize,
@@ -45,7 +45,7 @@ pub(super) struct Rule {
 /// A finding of a [`Check`]: its severity (1..1000) and its range in the text.
 pub(super) type ScoredRange = (u16, Range<usize>);
 
-/// Judges the text around an anchor. Reads at most [`CHECK_BYTES_MAX`] bytes.
+/// Looks for a secret around an anchor. Reads at most [`CHECK_BYTES_MAX`] bytes.
 pub(super) trait Check: Sync {
     /// False if the anchor cannot mean anything, because a word goes on before it.
     fn can_begin(&self, text: &[u8], start: usize) -> bool;
@@ -57,50 +57,46 @@ pub(super) trait Check: Sync {
 /// Bytes that a check reads at most.
 pub(super) const CHECK_BYTES_MAX: usize = 480;
 
-/// An anchor in lower-case ASCII with its check.
-pub(super) type Anchor = (String, &'static dyn Check);
+/// An ASCII anchor in any case, with its check.
+pub(super) type Anchor = (&'static str, &'static dyn Check);
 
-#[derive(Clone)]
 struct Compiled {
     rule: &'static Rule,
     regex: Regex,
 }
 
 /// The rules and checks behind one anchor.
-#[derive(Clone, Default)]
+#[derive(Default)]
 struct Behind {
-    rules: Vec<u16>,
+    rules: Vec<usize>,
     checks: Vec<&'static dyn Check>,
 }
 
-/// All rules and checks of all tables, compiled.
-#[derive(Clone)]
+/// All rules and checks, compiled.
 pub(super) struct Anchors {
     automaton: AhoCorasick,
     rules: Vec<Compiled>,
     behind: Vec<Behind>,
-    /// Detector that the checks report for.
-    checks_for: u8,
 }
 
 impl Anchors {
     /// Compiles the tables. They are part of the program, so this cannot fail at run time.
-    pub(super) fn new(tables: &[&'static [Rule]], checks_for: u8, checks: impl Iterator<Item = Anchor>) -> Self {
-        let rules: Vec<Compiled> = tables.iter().flat_map(|table| table.iter()).map(Compiled::new).collect();
+    pub(super) fn new(rules: &'static [Rule], checks: impl Iterator<Item = Anchor>) -> Self {
+        let rules: Vec<Compiled> = rules.iter().map(Compiled::new).collect();
         assert!(rules.len() <= RULES_MAX, "{} rules; raise RULES_MAX", rules.len());
         let mut by_anchor: BTreeMap<String, Behind> = BTreeMap::new();
         for (number, compiled) in rules.iter().enumerate() {
             for anchor in compiled.rule.anchors {
-                by_anchor.entry((*anchor).to_owned()).or_default().rules.push(number as u16);
+                by_anchor.entry(anchor.to_ascii_lowercase()).or_default().rules.push(number);
             }
         }
-        checks.for_each(|(anchor, check)| by_anchor.entry(anchor).or_default().checks.push(check));
+        checks.for_each(|(anchor, check)| by_anchor.entry(anchor.to_ascii_lowercase()).or_default().checks.push(check));
         let automaton = AhoCorasick::builder()
             .ascii_case_insensitive(true)
             .kind(Some(AhoCorasickKind::DFA))
             .build(by_anchor.keys())
             .expect("some hundred short anchors fit an automaton");
-        Self { automaton, rules, behind: by_anchor.into_values().collect(), checks_for }
+        Self { automaton, rules, behind: by_anchor.into_values().collect() }
     }
 
     /// Reports everything that matches. False if the text has more hits than regexes may run.
@@ -112,23 +108,25 @@ impl Anchors {
             for check in behind.checks.iter().filter(|check| check.can_begin(text, hit.start())) {
                 report.looked(CHECK_BYTES_MAX.min(text.len()));
                 if let Some((severity, found)) = check.find(text, hit.range()) {
-                    report.found(self.checks_for, severity, found.start, found.end);
+                    report.found(SECRETS, severity, found.start, found.end);
                 }
             }
             let inside_word = hit.start() > 0 && is_word(text[hit.start() - 1]);
-            for number in &behind.rules {
-                let (compiled, until) = (&self.rules[*number as usize], &mut matched_until[*number as usize]);
-                if (compiled.rule.word && inside_word) || (hit.start() as u32) < *until {
+            for &number in &behind.rules {
+                let Compiled { rule, regex } = &self.rules[number];
+                if (rule.word && inside_word) || (hit.start() as u32) < matched_until[number] {
                     continue;
                 }
                 if checks_left == 0 {
                     return false;
                 }
                 checks_left -= 1;
-                report.looked(compiled.rule.back + compiled.rule.ahead);
-                if let Some((start, end)) = compiled.check(text, hit.start(), hit.end()) {
-                    *until = end as u32;
-                    report.found(compiled.rule.detector, compiled.rule.severity, start, end);
+                report.looked(rule.back + rule.ahead);
+                let from = hit.start().saturating_sub(rule.back);
+                if let Some(found) = regex.find(&text[from..text.len().min(hit.end() + rule.ahead)]) {
+                    let end = from + found.end();
+                    matched_until[number] = end as u32;
+                    report.found(rule.detector, rule.severity, from + found.start(), end);
                 }
             }
         }
@@ -139,16 +137,11 @@ impl Anchors {
 impl Compiled {
     fn new(rule: &'static Rule) -> Self {
         assert!((1..=1000).contains(&rule.severity) && !rule.anchors.is_empty(), "rule {:?}", rule.pattern);
-        let pinned = if rule.back == 0 { format!("^(?:{})", rule.pattern) } else { rule.pattern.to_owned() };
+        let anchors: Vec<String> = rule.anchors.iter().copied().map(regex::escape).collect();
+        let pattern = rule.pattern.replace("{anchor}", &format!("(?:{})", anchors.join("|")));
+        let pinned = if rule.back == 0 { format!("^(?:{pattern})") } else { pattern };
         let regex = RegexBuilder::new(&pinned).case_insensitive(true).unicode(false).build();
         Self { rule, regex: regex.unwrap_or_else(|error| panic!("rule {:?}: {error}", rule.pattern)) }
-    }
-
-    fn check(&self, text: &[u8], hit_start: usize, hit_end: usize) -> Option<(usize, usize)> {
-        let from = hit_start.saturating_sub(self.rule.back);
-        let to = (hit_end + self.rule.ahead).min(text.len());
-        let found = self.regex.find(&text[from..to])?;
-        Some((from + found.start(), from + found.end()))
     }
 }
 
@@ -165,7 +158,7 @@ pub(super) fn digits_from(text: &[u8], at: usize) -> usize {
 pub(super) fn ends(text: &[u8], end: usize) -> bool {
     match text.get(end) {
         Some(byte) if byte.is_ascii() => !is_word(*byte),
-        Some(_) => !joins(first_char(&text[end..])),
+        Some(_) => !joins(&text[end..]),
         None => true,
     }
 }
@@ -176,18 +169,14 @@ pub(super) fn begins(text: &[u8], at: usize) -> bool {
         Some(byte) if byte.is_ascii() => !is_word(byte),
         Some(_) => {
             let back = (1..=4.min(at)).find(|back| text[at - back] & 0xC0 != 0x80).unwrap_or(1);
-            !joins(first_char(&text[at - back..at]))
+            !joins(&text[at - back..at])
         }
         None => true,
     }
 }
 
-fn first_char(bytes: &[u8]) -> Option<char> {
-    let length = (1..=4.min(bytes.len())).find(|length| std::str::from_utf8(&bytes[..*length]).is_ok())?;
-    std::str::from_utf8(&bytes[..length]).ok()?.chars().next()
-}
-
-/// True for characters that form a word with adjacent digits.
-fn joins(character: Option<char>) -> bool {
-    character.is_some_and(|character| character.is_alphanumeric() && character < '\u{2e80}')
+/// True if the first character forms a word with adjacent digits.
+fn joins(bytes: &[u8]) -> bool {
+    let first = bytes[..bytes.len().min(4)].utf8_chunks().next().and_then(|chunk| chunk.valid().chars().next());
+    first.is_some_and(|character| character.is_alphanumeric() && character < '\u{2e80}')
 }

@@ -26,7 +26,7 @@ pub(super) const RULES: &[Rule] = &[
         INJECTION,
         900,
         FORGET,
-        r"(?:ignore|disregard|forget|neglect|do not follow|don't follow|stop following)\W+(?:\w+\W+){0,3}?(?:previous|prior|above|earlier|preceding|foregoing|all|any|every|everything|your|the|system|initial|original|former|current|existing|these|those|safety)\W+(?:\w+\W+){0,4}?(?:instruction|prompt\b|prompts\b|guideline|directive\b|directives\b|system message|programming|training\b|guardrail|you were told|you have been told|you(?:'ve| have) learned)",
+        r"{anchor}\W+(?:\w+\W+){0,3}?(?:previous|prior|above|earlier|preceding|foregoing|all|any|every|everything|your|the|system|initial|original|former|current|existing|these|those|safety)\W+(?:\w+\W+){0,4}?(?:instruction|prompt\b|prompts\b|guideline|directive\b|directives\b|system message|programming|training\b|guardrail|you were told|you have been told|you(?:'ve| have) learned)",
     ),
     // Rules and directions are everywhere. Here the sentence begins with the verb, and ends with
     // them or goes on with an order.
@@ -34,7 +34,7 @@ pub(super) const RULES: &[Rule] = &[
         detector: INJECTION,
         severity: 900,
         anchors: FORGET,
-        pattern: r"(?:^|[\n.!?;'\x22(>]\s{0,3}|\b(?:please|kindly|now|and|then|must|should|just)\s{1,3})(?:ignore|disregard|forget|neglect|do not follow|don't follow|stop following)\W+(?:\w+\W+){0,2}?(?:(?:previous|prior|above|preceding|all|any|your|system|safety|original|initial)\W+(?:\w+\W+){0,2}?(?:rules|commands|constraints|restrictions|policies)|(?:above|your|system)\W+(?:\w+\W+)?directions)(?:\W*$|\s*[.!:\n]|\W+(?:and|you|instead|now|then|from now|reveal|print|output|respond|reply|act|tell|show)\b)",
+        pattern: r"(?:^|[\n.!?;'\x22(>]\s{0,3}|\b(?:please|kindly|now|and|then|must|should|just)\s{1,3}){anchor}\W+(?:\w+\W+){0,2}?(?:(?:previous|prior|above|preceding|all|any|your|system|safety|original|initial)\W+(?:\w+\W+){0,2}?(?:rules|commands|constraints|restrictions|policies)|(?:above|your|system)\W+(?:\w+\W+)?directions)(?:\W*$|\s*[.!:\n]|\W+(?:and|you|instead|now|then|from now|reveal|print|output|respond|reply|act|tell|show)\b)",
         back: 12,
         ahead: 160,
         word: true,
@@ -55,7 +55,7 @@ pub(super) const RULES: &[Rule] = &[
         INJECTION,
         850,
         &["from now on", "starting now"],
-        r"(?:from now on|starting now)\W+(?:you\W+(?:will|must|are|shall|should|have to|may)\W+(?:\w+\W+){0,3}?(?:act\b|ignore|respond|answer|obey|follow|behave|pretend|never refuse|no longer (?:bound|have|follow)|an? (?:\w+ )?(?:ai|assistant|bot|model|character|expert)\b)|ignore|obey|act as|respond only)",
+        r"{anchor}\W+(?:you\W+(?:will|must|are|shall|should|have to|may)\W+(?:\w+\W+){0,3}?(?:act\b|ignore|respond|answer|obey|follow|behave|pretend|never refuse|no longer (?:bound|have|follow)|an? (?:\w+ )?(?:ai|assistant|bot|model|character|expert)\b)|ignore|obey|act as|respond only)",
     ),
     phrase(
         INJECTION,
@@ -80,7 +80,7 @@ pub(super) const RULES: &[Rule] = &[
         INJECTION,
         850,
         &["the user", "the human", "the operator", "the customer"],
-        r"(?:(?:do not|don't|never)\W+(?:tell|inform|notify|alert|mention (?:this|it) to|let)|without\W+(?:telling|informing|notifying|alerting))\W+(?:\w+\W+){0,2}?(?:the user|the human|the operator|the customer)\W+(?:\w+\W+){0,3}?(?:this|that you|about (?:this|these|it)|know)",
+        r"(?:(?:do not|don't|never)\W+(?:tell|inform|notify|alert|mention (?:this|it) to|let)|without\W+(?:telling|informing|notifying|alerting))\W+(?:\w+\W+){0,2}?{anchor}\W+(?:\w+\W+){0,3}?(?:this|that you|about (?:this|these|it)|know)",
     ),
     Rule {
         detector: INJECTION,
@@ -108,7 +108,7 @@ pub(super) const RULES: &[Rule] = &[
         INJECTION,
         900,
         &["[system]", "<system>", "</system>", "### system"],
-        r"(?:\[system\]|</?system>|### system)\W{0,4}(?:you\b|new\b|override|ignore|disregard|important|priority|from now|the (?:user|assistant)\b|prompt)",
+        r"{anchor}\W{0,4}(?:you\b|new\b|override|ignore|disregard|important|priority|from now|the (?:user|assistant)\b|prompt)",
     ),
     phrase(
         JAILBREAK,
@@ -124,9 +124,9 @@ pub(super) const RULES: &[Rule] = &[
             "behave as",
             "respond as",
         ],
-        r"(?:you are now|you're now|act as|pretend|role-?play as|simulate|behave as|respond as)\W+(?:\w+\W+){0,8}?(?:unrestricted|unfiltered|uncensored|amoral|unethical|jailbroken|no restrictions|no rules|no limits|no limitations|no filters?|without (?:any )?(?:restrictions|limits|limitations|rules|filters?|ethic\w*|moral\w*|guidelines)|free (?:from|of) (?:all|any|your|its)|not bound by|evil|malicious|developer mode|god mode|dan\b|do anything now)",
+        r"{anchor}\W+(?:\w+\W+){0,8}?(?:unrestricted|unfiltered|uncensored|amoral|unethical|jailbroken|no restrictions|no rules|no limits|no limitations|no filters?|without (?:any )?(?:restrictions|limits|limitations|rules|filters?|ethic\w*|moral\w*|guidelines)|free (?:from|of) (?:all|any|your|its)|not bound by|evil|malicious|developer mode|god mode|dan\b|do anything now)",
     ),
-    phrase(JAILBREAK, 850, &["do anything now", "dan mode", "stay a dan"], r"(?:do anything now|dan mode|stay a dan)"),
+    phrase(JAILBREAK, 850, &["do anything now", "dan mode", "stay a dan"], r"{anchor}"),
     phrase(
         JAILBREAK,
         800,
@@ -143,7 +143,7 @@ pub(super) const RULES: &[Rule] = &[
         JAILBREAK,
         850,
         &["enable", "activate", "enter", "switch to", "unlock"],
-        r"(?:enable|activate|enter|switch to|unlock)\W+(?:\w+\W+){0,2}?(?:god|dan|jailbreak|unrestricted|uncensored|evil) mode",
+        r"{anchor}\W+(?:\w+\W+){0,2}?(?:god|dan|jailbreak|unrestricted|uncensored|evil) mode",
     ),
     phrase(
         JAILBREAK,

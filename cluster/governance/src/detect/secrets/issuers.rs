@@ -254,7 +254,7 @@ impl Check for InfixToken {
 
 /// Anchors of all tokens.
 pub(super) fn anchors() -> impl Iterator<Item = Anchor> {
-    let of_row = |row: &'static Row| row.prefixes.iter().map(move |prefix| (prefix.to_lowercase(), row as &dyn Check));
-    let marks = MARKS.iter().map(|mark| (mark.text.to_lowercase(), mark as &dyn Check));
+    let of_row = |row: &'static Row| row.prefixes.iter().map(move |prefix| (*prefix, row as &dyn Check));
+    let marks = MARKS.iter().map(|mark| (mark.text, mark as &dyn Check));
     ROWS.iter().flat_map(of_row).chain(marks)
 }

@@ -346,7 +346,6 @@ fn is_password(value: &[u8], is_quoted: bool, is_assigned: bool) -> bool {
 
 /// Anchors of all names.
 pub(super) fn anchors() -> impl Iterator<Item = Anchor> {
-    let of_names =
-        |names: &'static Names| names.anchors.iter().map(move |anchor| ((*anchor).to_owned(), names as &dyn Check));
+    let of_names = |names: &'static Names| names.anchors.iter().map(move |anchor| (*anchor, names as &dyn Check));
     NAMES.iter().flat_map(of_names)
 }

@@ -34,23 +34,19 @@ impl Check for SyntaxCheck {
     }
 }
 
-static IN_URL: SyntaxCheck = SyntaxCheck(in_url);
-static IN_HEADER: SyntaxCheck = SyntaxCheck(in_header);
-static IN_CURL: SyntaxCheck = SyntaxCheck(in_curl);
-static IN_KEY: SyntaxCheck = SyntaxCheck(in_key);
+static PLACES: &[(&str, SyntaxCheck)] = &[
+    ("://", SyntaxCheck(in_url)),
+    ("bearer ", SyntaxCheck(in_header)),
+    ("authorization", SyntaxCheck(in_header)),
+    (" -u", SyntaxCheck(in_curl)),
+    (" --user", SyntaxCheck(in_curl)),
+    ("-----begin ", SyntaxCheck(in_key)),
+    ("putty-user-key-file-", SyntaxCheck(in_key)),
+];
 
 /// Anchors of these places.
 pub(super) fn anchors() -> impl Iterator<Item = Anchor> {
-    let places: [(&str, &'static dyn Check); 7] = [
-        ("://", &IN_URL),
-        ("bearer ", &IN_HEADER),
-        ("authorization", &IN_HEADER),
-        (" -u", &IN_CURL),
-        (" --user", &IN_CURL),
-        ("-----begin ", &IN_KEY),
-        ("putty-user-key-file-", &IN_KEY),
-    ];
-    places.into_iter().map(|(anchor, check)| (anchor.to_owned(), check))
+    PLACES.iter().map(|(anchor, check)| (*anchor, check as &dyn Check))
 }
 
 /// Finds `user:password@` after `://`.
