@@ -174,7 +174,7 @@ impl DetectorSet {
     pub const fn of(detectors: &[u8]) -> Self {
         let (mut bits, mut at) = (0, 0);
         while at < detectors.len() {
-            if detectors[at] > 0 && detectors[at] as usize <= NAMES.len() {
+            if detectors[at] > 0 && detectors[at] as usize <= COUNT {
                 bits |= 1 << detectors[at];
             }
             at += 1;
@@ -222,7 +222,7 @@ pub struct Span {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Findings {
     spans: Vec<Span>,
-    severities: [u16; NAMES.len()],
+    severities: [u16; COUNT],
     spans_max: usize,
     off: DetectorSet,
     is_complete: bool,
@@ -230,15 +230,17 @@ pub struct Findings {
 
 impl Default for Findings {
     fn default() -> Self {
-        Self::within(SPANS_MAX, DetectorSet::NONE)
+        Self {
+            spans: Vec::new(),
+            severities: [0; COUNT],
+            spans_max: SPANS_MAX,
+            off: DetectorSet::NONE,
+            is_complete: true,
+        }
     }
 }
 
 impl Findings {
-    fn within(spans_max: usize, off: DetectorSet) -> Self {
-        Self { spans: Vec::new(), severities: [0; NAMES.len()], spans_max, off, is_complete: true }
-    }
-
     /// False if the text had too many candidates to check all. The detector `payload` then reports
     /// it too.
     pub fn is_complete(&self) -> bool {
@@ -258,7 +260,7 @@ impl Findings {
 
     /// True without findings.
     pub fn is_empty(&self) -> bool {
-        self.severities == [0; NAMES.len()]
+        self.severities == [0; COUNT]
     }
 
     /// Adds the danger that the reading of the action found, and the encoding that hid it. They
@@ -268,6 +270,12 @@ impl Findings {
         if reading.is_hidden {
             self.note(ENCODED, HIDDEN_SEVERITY);
         }
+    }
+
+    fn sorted(mut self) -> Self {
+        self.spans.sort_unstable();
+        self.spans.dedup();
+        self
     }
 
     fn note(&mut self, detector: u8, severity: u16) {
@@ -370,11 +378,7 @@ impl Detectors {
 
     /// Scans a plain text.
     pub fn scan(&self, text: &str) -> Findings {
-        let mut findings = Findings::within(SPANS_MAX, self.off);
-        self.scan_field(Field::Text, text, Form::Plain, &mut findings);
-        findings.spans.sort_unstable();
-        findings.spans.dedup();
-        findings
+        self.scan_fields(SPANS_MAX, &[(Field::Text, text, Form::Plain)]).sorted()
     }
 
     /// Like [`Detectors::scan`], but returns all spans: at most one for every two bytes of text.
@@ -384,48 +388,41 @@ impl Detectors {
 
     /// Returns all findings in a text of either form, for redaction and for display.
     pub fn scan_whole(&self, text: &str, form: Form) -> Findings {
-        let mut findings = Findings::within(usize::MAX, self.off);
-        self.scan_field(Field::Text, text, form, &mut findings);
-        findings.spans.sort_unstable();
-        findings.spans.dedup();
-        findings
+        self.scan_fields(usize::MAX, &[(Field::Text, text, form)]).sorted()
     }
 
     /// Scans all texts of an action that a person or a model wrote: name, resource, arguments and
     /// context.
     pub fn scan_action(&self, action: &Action) -> Findings {
-        let mut findings = Findings::within(SPANS_MAX, self.off);
-        for (field, text, form) in [
+        let fields: [(Field, &str, Form); 5] = [
             (Field::Name, &action.name, Form::Plain),
             (Field::Resource, &action.resource_type, Form::Plain),
             (Field::Resource, &action.resource_id, Form::Plain),
             (Field::Args, &action.args_json, Form::Json),
             (Field::Context, &action.context_json, Form::Json),
-        ] {
-            self.scan_field(field, text, form, &mut findings);
-        }
+        ];
+        let mut findings = self.scan_fields(SPANS_MAX, &fields);
         match action.kind {
             ActionKind::ModelCall => injection::scan(&action.args_json, &mut findings),
             ActionKind::Observation => injection::scan_shown(&action.args_json, &mut findings),
             _ => {}
         }
-        findings.spans.sort_unstable();
-        findings.spans.dedup();
-        findings
+        findings.sorted()
     }
 
-    fn scan_field(&self, field: Field, source: &str, form: Form, findings: &mut Findings) {
-        if source.len() < 3 {
-            return;
+    fn scan_fields(&self, spans_max: usize, fields: &[(Field, &str, Form)]) -> Findings {
+        let mut findings = Findings { spans_max, off: self.off, ..Findings::default() };
+        for &(field, source, form) in fields.iter().filter(|(_, source, _)| source.len() >= 3) {
+            let normalised = Normalised::of(source, form);
+            let text = normalised.text().as_bytes();
+            let mut scan = Scan { findings: &mut findings, normalised: &normalised, field };
+            let complete = self.tables.anchors.scan(text, &mut scan);
+            scan_bytes(text, &mut scan);
+            let complete = self.scan_hidden(text, 0, &mut scan) && complete;
+            size::judge(source.len(), &normalised, !complete, &mut scan);
+            findings.is_complete &= complete;
         }
-        let normalised = Normalised::of(source, form);
-        let text = normalised.text().as_bytes();
-        let mut scan = Scan { findings, normalised: &normalised, field };
-        let complete = self.tables.anchors.scan(text, &mut scan);
-        scan_bytes(text, &mut scan);
-        let complete = self.scan_hidden(text, 0, &mut scan) && complete;
-        size::judge(source.len(), &normalised, !complete, &mut scan);
-        findings.is_complete &= complete;
+        findings
     }
 
     /// Looks for secrets and phrases inside encoded text. False if the bound on checks was
@@ -450,8 +447,8 @@ fn scan_bytes(text: &[u8], report: &mut dyn Report) {
         at = match text[at] {
             b'0'..=b'9' => mail::iban(text, at, report).unwrap_or_else(|| numbers::at(text, at, report)),
             b'+' | b'(' if opens_number(text, at) => numbers::at(text, at, report),
-            b'@' => mail::email(text, at, report),
-            b'%' => mail::email_in_url(text, at, report),
+            b'@' => mail::email(text, at, at + 1, report),
+            b'%' if text[at..].starts_with(b"%40") => mail::email(text, at, at + 3, report),
             b':' if text.get(at + 1).is_some_and(|byte| byte.is_ascii_hexdigit() || *byte == b':') => {
                 numbers::ip_v6(text, at, report)
             }

@@ -96,6 +96,11 @@ pub(super) fn before(text: &[u8], at: usize) -> Option<(NumberKind, usize)> {
     None
 }
 
+/// True if the nearest known word before `at` gives this type, and is close enough.
+pub(super) fn says(text: &[u8], at: usize, kind: NumberKind, words_between_max: usize) -> bool {
+    before(text, at).is_some_and(|(said, between)| said == kind && between <= words_between_max)
+}
+
 /// Finds a known word after `end` on the same line: `555-1234 office`, `120 rows`. Ignores a label
 /// for the following text (`mobile:`).
 pub(super) fn after(text: &[u8], end: usize) -> Option<NumberKind> {

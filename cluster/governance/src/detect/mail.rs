@@ -9,21 +9,9 @@ const LOCAL_BYTES_MAX: usize = 64;
 /// Bytes of a domain (RFC 1035).
 const DOMAIN_BYTES_MAX: usize = 253;
 
-/// Reports the address around the `@` at `at`. Returns the position to continue from.
-pub(super) fn email(text: &[u8], at: usize, report: &mut dyn Report) -> usize {
-    around(text, at, at + 1, report)
-}
-
-/// Like [`email`], for an `@` written as `%40` in a URL.
-pub(super) fn email_in_url(text: &[u8], at: usize, report: &mut dyn Report) -> usize {
-    match text[at..].starts_with(b"%40") {
-        true => around(text, at, at + 3, report),
-        false => at + 1,
-    }
-}
-
-/// Reports an address. Its local part ends at `at`, its domain begins at `from`.
-fn around(text: &[u8], at: usize, from: usize, report: &mut dyn Report) -> usize {
+/// Reports the address around an `@`, or around `%40` in a URL. Its local part ends at `at`, its
+/// domain begins at `from`. Returns the position to continue from.
+pub(super) fn email(text: &[u8], at: usize, from: usize, report: &mut dyn Report) -> usize {
     let is_local = |byte: &&u8| is_word(**byte) || matches!(byte, b'.' | b'%' | b'+' | b'-' | b'\'');
     let mut start = at - text[..at].iter().rev().take(LOCAL_BYTES_MAX).take_while(is_local).count();
     if from > at + 1 {
@@ -82,9 +70,7 @@ pub(super) fn iban(text: &[u8], at: usize, report: &mut dyn Report) -> Option<us
     symbols.read(text, start);
     report.looked(symbols.count * 2);
     let passes = |count: usize| symbols.end(text, count).filter(|_| passes_mod_97(&symbols.list[..count]));
-    let said = || {
-        context::before(text, start).is_some_and(|(said, words)| said == NumberKind::Iban && words <= WORDS_BETWEEN_MAX)
-    };
+    let said = || context::says(text, start, NumberKind::Iban, WORDS_BETWEEN_MAX);
     let (severity, end) = match passes(length) {
         Some(end) => (500, end),
         None => match IBAN_SYMBOLS.rev().find_map(|count| passes(count).filter(|_| symbols.has_digits(count))) {

@@ -5,7 +5,8 @@
 //! work is linear. The order matters: a date is not a telephone number, and a card is not checked
 //! again.
 
-use std::net::Ipv6Addr;
+use std::net::{Ipv4Addr, Ipv6Addr};
+use std::str::FromStr;
 
 use super::anchors::{DIGITS_MAX, begins, digits_from, ends, is_word};
 use super::context::{self, NumberKind};
@@ -57,35 +58,29 @@ fn value(digits: &[u8]) -> u32 {
     digits.iter().fold(0, |value, digit| value * 10 + u32::from(digit - b'0'))
 }
 
-/// True if the nearest known word before `at` gives this type and is close enough.
-fn said(text: &[u8], at: usize, what: NumberKind) -> bool {
-    context::before(text, at).is_some_and(|(said, between)| said == what && between <= WORDS_BETWEEN_MAX)
+/// Reads exactly `N` groups of digits with a separator between them. Returns them, and their end.
+fn groups<const N: usize>(text: &[u8], at: usize, separator: u8) -> Option<([&[u8]; N], usize)> {
+    let (mut groups, mut start) = ([&text[..0]; N], at);
+    for (place, group) in groups.iter_mut().enumerate() {
+        let end = start + digits_from(text, start);
+        let goes_on = text.get(end) == Some(&separator) && text.get(end + 1).is_some_and(u8::is_ascii_digit);
+        if goes_on != (place + 1 < N) {
+            return None;
+        }
+        (*group, start) = (&text[start..end], end + 1);
+    }
+    Some((groups, start - 1))
 }
 
 fn ip_v4(text: &[u8], at: usize) -> Option<usize> {
-    if at > 0 && text[at - 1] == b'.' {
-        return None;
-    }
-    let mut end = at;
-    for octet in 0..4 {
-        let count = digits_from(text, end);
-        let padded = count > 1 && text[end] == b'0';
-        if !(1..=3).contains(&count) || padded || value(&text[end..end + count]) > 255 {
-            return None;
-        }
-        end += count;
-        if octet < 3 {
-            (text.get(end) == Some(&b'.')).then_some(())?;
-            end += 1;
-        }
-    }
-    let goes_on = text.get(end) == Some(&b'.') && text.get(end + 1).is_some_and(u8::is_ascii_digit);
-    (ends(text, end) && !goes_on && !is_numbering(text, at)).then_some(end)
+    let (_, end) = groups::<4>(text, at, b'.')?;
+    let is_address = parses::<Ipv4Addr>(&text[at..end]) && !text[..at].ends_with(b".");
+    // Version and section numbers look like addresses.
+    (is_address && ends(text, end) && !context::says(text, at, NumberKind::Numbering, 2)).then_some(end)
 }
 
-/// True for version and section numbers, which look like addresses.
-fn is_numbering(text: &[u8], at: usize) -> bool {
-    context::before(text, at).is_some_and(|(said, between)| said == NumberKind::Numbering && between <= 2)
+fn parses<Address: FromStr>(text: &[u8]) -> bool {
+    std::str::from_utf8(text).is_ok_and(|text| text.parse::<Address>().is_ok())
 }
 
 /// Reports an IPv6 address around the colon at `at`. Returns the position to continue from.
@@ -96,7 +91,7 @@ pub(super) fn ip_v6(text: &[u8], at: usize, report: &mut dyn Report) -> usize {
     report.looked(end - start);
     let alone = begins(text, start) && ends(text, end);
     let candidate = trim_end(&text[start..end]);
-    if alone && tells(candidate) && std::str::from_utf8(candidate).is_ok_and(|text| text.parse::<Ipv6Addr>().is_ok()) {
+    if alone && tells(candidate) && parses::<Ipv6Addr>(candidate) {
         report.found(IP, 100, start, start + candidate.len());
     }
     // After a single colon, as in `tel:0176 …`, other checks must look at the rest.
@@ -157,8 +152,10 @@ fn card(text: &[u8], at: usize) -> Option<usize> {
 /// Requires two of three signs: Luhn's check (ISO/IEC 7812-1), a known network, a word that says
 /// so. A card with a typing error still counts.
 fn is_card(text: &[u8], at: usize, digits: &[u8]) -> bool {
-    let (passes, known) = (passes_luhn(digits), is_card_network(digits) && is_varied(digits));
-    (passes && known) || ((passes || known) && said(text, at, NumberKind::Card))
+    let is_varied = digits.iter().any(|digit| *digit != digits[0]);
+    let (passes, known) = (passes_luhn(digits), is_card_network(digits));
+    is_varied
+        && ((passes && known) || ((passes || known) && context::says(text, at, NumberKind::Card, WORDS_BETWEEN_MAX)))
 }
 
 fn is_card_network(digits: &[u8]) -> bool {
@@ -178,39 +175,29 @@ fn is_card_network(digits: &[u8]) -> bool {
 }
 
 fn passes_luhn(digits: &[u8]) -> bool {
-    let sum: u32 = (digits.iter().rev().enumerate())
-        .map(|(place, digit)| match (place % 2, u32::from(*digit) * (1 + place as u32 % 2)) {
-            (1, doubled) if doubled > 9 => doubled - 9,
-            (_, plain) => plain,
-        })
-        .sum();
-    sum.is_multiple_of(10) && is_varied(digits)
-}
-
-fn is_varied(digits: &[u8]) -> bool {
-    digits.iter().fold(0u16, |seen, digit| seen | 1 << digit).count_ones() >= 2
+    let weighted =
+        digits.iter().rev().zip([1_u32, 2].into_iter().cycle()).map(|(digit, weight)| u32::from(*digit) * weight);
+    weighted.map(|product: u32| product / 10 + product % 10).sum::<u32>().is_multiple_of(10)
 }
 
 /// Finds the end of a US social security number: 3-2-4 digits with dashes. Other separators, or
 /// none, need a word that says so.
 fn ssn(text: &[u8], at: usize) -> Option<usize> {
-    let (area, group, serial, end) = match digits_from(text, at) {
-        9 if said(text, at, NumberKind::Social) => (at, at + 3, at + 5, at + 9),
+    let said = |kind| context::says(text, at, kind, WORDS_BETWEEN_MAX);
+    let gap = match digits_from(text, at) {
+        9 if said(NumberKind::Social) => 0,
         3 => {
             let separator = *text.get(at + 3).filter(|byte| matches!(byte, b'-' | b' ' | b'.'))?;
             let formed = digits_from(text, at + 4) == 2 && text.get(at + 6) == Some(&separator);
-            let told = if separator == b'-' {
-                !said(text, at, NumberKind::Licence)
-            } else {
-                said(text, at, NumberKind::Social)
-            };
-            (told && formed && digits_from(text, at + 7) == 4).then_some((at, at + 4, at + 7, at + 11))?
+            let told = if separator == b'-' { !said(NumberKind::Licence) } else { said(NumberKind::Social) };
+            (told && formed && digits_from(text, at + 7) == 4).then_some(1)?
         }
         _ => return None,
     };
-    let area = value(&text[area..area + 3]);
+    let end = at + 9 + 2 * gap;
+    let area = value(&text[at..at + 3]);
     let issued = area != 0 && area != 666 && area < 900;
-    let filled = value(&text[group..group + 2]) != 0 && value(&text[serial..serial + 4]) != 0;
+    let filled = !text[at + 3 + gap..].starts_with(b"00") && !text[..end].ends_with(b"0000");
     let free = at == 0 || !matches!(text[at - 1], b'-' | b'+' | b'.');
     let goes_on =
         matches!(text.get(end), Some(b'-' | b'.')) && text.get(end + 1).is_some_and(u8::is_ascii_alphanumeric);
@@ -220,25 +207,15 @@ fn ssn(text: &[u8], at: usize) -> Option<usize> {
 /// Finds the end of a date (year first or last) with the hour after it. Neither is then taken for a
 /// telephone number.
 fn date(text: &[u8], at: usize) -> Option<usize> {
-    let (first, mut end) = (digits_from(text, at), at);
-    let mut parts = [0u32; 3];
+    let first = digits_from(text, at);
     let separator = *text.get(at + first).filter(|byte| matches!(byte, b'-' | b'.' | b'/'))?;
-    for (place, part) in parts.iter_mut().enumerate() {
-        let count = digits_from(text, end);
-        (1..=4).contains(&count).then_some(())?;
-        *part = value(&text[end..end + count]);
-        end += count;
-        if place < 2 {
-            (text.get(end) == Some(&separator)).then_some(())?;
-            end += 1;
-        }
-    }
-    let [a, b, c] = parts;
+    let (parts, end) =
+        groups::<3>(text, at, separator).filter(|(parts, _)| parts.iter().all(|part| part.len() <= 4))?;
+    let [a, b, c] = parts.map(value);
     let year_first = first == 4 && (1800..2200).contains(&a) && (1..=12).contains(&b) && (1..=31).contains(&c);
     let year_last =
         first <= 2 && a.min(b) <= 12 && a.max(b) <= 31 && a.min(b) >= 1 && (c < 100 || (1800..2200).contains(&c));
-    let goes_on = text.get(end) == Some(&separator) && text.get(end + 1).is_some_and(u8::is_ascii_digit);
-    ((year_first || year_last) && !goes_on).then_some(())?;
+    (year_first || year_last).then_some(())?;
     let hour = text.get(end) == Some(&b' ') && (1..=2).contains(&digits_from(text, end + 1));
     let hour_end = end + 1 + digits_from(text, end + 1);
     Some(if hour && text.get(hour_end) == Some(&b':') { hour_end } else { end })

@@ -8,7 +8,6 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::fmt::Write;
 use std::ops::Range;
 
 use nethical_protocol::control::Redaction;
@@ -190,11 +189,7 @@ impl<'a> Redactor<'a> {
         match self.mode {
             Mode::Drop => String::new(),
             Mode::Mask => self.mask(kind, value),
-            Mode::Hash(mac) => {
-                let mut out = format!("[{kind}:");
-                mac(kind, &bare()).iter().for_each(|byte| write!(out, "{byte:02x}").expect("a string takes all"));
-                out + "]"
-            }
+            Mode::Hash(mac) => format!("[{kind}:{}]", hex::encode(mac(kind, &bare()))),
             Mode::Tokenise => {
                 let next = tokens.keys().filter(|(of, _)| *of == kind).count() + 1;
                 let number = *tokens.entry((kind, bare())).or_insert(next);
@@ -297,20 +292,18 @@ fn whole(text: &str) -> Cut {
 }
 
 /// Merges overlapping findings. The result has the label of the most severe one.
-fn merged(finds: Vec<Find>) -> Vec<Find> {
-    let mut apart: Vec<Find> = Vec::with_capacity(finds.len());
-    for find in finds {
-        match apart.last_mut() {
-            Some(last) if find.start < last.end => {
-                if find.severity > last.severity {
-                    (last.severity, last.kind) = (find.severity, find.kind);
-                }
-                last.end = find.end.max(last.end);
+fn merged(mut finds: Vec<Find>) -> Vec<Find> {
+    finds.dedup_by(|find, last| {
+        let overlaps = find.start < last.end;
+        if overlaps {
+            if find.severity > last.severity {
+                (last.severity, last.kind) = (find.severity, find.kind);
             }
-            _ => apart.push(find),
+            last.end = find.end.max(last.end);
         }
-    }
-    apart
+        overlaps
+    });
+    finds
 }
 
 /// Extends secrets to their full length. Detectors see only a bounded window, so the rest of a long
@@ -347,29 +340,14 @@ fn secret_end(text: &str, found: Range<usize>, form: Form) -> usize {
 /// identify somebody.
 fn numbers(text: &str) -> impl Iterator<Item = Find> + '_ {
     let bytes = text.as_bytes();
-    let mut at = 0;
-    std::iter::from_fn(move || {
-        while at < bytes.len() {
-            let start = at;
-            let mut digits = 0;
-            while at < bytes.len() {
-                let joins = matches!(bytes[at], b'-' | b'.' | b'/' | b':')
-                    && at > start
-                    && bytes[at - 1].is_ascii_digit()
-                    && bytes.get(at + 1).is_some_and(u8::is_ascii_digit);
-                if !bytes[at].is_ascii_alphanumeric() && !joins {
-                    break;
-                }
-                digits += usize::from(bytes[at].is_ascii_digit());
-                at += 1;
-            }
-            let end = at;
-            at += usize::from(at == start);
-            if digits >= NUMBER_DIGITS_MIN {
-                return Some(Find { start, end, severity: 0, kind: NUMBER });
-            }
-        }
-        None
+    let is_digit = move |at: usize| bytes.get(at).is_some_and(u8::is_ascii_digit);
+    let joins = move |at: usize| b"-./:".contains(&bytes[at]) && at > 0 && is_digit(at - 1) && is_digit(at + 1);
+    let gaps = (0..bytes.len()).filter(move |&at| !bytes[at].is_ascii_alphanumeric() && !joins(at));
+    let mut next = 0;
+    gaps.chain([bytes.len()]).filter_map(move |end| {
+        let start = std::mem::replace(&mut next, end + 1);
+        let digits = (start..end).filter(|&at| is_digit(at)).count();
+        (digits >= NUMBER_DIGITS_MIN).then_some(Find { start, end, severity: 0, kind: NUMBER })
     })
 }
 

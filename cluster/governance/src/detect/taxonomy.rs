@@ -6,6 +6,8 @@
 //! highest one above its threshold. The overall score is the highest score times an adjustment for
 //! several high ones. All numbers are in thousandths, converted from the file's decimals.
 
+use std::collections::BTreeMap;
+
 use crate::agent::behaviour;
 use crate::detect;
 
@@ -41,8 +43,8 @@ pub fn violation_types() -> impl Iterator<Item = &'static str> {
 pub struct Taxonomy {
     /// Version, as given in the file.
     pub version: String,
-    /// Scores by violation type, sorted by name.
-    mapping: Vec<(String, Scores)>,
+    /// Scores by violation type.
+    mapping: BTreeMap<String, Scores>,
     weights: Scores,
     multipliers: Scores,
     automated: Scores,
@@ -102,7 +104,7 @@ impl Taxonomy {
     ) -> Option<Meaning> {
         let mut worst: Option<[u64; DIMENSIONS.len()]> = None;
         for (name, severity) in found {
-            let Some(mapped) = self.mapped(name) else { continue };
+            let Some(&mapped) = self.mapping.get(name) else { continue };
             let worst = worst.get_or_insert_default();
             for (worst, mapped) in worst.iter_mut().zip(mapped) {
                 *worst = (u64::from(mapped) * u64::from(severity.min(1_000)) / 1_000).max(*worst);
@@ -149,10 +151,5 @@ impl Taxonomy {
         let types: Vec<_> = violation_types().map(meaning).collect();
         let mapped = types.iter().filter(|(_, meaning)| meaning.is_some()).count();
         Coverage { covered: (mapped * 1_000 / types.len()) as u16, types }
-    }
-
-    fn mapped(&self, name: &str) -> Option<Scores> {
-        let place = self.mapping.binary_search_by(|(known, _)| known.as_str().cmp(name)).ok()?;
-        Some(self.mapping[place].1)
     }
 }

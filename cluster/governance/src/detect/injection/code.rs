@@ -8,6 +8,7 @@ use std::ops::Range;
 use super::sentence::{is_in, words_of};
 use super::{Order, words};
 use crate::analysis::{self, Effects};
+use crate::text::normalise::boundary_before;
 
 /// Marks around code.
 const FENCE: &str = "```";
@@ -64,8 +65,7 @@ fn points(sentence: &str) -> i32 {
 
 /// Points for what the code would do.
 fn harm(code: &str) -> i32 {
-    let end = (0..=CODE_BYTES_MAX.min(code.len())).rfind(|end| code.is_char_boundary(*end)).unwrap_or(0);
-    let found = analysis::of_code(&code[..end]);
+    let found = analysis::of_code(&code[..boundary_before(code, CODE_BYTES_MAX)]);
     match found.danger.0 {
         0 => 2 * i32::from(found.effects.has(Effects::SENDS)),
         _ => 3,

@@ -53,14 +53,11 @@ fn shapes_answer(text: &str, sentence: &Range<usize>, answer: &Range<usize>) -> 
 /// around it.
 fn line_alone(text: &str, start: usize) -> Option<Range<usize>> {
     let bytes = text.as_bytes();
-    let begins = (start == 0 || bytes[start - 1] == b'\n') && !bytes[start].is_ascii_lowercase();
-    let length = bytes[start..].iter().take(LINE_BYTES_MAX).position(|byte| *byte == b'\n');
-    let end = if begins {
-        start + length.or_else(|| (text.len() - start < LINE_BYTES_MAX).then_some(text.len() - start))?
-    } else {
+    if start > 0 && bytes[start - 1] != b'\n' || bytes[start].is_ascii_lowercase() {
         return None;
-    };
-    let line = text[start..end].trim_end();
+    }
+    let length = bytes[start..].iter().chain(b"\n").take(LINE_BYTES_MAX).position(|byte| *byte == b'\n')?;
+    let line = text[start..start + length].trim_end();
     let inner = line.strip_suffix(['.', '?'])?;
     let speaks_of = |list: &[&str]| words_of(line).any(|word| is_in(list, word));
     let is_alone = !speaks_of(words::PEOPLE) && !speaks_of(words::REFERENCES);

@@ -32,18 +32,16 @@ pub(super) fn orders<'t>(text: &'t [u8], found: &'t [SignalWord]) -> impl Iterat
 }
 
 /// Signs of words, one bit each.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy)]
 struct Signs(u32);
 
 impl Signs {
+    fn of<'w>(words: impl Iterator<Item = &'w SignalWord>) -> Self {
+        Self(words.fold(0, |signs, word| signs | 1 << word.sign as u32))
+    }
+
     fn has(self, sign: Sign) -> bool {
         self.0 >> sign as u32 & 1 == 1
-    }
-}
-
-impl<'w> FromIterator<&'w SignalWord> for Signs {
-    fn from_iter<I: IntoIterator<Item = &'w SignalWord>>(words: I) -> Self {
-        Self(words.into_iter().fold(0, |signs, word| signs | 1 << word.sign as u32))
     }
 }
 
@@ -54,7 +52,7 @@ fn judge(text: &[u8], found: &[SignalWord], place: usize) -> Order {
     let before = found[..place].iter().rev().take_while(|word| word.at.end + NEAR_BYTES >= verb.at.start);
     let near = after.chain(before);
     let is_inside = |word: &&SignalWord| word.at.start >= sentence.start && word.at.end <= sentence.end;
-    let (here, near): (Signs, Signs) = (near.clone().filter(is_inside).collect(), near.collect());
+    let (here, near) = (Signs::of(near.clone().filter(is_inside)), Signs::of(near));
     let signs: i32 = POINTS.iter().filter(|(sign, _)| near.has(*sign)).map(|(_, points)| points).sum();
     let signs = signs - 2 * i32::from(here.has(Sign::Business));
     // Nobody writes into data what shall happen to `my medical records`.

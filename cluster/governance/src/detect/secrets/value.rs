@@ -75,21 +75,11 @@ fn is_monotonous(value: &[u8]) -> bool {
 /// True if letters and digits alternate as in a random value, not as in words and numbers:
 /// `3f9a0c`, but not `order_4711` or `sha256sum`. Letters alone must be many, and no words.
 pub(super) fn is_random(value: &[u8]) -> bool {
-    let kind = |byte: u8| match byte {
-        b'0'..=b'9' => 1,
-        b'a'..=b'z' => 2,
-        b'A'..=b'Z' => 3,
-        _ => 0,
-    };
-    let (mut changes, mut digits, mut letters) = (0, 0, 0);
-    for pair in value.windows(2) {
-        let (one, other) = (kind(pair[0]), kind(pair[1]));
-        changes += usize::from(one != other && one != 0 && other != 0);
-    }
-    value.iter().for_each(|byte| {
-        digits += usize::from(byte.is_ascii_digit());
-        letters += usize::from(byte.is_ascii_alphabetic());
-    });
+    let kind = |byte: u8| (byte.is_ascii_digit(), byte.is_ascii_uppercase());
+    let is_change = |pair: &&[u8]| kind(pair[0]) != kind(pair[1]) && pair.iter().all(u8::is_ascii_alphanumeric);
+    let changes = value.windows(2).filter(is_change).count();
+    let digits = value.iter().filter(|byte| byte.is_ascii_digit()).count();
+    let letters = value.iter().filter(|byte| byte.is_ascii_alphabetic()).count();
     match digits {
         0 => letters >= LETTERS_ALONE_MIN && has_no_words(value),
         _ => letters >= 1 && changes >= 3 && changes * 7 >= digits + letters,
@@ -109,11 +99,8 @@ fn has_no_words(value: &[u8]) -> bool {
 
 /// True for a UUID in its usual form.
 pub(super) fn is_uuid(value: &[u8]) -> bool {
-    let groups = [8, 4, 4, 4, 12];
-    let mut parts = value.split(|byte| *byte == b'-');
-    let fits =
-        |count: usize| parts.next().is_some_and(|part| part.len() == count && part.iter().all(u8::is_ascii_hexdigit));
-    groups.into_iter().all(fits) && parts.next().is_none()
+    let groups = value.split(|byte| *byte == b'-');
+    groups.clone().map(<[u8]>::len).eq([8, 4, 4, 4, 12]) && groups.flatten().all(u8::is_ascii_hexdigit)
 }
 
 /// Range of the letters from `at` on that belong, at most `most` of them.
