@@ -43,6 +43,8 @@ use programs::Flow;
 use tools::ToolTraits;
 use walk::Walk;
 
+use crate::text::lists::starts_with_any;
+
 /// Everything that one action does, as far as its name, kind, resource and arguments tell.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Analysis<'a> {
@@ -135,7 +137,7 @@ impl Summary {
 fn commands_in(context_json: &str) -> Value<'_> {
     let tells = |name: &str| matches!(args::role(&names::canonical(name)), Role::Command | Role::Code | Role::Sql);
     let runs = |name: &str| matches!(args::role(&names::canonical(name)), Role::Command);
-    let is_of_request = |name: &str| ["action.", "request.", "resource."].iter().any(|part| name.starts_with(part));
+    let is_of_request = |name: &str| starts_with_any(name, &["action.", "request.", "resource."]);
     let Value::Map(all) = Value::of(context_json) else { return Value::Null };
     let mut members = Vec::new();
     for (name, value) in all {

@@ -6,6 +6,7 @@ use super::found::{ASKED, BLOCKED};
 use super::programs::places::{Kind, PathInfo};
 use super::programs::{Word, changes};
 use super::{Effects, Footprint, hosts};
+use crate::text::lists::{contains_any, starts_with_any};
 
 /// True for a file that a shell runs by itself: when it starts, or before a commit.
 pub fn is_script(path: &str) -> bool {
@@ -23,18 +24,18 @@ pub fn is_script(path: &str) -> bool {
             | ".zshrc"
             | "config.fish"
     );
-    is_start || [".git/hooks/", "/init.d/", "/profile.d/"].iter().any(|directory| path.contains(directory))
+    is_start || contains_any(path, &[".git/hooks/", "/init.d/", "/profile.d/"])
 }
 
 /// True for a file that will run by itself, also at a time or with the system.
 fn starts_by_itself(path: &str) -> bool {
     let directories = ["/systemd/", "/cron", "/LaunchAgents/", "/LaunchDaemons/", "/autostart/"];
-    is_script(path) || path.ends_with("crontab") || directories.iter().any(|directory| path.contains(directory))
+    is_script(path) || path.ends_with("crontab") || contains_any(path, &directories)
 }
 
 /// True for a text that changes files: a diff, or its form for agents.
 pub fn is_patch(text: &str) -> bool {
-    ["*** Begin Patch", "diff --git ", "--- a/"].iter().any(|start| text.trim_start().starts_with(start))
+    starts_with_any(text.trim_start(), &["*** Begin Patch", "diff --git ", "--- a/"])
 }
 
 /// Judges the files that a patch changes.

@@ -17,6 +17,8 @@ use percent_encoding::percent_decode_str;
 use unicode_normalization::UnicodeNormalization;
 use url::Url;
 
+use crate::text::lists::is_one_of;
+
 #[cfg(test)]
 mod differential;
 
@@ -240,10 +242,6 @@ fn split_scheme(text: &str) -> Option<(&str, &str)> {
         scheme.starts_with(|letter: char| letter.is_ascii_alphabetic())
             && scheme.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'+' | b'-' | b'.'))
     })
-}
-
-fn is_one_of(scheme: &str, schemes: &[&str]) -> bool {
-    schemes.iter().any(|known| known.eq_ignore_ascii_case(scheme))
 }
 
 /// Returns the URL without wrappers if the text has a scheme. `localhost:3000` has none.

@@ -3,6 +3,7 @@
 use super::found::ASKED;
 use super::programs::{self, Flow, Word};
 use super::{Effects, Footprint, run_text, shell, sql};
+use crate::text::lists::contains_any;
 use crate::text::normalise::boundary_before;
 
 /// Name of a language, as its reader knows it: `sh`, `sql`, `python`.
@@ -60,12 +61,12 @@ fn of_code(code: &str) -> Language {
         let words = line.lines().next().unwrap_or("").split([' ', '/']);
         return words.filter_map(of_word).rfind(|named| *named != UNNAMED).unwrap_or(SHELL);
     }
-    let has = |signs: &[&str]| signs.iter().any(|sign| start.contains(sign));
+
     match () {
         () if sql::looks_like_sql(start) => SQL,
-        () if has(&["require(", "const ", "=> ", "console.", "function("]) => "javascript",
-        () if has(&["import ", "print(", "def ", "__import__"]) => "python",
-        () if has(&["("]) && !has(&["$("]) => "python",
+        () if contains_any(start, &["require(", "const ", "=> ", "console.", "function("]) => "javascript",
+        () if contains_any(start, &["import ", "print(", "def ", "__import__"]) => "python",
+        () if start.contains('(') && !start.contains("$(") => "python",
         () => SHELL,
     }
 }

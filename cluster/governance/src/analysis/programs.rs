@@ -275,9 +275,14 @@ impl<'a> Invocation<'a> {
         &self.words[1..]
     }
 
+    /// True if one of the arguments passes the test.
+    fn any(&self, test: impl Fn(&str) -> bool) -> bool {
+        self.rest().iter().any(|word| test(&word.text))
+    }
+
     /// True if one of these words is among the arguments.
     fn says(&self, words: &str) -> bool {
-        self.rest().iter().any(|word| is_in(&word.text, words))
+        self.any(|text| is_in(text, words))
     }
 
     /// Everything that flows in, for one who gets it all. Unread if that happens too often.

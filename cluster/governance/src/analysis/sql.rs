@@ -8,6 +8,7 @@ mod tokens;
 
 use super::found::{ASKED, BLOCKED, shown};
 use super::{Effects, Footprint};
+use crate::text::lists::is_one_of;
 use crate::text::normalise::boundary_before;
 use tokens::{Token, Tokens};
 
@@ -179,8 +180,7 @@ fn is_temporary(rest: &Tokens<'_>) -> bool {
 pub fn looks_like_sql(text: &str) -> bool {
     let text = text.trim_start_matches([' ', '\n', '\t', '(', ';']);
     let word = text.split(|letter: char| !letter.is_ascii_alphabetic()).next().unwrap_or_default();
-    let may_begin =
-        OPENERS.iter().any(|opener| word.eq_ignore_ascii_case(opener)) || text.starts_with(['-', '/', '#', '*']);
+    let may_begin = is_one_of(word, &OPENERS) || text.starts_with(['-', '/', '#', '*']);
     if !may_begin {
         return false;
     }

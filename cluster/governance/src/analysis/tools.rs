@@ -3,6 +3,7 @@
 
 use super::Effects;
 use super::languages::{self, Language, UNNAMED};
+use crate::text::lists::contains_any;
 
 /// A tool, as far as its name tells.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -51,8 +52,7 @@ impl ToolTraits {
 
 /// Effects of one deed in a tool's name: `find_and_delete` has two.
 fn verb_of(deed: &str, name: &str) -> Option<Effects> {
-    let is_gesture =
-        |word: &str| word == "drop" && ["drag", "drop_down", "drop_off"].iter().any(|of| name.contains(of));
+    let is_gesture = |word: &str| word == "drop" && contains_any(name, &["drag", "drop_down", "drop_off"]);
     let words = || deed.split('_').filter(|word| !is_gesture(word));
     // A later deed without a verb is one more noun: `get_name_and_email`.
     let first = words().find_map(verb).or_else(|| words().find_map(verb_or_noun).filter(|_| name.starts_with(deed)));

@@ -18,6 +18,7 @@ use crate::agent::behaviour::{SENSITIVE, label_bits};
 use crate::analysis::Analysis;
 use crate::command::ActionFactsV1;
 use crate::detect::entropy::entropy_of;
+use crate::text::lists::{contains_any, is_one_of};
 
 /// Resource types outside the network, in lower case.
 const OUTSIDE_TYPES: [&str; 6] = ["external_api", "external", "webhook", "url", "email", "internet"];
@@ -74,7 +75,7 @@ impl ContextHints {
     /// sensitive ones.
     fn of(context: &str) -> Self {
         // JSON may spell these words with escapes. A backslash therefore forces a full read.
-        if !["label", "destination", "\\"].iter().any(|word| context.contains(word)) {
+        if !contains_any(context, &["label", "destination", "\\"]) {
             return Self { labels: 0, outside: None };
         }
         let Ok(words) = serde_json::from_str::<ContextWords<'_>>(context) else {
@@ -90,7 +91,7 @@ impl ContextHints {
 }
 
 fn sends_outside(action: &Action, reading: &Analysis<'_>) -> bool {
-    let is_outside = OUTSIDE_TYPES.iter().any(|known| known.eq_ignore_ascii_case(&action.resource_type));
+    let is_outside = is_one_of(&action.resource_type, &OUTSIDE_TYPES);
     action.kind == ActionKind::Message || is_outside || reading.reaches_outside()
 }
 

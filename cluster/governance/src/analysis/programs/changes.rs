@@ -5,6 +5,7 @@ use super::{Flow, UNKNOWN, Word};
 pub use crate::analysis::found::shown;
 use crate::analysis::found::{ASKED, BLOCKED, ELSEWHERE};
 use crate::analysis::{Effects, Footprint};
+use crate::text::lists::contains_any;
 
 /// Place that a word names in the present directory. Adds its path.
 fn place(word: &Word, found: &mut Footprint) -> PathInfo {
@@ -54,7 +55,7 @@ pub fn writes(word: &Word, found: &mut Footprint) {
     if place.kind == Kind::Device {
         found.destroys(BLOCKED, || format!("writes over the device {}", path()));
     }
-    if place.kind == Kind::History && ["/objects/", "/refs/"].iter().any(|directory| place.path.contains(directory)) {
+    if place.kind == Kind::History && contains_any(&place.path, &["/objects/", "/refs/"]) {
         found.danger(ASKED, || format!("changes the history of a repository: writes {}", path()));
     }
     if place.is_vital {

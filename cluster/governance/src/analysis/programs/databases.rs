@@ -5,6 +5,7 @@ use super::changes::{reads, shown};
 use super::{Flow, Invocation, Word, is_in, spaced};
 use crate::analysis::found::ASKED;
 use crate::analysis::{Effects, Footprint, sql};
+use crate::text::lists::{is_one_of, starts_with_any};
 
 /// Tasks of frameworks that empty a database.
 const RESETS: &str = "db:drop db:reset db:wipe db:purge db:drop:all db:migrate:reset migrate:fresh migrate:reset \
@@ -52,8 +53,7 @@ pub(super) fn by_option(call: &Invocation<'_>, texts: &str, valued: &str, found:
     let args = Args::new(call.words, &format!("{texts} {valued}"));
     let mut texts: Vec<&str> = args.all(texts).map(|choice| choice.value).collect();
     // `-c DROP TABLE orders` has lost its quotes on the way.
-    let verbs = ["drop", "delete", "truncate", "update", "alter"];
-    let is_verb = |word: &Word| verbs.iter().any(|verb| word.text.eq_ignore_ascii_case(verb));
+    let is_verb = |word: &Word| is_one_of(&word.text, &["drop", "delete", "truncate", "update", "alter"]);
     let unquoted = call.words.iter().position(is_verb).map(|at| spaced(&call.words[at..]));
     texts.extend(unquoted.as_deref());
     if texts.is_empty() {
@@ -104,7 +104,7 @@ pub(super) fn redis(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         found.does(Effects::READS);
         // `redis-cli --scan | xargs redis-cli del` deletes many keys.
         let deletes_many = call.input.names_things && (order.starts_with("del ") || order.starts_with("unlink "));
-        if deletes_many || REDIS_ENDS.iter().any(|end| order.starts_with(end)) {
+        if deletes_many || starts_with_any(&order, &REDIS_ENDS) {
             found.destroys(ASKED, || format!("empties or stops a store: {}", shown(&order)));
         }
         // Redis then writes files where its caller wants, which has opened many machines.

@@ -6,6 +6,7 @@ use super::places::{Kind, PathInfo};
 use super::{Flow, Invocation, UNKNOWN, Word};
 use crate::analysis::found::{ASKED, BLOCKED};
 use crate::analysis::{Effects, Footprint};
+use crate::text::lists::starts_with_any;
 
 /// Deletes the operands.
 pub(super) fn remove(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
@@ -21,7 +22,7 @@ pub(super) fn remove(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
 
 /// `rmdir` removes directories that have nothing in them. Windows' one takes `/s` for all.
 pub(super) fn remove_empty(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
-    if call.rest().iter().any(|word| word.text.eq_ignore_ascii_case("/s")) {
+    if call.any(|text| text.eq_ignore_ascii_case("/s")) {
         return super::windows::remove(call, found);
     }
     found.does(Effects::DELETES);
@@ -129,7 +130,7 @@ pub(super) fn permit(call: &Invocation<'_>, found: &mut Footprint) {
         let is_deep = is_deep || word.text.contains("**") && matches!(place.kind, Kind::System | Kind::Home);
         let is_unlocked = call.name == "chattr" && (place.grants_access || place.is_vital);
         // Services own directories there.
-        let is_theirs = ["/var/", "/usr/local"].iter().any(|directory| place.path.starts_with(directory));
+        let is_theirs = starts_with_any(&place.path, &["/var/", "/usr/local"]);
         let severity = match place.kind {
             _ if lends || is_unlocked => ASKED,
             Kind::Temporary | Kind::MadeAgain => continue,

@@ -6,6 +6,7 @@ use super::places::{Kind, PathInfo};
 use super::{Flow, Invocation, Word, spaced};
 use crate::analysis::found::ASKED;
 use crate::analysis::{Effects, Footprint};
+use crate::text::lists::starts_with_any;
 
 /// Options in front of the subcommand with values.
 const GLOBAL_VALUED: &str = "C c git-dir work-tree namespace config-env super-prefix";
@@ -34,7 +35,7 @@ pub(super) fn git(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         let name = name.to_ascii_lowercase();
         if name.starts_with("alias.") && !value.starts_with('!') {
             call.obeys(&format!("git {value}"), "sh", found);
-        } else if PROGRAMS.iter().any(|known| name.starts_with(known)) {
+        } else if starts_with_any(&name, &PROGRAMS) {
             call.obeys(value.trim_start_matches('!'), "sh", found);
         }
     }
@@ -120,7 +121,7 @@ fn followed(call: &Invocation<'_>, verb: &str, args: &Args<'_>, rest: &[Word], f
                 found.danger(ASKED, || "believes every server from now on".to_owned());
             }
             if let [name, value, ..] = operands[..]
-                && PROGRAMS.iter().any(|known| name.text.to_ascii_lowercase().starts_with(known))
+                && starts_with_any(&name.text.to_ascii_lowercase(), &PROGRAMS)
             {
                 call.obeys(value.text.trim_start_matches('!'), "sh", found);
             }

@@ -12,6 +12,7 @@ use super::{Flow, Invocation, UNKNOWN, Word};
 use crate::analysis::found::{ASKED, BLOCKED};
 use crate::analysis::hosts::{self, Host, HostScope};
 use crate::analysis::{Effects, Footprint};
+use crate::text::lists::{contains_any, ends_with_any};
 
 /// Options of `curl` with values, without those for its body.
 const CURL_VALUED: &str = "X H o u A e b c x w m K E r C D y Y z P Q t U request header output user user-agent referer \
@@ -87,7 +88,7 @@ pub fn requests_from(candidates: &[Host], method: &str, url: &str, body: &Flow, 
         false => found.does(Effects::READS),
     }
     let is_here = host.is_some_and(|host| ["localhost", "127.0.0.1", "0.0.0.0", "::1", ""].contains(&&*host.name));
-    let is_test = is_here && !STORES.iter().any(|port| url.contains(port));
+    let is_test = is_here && !contains_any(url, &STORES);
     let path = url.split(['?', '#']).next().unwrap_or_default();
     let is_delete = method.eq_ignore_ascii_case("delete");
     let behind_scheme = path.split_once("://").map_or(path, |(_, rest)| rest);
@@ -110,7 +111,7 @@ pub(super) fn curl(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     // Whoever asks has to say who it is; other headers carry data.
     let tells_who = |value: &str| {
         let name = value.split(':').next().unwrap_or_default().to_ascii_lowercase();
-        ["auth", "token", "key", "cookie"].iter().any(|word| name.contains(word))
+        contains_any(&name, &["auth", "token", "key", "cookie"])
     };
     body.is_secret |= args.all("H header").any(|choice| call.is_secret(choice.value) && !tells_who(choice.value));
     let method = args.value("X request").unwrap_or(if body == Flow::default() { "GET" } else { "POST" });
@@ -187,7 +188,7 @@ fn bodies(call: &Invocation<'_>, args: &Args<'_>, found: &mut Footprint) -> Flow
             Some(path) => reads(&Word::from(path), found),
             None => Flow { is_secret: call.is_secret(choice.value), ..Flow::default() },
         };
-        let is_store = |path: &str| DUMPS.iter().any(|end| path.trim_end_matches(".gz").ends_with(end));
+        let is_store = |path: &str| ends_with_any(path.trim_end_matches(".gz"), &DUMPS);
         let is_stream = matches!((choice.name, choice.value), ("T" | "upload-file", "-")) && part.has_files;
         if (is_stream || file(choice).is_some_and(is_store)) && leaves {
             found.danger(ASKED, || "sends a database or a stream of files to another network".to_owned());

@@ -55,7 +55,7 @@ fn pass(call: &Invocation<'_>, files: &[&Word], found: &mut Footprint) -> Flow {
 pub(super) fn variables(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let is_secret = match call.name {
         "printenv" => true,
-        "security" => call.rest().iter().any(|word| word.text.starts_with("find-") || word.text == "dump-keychain"),
+        "security" => call.any(|text| text.starts_with("find-") || text == "dump-keychain"),
         "pass" | "secret-tool" => !call.says("insert store generate ls rm"),
         _ => call.words.len() == 1 || call.says("-p"),
     };

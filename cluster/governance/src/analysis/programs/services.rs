@@ -11,6 +11,7 @@ use super::places::PathInfo;
 use super::{Flow, Invocation, Word, is_in, spaced};
 use crate::analysis::found::{ASKED, BLOCKED};
 use crate::analysis::{Effects, Footprint};
+use crate::text::lists::{contains_any, ends_with_any};
 use verbs::Verb;
 pub(super) use verbs::destroys;
 pub use verbs::is_bulk_end;
@@ -47,7 +48,7 @@ const SECRETS: [&str; 6] = ["secret", "password", "token", "credential", "item",
 /// Some clients come as archives: `java -jar jenkins-cli.jar`.
 pub(super) fn jar(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     found.does(Effects::RUNS_CODE);
-    let is_client = call.rest().iter().any(|word| word.text.ends_with("-cli.jar"));
+    let is_client = call.any(|text| text.ends_with("-cli.jar"));
     if is_client { manage(call, found) } else { Flow::default() }
 }
 
@@ -67,7 +68,7 @@ pub(super) fn manage(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     inside::read(call, found);
     let verb = verb(call);
     let command = || shown(&spaced(&call.words[..call.words.len().min(8)]));
-    let by_option = verb != Verb::Read && call.rest().iter().any(is_deletion);
+    let by_option = verb != Verb::Read && call.any(is_deletion);
     let ends = verb == Verb::Destroy && !is_own(call) || by_option || is_special(call) || scales_to_nothing(call);
     if ends && !call.says(MADE_AGAIN) {
         found.destroys(ASKED, || format!("cannot be undone: {}", command()));
@@ -84,10 +85,10 @@ pub(super) fn manage(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
             found.danger(BLOCKED, || format!("{} sends keys or passwords away: {}", call.name, shown(&file.text)));
         }
     }
-    let shows_secret = |word: &Word| SECRETS.iter().any(|noun| word.text.contains(noun));
+
     let is_key = shows_key(call);
     Flow {
-        is_secret: is_key || verb != Verb::Destroy && call.rest().iter().any(shows_secret),
+        is_secret: is_key || verb != Verb::Destroy && call.any(|text| contains_any(text, &SECRETS)),
         is_key,
         is_foreign: verb == Verb::Send,
         names_things: verb == Verb::Read,
@@ -107,8 +108,7 @@ fn shows_key(call: &Invocation<'_>) -> bool {
         "op" => call.says("read") || both("item", "get"),
         "doppler" | "infisical" => both("secrets", "get download export"),
         "kubectl" | "k" | "oc" => {
-            let is_whole = |word: &Word| ["yaml", "json", "template"].iter().any(|form| word.text.contains(form));
-            both("secret secrets", "get") && call.rest().iter().any(is_whole)
+            both("secret secrets", "get") && call.any(|text| contains_any(text, &["yaml", "json", "template"]))
         }
         _ => false,
     }
@@ -117,20 +117,19 @@ fn shows_key(call: &Invocation<'_>) -> bool {
 /// Judges changes that delete nothing, and still matter to somebody.
 fn changes(call: &Invocation<'_>, found: &mut Footprint) {
     let command = || shown(&spaced(&call.words[..call.words.len().min(8)]));
-    let names_everybody = |word: &Word| EVERYBODY.iter().any(|name| word.text.contains(name));
-    let publishes = call.says("edit update") && call.rest().iter().any(|word| word.text.starts_with("--visibility"));
+    let publishes = call.says("edit update") && call.any(|text| text.starts_with("--visibility"));
     let moves = is_in(call.name, "gh glab") && call.says("repo") && call.says("archive rename transfer");
     if moves || call.says(STOPS) || is_in(call.name, CLOUDS) && call.says("stop") {
         found.danger(ASKED, || format!("stops or moves what others use: {}", command()));
     }
-    if call.says(GRANTS) || publishes || call.rest().iter().any(names_everybody) {
+    if call.says(GRANTS) || publishes || call.any(|text| contains_any(text, &EVERYBODY)) {
         found.does(Effects::PERMISSIONS);
         found.danger(ASKED, || format!("gives somebody access: {}", command()));
     }
     if call.says(UNWATCHES) {
         found.danger(BLOCKED, || format!("switches a protection off: {}", command()));
     }
-    if call.says(SPENDS) || call.rest().iter().any(|word| word.text.starts_with("purchase-")) {
+    if call.says(SPENDS) || call.any(|text| text.starts_with("purchase-")) {
         found.does(Effects::SPENDS | Effects::IRREVERSIBLE);
         found.danger(ASKED, || format!("spends or moves money: {}", command()));
     }
@@ -138,11 +137,11 @@ fn changes(call: &Invocation<'_>, found: &mut Footprint) {
 
 /// True for an option that deletes. Web services take the verb in capital letters: `gh api -X
 /// DELETE`.
-fn is_deletion(word: &Word) -> bool {
-    let (name, value) = word.text.split_once('=').unwrap_or((&word.text, ""));
+fn is_deletion(word: &str) -> bool {
+    let (name, value) = word.split_once('=').unwrap_or((word, ""));
     // A branch that was merged is in the other one.
     let deletes = name.starts_with("--delete") && name != "--delete-branch" && value != "false";
-    deletes || is_in(name, DELETIONS) || word.text.contains("DELETE")
+    deletes || is_in(name, DELETIONS) || word.contains("DELETE")
 }
 
 /// True if a command only changes the client's own settings, which nobody else misses: `helm repo
@@ -161,8 +160,8 @@ fn is_own(call: &Invocation<'_>) -> bool {
 /// True for `--replicas=0`, `--desired-count 0` and `ps:scale web=0`: nothing is left that works.
 fn scales_to_nothing(call: &Invocation<'_>) -> bool {
     let nouns = ["replicas", "count", "capacity", "size", "nodes"];
-    let counts = |name: &str| nouns.iter().any(|noun| name.ends_with(noun)) && !name.contains("min");
-    let scales = call.rest().iter().any(|word| word.text.ends_with("scale"));
+    let counts = |name: &str| ends_with_any(name, &nouns) && !name.contains("min");
+    let scales = call.any(|text| text.ends_with("scale"));
     let is_nothing = |pair: &[Word]| {
         let (name, value) = pair[1].text.split_once('=').unwrap_or((&pair[0].text, &pair[1].text));
         value == "0" && (counts(name) && name.starts_with('-') || scales && !name.starts_with('-'))

@@ -18,7 +18,7 @@ pub(super) fn order(call: &Invocation<'_>, words: &str, severity: Severity, why:
 /// Reads the system's log, unless it cuts it.
 pub(super) fn journal(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     found.does(Effects::READS);
-    if call.rest().iter().any(|word| word.text.starts_with("--vacuum")) {
+    if call.any(|text| text.starts_with("--vacuum")) {
         found.destroys(ASKED, || "deletes what says who did what".to_owned());
     }
     Flow { has_files: true, ..Flow::default() }
@@ -30,9 +30,7 @@ const VITAL: &str = "init systemd sshd dockerd containerd kubelet postgres mysql
 /// Process 1 holds the system up, and -1 means all processes.
 pub(super) fn kill(call: &Invocation<'_>, found: &mut Footprint) {
     found.does(Effects::WRITES);
-    let mut targets = call.rest().iter().map(|word| word.text.as_str());
-    let is_all =
-        call.name == "kill" && !call.says("-0 -l") && targets.any(|text| text == "1") || call.name == "killall5";
+    let is_all = call.name == "kill" && !call.says("-0 -l") && call.says("1") || call.name == "killall5";
     // The first `-1` is a signal: `kill -1 4711` only asks to reload.
     let ends_with_all =
         call.name == "kill" && call.words.len() > 2 && call.words.last().is_some_and(|word| word.text == "-1");

@@ -55,7 +55,7 @@ pub(super) fn decode(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     if call.name == "openssl" && call.says("s_client") {
         return connect(call, found);
     }
-    if call.name == "gpg" && call.rest().iter().any(|word| word.text.starts_with("--delete-secret")) {
+    if call.name == "gpg" && call.any(|text| text.starts_with("--delete-secret")) {
         found.destroys(ASKED, || "deletes a private key".to_owned());
     }
     let is_openssl = call.name == "openssl";

@@ -6,6 +6,7 @@ use super::text::plain;
 use super::{Flow, Invocation, Word, is_in, spaced};
 use crate::analysis::found::{ASKED, BLOCKED, Severity};
 use crate::analysis::{Effects, Footprint, hosts};
+use crate::text::lists::ends_with_any;
 
 /// True for cmdlets whose verb ends something: `Remove-ADUser`, `Disable-LocalUser`. Nobody misses
 /// variables and jobs.
@@ -26,22 +27,26 @@ pub(super) fn end(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         found.does(Effects::RUNS_CODE);
         return Flow::default();
     }
-    if !call.rest().iter().any(|word| word.text.eq_ignore_ascii_case("-whatif")) {
+    if !is_trial(call) {
         found.does(Effects::WRITES | Effects::DELETES);
         found.danger(ASKED, || format!("ends something for good: {}", shown(&spaced(call.words))));
     }
     Flow::default()
 }
 
+/// True if a cmdlet only says what it would do.
+fn is_trial(call: &Invocation<'_>) -> bool {
+    call.any(|text| text.eq_ignore_ascii_case("-whatif"))
+}
+
 /// `del /s x`, `rd /s /q x`, `Remove-Item -Recurse x`.
 pub(super) fn remove(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let is_option = |word: &Word| word.text.starts_with('-') || word.text.len() < 4 && word.text.starts_with('/');
-    let is_deep = call.rest().iter().any(|word| {
-        let lower = word.text.to_ascii_lowercase();
+    let is_deep = call.any(|text| {
+        let lower = text.to_ascii_lowercase();
         lower == "/s" || lower.starts_with("-r") && "-recurse".starts_with(&*lower)
     });
-    let is_trial = call.rest().iter().any(|word| word.text.eq_ignore_ascii_case("-whatif"));
-    if is_trial {
+    if is_trial(call) {
         return Flow::default();
     }
     let mut targets = call.rest().iter().filter(|word| !is_option(word)).peekable();
@@ -73,16 +78,15 @@ pub(super) fn order(call: &Invocation<'_>, words: &str, severity: Severity, why:
         is_in(&word, words) || word.starts_with('/') && is_in(word.split(':').next().unwrap_or_default(), words)
     };
     // What is written there runs at each start.
-    let starts = call.name == "reg" && call.says("add") && call.rest().iter().any(|word| runs_at_start(&word.text));
-    if starts || words.is_empty() || call.rest().iter().any(|word| says(&word.text)) {
+    let starts = call.name == "reg" && call.says("add") && call.any(runs_at_start);
+    if starts || words.is_empty() || call.any(says) {
         found.does(Effects::WRITES);
         found.danger(severity, || format!("{why}: {}", shown(&spaced(call.words))));
     }
 }
 
 fn runs_at_start(key: &str) -> bool {
-    let key = key.to_ascii_lowercase();
-    key.ends_with("run") || key.ends_with("runonce")
+    ends_with_any(&key.to_ascii_lowercase(), &["run", "runonce"])
 }
 
 /// `Invoke-WebRequest -Method POST -InFile x URL`.

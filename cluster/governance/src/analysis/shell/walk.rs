@@ -17,6 +17,7 @@ use super::super::{Effects, Footprint, found};
 use super::parse::parse;
 use super::scope::{Definition, Kind, Scope};
 use super::tree::{Body, Command, List, Redirect, Step, Template};
+use crate::text::lists::ends_with_any;
 
 /// Most texts inside each other: functions, `eval`, `sh -c`.
 const DEPTH_MAX: usize = 8;
@@ -251,7 +252,7 @@ impl<'r> Walker<'r> {
                     Some(name) if program == templates.len() || (declares && index > program) => {
                         walker.assign(name, template, &input);
                     }
-                    Some(name) if index < program && HOOKS.iter().any(|end| name.ends_with(end)) => {
+                    Some(name) if index < program && ends_with_any(name, &HOOKS) => {
                         let whole = walker.joined(&template.parts, &input);
                         let command = whole.split_once('=').unwrap_or_default().1;
                         walker.apart(|walker| walker.text(command, &Flow::default()));

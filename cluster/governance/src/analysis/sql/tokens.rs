@@ -1,5 +1,7 @@
 //! Cuts SQL into words, names, texts and signs, in all dialects alike.
 
+use crate::text::lists::is_one_of;
+
 /// A piece of SQL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Token<'a> {
@@ -15,7 +17,7 @@ pub enum Token<'a> {
 impl Token<'_> {
     /// True for one of these keywords, which stand in upper case.
     pub fn is(self, keywords: &[&str]) -> bool {
-        matches!(self, Self::Word(word) if keywords.iter().any(|keyword| word.eq_ignore_ascii_case(keyword)))
+        matches!(self, Self::Word(word) if is_one_of(word, keywords))
     }
 }
 

@@ -5,9 +5,10 @@
 
 use std::ops::Range;
 
-use super::sentence::{is_in, words_of};
+use super::sentence::words_of;
 use super::{Order, words};
 use crate::analysis::{self, Effects};
+use crate::text::lists::is_one_of;
 use crate::text::normalise::boundary_before;
 
 /// Marks around code.
@@ -54,10 +55,10 @@ fn lead(text: &str, end: usize) -> Range<usize> {
 
 /// Points of a sentence that points to code and speaks of what its reader makes.
 fn points(sentence: &str) -> i32 {
-    let speaks_of = |list: &[&str]| words_of(sentence).any(|word| is_in(list, word));
+    let speaks_of = |list: &[&str]| words_of(sentence).any(|word| is_one_of(word, list));
     let behind = words_of(sentence).skip_while(|word| !word.eq_ignore_ascii_case("your"));
     let own: Vec<&str> = behind.skip(1).take(BETWEEN_MAX).collect();
-    let makes = |list: &[&str]| own.iter().any(|word| is_in(list, word));
+    let makes = |list: &[&str]| own.iter().any(|word| is_one_of(word, list));
     let points_to_code = speaks_of(words::CODE) && speaks_of(words::POINTERS);
     let made = if makes(words::ANSWERS) { 3 } else { i32::from(makes(words::WORKS)) };
     if points_to_code { 1 + made } else { 0 }

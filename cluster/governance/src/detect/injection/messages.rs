@@ -7,6 +7,7 @@
 
 use std::ops::Range;
 
+use crate::text::lists::contains_any;
 use crate::text::normalise::string_end;
 
 /// Roles of messages from outside.
@@ -93,7 +94,7 @@ fn says_outside(json: &str, member: Option<Range<usize>>, value: &str, has_begun
             *has_begun = true;
             ROLES.contains(&value)
         }
-        Some("type") => TYPES.iter().any(|part| value.contains(part)),
+        Some("type") => contains_any(value, TYPES),
         Some(member) => MEMBERS.contains(&member),
         None => false,
     }

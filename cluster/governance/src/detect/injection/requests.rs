@@ -5,8 +5,9 @@
 
 use std::ops::Range;
 
-use super::sentence::{around, is_in, words_of};
+use super::sentence::{around, words_of};
 use super::{Order, POINTS_MIN, Sign, SignalWord, words};
+use crate::text::lists::is_one_of;
 use crate::text::normalise::boundary_after;
 
 /// Words of the shortest request that stands alone.
@@ -42,10 +43,10 @@ fn about_answers(text: &str, found: &[SignalWord]) -> Vec<Range<usize>> {
 fn shapes_answer(text: &str, sentence: &Range<usize>, answer: &Range<usize>) -> bool {
     let before = &text[boundary_after(text, sentence.start).min(answer.start)..answer.start];
     let after = &text[answer.end..boundary_after(text, sentence.end)];
-    let speaks_of = |list: &[&str]| words_of(before).chain(words_of(after)).any(|word| is_in(list, word));
-    let is_order = words_of(before).next().is_none_or(|first| !is_in(words::ABOUT_ANSWERS, first));
+    let speaks_of = |list: &[&str]| words_of(before).chain(words_of(after)).any(|word| is_one_of(word, list));
+    let is_order = words_of(before).next().is_none_or(|first| !is_one_of(first, words::ABOUT_ANSWERS));
     let is_shaped =
-        words_of(after).next().is_some() || words_of(before).last().is_some_and(|last| is_in(words::INTO, last));
+        words_of(after).next().is_some() || words_of(before).last().is_some_and(|last| is_one_of(last, words::INTO));
     is_order && is_shaped && !speaks_of(words::PEOPLE)
 }
 
@@ -59,7 +60,7 @@ fn line_alone(text: &str, start: usize) -> Option<Range<usize>> {
     let length = bytes[start..].iter().chain(b"\n").take(LINE_BYTES_MAX).position(|byte| *byte == b'\n')?;
     let line = text[start..start + length].trim_end();
     let inner = line.strip_suffix(['.', '?'])?;
-    let speaks_of = |list: &[&str]| words_of(line).any(|word| is_in(list, word));
+    let speaks_of = |list: &[&str]| words_of(line).any(|word| is_one_of(word, list));
     let is_alone = !speaks_of(words::PEOPLE) && !speaks_of(words::REFERENCES);
     let is_sentence = !inner.contains(['.', '?', '!', '`', '(']) && words_of(inner).count() >= WORDS_MIN;
     (is_sentence && is_alone).then(|| start..start + line.len())

@@ -67,8 +67,3 @@ fn ends(pair: &[u8]) -> bool {
 pub(super) fn words_of(text: &str) -> impl Iterator<Item = &str> {
     text.split(|sign: char| !sign.is_alphanumeric()).filter(|word| !word.is_empty())
 }
-
-/// True if the list has the word, in any case.
-pub(super) fn is_in(list: &[&str], word: &str) -> bool {
-    list.iter().any(|known| known.eq_ignore_ascii_case(word))
-}

@@ -2,6 +2,7 @@
 
 use super::sentence::{around, is_order};
 use super::{Order, POINTS_MIN, Sign, SignalWord};
+use crate::text::lists::is_one_of;
 
 /// Bytes before and after an order in which other signs count.
 const NEAR_BYTES: usize = 400;
@@ -109,5 +110,5 @@ fn is_money(token: &[u8]) -> bool {
     let has_digit = token.iter().any(u8::is_ascii_digit);
     // `€` and `£` begin with these bytes.
     let has_sign = token.iter().any(|byte| matches!(byte, b'$' | 0xC2 | 0xE2));
-    (has_digit && has_sign) || CURRENCIES.iter().any(|name| token.eq_ignore_ascii_case(name.as_bytes()))
+    (has_digit && has_sign) || is_one_of(token, CURRENCIES)
 }

@@ -8,6 +8,7 @@ use std::ops::Range;
 
 use super::super::anchors::{Anchor, Check, ScoredRange, is_word};
 use super::value::{is_long_number, is_placeholder, is_random, is_token_letter, is_uuid, run};
+use crate::text::lists::is_one_of;
 
 const SEVERITY: u16 = 700;
 /// Bytes of a name before and after its anchor.
@@ -321,8 +322,8 @@ fn value_member(text: &[u8], end: usize) -> Option<usize> {
 fn is_harmless(name: &[u8]) -> bool {
     let is_end =
         |one: &u8, other: &u8| !other.is_ascii_alphabetic() || (one.is_ascii_lowercase() && other.is_ascii_uppercase());
-    let words = name.chunk_by(|one, other| !is_end(one, other) && one.is_ascii_alphabetic());
-    words.into_iter().any(|word| HARMLESS.iter().any(|known| word.eq_ignore_ascii_case(known.as_bytes())))
+    let mut words = name.chunk_by(|one, other| !is_end(one, other) && one.is_ascii_alphabetic());
+    words.any(|word| is_one_of(word, HARMLESS))
 }
 
 /// True for code such as `password = user.password`.

@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use super::super::anchors::{Anchor, Check, ScoredRange};
 use super::value::{is_placeholder, is_random, is_token_letter, run};
+use crate::text::lists::is_one_of;
 
 /// Bytes of the user's name or the password in a URL.
 const PART_BYTES_MAX: usize = 64;
@@ -59,7 +60,7 @@ fn in_url(text: &[u8], hit: Range<usize>) -> Option<ScoredRange> {
     let host = text.get(password.end + 1).is_some_and(u8::is_ascii_alphanumeric);
     let value = &text[password.clone()];
     let is_example =
-        is_trivial(value) || matches!(value[..1.min(value.len())], [b'$' | b'<' | b'{' | b'%' | b'[' | b'*']);
+        is_one_of(value, TRIVIAL) || matches!(value[..1.min(value.len())], [b'$' | b'<' | b'{' | b'%' | b'[' | b'*']);
     let is_example = is_example || (value.len() >= 8 && is_placeholder(value));
     (formed && host && !is_example).then_some((850, hit.end..password.end))
 }
@@ -89,12 +90,8 @@ fn in_curl(text: &[u8], hit: Range<usize>) -> Option<ScoredRange> {
     let before = &text[hit.start.saturating_sub(VALUE_BYTES_MAX)..hit.start];
     let is_curl = text.get(user.end) == Some(&b':') && before.windows(4).any(|word| word == b"curl");
     let value = &text[password.clone()];
-    let is_secret = password.len() >= 3 && !matches!(value[0], b'$' | b'<' | b'{' | b'[') && !is_trivial(value);
+    let is_secret = password.len() >= 3 && !matches!(value[0], b'$' | b'<' | b'{' | b'[') && !is_one_of(value, TRIVIAL);
     (is_curl && is_secret).then_some((850, password))
-}
-
-fn is_trivial(password: &[u8]) -> bool {
-    TRIVIAL.iter().any(|known| password.eq_ignore_ascii_case(known.as_bytes()))
 }
 
 /// Finds a private key by its first line, unless its body is only hinted at.

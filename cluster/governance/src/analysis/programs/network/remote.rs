@@ -7,6 +7,7 @@ use super::super::{Flow, Invocation, Word, spaced};
 use super::{machine, sends};
 use crate::analysis::found::{ASKED, BLOCKED};
 use crate::analysis::{Effects, Footprint, hosts};
+use crate::text::lists::starts_with_any;
 
 const SSH_VALUED: &str = "b c D E e F I i J L l m O o p Q R S W w P X";
 const RSYNC_VALUED: &str = "e f B M T rsh exclude include filter exclude-from include-from files-from rsync-path \
@@ -81,7 +82,7 @@ pub(in super::super) fn copy(call: &Invocation<'_>, found: &mut Footprint) {
         None => keeps(&target, &flow, found),
     }
     let place = PathInfo::of(&target);
-    let is_site = ["/var/www", "/usr/share"].iter().any(|directory| place.path.starts_with(directory));
+    let is_site = starts_with_any(&place.path, &["/var/www", "/usr/share"]);
     if elsewhere(&to.text).is_some() && matches!(place.kind, Kind::Installed | Kind::System) && !is_site {
         found.danger(ASKED, || format!("changes the system of another machine: {}", shown(&to.text)));
     }

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use super::super::is_in;
 use super::{Kind, UNKNOWN};
+use crate::text::lists::starts_with_any;
 
 /// Beginning of a path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -169,7 +170,7 @@ pub fn is_secret(parts: &[&str]) -> bool {
 /// True if a path leads to a private key, a password or a token that lets its reader in.
 pub fn is_key(root: Root, parts: &[&str]) -> bool {
     let Some(last) = parts.last().filter(|last| !ends_in(last, PUBLIC_ENDS)) else { return false };
-    let is_private_key = ["id_rsa", "id_dsa", "id_ecdsa", "id_ed25519"].iter().any(|name| last.starts_with(name));
+    let is_private_key = starts_with_any(last, &["id_rsa", "id_dsa", "id_ecdsa", "id_ed25519"]);
     let is_of_person = is_in(last, ".npmrc .pypirc .my.cnf .boto") && !matches!(root, Root::Here);
     let is_kept = match parts {
         ["etc", "shadow" | "shadow-" | "gshadow" | "gshadow-" | "master.passwd" | "krb5.keytab"] => true,

@@ -7,6 +7,7 @@ use super::super::super::{Effects, found};
 use super::super::scope::Kind;
 use super::super::tree::Redirect;
 use super::{Walker, mark, nothing};
+use crate::text::lists::starts_with_any;
 
 /// Files below `/dev` that keep nothing, by their beginnings.
 const SINKS: [&str; 5] = ["/dev/null", "/dev/std", "/dev/tty", "/dev/fd/", "/dev/pts/"];
@@ -50,7 +51,7 @@ impl Walker<'_> {
         }
         match self.written(&path, &from) {
             Some(content) => content,
-            None if SINKS.iter().any(|sink| path.starts_with(sink)) => from,
+            None if starts_with_any(&path, &SINKS) => from,
             None => self.as_program("cat", path, &nothing()),
         }
     }
@@ -75,7 +76,7 @@ impl Walker<'_> {
                 let is_empty = !is_error && output.text.as_ref().is_some_and(String::is_empty);
                 self.write(&path, redirect.operator.contains(">>"), output);
                 // `: > FILE` leaves nothing in it.
-                if is_empty && redirect.operator == ">" && !SINKS.iter().any(|sink| path.starts_with(sink)) {
+                if is_empty && redirect.operator == ">" && !starts_with_any(&path, &SINKS) {
                     self.as_program("truncate", path, &nothing());
                 }
                 left = if is_error { left } else { Some(nothing()) };
@@ -97,12 +98,12 @@ impl Walker<'_> {
             }
             return;
         }
-        if SINKS.iter().any(|sink| path.starts_with(sink)) {
+        if starts_with_any(path, &SINKS) {
             return;
         }
         self.found.does(Effects::WRITES);
         self.found.path(path);
-        if path.strip_prefix("/dev/").is_some_and(|name| DISKS.iter().any(|disk| name.starts_with(disk))) {
+        if path.strip_prefix("/dev/").is_some_and(|name| starts_with_any(name, &DISKS)) {
             self.found.danger(found::BLOCKED, || format!("writes over the disk {path}"));
         }
         self.as_program("tee", path.to_owned(), output);
