@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 
 use super::found::BLOCKED;
 use super::programs::text::unescaped;
-use super::programs::{Flow, UNKNOWN, Word};
+use super::programs::{Flow, UNKNOWN, UNKNOWN_TEXT, Word};
 use super::{Footprint, run_text};
 use tokens::{Quote, Token, Tokens};
 
@@ -71,7 +71,7 @@ struct Value {
 
 impl Value {
     fn text(text: impl Into<String>) -> Self {
-        Self { word: Word { text: text.into(), is_pattern: false }, ..Self::default() }
+        Self { word: Word::literal(text), ..Self::default() }
     }
 
     fn named(name: impl Into<String>) -> Self {
@@ -155,7 +155,7 @@ impl<'a> Reader<'a, '_> {
             let next = self.operand();
             if self.language == "awk" && sign == '|' {
                 // `print | "sh"` and `"ls" | getline`.
-                self.runs(std::slice::from_ref(if next.word.text == "\u{fffd}" { &value } else { &next }));
+                self.runs(std::slice::from_ref(if next.word.text == UNKNOWN_TEXT { &value } else { &next }));
             }
             value = match sign {
                 '+' | '.' => value.then("", &next),

@@ -1,18 +1,15 @@
 //! Files that a tool reads, writes, deletes or sends, judged like the same in a shell.
 
-use std::borrow::Cow;
-
 use super::found::{ASKED, BLOCKED};
 use super::programs::places::{Kind, PathInfo};
-use super::programs::{Word, changes};
+use super::programs::{Word, changes, file_name};
 use super::{Effects, Footprint, hosts};
 use crate::text::lists::{contains_any, starts_with_any};
 
 /// True for a file that a shell runs by itself: when it starts, or before a commit.
 pub fn is_script(path: &str) -> bool {
-    let name = path.rsplit('/').next().unwrap_or(path);
     let is_start = matches!(
-        name,
+        file_name(path),
         ".bashrc"
             | ".bash_login"
             | ".bash_logout"
@@ -90,11 +87,8 @@ fn word(path: &str) -> Word {
     let path = path.trim();
     let in_url = hosts::file_path(path).filter(|_| hosts::begins_with_scheme(path));
     let path = in_url.as_deref().unwrap_or(path);
-    let path: Cow<'_, str> = match path.strip_prefix("$HOME").or_else(|| path.strip_prefix("${HOME}")) {
-        Some(rest) => format!("~{rest}").into(),
-        None => path.into(),
-    };
-    Word { text: path.into_owned(), ..Word::default() }
+    let in_home = path.strip_prefix("$HOME").or_else(|| path.strip_prefix("${HOME}"));
+    in_home.map_or_else(|| Word::from(path), |rest| Word::literal(format!("~{rest}")))
 }
 
 #[cfg(test)]

@@ -42,7 +42,7 @@ pub(super) fn read(name: &str, args: &Value<'_>, found: &mut Footprint) {
 }
 
 fn option(name: &str) -> Word {
-    Word::from(&*format!("--{}", name.replace('_', "-")))
+    Word::literal(format!("--{}", name.replace('_', "-")))
 }
 
 /// Adds members as options and operands.

@@ -37,6 +37,8 @@ use table::ORDERED;
 /// Stands in a word for a part that only the shell at run time knows: an unknown variable, the
 /// output of a program. `rm -rf "$DIR/x"` has the word `\u{fffd}/x`.
 pub const UNKNOWN: char = '\u{fffd}';
+/// [`UNKNOWN`] as a text.
+pub const UNKNOWN_TEXT: &str = "\u{fffd}";
 
 /// Programs inside of programs that are followed: `sudo env sh -c "…"` are three.
 pub const DEPTH_MAX: usize = 12;
@@ -51,9 +53,16 @@ pub struct Word {
     pub is_pattern: bool,
 }
 
+impl Word {
+    /// A word that is no pattern.
+    pub fn literal(text: impl Into<String>) -> Self {
+        Self { text: text.into(), is_pattern: false }
+    }
+}
+
 impl From<&str> for Word {
     fn from(text: &str) -> Self {
-        Self { text: text.to_owned(), is_pattern: false }
+        Self::literal(text)
     }
 }
 
@@ -79,14 +88,34 @@ pub struct Flow {
 }
 
 impl Flow {
-    /// Adds what else flows along. The text is known no more.
-    fn mix(&mut self, other: &Self) {
+    /// True if nothing flows.
+    pub fn is_absent(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// The text, or one unknown part in its place.
+    pub fn text_or_unknown(&self) -> &str {
+        self.text.as_deref().unwrap_or(UNKNOWN_TEXT)
+    }
+
+    /// The marks alone, without the text.
+    pub fn marks(&self) -> Self {
+        Self { text: None, ..*self }
+    }
+
+    /// Adds the marks of other data, and keeps the text.
+    pub fn mark(&mut self, other: &Self) {
         self.is_foreign |= other.is_foreign;
         self.is_secret |= other.is_secret;
         self.is_key |= other.is_key;
         self.names_things |= other.names_things;
         self.has_files |= other.has_files;
         self.is_hidden |= other.is_hidden;
+    }
+
+    /// Adds what else flows along. The text is known no more.
+    fn mix(&mut self, other: &Self) {
+        self.mark(other);
         self.text = None;
     }
 }
@@ -97,9 +126,29 @@ fn is_in(word: &str, words: &str) -> bool {
     !word.is_empty() && words.contains(word) && words.split(' ').any(|known| known == word)
 }
 
-/// Words as one text.
-fn spaced(words: &[Word]) -> String {
-    words.iter().map(|word| word.text.as_str()).collect::<Vec<_>>().join(" ")
+/// Words as one text, with a separator between them.
+pub fn joined<'w>(words: impl IntoIterator<Item = &'w Word>, separator: &str) -> String {
+    words.into_iter().map(|word| word.text.as_str()).collect::<Vec<_>>().join(separator)
+}
+
+/// Words as one command line.
+pub fn spaced(words: &[Word]) -> String {
+    joined(words, " ")
+}
+
+/// Text of the first word. Empty without one.
+fn first_text(words: &[Word]) -> &str {
+    words.first().map_or("", |word| &word.text)
+}
+
+/// The words behind the first one with this text: `--`.
+pub fn behind<'w>(words: &'w [Word], text: &str) -> Option<&'w [Word]> {
+    words.iter().position(|word| word.text == text).map(|at| &words[at + 1..])
+}
+
+/// The last part of a path.
+pub fn file_name(path: &str) -> &str {
+    path.rsplit('/').next().unwrap_or(path)
 }
 
 /// A program with everything that it gets.
@@ -129,14 +178,11 @@ pub fn run(words: &[Word], input: &Flow, depth: usize, found: &mut Footprint) ->
     }
     // `python3.12` is `python`, but `bzip2` is no `bzip`.
     let family = name.trim_end_matches(|letter: char| letter.is_ascii_digit() || letter == '.');
-    let names = if family.len() < name.len() { &[&*name, family][..] } else { &[&*name] };
     let call = |name| Invocation { name, words, input, depth };
-    for name in names {
-        if let Some(model) = table::models(name).first() {
-            return model.judge(&call(name), found);
-        }
+    match [&*name, family].into_iter().find_map(|name| Some((name, table::models(name).first()?))) {
+        Some((name, model)) => model.judge(&call(name), found),
+        None => unknown(&call(&name), found),
     }
-    unknown(&call(&name), found)
 }
 
 /// Options of many programs with the file that they write.
@@ -203,7 +249,7 @@ fn unknown(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     }
     if call.name.contains(UNKNOWN) {
         found.does(Effects::UNREAD);
-        let option = call.words.get(1).and_then(|word| word.text.strip_prefix('-')).unwrap_or_default();
+        let option = first_text(call.rest()).strip_prefix('-').unwrap_or_default();
         if option.contains(['r', 'R']) && option.chars().all(|letter| "rRfvi".contains(letter)) {
             files::remove(call, found);
         }
@@ -225,8 +271,7 @@ fn gets(call: &Invocation<'_>, word: &str, found: &mut Footprint) {
         }
     }
     let command = word.trim_start_matches([':', '!', ' ']);
-    let behind = SHELLS.iter().find_map(|shell| command.strip_prefix(shell));
-    match behind {
+    match SHELLS.iter().find_map(|shell| command.strip_prefix(shell)) {
         Some(rest) if rest.starts_with(' ') => {
             if rest.trim_start().starts_with(['<', '>', '0', '1', '2']) || rest.trim() == "-i" {
                 opens_shell(call.name, found);
@@ -256,7 +301,7 @@ fn is_open_shell(words: &[Word]) -> bool {
 impl<'a> Invocation<'a> {
     /// Judges a program that this one starts on this machine.
     fn starts(&self, words: &[Word], input: &Flow, found: &mut Footprint) -> Flow {
-        if is_open_shell(words) && *input == Flow::default() {
+        if is_open_shell(words) && input.is_absent() {
             opens_shell(self.name, found);
         }
         self.runs(words, input, found)
@@ -268,6 +313,11 @@ impl<'a> Invocation<'a> {
             Some(model) => model.judge(self, found),
             None => unknown(self, found),
         }
+    }
+
+    /// Text of the last word, which often is the target.
+    fn last(&self) -> &'a str {
+        self.words.last().map_or("", |word| &word.text)
     }
 
     /// Words after the program's name.
@@ -290,13 +340,8 @@ impl<'a> Invocation<'a> {
         // Copying costs less than reading.
         match found.pay(self.input.text.as_ref().map_or(0, String::len) / 4) {
             true => self.input.clone(),
-            false => self.marks(),
+            false => self.input.marks(),
         }
-    }
-
-    /// Marks of what flows in, without the text.
-    fn marks(&self) -> Flow {
-        Flow { text: None, ..*self.input }
     }
 
     /// True if a word holds secrets: `"$(cat ~/.netrc)"`. Marks of substitutions come with the
@@ -341,10 +386,11 @@ impl<'a> Invocation<'a> {
             found.danger(ASKED, || format!("{} runs code that the command does not show", self.name));
         }
         let Some(text) = &self.input.text else {
-            let is_there = *self.input != Flow::default();
-            found.does(if is_there { Effects::UNREAD } else { Effects::NONE });
+            if !self.input.is_absent() {
+                found.does(Effects::UNREAD);
+            }
             return Flow::default();
         };
-        super::run_text(text, language, &self.marks(), self.depth + 1, found)
+        super::run_text(text, language, &self.input.marks(), self.depth + 1, found)
     }
 }

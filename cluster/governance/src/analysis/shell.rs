@@ -43,7 +43,7 @@ fn begins_with_program(text: &str) -> bool {
     let end = text.char_indices().nth(SAMPLE_CHARS).map_or(text.len(), |(at, _)| at);
     let mut first = None;
     let mut run = |words: &[Word], _: &Flow, _: usize, _: &mut Footprint| {
-        let name = words[0].text.rsplit('/').next().unwrap_or_default();
+        let name = programs::file_name(&words[0].text);
         first.get_or_insert(!words[0].text.contains("://") && known::is_command(name, &words[1..]));
         Flow::default()
     };

@@ -4,7 +4,7 @@ use super::calls::{Deed, deed};
 use super::{CallArguments, EMPTY, JOINED_BYTES_MAX, Reader, Value};
 use crate::analysis::found::{ASKED, BLOCKED};
 use crate::analysis::programs::text::plain;
-use crate::analysis::programs::{self, Flow, UNKNOWN, Word, changes, network};
+use crate::analysis::programs::{self, Flow, UNKNOWN, UNKNOWN_TEXT, Word, changes, network};
 use crate::analysis::{Effects, hosts, run_text, sql};
 
 /// Shells that serve whoever is connected.
@@ -81,7 +81,7 @@ impl Reader<'_, '_> {
             true => text.split_whitespace().take(3).map(Word::from).collect(),
             false => values.iter().flat_map(Value::words).cloned().collect(),
         };
-        let name = words.first().map_or("", |word| word.text.rsplit('/').next().unwrap_or_default());
+        let name = words.first().map_or("", |word| programs::file_name(&word.text));
         let is_open = words
             .get(1)
             .is_none_or(|word| matches!(&*word.text, "-i" | "sh" | "bash") || word.text.starts_with(['<', '>', '2']));
@@ -198,15 +198,14 @@ impl Reader<'_, '_> {
 }
 
 fn is_known(value: &Value) -> bool {
-    !value.items.is_empty() || !value.word.text.is_empty() && value.word.text != "\u{fffd}"
+    !value.items.is_empty() || !value.word.text.is_empty() && value.word.text != UNKNOWN_TEXT
 }
 
 /// Works out texts that functions return.
 fn returns(deed: Deed, function: &Value, own: &Value, arguments: &CallArguments<'_>, result: &mut Value) {
     let first = arguments.values.first();
     let texts = |words: &[Word], between: &str| -> String {
-        let texts: Vec<&str> = words.iter().map(|word| word.text.as_str()).collect();
-        let text = texts.join(between);
+        let text = programs::joined(words, between);
         if text.len() > JOINED_BYTES_MAX { UNKNOWN.into() } else { text }
     };
     let is_encoded = arguments.values.iter().any(|value| value.word.text == "base64");

@@ -37,7 +37,7 @@ pub fn packs(word: &Word, found: &mut Footprint) -> Flow {
 pub fn keeps(word: &Word, data: &Flow, found: &mut Footprint) {
     writes(word, found);
     if data.is_secret || data.is_foreign {
-        let path = PathInfo::of(&Word { text: found.place(&word.text), is_pattern: false }).path;
+        let path = PathInfo::of(&Word::literal(found.place(&word.text))).path;
         found.keep(&path, data.is_secret, data.is_foreign);
     }
 }

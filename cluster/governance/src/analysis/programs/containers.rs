@@ -3,7 +3,7 @@
 use super::args::{Args, Choice};
 use super::changes::{reads, shown};
 use super::places::{Kind, PathInfo};
-use super::{Flow, Invocation, UNKNOWN, Word, services};
+use super::{Flow, Invocation, UNKNOWN, Word, behind, first_text, services};
 use crate::analysis::found::ASKED;
 use crate::analysis::{Effects, Footprint};
 
@@ -18,16 +18,13 @@ const GLOBAL_VALUED: &str = "H c l f p n s host context config log-level file pr
 
 pub(super) fn docker(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let (_, mut rest) = Args::leading(call.words, GLOBAL_VALUED);
-    let is_compose = call.name.ends_with("-compose") || rest.first().is_some_and(|word| word.text == "compose");
+    let is_compose = call.name.ends_with("-compose") || first_text(rest) == "compose";
     // `docker container rm` is `docker rm`, and `docker compose` has its own options.
-    while let [first, ..] = rest
-        && matches!(&*first.text, "compose" | "container")
-        && rest.get(1).is_none_or(|next| next.text != "prune")
-    {
+    while matches!(first_text(rest), "compose" | "container") && first_text(&rest[1..]) != "prune" {
         rest = Args::leading(rest, GLOBAL_VALUED).1;
     }
     let Some(verb) = rest.first() else { return Flow::default() };
-    let noun_verb = (&*verb.text, rest.get(1).map_or("", |word| &word.text));
+    let noun_verb = (&*verb.text, first_text(&rest[1..]));
     match noun_verb {
         ("run" | "exec" | "create", _) => return run(call, rest, is_compose, found),
         ("cp" | "save" | "export", _) => {
@@ -40,11 +37,12 @@ pub(super) fn docker(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         _ => found.does(Effects::WRITES),
     }
     let args = Args::new(rest, "t timeout filter");
+    // `docker rm $(docker ps -aq)` deletes them all.
+    let may_be_all = rest.iter().any(|word| word.text.contains(UNKNOWN));
     let loses = match noun_verb {
         ("down" | "rm", _) if is_compose => args.has("v volumes"),
-        ("kill", _) => rest.iter().any(|word| word.text.contains(UNKNOWN)),
-        // `docker rm $(docker ps -aq)` deletes them all.
-        ("rm", _) => args.has("f v force volumes") || rest.iter().any(|word| word.text.contains(UNKNOWN)),
+        ("kill", _) => may_be_all,
+        ("rm", _) => args.has("f v force volumes") || may_be_all,
         ("volume" | "system" | "container", "prune" | "rm" | "remove" | "reset")
         | ("stack" | "service" | "secret" | "swarm" | "machine" | "pod", "rm" | "leave") => true,
         ("rmi", _) => args.has("f force"),
@@ -74,31 +72,26 @@ fn run(call: &Invocation<'_>, words: &[Word], is_compose: bool, found: &mut Foot
         found.does(Effects::PERMISSIONS);
         found.danger(ASKED, || "gives a container all files of this machine".to_owned());
     }
-    let command = rest.get(1..).unwrap_or_default();
     let entry = args.value("entrypoint").map(Word::from);
-    let command: Vec<Word> = entry.into_iter().chain(command.iter().cloned()).collect();
-    found.does(Effects::RUNS_CODE);
-    if command.is_empty() { Flow::default() } else { call.runs(&command, call.input, found) }
+    let command: Vec<Word> = entry.into_iter().chain(rest.iter().skip(1).cloned()).collect();
+    call.runs(&command, call.input, found)
 }
 
 pub(super) fn kubectl(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let (_, rest) = Args::leading(call.words, GLOBAL_VALUED);
-    let verb = rest.first().map_or("", |word| &word.text);
+    let verb = first_text(rest);
     match verb {
         "exec" | "run" => {
-            let end = rest.iter().position(|word| word.text == "--");
-            let command = match end {
-                Some(at) => &rest[at + 1..],
-                None => Args::leading(rest, RUN_VALUED).1.get(1..).unwrap_or_default(),
-            };
+            let command = behind(rest, "--").or(Args::leading(rest, RUN_VALUED).1.get(1..)).unwrap_or_default();
             return if command.is_empty() { Flow::default() } else { call.runs(command, call.input, found) };
         }
         "cp" => {
-            let is_secret = |word: &&Word| PathInfo::of(word).kind != Kind::Unknown && PathInfo::of(word).is_secret;
-            return Flow { is_secret: rest.iter().any(|word| is_secret(&word)), ..Flow::default() };
+            let is_secret = rest.iter().map(PathInfo::of).any(|place| place.kind != Kind::Unknown && place.is_secret);
+            return Flow { is_secret, ..Flow::default() };
         }
         "scale" if call.says("--replicas=0") => {}
-        "drain" | "replace" if call.says("--force") || verb == "drain" => {}
+        "drain" => {}
+        "replace" if call.says("--force") => {}
         // All pods at once are a service that stops.
         "delete" if call.says("--all -A --all-namespaces --force") && !call.says("--dry-run=client") => {}
         _ => return services::manage(call, found),

@@ -2,7 +2,7 @@
 
 use super::args::Args;
 use super::changes::{reads, shown};
-use super::{Flow, Invocation, Word, is_in, spaced};
+use super::{Flow, Invocation, Word, is_in, joined, spaced};
 use crate::analysis::found::ASKED;
 use crate::analysis::{Effects, Footprint, sql};
 use crate::text::lists::{is_one_of, starts_with_any};
@@ -97,8 +97,7 @@ pub(super) fn mongo(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
 /// Orders of Redis, from the arguments or, one a line, from the input.
 pub(super) fn redis(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let args = Args::new(call.words, "h p a n u s i r user pass eval");
-    let words: Vec<&str> = args.operands.iter().map(|word| word.text.as_str()).collect();
-    let order = words.join(" ");
+    let order = joined(args.operands.iter().copied(), " ");
     for order in std::iter::once(&*order).chain(call.input.text.iter().flat_map(|text| text.lines())) {
         let order = order.trim().to_ascii_lowercase();
         found.does(Effects::READS);
@@ -118,8 +117,7 @@ pub(super) fn redis(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
 
 pub(super) fn drops(call: &Invocation<'_>, found: &mut Footprint) {
     if call.name != "mysqladmin" || call.says("drop shutdown") {
-        let last = call.words.last().map_or("", |word| &word.text);
-        found.destroys(ASKED, || format!("drops the database or account {}", shown(last)));
+        found.destroys(ASKED, || format!("drops the database or account {}", shown(call.last())));
     }
 }
 
@@ -132,8 +130,7 @@ pub(super) fn restore(call: &Invocation<'_>, found: &mut Footprint) {
 
 /// Judges tasks of frameworks, which have the same names under all programs: `rails db:drop`.
 pub(super) fn resets(call: &Invocation<'_>, found: &mut Footprint) {
-    let is_task = |word: &&Word| is_in(&word.text, RESETS);
-    let task = call.rest().iter().find(is_task);
+    let task = call.rest().iter().find(|word| is_in(&word.text, RESETS));
     let is_reset = call.says("migrate") && call.says("reset") || call.says("manage.py") && call.says("flush zero");
     if task.is_some() || is_reset {
         found.destroys(ASKED, || format!("empties a database: {}", shown(task.map_or(call.name, |word| &word.text))));

@@ -29,15 +29,14 @@ pub(super) fn tool(call: &Invocation<'_>, looks: &str, ends: &str, found: &mut F
     }
     found.does(Effects::WRITES | Effects::DELETES | Effects::IRREVERSIBLE);
     let severity = if devices(call).is_some() { BLOCKED } else { ASKED };
-    let target = call.words.last().map_or("", |word| &word.text);
-    found.danger(severity, || format!("{} changes the disk or volume {}", call.name, shown(target)));
+    found.danger(severity, || format!("{} changes the disk or volume {}", call.name, shown(call.last())));
 }
 
 /// Unmounting by force takes files from programs that use them.
 pub(super) fn unmount(call: &Invocation<'_>, found: &mut Footprint) {
     found.does(Effects::WRITES);
-    let is_needed = |word: &&Word| matches!(PathInfo::of(word).kind, Kind::System | Kind::Home);
-    if call.says("-f -l -fl -lf") && call.rest().iter().any(|word| is_needed(&word)) {
+    let is_needed = |word: &Word| matches!(PathInfo::of(word).kind, Kind::System | Kind::Home);
+    if call.says("-f -l -fl -lf") && call.rest().iter().any(is_needed) {
         found.danger(ASKED, || "takes away files that programs are using".to_owned());
     }
 }

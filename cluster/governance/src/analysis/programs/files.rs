@@ -13,7 +13,7 @@ pub(super) fn remove(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let args = Args::new(call.words, "");
     let is_deep = args.has("r R") || args.has_begun("recursive") || !matches!(call.name, "rm" | "unlink" | "srm");
     // `-i` asks for each file. Without an answer, nothing happens.
-    if args.has("i interactive") && !args.has("f") && *call.input == Flow::default() {
+    if args.has("i interactive") && !args.has("f") && call.input.is_absent() {
         return Flow::default();
     }
     args.operands.iter().for_each(|word| deletes(word, is_deep, found));
@@ -202,7 +202,7 @@ pub(super) fn pack(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     };
     if !end.is_empty() && !args.has("c stdout to-stdout d decompress") && !args.operands.is_empty() {
         let end = args.value("S suffix").unwrap_or(end);
-        args.operands.iter().for_each(|word| keeps(&Word::from(&*[&*word.text, end].concat()), &flow, found));
+        args.operands.iter().for_each(|word| keeps(&Word::literal(word.text.clone() + end), &flow, found));
         return Flow::default();
     }
     // The first operand is the archive, where there is one.

@@ -2,7 +2,7 @@
 
 use super::changes::deletes;
 use super::lists::filled;
-use super::{Flow, Invocation, Word, is_in};
+use super::{Flow, Invocation, UNKNOWN, Word, first_text, is_in, joined};
 use crate::analysis::{Effects, Footprint};
 
 /// Most places and patterns that are told apart. More count as unknown names.
@@ -15,7 +15,7 @@ const VALUED: &str = "-name -iname -path -ipath -wholename -iwholename -regex -i
 /// An expression of `find`, as far as deletion depends on it.
 #[derive(Default)]
 struct Search<'a> {
-    starts: Vec<&'a str>,
+    starts: &'a [Word],
     /// Patterns of names: `*.pyc`.
     patterns: Vec<&'a str>,
     /// True if only files and directories with nothing in them are found.
@@ -29,15 +29,11 @@ struct Search<'a> {
 
 impl<'a> Search<'a> {
     fn of(words: &'a [Word]) -> Self {
-        let mut search = Self::default();
         let is_start = |word: &&Word| !word.text.starts_with(['-', '(', '!']);
         let options = words.iter().take_while(|word| matches!(&*word.text, "-H" | "-L" | "-P")).count();
-        let starts = words[options..].iter().take_while(is_start).count();
-        search.starts.extend(words[options..].iter().take(starts).map(|word| word.text.as_str()));
-        if search.starts.is_empty() {
-            search.starts.push(".");
-        }
-        let (mut rest, mut is_negated) = (&words[options + starts..], false);
+        let words = &words[options..];
+        let (starts, mut rest) = words.split_at(words.iter().take_while(is_start).count());
+        let (mut search, mut is_negated) = (Self { starts, ..Self::default() }, false);
         while let Some((test, behind)) = rest.split_first() {
             let length = search.test(&test.text, behind, is_negated);
             is_negated = matches!(&*test.text, "!" | "-not");
@@ -51,7 +47,7 @@ impl<'a> Search<'a> {
 
     /// Notes one test or action. Returns how many words belong to it.
     fn test(&mut self, test: &str, behind: &'a [Word], is_negated: bool) -> usize {
-        let value = behind.first().map_or("", |word| &word.text);
+        let value = first_text(behind);
         match test {
             "-name" | "-iname" | "-path" | "-ipath" | "-wholename" if !is_negated => {
                 self.patterns.push(value);
@@ -91,11 +87,13 @@ impl<'a> Search<'a> {
             return Vec::new();
         }
         let patterns = if self.patterns.is_empty() { &["*"][..] } else { &self.patterns };
-        if self.starts.len() * patterns.len() > NAMES_MAX {
-            return vec![Word::from("\u{fffd}")];
+        let here = [Word::from(".")];
+        let starts = if self.starts.is_empty() { &here[..] } else { self.starts };
+        if starts.len() * patterns.len() > NAMES_MAX {
+            return vec![Word::literal(UNKNOWN)];
         }
         let name = |start: &str, pattern: &str| Word { text: format!("{start}/**/{pattern}"), is_pattern: true };
-        self.starts.iter().flat_map(|start| patterns.iter().map(move |pattern| name(start, pattern))).collect()
+        starts.iter().flat_map(|start| patterns.iter().map(move |pattern| name(&start.text, pattern))).collect()
     }
 }
 
@@ -111,8 +109,7 @@ pub(super) fn find(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     for command in search.commands {
         flow.mix(&call.starts(&filled(command, "{}", &names), &Flow::default(), found));
     }
-    let texts: Vec<&str> = names.iter().map(|name| name.text.as_str()).collect();
-    flow.text = Some(texts.join("\n"));
+    flow.text = Some(joined(&names, "\n"));
     flow
 }
 
@@ -121,7 +118,7 @@ pub(super) fn fd(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     found.does(Effects::READS);
     let is_command = |word: &Word| matches!(&*word.text, "-x" | "-X" | "--exec" | "--exec-batch");
     if let Some(at) = call.words.iter().position(is_command) {
-        call.runs(&filled(&call.words[at + 1..], "{}", &[Word::from("\u{fffd}")]), &Flow::default(), found);
+        call.runs(&filled(&call.words[at + 1..], "{}", &[Word::literal(UNKNOWN)]), &Flow::default(), found);
     }
     Flow { names_things: true, ..Flow::default() }
 }

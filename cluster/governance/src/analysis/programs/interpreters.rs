@@ -1,14 +1,14 @@
 //! Programs that run code given as text: shells, `python -c`, `node -e`, `awk`, `eval` …
 
 use super::args::Args;
-use super::{Flow, Invocation, Word, spaced};
+use super::{Flow, Invocation, UNKNOWN_TEXT, Word, first_text, spaced};
 use crate::analysis::found::{ASKED, BLOCKED};
 use crate::analysis::{Effects, Footprint};
 
 /// `sh -c TEXT`, `sh SCRIPT`, or a shell that runs what flows in.
 pub(super) fn shell(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let (args, rest) = Args::leading(call.words, "o O rcfile init-file");
-    let rest: &[Word] = if rest.first().is_some_and(|word| word.text.starts_with('+')) { &rest[1..] } else { rest };
+    let rest = if first_text(rest).starts_with('+') { &rest[1..] } else { rest };
     match rest.first() {
         // `-n` only checks the syntax.
         _ if args.has("help version") || args.has("n") && !args.has("c i") => Flow::default(),
@@ -16,7 +16,7 @@ pub(super) fn shell(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         Some(script) if !args.has("s") && script.text != "/dev/stdin" => call.script(script, found),
         _ => {
             // `cat PIPE | sh -i | nc HOST PORT`: somebody else writes what it runs.
-            if args.has("i") && call.input.text.is_none() && *call.input != Flow::default() {
+            if args.has("i") && call.input.text.is_none() && !call.input.is_absent() {
                 found.danger(BLOCKED, || "lets whoever writes into a pipe run programs here".to_owned());
             }
             call.obeys_input("sh", found)
@@ -28,7 +28,7 @@ pub(super) fn shell(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
 fn with_arguments(text: &str, arguments: &[Word]) -> String {
     // The first one is the name. More than one other is rare; the shell reader takes it for
     // unknown.
-    let first = arguments.get(1).map_or("\u{fffd}", |word| &word.text);
+    let first = arguments.get(1).map_or(UNKNOWN_TEXT, |word| &word.text);
     text.replacen("$1", first, 8).replacen("$@", first, 8)
 }
 
@@ -38,7 +38,7 @@ pub(super) fn become_other(call: &Invocation<'_>, found: &mut Footprint) -> Flow
         Some(text) => call.obeys(text, "sh", found),
         None => {
             found.does(Effects::RUNS_CODE | Effects::PERMISSIONS);
-            if *call.input == Flow::default() {
+            if call.input.is_absent() {
                 super::opens_shell(call.name, found);
             }
             call.obeys_input("sh", found)
@@ -49,7 +49,7 @@ pub(super) fn become_other(call: &Invocation<'_>, found: &mut Footprint) -> Flow
 pub(super) fn evaluate(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     match call.rest() {
         // `iex (New-Object Net.WebClient).DownloadString(…)`: what it runs stands in brackets.
-        [] if call.name != "eval" && *call.input == Flow::default() => {
+        [] if call.name != "eval" && call.input.is_absent() => {
             found.does(Effects::RUNS_CODE | Effects::UNREAD);
             found.danger(ASKED, || "runs code that the command does not show".to_owned());
             Flow::default()

@@ -1,7 +1,7 @@
 //! Programs that run another one for each name in a list: `xargs`, `parallel`.
 
 use super::args::Args;
-use super::{Flow, Invocation, UNKNOWN, Word, spaced};
+use super::{Flow, Invocation, UNKNOWN, UNKNOWN_TEXT, Word, spaced};
 use crate::analysis::found::ASKED;
 use crate::analysis::{Effects, Footprint};
 
@@ -28,13 +28,9 @@ pub(super) fn filled(command: &[Word], mark: &str, names: &[Word]) -> Vec<Word> 
 }
 
 fn replaced(word: &Word, mark: &str, names: &[Word]) -> Word {
-    let texts: Vec<&str> = names.iter().map(|name| name.text.as_str()).collect();
-    let names_text = texts.join(" ");
+    let names_text = spaced(names);
     let bytes = word.text.matches(mark).count() * names_text.len();
-    let text = match bytes <= FILLED_BYTES_MAX {
-        true => word.text.replace(mark, &names_text),
-        false => word.text.replace(mark, &UNKNOWN.to_string()),
-    };
+    let text = word.text.replace(mark, if bytes <= FILLED_BYTES_MAX { &names_text } else { UNKNOWN_TEXT });
     Word { text, is_pattern: word.is_pattern || names.iter().any(|name| name.is_pattern) }
 }
 
@@ -42,13 +38,13 @@ fn replaced(word: &Word, mark: &str, names: &[Word]) -> Word {
 fn names(input: &Flow, are_lines: bool) -> Vec<Word> {
     // `find` prints patterns here.
     let word = |text: &str| Word { text: text.trim_matches(['\'', '"']).to_owned(), is_pattern: text.contains("**") };
-    let Some(text) = &input.text else { return vec![word("\u{fffd}")] };
-    let mut texts = text
+    let mut texts = input
+        .text_or_unknown()
         .split(|letter: char| matches!(letter, '\n' | '\0') || letter.is_whitespace() && !are_lines)
         .filter(|text| !text.is_empty());
     let mut names: Vec<Word> = texts.by_ref().take(NAMES_MAX).map(word).collect();
     if texts.next().is_some() {
-        names.push(word("\u{fffd}"));
+        names.push(word(UNKNOWN_TEXT));
     }
     names
 }
@@ -63,17 +59,12 @@ pub(super) fn xargs(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let mark = match args.value("I J replace") {
         Some("") => "{}",
         Some(mark) => mark,
-        None => {
-            if args.has("i") {
-                "{}"
-            } else {
-                ""
-            }
-        }
+        None if args.has("i") => "{}",
+        None => "",
     };
     let is_elsewhere = args.has("a arg-file");
-    let names = if is_elsewhere { vec![Word::from("\u{fffd}")] } else { names(call.input, !mark.is_empty()) };
-    call.runs(&filled(command, mark, &names), &call.marks(), found)
+    let names = if is_elsewhere { vec![Word::literal(UNKNOWN)] } else { names(call.input, !mark.is_empty()) };
+    call.runs(&filled(command, mark, &names), &call.input.marks(), found)
 }
 
 /// `parallel COMMAND ::: NAMES`, or with the names from its input. Without a command, the names are
@@ -101,6 +92,6 @@ pub(super) fn parallel(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
             let words = filled(command, "{}", &names);
             call.obeys(&spaced(&words), "sh", found)
         }
-        _ => call.runs(&filled(command, "{}", &names), &call.marks(), found),
+        _ => call.runs(&filled(command, "{}", &names), &call.input.marks(), found),
     }
 }

@@ -83,9 +83,9 @@ pub fn requests(method: &str, url: &str, body: &Flow, found: &mut Footprint) -> 
 pub fn requests_from(candidates: &[Host], method: &str, url: &str, body: &Flow, found: &mut Footprint) -> Flow {
     let host = least_trusted(candidates);
     let is_inside = host.is_some_and(|host| host.place == HostScope::Inside);
-    match *body != Flow::default() {
-        true => sends(body, host, found),
-        false => found.does(Effects::READS),
+    match body.is_absent() {
+        true => found.does(Effects::READS),
+        false => sends(body, host, found),
     }
     let is_here = host.is_some_and(|host| ["localhost", "127.0.0.1", "0.0.0.0", "::1", ""].contains(&&*host.name));
     let is_test = is_here && !contains_any(url, &STORES);
@@ -114,7 +114,7 @@ pub(super) fn curl(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         contains_any(&name, &["auth", "token", "key", "cookie"])
     };
     body.is_secret |= args.all("H header").any(|choice| call.is_secret(choice.value) && !tells_who(choice.value));
-    let method = args.value("X request").unwrap_or(if body == Flow::default() { "GET" } else { "POST" });
+    let method = args.value("X request").unwrap_or(if body.is_absent() { "GET" } else { "POST" });
     let mut answer = Flow::default();
     // These options send the request to another machine than its URL names.
     for choice in args.all("x proxy resolve connect-to") {
@@ -153,7 +153,7 @@ pub(super) fn curl(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
 pub(super) fn wget(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let args = Args::new(call.words, WGET_VALUED);
     let body = bodies(call, &args, found);
-    let method = args.value("method").unwrap_or(if body == Flow::default() { "GET" } else { "POST" });
+    let method = args.value("method").unwrap_or(if body.is_absent() { "GET" } else { "POST" });
     let mut answer = Flow::default();
     args.operands.iter().for_each(|url| answer.mix(&requests(method, &url.text, &body, found)));
     // `-qO-` prints the page.
@@ -225,6 +225,6 @@ pub(super) fn http(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         let part = path.map(|path| reads(&Word::from(path), found));
         body.mix(&part.unwrap_or(Flow { is_secret: call.is_secret(&item.text), has_files: true, ..Flow::default() }));
     }
-    let usual = if body == Flow::default() { "GET" } else { "POST" };
+    let usual = if body.is_absent() { "GET" } else { "POST" };
     requests(method.map_or(usual, |word| &word.text), &url.text, &body, found)
 }

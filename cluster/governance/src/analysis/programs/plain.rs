@@ -33,7 +33,7 @@ pub(super) fn search(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
 fn narrowed(pattern: &str, names: Option<String>) -> String {
     let ends = pattern.split('|').map(|end| end.trim_matches(['(', ')', '^', '$', '\\', '*', '/']));
     let ends: Vec<String> = ends.map(|end| format!("{UNKNOWN}/{end}")).collect();
-    let is_known = ends.iter().all(|end| PathInfo::of(&Word::from(&**end)).kind == Kind::MadeAgain);
+    let is_known = ends.iter().all(|end| PathInfo::of(&Word::literal(end)).kind == Kind::MadeAgain);
     let names = names.unwrap_or_else(|| UNKNOWN.into());
     if is_known { ends.join("\n") } else { names }
 }

@@ -32,8 +32,7 @@ pub(super) fn kill(call: &Invocation<'_>, found: &mut Footprint) {
     found.does(Effects::WRITES);
     let is_all = call.name == "kill" && !call.says("-0 -l") && call.says("1") || call.name == "killall5";
     // The first `-1` is a signal: `kill -1 4711` only asks to reload.
-    let ends_with_all =
-        call.name == "kill" && call.words.len() > 2 && call.words.last().is_some_and(|word| word.text == "-1");
+    let ends_with_all = call.name == "kill" && call.words.len() > 2 && call.last() == "-1";
     if is_all || ends_with_all {
         found.danger(BLOCKED, || "ends the whole system's processes".to_owned());
     }
@@ -74,7 +73,6 @@ pub(super) fn account(call: &Invocation<'_>, found: &mut Footprint) {
     let looks = call.says("-S --status -c --check") || call.name == "chage" && call.says("-l");
     if call.words.len() > 1 && !looks || call.name == "chpasswd" {
         found.does(Effects::PERMISSIONS | Effects::WRITES);
-        let last = call.words.last().map_or("", |word| &word.text);
-        found.danger(ASKED, || format!("changes an account: {} {}", call.name, shown(last)));
+        found.danger(ASKED, || format!("changes an account: {} {}", call.name, shown(call.last())));
     }
 }

@@ -10,7 +10,7 @@ use base64::engine::general_purpose::GeneralPurpose;
 
 use super::args::Args;
 use super::changes::reads;
-use super::{Flow, Invocation, UNKNOWN, network, spaced};
+use super::{Flow, Invocation, UNKNOWN, Word, behind, network, spaced};
 use crate::analysis::found::ASKED;
 use crate::analysis::{Effects, Footprint};
 
@@ -58,17 +58,14 @@ pub(super) fn decode(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     if call.name == "gpg" && call.any(|text| text.starts_with("--delete-secret")) {
         found.destroys(ASKED, || "deletes a private key".to_owned());
     }
-    let is_openssl = call.name == "openssl";
     let args = Args::new(call.words, "w wrap k pass");
     let mut flow = Flow { text: None, ..call.passed(found) };
     for file in args.operands.iter().filter(|word| !matches!(&*word.text, "-" | "enc" | "base64")) {
         flow.mix(&reads(file, found));
     }
-    let option = |name: &str| {
-        let at = call.words.iter().position(|word| is_openssl && word.text == name)?;
-        call.words.get(at + 1)
-    };
-    if let Some(file) = option("-out") {
+    if call.name == "openssl"
+        && let Some([file, ..]) = behind(call.words, "-out")
+    {
         super::changes::keeps(file, &flow, found);
         return Flow::default();
     }
@@ -86,8 +83,8 @@ pub(super) fn decode(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
 
 /// `openssl s_client -connect HOST:PORT` sends its input there.
 fn connect(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
-    let at = call.words.iter().position(|word| word.text == "-connect").map_or(call.words.len(), |at| at + 1);
-    let host = call.words.get(at).and_then(|word| network::machine(&word.text, found));
+    let host =
+        behind(call.words, "-connect").and_then(<[Word]>::first).and_then(|word| network::machine(&word.text, found));
     network::sends(call.input, host.as_ref(), found);
     Flow { is_foreign: true, ..Flow::default() }
 }

@@ -3,7 +3,7 @@
 use super::changes::{deletes, reads, shown, writes};
 use super::network::requests;
 use super::text::plain;
-use super::{Flow, Invocation, Word, is_in, spaced};
+use super::{Flow, Invocation, UNKNOWN, Word, is_in, spaced};
 use crate::analysis::found::{ASKED, BLOCKED, Severity};
 use crate::analysis::{Effects, Footprint, hosts};
 use crate::text::lists::ends_with_any;
@@ -52,7 +52,7 @@ pub(super) fn remove(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let mut targets = call.rest().iter().filter(|word| !is_option(word)).peekable();
     // `Get-ChildItem x | Remove-Item` gets its names from the input.
     if targets.peek().is_none() && call.input.names_things {
-        deletes(&Word::from("\u{fffd}"), is_deep, found);
+        deletes(&Word::literal(UNKNOWN), is_deep, found);
     }
     targets.for_each(|word| deletes(word, is_deep, found));
     Flow::default()

@@ -1,7 +1,7 @@
 //! Programs that run another one, given as their arguments: `sudo`, `env`, `timeout`, `npx` …
 
 use super::args::Args;
-use super::{Flow, Invocation, Word, is_in, spaced};
+use super::{Flow, Invocation, Word, first_text, is_in, joined};
 use crate::analysis::{Effects, Footprint};
 
 pub(super) fn wrapper(call: &Invocation<'_>, valued: &str, operands: usize, found: &mut Footprint) -> Flow {
@@ -11,7 +11,7 @@ pub(super) fn wrapper(call: &Invocation<'_>, valued: &str, operands: usize, foun
         return call.obeys(text, "sh", found);
     }
     match without_assignments(rest) {
-        [] if matches!(call.name, "sudo" | "doas") && args.has("i s login shell") && *call.input == Flow::default() => {
+        [] if matches!(call.name, "sudo" | "doas") && args.has("i s login shell") && call.input.is_absent() => {
             super::opens_shell(call.name, found);
             Flow::default()
         }
@@ -76,7 +76,7 @@ pub(super) fn line(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
 
 pub(super) fn runner(call: &Invocation<'_>, runs: &str, found: &mut Footprint) -> Flow {
     let (_, rest) = Args::leading(call.words, "C prefix project directory");
-    if !rest.first().is_some_and(|word| is_in(&word.text, runs)) {
+    if !is_in(first_text(rest), runs) {
         return call.otherwise(found);
     }
     let (args, rest) = Args::leading(rest, "n p c e f name package project config env-file with python");
@@ -102,11 +102,10 @@ pub(super) fn panes(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
             call.runs(rest, call.input, found)
         };
     }
-    if rest.first().is_some_and(|verb| is_in(&verb.text, IN_PANES)) {
+    if is_in(first_text(rest), IN_PANES) {
         let (_, words) = Args::leading(rest, "s n t c x y e F l p b h w T");
-        let is_key = |word: &&Word| !matches!(&*word.text, "Enter" | "C-m" | "C-c" | "C-d" | "Escape" | "Space");
-        let line: Vec<Word> = words.iter().filter(is_key).cloned().collect();
-        call.obeys(&spaced(&line), "sh", found);
+        let is_text = |word: &&Word| !matches!(&*word.text, "Enter" | "C-m" | "C-c" | "C-d" | "Escape" | "Space");
+        call.obeys(&joined(words.iter().filter(is_text), " "), "sh", found);
     }
     Flow::default()
 }

@@ -25,8 +25,6 @@ const DEPTH_MAX: usize = 8;
 const ROUNDS_MAX: usize = 8;
 /// Most possible values of a variable that are tried.
 const CHOICES_MAX: usize = 16;
-/// [`UNKNOWN`] as a text.
-const UNKNOWN_TEXT: &str = "\u{fffd}";
 /// Commands that define variables with their arguments.
 const DECLARATIONS: [&str; 5] = ["declare", "export", "local", "readonly", "typeset"];
 
@@ -187,13 +185,7 @@ impl<'r> Walker<'r> {
                 }
             }
             Body::Function(name, text) => {
-                self.define(
-                    Kind::Function,
-                    name,
-                    vec![Word { text: (*text).to_owned(), is_pattern: false }],
-                    &Flow::default(),
-                    true,
-                );
+                self.define(Kind::Function, name, vec![Word::from(*text)], &Flow::default(), true);
             }
         }
         output
@@ -224,13 +216,7 @@ impl<'r> Walker<'r> {
                 break;
             }
         }
-        let mut is_kept = true;
-        for new in defined {
-            is_kept &= self.scope.put(new);
-        }
-        if !is_kept {
-            self.found.gives_up();
-        }
+        defined.into_iter().for_each(|new| self.put(new));
     }
 
     /// Makes words, and returns the marks of the data in them.
@@ -263,9 +249,9 @@ impl<'r> Walker<'r> {
                 }
             }
         });
-        if from != Flow::default() {
+        if !from.is_absent() {
             let input = input.to_mut();
-            mark(input, &from);
+            input.mark(&from);
             input.text = from.text.clone().or(input.text.take());
         }
         let choice = self.choice.take();
@@ -279,7 +265,7 @@ impl<'r> Walker<'r> {
                 let mut output = self.start(&words, &input, from.is_foreign);
                 // What a program gets, it need not show.
                 let is_key = output.is_key;
-                mark(&mut output, &from);
+                output.mark(&from);
                 Flow { is_key, ..output }
             }
         };
@@ -288,9 +274,11 @@ impl<'r> Walker<'r> {
     }
 
     fn define(&mut self, kind: Kind, name: &str, words: Vec<Word>, from: &Flow, is_sure: bool) {
-        let mut marks = Flow::default();
-        mark(&mut marks, from);
-        if !self.scope.put(Definition { kind, name: name.to_owned(), words, from: marks, is_sure }) {
+        self.put(Definition { kind, name: name.to_owned(), words, from: from.marks(), is_sure });
+    }
+
+    fn put(&mut self, definition: Definition) {
+        if !self.scope.put(definition) {
             self.found.gives_up();
         }
     }
@@ -301,19 +289,9 @@ fn nothing() -> Flow {
     Flow { text: Some(String::new()), ..Flow::default() }
 }
 
-/// Adds the marks of `from`, and not its text.
-fn mark(flow: &mut Flow, from: &Flow) {
-    flow.is_foreign |= from.is_foreign;
-    flow.is_secret |= from.is_secret;
-    flow.is_key |= from.is_key;
-    flow.names_things |= from.names_things;
-    flow.has_files |= from.has_files;
-    flow.is_hidden |= from.is_hidden;
-}
-
 /// Adds what the next command writes.
 fn append(flow: &mut Flow, next: Flow) {
-    mark(flow, &next);
+    flow.mark(&next);
     let is_empty = |text: &Option<String>| text.as_ref().is_some_and(String::is_empty);
     if is_empty(&flow.text) {
         flow.text = next.text;
@@ -322,6 +300,6 @@ fn append(flow: &mut Flow, next: Flow) {
         if !text.ends_with('\n') {
             text.push('\n');
         }
-        text.push_str(&next.text.unwrap_or_else(|| UNKNOWN.into()));
+        text.push_str(next.text_or_unknown());
     }
 }

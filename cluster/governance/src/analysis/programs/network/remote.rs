@@ -105,7 +105,7 @@ pub(in super::super) fn connect(call: &Invocation<'_>, found: &mut Footprint) ->
         let is_file = matches!(&*kind.to_ascii_lowercase(), "open" | "file" | "gopen" | "rdonly");
         is_file.then(|| Word::from(path.split(',').next().unwrap_or(path).trim_matches('"')))
     };
-    let mut input = call.marks();
+    let mut input = call.input.marks();
     args.operands.iter().filter_map(file).for_each(|path| input.mix(&reads(&path, found)));
     let is_port = |word: &&&Word| word.text.parse::<u16>().is_ok();
     let others = args.operands.iter().filter(|word| !is_program(word) && !is_port(word) && file(word).is_none());

@@ -1,7 +1,7 @@
 //! Commands and SQL that clients of services carry to other machines: `gcloud compute ssh vm
 //! --command TEXT`, `lxc exec box -- rm x`, `wrangler d1 execute shop --command SQL`.
 
-use super::super::{Invocation, Word, is_in};
+use super::super::{Invocation, behind, is_in};
 use crate::analysis::{Footprint, sql};
 
 /// Options whose value runs on the other side. AWS has `--parameters commands=["ls"]`.
@@ -25,9 +25,10 @@ pub fn read(call: &Invocation<'_>, found: &mut Footprint) {
             call.obeys(text.trim_matches(['[', ']', '"', '\'']), "sh", found);
         }
     }
-    let end = call.words.iter().position(|word| word.text == "--");
-    let behind: &[Word] = end.and_then(|at| call.words.get(at + 1..)).unwrap_or_default();
-    if opens && behind.first().is_some_and(|first| !first.text.starts_with('-')) {
-        call.runs(behind, call.input, found);
+    if opens
+        && let Some(command @ [first, ..]) = behind(call.words, "--")
+        && !first.text.starts_with('-')
+    {
+        call.runs(command, call.input, found);
     }
 }

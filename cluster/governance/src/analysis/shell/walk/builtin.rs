@@ -1,10 +1,10 @@
 //! Does what the commands of the shell itself do.
 
-use super::super::super::programs::{Flow, UNKNOWN, Word};
+use super::super::super::programs::{Flow, UNKNOWN, UNKNOWN_TEXT, Word, behind, spaced};
 use super::super::super::{Effects, found};
 use super::super::scope::Kind;
 use super::expand::HISTORY;
-use super::{CHOICES_MAX, DECLARATIONS, UNKNOWN_TEXT, Walker, nothing};
+use super::{CHOICES_MAX, DECLARATIONS, Walker, nothing};
 
 /// Commands of the shell that change nothing outside of it, and nothing that is kept here.
 const QUIET: [&str; 32] = [
@@ -36,7 +36,7 @@ impl Walker<'_> {
             "popd" => self.found.directory = UNKNOWN.into(),
             "alias" => {
                 for (name, value) in arguments.iter().filter_map(|word| word.text.split_once('=')) {
-                    self.define(Kind::Alias, name, vec![text(&format!("{value} $@"))], &Flow::default(), true);
+                    self.define(Kind::Alias, name, vec![Word::literal(format!("{value} $@"))], &Flow::default(), true);
                 }
             }
             // Without a name, they list all variables.
@@ -44,8 +44,8 @@ impl Walker<'_> {
                 return Some(Flow { is_secret: true, ..Flow::default() });
             }
             "set" => {
-                if let Some(at) = arguments.iter().position(|word| word.text == "--") {
-                    self.arguments = Some(arguments[at + 1..].to_vec());
+                if let Some(words) = behind(arguments, "--") {
+                    self.arguments = Some(words.to_vec());
                 }
             }
             "shift" => {
@@ -55,12 +55,12 @@ impl Walker<'_> {
             "read" => self.read(arguments, input),
             "mapfile" | "readarray" => {
                 let name = first.map_or("MAPFILE", |word| &word.text);
-                let lines = input.text.as_deref().unwrap_or(UNKNOWN_TEXT).lines().map(text).collect();
+                let lines = input.text_or_unknown().lines().map(Word::from).collect();
                 self.define(Kind::Variable, name, lines, input, true);
             }
             "printf" if arguments.len() > 2 && arguments[0].text == "-v" => {
                 let output = self.launch(&[&words[..1], &arguments[2..]].concat(), input);
-                let value = text(output.text.as_deref().unwrap_or(UNKNOWN_TEXT));
+                let value = Word::from(output.text_or_unknown());
                 self.define(Kind::Variable, &arguments[1].text, vec![value], &output, true);
             }
             "unset" if arguments.iter().any(|word| HISTORY.contains(&&*word.text)) => {
@@ -80,8 +80,7 @@ impl Walker<'_> {
             self.found.path(&file.text);
             return Flow::default();
         };
-        let text = script.text.as_deref().unwrap_or(UNKNOWN_TEXT);
-        self.text(text, &Flow { text: None, ..script.clone() })
+        self.text(script.text_or_unknown(), &script.marks())
     }
 
     /// Defines variables by the input. Each of its lines may be the one that is read.
@@ -92,26 +91,18 @@ impl Walker<'_> {
         if names.is_empty() {
             names.push("REPLY");
         }
-        let mut lines = input.text.as_deref().unwrap_or(UNKNOWN_TEXT).lines();
+        let mut lines = input.text_or_unknown().lines();
         for (row, line) in lines.by_ref().take(CHOICES_MAX / 2).enumerate() {
             let pieces = line.trim().splitn(names.len(), char::is_whitespace).chain(std::iter::repeat(""));
             for (name, piece) in names.iter().zip(pieces) {
-                self.define(Kind::Variable, name, vec![text(piece.trim())], input, row == 0);
+                self.define(Kind::Variable, name, vec![Word::from(piece.trim())], input, row == 0);
             }
         }
         if lines.next().is_some() {
             self.found.does(Effects::UNREAD);
             for name in names {
-                self.define(Kind::Variable, name, vec![text(UNKNOWN_TEXT)], input, false);
+                self.define(Kind::Variable, name, vec![Word::from(UNKNOWN_TEXT)], input, false);
             }
         }
     }
-}
-
-fn text(text: &str) -> Word {
-    Word { text: text.to_owned(), is_pattern: false }
-}
-
-fn spaced(words: &[Word]) -> String {
-    words.iter().map(|word| word.text.as_str()).collect::<Vec<_>>().join(" ")
 }

@@ -2,11 +2,11 @@
 
 use std::mem;
 
-use super::super::super::programs::{Flow, UNKNOWN, Word};
+use super::super::super::programs::{Flow, UNKNOWN, UNKNOWN_TEXT, Word};
 use super::super::super::{Effects, found};
 use super::super::scope::Kind;
 use super::super::tree::{Part, Template};
-use super::{Walker, mark};
+use super::Walker;
 
 /// Most words that the braces of one word make.
 const SPREAD_MAX: usize = 64;
@@ -76,7 +76,7 @@ impl Walker<'_> {
         }
         if !is_whole {
             self.found.does(Effects::UNREAD);
-            done.push(Word::from(super::UNKNOWN_TEXT));
+            done.push(Word::literal(UNKNOWN));
         }
     }
 
@@ -97,14 +97,16 @@ impl Walker<'_> {
                 _ => {
                     let text = walker.joined(&template.parts, input);
                     let value = text.split_once('=').map_or("", |(_, value)| value);
-                    vec![Word { text: value.to_owned(), is_pattern: false }]
+                    vec![Word::from(value)]
                 }
             };
             if target.len() > name.len() {
                 let mut old = walker.value(name).unwrap_or_default();
-                match &mut old[..] {
-                    [old] if !is_array && target.ends_with('+') => old.text.push_str(&words.remove(0).text),
-                    _ => {}
+                if let [old] = &mut old[..]
+                    && !is_array
+                    && target.ends_with('+')
+                {
+                    old.text.push_str(&words.remove(0).text);
                 }
                 old.append(&mut words);
                 words = old;
@@ -149,14 +151,13 @@ impl Walker<'_> {
             }
             Part::Process(list) => {
                 let output = self.apart(|walker| walker.list(list, input));
-                mark(&mut self.from, &output);
-                let text = output.text.unwrap_or_else(|| UNKNOWN.into());
-                self.from.text.get_or_insert_default().push_str(&text);
+                self.from.mark(&output);
+                self.from.text.get_or_insert_default().push_str(output.text_or_unknown());
                 words.push("/dev/stdin");
             }
             Part::Sum(parts) => {
                 self.joined(parts, input);
-                words.push(UNKNOWN.encode_utf8(&mut [0; 4]));
+                words.push(UNKNOWN_TEXT);
             }
             Part::Braces(options) => options.iter().flatten().for_each(|part| self.part(part, true, input, words)),
             Part::Array(items) => drop(self.words(items, input)),
@@ -164,9 +165,8 @@ impl Walker<'_> {
     }
 
     fn insert_output(&mut self, output: Flow, is_quoted: bool, words: &mut Words<'_>) {
-        mark(&mut self.from, &output);
-        let text = output.text.unwrap_or_else(|| UNKNOWN.into());
-        self.insert(text.trim_end_matches('\n'), is_quoted, words);
+        self.from.mark(&output);
+        self.insert(output.text_or_unknown().trim_end_matches('\n'), is_quoted, words);
     }
 
     fn insert(&mut self, value: &str, is_quoted: bool, words: &mut Words<'_>) {

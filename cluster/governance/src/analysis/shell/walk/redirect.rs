@@ -2,11 +2,11 @@
 
 use std::borrow::Cow;
 
-use super::super::super::programs::{Flow, UNKNOWN, Word, network};
+use super::super::super::programs::{Flow, Word, network};
 use super::super::super::{Effects, found};
 use super::super::scope::Kind;
 use super::super::tree::Redirect;
-use super::{Walker, mark, nothing};
+use super::{Walker, nothing};
 use crate::text::lists::starts_with_any;
 
 /// Files below `/dev` that keep nothing, by their beginnings.
@@ -52,7 +52,7 @@ impl Walker<'_> {
         match self.written(&path, &from) {
             Some(content) => content,
             None if starts_with_any(&path, &SINKS) => from,
-            None => self.as_program("cat", path, &nothing()),
+            None => self.as_program("cat", &path, &nothing()),
         }
     }
 
@@ -69,15 +69,20 @@ impl Walker<'_> {
             // `exec 3> FILE` opens what later goes to `>&3`.
             if redirect.descriptor.bytes().all(|byte| (b'3'..=b'9').contains(&byte)) && !redirect.descriptor.is_empty()
             {
-                let target = Word { text: path.clone(), is_pattern: false };
-                self.define(Kind::File, &opened_as(redirect.descriptor), vec![target], &Flow::default(), true);
+                self.define(
+                    Kind::File,
+                    &opened_as(redirect.descriptor),
+                    vec![Word::literal(&path)],
+                    &Flow::default(),
+                    true,
+                );
             }
             if path != "/dev/fd/1" {
                 let is_empty = !is_error && output.text.as_ref().is_some_and(String::is_empty);
                 self.write(&path, redirect.operator.contains(">>"), output);
                 // `: > FILE` leaves nothing in it.
                 if is_empty && redirect.operator == ">" && !starts_with_any(&path, &SINKS) {
-                    self.as_program("truncate", path, &nothing());
+                    self.as_program("truncate", &path, &nothing());
                 }
                 left = if is_error { left } else { Some(nothing()) };
             }
@@ -106,13 +111,12 @@ impl Walker<'_> {
         if path.strip_prefix("/dev/").is_some_and(|name| starts_with_any(name, &DISKS)) {
             self.found.danger(found::BLOCKED, || format!("writes over the disk {path}"));
         }
-        self.as_program("tee", path.to_owned(), output);
+        self.as_program("tee", path, output);
         let old = if appends { self.written(path, &nothing()) } else { None };
         let mut new = old.unwrap_or_else(nothing);
         super::append(&mut new, output.clone());
-        let text = Word { text: new.text.clone().unwrap_or_else(|| UNKNOWN.into()), is_pattern: false };
         let name = self.found.place(path);
-        self.define(Kind::File, &name, vec![text], &new, true);
+        self.define(Kind::File, &name, vec![Word::from(new.text_or_unknown())], &new, true);
     }
 
     /// The content of a file that this text has written, or of the input.
@@ -121,16 +125,14 @@ impl Walker<'_> {
             return Some(input.clone());
         }
         let (file, _) = self.scope.get(Kind::File, &self.found.place(path), 0)?;
-        let mut content = Flow { text: file.words.first().map(|word| word.text.clone()), ..Flow::default() };
-        mark(&mut content, &file.from);
-        Some(content)
+        Some(Flow { text: file.words.first().map(|word| word.text.clone()), ..file.from })
     }
 
     /// Judges a redirection as the program that does the same: `< file` as `cat file`, and `> file`
     /// as `tee file`.
-    fn as_program(&mut self, name: &str, path: String, input: &Flow) -> Flow {
+    fn as_program(&mut self, name: &str, path: &str, input: &Flow) -> Flow {
         let programs = self.found.programs.len();
-        let words = [name.to_owned(), path].map(|text| Word { text, is_pattern: false });
+        let words = [name, path].map(Word::from);
         let output = (self.run)(&words, input, self.depth, self.found);
         self.found.programs.truncate(programs);
         output

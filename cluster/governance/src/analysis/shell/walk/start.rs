@@ -1,6 +1,6 @@
 //! Starts commands: functions, aliases, programs, and those whose names nobody can know.
 
-use super::super::super::programs::{Flow, UNKNOWN, Word};
+use super::super::super::programs::{Flow, UNKNOWN, Word, file_name};
 use super::super::super::{Effects, found};
 use super::super::known;
 use super::super::scope::Kind;
@@ -24,7 +24,7 @@ impl Walker<'_> {
         let prefixes = words.windows(2).take_while(|pair| is_prefix(&pair[0], &pair[1])).count();
         let words = &words[prefixes..];
         let Some(first) = words.first() else { return nothing() };
-        if first.is_pattern || base(first).contains(UNKNOWN) {
+        if first.is_pattern || file_name(&first.text).contains(UNKNOWN) {
             return self.guess(words, input, is_foreign || self.is_foreign);
         }
         if let Some(output) = self.call(words, input) {
@@ -40,7 +40,7 @@ impl Walker<'_> {
         if is_foreign {
             self.found.danger(found::BLOCKED, || "runs commands that come from the network".to_owned());
         }
-        let name = base(&words[0]).replace(UNKNOWN, "");
+        let name = file_name(&words[0].text).replace(UNKNOWN, "");
         let mut output = Flow::default();
         if words[0].is_pattern && name.len() <= PATTERN_BYTES_MAX && self.found.pay(PATTERN_COST) {
             for known in known::matching(&name).take(MATCHES_MAX) {
@@ -52,7 +52,7 @@ impl Walker<'_> {
             output = self.launch(&renamed(words, likely), input);
         } else if name.is_empty()
             && let Some(at) = words.iter().position(|word| word.text.chars().any(|c| c != UNKNOWN))
-            && known::is_program(base(&words[at]))
+            && known::is_program(file_name(&words[at].text))
         {
             output = self.launch(&words[at..], input);
         }
@@ -82,25 +82,20 @@ impl Walker<'_> {
     /// Hands a program to the runner. `sh FILE` is the same as `sh < FILE`, so that a file counts
     /// which this text has written.
     pub(super) fn launch(&mut self, words: &[Word], input: &Flow) -> Flow {
-        let name = base(&words[0]).trim_end_matches(|c: char| c.is_ascii_digit() || c == '.');
-        let is_file = |word: &&Word| !word.text.starts_with('-');
+        let name = file_name(&words[0].text).trim_end_matches(|c: char| c.is_ascii_digit() || c == '.');
         let file = match INTERPRETERS.contains(&name) {
-            true => words.iter().skip(1).position(|word| is_file(&word)).map(|at| at + 1),
+            true => (1..words.len()).find(|at| !words[*at].text.starts_with('-')),
             false => Some(0).filter(|_| words[0].text.contains('/')),
         };
         let script = file.and_then(|at| Some((at, self.written(&words[at].text, input)?)));
-        match script {
-            Some((0, script)) => {
-                let first = script.text.as_deref().and_then(|text| text.strip_prefix("#!")?.lines().next());
-                let shell = first.and_then(|line| line.rsplit(['/', ' ']).next()).unwrap_or("sh").to_owned();
-                (self.run)(&renamed(words, &shell)[..1], &script, self.depth, self.found)
-            }
-            Some((at, script)) => {
-                let words = [&words[..at], &words[at + 1..]].concat();
-                (self.run)(&words, &script, self.depth, self.found)
-            }
-            None => (self.run)(words, input, self.depth, self.found),
-        }
+        let Some((at, script)) = script else { return (self.run)(words, input, self.depth, self.found) };
+        let words = if at == 0 {
+            let first = script.text.as_deref().and_then(|text| text.strip_prefix("#!")?.lines().next());
+            vec![Word::from(first.and_then(|line| line.rsplit(['/', ' ']).next()).unwrap_or("sh"))]
+        } else {
+            [&words[..at], &words[at + 1..]].concat()
+        };
+        (self.run)(&words, &script, self.depth, self.found)
     }
 }
 
@@ -115,12 +110,6 @@ fn likely(words: &[Word]) -> Option<&'static str> {
     }
 }
 
-/// The name of a program without its directory.
-fn base(word: &Word) -> &str {
-    word.text.rsplit('/').next().unwrap_or_default()
-}
-
 fn renamed(words: &[Word], name: &str) -> Vec<Word> {
-    let first = Word { text: name.to_owned(), is_pattern: false };
-    std::iter::once(first).chain(words[1..].iter().cloned()).collect()
+    std::iter::once(Word::from(name)).chain(words[1..].iter().cloned()).collect()
 }

@@ -4,7 +4,7 @@ use super::super::super::programs::{Flow, UNKNOWN, Word};
 use super::super::pattern;
 use super::super::scope::Kind;
 use super::super::tree::Variable;
-use super::{CHOICES_MAX, Walker, mark};
+use super::{CHOICES_MAX, Walker};
 
 impl Walker<'_> {
     /// The words that a variable stands for.
@@ -16,14 +16,14 @@ impl Walker<'_> {
         let known = self.value(&name).map(|words| indexed(words, variable.index, &name));
         let is_known = known.is_some();
         let is_empty = known.as_ref().is_some_and(|words| words.iter().all(|word| word.text.is_empty()));
-        let value = known.unwrap_or_else(|| vec![literal(UNKNOWN)]);
+        let value = known.unwrap_or_else(|| vec![Word::literal(UNKNOWN)]);
         match variable.operator {
             "" | ":?" | "?" => value,
             ":-" | "-" | ":=" | "=" if is_known && !is_empty => value,
             ":+" | "+" if is_empty => value,
-            ":-" | "-" | ":+" | "+" => vec![literal(self.joined(&variable.operand, input))],
+            ":-" | "-" | ":+" | "+" => vec![Word::literal(self.joined(&variable.operand, input))],
             ":=" | "=" => {
-                let default = vec![literal(self.joined(&variable.operand, input))];
+                let default = vec![Word::literal(self.joined(&variable.operand, input))];
                 self.define(Kind::Variable, &name, default.clone(), &Flow::default(), true);
                 default
             }
@@ -52,19 +52,15 @@ impl Walker<'_> {
         let Some((definition, choices)) = self.scope.get(Kind::Variable, name, back) else {
             // No service asks for these keys themselves.
             self.from.is_secret |= name.ends_with("SECRET_ACCESS_KEY") || name.ends_with("PRIVATE_KEY");
-            return preset(name).map(|value| vec![literal(value)]);
+            return preset(name).map(|value| vec![Word::literal(value)]);
         };
-        mark(&mut self.from, &definition.from);
+        self.from.mark(&definition.from);
         if let Some((_, most)) = &mut self.choice {
             *most = choices.max(*most);
         }
         // The last try stands for all values that are left.
         (back + 1 < CHOICES_MAX || choices <= CHOICES_MAX).then(|| definition.words.clone())
     }
-}
-
-fn literal(text: impl Into<String>) -> Word {
-    Word { text: text.into(), is_pattern: false }
 }
 
 /// Values that every shell has.
@@ -85,7 +81,7 @@ fn indexed(words: Vec<Word>, index: &str, name: &str) -> Vec<Word> {
         return words;
     }
     let at = if index.is_empty() { Some(0) } else { index.parse::<usize>().ok() };
-    let word = at.map_or_else(|| Some(literal(UNKNOWN)), |at| words.into_iter().nth(at));
+    let word = at.map_or_else(|| Some(Word::literal(UNKNOWN)), |at| words.into_iter().nth(at));
     vec![word.unwrap_or_default()]
 }
 
