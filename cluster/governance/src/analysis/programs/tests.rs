@@ -131,6 +131,11 @@ fn what_is_written_may_run_or_leave_later() {
 }
 
 #[test]
+fn octal_escapes_stand_for_one_byte() {
+    assert_eq!([text::unescaped(r"\562m"), text::ansi_c(r"\562m")], ["rm"; 2]);
+}
+
+#[test]
 fn programs_inside_of_each_other_end() {
     let deep: Vec<&str> = std::iter::repeat_n("sudo", 30_000).chain(["rm", "-rf", "/"]).collect();
     let (_, found) = seen(&deep, &Flow::default());

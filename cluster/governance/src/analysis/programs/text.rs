@@ -124,13 +124,22 @@ pub(super) fn change(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
 
 /// Resolves the escapes that shells and most languages have: `\n`, `\x72`, `\162`, `\u0072`.
 pub fn unescaped(text: &str) -> Cow<'_, str> {
+    resolved(text, false)
+}
+
+/// Resolves the escapes of ANSI-C quoting: `$'…'`.
+pub fn ansi_c(text: &str) -> Cow<'_, str> {
+    resolved(text, true)
+}
+
+fn resolved(text: &str, is_ansi_c: bool) -> Cow<'_, str> {
     if !text.contains('\\') {
         return Cow::Borrowed(text);
     }
     let (mut plain, mut rest) = (String::with_capacity(text.len()), text);
     while let Some((before, behind)) = rest.split_once('\\') {
         plain.push_str(before);
-        let (letter, length) = escape(behind);
+        let (letter, length) = escape(behind, is_ansi_c);
         plain.extend(letter);
         rest = &behind[length..];
     }
@@ -139,20 +148,22 @@ pub fn unescaped(text: &str) -> Cow<'_, str> {
 }
 
 /// Letter of the escape whose text follows a backslash, and the length of that text in bytes.
-fn escape(text: &str) -> (Option<char>, usize) {
+fn escape(text: &str, is_ansi_c: bool) -> (Option<char>, usize) {
     let Some(first) = text.chars().next() else { return (Some('\\'), 0) };
     let (skip, digits, base) = match first {
         'x' => (1, 2, 16),
         'u' => (1, 4, 16),
         'U' => (1, 8, 16),
-        '0'..='7' => (0, if first == '0' { 4 } else { 3 }, 8),
+        '0' if !is_ansi_c => (0, 4, 8),
+        '0'..='7' => (0, 3, 8),
         _ => {
             let letter = match first {
                 'n' => Some('\n'),
                 't' => Some('\t'),
                 'r' => Some('\r'),
+                'a' | 'b' | 'e' | 'E' | 'f' | 'v' if is_ansi_c => Some(' '),
                 'e' => Some('\u{1b}'),
-                '\n' => None,
+                '\n' if !is_ansi_c => None,
                 other => Some(other),
             };
             return (letter, first.len_utf8());

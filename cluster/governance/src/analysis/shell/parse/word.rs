@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use super::super::super::programs::UNKNOWN;
+use super::super::super::programs::text::ansi_c;
 use super::super::tree::{Part, Step, Template, Variable};
 use super::Parser;
 
@@ -205,7 +206,7 @@ impl<'a> Parser<'a> {
             }
             Some(b'\'') if mode != Mode::Quoted && mode != Mode::Here => {
                 self.at += 1;
-                Part::Literal(unescaped(self.enclosed(b'\'', true)))
+                Part::Literal(ansi_c(self.enclosed(b'\'', true)))
             }
             Some(b'"') if mode != Mode::Quoted => Part::Plain(""),
             _ => match self.name() {
@@ -320,38 +321,4 @@ fn range<'a>(text: &str) -> Option<Part<'a>> {
         items.reverse();
     }
     Some(Part::Braces(items))
-}
-
-/// Resolves the escapes of `$'…'`.
-fn unescaped(text: &str) -> Cow<'_, str> {
-    if !text.contains('\\') {
-        return text.into();
-    }
-    let mut plain = String::with_capacity(text.len());
-    let mut rest = text;
-    while let Some((before, behind)) = rest.split_once('\\') {
-        plain.push_str(before);
-        let digits = |skip: usize, most: usize, radix: u32| {
-            let length = behind.chars().skip(skip).take(most).take_while(|c| c.is_digit(radix)).count();
-            let value = u32::from_str_radix(behind.get(skip..skip + length)?, radix).ok()?;
-            Some((char::from_u32(value)?, skip + length))
-        };
-        let escape = behind.chars().next().unwrap_or('\\');
-        let (character, length) = match escape {
-            '0'..='7' => digits(0, 3, 8),
-            'x' => digits(1, 2, 16),
-            'u' => digits(1, 4, 16),
-            'U' => digits(1, 8, 16),
-            'n' => Some(('\n', 1)),
-            't' => Some(('\t', 1)),
-            'r' => Some(('\r', 1)),
-            'a' | 'b' | 'e' | 'E' | 'f' | 'v' => Some((' ', 1)),
-            _ => None,
-        }
-        .unwrap_or((escape, escape.len_utf8().min(behind.len())));
-        plain.push(character);
-        rest = &behind[length..];
-    }
-    plain.push_str(rest);
-    plain.into()
 }
