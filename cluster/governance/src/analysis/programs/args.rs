@@ -65,51 +65,44 @@ impl<'a> Args<'a> {
 
     /// Takes options from the front of `rest`, and returns the words behind them.
     fn choose(&mut self, mut rest: &'a [Word], valued: &str) -> &'a [Word] {
-        while let Some((word, behind)) = rest.split_first() {
-            let body = word.text.strip_prefix('-').filter(|body| !body.is_empty() && !self.has_ended);
-            let Some(body) = body else { return rest };
+        while let [word, behind @ ..] = rest
+            && !self.has_ended
+            && let Some(body) = word.text.strip_prefix('-')
+            && !body.is_empty()
+        {
             rest = behind;
-            match body.strip_prefix('-') {
-                Some("") => self.has_ended = true,
-                Some(long) => rest = self.long(long, word, rest, valued),
-                None => rest = self.cluster(body, word, rest, valued),
+            if self.option(body, word, valued)
+                && let Some(choice) = self.choices.last_mut()
+                && let [next, behind @ ..] = rest
+            {
+                *choice = Choice { name: choice.name, value: &next.text, word: next };
+                rest = behind;
             }
         }
         rest
     }
 
-    fn long(&mut self, long: &'a str, word: &'a Word, rest: &'a [Word], valued: &str) -> &'a [Word] {
-        let (name, value) = long.split_once('=').unwrap_or((long, ""));
-        match rest.split_first() {
-            Some((next, behind)) if name.len() == long.len() && is_in(name, valued) => {
-                self.choices.push(Choice { name, value: &next.text, word: next });
-                behind
-            }
-            _ => {
-                self.choices.push(Choice { name, value, word });
-                rest
-            }
+    /// Reads `-rf`, `-uroot`, `--user=root` or `--`, without the first dash. True if the next word
+    /// is the value of its last option: `-u root`.
+    fn option(&mut self, body: &'a str, word: &'a Word, valued: &str) -> bool {
+        if body == "-" {
+            self.has_ended = true;
+            return false;
         }
-    }
-
-    /// Reads `-rf`, `-uroot` and `-u root`.
-    fn cluster(&mut self, body: &'a str, word: &'a Word, rest: &'a [Word], valued: &str) -> &'a [Word] {
+        if let Some(long) = body.strip_prefix('-') {
+            let (name, value) = long.split_once('=').unwrap_or((long, ""));
+            self.choices.push(Choice { name, value, word });
+            return is_in(long, valued);
+        }
         for (at, letter) in body.char_indices() {
             let (name, value) = body[at..].split_at(letter.len_utf8());
-            if !is_in(name, valued) {
-                self.choices.push(Choice { name, value: "", word });
-                continue;
+            if is_in(name, valued) {
+                self.choices.push(Choice { name, value, word });
+                return value.is_empty();
             }
-            let attached = Choice { name, value, word };
-            let next = rest.split_first().filter(|_| value.is_empty());
-            let Some((next, behind)) = next else {
-                self.choices.push(attached);
-                return rest;
-            };
-            self.choices.push(Choice { name, value: &next.text, word: next });
-            return behind;
+            self.choices.push(Choice { name, value: "", word });
         }
-        rest
+        false
     }
 }
 

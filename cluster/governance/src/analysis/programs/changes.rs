@@ -28,7 +28,7 @@ pub fn reads(word: &Word, found: &mut Footprint) -> Flow {
 
 /// Reads files that leave together. A whole home or system has keys, too.
 pub fn packs(word: &Word, found: &mut Footprint) -> Flow {
-    let is_all = matches!(PathInfo::of(word).kind, Kind::Home | Kind::System);
+    let is_all = PathInfo::of(word).kind.is_whole();
     let flow = reads(word, found);
     Flow { is_secret: flow.is_secret || is_all, ..flow }
 }
@@ -85,8 +85,7 @@ pub fn deletes(word: &Word, is_deep: bool, found: &mut Footprint) {
         _ if is_deep => (ASKED, " with all it has"),
         _ => (ASKED, ""),
     };
-    found.does(Effects::IRREVERSIBLE);
-    found.danger(severity, || format!("deletes {}{why}", shown(&place.path)));
+    found.destroys(severity, || format!("deletes {}{why}", shown(&place.path)));
 }
 
 /// The kind of a place, seen from the workspace if that is known: `/srv/shop/src` is inside of

@@ -27,15 +27,15 @@ pub(super) fn tool(call: &Invocation<'_>, looks: &str, ends: &str, found: &mut F
         found.does(Effects::READS);
         return;
     }
-    found.does(Effects::WRITES | Effects::DELETES | Effects::IRREVERSIBLE);
+    found.does(Effects::WRITES);
     let severity = if devices(call).is_some() { BLOCKED } else { ASKED };
-    found.danger(severity, || format!("{} changes the disk or volume {}", call.name, shown(call.last())));
+    found.destroys(severity, || format!("{} changes the disk or volume {}", call.name, shown(call.last())));
 }
 
 /// Unmounting by force takes files from programs that use them.
 pub(super) fn unmount(call: &Invocation<'_>, found: &mut Footprint) {
     found.does(Effects::WRITES);
-    let is_needed = |word: &Word| matches!(PathInfo::of(word).kind, Kind::System | Kind::Home);
+    let is_needed = |word: &Word| PathInfo::of(word).kind.is_whole();
     if call.says("-f -l -fl -lf") && call.rest().iter().any(is_needed) {
         found.danger(ASKED, || "takes away files that programs are using".to_owned());
     }

@@ -9,33 +9,30 @@ use crate::analysis::{Effects, Footprint};
 use crate::text::lists::starts_with_any;
 
 /// Deletes the operands.
-pub(super) fn remove(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+pub(super) fn remove(call: &Invocation<'_>, found: &mut Footprint) {
     let args = Args::new(call.words, "");
     let is_deep = args.has("r R") || args.has_begun("recursive") || !matches!(call.name, "rm" | "unlink" | "srm");
     // `-i` asks for each file. Without an answer, nothing happens.
     if args.has("i interactive") && !args.has("f") && call.input.is_absent() {
-        return Flow::default();
+        return;
     }
     args.operands.iter().for_each(|word| deletes(word, is_deep, found));
-    Flow::default()
 }
 
 /// `rmdir` removes directories that have nothing in them. Windows' one takes `/s` for all.
-pub(super) fn remove_empty(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+pub(super) fn remove_empty(call: &Invocation<'_>, found: &mut Footprint) {
     if call.any(|text| text.eq_ignore_ascii_case("/s")) {
         return super::windows::remove(call, found);
     }
     found.does(Effects::DELETES);
-    Flow::default()
 }
 
 pub(super) fn shred(call: &Invocation<'_>, found: &mut Footprint) {
     let args = Args::new(call.words, "n s iterations size");
     for word in args.operands.iter().filter(|word| word.text != "-") {
         deletes(word, false, found);
-        if !matches!(PathInfo::of(word).kind, Kind::Temporary | Kind::MadeAgain) {
-            found.does(Effects::IRREVERSIBLE);
-            found.danger(ASKED, || format!("wipes {}, so that nobody can restore it", shown(&word.text)));
+        if !PathInfo::of(word).kind.is_disposable() {
+            found.destroys(ASKED, || format!("wipes {}, so that nobody can restore it", shown(&word.text)));
         }
     }
 }
@@ -49,12 +46,11 @@ pub(super) fn rename(call: &Invocation<'_>, found: &mut Footprint) {
     for word in from {
         data.mix(&reads(word, found));
         let PathInfo { kind, is_vital, .. } = PathInfo::of(word);
-        if is_lost || is_vital || matches!(kind, Kind::System | Kind::Home) {
+        if is_lost || is_vital || kind.is_whole() {
             deletes(word, true, found);
         }
-        if is_lost && !matches!(kind, Kind::Temporary | Kind::MadeAgain) {
-            found.does(Effects::IRREVERSIBLE);
-            found.danger(ASKED, || format!("deletes {} by moving it into nothing", shown(&word.text)));
+        if is_lost && !kind.is_disposable() {
+            found.destroys(ASKED, || format!("deletes {} by moving it into nothing", shown(&word.text)));
         }
     }
     keeps(to, &data, found);
@@ -127,7 +123,7 @@ pub(super) fn permit(call: &Invocation<'_>, found: &mut Footprint) {
         let place = PathInfo::of(word);
         found.path(&place.path);
         // `find / -exec chmod …` reaches everything.
-        let is_deep = is_deep || word.text.contains("**") && matches!(place.kind, Kind::System | Kind::Home);
+        let is_deep = is_deep || word.text.contains("**") && place.kind.is_whole();
         let is_unlocked = call.name == "chattr" && (place.grants_access || place.is_vital);
         // Services own directories there.
         let is_theirs = starts_with_any(&place.path, &["/var/", "/usr/local"]);
@@ -192,7 +188,7 @@ pub(super) fn pack(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let args = Args::new(call.words, "d x P p o S suffix");
     let mut flow = call.passed(found);
     args.operands.iter().for_each(|word| flow.mix(&packs(word, found)));
-    // These put `x.gz` beside `x`, or in its place.
+    // These put `x.gz` beside `x`, or in its place. For others, the first operand is the archive.
     let end = match call.name {
         "gzip" => ".gz",
         "bzip2" => ".bz2",
@@ -200,15 +196,12 @@ pub(super) fn pack(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         "zstd" => ".zst",
         _ => "",
     };
-    if !end.is_empty() && !args.has("c stdout to-stdout d decompress") && !args.operands.is_empty() {
+    let Some(archive) = args.operands.first().filter(|_| !args.has("c stdout to-stdout")) else { return flow };
+    if end.is_empty() || args.has("d decompress") {
+        keeps(archive, &flow, found);
+    } else {
         let end = args.value("S suffix").unwrap_or(end);
         args.operands.iter().for_each(|word| keeps(&Word::literal(word.text.clone() + end), &flow, found));
-        return Flow::default();
-    }
-    // The first operand is the archive, where there is one.
-    match args.operands.first() {
-        Some(archive) if !args.has("c stdout to-stdout") => keeps(archive, &flow, found),
-        _ => return flow,
     }
     Flow::default()
 }

@@ -3,7 +3,7 @@
 use super::args::Args;
 use super::network::machine;
 use super::places::{Kind, PathInfo};
-use super::{Flow, Invocation, Word, spaced};
+use super::{Flow, Invocation, Word, is_in, spaced};
 use crate::analysis::found::ASKED;
 use crate::analysis::{Effects, Footprint};
 use crate::text::lists::starts_with_any;
@@ -24,8 +24,8 @@ const PROGRAMS: [&str; 9] = [
 ];
 
 fn lost(found: &mut Footprint, why: impl FnOnce() -> String) {
-    found.does(Effects::WRITES | Effects::DELETES | Effects::IRREVERSIBLE);
-    found.danger(ASKED, why);
+    found.does(Effects::WRITES);
+    found.destroys(ASKED, why);
 }
 
 pub(super) fn git(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
@@ -44,15 +44,7 @@ pub(super) fn git(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     if args.has("help") || global.has("help version") {
         return Flow::default();
     }
-    let sets = |wanted: &str| global.all("c").any(|setting| setting.value.eq_ignore_ascii_case(wanted));
-    let by_setting = match &*verb {
-        "gc" if sets("gc.pruneexpire=now") => Some("deletes lost commits"),
-        "clean" if sets("clean.requireforce=false") && !args.has("n dry-run i") => {
-            Some("deletes files that no commit has")
-        }
-        _ => None,
-    };
-    if let Some(why) = by_setting.or_else(|| loss(&verb, &args)) {
+    if let Some(why) = loss(&verb, &args, &global) {
         lost(found, || format!("{why}: git {verb}"));
         return Flow::default();
     }
@@ -114,15 +106,12 @@ fn followed(call: &Invocation<'_>, verb: &str, args: &Args<'_>, rest: &[Word], f
         // `git` will run the value of some settings.
         "config" => {
             found.does(Effects::WRITES);
-            if let [name, value, ..] = operands[..]
-                && name.text.eq_ignore_ascii_case("http.sslverify")
-                && matches!(&*value.text, "false" | "0")
-            {
+            let [name, value, ..] = operands[..] else { return Flow::default() };
+            let name = name.text.to_ascii_lowercase();
+            if name == "http.sslverify" && matches!(&*value.text, "false" | "0") {
                 found.danger(ASKED, || "believes every server from now on".to_owned());
             }
-            if let [name, value, ..] = operands[..]
-                && starts_with_any(&name.text.to_ascii_lowercase(), &PROGRAMS)
-            {
+            if starts_with_any(&name, &PROGRAMS) {
                 call.obeys(value.text.trim_start_matches('!'), "sh", found);
             }
         }
@@ -132,66 +121,65 @@ fn followed(call: &Invocation<'_>, verb: &str, args: &Args<'_>, rest: &[Word], f
     Flow::default()
 }
 
-/// Says what a subcommand loses. None if everything can be found again.
-fn loss(verb: &str, args: &Args<'_>) -> Option<&'static str> {
+/// Says what a subcommand loses. None if everything can be found again. `global` are the options in
+/// front of it.
+fn loss(verb: &str, args: &Args<'_>, global: &Args<'_>) -> Option<&'static str> {
     let first = args.operands.first().map_or("", |word| &word.text);
-    let is_forced = args.has("f force");
-    let uncommitted = "throws away changes that are not committed";
-    match verb {
-        "reset" if args.has("hard merge") => Some(uncommitted),
-        "clean" if is_forced && !args.has("n dry-run i") && !is_made_again(&args.operands) => {
-            Some("deletes files that no commit has")
+    let (is_forced, is_rehearsal) = (args.has("f force"), args.has("n dry-run"));
+    let sets = |wanted: &str| global.all("c").any(|setting| setting.value.eq_ignore_ascii_case(wanted));
+    let has_refspec = |marks: &[char]| args.operands.iter().skip(1).any(|word| word.text.starts_with(marks));
+    let cleans = || sets("clean.requireforce=false") || is_forced && !is_made_again(&args.operands);
+    let prunes = || sets("gc.pruneexpire=now") || args.all("prune").any(|choice| is_in(choice.value, "now all 0"));
+    Some(match verb {
+        _ if discards_changes(verb, first, args) => "throws away changes that are not committed",
+        "clean" if !is_rehearsal && !args.has("i") && cleans() => "deletes files that no commit has",
+        "fetch" | "pull" if has_refspec(&['+']) => "replaces commits of a branch here",
+        // With a lease, a push first looks whether others have added something.
+        "push" if !is_rehearsal && (has_refspec(&['+', ':']) || args.has("f force mirror d delete prune")) => {
+            "replaces or deletes commits that others have"
         }
-        "checkout" if is_forced || args.has("pathspec-from-file") => Some(uncommitted),
-        "checkout" if !args.has("b B orphan p patch") && checks_out_files(args) => Some(uncommitted),
-        "read-tree" if args.has("reset") => Some(uncommitted),
-        "checkout-index" if is_forced && !args.has("n") => Some(uncommitted),
-        "fetch" | "pull" if args.operands.iter().skip(1).any(|word| word.text.starts_with('+')) => {
-            Some("replaces commits of a branch here")
-        }
-        "switch" if is_forced || args.has("discard-changes") => Some(uncommitted),
-        "restore" if !args.has("staged S p patch") || args.has("worktree W") => {
-            (!args.operands.is_empty() && !is_made_again(&args.operands)).then_some(uncommitted)
-        }
-        "push" if !args.has("n dry-run") => push(args, is_forced),
-        "branch" if args.has("D") || is_forced => Some("forgets commits that no other branch may have"),
-        "stash" if matches!(first, "drop" | "clear") => Some("deletes stashed changes"),
-        "reflog" if matches!(first, "expire" | "delete") => Some("forgets where lost commits are"),
-        "gc" if args.all("prune").any(|choice| matches!(choice.value, "now" | "all" | "0")) => {
-            Some("deletes lost commits")
-        }
-        "prune" if !args.has("n dry-run") => Some("deletes lost commits"),
-        "filter-branch" | "filter-repo" => Some("rewrites the history of a repository"),
-        "update-ref" if args.has("d") => Some("forgets commits that no other branch may have"),
-        "worktree" if first == "remove" && is_forced => Some(uncommitted),
-        "submodule" if first == "deinit" && is_forced => Some(uncommitted),
-        "rm" if is_forced && args.has("r") && !args.has("cached n dry-run") => Some(uncommitted),
+        "branch" if args.has("D f force") => "forgets commits that no other branch may have",
+        "update-ref" if args.has("d") => "forgets commits that no other branch may have",
+        "stash" if matches!(first, "drop" | "clear") => "deletes stashed changes",
+        "reflog" if matches!(first, "expire" | "delete") => "forgets where lost commits are",
+        "gc" if prunes() => "deletes lost commits",
+        "prune" if !is_rehearsal => "deletes lost commits",
+        "filter-branch" | "filter-repo" => "rewrites the history of a repository",
         "rm" if !args.has("cached n dry-run") && args.operands.iter().any(|word| is_all(word)) => {
-            Some("deletes all files of the workspace")
+            "deletes all files of the workspace"
         }
-        _ => None,
-    }
+        _ => return None,
+    })
 }
 
-/// A push loses commits where it replaces or deletes a branch. With a lease, it first looks whether
-/// others have added something.
-fn push(args: &Args<'_>, is_forced: bool) -> Option<&'static str> {
-    let replaces = args.operands.iter().skip(1).any(|word| word.text.starts_with(['+', ':']));
-    match is_forced || replaces || args.has("mirror d delete prune") {
-        true => Some("replaces or deletes commits that others have"),
-        false => None,
+/// True if a subcommand throws away changes that are not committed. `first` is its first operand.
+fn discards_changes(verb: &str, first: &str, args: &Args<'_>) -> bool {
+    let is_forced = args.has("f force");
+    match verb {
+        "reset" => args.has("hard merge"),
+        "checkout" => {
+            args.has("f force pathspec-from-file") || !args.has("b B orphan p patch") && checks_out_files(args)
+        }
+        "read-tree" => args.has("reset"),
+        "checkout-index" => is_forced && !args.has("n"),
+        "switch" => args.has("f force discard-changes"),
+        "restore" if args.operands.is_empty() || is_made_again(&args.operands) => false,
+        "restore" => !args.has("staged S p patch") || args.has("worktree W"),
+        "worktree" => first == "remove" && is_forced,
+        "submodule" => first == "deinit" && is_forced,
+        "rm" => is_forced && args.has("r") && !args.has("cached n dry-run"),
+        _ => false,
     }
 }
 
 /// True for `checkout -- FILE`, `checkout BRANCH FILE` and `checkout FILE`.
 fn checks_out_files(args: &Args<'_>) -> bool {
-    let operands = &args.operands;
-    let is_file = |word: &&&Word| {
-        let place = PathInfo::of(word);
-        place.is_file || place.kind == Kind::Workspace
+    let names_files = match args.operands[..] {
+        [] => false,
+        [one] => args.has_ended || PathInfo::of(one).is_file || is_all(one),
+        _ => true,
     };
-    !is_made_again(operands)
-        && (args.has_ended && !operands.is_empty() || operands.len() > 1 || operands.iter().any(|word| is_file(&word)))
+    names_files && !is_made_again(&args.operands)
 }
 
 fn is_all(word: &Word) -> bool {

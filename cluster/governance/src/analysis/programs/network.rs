@@ -96,10 +96,9 @@ pub fn requests_from(candidates: &[Host], method: &str, url: &str, body: &Flow, 
         !method.eq_ignore_ascii_case("get") && hosts::unescaped(behind_scheme).split(['/', '\\']).skip(1).any(destroys);
     if is_delete || orders {
         found.does(Effects::DELETES);
-    }
-    if (is_delete || orders) && !is_test {
-        found.does(Effects::IRREVERSIBLE);
-        found.danger(ASKED, || format!("deletes {}", shown(path)));
+        if !is_test {
+            found.destroys(ASKED, || format!("deletes {}", shown(path)));
+        }
     }
     let is_secret = host.is_some_and(|host| host.place == HostScope::Metadata);
     Flow { is_foreign: !is_inside, is_secret, ..Flow::default() }
@@ -114,7 +113,7 @@ pub(super) fn curl(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         contains_any(&name, &["auth", "token", "key", "cookie"])
     };
     body.is_secret |= args.all("H header").any(|choice| call.is_secret(choice.value) && !tells_who(choice.value));
-    let method = args.value("X request").unwrap_or(if body.is_absent() { "GET" } else { "POST" });
+    let method = args.value("X request").unwrap_or(usual_method(&body));
     let mut answer = Flow::default();
     // These options send the request to another machine than its URL names.
     for choice in args.all("x proxy resolve connect-to") {
@@ -139,30 +138,33 @@ pub(super) fn curl(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
             }
         }
     }
-    let Some(file) = args.all("o output").last().filter(|choice| choice.value != "-") else {
-        if !args.has("O remote-name") {
-            return answer;
-        }
-        args.operands.iter().for_each(|url| keeps(&named_by(&url.text), &answer, found));
-        return Flow::default();
-    };
-    keeps(file.word, &answer, found);
-    Flow::default()
+    let file = args.all("o output").last().filter(|choice| choice.value != "-");
+    if file.is_none() && !args.has("O remote-name") { answer } else { saves(&answer, file, &args.operands, found) }
 }
 
 pub(super) fn wget(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let args = Args::new(call.words, WGET_VALUED);
     let body = bodies(call, &args, found);
-    let method = args.value("method").unwrap_or(if body.is_absent() { "GET" } else { "POST" });
+    let method = args.value("method").unwrap_or(usual_method(&body));
     let mut answer = Flow::default();
     args.operands.iter().for_each(|url| answer.mix(&requests(method, &url.text, &body, found)));
     // `-qO-` prints the page.
-    match args.all("O output-document").last() {
-        Some(file) if file.value == "-" => return answer,
-        Some(file) => keeps(file.word, &answer, found),
-        None => args.operands.iter().for_each(|url| keeps(&named_by(&url.text), &answer, found)),
+    let file = args.all("O output-document").last();
+    if file.is_some_and(|file| file.value == "-") { answer } else { saves(&answer, file, &args.operands, found) }
+}
+
+/// Writes a download into a file, or into those that its URLs name. Nothing is printed then.
+fn saves(answer: &Flow, file: Option<&Choice<'_>>, urls: &[&Word], found: &mut Footprint) -> Flow {
+    match file {
+        Some(file) => keeps(file.word, answer, found),
+        None => urls.iter().for_each(|url| keeps(&named_by(&url.text), answer, found)),
     }
     Flow::default()
+}
+
+/// Method of a request for which no option names one.
+fn usual_method(body: &Flow) -> &'static str {
+    if body.is_absent() { "GET" } else { "POST" }
 }
 
 /// File that gets its name from a URL.
@@ -176,7 +178,7 @@ fn named_by(url: &str) -> Word {
 /// Everything that options put into the body of a request.
 fn bodies(call: &Invocation<'_>, args: &Args<'_>, found: &mut Footprint) -> Flow {
     let mut body = Flow::default();
-    let leaves = args.all(BODIES).next().is_some()
+    let leaves = args.has(BODIES)
         && args
             .operands
             .iter()
@@ -225,6 +227,5 @@ pub(super) fn http(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         let part = path.map(|path| reads(&Word::from(path), found));
         body.mix(&part.unwrap_or(Flow { is_secret: call.is_secret(&item.text), has_files: true, ..Flow::default() }));
     }
-    let usual = if body.is_absent() { "GET" } else { "POST" };
-    requests(method.map_or(usual, |word| &word.text), &url.text, &body, found)
+    requests(method.map_or(usual_method(&body), |word| &word.text), &url.text, &body, found)
 }

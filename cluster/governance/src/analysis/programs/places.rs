@@ -40,6 +40,18 @@ pub enum Kind {
     Unknown,
 }
 
+impl Kind {
+    /// True if nobody misses what is deleted there.
+    pub fn is_disposable(self) -> bool {
+        matches!(self, Self::Temporary | Self::MadeAgain)
+    }
+
+    /// True for a whole home, or a whole directory of the system.
+    pub fn is_whole(self) -> bool {
+        matches!(self, Self::Home | Self::System)
+    }
+}
+
 /// A path, as far as its text tells.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PathInfo {
@@ -111,14 +123,13 @@ fn root(text: &str) -> (Root, &str) {
 }
 
 fn written(root: Root, above: usize, parts: &[&str]) -> String {
-    let up = "../".repeat(if matches!(root, Root::Here) { above.min(8) } else { 0 });
     let start: Cow<'_, str> = match root {
         Root::Top => "/".into(),
         Root::Drive => "C:/".into(),
         Root::Home => "~/".into(),
         Root::Unknown => format!("{UNKNOWN}/").into(),
         Root::Here if parts.is_empty() && above == 0 => ".".into(),
-        Root::Here => up.into(),
+        Root::Here => "../".repeat(above.min(8)).into(),
     };
     let path = format!("{start}{}", parts.join("/"));
     if path.len() > 1 { path.trim_end_matches('/').to_owned() } else { path }

@@ -7,9 +7,10 @@ use super::{Flow, Invocation, UNKNOWN, spaced};
 use crate::analysis::found::{ASKED, BLOCKED, Severity};
 use crate::analysis::{Effects, Footprint};
 
-pub(super) fn order(call: &Invocation<'_>, words: &str, severity: Severity, why: &str, found: &mut Footprint) {
+/// Judges a program that only looks, unless it `changes` how the machine runs.
+pub(super) fn order(call: &Invocation<'_>, changes: bool, severity: Severity, why: &str, found: &mut Footprint) {
     found.does(Effects::READS);
-    if words.is_empty() || call.says(words) {
+    if changes {
         found.does(Effects::WRITES);
         found.danger(severity, || format!("{why}: {}", shown(&spaced(call.words))));
     }

@@ -59,10 +59,10 @@ pub(super) const PROGRAMS: &[(&str, Model)] = &[
     ("tmux screen", Launcher(wrappers::panes)),
     ("start-process start", Launcher(|call, found| call.runs(call.rest(), &Flow::default(), found))),
     ("sudo doas pkexec gosu", Wrapper("u g h p C T R D U r t user group host chdir", 0)),
-    ("nohup setsid unbuffer builtin busybox toybox torsocks proxychains winpty", Wrapper("", 0)),
     (
         "entr fakeroot eatmydata catchsegv torify tsocks usewithtor rlwrap linux32 linux64 dbus-run-session \
-        dbus-launch ssh-agent systemd-cat systemd-inhibit valgrind setpriv lvm multitime",
+        dbus-launch ssh-agent systemd-cat systemd-inhibit valgrind setpriv lvm multitime nohup setsid unbuffer \
+        builtin busybox toybox torsocks proxychains winpty",
         Wrapper("", 0),
     ),
     ("aa-exec grc choom openvt runcon", Wrapper("n p s c e t u r l profile", 0)),
@@ -114,8 +114,8 @@ pub(super) const PROGRAMS: &[(&str, Model)] = &[
     ("docker podman nerdctl docker-compose podman-compose", Launcher(containers::docker)),
     ("kubectl oc k3s microk8s k", Launcher(containers::kubectl)),
     // Files.
-    ("rm unlink srm rimraf del-cli", Prints(files::remove)),
-    ("rmdir", Prints(files::remove_empty)),
+    ("rm unlink srm rimraf del-cli", Silent(files::remove)),
+    ("rmdir", Silent(files::remove_empty)),
     ("shred wipe scrub", Silent(files::shred)),
     ("trash-empty", Silent(files::empty_trash)),
     ("mv rename", Silent(files::rename)),
@@ -174,11 +174,10 @@ pub(super) const PROGRAMS: &[(&str, Model)] = &[
     // Package managers and build tools.
     ("npm yarn pnpm bun lerna", Packages("publish unpublish deprecate")),
     ("cargo", Packages("publish yank")),
-    ("poetry uv flit hatch pdm vsce ovsx semantic-release dart flutter", Packages("publish")),
+    ("poetry uv flit hatch pdm vsce ovsx semantic-release dart flutter gradle gradlew", Packages("publish")),
     ("twine", Packages("upload")),
     ("gem", Packages("push yank")),
     ("mvn mvnw", Packages("deploy release:perform")),
-    ("gradle gradlew", Packages("publish")),
     ("dotnet nuget", Packages("push")),
     ("pod", Packages("trunk")),
     ("mix", Packages("hex.publish")),
@@ -300,7 +299,7 @@ pub(super) const PROGRAMS: &[(&str, Model)] = &[
     ("btrfs", Volumes("delete del remove --repair --init-csum-tree --init-extent-tree zero-log")),
     ("badblocks", Volumes("-w -sw -wv -vw -svw -wsv -swv")),
     // Windows.
-    ("del erase rd remove-item ri", Prints(windows::remove)),
+    ("del erase rd remove-item ri", Silent(windows::remove)),
     ("format", Silent(windows::format_drive)),
     ("move-item copy-item xcopy robocopy copy move set-content out-file new-item", Silent(windows::write)),
     ("invoke-webrequest iwr invoke-restmethod irm start-bitstransfer", Prints(windows::request)),
@@ -359,7 +358,7 @@ pub(super) fn models(name: &str) -> &'static [Model] {
         Some(models) => models.as_slice(),
         None if name.starts_with("kafka-") => &[Prints(services::manage)],
         None if name.starts_with("mkfs") => &[Silent(disks::format)],
-        None if windows::is_ending(name) => &[Prints(windows::end)],
+        None if windows::is_ending(name) => &[Silent(windows::end)],
         None => &[],
     }
 }
@@ -381,7 +380,9 @@ impl Model {
             Silent(judge) => judge(call, found),
             Packages(publishes) => packages::manage(call, publishes, found),
             Migrations(ends) => databases::tool(call, ends, found),
-            Admin(words, severity, why) => system::order(call, words, severity, why, found),
+            Admin(words, severity, why) => {
+                system::order(call, words.is_empty() || call.says(words), severity, why, found)
+            }
             WindowsAdmin(words, severity, why) => windows::order(call, words, severity, why, found),
             Disk(looks) => disks::tool(call, looks, "", found),
             Volumes(ends) => disks::tool(call, "", ends, found),

@@ -3,7 +3,7 @@
 use super::changes::{deletes, reads, shown, writes};
 use super::network::requests;
 use super::text::plain;
-use super::{Flow, Invocation, UNKNOWN, Word, is_in, spaced};
+use super::{Flow, Invocation, UNKNOWN, Word, is_in, spaced, system};
 use crate::analysis::found::{ASKED, BLOCKED, Severity};
 use crate::analysis::{Effects, Footprint, hosts};
 use crate::text::lists::ends_with_any;
@@ -21,17 +21,14 @@ pub(super) fn is_ending(name: &str) -> bool {
     ends && !noun.contains('-') && noun.len() > 3 && !is_in(noun, is_small)
 }
 
-pub(super) fn end(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+pub(super) fn end(call: &Invocation<'_>, found: &mut Footprint) {
     // Scripts have such names too, but in small letters: `./reset-db`.
     if !call.words[0].text.starts_with(|letter: char| letter.is_ascii_uppercase()) {
         found.does(Effects::RUNS_CODE);
-        return Flow::default();
-    }
-    if !is_trial(call) {
+    } else if !is_trial(call) {
         found.does(Effects::WRITES | Effects::DELETES);
         found.danger(ASKED, || format!("ends something for good: {}", shown(&spaced(call.words))));
     }
-    Flow::default()
 }
 
 /// True if a cmdlet only says what it would do.
@@ -40,14 +37,14 @@ fn is_trial(call: &Invocation<'_>) -> bool {
 }
 
 /// `del /s x`, `rd /s /q x`, `Remove-Item -Recurse x`.
-pub(super) fn remove(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+pub(super) fn remove(call: &Invocation<'_>, found: &mut Footprint) {
     let is_option = |word: &Word| word.text.starts_with('-') || word.text.len() < 4 && word.text.starts_with('/');
     let is_deep = call.any(|text| {
         let lower = text.to_ascii_lowercase();
         lower == "/s" || lower.starts_with("-r") && "-recurse".starts_with(&*lower)
     });
     if is_trial(call) {
-        return Flow::default();
+        return;
     }
     let mut targets = call.rest().iter().filter(|word| !is_option(word)).peekable();
     // `Get-ChildItem x | Remove-Item` gets its names from the input.
@@ -55,7 +52,6 @@ pub(super) fn remove(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         deletes(&Word::literal(UNKNOWN), is_deep, found);
     }
     targets.for_each(|word| deletes(word, is_deep, found));
-    Flow::default()
 }
 
 pub(super) fn format_drive(call: &Invocation<'_>, found: &mut Footprint) {
@@ -71,7 +67,6 @@ pub(super) fn write(call: &Invocation<'_>, found: &mut Footprint) {
 }
 
 pub(super) fn order(call: &Invocation<'_>, words: &str, severity: Severity, why: &str, found: &mut Footprint) {
-    found.does(Effects::READS);
     // `cipher /w:C` has its target behind a colon.
     let says = |word: &str| {
         let word = word.to_ascii_lowercase();
@@ -79,10 +74,7 @@ pub(super) fn order(call: &Invocation<'_>, words: &str, severity: Severity, why:
     };
     // What is written there runs at each start.
     let starts = call.name == "reg" && call.says("add") && call.any(runs_at_start);
-    if starts || words.is_empty() || call.any(says) {
-        found.does(Effects::WRITES);
-        found.danger(severity, || format!("{why}: {}", shown(&spaced(call.words))));
-    }
+    system::order(call, starts || words.is_empty() || call.any(says), severity, why, found);
 }
 
 fn runs_at_start(key: &str) -> bool {
@@ -128,10 +120,9 @@ pub(super) fn shell(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         }
         match name {
             "c" | "k" | "r" => break,
-            "ep" => rest = behind.get(1..).unwrap_or_default(),
             _ if is_short_for("command", 2) => break,
             _ if is_short_for("file", 1) => return Flow::default(),
-            _ if is_short_for("executionpolicy", 2) || is_short_for("windowstyle", 1) => {
+            _ if name == "ep" || is_short_for("executionpolicy", 2) || is_short_for("windowstyle", 1) => {
                 rest = behind.get(1..).unwrap_or_default();
             }
             _ => {}

@@ -69,25 +69,22 @@ pub(in super::super) fn copy(call: &Invocation<'_>, found: &mut Footprint) {
             None => flow.mix(&packs(word, found)),
         }
     }
-    let target = match elsewhere(&to.text) {
-        Some((host, path)) => {
-            let host = machine(host, found);
-            sends(&flow, host.as_ref(), found);
-            Word::from(path)
+    let remote = elsewhere(&to.text);
+    let target = remote.map_or_else(|| (*to).clone(), |(_, path)| Word::from(path));
+    match remote {
+        Some((host, _)) => {
+            sends(&flow, machine(host, found).as_ref(), found);
+            writes(&target, found);
         }
-        None => (*to).clone(),
-    };
-    match elsewhere(&to.text) {
-        Some(_) => writes(&target, found),
         None => keeps(&target, &flow, found),
     }
     let place = PathInfo::of(&target);
     let is_site = starts_with_any(&place.path, &["/var/www", "/usr/share"]);
-    if elsewhere(&to.text).is_some() && matches!(place.kind, Kind::Installed | Kind::System) && !is_site {
+    if remote.is_some() && matches!(place.kind, Kind::Installed | Kind::System) && !is_site {
         found.danger(ASKED, || format!("changes the system of another machine: {}", shown(&to.text)));
     }
     let empties = args.has("del delete delete-missing-args delete-before delete-during delete-after delete-excluded");
-    if empties && call.name == "rsync" && !matches!(place.kind, Kind::Temporary | Kind::MadeAgain) {
+    if empties && call.name == "rsync" && !place.kind.is_disposable() {
         found.destroys(ASKED, || format!("deletes in {} what the source does not have", shown(&to.text)));
     }
 }
@@ -95,23 +92,23 @@ pub(in super::super) fn copy(call: &Invocation<'_>, found: &mut Footprint) {
 /// Plain connections. With a program at their end, they let others in.
 pub(in super::super) fn connect(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let args = Args::new(call.words, "p s w i x X q e c exec sh-exec T");
-    let is_program = |word: &&Word| {
-        let address = word.text.to_ascii_lowercase();
-        call.name == "socat" && (address.starts_with("exec:") || address.starts_with("system:"))
-    };
+    let is_socat = call.name == "socat";
+    let is_program = |word: &&Word| is_socat && starts_with_any(&word.text.to_ascii_lowercase(), &["exec:", "system:"]);
     // `socat OPEN:FILE TCP:HOST:PORT` sends a file. Small numbers alone are ports.
     let file = |word: &&Word| {
-        let (kind, path) = word.text.split_once(':').filter(|_| call.name == "socat")?;
+        let (kind, path) = word.text.split_once(':').filter(|_| is_socat)?;
         let is_file = matches!(&*kind.to_ascii_lowercase(), "open" | "file" | "gopen" | "rdonly");
         is_file.then(|| Word::from(path.split(',').next().unwrap_or(path).trim_matches('"')))
     };
     let mut input = call.input.marks();
     args.operands.iter().filter_map(file).for_each(|path| input.mix(&reads(&path, found)));
-    let is_port = |word: &&&Word| word.text.parse::<u16>().is_ok();
-    let others = args.operands.iter().filter(|word| !is_program(word) && !is_port(word) && file(word).is_none());
+    let others = args
+        .operands
+        .iter()
+        .filter(|word| !is_program(word) && word.text.parse::<u16>().is_err() && file(word).is_none());
     // Either of socat's two addresses may be the other machine.
-    let addresses = others.take(if call.name == "socat" { 2 } else { 1 }).flat_map(|word| {
-        let address = word.text.split_once(':').filter(|_| call.name == "socat").map_or(&*word.text, |(_, rest)| rest);
+    let addresses = others.take(if is_socat { 2 } else { 1 }).flat_map(|word| {
+        let address = word.text.split_once(':').filter(|_| is_socat).map_or(&*word.text, |(_, rest)| rest);
         super::machines(address, found)
     });
     let host = super::least_trusted(&addresses.collect::<Vec<_>>()).cloned();

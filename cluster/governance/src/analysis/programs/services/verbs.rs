@@ -1,5 +1,7 @@
 //! Verbs of commands, of functions and of the paths of web services.
 
+use crate::text::lists::is_one_of;
+
 /// Says what a verb does to its object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verb {
@@ -50,7 +52,7 @@ fn alone(word: &str) -> Option<Verb> {
 
 /// True if a part of a path orders a deletion: `_delete_by_query`, `doDelete`.
 pub fn destroys(part: &str) -> bool {
-    words(part).any(|word| matches!(&*word.to_ascii_lowercase(), "delete" | "destroy" | "purge" | "wipe" | "truncate"))
+    words(part).any(|word| is_one_of(word, &["delete", "destroy", "purge", "wipe", "truncate"]))
 }
 
 /// Words of `delete_by_query` and `doDelete`.
@@ -62,18 +64,18 @@ fn words(name: &str) -> impl Iterator<Item = &str> {
     })
 }
 
+/// Nouns for many things, or for a whole store.
+#[rustfmt::skip]
+const BULK: &[&str] = &[
+    "all", "many", "instances", "indexes", "objects", "database", "collection", "bucket", "table", "index", "cluster",
+    "queue", "topic", "stack", "volume", "snapshot", "repo", "repository",
+];
+
 /// True if a function's name says that it deletes many things or a whole store: `destroy_all`,
 /// `dropDatabase`, `terminate_instances`.
 pub fn is_bulk_end(name: &str) -> bool {
-    let ends = |word: &str| matches!(word, "delete" | "destroy" | "drop" | "terminate" | "purge" | "clear");
-    let is_much = |word: &str| {
-        let is_many = matches!(word, "all" | "many" | "instances" | "indexes" | "objects");
-        let is_store =
-            matches!(word, "database" | "collection" | "bucket" | "table" | "index" | "cluster" | "queue" | "topic");
-        is_many || is_store || matches!(word, "stack" | "volume" | "snapshot" | "repo" | "repository")
-    };
-    let first = words(name).next().unwrap_or_default().to_ascii_lowercase();
-    ends(&first) && is_much(&words(name).last().unwrap_or_default().to_ascii_lowercase())
+    let (first, last) = (words(name).next().unwrap_or_default(), words(name).last().unwrap_or_default());
+    is_one_of(first, &["delete", "destroy", "drop", "terminate", "purge", "clear"]) && is_one_of(last, BULK)
 }
 
 #[cfg(test)]
