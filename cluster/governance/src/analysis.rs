@@ -66,21 +66,8 @@ impl<'a> Analysis<'a> {
     /// Reads an action. Depends only on it.
     pub fn of(action: &'a Action) -> Self {
         let args = Value::of(&action.args_json);
-        let Summary { found, recipients, amount, is_hidden } = Summary::of(action, &args);
-        Self { tool: names::canonical(&action.name), args, found, recipients, amount, is_hidden }
-    }
-
-    /// Reads an action of which everything but the arguments is known already.
-    fn with(action: &'a Action, known: Summary) -> Self {
-        let Summary { found, recipients, amount, is_hidden } = known;
-        let (tool, args) = (names::canonical(&action.name), Value::of(&action.args_json));
-        Self { tool, args, found, recipients, amount, is_hidden }
-    }
-
-    /// Everything that does not borrow from the action.
-    fn known(&self) -> Summary {
-        let Self { found, recipients, amount, is_hidden, .. } = self;
-        Summary { found: found.clone(), recipients: recipients.clone(), amount: *amount, is_hidden: *is_hidden }
+        let known = Analysis::without_args(action, &args);
+        Self { args, ..known }
     }
 
     /// True if data goes to another network, or comes from there. Also true for arguments that are
@@ -93,17 +80,9 @@ impl<'a> Analysis<'a> {
     }
 }
 
-/// Effects of an action, without its arguments.
-#[derive(Debug, Clone)]
-struct Summary {
-    found: Footprint,
-    recipients: Vec<String>,
-    amount: u64,
-    is_hidden: bool,
-}
-
-impl Summary {
-    fn of(action: &Action, args: &Value<'_>) -> Self {
+impl Analysis<'static> {
+    /// Reads an action with these arguments, but does not keep them, so that the result borrows nothing.
+    fn without_args(action: &Action, args: &Value<'_>) -> Self {
         let name = names::canonical(&action.name);
         let tool = tool(action.kind, &name);
         let away = [Effects::SENDS, Effects::SPENDS, Effects::PERMISSIONS];
@@ -128,7 +107,7 @@ impl Summary {
         if amount > 0 && tool.is_deal {
             found.does(Effects::SPENDS);
         }
-        Self { found, recipients, amount: amounts::rounded(amount), is_hidden }
+        Self { tool: name, args: Value::Null, found, recipients, amount: amounts::rounded(amount), is_hidden }
     }
 }
 

@@ -6,14 +6,14 @@ use sha2::{Digest, Sha256};
 
 use nethical_protocol::action::Action;
 
-use super::{Analysis, Summary, Value, commands_in};
+use super::{Analysis, Value, commands_in};
 use memo::Memo;
 
 /// Readings of earlier actions, a bounded number of them.
 ///
 /// Keys are digests, and actions with recipients are not kept: nobody's text or address stays here
 /// after its erasure.
-pub struct Repeats(Memo<Summary>);
+pub struct Repeats(Memo<Analysis<'static>>);
 
 impl Default for Repeats {
     fn default() -> Self {
@@ -24,15 +24,15 @@ impl Default for Repeats {
 impl Repeats {
     /// Returns the same as [`Analysis::of`].
     pub fn read<'a>(&self, action: &'a Action) -> Analysis<'a> {
-        let key = key(action);
-        if let Some(known) = self.0.get(&key) {
-            return Analysis::with(action, known);
-        }
-        let reading = Analysis::of(action);
-        if reading.recipients.is_empty() {
-            self.0.put(&key, reading.known());
-        }
-        reading
+        let (key, args) = (key(action), Value::of(&action.args_json));
+        let known = self.0.get(&key).unwrap_or_else(|| {
+            let known = Analysis::without_args(action, &args);
+            if known.recipients.is_empty() {
+                self.0.put(&key, known.clone());
+            }
+            known
+        });
+        Analysis { args, ..known }
     }
 }
 
