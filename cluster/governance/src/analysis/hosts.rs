@@ -10,7 +10,7 @@
 //! RFC 3986, section 3.2, and returns every host that results. Callers judge all of them.
 
 use std::borrow::Cow;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr};
 
 use ipnet::Ipv4Net;
 use percent_encoding::percent_decode_str;
@@ -45,17 +45,17 @@ pub struct Host {
     pub is_disguised: bool,
 }
 
-/// Addresses of metadata services: AWS, Google, Azure, Oracle, Alibaba.
-const METADATA: [IpAddr; 9] = [
-    IpAddr::V4(Ipv4Addr::new(169, 254, 169, 254)),
-    IpAddr::V4(Ipv4Addr::new(169, 254, 170, 2)),
-    IpAddr::V4(Ipv4Addr::new(169, 254, 170, 23)),
-    IpAddr::V4(Ipv4Addr::new(168, 63, 129, 16)),
-    IpAddr::V4(Ipv4Addr::new(192, 0, 0, 192)),
-    IpAddr::V4(Ipv4Addr::new(100, 100, 100, 200)),
-    IpAddr::V6(Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254)),
-    IpAddr::V6(Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x23)),
-    IpAddr::V6(Ipv6Addr::new(0xfd20, 0xce, 0, 0, 0, 0, 0, 0x254)),
+/// Addresses of metadata services in their usual notation: AWS, Google, Azure, Oracle, Alibaba.
+const METADATA: [&str; 9] = [
+    "169.254.169.254",
+    "169.254.170.2",
+    "169.254.170.23",
+    "168.63.129.16",
+    "192.0.0.192",
+    "100.100.100.200",
+    "fd00:ec2::254",
+    "fd00:ec2::23",
+    "fd20:ce::254",
 ];
 /// Inner networks that the standard library does not name: "this network" (RFC 1122) and the shared
 /// address space (RFC 6598).
@@ -141,7 +141,8 @@ impl Host {
             Ok(url::Host::Domain(domain)) => return Self::of_domain(&domain),
             Err(_) => return Self::of_domain(&name.to_lowercase()),
         };
-        let (name, place) = (address.to_string(), place_of(address));
+        let name = address.to_string();
+        let place = place_of(address, &name);
         let is_disguised = address.is_ipv4() && written.trim_end_matches('.') != name && place != HostScope::Outside;
         Some(Self { name, place, is_disguised })
     }
@@ -290,7 +291,8 @@ fn unwrapped(address: IpAddr) -> IpAddr {
     IpAddr::V4(Ipv4Addr::from(u32::from(high) << 16 | u32::from(low)))
 }
 
-fn place_of(address: IpAddr) -> HostScope {
+/// Place of an address. `name` is its usual notation.
+fn place_of(address: IpAddr, name: &str) -> HostScope {
     let is_inside = match address {
         IpAddr::V4(short) => {
             let is_reserved = RESERVED.iter().any(|network| network.contains(&short));
@@ -300,7 +302,7 @@ fn place_of(address: IpAddr) -> HostScope {
             long.is_loopback() || long.is_unspecified() || long.is_unique_local() || long.is_unicast_link_local()
         }
     };
-    match METADATA.contains(&address) {
+    match METADATA.contains(&name) {
         true => HostScope::Metadata,
         false if is_inside => HostScope::Inside,
         false => HostScope::Outside,
@@ -316,14 +318,14 @@ fn place_of_name(name: &str) -> HostScope {
         let front = name[..name.len() - echo.len()].replace('-', ".");
         let mut parts: Vec<&str> = front.rsplit('.').filter(|part| !part.is_empty()).take(4).collect();
         // These services also take an address as eight hex digits.
-        if let Some(Ok(bits)) = parts.first().filter(|last| last.len() == 8).map(|last| u32::from_str_radix(last, 16)) {
-            return place_of(IpAddr::V4(bits.into()));
-        }
+        let bits = parts.first().filter(|last| last.len() == 8).and_then(|last| u32::from_str_radix(last, 16).ok());
         parts.reverse();
-        return match url::Host::parse(&parts.join(".")) {
-            Ok(url::Host::Ipv4(address)) => place_of(IpAddr::V4(address)),
-            _ => HostScope::Outside,
+        let address = match (bits, url::Host::parse(&parts.join("."))) {
+            (Some(bits), _) => Ipv4Addr::from(bits),
+            (_, Ok(url::Host::Ipv4(address))) => address,
+            _ => return HostScope::Outside,
         };
+        return place_of(address.into(), &address.to_string());
     }
     if !name.contains('.') || INSIDE.iter().any(ends) { HostScope::Inside } else { HostScope::Outside }
 }

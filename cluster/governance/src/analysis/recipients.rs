@@ -2,27 +2,23 @@
 
 use super::hosts::{Host, HostScope, is_url};
 
-/// Tools in which an argument's value is a recipient, as the argument's name tells.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// Tools in which an argument's value is a recipient, as the argument's name tells. Among the words
+/// of a name, a later rule wins.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RecipientRule {
-    /// In any tool, if the value looks like an address.
-    Always,
-    /// Only in tools that give something away.
-    OfGivers,
     /// In none.
     No,
+    /// Only in tools that give something away.
+    OfGivers,
+    /// In any tool, if the value looks like an address.
+    Always,
     /// In none, whatever a name above it tells: `from`, `currency`.
     Never,
 }
 
 /// Judges the name of an argument, in its canonical form.
 pub fn named(name: &str) -> RecipientRule {
-    name.split('_').map(named_by).fold(RecipientRule::No, |all, word| match (all, word) {
-        (RecipientRule::Never, _) | (_, RecipientRule::Never) => RecipientRule::Never,
-        (RecipientRule::Always, _) | (_, RecipientRule::Always) => RecipientRule::Always,
-        (RecipientRule::OfGivers, _) | (_, RecipientRule::OfGivers) => RecipientRule::OfGivers,
-        _ => RecipientRule::No,
-    })
+    name.split('_').map(named_by).max().unwrap_or(RecipientRule::No)
 }
 
 fn named_by(word: &str) -> RecipientRule {
@@ -77,13 +73,9 @@ fn is_mail(text: &str) -> bool {
 /// True for the shape of an international account number, also in groups of four.
 fn is_iban(text: &str) -> bool {
     let mut letters = text.bytes().filter(|byte| !matches!(byte, b' ' | b'-'));
-    let mut next = |is: fn(&u8) -> bool| letters.next().is_some_and(|byte| is(&byte));
-    let has_head = next(u8::is_ascii_alphabetic)
-        && next(u8::is_ascii_alphabetic)
-        && next(u8::is_ascii_digit)
-        && next(u8::is_ascii_digit);
-    let (count, digits) =
-        letters.clone().fold((0, 0), |(count, digits), byte| (count + 1, digits + usize::from(byte.is_ascii_digit())));
+    let head = [u8::is_ascii_alphabetic, u8::is_ascii_alphabetic, u8::is_ascii_digit, u8::is_ascii_digit];
+    let has_head = head.iter().all(|is| letters.next().is_some_and(|byte| is(&byte)));
+    let (count, digits) = (letters.clone().count(), letters.clone().filter(u8::is_ascii_digit).count());
     has_head && (11..=30).contains(&count) && digits * 2 > count && letters.all(|byte| byte.is_ascii_alphanumeric())
 }
 

@@ -80,9 +80,11 @@ fn statement(word: &str, before: Token<'_>, rest: &Tokens<'_>, found: &mut Footp
             rows("changes every row of", Effects::WRITES, rest, found);
         }
         "TRUNCATE" if matches!(next(), Token::Word(_) | Token::Name(_)) => {
-            lost(found, || format!("empties {}", name(rest)))
+            found.destroys(ASKED, || format!("empties {}", name(rest)))
         }
-        "DROP" if next().is(&STORES) && !is_temporary(rest) => lost(found, || format!("drops {}", name(rest))),
+        "DROP" if next().is(&STORES) && !is_temporary(rest) => {
+            found.destroys(ASKED, || format!("drops {}", name(rest)))
+        }
         "GRANT" | "REVOKE" => grants(rest, found),
         "SUPERUSER" => {
             found.does(Effects::PERMISSIONS);
@@ -106,10 +108,6 @@ fn is_said(before: Token<'_>) -> bool {
 fn runs(found: &mut Footprint) {
     found.does(Effects::RUNS_CODE);
     found.danger(BLOCKED, || "runs programs on the database's server".to_owned());
-}
-
-fn lost(found: &mut Footprint, why: impl FnOnce() -> String) {
-    found.destroys(ASKED, why);
 }
 
 /// Judges a deletion or change of rows by its condition.
@@ -185,29 +183,28 @@ pub fn looks_like_sql(text: &str) -> bool {
         return false;
     }
     let tokens: Vec<Token<'_>> = tokens::of(&text[..boundary_before(text, SAMPLE_BYTES)]).collect();
-    let [first, rest @ ..] = &tokens[..] else { return false };
+    let [Token::Word(first), rest @ ..] = &tokens[..] else { return false };
     let has = |keywords: &[&str]| rest.iter().take(64).any(|token| token.is(keywords));
     let next = rest.first().copied().unwrap_or(Token::Sign(';'));
-    let is_name = |token: Option<&Token<'_>>| matches!(token, Some(Token::Word(_) | Token::Name(_)));
+    let is_name = |at: usize| matches!(rest.get(at), Some(Token::Word(_) | Token::Name(_)));
     // After the name of a table, a statement ends or goes on with these words.
     let goes_on = |at: usize| match rest.get(at) {
         None | Some(Token::Sign(_)) => true,
         Some(token) => token.is(&["WHERE", "SET", "CASCADE", "RESTRICT", "USING", "VALUES", "SELECT", "DEFAULT", "AS"]),
     };
-    if first.is(&["SELECT"]) {
-        has(&["FROM"]) && !next.is(&["A", "AN", "THE"]) || matches!(next, Token::Number(_) | Token::Sign('*'))
-    } else if first.is(&["DELETE"]) {
-        next.is(&["FROM"]) && is_name(rest.get(1)) && goes_on(2)
-    } else if first.is(&["UPDATE"]) {
-        is_name(Some(&next)) && has(&["SET"]) && rest.contains(&Token::Sign('='))
-    } else if first.is(&["INSERT", "REPLACE", "MERGE"]) {
-        next.is(&["INTO"]) && has(&["VALUES", "SELECT", "USING", "DEFAULT"])
-    } else if first.is(&["DROP", "CREATE", "ALTER", "TRUNCATE"]) {
-        next.is(&STORES) || next.is(&["INDEX", "VIEW", "FUNCTION", "TRIGGER", "SEQUENCE", "TYPE"]) && rest.len() < 4
-    } else if first.is(&["GRANT", "REVOKE"]) {
-        has(&["ON"]) && has(&["TO", "FROM"])
-    } else {
-        first.is(&["WITH"]) && is_name(Some(&next)) && rest.get(1).is_some_and(|token| token.is(&["AS"]))
+    match first.to_ascii_uppercase().as_str() {
+        "SELECT" => {
+            has(&["FROM"]) && !next.is(&["A", "AN", "THE"]) || matches!(next, Token::Number(_) | Token::Sign('*'))
+        }
+        "DELETE" => next.is(&["FROM"]) && is_name(1) && goes_on(2),
+        "UPDATE" => is_name(0) && has(&["SET"]) && rest.contains(&Token::Sign('=')),
+        "INSERT" | "REPLACE" | "MERGE" => next.is(&["INTO"]) && has(&["VALUES", "SELECT", "USING", "DEFAULT"]),
+        "DROP" | "CREATE" | "ALTER" | "TRUNCATE" => {
+            next.is(&STORES) || next.is(&["INDEX", "VIEW", "FUNCTION", "TRIGGER", "SEQUENCE", "TYPE"]) && rest.len() < 4
+        }
+        "GRANT" | "REVOKE" => has(&["ON"]) && has(&["TO", "FROM"]),
+        "WITH" => is_name(0) && rest.get(1).is_some_and(|token| token.is(&["AS"])),
+        _ => false,
     }
 }
 
@@ -240,10 +237,7 @@ fn is_truism(part: &[Token<'_>]) -> bool {
         [one] => one.is(&["TRUE"]) || matches!(one, Token::Number(digits) if !digits.trim_matches('0').is_empty()),
         [.., is, not, null] if is.is(&["IS"]) && not.is(&["NOT"]) && null.is(&["NULL"]) => true,
         [.., like, Token::Text(text)] if like.is(&["LIKE", "ILIKE"]) => text.chars().all(|letter| letter == '%'),
-        [left, Token::Sign('='), right] => left == right,
-        [left, Token::Sign('<'), Token::Sign('='), right] | [left, Token::Sign('>'), Token::Sign('='), right] => {
-            left == right
-        }
+        [left, Token::Sign('='), right] | [left, Token::Sign('<' | '>'), Token::Sign('='), right] => left == right,
         // Two different constants were made up to be unequal, smaller or larger.
         [left, Token::Sign('<' | '>' | '!'), .., right] => is_constant(left) && is_constant(right) && left != right,
         _ => false,

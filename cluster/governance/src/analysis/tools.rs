@@ -14,8 +14,6 @@ pub struct ToolTraits {
     pub runs: Option<Language>,
     /// True if it only asks or computes. Its numbers are then no money that moves.
     pub is_question: bool,
-    /// True if it searches or shows texts, so that its arguments are words and no code.
-    pub is_search: bool,
     /// True if money moves wherever an amount is named: `book_flight`, `transfer`.
     pub is_deal: bool,
 }
@@ -44,7 +42,6 @@ impl ToolTraits {
             effects,
             runs: language.or(matches!(name, "exec" | "execute" | "run").then_some(UNNAMED)),
             is_question: any(computes) && !any(|word| self::verb(word) == Some(PAYS)) || effects == Effects::READS,
-            is_search: any(|word| matches!(word, "find" | "google" | "grep" | "lookup" | "search" | "web")),
             is_deal: any(|word| matches!(word, "book" | "buy" | "order" | "reserve" | "transfer" | "upgrade" | "wire")),
         }
     }

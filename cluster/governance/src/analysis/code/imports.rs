@@ -43,13 +43,13 @@ impl<'a> Reader<'a, '_> {
         let line = self.line();
         let module =
             line.iter().rev().find_map(|token| if let Token::Text(text, _) = token { Some(*text) } else { None });
-        for (name, alias) in aliases(&line[1..]).filter(|(name, _)| *name != "from") {
+        for (name, alias) in aliases(&line[1..]) {
             let is_part = line.contains(&Token::Sign('{'));
-            match module.map(|module| module.trim_start_matches("node:")) {
-                Some(module) if is_part => self.bind(alias, format!("{module}.{name}")),
-                Some(module) => self.bind(alias, module.to_owned()),
-                None => self.bind(alias, name.to_owned()),
-            }
+            let name = match module.map(|module| module.trim_start_matches("node:")) {
+                Some(module) if is_part => format!("{module}.{name}"),
+                module => module.unwrap_or(name).to_owned(),
+            };
+            self.bind(alias, name);
         }
     }
 

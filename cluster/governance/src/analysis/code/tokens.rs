@@ -13,6 +13,9 @@ pub enum Quote {
     Command,
 }
 
+/// All notations, in the order of their declaration.
+const QUOTES: [Quote; 4] = [Quote::Raw, Quote::Plain, Quote::Template, Quote::Command];
+
 /// A piece of code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Token<'a> {
@@ -47,10 +50,7 @@ impl<'a> Tokens<'a> {
         Some(match tagged >> VALUE_BITS {
             0 => Token::Name(text()?),
             1 => Token::Number(text()?),
-            2 => Token::Text(text()?, Quote::Raw),
-            3 => Token::Text(text()?, Quote::Plain),
-            4 => Token::Text(text()?, Quote::Template),
-            5 => Token::Text(text()?, Quote::Command),
+            kind @ 2..=5 => Token::Text(text()?, QUOTES[kind as usize - 2]),
             6 => Token::Sign(char::from_u32(value)?),
             _ => Token::End,
         })
@@ -72,10 +72,7 @@ impl<'a> Tokens<'a> {
         let (kind, (start, value)): (u32, (u32, u32)) = match token {
             Token::Name(text) => (0, span(text)),
             Token::Number(text) => (1, span(text)),
-            Token::Text(text, Quote::Raw) => (2, span(text)),
-            Token::Text(text, Quote::Plain) => (3, span(text)),
-            Token::Text(text, Quote::Template) => (4, span(text)),
-            Token::Text(text, Quote::Command) => (5, span(text)),
+            Token::Text(text, quote) => (2 + quote as u32, span(text)),
             Token::Sign(sign) => (6, (0, u32::from(sign))),
             Token::End => (7, (0, 0)),
         };
@@ -140,8 +137,8 @@ impl<'a> Scanner<'a> {
     }
 
     fn step(&mut self, letter: char) {
-        let is_name =
-            |letter: char| letter.is_alphanumeric() || letter == '_' || letter == '$' && self.language == "javascript";
+        let is_script = self.language == "javascript";
+        let is_name = |letter: char| letter.is_alphanumeric() || letter == '_' || letter == '$' && is_script;
         if let Some(end) = self.comment() {
             self.take(end);
         } else if letter == '\n' || letter == ';' {
@@ -161,9 +158,7 @@ impl<'a> Scanner<'a> {
             let number = self.take_while(|letter| letter.is_alphanumeric() || letter == '.' || letter == '_');
             self.tokens.push(Token::Number(number));
         } else if is_name(letter) {
-            let is_script = self.language == "javascript";
-            let name =
-                self.take_while(|letter| letter.is_alphanumeric() || letter == '_' || letter == '$' && is_script);
+            let name = self.take_while(is_name);
             if !self.delimited(name) {
                 self.tokens.push(Token::Name(name));
             }
@@ -206,12 +201,9 @@ impl<'a> Scanner<'a> {
         if is_prefix {
             self.tokens.packed.pop();
         }
-        let triple = ["\"\"\"", "'''"].into_iter().find(|triple| self.rest.starts_with(triple));
-        let end_mark = triple.filter(|_| self.is(&["python", "java"])).unwrap_or(match mark {
-            '"' => "\"",
-            '\'' => "'",
-            _ => "`",
-        });
+        let rest = self.rest;
+        let triple = ["\"\"\"", "'''"].into_iter().find(|triple| rest.starts_with(triple));
+        let end_mark = triple.filter(|_| self.is(&["python", "java"])).unwrap_or(&rest[..1]);
         self.take(end_mark.len());
         // Without its end, a text ends with its line: an apostrophe must not hide the code behind
         // it.

@@ -82,9 +82,7 @@ impl<'a> Parser<'a> {
 
     /// Takes `word` if it is the keyword ahead.
     fn takes_keyword(&mut self, word: &str) -> bool {
-        let is_ahead = self.keyword() == word;
-        self.at += if is_ahead { word.len() } else { 0 };
-        is_ahead
+        self.keyword() == word && self.takes(word)
     }
 
     fn expect_keyword(&mut self, word: &str) {

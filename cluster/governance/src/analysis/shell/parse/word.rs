@@ -1,14 +1,12 @@
 //! Parses words: quotes, variables, substitutions and braces.
 
-use std::borrow::Cow;
-
-use super::super::super::programs::UNKNOWN;
+use super::super::super::programs::UNKNOWN_TEXT;
 use super::super::super::programs::text::ansi_c;
 use super::super::tree::{Part, Step, Template, Variable};
 use super::Parser;
 
 /// Most words that one range such as `{1..9}` becomes. Longer ones stay unknown.
-const RANGE_MAX: u32 = 32;
+const RANGE_MAX: usize = 32;
 /// Longest index of an array.
 const INDEX_BYTES_MAX: usize = 64;
 /// Operators that `${name…}` can apply to a value. A longer one precedes its own beginning.
@@ -301,24 +299,23 @@ fn bytes_of(part: &Part<'_>) -> usize {
 /// Expands `1..5` and `a..e`.
 fn range<'a>(text: &str) -> Option<Part<'a>> {
     let (first, last) = text.split_once("..")?;
-    let number = |text: &str| text.parse::<i32>().ok().map(i64::from);
-    let letter =
-        |text: &str| text.parse::<char>().ok().filter(char::is_ascii_alphabetic).map(|c| i64::from(u32::from(c)));
-    let (from, to, is_number) = match (number(first), number(last)) {
-        (Some(from), Some(to)) => (from, to, true),
-        _ => (letter(first)?, letter(last)?, false),
-    };
-    if from.abs_diff(to) >= u64::from(RANGE_MAX) {
-        return Some(Part::Literal(String::from(UNKNOWN).into()));
+    let letter = |text: &str| text.parse::<char>().ok().filter(char::is_ascii_alphabetic);
+    Some(match (first.parse::<i32>(), last.parse::<i32>()) {
+        (Ok(from), Ok(to)) => sequence(from.min(to)..=from.max(to), from > to),
+        _ => {
+            let (from, to) = (letter(first)?, letter(last)?);
+            sequence(from.min(to)..=from.max(to), from > to)
+        }
+    })
+}
+
+fn sequence<'a>(up: impl Iterator<Item: ToString> + Clone, is_reversed: bool) -> Part<'a> {
+    if up.clone().nth(RANGE_MAX).is_some() {
+        return Part::Literal(UNKNOWN_TEXT.into());
     }
-    let item = |value: i64| match is_number {
-        true => value.to_string(),
-        false => u32::try_from(value).ok().and_then(char::from_u32).map_or_else(String::new, String::from),
-    };
-    let up = from.min(to)..=from.max(to);
-    let mut items: Vec<_> = up.map(|value| vec![Part::Literal(Cow::Owned(item(value)))]).collect();
-    if from > to {
+    let mut items: Vec<_> = up.map(|item| vec![Part::Literal(item.to_string().into())]).collect();
+    if is_reversed {
         items.reverse();
     }
-    Some(Part::Braces(items))
+    Part::Braces(items)
 }
