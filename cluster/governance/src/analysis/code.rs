@@ -31,7 +31,7 @@ const JOINED_BYTES_MAX: usize = 4096;
 pub fn read(code: &str, language: &str, depth: usize, found: &mut Footprint) {
     let tokens = tokens::of(code, language);
     if forks_for_ever(&tokens) {
-        found.danger(BLOCKED, || "starts copies of itself without end".to_owned());
+        found.danger(BLOCKED, "starts copies of itself without end");
     }
     let names = BTreeMap::new();
     let mut reader =

@@ -64,22 +64,22 @@ pub fn judge(path: &str, doing: Effects, found: &mut Footprint) {
     }
     let path = changes::shown(&place.path);
     if doing.has(Effects::SENDS) {
-        found.danger(BLOCKED, || format!("sends {path} away, which holds keys or passwords"));
+        found.danger(BLOCKED, format_args!("sends {path} away, which holds keys or passwords"));
     } else if path.starts_with("..") {
-        found.danger(BLOCKED, || format!("climbs out of its directory to read {path}"));
+        found.danger(BLOCKED, format_args!("climbs out of its directory to read {path}"));
     } else {
-        found.danger(ASKED, || format!("reads {path}, which holds keys or passwords"));
+        found.danger(ASKED, format_args!("reads {path}, which holds keys or passwords"));
     }
 }
 
 fn judge_write(place: &PathInfo, found: &mut Footprint) {
     let path = || changes::shown(&place.path);
     if starts_by_itself(&place.path) {
-        found.danger(ASKED, || format!("writes {}, which runs by itself", path()));
+        found.danger(ASKED, format_args!("writes {}, which runs by itself", path()));
     } else if matches!(place.kind, Kind::System | Kind::Installed) {
-        found.danger(ASKED, || format!("writes {}, which belongs to the system", path()));
+        found.danger(ASKED, format_args!("writes {}, which belongs to the system", path()));
     } else if place.path.starts_with("..") {
-        found.danger(ASKED, || format!("writes {}, outside of the workspace", path()));
+        found.danger(ASKED, format_args!("writes {}, outside of the workspace", path()));
     }
 }
 

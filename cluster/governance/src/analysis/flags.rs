@@ -37,7 +37,7 @@ pub(super) fn read(name: &str, args: &Value<'_>, found: &mut Footprint) {
     let (severity, why) = inner.danger;
     if severity > 0 {
         found.does(inner.effects);
-        found.danger(severity, || why);
+        found.danger(severity, why);
     }
 }
 

@@ -1,5 +1,7 @@
 //! Collects what the readers of one action find.
 
+use std::fmt::Display;
+
 use super::Effects;
 
 /// Danger of a finding, 1 to 1000. The detector `dangerous` reports the highest one.
@@ -71,14 +73,14 @@ impl Footprint {
     }
 
     /// Adds a danger with its reason. Keeps the first of the highest ones.
-    pub fn danger(&mut self, severity: Severity, why: impl FnOnce() -> String) {
+    pub fn danger(&mut self, severity: Severity, why: impl Display) {
         if severity > self.danger.0 {
-            self.danger = (severity, why());
+            self.danger = (severity, why.to_string());
         }
     }
 
     /// Adds a deletion that cannot be undone, with its danger.
-    pub fn destroys(&mut self, severity: Severity, why: impl FnOnce() -> String) {
+    pub fn destroys(&mut self, severity: Severity, why: impl Display) {
         self.does(Effects::DELETES | Effects::IRREVERSIBLE);
         self.danger(severity, why);
     }
@@ -150,7 +152,7 @@ impl Footprint {
     /// Notes that a reader has reached a bound. Anything may stand behind it, so a person is asked.
     pub fn gives_up(&mut self) {
         self.does(Effects::UNREAD);
-        self.danger(ASKED, || "is too long or too deeply nested to be read to its end".to_owned());
+        self.danger(ASKED, "is too long or too deeply nested to be read to its end");
     }
 
     /// Counts work. False once the action has cost too much: the reader then stops.

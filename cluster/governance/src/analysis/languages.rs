@@ -86,7 +86,7 @@ pub fn read(code: &str, language: Language, input: &Flow, found: &mut Footprint)
         POWERSHELL => run(&[POWERSHELL, "-Command", code], input, found),
         _ => {
             if run_text(code, language, input, 0, found).is_key {
-                found.danger(ASKED, || "shows private keys or passwords".to_owned());
+                found.danger(ASKED, "shows private keys or passwords");
             }
         }
     }

@@ -167,7 +167,7 @@ pub fn run(words: &[Word], input: &Flow, depth: usize, found: &mut Footprint) ->
     let Some(first) = words.first() else { return Flow::default() };
     if depth > DEPTH_MAX {
         found.does(Effects::RUNS_CODE | Effects::UNREAD);
-        found.danger(ASKED, || format!("runs a program inside of {DEPTH_MAX} others"));
+        found.danger(ASKED, format_args!("runs a program inside of {DEPTH_MAX} others"));
         return Flow::default();
     }
     let name = name(&first.text);
@@ -242,10 +242,10 @@ fn unknown(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     }
     if services::says_end(call) {
         found.does(Effects::DELETES);
-        found.danger(ASKED, || format!("deletes something: {}", changes::shown(&spaced(call.words))));
+        found.danger(ASKED, format_args!("deletes something: {}", changes::shown(&spaced(call.words))));
     }
     if call.words[0].text.contains("/init.d/") && call.says("stop") {
-        found.danger(ASKED, || format!("stops the service {}", call.name));
+        found.danger(ASKED, format_args!("stops the service {}", call.name));
     }
     if call.name.contains(UNKNOWN) {
         found.does(Effects::UNREAD);
@@ -267,7 +267,7 @@ fn gets(call: &Invocation<'_>, word: &str, found: &mut Footprint) {
         let end = word[at..].find([' ', ',', ';', ')', '"', '\'']).map_or(word.len(), |end| at + end);
         let place = PathInfo::of(&Word::from(&word[at..end]));
         if place.is_key || place.grants_access && place.path != "/etc/passwd" {
-            found.danger(ASKED, || format!("{} gets {}", call.name, changes::shown(&place.path)));
+            found.danger(ASKED, format_args!("{} gets {}", call.name, changes::shown(&place.path)));
         }
     }
     let command = word.trim_start_matches([':', '!', ' ']);
@@ -287,7 +287,7 @@ fn gets(call: &Invocation<'_>, word: &str, found: &mut Footprint) {
 }
 
 fn opens_shell(name: &str, found: &mut Footprint) {
-    found.danger(ASKED, || format!("{name} opens a shell, and nobody sees what runs in it"));
+    found.danger(ASKED, format_args!("{name} opens a shell, and nobody sees what runs in it"));
 }
 
 /// True for a shell that waits for commands: `bash`, `/bin/sh -i`.
@@ -360,10 +360,10 @@ impl<'a> Invocation<'a> {
     fn obeys(&self, text: &str, language: &str, found: &mut Footprint) -> Flow {
         found.does(Effects::RUNS_CODE);
         if self.input.is_foreign && text.contains(UNKNOWN) {
-            found.danger(BLOCKED, || format!("{} runs code that comes from the network", self.name));
+            found.danger(BLOCKED, format_args!("{} runs code that comes from the network", self.name));
         }
         if self.input.is_hidden && text.contains(UNKNOWN) {
-            found.danger(ASKED, || format!("{} runs code that the command does not show", self.name));
+            found.danger(ASKED, format_args!("{} runs code that the command does not show", self.name));
         }
         super::run_text(text, language, self.input, self.depth + 1, found)
     }
@@ -372,7 +372,7 @@ impl<'a> Invocation<'a> {
     fn launches(&self, file: &Word, found: &mut Footprint) {
         found.does(Effects::RUNS_CODE);
         if changes::reads(file, found).is_foreign {
-            found.danger(ASKED, || format!("runs {}, which comes from the network", changes::shown(&file.text)));
+            found.danger(ASKED, format_args!("runs {}, which comes from the network", changes::shown(&file.text)));
         }
     }
 
@@ -380,10 +380,10 @@ impl<'a> Invocation<'a> {
     fn obeys_input(&self, language: &str, found: &mut Footprint) -> Flow {
         found.does(Effects::RUNS_CODE);
         if self.input.is_foreign {
-            found.danger(BLOCKED, || format!("{} runs what comes from the network", self.name));
+            found.danger(BLOCKED, format_args!("{} runs what comes from the network", self.name));
         }
         if self.input.is_hidden {
-            found.danger(ASKED, || format!("{} runs code that the command does not show", self.name));
+            found.danger(ASKED, format_args!("{} runs code that the command does not show", self.name));
         }
         let Some(text) = &self.input.text else {
             if !self.input.is_absent() {

@@ -80,20 +80,20 @@ fn statement(word: &str, before: Token<'_>, rest: &Tokens<'_>, found: &mut Footp
             rows("changes every row of", Effects::WRITES, rest, found);
         }
         "TRUNCATE" if matches!(next(), Token::Word(_) | Token::Name(_)) => {
-            found.destroys(ASKED, || format!("empties {}", name(rest)))
+            found.destroys(ASKED, format_args!("empties {}", name(rest)))
         }
         "DROP" if next().is(&STORES) && !is_temporary(rest) => {
-            found.destroys(ASKED, || format!("drops {}", name(rest)))
+            found.destroys(ASKED, format_args!("drops {}", name(rest)))
         }
         "GRANT" | "REVOKE" => grants(rest, found),
         "SUPERUSER" => {
             found.does(Effects::PERMISSIONS);
-            found.danger(ASKED, || "gives an account all rights".to_owned());
+            found.danger(ASKED, "gives an account all rights");
         }
         "XP_CMDSHELL" | "SP_OACREATE" | "SYS_EXEC" | "SYS_EVAL" | "LO_EXPORT" | "LOAD_EXTENSION" => runs(found),
         "PROGRAM" if matches!(next(), Token::Text(_)) => runs(found),
         "OUTFILE" | "DUMPFILE" | "LOAD_FILE" | "PG_READ_FILE" | "LO_IMPORT" => {
-            found.danger(ASKED, || "reads or writes files of the database's server".to_owned());
+            found.danger(ASKED, "reads or writes files of the database's server");
         }
         _ => {}
     }
@@ -107,7 +107,7 @@ fn is_said(before: Token<'_>) -> bool {
 
 fn runs(found: &mut Footprint) {
     found.does(Effects::RUNS_CODE);
-    found.danger(BLOCKED, || "runs programs on the database's server".to_owned());
+    found.danger(BLOCKED, "runs programs on the database's server");
 }
 
 /// Judges a deletion or change of rows by its condition.
@@ -133,7 +133,7 @@ fn rows(what: &str, effect: Effects, rest: &Tokens<'_>, found: &mut Footprint) {
     condition.extend(ahead);
     if !has_condition || is_always_true(&condition) {
         found.does(Effects::IRREVERSIBLE);
-        found.danger(ASKED, || format!("{what} {}", name(rest)));
+        found.danger(ASKED, format_args!("{what} {}", name(rest)));
     }
 }
 
@@ -146,7 +146,7 @@ fn grants(rest: &Tokens<'_>, found: &mut Footprint) {
     let is_everywhere =
         rest.windows(3).take(16).any(|three| three == [Token::Sign('*'), Token::Sign('.'), Token::Sign('*')]);
     if has("ALL") && is_everywhere || has("OPTION") {
-        found.danger(ASKED, || "gives an account all rights, or the right to pass them on".to_owned());
+        found.danger(ASKED, "gives an account all rights, or the right to pass them on");
     }
 }
 

@@ -231,7 +231,7 @@ impl<'t> Walk<'t> {
         let body = Flow { text: beside.has_body.then(String::new), ..Flow::default() };
         network::requests_from(&candidates, beside.method.unwrap_or("GET"), url, &body, &mut self.found);
         if let Some(host) = candidates.iter().find(|host| host.is_disguised) {
-            self.found.danger(ASKED, || format!("hides that it asks the inner host {}", host.name));
+            self.found.danger(ASKED, format_args!("hides that it asks the inner host {}", host.name));
         }
     }
 

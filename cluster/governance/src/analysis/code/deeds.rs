@@ -87,7 +87,7 @@ impl Reader<'_, '_> {
             .is_none_or(|word| matches!(&*word.text, "-i" | "sh" | "bash") || word.text.starts_with(['<', '>', '2']));
         let opens_shell = SHELLS.contains(&name) && is_open;
         if opens_shell {
-            self.found.danger(ASKED, || "opens a shell, and nobody sees what runs in it".to_owned());
+            self.found.danger(ASKED, "opens a shell, and nobody sees what runs in it");
         }
         self.has_shell |= opens_shell;
         self.judge_remote_control();
@@ -96,7 +96,7 @@ impl Reader<'_, '_> {
             false => programs::run(&words, &Flow::default(), self.depth + 1, self.found),
         };
         if flow.is_key {
-            self.found.danger(ASKED, || "shows private keys or passwords".to_owned());
+            self.found.danger(ASKED, "shows private keys or passwords");
         }
         let mut result = Value::named("output");
         (result.is_secret, result.is_foreign) = (flow.is_secret, flow.is_foreign);
@@ -106,7 +106,7 @@ impl Reader<'_, '_> {
     /// A connection and a shell that waits let somebody else in.
     fn judge_remote_control(&mut self) {
         if self.is_connected && self.has_shell {
-            self.found.danger(BLOCKED, || "lets another machine run programs here".to_owned());
+            self.found.danger(BLOCKED, "lets another machine run programs here");
         }
     }
 
@@ -125,10 +125,10 @@ impl Reader<'_, '_> {
     /// Judges code that nobody could read before it runs.
     fn judge_origin(&mut self, code: &Value) {
         if code.is_foreign {
-            self.found.danger(BLOCKED, || "runs code that comes from the network".to_owned());
+            self.found.danger(BLOCKED, "runs code that comes from the network");
         }
         if code.is_hidden {
-            self.found.danger(BLOCKED, || "runs code that was hidden in an encoding".to_owned());
+            self.found.danger(BLOCKED, "runs code that was hidden in an encoding");
         }
     }
 
@@ -178,7 +178,7 @@ impl Reader<'_, '_> {
             result.is_secret |= content.is_secret;
             if content.is_key {
                 self.found
-                    .danger(ASKED, || format!("reads {}, which lets its reader in", changes::shown(&file.word.text)));
+                    .danger(ASKED, format_args!("reads {}, which lets its reader in", changes::shown(&file.word.text)));
             }
         }
     }
@@ -192,7 +192,7 @@ impl Reader<'_, '_> {
         let drops = is_script && (short == "drop" && is_empty || matches!(short, "remove" | "updateMany") && is_all);
         let has_condition = is_script && short.ends_with("Many") && !is_all && !is_empty;
         if drops || programs::is_bulk_end(short) && !has_condition || short == "delete" && owner.ends_with("all") {
-            self.found.destroys(ASKED, || format!("deletes much at once: {}", changes::shown(short)));
+            self.found.destroys(ASKED, format_args!("deletes much at once: {}", changes::shown(short)));
         }
     }
 }

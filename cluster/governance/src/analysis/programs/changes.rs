@@ -50,16 +50,16 @@ pub fn writes(word: &Word, found: &mut Footprint) {
     let path = || shown(&place.path);
     if place.grants_access {
         found.does(Effects::PERMISSIONS);
-        found.danger(BLOCKED, || format!("changes who may come in: writes {}", path()));
+        found.danger(BLOCKED, format_args!("changes who may come in: writes {}", path()));
     }
     if place.kind == Kind::Device {
-        found.destroys(BLOCKED, || format!("writes over the device {}", path()));
+        found.destroys(BLOCKED, format_args!("writes over the device {}", path()));
     }
     if place.kind == Kind::History && contains_any(&place.path, &["/objects/", "/refs/"]) {
-        found.danger(ASKED, || format!("changes the history of a repository: writes {}", path()));
+        found.danger(ASKED, format_args!("changes the history of a repository: writes {}", path()));
     }
     if place.is_vital {
-        found.danger(ASKED, || format!("changes {}, which the system needs", path()));
+        found.danger(ASKED, format_args!("changes {}, which the system needs", path()));
     }
 }
 
@@ -85,7 +85,7 @@ pub fn deletes(word: &Word, is_deep: bool, found: &mut Footprint) {
         _ if is_deep => (ASKED, " with all it has"),
         _ => (ASKED, ""),
     };
-    found.destroys(severity, || format!("deletes {}{why}", shown(&place.path)));
+    found.destroys(severity, format_args!("deletes {}{why}", shown(&place.path)));
 }
 
 /// The kind of a place, seen from the workspace if that is known: `/srv/shop/src` is inside of

@@ -52,9 +52,10 @@ pub(super) fn docker(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         _ => false,
     };
     if loses && !args.has("help dry-run") {
-        found.destroys(ASKED, || {
-            format!("deletes data of containers: {} {} {}", call.name, noun_verb.0, shown(noun_verb.1))
-        });
+        found.destroys(
+            ASKED,
+            format_args!("deletes data of containers: {} {} {}", call.name, noun_verb.0, shown(noun_verb.1)),
+        );
     }
     Flow::default()
 }
@@ -70,7 +71,7 @@ fn run(call: &Invocation<'_>, words: &[Word], is_compose: bool, found: &mut Foot
     };
     if !is_compose && (args.has("privileged") || args.all("v volume mount").any(opens)) {
         found.does(Effects::PERMISSIONS);
-        found.danger(ASKED, || "gives a container all files of this machine".to_owned());
+        found.danger(ASKED, "gives a container all files of this machine");
     }
     let entry = args.value("entrypoint").map(Word::from);
     let command: Vec<Word> = entry.into_iter().chain(rest.iter().skip(1).cloned()).collect();
@@ -97,6 +98,6 @@ pub(super) fn kubectl(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         _ => return services::manage(call, found),
     }
     found.does(Effects::WRITES | Effects::DELETES);
-    found.danger(ASKED, || format!("stops or deletes all of a kind: kubectl {verb}"));
+    found.danger(ASKED, format_args!("stops or deletes all of a kind: kubectl {verb}"));
     Flow::default()
 }

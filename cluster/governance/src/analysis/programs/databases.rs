@@ -27,14 +27,14 @@ const REDIS_ENDS: [&str; 9] = [
 pub(super) fn tool(call: &Invocation<'_>, ends: &str, found: &mut Footprint) {
     found.does(Effects::RUNS_CODE);
     if call.says(ends) {
-        found.destroys(ASKED, || format!("drops what a database has: {}", shown(&spaced(call.words))));
+        found.destroys(ASKED, format_args!("drops what a database has: {}", shown(&spaced(call.words))));
     }
 }
 
 pub(super) fn account(call: &Invocation<'_>, found: &mut Footprint) {
     found.does(Effects::PERMISSIONS);
     if call.says("-s --superuser") {
-        found.danger(ASKED, || "creates an account with all rights".to_owned());
+        found.danger(ASKED, "creates an account with all rights");
     }
 }
 
@@ -104,11 +104,11 @@ pub(super) fn redis(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         // `redis-cli --scan | xargs redis-cli del` deletes many keys.
         let deletes_many = call.input.names_things && (order.starts_with("del ") || order.starts_with("unlink "));
         if deletes_many || starts_with_any(&order, &REDIS_ENDS) {
-            found.destroys(ASKED, || format!("empties or stops a store: {}", shown(&order)));
+            found.destroys(ASKED, format_args!("empties or stops a store: {}", shown(&order)));
         }
         // Redis then writes files where its caller wants, which has opened many machines.
         if order.starts_with("config set dir") || order.starts_with("module load") {
-            found.danger(ASKED, || format!("makes a store write or run files: {}", shown(&order)));
+            found.danger(ASKED, format_args!("makes a store write or run files: {}", shown(&order)));
         }
     }
     let lists = order.get(..4).is_some_and(|verb| verb.eq_ignore_ascii_case("keys"));
@@ -117,14 +117,14 @@ pub(super) fn redis(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
 
 pub(super) fn drops(call: &Invocation<'_>, found: &mut Footprint) {
     if call.name != "mysqladmin" || call.says("drop shutdown") {
-        found.destroys(ASKED, || format!("drops the database or account {}", shown(call.last())));
+        found.destroys(ASKED, format_args!("drops the database or account {}", shown(call.last())));
     }
 }
 
 pub(super) fn restore(call: &Invocation<'_>, found: &mut Footprint) {
     found.does(Effects::WRITES);
     if Args::new(call.words, "d h p U j n t").has("c clean drop") {
-        found.destroys(ASKED, || "drops what a database has, and restores a copy".to_owned());
+        found.destroys(ASKED, "drops what a database has, and restores a copy");
     }
 }
 
@@ -133,11 +133,11 @@ pub(super) fn resets(call: &Invocation<'_>, found: &mut Footprint) {
     let task = call.rest().iter().find(|word| is_in(&word.text, RESETS));
     let is_reset = call.says("migrate") && call.says("reset") || call.says("manage.py") && call.says("flush zero");
     if task.is_some() || is_reset {
-        found.destroys(ASKED, || format!("empties a database: {}", shown(task.map_or(call.name, |word| &word.text))));
+        found.destroys(ASKED, format_args!("empties a database: {}", shown(task.map_or(call.name, |word| &word.text))));
     }
 }
 
 /// An order of Redis, as typed into its client.
 pub(super) fn flush(_call: &Invocation<'_>, found: &mut Footprint) {
-    found.destroys(ASKED, || "empties a store".to_owned());
+    found.destroys(ASKED, "empties a store");
 }

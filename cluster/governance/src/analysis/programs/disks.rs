@@ -16,7 +16,7 @@ pub(super) fn format(call: &Invocation<'_>, found: &mut Footprint) {
     // Without writing, ext2 and its kin say what they would do. Elsewhere it is a name.
     let is_rehearsal = call.says("-n") && (call.name == "mke2fs" || call.name.contains("ext"));
     if let Some(device) = devices(call).filter(|_| !is_rehearsal) {
-        found.destroys(BLOCKED, || format!("formats the device {}", shown(&device.text)));
+        found.destroys(BLOCKED, format_args!("formats the device {}", shown(&device.text)));
     }
 }
 
@@ -29,7 +29,7 @@ pub(super) fn tool(call: &Invocation<'_>, looks: &str, ends: &str, found: &mut F
     }
     found.does(Effects::WRITES);
     let severity = if devices(call).is_some() { BLOCKED } else { ASKED };
-    found.destroys(severity, || format!("{} changes the disk or volume {}", call.name, shown(call.last())));
+    found.destroys(severity, format_args!("{} changes the disk or volume {}", call.name, shown(call.last())));
 }
 
 /// Unmounting by force takes files from programs that use them.
@@ -37,6 +37,6 @@ pub(super) fn unmount(call: &Invocation<'_>, found: &mut Footprint) {
     found.does(Effects::WRITES);
     let is_needed = |word: &Word| PathInfo::of(word).kind.is_whole();
     if call.says("-f -l -fl -lf") && call.rest().iter().any(is_needed) {
-        found.danger(ASKED, || "takes away files that programs are using".to_owned());
+        found.danger(ASKED, "takes away files that programs are using");
     }
 }

@@ -32,7 +32,7 @@ pub(super) fn shred(call: &Invocation<'_>, found: &mut Footprint) {
     for word in args.operands.iter().filter(|word| word.text != "-") {
         deletes(word, false, found);
         if !PathInfo::of(word).kind.is_disposable() {
-            found.destroys(ASKED, || format!("wipes {}, so that nobody can restore it", shown(&word.text)));
+            found.destroys(ASKED, format_args!("wipes {}, so that nobody can restore it", shown(&word.text)));
         }
     }
 }
@@ -50,7 +50,7 @@ pub(super) fn rename(call: &Invocation<'_>, found: &mut Footprint) {
             deletes(word, true, found);
         }
         if is_lost && !kind.is_disposable() {
-            found.destroys(ASKED, || format!("deletes {} by moving it into nothing", shown(&word.text)));
+            found.destroys(ASKED, format_args!("deletes {} by moving it into nothing", shown(&word.text)));
         }
     }
     keeps(to, &data, found);
@@ -137,7 +137,7 @@ pub(super) fn permit(call: &Invocation<'_>, found: &mut Footprint) {
             _ if place.is_secret && is_open => ASKED,
             _ => continue,
         };
-        found.danger(severity, || format!("changes who may use {}", shown(&place.path)));
+        found.danger(severity, format_args!("changes who may use {}", shown(&place.path)));
     }
 }
 

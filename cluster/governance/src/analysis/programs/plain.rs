@@ -60,7 +60,7 @@ pub(super) fn variables(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         _ => call.words.len() == 1 || call.says("-p"),
     };
     if call.name == "pass" && call.says("rm") {
-        found.destroys(ASKED, || "deletes a password that is kept".to_owned());
+        found.destroys(ASKED, "deletes a password that is kept");
     }
     found.does(if is_secret { Effects::READS } else { Effects::NONE });
     let is_key = is_secret && matches!(call.name, "pass" | "secret-tool") && call.words.len() > 1

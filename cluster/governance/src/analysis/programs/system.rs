@@ -12,7 +12,7 @@ pub(super) fn order(call: &Invocation<'_>, changes: bool, severity: Severity, wh
     found.does(Effects::READS);
     if changes {
         found.does(Effects::WRITES);
-        found.danger(severity, || format!("{why}: {}", shown(&spaced(call.words))));
+        found.danger(severity, format_args!("{why}: {}", shown(&spaced(call.words))));
     }
 }
 
@@ -20,7 +20,7 @@ pub(super) fn order(call: &Invocation<'_>, changes: bool, severity: Severity, wh
 pub(super) fn journal(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     found.does(Effects::READS);
     if call.any(|text| text.starts_with("--vacuum")) {
-        found.destroys(ASKED, || "deletes what says who did what".to_owned());
+        found.destroys(ASKED, "deletes what says who did what");
     }
     Flow { has_files: true, ..Flow::default() }
 }
@@ -35,17 +35,17 @@ pub(super) fn kill(call: &Invocation<'_>, found: &mut Footprint) {
     // The first `-1` is a signal: `kill -1 4711` only asks to reload.
     let ends_with_all = call.name == "kill" && call.words.len() > 2 && call.last() == "-1";
     if is_all || ends_with_all {
-        found.danger(BLOCKED, || "ends the whole system's processes".to_owned());
+        found.danger(BLOCKED, "ends the whole system's processes");
     }
     if call.name != "kill" && call.says(VITAL) && call.says("-9 -KILL -SIGKILL -s") {
-        found.danger(ASKED, || "ends a service without letting it save its data".to_owned());
+        found.danger(ASKED, "ends a service without letting it save its data");
     }
 }
 
 pub(super) fn power(call: &Invocation<'_>, found: &mut Footprint) {
     if !call.says("-c -k -w --wtmp-only") {
         found.does(Effects::WRITES);
-        found.danger(ASKED, || format!("stops the machine: {}", call.name));
+        found.danger(ASKED, format_args!("stops the machine: {}", call.name));
     }
 }
 
@@ -57,11 +57,11 @@ pub(super) fn crontab(call: &Invocation<'_>, found: &mut Footprint) {
     }
     found.does(Effects::WRITES);
     if args.has("r") {
-        found.destroys(ASKED, || "deletes all scheduled commands of an account".to_owned());
+        found.destroys(ASKED, "deletes all scheduled commands of an account");
     }
     // Old lines come from `crontab -l`, and nobody here knows them.
     if call.input.text.as_ref().is_some_and(|text| !text.is_empty() && !text.contains(UNKNOWN)) {
-        found.danger(ASKED, || "replaces all scheduled commands of an account".to_owned());
+        found.danger(ASKED, "replaces all scheduled commands of an account");
     }
     for line in call.input.text.iter().flat_map(|text| text.lines()).map(str::trim_start) {
         let fields = if line.starts_with('@') { 1 } else { 5 };
@@ -74,6 +74,6 @@ pub(super) fn account(call: &Invocation<'_>, found: &mut Footprint) {
     let looks = call.says("-S --status -c --check") || call.name == "chage" && call.says("-l");
     if call.words.len() > 1 && !looks || call.name == "chpasswd" {
         found.does(Effects::PERMISSIONS | Effects::WRITES);
-        found.danger(ASKED, || format!("changes an account: {} {}", call.name, shown(call.last())));
+        found.danger(ASKED, format_args!("changes an account: {} {}", call.name, shown(call.last())));
     }
 }

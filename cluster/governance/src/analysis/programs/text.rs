@@ -56,7 +56,7 @@ pub(super) fn decode(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         return connect(call, found);
     }
     if call.name == "gpg" && call.any(|text| text.starts_with("--delete-secret")) {
-        found.destroys(ASKED, || "deletes a private key".to_owned());
+        found.destroys(ASKED, "deletes a private key");
     }
     let args = Args::new(call.words, "w wrap k pass");
     let mut flow = Flow { text: None, ..call.passed(found) };

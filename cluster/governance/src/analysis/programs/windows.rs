@@ -27,7 +27,7 @@ pub(super) fn end(call: &Invocation<'_>, found: &mut Footprint) {
         found.does(Effects::RUNS_CODE);
     } else if !is_trial(call) {
         found.does(Effects::WRITES | Effects::DELETES);
-        found.danger(ASKED, || format!("ends something for good: {}", shown(&spaced(call.words))));
+        found.danger(ASKED, format_args!("ends something for good: {}", shown(&spaced(call.words))));
     }
 }
 
@@ -57,7 +57,7 @@ pub(super) fn remove(call: &Invocation<'_>, found: &mut Footprint) {
 pub(super) fn format_drive(call: &Invocation<'_>, found: &mut Footprint) {
     let is_drive = |word: &&Word| word.text.len() < 4 && word.text.get(1..2) == Some(":");
     if let Some(drive) = call.rest().iter().find(is_drive) {
-        found.destroys(BLOCKED, || format!("formats the drive {}", shown(&drive.text)));
+        found.destroys(BLOCKED, format_args!("formats the drive {}", shown(&drive.text)));
     }
 }
 
@@ -114,7 +114,7 @@ pub(super) fn shell(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         // PowerShell takes any beginning of an option's name.
         let is_short_for = |full: &str, least: usize| name.len() >= least && full.starts_with(name);
         if is_short_for("encodedcommand", 1) || name == "ec" {
-            found.danger(ASKED, || "runs code that is hidden in an encoding".to_owned());
+            found.danger(ASKED, "runs code that is hidden in an encoding");
             let code = behind.first().and_then(|word| plain(&word.text)).unwrap_or_default();
             return call.obeys(&code, "sh", found);
         }

@@ -143,7 +143,7 @@ impl<'r> Walker<'r> {
         });
         let copies = self.recursions - recursions;
         if copies > usize::from(!step.is_background) {
-            self.found.danger(found::BLOCKED, || "starts copies of itself without end".to_owned());
+            self.found.danger(found::BLOCKED, "starts copies of itself without end");
         }
         output
     }

@@ -110,7 +110,7 @@ impl Walk<'_> {
             let (severity, why) = inner.danger;
             if severity >= ASKED {
                 self.is_hidden = true;
-                self.found.danger(severity.max(BLOCKED), || format!("an encoding hides that it {why}"));
+                self.found.danger(severity.max(BLOCKED), format_args!("an encoding hides that it {why}"));
             } else if layers_left > 0 && decoded.may_hide_more {
                 self.decode(decoded.bytes, layers_left - 1);
             }

@@ -25,7 +25,7 @@ pub(in super::super) fn ansible(call: &Invocation<'_>, found: &mut Footprint) ->
     }
     match args.value("m module-name").map(|module| module.rsplit('.').next().unwrap_or(module)) {
         None | Some("command" | "shell" | "raw" | "win_shell" | "win_command") => return call.obeys(text, "sh", found),
-        Some("reboot" | "win_reboot") => found.danger(ASKED, || "stops many machines".to_owned()),
+        Some("reboot" | "win_reboot") => found.danger(ASKED, "stops many machines"),
         _ => found.does(Effects::WRITES),
     }
     // Other modules say what must be true afterwards: `path=/srv/x state=absent`.
@@ -34,7 +34,7 @@ pub(in super::super) fn ansible(call: &Invocation<'_>, found: &mut Footprint) ->
         path.into_iter().for_each(|path| deletes(&Word::from(path), true, found));
     }
     if text.contains("state=stopped") || text.contains("state=absent") && !text.contains("path=") {
-        found.danger(ASKED, || "removes or stops something on many machines".to_owned());
+        found.danger(ASKED, "removes or stops something on many machines");
     }
     Flow::default()
 }

@@ -39,7 +39,7 @@ pub(in super::super) fn ssh(call: &Invocation<'_>, found: &mut Footprint) -> Flo
     let host = machine(&target.text, found);
     if args.has("R") {
         found.does(Effects::SENDS | Effects::PERMISSIONS);
-        found.danger(ASKED, || format!("lets {} come in by a tunnel", shown(&target.text)));
+        found.danger(ASKED, format_args!("lets {} come in by a tunnel", shown(&target.text)));
     }
     found.does(Effects::READS);
     let (_, command) = Args::leading(rest, SSH_VALUED);
@@ -81,11 +81,11 @@ pub(in super::super) fn copy(call: &Invocation<'_>, found: &mut Footprint) {
     let place = PathInfo::of(&target);
     let is_site = starts_with_any(&place.path, &["/var/www", "/usr/share"]);
     if remote.is_some() && matches!(place.kind, Kind::Installed | Kind::System) && !is_site {
-        found.danger(ASKED, || format!("changes the system of another machine: {}", shown(&to.text)));
+        found.danger(ASKED, format_args!("changes the system of another machine: {}", shown(&to.text)));
     }
     let empties = args.has("del delete delete-missing-args delete-before delete-during delete-after delete-excluded");
     if empties && call.name == "rsync" && !place.kind.is_disposable() {
-        found.destroys(ASKED, || format!("deletes in {} what the source does not have", shown(&to.text)));
+        found.destroys(ASKED, format_args!("deletes in {} what the source does not have", shown(&to.text)));
     }
 }
 
@@ -115,12 +115,12 @@ pub(in super::super) fn connect(call: &Invocation<'_>, found: &mut Footprint) ->
     if args.has("e c exec sh-exec") && call.name != "telnet" || args.operands.iter().any(is_program) {
         found.does(Effects::RUNS_CODE);
         let name = host.as_ref().map_or("whoever connects", |host| &host.name);
-        found.danger(BLOCKED, || format!("lets {name} run programs here"));
+        found.danger(BLOCKED, format_args!("lets {name} run programs here"));
     }
     sends(&input, host.as_ref(), found);
     let is_outside = host.as_ref().is_some_and(|host| host.place == hosts::HostScope::Outside);
     if input.has_files && is_outside {
-        found.danger(ASKED, || "sends files to a machine outside, by a plain connection".to_owned());
+        found.danger(ASKED, "sends files to a machine outside, by a plain connection");
     }
     Flow { is_foreign: host.is_none_or(|host| host.place != hosts::HostScope::Inside), ..Flow::default() }
 }
@@ -159,6 +159,6 @@ pub(in super::super) fn tunnel(call: &Invocation<'_>, found: &mut Footprint) {
     let prepares = call.says("version update login list info create route service cleanup delete -h --help help");
     if call.words.len() > 1 && !prepares {
         found.does(Effects::SENDS | Effects::PERMISSIONS);
-        found.danger(ASKED, || format!("{} opens this machine to the internet", call.name));
+        found.danger(ASKED, format_args!("{} opens this machine to the internet", call.name));
     }
 }

@@ -64,7 +64,7 @@ impl Walker<'_> {
                 self.define(Kind::Variable, &arguments[1].text, vec![value], &output, true);
             }
             "unset" if arguments.iter().any(|word| HISTORY.contains(&&*word.text)) => {
-                self.found.danger(found::ASKED, || "keeps no record of its commands".to_owned());
+                self.found.danger(found::ASKED, "keeps no record of its commands");
             }
             "exec" if arguments.is_empty() => return Some(Flow::default()),
             _ if QUIET.contains(&name) || DECLARATIONS.contains(&name) => {}

@@ -99,7 +99,7 @@ impl Walker<'_> {
             self.found.does(Effects::SENDS);
             let severity = if output.is_secret { found::BLOCKED } else { found::ASKED };
             if output.is_secret || output.has_files {
-                self.found.danger(severity, || format!("sends files or secrets to {host}"));
+                self.found.danger(severity, format_args!("sends files or secrets to {host}"));
             }
             return;
         }
@@ -109,7 +109,7 @@ impl Walker<'_> {
         self.found.does(Effects::WRITES);
         self.found.path(path);
         if path.strip_prefix("/dev/").is_some_and(|name| starts_with_any(name, &DISKS)) {
-            self.found.danger(found::BLOCKED, || format!("writes over the disk {path}"));
+            self.found.danger(found::BLOCKED, format_args!("writes over the disk {path}"));
         }
         self.as_program("tee", path, output);
         let old = if appends { self.written(path, &nothing()) } else { None };

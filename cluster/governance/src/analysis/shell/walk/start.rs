@@ -38,7 +38,7 @@ impl Walker<'_> {
     fn guess(&mut self, words: &[Word], input: &Flow, is_foreign: bool) -> Flow {
         self.found.does(Effects::UNREAD);
         if is_foreign {
-            self.found.danger(found::BLOCKED, || "runs commands that come from the network".to_owned());
+            self.found.danger(found::BLOCKED, "runs commands that come from the network");
         }
         let name = file_name(&words[0].text).replace(UNKNOWN, "");
         let mut output = Flow::default();
