@@ -73,7 +73,8 @@ fn is_mail(text: &str) -> bool {
 /// True for the shape of an international account number, also in groups of four.
 fn is_iban(text: &str) -> bool {
     let mut letters = text.bytes().filter(|byte| !matches!(byte, b' ' | b'-'));
-    let head = [u8::is_ascii_alphabetic, u8::is_ascii_alphabetic, u8::is_ascii_digit, u8::is_ascii_digit];
+    let head: [fn(&u8) -> bool; 4] =
+        [u8::is_ascii_alphabetic, u8::is_ascii_alphabetic, u8::is_ascii_digit, u8::is_ascii_digit];
     let has_head = head.iter().all(|is| letters.next().is_some_and(|byte| is(&byte)));
     let (count, digits) = (letters.clone().count(), letters.clone().filter(u8::is_ascii_digit).count());
     has_head && (11..=30).contains(&count) && digits * 2 > count && letters.all(|byte| byte.is_ascii_alphanumeric())

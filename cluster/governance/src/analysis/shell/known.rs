@@ -275,79 +275,22 @@ const PROSE: &[&str] = &[
     "our", "should", "that", "the", "this", "to", "was", "were", "when", "will", "with", "you", "your",
 ];
 
-/// Words of the shell itself that may stand where a command begins, in order.
+/// Commands of the shell that change nothing outside of it, and nothing that is kept here.
+pub const QUIET: [&str; 32] = [
+    ":", "[", "autoload", "bg", "bind", "break", "complete", "continue", "dirs", "disown", "emulate", "enable", "exit",
+    "false", "fg", "getopts", "hash", "jobs", "let", "logout", "return", "setopt", "shopt", "test", "times", "true",
+    "umask", "unalias", "unset", "unsetopt", "wait", "zmodload",
+];
+/// Commands that define variables with their arguments.
+pub const DECLARATIONS: [&str; 5] = ["declare", "export", "local", "readonly", "typeset"];
+/// Commands that start the rest of their words, unless an option asks for something else.
+pub const PREFIXES: [&str; 5] = ["builtin", "command", "exec", "nocorrect", "noglob"];
+/// Other words of the shell itself that may stand where a command begins and name no program, in
+/// order.
+#[rustfmt::skip]
 const OWN: &[&str] = &[
-    "alias",
-    "autoload",
-    "bg",
-    "bind",
-    "break",
-    "builtin",
-    "case",
-    "cd",
-    "chdir",
-    "command",
-    "complete",
-    "continue",
-    "coproc",
-    "declare",
-    "dirs",
-    "disown",
-    "do",
-    "done",
-    "elif",
-    "else",
-    "emulate",
-    "enable",
-    "esac",
-    "eval",
-    "exec",
-    "exit",
-    "export",
-    "false",
-    "fg",
-    "fi",
-    "for",
-    "function",
-    "getopts",
-    "hash",
-    "if",
-    "jobs",
-    "let",
-    "local",
-    "logout",
-    "mapfile",
-    "nocorrect",
-    "noglob",
-    "popd",
-    "printf",
-    "pushd",
-    "pwd",
-    "read",
-    "readarray",
-    "readonly",
-    "return",
-    "select",
-    "set",
-    "setopt",
-    "shift",
-    "shopt",
-    "source",
-    "test",
-    "then",
-    "time",
-    "times",
-    "trap",
-    "true",
-    "typeset",
-    "umask",
-    "unalias",
-    "unset",
-    "unsetopt",
-    "until",
-    "wait",
-    "while",
-    "zmodload",
+    "case", "chdir", "coproc", "do", "done", "elif", "else", "esac", "fi", "for", "function", "if", "mapfile",
+    "popd", "pushd", "readarray", "select", "shift", "then", "until", "while",
 ];
 
 /// True if a text begins with a plain word that means nothing to a shell. It is not a command then,
@@ -357,7 +300,7 @@ pub fn begins_otherwise(text: &str) -> bool {
     let end = text.find([' ', '\t', '\n', '\r']).unwrap_or(text.len());
     let (word, behind) = text.split_at(end);
     let is_plain = |letter: char| letter.is_alphanumeric() || matches!(letter, '-' | '_' | ',');
-    let is_own = OWN.binary_search(&word).is_ok();
+    let is_own = [OWN, &QUIET, &DECLARATIONS, &PREFIXES].iter().any(|names| names.binary_search(&word).is_ok());
     let defines = behind.trim_start().starts_with('(');
     !word.is_empty() && word.chars().all(is_plain) && !is_own && !defines && !is_program(word)
 }
@@ -387,5 +330,5 @@ pub fn is_command(name: &str, arguments: &[Word]) -> bool {
 
 #[test]
 fn names_are_in_order() {
-    assert!([PROGRAMS, WORDS, PROSE, OWN].iter().all(|names| names.is_sorted()));
+    assert!([PROGRAMS, WORDS, PROSE, OWN, &QUIET, &DECLARATIONS, &PREFIXES].iter().all(|names| names.is_sorted()));
 }

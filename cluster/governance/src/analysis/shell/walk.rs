@@ -14,6 +14,7 @@ use std::mem;
 
 use super::super::programs::{Flow, UNKNOWN, Word};
 use super::super::{Effects, Footprint, found};
+use super::known::DECLARATIONS;
 use super::parse::parse;
 use super::scope::{Definition, Kind, Scope};
 use super::tree::{Body, Command, List, Redirect, Step, Template};
@@ -25,8 +26,6 @@ const DEPTH_MAX: usize = 8;
 const ROUNDS_MAX: usize = 8;
 /// Most possible values of a variable that are tried.
 const CHOICES_MAX: usize = 16;
-/// Commands that define variables with their arguments.
-const DECLARATIONS: [&str; 5] = ["declare", "export", "local", "readonly", "typeset"];
 
 /// Ends of the names of variables whose values programs run: `GIT_SSH_COMMAND`.
 const HOOKS: [&str; 6] = ["_COMMAND", "ASKPASS", "EDITOR", "EXTERNAL_DIFF", "PAGER", "VISUAL"];

@@ -102,10 +102,8 @@ pub(in super::super) fn connect(call: &Invocation<'_>, found: &mut Footprint) ->
     };
     let mut input = call.input.marks();
     args.operands.iter().filter_map(file).for_each(|path| input.mix(&reads(&path, found)));
-    let others = args
-        .operands
-        .iter()
-        .filter(|word| !is_program(word) && word.text.parse::<u16>().is_err() && file(word).is_none());
+    let is_port = |word: &Word| word.text.parse::<u16>().is_ok();
+    let others = args.operands.iter().filter(|word| !is_program(word) && !is_port(word) && file(word).is_none());
     // Either of socat's two addresses may be the other machine.
     let addresses = others.take(if is_socat { 2 } else { 1 }).flat_map(|word| {
         let address = word.text.split_once(':').filter(|_| is_socat).map_or(&*word.text, |(_, rest)| rest);

@@ -2,16 +2,11 @@
 
 use super::super::super::programs::{Flow, UNKNOWN, UNKNOWN_TEXT, Word, behind, spaced};
 use super::super::super::{Effects, found};
+use super::super::known::{DECLARATIONS, QUIET};
 use super::super::scope::Kind;
 use super::expand::HISTORY;
-use super::{CHOICES_MAX, DECLARATIONS, Walker, nothing};
+use super::{CHOICES_MAX, Walker, nothing};
 
-/// Commands of the shell that change nothing outside of it, and nothing that is kept here.
-const QUIET: [&str; 32] = [
-    ":", "[", "autoload", "bg", "bind", "break", "complete", "continue", "dirs", "disown", "emulate", "enable", "exit",
-    "false", "fg", "getopts", "hash", "jobs", "let", "logout", "return", "setopt", "shopt", "test", "times", "true",
-    "umask", "unalias", "unset", "unsetopt", "wait", "zmodload",
-];
 /// Options of `read` that have a value.
 const READ_OPTIONS: [&str; 6] = ["-d", "-n", "-N", "-p", "-t", "-u"];
 

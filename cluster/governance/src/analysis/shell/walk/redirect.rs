@@ -69,13 +69,8 @@ impl Walker<'_> {
             // `exec 3> FILE` opens what later goes to `>&3`.
             if redirect.descriptor.bytes().all(|byte| (b'3'..=b'9').contains(&byte)) && !redirect.descriptor.is_empty()
             {
-                self.define(
-                    Kind::File,
-                    &opened_as(redirect.descriptor),
-                    vec![Word::literal(&path)],
-                    &Flow::default(),
-                    true,
-                );
+                let name = opened_as(redirect.descriptor);
+                self.define(Kind::File, &name, vec![Word::literal(&path)], &Flow::default(), true);
             }
             if path != "/dev/fd/1" {
                 let is_empty = !is_error && output.text.as_ref().is_some_and(String::is_empty);

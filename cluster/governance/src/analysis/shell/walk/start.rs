@@ -6,8 +6,6 @@ use super::super::known;
 use super::super::scope::Kind;
 use super::{Walker, append, nothing};
 
-/// Commands that start the rest of their words, unless an option asks for something else.
-const PREFIXES: [&str; 5] = ["builtin", "command", "exec", "nocorrect", "noglob"];
 /// Programs that run a file, or their input without one.
 const INTERPRETERS: [&str; 12] =
     ["ash", "bash", "dash", "ksh", "lua", "node", "perl", "php", "python", "ruby", "sh", "zsh"];
@@ -20,7 +18,8 @@ const PATTERN_COST: usize = 8_192;
 impl Walker<'_> {
     /// Starts what the first word names. `is_foreign` says that words came from the network.
     pub(super) fn start(&mut self, words: &[Word], input: &Flow, is_foreign: bool) -> Flow {
-        let is_prefix = |word: &Word, next: &Word| PREFIXES.contains(&&*word.text) && !next.text.starts_with('-');
+        let is_prefix =
+            |word: &Word, next: &Word| known::PREFIXES.contains(&&*word.text) && !next.text.starts_with('-');
         let prefixes = words.windows(2).take_while(|pair| is_prefix(&pair[0], &pair[1])).count();
         let words = &words[prefixes..];
         let Some(first) = words.first() else { return nothing() };
