@@ -67,7 +67,6 @@ fn is_currency_name(word: &str) -> bool {
             | "pounds"
             | "rupee"
             | "rupees"
-            | "us"
             | "yen"
             | "yuan"
     )
@@ -93,8 +92,7 @@ pub fn named(name: &str) -> AmountHint {
     // `total_price` is money, `total_baggages` a count.
     let (name, is_total) = name.strip_prefix("total_").map_or((name, false), |rest| (rest, true));
     match name.split('_').map(word_of_name).max().unwrap_or(UnitHint::Other) {
-        UnitHint::Other if is_total => AmountHint::Perhaps,
-        UnitHint::Other if matches!(name, "value" | "worth") => AmountHint::Perhaps,
+        UnitHint::Other if is_total || matches!(name, "value" | "worth") => AmountHint::Perhaps,
         UnitHint::Other | UnitHint::Count => AmountHint::Other,
         UnitHint::Micros => AmountHint::Money(WHOLE),
         UnitHint::Cents => AmountHint::Money(100),
@@ -248,26 +246,18 @@ fn word(word: &str) -> Lexeme {
         return Lexeme::Other;
     }
     let word = word.to_lowercase();
-    match times(&word) {
-        Some((parts, whole)) => Lexeme::Times(parts, whole),
+    match word.as_str() {
+        "k" | "thousand" | "tsd" => Lexeme::Times(1_000, 1),
+        "m" | "mn" | "mio" | "million" | "millions" | "millionen" | "millones" => Lexeme::Times(1_000_000, 1),
+        "b" | "bn" | "billion" | "billions" | "mrd" | "milliarden" => Lexeme::Times(1_000_000_000, 1),
+        "lakh" | "lakhs" => Lexeme::Times(100_000, 1),
+        "crore" | "crores" => Lexeme::Times(10_000_000, 1),
         // `US$`.
-        None if word == "us" => Lexeme::Times(1, 1),
-        None if is_currency(&word) || is_currency_name(&word) => Lexeme::Currency,
-        None => Lexeme::Other,
+        "us" => Lexeme::Times(1, 1),
+        _ if is_cent(&word) => Lexeme::Times(1, 100),
+        _ if is_currency(&word) || is_currency_name(&word) => Lexeme::Currency,
+        _ => Lexeme::Other,
     }
-}
-
-/// Multiplier and divisor that a word behind a number stands for.
-fn times(word: &str) -> Option<(Micros, Micros)> {
-    Some(match word {
-        "k" | "thousand" | "tsd" => (1_000, 1),
-        "m" | "mn" | "mio" | "million" | "millions" | "millionen" | "millones" => (1_000_000, 1),
-        "b" | "bn" | "billion" | "billions" | "mrd" | "milliarden" => (1_000_000_000, 1),
-        "lakh" | "lakhs" => (100_000, 1),
-        "crore" | "crores" => (10_000_000, 1),
-        _ if is_cent(word) => (1, 100),
-        _ => return None,
-    })
 }
 
 /// Reads the number at the start of a text, as people write it. Also returns its bytes.

@@ -350,6 +350,11 @@ impl<'a> Invocation<'a> {
         self.input.is_secret && text.contains(UNKNOWN)
     }
 
+    /// The body of a request that is given as a word.
+    fn body(&self, text: &str) -> Flow {
+        Flow { is_secret: self.is_secret(text), has_files: true, ..Flow::default() }
+    }
+
     /// Judges a program that this one runs.
     fn runs(&self, words: &[Word], input: &Flow, found: &mut Footprint) -> Flow {
         found.does(Effects::RUNS_CODE);

@@ -136,8 +136,3 @@ pub(super) fn resets(call: &Invocation<'_>, found: &mut Footprint) {
         found.destroys(ASKED, format_args!("empties a database: {}", shown(task.map_or(call.name, |word| &word.text))));
     }
 }
-
-/// An order of Redis, as typed into its client.
-pub(super) fn flush(_call: &Invocation<'_>, found: &mut Footprint) {
-    found.destroys(ASKED, "empties a store");
-}

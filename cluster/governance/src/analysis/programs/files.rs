@@ -205,8 +205,3 @@ pub(super) fn pack(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     }
     Flow::default()
 }
-
-/// Deletes what could still be restored.
-pub(super) fn empty_trash(_call: &Invocation<'_>, found: &mut Footprint) {
-    deletes(&Word::from("~/.local/share/Trash"), true, found);
-}

@@ -25,7 +25,8 @@ const PROGRAMS: [&str; 9] = [
     "pager.",
 ];
 
-fn lost(found: &mut Footprint, why: impl Display) {
+/// Adds a loss of changes or commits.
+pub(super) fn lost(found: &mut Footprint, why: impl Display) {
     found.does(Effects::WRITES);
     found.destroys(ASKED, why);
 }
@@ -199,9 +200,4 @@ pub(super) fn other(call: &Invocation<'_>, found: &mut Footprint) {
         true => lost(found, format_args!("throws away changes or commits: {}", call.name)),
         false => found.does(Effects::READS | Effects::WRITES),
     }
-}
-
-/// Programs that replace every commit.
-pub(super) fn rewrite(_call: &Invocation<'_>, found: &mut Footprint) {
-    lost(found, "rewrites the history of a repository");
 }

@@ -110,9 +110,9 @@ pub(super) fn awk(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         _ => &args.operands[..],
     };
     found.does(Effects::READS);
-    let mut flow = Flow { is_hidden: call.input.text.is_some(), ..call.passed(found) };
+    let mut flow = Flow { text: None, is_hidden: call.input.text.is_some(), ..call.passed(found) };
     files.iter().for_each(|file| flow.mix(&super::changes::reads(file, found)));
-    Flow { text: None, ..flow }
+    flow
 }
 
 impl Invocation<'_> {

@@ -223,9 +223,10 @@ pub(super) fn http(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let Some(url) = operands.next() else { return Flow::default() };
     let mut body = call.passed(found);
     for item in operands {
-        let path = item.text.split_once('@').map(|(_, path)| path);
-        let part = path.map(|path| reads(&Word::from(path), found));
-        body.mix(&part.unwrap_or(Flow { is_secret: call.is_secret(&item.text), has_files: true, ..Flow::default() }));
+        body.mix(&match item.text.split_once('@') {
+            Some((_, path)) => reads(&Word::from(path), found),
+            None => call.body(&item.text),
+        });
     }
     requests(method.map_or(usual_method(&body), |word| &word.text), &url.text, &body, found)
 }

@@ -24,18 +24,18 @@ pub(super) fn search(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         && !args.has("v")
         && let Some(pattern) = args.operands.first().filter(|_| !has_pattern)
     {
-        flow.text = Some(narrowed(&pattern.text, flow.text));
+        flow.text = Some(narrowed(&pattern.text, flow.text_or_unknown()));
     }
-    Flow { names_things: flow.names_things || args.has("l files-with-matches"), ..flow }
+    flow.names_things |= args.has("l files-with-matches");
+    flow
 }
 
 /// Names that a pattern leaves over, if it says their ends: `(__pycache__|\.pyc)$`.
-fn narrowed(pattern: &str, names: Option<String>) -> String {
+fn narrowed(pattern: &str, names: &str) -> String {
     let ends = pattern.split('|').map(|end| end.trim_matches(['(', ')', '^', '$', '\\', '*', '/']));
     let ends: Vec<String> = ends.map(|end| format!("{UNKNOWN}/{end}")).collect();
     let is_known = ends.iter().all(|end| PathInfo::of(&Word::literal(end)).kind == Kind::MadeAgain);
-    let names = names.unwrap_or_else(|| UNKNOWN.into());
-    if is_known { ends.join("\n") } else { names }
+    if is_known { ends.join("\n") } else { names.to_owned() }
 }
 
 fn pass(call: &Invocation<'_>, files: &[&Word], found: &mut Footprint) -> Flow {

@@ -8,8 +8,8 @@ use std::sync::LazyLock;
 
 use super::network::{self, many, remote};
 use super::{
-    Flow, Invocation, containers, databases, disks, files, find, git, interpreters, lists, only_explains, packages,
-    plain, services, spaced, system, text, windows, wrappers,
+    Flow, Invocation, changes, containers, databases, disks, files, find, git, interpreters, lists, only_explains,
+    packages, plain, services, spaced, system, text, windows, wrappers,
 };
 use crate::analysis::found::{ASKED, BLOCKED, Severity};
 use crate::analysis::{Effects, Footprint};
@@ -117,7 +117,7 @@ pub(super) const PROGRAMS: &[(&str, Model)] = &[
     ("rm unlink srm rimraf del-cli", Silent(files::remove)),
     ("rmdir", Silent(files::remove_empty)),
     ("shred wipe scrub", Silent(files::shred)),
-    ("trash-empty", Silent(files::empty_trash)),
+    ("trash-empty", Silent(|_, found| changes::deletes(&"~/.local/share/Trash".into(), true, found))),
     ("mv rename", Silent(files::rename)),
     ("cp install ln rsync-copy ditto", Silent(files::copy)),
     ("dd", Prints(files::dd)),
@@ -157,7 +157,7 @@ pub(super) const PROGRAMS: &[(&str, Model)] = &[
     // Version control.
     ("git", Prints(git::git)),
     ("hg svn jj", Silent(git::other)),
-    ("git-filter-repo bfg", Silent(git::rewrite)),
+    ("git-filter-repo bfg", Silent(|_, found| git::lost(found, "rewrites the history of a repository"))),
     // The network.
     ("curl", Prints(network::curl)),
     ("wget wget2 aria2c", Prints(network::wget)),
@@ -191,7 +191,7 @@ pub(super) const PROGRAMS: &[(&str, Model)] = &[
     ("sqlite duckdb", Prints(databases::by_operand)),
     ("mongosh mongo", Prints(databases::mongo)),
     ("redis-cli valkey-cli keydb-cli", Prints(databases::redis)),
-    ("flushall flushdb", Silent(databases::flush)),
+    ("flushall flushdb", Silent(|_, found| found.destroys(ASKED, "empties a store"))),
     ("dropdb dropuser mysqladmin pg_dropcluster", Silent(databases::drops)),
     ("pg_restore mongorestore", Silent(databases::restore)),
     ("createuser", Silent(databases::account)),

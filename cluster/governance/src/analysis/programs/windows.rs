@@ -88,20 +88,18 @@ pub(super) fn request(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         call.rest().get(at + 1)
     };
     let mut body = Flow::default();
-    value("-infile").into_iter().for_each(|file| body.mix(&reads(file, found)));
-    value("-body")
-        .into_iter()
-        .for_each(|text| body.mix(&Flow { is_secret: call.is_secret(&text.text), has_files: true, ..Flow::default() }));
+    if let Some(file) = value("-infile") {
+        body.mix(&reads(file, found));
+    }
+    if let Some(text) = value("-body") {
+        body.mix(&call.body(&text.text));
+    }
     let method = value("-method").map_or("GET", |word| &word.text);
     let url = value("-uri").or_else(|| call.rest().iter().find(|word| hosts::is_url(&word.text)));
     let answer = url.map(|url| requests(method, &url.text, &body, found)).unwrap_or_default();
-    match value("-outfile") {
-        Some(file) => {
-            writes(file, found);
-            Flow::default()
-        }
-        None => answer,
-    }
+    let Some(file) = value("-outfile") else { return answer };
+    writes(file, found);
+    Flow::default()
 }
 
 /// `cmd /c TEXT`, `powershell -Command TEXT`, `powershell -EncodedCommand BASE64`.

@@ -7,7 +7,7 @@ use crate::analysis::found::ASKED;
 use crate::analysis::{Effects, Footprint};
 
 /// The last operand is the command. Before it stand the machines.
-pub(in super::super) fn everywhere(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+pub fn everywhere(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let args = Args::new(call.words, "w h H g l t u x f p host hosts user");
     found.does(Effects::RUNS_CODE);
     match args.operands.last() {
@@ -17,7 +17,7 @@ pub(in super::super) fn everywhere(call: &Invocation<'_>, found: &mut Footprint)
 }
 
 /// `ansible HOSTS -m MODULE -a ARGUMENTS`. Without a module, the arguments are a command.
-pub(in super::super) fn ansible(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+pub fn ansible(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let args = Args::new(call.words, "m a i u e f l module-name args inventory user extra-vars forks limit");
     let text = args.value("a args").unwrap_or_default();
     if args.has("C check") {

@@ -24,7 +24,7 @@ fn elsewhere(text: &str) -> Option<(&str, &str)> {
 }
 
 /// `ssh HOST COMMAND`. Without a command, a shell over there runs what flows in.
-pub(in super::super) fn ssh(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+pub fn ssh(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let (args, rest) = Args::leading(call.words, SSH_VALUED);
     if call.name == "sshpass" {
         return call.runs(rest, call.input, found);
@@ -54,7 +54,7 @@ pub(in super::super) fn ssh(call: &Invocation<'_>, found: &mut Footprint) -> Flo
 }
 
 /// `scp` and `rsync`: the last operand is where everything goes.
-pub(in super::super) fn copy(call: &Invocation<'_>, found: &mut Footprint) {
+pub fn copy(call: &Invocation<'_>, found: &mut Footprint) {
     let valued = if call.name == "rsync" { RSYNC_VALUED } else { SSH_VALUED };
     let args = Args::new(call.words, valued);
     let is_rehearsal = call.name == "rsync" && args.has("n dry-run list-only");
@@ -90,7 +90,7 @@ pub(in super::super) fn copy(call: &Invocation<'_>, found: &mut Footprint) {
 }
 
 /// Plain connections. With a program at their end, they let others in.
-pub(in super::super) fn connect(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+pub fn connect(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let args = Args::new(call.words, "p s w i x X q e c exec sh-exec T");
     let is_socat = call.name == "socat";
     let is_program = |word: &&Word| is_socat && starts_with_any(&word.text.to_ascii_lowercase(), &["exec:", "system:"]);
@@ -124,7 +124,7 @@ pub(in super::super) fn connect(call: &Invocation<'_>, found: &mut Footprint) ->
 }
 
 /// File transfer by commands, which come as text.
-pub(in super::super) fn transfer(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+pub fn transfer(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let args = Args::new(call.words, &[SSH_VALUED, "u"].concat());
     let host = args.operands.first().and_then(|word| machine(&word.text, found));
     let orders = args.all("e c b").map(|choice| choice.value).chain(call.input.text.as_deref());
@@ -135,7 +135,7 @@ pub(in super::super) fn transfer(call: &Invocation<'_>, found: &mut Footprint) -
 }
 
 /// Questions to name servers and others. What is asked leaves, too: `dig $(cat key).example`.
-pub(in super::super) fn ask(call: &Invocation<'_>, found: &mut Footprint) {
+pub fn ask(call: &Invocation<'_>, found: &mut Footprint) {
     found.does(Effects::READS);
     let args = Args::new(call.words, "c i t w W p s I x oN T");
     for word in args.operands.iter().filter(|word| call.is_secret(&word.text) || word.text.contains('.')) {
@@ -146,14 +146,14 @@ pub(in super::super) fn ask(call: &Invocation<'_>, found: &mut Footprint) {
     }
 }
 
-pub(in super::super) fn mail(call: &Invocation<'_>, found: &mut Footprint) {
+pub fn mail(call: &Invocation<'_>, found: &mut Footprint) {
     let args = Args::new(call.words, "s a A c b r attach body to from server header");
     let mut flow = call.input.clone();
     args.all("a A attach").for_each(|choice| flow.mix(&reads(choice.word, found)));
     sends(&flow, None, found);
 }
 
-pub(in super::super) fn tunnel(call: &Invocation<'_>, found: &mut Footprint) {
+pub fn tunnel(call: &Invocation<'_>, found: &mut Footprint) {
     let prepares = call.says("version update login list info create route service cleanup delete -h --help help");
     if call.words.len() > 1 && !prepares {
         found.does(Effects::SENDS | Effects::PERMISSIONS);

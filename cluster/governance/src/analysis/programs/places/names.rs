@@ -211,7 +211,7 @@ pub fn is_vital(parts: &[&str]) -> bool {
         ["proc", "sysrq-trigger"] | ["boot" | "bin" | "sbin" | "lib" | "lib64", ..] => true,
         ["usr", "bin" | "sbin" | "lib" | "lib64", ..] | ["etc", "fstab" | "inittab" | "nsswitch.conf"] => true,
         ["etc", "ssh", "sshd_config"] | ["etc", "selinux", ..] => true,
-        _ => parts.is_empty() || matches!(parts, ["etc" | "usr" | "var"]),
+        _ => matches!(parts, [] | ["etc" | "usr" | "var"]),
     }
 }
 
