@@ -25,19 +25,13 @@ const OUTSIDE_TYPES: [&str; 6] = ["external_api", "external", "webhook", "url", 
 
 /// Computes the facts of an action from its reading. Depends only on the action.
 pub fn facts_of(action: &Action, reading: &Analysis<'_>) -> ActionFactsV1 {
-    let said = ContextHints::of(&action.context_json);
+    let (labels, outside) = hints(&action.context_json);
     ActionFactsV1 {
         bytes: u32::try_from(action.args_json.len() + action.context_json.len()).unwrap_or(u32::MAX),
-        labels: said.labels,
-        outside: said.outside.unwrap_or_else(|| sends_outside(action, reading)),
+        labels,
+        outside: outside.unwrap_or_else(|| sends_outside(action, reading)),
         entropy: entropy_of(&action.args_json),
     }
-}
-
-/// Labels and destination from the context.
-struct ContextHints {
-    labels: u16,
-    outside: Option<bool>,
 }
 
 #[derive(Deserialize)]
@@ -70,24 +64,20 @@ impl Words<'_> {
     }
 }
 
-impl ContextHints {
-    /// Reads the context. A context that mentions labels but cannot be parsed counts as having all
-    /// sensitive ones.
-    fn of(context: &str) -> Self {
-        // JSON may spell these words with escapes. A backslash therefore forces a full read.
-        if !contains_any(context, &["label", "destination", "\\"]) {
-            return Self { labels: 0, outside: None };
-        }
-        let Ok(words) = serde_json::from_str::<ContextWords<'_>>(context) else {
-            return Self { labels: SENSITIVE, outside: None };
-        };
-        let outside = match &words.destination {
-            Words::One(word) if word == "internal" => Some(false),
-            Words::One(word) if word == "external" => Some(true),
-            _ => None,
-        };
-        Self { labels: words.source_labels.labels() | words.labels.labels(), outside }
+/// Returns the labels in the context, and whether it names a destination outside. A context that
+/// mentions labels but cannot be parsed counts as having all sensitive ones.
+fn hints(context: &str) -> (u16, Option<bool>) {
+    // JSON may spell these words with escapes. A backslash therefore forces a full read.
+    if !contains_any(context, &["label", "destination", "\\"]) {
+        return (0, None);
     }
+    let Ok(words) = serde_json::from_str::<ContextWords<'_>>(context) else { return (SENSITIVE, None) };
+    let outside = match &words.destination {
+        Words::One(word) if word == "internal" => Some(false),
+        Words::One(word) if word == "external" => Some(true),
+        _ => None,
+    };
+    (words.source_labels.labels() | words.labels.labels(), outside)
 }
 
 fn sends_outside(action: &Action, reading: &Analysis<'_>) -> bool {

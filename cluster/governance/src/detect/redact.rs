@@ -202,13 +202,10 @@ impl<'a> Redactor<'a> {
         let is_plain =
             |text: &str| text.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-'));
         let digits: String = value.chars().filter(char::is_ascii_digit).collect();
-        match kind {
+        match (kind, value.rsplit_once('@')) {
             _ if self.policy == Redaction::Aggressive => format!("[{kind}]"),
-            "CREDIT_CARD" if digits.len() >= 12 => format!("[{kind}:{}]", &digits[digits.len() - 4..]),
-            "EMAIL_ADDRESS" => match value.rsplit_once('@') {
-                Some((_, domain)) if is_plain(domain) => format!("[{kind}]@{domain}"),
-                _ => format!("[{kind}]"),
-            },
+            ("CREDIT_CARD", _) if digits.len() >= 12 => format!("[{kind}:{}]", &digits[digits.len() - 4..]),
+            ("EMAIL_ADDRESS", Some((_, domain))) if is_plain(domain) => format!("[{kind}]@{domain}"),
             _ => format!("[{kind}]"),
         }
     }

@@ -20,26 +20,26 @@ const TYPES: &[&str] = &["tool_result", "tool-result", "_call_output", "search_r
 const MEMBERS: &[&str] = &["functionResponse", "function_response", "toolResult", "tool_result", "tool_output"];
 
 /// An object or array that the walk is in.
-#[derive(Default)]
-struct Level {
+struct Level<'j> {
     /// Number of texts before it.
     first: usize,
     is_outside: bool,
     /// The member that is read, for an object.
-    member: Option<Range<usize>>,
+    member: Option<&'j str>,
 }
 
 /// Returns the ranges of all such texts in the arguments of a model call, without their quotes.
 /// Reads the JSON once.
 pub(super) fn from_outside(json: &str) -> Vec<Range<usize>> {
     let bytes = json.as_bytes();
-    let (mut levels, mut texts, mut outside): (Vec<Level>, Vec<Range<usize>>, Vec<Range<usize>>) = Default::default();
+    let (mut levels, mut texts, mut outside): (Vec<Level<'_>>, Vec<Range<usize>>, Vec<Range<usize>>) =
+        Default::default();
     let (mut at, mut is_name, mut has_begun) = (0, false, false);
     while at < bytes.len() {
         match bytes[at] {
             open @ (b'{' | b'[') => {
-                let member = levels.last().and_then(|level: &Level| level.member.clone());
-                let is_outside = member.is_some_and(|member| MEMBERS.contains(&&json[member]));
+                let is_outside =
+                    levels.last().and_then(|level| level.member).is_some_and(|name| MEMBERS.contains(&name));
                 levels.push(Level { first: texts.len(), is_outside, member: None });
                 is_name = open == b'{';
             }
@@ -55,10 +55,9 @@ pub(super) fn from_outside(json: &str) -> Vec<Range<usize>> {
                 at = text.end;
                 if let Some(level) = levels.last_mut() {
                     if is_name {
-                        level.member = Some(text);
+                        level.member = Some(&json[text]);
                     } else {
-                        level.is_outside |=
-                            says_outside(json, level.member.clone(), &json[text.clone()], &mut has_begun);
+                        level.is_outside |= says_outside(level.member, &json[text.clone()], &mut has_begun);
                         texts.push(text);
                     }
                 }
@@ -87,8 +86,8 @@ pub(super) fn values(json: &str) -> Vec<Range<usize>> {
 
 /// True if a member says that its object came from outside. `has_begun` turns true with the first
 /// message of a user or a model.
-fn says_outside(json: &str, member: Option<Range<usize>>, value: &str, has_begun: &mut bool) -> bool {
-    match member.map(|member| &json[member]) {
+fn says_outside(member: Option<&str>, value: &str, has_begun: &mut bool) -> bool {
+    match member {
         Some("role") if FIRST_ROLES.contains(&value) => *has_begun,
         Some("role") => {
             *has_begun = true;
