@@ -57,7 +57,9 @@ fn add(args: &Value<'_>, options: &mut Vec<Word>, words: &mut Vec<Word>) {
         match value {
             Value::Bool(true) => options.push(option(&name)),
             Value::Map(_) => add(value, options, words),
-            Value::List(items) => items.iter().filter_map(Value::text).for_each(|text| operand(text, options, words)),
+            Value::List(items) => {
+                items.iter().for_each(|item| item.text().into_iter().for_each(|text| operand(text, options, words)))
+            }
             Value::Text(text) if text.eq_ignore_ascii_case("true") => options.push(option(&name)),
             Value::Text(text) if !matches!(role(&name), Role::Text | Role::Body | Role::Code) => {
                 operand(text, options, words);

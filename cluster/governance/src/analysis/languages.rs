@@ -93,8 +93,8 @@ pub fn read(code: &str, language: Language, input: &Flow, found: &mut Footprint)
 }
 
 /// Judges a program with its arguments.
-pub fn run(words: &[&str], input: &Flow, found: &mut Footprint) {
-    programs::run(&words.iter().map(|word| Word::from(*word)).collect::<Vec<_>>(), input, 0, found);
+pub fn run(words: &[impl AsRef<str>], input: &Flow, found: &mut Footprint) {
+    programs::run(&words.iter().map(|word| Word::from(word.as_ref())).collect::<Vec<_>>(), input, 0, found);
 }
 
 #[cfg(test)]

@@ -1,8 +1,11 @@
-//! Arguments as typed values. Numbers keep their digits, texts are borrowed where possible.
+//! Arguments as typed values. Numbers keep their digits, texts are borrowed where possible, and the
+//! items of lists are parsed on demand.
 
 mod json;
 
 use std::borrow::Cow;
+
+pub use json::List;
 
 /// A value in an action's arguments.
 #[derive(Debug, Clone, PartialEq)]
@@ -16,7 +19,7 @@ pub enum Value<'a> {
     /// A text. It stays a text if it holds JSON; [`Value::inside`] reads that.
     Text(Cow<'a, str>),
     /// A list.
-    List(Vec<Value<'a>>),
+    List(List<'a>),
     /// An object, in the order that the caller wrote.
     Map(Vec<(Cow<'a, str>, Value<'a>)>),
 }
@@ -31,7 +34,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// Reads only the outermost list or object of a JSON text. Those inside of it are left empty.
+    /// Reads only the outermost list or object of a JSON text. Objects inside of it are left empty.
     /// What is not JSON is [`Value::Null`].
     pub fn shallow(json: &'a str) -> Self {
         json::read_to_depth(json, 1).unwrap_or(Self::Null)
@@ -50,6 +53,14 @@ impl<'a> Value<'a> {
     pub fn text(&self) -> Option<&str> {
         match self {
             Self::Text(text) => Some(text),
+            _ => None,
+        }
+    }
+
+    /// The text or the digits, if it is a text or a number.
+    pub fn into_word(self) -> Option<Cow<'a, str>> {
+        match self {
+            Self::Text(word) | Self::Number(word) => Some(word),
             _ => None,
         }
     }
@@ -78,8 +89,8 @@ mod tests {
     fn values_are_as_the_caller_wrote_them() {
         let value = Value::of(r#" {"wei": 2500000000000000000001, "to": ["a", null, -1.50e2], "on": true} "#);
         assert_eq!(value.get("wei"), Some(&Value::Number("2500000000000000000001".into())));
-        let list = Value::List(vec![text("a"), Value::Null, Value::Number("-1.50e2".into())]);
-        assert_eq!(value.get("to"), Some(&list));
+        let Some(Value::List(list)) = value.get("to") else { panic!("a list") };
+        assert_eq!(list.iter().collect::<Vec<_>>(), [text("a"), Value::Null, Value::Number("-1.50e2".into())]);
         assert_eq!((value.get("on"), value.get("off")), (Some(&Value::Bool(true)), None));
         assert_eq!(Value::of(r#"{"a": 1, "a": 2}"#).get("a"), Some(&Value::Number("2".into())));
     }
@@ -95,6 +106,7 @@ mod tests {
     #[test]
     fn texts_are_borrowed_unless_they_have_escapes() {
         let Value::List(texts) = Value::of(r#"["plain", "r\u006d\t\ud83d\ude00\ud800"]"#) else { panic!("a list") };
+        let texts: Vec<_> = texts.iter().collect();
         assert!(matches!(&texts[0], Value::Text(Cow::Borrowed("plain"))));
         assert_eq!(texts[1], text("rm\t😀\u{fffd}"));
     }

@@ -124,8 +124,8 @@ impl<'t> Walk<'t> {
                 self.recipient(digits, about);
             }
             Value::Text(text) => self.text(value, text, about),
-            Value::List(items) if self.is_argv(about) => self.argv(items, about),
-            Value::List(items) => items.iter().for_each(|item| self.value(item, about)),
+            Value::List(items) if self.is_argv(about) => self.argv(*items, about),
+            Value::List(items) => items.iter().for_each(|item| self.value(&item, about)),
             Value::Map(members) => {
                 let names: Vec<Cow<'_, str>> = members.iter().map(|(name, _)| names::words(name)).collect();
                 let roles: Vec<Role> = names.iter().map(|name| role(name)).collect();

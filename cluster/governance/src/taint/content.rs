@@ -96,17 +96,17 @@ fn plain(text: &str) -> String {
 fn for_each_text(value: &Value<'_>, visit: &mut dyn FnMut(&str)) {
     match value {
         Value::Text(text) | Value::Number(text) => visit(Normalised::of(text, Form::Json).text()),
-        Value::List(items) => items.iter().for_each(|item| for_each_text(item, visit)),
+        Value::List(items) => items.iter().for_each(|item| for_each_text(&item, visit)),
         Value::Map(members) => members.iter().for_each(|(_, member)| for_each_text(member, visit)),
         _ => {}
     }
 }
 
 /// Collects what people say in a conversation. `role` is the one of the message around the value.
-fn conversation<'v>(value: &'v Value<'_>, role: Option<&'v str>, told: &mut Vec<String>) {
+fn conversation(value: &Value<'_>, role: Option<&str>, told: &mut Vec<String>) {
     match value {
         Value::Text(text) if role.is_some_and(|role| PEOPLE.contains(&role)) => told.push(plain(text)),
-        Value::List(items) => items.iter().for_each(|item| conversation(item, role, told)),
+        Value::List(items) => items.iter().for_each(|item| conversation(&item, role, told)),
         Value::Map(members) => {
             let role = value.get("role").and_then(Value::text).or(role);
             let is_result = |name: &str| name.to_lowercase().replace('_', "").ends_with("result");

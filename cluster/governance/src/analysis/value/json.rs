@@ -1,5 +1,7 @@
-//! A reader of JSON that borrows texts and keeps the digits of numbers. Takes linear time. Values
-//! take at most a fixed multiple of the text's bytes.
+//! A reader of JSON that borrows texts and keeps the digits of numbers. Takes linear time.
+//!
+//! A parsed value takes 32 bytes, and `0,` has two. Lists therefore stay text, and their items are
+//! parsed one at a time. Objects take at most 13 times their bytes.
 
 use std::borrow::Cow;
 use std::mem;
@@ -9,9 +11,9 @@ use crate::text::normalise::{resolve_escape, string_end};
 
 /// Deepest nesting of lists and objects that becomes values. What nests deeper stays a text.
 const DEPTH_MAX: usize = 32;
-/// Length from which a list or an object is counted and allocated once, instead of doubling.
+/// Length from which an object is counted and allocated once, instead of doubling.
 const COUNTED_ITEMS_MIN: usize = 4_096;
-/// Bytes of a text from which the spare capacity of short lists and objects is given back.
+/// Bytes of a text from which the spare capacity of short objects is given back.
 const FITTED_BYTES_MIN: usize = 16_384;
 
 /// Reads a whole text. None if it is not JSON.
@@ -19,9 +21,9 @@ pub(super) fn read(text: &str) -> Option<Value<'_>> {
     read_to_depth(text, DEPTH_MAX)
 }
 
-/// Reads a whole text, but leaves the lists and objects empty that nest deeper than `depth_kept`.
+/// Reads a whole text, but leaves the objects empty that nest deeper than `depth_kept`.
 pub(super) fn read_to_depth(text: &str, depth_kept: usize) -> Option<Value<'_>> {
-    let mut reader = Reader { text, at: 0, depth_kept };
+    let mut reader = Reader { text, at: 0, depth_kept, is_checked: false };
     let value = reader.value(0)?;
     reader.skip_space();
     (reader.at == text.len()).then_some(value)
@@ -39,20 +41,46 @@ pub(super) fn unescaped(text: &str) -> String {
     out + rest
 }
 
+/// A list whose text is known to be JSON. Lists are equal if their texts are.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct List<'a> {
+    text: &'a str,
+    /// Nesting of its items.
+    depth: usize,
+}
+
+impl<'a> List<'a> {
+    /// Parses the items in order. Each call takes time in proportion to the list's text.
+    pub fn iter(&self) -> impl Iterator<Item = Value<'a>> + use<'a> {
+        let Self { text, depth } = *self;
+        let mut reader = Reader { text, at: 1, depth_kept: DEPTH_MAX, is_checked: true };
+        std::iter::from_fn(move || reader.value(depth).inspect(|_| _ = reader.takes(b',')))
+    }
+
+    /// The item of a list that has exactly one.
+    pub fn only(&self) -> Option<Value<'a>> {
+        let mut items = self.iter();
+        items.next().filter(|_| items.next().is_none())
+    }
+}
+
 struct Reader<'a> {
     text: &'a str,
     at: usize,
     depth_kept: usize,
+    /// True if the text has been read before, so that lists can be skipped.
+    is_checked: bool,
 }
 
 impl<'a> Reader<'a> {
     fn value(&mut self, depth: usize) -> Option<Value<'a>> {
         self.skip_space();
         match self.peek()? {
-            b'{' | b'[' if depth == DEPTH_MAX => self.raw(),
+            b'{' | b'[' if depth == DEPTH_MAX => self.raw().map(|text| Value::Text(text.into())),
             b'{' => self.map(depth + 1),
+            b'[' if self.is_checked => self.raw().map(|text| Value::List(List { text, depth: depth + 1 })),
             b'[' => self.list(depth + 1),
-            b'"' => self.string().map(Value::Text),
+            b'"' => self.string(depth).map(Value::Text),
             b'-' | b'0'..=b'9' => self.number(),
             _ => [("null", Value::Null), ("true", Value::Bool(true)), ("false", Value::Bool(false))]
                 .into_iter()
@@ -64,17 +92,18 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// Checks a list's items, and keeps none of them.
     fn list(&mut self, depth: usize) -> Option<Value<'a>> {
-        let (mut items, mut is_first) = (Vec::new(), true);
+        let (start, depth_kept, mut is_first) = (self.at, mem::take(&mut self.depth_kept), true);
         self.at += 1;
         while !self.takes(b']') {
             if !mem::take(&mut is_first) && !self.takes(b',') {
                 return None;
             }
-            let item = self.value(depth)?;
-            self.keep(&mut items, item, depth);
+            self.value(depth)?;
         }
-        Some(Value::List(self.fitted(items)))
+        self.depth_kept = depth_kept;
+        Some(Value::List(List { text: &self.text[start..self.at], depth }))
     }
 
     fn map(&mut self, depth: usize) -> Option<Value<'a>> {
@@ -84,8 +113,7 @@ impl<'a> Reader<'a> {
             if !mem::take(&mut is_first) && !self.takes(b',') {
                 return None;
             }
-            self.skip_space();
-            let name = self.string()?;
+            let name = self.string(depth)?;
             if !self.takes(b':') {
                 return None;
             }
@@ -95,7 +123,7 @@ impl<'a> Reader<'a> {
         Some(Value::Map(self.fitted(members)))
     }
 
-    /// Adds the item that was just read to its list or object.
+    /// Adds the item that was just read to its object.
     fn keep<T>(&self, items: &mut Vec<T>, item: T, depth: usize) {
         if depth > self.depth_kept {
             return;
@@ -106,7 +134,7 @@ impl<'a> Reader<'a> {
         items.push(item);
     }
 
-    /// Counts the commas up to the end of the list or object that is being read.
+    /// Counts the commas up to the end of the object that is being read.
     fn items_ahead(&self) -> usize {
         let bytes = self.text.as_bytes();
         let (mut at, mut open, mut count) = (self.at, 0_usize, 0);
@@ -137,38 +165,33 @@ impl<'a> Reader<'a> {
     }
 
     /// Takes a list or an object as text.
-    fn raw(&mut self) -> Option<Value<'a>> {
+    fn raw(&mut self) -> Option<&'a str> {
         let (start, mut open) = (self.at, 0usize);
         loop {
             match self.peek()? {
-                b'"' => drop(self.string()?),
-                byte => {
-                    self.at += 1;
-                    open += usize::from(matches!(byte, b'{' | b'['));
-                    open -= usize::from(matches!(byte, b'}' | b']'));
-                }
+                b'"' => self.at = string_end(self.text.as_bytes(), self.at + 1),
+                b'{' | b'[' => open += 1,
+                b'}' | b']' => open -= 1,
+                _ => {}
             }
+            self.at += 1;
             if open == 0 {
-                return Some(Value::Text(self.text[start..self.at].into()));
+                return Some(&self.text[start..self.at]);
             }
         }
     }
 
-    fn string(&mut self) -> Option<Cow<'a, str>> {
-        let bytes = self.text.as_bytes();
-        let start = self.at + 1;
-        let (mut end, mut has_escapes) = (start, false);
-        if self.peek()? != b'"' {
+    /// Reads a string. One that is not kept keeps its escapes.
+    fn string(&mut self, depth: usize) -> Option<Cow<'a, str>> {
+        if !self.takes(b'"') {
             return None;
         }
-        while *bytes.get(end)? != b'"' {
-            let is_escape = bytes[end] == b'\\';
-            has_escapes |= is_escape;
-            end += 1 + usize::from(is_escape);
-        }
-        self.at = end + 1;
-        let text = &self.text[start..end];
-        Some(if has_escapes { unescaped(text).into() } else { text.into() })
+        let text = &self.text[self.at..string_end(self.text.as_bytes(), self.at)];
+        self.at += text.len();
+        self.takes(b'"').then(|| match depth <= self.depth_kept && text.contains('\\') {
+            true => unescaped(text).into(),
+            false => text.into(),
+        })
     }
 
     fn number(&mut self) -> Option<Value<'a>> {
@@ -209,7 +232,7 @@ mod tests {
             (Value::Number(digits), serde_json::Value::Number(number)) => digits.parse().ok() == number.as_f64(),
             (Value::Text(one), serde_json::Value::String(other)) => one == other,
             (Value::List(one), serde_json::Value::Array(other)) => {
-                one.len() == other.len() && one.iter().zip(other).all(|(one, other)| same(one, other))
+                one.iter().count() == other.len() && one.iter().zip(other).all(|(one, other)| same(&one, other))
             }
             (Value::Map(_), serde_json::Value::Object(other)) => {
                 other.iter().all(|(name, value)| ours.get(name).is_some_and(|ours| same(ours, value)))
@@ -223,19 +246,17 @@ mod tests {
         let deep = format!("{}\"rm ]\"{}", "[".repeat(40), "]".repeat(40));
         let mut value = read(&deep).expect("it is JSON");
         while let Value::List(items) = value {
-            value = items.into_iter().next().expect("one item");
+            value = items.only().expect("one item");
         }
         assert_eq!(value, Value::Text("[[[[[[[[\"rm ]\"]]]]]]]]".into()));
         assert!(matches!(value.inside(), Some(Value::List(_))));
         assert_eq!(read(&"[".repeat(60_000)), None);
     }
 
-    /// Bytes that the lists and objects of a value have allocated.
+    /// Most bytes that the objects of a value have allocated at once, while it is walked.
     fn allocated(value: &Value<'_>) -> usize {
         match value {
-            Value::List(items) => {
-                items.capacity() * size_of::<Value<'_>>() + items.iter().map(allocated).sum::<usize>()
-            }
+            Value::List(items) => items.iter().map(|item| allocated(&item)).max().unwrap_or(0),
             Value::Map(members) => {
                 let inner: usize = members.iter().map(|(_, member)| allocated(member)).sum();
                 members.capacity() * size_of::<(Cow<'_, str>, Value<'_>)>() + inner
@@ -245,11 +266,15 @@ mod tests {
     }
 
     #[test]
-    fn large_values_have_no_spare_capacity() {
-        for item in ["0", "[]", "[0]", "[0,0]", r#"{"":0}"#, r#"{"":0,"":0}"#, r#""],""#] {
+    fn a_long_list_takes_no_more_memory_than_one_item_and_objects_have_no_spare_capacity() {
+        for item in ["0", "[]", "[0]", "[0,0]", r#"{"":0}"#, r#"{"":{"":0},"":0}"#, r#""],""#] {
             let text = format!("[{}]", vec![item; 20_000].join(","));
+            let Some(Value::List(list)) = read(&text) else { panic!("a list") };
+            assert_eq!(list.iter().count(), 20_000);
+            assert!(allocated(&Value::List(list)) < 256, "{item}");
+            let text = format!("{{{}}}", vec![format!(r#""":{item}"#); 20_000].join(","));
             let bytes = allocated(&read(&text).expect("it is JSON"));
-            assert!(bytes <= 16 * text.len(), "{item}: {bytes}");
+            assert!(bytes <= 13 * text.len(), "{item}: {bytes}");
         }
     }
 

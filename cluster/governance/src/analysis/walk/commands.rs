@@ -1,10 +1,16 @@
 //! Commands and code in arguments: what runs, and with what.
 
+use std::borrow::Cow;
+
 use super::{About, Role, WORD_BYTES_MAX, Walk};
 use crate::analysis::languages::{self, Language, POWERSHELL, SHELL, UNNAMED};
 use crate::analysis::programs::{Flow, network};
+use crate::analysis::value::List;
 use crate::analysis::{ASKED, BLOCKED, Effects, Footprint, Value, files, hosts, shell};
 use crate::text::encoded;
+
+/// Most arguments of a program that are read from a list.
+const ARGUMENTS_MAX: usize = 8_192;
 
 impl Walk<'_> {
     /// Reads a text whose name tells nothing.
@@ -53,13 +59,14 @@ impl Walk<'_> {
 
     /// Reads a command line, with its arguments if they stand beside it.
     pub(super) fn command(&mut self, text: &str, about: About<'_>) {
-        let words: Vec<&str> = match about.beside.argv {
-            Some(Value::List(items)) => items.iter().filter_map(word).collect(),
-            Some(Value::Text(line)) => line.split_whitespace().collect(),
+        let words = match about.beside.argv {
+            Some(Value::List(items)) => self.arguments(items.iter().filter_map(Value::into_word)),
+            Some(Value::Text(line)) => self.arguments(line.split_whitespace().map(Cow::Borrowed)),
             _ => Vec::new(),
         };
         if !words.is_empty() {
-            return self.program(&text.split_whitespace().chain(words).collect::<Vec<_>>(), about);
+            let all = self.arguments(text.split_whitespace().map(Cow::Borrowed).chain(words));
+            return self.program(&all, about);
         }
         let line = format!("{} {text}", self.name);
         let of_tool = self.tool.runs.is_none() && !shell::looks_like_command(text) && shell::looks_like_command(&line);
@@ -77,23 +84,33 @@ impl Walk<'_> {
         }
     }
 
-    pub(super) fn argv(&mut self, items: &[Value<'_>], about: About<'_>) {
-        let mut words: Vec<&str> = items.iter().filter_map(word).collect();
-        let is_line = |word: &&str| word.contains(char::is_whitespace);
-        if words.len() < items.len() || words.first().is_some_and(is_line) {
-            return items.iter().for_each(|item| self.value(item, About { role: line_role(about.role), ..about }));
+    pub(super) fn argv(&mut self, items: List<'_>, about: About<'_>) {
+        let words = || items.iter().map(Value::into_word);
+        let is_line = |word: Cow<'_, str>| word.contains(char::is_whitespace);
+        if words().any(|word| word.is_none()) || words().next().flatten().is_some_and(is_line) {
+            return items.iter().for_each(|item| self.value(&item, About { role: line_role(about.role), ..about }));
         }
+        let mut words = self.arguments(words().flatten());
         // The tool `docker` takes `["rm", "-f", "db"]`.
         let of_tool = about.role == Role::Argv && self.tool.runs.is_none();
         if of_tool && shell::looks_like_command(&format!("{} {}", self.name, words.join(" "))) {
-            words.insert(0, self.name);
+            words.insert(0, self.name.into());
         }
-        if !of_tool || words.first() == Some(&self.name) {
+        if !of_tool || words.first().is_some_and(|first| first == self.name) {
             self.program(&words, about);
         }
     }
 
-    fn program(&mut self, words: &[&str], about: About<'_>) {
+    /// Collects the words of a command. The action counts as not understood if there are too many.
+    fn arguments<'w>(&mut self, mut words: impl Iterator<Item = Cow<'w, str>>) -> Vec<Cow<'w, str>> {
+        let kept = words.by_ref().take(ARGUMENTS_MAX).collect();
+        if self.may_run && words.next().is_some() {
+            self.found.gives_up();
+        }
+        kept
+    }
+
+    fn program(&mut self, words: &[Cow<'_, str>], about: About<'_>) {
         if self.may_run && !words.is_empty() {
             self.found.does(Effects::RUNS_CODE);
             languages::run(words, &input(about), &mut self.found);
@@ -125,12 +142,4 @@ fn line_role(role: Role) -> Role {
 
 fn input(about: About<'_>) -> Flow {
     Flow { text: about.beside.given.map(str::to_owned), ..Flow::default() }
-}
-
-/// A program's argument, as far as it is plain.
-fn word<'v>(value: &'v Value<'_>) -> Option<&'v str> {
-    match value {
-        Value::Text(text) | Value::Number(text) => Some(text),
-        _ => None,
-    }
 }

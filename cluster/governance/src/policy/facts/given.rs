@@ -202,18 +202,18 @@ pub fn member<'v, 'a>(value: &'v Value<'a>, name: &str) -> Option<&'v Value<'a>>
 /// Reads a plain value. A list of one counts as what it holds, and a text as a set of one.
 fn plain(kind: Kind, value: &Value<'_>) -> Fact {
     let inside = value.inside().filter(|_| kind != Kind::Text);
-    let value = match inside.as_ref().unwrap_or(value) {
-        Value::List(items) if items.len() == 1 => &items[0],
-        value => value,
-    };
-    let read = match (kind, value) {
+    let value = inside.as_ref().unwrap_or(value);
+    let only = if let Value::List(items) = value { items.only() } else { None };
+    let read = match (kind, only.as_ref().unwrap_or(value)) {
         (Kind::Text, value) => word(value).filter(|text| !turns_back(text)).map(Fact::Text),
         (Kind::Number, Value::Number(digits)) => Some(Fact::Number(amounts::whole(digits))),
         (Kind::Number, value) => value.text().and_then(amounts::whole_in).map(Fact::Number),
         (Kind::Flag, value) => word(value).and_then(|text| text.trim().to_lowercase().parse().ok()).map(Fact::Flag),
         (Kind::Texts, Value::List(items)) => {
-            let texts: Option<BTreeSet<String>> = items.iter().map(word).collect();
-            texts.map(|texts| Fact::Texts(texts.into_iter().collect()))
+            // Unlike `collect`, this never holds all the duplicates at once.
+            let mut texts = BTreeSet::new();
+            let are_words = items.iter().all(|item| word(&item).map(|text| texts.insert(text)).is_some());
+            are_words.then(|| Fact::Texts(texts.into_iter().collect()))
         }
         (Kind::Texts, value) => word(value).map(|text| Fact::Texts(vec![text])),
     };

@@ -55,7 +55,7 @@ fn lost(named: &AttributeShape, record: &Value<'_>) -> Option<String> {
 fn has_cut(value: &Value<'_>) -> bool {
     match value {
         Value::Text(text) => is_cut(text),
-        Value::List(items) => items.iter().any(has_cut),
+        Value::List(items) => items.iter().any(|item| has_cut(&item)),
         Value::Map(members) => members.iter().any(|(name, value)| is_cut(name) || has_cut(value)),
         Value::Null | Value::Bool(_) | Value::Number(_) => false,
     }
