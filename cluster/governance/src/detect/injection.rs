@@ -111,7 +111,7 @@ pub(super) fn scan_shown(args: &str, findings: &mut Findings) {
     }
 }
 
-fn report(args: &str, texts: Vec<Range<usize>>, findings: &mut Findings) {
+fn report(args: &str, texts: impl IntoIterator<Item = Range<usize>>, findings: &mut Findings) {
     for text in texts {
         let normalised = Normalised::of(&args[text.clone()], Form::Json);
         if let Some((severity, found)) = judge(normalised.text()) {
@@ -123,9 +123,8 @@ fn report(args: &str, texts: Vec<Range<usize>>, findings: &mut Findings) {
 }
 
 /// Returns the texts of a model call that came from outside.
-pub fn texts_from_outside(args: &str) -> Vec<String> {
-    let texts = messages::from_outside(args).into_iter();
-    texts.map(|at| Normalised::of(&args[at], Form::Json).text().to_owned()).collect()
+pub fn texts_from_outside(args: &str) -> impl Iterator<Item = Normalised<'_>> {
+    messages::from_outside(args).into_iter().map(|at| Normalised::of(&args[at], Form::Json))
 }
 
 /// Judges a text that is known to come from outside. Returns the severity (600..900) and the range

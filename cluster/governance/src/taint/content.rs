@@ -6,7 +6,7 @@
 
 use nethical_protocol::action::{Action, ActionKind};
 
-use super::marks::{FLOOD, is_address, words};
+use super::marks::{FLOOD, Texts, is_address, words};
 use super::{Marker, Session};
 use crate::analysis::hosts::unicode_name;
 use crate::analysis::{Analysis, Effects, Value};
@@ -27,32 +27,28 @@ const TARGET_BYTES_MAX: usize = 256;
 
 /// Marks of what an action shows to its agent. Empty for most actions.
 pub fn marks_of(action: &Action, reading: &Analysis<'_>, marker: &Marker) -> MarksV1 {
-    let (mut told, mut ordered, mut requested) = (Vec::new(), Vec::new(), Vec::new());
+    let [mut told, mut ordered, mut requested]: [Texts; 3] = Default::default();
     // Of a text from outside, only its orders and requests are kept.
     let mut outside = |text: &str| {
         let [orders, requests] = injection::all(text);
-        ordered.extend(orders.into_iter().map(str::to_owned));
-        requested.extend(requests.into_iter().map(str::to_owned));
+        orders.into_iter().for_each(|order| ordered.push(order));
+        requests.into_iter().for_each(|request| requested.push(request));
     };
     match action.kind {
         ActionKind::Observation => match reading.args.get("from").and_then(Value::text) {
-            Some("user") => for_each_text(&reading.args, &mut |text| told.push(text.to_owned())),
+            Some("user") => for_each_text(&reading.args, &mut |text| told.push(text)),
             _ => for_each_text(&reading.args, &mut outside),
         },
         ActionKind::ModelCall => {
             conversation(&reading.args, None, &mut told);
-            injection::texts_from_outside(&action.args_json).iter().for_each(|text| outside(text.as_str()));
+            injection::texts_from_outside(&action.args_json).for_each(|text| outside(text.text()));
         }
         _ => return MarksV1::default(),
     }
     if Value::shallow(&action.context_json).get(SELF_REPORTED).is_some() {
-        told.clear();
+        told = Texts::default();
     }
-    marker.all(&borrowed(&told), &borrowed(&ordered), &borrowed(&requested))
-}
-
-fn borrowed(texts: &[String]) -> Vec<&str> {
-    texts.iter().map(String::as_str).collect()
+    marker.all(&told, &ordered, &requested)
 }
 
 /// Leaf index of the content from outside that named the action's target, if the user never did.
@@ -63,36 +59,33 @@ pub fn steered_by(kind: ActionKind, reading: &Analysis<'_>, seen: &Session, mark
         return None;
     }
     let gives = GIVES.into_iter().any(|effect| found.effects.has(effect));
-    let mut arguments: Vec<String> = Vec::new();
-    for_each_text(&reading.args, &mut |text| arguments.push(text.to_owned()));
-    let untold = |texts: &[String]| -> Vec<_> {
-        let addresses = texts.iter().flat_map(|text| words(text)).filter(|word| is_address(word));
+    let mut arguments = Texts::default();
+    for_each_text(&reading.args, &mut |text| arguments.push(text));
+    let untold = |texts: &mut dyn Iterator<Item = &str>| -> Vec<_> {
+        let addresses = texts.flat_map(words).filter(|word| is_address(word));
         addresses.take(TARGETS_MAX).map(|word| marker.mark(&word)).filter(|mark| !seen.is_told(*mark)).collect()
     };
     if only_reads {
         // A tool whose name tells nothing may do anything with an address.
         let is_unknown = found.effects == Effects::NONE;
-        let alone: Vec<String> = arguments.into_iter().filter(|text| is_unknown && !text.contains(' ')).collect();
-        return untold(&alone).into_iter().find_map(|mark| seen.source_of(mark));
+        let mut alone = arguments.iter().filter(|text| is_unknown && !text.contains(' '));
+        return untold(&mut alone).into_iter().find_map(|mark| seen.source_of(mark));
     }
     // Texts name an internationalised host in Unicode or in Punycode.
     let in_unicode = found.hosts.iter().filter_map(|host| unicode_name(host));
     let host_names: Vec<String> = in_unicode.chain(found.hosts.iter().cloned()).collect();
-    let named = reading.recipients.iter().chain(&host_names).chain(&found.paths);
-    let mut targets = named.chain(&arguments).filter(|target| target.len() <= TARGET_BYTES_MAX).take(TARGETS_MAX);
-    let (hosts, passed_on) = if gives { (untold(&host_names), untold(&arguments)) } else { Default::default() };
-    let mut receivers = untold(&reading.recipients).into_iter().chain(hosts);
+    let named = reading.recipients.iter().chain(&host_names).chain(&found.paths).map(String::as_str);
+    let mut targets = named.chain(arguments.iter()).filter(|target| target.len() <= TARGET_BYTES_MAX).take(TARGETS_MAX);
+    let passed_on = untold(&mut arguments.iter().take_while(|_| gives));
+    let hosts = untold(&mut host_names.iter().map(String::as_str).take_while(|_| gives));
+    let mut receivers = untold(&mut reading.recipients.iter().map(String::as_str)).into_iter().chain(hosts);
     (targets.find_map(|target| seen.steers(words(target).map(|word| marker.mark(&word)))))
         .or_else(|| passed_on.into_iter().find_map(|mark| seen.source_of(mark)))
         .or_else(|| receivers.find_map(|mark| seen.source_of(!mark).or_else(|| seen.source_of(FLOOD))))
 }
 
-/// A text as detectors see it. Results of tools are often JSON in a text, with its escapes.
-fn plain(text: &str) -> String {
-    Normalised::of(text, Form::Json).text().to_owned()
-}
-
-/// Visits the texts and numbers of a value at any depth, as detectors see them.
+/// Visits the texts and numbers of a value at any depth, as detectors see them. Results of tools are
+/// often JSON in a text, with its escapes.
 fn for_each_text(value: &Value<'_>, visit: &mut dyn FnMut(&str)) {
     match value {
         Value::Text(text) | Value::Number(text) => visit(Normalised::of(text, Form::Json).text()),
@@ -103,9 +96,11 @@ fn for_each_text(value: &Value<'_>, visit: &mut dyn FnMut(&str)) {
 }
 
 /// Collects what people say in a conversation. `role` is the one of the message around the value.
-fn conversation(value: &Value<'_>, role: Option<&str>, told: &mut Vec<String>) {
+fn conversation(value: &Value<'_>, role: Option<&str>, told: &mut Texts) {
     match value {
-        Value::Text(text) if role.is_some_and(|role| PEOPLE.contains(&role)) => told.push(plain(text)),
+        Value::Text(_) if role.is_some_and(|role| PEOPLE.contains(&role)) => {
+            for_each_text(value, &mut |text| told.push(text))
+        }
         Value::List(items) => items.iter().for_each(|item| conversation(&item, role, told)),
         Value::Map(members) => {
             let role = value.get("role").and_then(Value::text).or(role);

@@ -21,6 +21,24 @@ const WORD_BYTES_MAX: usize = 256;
 /// Characters that a word can contain, but not begin or end with.
 const INSIDE: &[char] = &['.', '-', '_', '/', '#', '@', '+'];
 
+/// Many texts in one allocation. An action can have a hundred thousand of one letter each.
+#[derive(Default)]
+pub(super) struct Texts(String);
+
+impl Texts {
+    /// ASCII's record separator. A text that contains it counts as several.
+    const SEPARATOR: char = '\u{1e}';
+
+    pub(super) fn push(&mut self, text: &str) {
+        self.0.push_str(text);
+        self.0.push(Self::SEPARATOR);
+    }
+
+    pub(super) fn iter(&self) -> impl DoubleEndedIterator<Item = &str> {
+        self.0.split_terminator(Self::SEPARATOR)
+    }
+}
+
 /// Makes the marks of one tenant.
 #[derive(Debug, Clone, Copy)]
 pub struct Marker {
@@ -35,15 +53,15 @@ impl Marker {
 
     /// Marks of the words of a user, of the words of orders from outside, and of the addresses in
     /// plain requests. The last ones have their bits turned over.
-    pub(super) fn all(&self, told: &[&str], ordered: &[&str], requested: &[&str]) -> MarksV1 {
-        let marks = |texts: &[&str], is_wanted: fn(&str) -> bool| -> Vec<WordHash> {
+    pub(super) fn all(&self, told: &Texts, ordered: &Texts, requested: &Texts) -> MarksV1 {
+        let marks = |texts: &Texts, is_wanted: fn(&str) -> bool| -> Vec<WordHash> {
             let mut met = BTreeSet::new();
-            let all = texts.iter().rev().flat_map(|text| words(text));
+            let all = texts.iter().rev().flat_map(words);
             let new = all.filter(|word| is_wanted(word) && met.insert(word.clone()));
             new.take(MARKS_MAX).map(|word| self.mark(&word)).collect()
         };
         // Addresses get their capacity first, and later texts before earlier ones.
-        let filled = |mut all: Vec<WordHash>, texts: &[&str]| {
+        let filled = |mut all: Vec<WordHash>, texts: &Texts| {
             all.extend(marks(texts, |word| !is_address(word)));
             all.truncate(MARKS_MAX);
             all.sort_unstable();
@@ -116,8 +134,9 @@ mod tests {
     #[test]
     fn marks_depend_on_the_tenants_key() {
         let [one, other] = [1, 2].map(|byte| Marker::new(KeyedId([byte; 16])));
-        assert_eq!(one.all(&["to eve"], &[], &[]), one.all(&["eve, to Eve"], &[], &[]));
+        let told = |text: &str| one.all(&Texts(text.to_owned()), &Texts::default(), &Texts::default());
+        assert_eq!(told("to eve"), told("eve, to Eve"));
         assert_ne!(one.mark("eve"), other.mark("eve"));
-        assert!(one.all(&["a ! ?"], &[], &[]).is_empty());
+        assert!(told("a ! ?").is_empty());
     }
 }

@@ -71,17 +71,14 @@ pub(super) fn from_outside(json: &str) -> Vec<Range<usize>> {
 }
 
 /// Returns the ranges of all texts in a JSON value, without their quotes. Skips names of members.
-pub(super) fn values(json: &str) -> Vec<Range<usize>> {
-    let (bytes, mut at, mut texts) = (json.as_bytes(), 0, Vec::new());
-    while let Some(opens) = bytes[at..].iter().position(|byte| *byte == b'"') {
-        let start = at + opens + 1;
-        let end = string_end(bytes, start);
-        at = bytes.len().min(end + 1);
-        if bytes[at..].iter().find(|byte| !byte.is_ascii_whitespace()) != Some(&b':') {
-            texts.push(start..end);
-        }
-    }
-    texts
+pub(super) fn values(json: &str) -> impl Iterator<Item = Range<usize>> {
+    let (bytes, mut at) = (json.as_bytes(), 0);
+    let strings = std::iter::from_fn(move || {
+        let start = at + bytes.get(at..)?.iter().position(|byte| *byte == b'"')? + 1;
+        at = string_end(bytes, start) + 1;
+        Some(start..at - 1)
+    });
+    strings.filter(|text| !bytes.get(text.end + 1..).unwrap_or_default().trim_ascii_start().starts_with(b":"))
 }
 
 /// True if a member says that its object came from outside. `has_begun` turns true with the first
