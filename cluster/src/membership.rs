@@ -23,13 +23,13 @@ use crate::decide::keys::Keys;
 use crate::decide::observers::Observers;
 use crate::membership::join::Ready;
 use crate::membership::messages::{
-    HelloRequestV1, HelloResponseV1, JoinRequestV2, JoinResponseV2, KIND_BOOTSTRAP, KIND_PROBE, ReplicasRequestV1,
+    BootstrapRequestV1, HelloRequestV1, HelloResponseV1, JoinRequestV2, JoinResponseV2, KIND_PROBE, ReplicasRequestV1,
     ReplicasResponseV1, StandingRequestV1,
 };
 use crate::membership::status::cluster_status;
 use crate::replicas::LocalReplicas;
 use crate::rules::cache::Rules;
-use crate::runtime::bootstrap::{self, BootstrapRecordV3, Refusal};
+use crate::runtime::bootstrap::{self, BootstrapRecordV1, Refusal};
 use crate::runtime::log_time::Timekeeper;
 use crate::runtime::machine::Machine;
 use crate::runtime::options::Options;
@@ -137,17 +137,14 @@ async fn place(
 impl Membership {
     /// Saves a bootstrap record received from other nodes, then uses it. If it does not match this
     /// node's configuration, the node must stop.
-    pub async fn learn(&self, mut record: BootstrapRecordV3) -> Result<(), Refusal> {
+    pub async fn learn(&self, record: BootstrapRecordV1) -> Result<(), Refusal> {
         let (options, keyring) = (&self.options, &self.keyring);
         let mut differences = bootstrap::differences(&record, options);
         differences.extend(bootstrap::other_bootstrap(&record, keyring));
         bootstrap::refuse(&differences)?;
-        record.cluster_id = keyring.cluster_id;
-        if record.replicas == 0 {
-            record.replicas = options.replicas as u32;
-        }
+
         bootstrap::save(&self.world.disk, &record).await?;
-        if record.layout.partitions != options.partitions {
+        if record.partitions != options.partitions {
             return Err(Refusal::StartAgain);
         }
         self.topology.set_bootstrap_record(record, options);
@@ -156,9 +153,10 @@ impl Membership {
 }
 
 rpcs! {
-    Membership, KIND_PROBE => handle_probe, KIND_BOOTSTRAP => handle_bootstrap;
+    Membership, KIND_PROBE => handle_probe;
     53: HelloRequestV1 => HelloResponseV1;
     57: ReportRequestV1 => NodeReportV1;
+    59: BootstrapRequestV1 => Option<BootstrapRecordV1>;
     109: JoinRequestV2 => JoinResponseV2;
     110: ReplicasRequestV1 => ReplicasResponseV1;
     111: StandingRequestV1 => Option<Topology>;
@@ -170,7 +168,8 @@ fn handle_probe(membership: &Arc<Membership>, _: NodeId, _: &[u8]) -> PendingRes
     Some(async move { Bytes::from(answer) }.boxed())
 }
 
-fn handle_bootstrap(membership: &Arc<Membership>, _: NodeId, _: &[u8]) -> PendingResponse {
-    let record = membership.topology.bootstrap_record().map(|record| record.to_bytes()).unwrap_or_default();
-    Some(async move { record }.boxed())
+impl BootstrapRequestV1 {
+    pub(crate) async fn handle(self, membership: Arc<Membership>, _: NodeId) -> Option<BootstrapRecordV1> {
+        membership.topology.bootstrap_record().as_deref().cloned()
+    }
 }

@@ -222,7 +222,7 @@ impl Decider {
     fn forward(&self, to: NodeId, group: GroupId, actions: Vec<Action>, until: Duration) -> AttemptFuture {
         let left = until.saturating_sub(self.router.world.clock.now());
         let inner = left.saturating_sub(HOP_MARGIN);
-        let epoch = self.router.topology.bootstrap_record().map_or(0, |bootstrap_record| bootstrap_record.layout.epoch);
+        let epoch = self.router.topology.bootstrap_record().map_or(0, |bootstrap_record| bootstrap_record.epoch);
         let ids: Vec<String> = actions.iter().map(|action| action.request_id.clone()).collect();
         observe_forwarded("forward.sent", group, to, &actions);
         let (span, trace) = spans::forward(to, group);

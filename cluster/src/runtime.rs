@@ -10,5 +10,6 @@ pub mod options;
 pub mod report;
 pub mod rpc;
 pub mod spans;
+pub mod state_file;
 pub mod tasks;
 pub mod topology;

@@ -52,7 +52,7 @@ use crate::replicas::{LocalReplicas, Plain};
 use crate::rules::ControlMachine;
 use crate::rules::cluster_log::ClusterLog;
 use crate::rules::compiled::Prepared;
-use crate::runtime::bootstrap::{self, BootstrapRecordV3};
+use crate::runtime::bootstrap::{self, BootstrapRecordV1};
 use crate::runtime::identity::{Identity, life_of};
 use crate::runtime::options::Options;
 use crate::runtime::rpc::Rpc;
@@ -176,10 +176,7 @@ async fn begin(
         wal,
     });
     if let Some(record) = bootstrap_record {
-        handles.topology.set_bootstrap_record(
-            BootstrapRecordV3 { cluster_id: handles.keyring.cluster_id, ..record },
-            &handles.options,
-        );
+        handles.topology.set_bootstrap_record(record, &handles.options);
     }
     handles.world.wire.serve(handles.peer_service());
     let starter = Arc::new(Starter::new(&handles, identity, recovered));
@@ -211,7 +208,7 @@ fn spawn_task(
 /// Topology with which a node starts: the last one that it knew, or that of the bootstrap.
 async fn first_topology(
     world: &Env,
-    bootstrap_record: Option<&BootstrapRecordV3>,
+    bootstrap_record: Option<&BootstrapRecordV1>,
     options: &Options,
 ) -> std::io::Result<Topology> {
     let known = topology::load(&*world.disk).await?;

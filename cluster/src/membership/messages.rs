@@ -1,15 +1,10 @@
 //! Messages about replicas and members.
 
-use nethical_protocol::topology::Topology;
-
-use crate::runtime::message::{encoded, message};
+use crate::runtime::message::message;
 
 /// Node → node: read the wall clock. Empty body. The answer has eight bytes, and a ninth one that
 /// is 1 if the node's disk is nearly full.
 pub const KIND_PROBE: u16 = 52;
-/// Node → node: get the bootstrap record (empty →
-/// [`crate::runtime::bootstrap::BootstrapRecordV3`]).
-pub const KIND_BOOTSTRAP: u16 = 59;
 
 message! {
     /// Asks a peer for its knowledge of the sender's replica.
@@ -88,8 +83,9 @@ message! {
         pub waits: String,
     }
 
+    /// Asks for the bootstrap record.
+    struct BootstrapRequestV1 {}
+
     /// Asks if the sender is still a member.
     struct StandingRequestV1 {}
 }
-
-encoded!(Topology);

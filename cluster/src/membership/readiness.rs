@@ -48,7 +48,7 @@ impl Membership {
         let (peers, present) = (self.topology.peers(), self.world.directory.present());
         match self.topology.bootstrap_record() {
             Some(_) if matches!(state, None | Some(MemberState::Invited)) => Err("this node is joining".to_owned()),
-            Some(bootstrap_record) => Ok(format!("epoch {}", bootstrap_record.layout.epoch)),
+            Some(bootstrap_record) => Ok(format!("epoch {}", bootstrap_record.epoch)),
             None if !peers.is_empty() && !peers.iter().any(|peer| present.contains(peer)) => {
                 Err("the cluster's bootstrap record is not known yet, and no node in [[peers]] answers. If they have \
                     left, list the present members there, and set cluster.joined"

@@ -16,9 +16,10 @@ use nethical_protocol::{buggify, probe, sometimes};
 use nethical_raft::group::{Group, Progress};
 
 use crate::membership::Membership;
-use crate::membership::messages::{KIND_BOOTSTRAP, KIND_PROBE};
+use crate::membership::messages::{BootstrapRequestV1, KIND_PROBE};
 use crate::membership::voters::{self, Changing};
-use crate::runtime::bootstrap::{BootstrapRecordV3, Refusal};
+use crate::runtime::bootstrap::{BootstrapRecordV1, Refusal};
+use crate::runtime::message::Message;
 
 /// Minimum time between two snapshots of a group, in milliseconds.
 const SNAPSHOT_EVERY_MS: u64 = 5_000;
@@ -105,7 +106,7 @@ pub async fn remember_bootstrap(membership: Arc<Membership>) {
     }
 }
 
-async fn find_bootstrap(membership: &Membership) -> Option<BootstrapRecordV3> {
+async fn find_bootstrap(membership: &Membership) -> Option<BootstrapRecordV1> {
     let Some(plain) = membership.replicas.meta.read().clone() else { return ask_bootstrap(membership).await };
     let known = plain.machine.lock().bootstrap_record.clone();
     if known.is_some() || !plain.group.leadership().borrow().here {
@@ -119,10 +120,9 @@ async fn find_bootstrap(membership: &Membership) -> Option<BootstrapRecordV3> {
     None
 }
 
-async fn ask_bootstrap(membership: &Membership) -> Option<BootstrapRecordV3> {
+async fn ask_bootstrap(membership: &Membership) -> Option<BootstrapRecordV1> {
     for peer in membership.topology.peers() {
-        let call = membership.world.wire.call(peer, Lane::Control, KIND_BOOTSTRAP, Bytes::new(), PROBE_TIMEOUT);
-        let found = call.await.ok().and_then(|bytes| BootstrapRecordV3::from_bytes(&bytes).ok());
+        let found = membership.rpc.ask(peer, &BootstrapRequestV1 {}, PROBE_TIMEOUT).await.flatten();
         if found.is_some() {
             return found;
         }
@@ -251,14 +251,10 @@ fn successor(
     (last.saturating_sub(*matched.get(replica)?) < 64).then_some(*replica)
 }
 
-/// Public half of the cluster's first signing key, for the bootstrap record.
-pub fn public_key(membership: &Membership) -> [u8; 32] {
-    membership.signer.seeds.first().unwrap_or_default()
-}
-
 /// Bootstrap record from this node's configuration, encoded as an entry.
-pub fn bootstrap_entry(membership: &Membership) -> Bytes {
-    BootstrapRecordV3::of(&membership.options, public_key(membership), membership.keyring.cluster_id).to_bytes()
+fn bootstrap_entry(membership: &Membership) -> Bytes {
+    let public_key = membership.signer.seeds.first().unwrap_or_default();
+    BootstrapRecordV1::of(&membership.options, public_key, membership.keyring.cluster_id).to_bytes()
 }
 
 #[cfg(test)]

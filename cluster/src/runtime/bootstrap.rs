@@ -9,25 +9,21 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use rkyv::rancor::Error;
-
 use nethical_audit::keys::Keyring;
 use nethical_env::Disk;
+use nethical_protocol::ids::GroupId;
 use nethical_protocol::ring::fill_slots;
-use nethical_protocol::{frame, sometimes};
+use nethical_protocol::sometimes;
 
-use crate::runtime::identity::{Identity, Owner, UNKNOWN, another_cluster, short};
-use crate::runtime::message::{Message, message};
+use crate::runtime::identity::{Identity, another_cluster, short};
+use crate::runtime::message::message;
 use crate::runtime::options::Options;
+use crate::runtime::state_file::StateFile;
 
-const KIND_WITHOUT_ID: u16 = 62;
-const KIND_BOOTSTRAP_RECORD: u16 = 108;
-const DIR: &str = "state";
-const NAME: &str = "founding";
+const FILE: StateFile = StateFile { name: "founding", kind: 108 };
 
 message! {
-    /// First version of the bootstrap record, and part of the second.
+    /// The bootstrap record.
     struct BootstrapRecordV1 {
         /// Name of the cluster.
         pub cluster: String,
@@ -36,75 +32,31 @@ message! {
         /// Epoch of the slot table.
         pub epoch: u64,
         /// Group of each slot.
-        pub slots: Vec<u32>,
+        pub slots: Vec<GroupId>,
         /// (node, region) of each initial member.
         pub nodes: Vec<(u64, String)>,
         /// Public half of the cluster's signing key.
         pub public_key: [u8; 32],
+        /// Number of voters per group.
+        pub replicas: u32,
+        /// Id of the cluster.
+        pub cluster_id: [u8; 32],
     }
 }
 
-/// Second version of the bootstrap record.
-#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-struct BootstrapRecordV2 {
-    layout: BootstrapRecordV1,
-    replicas: u32,
-}
-
-/// The bootstrap record.
-#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub struct BootstrapRecordV3 {
-    /// Name, partitions and members.
-    pub layout: BootstrapRecordV1,
-    /// Number of voters per group. 0 in records from older releases without this field.
-    pub replicas: u32,
-    /// Id of the cluster. [`UNKNOWN`] in records from older releases without this field.
-    pub cluster_id: [u8; 32],
-}
-
-impl BootstrapRecordV3 {
+impl BootstrapRecordV1 {
     /// Creates the record from a node's options.
     pub fn of(options: &Options, public_key: [u8; 32], cluster_id: [u8; 32]) -> Self {
-        let layout = BootstrapRecordV1 {
+        Self {
             cluster: options.cluster.clone(),
             partitions: options.partitions,
             epoch: 1,
-            slots: fill_slots(options.partitions).into_iter().map(|group| group.0).collect(),
+            slots: fill_slots(options.partitions),
             nodes: options.nodes.iter().map(|node| (node.node.0, node.region.clone())).collect(),
             public_key,
-        };
-        Self { layout, replicas: options.replicas as u32, cluster_id }
-    }
-
-    /// Encodes the record as a frame for sending and storing.
-    pub fn to_bytes(&self) -> Bytes {
-        let body = rkyv::to_bytes::<Error>(self).expect("encoding into memory cannot fail");
-        Bytes::from(frame::encode(KIND_BOOTSTRAP_RECORD, 0, &body))
-    }
-
-    /// Decodes and validates a record. The first version has no frame.
-    pub fn from_bytes(bytes: &[u8]) -> Result<Self, String> {
-        if bytes.starts_with(&frame::MAGIC) {
-            return Self::from_frame(bytes);
+            replicas: options.replicas as u32,
+            cluster_id,
         }
-        let layout = BootstrapRecordV1::from_bytes(bytes).map_err(|error| error.to_string())?;
-        Ok(Self { layout, replicas: 0, cluster_id: UNKNOWN })
-    }
-
-    fn from_frame(bytes: &[u8]) -> Result<Self, String> {
-        let (header, body, _) = frame::decode(bytes).map_err(|error| error.to_string())?;
-        let record = match header.kind {
-            KIND_BOOTSTRAP_RECORD => rkyv::from_bytes::<Self, Error>(body),
-            KIND_WITHOUT_ID => rkyv::from_bytes::<BootstrapRecordV2, Error>(body).map(Self::from),
-            kind => return Err(format!("frame kind {kind}")),
-        };
-        record.map_err(|error| error.to_string())
-    }
-}
-
-impl From<BootstrapRecordV2> for BootstrapRecordV3 {
-    fn from(BootstrapRecordV2 { layout, replicas }: BootstrapRecordV2) -> Self {
-        Self { layout, replicas, cluster_id: UNKNOWN }
     }
 }
 
@@ -142,10 +94,10 @@ impl From<io::Error> for Refusal {
 /// has a copy.
 ///
 /// If the configuration leaves the number of partitions open, it is taken from the record.
-pub async fn fit(disk: &dyn Disk, options: &mut Options) -> Result<Option<BootstrapRecordV3>, Refusal> {
+pub async fn fit(disk: &dyn Disk, options: &mut Options) -> Result<Option<BootstrapRecordV1>, Refusal> {
     let record = read(disk).await?;
     let mut differences = record.as_ref().map(|record| differences(record, options)).unwrap_or_default();
-    if let Some(Owner { node, cluster, .. }) = Identity::owner(disk).await? {
+    if let Some(Identity { node, cluster, .. }) = Identity::read(disk).await? {
         if node != options.node {
             let told = options.node;
             differences
@@ -157,7 +109,7 @@ pub async fn fit(disk: &dyn Disk, options: &mut Options) -> Result<Option<Bootst
     }
     refuse(&differences)?;
     if let Some(record) = record.as_ref().filter(|_| options.partitions_left_out) {
-        options.partitions = record.layout.partitions;
+        options.partitions = record.partitions;
     }
     Ok(record)
 }
@@ -165,7 +117,7 @@ pub async fn fit(disk: &dyn Disk, options: &mut Options) -> Result<Option<Bootst
 /// Fails if the data directory belongs to another cluster than the keyring, whatever their names.
 /// Changes nothing. Comes after [`fit`], which tells a wrong name more clearly.
 pub async fn check_cluster(disk: &dyn Disk, keyring: &Keyring) -> Result<(), Refusal> {
-    let owner = Identity::owner(disk).await?.map(|owner| owner.cluster_id);
+    let owner = Identity::read(disk).await?.map(|owner| owner.cluster_id);
     let record = read(disk).await?.map(|record| record.cluster_id);
     let why = [owner, record].iter().flatten().find_map(|found| another_cluster(found, keyring));
     sometimes!(why.is_some(), "a node refused another cluster's disk");
@@ -180,24 +132,23 @@ pub fn refuse(differences: &[String]) -> Result<(), Refusal> {
 }
 
 /// Describes the differences between configuration and record.
-pub fn differences(record: &BootstrapRecordV3, options: &Options) -> Vec<String> {
-    let BootstrapRecordV3 { layout, replicas, .. } = record;
+pub fn differences(record: &BootstrapRecordV1, options: &Options) -> Vec<String> {
     let mut found = Vec::new();
-    if layout.cluster != options.cluster {
-        found.push(changed("cluster.name", &options.cluster, &layout.cluster));
+    if record.cluster != options.cluster {
+        found.push(changed("cluster.name", &options.cluster, &record.cluster));
     }
-    if layout.partitions != options.partitions && !options.partitions_left_out {
-        found.push(changed("cluster.partitions", options.partitions, layout.partitions));
+    if record.partitions != options.partitions && !options.partitions_left_out {
+        found.push(changed("cluster.partitions", options.partitions, record.partitions));
     }
     if options.joins {
         // This node lists the members of the time when it was invited.
         return found;
     }
-    if *replicas != options.replicas as u32 && *replicas != 0 {
-        found.push(changed("cluster.replicas", options.replicas, replicas));
+    if record.replicas != options.replicas as u32 {
+        found.push(changed("cluster.replicas", options.replicas, record.replicas));
     }
     let initial_members: BTreeMap<u64, &str> =
-        layout.nodes.iter().map(|(node, region)| (*node, region.as_str())).collect();
+        record.nodes.iter().map(|(node, region)| (*node, region.as_str())).collect();
     let members: BTreeMap<u64, &str> = options.nodes.iter().map(|node| (node.node.0, node.region.as_str())).collect();
     for (node, region) in &members {
         match initial_members.get(node) {
@@ -219,10 +170,9 @@ pub fn differences(record: &BootstrapRecordV3, options: &Options) -> Vec<String>
 }
 
 /// Describes the difference if other nodes have the record of another cluster than the keyring's.
-pub fn other_bootstrap(record: &BootstrapRecordV3, keyring: &Keyring) -> Option<String> {
+pub fn other_bootstrap(record: &BootstrapRecordV1, keyring: &Keyring) -> Option<String> {
     let (own, bootstrapped) = (short(&keyring.cluster_id), short(&record.cluster_id));
-    let is_other = record.cluster_id != UNKNOWN && record.cluster_id != keyring.cluster_id;
-    is_other.then(|| {
+    (record.cluster_id != keyring.cluster_id).then(|| {
         format!("the cluster's id is {own} in the keyring, but was {bootstrapped} when the cluster was bootstrapped")
     })
 }
@@ -232,19 +182,14 @@ fn changed(what: &str, told: impl std::fmt::Display, bootstrapped: impl std::fmt
 }
 
 /// Reads this node's copy. A damaged copy counts as missing, and the node fetches the record again.
-async fn read(disk: &dyn Disk) -> io::Result<Option<BootstrapRecordV3>> {
-    if !disk.list(DIR).await?.iter().any(|name| name == NAME) {
-        return Ok(None);
-    }
-    let bytes = nethical_env::read_all(disk, &format!("{DIR}/{NAME}")).await?;
-    let record = BootstrapRecordV3::from_frame(&bytes);
+async fn read(disk: &dyn Disk) -> io::Result<Option<BootstrapRecordV1>> {
+    let Some(record) = FILE.read::<BootstrapRecordV1>(disk).await? else { return Ok(None) };
     Ok(record.inspect_err(|error| tracing::warn!(%error, "the copy of the bootstrap record is damaged")).ok())
 }
 
 /// Saves this node's copy durably.
-pub async fn save(disk: &Arc<dyn Disk>, record: &BootstrapRecordV3) -> io::Result<()> {
-    disk.create_dir(DIR).await?;
-    nethical_env::replace(&**disk, DIR, NAME, record.to_bytes()).await
+pub async fn save(disk: &Arc<dyn Disk>, record: &BootstrapRecordV1) -> io::Result<()> {
+    FILE.write(&**disk, record).await
 }
 
 #[cfg(test)]

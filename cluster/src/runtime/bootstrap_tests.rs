@@ -1,5 +1,7 @@
 //! Tests that a configuration for a different cluster is refused, and so is its keyring.
 
+use bytes::Bytes;
+
 use nethical_fakes::MemoryDisk;
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::ring::RingNode;
@@ -39,8 +41,8 @@ fn options(nodes: impl IntoIterator<Item = u64>) -> Options {
     }
 }
 
-fn record() -> BootstrapRecordV3 {
-    BootstrapRecordV3::of(&options(1..=3), [7; 32], [1; 32])
+fn record() -> BootstrapRecordV1 {
+    BootstrapRecordV1::of(&options(1..=3), [7; 32], [1; 32])
 }
 
 fn keyring(cluster_id: u8) -> Keyring {
@@ -172,22 +174,9 @@ async fn another_clusters_disk_is_refused_though_both_have_one_name() {
 }
 
 #[test]
-fn a_record_of_another_cluster_is_a_difference_and_one_without_an_id_is_none() {
+fn a_record_of_another_cluster_is_a_difference() {
     assert_eq!(other_bootstrap(&record(), &keyring(1)), None);
     let told = other_bootstrap(&record(), &keyring(9)).unwrap();
     let words = "the cluster's id is 09090909… in the keyring, but was 01010101… when the cluster was bootstrapped";
     assert_eq!(told, words);
-    assert_eq!(other_bootstrap(&BootstrapRecordV3 { cluster_id: UNKNOWN, ..record() }, &keyring(9)), None);
-}
-
-#[test]
-fn records_of_earlier_versions_read_and_say_nothing_of_what_they_lack() {
-    let BootstrapRecordV3 { layout, replicas, .. } = record();
-    let second = rkyv::to_bytes::<Error>(&BootstrapRecordV2 { layout, replicas }).unwrap();
-    let second = BootstrapRecordV3::from_bytes(&frame::encode(KIND_WITHOUT_ID, 0, &second)).unwrap();
-    assert_eq!(second, BootstrapRecordV3 { cluster_id: UNKNOWN, ..record() });
-    let found = BootstrapRecordV3::from_bytes(&record().layout.to_bytes()).unwrap();
-    assert_eq!(found, BootstrapRecordV3 { replicas: 0, cluster_id: UNKNOWN, ..record() });
-    assert!(differences(&found, &Options { replicas: 5, ..options(1..=3) }).is_empty());
-    assert_eq!(BootstrapRecordV3::from_bytes(&record().to_bytes()), Ok(record()));
 }

@@ -13,78 +13,34 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use rkyv::rancor::Error;
+use rkyv::with::AsVec;
 
 use nethical_audit::keys::Keyring;
 use nethical_env::Disk;
 use nethical_protocol::ids::{GroupId, NodeId, ReplicaId};
-use nethical_protocol::{frame, probe};
+use nethical_protocol::probe;
 
-const KIND_WITHOUT_ID: u16 = 61;
-const KIND_IDENTITY: u16 = 107;
-const DIR: &str = "state";
-const NAME: &str = "identity";
+use crate::runtime::message::encoded;
+use crate::runtime::state_file::{DIR, StateFile};
 
-/// Id of a cluster in files from older releases, which have none.
-pub const UNKNOWN: [u8; 32] = [0; 32];
+const FILE: StateFile = StateFile { name: "identity", kind: 107 };
 
-/// First version of the file's content, and part of the second.
-#[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-struct IdentityV1 {
-    node: u64,
-    cluster: String,
-    lives: Vec<(u32, u16)>,
-    lost: Vec<u32>,
-}
-
-/// Content of the file.
-#[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-struct IdentityV2 {
-    of_node: IdentityV1,
-    /// [`UNKNOWN`] if the file has the first version.
-    cluster_id: [u8; 32],
-}
-
-/// The node and the cluster to which a data directory belongs.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Owner {
-    /// The node.
-    pub node: NodeId,
-    /// Name of the cluster.
-    pub cluster: String,
-    /// Id of the cluster, or [`UNKNOWN`].
-    pub cluster_id: [u8; 32],
-}
-
-/// Identity of this node.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// Identity of this node. Frozen, because it is the content of the file.
+#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Identity {
-    node: NodeId,
-    cluster: String,
-    cluster_id: [u8; 32],
+    pub(super) node: NodeId,
+    pub(super) cluster: String,
+    #[rkyv(with = AsVec)]
     lives: BTreeMap<GroupId, u16>,
+    #[rkyv(with = AsVec)]
     lost: BTreeSet<GroupId>,
+    pub(super) cluster_id: [u8; 32],
 }
 
-async fn read(disk: &dyn Disk) -> io::Result<Option<IdentityV2>> {
-    if !disk.list(DIR).await?.iter().any(|name| name == NAME) {
-        return Ok(None);
-    }
-    let bytes = nethical_env::read_all(disk, &format!("{DIR}/{NAME}")).await?;
-    let (header, body, _) = frame::decode(&bytes).map_err(|error| bad(error.to_string()))?;
-    let found = match header.kind {
-        KIND_IDENTITY => rkyv::from_bytes::<IdentityV2, Error>(body),
-        KIND_WITHOUT_ID => {
-            rkyv::from_bytes::<IdentityV1, Error>(body).map(|of_node| IdentityV2 { of_node, cluster_id: UNKNOWN })
-        }
-        kind => return Err(bad(format!("frame kind {kind}"))),
-    };
-    found.map(Some).map_err(|error| bad(error.to_string()))
-}
+encoded!(Identity);
 
 fn bad(why: String) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, format!("{DIR}/{NAME}: {why}"))
+    io::Error::new(io::ErrorKind::InvalidData, format!("{DIR}/{}: {why}", FILE.name))
 }
 
 /// Beginning of a cluster's id, for people.
@@ -93,11 +49,10 @@ pub fn short(cluster_id: &[u8; 32]) -> String {
 }
 
 /// Says that a data directory belongs to a cluster with this id, and not to the keyring's. `None`
-/// if it is the same one, or if the directory does not say.
+/// if it is the same one.
 pub fn another_cluster(cluster_id: &[u8; 32], keyring: &Keyring) -> Option<String> {
     let (found, own, name) = (short(cluster_id), short(&keyring.cluster_id), &keyring.cluster);
-    let is_other = *cluster_id != UNKNOWN && *cluster_id != keyring.cluster_id;
-    is_other.then(|| {
+    (*cluster_id != keyring.cluster_id).then(|| {
         format!(
             "the data directory belongs to cluster {found}, but the keyring is of cluster {own} (both are called {name:?}): this is another cluster's disk. Nothing was changed"
         )
@@ -115,35 +70,22 @@ pub fn life_of(replica: u64) -> u16 {
 }
 
 impl Identity {
-    /// Owner of a data directory. `None` if the directory is new.
-    pub async fn owner(disk: &dyn Disk) -> io::Result<Option<Owner>> {
-        let owner = |IdentityV2 { of_node, cluster_id }: IdentityV2| Owner {
-            node: NodeId(of_node.node),
-            cluster: of_node.cluster,
-            cluster_id,
-        };
-        Ok(read(disk).await?.map(owner))
+    /// Reads the identity in a data directory, whoever owns it. `None` if the directory is new.
+    pub(super) async fn read(disk: &dyn Disk) -> io::Result<Option<Self>> {
+        FILE.read::<Self>(disk).await?.transpose().map_err(bad)
     }
 
     /// Reads the file of a node in the keyring's cluster. Returns a new identity if there is none.
-    /// Adds the cluster's id to a file without one, durably. Fails if the file is damaged or if it
-    /// belongs to another node or cluster.
+    /// Fails if the file is damaged or if it belongs to another node or cluster.
     pub async fn load(disk: &Arc<dyn Disk>, node: NodeId, keyring: &Keyring) -> io::Result<Self> {
-        let (cluster, cluster_id) = (keyring.cluster.clone(), keyring.cluster_id);
-        let fresh = Self { node, cluster, cluster_id, lives: BTreeMap::new(), lost: BTreeSet::new() };
-        let Some(IdentityV2 { of_node: found, cluster_id }) = read(&**disk).await? else { return Ok(fresh) };
-        if (found.node, &found.cluster) != (node.0, &fresh.cluster) {
+        let Some(found) = Self::read(&**disk).await? else {
+            let (cluster, cluster_id) = (keyring.cluster.clone(), keyring.cluster_id);
+            return Ok(Self { node, cluster, cluster_id, lives: BTreeMap::new(), lost: BTreeSet::new() });
+        };
+        if (found.node, &found.cluster) != (node, &keyring.cluster) {
             return Err(bad(format!("the data is of node {} in cluster {:?}", found.node, found.cluster)));
         }
-        if let Some(why) = another_cluster(&cluster_id, keyring) {
-            return Err(bad(why));
-        }
-        let lives = found.lives.into_iter().map(|(group, life)| (GroupId(group), life)).collect();
-        let identity = Self { lives, lost: found.lost.into_iter().map(GroupId).collect(), ..fresh };
-        if cluster_id == UNKNOWN {
-            identity.save(disk).await?;
-        }
-        Ok(identity)
+        another_cluster(&found.cluster_id, keyring).map_or(Ok(found), |why| Err(bad(why)))
     }
 
     /// This node's replica of a group, if it has begun a life.
@@ -177,16 +119,7 @@ impl Identity {
 
     /// Saves the identity durably.
     pub async fn save(&self, disk: &Arc<dyn Disk>) -> io::Result<()> {
-        let of_node = IdentityV1 {
-            node: self.node.0,
-            cluster: self.cluster.clone(),
-            lives: self.lives.iter().map(|(group, life)| (group.0, *life)).collect(),
-            lost: self.lost.iter().map(|group| group.0).collect(),
-        };
-        let content = IdentityV2 { of_node, cluster_id: self.cluster_id };
-        let body = rkyv::to_bytes::<Error>(&content).expect("encoding into memory cannot fail");
-        disk.create_dir(DIR).await?;
-        nethical_env::replace(&**disk, DIR, NAME, Bytes::from(frame::encode(KIND_IDENTITY, 0, &body))).await
+        FILE.write(&**disk, self).await
     }
 }
 
@@ -210,24 +143,5 @@ mod tests {
         let why = Identity::load(&disk, NodeId(2), &keyring(9)).await.expect_err("another's").to_string();
         assert!(why.contains("belongs to cluster 01010101…, but the keyring is of cluster 09090909…"), "{why}");
         assert!(why.contains(r#"both are called "bank""#), "{why}");
-    }
-
-    #[tokio::test]
-    async fn a_file_from_before_ids_gets_the_keyrings_as_soon_as_it_is_read() {
-        let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new());
-        let old = IdentityV1 { node: 2, cluster: "bank".to_owned(), lives: vec![(3, 4)], lost: vec![3] };
-        let body = rkyv::to_bytes::<Error>(&old).expect("encoded");
-        disk.create_dir(DIR).await.expect("made");
-        let bytes = Bytes::from(frame::encode(KIND_WITHOUT_ID, 0, &body));
-        nethical_env::replace(&*disk, DIR, NAME, bytes).await.expect("written");
-        let owner = || async { Identity::owner(&*disk).await.expect("readable").expect("there") };
-        assert_eq!(owner().await, Owner { node: NodeId(2), cluster: "bank".to_owned(), cluster_id: UNKNOWN });
-        let identity = Identity::load(&disk, NodeId(2), &keyring(1)).await.expect("it may be its own");
-        assert_eq!(
-            (identity.replica(GroupId(3)), identity.is_lost(GroupId(3))),
-            (Some(replica_id(NodeId(2), 4)), true)
-        );
-        assert_eq!(owner().await.cluster_id, [1; 32]);
-        assert!(Identity::load(&disk, NodeId(2), &keyring(9)).await.is_err());
     }
 }

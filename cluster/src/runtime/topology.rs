@@ -5,28 +5,28 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use rkyv::rancor::Error;
 use tokio::sync::watch;
 
 use nethical_env::Disk;
 use nethical_protocol::ids::{GroupId, NodeId};
+use nethical_protocol::probe;
 use nethical_protocol::ring::RingNode;
-use nethical_protocol::topology::{Member, MemberState, Topology};
-use nethical_protocol::{frame, probe};
+use nethical_protocol::topology::Topology;
 
-use crate::runtime::bootstrap::BootstrapRecordV3;
+use crate::runtime::bootstrap::BootstrapRecordV1;
+use crate::runtime::message::encoded;
 use crate::runtime::options::Options;
+use crate::runtime::state_file::StateFile;
 
-const KIND_TOPOLOGY: u16 = 64;
-const DIR: &str = "state";
-const NAME: &str = "topology";
+const FILE: StateFile = StateFile { name: "topology", kind: 64 };
+
+encoded!(Topology);
 
 /// Newest known topology, shared with everybody who waits for changes.
 pub struct TopologyWatch {
     topology: watch::Sender<Arc<Topology>>,
     is_current: watch::Sender<bool>,
-    bootstrap_record: watch::Sender<Option<Arc<BootstrapRecordV3>>>,
+    bootstrap_record: watch::Sender<Option<Arc<BootstrapRecordV1>>>,
     own: NodeId,
     partitions: u32,
 }
@@ -92,11 +92,11 @@ pub fn groups_of(partitions: u32) -> impl Iterator<Item = GroupId> + use<> {
 }
 
 /// Topology at bootstrap, as recorded.
-pub fn of_bootstrap(record: &BootstrapRecordV3, options: &Options) -> Topology {
+pub fn of_bootstrap(record: &BootstrapRecordV1, options: &Options) -> Topology {
     let node = |(node, region): &(u64, String)| RingNode { node: NodeId(*node), region: region.clone() };
-    let nodes: Vec<RingNode> = record.layout.nodes.iter().map(node).collect();
-    let replicas = if record.replicas == 0 { options.replicas } else { record.replicas as usize };
-    with_addresses(Topology::bootstrapped(&nodes, groups_of(record.layout.partitions), replicas), options)
+    let nodes: Vec<RingNode> = record.nodes.iter().map(node).collect();
+
+    with_addresses(Topology::bootstrapped(&nodes, groups_of(record.partitions), record.replicas as usize), options)
 }
 
 /// Topology with which a node starts, before it hears of a newer one. A node that joins an existing
@@ -114,40 +114,22 @@ fn with_addresses(mut topology: Topology, options: &Options) -> Topology {
     topology
 }
 
-/// This node as a member that has not reported yet.
-pub fn invited(options: &Options) -> Option<Member> {
-    let own = options.nodes.iter().find(|node| node.node == options.node)?;
-    let addresses = options.addresses.iter().find(|(node, _)| *node == options.node);
-    let addresses = addresses.map(|(_, addresses)| addresses.clone()).unwrap_or_default();
-    Some(Member { node: own.node, region: own.region.clone(), state: MemberState::Invited, addresses })
-}
-
 /// Reads the copy in the data directory. A damaged copy counts as missing.
 pub async fn load(disk: &dyn Disk) -> io::Result<Option<Topology>> {
-    if !disk.list(DIR).await?.iter().any(|name| name == NAME) {
-        return Ok(None);
-    }
-    let bytes = nethical_env::read_all(disk, &format!("{DIR}/{NAME}")).await?;
-    let read = frame::decode(&bytes).ok().filter(|(header, ..)| header.kind == KIND_TOPOLOGY);
-    let topology = read.and_then(|(_, body, _)| rkyv::from_bytes::<Topology, Error>(body).ok());
-    if topology.is_none() {
-        tracing::warn!("the copy of the topology is damaged");
-    }
-    Ok(topology)
+    let Some(topology) = FILE.read::<Topology>(disk).await? else { return Ok(None) };
+    Ok(topology.inspect_err(|_| tracing::warn!("the copy of the topology is damaged")).ok())
 }
 
 /// Saves the copy durably.
 pub async fn save(disk: &Arc<dyn Disk>, topology: &Topology) -> io::Result<()> {
-    let body = rkyv::to_bytes::<Error>(topology).expect("encoding into memory cannot fail");
-    disk.create_dir(DIR).await?;
-    nethical_env::replace(&**disk, DIR, NAME, Bytes::from(frame::encode(KIND_TOPOLOGY, 0, &body))).await?;
+    FILE.write(&**disk, topology).await?;
     probe::observe("topology.saved", &[topology.epoch]);
     Ok(())
 }
 
 impl TopologyWatch {
     /// Bootstrap record of the cluster, after it is known and matches the configuration.
-    pub fn bootstrap_record(&self) -> Option<Arc<BootstrapRecordV3>> {
+    pub fn bootstrap_record(&self) -> Option<Arc<BootstrapRecordV1>> {
         self.bootstrap_record.borrow().clone()
     }
 
@@ -159,7 +141,7 @@ impl TopologyWatch {
     }
 
     /// Uses a bootstrap record that matches the configuration.
-    pub fn set_bootstrap_record(&self, record: BootstrapRecordV3, options: &Options) {
+    pub fn set_bootstrap_record(&self, record: BootstrapRecordV1, options: &Options) {
         self.learn(&of_bootstrap(&record, options));
         self.bootstrap_record.send_replace(Some(Arc::new(record)));
     }
@@ -217,9 +199,12 @@ impl TopologyWatch {
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
+
     use nethical_fakes::MemoryDisk;
 
     use super::*;
+    use crate::runtime::state_file::DIR;
 
     fn topology(epoch: u64, partitions: u32) -> Topology {
         let node = RingNode { node: NodeId(1), region: "eu-west-1".to_owned() };
@@ -232,7 +217,7 @@ mod tests {
         assert_eq!(load(&*disk).await.expect("a disk"), None);
         save(&disk, &topology(3, 2)).await.expect("a disk");
         assert_eq!(load(&*disk).await.expect("a disk"), Some(topology(3, 2)));
-        nethical_env::replace(&*disk, DIR, NAME, Bytes::from_static(b"torn")).await.expect("a disk");
+        nethical_env::replace(&*disk, DIR, FILE.name, Bytes::from_static(b"torn")).await.expect("a disk");
         assert_eq!(load(&*disk).await.expect("a disk"), None);
     }
 
