@@ -226,6 +226,7 @@ impl AskV1 {
                 | Self::CanaryBundle { .. }
                 | Self::PutQuarantine(_)
                 | Self::LiftLegalHold { .. }
+                | Self::Signing(SigningAskV1::Rotate { .. } | SigningAskV1::Cosigner { .. })
                 | Self::PutCredential { .. }
                 | Self::RevokeCredential { .. }
                 | Self::PutIssuer(_)

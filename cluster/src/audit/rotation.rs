@@ -39,7 +39,6 @@ use crate::audit::signing::signing_seeds::public_of;
 use crate::audit::signing::{self, CheckpointSigner, check_heard, in_force, own_public};
 use crate::control::ControlClient;
 use crate::control::change::{self, await_revision, commit};
-use crate::control::messages::{ChangeResponseV1, ChangeRulesV1, TurnKeyV1};
 use crate::replicas::leaders::{confirmed_leader, control_here, control_leader};
 use crate::replicas::{LocalReplicas, Plain};
 use crate::rules::cache::Rules;
@@ -362,11 +361,7 @@ async fn propose(
     control: &Plain<ControlMachine>,
     ask: SigningAskV1,
 ) -> Result<(), Problem> {
-    match change::propose_here(&rotation.control, control, "", AskV1::Signing(ask)).await {
-        ChangeResponseV1::Ack(_) => Ok(()),
-        ChangeResponseV1::Problem(problem) => Err(problem),
-        ChangeResponseV1::NotLeader(_) => Err(Problem::new(Code::NotLeader, "another node leads the control group")),
-    }
+    change::propose_here(&rotation.control, control, "", AskV1::Signing(ask)).await.map(drop)
 }
 
 async fn call(rotation: &KeyRotation, node: NodeId, ask: &SeedsRequestV1) -> Option<SeedsResponseV1> {
@@ -469,7 +464,7 @@ async fn turn_own_here(rotation: &Arc<KeyRotation>, by: &str, reason: String) ->
         }
     };
     nethical_env::pass(&*rotation.world.clock, "seeds.own").await;
-    change::change_by(&rotation.control, by, ChangeRulesV1::TurnKey(TurnKeyV1::Node { node, before, public, reason }))
+    change::change_by(&rotation.control, by, AskV1::Signing(SigningAskV1::Cosigner { node, before, public, reason }))
         .await
 }
 
@@ -501,8 +496,7 @@ async fn rotate_keys(
     let ack = match node {
         Some(node) => turn_own(&rotation, &caller.credential, NodeId(node), reason).await?,
         None => {
-            commit(rotation.control.clone(), caller, ChangeRulesV1::TurnKey(TurnKeyV1::Cluster { overlap_s, reason }))
-                .await?
+            commit(rotation.control.clone(), caller, AskV1::Signing(SigningAskV1::Rotate { overlap_s, reason })).await?
         }
     };
     await_revision(&rotation.control, ack.revision).await;

@@ -25,7 +25,7 @@ use nethical_protocol::size::encoded_bytes;
 use nethical_protocol::topology::Topology;
 
 use crate::control::ControlClient;
-use crate::control::messages::{ChangeRequestV1, ChangeResponseV1, ChangeRulesV1, KIND_NUDGE, TurnKeyV1};
+use crate::control::messages::{ChangeRequestV1, ChangeResponseV1, ChangeRulesV1, KIND_NUDGE};
 use crate::control::paces::account_of;
 use crate::replicas::Plain;
 use crate::replicas::leaders::{CALL_TIMEOUT, confirmed_leader, control_leader, look_for_control};
@@ -33,10 +33,9 @@ use crate::rules::compiled::Prepared;
 use crate::rules::ended::TenantEndedV1;
 use crate::rules::legal_holds::LegalHoldV1;
 use crate::rules::policies::Bundles;
-use crate::rules::signing_keys::SigningAskV1;
 use crate::rules::topology::{self, TopologyChangeV1};
 use crate::rules::{AskV1, Awaited, ChangeV1, Changed, ControlEntryV1, ControlMachine, ErasureV1};
-use crate::runtime::rpc::REQUEST_TIMEOUT;
+use crate::runtime::rpc::{LeaderError, REQUEST_TIMEOUT};
 
 /// Maximum wait for the acknowledgement. After it, the change is reported as pending.
 const ACK_TIMEOUT: Duration = Duration::from_secs(3);
@@ -47,25 +46,14 @@ const CHANGE_BYTES_MAX: usize = ENTRY_BYTES_MAX - 4_096;
 impl ChangeRequestV1 {
     /// Makes a change of the rules, if this node leads the control group.
     pub(crate) async fn handle(self, client: Arc<ControlClient>, _: NodeId) -> ChangeResponseV1 {
-        change_here(&client, self).await
-    }
-}
-
-async fn change_here(client: &Arc<ControlClient>, ask: ChangeRequestV1) -> ChangeResponseV1 {
-    let control = match confirmed_leader(&client.replicas).await {
-        Ok(control) => control,
-        Err(hint) => return ChangeResponseV1::NotLeader(hint),
-    };
-    let view = client.rules.view();
-    let tenant = view.credentials().get(&ask.by).map(|asking| asking.tenant.as_str());
-    if let Some(account) = account_of(&ask, tenant)
-        && let Err(problem) = client.paces.count(&account, client.world.clock.now())
-    {
-        return ChangeResponseV1::Problem(problem);
-    }
-    match complete(client, &control, ask.change) {
-        Ok(change) => propose_here(client, &control, &ask.by, change).await,
-        Err(problem) => ChangeResponseV1::Problem(problem),
+        let control = confirmed_leader(&client.replicas).await?;
+        let view = client.rules.view();
+        let tenant = view.credentials().get(&self.by).map(|asking| asking.tenant.as_str());
+        if let Some(account) = account_of(&self, tenant) {
+            client.paces.count(&account, client.world.clock.now())?;
+        }
+        let change = complete(&client, &control, self.change)?;
+        Ok(propose_here(&client, &control, &self.by, change).await?)
     }
 }
 
@@ -92,25 +80,17 @@ pub(crate) async fn propose_here(
     control: &Plain<ControlMachine>,
     by: &str,
     change: AskV1,
-) -> ChangeResponseV1 {
-    let now_ns = match stamp(client, &change) {
-        Ok(now_ns) => now_ns,
-        Err(problem) => return ChangeResponseV1::Problem(problem),
-    };
-    let awaited = change.awaited();
+) -> Result<ControlAck, Problem> {
+    let (now_ns, awaited) = (stamp(client, &change)?, change.awaited());
     let entry = ControlEntryV1::Change(ChangeV1 { now_ns, by: by.to_owned(), change });
-    let unknown =
-        || ChangeResponseV1::Problem(Problem::new(Code::OutcomeUnknown, "the control group did not answer in time"));
-    let Ok(reply) = control.group.propose(entry.to_bytes()).await else { return unknown() };
-    match timeout(&*client.world.clock, CALL_TIMEOUT, reply).await {
-        Some(Ok(reply)) => match reply.get::<Changed>().as_deref() {
-            Some(Changed::Refused(problem)) => ChangeResponseV1::Problem(problem.clone()),
-            Some(Changed::Revision(revision) | Changed::Unchanged(revision)) => {
-                ChangeResponseV1::Ack(acknowledge(client, control, *revision, awaited).await)
-            }
-            None => unknown(),
-        },
-        _ => unknown(),
+    let unknown = || Problem::new(Code::OutcomeUnknown, "the control group did not answer in time");
+    let reply = control.group.propose(entry.to_bytes()).await.map_err(|_| unknown())?;
+    let Some(Ok(reply)) = timeout(&*client.world.clock, CALL_TIMEOUT, reply).await else { return Err(unknown()) };
+    match reply.get::<Changed>().as_deref().ok_or_else(unknown)? {
+        Changed::Refused(problem) => Err(problem.clone()),
+        Changed::Revision(revision) | Changed::Unchanged(revision) => {
+            Ok(acknowledge(client, control, *revision, awaited).await)
+        }
     }
 }
 
@@ -151,10 +131,6 @@ fn complete(client: &ControlClient, control: &Plain<ControlMachine>, ask: Change
             let id = known.ok_or_else(|| client.rules.no_tenant(&tenant))?;
             AskV1::EndTenant(TenantEndedV1 { tenant, id, reason, at_ns: 0 })
         }
-        ChangeRulesV1::TurnKey(ask) => AskV1::Signing(match ask {
-            TurnKeyV1::Cluster { reason, overlap_s } => SigningAskV1::Rotate { reason, overlap_s },
-            TurnKeyV1::Node { node, before, public, reason } => SigningAskV1::Cosigner { node, before, public, reason },
-        }),
     })
 }
 
@@ -279,14 +255,14 @@ pub async fn change_by(
     while clock.now() < until {
         let asked = control_leader(&client.replicas);
         let answer = match asked {
-            Some(leader) if leader == client.options.node => change_here(client, ask.clone()).await,
-            Some(leader) => change_at(client, leader, &ask).await?,
-            None => ChangeResponseV1::NotLeader(None),
+            Some(leader) if leader == client.options.node => ask.clone().handle(client.clone(), leader).await,
+            Some(leader) => change_at(client, leader, &ask).await,
+            None => Err(LeaderError::NotLeader(None)),
         };
         match answer {
-            ChangeResponseV1::Ack(ack) => return Ok(ack),
-            ChangeResponseV1::Problem(told) => return Err(told),
-            ChangeResponseV1::NotLeader(hint) => {
+            Ok(ack) => return Ok(ack),
+            Err(LeaderError::Problem(told)) => return Err(told),
+            Err(LeaderError::NotLeader(hint)) => {
                 look_for_control(&client.replicas, asked, hint);
                 problem = Problem::new(Code::NoQuorum, "the control group has no leader now").retry_after_ms(500);
             }
@@ -306,15 +282,15 @@ fn check_size(ask: &ChangeRequestV1) -> Result<(), Problem> {
 }
 
 /// Sends a change to another node. Fails if its outcome is unknown.
-async fn change_at(client: &ControlClient, leader: NodeId, ask: &ChangeRequestV1) -> Result<ChangeResponseV1, Problem> {
+async fn change_at(client: &ControlClient, leader: NodeId, ask: &ChangeRequestV1) -> ChangeResponseV1 {
     let asked = client.rpc.call(leader, ask, ACK_TIMEOUT + CALL_TIMEOUT);
     match client.replicas.while_leading(GroupId::CONTROL, leader, asked).await {
-        Some(Ok(Some(answer))) => Ok(answer),
-        Some(Err(TransportError::Lost { why, .. })) => Err(Problem::new(Code::OutcomeUnknown, why)),
-        Some(_) => Ok(ChangeResponseV1::NotLeader(None)),
+        Some(Ok(Some(answer))) => answer,
+        Some(Err(TransportError::Lost { why, .. })) => Err(Problem::new(Code::OutcomeUnknown, why).into()),
+        Some(_) => Err(LeaderError::NotLeader(None)),
         None => {
             look_for_control(&client.replicas, Some(leader), None);
-            Err(Problem::new(Code::OutcomeUnknown, "the control group's leader fell silent"))
+            Err(Problem::new(Code::OutcomeUnknown, "the control group's leader fell silent").into())
         }
     }
 }
@@ -359,6 +335,7 @@ mod tests {
 
     use super::*;
     use crate::control::leader_memory::Heard;
+    use crate::rules::signing_keys::SigningAskV1;
 
     /// The node may have been cut off, and still admit callers by the rules of an earlier leader.
     #[test]
@@ -394,7 +371,7 @@ mod tests {
                 by: text(),
                 at_ns: 0,
             }),
-            AskV1::Signing(SigningAskV1::Rotate { reason: text(), overlap_s: 0 }),
+            AskV1::Signing(SigningAskV1::Retire { generation: 1 }),
             AskV1::Topology(TopologyChangeV1 { bootstrapped: None, change: Change::Unpinned { group: GroupId::META } }),
             AskV1::EndTenant(TenantEndedV1 { tenant: name(), id, reason: text(), at_ns: 0 }),
         ] {

@@ -1,12 +1,12 @@
 //! Messages about changes of the cluster's rules.
 
 use nethical_protocol::control::{ControlAck, EraseSpec, TenantSpec};
-use nethical_protocol::error::Problem;
 use nethical_protocol::settings::retention::LegalHoldSpec;
 use nethical_protocol::topology::Change;
 
 use crate::rules::{AskV1, RulesPageV1};
 use crate::runtime::message::message;
+use crate::runtime::rpc::leader_responses;
 
 /// Control leader → nodes: new events exist. Body and answer are empty.
 pub const KIND_NUDGE: u16 = 50;
@@ -55,8 +55,6 @@ message! {
         Erase(EraseSpec),
         /// Set a legal hold.
         SetLegalHold(LegalHoldSpec),
-        /// Rotate a signing key.
-        TurnKey(TurnKeyV1),
         /// Change the members, or the nodes of a group.
         Topology(Change),
         /// End a tenant.
@@ -67,38 +65,11 @@ message! {
             reason: String,
         },
     }
+}
 
-    /// Result of a change.
-    enum ChangeResponseV1 {
-        /// The change was made.
-        Ack(ControlAck),
-        /// The change failed, or its result is unknown.
-        Problem(Problem),
-        /// Not the leader. Names the node to ask, if known.
-        NotLeader(Option<u64>),
-    }
-
-    /// Key to rotate.
-    enum TurnKeyV1 {
-        /// Signing key of the cluster.
-        Cluster {
-            /// Reason.
-            reason: String,
-            /// Time in seconds during which both the old and the new key sign.
-            overlap_s: u64,
-        },
-        /// Key with which a node vouches.
-        Node {
-            /// The node.
-            node: u64,
-            /// Previous public key.
-            before: [u8; 32],
-            /// New public key.
-            public: [u8; 32],
-            /// Reason.
-            reason: String,
-        },
-    }
+leader_responses! {
+    /// The change was made. After a problem, its result may be unknown.
+    ChangeResponseV1 = ControlAck;
 }
 
 impl From<AskV1> for ChangeRulesV1 {

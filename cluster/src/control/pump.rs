@@ -211,6 +211,8 @@ async fn give_first_policy(client: &Arc<ControlClient>) {
     }
     let Ok(control) = confirmed_leader(&client.replicas).await else { return };
     if lacks(&control) {
-        propose_here(client, &control, "", AskV1::FirstPolicy { digest: Sha256::digest(&text).into(), text }).await;
+        // A proposal that fails is made again in the next round.
+        let _ =
+            propose_here(client, &control, "", AskV1::FirstPolicy { digest: Sha256::digest(&text).into(), text }).await;
     }
 }

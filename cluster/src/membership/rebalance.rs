@@ -13,7 +13,7 @@ use nethical_protocol::sometimes;
 use nethical_protocol::topology::{Addresses, Change, MemberState, Topology};
 
 use crate::control::change::{change, propose_here};
-use crate::control::messages::{ChangeResponseV1, ChangeRulesV1};
+use crate::control::messages::ChangeRulesV1;
 use crate::membership::Membership;
 use crate::replicas::leaders::{confirmed_leader, control_here};
 use crate::rules::topology::TopologyChangeV1;
@@ -81,9 +81,8 @@ async fn step(membership: &Arc<Membership>, stale: Option<NodeId>) {
     tracing::info!(change = ?next, "the topology changes");
     let ask = AskV1::Topology(TopologyChangeV1 { bootstrapped: Some(topology), change: next });
     match propose_here(&membership.control, &control, "", ask).await {
-        ChangeResponseV1::Ack(_) => sometimes!(true, "a partition was placed on other nodes"),
-        ChangeResponseV1::Problem(problem) => tracing::debug!(%problem, "the topology changes later"),
-        ChangeResponseV1::NotLeader(_) => {}
+        Ok(_) => sometimes!(true, "a partition was placed on other nodes"),
+        Err(problem) => tracing::debug!(%problem, "the topology changes later"),
     }
 }
 
