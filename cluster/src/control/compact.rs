@@ -9,7 +9,7 @@ use nethical_protocol::limits::CONTROL_REVISIONS_RETAINED;
 use nethical_protocol::probe;
 
 use crate::control::ControlClient;
-use crate::replicas::leaders::{CALL_TIMEOUT, control_here};
+use crate::replicas::leaders::{CALL_TIMEOUT, control_led_here};
 use crate::rules::ControlEntryV1;
 
 /// Interval between two checks of the history.
@@ -23,14 +23,14 @@ pub async fn run(client: Arc<ControlClient>) {
     loop {
         clock.sleep(CHECK_EVERY).await;
         // The number of partitions is certain only with the bootstrap record.
-        let Some(control) = control_here(&client.replicas).filter(|_| client.topology.bootstrap_record().is_some())
+        let Some(control) = control_led_here(&client.replicas).filter(|_| client.topology.bootstrap_record().is_some())
         else {
             continue;
         };
-        let leads = control.group.leadership().borrow().here;
+
         let through = client.heard.applied_by_all(client.topology.partitions());
         let revisions_min = probe::knob("control.compact-revisions", COMPACT_REVISIONS);
-        let is_due = leads && control.machine.lock().state.is_compaction_due(through, revisions_min);
+        let is_due = control.machine.lock().state.is_compaction_due(through, revisions_min);
         if !is_due {
             continue;
         }

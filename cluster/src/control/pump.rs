@@ -21,7 +21,7 @@ use crate::control::change::{change, propose_here};
 use crate::control::messages::{ChangeRulesV1, FetchRulesRequestV1, FetchRulesResponseV1};
 use crate::decide::replica::PartitionReplica;
 use crate::replicas::Plain;
-use crate::replicas::leaders::{CALL_TIMEOUT, confirmed_leader, control_here, control_leader, look_for_control};
+use crate::replicas::leaders::{CALL_TIMEOUT, confirmed_leader, control_leader, control_led_here, look_for_control};
 use crate::rules::{AskV1, ControlMachine};
 
 /// Interval between fetches without a notification.
@@ -200,9 +200,8 @@ pub async fn attend(client: Arc<ControlClient>) {
 /// one. Apply makes the final check: this leader's state may be behind its log, or an administrator
 /// may be faster.
 async fn give_first_policy(client: &Arc<ControlClient>) {
-    let leads = control_here(&client.replicas).is_some_and(|control| control.group.leadership().borrow().here);
     let lacks = |control: &Plain<ControlMachine>| !control.machine.lock().state.has_had_policy();
-    if !leads || !control_here(&client.replicas).is_some_and(|control| lacks(&control)) {
+    if !control_led_here(&client.replicas).is_some_and(|control| lacks(&control)) {
         return;
     }
     let text = client.options.first_policy.clone();

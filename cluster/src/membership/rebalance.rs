@@ -3,7 +3,7 @@
 //! [`Topology::next`](nethical_protocol::topology::Topology::next) chooses one change at a time.
 //! Each is a control event, so the next leader continues where this one stopped.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,7 +15,8 @@ use nethical_protocol::topology::{Addresses, Change, MemberState, Topology};
 use crate::control::change::{change, propose_here};
 use crate::control::messages::ChangeRulesV1;
 use crate::membership::Membership;
-use crate::replicas::leaders::{confirmed_leader, control_here};
+use crate::membership::placements::present;
+use crate::replicas::leaders::{confirmed_leader, control_led_here};
 use crate::rules::topology::TopologyChangeV1;
 use crate::rules::{self, AskV1};
 
@@ -47,7 +48,7 @@ pub async fn run(membership: Arc<Membership>) {
         membership.world.clock.sleep(ROUND).await;
         report(&membership).await;
         let stale = invitations.stale(&membership.topology.now(), membership.world.clock.now());
-        if control_here(&membership.replicas).is_some_and(|control| control.group.leadership().borrow().here) {
+        if control_led_here(&membership.replicas).is_some() {
             step(&membership, stale).await;
         }
     }
@@ -74,8 +75,7 @@ async fn step(membership: &Arc<Membership>, stale: Option<NodeId>) {
     // This node's copy may be behind what its own log has.
     let known = rules::topology::of(control.machine.lock().state.events());
     let topology = known.unwrap_or_else(|| (*membership.topology.now()).clone());
-    let own = membership.options.node;
-    let present: BTreeSet<NodeId> = membership.world.directory.present().into_iter().chain([own]).collect();
+    let present = present(membership);
     let ended = stale.map(|node| Change::Became { node, state: MemberState::Left });
     let Some(next) = ended.or_else(|| topology.next(&present, &membership.machine.short())) else { return };
     tracing::info!(change = ?next, "the topology changes");

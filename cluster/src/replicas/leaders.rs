@@ -76,11 +76,16 @@ pub(crate) fn control_here(replicas: &LocalReplicas) -> Option<Plain<ControlMach
     replicas.control.read().clone()
 }
 
+/// This node's replica of the control group, if it is the leader. No quorum has confirmed that.
+pub(crate) fn control_led_here(replicas: &LocalReplicas) -> Option<Plain<ControlMachine>> {
+    control_here(replicas).filter(|control| control.group.leadership().borrow().here)
+}
+
 /// Node to ask as leader of the control group: this node if it leads, else the last one that was
 /// named, the one that this node's replica follows, or any member.
 pub(crate) fn control_leader(replicas: &LocalReplicas) -> Option<NodeId> {
     let own = replicas.options.node;
-    if control_here(replicas).is_some_and(|control| control.group.leadership().borrow().here) {
+    if control_led_here(replicas).is_some() {
         return Some(own);
     }
     let named = *replicas.control_hint.lock();
@@ -119,10 +124,7 @@ fn candidates(replicas: &LocalReplicas) -> impl Iterator<Item = NodeId> + use<> 
 /// This node's replica of the control group, if a quorum has just confirmed it as leader.
 pub(crate) async fn confirmed_leader(replicas: &LocalReplicas) -> Result<Plain<ControlMachine>, Option<u64>> {
     let hint = || replicas.followed(GroupId::CONTROL).map(|node| node.0);
-    let control = control_here(replicas).ok_or_else(hint)?;
-    if !control.group.leadership().borrow().here {
-        return Err(hint());
-    }
+    let control = control_led_here(replicas).ok_or_else(hint)?;
     match timeout(&*replicas.world.clock, CALL_TIMEOUT, control.group.confirm()).await {
         Some(Ok(())) => Ok(control),
         _ => Err(None),

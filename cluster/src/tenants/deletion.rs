@@ -18,7 +18,7 @@ use nethical_protocol::sometimes;
 
 use crate::control::change::change;
 use crate::decide::replica::PartitionReplica;
-use crate::replicas::leaders::{ask_leader, confirmed_lead, control_here};
+use crate::replicas::leaders::{ask_leader, confirmed_lead, control_led_here};
 use crate::rules::AskV1;
 use crate::rules::ended::{Ending, TenantErasedV1};
 use crate::runtime::message::message;
@@ -60,7 +60,7 @@ leader_responses! {
 pub async fn attend(tenants: Arc<Tenants>) {
     loop {
         tenants.world.clock.sleep(LOOK_EVERY).await;
-        if !control_here(&tenants.replicas).is_some_and(|control| control.group.leadership().borrow().here) {
+        if control_led_here(&tenants.replicas).is_none() {
             continue;
         }
         let view = tenants.rules.view();
