@@ -36,11 +36,8 @@ const _: () = assert!(AGENTS_PAGE_MAX < ANSWER_MAX);
 /// One page of agents.
 pub async fn list(agents: Arc<Agents>, query: AgentQuery) -> Result<AgentList, Problem> {
     let limit = query.limit.unwrap_or(PAGE_DEFAULT).clamp(1, AGENTS_PAGE_MAX);
-    let (view, sort) = (agents.rules.view(), query.sort);
-    let tenant = match &query.tenant {
-        Some(name) => Some(view.tenant(name).ok_or_else(|| agents.rules.no_tenant(name))?.id),
-        None => None,
-    };
+    let sort = query.sort;
+    let tenant = agents.rules.tenant_filter(query.tenant.as_deref())?;
     let after = query.cursor.as_deref().map(|cursor| place_in(sort, cursor)).transpose()?;
     let count = limit as u64 + 1;
     let ask = AgentsRequestV1 { group: 0, tenant, state: query.state, only: Vec::new(), sort, after, count };
@@ -49,14 +46,18 @@ pub async fn list(agents: Arc<Agents>, query: AgentQuery) -> Result<AgentList, P
     let has_more = found.len() > limit;
     found.truncate(limit);
     let cursor = found.last().filter(|_| has_more).map(|last| cursor_of(sort, &last.place));
-    let tenants: BTreeMap<KeyedId, &str> =
-        view.tenants().map(|tenant| (tenant.id, tenant.spec.tenant.as_str())).collect();
-    Ok(AgentList { agents: found.into_iter().map(|agent| listed(&tenants, agent)).collect(), awaiting, cursor })
+    let view = agents.rules.view();
+    let tenant_name = view.tenant_names();
+    Ok(AgentList {
+        agents: found.into_iter().map(|agent| listed(tenant_name(agent.place.tenant), agent)).collect(),
+        awaiting,
+        cursor,
+    })
 }
 
-fn listed(tenants: &BTreeMap<KeyedId, &str>, found: ListedAgentV1) -> ListedAgent {
+fn listed(tenant: String, found: ListedAgentV1) -> ListedAgent {
     let ListedAgentV1 { place, name, report, last_ns } = found;
-    let tenant = tenants.get(&place.tenant).map_or_else(|| place.tenant.to_string(), |name| (*name).to_owned());
+
     let unnamed = name.is_none();
     let agent = name.unwrap_or_else(|| place.agent.to_string());
     ListedAgent { agent: shown(tenant, agent, &report), unnamed, last_ns }

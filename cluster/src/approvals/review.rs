@@ -13,7 +13,7 @@ use nethical_audit_store::body::BodyV1;
 use nethical_governance::outcome::ApprovalState;
 use nethical_protocol::api::{ApprovalList, ApprovalQuery, ApprovalView, ApprovalWord};
 use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::ids::{DecisionId, GroupId, KeyedId, LogId};
+use nethical_protocol::ids::{DecisionId, GroupId, LogId};
 use nethical_protocol::limits::APPROVALS_PAGE_MAX;
 
 use crate::approvals::messages::{ApprovalV1, ApprovalsRequestV1, ReviewRequestV1};
@@ -36,7 +36,7 @@ struct PartitionApprovals {
 /// One page of approvals, sorted by id.
 pub async fn list(approvals: Arc<Approvals>, query: ApprovalQuery) -> Result<ApprovalList, Problem> {
     let limit = query.limit.unwrap_or(PAGE_DEFAULT).clamp(1, APPROVALS_PAGE_MAX);
-    let (tenant, state) = (tenant_of(&approvals, &query)?, state_of(&query)?);
+    let (tenant, state) = (approvals.rules.tenant_filter(query.tenant.as_deref())?, state_of(&query)?);
     let after: Option<DecisionId> = match &query.cursor {
         None => None,
         Some(cursor) => {
@@ -92,12 +92,6 @@ fn check_group(approvals: &Approvals, id: DecisionId) -> Result<(), Problem> {
         true => Ok(()),
         false => Err(leader::no_approval(id)),
     }
-}
-
-fn tenant_of(approvals: &Approvals, query: &ApprovalQuery) -> Result<Option<KeyedId>, Problem> {
-    let view = approvals.rules.view();
-    let Some(name) = &query.tenant else { return Ok(None) };
-    view.tenant(name).map(|tenant| Some(tenant.id)).ok_or_else(|| approvals.rules.no_tenant(name))
 }
 
 fn state_of(query: &ApprovalQuery) -> Result<Option<ApprovalState>, Problem> {

@@ -157,8 +157,7 @@ fn check_kept(prepared: &Prepared, control: &Plain<ControlMachine>, digest: &[u8
 /// Converts an erasure to keyed ids, because names must not enter the log.
 fn erasure_of(client: &ControlClient, spec: EraseSpec) -> Result<ErasureV1, Problem> {
     let EraseSpec { tenant, agent, person, reason } = spec;
-    let view = client.rules.view();
-    let keys = &view.tenant(&tenant).ok_or_else(|| client.rules.no_tenant(&tenant))?.keys;
+    let keys = &client.rules.tenant(&tenant)?.keys;
     let (subject, is_person) = match (agent.as_str(), person.as_str()) {
         (agent, "") if !agent.is_empty() => (keys.keyed_id("agent", agent), false),
         ("", person) if !person.is_empty() => (keys.keyed_id("person", person), true),
@@ -299,8 +298,7 @@ async fn change_at(client: &ControlClient, leader: NodeId, ask: &ChangeRequestV1
 pub(crate) fn hold_of(client: &ControlClient, spec: LegalHoldSpec) -> Result<LegalHoldV1, Problem> {
     spec.check()?;
     let LegalHoldSpec { tenant, agent, person, from_ns, to_ns, reason, by } = spec;
-    let view = client.rules.view();
-    let keys = &view.tenant(&tenant).ok_or_else(|| client.rules.no_tenant(&tenant))?.keys;
+    let keys = &client.rules.tenant(&tenant)?.keys;
     let scope = match (agent.as_str(), person.as_str()) {
         ("", "") => LegalScope::Tenant,
         (agent, "") => LegalScope::Agent(keys.keyed_id("agent", agent)),

@@ -4,7 +4,6 @@
 //! Only reads. For a hold on an agent, the agent's name, the person who ordered it and the reason
 //! are in the encrypted body of its record.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,7 +15,7 @@ use nethical_governance::outcome::RuleNumber;
 use nethical_protocol::api::{HeldView, HoldList, HoldQuery};
 use nethical_protocol::control::{ControlAck, HoldScope, HoldSpec};
 use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId, KeyedId, LogId, NodeId};
+use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId, LogId, NodeId};
 use nethical_protocol::limits::{HOLDS_MAX, HOLDS_PAGE_MAX};
 
 use crate::audit::reader::entry::{self, StoredRecord};
@@ -73,10 +72,7 @@ struct PartitionHolds {
 pub async fn list(holds: Arc<Holds>, query: HoldQuery) -> Result<HoldList, Problem> {
     let limit = query.limit.unwrap_or(PAGE_DEFAULT).clamp(1, HOLDS_PAGE_MAX);
     let (view, after) = (holds.rules.view(), After::parse(query.cursor.as_deref())?);
-    let tenant = match &query.tenant {
-        Some(name) => Some(view.tenant(name).ok_or_else(|| holds.rules.no_tenant(name))?.id),
-        None => None,
-    };
+    let tenant = holds.rules.tenant_filter(query.tenant.as_deref())?;
     let groups = holds.topology.partitions();
     let asks: Vec<HeldAgentsRequestV1> = groups
         .filter_map(|group| Some((group.0, after.in_group(group)?)))
@@ -189,13 +185,12 @@ async fn shown(holds: &Arc<Holds>, view: &ControlView, held: &[(LogId, &HeldAgen
     let times: Vec<Option<u64>> = records.iter().map(|found| Some(found.as_ref()?.leaf.now_ns)).collect();
     let found: Vec<StoredRecord> = records.into_iter().flatten().collect();
     let mut opened = entry::open_all(&holds.reader, &found).await.into_iter();
-    let names: BTreeMap<KeyedId, &str> =
-        view.tenants().map(|tenant| (tenant.id, tenant.spec.tenant.as_str())).collect();
+    let tenant_name = view.tenant_names();
     let held = held.iter().zip(times);
     held.map(|((log, held), since_ns)| {
         let body = since_ns.and_then(|_| opened.next());
-        let tenant = names.get(&held.tenant).map_or_else(|| held.tenant.to_string(), |name| (*name).to_owned());
-        of_agent((*log, held, since_ns), tenant, body)
+
+        of_agent((*log, held, since_ns), tenant_name(held.tenant), body)
     })
     .collect()
 }

@@ -33,8 +33,7 @@ const SILENT_MIN: Duration = Duration::from_millis(1_500);
 
 /// Group of an agent. The tenant must exist.
 pub fn group_of_agent(replicas: &LocalReplicas, tenant: &str, agent: &str) -> Result<GroupId, Problem> {
-    let view = replicas.rules.view();
-    let tenant = view.tenant(tenant).ok_or_else(|| replicas.rules.no_tenant(tenant))?;
+    let tenant = replicas.rules.tenant(tenant)?;
     let bootstrap_record = replicas
         .topology
         .bootstrap_record()

@@ -9,13 +9,13 @@ use nethical_audit::keys::Keyring;
 use nethical_env::Env;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::fields::is_slip;
-use nethical_protocol::ids::ControlRevision;
+use nethical_protocol::ids::{ControlRevision, KeyedId};
 use nethical_protocol::limits::TENANTS_OPEN_MAX;
 
 use crate::rules::RulesPageV1;
 use crate::rules::compiled::Prepared;
 use crate::rules::contact::Contact;
-use crate::rules::view::{ControlView, ViewError};
+use crate::rules::view::{ControlView, Tenant, ViewError};
 use crate::runtime::options::Options;
 
 /// This node's copy of the cluster's rules, and how fresh it is.
@@ -67,6 +67,16 @@ impl Rules {
     /// start.
     pub fn check_heard(&self) -> Result<(), Problem> {
         self.contact.check(self.view().revision(), self.world.clock.now())
+    }
+
+    /// A tenant that a caller names. Fails with [`Rules::no_tenant`].
+    pub fn tenant(&self, name: &str) -> Result<Arc<Tenant>, Problem> {
+        self.view().tenant(name).cloned().ok_or_else(|| self.no_tenant(name))
+    }
+
+    /// Keyed id of the tenant to which a query is restricted, if any.
+    pub fn tenant_filter(&self, name: Option<&str>) -> Result<Option<KeyedId>, Problem> {
+        name.map(|name| self.tenant(name).map(|tenant| tenant.id)).transpose()
     }
 
     /// Problem for an unknown tenant. If this node may not have heard of it yet, the caller is

@@ -334,6 +334,12 @@ impl ControlView {
         self.tenants.values()
     }
 
+    /// Returns a function from keyed ids to tenants' names. An unknown id is shown as it is.
+    pub fn tenant_names(&self) -> impl Fn(KeyedId) -> String {
+        let names: BTreeMap<KeyedId, &String> = self.tenants.iter().map(|(name, tenant)| (tenant.id, name)).collect();
+        move |id| names.get(&id).map_or_else(|| id.to_string(), |name| (*name).clone())
+    }
+
     /// Tenants that have ended.
     pub fn ended(&self) -> &Ended {
         &self.ended

@@ -52,8 +52,7 @@ type Noise = Option<(u64, u32)>;
 pub async fn export(stats: Arc<Stats>, decider: Decider, query: AggregateQuery) -> Result<AggregateAnswer, Problem> {
     query.check()?;
     query.check_closed(stats.world.clock.wall_ns())?;
-    let view = stats.rules.view();
-    let tenant = view.tenant(&query.tenant).cloned().ok_or_else(|| stats.rules.no_tenant(&query.tenant))?;
+    let (tenant, view) = (stats.rules.tenant(&query.tenant)?, stats.rules.view());
     let noise = noise_of(&view, &tenant, &query)?;
     let named = named_cells(&view, &query)?;
     let counts = count(&stats, &tenant, &query, &named, noise).await?;
@@ -202,9 +201,7 @@ fn action_of(tenant: &Tenant, query: &AggregateQuery, named: &[String], counts: 
         issued_at_ms: query.issued_at_ms,
         tenant: query.tenant.clone(),
         agent: EXPORT_SUBJECT.to_owned(),
-        session: String::new(),
-        cohort: String::new(),
-        region: String::new(),
+
         kind: ActionKind::DataAccess,
         name: EXPORT_ACTION.to_owned(),
         resource_type: "aggregate".to_owned(),
@@ -212,10 +209,9 @@ fn action_of(tenant: &Tenant, query: &AggregateQuery, named: &[String], counts: 
         args_json: args.to_string(),
         context_json: "{}".to_owned(),
         cost: noise.map(|(epsilon_micros, _)| Cost::charged(EPSILON_UNIT, epsilon_micros)).into_iter().collect(),
-        explain: false,
+
         approval: query.approval.clone(),
-        is_critical: false,
-        wants_receipt: false,
+        ..Action::default()
     }
 }
 

@@ -42,17 +42,13 @@ impl AlarmsRequestV1 {
 
 /// Alarms of all nodes, for one tenant or all.
 pub async fn list(stats: Arc<Stats>, query: AlarmQuery) -> Result<AlarmList, Problem> {
-    let view = stats.rules.view();
-    let only = match &query.tenant {
-        None => None,
-        Some(name) => Some(view.tenant(name).ok_or_else(|| stats.rules.no_tenant(name))?.id),
-    };
+    let only = stats.rules.tenant_filter(query.tenant.as_deref())?;
     let (answers, awaiting) = stats.rpc.gather(&AlarmsRequestV1 {}, TIMEOUT).await;
-    let names: BTreeMap<KeyedId, &str> =
-        view.tenants().map(|tenant| (tenant.id, tenant.spec.tenant.as_str())).collect();
+    let view = stats.rules.view();
+    let tenant_name = view.tenant_names();
     let told = answers.into_iter().flat_map(|(node, answer)| answer.alarms.into_iter().map(move |alarm| (node, alarm)));
     let told = told.filter(|(_, alarm)| only.is_none_or(|tenant| tenant == alarm.tenant));
-    let told = told.map(|(node, alarm)| shown(&names, node, alarm)).collect();
+    let told = told.map(|(node, alarm)| shown(tenant_name(alarm.tenant), node, alarm)).collect();
     let mut alarms = merged(told);
     name_agents(&stats, &mut alarms).await;
     Ok(AlarmList { alarms, awaiting })
@@ -71,9 +67,9 @@ async fn name_agents(stats: &Arc<Stats>, alarms: &mut [AlarmView]) {
     }
 }
 
-fn shown(names: &BTreeMap<KeyedId, &str>, node: u64, alarm: Alarm) -> AlarmView {
+fn shown(tenant: String, node: u64, alarm: Alarm) -> AlarmView {
     AlarmView {
-        tenant: names.get(&alarm.tenant).map_or_else(|| alarm.tenant.to_string(), |name| (*name).to_owned()),
+        tenant,
         pattern: alarm.pattern.as_str().to_owned(),
         explanation: explain(&alarm),
         window_s: alarm.pattern.window_s(),
@@ -160,7 +156,7 @@ mod tests {
         let read =
             AlarmsResponseV1::from_bytes(&AlarmsResponseV1 { alarms: vec![sent.clone()] }.to_bytes()).expect("reads");
         assert_eq!(read.alarms, std::slice::from_ref(&sent));
-        shown(&BTreeMap::from([(KeyedId([1; 16]), "airline")]), node, sent)
+        shown("airline".to_owned(), node, sent)
     }
 
     #[test]

@@ -24,7 +24,7 @@ message! {
     /// Asks a node for its counts.
     struct ScoresRequestV1 {
         /// Tenant to report. `None` reports all together.
-        pub tenant: Option<[u8; 16]>,
+        pub tenant: Option<KeyedId>,
     }
 
     /// Counts of a node.
@@ -36,7 +36,7 @@ message! {
 
 impl ScoresRequestV1 {
     pub(crate) async fn handle(self, stats: Arc<Stats>, _: NodeId) -> ScoresResponseV1 {
-        ScoresResponseV1 { tallies: stats.observers.scores.read(self.tenant.map(KeyedId)).to_vec() }
+        ScoresResponseV1 { tallies: stats.observers.scores.read(self.tenant).to_vec() }
     }
 }
 
@@ -45,12 +45,8 @@ impl ScoresRequestV1 {
 /// # Errors
 /// `unknown-tenant` if the cluster does not know the named tenant.
 pub async fn report(stats: Arc<Stats>, query: ScoreQuery) -> Result<ScoreReport, Problem> {
-    let view = stats.rules.view();
-    let tenant = match &query.tenant {
-        None => None,
-        Some(name) => Some(view.tenant(name).ok_or_else(|| stats.rules.no_tenant(name))?),
-    };
-    let ask = ScoresRequestV1 { tenant: tenant.map(|tenant| tenant.id.0) };
+    let tenant = query.tenant.as_deref().map(|name| stats.rules.tenant(name)).transpose()?;
+    let ask = ScoresRequestV1 { tenant: tenant.as_ref().map(|tenant| tenant.id) };
     let (answers, awaiting) = stats.rpc.gather(&ask, TIMEOUT).await;
     let mut sums = SCORERS.map(|_| Tally::default());
     for counted in answers.values() {

@@ -35,25 +35,16 @@ impl SlaRequestV1 {
 pub async fn list(stats: Arc<Stats>, query: SlaQuery) -> Result<SlaList, Problem> {
     let ask = SlaRequestV1 { tenant: query.tenant.clone(), after: query.cursor.unwrap_or_default() };
     let own = stats.options.node;
-    let answers = match query.scope {
-        SlaScope::All => stats.rpc.ask_all(&ask, TIMEOUT).await,
-        _ => vec![(own, stats.rpc.ask(own, &ask, TIMEOUT).await)],
+    let (answers, awaiting) = match query.scope {
+        SlaScope::All => stats.rpc.gather(&ask, TIMEOUT).await,
+        _ => (BTreeMap::from([(own.0, ask.handle(stats.clone(), own).await)]), Vec::new()),
     };
-    let (mut pages, mut nodes, mut awaiting) = (Vec::new(), Vec::new(), Vec::new());
-    for (node, answer) in answers {
-        match answer {
-            Some(page) => (pages.push(page), nodes.push(node.0)).1,
-            None => awaiting.push(node.0),
-        }
-    }
-    nodes.sort_unstable();
+    let (nodes, pages): (Vec<u64>, Vec<_>) = answers.into_iter().unzip();
     let (mut sums, more) = merge(&pages);
     let cursor = sums.keys().next_back().filter(|_| more).cloned();
     sums.retain(|name, _| stats.rules.view().ended().get(name).is_none());
     if let Some(name) = query.tenant.filter(|name| !sums.contains_key(name)) {
-        if stats.rules.view().tenant(&name).is_none() {
-            return Err(stats.rules.no_tenant(&name));
-        }
+        stats.rules.tenant(&name)?;
         sums.insert(name, WindowTotals::default());
     }
     let tenants = sums.into_iter().map(|(name, counted)| view(&stats, name, &counted)).collect();
