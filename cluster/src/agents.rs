@@ -44,8 +44,8 @@ pub fn register(agents: &Arc<Agents>, handlers: &mut Handlers) {
 async fn show(agents: Arc<Agents>, tenant: String, agent: String) -> Result<AgentView, Problem> {
     let group = group_of_agent(&agents.replicas, &tenant, &agent)?;
     let ask = AgentRequestV1 { tenant: tenant.clone(), agent: agent.clone() };
-    let report = ask_leader(&agents.replicas, group, &ask, REQUEST_TIMEOUT).await?;
-    Ok(agent::shown(tenant, agent, &report))
+    let facts = ask_leader(&agents.replicas, group, &ask, REQUEST_TIMEOUT).await?;
+    Ok(agent::shown(tenant, agent, group, &facts))
 }
 
 rpcs! {

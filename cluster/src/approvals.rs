@@ -3,9 +3,6 @@
 use std::sync::Arc;
 
 use nethical_protocol::api::*;
-use nethical_protocol::control::caller::Caller;
-use nethical_protocol::error::Problem;
-use nethical_protocol::limits::REASON_BYTES_MAX;
 
 use crate::api::Handlers;
 use crate::approvals::messages::{ApprovalsRequestV1, ApprovalsResponseV1, ReviewRequestV1, ReviewResponseV1};
@@ -33,19 +30,20 @@ pub fn register(approvals: &Arc<Approvals>, handlers: &mut Handlers) {
         .of(approvals)
         .on(|approvals, _, ListApprovals { query }| review::list(approvals, query))
         .on(|approvals, _, GetApproval { decision_id }| review::one(approvals, decision_id))
-        .on(|approvals, caller, ApproveAction { decision_id: id, body: ApproveRequest { approver, reason, reach } }| {
-            decide(approvals, caller, ApprovalWord { id, approves: true, approver, reason, reach })
-        })
-        .on(|approvals, caller, DenyAction { decision_id: id, body: DenyRequest { approver, reason } }| {
-            decide(approvals, caller, ApprovalWord { id, approves: false, approver, reason, reach: Reach::default() })
+        .on(
+            |approvals,
+             caller,
+             ApproveAction { decision_id: approval, body: ApproveRequest { approver, reason, reach } }| {
+                review::decide(approvals, caller, ReviewRequestV1 { approval, approves: true, approver, reason, reach })
+            },
+        )
+        .on(|approvals, caller, DenyAction { decision_id: approval, body: DenyRequest { approver, reason } }| {
+            review::decide(
+                approvals,
+                caller,
+                ReviewRequestV1 { approval, approves: false, approver, reason, reach: Reach::default() },
+            )
         });
-}
-
-async fn decide(approvals: Arc<Approvals>, caller: Arc<Caller>, word: ApprovalWord) -> Result<ApprovalView, Problem> {
-    check_name("approver", &word.approver)?;
-    check_bytes("reason", &word.reason, REASON_BYTES_MAX)?;
-    let approver = caller.person("approver", word.approver)?;
-    review::decide(approvals, ApprovalWord { approver, ..word }).await
 }
 
 rpcs! {

@@ -169,7 +169,7 @@ impl AgentEntry {
 }
 
 /// Facts about an agent for its actor, for policy and for the API.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct AgentFacts {
     /// False if the ledger has no entry. All other fields then have the values of a new agent.
     pub known: bool,

@@ -3,12 +3,11 @@
 use std::sync::Arc;
 
 use nethical_governance::agent::AgentFacts;
-use nethical_governance::outcome::RiskTier;
 use nethical_protocol::api::AgentView;
 use nethical_protocol::ids::{GroupId, NodeId};
 
 use crate::agents::Agents;
-use crate::agents::messages::{AgentReportV1, AgentRequestV1, AgentResponseV1};
+use crate::agents::messages::{AgentRequestV1, AgentResponseV1};
 use crate::decide::actor::command::actor_keys;
 use crate::replicas::leaders::{confirmed_lead, group_of_agent};
 use crate::runtime::rpc::{LeaderError, REQUEST_TIMEOUT};
@@ -21,29 +20,13 @@ impl AgentRequestV1 {
         let view = agents.rules.view();
         let tenant = view.tenant(&self.tenant).ok_or(LeaderError::NotLeader(None))?;
         let actor = actor_keys(tenant, &self.agent);
-        let machine = lead.machine().lock();
-        Ok(report(group, &machine.ledger.agent_view(&actor)))
-    }
-}
-
-/// State of an agent, for other nodes.
-pub fn report(group: GroupId, facts: &AgentFacts) -> AgentReportV1 {
-    AgentReportV1 {
-        group: group.0,
-        known: facts.known,
-        status: facts.status,
-        epoch: facts.epoch,
-        risk: facts.risk,
-        tier: facts.tier as u8,
-        actions: facts.actions,
-        denied: facts.denied,
-        violations: facts.violations,
+        Ok(lead.machine().lock().ledger.agent_view(&actor))
     }
 }
 
 /// Converts an agent's state for callers.
-pub fn shown(tenant: String, agent: String, report: &AgentReportV1) -> AgentView {
-    let AgentReportV1 { group, known, status: state, epoch, risk, tier, actions, denied, violations } = *report;
-    let tier = RiskTier::ALL[usize::from(tier).min(3)].as_str().to_owned();
-    AgentView { tenant, agent, group, known, state, epoch, risk, tier, actions, denied, violations }
+pub fn shown(tenant: String, agent: String, group: GroupId, facts: &AgentFacts) -> AgentView {
+    let AgentFacts { known, status: state, epoch, risk, tier, actions, denied, violations, .. } = *facts;
+    let tier = tier.as_str().to_owned();
+    AgentView { tenant, agent, group: group.0, known, state, epoch, risk, tier, actions, denied, violations }
 }

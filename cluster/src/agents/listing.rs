@@ -9,8 +9,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
-
 use nethical_env::heavy;
 use nethical_governance::agent::{AgentFacts, AgentKey};
 use nethical_protocol::api::{AgentList, AgentQuery, AgentSort, ListedAgent};
@@ -19,10 +17,10 @@ use nethical_protocol::ids::{GroupId, KeyedId, NodeId};
 use nethical_protocol::limits::AGENTS_PAGE_MAX;
 
 use crate::agents::Agents;
-use crate::agents::agent::{report, shown};
+use crate::agents::agent::shown;
 use crate::agents::messages::{AgentPlaceV1, AgentsRequestV1, AgentsResponseV1, ListedAgentV1};
 use crate::agents::names::{AGENTS_READ, Names};
-use crate::replicas::leaders::{ask_leader, confirmed_lead};
+use crate::replicas::leaders::{ask_leaders, confirmed_lead};
 use crate::runtime::rpc::REQUEST_TIMEOUT;
 
 /// Default page size.
@@ -40,7 +38,8 @@ pub async fn list(agents: Arc<Agents>, query: AgentQuery) -> Result<AgentList, P
     let tenant = agents.rules.tenant_filter(query.tenant.as_deref())?;
     let after = query.cursor.as_deref().map(|cursor| place_in(sort, cursor)).transpose()?;
     let count = limit as u64 + 1;
-    let ask = AgentsRequestV1 { group: 0, tenant, state: query.state, only: Vec::new(), sort, after, count };
+    let ask =
+        AgentsRequestV1 { group: GroupId::default(), tenant, state: query.state, only: Vec::new(), sort, after, count };
     let (mut found, awaiting) = all(&agents, &ask, ASK_TIMEOUT).await;
     found.sort_unstable_by(|left, right| left.place.cmp(&right.place));
     let has_more = found.len() > limit;
@@ -56,11 +55,11 @@ pub async fn list(agents: Arc<Agents>, query: AgentQuery) -> Result<AgentList, P
 }
 
 fn listed(tenant: String, found: ListedAgentV1) -> ListedAgent {
-    let ListedAgentV1 { place, name, report, last_ns } = found;
+    let ListedAgentV1 { place, name, group, facts } = found;
 
     let unnamed = name.is_none();
     let agent = name.unwrap_or_else(|| place.agent.to_string());
-    ListedAgent { agent: shown(tenant, agent, &report), unnamed, last_ns }
+    ListedAgent { agent: shown(tenant, agent, group, &facts), unnamed, last_ns: facts.last_ns }
 }
 
 /// Names of these agents, as far as their leaders know them and answer in time.
@@ -69,32 +68,22 @@ pub async fn names(agents: &Arc<Agents>, only: Vec<KeyedId>, timeout: Duration) 
         return BTreeMap::new();
     }
     let (sort, count) = (AgentSort::default(), only.len() as u64);
-    let ask = AgentsRequestV1 { group: 0, tenant: None, state: None, only, sort, after: None, count };
+    let ask = AgentsRequestV1 { group: GroupId::default(), tenant: None, state: None, only, sort, after: None, count };
     let (found, _) = all(agents, &ask, timeout).await;
     found.into_iter().filter_map(|agent| Some((agent.place.agent, agent.name?))).collect()
 }
 
 /// Answers of all partitions, and the partitions that did not answer.
 async fn all(agents: &Arc<Agents>, ask: &AgentsRequestV1, timeout: Duration) -> (Vec<ListedAgentV1>, Vec<u32>) {
-    let groups: Vec<u32> = agents.topology.partitions().map(|group| group.0).collect();
-    let asked = groups.iter().map(|group| async move {
-        let ask = AgentsRequestV1 { group: *group, ..ask.clone() };
-        ask_leader(&agents.replicas, GroupId(*group), &ask, timeout).await.ok()
-    });
-    let (mut found, mut awaiting) = (Vec::new(), Vec::new());
-    for (group, answer) in groups.iter().zip(join_all(asked).await) {
-        match answer {
-            Some(agents) => found.extend(agents),
-            None => awaiting.push(*group),
-        }
-    }
-    (found, awaiting)
+    let asks = agents.topology.partitions().map(|group| (group, AgentsRequestV1 { group, ..ask.clone() })).collect();
+    let (answers, awaiting) = ask_leaders(&agents.replicas, asks, timeout).await;
+    (answers.into_values().flatten().collect(), awaiting)
 }
 
 impl AgentsRequestV1 {
     /// Answers with a group's first agents, if a quorum has confirmed this node as its leader.
     pub(crate) async fn handle(self, agents: Arc<Agents>, _: NodeId) -> AgentsResponseV1 {
-        let group = GroupId(self.group);
+        let group = self.group;
         let (replica, _) = confirmed_lead(&agents.replicas, group, REQUEST_TIMEOUT).await?;
         let names = Names::new(agents.clone(), replica.clone());
         let next = move |after| replica.machine.lock().ledger.agents_after(after, AGENTS_READ);
@@ -132,8 +121,8 @@ fn first(
     let listed = |(place, (key, facts)): (AgentPlaceV1, (AgentKey, AgentFacts))| ListedAgentV1 {
         place,
         name: name(&key),
-        report: report(GroupId(ask.group), &facts),
-        last_ns: facts.last_ns,
+        group: ask.group,
+        facts,
     };
     first.into_iter().map(listed).collect()
 }
@@ -199,7 +188,8 @@ mod tests {
     }
 
     fn page(sort: AgentSort, after: Option<AgentPlaceV1>, count: u64) -> Vec<AgentPlaceV1> {
-        let ask = AgentsRequestV1 { group: 2, tenant: None, state: None, only: Vec::new(), sort, after, count };
+        let ask =
+            AgentsRequestV1 { group: GroupId(2), tenant: None, state: None, only: Vec::new(), sort, after, count };
         let next = |after: Option<AgentKey>| {
             agents().into_iter().filter(|(key, _)| Some(*key) > after).take(3).collect::<Vec<_>>()
         };

@@ -1,8 +1,9 @@
 //! Messages about lists of agents.
 
+use nethical_governance::agent::AgentFacts;
 use nethical_protocol::api::AgentSort;
 use nethical_protocol::decision::AgentStatus;
-use nethical_protocol::ids::KeyedId;
+use nethical_protocol::ids::{GroupId, KeyedId};
 
 use crate::runtime::message::message;
 use crate::runtime::rpc::leader_responses;
@@ -16,32 +17,10 @@ message! {
         pub agent: String,
     }
 
-    /// State of an agent.
-    struct AgentReportV1 {
-        /// The group.
-        pub group: u32,
-        /// False if nothing is known of the agent.
-        pub known: bool,
-        /// Status of the agent.
-        pub status: AgentStatus,
-        /// Increases with every change of state.
-        pub epoch: u64,
-        /// Current risk after decay.
-        pub risk: u16,
-        /// Risk tier, as position in `RiskTier::ALL`.
-        pub tier: u8,
-        /// Number of decided actions.
-        pub actions: u64,
-        /// Number of actions not allowed.
-        pub denied: u64,
-        /// Number of actions with violations.
-        pub violations: u64,
-    }
-
     /// Asks for agents.
     struct AgentsRequestV1 {
         /// Group.
-        pub group: u32,
+        pub group: GroupId,
         /// Returns only agents of this tenant.
         pub tenant: Option<KeyedId>,
         /// Returns only agents in this state.
@@ -62,10 +41,10 @@ message! {
         pub place: AgentPlaceV1,
         /// Name, if the leader knows it.
         pub name: Option<String>,
+        /// Partition of the agent.
+        pub group: GroupId,
         /// State of the agent.
-        pub report: AgentReportV1,
-        /// Log time of its last action or hold.
-        pub last_ns: u64,
+        pub facts: AgentFacts,
     }
 
     /// Place of an agent in a list over all groups. Smaller ones come first.
@@ -84,7 +63,7 @@ message! {
 
 leader_responses! {
     /// Applied state of an agent, confirmed by a quorum.
-    AgentResponseV1 = AgentReportV1;
+    AgentResponseV1 = AgentFacts;
     /// Agents in the order asked for, confirmed by a quorum.
     AgentsResponseV1 = Vec<ListedAgentV1>;
 }

@@ -15,13 +15,11 @@ use nethical_governance::outcome::{ApprovalState, OutcomeV1};
 use nethical_protocol::api::Reach;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::fields::{JsonFields, unknown};
-use nethical_protocol::ids::{DecisionId, GroupId, KeyedId, LogId, NodeId, Slot};
+use nethical_protocol::ids::{DecisionId, KeyedId, NodeId, Slot};
 use nethical_protocol::limits::{APPROVAL_ANY_MAX, APPROVALS_PAGE_MAX};
 
 use crate::approvals::Approvals;
-use crate::approvals::messages::{
-    ApprovalV1, ApprovalsRequestV1, ApprovalsResponseV1, ReviewRequestV1, ReviewResponseV1,
-};
+use crate::approvals::messages::{ApprovalsRequestV1, ApprovalsResponseV1, ReviewRequestV1, ReviewResponseV1};
 use crate::audit::reader::entry::recorded;
 use crate::decide::actor::content::{argument_id, common_digest, request_key};
 use crate::decide::actor::seal::BodyEncryptor;
@@ -44,7 +42,7 @@ async fn word_here(
     replica: &PartitionReplica,
     lead: &LeaderState,
     ask: &ReviewRequestV1,
-) -> Result<(ApprovalV1, bool), Problem> {
+) -> Result<(Approval, bool), Problem> {
     let escalated = escalated_leaf(approvals, replica, ask.approval).await?;
     let tenant = approvals.rules.view().tenant_of(escalated.tenant)?;
     let reach = match ask.approves {
@@ -65,7 +63,7 @@ async fn word_here(
     };
     let key = ApprovalKey { slot: Slot(escalated.slot), leaf_index: ask.approval.leaf_index };
     let known = replica.machine.lock().ledger.approval(&key).ok_or_else(|| no_approval(ask.approval))?;
-    Ok((record(&key, &known), replayed))
+    Ok((known, replayed))
 }
 
 /// Reach of the approval, in keyed ids. To widen it, the exact action must still be readable.
@@ -169,40 +167,23 @@ pub fn no_approval(id: DecisionId) -> Problem {
 impl ApprovalsRequestV1 {
     /// Lists approvals, if a quorum has confirmed this node as leader of their group.
     pub(crate) async fn handle(self, approvals: Arc<Approvals>, _: NodeId) -> ApprovalsResponseV1 {
-        approvals_here(&approvals, self).await
-    }
-}
-
-async fn approvals_here(approvals: &Approvals, ask: ApprovalsRequestV1) -> ApprovalsResponseV1 {
-    let (replica, _) = confirmed_lead(&approvals.replicas, GroupId(ask.group), REQUEST_TIMEOUT).await?;
-    let ended: BTreeSet<_> = approvals.rules.view().ended().all().map(|ending| ending.event.id).collect();
-    let machine = replica.machine.lock();
-    let LogId { era, .. } = machine.log();
-    let fits = |key: &ApprovalKey, known: &Approval| {
-        key.leaf_index > ask.after
-            && !ended.contains(&known.agent.tenant)
-            && ask.only.is_none_or(|only| key.leaf_index == only)
-            && ask.tenant.is_none_or(|tenant| known.agent.tenant == tenant)
-            && ask.state.is_none_or(|state| known.state == state)
-    };
-    let found = machine.ledger.approvals().filter(|(key, known)| fits(key, known));
-    let mut found: Vec<ApprovalV1> = found.map(|(key, known)| record(&key, &known)).collect();
-    let policy = machine.ledger.policy().map_or(0, |policy| policy.revision.0);
-    found.sort_unstable_by_key(|approval| approval.leaf_index);
-    found.truncate((ask.count as usize).min(APPROVALS_PAGE_MAX + 1));
-    Ok((era, policy, found))
-}
-
-fn record(key: &ApprovalKey, known: &Approval) -> ApprovalV1 {
-    ApprovalV1 {
-        leaf_index: key.leaf_index,
-        state: known.state,
-        policy_rev: known.policy_rev.0,
-        at_ns: known.at_ns,
-        until_ns: known.until_ns,
-        uses_left: known.uses_left,
-        word_leaf: known.word_leaf,
-        end_leaf: known.end_leaf,
+        let (replica, _) = confirmed_lead(&approvals.replicas, self.group, REQUEST_TIMEOUT).await?;
+        let ended: BTreeSet<_> = approvals.rules.view().ended().all().map(|ending| ending.event.id).collect();
+        let machine = replica.machine.lock();
+        let fits = |(id, known): &(DecisionId, Approval)| {
+            id.leaf_index > self.after
+                && !ended.contains(&known.agent.tenant)
+                && self.only.is_none_or(|only| id.leaf_index == only)
+                && self.tenant.is_none_or(|tenant| known.agent.tenant == tenant)
+                && self.state.is_none_or(|state| known.state == state)
+        };
+        let log = machine.log();
+        let all =
+            machine.ledger.approvals().map(|(key, known)| (DecisionId { log, leaf_index: key.leaf_index }, known));
+        let mut found: Vec<_> = all.filter(fits).collect();
+        found.sort_unstable_by_key(|(id, _)| id.leaf_index);
+        found.truncate((self.count as usize).min(APPROVALS_PAGE_MAX + 1));
+        Ok((machine.ledger.policy().map(|policy| policy.revision).unwrap_or_default(), found))
     }
 }
 
@@ -211,6 +192,7 @@ mod tests {
     use nethical_audit::keys::TenantKeys;
     use nethical_protocol::action::{Action, ActionKind};
     use nethical_protocol::control::TenantSpec;
+    use nethical_protocol::ids::{GroupId, LogId};
 
     use super::*;
 

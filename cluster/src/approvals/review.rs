@@ -7,31 +7,24 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
-
 use nethical_audit_store::body::BodyV1;
+use nethical_governance::approval::Approval;
 use nethical_governance::outcome::ApprovalState;
-use nethical_protocol::api::{ApprovalList, ApprovalQuery, ApprovalView, ApprovalWord};
+use nethical_protocol::api::{ApprovalList, ApprovalQuery, ApprovalView, check_bytes, check_name};
+use nethical_protocol::control::caller::Caller;
 use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::ids::{DecisionId, GroupId, LogId};
-use nethical_protocol::limits::APPROVALS_PAGE_MAX;
+use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId};
+use nethical_protocol::limits::{APPROVALS_PAGE_MAX, REASON_BYTES_MAX};
 
-use crate::approvals::messages::{ApprovalV1, ApprovalsRequestV1, ReviewRequestV1};
+use crate::approvals::messages::{ApprovalsRequestV1, ReviewRequestV1};
 use crate::approvals::{Approvals, leader};
 use crate::audit::reader::entry::recorded;
-use crate::replicas::leaders::ask_leader;
+use crate::replicas::leaders::{ask_leader, ask_leaders};
 
 /// Time limit for a partition's leader.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// Default page size.
 const PAGE_DEFAULT: usize = 50;
-
-/// Answer of one partition.
-struct PartitionApprovals {
-    log: LogId,
-    policy: u64,
-    approvals: Vec<ApprovalV1>,
-}
 
 /// One page of approvals, sorted by id.
 pub async fn list(approvals: Arc<Approvals>, query: ApprovalQuery) -> Result<ApprovalList, Problem> {
@@ -43,25 +36,26 @@ pub async fn list(approvals: Arc<Approvals>, query: ApprovalQuery) -> Result<App
             Some(cursor.parse().map_err(|error| Problem::new(Code::MalformedRequest, format!("cursor: {error}")))?)
         }
     };
-    let groups = approvals.topology.partitions();
-    let groups: Vec<GroupId> = groups.filter(|group| after.is_none_or(|id| *group >= id.log.group)).collect();
-    let asked = groups.iter().map(|group| {
-        let after = after.filter(|id| id.log.group == *group).map_or(0, |id| id.leaf_index);
-        let count = limit as u64 + 1;
-        ask(&approvals, ApprovalsRequestV1 { group: group.0, after, only: None, tenant, state, count })
-    });
-    let (mut awaiting, mut found) = (Vec::new(), Vec::new());
-    for (group, answer) in groups.iter().zip(join_all(asked).await) {
-        match answer {
-            Ok(said) => found.extend(said.approvals.into_iter().map(|approval| (said.log, said.policy, approval))),
-            Err(_) => awaiting.push(group.0),
-        }
+    let ask = |group: GroupId| {
+        let after = after.filter(|id| id.log.group == group).map_or(0, |id| id.leaf_index);
+        (group, ApprovalsRequestV1 { group, after, only: None, tenant, state, count: limit as u64 + 1 })
+    };
+    let asks = approvals
+        .topology
+        .partitions()
+        .filter(|group| after.is_none_or(|id| *group >= id.log.group))
+        .map(ask)
+        .collect();
+    let (answers, awaiting) = ask_leaders(&approvals.replicas, asks, TIMEOUT).await;
+    let mut found = Vec::new();
+    for (policy, page) in answers.into_values() {
+        found.extend(page.into_iter().map(|(id, approval)| (id, policy, approval)));
     }
     let more = found.len() > limit;
     found.truncate(limit);
     let mut page = Vec::with_capacity(found.len());
-    for (log, policy, approval) in &found {
-        page.push(shown(&approvals, *log, *policy, approval).await);
+    for (id, policy, approval) in found {
+        page.push(shown(&approvals, id, policy, &approval).await);
     }
     let cursor = page.last().filter(|_| more).map(|last| last.id.to_string());
     Ok(ApprovalList { approvals: page, awaiting, cursor })
@@ -70,21 +64,27 @@ pub async fn list(approvals: Arc<Approvals>, query: ApprovalQuery) -> Result<App
 /// One approval.
 pub async fn one(approvals: Arc<Approvals>, id: DecisionId) -> Result<ApprovalView, Problem> {
     check_group(&approvals, id)?;
-    let (group, only, after) = (id.log.group.0, Some(id.leaf_index), 0);
-    let said = ask(&approvals, ApprovalsRequestV1 { group, after, only, tenant: None, state: None, count: 1 }).await?;
-    let approval = said.approvals.first().filter(|_| said.log == id.log).ok_or_else(|| leader::no_approval(id))?;
-    Ok(shown(&approvals, said.log, said.policy, approval).await)
+    let (group, only) = (id.log.group, Some(id.leaf_index));
+    let ask = ApprovalsRequestV1 { group, after: 0, only, tenant: None, state: None, count: 1 };
+    let (policy, found) = ask_leader(&approvals.replicas, group, &ask, TIMEOUT).await?;
+    let (_, approval) = found.first().filter(|(found, _)| *found == id).ok_or_else(|| leader::no_approval(id))?;
+    Ok(shown(&approvals, id, policy, approval).await)
 }
 
 /// Records a person's decision on an approval. A repeat returns the first record.
-pub async fn decide(approvals: Arc<Approvals>, word: ApprovalWord) -> Result<ApprovalView, Problem> {
-    let ApprovalWord { id, approves, approver, reason, reach } = word;
-    reach.check()?;
+pub async fn decide(
+    approvals: Arc<Approvals>,
+    caller: Arc<Caller>,
+    mut ask: ReviewRequestV1,
+) -> Result<ApprovalView, Problem> {
+    check_name("approver", &ask.approver)?;
+    check_bytes("reason", &ask.reason, REASON_BYTES_MAX)?;
+    ask.approver = caller.person("approver", ask.approver)?;
+    ask.reach.check()?;
+    let id = ask.approval;
     check_group(&approvals, id)?;
-    let ask = ReviewRequestV1 { approval: id, approves, approver, reason, reach };
     let (approval, replayed) = ask_leader(&approvals.replicas, id.log.group, &ask, TIMEOUT).await?;
-    let policy = approval.policy_rev;
-    Ok(ApprovalView { replayed, ..shown(&approvals, id.log, policy, &approval).await })
+    Ok(ApprovalView { replayed, ..shown(&approvals, id, approval.policy_rev, &approval).await })
 }
 
 fn check_group(approvals: &Approvals, id: DecisionId) -> Result<(), Problem> {
@@ -101,16 +101,14 @@ fn state_of(query: &ApprovalQuery) -> Result<Option<ApprovalState>, Problem> {
     known.map(Some).ok_or_else(refuse)
 }
 
-async fn ask(approvals: &Arc<Approvals>, ask: ApprovalsRequestV1) -> Result<PartitionApprovals, Problem> {
-    let group = GroupId(ask.group);
-    let (era, policy, found) = ask_leader(&approvals.replicas, group, &ask, TIMEOUT).await?;
-    Ok(PartitionApprovals { log: LogId { group, era }, policy, approvals: found })
-}
-
 /// Adds the text of the encrypted bodies to an approval, as far as this node can decrypt them.
-async fn shown(approvals: &Arc<Approvals>, log: LogId, policy: u64, approval: &ApprovalV1) -> ApprovalView {
-    let id = DecisionId { log, leaf_index: approval.leaf_index };
-    let at = |leaf_index: u64| (leaf_index > 0).then_some(DecisionId { log, leaf_index });
+async fn shown(
+    approvals: &Arc<Approvals>,
+    id: DecisionId,
+    policy: ControlRevision,
+    approval: &Approval,
+) -> ApprovalView {
+    let at = |leaf_index: u64| (leaf_index > 0).then_some(DecisionId { leaf_index, ..id });
     let mut view = ApprovalView {
         id,
         state: approval.state.as_str().to_owned(),

@@ -4,6 +4,7 @@
 //! Only reads. For a hold on an agent, the agent's name, the person who ordered it and the reason
 //! are in the encrypted body of its record.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,21 +12,19 @@ use futures::future::join_all;
 
 use nethical_audit::leaf::LeafV1;
 use nethical_audit_store::body::BodyV1;
-use nethical_governance::outcome::RuleNumber;
 use nethical_protocol::api::{HeldView, HoldList, HoldQuery};
 use nethical_protocol::control::{ControlAck, HoldScope, HoldSpec};
 use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId, LogId, NodeId};
+use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId, NodeId};
 use nethical_protocol::limits::{HOLDS_MAX, HOLDS_PAGE_MAX};
 
 use crate::audit::reader::entry::{self, StoredRecord};
 use crate::audit::reader::open_body::Opened;
 use crate::control::change::change_by;
-use crate::decide::replica::PartitionReplica;
 use crate::holds::Holds;
-use crate::holds::messages::{HeldAgentV1, HeldAgentsRequestV1, HeldAgentsResponseV1};
+use crate::holds::messages::{HeldAgentV1, HeldAgentsRequestV1, HeldAgentsResponseV1, HeldAgentsV1};
 use crate::holds::seen::nearest;
-use crate::replicas::leaders::{ask_leader, confirmed_lead};
+use crate::replicas::leaders::{ask_leaders, confirmed_lead};
 use crate::rules::AskV1;
 use crate::rules::view::{ControlView, HeldScope};
 use crate::runtime::rpc::REQUEST_TIMEOUT;
@@ -61,34 +60,22 @@ impl After {
     }
 }
 
-/// Answer of one partition.
-struct PartitionHolds {
-    log: LogId,
-    control_rev: u64,
-    held: Vec<HeldAgentV1>,
-}
-
 /// One page of active holds.
 pub async fn list(holds: Arc<Holds>, query: HoldQuery) -> Result<HoldList, Problem> {
     let limit = query.limit.unwrap_or(PAGE_DEFAULT).clamp(1, HOLDS_PAGE_MAX);
     let (view, after) = (holds.rules.view(), After::parse(query.cursor.as_deref())?);
     let tenant = holds.rules.tenant_filter(query.tenant.as_deref())?;
-    let groups = holds.topology.partitions();
-    let asks: Vec<HeldAgentsRequestV1> = groups
-        .filter_map(|group| Some((group.0, after.in_group(group)?)))
-        .map(|(group, after)| HeldAgentsRequestV1 { group, after, tenant, count: limit as u64 + 1 })
-        .collect();
-    let said = join_all(asks.iter().map(|held| ask(&holds, held))).await;
-    let awaiting: Vec<u32> =
-        asks.iter().zip(&said).filter(|(_, said)| said.is_none()).map(|(ask, _)| ask.group).collect();
-    let told: Vec<PartitionHolds> = said.into_iter().flatten().collect();
+    let count = limit as u64 + 1;
+    let ask =
+        |group: GroupId| Some((group, HeldAgentsRequestV1 { group, after: after.in_group(group)?, tenant, count }));
+    let asks = holds.topology.partitions().filter_map(ask).collect();
+    let (told, awaiting) = ask_leaders(&holds.replicas, asks, ASK_TIMEOUT).await;
     let mut page = match after {
         After::Revision(after) => of_rules(&holds, &view, after, &query, (&told, &awaiting)),
         After::Record(_) => Vec::new(),
     };
     page.truncate(limit + 1);
-    let agents = told.iter().flat_map(|said| said.held.iter().map(|held| (said.log, held)));
-    let agents: Vec<(LogId, &HeldAgentV1)> = agents.take(limit + 1 - page.len()).collect();
+    let agents: Vec<HeldAgentV1> = told.into_values().flat_map(|said| said.held).take(limit + 1 - page.len()).collect();
     let more = page.len() + agents.len() > limit;
     page.extend(shown(&holds, &view, &agents).await);
     page.truncate(limit);
@@ -107,7 +94,7 @@ fn of_rules(
     view: &ControlView,
     after: u64,
     query: &HoldQuery,
-    (told, silent): (&[PartitionHolds], &[u32]),
+    (told, silent): (&BTreeMap<GroupId, HeldAgentsV1>, &[u32]),
 ) -> Vec<HeldView> {
     let holds_them = |held: &HeldScope| match (held.spec.scope.tenant(), &query.tenant) {
         (Some(held), Some(wanted)) => held == wanted,
@@ -116,7 +103,7 @@ fn of_rules(
     let in_force = view.holds(holds.world.clock.wall_ns());
     let wanted = in_force.filter(|(id, held)| id.0 > after && holds_them(held));
     let awaiting = |id: ControlRevision| {
-        let behind = told.iter().filter(|said| said.control_rev < id.0).map(|said| said.log.group.0);
+        let behind = told.iter().filter(|(_, said)| said.control_rev < id).map(|(group, _)| group.0);
         let mut awaiting: Vec<u32> = behind.chain(silent.iter().copied()).collect();
         awaiting.sort_unstable();
         awaiting
@@ -141,70 +128,52 @@ fn of_rule(id: ControlRevision, held: &HeldScope, awaiting: Vec<u32>) -> HeldVie
     }
 }
 
-async fn ask(holds: &Arc<Holds>, ask: &HeldAgentsRequestV1) -> Option<PartitionHolds> {
-    let group = GroupId(ask.group);
-    let (era, control_rev, held) = ask_leader(&holds.replicas, group, ask, ASK_TIMEOUT).await.ok()?;
-    Some(PartitionHolds { log: LogId { group, era }, control_rev, held })
-}
-
 impl HeldAgentsRequestV1 {
     /// Answers with a group's held agents, if a quorum has confirmed this node as its leader.
     pub(crate) async fn handle(self, holds: Arc<Holds>, _: NodeId) -> HeldAgentsResponseV1 {
-        let (replica, _) = confirmed_lead(&holds.replicas, GroupId(self.group), REQUEST_TIMEOUT).await?;
-        held_here(&replica, &self)
+        let (replica, _) = confirmed_lead(&holds.replicas, self.group, REQUEST_TIMEOUT).await?;
+        let machine = replica.machine.lock();
+        let log = machine.log();
+        let mut held: Vec<HeldAgentV1> = machine
+            .ledger
+            .held_agents()
+            .filter(|(key, hold, _)| {
+                hold.leaf_index > self.after && self.tenant.is_none_or(|tenant| key.tenant == tenant)
+            })
+            .map(|(key, hold, missing)| HeldAgentV1 {
+                id: DecisionId { log, leaf_index: hold.leaf_index },
+                key,
+                hold,
+                missing,
+            })
+            .collect();
+        held.sort_unstable_by_key(|held| held.id.leaf_index);
+        held.truncate((self.count as usize).min(HOLDS_PAGE_MAX + 1));
+        Ok(HeldAgentsV1 { control_rev: machine.ledger.control_revision(), held })
     }
 }
 
-fn held_here(replica: &PartitionReplica, ask: &HeldAgentsRequestV1) -> HeldAgentsResponseV1 {
-    let machine = replica.machine.lock();
-    let all = machine
-        .ledger
-        .held_agents()
-        .filter(|(key, hold, _)| hold.leaf_index > ask.after && ask.tenant.is_none_or(|tenant| key.tenant == tenant));
-    let mut held: Vec<HeldAgentV1> = all
-        .map(|(key, hold, missing)| HeldAgentV1 {
-            leaf_index: hold.leaf_index,
-            tenant: key.tenant,
-            agent: key.agent,
-            effect: hold.effect,
-            until_ns: hold.until_ns,
-            rule: hold.rule.map(|rule| rule.0),
-            missing,
-        })
-        .collect();
-    held.sort_unstable_by_key(|held| held.leaf_index);
-    held.truncate((ask.count as usize).min(HOLDS_PAGE_MAX + 1));
-    let (LogId { era, .. }, control_rev) = (machine.log(), machine.ledger.control_revision().0);
-    Ok((era, control_rev, held))
-}
-
 /// Adds the text of the records to held agents, as far as they can be decrypted.
-async fn shown(holds: &Arc<Holds>, view: &ControlView, held: &[(LogId, &HeldAgentV1)]) -> Vec<HeldView> {
-    let records = held.iter().map(|(log, held)| record(holds, *log, held.leaf_index));
+async fn shown(holds: &Arc<Holds>, view: &ControlView, held: &[HeldAgentV1]) -> Vec<HeldView> {
+    let records = held.iter().map(|held| record(holds, held.id));
     let records: Vec<Option<StoredRecord>> = join_all(records).await;
     let times: Vec<Option<u64>> = records.iter().map(|found| Some(found.as_ref()?.leaf.now_ns)).collect();
     let found: Vec<StoredRecord> = records.into_iter().flatten().collect();
     let mut opened = entry::open_all(&holds.reader, &found).await.into_iter();
     let tenant_name = view.tenant_names();
-    let held = held.iter().zip(times);
-    held.map(|((log, held), since_ns)| {
-        let body = since_ns.and_then(|_| opened.next());
-
-        of_agent((*log, held, since_ns), tenant_name(held.tenant), body)
-    })
-    .collect()
+    let shown = |(held, since_ns): (&HeldAgentV1, Option<u64>)| {
+        of_agent(held, tenant_name(held.key.tenant), since_ns, since_ns.and_then(|_| opened.next()))
+    };
+    held.iter().zip(times).map(shown).collect()
 }
 
-async fn record(holds: &Holds, log: LogId, leaf_index: u64) -> Option<StoredRecord> {
-    let (bytes, stored) = holds.reader.leaves(log.group, leaf_index, 1).await.ok()?.records.into_iter().next()?;
+async fn record(holds: &Holds, id: DecisionId) -> Option<StoredRecord> {
+    let (bytes, stored) = holds.reader.leaves(id.log.group, id.leaf_index, 1).await.ok()?.records.into_iter().next()?;
     Some(StoredRecord { leaf: LeafV1::decode(&bytes).ok()?, bytes, stored })
 }
 
-fn of_agent(
-    (log, held, since_ns): (LogId, &HeldAgentV1, Option<u64>),
-    tenant: String,
-    body: Option<Opened>,
-) -> HeldView {
+fn of_agent(held: &HeldAgentV1, tenant: String, since_ns: Option<u64>, body: Option<Opened>) -> HeldView {
+    let HeldAgentV1 { id, key, hold, missing } = *held;
     let body_state = match &body {
         Some(Opened::Body(_)) => None,
         Some(Opened::Erased) => Some("erased"),
@@ -219,20 +188,20 @@ fn of_agent(
         Some(BodyV1::Decision { action, .. }) => (Some(action.agent), String::new(), String::new()),
         Some(BodyV1::Word(_)) | None => (None, String::new(), String::new()),
     };
-    if let Some(rule) = held.rule.map(RuleNumber) {
+    if let Some(rule) = hold.rule {
         reason = format!("automatic quarantine: rule {} of control revision {}", rule.place(), rule.revision());
     }
     HeldView {
-        scope: HoldScope::Agent { tenant, agent: agent.unwrap_or_else(|| held.agent.to_string()) },
-        effect: held.effect,
-        automatic: held.rule.is_some(),
+        scope: HoldScope::Agent { tenant, agent: agent.unwrap_or_else(|| key.agent.to_string()) },
+        effect: hold.effect,
+        automatic: hold.rule.is_some(),
         reason,
         by,
         since_ns,
-        until_ns: (held.until_ns != 0).then_some(held.until_ns),
-        missing: held.missing,
+        until_ns: (hold.until_ns != 0).then_some(hold.until_ns),
+        missing,
         revision: None,
-        decision_id: Some(DecisionId { log, leaf_index: held.leaf_index }),
+        decision_id: Some(id),
         body_state: body_state.map(str::to_owned),
         awaiting: Vec::new(),
     }

@@ -1,9 +1,9 @@
 //! Messages about holds on agents, and about the decisions that an order matches.
 
 use nethical_audit::filter::Filter;
+use nethical_governance::agent::{AgentHold, AgentKey};
 use nethical_protocol::control::HoldSpec;
-use nethical_protocol::ids::{DecisionId, KeyedId};
-use nethical_protocol::settings::quarantine::HoldEffect;
+use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId, KeyedId};
 
 use crate::runtime::message::message;
 use crate::runtime::rpc::leader_responses;
@@ -24,7 +24,7 @@ message! {
     /// Asks if any decision matches.
     struct HasActedRequestV1 {
         /// The group.
-        pub group: u32,
+        pub group: GroupId,
         /// Filters. One of them must match.
         pub any: Vec<Filter>,
     }
@@ -32,7 +32,7 @@ message! {
     /// Asks for held agents.
     struct HeldAgentsRequestV1 {
         /// Group.
-        pub group: u32,
+        pub group: GroupId,
         /// Returns only agents whose record is after this leaf index.
         pub after: u64,
         /// Returns only agents of this tenant.
@@ -41,20 +41,22 @@ message! {
         pub count: u64,
     }
 
+    /// Held agents of a partition.
+    struct HeldAgentsV1 {
+        /// Control revision that the partition has applied.
+        pub control_rev: ControlRevision,
+        /// The agents, ordered by the ids of their records.
+        pub held: Vec<HeldAgentV1>,
+    }
+
     /// A held agent.
     struct HeldAgentV1 {
-        /// Leaf index of the record that holds the agent.
-        pub leaf_index: u64,
-        /// Keyed id of the tenant.
-        pub tenant: KeyedId,
-        /// Keyed id of the agent.
-        pub agent: KeyedId,
-        /// Effect of the hold: block or restrict.
-        pub effect: HoldEffect,
-        /// Log time at which the hold ends. 0 means never.
-        pub until_ns: u64,
-        /// Automatic quarantine rule that placed the hold.
-        pub rule: Option<u64>,
+        /// Id of the record that holds the agent.
+        pub id: DecisionId,
+        /// The agent.
+        pub key: AgentKey,
+        /// The hold.
+        pub hold: AgentHold,
         /// Number of further persons needed for the release.
         pub missing: u8,
     }
@@ -65,6 +67,6 @@ leader_responses! {
     HoldAgentResponseV1 = (DecisionId, u8);
     /// True if a decision matches, false if none does. `None` if the search is incomplete.
     HasActedResponseV1 = Option<bool>;
-    /// Era of the log, applied control revision, and held agents ordered by leaf index.
-    HeldAgentsResponseV1 = (u32, u64, Vec<HeldAgentV1>);
+    /// Held agents, confirmed by a quorum.
+    HeldAgentsResponseV1 = HeldAgentsV1;
 }

@@ -152,35 +152,31 @@ async fn first_word(mut asked: impl Stream<Item = (u32, Option<bool>)> + Unpin) 
 }
 
 async fn ask(holds: &Arc<Holds>, group: GroupId, any: Vec<Filter>) -> (u32, Option<bool>) {
-    let ask = HasActedRequestV1 { group: group.0, any };
+    let ask = HasActedRequestV1 { group, any };
     (group.0, ask_leader(&holds.replicas, group, &ask, TIMEOUT).await.ok().flatten())
 }
 
 impl HasActedRequestV1 {
     /// Searches a group's log, newest first, if a quorum has confirmed this node as its leader.
     pub(crate) async fn handle(self, holds: Arc<Holds>, _: NodeId) -> HasActedResponseV1 {
-        let until = holds.world.clock.now() + LOOK_TIMEOUT;
-        look(&holds, self, until).await
-    }
-}
-
-async fn look(holds: &Holds, ask: HasActedRequestV1, until: Duration) -> HasActedResponseV1 {
-    let clock = &*holds.world.clock;
-    let (replica, _) = confirmed_lead(&holds.replicas, GroupId(ask.group), LOOK_TIMEOUT).await?;
-    for filter in ask.any {
-        let mut search = Search { filter, order: Order::Descending, from: None, limit: 1, bytes_max: 1 };
-        loop {
-            let left = until.saturating_sub(clock.now());
-            let found = replica.store.search(&holds.reader.index_cache, &search);
-            match timeout(clock, left, found).await {
-                Some(Ok(found)) if !found.hits.is_empty() => return Ok(Some(true)),
-                Some(Ok(found)) if found.is_end => break,
-                Some(Ok(found)) if !left.is_zero() => search.from = Some(found.reached),
-                _ => return Ok(None),
+        let clock = &*holds.world.clock;
+        let until = clock.now() + LOOK_TIMEOUT;
+        let (replica, _) = confirmed_lead(&holds.replicas, self.group, LOOK_TIMEOUT).await?;
+        for filter in self.any {
+            let mut search = Search { filter, order: Order::Descending, from: None, limit: 1, bytes_max: 1 };
+            loop {
+                let left = until.saturating_sub(clock.now());
+                let found = replica.store.search(&holds.reader.index_cache, &search);
+                match timeout(clock, left, found).await {
+                    Some(Ok(found)) if !found.hits.is_empty() => return Ok(Some(true)),
+                    Some(Ok(found)) if found.is_end => break,
+                    Some(Ok(found)) if !left.is_zero() => search.from = Some(found.reached),
+                    _ => return Ok(None),
+                }
             }
         }
+        Ok(Some(false))
     }
-    Ok(Some(false))
 }
 
 /// Refuses an order that matches nobody, with similar names. An order on a tool is placed if no

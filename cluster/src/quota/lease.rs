@@ -119,7 +119,7 @@ async fn fetch_once(quota: &Arc<Quota>, lead: &LeaderState, ask: LeaseAskV1) -> 
     let bootstrap_record =
         quota.topology.bootstrap_record().ok_or_else(|| unavailable("this node has not joined its cluster yet"))?;
     let parent = meta::group_of(&bootstrap_record, ask.lease.slot);
-    let question = LeaseRequestV1 { group: parent.0, ask };
+    let question = LeaseRequestV1 { group: parent, ask };
     let take = ask_leader(&quota.replicas, parent, &question, PARENT_TIMEOUT).await;
     let take = take.map_err(|problem| unavailable(&problem.detail))?;
     if take.lease != ask.lease {
@@ -142,7 +142,7 @@ pub fn unavailable(why: &str) -> Problem {
 impl LeaseRequestV1 {
     /// Answers a child's request, if this node leads the parent group.
     pub(crate) async fn handle(self, quota: Arc<Quota>, _: NodeId) -> LeaseResponseV1 {
-        let (replica, lead) = lead_of(&quota.replicas, GroupId(self.group))?;
+        let (replica, lead) = lead_of(&quota.replicas, self.group)?;
         grant(&quota, &replica, &lead, self.ask).await.map_err(|why| Problem::new(Code::LeaseUnavailable, why).into())
     }
 }
@@ -194,8 +194,8 @@ async fn freed_by(
     lead: &LeaderState,
     (child, ask): (u32, LeaseAskV1),
 ) -> Option<Answered> {
-    let recall = RecallRequestV1 { group: child, lease: ask.lease };
-    let counters = ask_leader(&quota.replicas, GroupId(child), &recall, RECALL_TIMEOUT).await.ok()?;
+    let recall = RecallRequestV1 { group: GroupId(child), lease: ask.lease };
+    let counters = ask_leader(&quota.replicas, recall.group, &recall, RECALL_TIMEOUT).await.ok()?;
     let (need, waiting, want, pinned, spends) = (0, 0, 0, 0, 0);
     let noted = LeaseAskV1 { child, counters, need, waiting, want, pinned, spends, ..ask };
     granted_in(replica, lead, noted).await.ok()
@@ -268,7 +268,7 @@ async fn granted_in(replica: &PartitionReplica, lead: &LeaderState, ask: LeaseAs
 impl RecallRequestV1 {
     /// Answers a parent's recall, if this node leads the child group.
     pub(crate) async fn handle(self, quota: Arc<Quota>, _: NodeId) -> RecallResponseV1 {
-        let (replica, lead) = lead_of(&quota.replicas, GroupId(self.group))?;
+        let (replica, lead) = lead_of(&quota.replicas, self.group)?;
         give_back(&replica, &lead, self.lease).await.ok_or(LeaderError::NotLeader(None))
     }
 }

@@ -3,7 +3,7 @@
 use nethical_governance::command::{CountersV1, LeaseAskV1, LeaseKey, LeaseTakeV1};
 use nethical_governance::quota::whole::{UsedV1, WholeV1};
 use nethical_protocol::decision::{ActionOutcome, Settlement};
-use nethical_protocol::ids::DecisionId;
+use nethical_protocol::ids::{DecisionId, GroupId};
 
 use crate::runtime::message::message;
 use crate::runtime::rpc::leader_responses;
@@ -20,7 +20,7 @@ message! {
     /// Requests a larger share of a leased limit.
     struct LeaseRequestV1 {
         /// Group of the lease's parent.
-        pub group: u32,
+        pub group: GroupId,
         /// Requested share.
         pub ask: LeaseAskV1,
     }
@@ -28,7 +28,7 @@ message! {
     /// Asks a child to return the units that it does not use.
     struct RecallRequestV1 {
         /// Group of the child.
-        pub group: u32,
+        pub group: GroupId,
         /// Lease to return from.
         pub lease: LeaseKey,
     }
@@ -46,7 +46,7 @@ message! {
     /// Asks for a group's shares of leases.
     struct SharesRequestV1 {
         /// The group.
-        pub group: u32,
+        pub group: GroupId,
         /// Leases to report.
         pub leases: Vec<LeaseKey>,
     }
@@ -54,7 +54,7 @@ message! {
     /// Asks the parent of leases for their total usage.
     struct LeaseTotalsRequestV1 {
         /// The group.
-        pub group: u32,
+        pub group: GroupId,
         /// Leases with the counters of each group.
         pub told: Vec<(LeaseKey, Vec<(u32, CountersV1)>)>,
     }

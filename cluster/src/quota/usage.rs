@@ -34,7 +34,7 @@ use crate::quota::Quota;
 use crate::quota::messages::{
     LeaseTotalsRequestV1, LeaseTotalsResponseV1, SharesRequestV1, SharesResponseV1, UsageRequestV1, UsageResponseV1,
 };
-use crate::replicas::leaders::{ask_leader, confirmed_lead, group_of_agent};
+use crate::replicas::leaders::{ask_leader, ask_leaders, confirmed_lead, group_of_agent};
 use crate::replicas::meta;
 use crate::rules::tools::is_pattern;
 use crate::runtime::rpc::{LeaderError, REQUEST_TIMEOUT};
@@ -125,23 +125,18 @@ type LeaseCounters = (LeaseKey, Vec<(u32, CountersV1)>);
 /// Total usage of leases over all partitions, from the parents that answer. Also returns the silent
 /// groups.
 async fn wholes(quota: &Arc<Quota>, leases: &[LeaseKey]) -> (BTreeMap<LeaseKey, WholeV1>, Vec<u32>) {
-    let groups: Vec<GroupId> = quota.topology.partitions().collect();
-    let asks: Vec<SharesRequestV1> =
-        groups.iter().map(|group| SharesRequestV1 { group: group.0, leases: leases.to_vec() }).collect();
-    let asked = asks.iter().map(|ask| ask_leader(&quota.replicas, GroupId(ask.group), ask, ASK_TIMEOUT));
-    let shares: Vec<Option<Vec<CountersV1>>> = join_all(asked).await.into_iter().map(Result::ok).collect();
-    let mut silent: Vec<u32> =
-        groups.iter().zip(&shares).filter(|(_, told)| told.is_none()).map(|(group, _)| group.0).collect();
+    let ask = |group: GroupId| (group, SharesRequestV1 { group, leases: leases.to_vec() });
+    let asks = quota.topology.partitions().map(ask).collect();
+    let (shares, mut silent) = ask_leaders(&quota.replicas, asks, ASK_TIMEOUT).await;
     let mut asks: BTreeMap<GroupId, Vec<LeaseCounters>> = BTreeMap::new();
     for (at, lease) in leases.iter().enumerate() {
-        let told = groups.iter().zip(&shares).filter_map(|(group, told)| Some((group.0, *told.as_ref()?.get(at)?)));
+        let told = shares.iter().filter_map(|(group, told)| Some((group.0, *told.get(at)?)));
         let Some(bootstrap_record) = quota.topology.bootstrap_record() else { break };
         asks.entry(meta::group_of(&bootstrap_record, lease.slot)).or_default().push((*lease, told.collect()));
     }
     let parents: Vec<GroupId> = asks.keys().copied().collect();
     let answers =
-        join_all(asks.into_iter().map(|(group, told)| whole(quota, LeaseTotalsRequestV1 { group: group.0, told })))
-            .await;
+        join_all(asks.into_iter().map(|(group, told)| whole(quota, LeaseTotalsRequestV1 { group, told }))).await;
     let mut found = BTreeMap::new();
     for (parent, answer) in parents.into_iter().zip(answers) {
         match answer {
@@ -159,7 +154,7 @@ async fn whole(quota: &Arc<Quota>, mut ask: LeaseTotalsRequestV1) -> Option<Vec<
     let mut found = Vec::new();
     while !ask.told.is_empty() {
         let rest = ask.told.split_off(page_len(&ask.told, MESSAGE_PAGE_BYTES_MAX));
-        let wholes = ask_leader(&quota.replicas, GroupId(ask.group), &ask, ASK_TIMEOUT).await.ok()?;
+        let wholes = ask_leader(&quota.replicas, ask.group, &ask, ASK_TIMEOUT).await.ok()?;
         found.extend(ask.told.iter().zip(wholes).filter_map(|((lease, _), whole)| Some((*lease, whole?))));
         ask.told = rest;
     }
@@ -203,7 +198,7 @@ async fn last_decision(quota: &Quota, replica: &PartitionReplica, actor: &ActorK
 impl SharesRequestV1 {
     /// Answers with a group's shares of leases, if a quorum has confirmed this node as its leader.
     pub(crate) async fn handle(self, quota: Arc<Quota>, _: NodeId) -> SharesResponseV1 {
-        let (replica, _) = confirmed_lead(&quota.replicas, GroupId(self.group), ASK_TIMEOUT).await?;
+        let (replica, _) = confirmed_lead(&quota.replicas, self.group, ASK_TIMEOUT).await?;
         let (machine, now_ns) = (replica.machine.lock(), quota.world.clock.wall_ns());
         // Debts older than the allowed period are dropped, here as in the parent.
         let lives = |share: &Share| share.counters.debt() == share.debt(now_ns);
@@ -217,7 +212,7 @@ impl LeaseTotalsRequestV1 {
     /// Answers with the total usage of leases, if a quorum has confirmed this node as leader of
     /// their parent group.
     pub(crate) async fn handle(self, quota: Arc<Quota>, _: NodeId) -> LeaseTotalsResponseV1 {
-        let (replica, _) = confirmed_lead(&quota.replicas, GroupId(self.group), ASK_TIMEOUT).await?;
+        let (replica, _) = confirmed_lead(&quota.replicas, self.group, ASK_TIMEOUT).await?;
         let (machine, now_ns) = (replica.machine.lock(), quota.world.clock.wall_ns());
         let wholes = self.told.iter().map(|(lease, told)| machine.ledger.whole(lease, told, now_ns));
         Ok(wholes.collect())

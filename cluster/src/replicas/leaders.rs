@@ -1,7 +1,10 @@
 //! Finds the leaders of groups, and confirms this node's own leadership.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+
+use futures::future::join_all;
 
 use nethical_env::timeout;
 use nethical_protocol::error::{Code, Problem};
@@ -160,6 +163,26 @@ pub async fn ask_leader<T, Q: RpcRequest<Response = LeaderResponse<T>>>(
         clock.sleep(PAUSE).await;
     }
     Err(Problem::new(Code::NoQuorum, format!("partition {group} has no leader that answers")).retry_after_ms(1_000))
+}
+
+/// Asks the leaders of several groups at once (scatter-gather). Returns their answers, and the
+/// groups that gave none.
+pub async fn ask_leaders<T, Q: RpcRequest<Response = LeaderResponse<T>>>(
+    replicas: &Arc<LocalReplicas>,
+    questions: BTreeMap<GroupId, Q>,
+    max_wait: Duration,
+) -> (BTreeMap<GroupId, T>, Vec<u32>) {
+    let asked = questions.iter().map(|(group, question)| ask_leader(replicas, *group, question, max_wait));
+    let responses = join_all(asked).await;
+    let (mut answers, mut awaiting) = (BTreeMap::new(), Vec::new());
+    for (group, response) in questions.into_keys().zip(responses) {
+        if let Ok(answer) = response {
+            answers.insert(group, answer);
+        } else {
+            awaiting.push(group.0);
+        }
+    }
+    (answers, awaiting)
 }
 
 impl LocalReplicas {

@@ -160,7 +160,7 @@ async fn count(
         Placement::Spread => stats.topology.partitions().collect(),
     };
     let ask = |group: GroupId| CountRequestV1 {
-        group: group.0,
+        group,
         tenant: query.tenant.clone(),
         by: query.by,
         cells: named.to_vec(),
@@ -169,7 +169,7 @@ async fn count(
         per_agent_max: noise.map(|(_, most)| most),
     };
     let asks: Vec<CountRequestV1> = groups.into_iter().map(ask).collect();
-    let asked = asks.iter().map(|ask| ask_leader(&stats.replicas, GroupId(ask.group), ask, COUNT_TIMEOUT));
+    let asked = asks.iter().map(|ask| ask_leader(&stats.replicas, ask.group, ask, COUNT_TIMEOUT));
     let mut sums = vec![0u64; count::cells(query.by, named).len()];
     for counts in join_all(asked).await {
         for (sum, count) in sums.iter_mut().zip(counts?) {

@@ -1,6 +1,7 @@
 //! Messages about counts of decisions and refused calls.
 
 use nethical_protocol::api::RefusedCall;
+use nethical_protocol::ids::GroupId;
 use nethical_protocol::settings::privacy::AggregateBy;
 
 use crate::runtime::message::message;
@@ -10,7 +11,7 @@ message! {
     /// Asks to count a tenant's decisions in a group.
     struct CountRequestV1 {
         /// The group.
-        pub group: u32,
+        pub group: GroupId,
         /// Tenant of the decisions.
         pub tenant: String,
         /// Property to count by.

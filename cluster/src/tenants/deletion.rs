@@ -40,11 +40,11 @@ message! {
     /// Asks which agents of an ended tenant have records that can still be decrypted.
     struct AgentsLeftRequestV1 {
         /// The group.
-        pub group: u32,
+        pub group: GroupId,
         /// Keyed id of the tenant.
         pub tenant: KeyedId,
         /// Revision that ended it.
-        pub ended: u64,
+        pub ended: ControlRevision,
         /// First leaf to look at.
         pub from: u64,
     }
@@ -77,8 +77,7 @@ async fn complete(tenants: &Arc<Tenants>, ending: &Ending) -> Result<(), Problem
     for group in partitions {
         let mut from = 0;
         loop {
-            let (tenant, ended) = (ending.event.id, ending.revision.0);
-            let ask = AgentsLeftRequestV1 { group: group.0, tenant, ended, from };
+            let ask = AgentsLeftRequestV1 { group, tenant: ending.event.id, ended: ending.revision, from };
             let (agents, reached, is_end) = ask_leader(&tenants.replicas, group, &ask, TIMEOUT).await?;
             for part in agents.chunks(AGENTS_MAX) {
                 give_up(tenants, ending, part.to_vec(), false).await?;
@@ -103,8 +102,8 @@ async fn give_up(tenants: &Arc<Tenants>, ending: &Ending, agents: Vec<KeyedId>, 
 impl AgentsLeftRequestV1 {
     /// Lists agents of an ended tenant whose keys still exist, if this node leads the group.
     pub(crate) async fn handle(self, tenants: Arc<Tenants>, _: NodeId) -> AgentsLeftResponseV1 {
-        let (replica, _) = confirmed_lead(&tenants.replicas, GroupId(self.group), TIMEOUT).await?;
-        if replica.machine.lock().ledger.control_revision() < ControlRevision(self.ended) {
+        let (replica, _) = confirmed_lead(&tenants.replicas, self.group, TIMEOUT).await?;
+        if replica.machine.lock().ledger.control_revision() < self.ended {
             return Err(not_yet());
         }
         left(&tenants, &replica, &self).await

@@ -188,18 +188,3 @@ impl Reach {
         Err(Problem::new(Code::MalformedRequest, wrong))
     }
 }
-
-/// A person's answer to an approval.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ApprovalWord {
-    /// Id of the approval.
-    pub id: DecisionId,
-    /// True to approve, false to deny.
-    pub approves: bool,
-    /// Name of the approver.
-    pub approver: String,
-    /// The approver's reason. Kept in the encrypted body of the leaf, never in state.
-    pub reason: String,
-    /// Reach of an approval. Means nothing for a denial.
-    pub reach: Reach,
-}

@@ -113,11 +113,10 @@ impl Stage {
         let times = if rng.random_ratio(1, 4) { 2 } else { 1 };
         for _ in 0..times {
             let (approver, reason) = (format!("person-{number}"), "the drill of this run".to_owned());
-            let word = ApprovalWord { id, approves, approver, reason, reach: Reach::default() };
+
             let answer = self.administer(rng, move |service| {
-                let word = word.clone();
+                let (decision_id, approver, reason, reach) = (id, approver.clone(), reason.clone(), Reach::default());
                 async move {
-                    let ApprovalWord { id: decision_id, approver, reason, reach, .. } = word;
                     match approves {
                         true => {
                             service

@@ -150,9 +150,8 @@ fn wide(rule: [u8; 8]) -> [u8; 16] {
 impl CountRequestV1 {
     /// Answers with the counts, if this node leads the group.
     pub(crate) async fn handle(self, stats: Arc<Stats>, _: NodeId) -> CountResponseV1 {
-        let group = GroupId(self.group);
-        lead_of(&stats.replicas, group)?;
-        count_here(&stats, group, &self).await.map_err(LeaderError::Problem)
+        lead_of(&stats.replicas, self.group)?;
+        count_here(&stats, self.group, &self).await.map_err(LeaderError::Problem)
     }
 }
 
