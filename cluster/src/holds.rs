@@ -24,6 +24,7 @@ use crate::replicas::LocalReplicas;
 use crate::replicas::leaders::{ask_leader, group_of_agent};
 use crate::rules::AskV1;
 use crate::rules::cache::Rules;
+use crate::rules::check::required_tenant;
 use crate::runtime::options::Options;
 use crate::runtime::rpc::{REQUEST_TIMEOUT, rpcs};
 use crate::runtime::topology::TopologyWatch;
@@ -70,17 +71,8 @@ pub fn register(holds: &Arc<Holds>, handlers: &mut Handlers) {
 fn checked(caller: &Caller, spec: HoldSpec) -> Result<HoldSpec, Problem> {
     check_bytes("reason", &spec.reason, REASON_BYTES_MAX)?;
     spec.check_release()?;
-    let names = match &spec.scope {
-        HoldScope::Agent { tenant, agent } => vec![("tenant", tenant), ("agent", agent)],
-        HoldScope::Cohort { tenant, cohort } => vec![("tenant", tenant), ("cohort", cohort)],
-        HoldScope::Tool { tenant, tool } => vec![("tenant", tenant), ("tool", tool)],
-        HoldScope::Tenant { tenant } => vec![("tenant", tenant)],
-        HoldScope::All => vec![],
-        HoldScope::Session { tenant, session } => vec![("tenant", tenant), ("session", session)],
-        HoldScope::Region { tenant, region } if tenant.is_empty() => vec![("region", region)],
-        HoldScope::Region { tenant, region } => vec![("tenant", tenant), ("region", region)],
-    };
-    names.into_iter().try_for_each(|(what, name)| check_name(what, name))?;
+    let tenant = required_tenant(&spec.scope).map(|tenant| ("tenant", tenant));
+    tenant.into_iter().chain(spec.scope.target()).try_for_each(|(what, name)| check_name(what, name))?;
     let (by, approver) = (caller.person("by", spec.by)?, caller.person("approver", spec.approver)?);
     Ok(HoldSpec { by, approver, authority: caller.authority(), ..spec })
 }

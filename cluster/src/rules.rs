@@ -740,6 +740,22 @@ pub(super) fn tenants(state: &ControlState) -> BTreeMap<&str, Placement> {
     found
 }
 
+/// Refuses a tenant that does not exist.
+fn check_tenant(state: &ControlState, tenant: &str) -> Result<(), Problem> {
+    match tenants(state).contains_key(tenant) {
+        true => Ok(()),
+        false => Err(Problem::new(Code::UnknownTenant, format!("there is no tenant {tenant:?}"))),
+    }
+}
+
+/// Refuses a free text that is longer than a name may be.
+fn check_length(what: &str, text: &str) -> Result<(), Problem> {
+    match text.len() > NAME_BYTES_MAX {
+        true => Err(invalid(format!("{what} has more than {NAME_BYTES_MAX} bytes"))),
+        false => Ok(()),
+    }
+}
+
 /// Refuses names that are empty, too long or hold control characters.
 pub(crate) fn check_name(what: &str, name: &str) -> Result<(), Problem> {
     if name.is_empty() || name.len() > NAME_BYTES_MAX {

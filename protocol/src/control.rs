@@ -189,19 +189,27 @@ impl HoldScope {
             | Self::Region { tenant, .. } => Some(tenant.as_str()).filter(|tenant| !tenant.is_empty()),
         }
     }
+
+    /// What the scope names within a tenant: the kind of name, such as `tool`, and the name. `None`
+    /// for a whole tenant and for everything.
+    pub fn target(&self) -> Option<(&'static str, &str)> {
+        match self {
+            Self::All | Self::Tenant { .. } => None,
+            Self::Agent { agent, .. } => Some(("agent", agent.as_str())),
+            Self::Cohort { cohort, .. } => Some(("cohort", cohort.as_str())),
+            Self::Tool { tool, .. } => Some(("tool", tool.as_str())),
+            Self::Session { session, .. } => Some(("session", session.as_str())),
+            Self::Region { region, .. } => Some(("region", region.as_str())),
+        }
+    }
 }
 
 impl std::fmt::Display for HoldScope {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let (what, name) = match self {
-            Self::All => return f.write_str("everything"),
-            Self::Tenant { tenant } => return write!(f, "tenant `{}`", tenant.escape_debug()),
-            Self::Agent { agent, .. } => ("agent", agent),
-            Self::Cohort { cohort, .. } => ("cohort", cohort),
-            Self::Tool { tool, .. } => ("tool", tool),
-            Self::Session { session, .. } => ("session", session),
-            Self::Region { region, .. } => ("region", region),
-        };
+        if let Self::Tenant { tenant } = self {
+            return write!(f, "tenant `{}`", tenant.escape_debug());
+        }
+        let Some((what, name)) = self.target() else { return f.write_str("everything") };
         write!(f, "{what} `{}`", name.escape_debug())?;
         self.tenant().map_or(Ok(()), |tenant| write!(f, " of tenant `{}`", tenant.escape_debug()))
     }

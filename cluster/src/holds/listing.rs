@@ -241,15 +241,7 @@ pub async fn not_held(holds: Arc<Holds>, scope: &HoldScope, problem: Problem) ->
 }
 
 fn name_of(scope: &HoldScope) -> &str {
-    match scope {
-        HoldScope::Agent { agent: name, .. }
-        | HoldScope::Cohort { cohort: name, .. }
-        | HoldScope::Tool { tool: name, .. }
-        | HoldScope::Session { session: name, .. }
-        | HoldScope::Region { region: name, .. }
-        | HoldScope::Tenant { tenant: name } => name,
-        HoldScope::All => "",
-    }
+    scope.target().map(|(_, name)| name).or(scope.tenant()).unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -203,19 +203,12 @@ async fn nobody(holds: &Arc<Holds>, scope: &HoldScope, tenant: Option<&Tenant>) 
 
 fn never(scope: &HoldScope) -> String {
     let tenant = scope.tenant().map_or_else(String::new, |name| format!(" for tenant `{}`", name.escape_debug()));
+    let Some((what, name)) = scope.target() else { return format!("no agent has ever acted{tenant}") };
+    let name = name.escape_debug();
     match scope {
-        HoldScope::Agent { agent, .. } => format!("no agent `{}` has ever acted{tenant}", agent.escape_debug()),
-        HoldScope::Tool { tool, .. } => format!("no agent has ever used a tool `{}`{tenant}", tool.escape_debug()),
-        HoldScope::Cohort { cohort, .. } => {
-            format!("no agent has ever acted in a cohort `{}`{tenant}", cohort.escape_debug())
-        }
-        HoldScope::Session { session, .. } => {
-            format!("no agent has ever acted in a session `{}`{tenant}", session.escape_debug())
-        }
-        HoldScope::Region { region, .. } => {
-            format!("no agent has ever acted in a region `{}`{tenant}", region.escape_debug())
-        }
-        HoldScope::Tenant { .. } | HoldScope::All => format!("no agent has ever acted{tenant}"),
+        HoldScope::Agent { .. } => format!("no agent `{name}` has ever acted{tenant}"),
+        HoldScope::Tool { .. } => format!("no agent has ever used a tool `{name}`{tenant}"),
+        _ => format!("no agent has ever acted in a {what} `{name}`{tenant}"),
     }
 }
 

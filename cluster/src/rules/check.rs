@@ -10,9 +10,9 @@ use nethical_protocol::control::caller::forbidden;
 use nethical_protocol::control::{HoldScope, HoldSpec, TenantSpec};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::ControlRevision;
-use nethical_protocol::limits::{ERASURES_MAX, HOLDS_MAX, NAME_BYTES_MAX, TENANTS_MAX, TOOL_PATTERNS_MAX};
+use nethical_protocol::limits::{ERASURES_MAX, HOLDS_MAX, TENANTS_MAX, TOOL_PATTERNS_MAX};
 
-use super::{ControlState, ErasureV1, EventV1, RevisedEventV1, check_name, invalid};
+use super::{ControlState, ErasureV1, EventV1, RevisedEventV1, check_length, check_name, check_tenant, invalid};
 use crate::rules::tools::{TOOL_ALIASES_MAX, is_pattern, meant};
 use crate::rules::{legal_holds, tenants, tools};
 
@@ -65,9 +65,7 @@ fn check_patterns(state: &ControlState, tenant: &str, new: &BTreeSet<&str>) -> R
 
 /// Every erasure gets its own event, because it also covers everything recorded since the last one.
 pub(super) fn erase(state: &ControlState, erasure: &ErasureV1) -> Result<Option<EventV1>, Problem> {
-    if erasure.reason.len() > NAME_BYTES_MAX {
-        return Err(invalid(format!("the reason has more than {NAME_BYTES_MAX} bytes")));
-    }
+    check_length("the reason", &erasure.reason)?;
     let is_erasure = |event: &&RevisedEventV1| matches!(event.event, EventV1::SubjectErased(_));
     if state.events().iter().filter(is_erasure).count() >= ERASURES_MAX {
         return Err(invalid(format!(
@@ -172,33 +170,26 @@ fn check_detectors(names: &[String]) -> Result<(), Problem> {
     unknown.map_or(Ok(()), |name| Err(said(name)))
 }
 
-pub(super) fn place_hold(state: &ControlState, spec: &HoldSpec) -> Result<Option<EventV1>, Problem> {
-    let tenant = match &spec.scope {
-        HoldScope::Agent { .. } => return Err(invalid("a hold on one agent goes to the agent's own partition")),
-        HoldScope::Cohort { tenant, cohort } => {
-            check_name("the cohort's name", cohort)?;
-            Some(tenant)
-        }
-        HoldScope::Tool { tenant, tool } => {
-            check_name("the tool's name", tool)?;
-            check_patterns(state, tenant, &tools::pattern_of(spec).into_iter().collect())?;
-            Some(tenant)
-        }
-        HoldScope::Tenant { tenant } => Some(tenant),
-        HoldScope::All => None,
-        HoldScope::Session { tenant, session } => {
-            check_name("the session's name", session)?;
-            Some(tenant)
-        }
-        HoldScope::Region { tenant, region } => {
-            check_name("the region's name", region)?;
-            Some(tenant).filter(|tenant| !tenant.is_empty())
-        }
-    };
-    spec.check_release()?;
-    if let Some(tenant) = tenant.filter(|tenant| !tenants(state).contains_key(tenant.as_str())) {
-        return Err(Problem::new(Code::UnknownTenant, format!("there is no tenant {tenant:?}")));
+/// The tenant that a scope must name, even if it is empty. Only a hold on everything or on a region
+/// may be without one.
+pub fn required_tenant(scope: &HoldScope) -> Option<&str> {
+    match scope {
+        HoldScope::All | HoldScope::Region { .. } => scope.tenant(),
+        _ => Some(scope.tenant().unwrap_or_default()),
     }
+}
+
+pub(super) fn place_hold(state: &ControlState, spec: &HoldSpec) -> Result<Option<EventV1>, Problem> {
+    if matches!(spec.scope, HoldScope::Agent { .. }) {
+        return Err(invalid("a hold on one agent goes to the agent's own partition"));
+    }
+    if let Some((what, name)) = spec.scope.target() {
+        check_name(&format!("the {what}'s name"), name)?;
+    }
+    let tenant = required_tenant(&spec.scope);
+    check_patterns(state, tenant.unwrap_or_default(), &tools::pattern_of(spec).into_iter().collect())?;
+    spec.check_release()?;
+    tenant.map_or(Ok(()), |tenant| check_tenant(state, tenant))?;
     let in_force = holds(state);
     if in_force.values().any(|held| is_same(held.spec, spec) && held.voices.is_empty()) {
         return Ok(None);

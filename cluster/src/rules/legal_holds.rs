@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::ControlRevision;
-use nethical_protocol::limits::{LEGAL_HOLDS_MAX, LEGAL_HOLDS_STANDING_MAX, NAME_BYTES_MAX};
+use nethical_protocol::limits::{LEGAL_HOLDS_MAX, LEGAL_HOLDS_STANDING_MAX};
 use nethical_protocol::settings::retention::LegalScope;
 
-use super::{ControlState, ErasureV1, EventV1, invalid};
+use super::{ControlState, ErasureV1, EventV1, RevisedEventV1, check_length, check_tenant, invalid};
 
 /// A legal hold as recorded in the cluster. Contains no name of an agent or person.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
@@ -60,30 +60,29 @@ pub struct LegalHoldLiftedV1 {
     pub at_ns: u64,
 }
 
-/// All legal holds by id, with their ends.
-type Holds<'a> = BTreeMap<ControlRevision, (&'a LegalHoldV1, Option<&'a LegalHoldLiftedV1>)>;
+/// Legal holds by the revision that set them, with the revision that lifted them.
+pub type LegalHolds = BTreeMap<ControlRevision, (LegalHoldV1, Option<(ControlRevision, LegalHoldLiftedV1)>)>;
 
-fn all(state: &ControlState) -> Holds<'_> {
-    let mut found = Holds::new();
-    for event in state.events() {
-        match &event.event {
-            EventV1::LegalHold(hold) => {
-                found.insert(event.revision, (hold, None));
-            }
-            EventV1::LegalHoldLifted(lifted) => {
-                if let Some((_, end)) = found.get_mut(&lifted.id) {
-                    *end = Some(lifted);
-                }
-            }
-            _ => {}
-        }
+/// Applies an event. Ignores events about other things.
+pub(super) fn fold(holds: &mut LegalHolds, event: &RevisedEventV1) {
+    if let EventV1::LegalHold(hold) = &event.event {
+        holds.insert(event.revision, (hold.clone(), None));
+    } else if let EventV1::LegalHoldLifted(lifted) = &event.event
+        && let Some((_, end)) = holds.get_mut(&lifted.id)
+    {
+        *end = Some((event.revision, lifted.clone()));
     }
-    found
+}
+
+fn all(state: &ControlState) -> LegalHolds {
+    let mut holds = LegalHolds::new();
+    state.events().iter().for_each(|event| fold(&mut holds, event));
+    holds
 }
 
 pub(super) fn set(state: &ControlState, asked: &LegalHoldV1) -> Result<Option<EventV1>, Problem> {
     let held = all(state);
-    let mut standing = held.values().filter(|(_, end)| end.is_none());
+    let standing = held.values().filter(|(_, end)| end.is_none());
     if standing.clone().any(|(hold, _)| hold.is_same(asked)) {
         return Ok(None);
     }
@@ -92,19 +91,15 @@ pub(super) fn set(state: &ControlState, asked: &LegalHoldV1) -> Result<Option<Ev
             "the cluster remembers {LEGAL_HOLDS_MAX} legal holds, and has no capacity for another one"
         )));
     }
-    if standing.by_ref().count() >= LEGAL_HOLDS_STANDING_MAX {
+    if standing.count() >= LEGAL_HOLDS_STANDING_MAX {
         return Err(invalid(format!("{LEGAL_HOLDS_STANDING_MAX} legal holds stand; lift one that nobody needs first")));
     }
-    match crate::rules::tenants(state).contains_key(asked.tenant.as_str()) {
-        true => Ok(Some(EventV1::LegalHold(LegalHoldV1 { at_ns: state.now_ns(), ..asked.clone() }))),
-        false => Err(Problem::new(Code::UnknownTenant, format!("there is no tenant {:?}", asked.tenant))),
-    }
+    check_tenant(state, &asked.tenant)?;
+    Ok(Some(EventV1::LegalHold(LegalHoldV1 { at_ns: state.now_ns(), ..asked.clone() })))
 }
 
 pub(super) fn lift(state: &ControlState, id: ControlRevision, by: &str) -> Result<Option<EventV1>, Problem> {
-    if by.len() > NAME_BYTES_MAX {
-        return Err(invalid(format!("by has more than {NAME_BYTES_MAX} bytes")));
-    }
+    check_length("by", by)?;
     match all(state).get(&id) {
         None => Err(Problem::new(Code::NotFound, format!("there is no legal hold {id}"))),
         Some((_, Some(_))) => Ok(None),
@@ -118,8 +113,8 @@ pub(super) fn lift(state: &ControlState, id: ControlRevision, by: &str) -> Resul
 /// Refuses an erasure that an active hold forbids. Names the oldest such hold.
 pub(super) fn check_erasure(state: &ControlState, erasure: &ErasureV1) -> Result<(), Problem> {
     let held = all(state);
-    let standing = held.iter().filter(|(_, (_, end))| end.is_none());
-    let Some((id, (hold, _))) = standing.into_iter().find(|(_, (hold, _))| hold.is_touched_by(erasure)) else {
+    let Some((id, (hold, _))) = held.iter().find(|(_, (hold, end))| end.is_none() && hold.is_touched_by(erasure))
+    else {
         return Ok(());
     };
     let why = match hold.reason.as_str() {

@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 
 use nethical_governance::agent::risk::VIOLATION_SEVERITY_MIN;
 use nethical_governance::detect;
-use nethical_protocol::error::{Code, Problem};
+use nethical_protocol::error::Problem;
 use nethical_protocol::ids::KeyedId;
 use nethical_protocol::settings::quarantine::{
     QUARANTINE_RULES_MAX, QUARANTINE_RUN_MAX, QUARANTINE_SECONDS_MAX, QUARANTINE_VIOLATIONS_MAX, QuarantineFact,
     QuarantineRule, QuarantineRuleFact, QuarantineSpec, QuarantineWhen, QuarantineWhenFact,
 };
 
-use super::{ControlState, EventV1, invalid, tenants};
+use super::{ControlState, EventV1, check_tenant, invalid};
 
 const SECOND_NS: u64 = 1_000_000_000;
 
@@ -21,8 +21,8 @@ const SECOND_NS: u64 = 1_000_000_000;
 /// # Errors
 /// Lists all problems of the set, rule by rule. Nothing is changed then.
 pub(super) fn event_of(state: &ControlState, spec: &QuarantineSpec) -> Result<Option<EventV1>, Problem> {
-    if !spec.tenant.is_empty() && !tenants(state).contains_key(spec.tenant.as_str()) {
-        return Err(Problem::new(Code::UnknownTenant, format!("there is no tenant {:?}", spec.tenant)));
+    if !spec.tenant.is_empty() {
+        check_tenant(state, &spec.tenant)?;
     }
     let wrong = problems(spec);
     if !wrong.is_empty() {
@@ -114,6 +114,7 @@ pub(super) fn fact_of(tenant: KeyedId, spec: &QuarantineSpec) -> QuarantineFact 
 #[cfg(test)]
 mod tests {
     use nethical_protocol::control::TenantSpec;
+    use nethical_protocol::error::Code;
     use nethical_protocol::ids::ControlRevision;
     use nethical_protocol::settings::quarantine::HoldEffect;
 

@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 
 use nethical_audit::signing_keys::{GENERATIONS_MAX, Generation, Generations};
 use nethical_protocol::error::Problem;
-use nethical_protocol::limits::{NAME_BYTES_MAX, OVERLAP_S_MAX};
+use nethical_protocol::limits::OVERLAP_S_MAX;
 
-use super::{ControlState, EventV1, RevisedEventV1, invalid};
+use super::{ControlState, EventV1, RevisedEventV1, check_length, invalid};
 
 const NANOS: u64 = 1_000_000_000;
 
@@ -320,7 +320,7 @@ fn rotate(
     place: EventPosition,
     at_ns: u64,
 ) -> Result<Option<SigningEventV1>, Problem> {
-    check_reason(reason)?;
+    check_length("the reason", reason)?;
     if overlap_s > OVERLAP_S_MAX {
         return Err(invalid(format!("the overlap is {overlap_s} s; {OVERLAP_S_MAX} are possible")));
     }
@@ -354,7 +354,7 @@ fn cosigner(
     reason: &str,
     at_ns: u64,
 ) -> Result<Option<SigningEventV1>, Problem> {
-    check_reason(reason)?;
+    check_length("the reason", reason)?;
     let keys = signing.cosigners.get(&node).map_or(&[][..], Vec::as_slice);
     if keys.last().is_some_and(|key| key.public == public) {
         return Ok(None);
@@ -368,13 +368,6 @@ fn cosigner(
         )));
     }
     Ok(Some(SigningEventV1::Cosigner { node, before, public, reason: reason.to_owned(), at_ns }))
-}
-
-fn check_reason(reason: &str) -> Result<(), Problem> {
-    match reason.len() > NAME_BYTES_MAX {
-        true => Err(invalid(format!("the reason has more than {NAME_BYTES_MAX} bytes"))),
-        false => Ok(()),
-    }
 }
 
 #[cfg(test)]

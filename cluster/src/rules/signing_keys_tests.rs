@@ -1,5 +1,7 @@
 //! Tests the rotation of signing keys, event by event, and its refusals.
 
+use nethical_protocol::limits::NAME_BYTES_MAX;
+
 use super::super::{AskV1, ChangeV1, Changed};
 use super::*;
 

@@ -20,15 +20,15 @@ use nethical_protocol::settings::retention::LegalHoldFact;
 use nethical_protocol::topology::Topology;
 
 use super::{
-    ChangeSummaryV1, ErasureV1, EventV1, RevisedEventV1, RulesPageV1, facts, is_long_expired, quarantine, tools,
-    topology,
+    ChangeSummaryV1, ErasureV1, EventV1, RevisedEventV1, RulesPageV1, facts, is_long_expired, legal_holds, quarantine,
+    tools, topology,
 };
 use crate::rules::blocklist::Blocklist;
 use crate::rules::compiled::Prepared;
 use crate::rules::credentials::Credentials;
 use crate::rules::credentials::issuers::Issuers;
 use crate::rules::ended::Ended;
-use crate::rules::legal_holds::{LegalHoldLiftedV1, LegalHoldV1};
+use crate::rules::legal_holds::{LegalHoldV1, LegalHolds};
 use crate::rules::policies::Bundles;
 use crate::rules::signing_keys::Signing;
 use crate::rules::tools::{Patterns, ToolMatcher};
@@ -39,9 +39,6 @@ pub use tenant::Tenant;
 
 /// Number of earlier bundles kept for explaining older decisions.
 const BUNDLES_KEPT_MAX: usize = 16;
-
-/// Legal holds by the revision that set them, with the revision that lifted them.
-pub type LegalHolds = BTreeMap<ControlRevision, (LegalHoldV1, Option<(ControlRevision, LegalHoldLiftedV1)>)>;
 
 /// Rules of the cluster at one revision.
 #[derive(Clone, Default)]
@@ -191,13 +188,8 @@ impl ControlView {
             EventV1::SubjectErased(erasure) => {
                 Arc::make_mut(&mut self.erasures).insert(event.revision, erasure.clone());
             }
-            EventV1::LegalHold(hold) => {
-                Arc::make_mut(&mut self.legal_holds).insert(event.revision, (hold.clone(), None));
-            }
-            EventV1::LegalHoldLifted(lifted) => {
-                if let Some((_, end)) = Arc::make_mut(&mut self.legal_holds).get_mut(&lifted.id) {
-                    *end = Some((event.revision, lifted.clone()));
-                }
+            EventV1::LegalHold(_) | EventV1::LegalHoldLifted(_) => {
+                legal_holds::fold(Arc::make_mut(&mut self.legal_holds), event)
             }
             EventV1::Signing(_) => Arc::make_mut(&mut self.signing).fold(&event.event),
             EventV1::Topology(_) => topology::fold(&mut self.topology, &event.event),

@@ -1,15 +1,14 @@
 //! Checks the end of a tenant, and says what goes with it.
 
 use nethical_protocol::control::{EVERY_TENANT, HoldSpec};
-use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::limits::NAME_BYTES_MAX;
+use nethical_protocol::error::Problem;
 use nethical_protocol::settings::quarantine::QuarantineSpec;
 
 use super::holds;
 use super::limit::limits;
 use crate::rules::credentials::Credentials;
 use crate::rules::ended::{Ended, TenantEndedV1, TenantErasedV1};
-use crate::rules::{ControlState, EventV1, invalid, legal_holds, tenants};
+use crate::rules::{ControlState, EventV1, check_length, check_tenant, invalid, legal_holds};
 
 /// Refuses the name of a tenant that has ended, and the one that means all tenants.
 pub(super) fn check_name_is_free(state: &ControlState, tenant: &str) -> Result<(), Problem> {
@@ -22,15 +21,11 @@ pub(super) fn check_name_is_free(state: &ControlState, tenant: &str) -> Result<(
 
 /// Event for the end of a tenant. `None` if it has ended before.
 pub(in crate::rules) fn end(state: &ControlState, asked: &TenantEndedV1) -> Result<Option<EventV1>, Problem> {
-    if asked.reason.len() > NAME_BYTES_MAX {
-        return Err(invalid(format!("the reason has more than {NAME_BYTES_MAX} bytes")));
-    }
+    check_length("the reason", &asked.reason)?;
     if Ended::of(state).get(&asked.tenant).is_some() {
         return Ok(None);
     }
-    if !tenants(state).contains_key(asked.tenant.as_str()) {
-        return Err(Problem::new(Code::UnknownTenant, format!("there is no tenant {:?}", asked.tenant)));
-    }
+    check_tenant(state, &asked.tenant)?;
     legal_holds::check_end(state, &asked.tenant)?;
     Ok(Some(EventV1::TenantEnded(TenantEndedV1 { at_ns: state.now_ns(), ..asked.clone() })))
 }

@@ -2,13 +2,14 @@
 
 use nethical_protocol::control::caller::Role;
 use nethical_protocol::control::{Credential, CredentialMatch, HoldScope, TenantSpec};
+use nethical_protocol::error::Code;
 use nethical_protocol::ids::KeyedId;
 use nethical_protocol::settings::retention::LegalScope;
 
 use super::*;
 use crate::rules::legal_holds::LegalHoldV1;
 use crate::rules::signing_keys::EventPosition;
-use crate::rules::{AskV1, ChangeV1, Changed, RevisedEventV1};
+use crate::rules::{AskV1, ChangeV1, Changed, RevisedEventV1, tenants};
 
 const ID: KeyedId = KeyedId([7; 16]);
 
