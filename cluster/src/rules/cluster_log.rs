@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use rkyv::with::AsVec;
 
 use nethical_audit::cluster::ClusterLeaf;
 use nethical_audit::signing_keys::Generations;
@@ -16,13 +17,13 @@ use nethical_audit_store::AuditStore;
 use nethical_audit_store::append::Growth;
 use nethical_audit_store::tail::Record;
 use nethical_env::Fault;
-use nethical_protocol::ids::{GroupId, LogId};
+use nethical_protocol::ids::LogId;
 
 /// Maximum number of checkpoints in one entry. Equals the maximum number of partitions.
 pub const CHECKPOINTS_MAX: usize = 1_024;
 
 /// Newest checkpoint of a partition's log in the cluster log.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Newest {
     /// Number of covered leaves.
     pub size: u64,
@@ -35,8 +36,8 @@ pub struct Newest {
 pub struct ClusterLogV1 {
     leaves: u64,
     frontier: Vec<Hash>,
-    /// Group, era, number of covered leaves and leaf index in the cluster log, ascending.
-    newest: Vec<(u32, u32, u64, u64)>,
+    #[rkyv(with = AsVec)]
+    newest: BTreeMap<LogId, Newest>,
 }
 
 /// State of the cluster log.
@@ -87,11 +88,10 @@ impl ClusterLog {
 
     /// State for a snapshot.
     pub fn to_snapshot(&self) -> ClusterLogV1 {
-        let row = |(log, newest): (&LogId, &Newest)| (log.group.0, log.era, newest.size, newest.index);
         ClusterLogV1 {
             leaves: self.growth.size(),
             frontier: self.growth.frontier().to_hashes(),
-            newest: self.newest.iter().map(row).collect(),
+            newest: self.newest.clone(),
         }
     }
 
@@ -100,12 +100,10 @@ impl ClusterLog {
     /// # Errors
     /// Fails if the snapshot is inconsistent or contradicts the stored segments.
     pub fn restore(&mut self, snapshot: ClusterLogV1) -> Result<(), Fault> {
-        let row = |(group, era, size, index)| (LogId { group: GroupId(group), era }, Newest { size, index });
-        let newest: BTreeMap<LogId, Newest> = snapshot.newest.into_iter().map(row).collect();
-        let fits = newest.values().all(|newest| newest.index < snapshot.leaves);
+        let fits = snapshot.newest.values().all(|newest| newest.index < snapshot.leaves);
         let restored = self.growth.restore(snapshot.leaves, snapshot.frontier).filter(|()| fits);
         restored.ok_or_else(|| Fault("a control snapshot's cluster log contradicts itself".to_owned()))?;
-        self.newest = newest;
+        self.newest = snapshot.newest;
         self.growth.check_stored()
     }
 }

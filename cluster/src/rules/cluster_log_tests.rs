@@ -4,6 +4,7 @@ use nethical_audit::checkpoint::Checkpoint;
 use nethical_audit::note::Signer;
 use nethical_audit::tree::{leaf_hash, root_of};
 use nethical_fakes::MemoryDisk;
+use nethical_protocol::ids::GroupId;
 
 use super::*;
 

@@ -14,24 +14,20 @@ pub(super) type Of<'a> = (KeyedId, &'a TenantKeys);
 
 /// Fact of a limit. A limit for all tenants has no tenant, and names nothing.
 pub(super) fn limit_fact(number: LimitNumber, spec: &LimitSpec, tenant: Option<Of<'_>>) -> LimitFact {
-    let Some((tenant, keys)) = tenant else {
-        let fact = LimitFact::new(number, KeyedId::NONE, KeyedId::NONE, spec.kind);
-        let (key, mode, overrun, reserve) = (spec.key.clone(), spec.mode, spec.overrun, spec.reserve);
-        return LimitFact { key, mode, overrun, reserve, offsets: spec.offsets.clone(), ..fact };
-    };
-    let except: BTreeSet<KeyedId> = spec.except.iter().map(|agent| keys.keyed_id("agent", agent)).collect();
+    let named = |purpose: &str, name: &String| tenant.map_or(KeyedId::NONE, |(_, keys)| keys.keyed_id(purpose, name));
+    let except: BTreeSet<KeyedId> = spec.except.iter().map(|agent| named("agent", agent)).collect();
     LimitFact {
         number,
-        tenant,
-        unit: keys.keyed_id("unit", &spec.unit),
+        tenant: tenant.map_or(KeyedId::NONE, |(tenant, _)| tenant),
+        unit: named("unit", &spec.unit),
         kind: spec.kind,
         key: spec.key.clone(),
         mode: spec.mode,
         overrun: spec.overrun,
         reserve: spec.reserve,
-        agent: keys.keyed_id("agent", &spec.agent),
-        tools: tools::fact_of(keys, spec),
-        cohort: keys.keyed_id("cohort", &spec.cohort),
+        agent: named("agent", &spec.agent),
+        tools: tenant.map(|(_, keys)| tools::fact_of(keys, spec)).unwrap_or_default(),
+        cohort: named("cohort", &spec.cohort),
         except: except.into_iter().collect(),
         offsets: spec.offsets.clone(),
     }

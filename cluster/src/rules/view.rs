@@ -206,8 +206,8 @@ impl ControlView {
             EventV1::Blocked { .. } | EventV1::Unblocked(_) => Arc::make_mut(&mut self.blocklist).fold(event),
         }
         self.revision = event.revision;
-        let fact = self.fact_of(event);
-        Arc::make_mut(&mut self.facts).push(fact);
+        let fact = self.fact_of(event).unwrap_or(ControlFact::Nothing);
+        Arc::make_mut(&mut self.facts).push(RevisedFact { revision: event.revision, by: event.by.clone(), fact });
         self.summaries.write().entry(event.revision.0).or_insert_with(|| Arc::new(event.summary()));
         Ok(())
     }
@@ -479,67 +479,60 @@ impl ControlView {
         self.patterns.set(tenant, all);
     }
 
-    /// Fact of an event for partitions, as keyed ids and numbers. The event must already be applied
-    /// to this view.
-    fn fact_of(&self, event: &RevisedEventV1) -> RevisedFact {
-        let fact = match &event.event {
-            EventV1::Tenant { spec, .. } => self.tenant(&spec.tenant).map_or(ControlFact::Nothing, |tenant| {
-                let tenant = TenantFact { tenant: tenant.id, placement: spec.placement };
+    /// Fact of an event for partitions, as keyed ids and numbers. `None` if they need none, or if
+    /// its tenant does not exist. The event must already be applied to this view.
+    fn fact_of(&self, event: &RevisedEventV1) -> Option<ControlFact> {
+        let id_of = |tenant: &str| self.tenant(tenant).map(|tenant| tenant.id);
+        Some(match &event.event {
+            EventV1::Tenant { spec, .. } => {
+                let tenant = TenantFact { tenant: id_of(&spec.tenant)?, placement: spec.placement };
                 match spec.retention {
                     Some(retention) => ControlFact::TenantRetention { tenant, ages: retention.ages() },
                     None => ControlFact::Tenant(tenant),
                 }
-            }),
+            }
             EventV1::Limit { number, spec } => match self.named(&spec.tenant) {
-                None if spec.tenant != EVERY_TENANT => ControlFact::Nothing,
+                None if spec.tenant != EVERY_TENANT => return None,
                 tenant => ControlFact::Limit(facts::limit_fact(*number, spec, tenant)),
             },
             EventV1::LimitRemoved { number, .. } => ControlFact::LimitRemoved(*number),
             EventV1::Policy { digest, .. } | EventV1::PolicyActivated { digest } => {
                 ControlFact::Policy { digest: *digest }
             }
-            EventV1::BundleStored { .. } | EventV1::BundleRemoved { .. } | EventV1::PolicyShadowed { .. } => {
-                ControlFact::Nothing
-            }
             EventV1::CanarySet { digest, percent } => ControlFact::PolicyCanary { digest: *digest, percent: *percent },
             EventV1::CanaryEnded => ControlFact::PolicyCanaryEnded,
             EventV1::Hold { spec, until_ns, .. } => {
                 let tenant = spec.scope.tenant().and_then(|tenant| self.named(tenant));
-                let fact = facts::hold_fact(event.revision, spec, *until_ns, tenant);
-                fact.map_or(ControlFact::Nothing, ControlFact::Hold)
+                ControlFact::Hold(facts::hold_fact(event.revision, spec, *until_ns, tenant)?)
             }
             EventV1::HoldLifted { id, .. } => ControlFact::HoldLifted(*id),
-            EventV1::HoldVoiced { .. } | EventV1::Signing(_) | EventV1::Topology(_) => ControlFact::Nothing,
-            EventV1::Credential { .. } | EventV1::CredentialExpiry { .. } | EventV1::CredentialRevoked { .. } => {
-                ControlFact::Nothing
+            EventV1::SubjectErased(erasure) => {
+                ControlFact::Erase { tenant: id_of(&erasure.tenant)?, subject: erasure.subject }
             }
-            EventV1::Issuer(_) | EventV1::IssuerRemoved { .. } => ControlFact::Nothing,
-            EventV1::Blocked { .. } | EventV1::Unblocked(_) => ControlFact::Nothing,
-            EventV1::SubjectErased(erasure) => match self.tenant(&erasure.tenant) {
-                Some(tenant) => ControlFact::Erase { tenant: tenant.id, subject: erasure.subject },
-                None => ControlFact::Nothing,
-            },
-            EventV1::LegalHold(LegalHoldV1 { tenant, scope, from_ns, to_ns, .. }) => match self.tenant(tenant) {
-                Some(tenant) => ControlFact::LegalHold(LegalHoldFact {
-                    tenant: tenant.id,
-                    scope: *scope,
-                    from_ns: *from_ns,
-                    to_ns: *to_ns,
-                }),
-                None => ControlFact::Nothing,
-            },
+            &EventV1::LegalHold(LegalHoldV1 { ref tenant, scope, from_ns, to_ns, .. }) => {
+                ControlFact::LegalHold(LegalHoldFact { tenant: id_of(tenant)?, scope, from_ns, to_ns })
+            }
             EventV1::LegalHoldLifted(lifted) => ControlFact::LegalHoldLifted(lifted.id),
             EventV1::TenantEnded(ended) => ControlFact::TenantEnded(ended.id),
             EventV1::TenantErased(part) => ControlFact::TenantErased { tenant: part.id, agents: part.agents.clone() },
-            EventV1::Quarantine(spec) if spec.tenant.is_empty() => {
-                ControlFact::Quarantine(quarantine::fact_of(KeyedId::NONE, spec))
+            EventV1::Quarantine(spec) => {
+                let tenant = if spec.tenant.is_empty() { KeyedId::NONE } else { id_of(&spec.tenant)? };
+                ControlFact::Quarantine(quarantine::fact_of(tenant, spec))
             }
-            EventV1::Quarantine(spec) => match self.tenant(&spec.tenant) {
-                Some(tenant) => ControlFact::Quarantine(quarantine::fact_of(tenant.id, spec)),
-                None => ControlFact::Nothing,
-            },
-        };
-        RevisedFact { revision: event.revision, by: event.by.clone(), fact }
+            EventV1::BundleStored { .. }
+            | EventV1::BundleRemoved { .. }
+            | EventV1::PolicyShadowed { .. }
+            | EventV1::HoldVoiced { .. }
+            | EventV1::Signing(_)
+            | EventV1::Topology(_)
+            | EventV1::Credential { .. }
+            | EventV1::CredentialExpiry { .. }
+            | EventV1::CredentialRevoked { .. }
+            | EventV1::Issuer(_)
+            | EventV1::IssuerRemoved { .. }
+            | EventV1::Blocked { .. }
+            | EventV1::Unblocked(_) => return None,
+        })
     }
 }
 
