@@ -5,6 +5,8 @@
 //! its peers know the group, its replica is lost and returns under a new id (ARCHITECTURE 5).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,37 +29,31 @@ use nethical_raft::snapshot::{SealBarrier, SnapshotStore};
 use nethical_raft::wal::{OnFatal, Recovered, Wal, WalOptions};
 
 use crate::admission::gossip;
-use crate::agents::{Agents, names};
+use crate::agents::names;
 use crate::audit::proofs::{cluster_log, witness};
-use crate::audit::reader::AuditReader;
 use crate::audit::rotation;
-use crate::audit::segment_writer::SegmentWriterHost;
-use crate::audit::signing::CheckpointSigner;
 use crate::audit::signing::signing_seeds::SigningSeeds;
 use crate::audit::storage::cold_tier::owner::OwnObjects;
 use crate::audit::storage::{cold_tier, scrub, text_index, warm_tier};
 use crate::auth::issuer_keys;
-use crate::control::{ControlClient, compact, pump};
-use crate::decide::LeaderContext;
+use crate::control::{compact, pump};
 use crate::decide::apply::PartitionMachine;
-use crate::decide::keys::Keys;
 use crate::decide::replica::PartitionReplica;
 use crate::decide::ring_keys::RingKeys;
-use crate::erasure::{Erasure, erase};
+use crate::erasure::erase;
 use crate::membership::supervise::{self, Memory, round};
 use crate::membership::voters::Changing;
-use crate::membership::{Membership, rebalance, standing};
+use crate::membership::{rebalance, standing};
+use crate::replicas::Plain;
 use crate::replicas::meta::MetaMachine;
-use crate::replicas::{LocalReplicas, Plain};
 use crate::rules::ControlMachine;
 use crate::rules::cluster_log::ClusterLog;
 use crate::rules::compiled::Prepared;
 use crate::runtime::bootstrap::{self, BootstrapRecordV1};
 use crate::runtime::identity::{Identity, life_of};
 use crate::runtime::options::Options;
-use crate::runtime::rpc::Rpc;
 use crate::runtime::tasks::Kind;
-use crate::runtime::topology::{self, TopologyWatch};
+use crate::runtime::topology;
 use crate::start::handles::{NodeHandles, Opened};
 use crate::tenants::deletion;
 
@@ -99,27 +95,21 @@ const MAINTENANCE: [(&str, Kind, Start); 18] = [
     ("ended-tenants", Kind::Talks, |handles| deletion::attend(handles.tenants.clone()).boxed()),
 ];
 
-/// Everything needed to start groups.
+/// Starts and ends the replicas of a node. Dereferences to the node's handles.
 pub struct Starter {
-    world: Env,
-    options: Arc<Options>,
-    topology: Arc<TopologyWatch>,
-    keyring: Arc<Keyring>,
-    rpc: Arc<Rpc>,
-    keys: Arc<Keys>,
-    context: Arc<LeaderContext>,
-    replicas: Arc<LocalReplicas>,
-    control: Arc<ControlClient>,
-    reader: Arc<AuditReader>,
-    signer: Arc<CheckpointSigner>,
-    segment_writer: Arc<SegmentWriterHost>,
-    agents: Arc<Agents>,
-    erasure: Arc<Erasure>,
-    membership: Arc<Membership>,
+    handles: Arc<NodeHandles>,
     identity: tokio::sync::Mutex<Identity>,
     recovered: Recovered,
     /// Groups whose recovered log was dropped after the start.
     forgotten: Mutex<BTreeSet<GroupId>>,
+}
+
+impl Deref for Starter {
+    type Target = NodeHandles;
+
+    fn deref(&self) -> &NodeHandles {
+        &self.handles
+    }
 }
 
 /// Starts a node and returns its handles. Groups start in the background; `/readyz` reports when
@@ -140,28 +130,27 @@ async fn begin(
     mut keyring: Keyring,
     on_fatal: OnFatal,
 ) -> Result<Arc<NodeHandles>, Fault> {
-    let fault = |what: &str, error: String| Fault(format!("{what}: {error}"));
     let scope = world.scope.clone();
     let refused = |refusal: bootstrap::Refusal| Fault(refusal.to_string());
     let bootstrap_record = bootstrap::fit(&*world.disk, &mut options).await.map_err(refused)?;
     // Another cluster's log must not be opened, and no peer may hear of it.
     bootstrap::check_cluster(&*world.disk, &keyring).await.map_err(refused)?;
-    let topology = first_topology(&world, bootstrap_record.as_ref(), &options).await;
-    let topology = topology.map_err(|error| fault("the topology", error.to_string()))?;
-    let identity = Identity::load(&world.disk, options.node, &keyring).await;
-    let mut identity = identity.map_err(|error| fault("this node's identity", error.to_string()))?;
+    let topology = first_topology(&world, bootstrap_record.as_ref(), &options).await.map_err(failed("the topology"))?;
+    let mut identity =
+        Identity::load(&world.disk, options.node, &keyring).await.map_err(failed("this node's identity"))?;
     let own = |objects| Arc::new(OwnObjects::new(objects, world.clock.clone(), &keyring)) as Arc<dyn Objects>;
     world.objects = world.objects.take().map(own);
     let (wal, recovered) = open_log(&world, &mut identity, on_fatal.clone()).await?;
-    let ring_keys = RingKeys::open(world.disk.clone(), scope.clone(), &keyring, options.node).await;
-    let ring_keys = ring_keys.map_err(|error| fault("the key-encryption keys", error.to_string()))?;
+    let ring_keys = RingKeys::open(world.disk.clone(), scope.clone(), &keyring, options.node)
+        .await
+        .map_err(failed("the key-encryption keys"))?;
     let parts = (world.disk.clone(), world.heavy.clone());
-    let texts = Texts::open(parts, scope.clone(), &keyring, options.node).await;
-    let texts = texts.map_err(|error| fault("the text indexes", error.to_string()))?;
-    let promoted = Promoted::open(world.disk.clone(), options.promoted_bytes).await;
-    let promoted = promoted.map_err(|error| fault("parts of cold files", error.to_string()))?;
-    let seeds = SigningSeeds::open(world.disk.clone(), scope.clone(), &mut keyring, world.keyring.clone()).await;
-    let seeds = seeds.map_err(|error| fault("the signing seeds", error.to_string()))?;
+    let texts = Texts::open(parts, scope.clone(), &keyring, options.node).await.map_err(failed("the text indexes"))?;
+    let promoted =
+        Promoted::open(world.disk.clone(), options.promoted_bytes).await.map_err(failed("parts of cold files"))?;
+    let seeds = SigningSeeds::open(world.disk.clone(), scope.clone(), &mut keyring, world.keyring.clone())
+        .await
+        .map_err(failed("the signing seeds"))?;
     let handles = NodeHandles::assemble(Opened {
         world,
         prepared,
@@ -179,7 +168,8 @@ async fn begin(
         handles.topology.set_bootstrap_record(record, &handles.options);
     }
     handles.world.wire.serve(handles.peer_service());
-    let starter = Arc::new(Starter::new(&handles, identity, recovered));
+    let identity = tokio::sync::Mutex::new(identity);
+    let starter = Arc::new(Starter { handles: handles.clone(), identity, recovered, forgotten: Mutex::default() });
     starter.start_placed();
     scope.spawn(starter.clone().follow_topology());
     for (name, kind, start) in MAINTENANCE {
@@ -191,6 +181,11 @@ async fn begin(
     scope.spawn(starter.clone().remind_leaders());
     spawn_task(&handles, "replicas", Kind::Writes, move |_| supervise_replicas(starter.clone()).boxed());
     Ok(handles)
+}
+
+/// Converts an error to a fault that names what could not be opened.
+fn failed<E: Display>(what: &'static str) -> impl Fn(E) -> Fault + Copy {
+    move |error| Fault(format!("{what}: {error}"))
 }
 
 /// Runs a background task under supervision.
@@ -219,7 +214,7 @@ async fn first_topology(
 /// Opens the write-ahead log. If it has lost acknowledged changes, starts it over and marks every
 /// replica as lost.
 async fn open_log(world: &Env, identity: &mut Identity, on_fatal: OnFatal) -> Result<(Wal, Recovered), Fault> {
-    let fault = |error: nethical_raft::wal::WalError| Fault(format!("the write-ahead log: {error}"));
+    let fault = failed("the write-ahead log");
     let options = WalOptions::new(on_fatal, world.clock.clone());
     let (wal, recovered) = Wal::open(world.disk.clone(), world.scope.clone(), options.clone()).await.map_err(fault)?;
     if !recovered.has_lost() {
@@ -233,29 +228,6 @@ async fn open_log(world: &Env, identity: &mut Identity, on_fatal: OnFatal) -> Re
 }
 
 impl Starter {
-    fn new(handles: &NodeHandles, identity: Identity, recovered: Recovered) -> Self {
-        Self {
-            world: handles.world.clone(),
-            options: handles.options.clone(),
-            topology: handles.topology.clone(),
-            keyring: handles.keyring.clone(),
-            rpc: handles.rpc.clone(),
-            keys: handles.keys.clone(),
-            context: handles.context.clone(),
-            replicas: handles.replicas.clone(),
-            control: handles.control.clone(),
-            reader: handles.reader.clone(),
-            signer: handles.signer.clone(),
-            segment_writer: handles.segment_writer.clone(),
-            agents: handles.agents.clone(),
-            erasure: handles.erasure.clone(),
-            membership: handles.membership.clone(),
-            identity: tokio::sync::Mutex::new(identity),
-            recovered,
-            forgotten: Mutex::default(),
-        }
-    }
-
     async fn launch(self: Arc<Self>, group: GroupId) {
         // A node with data belongs to an existing cluster. Until it knows the bootstrap record, it
         // only runs the meta group, which contains that record.
@@ -265,18 +237,17 @@ impl Starter {
         let (replica, log) = loop {
             match self.recovered_replica(group).await {
                 Ok(found) => break found,
-                Err(fault) => self.pause_after(group, &fault).await,
+                Err(error) => self.pause_after(group, error.to_string()).await,
             }
         };
         self.run(group, replica, log).await;
     }
 
     /// Finds out the id of the group's replica, and opens its recovered log.
-    async fn recovered_replica(&self, group: GroupId) -> Result<(ReplicaId, LogStore), Fault> {
+    async fn recovered_replica(&self, group: GroupId) -> std::io::Result<(ReplicaId, LogStore)> {
         let (replica, found) = self.settle_life(group).await?;
         let recovered = if found { self.recovered.groups.get(&group) } else { None };
-        let log = LogStore::new(self.replicas.wal.clone(), group, recovered);
-        Ok((replica, log.map_err(|error| Fault(error.to_string()))?))
+        Ok((replica, LogStore::new(self.replicas.wal.clone(), group, recovered)?))
     }
 
     /// Starts a replica, also after its Raft core has stopped. Repeats this until it succeeds,
@@ -289,12 +260,12 @@ impl Starter {
         {
             // No other core may write to the same log.
             self.replicas.end_replica(group).await;
-            self.pause_after(group, &fault).await;
+            self.pause_after(group, fault.0).await;
         }
         self.replicas.starting.lock().remove(&group);
     }
 
-    async fn pause_after(&self, group: GroupId, fault: &Fault) {
+    async fn pause_after(&self, group: GroupId, fault: String) {
         tracing::error!(partition = %group, %fault, "a partition does not start");
         self.replicas.starting.lock().insert(group, format!("does not start: {fault}"));
         self.world.clock.sleep(Duration::from_secs(2)).await;
@@ -323,8 +294,7 @@ impl Starter {
 
     /// Finds out the id of the group's replica, and if its log still exists. Begins a new life if
     /// the replica is lost.
-    async fn settle_life(&self, group: GroupId) -> Result<(ReplicaId, bool), Fault> {
-        let io = |error: std::io::Error| Fault(error.to_string());
+    async fn settle_life(&self, group: GroupId) -> std::io::Result<(ReplicaId, bool)> {
         let is_forgotten = self.forgotten.lock().contains(&group);
         let local = self.recovered.groups.get(&group).filter(|_| !is_forgotten);
         let (known, was_lost) = {
@@ -346,9 +316,13 @@ impl Starter {
         }
         // A damaged snapshot is a loss too, because the log no longer has the entries that it
         // covered.
-        let is_whole = self.snapshot_store(group, no_barrier()).load().await.map(|_| ());
+        let is_damaged = self
+            .snapshot_store(group, no_barrier())
+            .load()
+            .await
+            .is_err_and(|error| error.kind() == std::io::ErrorKind::InvalidData);
         let last = local.and_then(|found| found.last_index.or(found.purged.as_ref().map(|(index, _)| *index)));
-        let is_lost = was_lost || is_damaged(&is_whole) || word.acknowledged > last.unwrap_or(0);
+        let is_lost = was_lost || is_damaged || word.acknowledged > last.unwrap_or(0);
         let begins = known.is_none() || is_lost;
         if begins && word.bootstrapped && !word.is_confirmed {
             // Only a leader with a quorum knows all replicas that this node ever had.
@@ -362,7 +336,7 @@ impl Starter {
                 // First records the end of this life, then drops its log, and only then begins the
                 // next one. After any crash, no life begins with the log of another.
                 identity.lose(group);
-                identity.save(&self.world.disk).await.map_err(io)?;
+                identity.save(&self.world.disk).await?;
                 // A group that has moved away and returns has lost nothing.
                 if !was_lost || self.topology.is_settled_here(group) {
                     tracing::error!(partition = %group, acknowledged = word.acknowledged, found = ?last, "the replica has lost acknowledged log");
@@ -371,14 +345,14 @@ impl Starter {
             None => {}
         }
         self.replicas.wal.forget_group(group);
-        self.replicas.wal.flush().await.map_err(io)?;
-        self.snapshot_store(group, no_barrier()).forget().await.map_err(io)?;
+        self.replicas.wal.flush().await?;
+        self.snapshot_store(group, no_barrier()).forget().await?;
         self.forgotten.lock().insert(group);
         let topology = self.topology.now();
         let before = topology.placement(group).map_or(0, Placement::lives_before);
         let heard_of = word.replica.map_or(0, life_of).max(before);
         let replica = identity.begin(group, heard_of);
-        identity.save(&self.world.disk).await.map_err(io)?;
+        identity.save(&self.world.disk).await?;
         Ok((replica, false))
     }
 
@@ -445,10 +419,6 @@ impl Starter {
         self.world.scope.spawn(store.clone().seal(self.segment_writer.clone()));
         Ok((store, barrier))
     }
-}
-
-fn is_damaged(read: &std::io::Result<()>) -> bool {
-    matches!(read, Err(error) if error.kind() == std::io::ErrorKind::InvalidData)
 }
 
 fn no_barrier() -> SealBarrier {

@@ -2,15 +2,12 @@
 
 use std::sync::{Arc, OnceLock};
 
-use tokio::sync::watch;
-
 use nethical_audit::keys::Keyring;
 use nethical_audit_store::IndexCache;
 use nethical_audit_store::cold::cache::Promoted;
 use nethical_audit_store::segment_writer::copy::Throttle;
 use nethical_audit_store::text::file::Texts;
 use nethical_env::Env;
-use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::limits::INDEX_CACHE_BYTES_MAX;
 use nethical_protocol::topology::Topology;
 use nethical_raft::wal::{OnFatal, Wal};
@@ -128,13 +125,13 @@ impl NodeHandles {
         let topology = Arc::new(TopologyWatch::new(topology, options.node, options.partitions));
         let (options, keyring) = (Arc::new(options), Arc::new(keyring));
         let (timekeeper, machine) = (Arc::new(Timekeeper::default()), Arc::new(Machine::default()));
-        let (revision, refusal) = (watch::channel(ControlRevision(0)).0, watch::channel(None).0);
+
         let (index_cache, copies) = (IndexCache::new(INDEX_CACHE_BYTES_MAX), Throttle::new(options.copy_bytes_per_s));
 
         features! {
             rpc = Rpc { uses: world, options, topology; defaults: handlers; }
             supervision = Supervision { uses: world, options, topology, keyring; defaults: tasks; }
-            rules = Rules { uses: world, options, keyring, prepared; owns: revision; defaults: contact, view, loading; }
+            rules = Rules { uses: world, options, keyring, prepared; defaults: contact, view, loading, revision; }
             keys = Keys { uses: world, options; owns: ring_keys, process_random; defaults: sealed_bodies; }
             observers = Observers { owns: agent_names; defaults: shadow, scores, canary; }
             context = LeaderContext { uses: world, options, topology, prepared, timekeeper, machine, rules, keys,
@@ -161,7 +158,7 @@ impl NodeHandles {
             auth = Auth { uses: world, rules, control; defaults: tokens; }
             holds = Holds { uses: world, options, topology, rules, replicas, control, reader; }
             membership = Membership { uses: world, options, topology, keyring, timekeeper, machine, rpc, rules, keys,
-                observers, context, replicas, control, signer; owns: refusal, started; defaults: ready; }
+                observers, context, replicas, control, signer; owns: started; defaults: refusal, ready; }
             policy = Policies { uses: topology, prepared, rpc, rules, control, reader; }
             quota = Quota { uses: world, options, topology, rules, replicas, control, reader; }
             tenants = Tenants { uses: world, topology, rules, replicas, control, reader; }

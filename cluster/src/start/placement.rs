@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nethical_env::{Fault, timeout};
+use nethical_env::timeout;
 use nethical_protocol::ids::{GroupId, LogId};
 use nethical_protocol::topology::{Change, Placement, Topology};
 use nethical_protocol::{probe, sometimes};
@@ -124,8 +124,7 @@ impl Starter {
     }
 
     /// Ends this node's replica of a group, deletes all its data and keys, and reports it.
-    async fn leave(&self, group: GroupId) -> Result<(), Fault> {
-        let io = |error: std::io::Error| Fault(error.to_string());
+    async fn leave(&self, group: GroupId) -> std::io::Result<()> {
         let log = LogId { group, era: FIRST_ERA };
         tracing::info!(partition = %group, "the partition has moved to other nodes: its data here is deleted");
         // Nobody may start the replica again meanwhile.
@@ -137,22 +136,24 @@ impl Starter {
         let mut identity = self.identity.lock().await;
         // If the group returns, it begins a new life here, also after a crash halfway.
         identity.lose(group);
-        identity.save(&self.world.disk).await.map_err(io)?;
+        identity.save(&self.world.disk).await?;
         drop(identity);
         nethical_env::pass(&*self.world.clock, "leave.lost").await;
         self.replicas.wal.forget_group(group);
-        self.replicas.wal.flush().await.map_err(io)?;
+        self.replicas.wal.flush().await?;
         self.forgotten.lock().insert(group);
-        self.snapshot_store(group, no_barrier()).forget().await.map_err(io)?;
+        self.snapshot_store(group, no_barrier()).forget().await?;
         match store {
-            Some(store) => store.delete().await.map_err(io)?,
-            None => nethical_audit_store::remove(&*self.world.disk, log).await.map_err(io)?,
+            Some(store) => store.delete().await?,
+            None => nethical_audit_store::remove(&*self.world.disk, log).await?,
         }
-        self.reader.texts.remove_log(log).await.map_err(io)?;
-        self.keys.ring_keys.forget(group).await.map_err(io)?;
+        self.reader.texts.remove_log(log).await?;
+        self.keys.ring_keys.forget(group).await?;
         nethical_env::pass(&*self.world.clock, "leave.deleted").await;
         let wiped = Change::Wiped { group, node: self.options.node };
-        change(&self.control, ChangeRulesV1::Topology(wiped)).await.map_err(|problem| Fault(problem.detail))?;
+        change(&self.control, ChangeRulesV1::Topology(wiped))
+            .await
+            .map_err(|problem| std::io::Error::other(problem.detail))?;
         sometimes!(true, "a node deleted a partition that had moved away");
         Ok(())
     }
