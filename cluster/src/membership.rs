@@ -10,9 +10,7 @@ use tokio::sync::watch;
 use nethical_audit::keys::Keyring;
 use nethical_env::Env;
 use nethical_protocol::api::*;
-use nethical_protocol::control::caller::Caller;
-use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::ids::{GroupId, NodeId};
+use nethical_protocol::ids::NodeId;
 use nethical_protocol::topology::Topology;
 
 use crate::api::Handlers;
@@ -81,57 +79,24 @@ pub fn register(membership: &Arc<Membership>, handlers: &mut Handlers) {
         .of(membership)
         .on(async |membership, _, GetStatus {}| Ok(cluster_status(&membership).await))
         .on(async |membership, _, ListMembers {}| Ok(members::list(membership).await))
-        .on(invite)
-        .on(|membership, by, DrainMember { node, body }| order(membership, by, node, Drain, body.dry_run))
-        .on(|membership, by, UndrainMember { node, body }| order(membership, by, node, Undrain, body.dry_run))
-        .on(|membership, by, RemoveMember { node, body }| order(membership, by, node, Leave, body.dry_run))
-        .on(|membership, by, ForgetMember { node, body }| order(membership, by, node, Forget, body.dry_run))
+        .on(members::invite)
+        .on(|membership, by, DrainMember { node, body }| members::order(membership, by, node, Drain, body.dry_run))
+        .on(|membership, by, UndrainMember { node, body }| members::order(membership, by, node, Undrain, body.dry_run))
+        .on(|membership, by, RemoveMember { node, body }| members::order(membership, by, node, Leave, body.dry_run))
+        .on(|membership, by, ForgetMember { node, body }| members::order(membership, by, node, Forget, body.dry_run))
         .on(|membership, by, ReplaceMember { node, body }| {
-            order(membership, by, node, Replace { with: body.with }, body.dry_run)
+            members::order(membership, by, node, Replace { with: body.with }, body.dry_run)
         })
         .on(|membership, _, ListPartitions { query }| placements::list(membership, query))
         .on(|membership, by, MovePartition { partition: group, body: MoveRequest { to, from, dry_run } }| {
-            place(membership, by, group, Move { to, from }, dry_run)
+            placements::order(membership, by, group, Move { to, from }, dry_run)
         })
-        .on(|membership, by, CancelMove { partition: group, body }| place(membership, by, group, Cancel, body.dry_run))
+        .on(|membership, by, CancelMove { partition: group, body }| {
+            placements::order(membership, by, group, Cancel, body.dry_run)
+        })
         .on(|membership, by, ReleasePartition { partition: group, body }| {
-            place(membership, by, group, Release, body.dry_run)
+            placements::order(membership, by, group, Release, body.dry_run)
         });
-}
-
-/// Invites a node, unless the cluster's data may not be in its region.
-async fn invite(
-    membership: Arc<Membership>,
-    by: Arc<Caller>,
-    InviteMember { body }: InviteMember,
-) -> Result<Invitation, Problem> {
-    let region = body.region.as_str();
-    if let Some(allowed) = membership.options.allowed_regions.filter(|allowed| !allowed.contains(&region)) {
-        let detail =
-            format!("no member may be in region {region:?}: this cluster's regions are {}", allowed.join(", "));
-        return Err(Problem::new(Code::InvalidControl, detail));
-    }
-    members::invite(membership, &by.credential, body).await
-}
-
-async fn order(
-    membership: Arc<Membership>,
-    by: Arc<Caller>,
-    node: NodeId,
-    order: MemberOrder,
-    dry_run: bool,
-) -> Result<MemberList, Problem> {
-    members::order(membership, &by.credential, node, MemberSpec { order, dry_run }).await
-}
-
-async fn place(
-    membership: Arc<Membership>,
-    by: Arc<Caller>,
-    group: GroupId,
-    order: GroupOrder,
-    dry_run: bool,
-) -> Result<PartitionView, Problem> {
-    placements::order(membership, &by.credential, group, GroupSpec { order, dry_run }).await
 }
 
 impl Membership {

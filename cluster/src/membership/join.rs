@@ -42,7 +42,7 @@ impl Ready {
 
     fn note(&self, ask: &JoinRequestV2) {
         let mut all = self.0.lock();
-        let ready = all.entry(GroupId(ask.group)).or_default();
+        let ready = all.entry(ask.group).or_default();
         if ask.is_ready {
             ready.insert(ask.replica, (ask.applied_term, ask.applied));
         } else {
@@ -59,7 +59,7 @@ impl Ready {
 impl HelloRequestV1 {
     /// Answers a peer with this node's knowledge of the peer's replica.
     pub(crate) async fn handle(self, membership: Arc<Membership>, _: NodeId) -> HelloResponseV1 {
-        let group = GroupId(self.group);
+        let group = self.group;
         let attending = membership.replicas.attends(group);
         // A replica that is still starting knows no members yet, but its log has them.
         let has_log = membership.replicas.wal.last(group).is_some() || membership.replicas.wal.purged(group).is_some();
@@ -67,15 +67,13 @@ impl HelloRequestV1 {
             // A group that has moved away was bootstrapped. Without this word, a node that lost its
             // disk would begin its first life again.
             let has_moved = membership.topology.now().placement(group).is_some_and(|placement| placement.moves > 0);
-            let bootstrapped = has_log || has_moved;
-            let (replica, acknowledged, voter, confirmed) = Default::default();
-            return HelloResponseV1 { attending, bootstrapped, replica, acknowledged, voter, confirmed };
+            return HelloResponseV1 { attending, bootstrapped: has_log || has_moved, ..HelloResponseV1::default() };
         };
         let confirmed = membership.replicas.confirms(group).await;
         let progress = membership.replicas.replica(group).map_or(progress, |replica| replica.progress());
-        let mut lives = progress.replicas.iter().filter(|(_, node)| node.0 == self.node).map(|(replica, _)| *replica);
+        let mut lives = progress.replicas.iter().filter(|(_, node)| **node == self.node).map(|(replica, _)| *replica);
         let replica = lives.next_back();
-        let voter = progress.voting.iter().filter(|(_, node)| node.0 == self.node).map(|(replica, _)| *replica).max();
+        let voter = progress.voting.iter().filter(|(_, node)| **node == self.node).map(|(replica, _)| *replica).max();
         let acknowledged = replica.and_then(|replica| membership.replicas.acknowledged(group, replica, &progress));
         let bootstrapped = has_log || !progress.replicas.is_empty();
         HelloResponseV1 { attending, bootstrapped, replica, acknowledged, voter, confirmed }
@@ -86,7 +84,7 @@ impl JoinRequestV2 {
     /// Adds the asking node's replica, if this node leads the group and the topology wants it
     /// there.
     pub(crate) async fn handle(self, membership: Arc<Membership>, from: NodeId) -> JoinResponseV2 {
-        let id = GroupId(self.group);
+        let id = self.group;
         let Some(group) = membership.replicas.replica(id) else { return JoinResponseV2::NotLeader(None) };
         let leadership = *group.leadership().borrow();
         if !leadership.here {
@@ -137,7 +135,7 @@ mod tests {
     #[test]
     fn a_report_counts_only_while_no_snapshot_can_have_overtaken_it() {
         let ready = Ready::default();
-        let report = JoinRequestV2 { group: GROUP.0, replica: 41, is_ready: true, applied: 37, applied_term: 3 };
+        let report = JoinRequestV2 { group: GROUP, replica: 41, is_ready: true, applied: 37, applied_term: 3 };
         ready.note(&report);
         assert_eq!(ready.of(GROUP, &leader(3, 40), 37), BTreeSet::from([41]));
         assert!(ready.of(GROUP, &leader(3, 40), 38).is_empty(), "it may have got this leader's snapshot");

@@ -5,7 +5,8 @@
 
 use std::sync::Arc;
 
-use nethical_protocol::api::{Invitation, InviteSpec, MemberList, MemberOrder, MemberSpec, MemberView, MoveView};
+use nethical_protocol::api::{Invitation, InviteMember, MemberList, MemberOrder, MemberView, MoveView};
+use nethical_protocol::control::caller::Caller;
 use nethical_protocol::error::Problem;
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::topology::{Addresses, Change, Member, MemberState, Topology};
@@ -13,7 +14,8 @@ use nethical_protocol::topology::{Addresses, Change, Member, MemberState, Topolo
 use crate::control::change::change_by;
 use crate::control::messages::ChangeRulesV1;
 use crate::membership::Membership;
-use crate::membership::placements::{self, current, present, refused};
+use crate::membership::placements::{self, current, present};
+use crate::rules::invalid;
 
 /// All members with their shares, and all moves up to the balance.
 pub async fn list(membership: Arc<Membership>) -> MemberList {
@@ -34,12 +36,22 @@ fn listed(membership: &Membership, moves: Vec<MoveView>) -> MemberList {
     MemberList { cluster_id, epoch: topology.epoch, members: topology.members.iter().map(view).collect(), moves }
 }
 
-/// Reserves an id for a new node and lets it join.
-pub async fn invite(membership: Arc<Membership>, by: &str, spec: InviteSpec) -> Result<Invitation, Problem> {
+/// Reserves an id for a new node and lets it join, unless the cluster's data may not be in its
+/// region.
+pub async fn invite(
+    membership: Arc<Membership>,
+    by: Arc<Caller>,
+    request: InviteMember,
+) -> Result<Invitation, Problem> {
+    let region = request.body.region;
+    if let Some(allowed) = membership.options.allowed_regions.filter(|allowed| !allowed.contains(&region.as_str())) {
+        let regions = allowed.join(", ");
+        return Err(invalid(format!("no member may be in region {region:?}: this cluster's regions are {regions}")));
+    }
     let topology = current(&membership).await?;
-    let (node, region) = (topology.next_node(), spec.region);
+    let node = topology.next_node();
     let invited = Member { node, region: region.clone(), state: MemberState::Invited, addresses: Addresses::default() };
-    change_by(&membership.control, by, ChangeRulesV1::Topology(Change::Invited(invited))).await?;
+    change_by(&membership.control, &by.credential, ChangeRulesV1::Topology(Change::Invited(invited))).await?;
     let members = topology.active().cloned().collect();
     Ok(Invitation { cluster: membership.options.cluster.clone(), node, region, members })
 }
@@ -52,13 +64,14 @@ fn is_invited(topology: &Topology, node: NodeId) -> bool {
 /// follow.
 pub async fn order(
     membership: Arc<Membership>,
-    by: &str,
+    by: Arc<Caller>,
     node: NodeId,
-    spec: MemberSpec,
+    order: MemberOrder,
+    dry_run: bool,
 ) -> Result<MemberList, Problem> {
     let (topology, present) = (current(&membership).await?, present(&membership));
     let became = |state| Change::Became { node, state };
-    let ordered = match spec.order {
+    let ordered = match order {
         MemberOrder::Drain => became(MemberState::Draining),
         MemberOrder::Undrain => became(MemberState::Up),
         // A node that never joined holds nothing: its invitation ends at once.
@@ -67,30 +80,30 @@ pub async fn order(
         MemberOrder::Forget => became(MemberState::Lost),
         MemberOrder::Replace { with } => Change::Replaced { node, with },
     };
-    let is_new = topology.check(&ordered).map_err(refused)?;
+    let is_new = topology.check(&ordered).map_err(invalid)?;
     if is_new {
-        topology.check_space(&ordered, &present, &membership.machine.short()).map_err(refused)?;
+        topology.check_space(&ordered, &present, &membership.machine.short()).map_err(invalid)?;
     }
-    match spec.order {
+    match order {
         MemberOrder::Drain if is_new => {
-            topology.check_drain(node, &present).map_err(refused)?;
+            topology.check_drain(node, &present).map_err(invalid)?;
             placements::check_spared(&membership, node).await?;
         }
         MemberOrder::Forget if is_new && present.contains(&node) => {
-            return Err(refused(format!("node {node} can be reached, so it is not lost: let it leave")));
+            return Err(invalid(format!("node {node} can be reached, so it is not lost: let it leave")));
         }
         MemberOrder::Forget if is_new => placements::check_spared(&membership, node).await?,
         MemberOrder::Replace { with } if is_new && !present.contains(&with) => {
-            return Err(refused(format!("node {with} cannot be reached")));
+            return Err(invalid(format!("node {with} cannot be reached")));
         }
         _ => {}
     }
-    if spec.dry_run {
+    if dry_run {
         let moves = if is_new { placements::planned(&membership, &topology, &ordered) } else { Vec::new() };
         return Ok(listed(&membership, moves));
     }
     if is_new {
-        change_by(&membership.control, by, ChangeRulesV1::Topology(ordered)).await?;
+        change_by(&membership.control, &by.credential, ChangeRulesV1::Topology(ordered)).await?;
         current(&membership).await?;
     }
     Ok(list(membership).await)

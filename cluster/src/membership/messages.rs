@@ -1,5 +1,7 @@
 //! Messages about replicas and members.
 
+use nethical_protocol::ids::{GroupId, NodeId};
+
 use crate::runtime::message::message;
 
 /// Node → node: read the wall clock. Empty body. The answer has eight bytes, and a ninth one that
@@ -10,12 +12,13 @@ message! {
     /// Asks a peer for its knowledge of the sender's replica.
     struct HelloRequestV1 {
         /// The group.
-        pub group: u32,
+        pub group: GroupId,
         /// The asking node.
-        pub node: u64,
+        pub node: NodeId,
     }
 
     /// Knowledge of a peer about a replica.
+    #[derive(Default)]
     struct HelloResponseV1 {
         /// True if the peer has a replica or is ready to bootstrap the group.
         pub attending: bool,
@@ -34,7 +37,7 @@ message! {
     /// Asks to add a replica: a new one, or one in place of a lost one of the same node.
     struct JoinRequestV2 {
         /// The group.
-        pub group: u32,
+        pub group: GroupId,
         /// Id of the replica.
         pub replica: u64,
         /// True if the replica has everything that a voter needs besides the group's log.
@@ -65,20 +68,21 @@ message! {
     }
 
     /// State of a replica.
+    #[derive(Default)]
     struct ReplicaV1 {
         /// The group.
-        pub group: u32,
+        pub group: GroupId,
         /// True if this replica is the leader, and a quorum has answered it lately.
         pub leads: bool,
         /// Current term.
         pub term: u64,
         /// Nodes of the voters.
-        pub voters: Vec<u64>,
+        pub voters: Vec<NodeId>,
         /// True while two sets of voters must agree.
         pub is_joint: bool,
         /// Nodes whose newest replica lacks many entries of the leader's log, with their number.
         /// Only the leader knows them.
-        pub behind: Vec<(u64, u64)>,
+        pub behind: Vec<(NodeId, u64)>,
         /// Reason why the replica has no vote yet. Empty if it has one.
         pub waits: String,
     }

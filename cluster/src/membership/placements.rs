@@ -10,8 +10,9 @@ use std::time::Duration;
 use futures::future::join_all;
 
 use nethical_protocol::api::{
-    BehindView, GroupOrder, GroupSpec, MoveStep, MoveView, PartitionList, PartitionQuery, PartitionView,
+    BehindView, GroupOrder, MoveStep, MoveView, PartitionList, PartitionQuery, PartitionView,
 };
+use nethical_protocol::control::caller::Caller;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::probe;
@@ -24,6 +25,7 @@ use crate::control::pump;
 use crate::membership::Membership;
 use crate::membership::messages::{ReplicaV1, ReplicasRequestV1, ReplicasResponseV1};
 use crate::replicas::leaders::group_of_agent;
+use crate::rules::invalid;
 
 /// Time limit for a node's report.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -38,10 +40,7 @@ impl ReplicasRequestV1 {
         let mut starting = membership.replicas.starting.lock().clone();
         let mut replicas: Vec<ReplicaV1> =
             running.iter().map(|group| report(&membership, group, starting.remove(&group.id()))).collect();
-        let unborn = |(group, waits): (GroupId, String)| {
-            let (voters, behind) = (Vec::new(), Vec::new());
-            ReplicaV1 { group: group.0, leads: false, term: 0, voters, is_joint: false, behind, waits }
-        };
+        let unborn = |(group, waits)| ReplicaV1 { group, waits, ..ReplicaV1::default() };
         replicas.extend(starting.into_iter().map(unborn));
         ReplicasResponseV1 { replicas }
     }
@@ -52,16 +51,16 @@ fn report(membership: &Membership, group: &Group, starting: Option<String>) -> R
     let Progress { term, voting, replicas, matched, is_joint, .. } = group.progress();
     let last = group.log().last_index();
     // Ids rise with each life, so the newest replica of a node comes last.
-    let newest: BTreeMap<u64, u64> = replicas.iter().map(|(replica, node)| (node.0, *replica)).collect();
+    let newest: BTreeMap<NodeId, u64> = replicas.iter().map(|(replica, node)| (*node, *replica)).collect();
     let lacks = |replica: u64| last.saturating_sub(matched.get(&replica).copied().unwrap_or(0));
-    let others = newest.into_iter().filter(|(node, _)| leads && *node != membership.options.node.0);
+    let others = newest.into_iter().filter(|(node, _)| leads && *node != membership.options.node);
     let behind = others.map(|(node, replica)| (node, lacks(replica))).filter(|(_, entries)| *entries > ON_THE_WAY);
     let waits = match membership.replicas.rests(id) {
         true => FULL.to_owned(),
         false => starting.map(|waits| membership.lacks(id).unwrap_or(waits)).unwrap_or_default(),
     };
-    let voters = voting.values().map(|node| node.0).collect::<BTreeSet<u64>>().into_iter().collect();
-    ReplicaV1 { group: id.0, leads, term, voters, is_joint, behind: behind.collect(), waits }
+    let voters = voting.into_values().collect::<BTreeSet<NodeId>>().into_iter().collect();
+    ReplicaV1 { group: id, leads, term, voters, is_joint, behind: behind.collect(), waits }
 }
 
 /// Reports of all nodes that answered.
@@ -77,7 +76,7 @@ impl Reports {
 
     fn of(&self, group: GroupId) -> impl Iterator<Item = (NodeId, &ReplicaV1)> {
         self.0.iter().filter_map(move |(node, replicas)| {
-            let replica = replicas.iter().find(|replica| replica.group == group.0)?;
+            let replica = replicas.iter().find(|replica| replica.group == group)?;
             Some((*node, replica))
         })
     }
@@ -112,14 +111,13 @@ impl Reports {
     fn view(&self, placement: &Placement, present: &BTreeSet<NodeId>) -> PartitionView {
         let (group, leader) = (placement.group, self.leader(placement.group));
         let best = leader.or_else(|| self.of(group).max_by_key(|(_, replica)| replica.term));
-        let nodes = |nodes: &[u64]| nodes.iter().copied().map(NodeId).collect();
         let behind = leader.iter().flat_map(|(_, replica)| &replica.behind);
         PartitionView {
             group,
             wanted: placement.wanted.clone(),
-            voters: best.map(|(_, replica)| nodes(&replica.voters)).unwrap_or_default(),
+            voters: best.map(|(_, replica)| replica.voters.clone()).unwrap_or_default(),
             leader: leader.map(|(node, _)| node),
-            behind: behind.map(|(node, entries)| BehindView { node: NodeId(*node), entries: *entries }).collect(),
+            behind: behind.map(|(node, entries)| BehindView { node: *node, entries: *entries }).collect(),
             pinned: placement.is_pinned,
             moving: placement.is_moving().then(|| self.open_move(placement, present)),
         }
@@ -143,12 +141,12 @@ impl Reports {
         let Some((_, leader)) = self.leader(placement.group) else {
             return copies("the partition has no leader that a quorum answers".to_owned());
         };
-        let is_new = |node: &&NodeId| !leader.voters.contains(&node.0);
+        let is_new = |node: &&NodeId| !leader.voters.contains(node);
         for node in placement.wanted.iter().filter(is_new) {
             let Some((_, replica)) = self.of(placement.group).find(|(of, _)| of == node) else {
                 return copies(format!("node {node} has not started its replica"));
             };
-            if replica.waits != FULL && leader.behind.iter().any(|(of, _)| *of == node.0) {
+            if replica.waits != FULL && leader.behind.iter().any(|(of, _)| of == node) {
                 return copies(format!("node {node} fetches the log"));
             }
             if !replica.waits.is_empty() {
@@ -191,12 +189,7 @@ pub(super) async fn check_spared(membership: &Arc<Membership>, node: NodeId) -> 
     let (reports, topology) = (Reports::collect(membership).await, membership.topology.now());
     let is_drained = |member: &&Member| member.state == MemberState::Draining && !probe::planted("veto-judges-alone");
     let drained: Vec<NodeId> = topology.active().filter(is_drained).map(|member| member.node).collect();
-    topology.groups.iter().try_for_each(|placement| reports.check_spared(placement, node, &drained)).map_err(refused)
-}
-
-/// Problem of an order that the cluster refuses.
-pub(super) fn refused(why: String) -> Problem {
-    Problem::new(Code::InvalidControl, why)
+    topology.groups.iter().try_for_each(|placement| reports.check_spared(placement, node, &drained)).map_err(invalid)
 }
 
 /// Moves that a change would cause, for a dry run.
@@ -261,32 +254,33 @@ pub async fn list(membership: Arc<Membership>, query: PartitionQuery) -> Result<
 /// Carries out an order to a group, or only checks it. Returns the group as it is afterwards.
 pub async fn order(
     membership: Arc<Membership>,
-    by: &str,
+    by: Arc<Caller>,
     group: GroupId,
-    spec: GroupSpec,
+    order: GroupOrder,
+    dry_run: bool,
 ) -> Result<PartitionView, Problem> {
     let topology = current(&membership).await?;
     let (reports, present) = (Reports::collect(&membership).await, present(&membership));
-    let placement = topology.placement(group).ok_or_else(|| refused(format!("there is no partition {group}")))?;
-    let ordered = match spec.order {
+    let placement = topology.placement(group).ok_or_else(|| invalid(format!("there is no partition {group}")))?;
+    let ordered = match order {
         GroupOrder::Move { to, from } => {
-            let wanted = topology.moved(group, from, to, &present).map_err(refused)?;
+            let wanted = topology.moved(group, from, to, &present).map_err(invalid)?;
             Change::Pinned { group, wanted }
         }
         GroupOrder::Cancel => {
-            let wanted = back(placement, reports.leader(group)).map_err(refused)?;
+            let wanted = back(placement, reports.leader(group)).map_err(invalid)?;
             Change::Pinned { group, wanted }
         }
         GroupOrder::Release => Change::Unpinned { group },
     };
-    let is_new = topology.check(&ordered).map_err(refused)?;
-    topology.check_space(&ordered, &present, &membership.machine.short()).map_err(refused)?;
-    if spec.dry_run {
+    let is_new = topology.check(&ordered).map_err(invalid)?;
+    topology.check_space(&ordered, &present, &membership.machine.short()).map_err(invalid)?;
+    if dry_run {
         let moving = planned(&membership, &topology, &ordered).into_iter().find(|one| one.group == group);
         return Ok(PartitionView { moving, ..reports.view(placement, &present) });
     }
     if is_new {
-        change_by(&membership.control, by, ChangeRulesV1::Topology(ordered)).await?;
+        change_by(&membership.control, &by.credential, ChangeRulesV1::Topology(ordered)).await?;
     }
     let topology = current(&membership).await?;
     Ok(reports.view(topology.placement(group).unwrap_or(placement), &present))
@@ -299,12 +293,12 @@ fn back(placement: &Placement, leader: Option<(NodeId, &ReplicaV1)>) -> Result<V
         return Err(format!("partition {group} is not moving"));
     }
     let (_, leader) = leader.ok_or_else(|| format!("partition {group} has no leader that a quorum answers"))?;
-    let voters: Vec<NodeId> = leader.voters.iter().copied().map(NodeId).collect();
+    let voters = &leader.voters;
     if leader.is_joint || placement.wanted.iter().all(|node| voters.contains(node)) {
         return Err(format!("partition {group} has just changed its voters: wait, and move it back if you must"));
     }
     let mut wanted: Vec<NodeId> = placement.wanted.iter().copied().filter(|node| voters.contains(node)).collect();
-    wanted.extend(voters.into_iter().filter(|node| !placement.wanted.contains(node)));
+    wanted.extend(voters.iter().filter(|node| !placement.wanted.contains(node)));
     Ok(wanted)
 }
 
@@ -321,8 +315,8 @@ mod tests {
     }
 
     fn replica(leads: bool, voters: &[u64], waits: &str) -> ReplicaV1 {
-        let (voters, waits, term) = (voters.to_vec(), waits.to_owned(), 3);
-        ReplicaV1 { group: GROUP.0, leads, term, voters, is_joint: false, behind: Vec::new(), waits }
+        let (voters, waits, term) = (voters.iter().copied().map(NodeId).collect(), waits.to_owned(), 3);
+        ReplicaV1 { group: GROUP, leads, term, voters, is_joint: false, behind: Vec::new(), waits }
     }
 
     fn reports(replicas: Vec<(u64, ReplicaV1)>) -> Reports {
@@ -336,7 +330,7 @@ mod tests {
         let with = |lead: ReplicaV1, new: Option<ReplicaV1>| {
             reports([(1, lead)].into_iter().chain(new.map(|new| (4, new))).collect())
         };
-        let behind = ReplicaV1 { behind: vec![(4, 900)], ..old.clone() };
+        let behind = ReplicaV1 { behind: vec![(NodeId(4), 900)], ..old.clone() };
         let joint = ReplicaV1 { is_joint: true, ..replica(true, &[1, 2, 3, 4], "") };
         let fetches = replica(false, &[], "has 3 of 9 entries of the audit trail");
         for (said, step, words) in [
@@ -368,7 +362,7 @@ mod tests {
         assert!(spared(vec![voter(1, ""), voter(3, "is starting")], 2).expect_err("empty").ends_with("is starting"));
         assert!(spared(vec![], 2).is_err());
         let second = reports(vec![voter(1, ""), voter(3, "")]).check_spared(&moving, NodeId(2), &[NodeId(3)]);
-        let leader = (1, ReplicaV1 { behind: vec![(3, 149)], ..replica(true, &[1, 2, 3], "") });
+        let leader = (1, ReplicaV1 { behind: vec![(NodeId(3), 149)], ..replica(true, &[1, 2, 3], "") });
         assert!(spared(vec![leader, voter(3, "")], 2).expect_err("it is stuck").ends_with("149 entries behind"));
         assert!(second.expect_err("3 still votes").ends_with("node 3 is drained"));
     }

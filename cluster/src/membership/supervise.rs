@@ -1,7 +1,6 @@
 //! Background tasks of a node: compares clocks, fetches the bootstrap record, starts snapshots,
 //! restarts stopped replicas and moves leadership to the preferred node.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -178,9 +177,7 @@ pub(crate) async fn round(
     if *handed_over || now.saturating_sub(since) < HAND_OVER_AFTER {
         return;
     }
-    if let Some(successor) =
-        successor(membership, group.id(), &progress.voting, &progress.matched, group.log().last_index())
-    {
+    if let Some(successor) = successor(membership, group, &progress) {
         sometimes!(true, "leadership was handed over");
         tracing::info!(partition = %group.id(), successor, "leadership goes to the preferred node");
         group.transfer(nethical_protocol::ids::ReplicaId(successor)).await;
@@ -227,16 +224,10 @@ async fn give_up_full(membership: &Membership, group: &Group, progress: &Progres
 
 /// Replica on the preferred node, if it is another node that is present, has nearly the whole log
 /// and has a reliable clock.
-fn successor(
-    membership: &Membership,
-    group: GroupId,
-    voting: &BTreeMap<u64, NodeId>,
-    matched: &BTreeMap<u64, u64>,
-    last: u64,
-) -> Option<u64> {
+fn successor(membership: &Membership, group: &Group, progress: &Progress) -> Option<u64> {
     let topology = membership.topology.now();
     let is_up = |node: &&NodeId| topology.member(**node).is_some_and(|member| member.state == MemberState::Up);
-    let preferred = topology.placement(group)?.wanted.iter().find(is_up).copied()?;
+    let preferred = topology.placement(group.id())?.wanted.iter().find(is_up).copied()?;
     if preferred == membership.options.node || !membership.world.directory.present().contains(&preferred) {
         return None;
     }
@@ -247,8 +238,8 @@ fn successor(
     if !membership.timekeeper.trusts(preferred, clock, nodes) {
         return None;
     }
-    let (replica, _) = voting.iter().find(|(_, node)| **node == preferred)?;
-    (last.saturating_sub(*matched.get(replica)?) < 64).then_some(*replica)
+    let (replica, _) = progress.voting.iter().find(|(_, node)| **node == preferred)?;
+    (group.log().last_index().saturating_sub(*progress.matched.get(replica)?) < 64).then_some(*replica)
 }
 
 /// Bootstrap record from this node's configuration, encoded as an entry.

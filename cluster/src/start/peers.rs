@@ -81,7 +81,7 @@ impl Starter {
 
     /// Asks all peers. What one of them said `before` still holds if it is silent now.
     async fn ask_once(&self, group: GroupId, peers: &[NodeId], before: PeerSurvey) -> PeerSurvey {
-        let ask = HelloRequestV1 { group: group.0, node: self.options.node.0 };
+        let ask = HelloRequestV1 { group, node: self.options.node };
         let calls = peers.iter().map(|peer| self.rpc.call(*peer, &ask, ASK_TIMEOUT));
         let mut word = PeerSurvey { answered: 0, silent: Vec::new(), attending: 0, ..before };
         for (peer, answer) in peers.iter().zip(join_all(calls).await) {
@@ -158,7 +158,7 @@ impl Starter {
         // The position is read first: it must not include a snapshot that the report does not.
         let Progress { applied, applied_term, .. } = group.progress();
         let is_ready = self.is_ready_to_vote(group);
-        let ask = JoinRequestV2 { group: id.0, replica: group.replica().0, is_ready, applied, applied_term };
+        let ask = JoinRequestV2 { group: id, replica: group.replica().0, is_ready, applied, applied_term };
         for peer in self.topology.holders(id).into_iter().filter(|node| *node != own) {
             match self.rpc.call(peer, &ask, JOIN_TIMEOUT).await {
                 Ok(Some(JoinResponseV2::Noted)) => {

@@ -114,12 +114,3 @@ pub enum GroupOrder {
     /// Let balancing move the partition again.
     Release,
 }
-
-/// A request to move a partition.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct GroupSpec {
-    /// The order.
-    pub order: GroupOrder,
-    /// True to only check if the order would be accepted.
-    pub dry_run: bool,
-}

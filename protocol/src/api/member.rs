@@ -199,17 +199,6 @@ pub enum MemberOrder {
     },
 }
 
-/// A request to change a member.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct MemberSpec {
-    /// The order.
-    pub order: MemberOrder,
-    /// True to only check if the order would be accepted.
-    #[serde(default)]
-    pub dry_run: bool,
-}
-
 /// A background task of a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TaskView {
