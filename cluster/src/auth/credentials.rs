@@ -11,48 +11,37 @@ use nethical_protocol::control::{ControlAck, Credential, CredentialMatch, KEY_PR
 use nethical_protocol::error::{Code, Problem};
 
 use crate::auth::Auth;
-use crate::auth::tokens::is_token;
+use crate::auth::tokens::{is_token, refused};
 use crate::control::change::change_by;
 use crate::rules::AskV1;
 use crate::rules::credentials::{caller_of, mark_of};
-use crate::rules::view::ControlView;
 
 pub mod issuers;
 
 /// The caller that a credential proves.
 pub fn identify(auth: &Auth, proof: &Proof) -> Result<Caller, Problem> {
-    let (view, clock) = (auth.rules.view(), &auth.world.clock);
+    let view = auth.rules.view_for_admission()?;
     match proof {
-        Proof::Key(text) if is_token(text) => {
-            auth.rules.contact.check_admission(view.revision(), clock.now())?;
-            auth.tokens.caller(&view, &**clock, text)
-        }
-        _ => check(auth, &view, view.credentials().proven(proof)).map(caller_of),
+        Proof::Key(text) if is_token(text) => auth.tokens.caller(&view, &*auth.world.clock, text),
+        _ => check(auth, view.credentials().proven(proof)).map(caller_of),
     }
 }
 
 /// Fails if a credential has been revoked or has ended.
 pub fn check_caller(auth: &Auth, caller: &Caller) -> Result<(), Problem> {
-    let (view, clock) = (auth.rules.view(), &auth.world.clock);
+    let view = auth.rules.view_for_admission()?;
     match &caller.token {
-        Some(token) => {
-            auth.rules.contact.check_admission(view.revision(), clock.now())?;
-            auth.tokens.check(&view, &**clock, caller, token)
-        }
-        None => check(auth, &view, view.credentials().get(&caller.credential)).map(drop),
+        Some(token) => auth.tokens.check(&view, &*auth.world.clock, caller, token),
+        None => check(auth, view.credentials().get(&caller.credential)).map(drop),
     }
 }
 
-/// A node admits nobody unless it was up to date lately: it may not have heard of a revocation. A
-/// revocation therefore counts a silent node as one that knows.
-fn check<'a>(auth: &Auth, view: &ControlView, found: Option<&'a Credential>) -> Result<&'a Credential, Problem> {
-    let clock = &auth.world.clock;
-    auth.rules.contact.check_admission(view.revision(), clock.now())?;
-    let refuse = |why: &str| Problem::new(Code::Unauthenticated, why);
+/// Fails unless a credential was found and is in force.
+fn check<'a>(auth: &Auth, found: Option<&'a Credential>) -> Result<&'a Credential, Problem> {
     match found {
-        Some(held) if held.is_valid(clock.wall_ns()) => Ok(held),
-        Some(_) => Err(refuse("the credential has ended")),
-        None => Err(refuse("the credential is unknown or revoked")),
+        Some(held) if held.is_valid(auth.world.clock.wall_ns()) => Ok(held),
+        Some(_) => Err(refused("the credential has ended")),
+        None => Err(refused("the credential is unknown or revoked")),
     }
 }
 
@@ -76,10 +65,9 @@ pub async fn create(auth: Arc<Auth>, by: &str, spec: KeySpec) -> Result<NewKey, 
         Some(name) => (CredentialMatch::Certificate(name), None),
         None => (mark_of(&key), Some(key)),
     };
-    let (by_text, lineage) = (by.to_owned(), Lineage::default());
-    let credential =
-        Credential { id, name, role, tenant, agents, mark, until_ns: 0, since_ns: 0, by: by_text, lineage };
-    put(&auth, by, (credential, key), ttl_s, None).await
+    let (by, lineage) = (by.to_owned(), Lineage::default());
+    let credential = Credential { id, name, role, tenant, agents, mark, until_ns: 0, since_ns: 0, by, lineage };
+    put(&auth, credential, key, ttl_s, None).await
 }
 
 /// Creates a key in place of another one, with the same rights. The old key stays for the overlap.
@@ -96,7 +84,7 @@ pub async fn rotate(auth: Arc<Auth>, by: &str, old: String, spec: RotateKeySpec)
     let ttl_s = if held.until_ns == 0 { 0 } else { left_s.max(1) };
     let (id, key) = fresh(&auth);
     let credential = Credential { id, mark: mark_of(&key), by: by.to_owned(), ..held };
-    put(&auth, by, (credential, Some(key)), ttl_s, Some((old, spec.overlap_s))).await
+    put(&auth, credential, Some(key), ttl_s, Some((old, spec.overlap_s))).await
 }
 
 /// Returns the answer to a revocation that this node has seen. `cause` is as in
@@ -110,15 +98,18 @@ pub fn revocation(auth: &Auth, cause: &str, ack: ControlAck) -> Revocation {
 
 async fn put(
     auth: &Arc<Auth>,
-    by: &str,
-    (credential, key): (Credential, Option<String>),
+    credential: Credential,
+    key: Option<String>,
     ttl_s: u64,
     replaces: Option<(String, u64)>,
 ) -> Result<NewKey, Problem> {
-    let id = credential.id.clone();
-    let ack =
-        change_by(&auth.control, by, AskV1::PutCredential { credential: credential.clone(), ttl_s, replaces }).await?;
-    let held = auth.rules.view().credentials().get(&id).cloned();
+    let ack = change_by(
+        &auth.control,
+        &credential.by,
+        AskV1::PutCredential { credential: credential.clone(), ttl_s, replaces },
+    )
+    .await?;
+    let held = auth.rules.view().credentials().get(&credential.id).cloned();
     Ok(NewKey { key, credential: held.unwrap_or(credential).into(), ack })
 }
 

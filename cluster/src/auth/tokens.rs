@@ -42,6 +42,7 @@ const LIFETIME_S_DEFAULT: u64 = 24 * 3_600;
 const SECOND_NS: u64 = 1_000_000_000;
 
 /// Keys of issuers, and the tokens that were checked with them.
+#[derive(Default)]
 pub struct Tokens {
     issuers: Mutex<BTreeMap<String, IssuerKeys>>,
     seen: Mutex<BTreeMap<[u8; 32], VerifiedToken>>,
@@ -118,13 +119,6 @@ struct VerifiedToken {
     keys: Arc<Vec<Key>>,
     caller: Caller,
     until_ns: u64,
-}
-
-impl Default for Tokens {
-    fn default() -> Self {
-        let (issuers, seen, wanted) = Default::default();
-        Self { issuers, seen, wanted, answered: watch::channel(0).0 }
-    }
 }
 
 /// True if a text has the form of a token. Keys never have it.
@@ -324,7 +318,8 @@ fn check_bearer(claims: &Claims, issuer: &IssuerSpec) -> Result<(), Problem> {
     }
 }
 
-fn refused(why: impl Into<String>) -> Problem {
+/// Problem of a credential that does not count.
+pub(super) fn refused(why: impl Into<String>) -> Problem {
     Problem::new(Code::Unauthenticated, why)
 }
 

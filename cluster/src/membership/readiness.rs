@@ -20,7 +20,7 @@ impl Membership {
             detail: result.unwrap_or_else(|why| why),
         };
         let refusal = self.refusal.borrow().as_ref().map(Refusal::to_string);
-        let admits = self.rules.contact.check_admission(self.rules.view().revision(), self.world.clock.now());
+        let admits = self.rules.view_for_admission();
         let mut checks = vec![
             check("configuration", refusal.map_or_else(|| Ok("fits the cluster".to_owned()), Err)),
             check("bootstrap", self.check_bootstrap()),
@@ -31,7 +31,7 @@ impl Membership {
             check("disk", self.check_disk()),
             check("replicas", self.check_replicas()),
             check("leaders", self.check_leaders()),
-            check("control", admits.map(|()| "reached".to_owned()).map_err(|problem| problem.detail)),
+            check("control", admits.map(|_| "reached".to_owned()).map_err(|problem| problem.detail)),
             check("policy", self.check_policy()),
             check("segment-writer", self.check_segment_writer()),
         ];

@@ -69,6 +69,15 @@ impl Rules {
         self.contact.check(self.view().revision(), self.world.clock.now())
     }
 
+    /// Rules by which callers are admitted. A node admits nobody unless it was up to date lately:
+    /// it may not have heard of a revocation. A revocation therefore counts a silent node as one
+    /// that knows.
+    pub fn view_for_admission(&self) -> Result<Arc<ControlView>, Problem> {
+        let view = self.view();
+        self.contact.check_admission(view.revision(), self.world.clock.now())?;
+        Ok(view)
+    }
+
     /// A tenant that a caller names. Fails with [`Rules::no_tenant`].
     pub fn tenant(&self, name: &str) -> Result<Arc<Tenant>, Problem> {
         self.view().tenant(name).cloned().ok_or_else(|| self.no_tenant(name))
