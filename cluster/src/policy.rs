@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use hex::FromHex;
+
 use nethical_governance::policy::digest_of;
 use nethical_protocol::api::*;
 use nethical_protocol::error::{Code, Problem};
@@ -85,6 +87,6 @@ fn bundle(text: String) -> Result<String, Problem> {
 }
 
 fn parse(digest: &str) -> Result<[u8; 32], Problem> {
-    let bytes = hex::decode(digest).ok().and_then(|bytes| bytes.try_into().ok());
-    bytes.ok_or_else(|| Problem::new(Code::MalformedRequest, "digest is a SHA-256 of 64 hex digits"))
+    <[u8; 32]>::from_hex(digest)
+        .map_err(|_| Problem::new(Code::MalformedRequest, "digest is a SHA-256 of 64 hex digits"))
 }

@@ -8,7 +8,7 @@ use nethical_protocol::ids::NodeId;
 
 use crate::admission::AdmissionState;
 use crate::admission::floods::{CrowdV1, ROUND};
-use crate::runtime::message::{encoded, message};
+use crate::runtime::message::message;
 
 /// Time limit for a node's report. The farthest regions are 300 ms apart.
 const TIMEOUT: Duration = Duration::from_millis(400);
@@ -19,8 +19,6 @@ message! {
     /// Asks which tenants are at a node's listeners.
     struct CrowdRequestV1 {}
 }
-
-encoded!(CrowdV1);
 
 impl CrowdRequestV1 {
     pub(crate) async fn handle(self, admission: Arc<AdmissionState>, _: NodeId) -> CrowdV1 {

@@ -14,6 +14,8 @@ use parking_lot::Mutex;
 
 use nethical_protocol::action::Action;
 
+use crate::runtime::message::message;
+
 mod load;
 
 /// Interval between two judgements.
@@ -32,28 +34,29 @@ pub fn weight(action: &Action) -> u64 {
     1 + ((action.args_json.len() + action.context_json.len()) / BYTES_OF_AN_ACTION) as u64
 }
 
-/// The tenants at a node's listeners.
-#[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub struct CrowdV1 {
-    /// True if the node's threads had hardly a pause in the last round.
-    pub is_saturated: bool,
-    /// Mean weight of the open actions of the heaviest tenant that is not slowed.
-    pub heaviest: u64,
-    /// Tenants that flood.
-    pub floods: Vec<FloodV1>,
-    /// Tenants that have asked lately, and keep few actions open.
-    pub modest: Vec<String>,
-}
+message! {
+    /// The tenants at a node's listeners.
+    #[derive(Default)]
+    struct CrowdV1 {
+        /// True if the node's threads had hardly a pause in the last round.
+        pub is_saturated: bool,
+        /// Mean weight of the open actions of the heaviest tenant that is not slowed.
+        pub heaviest: u64,
+        /// Tenants that flood.
+        pub floods: Vec<FloodV1>,
+        /// Tenants that have asked lately, and keep few actions open.
+        pub modest: Vec<String>,
+    }
 
-/// A tenant that floods a node. The other nodes treat it alike, so it gains nothing by moving.
-#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub struct FloodV1 {
-    /// The tenant.
-    pub tenant: String,
-    /// Weight a second that it reached at full speed.
-    pub rate: u32,
-    /// Time for which it has been slowed, in milliseconds.
-    pub slowed_ms: u32,
+    /// A tenant that floods a node. The other nodes treat it alike, so it gains nothing by moving.
+    struct FloodV1 {
+        /// The tenant.
+        pub tenant: String,
+        /// Weight a second that it reached at full speed.
+        pub rate: u32,
+        /// Time for which it has been slowed, in milliseconds.
+        pub slowed_ms: u32,
+    }
 }
 
 /// The load of each tenant at the listeners of one node. All times are monotonic.

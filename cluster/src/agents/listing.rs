@@ -9,6 +9,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use hex::FromHex;
+
 use nethical_env::heavy;
 use nethical_governance::agent::{AgentFacts, AgentKey};
 use nethical_protocol::api::{AgentList, AgentQuery, AgentSort, ListedAgent};
@@ -155,7 +157,7 @@ fn cursor_of(sort: AgentSort, place: &AgentPlaceV1) -> String {
 }
 
 fn place_in(sort: AgentSort, cursor: &str) -> Result<AgentPlaceV1, Problem> {
-    let id = |text: &str| <[u8; 16]>::try_from(hex::decode(text).ok()?).ok().map(KeyedId);
+    let id = |text: &str| <[u8; 16]>::from_hex(text).ok().map(KeyedId);
     let place = || {
         let mut parts = cursor.splitn(5, '.');
         (parts.next()? == sort.as_str()).then_some(())?;

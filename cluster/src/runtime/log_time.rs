@@ -6,7 +6,6 @@
 //! lead if its wall clock deviates from a quorum's median by more than ε.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -27,10 +26,10 @@ const PROBE_AGE_MAX: Duration = Duration::from_secs(2);
 /// Wait that callers are told, until the clock may be right again.
 const OFF_RETRY_MS: u64 = 5_000;
 
-/// Known clocks of the other nodes. Cheap to clone.
-#[derive(Clone, Default)]
+/// Known clocks of the other nodes.
+#[derive(Default)]
 pub struct Timekeeper {
-    probes: Arc<Mutex<BTreeMap<NodeId, Probe>>>,
+    probes: Mutex<BTreeMap<NodeId, Probe>>,
 }
 
 struct Probe {

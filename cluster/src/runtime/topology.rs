@@ -36,9 +36,9 @@ impl TopologyWatch {
     pub fn new(topology: Topology, own: NodeId, partitions: u32) -> Self {
         probe::observe("topology.used", &[topology.epoch]);
         Self {
-            topology: watch::channel(Arc::new(topology)).0,
-            is_current: watch::channel(false).0,
-            bootstrap_record: watch::channel(None).0,
+            topology: watch::Sender::new(Arc::new(topology)),
+            is_current: watch::Sender::new(false),
+            bootstrap_record: watch::Sender::new(None),
             own,
             partitions,
         }

@@ -45,14 +45,12 @@ impl Service for PeerService {
 
 impl PeerService {
     fn raft(&self, from: NodeId, lane: Lane, kind: u16, body: Bytes) -> Option<BoxFuture<'static, Bytes>> {
-        let group = codec::group_of(kind, &body)?;
+        let group = GroupId(codec::group_of(kind, &body)?);
         let adds = lane != Lane::Pulse && matches!(kind, codec::KIND_APPEND | codec::KIND_SNAPSHOT);
-        if adds && self.replicas.rests(GroupId(group)) {
-            return Some(async move { codec::absent(kind) }.boxed());
-        }
-        match self.replicas.replica(GroupId(group)) {
-            Some(replica) => Some(replica.handle(from, lane, kind, body)),
-            None => Some(async move { codec::absent(kind) }.boxed()),
-        }
+        let is_refused = adds && self.replicas.rests(group);
+        Some(match self.replicas.replica(group).filter(|_| !is_refused) {
+            Some(replica) => replica.handle(from, lane, kind, body),
+            None => async move { codec::absent(kind) }.boxed(),
+        })
     }
 }

@@ -10,6 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use hex::FromHex;
+
 use nethical_governance::correlate::{Alarm, Pattern};
 use nethical_protocol::api::{AlarmList, AlarmQuery, AlarmView};
 use nethical_protocol::error::Problem;
@@ -56,7 +58,7 @@ pub async fn list(stats: Arc<Stats>, query: AlarmQuery) -> Result<AlarmList, Pro
 
 /// Replaces keyed ids by names, as far as the directory knows them. Newest alarms come first.
 async fn name_agents(stats: &Arc<Stats>, alarms: &mut [AlarmView]) {
-    let id = |text: &String| <[u8; 16]>::try_from(hex::decode(text).ok()?).ok().map(KeyedId);
+    let id = |text: &String| <[u8; 16]>::from_hex(text).ok().map(KeyedId);
     let ids: Vec<KeyedId> = alarms.iter().rev().flat_map(|alarm| &alarm.sample).filter_map(id).collect();
     let ids: BTreeSet<KeyedId> = ids.into_iter().take(ANSWER_MAX).collect();
     let names = listing::names(&stats.agents, ids.into_iter().collect(), TIMEOUT).await;

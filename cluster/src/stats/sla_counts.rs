@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use nethical_protocol::api::Answered;
 use nethical_protocol::limits::{SLA_PAGE_MAX, SLA_TENANTS_MAX};
 
-use crate::runtime::message::encoded;
+use crate::runtime::message::{encoded, message};
 use crate::stats::sla_counts::judge::WindowTotals;
 use crate::stats::sla_counts::ring::{Counts, Ring};
 
@@ -106,38 +106,36 @@ fn make_space(tenants: &mut BTreeMap<String, Tenant>, now: Duration, known: bool
     idle.is_some_and(|name| tenants.remove(&name).is_some())
 }
 
-/// Asks a node for its counts.
-#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub struct SlaRequestV1 {
-    /// Tenant to report. `None` reports all.
-    pub tenant: Option<String>,
-    /// Returns only names after this one.
-    pub after: String,
+message! {
+    /// Asks a node for its counts.
+    struct SlaRequestV1 {
+        /// Tenant to report. `None` reports all.
+        pub tenant: Option<String>,
+        /// Returns only names after this one.
+        pub after: String,
+    }
+
+    /// Counts of a node for one tenant.
+    struct SlaCountsV1 {
+        /// Name of the tenant.
+        pub tenant: String,
+        /// Seconds since counting began.
+        pub since_s: u64,
+        /// Windows of 5 minutes, 1 hour and 30 days.
+        pub windows: Vec<SlaWindowV1>,
+    }
+
+    /// Counts of a node in one window.
+    struct SlaWindowV1 {
+        /// Number of decisions and failures.
+        pub answered: u64,
+        /// Number of failures.
+        pub failed: u64,
+        /// Non-empty bins with their counts.
+        pub bins: Vec<(u8, u64)>,
+    }
 }
 
-/// Counts of a node for one tenant.
-#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub struct SlaCountsV1 {
-    /// Name of the tenant.
-    pub tenant: String,
-    /// Seconds since counting began.
-    pub since_s: u64,
-    /// Windows of 5 minutes, 1 hour and 30 days.
-    pub windows: Vec<SlaWindowV1>,
-}
-
-/// Counts of a node in one window.
-#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub struct SlaWindowV1 {
-    /// Number of decisions and failures.
-    pub answered: u64,
-    /// Number of failures.
-    pub failed: u64,
-    /// Non-empty bins with their counts.
-    pub bins: Vec<(u8, u64)>,
-}
-
-encoded!(SlaRequestV1);
 encoded!(Vec<SlaCountsV1>);
 
 impl SlaCountsV1 {
