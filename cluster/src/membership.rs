@@ -107,7 +107,6 @@ impl Membership {
         let mut differences = bootstrap::differences(&record, options);
         differences.extend(bootstrap::other_bootstrap(&record, keyring));
         bootstrap::refuse(&differences)?;
-
         bootstrap::save(&self.world.disk, &record).await?;
         if record.partitions != options.partitions {
             return Err(Refusal::StartAgain);

@@ -55,14 +55,14 @@ pub struct LocalReplicas {
 }
 
 /// Replica of a group that is not a partition.
-pub struct Plain<M: nethical_raft::machine::Machine> {
+pub struct Plain<M> {
     /// Raft group of the replica.
     pub group: Group,
     /// State of the group.
     pub machine: Arc<Mutex<M>>,
 }
 
-impl<M: nethical_raft::machine::Machine> Clone for Plain<M> {
+impl<M> Clone for Plain<M> {
     fn clone(&self) -> Self {
         Self { group: self.group.clone(), machine: self.machine.clone() }
     }

@@ -27,7 +27,6 @@ pub async fn run(client: Arc<ControlClient>) {
         else {
             continue;
         };
-
         let through = client.heard.applied_by_all(client.topology.partitions());
         let revisions_min = probe::knob("control.compact-revisions", COMPACT_REVISIONS);
         let is_due = control.machine.lock().state.is_compaction_due(through, revisions_min);

@@ -50,11 +50,13 @@ impl Timekeeper {
 
     /// Base of a new term: our wall clock, if it is within ε of a quorum's median.
     pub fn base_ns(&self, clock: &dyn Clock, cluster_nodes: usize) -> Result<u64, Problem> {
-        let walls = self.walls(clock);
-        let Some(median_ns) = median_of(&walls, cluster_nodes) else {
+        let walls = self.walls(clock, cluster_nodes);
+        let Some(median_ns) = walls.median_ns else {
             sometimes!(true, "too few clocks were known to lead");
-            let detail =
-                format!("clocks of {} of {cluster_nodes} nodes are known; a majority is needed", walls.known());
+            let detail = format!(
+                "clocks of {} of {cluster_nodes} nodes are known; a majority is needed",
+                walls.ahead_ns.len() + 1
+            );
             return Err(Problem::new(Code::ClockUncertain, detail).retry_after_ms(500));
         };
         if is_far(median_ns) {
@@ -74,26 +76,32 @@ impl Timekeeper {
 
     /// Lead of the median over a clock that [`Timekeeper::is_off`], in milliseconds.
     pub fn off_by_ms(&self, clock: &dyn Clock, cluster_nodes: usize) -> Option<i128> {
-        let walls = self.walls(clock);
-        let against = walls.ahead_ns.iter().filter(|(_, ahead_ns)| is_far(*ahead_ns)).count();
-        let median_ns = median_of(&walls, cluster_nodes).filter(|median_ns| is_far(*median_ns))?;
+        let walls = self.walls(clock, cluster_nodes);
+        let against = walls.ahead_ns.values().filter(|ahead_ns| is_far(**ahead_ns)).count();
+        let median_ns = walls.median_ns.filter(|median_ns| is_far(*median_ns))?;
         (against > cluster_nodes / 2).then_some(median_ns / 1_000_000)
     }
 
     /// True if a peer's clock is known and close enough to the median for the peer to lead.
     pub fn trusts(&self, peer: NodeId, clock: &dyn Clock, cluster_nodes: usize) -> bool {
-        let walls = self.walls(clock);
-        let ahead = walls.ahead_ns.iter().find(|(node, _)| *node == peer).map(|(_, ahead_ns)| *ahead_ns);
-        let median_ns = median_of(&walls, cluster_nodes);
-        ahead.zip(median_ns).is_some_and(|(ahead_ns, median_ns)| !is_far(median_ns - ahead_ns))
+        let walls = self.walls(clock, cluster_nodes);
+        walls
+            .ahead_ns
+            .get(&peer)
+            .zip(walls.median_ns)
+            .is_some_and(|(ahead_ns, median_ns)| !is_far(median_ns - ahead_ns))
     }
 
-    fn walls(&self, clock: &dyn Clock) -> Walls {
+    fn walls(&self, clock: &dyn Clock, cluster_nodes: usize) -> Walls {
         let (now, own_ns) = (clock.now(), clock.wall_ns());
         let ahead = |probe: &Probe| probe.origin_ns + now.as_nanos() as i128 - i128::from(own_ns);
         let probes = self.probes.lock();
         let fresh = probes.iter().filter(|(_, probe)| now.saturating_sub(probe.at) <= PROBE_AGE_MAX);
-        Walls { own_ns, ahead_ns: fresh.map(|(node, probe)| (*node, ahead(probe))).collect() }
+        let ahead_ns: BTreeMap<NodeId, i128> = fresh.map(|(node, probe)| (*node, ahead(probe))).collect();
+        let mut all: Vec<i128> = ahead_ns.values().copied().chain([0]).collect();
+        all.sort_unstable();
+        let median_ns = (all.len() > cluster_nodes / 2).then(|| all[(all.len() - 1) / 2]);
+        Walls { own_ns, ahead_ns, median_ns }
     }
 }
 
@@ -101,20 +109,9 @@ impl Timekeeper {
 struct Walls {
     own_ns: u64,
     /// Lead of each peer's clock over our own.
-    ahead_ns: Vec<(NodeId, i128)>,
-}
-
-impl Walls {
-    fn known(&self) -> usize {
-        1 + self.ahead_ns.len()
-    }
-}
-
-/// Lead of the median over our own clock. `None` if fewer than a majority of clocks are known.
-fn median_of(walls: &Walls, cluster_nodes: usize) -> Option<i128> {
-    let mut ahead_ns: Vec<i128> = walls.ahead_ns.iter().map(|(_, ahead_ns)| *ahead_ns).chain([0]).collect();
-    ahead_ns.sort_unstable();
-    (walls.known() > cluster_nodes / 2).then(|| ahead_ns[(ahead_ns.len() - 1) / 2])
+    ahead_ns: BTreeMap<NodeId, i128>,
+    /// Lead of the median over our own clock. `None` if fewer than a majority of clocks are known.
+    median_ns: Option<i128>,
 }
 
 /// Returns the problem of a clock whose majority is ahead of it by this much.

@@ -125,7 +125,6 @@ impl NodeHandles {
         let topology = Arc::new(TopologyWatch::new(topology, options.node, options.partitions));
         let (options, keyring) = (Arc::new(options), Arc::new(keyring));
         let (timekeeper, machine) = (Arc::new(Timekeeper::default()), Arc::new(Machine::default()));
-
         let (index_cache, copies) = (IndexCache::new(INDEX_CACHE_BYTES_MAX), Throttle::new(options.copy_bytes_per_s));
 
         features! {

@@ -201,7 +201,6 @@ fn action_of(tenant: &Tenant, query: &AggregateQuery, named: &[String], counts: 
         issued_at_ms: query.issued_at_ms,
         tenant: query.tenant.clone(),
         agent: EXPORT_SUBJECT.to_owned(),
-
         kind: ActionKind::DataAccess,
         name: EXPORT_ACTION.to_owned(),
         resource_type: "aggregate".to_owned(),
@@ -209,7 +208,6 @@ fn action_of(tenant: &Tenant, query: &AggregateQuery, named: &[String], counts: 
         args_json: args.to_string(),
         context_json: "{}".to_owned(),
         cost: noise.map(|(epsilon_micros, _)| Cost::charged(EPSILON_UNIT, epsilon_micros)).into_iter().collect(),
-
         approval: query.approval.clone(),
         ..Action::default()
     }

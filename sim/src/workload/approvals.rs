@@ -113,7 +113,6 @@ impl Stage {
         let times = if rng.random_ratio(1, 4) { 2 } else { 1 };
         for _ in 0..times {
             let (approver, reason) = (format!("person-{number}"), "the drill of this run".to_owned());
-
             let answer = self.administer(rng, move |service| {
                 let (decision_id, approver, reason, reach) = (id, approver.clone(), reason.clone(), Reach::default());
                 async move {
