@@ -33,7 +33,8 @@ use super::types::{Payload, Reply, Site, Snapshot, SnapshotMeta, Types, Vote, te
 
 pub use super::leadership::Leadership;
 
-type Core = Raft<Types, Adapter>;
+/// openraft's handle to the task that runs one replica.
+type RaftHandle = Raft<Types, Adapter>;
 type AppendJob = (openraft::raft::AppendEntriesRequest<Types>, oneshot::Sender<AppendAnswerV1>);
 
 /// Maximum number of queued appends from one peer.
@@ -110,7 +111,7 @@ struct Inner {
     id: GroupId,
     replica: ReplicaId,
     scope: Scope,
-    raft: Core,
+    raft: RaftHandle,
     log: LogStore,
     leadership: watch::Receiver<Leadership>,
     appends: Mutex<BTreeMap<NodeId, mpsc::Sender<AppendJob>>>,
@@ -484,7 +485,7 @@ enum Step {
 
 /// Passes one peer's appends through the core's pipeline and answers them in order. Ends at the
 /// first error; the sender then continues from the follower's position.
-async fn run_appends(raft: Core, jobs: mpsc::Receiver<AppendJob>) {
+async fn run_appends(raft: RaftHandle, jobs: mpsc::Receiver<AppendJob>) {
     let (waiting_tx, mut waiting) = mpsc::channel::<oneshot::Sender<AppendAnswerV1>>(APPEND_QUEUE_MAX * 2);
     let requests = futures::stream::unfold((jobs, waiting_tx), |(mut jobs, waiting)| async move {
         let (request, done) = jobs.recv().await?;
