@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 
 use crate::control::caller::Authority;
@@ -64,6 +65,7 @@ word_enum! {
 }
 
 /// A tenant's settings. An absent setting keeps its value; a new tenant gets the default.
+#[skip_serializing_none]
 #[derive(
     Debug,
     Clone,
@@ -85,35 +87,25 @@ pub struct TenantSpec {
     #[serde(default)]
     pub placement: Placement,
     /// Redaction of actions before they are sealed. Default: none.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub storage_redaction: Option<Redaction>,
     /// Names of detectors that are off for this tenant. Default: none.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub detectors_off: Option<Vec<String>>,
     /// Service level targets. Absent for the default.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sla: Option<SlaTargets>,
     /// Use of scores from its callers' models. Default: off.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub model_blending: Option<ModelBlending>,
     /// Privacy of exported aggregates. Default: exact counts.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub privacy_mode: Option<PrivacyMode>,
     /// Retention times of the bodies of its records. Absent for the defaults.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retention: Option<RetentionSpec>,
     /// True to index the words of its bodies for text search. Default: false.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub text_search: Option<bool>,
     /// Age at which its records move to the next storage tier. Absent for each node's own setting.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tier_ages: Option<TierAges>,
     /// Time zone of its clocks by IANA name, such as `Europe/Berlin`. Policies see the time there.
     /// Default: `UTC`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time_zone: Option<String>,
     /// Other names of tools, each with the tool that it means. Default: none.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tool_aliases: Option<BTreeMap<String, String>>,
 }
 

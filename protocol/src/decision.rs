@@ -4,6 +4,7 @@
 //! A verdict leaves a node only after its Raft entry is committed and synced (SPEC G1).
 
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 
 use crate::action::Cost;
@@ -157,12 +158,12 @@ pub struct Risk {
 
 /// Ethical relevance of a decision's findings, by the ethical taxonomy. Does not influence the
 /// decision.
+#[skip_serializing_none]
 #[derive(
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
 )]
 pub struct Ethics {
     /// The dimension with the highest score, if that score is high enough.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<schema::EthicsDimension>)]
     pub primary: Option<String>,
     /// All dimensions together, 0..1000.
@@ -235,6 +236,7 @@ pub struct Reservation {
 }
 
 /// The approval that a decision opened or used.
+#[skip_serializing_none]
 #[derive(
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
 )]
@@ -245,7 +247,6 @@ pub struct ApprovalRef {
     #[schema(value_type = schema::ApprovalState)]
     pub state: String,
     /// Log time at which it expires, nanoseconds since 1970. Absent if used.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_at_ns: Option<u64>,
 }
 
@@ -362,6 +363,7 @@ fn is_false(flag: &bool) -> bool {
 }
 
 /// Position of a record in the audit trail.
+#[skip_serializing_none]
 #[derive(
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
 )]
@@ -374,12 +376,12 @@ pub struct AuditPosition {
     pub leaf_hash: String,
     /// Proof of the record against a signed checkpoint, as text (c2sp.org/tlog-proof). Present only
     /// if requested and available at once.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub receipt: Option<String>,
 }
 
 /// A decision. A refusal by policy, state or quota is a decision too: it is recorded and answered
 /// with status 200.
+#[skip_serializing_none]
 #[derive(
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
 )]
@@ -400,7 +402,6 @@ pub struct Decision {
     /// Conditions that the caller must meet.
     pub obligations: Vec<Obligation>,
     /// The redacted arguments. Absent if no obligation requires them or nothing was cut.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub transform: Option<Transform>,
     /// Risk and its factors.
     pub risk: Risk,
@@ -410,13 +411,10 @@ pub struct Decision {
     pub quota: Vec<QuotaState>,
     /// Milliseconds after which every violated limit would pass. Absent if no limit was violated or
     /// waiting does not help.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retry_after_ms: Option<u64>,
     /// The reservation. Absent if the action reserved nothing.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reservation: Option<Reservation>,
     /// The approval that the decision opened or used. Absent if there is none.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub approval: Option<ApprovalRef>,
     /// Version of the rules.
     pub revision: Revision,
@@ -430,7 +428,6 @@ pub struct Decision {
     pub audit: AuditPosition,
     /// Ethical relevance of the findings. Absent without findings, and unless the request set
     /// `explain`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ethics: Option<Ethics>,
 }
 

@@ -4,6 +4,7 @@
 //! decided. The class of a code never changes.
 
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use crate::ids::DecisionId;
 
@@ -152,6 +153,7 @@ impl std::fmt::Display for Code {
 }
 
 /// An error as nodes and clients receive it: code, detail, and time to wait.
+#[skip_serializing_none]
 #[derive(
     Debug,
     Clone,
@@ -171,10 +173,8 @@ pub struct Problem {
     /// Explanation for a person.
     pub detail: String,
     /// Milliseconds to wait before trying again. Only with class `retry`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retry_after_ms: Option<u64>,
     /// The denial that this answer repeats; only with `denial-repeated`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub repeat_of: Option<DecisionId>,
 }
 

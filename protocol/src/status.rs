@@ -1,11 +1,13 @@
 //! Status reports of nodes and partitions, for `nethical status`, `/readyz` and the console.
 
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 
 use crate::topology::MemberState;
 
 /// Status of one node.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NodeStatus {
     /// The node's id.
@@ -19,14 +21,11 @@ pub struct NodeStatus {
     /// Address of its QUIC API.
     pub quic: String,
     /// Its process id, if it answered.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pid: Option<u32>,
     /// Start of its process in milliseconds since 1970, by its own clock, if it answered.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started_ms: Option<u64>,
     /// Time in milliseconds since 1970 since when no other node has heard from it, if it did not
     /// answer. Nobody knows more than since its own start.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gone_since_ms: Option<u64>,
     /// True if it can take a decision now.
     pub ready: bool,

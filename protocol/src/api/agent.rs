@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 
 use crate::control::LimitSpec;
@@ -124,6 +125,7 @@ pub struct AgentQuery {
 }
 
 /// Some agents.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AgentList {
     /// The agents, in the order asked for.
@@ -131,7 +133,6 @@ pub struct AgentList {
     /// Partitions that did not answer. Their agents are missing.
     pub awaiting: Vec<u32>,
     /// Pass it as `cursor` for the next page. Absent at the end.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cursor: Option<String>,
 }
 

@@ -1,6 +1,7 @@
 //! Approvals in the administration API.
 
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 
 use crate::decision::Reason;
@@ -69,6 +70,7 @@ pub struct ApprovalQuery {
 }
 
 /// Some approvals.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ApprovalList {
     /// In order of their ids.
@@ -76,11 +78,11 @@ pub struct ApprovalList {
     /// Partitions that did not answer. Their approvals are missing.
     pub awaiting: Vec<u32>,
     /// Pass it as `cursor` for the next page. Absent at the end.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cursor: Option<String>,
 }
 
 /// One approval.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ApprovalView {
     /// Its id: that of the decision that escalated.
@@ -92,13 +94,10 @@ pub struct ApprovalView {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub void: bool,
     /// The agent's tenant; absent if this node cannot open the body.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tenant: Option<String>,
     /// The agent that asks.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub agent: Option<String>,
     /// The exact action, as an audit entry's body shows it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Object>)]
     pub action: Option<crate::json::Json>,
     /// Reasons of the escalation.
@@ -108,22 +107,16 @@ pub struct ApprovalView {
     /// Log time at which it expires, nanoseconds since 1970.
     pub expires_at_ns: u64,
     /// Record of the approver's answer.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub decided_in: Option<DecisionId>,
     /// Decision that used the approval, or record of its expiry.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended_in: Option<DecisionId>,
     /// Name of the approver.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub approver: Option<String>,
     /// The approver's reason.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
     /// Reach that the approver gave it. Absent if it covers one exact action once.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reach: Option<Reach>,
     /// Actions that it may still let through. Absent unless it is approved.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub uses_left: Option<u32>,
     /// True if the same answer was given before. `decided_in` is then its record.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

@@ -1,6 +1,7 @@
 //! Credentials, issuers and blocked addresses in the administration API.
 
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 
 use super::{TenantQuery, TenantScope};
@@ -115,6 +116,7 @@ impl TenantScope for KeySpec {
 }
 
 /// Asks for a new credential.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct KeySpec {
     /// Name of the person or program that will use it.
@@ -132,7 +134,6 @@ pub struct KeySpec {
     #[serde(default, skip_serializing_if = "is_zero")]
     pub ttl_s: u64,
     /// URI or DNS name of a client certificate that takes the place of a key.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate: Option<String>,
 }
 
@@ -163,6 +164,7 @@ pub struct Revocation {
 }
 
 /// A credential, without its key.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct KeyView {
     /// Its id.
@@ -172,17 +174,14 @@ pub struct KeyView {
     /// Its role.
     pub role: Role,
     /// Its tenant; absent for all tenants.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tenant: Option<String>,
     /// Agents for which it may ask; empty for all of its tenant.
     pub agents: Vec<String>,
     /// Name in the client certificate that it stands for; absent for a key.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate: Option<String>,
     /// Time at which it was created, nanoseconds since 1970.
     pub since_ns: u64,
     /// Time at which it ends, nanoseconds since 1970; absent for never.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until_ns: Option<u64>,
     /// Credential that created it.
     pub by: String,
@@ -202,10 +201,10 @@ impl From<Credential> for KeyView {
 }
 
 /// A new credential. Nobody can see its key again.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NewKey {
     /// The key; absent for a certificate.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
     /// The credential.
     pub credential: KeyView,
@@ -221,6 +220,7 @@ pub struct KeyList {
 }
 
 /// A caller as the node sees it, and everything that it may do.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct WhoAmI {
     /// Id of the credential. Records of administrative changes have it.
@@ -230,17 +230,14 @@ pub struct WhoAmI {
     /// Role.
     pub role: Role,
     /// Tenant; absent for all tenants.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tenant: Option<String>,
     /// Agents for which the caller may ask; empty for all of its tenant.
     pub agents: Vec<String>,
     /// Sorts of requests that the role may make.
     pub may: Vec<Verb>,
     /// Issuer of the caller's token; absent without a token.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub issuer: Option<String>,
     /// Time at which the token ends, nanoseconds since 1970; absent without a token.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until_ns: Option<u64>,
 }
 
@@ -272,6 +269,7 @@ pub struct LoginOffer {
 }
 
 /// An issuer of tokens, and the state of its keys.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct IssuerView {
     /// The declaration.
@@ -280,7 +278,6 @@ pub struct IssuerView {
     /// Number of its keys that the answering node knows.
     pub keys: usize,
     /// Reason why the answering node could not fetch them last time; absent if it could.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
 }
 

@@ -1,6 +1,7 @@
 //! Queries to the audit trail, their answers, and receipts.
 
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 
 use crate::decision::{Decision, Verdict};
@@ -132,6 +133,7 @@ pub struct EntryPage {
 }
 
 /// One audit entry, opened where this node holds the key.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct EntryView {
     /// The entry's id: its position in the audit trail.
@@ -145,15 +147,12 @@ pub struct EntryView {
     /// RFC 6962 leaf hash, hex.
     pub leaf_hash: String,
     /// The decision as it was answered; absent for other kinds.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub decision: Option<Decision>,
     /// The encrypted body, opened: the action, or the reason of a hold.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Value>)]
     pub body: Option<Json>,
     /// Reason for a missing body: `erased`, `expired`, or `unavailable` for now. Absent if the body
     /// is shown or the entry has none.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<schema::BodyState>)]
     pub body_state: Option<String>,
 }

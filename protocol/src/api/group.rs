@@ -1,6 +1,7 @@
 //! Partitions with their replicas, and orders to move them, in the administration API.
 
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 
 use super::DryRun;
@@ -49,6 +50,7 @@ pub struct MoveRequest {
 }
 
 /// A partition with its replicas.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PartitionView {
     /// The partition.
@@ -59,7 +61,6 @@ pub struct PartitionView {
     /// Nodes whose replicas vote now. Empty if no replica answers.
     pub voters: Vec<NodeId>,
     /// Node of the leader. Given only if it answered and a quorum has just confirmed it.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub leader: Option<NodeId>,
     /// Replicas that lack more than 64 entries of the leader's log.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -67,7 +68,7 @@ pub struct PartitionView {
     /// True if an administrator has chosen the nodes. Balancing then moves no replica.
     pub pinned: bool,
     /// The partition's move to other nodes, if it is not complete.
-    #[serde(rename = "move", default, skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "move")]
     pub moving: Option<MoveView>,
 }
 

@@ -1,6 +1,7 @@
 //! Holds in the administration API.
 
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 
 use super::TenantScope;
@@ -85,6 +86,7 @@ impl AgentHoldRequest {
 }
 
 /// A hold's state.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct HoldView {
     /// The hold as requested.
@@ -96,11 +98,9 @@ pub struct HoldView {
     #[serde(default, skip_serializing_if = "HoldView::is_zero")]
     pub missing: u8,
     /// Record of the hold in the audit trail. Only for agent scope.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub decision_id: Option<DecisionId>,
     /// After placing: set if the node could not find out whether the hold matches anybody. It is in
     /// force all the same. After lifting: the reason why another hold of the scope stays.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub remark: Option<String>,
 }
 
@@ -129,6 +129,7 @@ pub struct HoldQuery {
 }
 
 /// Some holds in force.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct HoldList {
     /// The holds in force. Holds on more than one agent come first.
@@ -136,11 +137,11 @@ pub struct HoldList {
     /// Partitions that did not answer. Holds on their agents are missing.
     pub awaiting: Vec<u32>,
     /// Pass it as `cursor` for the next page. Absent at the end.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cursor: Option<String>,
 }
 
 /// One hold in force.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct HeldView {
     /// Scope of the hold. An agent without a readable name has its keyed id, as in audit leaves.
@@ -158,22 +159,17 @@ pub struct HeldView {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub by: String,
     /// Log time of the hold, nanoseconds since 1970. Absent if its record cannot be read now.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since_ns: Option<u64>,
     /// Log time at which the hold lapses, nanoseconds since 1970. Absent for never.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until_ns: Option<u64>,
     /// Number of approvers still needed for the release. Absent if anybody can release it alone.
     #[serde(default, skip_serializing_if = "HoldView::is_zero")]
     pub missing: u8,
     /// Control revision that placed it. Absent for a hold on one agent.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<u64>,
     /// Record that placed it. Only for a hold on one agent.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub decision_id: Option<DecisionId>,
     /// Reason for missing texts: `erased`, `expired`, or `unavailable` for now.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<schema::BodyState>)]
     pub body_state: Option<String>,
     /// Partitions whose leader has not confirmed the hold.

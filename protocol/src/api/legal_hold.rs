@@ -2,6 +2,7 @@
 //! longer.
 
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 
 use super::TenantQuery;
@@ -68,6 +69,7 @@ pub struct RetentionQuery {
 }
 
 /// A legal hold.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct LegalHoldView {
     /// Its id: the control revision that set it.
@@ -78,13 +80,10 @@ pub struct LegalHoldView {
     #[schema(value_type = schema::SubjectKind)]
     pub scope: String,
     /// Keyed id of the agent or person, as in audit leaves. Absent for the whole tenant.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subject: Option<String>,
     /// First log time covered, nanoseconds since 1970. Absent for no start.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from_ns: Option<u64>,
     /// End of the log time covered, excluded. Absent for no end.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to_ns: Option<u64>,
     /// Reason, as given.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -95,10 +94,8 @@ pub struct LegalHoldView {
     /// Time at which it was set, nanoseconds since 1970.
     pub set_at_ns: u64,
     /// Name of the person who lifted it, as given. Absent while the hold stands.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lifted_by: Option<String>,
     /// Time at which it was lifted. Absent while the hold stands.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lifted_at_ns: Option<u64>,
     /// Partitions whose leader has not confirmed the hold, or its end.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

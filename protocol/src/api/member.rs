@@ -1,6 +1,7 @@
 //! Members of the cluster and moves of partitions between them, in the administration API.
 
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 
 use crate::ids::{GroupId, NodeId};
@@ -200,6 +201,7 @@ pub enum MemberOrder {
 }
 
 /// A background task of a node.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TaskView {
     /// The node that runs it.
@@ -209,7 +211,6 @@ pub struct TaskView {
     /// Number of restarts since the node's own start.
     pub restarts: u64,
     /// Reason for the last restart.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
 }
 

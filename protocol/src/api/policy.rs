@@ -1,6 +1,7 @@
 //! Policy bundles, canaries and replays in the administration API.
 
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 
 use crate::control::ControlAck;
@@ -72,6 +73,7 @@ pub struct ActivateQuery {
 }
 
 /// The policy in force.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PolicyView {
     /// The control revision that activated it.
@@ -83,7 +85,6 @@ pub struct PolicyView {
     /// The bundle.
     pub text: String,
     /// The canary that decides for some agents. Absent if there is none, and for stored bundles.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub canary: Option<CanaryView>,
 }
 
@@ -138,13 +139,13 @@ pub struct StoredPolicy {
 }
 
 /// All bundles of the cluster.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PolicyList {
     /// Order: active, canary, shadow, previous, then stored bundles. Newest first within each
     /// group.
     pub bundles: Vec<KeptPolicy>,
     /// Agreement of the shadow with the active bundle. Absent if there is no shadow.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub agreement: Option<Agreement>,
 }
 
@@ -213,6 +214,7 @@ impl Default for ReplayQuery {
 }
 
 /// One page of a replay.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ReplayPage {
     /// Leaves read.
@@ -226,7 +228,6 @@ pub struct ReplayPage {
     /// Decisions that could not be judged again.
     pub lacking: Vec<Lacking>,
     /// Cursor for the next page: the partition and leaf at which it begins. Absent at the end.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cursor: Option<String>,
 }
 
@@ -259,18 +260,17 @@ pub struct Flip {
 }
 
 /// Reasons for a recorded decision: the rules behind policy's verdict, and what they read.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Explanation {
     /// The decision, with the reasons of holds, limits and risk.
     pub decision: Decision,
     /// The action as stored: its tenant, agent, kind, name and arguments. Absent without `rules`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Object>)]
     pub action: Option<Json>,
     /// The rules that determined policy's verdict.
     pub rules: Vec<ExplainedRule>,
     /// Reason why the rules or their facts are missing. Absent if they are complete.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lacking: Option<String>,
 }
 

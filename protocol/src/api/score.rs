@@ -1,6 +1,7 @@
 //! Reports that compare risk scores with policy verdicts.
 
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 
 use crate::schema;
@@ -23,13 +24,12 @@ pub struct ScoreQuery {
 }
 
 /// Accuracy of each scorer, compared with the built-in rules.
+#[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ScoreReport {
     /// The tenant; absent for all.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tenant: Option<String>,
     /// The tenant's setting for scores from its callers' models.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub model_blending: Option<ModelBlending>,
     /// `heuristic`, `client`, `blended`.
     pub scorers: Vec<ScorerView>,
@@ -40,6 +40,7 @@ pub struct ScoreReport {
 }
 
 /// One scorer.
+#[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ScorerView {
     /// Its name.
@@ -54,7 +55,6 @@ pub struct ScorerView {
     /// Samples with a rules' score in the gray zone.
     pub gray_samples: u64,
     /// Mean confidence, 0..1000. Absent if the scorer reports none.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub confidence: Option<u64>,
     /// The scorer's denials compared with the policy's.
     pub confusion: ConfusionView,

@@ -5,12 +5,14 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
+use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 
 use crate::control::caller::Role;
 
 /// An issuer of OpenID Connect tokens, such as a company's identity provider or a cloud's workload
 /// identities.
+#[skip_serializing_none]
 #[derive(
     Debug,
     Clone,
@@ -49,7 +51,6 @@ pub struct IssuerSpec {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub authorized_parties: Vec<String>,
     /// Longest lifetime of a token that counts, in seconds. Absent for a day.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lifetime_s_max: Option<u64>,
     /// Address of its keys. Empty to learn it from the issuer.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -61,6 +62,7 @@ pub struct IssuerSpec {
 }
 
 /// Rights of the tokens that have certain claims.
+#[skip_serializing_none]
 #[derive(
     Debug,
     Clone,
@@ -80,7 +82,6 @@ pub struct Grant {
     #[serde(rename = "if")]
     pub claims: BTreeMap<String, String>,
     /// Role of the caller. Absent to refuse it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub role: Option<Role>,
     /// Tenant of the caller: its name, or `{claim}` for the value of a claim. Empty for all
     /// tenants.

@@ -4,12 +4,14 @@
 //! act: it has no `allowed` and no record (SPEC G1).
 
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 
 use crate::decision::{AgentSummary, Obligation, QuotaState, Reason, Revision, Risk, Verdict};
 use crate::error::Problem;
 
 /// Answer to a dry run.
+#[skip_serializing_none]
 #[derive(
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
 )]
@@ -36,7 +38,6 @@ pub struct Peek {
     /// State of every limit that matches, as if the action had been charged.
     pub quota: Vec<QuotaState>,
     /// Milliseconds after which every violated limit would pass.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retry_after_ms: Option<u64>,
     /// Version of the rules.
     pub revision: Revision,
