@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{Code, Problem};
 use crate::ids::DecisionId;
+use crate::is_default;
 use crate::limits;
 
 pub mod money;
@@ -44,7 +45,7 @@ pub struct Cost {
     pub amount: u64,
     /// 0: charged at once. Otherwise reserved for at most this many seconds, until the client
     /// reports the outcome.
-    #[serde(default, skip_serializing_if = "Cost::is_charged")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub ttl_s: u64,
 }
 
@@ -65,10 +66,6 @@ impl Cost {
                 Ok(Self { amount: money::amount(&self.unit, &self.amount.to_string())?, unit, ttl_s: self.ttl_s })
             }
         }
-    }
-
-    fn is_charged(ttl_s: &u64) -> bool {
-        *ttl_s == 0
     }
 }
 

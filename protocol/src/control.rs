@@ -15,6 +15,7 @@ use utoipa::ToSchema;
 use crate::control::caller::Authority;
 use crate::error::{Code, Problem};
 use crate::ids::{ControlRevision, KeyedId, LimitNumber};
+use crate::is_default;
 use crate::limits::{HOLD_APPROVER_NAMES_MAX, HOLD_APPROVERS_MAX, NAME_BYTES_MAX};
 use crate::settings::model::ModelBlending;
 use crate::settings::privacy::PrivacyMode;
@@ -226,7 +227,7 @@ pub struct HoldSpec {
     #[serde(default)]
     pub ttl_s: u64,
     /// Number of different approvers needed for the release. 0 means the same as 1.
-    #[serde(default, skip_serializing_if = "HoldSpec::is_zero")]
+    #[serde(default, skip_serializing_if = "is_default")]
     #[schema(maximum = 8)]
     pub approvers: u8,
     /// Names of the people who may approve the release. Empty for anybody. A key that the tenant
@@ -241,7 +242,7 @@ pub struct HoldSpec {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub by: String,
     /// Places the hold even if it matches nobody yet.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub unseen: bool,
     /// Authority of the caller who places or lifts it. It comes from the credential, never from the
     /// request. Of a hold that a cluster-wide caller placed, a tenant can lift or weaken nothing.
@@ -285,10 +286,6 @@ impl HoldSpec {
             return refuse(format!("by: at most {NAME_BYTES_MAX} bytes"));
         }
         Ok(())
-    }
-
-    fn is_zero(count: &u8) -> bool {
-        *count == 0
     }
 }
 

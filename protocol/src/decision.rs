@@ -10,6 +10,7 @@ use utoipa::ToSchema;
 use crate::action::Cost;
 use crate::error::{Code, Problem};
 use crate::ids::{ControlRevision, DecisionId};
+use crate::is_default;
 use crate::limits::COSTS_PER_ACTION_MAX;
 use crate::schema;
 
@@ -91,7 +92,7 @@ pub struct Transform {
     /// The cuts in order of position; at most 32.
     pub spans: Vec<TransformSpan>,
     /// Number of cuts that `spans` leaves out.
-    #[serde(default, skip_serializing_if = "is_zero")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub spans_omitted: u64,
 }
 
@@ -202,13 +203,13 @@ pub struct QuotaState {
     pub reset_s: u64,
     /// True if partitions share the limit. `remaining` may then miss recent use by other
     /// partitions.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub shared: bool,
     /// True if this limit refused the action, or would have refused it in shadow or soft mode.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub violated: bool,
     /// Enforce, or only count.
-    #[serde(default, skip_serializing_if = "LimitMode::is_enforce")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub mode: LimitMode,
 }
 
@@ -320,12 +321,8 @@ pub struct SettledQuota {
     #[serde(flatten)]
     pub quota: QuotaState,
     /// Units used beyond the reservation that the limit's overrun policy does not charge.
-    #[serde(default, skip_serializing_if = "is_zero")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub uncharged: u64,
-}
-
-fn is_zero(amount: &u64) -> bool {
-    *amount == 0
 }
 
 /// State of the agent after the decision.
@@ -354,12 +351,8 @@ pub struct Revision {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub bundle: String,
     /// True if the canary decided, not the active bundle.
-    #[serde(default, skip_serializing_if = "is_false")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub canary: bool,
-}
-
-fn is_false(flag: &bool) -> bool {
-    !flag
 }
 
 /// Position of a record in the audit trail.

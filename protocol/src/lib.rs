@@ -29,3 +29,8 @@ pub mod slot;
 pub mod status;
 pub mod time;
 pub mod topology;
+
+/// True for 0, `false` and default variants. Fields name it in `skip_serializing_if`.
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}

@@ -8,6 +8,7 @@ use utoipa::ToSchema;
 
 use crate::control::LimitSpec;
 use crate::decision::AgentStatus;
+use crate::is_default;
 use crate::schema;
 
 operations! {
@@ -46,7 +47,7 @@ pub struct LimitUsage {
     /// Seconds until the full amount is available again, rounded up.
     pub reset_s: u64,
     /// Units held by partitions that do not answer. They may be used or free.
-    #[serde(default, skip_serializing_if = "is_zero")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub unknown: u64,
     /// Partitions that did not answer. If the limit's parent is among them, the numbers are the
     /// last known ones.
@@ -56,11 +57,6 @@ pub struct LimitUsage {
     /// action. Given only if the limit's key has more parts than tenant and agent.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub counted: BTreeMap<String, String>,
-}
-
-#[allow(clippy::trivially_copy_pass_by_ref, reason = "serde asks for a reference")]
-fn is_zero(units: &u64) -> bool {
-    *units == 0
 }
 
 /// One agent.
@@ -143,7 +139,7 @@ pub struct ListedAgent {
     #[serde(flatten)]
     pub agent: AgentView,
     /// True if no name is known.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub unnamed: bool,
     /// Log time of its last action or hold, nanoseconds since 1970.
     pub last_ns: u64,

@@ -7,6 +7,7 @@ use utoipa::ToSchema;
 use crate::decision::Reason;
 use crate::error::{Code, Problem};
 use crate::ids::DecisionId;
+use crate::is_default;
 use crate::limits::{APPROVAL_ANY_MAX, APPROVAL_TTL_S_MAX, APPROVAL_USES_MAX, NAME_BYTES_MAX};
 use crate::schema;
 
@@ -91,7 +92,7 @@ pub struct ApprovalView {
     #[schema(value_type = schema::ApprovalState)]
     pub state: String,
     /// True if the policy has changed since. Approving it would not allow the action.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub void: bool,
     /// The agent's tenant; absent if this node cannot open the body.
     pub tenant: Option<String>,
@@ -119,7 +120,7 @@ pub struct ApprovalView {
     /// Actions that it may still let through. Absent unless it is approved.
     pub uses_left: Option<u32>,
     /// True if the same answer was given before. `decided_in` is then its record.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub replayed: bool,
 }
 
@@ -133,20 +134,16 @@ pub struct Reach {
     #[schema(minimum = 1, maximum = 100)]
     pub uses: u32,
     /// Seconds from the answer until it expires. 0 keeps the time at which it expires anyway.
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_default")]
     #[schema(maximum = 86400)]
     pub ttl_s: u64,
     /// True if it covers every call of the tool by the agent in the session, with any arguments.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[serde(skip_serializing_if = "is_default")]
     pub for_session: bool,
     /// Names of arguments that may have any value. Everything else stays as it was approved.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(max_items = 4)]
     pub any: Vec<String>,
-}
-
-fn is_zero(number: &u64) -> bool {
-    *number == 0
 }
 
 impl Default for Reach {

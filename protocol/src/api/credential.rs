@@ -8,6 +8,7 @@ use super::{TenantQuery, TenantScope};
 use crate::control::caller::{Caller, Role, Verb};
 use crate::control::{ControlAck, Credential, CredentialMatch, IssuerSpec};
 use crate::error::Problem;
+use crate::is_default;
 
 operations! {
     "administration";
@@ -131,7 +132,7 @@ pub struct KeySpec {
     #[schema(max_items = 64)]
     pub agents: Vec<String>,
     /// Seconds until it ends; 0 for never.
-    #[serde(default, skip_serializing_if = "is_zero")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub ttl_s: u64,
     /// URI or DNS name of a client certificate that takes the place of a key.
     pub certificate: Option<String>,
@@ -286,9 +287,4 @@ pub struct IssuerView {
 pub struct IssuerList {
     /// By name.
     pub issuers: Vec<IssuerView>,
-}
-
-#[allow(clippy::trivially_copy_pass_by_ref, reason = "serde asks for a reference")]
-fn is_zero(seconds: &u64) -> bool {
-    *seconds == 0
 }

@@ -9,6 +9,7 @@ use crate::control::caller::{Caller, Verb};
 use crate::control::{ControlAck, HoldScope, HoldSpec};
 use crate::error::Problem;
 use crate::ids::DecisionId;
+use crate::is_default;
 use crate::schema;
 use crate::settings::quarantine::HoldEffect;
 use crate::settings::quarantine::QuarantineSpec;
@@ -95,7 +96,7 @@ pub struct HoldView {
     pub ack: ControlAck,
     /// Number of approvers still needed for the release. Absent if none is needed or nothing is
     /// held.
-    #[serde(default, skip_serializing_if = "HoldView::is_zero")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub missing: u8,
     /// Record of the hold in the audit trail. Only for agent scope.
     pub decision_id: Option<DecisionId>,
@@ -108,10 +109,6 @@ impl HoldView {
     /// True if a release is not in force yet, or needs further approvers.
     pub fn awaits_release(&self) -> bool {
         self.missing > 0 || self.ack.is_pending()
-    }
-
-    fn is_zero(count: &u8) -> bool {
-        *count == 0
     }
 }
 
@@ -150,7 +147,7 @@ pub struct HeldView {
     /// Block or restrict.
     pub effect: HoldEffect,
     /// True if a rule of automatic quarantine placed it.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub automatic: bool,
     /// Reason as given. For an automatic hold: the rule.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -163,7 +160,7 @@ pub struct HeldView {
     /// Log time at which the hold lapses, nanoseconds since 1970. Absent for never.
     pub until_ns: Option<u64>,
     /// Number of approvers still needed for the release. Absent if anybody can release it alone.
-    #[serde(default, skip_serializing_if = "HoldView::is_zero")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub missing: u8,
     /// Control revision that placed it. Absent for a hold on one agent.
     pub revision: Option<u64>,

@@ -7,6 +7,7 @@ use utoipa::ToSchema;
 use crate::control::ControlAck;
 use crate::decision::{Decision, Verdict};
 use crate::ids::DecisionId;
+use crate::is_default;
 use crate::json::Json;
 use crate::schema;
 
@@ -247,7 +248,7 @@ pub struct Flip {
     /// Control revision of the policy in force at the time.
     pub policy: u64,
     /// True if that revision's canary decided.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub canary: bool,
     /// Recorded policy verdict.
     pub recorded: Verdict,

@@ -7,6 +7,7 @@ use utoipa::ToSchema;
 use super::Placement;
 use crate::decision::LimitMode;
 use crate::ids::{KeyedId, LimitNumber};
+use crate::is_default;
 use crate::schema;
 
 /// Stands for all tenants of the cluster together, in place of a tenant's name.
@@ -142,13 +143,6 @@ word_enum! {
     }
 }
 
-impl Overrun {
-    /// True for the default.
-    pub fn is_debt(&self) -> bool {
-        *self == Self::Debt
-    }
-}
-
 /// A limit as the administrator writes it. An empty match field matches everything.
 #[derive(
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
@@ -174,10 +168,10 @@ pub struct LimitSpec {
     pub mode: LimitMode,
     /// Units used beyond the reservation: `debt` charges them, so that later actions wait, and
     /// `cap` only reports them. Default: `debt`.
-    #[serde(default, skip_serializing_if = "Overrun::is_debt")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub overrun: Overrun,
     /// Units of the cap or burst that only critical actions may take.
-    #[serde(default, skip_serializing_if = "is_zero")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub reserve: u64,
     /// Only this agent.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -290,9 +284,4 @@ impl LimitFact {
     pub fn is_leased(&self, placement: Placement) -> bool {
         placement == Placement::Spread && self.agent.is_none() && !self.key.contains(&KeyPart::Agent)
     }
-}
-
-#[allow(clippy::trivially_copy_pass_by_ref, reason = "serde asks for a reference")]
-fn is_zero(units: &u64) -> bool {
-    *units == 0
 }
