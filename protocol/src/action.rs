@@ -16,8 +16,10 @@ pub mod money;
 
 word_enum! {
     /// Kind of the action.
+    #[derive(Default)]
     pub enum ActionKind {
         /// The agent calls a tool.
+        #[default]
         ToolCall = "tool_call",
         /// The agent sends text to a person or another system.
         Message = "message",
@@ -71,7 +73,7 @@ impl Cost {
 
 /// One action, decoded and bounded. Every text is UTF-8; `args_json` and `context_json` hold one
 /// JSON object each.
-#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Action {
     /// The idempotency key.
     pub request_id: String,
@@ -114,33 +116,6 @@ pub struct Action {
     /// True if the answer must prove that the decision is in the log. Does not influence the
     /// decision.
     pub wants_receipt: bool,
-}
-
-/// An action in which nothing is named yet. The kind is `tool_call`.
-impl Default for Action {
-    fn default() -> Self {
-        Self {
-            request_id: String::new(),
-            client_chosen: false,
-            issued_at_ms: 0,
-            tenant: String::new(),
-            agent: String::new(),
-            session: String::new(),
-            cohort: String::new(),
-            region: String::new(),
-            kind: ActionKind::ToolCall,
-            name: String::new(),
-            resource_type: String::new(),
-            resource_id: String::new(),
-            args_json: String::new(),
-            context_json: String::new(),
-            cost: Vec::new(),
-            explain: false,
-            approval: String::new(),
-            is_critical: false,
-            wants_receipt: false,
-        }
-    }
 }
 
 /// Name of the one text among the names that may be anything, such as a command.

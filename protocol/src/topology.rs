@@ -27,51 +27,22 @@ pub const LIVES_PER_PLACEMENT: u16 = 16;
 /// Maximum number of times that a partition moves: then its replica numbers are used up.
 pub const MOVES_MAX: u16 = u16::MAX / LIVES_PER_PLACEMENT - 1;
 
-/// State of a member.
-#[derive(
-    Debug,
-    Clone,
-    Copy,
-    PartialEq,
-    Eq,
-    Serialize,
-    Deserialize,
-    rkyv::Archive,
-    rkyv::Serialize,
-    rkyv::Deserialize,
-    ToSchema,
-)]
-#[serde(rename_all = "kebab-case")]
-pub enum MemberState {
-    /// It may join, but has not reported yet.
-    Invited,
-    /// It takes part.
-    Up,
-    /// It keeps its data, but leads no partition: it is about to be restarted.
-    Draining,
-    /// Its replicas move to other nodes.
-    Leaving,
-    /// Like [`MemberState::Leaving`], but an operator has confirmed that its disk is destroyed.
-    /// Nobody waits for it or listens to it.
-    Lost,
-    /// It holds nothing any more. Its id is never used again.
-    Left,
-}
-
-impl MemberState {
-    /// All states, in the order of a member's life.
-    pub const ALL: [Self; 6] = [Self::Invited, Self::Up, Self::Draining, Self::Leaving, Self::Lost, Self::Left];
-
-    /// The state's name, as in JSON.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Invited => "invited",
-            Self::Up => "up",
-            Self::Draining => "draining",
-            Self::Leaving => "leaving",
-            Self::Lost => "lost",
-            Self::Left => "left",
-        }
+word_enum! {
+    /// State of a member.
+    pub enum MemberState {
+        /// It may join, but has not reported yet.
+        Invited = "invited",
+        /// It takes part.
+        Up = "up",
+        /// It keeps its data, but leads no partition: it is about to be restarted.
+        Draining = "draining",
+        /// Its replicas move to other nodes.
+        Leaving = "leaving",
+        /// Like [`MemberState::Leaving`], but an operator has confirmed that its disk is destroyed.
+        /// Nobody waits for it or listens to it.
+        Lost = "lost",
+        /// It holds nothing any more. Its id is never used again.
+        Left = "left",
     }
 }
 

@@ -102,32 +102,19 @@ pub struct MemberView {
     pub leaving: Vec<GroupId>,
 }
 
-/// Step of a move, in their order.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(rename_all = "kebab-case")]
-pub enum MoveStep {
-    /// Nothing has moved: this is the result of a dry run.
-    Planned,
-    /// New nodes fetch the partition's log, audit trail and keys.
-    Copy,
-    /// The partition's leader changes the voters.
-    Vote,
-    /// A quorum of the new voters confirms the change.
-    Confirm,
-    /// Former nodes delete their data.
-    Delete,
-}
-
-impl MoveStep {
-    /// The step's name, as in JSON.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Planned => "planned",
-            Self::Copy => "copy",
-            Self::Vote => "vote",
-            Self::Confirm => "confirm",
-            Self::Delete => "delete",
-        }
+word_enum! {
+    /// Step of a move, in their order.
+    pub enum MoveStep {
+        /// Nothing has moved: this is the result of a dry run.
+        Planned = "planned",
+        /// New nodes fetch the partition's log, audit trail and keys.
+        Copy = "copy",
+        /// The partition's leader changes the voters.
+        Vote = "vote",
+        /// A quorum of the new voters confirms the change.
+        Confirm = "confirm",
+        /// Former nodes delete their data.
+        Delete = "delete",
     }
 }
 
