@@ -82,23 +82,10 @@ impl GroupId {
 
 /// Id of a transparency log: a partition and an era. A restore opens a new era (ARCHITECTURE 10).
 #[derive(
-    Debug,
-    Clone,
-    Copy,
-    PartialEq,
-    Eq,
-    PartialOrd,
-    Ord,
-    Hash,
-    Serialize,
-    Deserialize,
-    rkyv::Archive,
-    rkyv::Serialize,
-    rkyv::Deserialize,
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
 )]
 pub struct LogId {
     /// The Raft group that owns the log.
-    #[serde(rename = "partition")]
     pub group: GroupId,
     /// Counts restores of that partition, from 1.
     pub era: u32,

@@ -9,25 +9,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
 
 use hashring::HashRing;
-use serde::{Deserialize, Serialize};
 
 use crate::ids::{GroupId, NodeId, Slot};
 use crate::limits::{RING_POINTS_PER_NODE, SLOTS};
 
 /// A node that can hold replicas.
-#[derive(
-    Debug,
-    Clone,
-    PartialEq,
-    Eq,
-    PartialOrd,
-    Ord,
-    Serialize,
-    Deserialize,
-    rkyv::Archive,
-    rkyv::Serialize,
-    rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct RingNode {
     /// The node.
     pub node: NodeId,

@@ -85,10 +85,9 @@ pub struct Member {
 }
 
 /// Nodes of one partition.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Placement {
     /// The partition.
-    #[serde(rename = "partition")]
     pub group: GroupId,
     /// Nodes that should hold a replica, the preferred leader first.
     pub wanted: Vec<NodeId>,
@@ -132,9 +131,7 @@ impl Placement {
 }
 
 /// Members and placements of a cluster after a number of changes.
-#[derive(
-    Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Topology {
     /// Number of changes since bootstrap.
     pub epoch: u64,
@@ -143,15 +140,13 @@ pub struct Topology {
     /// All members that the cluster ever had, ordered by id.
     pub members: Vec<Member>,
     /// Placements of all partitions, ordered by partition.
-    #[serde(rename = "partitions")]
     pub groups: Vec<Placement>,
     /// Nodes that are being replaced, each with the one that gets its replicas.
     pub heirs: Vec<(NodeId, NodeId)>,
 }
 
 /// A change of the topology.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-#[serde(rename_all = "kebab-case")]
+#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum Change {
     /// A new node may join. Its id must be [`Topology::next_node`].
     Invited(Member),
@@ -172,7 +167,6 @@ pub enum Change {
     /// A partition is wanted on these nodes.
     Placed {
         /// The partition.
-        #[serde(rename = "partition")]
         group: GroupId,
         /// The nodes, with the preferred leader first.
         wanted: Vec<NodeId>,
@@ -180,7 +174,6 @@ pub enum Change {
     /// A quorum has confirmed that exactly these nodes are members of the partition.
     Settled {
         /// The partition.
-        #[serde(rename = "partition")]
         group: GroupId,
         /// The nodes.
         nodes: Vec<NodeId>,
@@ -188,7 +181,6 @@ pub enum Change {
     /// A former node of a partition has deleted everything that it had of it.
     Wiped {
         /// The partition.
-        #[serde(rename = "partition")]
         group: GroupId,
         /// The node.
         node: NodeId,
@@ -196,7 +188,6 @@ pub enum Change {
     /// An administrator wants a partition on these nodes. It stays there until one of them leaves.
     Pinned {
         /// The partition.
-        #[serde(rename = "partition")]
         group: GroupId,
         /// The nodes, with the preferred leader first.
         wanted: Vec<NodeId>,
@@ -204,7 +195,6 @@ pub enum Change {
     /// Balancing may move a partition again.
     Unpinned {
         /// The partition.
-        #[serde(rename = "partition")]
         group: GroupId,
     },
     /// A member leaves, and another one gets its replicas.

@@ -169,8 +169,7 @@ pub struct Invitation {
 }
 
 /// An order to a member.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MemberOrder {
     /// Hand all partitions over to other leaders, so that the node can be stopped. Its data stays.
     Drain,

@@ -1,8 +1,6 @@
 //! Credentials of callers as the control group keeps them. They hold no secret: of a key, only its
 //! digest is known.
 
-use serde::{Deserialize, Serialize};
-
 use crate::control::caller::Role;
 use crate::ids::ControlRevision;
 
@@ -20,8 +18,7 @@ pub enum Proof {
 pub const KEY_PREFIX: &str = "nth_";
 
 /// Mark by which a credential is recognised.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-#[serde(rename_all = "snake_case")]
+#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum CredentialMatch {
     /// SHA-256 of a key. A random key of 256 bits needs no slow hash.
     Key([u8; 32]),
@@ -30,7 +27,7 @@ pub enum CredentialMatch {
 }
 
 /// A credential.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Credential {
     /// Its id: random, and part of the key.
     pub id: String,
@@ -55,9 +52,7 @@ pub struct Credential {
 }
 
 /// Relations of a credential to others: what is revoked with it, and who chose its name.
-#[derive(
-    Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Lineage {
     /// Id of the credential with which it is revoked. This is its creator at first. If the parent
     /// is revoked and its children are kept, the grandparent takes its place.
