@@ -9,7 +9,9 @@
 //! The names of planted bugs, observations, constants and counted events are listed in
 //! `sim/src/catalog.rs`.
 
+use std::cell::RefCell;
 use std::fmt;
+use std::rc::Rc;
 
 /// True in builds with the simulator. False in a released node.
 pub const ENABLED: bool = cfg!(feature = "probes");
@@ -43,112 +45,66 @@ pub trait Probes {
     fn point(&self, name: &'static str) -> Point;
 }
 
-#[cfg(feature = "probes")]
-mod active {
-    use std::cell::RefCell;
-    use std::fmt;
-    use std::rc::Rc;
-
-    use super::{Point, Probes};
-
-    thread_local! {
-        static PROBES: RefCell<Option<Rc<dyn Probes>>> = const { RefCell::new(None) };
-    }
-
-    /// Sets the probes of this thread. `None` removes them.
-    pub fn install(probes: Option<Rc<dyn Probes>>) {
-        PROBES.with(|held| *held.borrow_mut() = probes);
-    }
-
-    fn ask<T>(default: T, question: impl FnOnce(&dyn Probes) -> T) -> T {
-        let probes = PROBES.with(|held| held.borrow().clone());
-        probes.map_or(default, |probes| question(&*probes))
-    }
-
-    /// [`Probes::planted`]; false without a simulator.
-    pub fn planted(bug: &'static str) -> bool {
-        ask(false, |probes| probes.planted(bug))
-    }
-
-    /// [`Probes::knob`]; the default without a simulator.
-    pub fn knob(name: &'static str, default: u64) -> u64 {
-        ask(default, |probes| probes.knob(name, default))
-    }
-
-    /// [`Probes::buggify`]; false without a simulator.
-    pub fn buggify(name: &'static str) -> bool {
-        ask(false, |probes| probes.buggify(name))
-    }
-
-    /// [`Probes::sometimes`].
-    pub fn sometimes(name: &'static str) {
-        ask((), |probes| probes.sometimes(name));
-    }
-
-    /// [`Probes::violated`].
-    pub fn violated(name: &'static str, detail: fmt::Arguments<'_>) {
-        ask((), |probes| probes.violated(name, detail));
-    }
-
-    /// [`Probes::observe`].
-    pub fn observe(name: &'static str, facts: &[u64]) {
-        ask((), |probes| probes.observe(name, facts));
-    }
-
-    /// [`Probes::point`]; [`Point::Go`] without a simulator.
-    pub fn point(name: &'static str) -> Point {
-        ask(Point::Go, |probes| probes.point(name))
-    }
+thread_local! {
+    static PROBES: RefCell<Option<Rc<dyn Probes>>> = const { RefCell::new(None) };
 }
 
+/// Sets the probes of this thread. `None` removes them.
 #[cfg(feature = "probes")]
-pub use active::{buggify, install, knob, observe, planted, point, sometimes, violated};
-
-#[cfg(not(feature = "probes"))]
-mod absent {
-    use std::fmt;
-
-    use super::Point;
-
-    /// Always false in this build.
-    #[inline(always)]
-    pub const fn planted(_: &'static str) -> bool {
-        false
-    }
-
-    /// Always the default.
-    #[inline(always)]
-    pub const fn knob(_: &'static str, default: u64) -> u64 {
-        default
-    }
-
-    /// Always false.
-    #[inline(always)]
-    pub const fn buggify(_: &'static str) -> bool {
-        false
-    }
-
-    /// Does nothing.
-    #[inline(always)]
-    pub const fn sometimes(_: &'static str) {}
-
-    /// Does nothing.
-    #[inline(always)]
-    pub const fn violated(_: &'static str, _: fmt::Arguments<'_>) {}
-
-    /// Does nothing.
-    #[inline(always)]
-    pub const fn observe(_: &'static str, _: &[u64]) {}
-
-    /// Always [`Point::Go`].
-    #[inline(always)]
-    pub const fn point(_: &'static str) -> Point {
-        Point::Go
-    }
+pub fn install(probes: Option<Rc<dyn Probes>>) {
+    PROBES.with(|held| *held.borrow_mut() = probes);
 }
 
-#[cfg(not(feature = "probes"))]
-pub use absent::{buggify, knob, observe, planted, point, sometimes, violated};
+#[inline(always)]
+fn ask<T>(default: T, question: impl FnOnce(&dyn Probes) -> T) -> T {
+    if !ENABLED {
+        return default;
+    }
+    let probes = PROBES.with(|held| held.borrow().clone());
+    probes.map_or(default, |probes| question(&*probes))
+}
+
+/// [`Probes::planted`]; false without a simulator.
+#[inline(always)]
+pub fn planted(bug: &'static str) -> bool {
+    ask(false, |probes| probes.planted(bug))
+}
+
+/// [`Probes::knob`]; the default without a simulator.
+#[inline(always)]
+pub fn knob(name: &'static str, default: u64) -> u64 {
+    ask(default, |probes| probes.knob(name, default))
+}
+
+/// [`Probes::buggify`]; false without a simulator.
+#[inline(always)]
+pub fn buggify(name: &'static str) -> bool {
+    ask(false, |probes| probes.buggify(name))
+}
+
+/// [`Probes::sometimes`].
+#[inline(always)]
+pub fn sometimes(name: &'static str) {
+    ask((), |probes| probes.sometimes(name));
+}
+
+/// [`Probes::violated`].
+#[inline(always)]
+pub fn violated(name: &'static str, detail: fmt::Arguments<'_>) {
+    ask((), |probes| probes.violated(name, detail));
+}
+
+/// [`Probes::observe`].
+#[inline(always)]
+pub fn observe(name: &'static str, facts: &[u64]) {
+    ask((), |probes| probes.observe(name, facts));
+}
+
+/// [`Probes::point`]; [`Point::Go`] without a simulator.
+#[inline(always)]
+pub fn point(name: &'static str) -> Point {
+    ask(Point::Go, |probes| probes.point(name))
+}
 
 /// True if the simulator wants an unusual but permitted path here. Always false in production.
 #[macro_export]
