@@ -106,15 +106,10 @@ fn place_on(ring: &HashRing<Point>, group: GroupId, nodes: &[RingNode], replicas
     key[5..].copy_from_slice(&group.0.to_le_bytes());
     let order = walk(ring, nodes.len(), &key);
     let region_of = |id: u64| nodes.iter().find(|node| node.node.0 == id).map(|node| node.region.as_str());
-    let (mut chosen, mut regions) = (Vec::new(), BTreeSet::new());
-    for id in &order {
-        if chosen.len() < replicas && regions.insert(region_of(*id)) {
-            chosen.push(NodeId(*id));
-        }
-    }
-    let rest = order.into_iter().map(NodeId).filter(|id| !chosen.contains(id)).collect::<Vec<_>>();
-    chosen.extend(rest.into_iter().take(replicas.saturating_sub(chosen.len())));
-    chosen
+    let mut regions = BTreeSet::new();
+    let (first_of_region, others): (Vec<u64>, Vec<u64>) =
+        order.into_iter().partition(|id| regions.insert(region_of(*id)));
+    first_of_region.into_iter().chain(others).take(replicas).map(NodeId).collect()
 }
 
 #[cfg(test)]

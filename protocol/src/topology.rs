@@ -46,6 +46,13 @@ word_enum! {
     }
 }
 
+impl MemberState {
+    /// True while the member's replicas move to other nodes for good.
+    fn is_departing(self) -> bool {
+        matches!(self, Self::Leaving | Self::Lost)
+    }
+}
+
 /// Addresses of a member as others reach it, each as `host:port`. Empty if unknown.
 #[derive(
     Debug,
@@ -212,9 +219,24 @@ impl Topology {
         self.members.iter().find(|member| member.node == node)
     }
 
+    /// State of a member. `None` if the node is unknown.
+    fn state(&self, node: NodeId) -> Option<MemberState> {
+        self.member(node).map(|member| member.state)
+    }
+
+    /// True if a partition has data or keys on this node.
+    fn holds_data(&self, node: NodeId) -> bool {
+        self.groups.iter().flat_map(Placement::holders).any(|holder| holder == node)
+    }
+
+    /// Number of partitions whose new voters are not confirmed yet.
+    fn unsettled_count(&self) -> usize {
+        self.groups.iter().filter(|placement| !placement.is_settled).count()
+    }
+
     /// True if a node was a member and is none any more.
     pub fn has_left(&self, node: NodeId) -> bool {
-        self.member(node).is_some_and(|member| matches!(member.state, MemberState::Lost | MemberState::Left))
+        matches!(self.state(node), Some(MemberState::Lost | MemberState::Left))
     }
 
     /// Members that may talk to others, which all are that have neither left nor are lost.
@@ -278,9 +300,8 @@ impl Topology {
     fn check_placed(&self, placement: &Placement, wanted: &[NodeId]) -> Result<bool, String> {
         let group = placement.group;
         let twice = (1..wanted.len()).any(|at| wanted[..at].contains(&wanted[at]));
-        let is_up = |node: &NodeId| self.member(*node).is_some_and(|member| member.state == MemberState::Up);
         // A leader may have planned before it heard that a node leaves.
-        let may_hold = |node: &NodeId| placement.wanted.contains(node) || is_up(node);
+        let may_hold = |node: &NodeId| placement.wanted.contains(node) || self.state(*node) == Some(MemberState::Up);
         if wanted.is_empty() || twice || !wanted.iter().all(may_hold) {
             return Err(format!("partition {group} cannot be on nodes {wanted:?}"));
         }
@@ -304,13 +325,8 @@ impl Topology {
             (Leaving, Draining) => Ok(false),
             // The removal is past this state. The order may be a retry after a lost answer.
             (Lost | Left, Leaving) | (Left, Lost) => Ok(false),
-            (Leaving, Lost) | (Draining | Leaving, Up) | (Invited, Left) => Ok(true),
-            (Leaving | Lost, Left)
-                if self.groups.iter().all(|placement| placement.holders().all(|held| held != node)) =>
-            {
-                Ok(true)
-            }
-            (Leaving | Lost, Left) => Err(format!("node {node} still holds data")),
+            (Leaving | Lost, Left) if self.holds_data(node) => Err(format!("node {node} still holds data")),
+            (Leaving, Lost) | (Draining | Leaving, Up) | (Invited | Leaving | Lost, Left) => Ok(true),
             _ => Err(format!("the state of node {node} is `{}`, and cannot become `{}`", now.as_str(), state.as_str())),
         }
     }

@@ -48,7 +48,7 @@ impl Topology {
     /// are present and not about to be restarted.
     fn check_without(&self, placement: &Placement, node: NodeId, present: &BTreeSet<NodeId>) -> Result<(), String> {
         let is_away = |other: &&NodeId| {
-            let draining = self.member(**other).is_some_and(|member| member.state == MemberState::Draining);
+            let draining = self.state(**other) == Some(MemberState::Draining);
             **other == node || (draining && !probe::planted("veto-judges-alone")) || !present.contains(other)
         };
         let Placement { group, wanted, .. } = placement;
@@ -113,7 +113,7 @@ impl Topology {
         }
         // Going back to nodes that still have their replicas begins nothing.
         if wanted.iter().any(|node| !placement.runs_on(*node)) {
-            let moving = self.groups.iter().filter(|one| !one.is_settled).count();
+            let moving = self.unsettled_count();
             if !placement.is_settled {
                 return Err(format!(
                     "partition {group} is moving already: `nethical cluster partition cancel {group}` ends that"

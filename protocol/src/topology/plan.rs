@@ -6,6 +6,7 @@
 //! nothing moves between the others, and a balanced cluster stays as it is. Regions come before
 //! shares: a partition with two replicas in one region gives one of them to a region that has none.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::{Addresses, Change, MOVES_MAX, Member, MemberState, Placement, Topology};
@@ -50,7 +51,7 @@ impl Topology {
     /// [`MOVING_MAX`] partitions are moving already.
     pub fn next(&self, present: &BTreeSet<NodeId>, full: &BTreeSet<NodeId>) -> Option<Change> {
         let takers = &self.hosts().filter(|node| present.contains(node) && !full.contains(node)).collect();
-        let is_lost = |node: &NodeId| match self.member(*node).map(|member| member.state) {
+        let is_lost = |node: &NodeId| match self.state(*node) {
             Some(MemberState::Leaving) => !present.contains(node),
             state => state == Some(MemberState::Lost),
         };
@@ -60,7 +61,7 @@ impl Topology {
         if let Some(elsewhere) = stuck.find_map(|placement| self.repaired(placement, takers)) {
             return Some(elsewhere);
         }
-        if self.groups.iter().filter(|placement| !placement.is_settled).count() >= MOVING_MAX {
+        if self.unsettled_count() >= MOVING_MAX {
             return None;
         }
         // A partition without a quorum would keep its place among the moving ones from all others.
@@ -82,9 +83,7 @@ impl Topology {
     /// Placement of a partition after nodes that leave are replaced and missing replicas are added.
     /// `None` if nothing can be repaired.
     fn repaired(&self, placement: &Placement, takers: &BTreeSet<NodeId>) -> Option<Change> {
-        let stays = |node: &NodeId| {
-            self.member(*node).is_some_and(|member| !matches!(member.state, MemberState::Leaving | MemberState::Lost))
-        };
+        let stays = |node: &NodeId| self.state(*node).is_some_and(|state| !state.is_departing());
         let mut wanted: Vec<NodeId> = placement.wanted.iter().copied().filter(stays).collect();
         let mut free: Vec<NodeId> = takers.iter().copied().filter(|node| !wanted.contains(node)).collect();
         let goal = voters_max(wanted.len() + free.len(), self.replicas as usize).max(placement.wanted.len());
@@ -101,11 +100,8 @@ impl Topology {
 
     /// Ends the membership of a node that leaves and holds nothing any more.
     fn emptied(&self) -> Option<Change> {
-        let goes = |member: &&Member| matches!(member.state, MemberState::Leaving | MemberState::Lost);
-        let leaving = self.members.iter().filter(goes);
-        let holds = |node| self.groups.iter().any(|placement| placement.holders().any(|holder| holder == node));
-        let empty = leaving.map(|member| member.node).find(|node| !holds(*node))?;
-        Some(Change::Became { node: empty, state: MemberState::Left })
+        let empty = self.members.iter().find(|member| member.state.is_departing() && !self.holds_data(member.node))?;
+        Some(Change::Became { node: empty.node, state: MemberState::Left })
     }
 
     /// A move that brings a partition into one more region, from its fullest node to the emptiest
@@ -216,14 +212,11 @@ fn voters_max(nodes: usize, replicas: usize) -> usize {
 
 /// Pairs of nodes whose numbers differ by two or more, the widest difference first.
 fn uneven(numbers: &BTreeMap<NodeId, usize>) -> impl Iterator<Item = (NodeId, NodeId)> {
-    let mut sorted: Vec<(usize, NodeId)> = numbers.iter().map(|(node, number)| (*number, *node)).collect();
-    sorted.sort_unstable();
     let mut pairs = Vec::new();
-    for (most, from) in sorted.iter().rev() {
-        pairs.extend(
-            sorted.iter().filter(|(least, _)| least + 2 <= *most).map(|(least, to)| (most - least, *from, *to)),
-        );
+    for (from, most) in numbers {
+        let lower = numbers.iter().filter(|(_, least)| *least + 2 <= *most);
+        pairs.extend(lower.map(|(to, least)| (Reverse(most - least), *from, *to)));
     }
-    pairs.sort_by_key(|(difference, from, to)| (std::cmp::Reverse(*difference), *from, *to));
+    pairs.sort_unstable();
     pairs.into_iter().map(|(_, from, to)| (from, to))
 }
