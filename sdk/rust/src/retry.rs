@@ -68,8 +68,13 @@ pub struct ServerPool {
 struct Open {
     index: usize,
     action: Action,
-    /// True if an attempt may have been decided.
-    maybe_decided: bool,
+    failures: Failures,
+}
+
+/// The failed attempts of one action or settlement.
+struct Failures {
+    /// True if an attempt may have taken effect.
+    maybe_done: bool,
     last: Problem,
 }
 
@@ -85,7 +90,11 @@ impl ServerPool {
     pub async fn decide(&self, actions: Vec<Action>) -> Vec<ItemAnswer> {
         let until = now() + self.policy.overall;
         let mut answers: Vec<Option<ItemAnswer>> = actions.iter().map(|_| None).collect();
-        let mut open: Vec<Open> = actions.into_iter().enumerate().map(Open::new).collect();
+        let mut open: Vec<Open> = actions
+            .into_iter()
+            .enumerate()
+            .map(|(index, action)| Open { index, action, failures: Failures::new() })
+            .collect();
         let mut failures = 0u32;
         while !open.is_empty() {
             let left = until.saturating_duration_since(now());
@@ -109,9 +118,9 @@ impl ServerPool {
             }
             sleep(pause).await;
         }
-        for item in open {
-            let index = item.index;
-            answers[index] = Some(item.give_up());
+        for Open { index, action, failures } in open {
+            answers[index] =
+                Some(ItemAnswer { request_id: action.request_id, result: Err(failures.give_up("been decided")) });
         }
         answers.into_iter().map(|answer| answer.expect("every item is final or given up")).collect()
     }
@@ -142,45 +151,41 @@ impl ServerPool {
     }
 }
 
-impl Open {
-    fn new((index, action): (usize, Action)) -> Self {
+impl Failures {
+    fn new() -> Self {
         let last = Problem::new(Code::DeadlineBeforeProposal, "there was no time for an attempt");
-        Self { index, action, maybe_decided: false, last }
+        Self { maybe_done: false, last }
     }
 
-    /// Takes one result. Returns the final answer, or `None` if the item must be retried.
-    fn settle(&mut self, result: Result<nethical_protocol::decision::Decision, Problem>) -> Option<ItemAnswer> {
-        let problem = match result {
-            Ok(decision) => return Some(self.answer(Ok(decision))),
-            Err(problem) => problem,
-        };
+    /// Records the problem of an attempt. Returns false if a retry would not change it.
+    fn allow_retry(&mut self, problem: &Problem) -> bool {
         match problem.code {
-            // The id was looked up and stays too old, so a retry is pointless.
-            Code::RequestTooOld => return Some(self.answer(Err(problem))),
-            Code::OutcomeUnknown => self.maybe_decided = true,
+            Code::OutcomeUnknown => self.maybe_done = true,
             // The node or its replica is broken; other nodes still work.
             Code::PartitionStopped | Code::Internal => {}
             code if code.class() == Class::Retry => {}
-            code if self.maybe_decided && says_nothing_of_the_action(code) => {}
-            _ => return Some(self.answer(Err(problem))),
+            code if self.maybe_done && says_nothing_of_the_action(code) => {}
+            // This includes `request-too-old`: the id was looked up, and stays too old.
+            _ => return false,
         }
-        self.last = problem;
-        None
+        self.last = problem.clone();
+        true
     }
 
-    fn give_up(self) -> ItemAnswer {
-        let problem = match self.maybe_decided && self.last.code != Code::OutcomeUnknown {
-            true => Problem::new(
-                Code::OutcomeUnknown,
-                format!("an attempt may have been decided; the last one: {}", self.last),
-            ),
-            false => self.last,
-        };
-        ItemAnswer { request_id: self.action.request_id, result: Err(problem) }
+    /// Returns the answer when the time is up. `effect` says what an attempt may have done.
+    fn give_up(self, effect: &str) -> Problem {
+        if !self.maybe_done || self.last.code == Code::OutcomeUnknown {
+            return self.last;
+        }
+        Problem::new(Code::OutcomeUnknown, format!("an attempt may have {effect}; the last one: {}", self.last))
     }
+}
 
-    fn answer(&self, result: Result<nethical_protocol::decision::Decision, Problem>) -> ItemAnswer {
-        ItemAnswer { request_id: self.action.request_id.clone(), result }
+fn problem_of(error: ClientError) -> Problem {
+    match error {
+        ClientError::NotSent(why) => Problem::new(Code::NotReady, format!("not sent: {why}")),
+        ClientError::Lost(why) => Problem::new(Code::OutcomeUnknown, why),
+        ClientError::Refused(problem) => problem,
     }
 }
 
@@ -209,28 +214,20 @@ fn take(
 ) -> Option<Duration> {
     let results: Vec<Result<_, Problem>> = match outcome {
         Ok(given) if given.len() == open.len() => given.into_iter().map(|answer| answer.result).collect(),
-        Ok(_) => repeated(open, &Problem::new(Code::OutcomeUnknown, "answers are missing")),
-        Err(ClientError::NotSent(why)) => repeated(open, &Problem::new(Code::NotReady, format!("not sent: {why}"))),
-        Err(ClientError::Lost(why)) => repeated(open, &Problem::new(Code::OutcomeUnknown, why)),
-        Err(ClientError::Refused(problem)) => repeated(open, &problem),
+        Ok(_) => vec![Err(Problem::new(Code::OutcomeUnknown, "answers are missing")); open.len()],
+        Err(error) => vec![Err(problem_of(error)); open.len()],
     };
     let mut wait_ms = None;
-    let mut still_open = Vec::new();
-    for (mut item, result) in open.drain(..).zip(results) {
-        match item.settle(result) {
-            Some(answer) => answers[item.index] = Some(answer),
-            None => {
-                wait_ms = wait_ms.max(item.last.retry_after_ms);
-                still_open.push(item);
+    for (mut item, result) in std::mem::take(open).into_iter().zip(results) {
+        match result {
+            Err(problem) if item.failures.allow_retry(&problem) => {
+                wait_ms = wait_ms.max(problem.retry_after_ms);
+                open.push(item);
             }
+            result => answers[item.index] = Some(ItemAnswer { request_id: item.action.request_id, result }),
         }
     }
-    *open = still_open;
     wait_ms.map(Duration::from_millis)
-}
-
-fn repeated<T>(open: &[Open], problem: &Problem) -> Vec<Result<T, Problem>> {
-    open.iter().map(|_| Err(problem.clone())).collect()
 }
 
 /// Returns a random duration between half and all of `whole`, so that clients that failed together

@@ -8,11 +8,10 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use nethical_protocol::decision::{ActionOutcome, Settlement};
-use nethical_protocol::error::{Class, Code, Problem};
+use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::DecisionId;
 
-use super::{ServerPool, now, says_nothing_of_the_action, sleep};
-use crate::error::ClientError;
+use super::{Failures, ServerPool, now, problem_of, sleep};
 
 impl ServerPool {
     /// Settles a reservation. Retries until there is an answer or the time is up.
@@ -21,8 +20,7 @@ impl ServerPool {
     /// The refusal, or the reason why no node answered.
     pub async fn settle(&self, decision: DecisionId, outcome: ActionOutcome) -> Result<Settlement, Problem> {
         let until = now() + self.policy.overall;
-        let (mut failures, mut maybe_settled) = (0u32, false);
-        let mut last = Problem::new(Code::DeadlineBeforeProposal, "there was no time for an attempt");
+        let (mut attempts, mut failures) = (0u32, Failures::new());
         loop {
             let left = until.saturating_duration_since(now());
             if left.is_zero() {
@@ -39,43 +37,18 @@ impl ServerPool {
             };
             // A node that reports no quorum may have forwarded the settlement to a leader that
             // accepted it and then fell silent.
-            maybe_settled |= matches!(problem.code, Code::OutcomeUnknown | Code::NoQuorum);
-            if is_final(problem.code, maybe_settled) {
+            failures.maybe_done |= problem.code == Code::NoQuorum;
+            if !failures.allow_retry(&problem) {
                 return Err(problem);
             }
-            let wait = problem.retry_after_ms.map(Duration::from_millis);
-            last = problem;
             self.favourite.store(number + 1, Ordering::Relaxed);
-            failures += 1;
-            let pause = self.pause(failures, wait);
+            attempts += 1;
+            let pause = self.pause(attempts, problem.retry_after_ms.map(Duration::from_millis));
             if now() + pause >= until {
                 break;
             }
             sleep(pause).await;
         }
-        match maybe_settled && last.code != Code::OutcomeUnknown {
-            true => {
-                let detail = format!("an attempt may have settled it; the last one: {last}");
-                Err(Problem::new(Code::OutcomeUnknown, detail))
-            }
-            false => Err(last),
-        }
-    }
-}
-
-fn problem_of(error: ClientError) -> Problem {
-    match error {
-        ClientError::NotSent(why) => Problem::new(Code::NotReady, format!("not sent: {why}")),
-        ClientError::Lost(why) => Problem::new(Code::OutcomeUnknown, why),
-        ClientError::Refused(problem) => problem,
-    }
-}
-
-/// Returns true if a retry would not change the answer.
-fn is_final(code: Code, maybe_settled: bool) -> bool {
-    match code {
-        Code::OutcomeUnknown | Code::PartitionStopped | Code::Internal => false,
-        code if code.class() == Class::Retry => false,
-        code => !(maybe_settled && says_nothing_of_the_action(code)),
+        Err(failures.give_up("settled it"))
     }
 }
