@@ -78,7 +78,7 @@ impl LaneTask {
 
     fn refuse_queued(&mut self, why: &str) {
         while let Some(call) = self.held.pop_front().or_else(|| self.calls.try_recv().ok()) {
-            if call.ticket.abandon() {
+            if call.ticket.claim() {
                 let _gone = call.answer.send(Err(TransportError::NotSent { to: self.to, why: why.to_owned() }));
             }
         }
@@ -163,7 +163,7 @@ impl Unanswered {
         let mut table = self.table.lock();
         while out.len() < WRITE_BYTES && table.has_capacity() {
             let Some(call) = held.pop_front() else { break };
-            if call.ticket.write() {
+            if call.ticket.claim() {
                 let number = table.enter(call.answer);
                 frame::encode_into(&mut out, call.kind, number, &call.body);
             }

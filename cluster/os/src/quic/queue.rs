@@ -2,7 +2,7 @@
 //! whether an unanswered call was sent.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -87,28 +87,15 @@ impl Drop for BytePermit {
     }
 }
 
-const QUEUED: u8 = 0;
-const WRITTEN: u8 = 1;
-const ABANDONED: u8 = 2;
-
-/// Settles the race between a deadline and the writer. The first to change the state from `QUEUED`
-/// decides whether the call is sent.
+/// Settles the race between a call's deadline and the writer. The call is sent only if the writer
+/// claims its ticket first.
 #[derive(Default)]
-pub(super) struct Ticket(AtomicU8);
+pub(super) struct Ticket(AtomicBool);
 
 impl Ticket {
-    /// Called by the writer. Returns true if the caller still waits; the call then counts as sent.
-    pub(super) fn write(&self) -> bool {
-        self.leave_queue(WRITTEN)
-    }
-
-    /// Called by the caller. Returns true if the call was not sent; it then never will be.
-    pub(super) fn abandon(&self) -> bool {
-        self.leave_queue(ABANDONED)
-    }
-
-    fn leave_queue(&self, to: u8) -> bool {
-        self.0.compare_exchange(QUEUED, to, Ordering::AcqRel, Ordering::Acquire).is_ok()
+    /// True for the first caller only.
+    pub(super) fn claim(&self) -> bool {
+        !self.0.swap(true, Ordering::AcqRel)
     }
 }
 
@@ -129,7 +116,7 @@ impl Waiting {
             },
             () = deadline => "the deadline ran out",
         };
-        match self.ticket.abandon() {
+        match self.ticket.claim() {
             true => Err(TransportError::NotSent { to, why: why.into() }),
             false => Err(TransportError::Lost { to, why: why.into() }),
         }
@@ -145,10 +132,10 @@ mod tests {
     async fn a_call_that_ran_out_of_time_is_either_written_or_not_sent() {
         let (queue, mut receiver) = LaneQueue::new(QueueBounds::default());
         let (one, two) = (queue.push(1, Bytes::new()).expect("it fits"), queue.push(2, Bytes::new()).expect("it fits"));
-        assert!(receiver.recv().await.expect("queued").ticket.write());
+        assert!(receiver.recv().await.expect("queued").ticket.claim());
         let over = || futures::future::ready(()).boxed();
         assert!(matches!(two.answer(NodeId(2), over()).await, Err(TransportError::NotSent { .. })));
-        assert!(!receiver.recv().await.expect("queued").ticket.write(), "an abandoned call is never written");
+        assert!(!receiver.recv().await.expect("queued").ticket.claim(), "an abandoned call is never written");
         assert!(matches!(one.answer(NodeId(2), over()).await, Err(TransportError::Lost { .. })));
     }
 

@@ -4,7 +4,7 @@
 //! count as not sent. Each call's ticket records which of the two applies.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::{Bytes, BytesMut};
@@ -71,29 +71,22 @@ impl Stream {
             Ok(Err(_)) => self.shared.why_it_ended(),
             Err(_) => "the deadline ran out".into(),
         };
-        match ticket.abandon() {
+        match ticket.claim() {
             true => Err(ClientError::NotSent(why)),
             false => Err(ClientError::Lost(why)),
         }
     }
 }
 
-const QUEUED: u8 = 0;
-const WRITTEN: u8 = 1;
-const ABANDONED: u8 = 2;
-
-/// The state of a call. The first to move it away from `QUEUED` decides whether the call may have
-/// happened.
+/// Settles the race between a call's deadline and the writer. The call is sent only if the writer
+/// claims its ticket first.
 #[derive(Default)]
-struct Ticket(AtomicU8);
+struct Ticket(AtomicBool);
 
 impl Ticket {
-    fn write(&self) -> bool {
-        self.0.compare_exchange(QUEUED, WRITTEN, Ordering::AcqRel, Ordering::Acquire).is_ok()
-    }
-
-    fn abandon(&self) -> bool {
-        self.0.compare_exchange(QUEUED, ABANDONED, Ordering::AcqRel, Ordering::Acquire).is_ok()
+    /// True for the first caller only.
+    fn claim(&self) -> bool {
+        !self.0.swap(true, Ordering::AcqRel)
     }
 }
 
@@ -159,7 +152,7 @@ impl Shared {
             calls.clear();
         }
         for call in calls.drain(..) {
-            if call.ticket.write() {
+            if call.ticket.claim() {
                 let number = table.enter(call.reply);
                 frame::encode_into(&mut out, call.kind, number, &call.body);
             }
