@@ -152,9 +152,7 @@ impl Builder {
             }
             Protocol::Quic => {
                 let address = endpoint.parse().map_err(|_| refuse("it is not a socket address".to_owned()))?;
-                let (server_name, authority) = (self.server_name.clone(), self.authority.clone());
-                let key = self.key.clone();
-                Ok(Box::new(LazyQuic { address, server_name, authority, key, server: OnceCell::new() }))
+                Ok(Box::new(LazyQuic { address, options: self.clone(), server: OnceCell::new() }))
             }
         }
     }
@@ -259,16 +257,15 @@ fn cut(actions: Vec<Action>) -> Vec<Vec<Action>> {
 /// A QUIC listener that connects on first use.
 struct LazyQuic {
     address: SocketAddr,
-    server_name: String,
-    authority: Vec<CertificateDer<'static>>,
-    key: Option<String>,
+    options: Builder,
     server: OnceCell<QuicTransport>,
 }
 
 impl LazyQuic {
     async fn connected(&self, deadline: Duration) -> Result<&QuicTransport, ClientError> {
-        let credential = || Credential { certificate: None, key: self.key.clone() };
-        let dial = || QuicTransport::connect_as(self.address, &self.server_name, self.authority.clone(), credential());
+        let Builder { server_name, authority, key, .. } = &self.options;
+        let credential = || Credential { certificate: None, key: key.clone() };
+        let dial = || QuicTransport::connect_as(self.address, server_name, authority.clone(), credential());
         let server = tokio::time::timeout(deadline, self.server.get_or_try_init(dial)).await;
         server.map_err(|_| ClientError::NotSent("no connection inside the deadline".to_owned()))?
     }

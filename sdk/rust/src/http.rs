@@ -237,17 +237,16 @@ fn refused(status: StatusCode, bytes: &[u8]) -> ClientError {
         return ClientError::Refused(problem);
     }
     let detail = format!("the endpoint answers HTTP {status} without a problem document: check host and port");
-    match status {
+    let code = match status {
         StatusCode::BAD_REQUEST if String::from_utf8_lossy(bytes).contains("https://") => {
-            ClientError::NotSent("the endpoint speaks TLS: write https:// instead of http://".to_owned())
+            return ClientError::NotSent("the endpoint speaks TLS: write https:// instead of http://".to_owned());
         }
-        StatusCode::NOT_FOUND => ClientError::Refused(Problem::new(Code::NotFound, detail)),
-        StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
-            ClientError::Refused(Problem::new(Code::Unauthenticated, detail))
-        }
-        StatusCode::PAYLOAD_TOO_LARGE => ClientError::Refused(Problem::new(Code::TooLarge, detail)),
-        _ => ClientError::Lost(detail),
-    }
+        StatusCode::NOT_FOUND => Code::NotFound,
+        StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Code::Unauthenticated,
+        StatusCode::PAYLOAD_TOO_LARGE => Code::TooLarge,
+        _ => return ClientError::Lost(detail),
+    };
+    ClientError::Refused(Problem::new(code, detail))
 }
 
 fn answers(actions: &[Action], bytes: &[u8]) -> Result<Vec<ItemAnswer>, ClientError> {
@@ -261,9 +260,9 @@ fn answers(actions: &[Action], bytes: &[u8]) -> Result<Vec<ItemAnswer>, ClientEr
     reply
         .answers
         .into_iter()
-        .map(|answer| match (answer.decision, answer.problem) {
-            (Some(decision), None) => Ok(ItemAnswer { request_id: answer.request_id, result: Ok(decision) }),
-            (None, Some(problem)) => Ok(ItemAnswer { request_id: answer.request_id, result: Err(problem) }),
+        .map(|ItemReply { request_id, decision, problem }| match (decision, problem) {
+            (Some(decision), None) => Ok(ItemAnswer { request_id, result: Ok(decision) }),
+            (None, Some(problem)) => Ok(ItemAnswer { request_id, result: Err(problem) }),
             _ => Err(ClientError::Lost("an answer holds neither a decision nor a problem".into())),
         })
         .collect()

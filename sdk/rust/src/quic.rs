@@ -27,6 +27,7 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
+use bytes::Bytes;
 use quinn::Endpoint;
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
@@ -143,11 +144,12 @@ impl QuicTransport {
         let (_place, stream) = self.place_until(until, stream_key(&actions)).await?;
         let expected = actions.len();
         let body = DecideV1 { deadline_ms: deadline_of_node_ms(until - Instant::now()), actions }.to_bytes();
-        if body.len() > FRAME_BYTES_MAX - HEADER_BYTES {
-            let detail = format!("the batch has {} bytes; at most {FRAME_BYTES_MAX} are accepted", body.len());
-            return Err(ClientError::Refused(Problem::new(Code::TooLarge, detail)));
+        let reply = stream.call(KIND_DECIDE, bounded("batch", body)?, until).await?;
+        let answers = DecidedV1::from_bytes(&body_of(reply, KIND_DECIDED)?).map_err(unreadable)?.answers;
+        if answers.len() != expected {
+            return Err(ClientError::Lost(format!("{} answers to {expected} actions", answers.len())));
         }
-        answers_of(stream.call(KIND_DECIDE, body, until).await?, expected)
+        Ok(answers)
     }
 
     /// Settles a reservation. A repeat returns the first settlement.
@@ -161,11 +163,8 @@ impl QuicTransport {
         let (_place, stream) = self.place_until(until, decision.leaf_index).await?;
         let deadline_ms = deadline_of_node_ms(until - Instant::now());
         let body = SettleV1 { deadline_ms, decision, outcome }.to_bytes();
-        if body.len() > FRAME_BYTES_MAX - HEADER_BYTES {
-            let detail = format!("the outcome has {} bytes; at most {FRAME_BYTES_MAX} are accepted", body.len());
-            return Err(ClientError::Refused(Problem::new(Code::TooLarge, detail)));
-        }
-        settlement_of(stream.call(KIND_SETTLE, body, until).await?)
+        let reply = stream.call(KIND_SETTLE, bounded("outcome", body)?, until).await?;
+        Ok(SettledV1::from_bytes(&body_of(reply, KIND_SETTLED)?).map_err(unreadable)?.settlement)
     }
 
     /// Returns a permit for a call, and a stream.
@@ -219,33 +218,21 @@ fn unreadable<E>(_: E) -> ClientError {
     ClientError::Lost("the answer cannot be read".into())
 }
 
-/// Returns the error for a reply of an unexpected kind.
-fn other(reply: &Reply) -> ClientError {
-    match reply.kind {
-        KIND_PROBLEM => {
-            ProblemV1::from_bytes(&reply.body).map_or_else(unreadable, |told| ClientError::Refused(told.problem))
-        }
-        kind => ClientError::Lost(format!("an answer of the unknown kind {kind}")),
+/// Refuses a body that does not fit a frame.
+fn bounded(what: &str, body: Vec<u8>) -> Result<Vec<u8>, ClientError> {
+    if body.len() > FRAME_BYTES_MAX - HEADER_BYTES {
+        let detail = format!("the {what} has {} bytes; at most {FRAME_BYTES_MAX} are accepted", body.len());
+        return Err(ClientError::Refused(Problem::new(Code::TooLarge, detail)));
     }
+    Ok(body)
 }
 
-fn settlement_of(reply: Reply) -> Result<Settlement, ClientError> {
+/// Returns the body of a reply of the expected kind.
+fn body_of(reply: Reply, expected: u16) -> Result<Bytes, ClientError> {
     match reply.kind {
-        KIND_SETTLED => Ok(SettledV1::from_bytes(&reply.body).map_err(unreadable)?.settlement),
-        _ => Err(other(&reply)),
-    }
-}
-
-fn answers_of(reply: Reply, expected: usize) -> Result<Vec<ItemAnswer>, ClientError> {
-    match reply.kind {
-        KIND_DECIDED => {
-            let answers = DecidedV1::from_bytes(&reply.body).map_err(unreadable)?.answers;
-            match answers.len() == expected {
-                true => Ok(answers),
-                false => Err(ClientError::Lost(format!("{} answers to {expected} actions", answers.len()))),
-            }
-        }
-        _ => Err(other(&reply)),
+        kind if kind == expected => Ok(reply.body),
+        KIND_PROBLEM => Err(ClientError::Refused(ProblemV1::from_bytes(&reply.body).map_err(unreadable)?.problem)),
+        kind => Err(ClientError::Lost(format!("an answer of the unknown kind {kind}"))),
     }
 }
 

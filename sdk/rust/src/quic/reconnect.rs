@@ -69,11 +69,11 @@ impl Reconnector {
                     failed_in_a_row = if held { 0 } else { failed_in_a_row.saturating_add(1) };
                     connection.closed().await.to_string()
                 }
-                Err(ConnectFailure::ForGood(why)) => {
+                Err(ConnectFailure::Permanent(why)) => {
                     link.send_replace(Link::Down { failing: true, why });
                     return;
                 }
-                Err(ConnectFailure::Now(why)) => {
+                Err(ConnectFailure::Transient(why)) => {
                     failed_in_a_row = failed_in_a_row.saturating_add(1);
                     why
                 }
@@ -85,19 +85,19 @@ impl Reconnector {
 
     async fn dial(&self) -> Result<(Connection, Vec<Stream>), ConnectFailure> {
         let connecting = self.endpoint.connect(self.address, &self.server_name).map_err(|error| match error {
-            ConnectError::CidsExhausted => ConnectFailure::Now(error.to_string()),
-            _ => ConnectFailure::ForGood(error.to_string()),
+            ConnectError::CidsExhausted => transient(error),
+            _ => ConnectFailure::Permanent(error.to_string()),
         })?;
         let connection = tokio::time::timeout(DIAL_TIMEOUT, connecting)
             .await
-            .map_err(|_| ConnectFailure::Now("the node does not answer".into()))?
-            .map_err(|error| ConnectFailure::Now(error.to_string()))?;
+            .map_err(|_| transient("the node does not answer"))?
+            .map_err(transient)?;
         let mut streams = Vec::with_capacity(STREAMS);
         for _ in 0..STREAMS {
             let (send, receive) = tokio::time::timeout(DIAL_TIMEOUT, connection.open_bi())
                 .await
-                .map_err(|_| ConnectFailure::Now("the node grants no streams".into()))?
-                .map_err(|error| ConnectFailure::Now(error.to_string()))?;
+                .map_err(|_| transient("the node grants no streams"))?
+                .map_err(transient)?;
             let stream = Stream::start(connection.clone(), send, receive);
             if let Some(key) = &self.key {
                 identify(&stream, key).await?;
@@ -113,20 +113,24 @@ impl Reconnector {
 async fn identify(stream: &Stream, key: &str) -> Result<(), ConnectFailure> {
     let body = IdentifyV1 { key: key.to_owned() }.to_bytes();
     let reply = stream.call(KIND_IDENTIFY, body, Instant::now() + DIAL_TIMEOUT).await;
-    let reply = reply.map_err(|error| ConnectFailure::Now(error.to_string()))?;
+    let reply = reply.map_err(transient)?;
     match (reply.kind, ProblemV1::from_bytes(&reply.body)) {
         (KIND_IDENTIFIED, _) => Ok(()),
-        (KIND_PROBLEM, Ok(told)) => Err(ConnectFailure::Now(told.problem.to_string())),
-        _ => Err(ConnectFailure::Now("the node did not answer the key".into())),
+        (KIND_PROBLEM, Ok(told)) => Err(transient(told.problem)),
+        _ => Err(transient("the node did not answer the key")),
     }
 }
 
 /// The reasons why an attempt to connect failed.
 enum ConnectFailure {
     /// A further attempt may succeed.
-    Now(String),
+    Transient(String),
     /// No attempt will succeed: the address or name is unusable, or the listener is closed.
-    ForGood(String),
+    Permanent(String),
+}
+
+fn transient(why: impl ToString) -> ConnectFailure {
+    ConnectFailure::Transient(why.to_string())
 }
 
 /// Returns a pause between half and all of the doubling value, so that clients that lost the same
