@@ -13,9 +13,10 @@ use openraft::raft::{
 };
 use rkyv::rancor::Error;
 
+use nethical_protocol::ids::NodeId;
+
 use super::types::{
-    Entry, EntryPayload, LogId, Membership, Payload, Site, SnapshotMeta, StoredMembership, Types, Vote, log_id,
-    term_of, vote,
+    Entry, EntryPayload, LogId, Membership, Payload, SnapshotMeta, StoredMembership, Types, Vote, log_id, term_of, vote,
 };
 
 /// Leader → follower: append entries. Answered by [`AppendAnswerV1`].
@@ -77,7 +78,7 @@ pub struct MembershipV1 {
     /// Voters: one list per configuration. A joint membership has two.
     pub voters: Vec<Vec<u64>>,
     /// (replica, node) of every replica, including learners.
-    pub sites: Vec<(u64, u64)>,
+    pub sites: Vec<(u64, NodeId)>,
 }
 
 /// Body of [`KIND_APPEND`].
@@ -257,7 +258,7 @@ impl From<&Membership> for MembershipV1 {
     fn from(from: &Membership) -> Self {
         Self {
             voters: from.get_joint_config().iter().map(|set| set.iter().copied().collect()).collect(),
-            sites: from.nodes().map(|(replica, site)| (*replica, site.node)).collect(),
+            sites: from.nodes().map(|(replica, node)| (*replica, *node)).collect(),
         }
     }
 }
@@ -267,8 +268,7 @@ impl TryFrom<&MembershipV1> for Membership {
 
     fn try_from(from: &MembershipV1) -> Result<Self, CodecError> {
         let voters: Vec<BTreeSet<u64>> = from.voters.iter().map(|set| set.iter().copied().collect()).collect();
-        let sites: BTreeMap<u64, Site> =
-            from.sites.iter().map(|(replica, node)| (*replica, Site { node: *node })).collect();
+        let sites: BTreeMap<u64, NodeId> = from.sites.iter().copied().collect();
         if voters.is_empty() && sites.is_empty() {
             return Ok(Membership::default());
         }

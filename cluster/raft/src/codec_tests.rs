@@ -6,9 +6,8 @@ use super::*;
 #[test]
 fn an_append_reads_back_and_its_payload_is_not_copied() {
     let payload = EntryPayload::Normal(Payload(Bytes::from_static(b"some bytes of an entry")));
-    let membership =
-        Membership::new(vec![BTreeSet::from([1, 2])], BTreeMap::from([(1, Site { node: 1 }), (2, Site { node: 2 })]))
-            .expect("membership");
+    let membership = Membership::new(vec![BTreeSet::from([1, 2])], BTreeMap::from([(1, NodeId(1)), (2, NodeId(2))]))
+        .expect("membership");
     let entries = vec![
         Entry { log_id: log_id(3, 7), payload },
         Entry { log_id: log_id(3, 8), payload: EntryPayload::Blank },

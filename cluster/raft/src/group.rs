@@ -29,7 +29,7 @@ use super::log_store::LogStore;
 use super::machine::{Adapter, Machine};
 use super::network::Network;
 use super::snapshot::SnapshotStore;
-use super::types::{Payload, Reply, Site, Snapshot, SnapshotMeta, Types, Vote, term_of};
+use super::types::{Payload, Reply, Snapshot, SnapshotMeta, Types, Vote, term_of};
 
 pub use super::leadership::Leadership;
 
@@ -225,9 +225,7 @@ impl Group {
         if self.inner.raft.is_initialized().await.map_err(|error| Fault(error.to_string()))? {
             return Ok(());
         }
-        let sites: BTreeMap<u64, Site> =
-            members.into_iter().map(|(replica, node)| (replica, Site { node: node.0 })).collect();
-        match self.inner.raft.initialize(sites).await {
+        match self.inner.raft.initialize(members).await {
             Ok(()) | Err(RaftError::APIError(openraft::errors::InitializeError::NotAllowed(_))) => Ok(()),
             Err(error) => Err(Fault(error.to_string())),
         }
@@ -287,8 +285,8 @@ impl Group {
         let metrics = self.inner.raft.metrics().borrow_watched().clone();
         let membership = metrics.membership_config.membership();
         let is_new = |replica: &u64| {
-            let site = membership.get_node(replica).map(|site| NodeId(site.node));
-            site.is_some_and(|node| nodes.contains(&node)) && !membership.voter_ids().any(|voter| voter == *replica)
+            membership.get_node(replica).is_some_and(|node| nodes.contains(node))
+                && !membership.voter_ids().any(|voter| voter == *replica)
         };
         let fed = metrics.replication.iter().flatten().filter(|(replica, _)| is_new(replica));
         fed.map(|(_, last)| last.as_ref().map_or(0, |id| id.index)).min()
@@ -301,7 +299,7 @@ impl Group {
 
     /// Adds a replica without a vote, which then receives the log. Only the leader can do this.
     pub async fn add_learner(&self, replica: ReplicaId, node: NodeId) -> Result<(), Fault> {
-        let added = self.inner.raft.add_learner(replica.0, Site { node: node.0 }, false).await;
+        let added = self.inner.raft.add_learner(replica.0, node, false).await;
         added.map(drop).map_err(|error| self.fault("add learner", &error.to_string()))
     }
 
@@ -327,18 +325,16 @@ impl Group {
     pub fn progress(&self) -> Progress {
         let metrics = self.inner.raft.metrics().borrow_watched().clone();
         let membership = metrics.membership_config.membership();
-        let sites: BTreeMap<u64, NodeId> =
-            membership.nodes().map(|(replica, site)| (*replica, NodeId(site.node))).collect();
-        let voters: Vec<u64> = membership.voter_ids().collect();
+        let voting = || membership.voter_ids().filter_map(|replica| Some((replica, *membership.get_node(&replica)?)));
         let matched = metrics.replication.iter().flatten();
         Progress {
             term: metrics.current_term,
             applied: metrics.last_applied.map_or(0, |id| id.index),
             snapshot: metrics.snapshot.as_ref().map_or(0, |id| id.index),
             applied_term: metrics.last_applied.as_ref().map_or(0, term_of),
-            voters: voters.iter().filter_map(|replica| sites.get(replica).copied()).collect(),
-            voting: voters.iter().filter_map(|replica| Some((*replica, *sites.get(replica)?))).collect(),
-            replicas: sites,
+            voters: voting().map(|(_, node)| node).collect(),
+            voting: voting().collect(),
+            replicas: membership.nodes().map(|(replica, node)| (*replica, *node)).collect(),
             matched: matched.filter_map(|(replica, id)| id.as_ref().map(|id| (*replica, id.index))).collect(),
             is_joint: membership.get_joint_config().len() > 1,
             is_agreed: metrics.committed_membership_config.log_id() == metrics.membership_config.log_id(),

@@ -41,10 +41,10 @@ pub(super) fn follow_leadership(
         loop {
             let now = {
                 let seen = metrics.borrow_and_update();
-                let site = |id: &u64| seen.membership_config.membership().get_node(id).map(|site| NodeId(site.node));
+                let node_of = |id: &u64| seen.membership_config.membership().get_node(id).copied();
                 Leadership {
                     term: seen.vote.leader_id.term,
-                    leader: seen.current_leader.as_ref().and_then(site),
+                    leader: seen.current_leader.as_ref().and_then(node_of),
                     here: seen.state == ServerState::Leader,
                 }
             };

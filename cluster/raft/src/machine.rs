@@ -15,7 +15,7 @@ use nethical_env;
 use nethical_env::Fault;
 use nethical_protocol::{always, sometimes};
 
-use super::snapshot::{self, SnapshotStore};
+use super::snapshot::SnapshotStore;
 use super::types::{
     EntryPayload, LogId, Reply, Snapshot, SnapshotData, SnapshotMeta, StoredMembership, Types, term_of,
 };
@@ -51,7 +51,7 @@ impl Adapter {
     pub async fn open(machine: Arc<Mutex<dyn Machine>>, snapshot_store: SnapshotStore) -> Result<Self, Fault> {
         let mut adapter = Self { machine, snapshot_store, applied: None, membership: StoredMembership::default() };
         if let Some(found) = adapter.snapshot_store.load().await.map_err(|error| Fault(error.to_string()))? {
-            restore(&mut *adapter.machine.lock(), &found.meta, &found.body)?;
+            restore(&mut *adapter.machine.lock(), &found.meta, &found.snapshot)?;
             adapter.applied = found.meta.last_log_id;
             adapter.membership = found.meta.last_membership.clone();
         }
@@ -137,7 +137,7 @@ impl openraft::storage::RaftStateMachine<Types> for Adapter {
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {
-        Ok(self.snapshot_store.load().await?.map(|found| Snapshot { meta: found.meta, snapshot: found.body }))
+        self.snapshot_store.load().await
     }
 }
 
@@ -154,8 +154,8 @@ impl openraft::storage::RaftSnapshotBuilder<Types> for Builder {
 
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
         let body = self.body.clone().map_err(stop)?;
-        let found = snapshot::LoadedSnapshot { meta: self.meta.clone(), body };
-        self.snapshot_store.save(&found, self.leaves).await?;
-        Ok(Snapshot { meta: found.meta, snapshot: found.body })
+        let snapshot = Snapshot { meta: self.meta.clone(), snapshot: body };
+        self.snapshot_store.save(&snapshot, self.leaves).await?;
+        Ok(snapshot)
     }
 }

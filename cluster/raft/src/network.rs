@@ -26,7 +26,7 @@ use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::limits::SNAPSHOT_CHUNK_BYTES;
 
 use super::codec::{self, AppendAnswerV1, ChunkAnswerV1, ChunkV1, SnapshotMetaV1, VoteAnswerV1};
-use super::types::{Site, Snapshot, SnapshotData, Types, Vote};
+use super::types::{Snapshot, SnapshotData, Types, Vote};
 
 /// Maximum number of unanswered appends of one group to one follower.
 const APPENDS_IN_FLIGHT_MAX: usize = 8;
@@ -51,24 +51,24 @@ pub struct Peer {
 }
 
 impl Network {
-    fn peer(&self, target: u64, site: &Site, lane: Lane) -> Peer {
-        Peer { wire: self.wire.clone(), group: self.group.0, target, node: NodeId(site.node), lane }
+    fn peer(&self, target: u64, node: NodeId, lane: Lane) -> Peer {
+        Peer { wire: self.wire.clone(), group: self.group.0, target, node, lane }
     }
 }
 
 impl RaftNetworkFactory<Types> for Network {
     type Network = Peer;
 
-    async fn new_client(&mut self, target: u64, site: &Site) -> Peer {
-        self.peer(target, site, Lane::Log)
+    async fn new_client(&mut self, target: u64, node: &NodeId) -> Peer {
+        self.peer(target, *node, Lane::Log)
     }
 
-    async fn new_heartbeat_client(&mut self, target: u64, site: &Site) -> Peer {
-        self.peer(target, site, Lane::Pulse)
+    async fn new_heartbeat_client(&mut self, target: u64, node: &NodeId) -> Peer {
+        self.peer(target, *node, Lane::Pulse)
     }
 
-    async fn new_snapshot_client(&mut self, target: u64, site: &Site) -> Peer {
-        self.peer(target, site, Lane::Bulk)
+    async fn new_snapshot_client(&mut self, target: u64, node: &NodeId) -> Peer {
+        self.peer(target, *node, Lane::Bulk)
     }
 }
 

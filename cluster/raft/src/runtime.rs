@@ -4,14 +4,13 @@
 //! One type serves production and simulation, because each task finds its scope through a
 //! task-local. Timers are tokio's; a simulation pauses tokio's clock and advances it in jumps.
 
-use std::convert::Infallible;
 use std::future::Future;
 use std::time::Duration;
 
 use openraft::OptionalSend;
 use openraft::impls::TokioRuntime;
 use openraft::type_config::AsyncRuntime;
-use rand::{SeedableRng, TryRng};
+use rand::SeedableRng;
 use rand_chacha::ChaCha12Rng;
 
 use nethical_env::Scope;
@@ -22,25 +21,6 @@ type Inner = TokioRuntime;
 #[derive(Debug)]
 pub struct NodeRuntime(Inner);
 
-/// Random numbers for election timeouts, from the scope of the calling task.
-pub struct ScopeRng(ChaCha12Rng);
-
-impl TryRng for ScopeRng {
-    type Error = Infallible;
-
-    fn try_next_u32(&mut self) -> Result<u32, Infallible> {
-        self.0.try_next_u32()
-    }
-
-    fn try_next_u64(&mut self) -> Result<u64, Infallible> {
-        self.0.try_next_u64()
-    }
-
-    fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> Result<(), Infallible> {
-        self.0.try_fill_bytes(bytes)
-    }
-}
-
 impl AsyncRuntime for NodeRuntime {
     type JoinError = tokio::task::JoinError;
     type JoinHandle<T: OptionalSend + 'static> = tokio::task::JoinHandle<T>;
@@ -48,7 +28,7 @@ impl AsyncRuntime for NodeRuntime {
     type Instant = <Inner as AsyncRuntime>::Instant;
     type TimeoutError = tokio::time::error::Elapsed;
     type Timeout<R, T: Future<Output = R> + OptionalSend> = tokio::time::Timeout<T>;
-    type ThreadLocalRng = ScopeRng;
+    type ThreadLocalRng = ChaCha12Rng;
     type Mpsc = <Inner as AsyncRuntime>::Mpsc;
     type Watch = <Inner as AsyncRuntime>::Watch;
     type Oneshot = <Inner as AsyncRuntime>::Oneshot;
@@ -82,11 +62,9 @@ impl AsyncRuntime for NodeRuntime {
         join_error.is_panic()
     }
 
+    /// Random numbers for election timeouts, from the scope of the calling task.
     fn thread_rng() -> Self::ThreadLocalRng {
-        match Scope::current() {
-            Some(scope) => ScopeRng(scope.fork_rng()),
-            None => ScopeRng(ChaCha12Rng::from_seed([0; 32])),
-        }
+        Scope::current().map_or_else(|| ChaCha12Rng::from_seed([0; 32]), |scope| scope.fork_rng())
     }
 
     fn new(threads: usize) -> Self {

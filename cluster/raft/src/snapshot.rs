@@ -17,21 +17,12 @@ use nethical_protocol::limits::SNAPSHOT_BYTES_MAX;
 use nethical_protocol::{frame, probe, sometimes};
 
 use super::codec::SnapshotMetaV1;
-use super::types::{LogId, SnapshotData, SnapshotMeta};
+use super::types::{LogId, Snapshot, SnapshotData, SnapshotMeta};
 
 const KIND_META: u16 = 40;
 
 /// Waits until the group's audit segments durably hold this many leaves.
 pub type SealBarrier = Arc<dyn Fn(u64) -> BoxFuture<'static, io::Result<()>> + Send + Sync>;
-
-/// A snapshot in memory.
-#[derive(Clone)]
-pub struct LoadedSnapshot {
-    /// Metadata of the covered log.
-    pub meta: SnapshotMeta,
-    /// State of the machine in bytes.
-    pub body: SnapshotData,
-}
 
 /// Reads and writes one group's snapshot file. Cheap to clone; clones share the file.
 #[derive(Clone)]
@@ -61,7 +52,7 @@ impl SnapshotStore {
     }
 
     /// Saves a local snapshot after audit segments cover its `leaves`.
-    pub async fn save(&self, found: &LoadedSnapshot, leaves: u64) -> io::Result<()> {
+    pub async fn save(&self, found: &Snapshot, leaves: u64) -> io::Result<()> {
         (self.barrier)(leaves).await?;
         self.write(found).await?;
         sometimes!(true, "a snapshot was written");
@@ -72,12 +63,12 @@ impl SnapshotStore {
     /// the replica's audit log is incomplete.
     pub async fn installed(&self, meta: &SnapshotMeta, body: SnapshotData) -> io::Result<()> {
         nethical_env::pass(&*self.clock, "snapshot.install").await;
-        self.write(&LoadedSnapshot { meta: meta.clone(), body }).await
+        self.write(&Snapshot { meta: meta.clone(), snapshot: body }).await
     }
 
     /// Writes a snapshot unless a newer one exists. While a local snapshot waits for the segment
     /// writer, a leader's newer one may arrive, and the log before that one is gone.
-    async fn write(&self, found: &LoadedSnapshot) -> io::Result<()> {
+    async fn write(&self, found: &Snapshot) -> io::Result<()> {
         let mut newest = self.newest.lock().await;
         if *newest > found.meta.last_log_id {
             sometimes!(true, "a snapshot came too late to be the newest");
@@ -85,11 +76,11 @@ impl SnapshotStore {
         }
         nethical_env::pass(&*self.clock, "snapshot.write").await;
         let meta = SnapshotMetaV1::from(&found.meta).to_bytes();
-        let mut bytes = Vec::with_capacity(meta.len() + found.body.len() + 128);
+        let mut bytes = Vec::with_capacity(meta.len() + found.snapshot.len() + 128);
         frame::encode_into(&mut bytes, KIND_META, 0, &meta);
-        bytes.extend_from_slice(&(found.body.len() as u64).to_le_bytes());
-        bytes.extend_from_slice(&Sha256::digest(found.body.as_slice()));
-        bytes.extend_from_slice(&found.body);
+        bytes.extend_from_slice(&(found.snapshot.len() as u64).to_le_bytes());
+        bytes.extend_from_slice(&Sha256::digest(found.snapshot.as_slice()));
+        bytes.extend_from_slice(&found.snapshot);
         self.disk.create_dir("snap").await?;
         nethical_env::write_aside(&*self.disk, "snap", &self.name(), Bytes::from(bytes)).await?;
         nethical_env::pass(&*self.clock, "snapshot.rename").await;
@@ -101,7 +92,7 @@ impl SnapshotStore {
 
     /// Loads the newest snapshot, if there is one. A damaged file is an error: the replica is lost,
     /// not empty.
-    pub async fn load(&self) -> io::Result<Option<LoadedSnapshot>> {
+    pub async fn load(&self) -> io::Result<Option<Snapshot>> {
         if !self.disk.list("snap").await?.contains(&self.name()) {
             return Ok(None);
         }
@@ -127,7 +118,7 @@ impl SnapshotStore {
     }
 }
 
-fn decode(bytes: &[u8]) -> Result<LoadedSnapshot, String> {
+fn decode(bytes: &[u8]) -> Result<Snapshot, String> {
     let (header, meta, end) = frame::decode(bytes).map_err(|error| error.to_string())?;
     if header.kind != KIND_META {
         return Err(format!("frame kind {}", header.kind));
@@ -143,7 +134,7 @@ fn decode(bytes: &[u8]) -> Result<LoadedSnapshot, String> {
         return Err("its digest does not match".to_owned());
     }
     let meta = SnapshotMeta::try_from(&meta).map_err(|error| error.to_string())?;
-    Ok(LoadedSnapshot { meta, body: Arc::new(body.to_vec()) })
+    Ok(Snapshot { meta, snapshot: Arc::new(body.to_vec()) })
 }
 
 #[cfg(test)]
@@ -171,9 +162,9 @@ mod tests {
         }
     }
 
-    fn of(index: u64) -> LoadedSnapshot {
+    fn of(index: u64) -> Snapshot {
         let meta = SnapshotMeta { last_log_id: Some(log_id(1, index)), last_membership: StoredMembership::default() };
-        LoadedSnapshot { meta, body: Arc::new(index.to_le_bytes().to_vec()) }
+        Snapshot { meta, snapshot: Arc::new(index.to_le_bytes().to_vec()) }
     }
 
     #[tokio::test]
@@ -204,7 +195,7 @@ mod tests {
         let late = snapshot_store.clone();
         let saving = nethical_env::Scope::new([1; 32]).spawn(async move { late.save(&of(86), 80).await });
         let installed = of(89);
-        snapshot_store.installed(&installed.meta, installed.body).await.expect("it is written");
+        snapshot_store.installed(&installed.meta, installed.snapshot).await.expect("it is written");
         sealed.notify_one();
         saving.await.expect("no panic").expect("coming late is not a fault of the disk");
         let found = snapshot_store.load().await.expect("it reads").expect("it is there");

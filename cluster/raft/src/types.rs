@@ -6,25 +6,21 @@ use std::sync::Arc;
 use bytes::Bytes;
 use openraft::impls::leader_id_std::LeaderId;
 
+use nethical_protocol::ids::NodeId;
+
 use super::runtime::NodeRuntime;
 
 openraft::declare_raft_types!(
     /// Replicated data is opaque bytes. Each term has one leader (standard Raft leader ids).
+    /// openraft's "node id" is our replica id, and its "node" is the id of the replica's node.
     pub Types:
         D = Payload,
         R = Reply,
         NodeId = u64,
-        Node = Site,
+        Node = NodeId,
         LeaderId = LeaderId<u64, u64>,
         AsyncRuntime = NodeRuntime,
 );
-
-/// Location of a replica.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Site {
-    /// Id of the node. openraft's own "node id" is our replica id.
-    pub node: u64,
-}
 
 /// Bytes of one entry as encoded by the proposer. Logged and sent unchanged.
 #[derive(Clone, PartialEq, Eq)]
@@ -52,11 +48,11 @@ pub type Vote = openraft::alias::VoteOf<Types>;
 /// A log entry.
 pub type Entry = openraft::alias::EntryOf<Types>;
 /// Content of an entry.
-pub type EntryPayload = openraft::EntryPayload<Payload, u64, Site>;
+pub type EntryPayload = openraft::EntryPayload<Payload, u64, NodeId>;
 /// A membership with the position of the entry that set it.
 pub type StoredMembership = openraft::alias::StoredMembershipOf<Types>;
 /// A membership.
-pub type Membership = openraft::Membership<u64, Site>;
+pub type Membership = openraft::Membership<u64, NodeId>;
 /// Snapshot metadata.
 pub type SnapshotMeta = openraft::alias::SnapshotMetaOf<Types>;
 /// A snapshot.
