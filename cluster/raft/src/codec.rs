@@ -5,12 +5,10 @@
 //! not interpreted here.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 
 use bytes::Bytes;
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError, StreamAppendResult,
-    TransferLeaderRequest, VoteRequest, VoteResponse,
-};
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendError, StreamAppendResult};
 use rkyv::rancor::Error;
 
 use nethical_protocol::ids::NodeId;
@@ -38,6 +36,12 @@ pub struct CodecError(pub String);
 impl From<Error> for CodecError {
     fn from(error: Error) -> Self {
         Self(error.to_string())
+    }
+}
+
+impl From<CodecError> for io::Error {
+    fn from(error: CodecError) -> Self {
+        Self::new(io::ErrorKind::InvalidData, error)
     }
 }
 
@@ -393,24 +397,7 @@ pub fn stream_of_answer(answer: AppendAnswerV1) -> Option<StreamAppendResult<Typ
     }
 }
 
-/// Converts the response to a single append, used for heartbeats, for sending.
-pub fn answer_of_append(
-    response: AppendEntriesResponse<Types>,
-    request_last: Option<LogId>,
-    prev: Option<LogId>,
-) -> AppendAnswerV1 {
-    match response {
-        AppendEntriesResponse::Success => AppendAnswerV1::Matched(request_last.map(Into::into)),
-        AppendEntriesResponse::PartialSuccess(matched) => AppendAnswerV1::Matched(matched.map(Into::into)),
-        AppendEntriesResponse::Conflict => match prev {
-            Some(prev) => AppendAnswerV1::Conflict(prev.into()),
-            None => AppendAnswerV1::Absent,
-        },
-        AppendEntriesResponse::HigherVote(vote) => AppendAnswerV1::HigherVote(vote.into()),
-    }
-}
-
-/// Reverses [`answer_of_append`].
+/// Converts the answer to a single append. `None` if the replica is absent.
 pub fn append_of_answer(answer: AppendAnswerV1, request_last: Option<LogId>) -> Option<AppendEntriesResponse<Types>> {
     match answer {
         AppendAnswerV1::Matched(matched) if matched.map(LogId::from) == request_last => {
@@ -421,49 +408,6 @@ pub fn append_of_answer(answer: AppendAnswerV1, request_last: Option<LogId>) -> 
         AppendAnswerV1::HigherVote(vote) => Some(AppendEntriesResponse::HigherVote(vote.into())),
         AppendAnswerV1::Absent => None,
     }
-}
-
-/// Encodes a vote request to one replica of a group.
-pub fn encode_vote(group: u32, target: u64, request: &VoteRequest<Types>) -> Bytes {
-    let (vote, last) = (request.vote.into(), request.last_log_id.map(Into::into));
-    AskVoteV1 { group, target, vote, last, transfer: request.leadership_transfer }.to_bytes()
-}
-
-/// Converts a received vote request to openraft's type.
-pub fn vote_request(ask: &AskVoteV1) -> VoteRequest<Types> {
-    VoteRequest { vote: ask.vote.into(), last_log_id: ask.last.map(Into::into), leadership_transfer: ask.transfer }
-}
-
-/// Converts openraft's vote response for sending.
-pub fn answer_of_vote(response: VoteResponse<Types>) -> VoteAnswerV1 {
-    let (vote, last) = (response.vote.into(), response.last_log_id.map(Into::into));
-    VoteAnswerV1::Vote { vote, last, granted: response.vote_granted }
-}
-
-/// Reverses [`answer_of_vote`]. `None` if the replica is absent.
-pub fn vote_of_answer(answer: VoteAnswerV1) -> Option<VoteResponse<Types>> {
-    match answer {
-        VoteAnswerV1::Vote { vote, last, granted } => {
-            Some(VoteResponse { vote: vote.into(), last_log_id: last.map(Into::into), vote_granted: granted })
-        }
-        VoteAnswerV1::Absent => None,
-    }
-}
-
-/// Encodes a request to transfer leadership within a group.
-pub fn encode_transfer(group: u32, request: &TransferLeaderRequest<Types>) -> Bytes {
-    let (from, last) = ((*request.from_leader()).into(), request.last_log_id().map(|id| (*id).into()));
-    TransferV1 { group, target: *request.to_node_id(), from, last }.to_bytes()
-}
-
-/// Converts a received transfer request to openraft's type.
-pub fn transfer_request(from: &TransferV1) -> TransferLeaderRequest<Types> {
-    TransferLeaderRequest::new(from.from.into(), from.target, from.last.map(Into::into))
-}
-
-/// Converts the answer to a snapshot to openraft's type.
-pub fn snapshot_response(vote: VoteV1) -> SnapshotResponse<Types> {
-    SnapshotResponse { vote: vote.into() }
 }
 
 #[cfg(test)]

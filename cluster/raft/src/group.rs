@@ -12,7 +12,7 @@ use futures::{FutureExt, StreamExt};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::impls::ProgressResponder;
-use openraft::raft::ReadPolicy;
+use openraft::raft::{AppendEntriesResponse, ReadPolicy, TransferLeaderRequest, VoteRequest, VoteResponse};
 use openraft::{ChangeMembers, Config, Instant, Raft};
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
@@ -242,8 +242,7 @@ impl Group {
         Ok(done.map(|done| match done {
             Ok(Ok(response)) => Ok(response.data),
             Ok(Err(ClientWriteError::ForwardToLeader(_))) => Err(ProposeError::NotLeader),
-            Ok(Err(_)) => Err(ProposeError::Unknown),
-            Err(_) => Err(ProposeError::Unknown),
+            Ok(Err(_)) | Err(_) => Err(ProposeError::Unknown),
         }))
     }
 
@@ -393,11 +392,15 @@ impl Group {
     }
 
     async fn on_heartbeat(self, request: openraft::raft::AppendEntriesRequest<Types>) -> Bytes {
-        let prev = request.prev_log_id;
-        match self.inner.raft.append_entries(request).await {
-            Ok(response) => codec::answer_of_append(response, prev, prev).to_bytes(),
-            Err(_) => AppendAnswerV1::Absent.to_bytes(),
-        }
+        let prev = request.prev_log_id.map(Into::into);
+        let answer = match self.inner.raft.append_entries(request).await {
+            Ok(AppendEntriesResponse::Success) => AppendAnswerV1::Matched(prev),
+            Ok(AppendEntriesResponse::PartialSuccess(matched)) => AppendAnswerV1::Matched(matched.map(Into::into)),
+            Ok(AppendEntriesResponse::Conflict) => prev.map_or(AppendAnswerV1::Absent, AppendAnswerV1::Conflict),
+            Ok(AppendEntriesResponse::HigherVote(vote)) => AppendAnswerV1::HigherVote(vote.into()),
+            Err(_) => AppendAnswerV1::Absent,
+        };
+        answer.to_bytes()
     }
 
     /// Ordered queue from one peer into the Raft core. Created again after an error has closed it.
@@ -417,18 +420,26 @@ impl Group {
         if ask.target != self.inner.replica.0 {
             return VoteAnswerV1::Absent.to_bytes();
         }
-        let request = codec::vote_request(&ask);
+        let request = VoteRequest {
+            vote: ask.vote.into(),
+            last_log_id: ask.last.map(Into::into),
+            leadership_transfer: ask.transfer,
+        };
         let answer = match kind {
             codec::KIND_PRE_VOTE => self.inner.raft.pre_vote(request).await,
             _ => self.inner.raft.vote(request).await,
         };
-        answer.map_or(VoteAnswerV1::Absent, codec::answer_of_vote).to_bytes()
+        let Ok(VoteResponse { vote, last_log_id, vote_granted }) = answer else {
+            return VoteAnswerV1::Absent.to_bytes();
+        };
+        VoteAnswerV1::Vote { vote: vote.into(), last: last_log_id.map(Into::into), granted: vote_granted }.to_bytes()
     }
 
     async fn on_transfer(self, body: Bytes) -> Bytes {
-        let Ok(request) = TransferV1::from_bytes(&body) else { return Bytes::new() };
-        if request.target == self.inner.replica.0 {
-            let _ = self.inner.raft.handle_transfer_leader(codec::transfer_request(&request)).await;
+        let Ok(TransferV1 { target, from, last, .. }) = TransferV1::from_bytes(&body) else { return Bytes::new() };
+        if target == self.inner.replica.0 {
+            let request = TransferLeaderRequest::new(from.into(), target, last.map(Into::into));
+            let _ = self.inner.raft.handle_transfer_leader(request).await;
         }
         VoteAnswerV1::Absent.to_bytes()
     }

@@ -12,7 +12,7 @@ use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{BufMut, BytesMut};
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use parking_lot::Mutex;
 
@@ -46,6 +46,7 @@ pub struct LogStore {
     pub(super) purging: Arc<AtomicU64>,
 }
 
+#[derive(Default)]
 struct Inner {
     vote: Option<Vote>,
     committed: Option<LogId>,
@@ -61,19 +62,17 @@ struct Inner {
 impl LogStore {
     /// Creates the log of a group from the recovered state. Empty for a new group.
     pub fn new(wal: Wal, group: GroupId, found: Option<&RecoveredGroup>) -> io::Result<Self> {
-        let (ring, ring_bytes, cuts) = (BTreeMap::new(), 0, 0);
-        let mut inner = Inner { vote: None, committed: None, purged: None, last: None, ring, ring_bytes, cuts };
-        let mut durable = 0;
+        let mut inner = Inner::default();
         if let Some(found) = found {
-            inner.vote = found.vote.as_deref().map(read_vote).transpose()?;
-            inner.committed = found.committed.as_deref().map(read_log_id).transpose()?;
-            inner.purged = found.purged.as_ref().map(|(_, bytes)| read_log_id(bytes)).transpose()?;
+            inner.vote = found.vote.as_deref().map(VoteV1::from_bytes).transpose()?.map(Vote::from);
+            inner.committed = found.committed.as_deref().map(LogIdV1::from_bytes).transpose()?.map(LogId::from);
+            inner.purged =
+                found.purged.as_ref().map(|(_, bytes)| LogIdV1::from_bytes(bytes)).transpose()?.map(LogId::from);
             let last = found.last_term.zip(found.last_index).map(|(term, index)| log_id(term, index));
             inner.last = last.or(inner.purged);
-            durable = inner.last.map_or(0, |id| id.index);
         }
-        let (inner, durable) = (Arc::new(Mutex::new(inner)), Arc::new(AtomicU64::new(durable)));
-        Ok(Self { wal, group, inner, durable, purging: Arc::default() })
+        let durable = Arc::new(AtomicU64::new(inner.last.map_or(0, |id| id.index)));
+        Ok(Self { wal, group, inner: Arc::new(Mutex::new(inner)), durable, purging: Arc::default() })
     }
 
     /// Reports the replica's initial state to a simulator.
@@ -122,14 +121,12 @@ impl LogStore {
             inner.ring_bytes += entry_bytes(entry);
             inner.ring.insert(entry.log_id.index, entry.clone());
         }
-        while inner.ring_bytes > RING_BYTES_MAX {
-            match inner.ring.first_key_value() {
-                Some((index, _)) if *index <= durable => {
-                    let (_, entry) = inner.ring.pop_first().expect("looked at just now");
-                    inner.ring_bytes -= entry_bytes(&entry);
-                }
-                _ => break,
-            }
+        while inner.ring_bytes > RING_BYTES_MAX
+            && let Some(oldest) = inner.ring.first_entry()
+            && *oldest.key() <= durable
+        {
+            let entry = oldest.remove();
+            inner.ring_bytes -= entry_bytes(&entry);
         }
     }
 
@@ -182,25 +179,11 @@ fn wal_entry(entry: &Entry) -> WalEntry {
 }
 
 fn entry_of(stored: WalEntry) -> io::Result<Entry> {
-    let Some(kind) = stored.payload.first().copied() else { return Err(bad("an empty log record")) };
-    let payload = decode_payload(kind, stored.payload.slice(1..)).map_err(|error| bad(&error.to_string()))?;
+    let Some(kind) = stored.payload.first().copied() else {
+        return Err(io::Error::new(io::ErrorKind::InvalidData, "an empty log record"));
+    };
+    let payload = decode_payload(kind, stored.payload.slice(1..))?;
     Ok(Entry { log_id: log_id(stored.term, stored.index), payload })
-}
-
-fn bad(why: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, why.to_owned())
-}
-
-fn read_vote(bytes: &[u8]) -> io::Result<Vote> {
-    VoteV1::from_bytes(bytes).map(Into::into).map_err(|error| bad(&error.to_string()))
-}
-
-fn read_log_id(bytes: &[u8]) -> io::Result<LogId> {
-    LogIdV1::from_bytes(bytes).map(Into::into).map_err(|error| bad(&error.to_string()))
-}
-
-fn log_id_bytes(id: LogId) -> Bytes {
-    LogIdV1::from(id).to_bytes()
 }
 
 impl RaftLogReader<Types> for LogStore {
@@ -277,7 +260,7 @@ impl RaftLogStorage<Types> for LogStore {
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         let Some(committed) = committed else { return Ok(()) };
         self.inner.lock().committed = Some(committed);
-        self.wal.save_committed(self.group, log_id_bytes(committed));
+        self.wal.save_committed(self.group, LogIdV1::from(committed).to_bytes());
         Ok(())
     }
 
@@ -339,7 +322,7 @@ impl RaftLogStorage<Types> for LogStore {
             inner.purged = inner.purged.max(Some(upto));
             inner.last = inner.last.max(Some(upto));
         }
-        self.wal.purge(self.group, upto.index, log_id_bytes(upto));
+        self.wal.purge(self.group, upto.index, LogIdV1::from(upto).to_bytes());
         Ok(())
     }
 }

@@ -25,7 +25,9 @@ use nethical_protocol::buggify;
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::limits::SNAPSHOT_CHUNK_BYTES;
 
-use super::codec::{self, AppendAnswerV1, ChunkAnswerV1, ChunkV1, SnapshotMetaV1, VoteAnswerV1};
+use super::codec::{
+    self, AppendAnswerV1, AskVoteV1, ChunkAnswerV1, ChunkV1, CodecError, SnapshotMetaV1, TransferV1, VoteAnswerV1,
+};
 use super::types::{Snapshot, SnapshotData, Types, Vote};
 
 /// Maximum number of unanswered appends of one group to one follower.
@@ -76,6 +78,12 @@ fn unreachable(why: impl std::error::Error + 'static) -> RPCError<Types> {
     RPCError::Unreachable(Unreachable::new(&why))
 }
 
+impl From<CodecError> for RPCError<Types> {
+    fn from(error: CodecError) -> Self {
+        Self::Network(NetworkError::new(&error))
+    }
+}
+
 fn absent() -> RPCError<Types> {
     unreachable(std::io::Error::other("the replica is not there"))
 }
@@ -91,10 +99,18 @@ impl Peer {
         rpc: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        let body = codec::encode_vote(self.group, self.target, &rpc);
-        let answer = self.ask(Lane::Pulse, kind, body, option.soft_ttl()).await?;
-        let answer = VoteAnswerV1::from_bytes(&answer).map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
-        codec::vote_of_answer(answer).ok_or_else(absent)
+        let ask = AskVoteV1 {
+            group: self.group,
+            target: self.target,
+            vote: rpc.vote.into(),
+            last: rpc.last_log_id.map(Into::into),
+            transfer: rpc.leadership_transfer,
+        };
+        let answer = self.ask(Lane::Pulse, kind, ask.to_bytes(), option.soft_ttl()).await?;
+        let VoteAnswerV1::Vote { vote, last, granted } = VoteAnswerV1::from_bytes(&answer)? else {
+            return Err(absent());
+        };
+        Ok(VoteResponse { vote: vote.into(), last_log_id: last.map(Into::into), vote_granted: granted })
     }
 
     async fn send_chunks(
@@ -125,7 +141,7 @@ impl Peer {
             match answer {
                 ChunkAnswerV1::Continue(next) if next <= body.len() as u64 => offset = next,
                 ChunkAnswerV1::Continue(_) | ChunkAnswerV1::Absent => return Err(absent().into()),
-                ChunkAnswerV1::Done(vote) => return Ok(codec::snapshot_response(vote)),
+                ChunkAnswerV1::Done(vote) => return Ok(SnapshotResponse { vote: vote.into() }),
             }
         }
     }
@@ -142,9 +158,7 @@ impl RaftNetworkV2<Types> for Peer {
         let last = rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id);
         let body = codec::encode_append(self.group, self.target, &rpc);
         let answer = self.ask(self.lane, codec::KIND_APPEND, body, option.soft_ttl()).await?;
-        let answer =
-            AppendAnswerV1::from_bytes(&answer).map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
-        codec::append_of_answer(answer, last).ok_or_else(absent)
+        codec::append_of_answer(AppendAnswerV1::from_bytes(&answer)?, last).ok_or_else(absent)
     }
 
     fn stream_append<'s, S>(
@@ -164,9 +178,7 @@ impl RaftNetworkV2<Types> for Peer {
             .buffered(APPENDS_IN_FLIGHT_MAX)
             .map(|answer| {
                 let answer = answer.map_err(unreachable)?;
-                let answer = AppendAnswerV1::from_bytes(&answer)
-                    .map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
-                codec::stream_of_answer(answer).ok_or_else(absent)
+                codec::stream_of_answer(AppendAnswerV1::from_bytes(&answer)?).ok_or_else(absent)
             });
         Box::pin(async move { Ok(answers.boxed()) })
     }
@@ -194,12 +206,10 @@ impl RaftNetworkV2<Types> for Peer {
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
-        let send = self.send_chunks(vote, snapshot, option.soft_ttl());
-        tokio::pin!(send, cancel);
         tokio::select! {
             biased;
-            closed = &mut cancel => Err(StreamingError::Closed(closed)),
-            done = &mut send => done,
+            closed = cancel => Err(StreamingError::Closed(closed)),
+            done = self.send_chunks(vote, snapshot, option.soft_ttl()) => done,
         }
     }
 
@@ -208,7 +218,8 @@ impl RaftNetworkV2<Types> for Peer {
         req: TransferLeaderRequest<Types>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
-        let body = codec::encode_transfer(self.group, &req);
+        let (from, last) = ((*req.from_leader()).into(), req.last_log_id().map(|id| (*id).into()));
+        let body = TransferV1 { group: self.group, target: *req.to_node_id(), from, last }.to_bytes();
         self.ask(Lane::Pulse, codec::KIND_TRANSFER, body, option.soft_ttl()).await?;
         Ok(Ok(()))
     }
