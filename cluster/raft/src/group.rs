@@ -97,8 +97,6 @@ pub struct Progress {
     pub is_joint: bool,
     /// True after a quorum has the last change of members. A leader's heartbeats do not prove this.
     pub is_agreed: bool,
-    /// False after the Raft core has stopped.
-    pub running: bool,
 }
 
 /// One replica of a group, for any [`Machine`]. Clones share it.
@@ -337,7 +335,6 @@ impl Group {
             matched: matched.filter_map(|(replica, id)| id.as_ref().map(|id| (*replica, id.index))).collect(),
             is_joint: membership.get_joint_config().len() > 1,
             is_agreed: metrics.committed_membership_config.log_id() == metrics.membership_config.log_id(),
-            running: metrics.running_state.is_ok(),
         }
     }
 

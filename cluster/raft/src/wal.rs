@@ -204,10 +204,6 @@ pub struct WalStats {
     pub sequence: u64,
     /// Batches made durable; one sync each.
     pub batches: u64,
-    /// Entries made durable.
-    pub entries: u64,
-    /// Payload bytes of these entries.
-    pub payload_bytes: u64,
     /// Bytes written to segments, without the initial zeros.
     pub written_bytes: u64,
     /// Zero bytes written to new segments.

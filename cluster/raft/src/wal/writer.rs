@@ -217,9 +217,6 @@ impl Writer {
             let stats = &mut state.stats;
             stats.sequence = self.end.sequence;
             stats.batches += 1;
-            stats.entries += placed.len() as u64;
-            stats.payload_bytes += placed.iter().map(|placed| u64::from(placed.location.bytes)).sum::<u64>()
-                - record_bytes(0) as u64 * placed.len() as u64;
         }
         for Op { done, headroom, .. } in ops {
             drop(headroom);
