@@ -20,9 +20,10 @@ use super::segment::DIRECTORY;
 const PATHS: [&str; 2] = ["wal/mark.0", "wal/mark.1"];
 
 /// Content of the mark files.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum MarkState {
     /// The files do not exist.
+    #[default]
     Absent,
     /// Files exist, but none is valid. A crash cannot cause this: one file is durable before the
     /// other is changed.

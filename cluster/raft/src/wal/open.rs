@@ -11,8 +11,8 @@ use nethical_protocol::sometimes;
 use super::index::Index;
 use super::mark::{MarkState, Marker, Wanted};
 use super::queue::{Closed, SegmentFile, Shared};
-use super::recover::{self, End, Heads, RecoveredLog};
-use super::segment::{DIRECTORY, FreeFile, Pool};
+use super::recover::{self, End, Heads, RecoveredLog, Segment};
+use super::segment::{DIRECTORY, Pool};
 use super::writer::{Current, Writer};
 use super::{Recovered, RecoveredGroup, Wal, WalError, WalOptions};
 
@@ -20,7 +20,7 @@ pub(super) async fn open(disk: Arc<dyn Disk>, scope: Scope, options: WalOptions)
     disk.create_dir(DIRECTORY).await?;
     let mut found = recover::recover(&*disk, options.segment_bytes).await?;
     if options.start_over {
-        drop_everything(&mut found, options.segment_bytes);
+        drop_everything(&mut found);
     }
     let recovered = describe(&found);
     let files = readable(&found);
@@ -85,12 +85,11 @@ fn build(
     disk: Arc<dyn Disk>,
     scope: Scope,
     options: WalOptions,
-    mut found: RecoveredLog,
+    found: RecoveredLog,
     shared: Arc<Shared>,
     mark: Arc<Wanted>,
 ) -> Writer {
-    let nothing = End { sequence: 0, epoch: 0, position: 0, oldest_epoch: 0 };
-    let end = found.end.unwrap_or(nothing);
+    let end = found.end.unwrap_or_default();
     let mut pool = Pool::new(disk, scope.clone(), options.segment_bytes, found.next_number);
     found.free.into_iter().for_each(|file| pool.add_free(file));
     let mut current = None;
@@ -99,14 +98,13 @@ fn build(
         if epoch == end.epoch {
             current = Some(Current { epoch, seed, file: segment.file.clone(), end: end.position });
         }
-        let is_whole = segment.bytes >= options.segment_bytes;
-        pool.add_live(epoch, FreeFile { number: segment.number, file: segment.file, is_whole });
+        pool.add_live(epoch, segment.into_file());
     }
     Writer {
         shared,
         pool,
         current,
-        heads: std::mem::take(&mut found.heads),
+        heads: found.heads,
         end,
         highest_epoch: found.highest_epoch,
         floor: end.oldest_epoch,
@@ -119,21 +117,18 @@ fn build(
 }
 
 /// Drops the recovered state, except the sequence and epoch numbers that must not be reused.
-fn drop_everything(found: &mut RecoveredLog, segment_bytes: u64) {
+fn drop_everything(found: &mut RecoveredLog) {
     let marked = if let MarkState::At { sequence, .. } = found.mark { sequence } else { 0 };
     let sequence = found.end.map_or(0, |end| end.sequence).max(marked);
-    found.end = Some(End { sequence, epoch: 0, position: 0, oldest_epoch: 0 });
+    found.end = Some(End { sequence, ..End::default() });
     found.index = Index::default();
     found.heads.clear();
-    for segment in found.chain.drain(..) {
-        let is_whole = segment.bytes >= segment_bytes;
-        found.free.push(FreeFile { number: segment.number, file: segment.file, is_whole });
-    }
+    found.free.extend(found.chain.drain(..).map(Segment::into_file));
     (found.lost_tail, found.rot, found.torn_bytes) = (false, None, 0);
 }
 
 fn readable(found: &RecoveredLog) -> BTreeMap<u64, SegmentFile> {
-    let file = |segment: &recover::Segment| SegmentFile { file: segment.file.clone(), seed: segment.head.seed() };
+    let file = |segment: &Segment| SegmentFile { file: segment.file.clone(), seed: segment.head.seed() };
     found.chain.iter().map(|segment| (segment.head.epoch, file(segment))).collect()
 }
 

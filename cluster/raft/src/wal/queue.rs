@@ -135,6 +135,7 @@ impl Rider {
     }
 }
 
+#[derive(Default)]
 pub(super) struct State {
     pub(super) index: Index,
     pub(super) files: BTreeMap<u64, SegmentFile>,
@@ -183,19 +184,7 @@ pub(super) struct Shared {
 
 impl Shared {
     pub(super) fn new(index: Index, files: BTreeMap<u64, SegmentFile>, capacity_bytes: usize) -> Self {
-        let state = State {
-            index,
-            files,
-            closed: None,
-            stats: WalStats::default(),
-            queue: VecDeque::new(),
-            awaited: 0,
-            queued: 0,
-            taken: 0,
-            next_ticket: 0,
-            riders: BTreeMap::new(),
-            floor: None,
-        };
+        let state = State { index, files, ..State::default() };
         Self {
             state: Mutex::new(state),
             wake: Notify::new(),

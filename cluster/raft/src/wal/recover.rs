@@ -33,13 +33,22 @@ pub(super) struct Heads {
 /// A segment file with a valid head.
 pub(super) struct Segment {
     pub(super) head: SegmentHead,
-    pub(super) number: u64,
+    number: u64,
     pub(super) file: Arc<dyn File>,
-    pub(super) bytes: u64,
+    bytes: u64,
+    /// See [`FreeFile::is_whole`].
+    is_whole: bool,
+}
+
+impl Segment {
+    /// Its file, as the pool keeps it.
+    pub(super) fn into_file(self) -> FreeFile {
+        FreeFile { number: self.number, file: self.file, is_whole: self.is_whole }
+    }
 }
 
 /// End of the chain of batches.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct End {
     pub(super) sequence: u64,
     pub(super) epoch: u64,
@@ -48,6 +57,7 @@ pub(super) struct End {
 }
 
 /// Result of reading the log.
+#[derive(Default)]
 pub(super) struct RecoveredLog {
     pub(super) heads: BTreeMap<GroupId, Heads>,
     pub(super) index: Index,
@@ -69,23 +79,11 @@ pub(super) struct RecoveredLog {
 pub(super) async fn recover(disk: &dyn Disk, segment_bytes: u64) -> Result<RecoveredLog, WalError> {
     let names = disk.list(DIRECTORY).await?;
     let mark = mark::read(disk, &names).await?;
-    let mut found = RecoveredLog {
-        heads: BTreeMap::new(),
-        index: Index::default(),
-        chain: Vec::new(),
-        free: Vec::new(),
-        end: None,
-        highest_epoch: 0,
-        doubles: BTreeSet::new(),
-        next_number: names.iter().filter_map(|name| number_of(name)).max().map_or(0, |number| number + 1),
-        mark,
-        lost_tail: false,
-        torn_bytes: 0,
-        rot: None,
-    };
+    let next_number = names.iter().filter_map(|name| number_of(name)).max().map_or(0, |number| number + 1);
+    let mut found = RecoveredLog { next_number, mark, ..RecoveredLog::default() };
     let mut segments = found.open_all(disk, &names, segment_bytes).await?;
-    if let Some((last, scan)) = found.find_last(&mut segments, segment_bytes).await? {
-        found.link(last, &scan, segments, segment_bytes);
+    if let Some((last, scan)) = found.find_last(&mut segments).await? {
+        found.link(last, &scan, segments);
         found.replay_all().await?;
         if found.rot.is_none() && found.end != scan.end {
             found.rot =
@@ -114,16 +112,17 @@ impl RecoveredLog {
             // the disk.
             file.settle().await?;
             let bytes = file.len().await?;
+            let is_whole = bytes >= segment_bytes;
             let start = file.read_at(0, SegmentHead::BYTES).await?;
             if let Some(version) = newer_version(&start) {
                 return Err(WalError::Newer { path: path_of(number), version });
             }
             let Some(head) = SegmentHead::decode(&start) else {
-                self.free.push(FreeFile { number, file, is_whole: bytes >= segment_bytes });
+                self.free.push(FreeFile { number, file, is_whole });
                 continue;
             };
             self.highest_epoch = self.highest_epoch.max(head.epoch);
-            if segments.insert(head.epoch, Segment { head, number, file, bytes }).is_some() {
+            if segments.insert(head.epoch, Segment { head, number, file, bytes, is_whole }).is_some() {
                 self.doubles.insert(head.epoch);
             }
         }
@@ -132,25 +131,21 @@ impl RecoveredLog {
 
     /// Newest segment with a batch. Newer segments without one were started, but a crash removed
     /// their first batch.
-    async fn find_last(
-        &mut self,
-        segments: &mut BTreeMap<u64, Segment>,
-        segment_bytes: u64,
-    ) -> io::Result<Option<(Segment, Scan)>> {
+    async fn find_last(&mut self, segments: &mut BTreeMap<u64, Segment>) -> io::Result<Option<(Segment, Scan)>> {
         while let Some((_, segment)) = segments.pop_last() {
             let bytes = segment.file.read_at(0, segment.bytes as usize).await?;
             let scan = scan(&bytes, &segment.head);
             if scan.end.is_some() || scan.rot.is_some() {
                 return Ok(Some((segment, scan)));
             }
-            self.free.push(free(segment, segment_bytes));
+            self.free.push(segment.into_file());
         }
         Ok(None)
     }
 
     /// Follows the chain from its last segment back to the oldest needed one. All other segments
     /// are free.
-    fn link(&mut self, last: Segment, scan: &Scan, mut segments: BTreeMap<u64, Segment>, segment_bytes: u64) {
+    fn link(&mut self, last: Segment, scan: &Scan, mut segments: BTreeMap<u64, Segment>) {
         let oldest = scan.end.map_or(last.head.epoch, |end| end.oldest_epoch);
         let mut epoch = last.head.epoch;
         let mut previous = last.head.previous_epoch;
@@ -167,7 +162,7 @@ impl RecoveredLog {
         if let Some(segment) = self.chain.iter().find(|segment| self.doubles.contains(&segment.head.epoch)) {
             self.rot = Some(format!("more than one file holds segment {}", segment.head.epoch));
         }
-        self.free.extend(segments.into_values().map(|segment| free(segment, segment_bytes)));
+        self.free.extend(segments.into_values().map(Segment::into_file));
     }
 
     /// Applies all batches of the chain in order, up to the first damage.
@@ -261,10 +256,6 @@ impl RecoveredLog {
             MarkState::Absent | MarkState::Unreadable => {}
         }
     }
-}
-
-fn free(segment: Segment, segment_bytes: u64) -> FreeFile {
-    FreeFile { number: segment.number, file: segment.file, is_whole: segment.bytes >= segment_bytes }
 }
 
 /// End of the batches in one segment.
