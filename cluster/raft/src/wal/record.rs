@@ -9,7 +9,7 @@
 //! everything except itself. Old bytes in a recycled file are therefore never valid, and a payload
 //! cannot contain a forged record. Decoding never panics on any bytes.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use nethical_protocol::probe;
 
@@ -112,12 +112,13 @@ pub(super) fn record_bytes(payload: usize) -> usize {
 pub(super) fn encode(out: &mut BytesMut, seed: Seed, header: Header, payload: &[u8]) {
     let length = u32::try_from(payload.len()).expect("payload sizes are checked where they enter the log");
     let mut fixed = [0; HEADER_BYTES - 8];
-    fixed[0] = header.kind as u8;
-    fixed[1] = VERSION;
-    fixed[2..4].copy_from_slice(&header.flags.to_le_bytes());
-    fixed[4..8].copy_from_slice(&header.group.to_le_bytes());
-    fixed[8..16].copy_from_slice(&header.term.to_le_bytes());
-    fixed[16..24].copy_from_slice(&header.index.to_le_bytes());
+    let mut fields = &mut fixed[..];
+    fields.put_u8(header.kind as u8);
+    fields.put_u8(VERSION);
+    fields.put_u16_le(header.flags);
+    fields.put_u32_le(header.group);
+    fields.put_u64_le(header.term);
+    fields.put_u64_le(header.index);
     out.reserve(record_bytes(payload.len()));
     out.put_u32_le(length);
     out.put_u32_le(checksum(seed, length, &fixed, payload));
@@ -142,39 +143,38 @@ pub(super) fn decode_in_batch(bytes: &Bytes, seed: Seed) -> Option<Record> {
 
 /// Decodes a record. Without a seed, the checksum is not compared.
 fn decode_checked(bytes: &Bytes, seed: Option<Seed>) -> Option<Record> {
-    let length = u32_at(bytes, 0)?;
-    let end = HEADER_BYTES.checked_add(length as usize)?;
-    let (fixed, payload) = (bytes.get(8..HEADER_BYTES)?, bytes.get(HEADER_BYTES..end)?);
-    let crc = u32_at(bytes, 4)?;
-    if fixed[1] != VERSION || seed.is_some_and(|seed| crc != checksum(seed, length, fixed, payload)) {
-        return None;
-    }
+    let (mut fixed, payload) = split(bytes, seed)?;
+    let (kind, version) = (Kind::from_byte(fixed.get_u8())?, fixed.get_u8());
     let header = Header {
-        kind: Kind::from_byte(fixed[0])?,
-        flags: u16::from_le_bytes([fixed[2], fixed[3]]),
-        group: u32_at(fixed, 4)?,
-        term: u64_at(fixed, 8)?,
-        index: u64_at(fixed, 16)?,
+        kind,
+        flags: fixed.get_u16_le(),
+        group: fixed.get_u32_le(),
+        term: fixed.get_u64_le(),
+        index: fixed.get_u64_le(),
     };
-    Some(Record { header, payload: bytes.slice(HEADER_BYTES..end) })
+    (version == VERSION).then(|| Record { header, payload: bytes.slice(HEADER_BYTES..record_bytes(payload.len())) })
+}
+
+/// Returns the header behind the checksum, and the payload. `None` if the record is cut short, or
+/// if its checksum does not match under a given seed.
+fn split(bytes: &[u8], seed: Option<Seed>) -> Option<(&[u8], &[u8])> {
+    let (mut fixed, rest) = bytes.split_at_checked(HEADER_BYTES)?;
+    let (length, crc) = (fixed.get_u32_le(), fixed.get_u32_le());
+    let payload = rest.get(..length as usize)?;
+    seed.is_none_or(|seed| crc == checksum(seed, length, fixed, payload)).then_some((fixed, payload))
+}
+
+/// Decodes a record that must have this kind and length. Returns its `index` and its payload.
+fn decode_exact(bytes: &Bytes, seed: Seed, kind: Kind, payload_bytes: usize) -> Option<(u64, Bytes)> {
+    let Record { header, payload } = decode(bytes, seed)?;
+    (header.kind == kind && payload.len() == payload_bytes).then_some((header.index, payload))
 }
 
 /// Version of an intact segment head from a newer release. Older software must report the version
 /// instead of damage.
 pub(super) fn newer_version(bytes: &Bytes) -> Option<u8> {
-    let length = u32_at(bytes, 0)?;
-    let fixed = bytes.get(8..HEADER_BYTES)?;
-    let payload = bytes.get(HEADER_BYTES..HEADER_BYTES.checked_add(length as usize)?)?;
-    let is_intact = u32_at(bytes, 4)? == checksum(Seed::OPEN, length, fixed, payload);
-    (is_intact && fixed[1] > VERSION).then_some(fixed[1])
-}
-
-fn u32_at(bytes: &[u8], at: usize) -> Option<u32> {
-    Some(u32::from_le_bytes(bytes.get(at..at + 4)?.try_into().ok()?))
-}
-
-fn u64_at(bytes: &[u8], at: usize) -> Option<u64> {
-    Some(u64::from_le_bytes(bytes.get(at..at + 8)?.try_into().ok()?))
+    let (fixed, _) = split(bytes, Some(Seed::OPEN))?;
+    (fixed[1] > VERSION).then_some(fixed[1])
 }
 
 /// Head of a segment. Its epoch is in the header's `index`.
@@ -199,25 +199,18 @@ impl SegmentHead {
     }
 
     pub(super) fn encode(&self, out: &mut BytesMut) {
-        let mut payload = [0; Self::PAYLOAD_BYTES];
-        payload[0..8].copy_from_slice(&self.salt.to_le_bytes());
-        payload[8..16].copy_from_slice(&self.previous_epoch.to_le_bytes());
-        payload[16..24].copy_from_slice(&self.base_sequence.to_le_bytes());
-        encode(out, Seed::OPEN, Header { index: self.epoch, ..Header::of(Kind::SegmentHead) }, &payload);
+        let payload = [self.salt, self.previous_epoch, self.base_sequence].map(u64::to_le_bytes);
+        encode(out, Seed::OPEN, Header { index: self.epoch, ..Header::of(Kind::SegmentHead) }, payload.as_flattened());
     }
 
     /// Decodes the head at the start of a segment.
     pub(super) fn decode(bytes: &Bytes) -> Option<SegmentHead> {
-        let record = decode(bytes, Seed::OPEN)?;
-        let payload = &record.payload;
-        if record.header.kind != Kind::SegmentHead || payload.len() != Self::PAYLOAD_BYTES {
-            return None;
-        }
+        let (epoch, mut payload) = decode_exact(bytes, Seed::OPEN, Kind::SegmentHead, Self::PAYLOAD_BYTES)?;
         Some(SegmentHead {
-            epoch: record.header.index,
-            salt: u64_at(payload, 0)?,
-            previous_epoch: u64_at(payload, 8)?,
-            base_sequence: u64_at(payload, 16)?,
+            epoch,
+            salt: payload.get_u64_le(),
+            previous_epoch: payload.get_u64_le(),
+            base_sequence: payload.get_u64_le(),
         })
     }
 }
@@ -246,11 +239,12 @@ impl BatchMark {
 
     pub(super) fn encode(&self, out: &mut BytesMut, seed: Seed) {
         let mut payload = [0; Self::PAYLOAD_BYTES];
-        payload[0..8].copy_from_slice(&self.previous_epoch.to_le_bytes());
-        payload[8..16].copy_from_slice(&self.previous_end.to_le_bytes());
-        payload[16..24].copy_from_slice(&self.oldest_epoch.to_le_bytes());
-        payload[24..28].copy_from_slice(&self.bytes.to_le_bytes());
-        payload[28..32].copy_from_slice(&self.checksum.to_le_bytes());
+        let mut fields = &mut payload[..];
+        fields.put_u64_le(self.previous_epoch);
+        fields.put_u64_le(self.previous_end);
+        fields.put_u64_le(self.oldest_epoch);
+        fields.put_u32_le(self.bytes);
+        fields.put_u32_le(self.checksum);
         encode(out, seed, Header { index: self.sequence, ..Header::of(Kind::BatchMark) }, &payload);
     }
 
@@ -262,18 +256,14 @@ impl BatchMark {
 
     /// Decodes the mark at the start of `bytes`.
     pub(super) fn decode(bytes: &Bytes, seed: Seed) -> Option<BatchMark> {
-        let record = decode(bytes, seed)?;
-        let payload = &record.payload;
-        if record.header.kind != Kind::BatchMark || payload.len() != Self::PAYLOAD_BYTES {
-            return None;
-        }
+        let (sequence, mut payload) = decode_exact(bytes, seed, Kind::BatchMark, Self::PAYLOAD_BYTES)?;
         Some(BatchMark {
-            sequence: record.header.index,
-            previous_epoch: u64_at(payload, 0)?,
-            previous_end: u64_at(payload, 8)?,
-            oldest_epoch: u64_at(payload, 16)?,
-            bytes: u32_at(payload, 24)?,
-            checksum: u32_at(payload, 28)?,
+            sequence,
+            previous_epoch: payload.get_u64_le(),
+            previous_end: payload.get_u64_le(),
+            oldest_epoch: payload.get_u64_le(),
+            bytes: payload.get_u32_le(),
+            checksum: payload.get_u32_le(),
         })
     }
 }
