@@ -36,7 +36,6 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
-use quinn::{ClientConfig, Endpoint};
 use rustls::crypto::CryptoProvider;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use tokio::sync::watch;
@@ -55,6 +54,7 @@ mod gates;
 mod ground;
 mod hello;
 mod lane;
+mod local;
 mod members;
 mod peer;
 mod queue;
@@ -64,10 +64,10 @@ mod transport;
 mod twin;
 mod warnings;
 
-use accept::Home;
 pub use addresses::{Resolution, Resolve};
 pub use counters::{TransportCounters, TransportCounts};
 pub use ground::Ground;
+use local::Local;
 use peer::Peer;
 pub use queue::QueueBounds;
 pub use tls::node_of_certificate;
@@ -115,19 +115,11 @@ pub enum QuicError {
 
 /// The wire of one node. All its tasks end with the scope in which it was bound.
 pub struct QuicPeerTransport {
-    scope: Scope,
-    clock: Arc<dyn Clock>,
-    home: Home,
-    endpoint: Endpoint,
+    local: Arc<Local>,
     provider: Arc<CryptoProvider>,
-    /// Configuration of the calling side, for new connections.
-    client: Arc<RwLock<ClientConfig>>,
-    resolve: Arc<Resolve>,
     bounds: QueueBounds,
     peers: RwLock<BTreeMap<NodeId, Arc<Peer>>>,
     service: OnceLock<Arc<dyn Service>>,
-    counters: Arc<TransportCounters>,
-    twin: watch::Sender<Option<String>>,
 }
 
 impl QuicPeerTransport {
@@ -140,19 +132,24 @@ impl QuicPeerTransport {
         let both = tls::configs(&clock, ground.provider.clone(), certificate_chain, key, ca)?;
         let (endpoint, client) =
             transport::endpoint(&scope, ground.socket, &secret, both).map_err(QuicError::Socket)?;
-        let wire = Arc::new(Self {
+        let local = Arc::new(Local {
+            node,
+            cluster_id,
             scope,
             clock,
-            home: Home { node, cluster_id, members: Arc::default() },
             endpoint,
-            provider: ground.provider,
-            client: Arc::new(RwLock::new(client)),
+            client: RwLock::new(client),
             resolve: ground.resolve,
-            bounds: queue,
-            peers: RwLock::new(BTreeMap::new()),
-            service: OnceLock::new(),
-            counters: Arc::default(),
+            members: Default::default(),
+            counters: TransportCounters::default(),
             twin: watch::Sender::default(),
+        });
+        let wire = Arc::new(Self {
+            local,
+            provider: ground.provider,
+            bounds: queue,
+            peers: RwLock::default(),
+            service: OnceLock::new(),
         });
         wire.set_members(&peers);
         Ok(wire)
@@ -168,61 +165,50 @@ impl QuicPeerTransport {
         key: PrivateKeyDer<'static>,
         ca: Vec<CertificateDer<'static>>,
     ) -> Result<(), QuicError> {
-        check_name(self.home.node, &chain)?;
-        let both = tls::configs(&self.clock, self.provider.clone(), chain, key, ca)?;
-        let (server, client) = transport::configured(&self.scope, both);
-        self.endpoint.set_server_config(Some(server));
-        *self.client.write() = client;
+        check_name(self.local.node, &chain)?;
+        let both = tls::configs(&self.local.clock, self.provider.clone(), chain, key, ca)?;
+        let (server, client) = transport::configured(&self.local.scope, both);
+        self.local.endpoint.set_server_config(Some(server));
+        *self.local.client.write() = client;
         Ok(())
     }
 
     /// Address at which this node listens.
     #[cfg(test)]
     pub fn local_address(&self) -> io::Result<SocketAddr> {
-        self.endpoint.local_addr()
+        self.local.endpoint.local_addr()
     }
 
     /// Counts so far, for metrics and tests.
     pub fn counts(&self) -> TransportCounts {
-        self.counters.read()
+        self.local.counters.read()
     }
 
     /// Tells the peers that this node stops. Waits until they have confirmed, at most three
     /// seconds.
     pub async fn close(&self) {
-        self.endpoint.close(transport::CLOSE_STOPPING, b"the node stops");
-        nethical_env::timeout(&*self.clock, transport::IDLE_TIMEOUT, self.endpoint.wait_idle()).await;
+        self.local.endpoint.close(transport::CLOSE_STOPPING, b"the node stops");
+        nethical_env::timeout(&*self.local.clock, transport::IDLE_TIMEOUT, self.local.endpoint.wait_idle()).await;
     }
 
     /// Waits until a peer says that another process runs as this node. Returns its words.
     pub async fn refused_as_twin(&self) -> String {
-        let mut told = self.twin.subscribe();
+        let mut told = self.local.twin.subscribe();
         told.wait_for(Option::is_some).await.ok().and_then(|words| words.clone()).unwrap_or_default()
     }
 
     fn start_peer(&self, node: NodeId, name: &str) -> Arc<Peer> {
-        let dialer = dial::Dialer {
-            scope: self.scope.clone(),
-            clock: self.clock.clone(),
-            endpoint: self.endpoint.clone(),
-            client: self.client.clone(),
-            resolve: self.resolve.clone(),
-            cluster_id: self.home.cluster_id,
-            to: node,
-            counters: self.counters.clone(),
-            warnings: Arc::default(),
-            twin: self.twin.clone(),
-        };
+        let dialer = dial::Dialer { local: self.local.clone(), to: node, warnings: Arc::default() };
         Arc::new(Peer::start(dialer, name, self.bounds))
     }
 
     /// Handles a call to this node itself: without network, in the same order.
     fn call_self(&self, lane: Lane, kind: u16, body: Bytes, deadline: Duration) -> Answering {
-        let to = self.home.node;
+        let to = self.local.node;
         let Some(service) = self.service.get() else {
             return refuse(to, "this node does not serve yet");
         };
-        let (work, sleep) = (service.handle(to, lane, kind, body), self.clock.sleep(deadline));
+        let (work, sleep) = (service.handle(to, lane, kind, body), self.local.clock.sleep(deadline));
         async move {
             tokio::select! {
                 biased;
@@ -253,7 +239,7 @@ impl Transport for QuicPeerTransport {
         if body.len() > FRAME_BYTES_MAX {
             return refuse(to, format!("{} bytes; at most {FRAME_BYTES_MAX} fit a frame", body.len()));
         }
-        if to == self.home.node {
+        if to == self.local.node {
             return self.call_self(lane, kind, body, deadline);
         }
         let Some(peer) = self.peers.read().get(&to).cloned() else {
@@ -262,32 +248,24 @@ impl Transport for QuicPeerTransport {
         if let Some(why) = peer.refuses(lane) {
             // The peer has failed repeatedly. Answer soon, so that the caller tries another node.
             // But do not answer at once, or a caller that retries here would spin.
-            let pause = self.clock.sleep(deadline.min(dial::BREAKER_PAUSE));
+            let pause = self.local.clock.sleep(deadline.min(dial::BREAKER_PAUSE));
             return pause.map(move |()| Err(TransportError::NotSent { to, why })).boxed();
         }
         match peer.lane(lane).push(kind, body) {
-            Ok(waiting) => waiting.answer(to, self.clock.sleep(deadline)).boxed(),
+            Ok(waiting) => waiting.answer(to, self.local.clock.sleep(deadline)).boxed(),
             Err(why) => refuse(to, why),
         }
     }
 
     fn serve(&self, service: Arc<dyn Service>) {
         assert!(self.service.set(service.clone()).is_ok(), "Transport::serve is called once");
-        let server = accept::PeerAcceptor::new(
-            self.scope.clone(),
-            self.clock.clone(),
-            self.home.clone(),
-            self.endpoint.clone(),
-            service,
-            self.counters.clone(),
-        );
-        self.scope.spawn(server.run());
+        self.local.scope.spawn(accept::PeerAcceptor::new(self.local.clone(), service).run());
     }
 
     /// Redials a member whose name changed. The calls of a removed one that are still unanswered
     /// fail.
     fn set_members(&self, members: &BTreeMap<NodeId, String>) {
-        let others = || members.iter().filter(|(node, _)| **node != self.home.node);
+        let others = || members.iter().filter(|(node, _)| **node != self.local.node);
         let mut peers = self.peers.write();
         peers.retain(|node, _| members.contains_key(node));
         // A member without a name has not said yet where it is. It may call this node.
@@ -297,13 +275,13 @@ impl Transport for QuicPeerTransport {
                 None => drop(peers.insert(*node, self.start_peer(*node, name))),
             }
         }
-        self.home.members.set(others().map(|(node, _)| *node));
+        self.local.members.set(others().map(|(node, _)| *node));
     }
 }
 
 impl Drop for QuicPeerTransport {
     fn drop(&mut self) {
-        self.endpoint.close(transport::CLOSE_STOPPING, b"the node stops");
+        self.local.endpoint.close(transport::CLOSE_STOPPING, b"the node stops");
     }
 }
 

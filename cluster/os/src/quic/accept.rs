@@ -4,17 +4,14 @@
 
 use std::sync::Arc;
 
-use quinn::{Endpoint, Incoming};
+use quinn::Incoming;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use nethical_env;
-use nethical_env::{Clock, Scope, Service};
-use nethical_protocol::ids::NodeId;
+use nethical_env::Service;
 
 use super::answer::Stream;
-use super::counters::TransportCounters;
 use super::gates::Gates;
-use super::members::Members;
+use super::local::Local;
 use super::transport::{self, CLOSE_IDENTITY, CLOSE_TWIN, IDLE_TIMEOUT};
 use super::warnings::Warnings;
 use super::{tls, twin};
@@ -31,42 +28,19 @@ const CONNECTIONS_MAX: usize = 512;
 /// Everything needed to serve peers.
 #[derive(Clone)]
 pub(super) struct PeerAcceptor {
-    scope: Scope,
-    clock: Arc<dyn Clock>,
+    local: Arc<Local>,
     service: Arc<dyn Service>,
-    counters: Arc<TransportCounters>,
-    home: Home,
-    endpoint: Endpoint,
     handshakes: Arc<Semaphore>,
     connections: Arc<Semaphore>,
     gates: Gates,
     strangers: Arc<Warnings>,
 }
 
-/// This node, and the cluster whose members may call it.
-#[derive(Clone)]
-pub(super) struct Home {
-    pub(super) node: NodeId,
-    pub(super) cluster_id: [u8; 32],
-    pub(super) members: Arc<Members>,
-}
-
 impl PeerAcceptor {
-    pub(super) fn new(
-        scope: Scope,
-        clock: Arc<dyn Clock>,
-        home: Home,
-        endpoint: Endpoint,
-        service: Arc<dyn Service>,
-        counters: Arc<TransportCounters>,
-    ) -> Self {
+    pub(super) fn new(local: Arc<Local>, service: Arc<dyn Service>) -> Self {
         Self {
-            scope,
-            clock,
+            local,
             service,
-            counters,
-            home,
-            endpoint,
             handshakes: Arc::new(Semaphore::new(HANDSHAKES_MAX)),
             connections: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
             gates: Gates::default(),
@@ -77,7 +51,7 @@ impl PeerAcceptor {
     /// Accepts connections until the endpoint is closed.
     pub(super) async fn run(self) {
         let mut order = 0;
-        while let Some(incoming) = self.endpoint.accept().await {
+        while let Some(incoming) = self.local.endpoint.accept().await {
             order += 1;
             self.admit(incoming, order);
         }
@@ -86,7 +60,7 @@ impl PeerAcceptor {
     fn admit(&self, incoming: Incoming, order: u64) {
         let places = (self.handshakes.clone().try_acquire_owned(), self.connections.clone().try_acquire_owned());
         let (Ok(handshake), Ok(place)) = places else {
-            self.counters.refused();
+            self.local.counters.refused();
             return incoming.refuse();
         };
         let busy = HANDSHAKES_MAX - self.handshakes.available_permits() > HANDSHAKES_UNPROVEN_MAX;
@@ -95,7 +69,7 @@ impl PeerAcceptor {
             return;
         }
         let server = self.clone();
-        self.scope.spawn(async move {
+        self.local.scope.spawn(async move {
             let _place = place;
             server.connection(incoming, order, handshake).await;
         });
@@ -103,45 +77,44 @@ impl PeerAcceptor {
 
     async fn connection(self, incoming: Incoming, order: u64, handshake: OwnedSemaphorePermit) {
         let address = incoming.remote_address();
-        let Some(Ok(connection)) = nethical_env::timeout(&*self.clock, IDLE_TIMEOUT, incoming.into_future()).await
+        let Some(Ok(connection)) =
+            nethical_env::timeout(&*self.local.clock, IDLE_TIMEOUT, incoming.into_future()).await
         else {
-            self.counters.refused();
+            self.local.counters.refused();
             return tracing::debug!(%address, "a handshake of a peer failed");
         };
         drop(handshake);
-        let Some(from) = tls::node_of_connection(&connection).filter(|from| *from != self.home.node) else {
-            self.counters.refused();
+        let Some(from) = tls::node_of_connection(&connection).filter(|from| *from != self.local.node) else {
+            self.local.counters.refused();
             tracing::warn!(%address, "refusing a certificate that names no other node");
             return transport::close(&connection, CLOSE_IDENTITY, "the certificate names no other node");
         };
-        if let Some(first) = twin::living(&*self.clock, &self.home.members.elsewhere(from, address)).await {
-            self.counters.refused();
-            if self.strangers.is_due(from, self.clock.now()) {
+        if let Some(first) = twin::living(&*self.local.clock, &self.local.members.elsewhere(from, address)).await {
+            self.local.counters.refused();
+            if self.strangers.is_due(from, self.local.clock.now()) {
                 tracing::warn!(node = %from, %address, %first, "refusing a second process of one node");
             }
             return transport::close(&connection, CLOSE_TWIN, &format!("node {from} runs already at {first}"));
         }
-        if !self.home.members.enter(from, &connection) {
-            self.counters.refused();
-            if self.strangers.is_due(from, self.clock.now()) {
+        if !self.local.members.enter(from, &connection) {
+            self.local.counters.refused();
+            if self.strangers.is_due(from, self.local.clock.now()) {
                 tracing::warn!(node = %from, %address, "refusing a node that is not a member of this cluster");
             }
             return;
         }
-        self.counters.accepted();
+        self.local.counters.accepted();
         while let Ok((send, receive)) = connection.accept_bi().await {
             let stream = Stream {
-                scope: self.scope.clone(),
+                local: self.local.clone(),
                 service: self.service.clone(),
-                counters: self.counters.clone(),
                 gates: self.gates.clone(),
-                cluster_id: self.home.cluster_id,
                 from,
                 order,
                 connection: connection.clone(),
             };
-            self.scope.spawn(stream.run(send, receive));
+            self.local.scope.spawn(stream.run(send, receive));
         }
-        self.home.members.leave(from, &connection);
+        self.local.members.leave(from, &connection);
     }
 }

@@ -12,15 +12,15 @@ use futures::FutureExt as _;
 use quinn::{Connection, RecvStream, SendStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
-use nethical_env::{Lane, Scope, Service};
+use nethical_env::{Lane, Service};
 use nethical_protocol::frame;
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::limits::FRAME_BYTES_MAX;
 
-use super::counters::TransportCounters;
 use super::framing::{Frame, FrameReader};
 use super::gates::{Gate, Gates};
 use super::hello::{KIND_NO_ANSWER, read_hello};
+use super::local::Local;
 use super::transport::{self, CLOSE_CLUSTER, CLOSE_MALFORMED, CLOSE_STREAM, CLOSE_SUPERSEDED};
 
 /// Maximum number of answers per write.
@@ -49,11 +49,9 @@ const _: () = assert!(FRAME_BYTES_MAX / UNIT_BYTES + 1 < 2_048, "the largest cal
 
 /// A stream opened by a peer.
 pub(super) struct Stream {
-    pub(super) scope: Scope,
+    pub(super) local: Arc<Local>,
     pub(super) service: Arc<dyn Service>,
-    pub(super) counters: Arc<TransportCounters>,
     pub(super) gates: Gates,
-    pub(super) cluster_id: [u8; 32],
     pub(super) from: NodeId,
     pub(super) order: u64,
     pub(super) connection: Connection,
@@ -62,7 +60,7 @@ pub(super) struct Stream {
 impl Stream {
     /// Serves the stream to its end, then closes the connection.
     pub(super) async fn run(self, send: SendStream, receive: RecvStream) {
-        let (connection, counters, from) = (self.connection.clone(), self.counters.clone(), self.from);
+        let (connection, counters, from) = (&self.connection, &self.local.counters, self.from);
         let mut frames = FrameReader::new(receive);
         // A refused stream lives until the connection is closed. Otherwise the peer might see the
         // stream's end first, and not the reason.
@@ -71,10 +69,10 @@ impl Stream {
             Err(end) => end,
         };
         match end {
-            End::Peer => transport::close(&connection, CLOSE_STREAM, "a stream ended"),
+            End::Peer => transport::close(connection, CLOSE_STREAM, "a stream ended"),
             End::Superseded => {
                 counters.superseded();
-                transport::close(&connection, CLOSE_SUPERSEDED, "a newer connection took over");
+                transport::close(connection, CLOSE_SUPERSEDED, "a newer connection took over");
             }
             End::OtherCluster => {
                 // Each lane says hello; the connection is refused once.
@@ -82,12 +80,12 @@ impl Stream {
                     counters.refused();
                     tracing::debug!(peer = %from, "refusing a node of another cluster");
                 }
-                transport::close(&connection, CLOSE_CLUSTER, "this node belongs to another cluster");
+                transport::close(connection, CLOSE_CLUSTER, "this node belongs to another cluster");
             }
             End::Malformed => {
                 counters.malformed();
                 tracing::warn!(peer = %from, "closing a connection that sent no frame");
-                transport::close(&connection, CLOSE_MALFORMED, "not a frame");
+                transport::close(connection, CLOSE_MALFORMED, "not a frame");
             }
         }
     }
@@ -95,15 +93,15 @@ impl Stream {
     /// Reads the hello. Returns the lane if the peer belongs to this node's cluster.
     async fn greet(&self, frames: &mut FrameReader<RecvStream>) -> Result<Lane, End> {
         let (lane, cluster_id) = read_hello(&first_frame(frames).await?).ok_or(End::Malformed)?;
-        if cluster_id == self.cluster_id { Ok(lane) } else { Err(End::OtherCluster) }
+        if cluster_id == self.local.cluster_id { Ok(lane) } else { Err(End::OtherCluster) }
     }
 
-    async fn serve(self, lane: Lane, send: SendStream, mut frames: FrameReader<RecvStream>) -> End {
+    async fn serve(&self, lane: Lane, send: SendStream, mut frames: FrameReader<RecvStream>) -> End {
         let Some(gate) = self.gates.enter(self.from, lane, self.order) else { return End::Superseded };
         let _closed = send.set_priority(transport::priority(lane));
         let (answers, ready) = mpsc::channel(units(lane));
-        let writer = AnswerWriter { connection: self.connection.clone(), counters: self.counters.clone() };
-        self.scope.spawn(writer.run(send, ready));
+        let writer = AnswerWriter { connection: self.connection.clone(), local: self.local.clone() };
+        self.local.scope.spawn(writer.run(send, ready));
         let budget = Arc::new(Semaphore::new(units(lane)));
         loop {
             match frames.next() {
@@ -151,7 +149,7 @@ impl Stream {
             Some(body) => drop(answers.try_send(answer(body.ok()))),
             None => {
                 let answers = answers.clone();
-                self.scope.spawn(async move { answers.send(answer(work.await.ok())).await });
+                self.local.scope.spawn(async move { answers.send(answer(work.await.ok())).await });
             }
         }
         true
@@ -192,7 +190,7 @@ struct Answer {
 /// Writes answers in the order in which they became ready, many per write.
 struct AnswerWriter {
     connection: Connection,
-    counters: Arc<TransportCounters>,
+    local: Arc<Local>,
 }
 
 impl AnswerWriter {
@@ -226,7 +224,7 @@ impl AnswerWriter {
             Some(_) => "the answer does not fit a frame",
             None => "the service panicked",
         };
-        self.counters.unanswered();
+        self.local.counters.unanswered();
         tracing::error!(kind = answer.kind, why, "a call gets no answer");
         frame::encode_into(out, KIND_NO_ANSWER, answer.number, why.as_bytes());
     }

@@ -7,18 +7,15 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::RwLock;
-use quinn::{ClientConfig, Connection, ConnectionError, Endpoint};
+use quinn::{Connection, ConnectionError};
 use rand::RngExt as _;
 use rand_chacha::ChaCha12Rng;
 use tokio::sync::watch;
 
-use nethical_env;
-use nethical_env::{Clock, Scope};
 use nethical_protocol::ids::NodeId;
 
-use super::addresses::{Addresses, Resolve};
-use super::counters::TransportCounters;
+use super::addresses::Addresses;
+use super::local::Local;
 use super::warnings::Warnings;
 use super::{tls, transport, twin};
 
@@ -55,19 +52,10 @@ pub(super) enum Link {
 /// Everything needed to dial one peer.
 #[derive(Clone)]
 pub(super) struct Dialer {
-    pub(super) scope: Scope,
-    pub(super) clock: Arc<dyn Clock>,
-    pub(super) endpoint: Endpoint,
-    /// This node's certificate and the authorities, as they are now.
-    pub(super) client: Arc<RwLock<ClientConfig>>,
-    pub(super) resolve: Arc<Resolve>,
-    pub(super) cluster_id: [u8; 32],
+    pub(super) local: Arc<Local>,
     pub(super) to: NodeId,
-    pub(super) counters: Arc<TransportCounters>,
     /// Warnings already given. Both dialers of a peer share them.
     pub(super) warnings: Arc<Warnings>,
-    /// Receives the words of a peer that knows another process as this node.
-    pub(super) twin: watch::Sender<Option<String>>,
 }
 
 /// Reason for having no connection.
@@ -89,30 +77,30 @@ enum SetbackKind {
 
 impl Dialer {
     /// Keeps a connection open until the sender of the name is dropped.
-    pub(super) fn start(self, name: watch::Receiver<Arc<str>>) -> watch::Receiver<Link> {
+    pub(super) fn start(&self, name: watch::Receiver<Arc<str>>) -> watch::Receiver<Link> {
         let first = Link::Down { failed: 0, failed_in_a_row: 0, why: "not connected yet".into() };
         let (sender, receiver) = watch::channel(first);
-        let rng = self.scope.fork_rng();
-        let scope = self.scope.clone();
-        scope.spawn(self.run(name, sender, rng));
+        let rng = self.local.scope.fork_rng();
+        self.local.scope.spawn(self.clone().run(name, sender, rng));
         receiver
     }
 
     async fn run(self, mut name: watch::Receiver<Arc<str>>, link: watch::Sender<Link>, mut rng: ChaCha12Rng) {
-        let mut addresses = Addresses::new(self.scope.clone(), self.clock.clone(), self.resolve.clone());
+        let mut addresses =
+            Addresses::new(self.local.scope.clone(), self.local.clock.clone(), self.local.resolve.clone());
         let (mut failed, mut failed_in_a_row) = (0, 0u32);
         loop {
             let target = name.borrow_and_update().clone();
             let setback = match self.dial(&target, &mut addresses).await {
                 Ok((address, connection)) => {
-                    self.counters.dialled();
-                    let since = self.clock.now();
+                    self.local.counters.dialled();
+                    let since = self.local.clock.now();
                     link.send_replace(Link::Up(connection.clone()));
                     let setback = wait_until_broken(&connection, &mut name).await;
                     if let Some(words) = connection.close_reason().as_ref().and_then(twin::refusal) {
-                        self.twin.send_replace(Some(words));
+                        self.local.twin.send_replace(Some(words));
                     }
-                    if self.clock.now().saturating_sub(since) >= STEADY {
+                    if self.local.clock.now().saturating_sub(since) >= STEADY {
                         failed_in_a_row = 0;
                         addresses.worked(address);
                     } else {
@@ -121,7 +109,7 @@ impl Dialer {
                     setback
                 }
                 Err(setback) => {
-                    self.counters.dials_failed();
+                    self.local.counters.dials_failed();
                     failed_in_a_row = failed_in_a_row.saturating_add(1);
                     setback
                 }
@@ -130,7 +118,7 @@ impl Dialer {
             self.log(&target, &setback, failed_in_a_row);
             link.send_replace(Link::Down { failed, failed_in_a_row, why: setback.why.into() });
             tokio::select! {
-                () = self.clock.sleep(pause(failed_in_a_row, &mut rng)) => {}
+                () = self.local.clock.sleep(pause(failed_in_a_row, &mut rng)) => {}
                 changed = name.changed() => if changed.is_err() { return },
             }
             if name.has_changed().is_err() {
@@ -150,9 +138,9 @@ impl Dialer {
     }
 
     async fn connect(&self, address: SocketAddr) -> Result<Connection, Setback> {
-        let (client, name) = (self.client.read().clone(), tls::name_of_node(self.to));
-        let connecting = self.endpoint.connect_with(client, address, &name).map_err(failed)?;
-        let connected = nethical_env::timeout(&*self.clock, DIAL_TIMEOUT, connecting).await;
+        let (client, name) = (self.local.client.read().clone(), tls::name_of_node(self.to));
+        let connecting = self.local.endpoint.connect_with(client, address, &name).map_err(failed)?;
+        let connected = nethical_env::timeout(&*self.local.clock, DIAL_TIMEOUT, connecting).await;
         let connection =
             connected.ok_or_else(|| failed("nobody answers"))?.map_err(|error| setback(&error, SetbackKind::Failed))?;
         match tls::node_of_connection(&connection) {
@@ -167,7 +155,7 @@ impl Dialer {
     /// Warns about what may need a person, and not about peers that are merely away.
     fn log(&self, name: &str, Setback { kind, why }: &Setback, failed_in_a_row: u32) {
         tracing::debug!(peer = %self.to, name, why, failed_in_a_row, "no connection to the peer");
-        if *kind == SetbackKind::Hopeless && self.warnings.is_due(self.to, self.clock.now()) {
+        if *kind == SetbackKind::Hopeless && self.warnings.is_due(self.to, self.local.clock.now()) {
             tracing::warn!(peer = %self.to, name, why, "a peer cannot be found, or refuses this node");
         }
     }

@@ -17,23 +17,13 @@ pub(super) const KIND_NO_ANSWER: u16 = 0xFFFE;
 
 /// Hello frame of a lane, from a node of this cluster.
 pub(super) fn hello(lane: Lane, cluster_id: &[u8; 32]) -> Bytes {
-    frame::encode(KIND_HELLO, 0, &[&[number(lane)], &cluster_id[..]].concat()).into()
+    frame::encode(KIND_HELLO, 0, &[&[lane as u8], &cluster_id[..]].concat()).into()
 }
 
 /// Lane and cluster id named by a hello frame. `None` if it is none.
 pub(super) fn read_hello(frame: &Frame) -> Option<(Lane, [u8; 32])> {
     let (number, cluster_id) = frame.body.split_first().filter(|_| frame.kind == KIND_HELLO)?;
     Some((*Lane::ALL.get(usize::from(*number))?, cluster_id.try_into().ok()?))
-}
-
-fn number(lane: Lane) -> u8 {
-    match lane {
-        Lane::Pulse => 0,
-        Lane::Log => 1,
-        Lane::Control => 2,
-        Lane::Decide => 3,
-        Lane::Bulk => 4,
-    }
 }
 
 #[cfg(test)]

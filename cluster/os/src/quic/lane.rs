@@ -13,14 +13,14 @@ use parking_lot::Mutex;
 use quinn::{Connection, RecvStream, SendStream};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 
-use nethical_env::{Clock, Lane, Scope, TransportError};
+use nethical_env::{Lane, TransportError};
 use nethical_protocol::frame;
 use nethical_protocol::ids::NodeId;
 
-use super::counters::TransportCounters;
 use super::dial::{Dialer, Link};
 use super::framing::{Frame, FrameReader};
 use super::hello::{KIND_NO_ANSWER, hello};
+use super::local::Local;
 use super::queue::Queued;
 use super::transport::{self, CLOSE_MALFORMED, CLOSE_STREAM};
 
@@ -36,13 +36,9 @@ const SWEEP_EVERY: Duration = Duration::from_millis(10);
 
 /// A lane's task.
 pub(super) struct LaneTask {
-    scope: Scope,
-    clock: Arc<dyn Clock>,
-    counters: Arc<TransportCounters>,
+    local: Arc<Local>,
     to: NodeId,
     lane: Lane,
-    /// First frame of every stream.
-    hello: Bytes,
     calls: mpsc::Receiver<Queued>,
     link: watch::Receiver<Link>,
     /// Calls taken from the queue but not yet written, in order.
@@ -52,9 +48,7 @@ pub(super) struct LaneTask {
 
 impl LaneTask {
     pub(super) fn new(dialer: &Dialer, lane: Lane, calls: mpsc::Receiver<Queued>, link: watch::Receiver<Link>) -> Self {
-        let Dialer { scope, clock, counters, to, .. } = dialer.clone();
-        let hello = hello(lane, &dialer.cluster_id);
-        Self { scope, clock, counters, to, lane, hello, calls, link, held: VecDeque::new(), taken: Vec::new() }
+        Self { local: dialer.local.clone(), to: dialer.to, lane, calls, link, held: VecDeque::new(), taken: Vec::new() }
     }
 
     /// Runs until the peer is dropped.
@@ -95,11 +89,11 @@ impl LaneTask {
             to: self.to,
             connection: connection.clone(),
             unanswered: unanswered.clone(),
-            counters: self.counters.clone(),
+            local: self.local.clone(),
             _over: over_sender,
         };
-        let reader = self.scope.spawn(reader.run(receive));
-        if send.write_chunk(self.hello.clone()).await.is_ok() {
+        let reader = self.local.scope.spawn(reader.run(receive));
+        if send.write_chunk(hello(self.lane, &self.local.cluster_id)).await.is_ok() {
             self.write_calls(&mut send, &unanswered, &mut over).await;
         }
         transport::close(&connection, CLOSE_STREAM, "a stream ended");
@@ -128,7 +122,7 @@ impl LaneTask {
             let batch = unanswered.encode(&mut self.held);
             let moved_on = async {
                 if batch.is_empty() && !self.held.is_empty() {
-                    unanswered.wait_for_capacity(self.clock.sleep(SWEEP_EVERY)).await;
+                    unanswered.wait_for_capacity(self.local.clock.sleep(SWEEP_EVERY)).await;
                     return true;
                 }
                 batch.is_empty() || send.write_chunk(batch).await.is_ok()
@@ -212,7 +206,7 @@ struct AnswerReader {
     to: NodeId,
     connection: Connection,
     unanswered: Arc<Unanswered>,
-    counters: Arc<TransportCounters>,
+    local: Arc<Local>,
     _over: oneshot::Sender<()>,
 }
 
@@ -227,7 +221,7 @@ impl AnswerReader {
                     Ok(None) => break,
                     Err(error) => {
                         drop(table);
-                        self.counters.malformed();
+                        self.local.counters.malformed();
                         tracing::warn!(peer = %self.to, %error, "closing a connection that sent no frame");
                         return transport::close(&self.connection, CLOSE_MALFORMED, "not a frame");
                     }

@@ -30,11 +30,11 @@ impl Peer {
     /// Starts both dialers and all lanes.
     pub(super) fn start(dialer: Dialer, name: &str, bounds: QueueBounds) -> Self {
         let (sender, receiver) = watch::channel(name.into());
-        let links = [dialer.clone().start(receiver.clone()), dialer.clone().start(receiver)];
+        let links = [dialer.start(receiver.clone()), dialer.start(receiver)];
         let lanes = Lane::ALL.map(|lane| {
             let (queue, calls) = LaneQueue::new(bounds);
             let task = LaneTask::new(&dialer, lane, calls, links[link_of(lane)].clone());
-            dialer.scope.spawn(task.run());
+            dialer.local.scope.spawn(task.run());
             queue
         });
         Self { name: sender, links, lanes }

@@ -16,13 +16,7 @@ use nethical_env::Scope;
 
 /// tokio's runtime, with tasks that belong to a scope.
 pub(super) struct ScopeRuntime {
-    scope: Scope,
-}
-
-impl ScopeRuntime {
-    pub(super) fn new(scope: Scope) -> Self {
-        Self { scope }
-    }
+    pub(super) scope: Scope,
 }
 
 impl fmt::Debug for ScopeRuntime {

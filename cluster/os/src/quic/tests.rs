@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
-use quinn::Connection;
+use quinn::{ClientConfig, Connection, Endpoint};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use tokio::sync::{mpsc, oneshot};
 
@@ -99,7 +99,7 @@ impl Drop for Node {
 /// Makes these nodes members of one cluster, together with `absent` ones that nobody can reach.
 fn introduce(nodes: &[&Node], absent: &[u64]) {
     let absent = absent.iter().map(|node| (NodeId(*node), "127.0.0.1:1".to_owned()));
-    let members = nodes.iter().map(|node| (node.wire.home.node, node.address.to_string())).chain(absent).collect();
+    let members = nodes.iter().map(|node| (node.wire.local.node, node.address.to_string())).chain(absent).collect();
     nodes.iter().for_each(|node| node.wire.set_members(&members));
 }
 

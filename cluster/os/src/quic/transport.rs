@@ -141,7 +141,7 @@ pub(super) fn endpoint(
     let rng = scope.clone();
     config.rng_seed(Some(seed)).cid_generator(move || Box::new(Ids(rng.fork_rng())));
     let (server, client) = configured(scope, both);
-    let runtime = Arc::new(ScopeRuntime::new(scope.clone()));
+    let runtime = Arc::new(ScopeRuntime { scope: scope.clone() });
     Ok((Endpoint::new_with_abstract_socket(config, Some(server), socket, runtime)?, client))
 }
 
