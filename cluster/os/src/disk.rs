@@ -97,6 +97,16 @@ impl RealDisk {
         }
     }
 
+    /// Runs `work` with a resolved path on a blocking thread.
+    fn hop<T: Send + 'static>(
+        &self,
+        path: &str,
+        work: impl FnOnce(PathBuf) -> io::Result<T> + Send + 'static,
+    ) -> BoxFuture<'static, io::Result<T>> {
+        let path = self.resolve(path);
+        Box::pin(hop(move || work(path?)))
+    }
+
     /// Resolves a path below the root. Refuses any path that could leave it.
     fn resolve(&self, path: &str) -> io::Result<PathBuf> {
         let relative = Path::new(path);
@@ -193,54 +203,34 @@ fn list_files(path: &Path) -> io::Result<Vec<String>> {
 
 impl Disk for RealDisk {
     fn open(&self, path: &str, create: bool) -> BoxFuture<'static, io::Result<Arc<dyn File>>> {
-        let (path, reserve) = (self.resolve(path), self.reserve.clone());
-        Box::pin(async move {
-            let (path, kept) = (path?, reserve.clone());
-            let open = move || fs::OpenOptions::new().read(true).write(true).create(create).mode(FILE_MODE).open(&path);
-            let file = Arc::new(hop(move || with_spare_capacity(&kept, open)).await?);
-            let file: Arc<dyn File> = Arc::new(RealFile { file, reserve });
-            Ok(file)
+        let reserve = self.reserve.clone();
+        self.hop(path, move |path| {
+            let open = || fs::OpenOptions::new().read(true).write(true).create(create).mode(FILE_MODE).open(&path);
+            let file = Arc::new(with_spare_capacity(&reserve, open)?);
+            Ok(Arc::new(RealFile { file, reserve }) as Arc<dyn File>)
         })
     }
 
     fn list(&self, dir: &str) -> BoxFuture<'static, io::Result<Vec<String>>> {
-        let path = self.resolve(dir);
-        Box::pin(async move {
-            let path = path?;
-            hop(move || list_files(&path)).await
-        })
+        self.hop(dir, |path| list_files(&path))
     }
 
     fn create_dir(&self, dir: &str) -> BoxFuture<'static, io::Result<()>> {
-        let (root, path, reserve) = (self.root.clone(), self.resolve(dir), self.reserve.clone());
-        Box::pin(async move {
-            let path = path?;
-            hop(move || with_spare_capacity(&reserve, || create_directories(&root, &path))).await
-        })
+        let (root, reserve) = (self.root.clone(), self.reserve.clone());
+        self.hop(dir, move |path| with_spare_capacity(&reserve, || create_directories(&root, &path)))
     }
 
     fn rename(&self, from: &str, to: &str) -> BoxFuture<'static, io::Result<()>> {
-        let (from, to) = (self.resolve(from), self.resolve(to));
-        Box::pin(async move {
-            let (from, to) = (from?, to?);
-            hop(move || fs::rename(from, to)).await
-        })
+        let to = self.resolve(to);
+        self.hop(from, move |from| fs::rename(from, to?))
     }
 
     fn remove(&self, path: &str) -> BoxFuture<'static, io::Result<()>> {
-        let path = self.resolve(path);
-        Box::pin(async move {
-            let path = path?;
-            hop(move || fs::remove_file(path)).await
-        })
+        self.hop(path, fs::remove_file)
     }
 
     fn sync_dir(&self, dir: &str) -> BoxFuture<'static, io::Result<()>> {
-        let path = self.resolve(dir);
-        Box::pin(async move {
-            let path = path?;
-            hop(move || sync_directory(&path)).await
-        })
+        self.hop(dir, |path| sync_directory(&path))
     }
 }
 
