@@ -34,27 +34,31 @@ impl HttpOutside {
     }
 }
 
-/// Creates a client that trusts these authorities.
-fn client(authorities: rustls::RootCertStore) -> Result<reqwest::Client, reqwest::Error> {
-    let ring = Arc::new(rustls::crypto::ring::default_provider());
-    let tls = rustls::ClientConfig::builder_with_provider(ring)
+/// Returns the TLS configuration of a client that trusts these authorities.
+pub(crate) fn tls(authorities: rustls::RootCertStore) -> rustls::ClientConfig {
+    rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
         .with_safe_default_protocol_versions()
         .expect("ring has all versions")
         .with_root_certificates(authorities)
-        .with_no_client_auth();
+        .with_no_client_auth()
+}
+
+/// Loads the authorities that this machine trusts. Skips broken certificates, which some machines
+/// store among the good ones.
+pub(crate) fn native_authorities() -> rustls::RootCertStore {
+    let mut authorities = rustls::RootCertStore::empty();
+    authorities.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    authorities
+}
+
+/// Creates a client that trusts these authorities.
+fn client(authorities: rustls::RootCertStore) -> Result<reqwest::Client, reqwest::Error> {
     reqwest::Client::builder()
-        .tls_backend_preconfigured(tls)
+        .tls_backend_preconfigured(tls(authorities))
         .connect_timeout(CONNECT_TIMEOUT)
         .redirect(reqwest::redirect::Policy::none())
         .no_proxy()
         .build()
-}
-
-/// Creates a client that trusts whom this machine trusts.
-fn trusting() -> Result<reqwest::Client, String> {
-    let mut authorities = rustls::RootCertStore::empty();
-    authorities.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-    client(authorities).map_err(|error| error.to_string())
 }
 
 /// Sends a request and reads a bounded answer.
@@ -78,7 +82,7 @@ fn cause(error: &reqwest::Error) -> String {
 
 impl HttpClient for HttpOutside {
     fn get(&self, url: &str, deadline: Duration) -> BoxFuture<'static, Result<Posted, String>> {
-        match self.trusting.get_or_init(trusting) {
+        match self.trusting.get_or_init(|| client(native_authorities()).map_err(|error| error.to_string())) {
             Ok(client) => answer(client.get(url).timeout(deadline).header("accept", "application/json")).boxed(),
             Err(why) => std::future::ready(Err(why.clone())).boxed(),
         }

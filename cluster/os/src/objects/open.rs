@@ -14,6 +14,7 @@ use object_store::{BackoffConfig, ObjectStore, RetryConfig};
 
 use super::place::{Kind, StoreLocation};
 use super::transport::Transport;
+use crate::http;
 
 /// Maximum number of retries after a failed request. Callers try again later anyway.
 const RETRIES_MAX: usize = 2;
@@ -24,23 +25,17 @@ const BACKOFF: (Duration, Duration) = (Duration::from_millis(200), Duration::fro
 
 /// Opens the store. Also returns the prefix of all its names.
 pub fn open(place: &StoreLocation, environment: &[(String, String)]) -> Result<(Box<dyn ObjectStore>, Path), String> {
-    let (kind, bucket, prefix) = match place {
+    let (kind, name, prefix) = match place {
         StoreLocation::Directory(path) => return Ok((directory(path)?, Path::default())),
         StoreLocation::Bucket { kind, bucket, prefix } => (*kind, bucket, prefix),
     };
     let prefix = Path::parse(prefix).map_err(|error| error.to_string())?;
-    let transport = Transport::new()?;
-    let store = match kind {
-        Kind::S3 => s3(bucket, environment, transport),
-        Kind::Google => google(bucket, environment, transport),
-        Kind::Azure => azure(bucket, environment, transport),
-    };
     let advice = match kind {
         Kind::S3 => "AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and, unless it is Amazon's, AWS_ENDPOINT",
         Kind::Google => "GOOGLE_SERVICE_ACCOUNT, the path of a service account's JSON file",
         Kind::Azure => "AZURE_STORAGE_ACCOUNT_NAME and AZURE_STORAGE_ACCOUNT_KEY",
     };
-    match store {
+    match bucket(kind, name, environment) {
         Ok(store) => Ok((store, prefix)),
         Err(error) => Err(format!("{place} cannot be used: {error}. Check the environment: {advice}.")),
     }
@@ -60,38 +55,33 @@ fn directory(path: &Directory) -> Result<Box<dyn ObjectStore>, String> {
     Ok(Box::new(store.with_fsync(true)))
 }
 
-fn s3(
-    bucket: &str,
-    environment: &[(String, String)],
-    transport: Transport,
-) -> object_store::Result<Box<dyn ObjectStore>> {
-    let said = settings::<AmazonS3ConfigKey>(environment, "AWS_");
-    let builder = said.fold(AmazonS3Builder::new(), |builder, (key, value)| builder.with_config(key, value));
-    // Removes objects one by one, because some stores with this interface lack bulk removal.
-    let builder = builder.with_bucket_name(bucket).with_disable_bulk_delete(true);
-    Ok(Box::new(builder.with_http_connector(transport).with_retry(retries()).build()?))
-}
-
-fn google(
-    bucket: &str,
-    environment: &[(String, String)],
-    transport: Transport,
-) -> object_store::Result<Box<dyn ObjectStore>> {
-    let said = settings::<GoogleConfigKey>(environment, "GOOGLE_");
-    let builder = said.fold(GoogleCloudStorageBuilder::new(), |builder, (key, value)| builder.with_config(key, value));
-    let builder = builder.with_bucket_name(bucket);
-    Ok(Box::new(builder.with_http_connector(transport).with_retry(retries()).build()?))
-}
-
-fn azure(
-    container: &str,
-    environment: &[(String, String)],
-    transport: Transport,
-) -> object_store::Result<Box<dyn ObjectStore>> {
-    let said = settings::<AzureConfigKey>(environment, "AZURE_");
-    let builder = said.fold(MicrosoftAzureBuilder::new(), |builder, (key, value)| builder.with_config(key, value));
-    let builder = builder.with_container_name(container);
-    Ok(Box::new(builder.with_http_connector(transport).with_retry(retries()).build()?))
+/// Opens a bucket with the builder of its service.
+fn bucket(kind: Kind, name: &str, environment: &[(String, String)]) -> object_store::Result<Box<dyn ObjectStore>> {
+    let transport = Transport { tls: http::tls(http::native_authorities()) };
+    match kind {
+        Kind::S3 => {
+            let settings = settings::<AmazonS3ConfigKey>(environment, "AWS_");
+            let builder =
+                settings.fold(AmazonS3Builder::new(), |builder, (key, value)| builder.with_config(key, value));
+            // Removes objects one by one, because some stores with this interface lack bulk removal.
+            let builder = builder.with_bucket_name(name).with_disable_bulk_delete(true);
+            Ok(Box::new(builder.with_http_connector(transport).with_retry(retries()).build()?))
+        }
+        Kind::Google => {
+            let settings = settings::<GoogleConfigKey>(environment, "GOOGLE_");
+            let builder = settings
+                .fold(GoogleCloudStorageBuilder::new(), |builder, (key, value)| builder.with_config(key, value));
+            Ok(Box::new(builder.with_bucket_name(name).with_http_connector(transport).with_retry(retries()).build()?))
+        }
+        Kind::Azure => {
+            let settings = settings::<AzureConfigKey>(environment, "AZURE_");
+            let builder =
+                settings.fold(MicrosoftAzureBuilder::new(), |builder, (key, value)| builder.with_config(key, value));
+            Ok(Box::new(
+                builder.with_container_name(name).with_http_connector(transport).with_retry(retries()).build()?,
+            ))
+        }
+    }
 }
 
 /// Environment settings with the given prefix that the crate knows. All others belong to other

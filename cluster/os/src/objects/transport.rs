@@ -7,7 +7,6 @@
 //! into memory as a whole.
 
 use std::error::Error as StdError;
-use std::sync::Arc;
 use std::time::Duration;
 
 use http_body_util::{BodyExt, Limited};
@@ -20,7 +19,7 @@ use object_store::client::{
     ClientConfigKey, HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody, HttpResponse,
     HttpResponseBody, HttpService,
 };
-use rustls::{ClientConfig, RootCertStore};
+use rustls::ClientConfig;
 
 /// Maximum time for making a connection, without TLS.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -35,23 +34,7 @@ const ANSWER_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Creates clients that all trust the same certificates.
 #[derive(Debug)]
 pub struct Transport {
-    tls: ClientConfig,
-}
-
-impl Transport {
-    /// Loads the certificates that this machine trusts.
-    ///
-    /// # Errors
-    /// Fails if TLS cannot be set up.
-    pub fn new() -> Result<Self, String> {
-        let mut roots = RootCertStore::empty();
-        // Some machines store broken certificates among the good ones. The broken ones are skipped.
-        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let tls = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-        let tls = tls.map_err(|error| error.to_string())?.with_root_certificates(roots).with_no_client_auth();
-        Ok(Self { tls })
-    }
+    pub tls: ClientConfig,
 }
 
 impl HttpConnector for Transport {
