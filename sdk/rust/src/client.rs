@@ -146,9 +146,8 @@ impl Builder {
         let refuse = |why: String| BuildError::Endpoint { endpoint: endpoint.to_owned(), why };
         match self.protocol {
             Protocol::Http => {
-                let server =
-                    HttpTransport::new(endpoint, &self.authority).map_err(|error| refuse(error.to_string()))?;
-                Ok(Box::new(server.with_key(self.key.clone())))
+                let server = HttpTransport::new(endpoint, &self.authority, self.key.as_deref());
+                Ok(Box::new(server.map_err(|error| refuse(error.to_string()))?))
             }
             Protocol::Quic => {
                 let address = endpoint.parse().map_err(|_| refuse("it is not a socket address".to_owned()))?;
@@ -278,16 +277,6 @@ impl Transport for LazyQuic {
 
     fn settle(&self, decision: DecisionId, outcome: ActionOutcome, deadline: Duration) -> SettleAttempt<'_> {
         Box::pin(async move { self.connected(deadline).await?.settle(decision, outcome, deadline).await })
-    }
-}
-
-impl Transport for HttpTransport {
-    fn decide(&self, actions: Vec<Action>, deadline: Duration) -> Attempt<'_> {
-        Box::pin(async move { HttpTransport::decide(self, &actions, deadline).await })
-    }
-
-    fn settle(&self, decision: DecisionId, outcome: ActionOutcome, deadline: Duration) -> SettleAttempt<'_> {
-        Box::pin(async move { HttpTransport::settle(self, decision, &outcome, deadline).await })
     }
 }
 

@@ -13,11 +13,12 @@ use serde_json::json;
 use serde_json::value::RawValue;
 
 use nethical_protocol::action::{Action, Cost};
-use nethical_protocol::decision::{ActionOutcome, Decision, ItemAnswer, Settlement};
+use nethical_protocol::decision::{ActionOutcome, Decision, ItemAnswer};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::DecisionId;
 
 use crate::error::ClientError;
+use crate::retry::{Attempt, SettleAttempt, Transport};
 use crate::tls::trusting;
 
 /// Time limit for connecting; then the next node is tried.
@@ -141,8 +142,8 @@ struct ItemReply {
 
 impl HttpTransport {
     /// Creates a client for a base address such as `http://127.0.0.1:8101`. With `https://`, the
-    /// listener's certificate must be signed by one of the authorities.
-    pub fn new(base: &str, authorities: &[CertificateDer<'static>]) -> Result<Self, ClientError> {
+    /// listener's certificate must be signed by one of the authorities. `key` is the caller's key.
+    pub fn new(base: &str, authorities: &[CertificateDer<'static>], key: Option<&str>) -> Result<Self, ClientError> {
         let tls = trusting(authorities, None).map_err(ClientError::NotSent)?;
         let client = reqwest::Client::builder()
             .tls_backend_preconfigured(tls)
@@ -159,35 +160,7 @@ impl HttpTransport {
         if !base.starts_with("http://") && !base.starts_with("https://") {
             return Err(ClientError::NotSent(format!("{base:?} is not an http address")));
         }
-        Ok(Self { client, base: base.to_owned(), key: None })
-    }
-
-    /// Adds the key that the listener asks for.
-    pub fn with_key(self, key: Option<String>) -> Self {
-        Self { key: key.map(|key| key.trim().to_owned()), ..self }
-    }
-
-    /// Decides actions. Returns one answer for each, in order.
-    pub async fn decide(&self, actions: &[Action], deadline: Duration) -> Result<Vec<ItemAnswer>, ClientError> {
-        let body = request_body(actions, deadline)?;
-        answers(actions, &self.post("/v1/decisions:batch", body, deadline).await?)
-    }
-
-    /// Settles a reservation. A repeat returns the first settlement.
-    pub async fn settle(
-        &self,
-        decision: DecisionId,
-        outcome: &ActionOutcome,
-        deadline: Duration,
-    ) -> Result<Settlement, ClientError> {
-        let body = match outcome {
-            ActionOutcome::Used(used) => json!({ "used": used.iter().cloned().collect::<BTreeMap<_, _>>() }),
-            ActionOutcome::Released => json!({ "release": true }),
-        };
-        let path = format!("/v1/decisions/{decision}/outcome");
-        let bytes = self.post(&path, body.to_string().into_bytes(), deadline).await?;
-        let read = serde_json::from_slice(&bytes);
-        read.map_err(|error| ClientError::Lost(format!("the answer is not a settlement: {error}")))
+        Ok(Self { client, base: base.to_owned(), key: key.map(|key| key.trim().to_owned()) })
     }
 
     /// Sends a POST, and returns the body of a success.
@@ -198,6 +171,28 @@ impl HttpTransport {
         let status = response.status();
         let bytes = read(response).await?;
         if status == StatusCode::OK { Ok(bytes) } else { Err(refused(status, &bytes)) }
+    }
+}
+
+impl Transport for HttpTransport {
+    fn decide(&self, actions: Vec<Action>, deadline: Duration) -> Attempt<'_> {
+        Box::pin(async move {
+            let body = request_body(&actions, deadline)?;
+            answers(&actions, &self.post("/v1/decisions:batch", body, deadline).await?)
+        })
+    }
+
+    fn settle(&self, decision: DecisionId, outcome: ActionOutcome, deadline: Duration) -> SettleAttempt<'_> {
+        let body = match outcome {
+            ActionOutcome::Used(used) => json!({ "used": BTreeMap::from_iter(used) }),
+            ActionOutcome::Released => json!({ "release": true }),
+        };
+        Box::pin(async move {
+            let path = format!("/v1/decisions/{decision}/outcome");
+            let bytes = self.post(&path, body.to_string().into_bytes(), deadline).await?;
+            let read = serde_json::from_slice(&bytes);
+            read.map_err(|error| ClientError::Lost(format!("the answer is not a settlement: {error}")))
+        })
     }
 }
 
