@@ -232,7 +232,7 @@ fn take(
 
 /// Returns a random duration between half and all of `whole`, so that clients that failed together
 /// do not return together.
-fn jittered(whole: Duration) -> Duration {
+pub(crate) fn jittered(whole: Duration) -> Duration {
     let rng = (uuid::Uuid::now_v7().as_u128() & 0xffff) as u32;
     whole / 2 + whole.mul_f64(f64::from(rng) / f64::from(0x1_0000)) / 2
 }

@@ -111,11 +111,8 @@ fn granted(decision: &Decision, can: &Can) -> Result<Ruling, String> {
 
 /// Returns the obligations that nobody fulfils, in words.
 fn lacking(decision: &Decision, can: &Can) -> Option<String> {
-    let is_met = |duty: &&Obligation| {
-        let id = duty.id.as_str();
-        FULFILLED.contains(&id) || redacts(id) || can.obligations.iter().any(|own| own == id)
-    };
-    let lacking: Vec<&str> = decision.obligations.iter().filter(|duty| !is_met(duty)).map(|duty| &*duty.id).collect();
+    let ids = decision.obligations.iter().map(|duty| duty.id.as_str());
+    let lacking: Vec<&str> = ids.filter(|id| !redacts(id) && !is_met(id, can)).collect();
     (!lacking.is_empty()).then(|| format!("this needs {}, which this caller does not do", lacking.join(" and ")))
 }
 
@@ -124,8 +121,13 @@ fn lacking(decision: &Decision, can: &Can) -> Option<String> {
 pub fn fulfils(obligations: &[Obligation], can: &Can) -> bool {
     obligations.iter().all(|duty| match duty.id.as_str() {
         id if redacts(id) => can.transform,
-        id => FULFILLED.contains(&id) || can.obligations.iter().any(|own| own == id),
+        id => is_met(id, can),
     })
+}
+
+/// True if the cluster or the enforcement point fulfils this obligation.
+fn is_met(id: &str, can: &Can) -> bool {
+    FULFILLED.contains(&id) || can.obligations.iter().any(|own| own == id)
 }
 
 fn unable(lack: &str, why: &str, id: DecisionId) -> String {

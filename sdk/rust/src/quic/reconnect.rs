@@ -1,7 +1,6 @@
 //! Keeps one connection open: connects, waits until it breaks, and reconnects after a jittered
 //! pause.
 
-use std::hash::{BuildHasher as _, RandomState};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -12,6 +11,7 @@ use tokio::time::Instant;
 use nethical_protocol::message::{IdentifyV1, KIND_IDENTIFIED, KIND_IDENTIFY, KIND_PROBLEM, ProblemV1};
 
 use super::stream::Stream;
+use crate::retry::jittered;
 
 /// Number of streams of a connection, so that one agent's slow calls do not block all others.
 const STREAMS: usize = 4;
@@ -133,10 +133,7 @@ fn transient(why: impl ToString) -> ConnectFailure {
     ConnectFailure::Transient(why.to_string())
 }
 
-/// Returns a pause between half and all of the doubling value, so that clients that lost the same
-/// node do not return together.
+/// Returns the pause before the next attempt: exponential backoff with jitter.
 fn pause(failed_in_a_row: u32) -> Duration {
-    let whole = (PAUSE_MIN * (1 << failed_in_a_row.saturating_sub(1).min(8))).min(PAUSE_MAX);
-    let rng = RandomState::new().hash_one(failed_in_a_row) % 1_000;
-    whole / 2 + whole / 2 * rng as u32 / 1_000
+    jittered((PAUSE_MIN * (1 << failed_in_a_row.saturating_sub(1).min(8))).min(PAUSE_MAX))
 }
