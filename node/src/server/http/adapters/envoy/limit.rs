@@ -39,9 +39,7 @@ pub static REQUEST: Layout = Layout(&[(2, &FLAT)]);
 
 /// Counts a request under each of its descriptors.
 pub async fn should_rate_limit(call: Call, request: RateLimitRequest) -> Result<RateLimitResponse, Problem> {
-    if request.descriptors.len() > DESCRIPTORS_MAX {
-        return Err(Problem::new(Code::TooLarge, format!("at most {DESCRIPTORS_MAX} descriptors are accepted")));
-    }
+    check(&request)?;
     let call = Arc::new(call);
     let mut response = RateLimitResponse { overall_code: OK, ..RateLimitResponse::default() };
     let mut wait_ms = None;
@@ -62,6 +60,17 @@ pub async fn should_rate_limit(call: Call, request: RateLimitRequest) -> Result<
         .into_iter()
         .collect();
     Ok(response)
+}
+
+/// Refuses a request that cannot be counted as it is meant, before any of its hits are.
+fn check(request: &RateLimitRequest) -> Result<(), Problem> {
+    if request.descriptors.len() > DESCRIPTORS_MAX {
+        return Err(Problem::new(Code::TooLarge, format!("at most {DESCRIPTORS_MAX} descriptors are accepted")));
+    }
+    if request.descriptors.iter().any(|descriptor| descriptor.is_negative_hits) {
+        return Err(Problem::new(Code::MalformedRequest, "is_negative_hits is not supported: hits are never refunded"));
+    }
+    Ok(())
 }
 
 /// The answer to a request for hits, or the reason why there is none.
@@ -189,4 +198,20 @@ fn status(code: i32, limit: Option<QuotaState>) -> DescriptorStatus {
 #[allow(clippy::disallowed_methods, reason = "the node's outermost layer forgets hits after a moment")]
 fn now() -> Instant {
     Instant::now()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn negative_hits_are_refused_by_name() {
+        let descriptors = vec![RateLimitDescriptor::default(); 2];
+        let mut request = RateLimitRequest { descriptors, ..RateLimitRequest::default() };
+        check(&request).expect("ordinary hits");
+        request.descriptors[1].is_negative_hits = true;
+        let problem = check(&request).expect_err("a refund");
+        assert_eq!(problem.code, Code::MalformedRequest);
+        assert!(problem.detail.contains("is_negative_hits"), "{problem}");
+    }
 }
