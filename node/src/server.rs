@@ -13,7 +13,6 @@ pub mod quic;
 pub mod submit;
 pub mod tls;
 pub mod token;
-mod write_timeout;
 
 #[cfg(test)]
 pub(crate) mod scripted;

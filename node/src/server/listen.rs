@@ -7,6 +7,7 @@
 use std::error::Error;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,6 +28,7 @@ use hyper_util::server::conn::auto;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
+use tokio_io_timeout::TimeoutWriter;
 use tokio_rustls::TlsAcceptor;
 use tower::ServiceExt;
 
@@ -35,7 +37,6 @@ use nethical_env::Scope;
 use super::admission::bans::{Bad, Bans};
 use super::admission::connections::{Buffered, ConnectionPermit, ConnectionTable};
 use super::tls::names_in;
-use super::write_timeout::WriteTimeout;
 use super::{Stop, stopped};
 
 /// Protocols of the listener under TLS (ALPN), the preferred one first.
@@ -198,9 +199,10 @@ impl Host {
     /// Waits for the client's first bytes, and agrees on keys if the listener has TLS.
     async fn begin(&self, mut stream: TcpStream) -> std::io::Result<Begun> {
         let _ = stream.set_nodelay(true);
+        let write_wait = self.options.write_wait;
         let Some(tls) = &self.options.tls else {
             let speaks = speaks(&stream).await?;
-            return if speaks { Ok(Begun::Clear(self.steady(stream))) } else { Ok(Begun::Over) };
+            return if speaks { Ok(Begun::Clear(with_write_timeout(stream, write_wait))) } else { Ok(Begun::Over) };
         };
         let mut first = [0];
         if stream.peek(&mut first).await? == 1 && first[0] != TLS_HANDSHAKE {
@@ -210,12 +212,8 @@ impl Host {
             return Ok(Begun::Over);
         }
         let config = tls.borrow().clone();
-        let secret = TlsAcceptor::from(config).accept(self.steady(stream)).await?;
+        let secret = TlsAcceptor::from(config).accept(with_write_timeout(stream, write_wait)).await?;
         Ok(Begun::Secret(Box::new(secret)))
-    }
-
-    fn steady(&self, stream: TcpStream) -> WriteTimeout<TcpStream> {
-        WriteTimeout::new(stream, self.options.write_wait)
     }
 
     /// Answers requests until the client leaves, rests for too long or has to go, or the node
@@ -251,10 +249,19 @@ impl Host {
     }
 }
 
+/// A stream whose writes fail if the other side takes no byte for a while. Reading is not limited.
+type WriteLimited<T> = Pin<Box<TimeoutWriter<T>>>;
+
+fn with_write_timeout<T: AsyncWrite>(stream: T, wait: Duration) -> WriteLimited<T> {
+    let mut stream = TimeoutWriter::new(stream);
+    stream.set_timeout(Some(wait));
+    Box::pin(stream)
+}
+
 /// The beginning of a connection.
 enum Begun {
-    Clear(WriteTimeout<TcpStream>),
-    Secret(Box<tokio_rustls::server::TlsStream<WriteTimeout<TcpStream>>>),
+    Clear(WriteLimited<TcpStream>),
+    Secret(Box<tokio_rustls::server::TlsStream<WriteLimited<TcpStream>>>),
     /// The client has left, or was told to speak TLS.
     Over,
 }
@@ -371,4 +378,26 @@ fn counted(response: Response, permit: &Arc<ConnectionPermit>, request: Buffered
         response.headers_mut().entry(CONTENT_LENGTH).or_insert(length.into());
     }
     Ok(response)
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::AsyncReadExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_client_that_does_not_read_is_let_go_and_a_slow_one_is_not() {
+        let (near, mut far) = tokio::io::duplex(4);
+        let mut near = with_write_timeout(near, Duration::from_millis(50));
+        let reads = async {
+            let mut bytes = [0; 2];
+            far.read_exact(&mut bytes).await.expect("sent");
+            far.read_exact(&mut bytes).await.expect("sent");
+        };
+        let (written, ()) = tokio::join!(near.write_all(&[7; 8]), reads);
+        written.expect("it reads");
+        let late = near.write_all(&[7]).await.expect_err("it reads no more");
+        assert_eq!(late.kind(), ErrorKind::TimedOut);
+    }
 }

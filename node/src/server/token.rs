@@ -4,6 +4,8 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use subtle::ConstantTimeEq;
+
 use nethical_cluster::api::Service;
 use nethical_protocol::control::Proof;
 use nethical_protocol::control::caller::{Caller, DEVELOPER};
@@ -15,9 +17,8 @@ use nethical_protocol::error::Problem;
 /// `unauthenticated` for an unknown one.
 pub fn caller_of(service: &Arc<dyn Service>, admin_token: Option<&str>, token: &str) -> Result<Caller, Problem> {
     match admin_token {
-        Some(expected) if equal_in_constant_time(token.as_bytes(), expected.as_bytes()) => {
-            Ok(Caller::root("admin-token"))
-        }
+        // The duration does not reveal the first difference. The length is not secret.
+        Some(expected) if bool::from(token.as_bytes().ct_eq(expected.as_bytes())) => Ok(Caller::root("admin-token")),
         _ => service.identify(&Proof::Key(token.to_owned())),
     }
 }
@@ -27,10 +28,4 @@ pub fn caller_of(service: &Arc<dyn Service>, admin_token: Option<&str>, token: &
 pub fn without_token(admin_token: Option<&str>, address: Option<IpAddr>) -> Caller {
     let is_near = address.is_none_or(|address| address.to_canonical().is_loopback());
     if admin_token.is_none() && is_near { Caller::root(DEVELOPER) } else { Caller::public() }
-}
-
-/// Compares in constant time, so that the duration does not reveal the first difference. The length
-/// is not secret.
-fn equal_in_constant_time(left: &[u8], right: &[u8]) -> bool {
-    left.len() == right.len() && left.iter().zip(right).fold(0, |difference, (a, b)| difference | (a ^ b)) == 0
 }

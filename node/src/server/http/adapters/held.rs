@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use percent_encoding::percent_decode_str;
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
 
@@ -108,14 +109,7 @@ impl ProxiedRequest<'_> {
 fn plain_path(given: &str) -> Result<String, Problem> {
     let behind_scheme = given.split_once("://").filter(|_| !given.starts_with('/'));
     let path = behind_scheme.map_or(given, |(_, rest)| rest.find('/').map_or("/", |at| &rest[at..]));
-    let mut parts = path.split('%');
-    let mut bytes = Vec::from(parts.next().unwrap_or_default());
-    for part in parts {
-        match part.get(..2).and_then(|digits| hex::decode(digits).ok()) {
-            Some(byte) => bytes.extend(byte.into_iter().chain(part.bytes().skip(2))),
-            None => bytes.extend("%".bytes().chain(part.bytes())),
-        }
-    }
+    let mut bytes: Vec<u8> = percent_decode_str(path).collect();
     bytes.dedup_by(|next, last| *next == b'/' && *last == b'/');
     let path = String::from_utf8_lossy(&bytes).into_owned();
     match given.contains('#') || path.split(['/', '\\', ';']).any(|part| part == "." || part == "..") {
