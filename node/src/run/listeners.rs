@@ -94,32 +94,18 @@ pub async fn open(
         ..Default::default()
     };
     let serving = listen::serve(listener, routes::router(&http, |_| true), listening, scope.clone(), stop.clone());
-    let mut listeners = vec![scope.spawn(served("http", serving))];
+    let mut listeners = vec![scope.spawn(serving)];
     if let Some(address) = config.health_listen {
         let listener = TcpListener::bind(address).await.with_context(|| format!("port for probes on {address}"))?;
         let options = listen::Options { name: "health", connections_max: PROBES_MAX, ..Default::default() };
         let serving =
             listen::serve(listener, routes::router(&http, routes::is_monitoring), options, scope.clone(), stop.clone());
-        listeners.push(scope.spawn(served("health", serving)));
+        listeners.push(scope.spawn(serving));
     }
     let shown = renewal::Shown { wire, quic: endpoint.clone(), http: tls };
     let machine = handles.machine.clone();
     let note = move |ends_s| machine.note_certificate(ends_s);
     scope.spawn(renewal::keep(config.clone(), files, shown, note));
-    let work_scope = scope.clone();
-    listeners.push(scope.spawn(async move {
-        if let Err(error) =
-            quic::serve(endpoint, quic::Options::default(), (service, admission), work_scope, stop).await
-        {
-            tracing::error!(%error, "the QUIC listener has closed");
-        }
-    }));
+    listeners.push(scope.spawn(quic::serve(endpoint, service, admission, scope.clone(), stop)));
     Ok(listeners)
-}
-
-/// Ends the task of an HTTP port with a word in the log.
-async fn served(name: &str, served: impl Future<Output = std::io::Result<()>>) {
-    if let Err(error) = served.await {
-        tracing::error!(%error, "the {name} listener has closed");
-    }
 }

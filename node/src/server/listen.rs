@@ -114,13 +114,7 @@ pub struct Link {
 }
 
 /// Serves until `stop` turns true, then finishes running requests. Connections run in `scope`.
-pub async fn serve(
-    listener: TcpListener,
-    router: Router,
-    options: Options,
-    scope: Scope,
-    mut stop: Stop,
-) -> std::io::Result<()> {
+pub async fn serve(listener: TcpListener, router: Router, options: Options, scope: Scope, mut stop: Stop) {
     let permits = ConnectionTable::new(options.name, options.connections_max);
     let host = Host { router, options, scope, stop: stop.clone() };
     loop {
@@ -144,7 +138,6 @@ pub async fn serve(
     drop(listener);
     let drained = tokio::time::timeout(host.options.drain_wait, permits.emptied()).await.is_ok();
     tracing::info!(drained, "{} listener closed", host.options.name);
-    Ok(())
 }
 
 /// Waits after an error such as a lack of file descriptors: accepting again at once would
@@ -173,16 +166,13 @@ impl Host {
             () = permit.taken() => return,
             () = stopped(&mut stop) => return,
         };
+        let builder = bounded(&self.scope, self.options.header_wait);
         let served = match begun {
-            Ok(Ok(Begun::Clear(stream))) => {
-                let builder = auto::Builder::new(InScope(self.scope.clone()));
-                self.talk(stream, builder, peer, (&permit, Vec::new())).await
-            }
-            Ok(Ok(Begun::Secret(stream))) => {
+            Ok(Ok(Begun::Clear(stream))) => self.talk(stream, builder, peer, (&permit, Vec::new())).await,
+            Ok(Ok(Begun::Tls(stream))) => {
                 let session = stream.get_ref().1;
                 let names = names_in(session.peer_certificates().unwrap_or_default());
                 let speaks_http2 = session.alpn_protocol() == Some(PROTOCOLS[0]);
-                let builder = auto::Builder::new(InScope(self.scope.clone()));
                 let builder = if speaks_http2 { builder.http2_only() } else { builder.http1_only() };
                 self.talk(*stream, builder, peer, (&permit, names)).await
             }
@@ -212,8 +202,8 @@ impl Host {
             return Ok(Begun::Over);
         }
         let config = tls.borrow().clone();
-        let secret = TlsAcceptor::from(config).accept(with_write_timeout(stream, write_wait)).await?;
-        Ok(Begun::Secret(Box::new(secret)))
+        let stream = TlsAcceptor::from(config).accept(with_write_timeout(stream, write_wait)).await?;
+        Ok(Begun::Tls(Box::new(stream)))
     }
 
     /// Answers requests until the client leaves, rests for too long or has to go, or the node
@@ -230,7 +220,6 @@ impl Host {
         let link =
             Link { address: peer, permit: permit.clone(), names, is_banned: false, has_tls, scope, stop: stop.clone() };
         let service = ConnectionService { router, link, bans: options.bans.clone() };
-        let builder = bounded(builder, options.header_wait);
         let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
         tokio::pin!(connection);
         let over = async {
@@ -261,12 +250,14 @@ fn with_write_timeout<T: AsyncWrite>(stream: T, wait: Duration) -> WriteLimited<
 /// The beginning of a connection.
 enum Begun {
     Clear(WriteLimited<TcpStream>),
-    Secret(Box<tokio_rustls::server::TlsStream<WriteLimited<TcpStream>>>),
+    Tls(Box<tokio_rustls::server::TlsStream<WriteLimited<TcpStream>>>),
     /// The client has left, or was told to speak TLS.
     Over,
 }
 
-fn bounded(mut builder: auto::Builder<InScope>, header_wait: Duration) -> auto::Builder<InScope> {
+/// Returns a builder of connections with the bounds of both versions of HTTP.
+fn bounded(scope: &Scope, header_wait: Duration) -> auto::Builder<InScope> {
+    let mut builder = auto::Builder::new(InScope(scope.clone()));
     builder
         .http1()
         .timer(TokioTimer::new())

@@ -57,25 +57,12 @@ const IDLE_WAIT: Duration = Duration::from_secs(60);
 const SOCKET_BUFFER_BYTES: usize = 4 * 1024 * 1024;
 /// Interval in which a client must send or get something on a stream, or its connection rests.
 const REST_AFTER: Duration = Duration::from_secs(1);
+/// Time for unanswered frames to be answered when the node stops.
+const DRAIN_WAIT: Duration = Duration::from_secs(10);
 /// Close code of an orderly end.
 const CLOSED_ORDERLY: VarInt = VarInt::from_u32(0);
 /// Close code for a client whose permit somebody else needs.
 const CLOSED_FOR_OTHERS: VarInt = VarInt::from_u32(2);
-
-/// The bounds of the listener, and their cost.
-#[derive(Debug, Clone)]
-pub struct Options {
-    /// Maximum number of open connections (about 20 KB each when idle).
-    pub connections_max: usize,
-    /// Time for unanswered frames to be answered when the node stops.
-    pub drain_wait: Duration,
-}
-
-impl Default for Options {
-    fn default() -> Self {
-        Self { connections_max: CONNECTIONS_MAX, drain_wait: Duration::from_secs(10) }
-    }
-}
 
 /// The state that all streams share.
 #[derive(Clone)]
@@ -123,9 +110,9 @@ impl Client {
 /// Opens the endpoint. Port 0 picks a free port, which the endpoint reports.
 pub fn bind(listen: SocketAddr, identity: &Identity) -> anyhow::Result<Endpoint> {
     let config = configured(identity)?;
-    let socket = socket(listen).with_context(|| format!("QUIC listener on {listen}"))?;
     let runtime = Arc::new(quinn::TokioRuntime);
-    Endpoint::new(quinn::EndpointConfig::default(), Some(config), socket, runtime)
+    socket(listen)
+        .and_then(|socket| Endpoint::new(quinn::EndpointConfig::default(), Some(config), socket, runtime))
         .with_context(|| format!("QUIC listener on {listen}"))
 }
 
@@ -137,7 +124,14 @@ pub fn configured(identity: &Identity) -> anyhow::Result<quinn::ServerConfig> {
     let tls = tls::configured(identity, &[ALPN_CLIENT])?;
     let crypto = QuicServerConfig::try_from(tls).context("QUIC's cipher suite")?;
     let mut config = quinn::ServerConfig::with_crypto(Arc::new(crypto));
-    config.transport_config(Arc::new(transport()?));
+    let mut transport = quinn::TransportConfig::default();
+    transport
+        .max_concurrent_bidi_streams(STREAMS_PER_CONNECTION_MAX.into())
+        .max_concurrent_uni_streams(0u32.into())
+        .receive_window(STRANGERS_WINDOW)
+        .datagram_receive_buffer_size(None)
+        .max_idle_timeout(Some(IDLE_WAIT.try_into().context("idle time")?));
+    config.transport_config(Arc::new(transport));
     Ok(config)
 }
 
@@ -153,26 +147,15 @@ fn socket(listen: SocketAddr) -> std::io::Result<std::net::UdpSocket> {
     Ok(socket)
 }
 
-fn transport() -> anyhow::Result<quinn::TransportConfig> {
-    let mut transport = quinn::TransportConfig::default();
-    transport
-        .max_concurrent_bidi_streams(STREAMS_PER_CONNECTION_MAX.into())
-        .max_concurrent_uni_streams(0u32.into())
-        .receive_window(STRANGERS_WINDOW)
-        .datagram_receive_buffer_size(None)
-        .max_idle_timeout(Some(IDLE_WAIT.try_into().context("idle time")?));
-    Ok(transport)
-}
-
 /// Serves until `stop` turns true, then answers the remaining frames and closes the endpoint.
 pub async fn serve(
     endpoint: Endpoint,
-    options: Options,
-    (service, admission): (Arc<dyn Service>, Arc<Admission>),
+    service: Arc<dyn Service>,
+    admission: Arc<Admission>,
     scope: Scope,
     mut stop: Stop,
-) -> anyhow::Result<()> {
-    let permits = ConnectionTable::new("quic", options.connections_max);
+) {
+    let permits = ConnectionTable::new("quic", CONNECTIONS_MAX);
     let (first, strangers_bytes) = (Arc::new(Caller::public()), FairShare::new(STRANGERS_BYTES_MAX));
     let server = QuicServer { service, admission, first, strangers_bytes, scope: scope.clone(), stop: stop.clone() };
     loop {
@@ -187,10 +170,9 @@ pub async fn serve(
         }
     }
     endpoint.set_server_config(None);
-    let drained = tokio::time::timeout(options.drain_wait, permits.emptied()).await.is_ok();
+    let drained = tokio::time::timeout(DRAIN_WAIT, permits.emptied()).await.is_ok();
     endpoint.close(CLOSED_ORDERLY, b"stopping");
     tracing::info!(drained, "quic listener closed");
-    Ok(())
 }
 
 /// Gives a client a permit, or refuses it. If the listener is crowded, a client must first prove
@@ -242,7 +224,8 @@ async fn handshake(server: QuicServer, incoming: Incoming, permit: Arc<Connectio
 /// Fails if the node cannot know at present who has which rights. A client that comes back may
 /// succeed.
 fn first_caller(server: &QuicServer, connection: &Connection) -> Result<Caller, Problem> {
-    let names = certificate_names(connection);
+    let chain = connection.peer_identity().and_then(|chain| chain.downcast::<Vec<CertificateDer<'static>>>().ok());
+    let names = chain.map(|chain| tls::names_in(&chain)).unwrap_or_default();
     if names.is_empty() {
         return Ok(token::without_token(
             server.admission.settings.admin_token.as_deref(),
@@ -253,12 +236,6 @@ fn first_caller(server: &QuicServer, connection: &Connection) -> Result<Caller, 
         Err(problem) if problem.code.class() != Class::Retry => Ok(Caller::public()),
         known => known,
     }
-}
-
-/// Returns the names in the client's certificate; none if it has shown none.
-fn certificate_names(connection: &Connection) -> Vec<String> {
-    let chain = connection.peer_identity().and_then(|chain| chain.downcast::<Vec<CertificateDer<'static>>>().ok());
-    chain.map(|chain| tls::names_in(&chain)).unwrap_or_default()
 }
 
 /// Lets a connection work while something moves on its streams. Returns if its address is banned,

@@ -61,7 +61,7 @@ fn quic_server(script: Arc<Scripted>, scope: &Scope, stop: super::Stop) -> (Stri
     let identity = Identity { chain: vec![certificate.clone()], key: key.into(), authorities: Vec::new() };
     let endpoint = quic::bind(listen, &identity).expect("bind");
     let address = endpoint.local_addr().expect("bound").to_string();
-    scope.spawn(quic::serve(endpoint, quic::Options::default(), (script, admission(None)), scope.clone(), stop));
+    scope.spawn(quic::serve(endpoint, script, admission(None), scope.clone(), stop));
     (address, certificate)
 }
 

@@ -36,7 +36,7 @@ struct Rig {
     address: std::net::SocketAddr,
     script: Arc<Scripted>,
     stop: watch::Sender<bool>,
-    served: tokio::task::JoinHandle<std::io::Result<()>>,
+    served: tokio::task::JoinHandle<()>,
 }
 
 /// A complete response.

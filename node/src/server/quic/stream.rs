@@ -43,12 +43,11 @@ const FAREWELL_WAIT: Duration = Duration::from_secs(1);
 const CLOSED_FOR_FRAMING: VarInt = VarInt::from_u32(1);
 
 /// Serves a stream to its end.
-pub(super) async fn run(server: QuicServer, client: Arc<Client>, send: SendStream, receive: RecvStream) {
+pub(super) async fn run(server: QuicServer, client: Arc<Client>, mut send: SendStream, receive: RecvStream) {
     let (connection, mut stop) = (&client.connection, server.stop.clone());
     let user = Arc::new(Mutex::new(server.user(server.first.clone(), connection)));
     let frames = frames(receive, user.clone());
     tokio::pin!(frames);
-    let mut writer = Writer { send };
     let mut in_flight = FuturesUnordered::new();
     let mut broken: Option<Problem> = None;
     loop {
@@ -58,7 +57,7 @@ pub(super) async fn run(server: QuicServer, client: Arc<Client>, send: SendStrea
                 while out.len() < WRITE_BYTES_MAX && let Some(Some(more)) = in_flight.next().now_or_never() {
                     out.extend_from_slice(&more);
                 }
-                writer.write(&out).await
+                write(&mut send, &out).await
             }
             frame = frames.next(), if in_flight.len() < FRAMES_IN_FLIGHT_MAX => match frame {
                 Some(Ok(frame)) => {
@@ -85,43 +84,37 @@ pub(super) async fn run(server: QuicServer, client: Arc<Client>, send: SendStrea
     }
     if let Some(problem) = &broken {
         user.lock().api.trace(problem, "", ("", ""));
-        writer.write(&problem_frame(0, problem)).await;
+        write(&mut send, &problem_frame(0, problem)).await;
     }
     while let Some(answer) = in_flight.next().await {
-        if !writer.write(&answer).await {
+        if !write(&mut send, &answer).await {
             return;
         }
     }
-    writer.finish().await;
+    // Wait briefly until the client has received everything.
+    if send.finish().is_ok() {
+        let _ = tokio::time::timeout(FAREWELL_WAIT, send.stopped()).await;
+    }
     if let Some(problem) = broken {
         connection.close(CLOSED_FOR_FRAMING, problem.code.as_str().as_bytes());
     }
 }
 
-struct Writer {
-    send: SendStream,
+/// Writes bytes. Returns false if the client is gone.
+async fn write(send: &mut SendStream, bytes: &[u8]) -> bool {
+    matches!(tokio::time::timeout(WRITE_WAIT, send.write_all(bytes)).await, Ok(Ok(())))
 }
 
-impl Writer {
-    /// Writes bytes. Returns false if the client is gone.
-    async fn write(&mut self, bytes: &[u8]) -> bool {
-        matches!(tokio::time::timeout(WRITE_WAIT, self.send.write_all(bytes)).await, Ok(Ok(())))
-    }
-
-    /// Ends the stream, and waits briefly until the client has received everything.
-    async fn finish(&mut self) {
-        if self.send.finish().is_ok() {
-            let _ = tokio::time::timeout(FAREWELL_WAIT, self.send.stopped()).await;
-        }
-    }
+/// Returns the problem of a frame whose body is not the expected message.
+fn malformed_body(expected: &str, error: impl std::fmt::Display) -> Problem {
+    Problem::new(Code::MalformedFrame, format!("the body is not {expected}: {error}"))
 }
 
 /// Reads the client's key. Later frames of the stream ask in its name. After a refused key, the
 /// stream has the rights that it had.
 fn identify(server: &QuicServer, client: &Client, frame: &Frame, user: &Mutex<User>) -> Result<Vec<u8>, Problem> {
     let (admission, address) = (&server.admission, client.connection.remote_address().ip());
-    let key = IdentifyV1::from_bytes(&frame.body)
-        .map_err(|error| Problem::new(Code::MalformedFrame, format!("the body is not an IdentifyV1: {error}")));
+    let key = IdentifyV1::from_bytes(&frame.body).map_err(|error| malformed_body("an IdentifyV1", error));
     let admin_token = admission.settings.admin_token.as_deref();
     let mut caller = key.and_then(|IdentifyV1 { key }| token::caller_of(&server.service, admin_token, &key));
     if admission.bans.is_banned(address) && !caller.as_ref().is_ok_and(|caller| admission.passes_bans(caller)) {
@@ -149,11 +142,7 @@ async fn answer(api: Authorized, frame: Frame, early: Option<Result<Vec<u8>, Pro
     };
     let span = if frame.kind == KIND_DECIDE { traces::request(&Default::default()) } else { Span::none() };
     match api.run("", work).instrument(span).await {
-        Ok((kind, body)) => {
-            let mut out = Vec::new();
-            encode_into(&mut out, kind, frame.number, &body);
-            out
-        }
+        Ok((kind, body)) => encoded(kind, frame.number, &body),
         Err(problem) => problem_frame(frame.number, &problem),
     }
 }
@@ -161,8 +150,8 @@ async fn answer(api: Authorized, frame: Frame, early: Option<Result<Vec<u8>, Pro
 /// Settles the outcome of a reservation. A service that exceeds the client's deadline may still
 /// have done it.
 async fn settle(api: &Authorized, frame: &Frame) -> Result<Vec<u8>, Problem> {
-    let SettleV1 { deadline_ms, decision, outcome } = SettleV1::from_bytes(&frame.body)
-        .map_err(|error| Problem::new(Code::MalformedFrame, format!("the body is not a SettleV1: {error}")))?;
+    let SettleV1 { deadline_ms, decision, outcome } =
+        SettleV1::from_bytes(&frame.body).map_err(|error| malformed_body("a SettleV1", error))?;
     let deadline = submit::deadline(Some(deadline_ms).filter(|ms| *ms > 0));
     let settled = tokio::time::timeout(deadline, api.settle(decision, outcome.checked()?)).await;
     let late =
@@ -171,8 +160,8 @@ async fn settle(api: &Authorized, frame: &Frame) -> Result<Vec<u8>, Problem> {
 }
 
 async fn decide(api: &Authorized, frame: &Frame) -> Result<Vec<u8>, Problem> {
-    let DecideV1 { deadline_ms, actions } = DecideV1::from_bytes(&frame.body)
-        .map_err(|error| Problem::new(Code::MalformedFrame, format!("the body is not a DecideV1: {error}")))?;
+    let DecideV1 { deadline_ms, actions } =
+        DecideV1::from_bytes(&frame.body).map_err(|error| malformed_body("a DecideV1", error))?;
     if actions.len() > BATCH_ACTIONS_MAX {
         let detail = format!("{} actions; at most {BATCH_ACTIONS_MAX} are accepted in one frame", actions.len());
         return Err(Problem::new(Code::TooLarge, detail));
@@ -197,7 +186,11 @@ fn identified(action: Action) -> Action {
 
 fn problem_frame(number: u32, problem: &Problem) -> Vec<u8> {
     metrics::count_problem(problem.code);
+    encoded(KIND_PROBLEM, number, &ProblemV1 { problem: problem.clone() }.to_bytes())
+}
+
+fn encoded(kind: u16, number: u32, body: &[u8]) -> Vec<u8> {
     let mut out = Vec::new();
-    encode_into(&mut out, KIND_PROBLEM, number, &ProblemV1 { problem: problem.clone() }.to_bytes());
+    encode_into(&mut out, kind, number, body);
     out
 }

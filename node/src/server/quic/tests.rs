@@ -19,7 +19,7 @@ use nethical_protocol::frame::{self, HEADER_BYTES, decode_header};
 use nethical_protocol::limits::{BATCH_ACTIONS_MAX, FRAME_BYTES_MAX};
 use nethical_protocol::message::*;
 
-use super::{Options, bind, serve};
+use super::{bind, serve};
 use crate::certs::Identity;
 use crate::server::admission::cpu::Account;
 use crate::server::admission::{Admission, Settings};
@@ -31,7 +31,7 @@ struct Rig {
     connection: Connection,
     _client: Endpoint,
     stop: watch::Sender<bool>,
-    served: tokio::task::JoinHandle<anyhow::Result<()>>,
+    served: tokio::task::JoinHandle<()>,
 }
 
 async fn rig(script: Arc<Scripted>) -> Rig {
@@ -47,7 +47,7 @@ async fn rig_with(script: Arc<Scripted>, admission: Arc<Admission>) -> Rig {
     let address = endpoint.local_addr().expect("bound");
     let (stop, stopping) = watch::channel(false);
     let scope = Scope::new([7; 32]);
-    let served = scope.spawn(serve(endpoint, Options::default(), (script, admission), scope.clone(), stopping));
+    let served = scope.spawn(serve(endpoint, script, admission, scope.clone(), stopping));
     let client = Endpoint::client("127.0.0.1:0".parse().expect("address")).expect("client");
     let connection = client
         .connect_with(client_config(certificate, ALPN_CLIENT), address, "localhost")
@@ -274,7 +274,7 @@ async fn a_stop_closes_clients_and_ends_the_listener() {
     rig.stop.send(true).expect("the listener listens");
     let closed = rig.connection.closed().await;
     assert!(matches!(closed, quinn::ConnectionError::ApplicationClosed(_)), "{closed:?}");
-    rig.served.await.expect("no panic").expect("an orderly end");
+    rig.served.await.expect("an orderly end");
 }
 
 #[tokio::test]

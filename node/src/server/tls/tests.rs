@@ -106,13 +106,7 @@ async fn the_quic_listener_knows_the_same_certificates() {
     let endpoint = quic::bind("127.0.0.1:0".parse().expect("address"), &identity(&ca)).expect("bound");
     let address = endpoint.local_addr().expect("bound");
     let script = Scripted::deciding(vec![Ok(decision("a"))]);
-    scope.spawn(quic::serve(
-        endpoint,
-        quic::Options::default(),
-        (script, admission(Some("sesame"))),
-        scope.clone(),
-        stopping,
-    ));
+    scope.spawn(quic::serve(endpoint, script, admission(Some("sesame")), scope.clone(), stopping));
     for (uri, is_known) in [("spiffe://zoo/agent.airline", true), ("spiffe://zoo/nobody", false)] {
         let (certificate_chain, key) = workload(&ca, uri);
         let certificate = Some(ClientIdentity { certificate_chain, key });

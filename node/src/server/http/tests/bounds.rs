@@ -186,7 +186,7 @@ async fn a_stop_closes_idle_connections_and_ends_the_listener() {
     idle.write_all(b"GET /livez HTTP/1.1\r\nhost: x\r\n\r\n").await.expect("written");
     read_response(&mut idle).await;
     rig.stop.send(true).expect("the listener listens");
-    rig.served.await.expect("no panic").expect("an orderly end");
+    rig.served.await.expect("an orderly end");
     assert_eq!(idle.read(&mut [0; 1]).await.expect("closed"), 0);
     assert!(TcpStream::connect(rig.address).await.is_err(), "nobody listens any more");
 }

@@ -207,7 +207,7 @@ async fn a_node_that_stops_ends_its_tails_and_is_not_held_up() {
     assert_eq!(events.event().await, None, "a whole body");
     let (opcode, payload) = socket.frame().await.expect("a frame");
     assert_eq!((opcode, &payload[..2]), (8, &1001u16.to_be_bytes()[..]), "going away");
-    rig.served.await.expect("no panic").expect("the listener is closed");
+    rig.served.await.expect("the listener is closed");
 }
 
 #[tokio::test]
