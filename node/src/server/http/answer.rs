@@ -12,9 +12,9 @@ use nethical_protocol::decision::peek::{DryRunAnswer, Peek};
 use nethical_protocol::decision::{
     AgentStatus, Decision, ItemAnswer, LimitMode, QuotaState, RESET_NEVER_S, Reason, Verdict,
 };
-use nethical_protocol::error::{Class, Code, Problem};
+use nethical_protocol::error::Class;
 
-use super::call::{Handled, Reply};
+use super::call::{Handled, Reply, retry_after_s};
 use super::problem::{self, Document};
 use crate::server::submit::Answer;
 
@@ -97,7 +97,7 @@ pub fn single<T: Serialize>(
         Ok(decision) => decided(decision, strict, &body(decision))?,
         Err(refusal) => problem::reply(refusal, &answer.request_id),
     };
-    Ok(finished(reply, strict, echo))
+    Ok(with_preference(reply.header("x-request-id", echo), strict))
 }
 
 /// Replies to one dry run.
@@ -106,11 +106,11 @@ pub fn peeked(answer: &DryRunAnswer, strict: bool, echo: &str) -> Handled {
         Ok(peek) => decided(peek, strict, peek)?,
         Err(refusal) => problem::reply(refusal, &answer.request_id),
     };
-    Ok(finished(reply, strict, echo))
+    Ok(with_preference(reply.header("x-request-id", echo), strict))
 }
 
-fn finished(reply: Reply, strict: bool, echo: &str) -> Reply {
-    let reply = reply.header("x-request-id", echo);
+/// Confirms the preference for strict statuses (RFC 7240).
+fn with_preference(reply: Reply, strict: bool) -> Reply {
     if strict { reply.header("preference-applied", "status=strict") } else { reply }
 }
 
@@ -128,9 +128,10 @@ fn decided<'a>(said: impl Into<AnswerBody<'a>>, strict: bool, body: &impl Serial
         (StatusCode::TOO_MANY_REQUESTS, _) => {
             let violated = said.quota.iter().filter(|quota| quota.violated && quota.mode == LimitMode::Enforce);
             let violated: Vec<&str> = violated.map(|quota| quota.limit.as_str()).collect();
-            document(body, problem::quota_members(&violated))?
+            problem::denial(body, "quota-exceeded", status, &violated)?
         }
-        (StatusCode::FORBIDDEN, Some(rule)) => document(body, problem::abnormal_members(rule))?,
+        // The draft has 429 for this type, but waiting does not help: the agent needs a release.
+        (StatusCode::FORBIDDEN, Some(rule)) => problem::denial(body, "abnormal-usage-detected", status, &[rule])?,
         _ => Reply::json(body)?,
     };
     Ok(with_quota(reply.status(status), said))
@@ -143,21 +144,10 @@ fn abnormal(said: AnswerBody<'_>) -> Option<&str> {
     (said.state == AgentStatus::Quarantined).then_some(rule.detail.as_str())
 }
 
-/// Builds a problem document from a decision: the members of both.
-fn document<const N: usize>(body: &impl Serialize, of_document: [(&'static str, serde_json::Value); N]) -> Handled {
-    let body = serde_json::to_value(body).map_err(|error| Problem::new(Code::Internal, error.to_string()))?;
-    let serde_json::Value::Object(mut members) = body else { return Reply::json(&body) };
-    for (name, value) in of_document {
-        members.entry(name).or_insert(value);
-    }
-    let text = serde_json::to_vec(&members).expect("a map of JSON values serialises");
-    Ok(Reply::text("application/problem+json", text))
-}
-
 /// Replies to a batch, in the order of the request.
 pub fn batch(answers: &[Answer], strict: bool) -> Handled {
     let reply = Reply::json(&Batch { answers: answers.iter().map(|answer| item(answer, strict)).collect() })?;
-    Ok(if strict { reply.header("preference-applied", "status=strict") } else { reply })
+    Ok(with_preference(reply, strict))
 }
 
 fn blank(request_id: &str, status: u16) -> BatchItem<'_> {
@@ -183,7 +173,7 @@ fn item(answer: &Answer, strict: bool) -> BatchItem<'_> {
 /// Adds RateLimit, RateLimit-Policy and Retry-After. Omits limits that refuse nothing, because
 /// clients stop when a limit has nothing left.
 fn with_quota(mut reply: Reply, said: AnswerBody<'_>) -> Reply {
-    let wait_s = said.retry_after_ms.map(|wait_ms| wait_ms.div_ceil(1_000).max(1));
+    let wait_s = said.retry_after_ms.map(retry_after_s);
     let enforced: Vec<&QuotaState> = said.quota.iter().filter(|quota| quota.mode.is_enforce()).collect();
     if !enforced.is_empty() {
         let join =
@@ -192,10 +182,7 @@ fn with_quota(mut reply: Reply, said: AnswerBody<'_>) -> Reply {
             .header("ratelimit", &join(&|quota| rate_limit(quota, wait_s)))
             .header("ratelimit-policy", &join(&rate_limit_policy));
     }
-    match wait_s {
-        Some(wait_s) => reply.header("retry-after", &wait_s.to_string()),
-        None => reply,
-    }
+    reply.retry_after(said.retry_after_ms)
 }
 
 /// Formats a quota as `"per-minute";r=12;t=30`. The `t` of a violated limit is never later than
@@ -245,7 +232,7 @@ mod tests {
         }
         assert_eq!(status_of(&over_quota(), true).as_u16(), 429);
         let reply = decided(&over_quota(), true, &over_quota()).expect("it serialises");
-        let body: serde_json::Value = serde_json::from_slice(reply.body()).expect("JSON");
+        let body: serde_json::Value = serde_json::from_slice(&reply.body()).expect("JSON");
         assert_eq!(body["violated-policies"], serde_json::json!(["per-minute"]));
         assert_eq!(body["type"], "https://iana.org/assignments/http-problem-types#quota-exceeded");
         assert_eq!(body["verdict"], "block", "the decision is all there");
@@ -258,7 +245,7 @@ mod tests {
     fn an_agent_that_is_held_for_what_it_did_is_told_so_by_type() {
         let body = |decision: &Decision| -> serde_json::Value {
             let reply = denied(decision, "r").expect("it serialises");
-            serde_json::from_slice(reply.body()).expect("JSON")
+            serde_json::from_slice(&reply.body()).expect("JSON")
         };
         let reason = |code: &str, detail: &str| Reason { code: code.to_owned(), detail: detail.to_owned() };
         let mut held = with_verdict(Verdict::Block);
@@ -277,7 +264,7 @@ mod tests {
             assert_eq!(body(&other)["type"], serde_json::Value::Null, "{other:?}");
         }
         let plain = decided(&held, false, &held).expect("it serialises");
-        let plain: serde_json::Value = serde_json::from_slice(plain.body()).expect("JSON");
+        let plain: serde_json::Value = serde_json::from_slice(&plain.body()).expect("JSON");
         assert_eq!(plain["type"], serde_json::Value::Null, "others did not ask for statuses");
     }
 

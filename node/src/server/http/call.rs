@@ -6,9 +6,8 @@ use axum::body::Body;
 use axum::extract::ws::WebSocketUpgrade;
 use axum::extract::{FromRequest, FromRequestParts, RawPathParams, Request};
 use axum::http::header::{CONTENT_TYPE, UPGRADE};
-use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
-use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -102,72 +101,66 @@ impl<S: Sync> FromRequest<S> for Call {
 /// The result of a handler.
 pub type Handled = Result<Reply, Problem>;
 
-/// A reply, before it becomes a response.
-pub struct Reply {
-    status: StatusCode,
-    headers: Vec<(HeaderName, HeaderValue)>,
-    content_type: &'static str,
-    body: Bytes,
-    live: Option<Response>,
-}
+/// A response of a handler.
+pub struct Reply(Response);
 
 impl Reply {
     /// Creates a JSON reply with status 200.
     pub fn json<T: Serialize>(value: &T) -> Handled {
         let body = serde_json::to_vec(value).map_err(|error| Problem::new(Code::Internal, error.to_string()))?;
-        Ok(Self {
-            status: StatusCode::OK,
-            headers: Vec::new(),
-            content_type: "application/json",
-            body: body.into(),
-            live: None,
-        })
+        Ok(Self::text("application/json", body))
     }
 
     /// Creates a text reply with status 200.
-    pub fn text(content_type: &'static str, text: impl Into<Bytes>) -> Self {
-        Self { status: StatusCode::OK, headers: Vec::new(), content_type, body: text.into(), live: None }
+    pub fn text(content_type: &'static str, text: impl Into<Body>) -> Self {
+        let mut response: Response = Response::new(text.into());
+        response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
+        Self(response)
     }
 
-    /// Creates a reply from a streaming response. Headers can be added.
+    /// Creates a reply from a response that a library has made.
     pub fn live(response: Response) -> Self {
-        Self { status: response.status(), live: Some(response), ..Self::text("", "") }
+        Self(response)
     }
 
-    /// Returns the reply's body.
+    /// Returns the body of a reply that is not a stream.
     #[cfg(test)]
-    pub fn body(&self) -> &[u8] {
-        &self.body
+    pub fn body(self) -> bytes::Bytes {
+        let body = futures::FutureExt::now_or_never(axum::body::to_bytes(self.0.into_body(), usize::MAX));
+        body.expect("it is not a stream").expect("it is in memory")
     }
 
     /// Sets the status.
     pub fn status(mut self, status: StatusCode) -> Self {
-        self.status = status;
+        *self.0.status_mut() = status;
         self
     }
 
     /// Adds a header. Ignores values that a header cannot hold.
     pub fn header(mut self, name: &'static str, value: &str) -> Self {
         if let Ok(value) = HeaderValue::from_str(value) {
-            self.headers.push((HeaderName::from_static(name), value));
+            self.0.headers_mut().insert(name, value);
         }
         self
     }
+
+    /// Adds the header Retry-After, if there is a time to wait.
+    pub fn retry_after(self, wait_ms: Option<u64>) -> Self {
+        match wait_ms {
+            Some(wait_ms) => self.header("retry-after", &retry_after_s(wait_ms).to_string()),
+            None => self,
+        }
+    }
+}
+
+/// Rounds a wait up to the whole seconds of Retry-After, at least one.
+pub fn retry_after_s(wait_ms: u64) -> u64 {
+    wait_ms.div_ceil(1_000).max(1)
 }
 
 impl IntoResponse for Reply {
     fn into_response(self) -> Response {
-        let whole = |body| {
-            let mut response = Response::new(Body::from(body));
-            response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(self.content_type));
-            response
-        };
-        let mut response = self.live.unwrap_or_else(|| whole(self.body));
-        *response.status_mut() = self.status;
-        for (name, value) in self.headers {
-            response.headers_mut().insert(name, value);
-        }
-        response
+        self.0
     }
 }
 
@@ -208,6 +201,11 @@ impl Call {
     /// Returns the tenant that a request means if it names none.
     pub fn own_tenant(&self) -> Option<&str> {
         self.caller.tenant.as_deref()
+    }
+
+    /// Returns a header, if it is there and printable.
+    pub fn header(&self, name: &str) -> Option<&str> {
+        self.headers.get(name)?.to_str().ok()
     }
 
     /// Returns a path parameter, which the route must have.

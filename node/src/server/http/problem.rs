@@ -3,12 +3,13 @@
 
 use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use utoipa::ToSchema;
 
 use nethical_protocol::error::{Class, Code, Problem};
 use nethical_protocol::ids::DecisionId;
 
-use super::call::Reply;
+use super::call::{Handled, Reply};
 
 /// Default wait for problems of class retry.
 const RETRY_AFTER_DEFAULT_MS: u64 = 1_000;
@@ -24,27 +25,19 @@ fn kind_of(code: Code) -> String {
     }
 }
 
-/// Returns the members that turn a refusal by limits into a problem document, for callers that
-/// prefer strict statuses.
-pub fn quota_members(limits: &[&str]) -> [(&'static str, serde_json::Value); 4] {
-    [
-        ("type", format!("{REGISTERED}quota-exceeded").into()),
-        ("title", "Quota exceeded".into()),
-        ("status", 429.into()),
-        ("violated-policies", limits.into()),
-    ]
-}
-
-/// Returns the members that turn a denial by automatic quarantine into a problem document. The
-/// status is that of the verdict instead of the draft's 429: the agent needs a release, waiting
-/// does not help.
-pub fn abnormal_members(rule: &str) -> [(&'static str, serde_json::Value); 4] {
-    [
-        ("type", format!("{REGISTERED}abnormal-usage-detected").into()),
-        ("title", "Abnormal usage detected".into()),
-        ("status", 403.into()),
-        ("violated-policies", vec![rule].into()),
-    ]
+/// Replies with a denial as a problem document of a registered type. It has the fields of both.
+pub fn denial(decision: &impl Serialize, kind: &str, status: StatusCode, violated: &[&str]) -> Handled {
+    let decision = serde_json::to_value(decision).map_err(|error| Problem::new(Code::Internal, error.to_string()))?;
+    let Value::Object(mut fields) = decision else { return Reply::json(&decision) };
+    for (name, value) in [
+        ("type", Value::from(format!("{REGISTERED}{kind}"))),
+        ("title", title(kind).into()),
+        ("status", status.as_u16().into()),
+        ("violated-policies", violated.into()),
+    ] {
+        fields.entry(name).or_insert(value);
+    }
+    Ok(Reply::text("application/problem+json", Value::Object(fields).to_string()))
 }
 
 /// A problem document. `code`, `class`, `request_id`, `advice` and `retry_after_ms` extend RFC
@@ -85,7 +78,7 @@ impl Document {
         let wait = problem.retry_after_ms.or((code.class() == Class::Retry).then_some(RETRY_AFTER_DEFAULT_MS));
         Self {
             kind: kind_of(code),
-            title: title(code),
+            title: title(code.as_str()),
             status: code.status(),
             detail: problem.detail.clone(),
             code,
@@ -103,19 +96,13 @@ pub fn reply(problem: &Problem, request_id: &str) -> Reply {
     let document = Document::new(problem, request_id);
     let body = serde_json::to_vec(&document).expect("a struct of texts and numbers serialises");
     let status = StatusCode::from_u16(document.status).expect("codes have valid statuses");
-    let mut reply = Reply::text("application/problem+json", body).status(status);
-    if let Some(wait_ms) = document.retry_after_ms {
-        reply = reply.header("retry-after", &wait_ms.div_ceil(1_000).max(1).to_string());
-    }
-    if problem.code == Code::Unauthenticated {
-        reply = reply.header("www-authenticate", "Bearer");
-    }
-    reply
+    let reply = Reply::text("application/problem+json", body).status(status).retry_after(document.retry_after_ms);
+    if problem.code == Code::Unauthenticated { reply.header("www-authenticate", "Bearer") } else { reply }
 }
 
 /// Turns a code into a title: `too-large` → `Too large`.
-fn title(code: Code) -> String {
-    let words = code.as_str().replace('-', " ");
+fn title(code: &str) -> String {
+    let words = code.replace('-', " ");
     let mut letters = words.chars();
     letters.next().map(|first| first.to_ascii_uppercase()).into_iter().chain(letters).collect()
 }

@@ -8,8 +8,6 @@ use std::convert::Infallible;
 
 use axum::body::Body;
 use axum::extract::ws::WebSocketUpgrade;
-use axum::http::HeaderValue;
-use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use axum::response::Response;
 use futures::stream;
 
@@ -53,10 +51,10 @@ pub async fn tail(call: Call) -> Handled {
     let (socket, permits) = (call.socket.transpose()?, (permit, call.link.permit.work()));
     let follow =
         Follow::begin(call.api, query, call.correlation, Pace::default(), call.link.stop.clone(), permits).await?;
-    Ok(Reply::live(match socket {
-        Some(upgrade) => over_socket(upgrade, follow, call.link),
+    Ok(match socket {
+        Some(upgrade) => Reply::live(over_socket(upgrade, follow, call.link)),
         None => events(follow),
-    }))
+    })
 }
 
 /// Parses the query like `GET /v1/audit/entries`, oldest entry first. The last event's id overrides
@@ -80,18 +78,14 @@ fn full() -> Problem {
 }
 
 /// Streams events as the client reads them: a client that does not read causes no queries.
-fn events(follow: Follow) -> Response {
+fn events(follow: Follow) -> Reply {
     let chunks = stream::unfold(follow, |mut follow| async {
         let event = follow.next().await?;
         Some((Ok::<_, Infallible>(event.to_sse()), follow))
     });
-    let mut response = Response::new(Body::from_stream(chunks));
-    let headers = response.headers_mut();
-    headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
-    headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    let reply = Reply::text("text/event-stream", Body::from_stream(chunks)).header("cache-control", "no-store");
     // Buffering proxies would delay events.
-    headers.insert("x-accel-buffering", HeaderValue::from_static("no"));
-    response
+    reply.header("x-accel-buffering", "no")
 }
 
 /// Runs the tail in the node's scope. axum waits for the upgrade in a task of its own, which only

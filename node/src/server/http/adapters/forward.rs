@@ -86,12 +86,8 @@ pub async fn auth(call: Call) -> Handled {
         _ => (StatusCode::FORBIDDEN, None),
     };
     let decision = ruled.answer.result.map(|decision| decision.decision_id.to_string()).unwrap_or_default();
-    let reply =
-        Reply::text("text/plain; charset=utf-8", ruled.text).status(status).header("x-nethical-decision", &decision);
-    Ok(match wait_ms {
-        Some(ms) => reply.header("retry-after", &ms.div_ceil(1_000).max(1).to_string()),
-        None => reply,
-    })
+    let reply = Reply::text("text/plain; charset=utf-8", ruled.text).status(status);
+    Ok(reply.header("x-nethical-decision", &decision).retry_after(wait_ms))
 }
 
 fn text(value: &HeaderValue) -> Option<&str> {

@@ -82,10 +82,9 @@ async fn judge(call: &Call, kind: &str, name: &str) -> Handled {
     let body = fields.take("body");
     fields.end()?;
     let body = body.ok_or_else(|| missing("body"))?;
-    let named = call.headers.get("x-agent-id").and_then(|value| value.to_str().ok());
     let line = Line {
         tenant: tenant.as_deref().unwrap_or_default(),
-        agent_id: named.or(agent.as_deref()).unwrap_or(UNNAMED),
+        agent_id: call.header("x-agent-id").or(agent.as_deref()).unwrap_or(UNNAMED),
         kind,
         name,
         args: Some(body),

@@ -5,6 +5,7 @@
 
 use bytes::Bytes;
 use serde::Serialize;
+use serde_json::json;
 use serde_json::value::{RawValue, to_raw_value};
 
 use nethical_protocol::api::EntryView;
@@ -58,7 +59,7 @@ impl Event {
     fn parts(&self) -> (&'static str, Option<&str>, Option<Box<RawValue>>) {
         match self {
             Self::Entry { id, entry } => ("entry", Some(id), Some(raw(entry))),
-            Self::Incomplete { id, groups } => ("incomplete", Some(id), Some(raw(&Silent { groups }))),
+            Self::Incomplete { id, groups } => ("incomplete", Some(id), Some(raw(&json!({ "partitions": groups })))),
             Self::Alive { id } => ("alive", Some(id), None),
             Self::Problem(document) => ("problem", None, Some(raw(document))),
         }
@@ -76,12 +77,6 @@ struct Frame<'a> {
     data: Option<Box<RawValue>>,
 }
 
-#[derive(Serialize)]
-struct Silent<'a> {
-    #[serde(rename = "partitions")]
-    groups: &'a [u32],
-}
-
 fn raw(value: &impl Serialize) -> Box<RawValue> {
     to_raw_value(value).expect(SERIALISES)
 }
@@ -89,7 +84,6 @@ fn raw(value: &impl Serialize) -> Box<RawValue> {
 #[cfg(test)]
 mod tests {
     use nethical_protocol::error::{Code, Problem};
-    use serde_json::json;
 
     use super::*;
     use crate::server::scripted::entry;

@@ -1,6 +1,5 @@
 //! `GET /.well-known/authzen-configuration`: tells AuthZEN's clients which endpoints there are.
 
-use axum::http::header::HOST;
 use serde::Serialize;
 
 use super::super::super::call::{Call, Handled, Reply};
@@ -39,10 +38,8 @@ pub async fn configuration(call: Call) -> Handled {
 /// Returns the address under which the client reached this node. A proxy that terminates TLS says
 /// so in `X-Forwarded-Proto`.
 pub fn base(call: &Call) -> String {
-    let header = |name: &str| call.headers.get(name).and_then(|value| value.to_str().ok());
-    let has_tls = call.link.has_tls;
-    let scheme = if has_tls || header("x-forwarded-proto") == Some("https") { "https" } else { "http" };
+    let scheme = if call.link.has_tls || call.header("x-forwarded-proto") == Some("https") { "https" } else { "http" };
     // HTTP/2 has the name in the address.
-    let host = header(HOST.as_str()).or_else(|| call.uri.authority().map(|authority| authority.as_str()));
+    let host = call.header("host").or_else(|| call.uri.authority().map(|authority| authority.as_str()));
     format!("{scheme}://{}", host.unwrap_or("localhost"))
 }

@@ -17,7 +17,7 @@ use tonic::Code as GrpcCode;
 
 use nethical_protocol::error::{Class, Code, Problem};
 
-use super::super::super::call::Call;
+use super::super::super::call::{Call, retry_after_s};
 use super::super::grpc::{FLAT, Layout, STRUCT, string_field, timeout};
 use super::super::held::{Line, ProxiedRequest, UNNAMED};
 use super::super::mcp;
@@ -155,7 +155,7 @@ fn answer(ruled: &Ruled, tool: Option<&mcp::McpCall<'_>>) -> CheckResponse {
         None => http_denial(if retry_after_ms.is_some() { 429 } else { 403 }, &ruled.text),
     };
     response.headers.push(stamp);
-    response.headers.extend(retry_after_ms.map(|ms| option("retry-after", &ms.div_ceil(1_000).max(1).to_string())));
+    response.headers.extend(retry_after_ms.map(|ms| option("retry-after", &retry_after_s(ms).to_string())));
     denied(response, if retry_after_ms.is_some() { GrpcCode::ResourceExhausted } else { GrpcCode::PermissionDenied })
 }
 

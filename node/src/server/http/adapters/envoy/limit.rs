@@ -18,7 +18,7 @@ use nethical_protocol::action::{Action, Cost};
 use nethical_protocol::decision::{ItemAnswer, QuotaState, RESET_NEVER_S};
 use nethical_protocol::error::{Code, Problem};
 
-use super::super::super::call::Call;
+use super::super::super::call::{Call, retry_after_s};
 use super::super::grpc::{FLAT, Layout};
 use super::super::held::Line;
 use crate::server::adapt::{AdapterRequest, Can, Ruling, ask};
@@ -42,7 +42,7 @@ pub async fn should_rate_limit(call: Call, request: RateLimitRequest) -> Result<
     check(&request)?;
     let call = Arc::new(call);
     let mut response = RateLimitResponse { overall_code: OK, ..RateLimitResponse::default() };
-    let mut wait_ms = None;
+    let mut wait_ms: Option<u64> = None;
     for descriptor in &request.descriptors {
         let hits = descriptor.hits_addend.as_ref().map_or(u64::from(request.hits_addend), |number| number.value);
         let taken = take(&call, LimitDescriptor::of(descriptor, &request.domain), hits.max(1)).await?;
@@ -51,14 +51,10 @@ pub async fn should_rate_limit(call: Call, request: RateLimitRequest) -> Result<
         response.overall_code = response.overall_code.max(code);
         response.statuses.push(status(code, taken.limit));
     }
-    response.response_headers_to_add = wait_ms
-        .map(|ms| HeaderValue {
-            key: "retry-after".to_owned(),
-            value: ms.div_ceil(1_000).max(1).to_string(),
-            raw_value: Vec::new(),
-        })
-        .into_iter()
-        .collect();
+    if let Some(wait_ms) = wait_ms {
+        let (key, value) = ("retry-after".to_owned(), retry_after_s(wait_ms).to_string());
+        response.response_headers_to_add.push(HeaderValue { key, value, raw_value: Vec::new() });
+    }
     Ok(response)
 }
 
