@@ -4,7 +4,6 @@
 //! A listener only knows [`nethical_cluster::api::Service`]. It decides nothing, never panics on
 //! input, and keeps only counters and the ids of approvals between two requests.
 
-pub mod adapt;
 pub mod admission;
 pub mod authorized;
 pub mod http;

@@ -20,6 +20,7 @@ pub mod opa;
 mod grpc;
 mod held;
 mod mcp;
+mod ruling;
 
 /// Returns the reply to a request that failed, for clients that would go on after a problem
 /// document. `None` for all others.
@@ -28,4 +29,9 @@ pub fn refusal(route: &Route, problem: &Problem, request_id: &str) -> Option<Rep
         return Some(grpc::refusal(problem));
     }
     hooks::refusal(route.path, problem, request_id)
+}
+
+/// Returns a time as in RFC 3339.
+fn timestamp(at_ns: u64) -> String {
+    jiff::Timestamp::from_nanosecond(i128::from(at_ns)).map_or_else(|_| at_ns.to_string(), |time| time.to_string())
 }

@@ -23,8 +23,7 @@ endpoints! {
         |description| { description.json::<Live>(200, "Alive."); };
 
     /// Check that the node would decide now. `?verbose` names each check.
-    Ready: GET "/readyz" None, Open => ready,
-        |description| { describe_readiness(description); };
+    Ready: GET "/readyz" None, Open => ready, describe_readiness;
 
     /// Check both, for load balancers.
     Health: GET "/health" None, Open => health,
@@ -35,12 +34,10 @@ endpoints! {
         |description| { description.json::<Live>(200, "Alive."); };
 
     /// The same as `/readyz`.
-    HealthReady: GET "/health/ready" None, Open => ready,
-        |description| { describe_readiness(description); };
+    HealthReady: GET "/health/ready" None, Open => ready, describe_readiness;
 
     /// The same as `/readyz`.
-    HealthStartup: GET "/health/startup" None, Open => ready,
-        |description| { describe_readiness(description); };
+    HealthStartup: GET "/health/startup" None, Open => ready, describe_readiness;
 
     /// Get metrics in Prometheus' text format.
     Metrics: GET "/metrics" None, Open => metrics,

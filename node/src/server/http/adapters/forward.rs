@@ -14,7 +14,7 @@ use nethical_protocol::request::missing;
 use super::super::call::{Call, Handled, Reply};
 use super::super::endpoint::endpoints;
 use super::held::{Line, ProxiedRequest, UNNAMED};
-use crate::server::adapt::Ruling;
+use super::ruling::Ruling;
 use crate::server::submit::deadline;
 
 /// Header in which a proxy names the agent, unless the address that it calls says another one.
@@ -76,7 +76,8 @@ pub async fn auth(call: Call) -> Handled {
     let (kind, resource_type, resource_id) = ("tool_call", "mcp_tool", id.as_str());
     let tool = tool.map(|name| Line { kind, name, resource_type, resource_id, ..from });
     let held = ProxiedRequest { method, host: &host, target, from };
-    let ruled = held.judge(&call, tool, call.own_tenant(), deadline(None)).await;
+    let ruled = held.judge(&call, tool, deadline(None)).await;
+    let decision = ruled.decision_id();
     let is_nginx = call.headers.contains_key(TARGET[0]);
     let (status, wait_ms) = match ruled.ruling {
         Ruling::Fault(problem) => return Err(problem),
@@ -85,7 +86,6 @@ pub async fn auth(call: Call) -> Handled {
         Ruling::No { retry_after_ms: Some(ms) } if !is_nginx => (StatusCode::TOO_MANY_REQUESTS, Some(ms)),
         _ => (StatusCode::FORBIDDEN, None),
     };
-    let decision = ruled.answer.result.map(|decision| decision.decision_id.to_string()).unwrap_or_default();
     let reply = Reply::text("text/plain; charset=utf-8", ruled.text).status(status);
     Ok(reply.header("x-nethical-decision", &decision).retry_after(wait_ms))
 }

@@ -14,19 +14,17 @@ use nethical_protocol::schema::{Name, Object};
 use super::super::call::{Call, Handled, Reply};
 use super::super::endpoint::endpoints;
 use super::held::{Line, UNNAMED};
-use crate::server::adapt::{AdapterRequest, Can, Ruling, ask};
+use super::ruling::{Can, Ruling, ask};
 use crate::server::submit::deadline;
 
 endpoints! {
     "adapters";
 
     /// Judge a prompt for agentgateway's guardrail webhook.
-    GuardPrompt: POST "/request" Json, Decide => request,
-        |description| { describe(description); };
+    GuardPrompt: POST "/request" Json, Decide => request, describe;
 
     /// Judge a model's answer for agentgateway's guardrail webhook.
-    GuardAnswer: POST "/response" Json, Decide => response,
-        |description| { describe(description); };
+    GuardAnswer: POST "/response" Json, Decide => response, describe;
 }
 
 nethical_protocol::schemas! {
@@ -90,22 +88,16 @@ async fn judge(call: &Call, kind: &str, name: &str) -> Handled {
         args: Some(body),
         ..Line::default()
     };
-    let asked = AdapterRequest {
-        item: line.item(call.own_tenant()),
-        deadline: deadline(None),
-        can: Can { transform: true, ..Can::default() },
-    };
-    let ruled = ask(&call.api, asked).await;
+    let can = Can { transform: true, ..Can::default() };
+    let ruled = ask(call, line.item(call.own_tenant()), deadline(None), &can).await;
     let reason = ruled.text.as_str();
+    let reject = |status_code| Action::Reject { body: reason, status_code, reason };
     let action = match &ruled.ruling {
         Ruling::Fault(problem) => return Err(problem.clone()),
         Ruling::Go => Action::Pass { reason },
-        Ruling::GoWith(args) => match serde_json::from_str(args) {
-            Ok(body) => Action::Mask { body, reason },
-            Err(_) => Action::Reject { body: reason, status_code: 403, reason },
-        },
-        Ruling::No { retry_after_ms: Some(_) } => Action::Reject { body: reason, status_code: 429, reason },
-        _ => Action::Reject { body: reason, status_code: 403, reason },
+        Ruling::GoWith(args) => serde_json::from_str(args).map_or(reject(403), |body| Action::Mask { body, reason }),
+        Ruling::No { retry_after_ms: Some(_) } => reject(429),
+        _ => reject(403),
     };
     Reply::json(&Answer { action })
 }

@@ -17,7 +17,7 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::request::{Dialect, TENANT_DEFAULT};
 
 use super::super::call::Call;
-use crate::server::adapt::{AdapterRequest, Ruled, ask_until_approved};
+use super::ruling::{Ruled, ask_until_approved};
 use crate::server::submit::{self, Item};
 
 /// Agent of requests that name none.
@@ -66,14 +66,14 @@ pub struct ProxiedRequest<'a> {
 impl ProxiedRequest<'_> {
     /// Has the request decided, by the tool that it calls if there is one. Once a person has
     /// approved it, the same request passes.
-    pub async fn judge(&self, call: &Call, tool: Option<Line<'_>>, own: Option<&str>, deadline: Duration) -> Ruled {
-        let (api, waiting) = (&call.api, &call.server.adapters.waiting);
-        let decide = |item| ask_until_approved(api, waiting, AdapterRequest { item, deadline, can: Can::default() });
+    pub async fn judge(&self, call: &Call, tool: Option<Line<'_>>, deadline: Duration) -> Ruled {
+        let (own, can) = (call.own_tenant(), Can::default());
+        let decide = |item| ask_until_approved(call, item, deadline, &can);
         let Some(tool) = tool else { return decide(self.item(own)).await };
         let plain = self.item(own);
         let answer = call.api.peek(vec![plain.clone()], deadline).await.remove(0);
         match answer.result {
-            Ok(peek) if peek.would_allow && fulfils(&peek.obligations, &Can::default()) => decide(tool.item(own)).await,
+            Ok(peek) if peek.would_allow && fulfils(&peek.obligations, &can) => decide(tool.item(own)).await,
             Ok(_) => {
                 let ruled = decide(plain).await;
                 if ruled.ruling.goes() { decide(tool.item(own)).await } else { ruled }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use serde::Deserialize;
+use serde_json::json;
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
@@ -21,7 +22,7 @@ use nethical_protocol::json::Json;
 use nethical_protocol::request::TENANT_DEFAULT;
 use nethical_protocol::schema::Object;
 
-use crate::server::adapt::{AdapterRequest, Can, Ruled, Ruling, ask_until_approved, rule};
+use super::ruling::{Can, Ruled, Ruling, ask_until_approved};
 use crate::server::http::call::{Call, Handled, Reply};
 use crate::server::http::endpoint::endpoints;
 
@@ -47,28 +48,28 @@ endpoints! {
     ///
     /// Every answer has the status 200, because Claude Code goes on after all others unless its
     /// settings say `"onFailure": "block"`.
-    HookClaudeCode: POST "/hooks/claude-code" Json, Decide => claude_code,
+    HookClaudeCode: POST "/hooks/claude-code" Json, Decide => |call| answer(&claude_code::PROTOCOL, call),
         |description| { describe(description); };
 
     /// Decide a tool call of Codex before it runs, or take its report of what the model is shown.
     ///
     /// The answer is `{}` or has exactly three fields, because Codex goes on if it does not know
     /// one.
-    HookCodex: POST "/hooks/codex" Json, Decide => codex,
+    HookCodex: POST "/hooks/codex" Json, Decide => |call| answer(&codex::PROTOCOL, call),
         |description| { describe(description).without("headless"); };
 
     /// Decide a tool call of GitHub Copilot before it runs, or take its report of what the model is
     /// shown.
     ///
     /// Every answer has the status 200, because Copilot goes on after failed hooks.
-    HookCopilot: POST "/hooks/copilot" Json, Decide => copilot,
+    HookCopilot: POST "/hooks/copilot" Json, Decide => |call| answer(&copilot::PROTOCOL, call),
         |description| { describe(description).without("headless"); };
 
     /// Decide a tool call of Gemini CLI before it runs, or take its report of what the model is
     /// shown.
     ///
     /// After an error status, let the hook's command exit with 2.
-    HookGemini: POST "/hooks/gemini" Json, Decide => gemini,
+    HookGemini: POST "/hooks/gemini" Json, Decide => |call| answer(&gemini::PROTOCOL, call),
         |description| { describe(description).without("headless"); };
 }
 
@@ -123,32 +124,11 @@ impl Setup {
     }
 }
 
-/// `POST /hooks/claude-code`.
-pub async fn claude_code(call: Call) -> Handled {
-    answer(&claude_code::PROTOCOL, call).await
-}
-
-/// `POST /hooks/codex`.
-pub async fn codex(call: Call) -> Handled {
-    answer(&codex::PROTOCOL, call).await
-}
-
-/// `POST /hooks/copilot`.
-pub async fn copilot(call: Call) -> Handled {
-    answer(&copilot::PROTOCOL, call).await
-}
-
-/// `POST /hooks/gemini`.
-pub async fn gemini(call: Call) -> Handled {
-    answer(&gemini::PROTOCOL, call).await
-}
-
 /// Returns the reply to a hook whose request failed. It stops the tool.
 pub fn refusal(path: &str, problem: &Problem, request_id: &str) -> Option<Reply> {
     let protocol = PROTOCOLS.into_iter().find(|protocol| protocol.path == path)?;
     let answer = ItemAnswer::from(refuse(request_id, problem.clone()));
-    let (ruling, text) = rule(&answer, &Can::default());
-    protocol.reply(&Ruled { answer, ruling, text }, &Setup::default()).ok()
+    protocol.reply(&Ruled::new(answer, &Can::default()), &Setup::default()).ok()
 }
 
 async fn answer(protocol: &Protocol, call: Call) -> Handled {
@@ -162,8 +142,7 @@ async fn answer(protocol: &Protocol, call: Call) -> Handled {
     match event.moment()? {
         Moment::Before => {
             let can = Can { obligations: setup.obligations(), transform: event.has_arguments(), wait: protocol.waits };
-            let asked = AdapterRequest { item: Ok(event.action(who)), deadline: DEADLINE, can };
-            let ruled = ask_until_approved(&call.api, &call.server.adapters.waiting, asked).await;
+            let ruled = ask_until_approved(&call, Ok(event.action(who)), DEADLINE, &can).await;
             protocol.reply(&ruled, &setup)
         }
         Moment::Shown(from) => {
@@ -198,6 +177,23 @@ fn who(protocol: &Protocol, call: &Call, setup: &Setup) -> Action {
     let agent = own.or(setup.agent.as_ref()).map_or(protocol.agent, String::as_str);
     let tenant = call.own_tenant().or(setup.tenant.as_deref()).unwrap_or(TENANT_DEFAULT);
     Action { tenant: tenant.to_owned(), agent: agent.to_owned(), ..Action::default() }
+}
+
+/// Answers a report for agents that cannot change what a tool has returned. `denial` is the agent's
+/// word for withholding it.
+fn pass_or_withhold(ruling: &Ruling, text: &str, denial: &str) -> Json {
+    match ruling {
+        Ruling::Go => raw("{}"),
+        Ruling::Fault(problem) => unrecorded(problem),
+        Ruling::GoWith(_) | Ruling::Wait(_) | Ruling::No { .. } | Ruling::Stop => {
+            Json::of(&json!({ "decision": denial, "reason": text }))
+        }
+    }
+}
+
+/// Tells the user that a report has failed.
+fn unrecorded(problem: &Problem) -> Json {
+    Json::of(&json!({ "systemMessage": format!("Nethical has no record of this: {problem}") }))
 }
 
 /// A JSON text as a value, or null if it is none.

@@ -23,6 +23,7 @@ use nethical_protocol::fields::{JsonField, JsonFields};
 use nethical_protocol::request::{self, TENANT_DEFAULT, joined, kind_from, missing, object};
 use nethical_protocol::schema::{LegacyVerdict, Name, Object};
 
+use super::timestamp;
 use crate::server::http::answer::{self, PREFER_STRICT};
 use crate::server::http::call::{Call, Handled};
 use crate::server::http::decide::{echo_of, submit_one};
@@ -49,12 +50,10 @@ endpoints! {
     "older";
 
     /// Decide one action in the older form.
-    ProcessAction: POST "/process_action" Json, Decide => process_action,
-        |description| { describe(description); };
+    ProcessAction: POST "/process_action" Json, Decide => process_action, describe;
 
     /// The same as `/process_action`.
-    Evaluate: POST "/evaluate" Json, Decide => process_action,
-        |description| { describe(description); };
+    Evaluate: POST "/evaluate" Json, Decide => process_action, describe;
 }
 
 nethical_protocol::schemas! {
@@ -95,8 +94,9 @@ fn describe(description: &mut Description) {
 }
 
 /// Handles a request of the older kind.
+#[allow(clippy::disallowed_methods, reason = "reports the listener's own latency; decides nothing")]
 pub async fn process_action(call: Call) -> Handled {
-    let started = now();
+    let started = Instant::now();
     let decoded = decode(&call.body, call.own_tenant());
     let asked = decoded.item.as_ref().ok();
     let asked =
@@ -150,15 +150,10 @@ fn action(text: &str, own: Option<&str>) -> Result<(Action, Option<u64>), Proble
         region: body.read("region_id")?.unwrap_or_default(),
         kind: kind_of(&action_type)?,
         name: name.unwrap_or(action_type),
-        resource_type: String::new(),
-        resource_id: String::new(),
         args_json,
         context_json: context_of(context, &beside)?,
-        cost: Vec::new(),
         explain: true,
-        approval: String::new(),
-        is_critical: false,
-        wants_receipt: false,
+        ..Action::default()
     };
     // Report a misspelt field first: it explains the missing one.
     body.end()?;
@@ -310,15 +305,6 @@ fn pii_detection(decision: &Decision) -> Value {
     let points = factors().map(|factor| factor.points).max().unwrap_or(0);
     let types: Vec<&str> = factors().map(|factor| factor.name.as_str()).collect();
     json!({ "pii_risk_score": f64::from(points) / 1_000.0, "pii_types": types })
-}
-
-fn timestamp(at_ns: u64) -> String {
-    jiff::Timestamp::from_nanosecond(i128::from(at_ns)).map_or_else(|_| at_ns.to_string(), |time| time.to_string())
-}
-
-#[allow(clippy::disallowed_methods, reason = "reports the listener's own latency; decides nothing")]
-fn now() -> Instant {
-    Instant::now()
 }
 
 #[cfg(test)]

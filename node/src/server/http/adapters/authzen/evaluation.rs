@@ -14,6 +14,7 @@ use nethical_protocol::fields::{JsonField, JsonFields};
 use nethical_protocol::ids::DecisionId;
 use nethical_protocol::request::object;
 
+use super::super::timestamp;
 use super::question::Question;
 
 /// Type of obligations whose meaning both sides have agreed on.
@@ -174,11 +175,6 @@ fn code(reasons: &[Reason]) -> &str {
 fn told(reasons: &[Reason]) -> String {
     let all: Vec<String> = reasons.iter().map(|reason| format!("{}: {}", reason.code, reason.detail)).collect();
     if all.is_empty() { "no rule objects".to_owned() } else { all.join("; ") }
-}
-
-/// Returns a time as in RFC 3339.
-pub fn timestamp(at_ns: u64) -> String {
-    jiff::Timestamp::from_nanosecond(i128::from(at_ns)).map_or_else(|_| at_ns.to_string(), |time| time.to_string())
 }
 
 /// Returns an object with the fields of both. Where both have one, the first one's counts.

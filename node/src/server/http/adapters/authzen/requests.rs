@@ -14,8 +14,8 @@ use nethical_protocol::fields::JsonFields;
 use nethical_protocol::ids::DecisionId;
 
 use super::super::super::call::{Call, Handled, Reply};
+use super::super::timestamp;
 use super::discovery;
-use super::evaluation::timestamp;
 use super::question::Question;
 
 /// Fields of a request that would promise something that is not done.

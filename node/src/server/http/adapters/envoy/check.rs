@@ -21,7 +21,7 @@ use super::super::super::call::{Call, retry_after_s};
 use super::super::grpc::{FLAT, Layout, STRUCT, string_field, timeout};
 use super::super::held::{Line, ProxiedRequest, UNNAMED};
 use super::super::mcp;
-use crate::server::adapt::{Ruled, Ruling};
+use super::super::ruling::{Ruled, Ruling};
 
 /// Metadata of Envoy's filter that verifies tokens.
 const TOKENS: &str = "envoy.filters.http.jwt_authn";
@@ -73,7 +73,7 @@ pub async fn check(call: Call, request: CheckRequest) -> Result<CheckResponse, P
     let held = ProxiedRequest { method: &http.method, host: &http.host, target: &http.path, from };
     let deadline = timeout(&call.headers).mul_f64(SHARE_USED);
     let line = tool.as_ref().map(|tool| tool.on(from));
-    let ruled = held.judge(&call, line, call.caller.tenant.as_deref(), deadline).await;
+    let ruled = held.judge(&call, line, deadline).await;
     Ok(answer(&ruled, tool.as_ref()))
 }
 
@@ -132,8 +132,7 @@ fn agent_of<'a>(attributes: &'a AttributeContext, http: &'a HttpRequest) -> &'a 
 }
 
 fn answer(ruled: &Ruled, tool: Option<&mcp::McpCall<'_>>) -> CheckResponse {
-    let decision = ruled.answer.result.as_ref().map(|decision| decision.decision_id.to_string()).unwrap_or_default();
-    let stamp = option(DECISION, &decision);
+    let stamp = option(DECISION, &ruled.decision_id());
     let retry_after_ms = match &ruled.ruling {
         Ruling::Go => {
             let ok = OkHttpResponse { headers: vec![stamp], ..OkHttpResponse::default() };

@@ -21,7 +21,7 @@ use nethical_protocol::error::{Code, Problem};
 use super::super::super::call::{Call, retry_after_s};
 use super::super::grpc::{FLAT, Layout};
 use super::super::held::Line;
-use crate::server::adapt::{AdapterRequest, Can, Ruling, ask};
+use super::super::ruling::{Can, Ruled, Ruling, ask};
 use crate::server::admission::fair_share::holder_of;
 use crate::server::http::memory::blocks::{Counter, Taken};
 use crate::server::submit::deadline;
@@ -131,11 +131,10 @@ async fn take(call: &Arc<Call>, counted: LimitDescriptor, hits: u64) -> Result<T
 fn begin(call: &Arc<Call>, counted: LimitDescriptor, counter: Arc<Counter>, hits: u64) -> Option<JoinHandle<Fetched>> {
     let permit = call.server.adapters.blocks.asks.take(&holder_of(&call.caller, None), 1)?;
     let work = fetch(call.clone(), counted, counter, hits);
-    let work = async move {
+    Some(call.link.scope.spawn(async move {
         let _permit = permit;
         work.await
-    };
-    Some(call.link.scope.spawn(work))
+    }))
 }
 
 /// Asks the cluster for a block, of which these hits pass. If there is no capacity for a block,
@@ -145,16 +144,14 @@ async fn fetch(call: Arc<Call>, counted: LimitDescriptor, counter: Arc<Counter>,
     if let Some(taken) = counter.take(hits, now()).filter(|_| hits > 0) {
         return Ok(taken);
     }
-    let size = counter.next(hits, now());
-    let (ruling, limit) = charge(&call, &counted, size).await;
-    let (size, ruling, limit) = match ruling {
-        Ruling::No { .. } if size > hits && hits > 0 => {
-            let (ruling, limit) = charge(&call, &counted, hits).await;
-            (hits, ruling, limit)
-        }
-        ruling => (size, ruling, limit),
-    };
-    match ruling {
+    let mut size = counter.next(hits, now());
+    let mut ruled = charge(&call, &counted, size).await;
+    if matches!(ruled.ruling, Ruling::No { .. }) && size > hits && hits > 0 {
+        size = hits;
+        ruled = charge(&call, &counted, size).await;
+    }
+    let limit = tightest(&ruled.answer);
+    match ruled.ruling {
         Ruling::Fault(problem) => Err(problem),
         Ruling::No { retry_after_ms } => Ok(counter.refuse(size, retry_after_ms, limit, now())),
         ruling if ruling.goes() => Ok(counter.grant(size, hits, limit, now())),
@@ -162,13 +159,12 @@ async fn fetch(call: Arc<Call>, counted: LimitDescriptor, counter: Arc<Counter>,
     }
 }
 
-/// Has hits charged. Returns the ruling and the tightest limit.
-async fn charge(call: &Call, counted: &LimitDescriptor, hits: u64) -> (Ruling, Option<QuotaState>) {
-    let own = call.caller.tenant.as_deref().or(Some(&counted.domain));
+/// Has hits charged.
+async fn charge(call: &Call, counted: &LimitDescriptor, hits: u64) -> Ruled {
+    let own = call.own_tenant().or(Some(&counted.domain));
     let cost = UNITS.map(|unit| Cost::charged(unit, hits)).to_vec();
     let item = counted.line().item(own).map(|action| Action { cost, ..action });
-    let ruled = ask(&call.api, AdapterRequest { item, deadline: deadline(None), can: Can::default() }).await;
-    (ruled.ruling, tightest(&ruled.answer))
+    ask(call, item, deadline(None), &Can::default()).await
 }
 
 /// Returns the enforced limit with the least capacity.

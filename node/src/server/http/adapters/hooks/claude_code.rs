@@ -12,9 +12,9 @@ use serde_json::Value;
 use nethical_client::ruling::{Can, fulfils};
 use nethical_protocol::json::Json;
 
+use super::super::ruling::{Ruled, Ruling};
 use super::event::Event;
-use super::{Protocol, Setup, raw};
-use crate::server::adapt::{Ruled, Ruling};
+use super::{Protocol, Setup, raw, unrecorded};
 
 pub(super) const PROTOCOL: Protocol = Protocol {
     path: "/hooks/claude-code",
@@ -101,9 +101,7 @@ fn after(event: &Event<'_>, ruling: &Ruling, text: &str) -> Json {
             let content = result.is_some().then(|| args["content"].take());
             serde_json::json!({ "hookSpecificOutput": output(content) })
         }
-        Ruling::Fault(problem) => {
-            serde_json::json!({ "systemMessage": format!("Nethical has no record of this: {problem}") })
-        }
+        Ruling::Fault(problem) => return unrecorded(problem),
         Ruling::Wait(_) | Ruling::No { .. } | Ruling::Stop => {
             let withheld = result.map(withheld);
             serde_json::json!({ "decision": "block", "reason": text, "hookSpecificOutput": output(withheld) })

@@ -9,9 +9,9 @@ use serde_json::json;
 
 use nethical_protocol::json::Json;
 
+use super::super::ruling::{Ruled, Ruling};
 use super::event::Event;
 use super::{Protocol, Setup, raw};
-use crate::server::adapt::{Ruled, Ruling};
 
 pub(super) const PROTOCOL: Protocol =
     Protocol { path: "/hooks/copilot", agent: "copilot", waits: false, changes: false, needs_ok: true, before, after };

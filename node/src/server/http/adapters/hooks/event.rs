@@ -140,10 +140,10 @@ impl<'a> Event<'a> {
     fn tool(&self) -> (ActionKind, String) {
         match &self.mcp_context {
             Some(mcp) => (ActionKind::ToolCall, format!("mcp__{}__{}", mcp.server_name, mcp.tool_name)),
-            None => (
-                tools::kind_of(self.tool_name.as_deref().unwrap_or_default()),
-                self.tool_name.clone().unwrap_or_default(),
-            ),
+            None => {
+                let name = self.tool_name.clone().unwrap_or_default();
+                (tools::kind_of(&name), name)
+            }
         }
     }
 

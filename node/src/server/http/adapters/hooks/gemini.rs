@@ -7,9 +7,9 @@ use serde_json::json;
 
 use nethical_protocol::json::Json;
 
+use super::super::ruling::{Ruled, Ruling};
 use super::event::Event;
-use super::{Protocol, Setup, raw};
-use crate::server::adapt::{Ruled, Ruling};
+use super::{Protocol, Setup, pass_or_withhold, raw};
 
 pub(super) const PROTOCOL: Protocol =
     Protocol { path: "/hooks/gemini", agent: "gemini", waits: false, changes: false, needs_ok: false, before, after };
@@ -29,13 +29,5 @@ fn before(ruled: &Ruled, _: &Setup) -> Json {
 }
 
 fn after(_: &Event<'_>, ruling: &Ruling, text: &str) -> Json {
-    match ruling {
-        Ruling::Go => raw("{}"),
-        Ruling::Fault(problem) => {
-            Json::of(&json!({ "systemMessage": format!("Nethical has no record of this: {problem}") }))
-        }
-        Ruling::GoWith(_) | Ruling::Wait(_) | Ruling::No { .. } | Ruling::Stop => {
-            Json::of(&json!({ "decision": "deny", "reason": text }))
-        }
-    }
+    pass_or_withhold(ruling, text, "deny")
 }
