@@ -6,7 +6,7 @@ pub(crate) use nethical_client::request::{Item, Refusal, check, id, refuse};
 use nethical_protocol::decision::peek::DryRunAnswer;
 use nethical_protocol::decision::{ItemAnswer, Verdict};
 use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::limits::{DEADLINE_DEFAULT_MS, DEADLINE_MAX_MS};
+use nethical_protocol::limits::{BATCH_ACTIONS_MAX, DEADLINE_DEFAULT_MS, DEADLINE_MAX_MS};
 use nethical_protocol::request::Mode;
 
 /// Shortest deadline.
@@ -15,6 +15,14 @@ const DEADLINE_MIN_MS: u64 = 1;
 /// Returns the deadline of a request, bounded; the default if `asked_ms` is `None`.
 pub fn deadline(asked_ms: Option<u64>) -> Duration {
     Duration::from_millis(asked_ms.unwrap_or(DEADLINE_DEFAULT_MS).clamp(DEADLINE_MIN_MS, DEADLINE_MAX_MS))
+}
+
+/// Refuses a request with more items than a batch may have. `what` names them.
+pub fn check_count(what: &str, count: usize) -> Result<(), Problem> {
+    if count > BATCH_ACTIONS_MAX {
+        return Err(Problem::new(Code::TooLarge, format!("{count} {what}; at most {BATCH_ACTIONS_MAX} are accepted")));
+    }
+    Ok(())
 }
 
 /// The answer to one item.

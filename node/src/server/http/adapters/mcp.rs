@@ -3,7 +3,7 @@
 
 use std::borrow::Cow;
 
-use serde::Serialize;
+use serde_json::json;
 use serde_json::value::RawValue;
 
 use nethical_protocol::error::{Code, Problem};
@@ -104,18 +104,14 @@ impl<'a> McpCall<'a> {
         let mut inner = params.map_or(Ok(JsonFields::default()), |params| JsonFields::of("params", params.get()))?;
         inner.check_case(&["name", "uri", "arguments"])?;
         // A field that the method does not read must not stand in for the one that it reads.
-        let named = inner.read::<String>(match method.split('/').next() {
-            Some("resources") => "uri",
-            Some("tasks") => "taskId",
-            _ => "name",
-        });
-        let target = named?.unwrap_or_default();
-        let kind = match method.split('/').next() {
-            Some("tools") => "mcp_tool",
-            Some("resources") => "mcp_resource",
-            Some("prompts") => "mcp_prompt",
-            _ => "mcp_server",
+        let (kind, field) = match method.split('/').next() {
+            Some("tools") => ("mcp_tool", "name"),
+            Some("resources") => ("mcp_resource", "uri"),
+            Some("prompts") => ("mcp_prompt", "name"),
+            Some("tasks") => ("mcp_server", "taskId"),
+            _ => ("mcp_server", "name"),
         };
+        let target = inner.read::<String>(field)?.unwrap_or_default();
         let resource = (kind, if kind == "mcp_resource" { target.clone() } else { format!("{host}/{target}") });
         let (tool, args) = match method == CALL {
             true => (target, inner.take("arguments")),
@@ -138,40 +134,14 @@ impl McpCall<'_> {
     /// Writes the answer to a refused call. A tool's refusal is a result, so that the model reads
     /// the reason; without `resultType`, newer clients fail.
     pub fn refusal(&self, text: &str) -> String {
-        #[derive(Serialize)]
-        struct Answer<'a> {
-            jsonrpc: &'static str,
-            id: &'a RawValue,
-            #[serde(flatten)]
-            said: ReplyBody<'a>,
-        }
-        #[derive(Serialize)]
-        #[serde(rename_all = "camelCase")]
-        enum ReplyBody<'a> {
-            #[serde(rename_all = "camelCase")]
-            Result {
-                content: [Content<'a>; 1],
-                is_error: bool,
-                result_type: &'static str,
-            },
-            Error {
-                code: i32,
-                message: &'a str,
-            },
-        }
-        #[derive(Serialize)]
-        struct Content<'a> {
-            #[serde(rename = "type")]
-            kind: &'static str,
-            text: &'a str,
-        }
-        let said = match self.method.as_ref() {
-            CALL => {
-                ReplyBody::Result { content: [Content { kind: "text", text }], is_error: true, result_type: "complete" }
-            }
-            _ => ReplyBody::Error { code: REFUSED, message: text },
+        let (field, value) = if self.method == CALL {
+            let content = json!([{ "type": "text", "text": text }]);
+            ("result", json!({ "content": content, "isError": true, "resultType": "complete" }))
+        } else {
+            ("error", json!({ "code": REFUSED, "message": text }))
         };
-        serde_json::to_string(&Answer { jsonrpc: "2.0", id: self.id, said }).expect("texts serialise")
+        // The id goes back exactly as it came.
+        format!(r#"{{"jsonrpc":"2.0","id":{},"{field}":{value}}}"#, self.id)
     }
 }
 

@@ -18,7 +18,6 @@ use nethical_protocol::decision::{Decision, ItemAnswer};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::fields::{JsonFields, malformed};
 use nethical_protocol::ids::DecisionId;
-use nethical_protocol::limits::BATCH_ACTIONS_MAX;
 use nethical_protocol::request::missing;
 use nethical_protocol::schema::{Name, Object};
 
@@ -89,10 +88,7 @@ pub async fn evaluate(call: Call) -> Handled {
     body.end()?;
     let input = input.ok_or_else(|| missing("input"))?;
     let answers = judge(&call, &[input]).await;
-    match Answer::of(&answers[0], call.param("path")) {
-        Ok(answer) => Reply::json(&answer),
-        Err(problem) => Err(problem),
-    }
+    Reply::json(&Answer::of(&answers[0], call.param("path"))?)
 }
 
 /// `POST /v1/batch/data/{path}`: many inputs, each under a name of the client's.
@@ -105,10 +101,7 @@ pub async fn evaluate_many(call: Call) -> Handled {
     let inputs: Option<BTreeMap<String, &RawValue>> = body.read("inputs")?;
     body.end()?;
     let inputs = inputs.ok_or_else(|| missing("inputs"))?;
-    if inputs.len() > BATCH_ACTIONS_MAX {
-        let detail = format!("{} inputs; at most {BATCH_ACTIONS_MAX} are accepted", inputs.len());
-        return Err(Problem::new(Code::TooLarge, detail));
-    }
+    submit::check_count("inputs", inputs.len())?;
     let answers = judge(&call, &inputs.values().copied().collect::<Vec<_>>()).await;
     let has_failed = answers.iter().any(|answer| Answer::of(answer, ALLOW).is_err());
     let one = |answer| One::of(Answer::of(answer, call.param("path")), has_failed);
@@ -118,9 +111,8 @@ pub async fn evaluate_many(call: Call) -> Handled {
 }
 
 async fn judge(call: &Call, inputs: &[&RawValue]) -> Vec<ItemAnswer> {
-    let read = |input: &&RawValue| match item(input, call.param("path"), call.own_tenant()) {
-        Ok(item) => item,
-        Err(problem) => Err(refuse(id::mint(), problem)),
+    let read = |input: &&RawValue| {
+        item(input, call.param("path"), call.own_tenant()).unwrap_or_else(|problem| Err(refuse(id::mint(), problem)))
     };
     call.api.decide(inputs.iter().map(read).collect(), submit::deadline(None)).await
 }
@@ -139,9 +131,8 @@ fn item(input: &RawValue, path: &str, own: Option<&str>) -> Result<Item, Problem
     let rule = path.strip_suffix(ALLOW).map_or(path, |package| package.trim_end_matches('/'));
     let action = name(&["action"], "name")?.unwrap_or_else(|| rule.to_owned());
     let (resource, tenant) = (name(&["resource"], "id")?, name(&["tenant"], "id")?);
-    let kind = fields.left().iter().find(|(name, _)| name == "resource");
-    let kind = kind
-        .map_or(Ok(None), |(name, raw)| if raw.get().starts_with('{') { named(name, raw, "type") } else { Ok(None) })?;
+    let is_typed = fields.left().iter().any(|(name, raw)| name == "resource" && raw.get().starts_with('{'));
+    let kind = if is_typed { name(&["resource"], "type")? } else { None };
     let line = Line {
         tenant: tenant.as_deref().unwrap_or_default(),
         agent_id: agent.as_deref().unwrap_or(UNNAMED),

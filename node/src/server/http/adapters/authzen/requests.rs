@@ -5,7 +5,7 @@
 //! that of the approval and of the denied evaluation.
 
 use axum::http::StatusCode;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use serde_json::json;
 
 use nethical_protocol::api::ApprovalView;
@@ -53,7 +53,7 @@ pub async fn create(call: Call) -> Handled {
     };
     let status = if approval.state == "pending" { StatusCode::ACCEPTED } else { StatusCode::CREATED };
     let location = endpoint(&call, approval.id);
-    Ok(Reply::json(&Answer::of(&approval, &location))?.status(status).header("location", &location))
+    Ok(task(&approval, &location)?.status(status).header("location", &location))
 }
 
 /// `GET /access/v1/requests/{decision_id}`
@@ -61,7 +61,7 @@ pub async fn status(call: Call) -> Handled {
     let unknown = |detail: &str| Ok(refused("unknown_task", StatusCode::NOT_FOUND, detail));
     let Ok(id) = call.param("decision_id").parse::<DecisionId>() else { return unknown("no task has this id") };
     match call.api.approval(id).await {
-        Ok(approval) => Reply::json(&Answer::of(&approval, &endpoint(&call, id))),
+        Ok(approval) => task(&approval, &endpoint(&call, id)),
         Err(problem) if problem.code == Code::NotFound => unknown(&problem.detail),
         Err(problem) => Err(problem),
     }
@@ -84,52 +84,24 @@ fn endpoint(call: &Call, id: DecisionId) -> String {
     format!("{}/access/v1/requests/{id}", discovery::base(call))
 }
 
-#[derive(Serialize)]
-struct Answer<'a> {
-    task: Task<'a>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    result: Option<Outcome>,
-}
-
-#[derive(Serialize)]
-struct Task<'a> {
-    id: DecisionId,
-    status: &'static str,
-    status_endpoint: &'a str,
-    expires_at: String,
-}
-
-/// Tells the client to evaluate again, and to present the approval.
-#[derive(Serialize)]
-struct Outcome {
-    mode: &'static str,
-    approval: Approval,
-}
-
-#[derive(Serialize)]
-struct Approval {
-    id: DecisionId,
-    approved_until: String,
-}
-
-impl<'a> Answer<'a> {
-    fn of(approval: &ApprovalView, status_endpoint: &'a str) -> Self {
-        let expires_at = timestamp(approval.expires_at_ns);
-        let status = match approval.state.as_str() {
-            // It is void under another policy.
-            "pending" | "approved" if approval.void => "cancelled",
-            "pending" => "pending",
-            "approved" | "used" => "approved",
-            "denied" => "denied",
-            _ => "expired",
-        };
-        let outcome = || Outcome {
-            mode: "reevaluate",
-            approval: Approval { id: approval.id, approved_until: expires_at.clone() },
-        };
-        let result = (status == "approved").then(outcome);
-        Self { task: Task { id: approval.id, status, status_endpoint, expires_at }, result }
+/// Replies with the task of an approval.
+fn task(approval: &ApprovalView, status_endpoint: &str) -> Handled {
+    let (id, expires_at) = (approval.id, timestamp(approval.expires_at_ns));
+    let status = match approval.state.as_str() {
+        // It is void under another policy.
+        "pending" | "approved" if approval.void => "cancelled",
+        "pending" => "pending",
+        "approved" | "used" => "approved",
+        "denied" => "denied",
+        _ => "expired",
+    };
+    let mut answer =
+        json!({ "task": { "id": id, "status": status, "status_endpoint": status_endpoint, "expires_at": expires_at } });
+    if status == "approved" {
+        // The client has to evaluate again, and to present the approval.
+        answer["result"] = json!({ "mode": "reevaluate", "approval": { "id": id, "approved_until": expires_at } });
     }
+    Reply::json(&answer)
 }
 
 /// Replies with a problem of AuthZEN's profile.

@@ -8,12 +8,12 @@ use std::borrow::Cow;
 
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 use serde_json::value::{RawValue, to_raw_value};
 
 use nethical_protocol::control::caller::Verb;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::fields::{JsonField, JsonFields, malformed, whole};
-use nethical_protocol::limits::BATCH_ACTIONS_MAX;
 use nethical_protocol::request::{TENANT_DEFAULT, object};
 
 use super::super::super::call::{Call, Handled, Reply};
@@ -21,6 +21,7 @@ use super::evaluation::{Duty, custom, would_permit};
 use super::question::{EntityKind, Question, check_expansion, parts_of};
 use super::{echo, peek, shares_names};
 use crate::server::http::memory::names::{Entity, Names, Parts};
+use crate::server::submit::check_count;
 
 /// Fields of a search that no evaluation has.
 const OWN: [&str; 5] = ["subject", "action", "resource", "page", "candidates"];
@@ -78,7 +79,7 @@ async fn search(call: &Call, sought: EntityKind) -> Handled {
         Some(listed) => listed.iter().map(|one| candidate(one, sought, &parts)).collect::<Result<_, Problem>>()?,
         None => known(&names, &parts, sought),
     };
-    check_count(candidates.len())?;
+    check_count("candidates", candidates.len())?;
     candidates.sort_by(|one, other| key(one).cmp(key(other)));
     candidates.dedup_by(|one, other| one.is(other));
 
@@ -110,15 +111,7 @@ fn check_listed(body: &str) -> Result<(), Problem> {
         candidates: Option<Vec<IgnoredAny>>,
     }
     let Counted { candidates } = serde_json::from_str(body).map_err(|error| malformed("", &error))?;
-    check_count(candidates.map_or(0, |listed| listed.len()))
-}
-
-fn check_count(candidates: usize) -> Result<(), Problem> {
-    if candidates > BATCH_ACTIONS_MAX {
-        let detail = format!("{candidates} candidates; at most {BATCH_ACTIONS_MAX} are accepted");
-        return Err(Problem::new(Code::TooLarge, detail));
-    }
-    Ok(())
+    check_count("candidates", candidates.map_or(0, |listed| listed.len()))
 }
 
 /// Reads something to ask about. A text is an id, or the name of an action.
@@ -184,29 +177,21 @@ fn key(name: &Entity) -> &str {
 impl Page {
     /// Replies with this page of the results.
     fn reply(&self, found: Vec<SearchResults<'_>>) -> Handled {
-        #[derive(Serialize)]
-        struct Answer<'a> {
-            page: Next<'a>,
-            results: &'a [SearchResults<'a>],
-        }
-        #[derive(Serialize)]
-        struct Next<'a> {
-            next_token: &'a str,
-            count: usize,
-            total: usize,
-        }
         let first = found.partition_point(|one| !self.token.is_empty() && key(one.name) <= self.token.as_str());
         let limit = self.limit.as_deref().map(|raw| whole("page.limit", raw)).transpose()?;
         let last = limit.map_or(found.len(), |limit| first.saturating_add(limit as usize).min(found.len()));
         let results = &found[first..last];
         let has_more = last < found.len();
         let next_token = results.last().filter(|_| has_more).map_or("", |one| key(one.name));
-        Reply::json(&Answer { page: Next { next_token, count: results.len(), total: found.len() }, results })
+        let page = json!({ "next_token": next_token, "count": results.len(), "total": found.len() });
+        Reply::json(&json!({ "page": page, "results": results }))
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use nethical_protocol::limits::BATCH_ACTIONS_MAX;
+
     use super::*;
 
     #[test]
