@@ -59,8 +59,7 @@ pub fn make_ca() -> anyhow::Result<CaFiles> {
     let mut params = CertificateParams::new(Vec::new()).context("describing the authority")?;
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    params.distinguished_name = common_name("nethical authority");
-    set_validity(&mut params);
+    name_and_date(&mut params, "nethical authority");
     let certificate = params.self_signed(&key).context("signing the authority's certificate")?;
     Ok(CaFiles { cert_pem: certificate.pem(), key_pem: key.serialize_pem(), aliases: Vec::new() })
 }
@@ -103,21 +102,16 @@ fn issue(
     let mut params = CertificateParams::new(names).with_context(|| format!("names of {common}"))?;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = usages;
-    params.distinguished_name = common_name(common);
     params.use_authority_key_identifier_extension = true;
-    set_validity(&mut params);
+    name_and_date(&mut params, common);
     let certificate = params.signed_by(&key, &issuer).with_context(|| format!("signing for {common}"))?;
     Ok((certificate.pem(), key.serialize_pem()))
 }
 
-fn common_name(name: &str) -> DistinguishedName {
-    let mut names = DistinguishedName::new();
-    names.push(DnType::CommonName, name);
-    names
-}
-
 #[allow(clippy::disallowed_methods, reason = "the node's outermost layer: certificates are dated by the wall clock")]
-fn set_validity(params: &mut CertificateParams) {
+fn name_and_date(params: &mut CertificateParams, common_name: &str) {
+    params.distinguished_name = DistinguishedName::new();
+    params.distinguished_name.push(DnType::CommonName, common_name);
     let now = SystemTime::now();
     params.not_before = (now - BACKDATED).into();
     params.not_after = (now + VALID).into();

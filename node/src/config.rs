@@ -19,6 +19,13 @@ pub mod region;
 pub use keys::NodeConfig;
 pub use load::{Layers, UNREAD};
 
+/// Returns the variables of the process environment that are UTF-8.
+pub fn environment() -> Vec<(String, String)> {
+    std::env::vars_os()
+        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
+        .collect()
+}
+
 /// One member of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerConfig {

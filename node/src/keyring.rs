@@ -6,8 +6,8 @@
 //! overwritten before its name is removed. This does not reach backups.
 #![allow(clippy::disallowed_methods, reason = "the keyring is not part of the node's data directory")]
 
-use std::io::{self, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -15,10 +15,12 @@ use anyhow::Context;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use ring::rand::{SecureRandom, SystemRandom};
 
 use nethical_audit::keys::{KEY_BYTES, Keyring};
+use nethical_cli::files::replace_durably;
 use nethical_env::{KeyringFile, KeyringSeed};
+
+use crate::bootstrap::files::{random, shred};
 
 /// The keyring's file, and the key that opens it.
 #[derive(Clone)]
@@ -51,38 +53,26 @@ impl SealedKeyring {
     fn rewrite(&self, change: impl FnOnce(&mut Keyring)) -> anyhow::Result<()> {
         let mut keyring = self.read()?;
         change(&mut keyring);
-        let mut nonce = [0; 12];
-        SystemRandom::new().fill(&mut nonce).map_err(|_| anyhow::anyhow!("the system gives no random numbers"))?;
-        self.replace(&keyring.encode_sealed(&self.kek, nonce))?;
-        Ok(())
+        Ok(self.replace(&keyring.encode_sealed(&self.kek, random()?))?)
     }
 
     /// Like [`SealedKeyring::rewrite`], on a thread that may wait for the disk. Two changes at once
     /// take turns, so that neither is lost.
-    fn rewrite_aside(self, change: impl FnOnce(&mut Keyring) + Send + 'static) -> BoxFuture<'static, io::Result<()>> {
-        async move {
-            let rewrite = move || {
-                let turn = self.turn.clone();
-                let _turn = turn.lock();
-                self.rewrite(change)
-            };
-            let done = tokio::task::spawn_blocking(rewrite).await;
-            done.map_err(io::Error::other)?.map_err(|error| io::Error::other(format!("{error:#}")))
-        }
-        .boxed()
+    fn rewrite_aside(&self, change: impl FnOnce(&mut Keyring) + Send + 'static) -> BoxFuture<'static, io::Result<()>> {
+        let file = self.clone();
+        let rewrite = move || {
+            let _turn = file.turn.lock();
+            file.rewrite(change).map_err(|error| io::Error::other(format!("{error:#}")))
+        };
+        async move { tokio::task::spawn_blocking(rewrite).await.map_err(io::Error::other)? }.boxed()
     }
 
     /// Replaces the file atomically. The old file keeps another name until it is overwritten.
     fn replace(&self, bytes: &[u8]) -> io::Result<()> {
         self.sweep()?;
-        let aside = self.beside("tmp");
-        let mut file = std::fs::OpenOptions::new().create(true).truncate(true).write(true).mode(0o600).open(&aside)?;
-        file.write_all(bytes)?;
-        file.sync_all()?;
         std::fs::hard_link(&self.path, self.beside("old"))?;
         self.sync_directory()?;
-        std::fs::rename(&aside, &self.path)?;
-        self.sync_directory()?;
+        replace_durably(&self.path, bytes, 0o600)?;
         self.sweep()
     }
 
@@ -96,13 +86,11 @@ impl SealedKeyring {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             Err(error) => return Err(error),
         };
-        if left != inode(&self.path)? {
-            let mut file = std::fs::OpenOptions::new().write(true).open(&old)?;
-            let length = file.metadata()?.len();
-            file.write_all(&vec![0; usize::try_from(length).unwrap_or_default()])?;
-            file.sync_all()?;
+        if left == inode(&self.path)? {
+            std::fs::remove_file(&old)?
+        } else {
+            shred(&old)?
         }
-        std::fs::remove_file(&old)?;
         self.sync_directory()
     }
 
@@ -121,15 +109,14 @@ impl SealedKeyring {
 
 impl KeyringFile for SealedKeyring {
     fn drop_seed(&self, seed: KeyringSeed) -> BoxFuture<'static, io::Result<()>> {
-        let file = self.clone();
-        file.rewrite_aside(move |keyring| match seed {
+        self.rewrite_aside(move |keyring| match seed {
             KeyringSeed::Cluster => keyring.signing_seed = None,
             KeyringSeed::Own => keyring.cosigning_seed = None,
         })
     }
 
     fn mark_bootstrapped(&self) -> BoxFuture<'static, io::Result<()>> {
-        self.clone().rewrite_aside(|keyring| keyring.bootstrapped = true)
+        self.rewrite_aside(|keyring| keyring.bootstrapped = true)
     }
 }
 

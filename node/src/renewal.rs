@@ -4,7 +4,7 @@
 //! as a new certificate beside the old key, change nothing until they do.
 #![allow(clippy::disallowed_methods, reason = "the outermost layer reads files from time to time")]
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -16,6 +16,7 @@ use rustls_pki_types::UnixTime;
 use tokio::sync::watch;
 
 use nethical_cli::connect::certificates::load_certificates;
+use nethical_cli::files::read_text;
 use nethical_os::quic::QuicPeerTransport;
 
 use crate::certs::{Identity, load_key};
@@ -46,12 +47,12 @@ impl Files {
     /// # Errors
     /// Names the file that does not read.
     pub fn read(config: &NodeConfig) -> anyhow::Result<Self> {
-        let pair = |(cert, key): (&PathBuf, &PathBuf)| Ok::<_, anyhow::Error>((read(cert)?, read(key)?));
+        let pair = |(cert, key): (&PathBuf, &PathBuf)| Ok::<_, anyhow::Error>((read_text(cert)?, read_text(key)?));
         Ok(Self {
-            authority: read(&config.ca_path)?,
-            node: (read(&config.cert_path)?, read(&config.key_path)?),
+            authority: read_text(&config.ca_path)?,
+            node: (read_text(&config.cert_path)?, read_text(&config.key_path)?),
             http: config.http_cert_path.as_ref().zip(config.http_key_path.as_ref()).map(pair).transpose()?,
-            clients: config.client_ca_path.as_deref().map(read).transpose()?,
+            clients: config.client_ca_path.as_deref().map(read_text).transpose()?,
         })
     }
 
@@ -96,10 +97,6 @@ impl Files {
         }
         Ok(all)
     }
-}
-
-fn read(path: &Path) -> anyhow::Result<String> {
-    std::fs::read_to_string(path).with_context(|| format!("reading {}", path.display()))
 }
 
 fn identity(

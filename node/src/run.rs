@@ -8,19 +8,18 @@
 use std::ffi::OsString;
 use std::io::ErrorKind;
 use std::os::unix::process::CommandExt;
-use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
-use ring::rand::{SecureRandom, SystemRandom};
 use rustix::fs::Mode;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
 use nethical_audit::keys::Keyring;
+use nethical_cli::files::read_text;
 use nethical_cluster::rules::compiled::Prepared;
 use nethical_cluster::runtime::bootstrap::{self, Refusal};
 use nethical_cluster::runtime::options::Options;
@@ -42,8 +41,9 @@ use nethical_raft::group::Timing;
 
 use crate::ballast::{self, Ballast};
 use crate::bootstrap::LEFT;
+use crate::bootstrap::files::random;
 use crate::certs::Identity;
-use crate::config::{LogFormat, NodeConfig, PeerConfig};
+use crate::config::{NodeConfig, PeerConfig, environment};
 use crate::keyring::SealedKeyring;
 use crate::output::{Exit, stop};
 use crate::supervisor::tunnel::Tunnels;
@@ -63,12 +63,12 @@ const TWIN_WAIT: Duration = Duration::from_secs(15);
 /// Runs a node until it is told to stop by SIGINT or SIGTERM. `again` has the arguments with which
 /// this program runs the same node.
 pub fn run_node(config: NodeConfig, again: &[OsString]) -> anyhow::Result<()> {
-    let format = match config.log_format {
-        LogFormat::Text => telemetry::LogFormat::Text,
-        LogFormat::Json => telemetry::LogFormat::Json,
-    };
     let exporter = config.otlp_url.as_ref().map(|url| telemetry::traces::start(url, config.node.0));
-    telemetry::start_logging(format, &filter(&config.log_level), exporter.transpose().context("traces.otlp_url")?)?;
+    telemetry::start_logging(
+        config.log_format,
+        &filter(&config.log_level),
+        exporter.transpose().context("traces.otlp_url")?,
+    )?;
     telemetry::start_metrics()?;
     telemetry::process::watch_storage(config.data_dir.clone());
     // What a node writes is for its owner alone, whatever writes it.
@@ -126,9 +126,7 @@ fn worker_threads() -> usize {
 }
 
 async fn serve(config: &NodeConfig) -> anyhow::Result<Ended> {
-    let mut seed = [0; 32];
-    SystemRandom::new().fill(&mut seed).map_err(|_| anyhow::anyhow!("the system gives no random numbers"))?;
-    let scope = Scope::new(seed);
+    let scope = Scope::new(random()?);
     let data = config.data_dir.display();
     let disk = RealDisk::new(&config.data_dir).with_context(|| format!("data directory {data}"))?;
     let disk = disk.with_reserve(ballast::FILE);
@@ -164,8 +162,7 @@ async fn serve_in(scope: &Scope, (disk, ballast): (RealDisk, Ballast), config: &
     let files = renewal::Files::read(config)?;
     renewal::ExpiryWarning::default().announce(&files);
     refuse_twin(config, &disk, files.peer()?).await?;
-    let identity = files.peer()?;
-    let (world, wire) = world(config, scope, disk, (keyring.cluster_id, Arc::new(file)), identity)?;
+    let (world, wire) = world(config, scope, disk, (keyring.cluster_id, Arc::new(file)), files.peer()?)?;
     let (world, tunnels) = Tunnels::through(world);
     let prepared = Arc::new(prepared(config)?);
     let handles =
@@ -270,10 +267,7 @@ fn world(
 /// tools.
 fn objects(config: &NodeConfig, clock: &Arc<dyn Clock>) -> anyhow::Result<Option<Arc<dyn Objects>>> {
     let Some(place) = &config.cold else { return Ok(None) };
-    let environment: Vec<(String, String)> = std::env::vars_os()
-        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
-        .collect();
-    let store = StoreObjects::open(place, &environment, clock.clone());
+    let store = StoreObjects::open(place, &environment(), clock.clone());
     let store = store.map_err(|why| anyhow::anyhow!(why)).context("audit.cold_url")?;
     tracing::info!(store = %place, after_s = config.cold_after_s, "old audit segments go to an object store");
     Ok(Some(Arc::new(store)))
@@ -323,12 +317,8 @@ fn addresses(member: &PeerConfig) -> (NodeId, Addresses) {
     (id, Addresses { peer, http, quic })
 }
 
-fn read(path: &Path) -> anyhow::Result<String> {
-    std::fs::read_to_string(path).with_context(|| format!("reading {}", path.display()))
-}
-
 fn keyring(config: &NodeConfig) -> anyhow::Result<(Keyring, SealedKeyring)> {
-    let kek = nethical_audit::keys::keyring::parse_kek(&read(&config.kek_path)?)
+    let kek = nethical_audit::keys::keyring::parse_kek(&read_text(&config.kek_path)?)
         .with_context(|| format!("{} must hold 64 hex digits", config.kek_path.display()))?;
     let file = SealedKeyring::new(config.keyring_path.clone(), kek);
     let keyring = file.open()?;
@@ -336,7 +326,8 @@ fn keyring(config: &NodeConfig) -> anyhow::Result<(Keyring, SealedKeyring)> {
     Ok((keyring, file))
 }
 
-async fn wait_for_signal() -> anyhow::Result<()> {
+/// Completes at SIGTERM or SIGINT.
+pub async fn wait_for_signal() -> anyhow::Result<()> {
     let mut terminate = signal(SignalKind::terminate()).context("SIGTERM")?;
     let mut interrupt = signal(SignalKind::interrupt()).context("SIGINT")?;
     tokio::select! {

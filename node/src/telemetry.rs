@@ -13,22 +13,13 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Layer as _, Registry};
 
+use crate::config::LogFormat;
+
 pub mod metrics;
 pub mod process;
 pub mod traces;
 
 static RECORDER: OnceLock<PrometheusHandle> = OnceLock::new();
-
-/// The format of log lines.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, serde::Serialize, serde::Deserialize, clap::ValueEnum)]
-#[serde(rename_all = "snake_case")]
-pub enum LogFormat {
-    /// For people.
-    #[default]
-    Text,
-    /// One JSON object a line.
-    Json,
-}
 
 /// Starts logging to standard error, in colour if that is a terminal. `filter` has the syntax of
 /// `tracing-subscriber`: `info,nethical_cluster=debug`. It does not apply to `exporter`, the layer

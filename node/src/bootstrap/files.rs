@@ -1,7 +1,7 @@
 //! Writes files that only their owner can read, and refuses directories that are in use.
 #![allow(clippy::disallowed_methods, reason = "these directories are made before a node runs in them")]
 
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
@@ -21,6 +21,14 @@ pub fn random<const BYTES: usize>() -> anyhow::Result<[u8; BYTES]> {
 /// Replaces a file atomically. Only the owner can read it.
 pub fn replace(path: &Path, bytes: &[u8]) -> anyhow::Result<()> {
     replace_durably(path, bytes, 0o600).with_context(|| format!("writing {}", path.display()))
+}
+
+/// Overwrites a file with zeros, and removes it.
+pub fn shred(path: &Path) -> io::Result<()> {
+    let mut file = std::fs::OpenOptions::new().write(true).open(path)?;
+    file.write_all(&vec![0; file.metadata()?.len() as usize])?;
+    file.sync_all()?;
+    std::fs::remove_file(path)
 }
 
 /// Creates a directory with its parents, if it is missing. Only the owner can open it.

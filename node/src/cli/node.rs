@@ -16,7 +16,7 @@ use nethical_cli::output::{Exit, Format, remark, stop};
 
 use super::block_on;
 use crate::config::check::open_listener;
-use crate::config::{Layers, Severity};
+use crate::config::{Layers, Severity, environment};
 
 pub mod invite;
 pub mod join;
@@ -133,9 +133,7 @@ impl NodeArgs {
         Layers {
             config: self.config.clone(),
             env_file: self.env_file.clone(),
-            environment: std::env::vars_os()
-                .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
-                .collect(),
+            environment: environment(),
             flags: self.overrides.flags(),
         }
     }

@@ -5,13 +5,14 @@
 //! start is refused.
 #![allow(clippy::disallowed_methods, reason = "no node runs in this directory any more")]
 
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use anyhow::Context;
 
 use crate::ballast;
 use crate::bootstrap::LEFT;
+use crate::bootstrap::files::shred;
 use crate::config::NodeConfig;
 
 /// Directories with data or keys of partitions.
@@ -33,11 +34,4 @@ fn gone(path: &Path, remove: impl Fn(&Path) -> io::Result<()>) -> anyhow::Result
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         removed => removed.with_context(|| format!("{} is still there: delete it", path.display())),
     }
-}
-
-fn shred(path: &Path) -> io::Result<()> {
-    let mut file = std::fs::OpenOptions::new().write(true).open(path)?;
-    file.write_all(&vec![0; file.metadata()?.len() as usize])?;
-    file.sync_all()?;
-    std::fs::remove_file(path)
 }

@@ -5,7 +5,6 @@
 //! tenants or agents.
 
 use std::collections::BTreeMap;
-use std::sync::Once;
 use std::time::{Duration, Instant};
 
 use Kind::{Counter, Gauge, Histogram};
@@ -270,21 +269,18 @@ fn create_series(kind: &Kind, name: &'static str, chosen: Vec<Label>, open: &[(&
 
 /// Registers the meaning of each metric in the table.
 pub fn describe() {
-    static ONCE: Once = Once::new();
-    ONCE.call_once(|| {
-        for (kind, name, meaning) in METRICS {
-            match kind {
-                Counter => describe_counter!(*name, *meaning),
-                Gauge => describe_gauge!(*name, *meaning),
-                Histogram => describe_histogram!(*name, *meaning),
-            }
+    for (kind, name, meaning) in METRICS {
+        match kind {
+            Counter => describe_counter!(*name, *meaning),
+            Gauge => describe_gauge!(*name, *meaning),
+            Histogram => describe_histogram!(*name, *meaning),
         }
-        for (name, meaning) in TransportCounts::METRICS {
-            describe_counter!(*name, meaning.trim());
-        }
-        metrics_process::Collector::default().describe();
-        touch();
-    });
+    }
+    for (name, meaning) in TransportCounts::METRICS {
+        describe_counter!(*name, meaning.trim());
+    }
+    metrics_process::Collector::default().describe();
+    touch();
 }
 
 #[allow(clippy::disallowed_methods, reason = "measures this process from its outermost layer; decides nothing")]
