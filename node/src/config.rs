@@ -81,11 +81,6 @@ impl ConfigProblem {
     pub fn at(severity: Severity, origin: &Origin, message: impl Into<String>) -> Self {
         Self { severity, place: origin.place(), line: origin.line(), message: message.into() }
     }
-
-    /// Creates a problem that belongs to no single line.
-    pub fn of_whole(severity: Severity, message: impl Into<String>) -> Self {
-        Self { severity, place: String::new(), line: None, message: message.into() }
-    }
 }
 
 impl std::fmt::Display for ConfigProblem {

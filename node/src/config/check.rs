@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 
 use nethical_cluster::rules::contact::admission_bound;
-use nethical_protocol::ids::NodeId;
 
 use super::file::{PEER_FIELDS, RawPeer, Setting};
 use super::keys::{self, KEYS, Kind};
@@ -15,34 +14,20 @@ const TOKEN_CHARS_MIN: usize = 24;
 /// Number of different characters below which an admin token is weak.
 const TOKEN_DISTINCT_MIN: usize = 6;
 
-/// Returns the configuration if all required settings are present and valid. Appends the problems
-/// found.
+/// Builds the configuration, and appends the problems found. Missing and invalid values get
+/// substitutes in it, so it must not be used after an error.
 pub fn build(effective: &[Setting], raw: &[RawPeer], problems: &mut Vec<ConfigProblem>) -> Option<NodeConfig> {
-    let sound = all_there(effective, problems);
+    for key in KEYS.iter().filter(|key| key.required && find(effective, key.path).is_none()) {
+        let message = format!("{} is missing: {} Or set ${}.", key.path, key.meaning, key.variable());
+        problems.push(ConfigProblem { severity: Severity::Error, place: String::new(), line: None, message });
+    }
     let peers = members(raw, problems);
     region_fits_residency(effective, problems);
     let partitions_left_out =
         find(effective, "cluster.partitions").is_none_or(|setting| setting.origin == Origin::Default);
     let config = NodeConfig::parse(|path| text_or_substitute(effective, path), peers, partitions_left_out)?;
     contradictions(&config, effective, problems);
-    sound.then_some(config)
-}
-
-/// Returns true if every required setting is present and every value is valid for its kind.
-fn all_there(effective: &[Setting], problems: &mut Vec<ConfigProblem>) -> bool {
-    let mut sound = effective.iter().all(is_sound);
-    for key in KEYS.iter().filter(|key| key.required) {
-        if find(effective, key.path).is_none() {
-            let message = format!("{} is missing: {} Or set ${}.", key.path, key.meaning, key.variable());
-            problems.push(ConfigProblem::of_whole(Severity::Error, message));
-            sound = false;
-        }
-    }
-    sound
-}
-
-fn is_sound(setting: &Setting) -> bool {
-    keys::fault(setting.key.kind, &setting.value).is_none()
+    Some(config)
 }
 
 /// Checks that the residency policy allows the node's own region. A missing policy is reported
@@ -66,43 +51,30 @@ fn members(raw: &[RawPeer], problems: &mut Vec<ConfigProblem>) -> Vec<PeerConfig
     peers
 }
 
+/// Checks a member. `seen` has the ids and addresses of those before it.
 fn member(raw: &RawPeer, seen: &mut BTreeSet<String>, problems: &mut Vec<ConfigProblem>) -> Option<PeerConfig> {
-    let mut complain = |severity, origin: &_, message: String| {
-        problems.push(ConfigProblem::at(severity, origin, message));
+    let [id, region, peer, http, quic] =
+        PEER_FIELDS.map(|name| member_field(raw, name, seen).map_err(|problem| problems.push(problem)).ok());
+    Some(PeerConfig { id: id?.parse().ok()?, region: region?, peer: peer?, http: http?, quic: quic? })
+}
+
+fn member_field(raw: &RawPeer, name: &str, seen: &mut BTreeSet<String>) -> Result<String, ConfigProblem> {
+    let Some((_, value, origin)) = raw.fields.iter().find(|(field, ..)| field == name) else {
+        return Err(ConfigProblem::at(Severity::Error, &raw.origin, format!("a member lacks {name}")));
     };
-    let mut sound = true;
-    for name in PEER_FIELDS {
-        let Some((_, value, origin)) = raw.fields.iter().find(|(field, ..)| field == name) else {
-            complain(Severity::Error, &raw.origin, format!("a member lacks {name}"));
-            sound = false;
-            continue;
-        };
-        let fault = match name {
-            "id" => keys::fault(Kind::Integer(1, u64::MAX), value),
-            "region" => keys::fault(Kind::Region, value),
-            _ => (!is_endpoint(value)).then(|| format!("{value:?} is not host:port")),
-        };
-        if let Some(fault) = fault {
-            let severity = if name == "region" { Severity::Refusal } else { Severity::Error };
-            complain(severity, origin, format!("a member's {name}: {fault}"));
-            sound = false;
-        } else if name != "region" && !seen.insert(format!("{name} {value}")) {
-            let what = if name == "id" { "node id" } else { name };
-            complain(Severity::Error, origin, format!("{what} {value} twice among the members"));
-            sound = false;
-        }
+    let (severity, fault) = match name {
+        "id" => (Severity::Error, keys::fault(Kind::Integer(1, u64::MAX), value)),
+        "region" => (Severity::Refusal, keys::fault(Kind::Region, value)),
+        _ => (Severity::Error, (!is_endpoint(value)).then(|| format!("{value:?} is not host:port"))),
+    };
+    if let Some(fault) = fault {
+        return Err(ConfigProblem::at(severity, origin, format!("a member's {name}: {fault}")));
     }
-    if !sound {
-        return None;
+    if name != "region" && !seen.insert(format!("{name} {value}")) {
+        let what = if name == "id" { "node id" } else { name };
+        return Err(ConfigProblem::at(severity, origin, format!("{what} {value} twice among the members")));
     }
-    let text = |name: &str| Some(raw.fields.iter().find(|(field, ..)| field == name)?.1.clone());
-    Some(PeerConfig {
-        id: NodeId(text("id")?.parse().ok()?),
-        region: text("region")?,
-        peer: text("peer")?,
-        http: text("http")?,
-        quic: text("quic")?,
-    })
+    Ok(value.clone())
 }
 
 fn is_endpoint(text: &str) -> bool {
@@ -114,7 +86,7 @@ fn contradictions(config: &NodeConfig, effective: &[Setting], problems: &mut Vec
     // Missing and invalid settings are already reported. Contradictions with their substitutes are
     // noise.
     let mut complain = |severity, path: &str, message: String| {
-        if let Some(setting) = find(effective, path).filter(|setting| is_sound(setting)) {
+        if let Some(setting) = find_valid(effective, path) {
             problems.push(ConfigProblem::at(severity, &setting.origin, message));
         }
     };
@@ -203,9 +175,9 @@ pub fn open_listener(config: &NodeConfig) -> Option<(&'static str, String)> {
 }
 
 /// Returns the text of a setting. A missing or invalid value gets a substitute, so that the others
-/// can still be checked. [`build`] then returns no configuration.
+/// can still be checked.
 fn text_or_substitute(effective: &[Setting], path: &str) -> Option<String> {
-    if let Some(setting) = find(effective, path).filter(|setting| is_sound(setting)) {
+    if let Some(setting) = find_valid(effective, path) {
         return Some(setting.value.clone());
     }
     let key = keys::key(path)?;
@@ -220,4 +192,8 @@ fn text_or_substitute(effective: &[Setting], path: &str) -> Option<String> {
 
 fn find<'s>(effective: &'s [Setting], path: &str) -> Option<&'s Setting> {
     effective.iter().find(|setting| setting.key.path == path)
+}
+
+fn find_valid<'s>(effective: &'s [Setting], path: &str) -> Option<&'s Setting> {
+    find(effective, path).filter(|setting| setting.fault().is_none())
 }

@@ -4,8 +4,9 @@
 //! The table gives each older key one meaning: it sets a path, names a feature that is always on,
 //! or has no effect and names a substitute. Unknown keys are reported.
 
-use super::file::Setting;
-use super::{ConfigProblem, Origin, Severity, keys};
+use super::file::{Content, Setting};
+use super::keys::{self, KEYS};
+use super::{ConfigProblem, Origin, Severity};
 
 /// The meaning of an older key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -143,72 +144,52 @@ pub const DIALECT: &[(&[&str], Meaning)] = &[
 /// Variables of the command line, which are not settings of a node.
 const CLIENT_VARIABLES: [&str; 3] = ["NETHICAL_ENDPOINT", "NETHICAL_CA", "NETHICAL_TOKEN"];
 
-/// The settings and problems in a set of variables.
-#[derive(Debug, Clone, Default)]
-pub struct Variables {
-    /// Settings in the order of the variables.
-    pub settings: Vec<Setting>,
-    /// Warnings, and syntax errors.
-    pub problems: Vec<ConfigProblem>,
-}
-
-impl Variables {
-    /// Reads one variable. With `strict` (env files), unknown names are reported.
-    pub fn take(&mut self, name: &str, value: &str, origin: Origin, strict: bool) {
-        if let Some(key) = keys::key_of_variable(name) {
-            self.settings.push(Setting { key, value: value.to_owned(), origin });
-            return;
+impl Content {
+    /// Adds an env file: `NAME=value` lines, `#` comments, optional quotes and `export`.
+    pub fn add_env_file(&mut self, path: &str, text: &str) {
+        for (index, line) in text.lines().map(str::trim).enumerate() {
+            if line.is_empty() || line.starts_with('#') {
+                continue;
+            }
+            let origin = Origin::File { path: path.to_owned(), line: index + 1 };
+            let line = line.strip_prefix("export ").unwrap_or(line);
+            match line.split_once('=') {
+                Some((name, value)) => self.add_variable(name.trim(), unquote(value.trim()), origin),
+                None => self.problems.push(ConfigProblem::at(
+                    Severity::Error,
+                    &origin,
+                    format!("{line:?} is not NAME=value"),
+                )),
+            }
         }
-        let meaning = DIALECT.iter().find(|(known, _)| known.contains(&name)).map(|(_, meaning)| *meaning);
-        let text = match meaning {
-            Some(Sets(path)) => return self.map(path, name, value, origin),
+    }
+
+    /// Adds the `NETHICAL_*` names of the process environment. Ignores `LOG_LEVEL` and `OTEL_*`,
+    /// which belong to other programs.
+    pub fn add_environment(&mut self, variables: &[(String, String)]) {
+        for (name, value) in variables.iter().filter(|(name, _)| name.starts_with("NETHICAL_")) {
+            self.add_variable(name, value, Origin::Environment(name.clone()));
+        }
+    }
+
+    fn add_variable(&mut self, name: &str, value: &str, origin: Origin) {
+        if let Some(key) = KEYS.iter().find(|key| key.variable() == name) {
+            return self.settings.push(Setting { key, value: value.to_owned(), origin });
+        }
+        let warning = match DIALECT.iter().find(|(known, _)| known.contains(&name)).map(|(_, meaning)| *meaning) {
+            Some(Sets(path)) => {
+                let key = keys::key(path).expect("the dialect names settings of the table only; a test checks it");
+                let value = if name.starts_with("LOG_") { value.to_lowercase() } else { value.to_owned() };
+                return self.settings.push(Setting { key, value, origin });
+            }
             Some(AlwaysOn(_)) if value.eq_ignore_ascii_case("true") => return,
             Some(AlwaysOn(what)) => format!("{name} asks to turn off {what}, which is always on here"),
             Some(NoEffect(why)) => format!("{name} has no effect: {why}"),
             None if CLIENT_VARIABLES.contains(&name) => return,
-            None if strict || name.starts_with("NETHICAL_") => format!("{name} is not known here and has no effect"),
-            None => return,
+            None => format!("{name} is not known here and has no effect"),
         };
-        self.problems.push(ConfigProblem::at(Severity::Warning, &origin, text));
+        self.problems.push(ConfigProblem::at(Severity::Warning, &origin, warning));
     }
-
-    fn map(&mut self, path: &str, name: &str, value: &str, origin: Origin) {
-        let key = keys::key(path).expect("the dialect names settings of the table only; a test checks it");
-        let value = if name.starts_with("LOG_") { value.to_lowercase() } else { value.to_owned() };
-        self.settings.push(Setting { key, value, origin });
-    }
-}
-
-/// Reads an env file: `NAME=value` lines, `#` comments, optional quotes and `export`.
-pub fn read_env_file(path: &str, text: &str) -> Variables {
-    let mut variables = Variables::default();
-    for (index, line) in text.lines().enumerate() {
-        let origin = Origin::File { path: path.to_owned(), line: index + 1 };
-        let line = line.trim();
-        if line.is_empty() || line.starts_with('#') {
-            continue;
-        }
-        let line = line.strip_prefix("export ").unwrap_or(line);
-        match line.split_once('=') {
-            Some((name, value)) => variables.take(name.trim(), unquote(value.trim()), origin, true),
-            None => {
-                let message = format!("{line:?} is not NAME=value");
-                variables.problems.push(ConfigProblem::at(Severity::Error, &origin, message));
-            }
-        }
-    }
-    variables
-}
-
-/// Reads the process environment. Considers settings, older `NETHICAL_*` keys and unknown
-/// `NETHICAL_*` names. Ignores `LOG_LEVEL` and `OTEL_*`, which belong to other programs.
-pub fn read_environment(variables: impl Iterator<Item = (String, String)>) -> Variables {
-    let mut taken = Variables::default();
-    for (name, value) in variables.filter(|(name, _)| name.starts_with("NETHICAL_")) {
-        let origin = Origin::Environment(name.clone());
-        taken.take(&name, &value, origin, false);
-    }
-    taken
 }
 
 fn unquote(value: &str) -> &str {
@@ -241,7 +222,8 @@ mod tests {
     fn both_dialects_are_read_and_redis_is_ignored_with_a_warning() {
         let text = "# region\nNETHICAL_REGION_ID=eu-west-1\nexport LOG_LEVEL=\"INFO\"\nNETHICAL_ENABLE_MERKLE=true\n\
                     NETHICAL_ENABLE_QUOTA=false\nNETHICAL_REDIS_URL=redis://x\nREDIS_HOST=y\nNETHICAL_NEW_THING=1\nnonsense\n";
-        let read = read_env_file("eu.env", text);
+        let mut read = Content::default();
+        read.add_env_file("eu.env", text);
         let set: Vec<_> = read.settings.iter().map(|setting| (setting.key.path, setting.value.as_str())).collect();
         assert_eq!(set, [("node.region", "eu-west-1"), ("log.level", "info")]);
         let told: Vec<String> = read.problems.iter().map(ToString::to_string).collect();
@@ -254,7 +236,8 @@ mod tests {
     #[test]
     fn the_process_environment_of_other_programs_is_left_alone() {
         let pairs = [("LOG_LEVEL", "DEBUG"), ("OTEL_EXPORTER", "x"), ("NETHICAL_NODE_ID", "4"), ("NETHICAL_CA", "f")];
-        let read = read_environment(pairs.iter().map(|(name, value)| (name.to_string(), value.to_string())));
+        let mut read = Content::default();
+        read.add_environment(&pairs.map(|(name, value)| (name.to_owned(), value.to_owned())));
         assert_eq!(read.settings.len(), 1);
         assert!(read.problems.is_empty(), "{:?}", read.problems);
     }

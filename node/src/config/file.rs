@@ -18,6 +18,13 @@ pub struct Setting {
     pub origin: Origin,
 }
 
+impl Setting {
+    /// Returns the problem of the value; `None` if it is valid.
+    pub fn fault(&self) -> Option<String> {
+        keys::fault(self.key.kind, &self.value).map(|fault| format!("{}: {fault}", self.key.path))
+    }
+}
+
 /// One `[[peers]]` entry, not checked yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RawPeer {
@@ -27,14 +34,14 @@ pub struct RawPeer {
     pub origin: Origin,
 }
 
-/// The content of a file.
-#[derive(Debug, Clone, Default)]
-pub struct FileContent {
-    /// Settings in file order.
+/// The content of one layer, or of several in their order.
+#[derive(Debug, Default)]
+pub struct Content {
+    /// Settings in the order in which they were read.
     pub settings: Vec<Setting>,
     /// Members in file order.
     pub peers: Vec<RawPeer>,
-    /// Syntax errors.
+    /// Syntax errors and warnings.
     pub problems: Vec<ConfigProblem>,
 }
 
@@ -42,8 +49,8 @@ pub struct FileContent {
 pub const PEER_FIELDS: [&str; 5] = ["id", "region", "peer", "http", "quic"];
 
 /// Parses a file's text. `path` only appears in messages.
-pub fn read(path: &str, text: &str) -> FileContent {
-    let mut reader = Reader { path, text, content: FileContent::default() };
+pub fn read(path: &str, text: &str) -> Content {
+    let mut reader = Reader { path, text, content: Content::default() };
     let (table, errors) = DeTable::parse_recoverable(text);
     for error in errors {
         let at = error.span().map_or(0, |span| span.start);
@@ -56,7 +63,7 @@ pub fn read(path: &str, text: &str) -> FileContent {
 struct Reader<'t> {
     path: &'t str,
     text: &'t str,
-    content: FileContent,
+    content: Content,
 }
 
 impl Reader<'_> {

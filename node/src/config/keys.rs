@@ -239,11 +239,6 @@ pub fn key(path: &str) -> Option<&'static Key> {
     KEYS.iter().find(|key| key.path == path)
 }
 
-/// Finds the setting of an environment variable.
-pub fn key_of_variable(name: &str) -> Option<&'static Key> {
-    KEYS.iter().find(|key| key.variable() == name)
-}
-
 /// Finds the known path closest to a misspelt one, if any is close.
 pub fn nearest(path: &str) -> Option<&'static str> {
     let leaf = |text: &'static str| text.rsplit('.').next().unwrap_or(text);

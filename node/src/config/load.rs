@@ -7,9 +7,9 @@
 
 use std::path::{Path, PathBuf};
 
-use super::file::{self, RawPeer, Setting};
+use super::file::{self, Content, RawPeer, Setting};
 use super::keys::{self, KEYS, Kind};
-use super::{ConfigProblem, NodeConfig, Origin, Severity, check, dialect};
+use super::{ConfigProblem, NodeConfig, Origin, Severity, check};
 
 /// The sources of the layers. The caller provides `environment`, so that tests can use their own.
 #[derive(Debug, Clone, Default)]
@@ -47,17 +47,13 @@ impl Loaded {
 impl Layers {
     /// Reads, merges and checks all layers. Continues after a problem.
     pub fn load(&self) -> Loaded {
-        let mut problems = Vec::new();
-        let (mut settings, peers) = self.read(&mut problems);
-        for setting in &mut settings {
-            if let Some(fault) = keys::fault(setting.key.kind, &setting.value) {
-                let severity = match setting.key.kind {
-                    Kind::Region | Kind::Residency => Severity::Refusal,
-                    _ => Severity::Error,
-                };
-                let message = format!("{}: {fault}", setting.key.path);
-                problems.push(ConfigProblem::at(severity, &setting.origin, message));
-            }
+        let Content { settings, peers, mut problems } = self.read();
+        for setting in &settings {
+            let severity = match setting.key.kind {
+                Kind::Region | Kind::Residency => Severity::Refusal,
+                _ => Severity::Error,
+            };
+            problems.extend(setting.fault().map(|fault| ConfigProblem::at(severity, &setting.origin, fault)));
         }
         let effective = merge(settings);
         let config = check::build(&effective, &peers, &mut problems);
@@ -67,50 +63,38 @@ impl Layers {
 
     /// Checks a single env file. Settings that it omits are no problem.
     pub fn check_env_file(path: &Path) -> Vec<ConfigProblem> {
-        let mut problems = Vec::new();
         let layers = Layers { env_file: Some(path.to_owned()), ..Layers::default() };
-        let (settings, _) = layers.read(&mut problems);
+        let Content { settings, mut problems, .. } = layers.read();
         let effective = merge(settings);
         for setting in &effective {
-            if let Some(fault) = keys::fault(setting.key.kind, &setting.value) {
-                let message = format!("{}: {fault}", setting.key.path);
-                problems.push(ConfigProblem::at(Severity::Refusal, &setting.origin, message));
-            }
+            problems.extend(setting.fault().map(|fault| ConfigProblem::at(Severity::Refusal, &setting.origin, fault)));
         }
         check::region_fits_residency(&effective, &mut problems);
         problems
     }
 
-    fn read(&self, problems: &mut Vec<ConfigProblem>) -> (Vec<Setting>, Vec<RawPeer>) {
-        let mut settings = Vec::new();
-        let mut peers = Vec::new();
-        if let Some((path, text)) = self.config.as_deref().and_then(|path| text_of(path, problems)) {
-            let mut content = file::read(&path, &text);
+    fn read(&self) -> Content {
+        let mut content = Content::default();
+        if let Some((path, text)) = self.config.as_deref().and_then(|path| text_of(path, &mut content.problems)) {
+            content = file::read(&path, &text);
             anchor_paths(&mut content.settings, Path::new(&path));
-            settings.append(&mut content.settings);
-            problems.append(&mut content.problems);
-            peers = content.peers;
         }
-        if let Some((path, text)) = self.env_file.as_deref().and_then(|path| text_of(path, problems)) {
-            let mut variables = dialect::read_env_file(&path, &text);
-            settings.append(&mut variables.settings);
-            problems.append(&mut variables.problems);
+        if let Some((path, text)) = self.env_file.as_deref().and_then(|path| text_of(path, &mut content.problems)) {
+            content.add_env_file(&path, &text);
         }
-        let mut variables = dialect::read_environment(self.environment.iter().cloned());
-        settings.append(&mut variables.settings);
-        problems.append(&mut variables.problems);
+        content.add_environment(&self.environment);
         for (path, value, flag) in &self.flags {
             let origin = Origin::Flag(flag.clone());
             match keys::key(path) {
-                Some(key) => settings.push(Setting { key, value: value.clone(), origin }),
+                Some(key) => content.settings.push(Setting { key, value: value.clone(), origin }),
                 None => {
                     let near = keys::nearest(path).map(|near| format!("; did you mean {near}?")).unwrap_or_default();
                     let message = format!("there is no setting {path}{near}");
-                    problems.push(ConfigProblem::at(Severity::Error, &origin, message));
+                    content.problems.push(ConfigProblem::at(Severity::Error, &origin, message));
                 }
             }
         }
-        (settings, peers)
+        content
     }
 }
 
