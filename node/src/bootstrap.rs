@@ -49,9 +49,7 @@ pub fn provision(dir: &Path, head: &str, shared: &Settings, nodes: &[PeerConfig]
         files::make(own.join("data"))?;
         keys::keep_certificate(&own, &authority, node)?;
         keys::keep_keyring(&own, &cluster_keys)?;
-        let mut settings = settings::of_node(node);
-        settings.extend(shared.clone());
-        files::replace(&own.join("config.toml"), settings::text(head, &settings, nodes).as_bytes())?;
+        settings::write(&own, head, node, shared, nodes)?;
     }
     Ok(())
 }

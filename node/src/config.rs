@@ -27,18 +27,18 @@ pub fn environment() -> Vec<(String, String)> {
 }
 
 /// One member of the cluster.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
 pub struct PeerConfig {
     /// Node id of the member.
     pub id: NodeId,
     /// Region of the member.
     pub region: String,
-    /// `host:port` of the peer endpoint. A name is looked up for each new connection.
-    pub peer: String,
     /// `host:port` of the HTTP listener, as clients reach it.
     pub http: String,
     /// `host:port` of the QUIC listener, as clients reach it.
     pub quic: String,
+    /// `host:port` of the peer endpoint. A name is looked up for each new connection.
+    pub peer: String,
 }
 
 /// The format of log lines.

@@ -9,8 +9,7 @@ use nethical_audit::keys::keyring::parse_kek;
 use super::files::{make, replace, take_empty};
 use super::invitation::JoinFile;
 use super::keys::{self, Sealed};
-use super::settings::{self, Settings};
-use crate::config::PeerConfig;
+use super::settings;
 
 /// The first line of the configuration file.
 const HEAD: &str =
@@ -35,23 +34,14 @@ pub fn write(dir: &Path, invitation: &JoinFile) -> anyhow::Result<PathBuf> {
     for (name, pem) in [("ca.pem", &invitation.ca), ("cert.pem", &invitation.cert), ("key.pem", &invitation.key)] {
         replace(&dir.join(name), pem.as_bytes())?;
     }
-    configure(&dir, HEAD, &invitation.node(), &invitation.settings, &invitation.members())
-}
-
-/// Writes the configuration file of a node that has joined. Returns its path.
-pub fn configure(
-    dir: &Path,
-    head: &str,
-    node: &PeerConfig,
-    shared: &Settings,
-    members: &[PeerConfig],
-) -> anyhow::Result<PathBuf> {
-    let mut all = settings::of_node(node);
-    all.extend(shared.clone());
-    all.insert("cluster.joined".to_owned(), true.to_string());
-    let config = dir.join("config.toml");
-    replace(&config, settings::text(head, &all, members).as_bytes())?;
-    Ok(config)
+    settings::write(
+        &dir,
+        HEAD,
+        &invitation.node(),
+        &settings::joined(invitation.settings.clone()),
+        &invitation.members(),
+    )?;
+    Ok(dir.join("config.toml"))
 }
 
 #[cfg(test)]
@@ -65,7 +55,7 @@ mod tests {
     use crate::bootstrap::home::Home;
     use crate::bootstrap::invitation::ports;
     use crate::bootstrap::plan::Plan;
-    use crate::config::Layers;
+    use crate::config::{Layers, PeerConfig};
 
     fn member(node: &PeerConfig) -> Member {
         let PeerConfig { id, region, peer, http, quic } = node.clone();
@@ -79,12 +69,12 @@ mod tests {
             name: "zoo".into(),
             regions: vec!["eu-west-1".into(), "eu-central-1".into()],
             hosts: vec!["n1.example.org".into()],
-            nodes: 2,
+            nodes: Some(2),
             partitions: 24,
             residency: "EU_GDPR".into(),
             admin_token: "0123456789abcdef0123456789abcdef".into(),
             aliases: vec!["zoo.example.org".into()],
-            refuses_tls: false,
+            no_tls: false,
         };
         let initial_members = plan.bootstrap(&dir.path().join("zoo")).expect("bootstrapped").1;
         let home = Home::open(&dir.path().join("zoo")).expect("a whole directory");

@@ -2,44 +2,78 @@
 
 use std::path::{Path, PathBuf};
 
+use clap::Args;
+use clap::builder::PossibleValuesParser;
+
 use nethical_cli::output::{Exit, stop};
 use nethical_protocol::ids::NodeId;
 
-use super::files::{make, replace, take_empty};
+use super::files::{make, random, replace, take_empty};
 use super::settings::{Settings, settings};
 use super::{REPLICAS, host, keys, provision};
-use crate::config::{PeerConfig, region};
+use crate::config::PeerConfig;
+use crate::config::region::{self, POLICIES, REGIONS};
 
 /// The ports of the first node on a host: HTTP, QUIC, peers.
 const PORTS: [u16; 3] = [8000, 9000, 9100];
 /// Maximum number of initial nodes: the QUIC ports of one host end where its peer ports begin.
-pub const INITIAL_MEMBERS_MAX: u64 = (PORTS[2] - PORTS[1]) as u64;
+const INITIAL_MEMBERS_MAX: u64 = (PORTS[2] - PORTS[1]) as u64;
+/// Value of `--admin-token` that asks for a new token.
+const GENERATED: &str = "generated";
 /// File in the cluster's directory with the administrators' token.
 pub const TOKEN: &str = "admin-token";
 /// The first line of the configuration files.
 const HEAD: &str = "Written by `nethical init`. `nethical config check` checks it after a change.";
 
 /// A cluster to be bootstrapped.
-#[derive(Debug, Clone)]
+#[derive(Debug, Args)]
 pub struct Plan {
-    /// Name of the cluster.
+    /// Name of the cluster. It is in the origin of every audit log, and never changes.
+    #[arg(long, value_name = "NAME", value_parser = name)]
     pub name: String,
-    /// Regions of the nodes, in turns.
+    /// Regions of the nodes, separated by commas.
+    #[arg(long = "region", value_name = "REGIONS", required = true, value_delimiter = ',',
+        value_parser = PossibleValuesParser::new(REGIONS))]
     pub regions: Vec<String>,
-    /// Hosts of the nodes, in turns.
+    /// Names or IP addresses by which the nodes reach each other, separated by commas.
+    #[arg(long = "host", value_name = "HOSTS", required = true, value_delimiter = ',', value_parser = host::parse)]
     pub hosts: Vec<String>,
-    /// Number of nodes.
-    pub nodes: u64,
-    /// Number of partitions.
+    /// Number of nodes; one for each host if omitted.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=INITIAL_MEMBERS_MAX))]
+    pub nodes: Option<u64>,
+    /// Number of partitions, 12 for up to four nodes and three more for each further one.
+    /// Never changes.
+    #[arg(long, value_name = "N", default_value_t = 12, value_parser = clap::value_parser!(u32).range(1..=1024))]
     pub partitions: u32,
-    /// Name of the residency policy.
+    /// Policy that says in which regions the cluster's data may be.
+    #[arg(long, value_name = "POLICY", default_value = "GLOBAL_DEFAULT",
+        value_parser = PossibleValuesParser::new(POLICIES.iter().map(|policy| policy.name)))]
     pub residency: String,
-    /// Token of administrators.
+    /// Bearer token of administrators.
+    #[arg(long, value_name = "TOKEN", default_value = GENERATED, value_parser = admin_token)]
     pub admin_token: String,
-    /// Further names by which clients reach any node.
+    /// Further names by which clients reach any node, such as that of a load balancer, separated by
+    /// commas. Every node's certificate gets them.
+    #[arg(long = "alias", value_name = "NAMES", value_delimiter = ',', value_parser = host::parse)]
     pub aliases: Vec<String>,
-    /// True if the HTTP listeners have no TLS even beyond loopback.
-    pub refuses_tls: bool,
+    /// Serve HTTP in clear text beyond loopback, for a proxy or service mesh that encrypts it. QUIC
+    /// always has TLS.
+    #[arg(long)]
+    pub no_tls: bool,
+}
+
+/// Accepts names that are valid in the origin of a log.
+fn name(text: &str) -> Result<String, String> {
+    let is_fine = |letter: char| letter.is_ascii_alphanumeric() || ['-', '.', '_'].contains(&letter);
+    match (1..=64).contains(&text.len()) && text.chars().all(is_fine) {
+        true => Ok(text.to_owned()),
+        false => Err("take up to 64 letters, digits, '-', '.' and '_'".to_owned()),
+    }
+}
+
+/// Returns the given token, or a new one.
+fn admin_token(text: &str) -> anyhow::Result<String> {
+    Ok(if text == GENERATED { hex::encode(random::<32>()?) } else { text.to_owned() })
 }
 
 impl Plan {
@@ -64,7 +98,7 @@ impl Plan {
     /// True if the HTTP listeners get TLS, because other machines reach one of them. It holds for
     /// all nodes, since clients use one scheme for the whole cluster.
     pub fn has_http_tls(&self) -> bool {
-        !self.refuses_tls && !self.hosts.iter().all(|name| host::is_loopback(name))
+        !self.no_tls && !self.hosts.iter().all(|name| host::is_loopback(name))
     }
 
     fn check_regions(&self) -> anyhow::Result<()> {
@@ -82,7 +116,8 @@ impl Plan {
     /// Returns the nodes. Several on one host have consecutive ports.
     fn members(&self) -> Vec<PeerConfig> {
         let turns = |list: &[String], turn: u64| list[turn as usize % list.len()].clone();
-        (0..self.nodes)
+        let nodes = self.nodes.unwrap_or((self.hosts.len() as u64).min(INITIAL_MEMBERS_MAX));
+        (0..nodes)
             .map(|turn| {
                 let host = turns(&self.hosts, turn);
                 let before = (0..turn).filter(|earlier| turns(&self.hosts, *earlier) == host).count() as u16;
@@ -117,12 +152,20 @@ mod tests {
             name: "zoo".into(),
             regions: vec!["eu-west-1".into(), "eu-central-1".into()],
             hosts: hosts.iter().map(ToString::to_string).collect(),
-            nodes,
+            nodes: Some(nodes),
             partitions: 12,
             residency: "EU_STRICT".into(),
             admin_token: "0123456789abcdef0123456789abcdef".into(),
             aliases: Vec::new(),
-            refuses_tls: false,
+            no_tls: false,
+        }
+    }
+
+    #[test]
+    fn a_name_must_fit_into_the_origin_of_a_log() {
+        assert!(name("zoo-1.eu_west").is_ok());
+        for bad in ["", "a b", "a+b", "a/b", &"x".repeat(65)] {
+            assert!(name(bad).is_err(), "{bad}");
         }
     }
 
@@ -165,7 +208,7 @@ mod tests {
         assert_eq!(checked(&plan(&["n1.example.org"], 1)), (true, Vec::new()));
         assert_eq!(checked(&plan(&["127.0.0.1", "10.0.0.2"], 2)), (true, Vec::new()));
         assert_eq!(checked(&plan(&["localhost", "::1"], 2)), (false, Vec::new()));
-        let (has_tls, warnings) = checked(&Plan { refuses_tls: true, ..plan(&["10.0.0.1"], 1) });
+        let (has_tls, warnings) = checked(&Plan { no_tls: true, ..plan(&["10.0.0.1"], 1) });
         assert!(!has_tls && warnings.len() == 1 && warnings[0].contains("clear text"), "{warnings:?}");
     }
 

@@ -1,9 +1,9 @@
 //! Writes a node's configuration file from settings by path.
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
+use std::path::Path;
 
-use super::host;
+use super::{files, host};
 use crate::config::PeerConfig;
 use crate::config::keys::{KEYS, Kind};
 
@@ -15,9 +15,28 @@ pub fn settings<const COUNT: usize>(pairs: [(&str, String); COUNT]) -> Settings 
     pairs.into_iter().map(|(path, value)| (path.to_owned(), value)).collect()
 }
 
+/// Writes the configuration file into a node's directory.
+pub fn write(
+    dir: &Path,
+    head: &str,
+    node: &PeerConfig,
+    shared: &Settings,
+    members: &[PeerConfig],
+) -> anyhow::Result<()> {
+    let mut all = of_node(node);
+    all.extend(shared.clone());
+    files::replace(&dir.join("config.toml"), text(head, &all, members).as_bytes())
+}
+
+/// Returns the settings of a node that does not bootstrap its cluster.
+pub fn joined(mut shared: Settings) -> Settings {
+    shared.insert("cluster.joined".to_owned(), true.to_string());
+    shared
+}
+
 /// Returns the settings that no other node of the cluster has. Paths are those inside the node's
 /// directory.
-pub fn of_node(node: &PeerConfig) -> Settings {
+fn of_node(node: &PeerConfig) -> Settings {
     settings([
         ("node.id", node.id.to_string()),
         ("node.region", node.region.clone()),
@@ -34,30 +53,25 @@ pub fn of_node(node: &PeerConfig) -> Settings {
 }
 
 /// Returns the TOML file with a comment at the top, these settings and these members.
-pub fn text(head: &str, settings: &Settings, members: &[PeerConfig]) -> String {
+fn text(head: &str, settings: &Settings, members: &[PeerConfig]) -> String {
     let (mut text, mut section) = (format!("# {head}\n"), "");
     for key in KEYS {
         let Some(value) = settings.get(key.path) else { continue };
         let (place, name) = key.path.split_once('.').expect("every setting is in a section");
         if place != section {
-            add(&mut text, format_args!("\n[{place}]\n"));
+            text += &format!("\n[{place}]\n");
             section = place;
         }
         let value = if matches!(key.kind, Kind::Integer(..) | Kind::Flag) { value.clone() } else { quoted(value) };
-        add(&mut text, format_args!("{name} = {value}\n"));
+        text += &format!("{name} = {value}\n");
     }
     for PeerConfig { id, region, peer, http, quic } in members {
         let [region, peer, http, quic] = [region, peer, http, quic].map(|value| quoted(value));
-        add(&mut text, format_args!("\n[[peers]]\nid = {id}\nregion = {region}\npeer = {peer}\n"));
-        add(&mut text, format_args!("http = {http}\nquic = {quic}\n"));
+        text += &format!("\n[[peers]]\nid = {id}\nregion = {region}\npeer = {peer}\nhttp = {http}\nquic = {quic}\n");
     }
     text
 }
 
 fn quoted(text: &str) -> String {
     toml::Value::String(text.to_owned()).to_string()
-}
-
-fn add(text: &mut String, more: std::fmt::Arguments<'_>) {
-    text.write_fmt(more).expect("writing into memory cannot fail");
 }

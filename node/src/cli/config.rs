@@ -53,13 +53,6 @@ pub struct CheckArgs {
     pub files: Vec<PathBuf>,
 }
 
-#[derive(Debug, Serialize)]
-struct CheckReport {
-    ok: bool,
-    files: usize,
-    problems: Vec<ConfigProblem>,
-}
-
 /// Runs the command.
 pub fn run(command: ConfigCommand, format: Format) -> anyhow::Result<()> {
     match command {
@@ -106,12 +99,13 @@ fn check(args: &CheckArgs, format: Format) -> anyhow::Result<()> {
     }
     let worst = problems.iter().map(|problem| problem.severity).max();
     let ok = worst.is_none_or(|worst| worst == Severity::Warning);
-    let report = CheckReport { ok, files: args.files.len(), problems };
-    let rows = report.problems.iter().map(|problem| {
+    let files = args.files.len();
+    let report = serde_json::json!({ "ok": ok, "files": files, "problems": problems });
+    let rows = problems.iter().map(|problem| {
         let place = problem.line.map_or(problem.place.clone(), |line| format!("{}:{line}", problem.place));
         [format!("{:?}", problem.severity).to_lowercase(), place, problem.message.clone()]
     });
-    format.list(&report, &["SEVERITY", "WHERE", "WHAT"], rows, &format!("{} files, no problems", report.files))?;
+    format.list(&report, &["SEVERITY", "WHERE", "WHAT"], rows, &format!("{files} files, no problems"))?;
     require_usable(worst)
 }
 

@@ -17,8 +17,8 @@ use super::directory::DevDirectory;
 use super::{DevOptions, NodePlace};
 use crate::bootstrap::files::replace;
 use crate::bootstrap::home::Home;
-use crate::bootstrap::settings::{Settings, settings};
-use crate::bootstrap::{self, REPLICAS, join};
+use crate::bootstrap::settings::{self, Settings};
+use crate::bootstrap::{self, REPLICAS};
 use crate::config::PeerConfig;
 
 /// Name and residency domain of every development cluster.
@@ -92,14 +92,14 @@ pub fn provision(
     if initial_members == present {
         return Ok(());
     }
-    let settings = Home::open(directory.dir())?.shared;
+    let shared = settings::joined(Home::open(directory.dir())?.shared);
     let all: Vec<PeerConfig> = present.iter().map(NodePlace::member).collect();
-    present.iter().try_for_each(|place| join::configure(&place.dir, HEAD, &place.member(), &settings, &all).map(drop))
+    present.iter().try_for_each(|place| settings::write(&place.dir, HEAD, &place.member(), &shared, &all))
 }
 
 /// Returns the settings of all nodes.
 fn shared(options: &DevOptions) -> Settings {
-    settings([
+    settings::settings([
         ("cluster.name", CLUSTER.to_owned()),
         ("cluster.residency_domain", RESIDENCY_DOMAIN.to_owned()),
         ("cluster.residency", "GLOBAL_DEFAULT".to_owned()),

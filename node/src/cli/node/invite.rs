@@ -1,9 +1,9 @@
 //! `nethical node invite`: lets one new node join, and writes everything that it needs into a file.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
-use serde::Serialize;
+use serde_json::json;
 
 use nethical_cli::connect::endpoint::EndpointArgs;
 use nethical_cli::member;
@@ -56,15 +56,6 @@ pub struct InviteArgs {
     pub endpoint: EndpointArgs,
 }
 
-#[derive(Serialize)]
-struct Report<'f> {
-    file: PathBuf,
-    id: u64,
-    region: &'f str,
-    host: &'f str,
-    ports: Ports,
-}
-
 /// Runs the command.
 pub async fn run(args: InviteArgs, format: Format) -> anyhow::Result<()> {
     let homes = args.cluster.as_deref().map_or_else(Home::nearby, |dir| Ok(vec![Home::open(dir)?]))?;
@@ -83,11 +74,10 @@ pub async fn run(args: InviteArgs, format: Format) -> anyhow::Result<()> {
     replace(&trial, b"").and_then(|()| Ok(std::fs::remove_file(&trial)?))?;
     let invited = member::send(&admin, InviteMember { body: InviteSpec { region: args.region } }).await?;
 
-    let derived = || ports(invited.node, &host, &invited.members);
     let ports = match (args.http_port, args.quic_port, args.peer_port) {
         (Some(http), Some(quic), Some(peer)) => Ports { http, quic, peer },
         (http, quic, peer) => {
-            let free = derived()?;
+            let free = ports(invited.node, &host, &invited.members)?;
             Ports { http: http.unwrap_or(free.http), quic: quic.unwrap_or(free.quic), peer: peer.unwrap_or(free.peer) }
         }
     };
@@ -103,7 +93,7 @@ pub async fn run(args: InviteArgs, format: Format) -> anyhow::Result<()> {
     if let Err(error) = make(&noted).and_then(|()| replace(&noted.join("host"), file.host.as_bytes())) {
         output::remark(&format!("`nethical node renew-certificate` will not know this node: {error:#}"));
     }
-    report(&file, path, format)
+    report(&file, &path, format)
 }
 
 /// Refuses ports (HTTP, QUIC, peers) that a running member has on this host.
@@ -139,18 +129,19 @@ fn only_host(found: &MemberList) -> anyhow::Result<String> {
     Err(stop(Exit::Usage, message))
 }
 
-fn report(file: &JoinFile, path: PathBuf, format: Format) -> anyhow::Result<()> {
+fn report(file: &JoinFile, path: &Path, format: Format) -> anyhow::Result<()> {
     let JoinFile { id, region, host, ports, .. } = file;
-    if format == Format::Json {
-        return output::print_json(&Report { file: path, id: id.0, region, host, ports: *ports });
-    }
+    let report = json!({ "file": path.to_string_lossy(), "id": id, "region": region, "host": host, "ports": ports });
     let Ports { http, quic, peer } = ports;
-    output::print_line(&format!(
-        "node {id} is invited: {region}, {host}, ports {http} (HTTP), {quic} and {peer} (UDP).\n\
+    format.line(
+        &report,
+        &format!(
+            "node {id} is invited: {region}, {host}, ports {http} (HTTP), {quic} and {peer} (UDP).\n\
          {0} is secret and is for this one node. Copy it to {host}, then run there:\n  \
          nethical node join {0} --data node-{id}\nDelete the file afterwards.",
-        path.display()
-    ))
+            path.display()
+        ),
+    )
 }
 
 #[cfg(test)]

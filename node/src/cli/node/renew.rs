@@ -36,6 +36,9 @@ struct Renewed {
     id: u64,
     cert: PathBuf,
     key: PathBuf,
+    /// Hosts that the certificate names.
+    #[serde(skip)]
+    hosts: Vec<String>,
 }
 
 /// Runs the command.
@@ -50,41 +53,34 @@ fn renew(cluster: &Path, ids: &[u64]) -> anyhow::Result<Vec<Renewed>> {
     let lacks = || stop(Exit::Usage, format!("{} has no authority (ca/ca-key.pem)", cluster.display()));
     let authority = keys::read_authority(&cluster.join("ca")).ok_or_else(lacks)?;
     let invitations = home::nodes(&cluster.join(home::INVITED)).unwrap_or_default();
-    let known = invitations.iter().filter_map(|directory| invited(directory));
-    let mut known: BTreeMap<u64, Holder> = known.map(|holder| (holder.files.id, holder)).collect();
-    known.extend(
-        home::nodes(cluster)?.iter().filter_map(|directory| member(directory)).map(|holder| (holder.files.id, holder)),
-    );
+    let members = home::nodes(cluster)?;
+    let all = invitations.iter().filter_map(|dir| invited(dir)).chain(members.iter().filter_map(|dir| member(dir)));
+    let known: BTreeMap<u64, Renewed> = all.map(|node| (node.id, node)).collect();
     if let Some(id) = ids.iter().find(|id| !known.contains_key(id)) {
         return Err(stop(Exit::Usage, format!("{} has no directory of node {id}, or it has left", cluster.display())));
     }
-    let issue = |Holder { files, hosts }| {
-        let (cert, key) = certs::issue_node(&authority, files.id, &hosts)?;
-        replace(&files.key, key.as_bytes())?;
-        replace(&files.cert, cert.as_bytes()).map(|()| files)
-    };
-    known.into_values().filter(|holder| ids.is_empty() || ids.contains(&holder.files.id)).map(issue).collect()
-}
-
-/// A node's files, and the hosts that its certificate names.
-struct Holder {
-    files: Renewed,
-    hosts: Vec<String>,
+    let chosen: Vec<Renewed> = known.into_values().filter(|node| ids.is_empty() || ids.contains(&node.id)).collect();
+    for node in &chosen {
+        let (cert, key) = certs::issue_node(&authority, node.id, &node.hosts)?;
+        replace(&node.key, key.as_bytes())?;
+        replace(&node.cert, cert.as_bytes())?;
+    }
+    Ok(chosen)
 }
 
 /// Reads a node's own directory. `None` if it has no configuration, or if the node has left.
-fn member(directory: &Path) -> Option<Holder> {
+fn member(directory: &Path) -> Option<Renewed> {
     let config = Layers { config: Some(directory.join("config.toml")), ..Layers::default() }.load().config;
     let config = config.filter(|config| !config.data_dir.join(LEFT).exists())?;
     let hosts = keys::hosts(config.peers.iter().find(|member| member.id == config.node)?);
-    Some(Holder { files: Renewed { id: config.node.0, cert: config.cert_path, key: config.key_path }, hosts })
+    Some(Renewed { id: config.node.0, cert: config.cert_path, key: config.key_path, hosts })
 }
 
 /// Reads the note that `nethical node invite` has made of a node.
-fn invited(directory: &Path) -> Option<Holder> {
+fn invited(directory: &Path) -> Option<Renewed> {
     let id = directory.file_name()?.to_str()?.strip_prefix("node-")?.parse().ok()?;
     let hosts = vec![std::fs::read_to_string(directory.join("host")).ok()?.trim().to_owned()];
-    Some(Holder { files: Renewed { id, cert: directory.join("cert.pem"), key: directory.join("key.pem") }, hosts })
+    Some(Renewed { id, cert: directory.join("cert.pem"), key: directory.join("key.pem"), hosts })
 }
 
 #[cfg(test)]
@@ -101,12 +97,12 @@ mod tests {
             name: "zoo".into(),
             regions: vec!["eu-west-1".into()],
             hosts: vec!["127.0.0.1".into()],
-            nodes: 2,
+            nodes: Some(2),
             partitions: 12,
             residency: "EU_GDPR".into(),
             admin_token: "s3cret".into(),
             aliases: Vec::new(),
-            refuses_tls: false,
+            no_tls: false,
         };
         let cluster = plan.bootstrap(&dir.path().join("zoo")).expect("bootstrapped").0;
         let read = |id: u64| std::fs::read_to_string(cluster.join(format!("node-{id}/cert.pem"))).expect("there");
