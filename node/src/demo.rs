@@ -8,7 +8,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::Context;
 use clap::Args;
@@ -17,9 +17,8 @@ use serde::Serialize;
 use nethical_cli::connect::http::Admin;
 use nethical_cli::connect::sender::{Decider, Protocol, TargetArgs};
 use nethical_cli::output::{self, Exit, Format, stop};
-use nethical_protocol::api::{AgentHoldRequest, GetStatus, LimitRequest, PutLimit, PutTenant, QuarantineAgent};
+use nethical_protocol::api::{AgentHoldRequest, LimitRequest, PutLimit, PutTenant, QuarantineAgent};
 use nethical_protocol::control::{AckState, KeyPart, LimitKind, LimitSpec, TenantSpec};
-use nethical_protocol::status::ClusterStatus;
 
 use crate::dev::{DevCluster, DevOptions};
 
@@ -38,7 +37,7 @@ const SPENDER: &str = "spender";
 const SPENDER_CAP: u64 = 25;
 /// The longest window of a limit, 366 days, so that it hardly ever ends during a demo.
 const SPENDER_WINDOW_S: u64 = 31_622_400;
-const READY_WAIT: Duration = Duration::from_secs(40);
+const READY_TIMEOUT_S: u64 = 40;
 
 /// See `nethical demo --help`.
 #[derive(Debug, Args)]
@@ -71,9 +70,9 @@ struct Step {
 }
 
 /// A running demo.
-struct Demo {
+struct Demo<'c> {
     format: Format,
-    cluster: DevCluster,
+    cluster: &'c mut DevCluster,
     ledger: Arc<Ledger>,
     http: Arc<dyn Decider>,
     quic: Arc<dyn Decider>,
@@ -119,51 +118,42 @@ async fn in_directory(args: &DemoArgs, format: Format, dir: PathBuf) -> anyhow::
         http_base: args.http_base,
         quic_base: args.quic_base,
         partitions: 12,
-        witnesses: String::new(),
+        witnesses: Vec::new(),
         log_level: "info".to_owned(),
         settings: Vec::new(),
-        ready_wait: READY_WAIT,
+        ready_timeout_s: READY_TIMEOUT_S,
     };
     let mut cluster = DevCluster::start(options).await?;
-    let started = Instant::now();
-    if let Err(error) = wait_all_ready(&mut cluster).await {
-        cluster.stop().await?;
-        return Err(error);
-    }
-    let ledger = Arc::new(Ledger::new());
-    let (http, quic) =
-        (connect(&cluster, Protocol::Http, &ledger).await, connect(&cluster, Protocol::Quic, &ledger).await);
-    let (http, quic) = match (http, quic) {
-        (Ok(http), Ok(quic)) => (http, quic),
-        (Err(error), _) | (_, Err(error)) => {
-            cluster.stop().await?;
-            return Err(error.context("connecting to the cluster's listeners"));
-        }
-    };
-    let mut demo = Demo { format, cluster, ledger, http, quic, actions: args.actions, steps: Vec::new() };
-    let ready_ms = started.elapsed().as_millis();
-    demo.tell("cluster", format!("{NODES} nodes in {NODES} regions are ready after {ready_ms} ms"), Vec::new())?;
-    let played = demo.play().await;
-    let Demo { cluster, steps, .. } = demo;
+    let played = play(&mut cluster, args.actions, format).await;
     cluster.stop().await?;
-    played?;
-    let mut after = steps;
-    after.push(steps::verify_files(&dir, format)?);
-    Ok(after)
+    let mut steps = played?;
+    steps.push(steps::verify_files(&dir, format)?);
+    Ok(steps)
 }
 
-async fn wait_all_ready(cluster: &mut DevCluster) -> anyhow::Result<()> {
-    let spinner = output::spinner("starting three nodes");
-    let ids: Vec<u64> = (1..=NODES).collect();
-    let ready = cluster.wait_ready(&ids, |text| spinner.set_message(text)).await;
-    spinner.finish_and_clear();
-    ready
+/// Runs all steps that need the cluster.
+async fn play(cluster: &mut DevCluster, actions: u64, format: Format) -> anyhow::Result<Vec<Step>> {
+    let started = Instant::now();
+    cluster.wait_all_ready().await?;
+    let ledger = Arc::new(Ledger::new());
+    let http = connect(cluster, Protocol::Http, &ledger).await?;
+    let quic = connect(cluster, Protocol::Quic, &ledger).await?;
+    let mut demo = Demo { format, cluster, ledger, http, quic, actions, steps: Vec::new() };
+    let ready_ms = started.elapsed().as_millis();
+    demo.tell("cluster", format!("{NODES} nodes in {NODES} regions are ready after {ready_ms} ms"), Vec::new())?;
+    demo.set_up().await?;
+    demo.crowd().await?;
+    let quarantined_ns = demo.quarantine().await?;
+    demo.quota().await?;
+    demo.kill_under_load().await?;
+    demo.compare_with_audit(quarantined_ns).await?;
+    Ok(demo.steps)
 }
 
 /// Connects to all nodes through one kind of listener. The client records everything in the ledger.
 async fn connect(cluster: &DevCluster, protocol: Protocol, ledger: &Arc<Ledger>) -> anyhow::Result<Arc<dyn Decider>> {
     let endpoint = |place: &crate::dev::NodePlace| match protocol {
-        Protocol::Http => format!("http://{}", place.http),
+        Protocol::Http => place.url(),
         Protocol::Quic => format!("quic://{}", place.quic),
     };
     let target = TargetArgs {
@@ -173,38 +163,20 @@ async fn connect(cluster: &DevCluster, protocol: Protocol, ledger: &Arc<Ledger>)
         token: None,
         batch: 1,
     };
-    Ok(Arc::new(Noting { ledger: ledger.clone(), inner: target.connect().await? }))
+    let inner = target.connect().await.context("connecting to the cluster's listeners")?;
+    Ok(Arc::new(Noting { ledger: ledger.clone(), inner }))
 }
 
-impl Demo {
-    /// Runs all steps that need the cluster.
-    async fn play(&mut self) -> anyhow::Result<()> {
-        self.set_up().await?;
-        self.crowd().await?;
-        let quarantined_ns = self.quarantine().await?;
-        self.quota().await?;
-        self.kill_under_load().await?;
-        self.compare_with_audit(quarantined_ns).await
-    }
-
+impl Demo<'_> {
     /// Reports a finished step.
     fn tell(&mut self, name: &'static str, detail: String, broken: Vec<String>) -> anyhow::Result<()> {
-        let step = Step { name, detail, broken };
-        if self.format == Format::Table {
-            print(&step)?;
-        }
-        self.steps.push(step);
+        self.steps.push(Step { name, detail, broken }.printed(self.format)?);
         Ok(())
     }
 
     /// Returns a client of one node's HTTP listener.
     fn admin(&self, id: u64) -> anyhow::Result<Admin> {
-        let place = self.cluster.places().find(|place| place.id == id).context("the demo has three nodes")?;
-        Admin::new(&place.http, None)
-    }
-
-    async fn status(&self, id: u64) -> anyhow::Result<ClusterStatus> {
-        self.admin(id)?.call(GetStatus {}).await
+        self.cluster.place(id)?.admin(None)
     }
 
     /// Creates the tenant and the spender's limit.
@@ -234,8 +206,14 @@ impl Demo {
     }
 }
 
-fn print(step: &Step) -> anyhow::Result<()> {
-    let mark = if step.broken.is_empty() { "ok    " } else { "BROKEN" };
-    output::print_line(&format!("{mark} {:<13} {}", step.name, step.detail))?;
-    step.broken.iter().try_for_each(|line| output::print_line(&format!("         {line}")))
+impl Step {
+    /// Prints a finished step for people. JSON has all steps at the end instead.
+    fn printed(self, format: Format) -> anyhow::Result<Self> {
+        if format == Format::Table {
+            let mark = if self.broken.is_empty() { "ok    " } else { "BROKEN" };
+            output::print_line(&format!("{mark} {:<13} {}", self.name, self.detail))?;
+            self.broken.iter().try_for_each(|line| output::print_line(&format!("         {line}")))?;
+        }
+        Ok(self)
+    }
 }

@@ -13,13 +13,16 @@
 //! ```
 #![allow(clippy::disallowed_methods, reason = "starts processes and waits for them; there is no world outside a node")]
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use clap::Args;
 use serde::{Deserialize, Serialize};
 
 use nethical_cli::connect::http::Admin;
 use nethical_cli::output::{self, Exit, stop};
+use nethical_cli::when;
 use nethical_protocol::ids::NodeId;
 
 use crate::config::PeerConfig;
@@ -43,27 +46,36 @@ const PEER_PORT_OFFSET: u16 = 100;
 const STOP_WAIT: Duration = Duration::from_secs(5);
 
 /// The options of a development cluster.
-#[derive(Debug, Clone)]
+#[derive(Debug, Args)]
 pub struct DevOptions {
-    /// Number of nodes, 1 to [`NODES_MAX`].
+    /// Number of nodes; 3 survive the loss of one.
+    #[arg(long, default_value_t = 3, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=NODES_MAX))]
     pub nodes: u64,
-    /// Directory of the cluster.
+    /// Data directory of the cluster.
+    #[arg(long, default_value = "nethical-data", value_name = "DIR")]
     pub data: PathBuf,
     /// Base port: node k serves HTTP on this port plus k.
+    #[arg(long, default_value_t = 8000, value_name = "PORT")]
     pub http_base: u16,
-    /// Base port: node k serves QUIC on this port plus k, and its peer endpoint 100
-    /// above that.
+    /// Base port: node k serves QUIC on this port plus k.
+    #[arg(long, default_value_t = 9000, value_name = "PORT")]
     pub quic_base: u16,
-    /// Number of partitions.
+    /// Number of partitions; fixed at the first start.
+    #[arg(long, default_value_t = 12, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=256))]
     pub partitions: u32,
-    /// Witnesses of the cluster log as `URL VKEY`, separated by commas.
-    pub witnesses: String,
-    /// Log filter of the nodes.
+    /// Witness of the cluster log, as `URL VKEY` (`nethical audit witness`); may be repeated.
+    #[arg(long = "witness", value_name = "WITNESS")]
+    pub witnesses: Vec<String>,
+    /// Log filter of the nodes. Their logs are in DIR/node-<k>/log.
+    #[arg(long, default_value = "info", value_name = "LEVEL")]
     pub log_level: String,
-    /// Settings for every node as `PATH=VALUE`; they override the file.
+    /// Setting for every node by its path, such as audit.warm_after_s=3600 (config/reference.toml);
+    /// may be repeated.
+    #[arg(long = "set", value_name = "PATH=VALUE")]
     pub settings: Vec<String>,
-    /// Time limit for all nodes to become ready.
-    pub ready_wait: Duration,
+    /// Time limit for all nodes to become ready: 60, 2m.
+    #[arg(long = "ready-timeout", alias = "ready-timeout-s", default_value = "60", value_name = "TIME", value_parser = when::seconds)]
+    pub ready_timeout_s: u64,
 }
 
 /// The addresses and the directory of one node.
@@ -95,6 +107,11 @@ impl NodePlace {
     /// Returns a client of the HTTP listener.
     pub fn admin(&self, token: Option<String>) -> anyhow::Result<Admin> {
         Admin::with_authority(&self.url(), token, self.http_ca.as_deref())
+    }
+
+    /// Returns the path of the node's log.
+    pub fn log(&self) -> PathBuf {
+        self.dir.join("log")
     }
 
     /// Returns the node as a member of its cluster.
@@ -154,7 +171,8 @@ pub struct DevCluster {
     options: DevOptions,
     directory: DevDirectory,
     shape: Shape,
-    nodes: Vec<(NodePlace, Option<NodeProcess>)>,
+    places: BTreeMap<u64, NodePlace>,
+    running: BTreeMap<u64, NodeProcess>,
 }
 
 impl DevCluster {
@@ -167,25 +185,34 @@ impl DevCluster {
         let initial_members = options.places()?;
         let directory = DevDirectory::open(&options.data)?;
         let shape = Shape::keep(directory.dir(), &options)?;
-        let joined = shape.joined.iter().map(|(id, region)| options.place(*id, region.clone()));
-        let joined = joined.collect::<anyhow::Result<Vec<_>>>()?;
-        let all = || initial_members.iter().chain(&joined).filter(|place| !shape.left.contains(&place.id));
-        let places: Vec<NodePlace> = all().cloned().collect();
+        let mut places = initial_members.clone();
+        for (id, region) in &shape.joined {
+            places.push(options.place(*id, region.clone())?);
+        }
+        places.retain(|place| !shape.left.contains(&place.id));
         directory.refuse_living_nodes()?;
         directory::refuse_busy_ports(&places)?;
         provision::provision(&directory, &options, &initial_members, &places)?;
-        let ids: Vec<u64> = places.iter().map(|place| place.id).collect();
-        let nodes = places.into_iter().map(|place| (place, None)).collect();
-        let mut cluster = Self { options, directory, shape, nodes };
-        for id in ids {
-            cluster.start_node(id)?;
-        }
+        let mut cluster = Self { options, directory, shape, places: BTreeMap::new(), running: BTreeMap::new() };
+        places.into_iter().try_for_each(|place| cluster.add(place))?;
         Ok(cluster)
+    }
+
+    /// Starts a node whose directory is complete, as one of this cluster.
+    fn add(&mut self, place: NodePlace) -> anyhow::Result<()> {
+        let id = place.id;
+        self.places.insert(id, place);
+        self.start_node(id)
     }
 
     /// Returns the places of all nodes.
     pub fn places(&self) -> impl Iterator<Item = &NodePlace> {
-        self.nodes.iter().map(|(place, _)| place)
+        self.places.values()
+    }
+
+    /// Returns the place of a node of this cluster.
+    pub fn place(&self, id: u64) -> anyhow::Result<&NodePlace> {
+        self.places.get(&id).ok_or_else(|| stop(Exit::Refused, format!("there is no node {id} here")))
     }
 
     /// Returns the path of the authority's certificate, which QUIC clients need.
@@ -200,64 +227,60 @@ impl DevCluster {
 
     /// Returns the process id of a running node.
     pub fn pid(&self, id: u64) -> Option<u32> {
-        self.nodes.iter().find(|(place, _)| place.id == id)?.1.as_ref()?.pid()
+        self.running.get(&id)?.pid()
     }
 
     /// Starts a node that is not running.
     pub fn start_node(&mut self, id: u64) -> anyhow::Result<()> {
-        let settings = self.options.settings.clone();
-        let (place, process) = self.node(id)?;
-        *process = Some(NodeProcess::start(place, &settings)?);
+        let process = NodeProcess::start(self.place(id)?, &self.options.settings)?;
+        self.running.insert(id, process);
         Ok(())
     }
 
     /// Kills a node (`kill -9`): it cannot write anything more.
     pub async fn kill_node(&mut self, id: u64) -> anyhow::Result<()> {
-        match self.node(id)?.1.take() {
+        match self.running.remove(&id) {
             Some(process) => process.kill().await,
             None => Ok(()),
         }
     }
 
-    fn node(&mut self, id: u64) -> anyhow::Result<(&NodePlace, &mut Option<NodeProcess>)> {
-        let found = self.nodes.iter_mut().find(|(place, _)| place.id == id);
-        let (place, process) = found.ok_or_else(|| anyhow::anyhow!("there is no node {id} here"))?;
-        Ok((place, process))
+    /// Waits until all nodes are ready, and shows the progress.
+    pub async fn wait_all_ready(&mut self) -> anyhow::Result<()> {
+        let (ids, spinner): (Vec<u64>, _) = (self.places.keys().copied().collect(), output::spinner("starting"));
+        let ready = self.wait_ready(&ids, |text| spinner.set_message(text)).await;
+        spinner.finish_and_clear();
+        ready
     }
 
     /// Waits until the nodes `ids` answer `/readyz` with 200. Reports each awaited node and its
     /// reason to `tell`.
     pub async fn wait_ready(&mut self, ids: &[u64], mut tell: impl FnMut(String)) -> anyhow::Result<()> {
-        let deadline = Instant::now() + self.options.ready_wait;
-        let mut awaited: Vec<u64> = ids.to_vec();
-        let mut why = String::new();
+        let wait_s = self.options.ready_timeout_s;
+        let deadline = Instant::now() + Duration::from_secs(wait_s);
+        let mut awaited = ids.to_vec();
         while let Some(id) = awaited.first().copied() {
             if let Some((who, end)) = self.ended().into_iter().find(|(who, _)| ids.contains(who)) {
-                let place = self.node(who)?.0;
-                let said = format!("node {who} ended before it was ready ({end}):\n{}", child::log_tail(place));
+                let said =
+                    format!("node {who} ended before it was ready ({end}):\n{}", child::log_tail(self.place(who)?));
                 awaited.retain(|id| *id != who);
-                let running = self.nodes.iter().filter(|(_, process)| process.is_some()).count();
-                anyhow::ensure!(running * 2 > ids.len() && ids.len() > 1, "{said}");
+                anyhow::ensure!(self.running.len() * 2 > ids.len() && ids.len() > 1, "{said}");
                 // A node that has left, or has another cluster's disk, never starts again.
                 output::remark(&format!("{said}\nthe others go on without it"));
                 continue;
             }
-            match child::readiness(self.node(id)?.0).await {
-                Ok(()) => drop(awaited.remove(0)),
-                Err(reason) => {
-                    why = reason;
-                    tell(format!("waiting for node {id}: {why}"));
-                    tokio::time::sleep(Duration::from_millis(100)).await;
-                }
-            }
-            if Instant::now() > deadline && !awaited.is_empty() {
-                let wait_s = self.options.ready_wait.as_secs();
-                let logs: Vec<String> =
-                    self.places().map(|place| place.dir.join("log").display().to_string()).collect();
+            let Err(why) = child::readiness(self.place(id)?).await else {
+                awaited.remove(0);
+                continue;
+            };
+            if Instant::now() > deadline {
+                let logs: Vec<String> = self.places().map(|place| place.log().display().to_string()).collect();
                 let message =
                     format!("node {id} is not ready after {wait_s} s: {why}. The logs say more: {}", logs.join(", "));
                 return Err(stop(Exit::Unhealthy, message));
             }
+            tell(format!("waiting for node {id}: {why}"));
+            tokio::time::sleep(Duration::from_millis(100)).await;
         }
         Ok(())
     }
@@ -265,22 +288,19 @@ impl DevCluster {
     /// Returns the nodes that ended unexpectedly, with their exit status. Reports each of them
     /// once.
     pub fn ended(&mut self) -> Vec<(u64, String)> {
-        let mut ended = Vec::new();
-        for (place, process) in &mut self.nodes {
-            if let Some(end) = process.as_mut().and_then(NodeProcess::ended) {
-                ended.push((place.id, end));
-                *process = None;
-            }
+        let ends = self.running.iter_mut().filter_map(|(id, process)| Some((*id, process.ended()?)));
+        let ended: Vec<(u64, String)> = ends.collect();
+        for (id, _) in &ended {
+            self.running.remove(id);
         }
         ended
     }
 
     /// Asks all nodes to stop, and kills those that still run after five seconds.
-    pub async fn stop(mut self) -> anyhow::Result<()> {
-        let running: Vec<NodeProcess> = self.nodes.iter_mut().filter_map(|(_, process)| process.take()).collect();
-        running.iter().for_each(NodeProcess::ask_to_stop);
+    pub async fn stop(self) -> anyhow::Result<()> {
+        self.running.values().for_each(NodeProcess::ask_to_stop);
         let deadline = Instant::now() + STOP_WAIT;
-        for process in running {
+        for process in self.running.into_values() {
             process.stopped_by(deadline).await?;
         }
         Ok(())
@@ -298,10 +318,10 @@ mod tests {
             http_base,
             quic_base,
             partitions: 12,
-            witnesses: String::new(),
+            witnesses: Vec::new(),
             log_level: "info".into(),
             settings: Vec::new(),
-            ready_wait: Duration::from_secs(1),
+            ready_timeout_s: 1,
         }
     }
 

@@ -63,28 +63,6 @@ impl Ledger {
         })
         .collect()
     }
-
-    fn sending(&self, actions: &[Action]) {
-        let submitted_ns = self.now_ns();
-        let mut notes = self.notes.lock();
-        for action in actions {
-            let note = Note { agent: action.agent.clone(), submitted_ns, told: None };
-            notes.insert(action.request_id.clone(), note);
-        }
-    }
-
-    fn came_back(&self, answers: &[ItemAnswer]) {
-        let mut notes = self.notes.lock();
-        for answer in answers {
-            let (Ok(decision), Some(note)) = (&answer.result, notes.get_mut(&answer.request_id)) else { continue };
-            note.told = Some(ReceivedDecision {
-                request_id: answer.request_id.clone(),
-                decision_id: decision.decision_id.to_string(),
-                verdict: decision.verdict,
-                leaf_hash: decision.audit.leaf_hash.clone(),
-            });
-        }
-    }
 }
 
 /// A decider that records all actions and answers in the ledger.
@@ -97,10 +75,24 @@ pub struct Noting {
 
 impl Decider for Noting {
     fn decide(&self, actions: Vec<Action>) -> BoxFuture<'_, Vec<ItemAnswer>> {
-        self.ledger.sending(&actions);
+        let submitted_ns = self.ledger.now_ns();
+        self.ledger.notes.lock().extend(
+            actions.iter().map(|action| {
+                (action.request_id.clone(), Note { agent: action.agent.clone(), submitted_ns, told: None })
+            }),
+        );
         Box::pin(async move {
             let answers = self.inner.decide(actions).await;
-            self.ledger.came_back(&answers);
+            let mut notes = self.ledger.notes.lock();
+            for answer in &answers {
+                let (Ok(decision), Some(note)) = (&answer.result, notes.get_mut(&answer.request_id)) else { continue };
+                note.told = Some(ReceivedDecision {
+                    request_id: answer.request_id.clone(),
+                    decision_id: decision.decision_id.to_string(),
+                    verdict: decision.verdict,
+                    leaf_hash: decision.audit.leaf_hash.clone(),
+                });
+            }
             answers
         })
     }

@@ -16,6 +16,7 @@ use nethical_cli::load::latency::Summary;
 use nethical_cli::load::{Driven, Notes, Plan, drive};
 use nethical_cli::output::Format;
 use nethical_protocol::action::Action;
+use nethical_protocol::api::GetStatus;
 use nethical_protocol::decision::{ItemAnswer, Verdict};
 
 use super::{CROWD_AGENTS, Demo, NODES, SPENDER, SPENDER_CAP, SUSPECT, Step, TENANT};
@@ -62,11 +63,14 @@ fn words(summary: &Summary) -> String {
     verdicts.join(", ")
 }
 
-impl Demo {
+impl Demo<'_> {
+    fn deciders(&self) -> [&Arc<dyn Decider>; 2] {
+        [&self.http, &self.quic]
+    }
+
     /// Sends ordinary actions, half of them over each listener.
     pub(super) async fn crowd(&mut self) -> anyhow::Result<()> {
-        for (name, decider, half) in
-            [("http listener", &self.http, 0), ("quic listener", &self.quic, 1)].map(|(n, d, h)| (n, d.clone(), h))
+        for (name, decider, half) in [("http listener", self.http.clone(), 0), ("quic listener", self.quic.clone(), 1)]
         {
             let generator = Generator::new(7, CROWD_AGENTS);
             let (first, count) = (CROWD_FIRST + half * self.actions, self.actions / 2);
@@ -97,12 +101,11 @@ impl Demo {
     /// Lets an agent act, quarantines it through another node, and lets it continue. Returns the
     /// time of the acknowledgement.
     pub(super) async fn quarantine(&mut self) -> anyhow::Result<u64> {
-        let (http, quic) = (self.http.clone(), self.quic.clone());
-        let before = one_by_one([&http, &quic], SUSPECT, SUSPECT_FIRST, SUSPECT_ACTIONS).await;
+        let before = one_by_one(self.deciders(), SUSPECT, SUSPECT_FIRST, SUSPECT_ACTIONS).await;
         let started = Instant::now();
         let acknowledged_ns = self.place_quarantine().await.context("placing the quarantine")?;
         let took_ms = started.elapsed().as_millis();
-        let after = one_by_one([&http, &quic], SUSPECT, SUSPECT_FIRST + SUSPECT_ACTIONS, SUSPECT_ACTIONS).await;
+        let after = one_by_one(self.deciders(), SUSPECT, SUSPECT_FIRST + SUSPECT_ACTIONS, SUSPECT_ACTIONS).await;
         let detail = format!(
             "{} of {} actions allowed before, acknowledged in {took_ms} ms, {} of {} allowed after",
             allowed(&before),
@@ -121,11 +124,11 @@ impl Demo {
     /// Lets an agent exhaust its quota with many concurrent requests.
     pub(super) async fn quota(&mut self) -> anyhow::Result<()> {
         let tries = SPENDER_CAP + 15;
-        let (http, quic) = (self.http.clone(), self.quic.clone());
+        let [http, quic] = self.deciders();
         let half = tries / 2;
         let (left, right) = tokio::join!(
-            one_by_one([&http, &quic], SPENDER, SPENDER_FIRST, half),
-            one_by_one([&quic, &http], SPENDER, SPENDER_FIRST + half, tries - half),
+            one_by_one([http, quic], SPENDER, SPENDER_FIRST, half),
+            one_by_one([quic, http], SPENDER, SPENDER_FIRST + half, tries - half),
         );
         let answers: Vec<ItemAnswer> = left.into_iter().chain(right).collect();
         let admitted = allowed(&answers);
@@ -157,14 +160,11 @@ impl Demo {
         let (victim, led) = self.busiest_leader().await?;
         self.cluster.kill_node(victim).await?;
         let killed = Instant::now();
-        let suspect_while_down = {
-            let (http, quic) = (self.http.clone(), self.quic.clone());
-            one_by_one([&http, &quic], SUSPECT, SUSPECT_FIRST + 2 * SUSPECT_ACTIONS, 4).await
-        };
+        let suspect_while_down = one_by_one(self.deciders(), SUSPECT, SUSPECT_FIRST + 2 * SUSPECT_ACTIONS, 4).await;
         tokio::time::sleep(AWAY.saturating_sub(killed.elapsed())).await;
         self.cluster.start_node(victim)?;
         self.cluster.wait_ready(&[victim], |_| {}).await.context("the killed node's return")?;
-        let back_ms = killed.elapsed().as_millis() - AWAY.as_millis().min(killed.elapsed().as_millis());
+        let back_ms = killed.elapsed().saturating_sub(AWAY).as_millis();
         let Driven { summary, .. } =
             load.join_next().await.context("the load was started above")?.context("the load ended early")??;
         let mut broken = Vec::new();
@@ -187,7 +187,7 @@ impl Demo {
 
     /// Returns the node that leads most partitions, and their number.
     async fn busiest_leader(&self) -> anyhow::Result<(u64, usize)> {
-        let status = self.status(1).await?;
+        let status = self.admin(1)?.call(GetStatus {}).await?;
         let mut led: BTreeMap<u64, usize> = (1..=NODES).map(|id| (id, 0)).collect();
         for leader in status.groups.iter().filter_map(|group| group.leader) {
             *led.entry(leader).or_default() += 1;
@@ -229,9 +229,5 @@ pub(super) fn verify_files(dir: &Path, format: Format) -> anyhow::Result<Step> {
         "{} entries in {} logs, {} copies compared, from files alone",
         report.entries, report.groups, report.copies
     );
-    let step = Step { name: "audit files", detail, broken };
-    if format == Format::Table {
-        super::print(&step)?;
-    }
-    Ok(step)
+    Step { name: "audit files", detail, broken }.printed(format)
 }

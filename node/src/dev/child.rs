@@ -47,10 +47,10 @@ impl NodeProcess {
 
     /// Starts a command as a node. Tests use a substitute.
     pub fn spawn(mut command: Command, place: &NodePlace) -> anyhow::Result<Self> {
-        let log_path = place.dir.join("log");
-        let log = OpenOptions::new().create(true).append(true).open(&log_path);
-        let log = log.with_context(|| format!("opening {}", log_path.display()))?;
-        let errors = log.try_clone().with_context(|| format!("opening {}", log_path.display()))?;
+        let log_path = place.log();
+        let opened =
+            OpenOptions::new().create(true).append(true).open(&log_path).and_then(|log| Ok((log.try_clone()?, log)));
+        let (errors, log) = opened.with_context(|| format!("opening {}", log_path.display()))?;
         let what = format!("node {}", place.id);
         let child = command
             .stdin(Stdio::null())
@@ -110,7 +110,7 @@ impl NodeProcess {
 /// Returns the end of a node's log.
 pub fn log_tail(place: &NodePlace) -> String {
     let read = || -> std::io::Result<String> {
-        let mut file = std::fs::File::open(place.dir.join("log"))?;
+        let mut file = std::fs::File::open(place.log())?;
         let length = file.metadata()?.len();
         file.seek(SeekFrom::Start(length.saturating_sub(LOG_TAIL_BYTES)))?;
         let mut bytes = Vec::new();
@@ -188,7 +188,7 @@ mod tests {
         assert!(log_tail(&place).contains("bye"));
         stubborn.ask_to_stop();
         stubborn.stopped_by(Instant::now()).await.expect("killed");
-        assert!(!crate::dev::directory::is_alive(pid));
+        assert!(!std::path::Path::new(&format!("/proc/{pid}")).exists());
     }
 
     #[test]

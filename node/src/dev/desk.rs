@@ -43,12 +43,8 @@ pub struct Done {
     pub server: String,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-enum Answer {
-    Done(Done),
-    Refused { exit: u8, why: String },
-}
+/// The result of an order, or the exit code and the message of its failure.
+type Answer = Result<Done, (u8, String)>;
 
 /// The socket of a running cluster.
 #[derive(Debug)]
@@ -96,10 +92,7 @@ pub async fn serve(stream: UnixStream, cluster: &mut DevCluster) {
         (Ok(Ok(_)), Ok(Order::Remove(node))) => cluster.remove_node(node).await,
         _ => Err(stop(Exit::Usage, "this is not an order; use the same version of nethical in both terminals")),
     };
-    let answer = match outcome {
-        Ok(done) => Answer::Done(done),
-        Err(error) => Answer::Refused { exit: exit_code(&error), why: format!("{error:#}") },
-    };
+    let answer: Answer = outcome.map_err(|error| (exit_code(&error), format!("{error:#}")));
     let text = serde_json::to_string(&answer).expect("plain data");
     // The caller may have given up. The order is carried out all the same.
     let _ = write.write_all(format!("{text}\n").as_bytes()).await;
@@ -119,11 +112,9 @@ pub async fn ask(dir: &Path, order: &Order) -> anyhow::Result<Done> {
     stream.write_all(format!("{}\n", serde_json::to_string(order)?).as_bytes()).await?;
     let mut answer = String::new();
     stream.read_to_string(&mut answer).await?;
-    match serde_json::from_str(&answer) {
-        Ok(Answer::Done(done)) => Ok(done),
-        Ok(Answer::Refused { exit, why }) => Err(stop(exit_of(exit), why)),
-        Err(_) => Err(stop(Exit::Unknown, "the cluster was stopped before it answered")),
-    }
+    let answer: Answer =
+        serde_json::from_str(&answer).map_err(|_| stop(Exit::Unknown, "the cluster was stopped before it answered"))?;
+    answer.map_err(|(exit, why)| stop(exit_of(exit), why))
 }
 
 fn exit_of(code: u8) -> Exit {
@@ -156,7 +147,7 @@ mod tests {
             let mut line = [0; 64];
             let length = stream.read(&mut line).await.expect("an order");
             assert_eq!(serde_json::from_slice::<Order>(&line[..length]).expect("JSON"), Order::Remove(7));
-            let refused = serde_json::to_string(&Answer::Refused { exit: 3, why: "no".into() }).expect("JSON");
+            let refused = serde_json::to_string(&Answer::Err((3, "no".into()))).expect("JSON");
             stream.write_all(refused.as_bytes()).await.expect("answered");
         };
         let (asked, ()) = tokio::join!(ask(&deep, &Order::Remove(7)), answered);

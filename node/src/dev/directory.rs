@@ -7,12 +7,11 @@ use std::net::{TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use rustix::fs::{FlockOperation, flock};
-use rustix::process::{Pid, test_kill_process};
 
 use nethical_cli::output::{Exit, stop};
 
 use super::NodePlace;
+use crate::bootstrap::home;
 
 /// A directory that is locked until this value is dropped.
 #[derive(Debug)]
@@ -30,7 +29,7 @@ impl DevDirectory {
         let path = dir.join("dev.lock");
         let lock = OpenOptions::new().create(true).truncate(false).read(true).write(true).open(&path);
         let mut lock = lock.with_context(|| format!("opening {}", path.display()))?;
-        if flock(&lock, FlockOperation::NonBlockingLockExclusive).is_err() {
+        if lock.try_lock().is_err() {
             let mut holder = String::new();
             lock.read_to_string(&mut holder).context("reading the lock file")?;
             let message = format!(
@@ -58,13 +57,12 @@ impl DevDirectory {
     /// Fails if a node of an earlier parent still runs: a second node on the same data would
     /// destroy it.
     pub fn refuse_living_nodes(&self) -> anyhow::Result<()> {
-        let entries = std::fs::read_dir(&self.dir).with_context(|| format!("reading {}", self.dir.display()))?;
-        for dir in entries.filter_map(|entry| Some(entry.ok()?.path())) {
-            let name = dir.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
-            let Some(id) = name.strip_prefix("node-") else { continue };
-            let Ok(text) = std::fs::read_to_string(dir.join("pid")) else { continue };
-            let Ok(pid) = text.trim().parse::<u32>() else { continue };
-            if is_alive(pid) && runs_from(pid, &dir) {
+        for dir in home::nodes(&self.dir)? {
+            let pid = std::fs::read_to_string(dir.join("pid")).unwrap_or_default();
+            if let Ok(pid) = pid.trim().parse()
+                && runs_from(pid, &dir)
+            {
+                let id = dir.file_name().unwrap_or_default().to_string_lossy().replace("node-", "");
                 let message =
                     format!("node {id} of an earlier cluster still runs as process {pid}; stop it: kill {pid}");
                 return Err(stop(Exit::Refused, message));
@@ -74,17 +72,8 @@ impl DevDirectory {
     }
 }
 
-/// Returns true if a process with this id exists.
-pub fn is_alive(pid: u32) -> bool {
-    let pid = i32::try_from(pid).ok().and_then(Pid::from_raw);
-    pid.is_some_and(|pid| match test_kill_process(pid) {
-        Ok(()) => true,
-        Err(error) => error == rustix::io::Errno::PERM,
-    })
-}
-
-/// Returns true if the process was started with a path inside `dir`. Process ids are reused, so the
-/// id alone proves nothing.
+/// Returns true if the process runs, and was started with a path inside `dir`. Process ids are
+/// reused, so the id alone proves nothing.
 fn runs_from(pid: u32, dir: &Path) -> bool {
     let line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
     String::from_utf8_lossy(&line).split('\0').any(|word| Path::new(word).starts_with(dir))

@@ -36,15 +36,13 @@ impl DevCluster {
         join::write(&place.dir, &file)?;
         self.shape.joined.insert(place.id, place.region.clone());
         self.shape.save(self.directory.dir())?;
-        self.nodes.push((place.clone(), None));
-        self.start_node(place.id)?;
+        self.add(place.clone())?;
         Ok(Done { place, server: admin.address() })
     }
 
     /// Lets a node leave. Its process ends by itself when it holds nothing any more.
     pub async fn remove_node(&mut self, node: u64) -> anyhow::Result<Done> {
-        let known = self.places().find(|place| place.id == node).cloned();
-        let place = known.ok_or_else(|| stop(Exit::Refused, format!("there is no node {node} here")))?;
+        let place = self.place(node)?.clone();
         let (admin, _) = self.server(Some(node)).await?;
         member::send(&admin, RemoveMember { node: NodeId(node), body: DryRun::default() }).await?;
         Ok(Done { place, server: admin.address() })
@@ -57,7 +55,7 @@ impl DevCluster {
         if state_of(&found, node) != Some(MemberState::Left) {
             return Ok(false);
         }
-        self.nodes.retain(|(place, _)| place.id != node);
+        self.places.remove(&node);
         self.shape.left.insert(node);
         self.shape.save(self.directory.dir())?;
         Ok(true)

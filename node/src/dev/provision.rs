@@ -107,14 +107,13 @@ fn shared(options: &DevOptions) -> Settings {
         ("cluster.replicas", REPLICAS.to_string()),
         ("cluster.bootstrap", true.to_string()),
         ("node.ballast_bytes", BALLAST_BYTES.to_string()),
-        ("audit.witnesses", options.witnesses.clone()),
+        ("audit.witnesses", options.witnesses.join(", ")),
         ("log.level", options.log_level.clone()),
     ])
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
 
     use nethical_audit::keys::Keyring;
 
@@ -129,10 +128,10 @@ mod tests {
             http_base: 8000,
             quic_base: 9000,
             partitions: 12,
-            witnesses: String::new(),
+            witnesses: Vec::new(),
             log_level: "info,nethical=\"debug\"".into(),
             settings: Vec::new(),
-            ready_wait: Duration::from_secs(1),
+            ready_timeout_s: 1,
         }
     }
 

@@ -29,30 +29,24 @@ pub enum DevCommand {
         lives and ends with the cluster, and starts with it the next time.\n\n\
         Examples:\n  nethical dev add-node\n  nethical dev add-node --region eu-west-1 --data /tmp/five"
     )]
-    AddNode(AddNodeArgs),
+    AddNode {
+        /// Region of the new node; the next one in the list if omitted.
+        #[arg(long, value_name = "REGION", value_parser = PossibleValuesParser::new(REGIONS))]
+        region: Option<String>,
+        #[command(flatten)]
+        of: ClusterArgs,
+    },
     /// Let a node of this cluster leave for ever.
     #[command(after_help = "Its replicas move to the other nodes. Then its process ends.\n\n\
         Exits with 3 if the others could not hold all replicas.\n\n\
         Example:\n  nethical dev remove-node 4")]
-    RemoveNode(RemoveNodeArgs),
-}
-
-#[derive(Debug, Args)]
-pub struct AddNodeArgs {
-    /// Region of the new node; the next one in the list if omitted.
-    #[arg(long, value_name = "REGION", value_parser = PossibleValuesParser::new(REGIONS))]
-    pub region: Option<String>,
-    #[command(flatten)]
-    pub of: ClusterArgs,
-}
-
-#[derive(Debug, Args)]
-pub struct RemoveNodeArgs {
-    /// Id of the node.
-    #[arg(value_name = "ID")]
-    pub id: u64,
-    #[command(flatten)]
-    pub of: ClusterArgs,
+    RemoveNode {
+        /// Id of the node.
+        #[arg(value_name = "ID")]
+        id: u64,
+        #[command(flatten)]
+        of: ClusterArgs,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -71,14 +65,14 @@ pub struct ClusterArgs {
 /// Runs the command.
 pub async fn run(command: DevCommand, format: Format) -> anyhow::Result<()> {
     match command {
-        DevCommand::AddNode(AddNodeArgs { region, of }) => {
+        DevCommand::AddNode { region, of } => {
             let done = ask(&of.data, &Order::Add(region)).await?;
             until_ready(&done, Duration::from_secs(of.wait)).await?;
             let place = &done.place;
             let (id, region, http) = (place.id, &place.region, place.url());
             format.line(&done.place, &format!("node {id} is ready: {region}, {http}, log in {}", place.dir.display()))
         }
-        DevCommand::RemoveNode(RemoveNodeArgs { id, of }) => {
+        DevCommand::RemoveNode { id, of } => {
             let done = ask(&of.data, &Order::Remove(id)).await?;
             let admin = done.place.admin(of.token)?.of_other(&done.server);
             format.line(&done.place, &member::until_left(admin, NodeId(id), Duration::from_secs(of.wait)).await?)
