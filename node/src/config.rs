@@ -67,11 +67,9 @@ pub enum Severity {
 pub struct ConfigProblem {
     /// Severity of the problem.
     pub severity: Severity,
-    /// File or variable that causes the problem; empty if no layer does.
-    pub place: String,
-    /// Line in the file, from 1.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub line: Option<usize>,
+    /// Cause of the problem. Its place is empty if no layer causes it.
+    #[serde(flatten)]
+    pub origin: Origin,
     /// Description of the problem, and advice.
     pub message: String,
 }
@@ -79,61 +77,47 @@ pub struct ConfigProblem {
 impl ConfigProblem {
     /// Creates a problem at the place of an origin.
     pub fn at(severity: Severity, origin: &Origin, message: impl Into<String>) -> Self {
-        Self { severity, place: origin.place(), line: origin.line(), message: message.into() }
+        Self { severity, origin: origin.clone(), message: message.into() }
     }
 }
 
 impl std::fmt::Display for ConfigProblem {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match (self.place.as_str(), self.line) {
-            ("", _) => f.write_str(&self.message),
-            (place, Some(line)) => write!(f, "{place}:{line}: {}", self.message),
-            (place, None) => write!(f, "{place}: {}", self.message),
+        if self.origin.place.is_empty() {
+            f.write_str(&self.message)
+        } else {
+            write!(f, "{}: {}", self.origin, self.message)
         }
     }
 }
 
 /// The source of a value.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Origin {
-    /// Built in.
-    Default,
-    /// A file (TOML or env) and the line in it, from 1.
-    File {
-        /// Path as the operator typed it.
-        path: String,
-        /// Line number, from 1.
-        line: usize,
-    },
-    /// A variable of the process environment.
-    Environment(String),
-    /// A flag of the command line.
-    Flag(String),
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
+pub struct Origin {
+    /// A file as the operator typed it, a `$VARIABLE`, a flag, or `default`.
+    pub place: String,
+    /// Line in the file, from 1.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub line: Option<usize>,
 }
 
 impl Origin {
-    fn place(&self) -> String {
-        match self {
-            Origin::Default => "default".to_owned(),
-            Origin::File { path, .. } => path.clone(),
-            Origin::Environment(name) => format!("${name}"),
-            Origin::Flag(name) => name.clone(),
-        }
+    /// Returns a source without a line.
+    pub fn named(place: impl Into<String>) -> Self {
+        Self { place: place.into(), line: None }
     }
 
-    fn line(&self) -> Option<usize> {
-        match self {
-            Origin::File { line, .. } => Some(*line),
-            _ => None,
-        }
+    /// Returns the source of built-in values.
+    pub fn built_in() -> Self {
+        Self::named("default")
     }
 }
 
 impl std::fmt::Display for Origin {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self.line() {
-            Some(line) => write!(f, "{}:{line}", self.place()),
-            None => f.write_str(&self.place()),
+        match self.line {
+            Some(line) => write!(f, "{}:{line}", self.place),
+            None => f.write_str(&self.place),
         }
     }
 }

@@ -86,7 +86,7 @@ fn shared(config: &Path) -> Settings {
     let is_own = |setting: &&Setting| {
         let path = setting.key.path;
         let is_place = path.starts_with("node.") || path.starts_with("listen.") || setting.key.kind == Kind::Path;
-        is_place || OWN.contains(&path) || setting.origin == Origin::Default
+        is_place || OWN.contains(&path) || setting.origin == Origin::built_in()
     };
     let loaded = Layers { config: Some(config.to_owned()), ..Layers::default() }.load();
     let shared = loaded.effective.iter().filter(|setting| !is_own(setting));

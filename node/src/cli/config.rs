@@ -91,8 +91,8 @@ fn check(args: &CheckArgs, format: Format) -> anyhow::Result<()> {
     let mut problems = Vec::new();
     for file in &args.files {
         problems.extend(problems_of(file).into_iter().map(|mut problem| {
-            if problem.place.is_empty() {
-                problem.place = file.display().to_string();
+            if problem.origin.place.is_empty() {
+                problem.origin.place = file.display().to_string();
             }
             problem
         }));
@@ -102,8 +102,7 @@ fn check(args: &CheckArgs, format: Format) -> anyhow::Result<()> {
     let files = args.files.len();
     let report = serde_json::json!({ "ok": ok, "files": files, "problems": problems });
     let rows = problems.iter().map(|problem| {
-        let place = problem.line.map_or(problem.place.clone(), |line| format!("{}:{line}", problem.place));
-        [format!("{:?}", problem.severity).to_lowercase(), place, problem.message.clone()]
+        [format!("{:?}", problem.severity).to_lowercase(), problem.origin.to_string(), problem.message.clone()]
     });
     format.list(&report, &["SEVERITY", "WHERE", "WHAT"], rows, &format!("{files} files, no problems"))?;
     require_usable(worst)

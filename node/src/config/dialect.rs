@@ -151,7 +151,7 @@ impl Content {
             if line.is_empty() || line.starts_with('#') {
                 continue;
             }
-            let origin = Origin::File { path: path.to_owned(), line: index + 1 };
+            let origin = Origin { place: path.to_owned(), line: Some(index + 1) };
             let line = line.strip_prefix("export ").unwrap_or(line);
             match line.split_once('=') {
                 Some((name, value)) => self.add_variable(name.trim(), unquote(value.trim()), origin),
@@ -168,7 +168,7 @@ impl Content {
     /// which belong to other programs.
     pub fn add_environment(&mut self, variables: &[(String, String)]) {
         for (name, value) in variables.iter().filter(|(name, _)| name.starts_with("NETHICAL_")) {
-            self.add_variable(name, value, Origin::Environment(name.clone()));
+            self.add_variable(name, value, Origin::named(format!("${name}")));
         }
     }
 

@@ -69,7 +69,7 @@ struct Reader<'t> {
 impl Reader<'_> {
     fn origin(&self, at: usize) -> Origin {
         let line = 1 + self.text.as_bytes()[..at.min(self.text.len())].iter().filter(|byte| **byte == b'\n').count();
-        Origin::File { path: self.path.to_owned(), line }
+        Origin { place: self.path.to_owned(), line: Some(line) }
     }
 
     fn complain(&mut self, at: usize, message: impl Into<String>) {
@@ -162,7 +162,7 @@ mod tests {
         let text = "[node]\nid = 7\nregoin = \"us-east-1\"\n\n[raft]\nheartbeat_ms = \"fast\"\n\n[[peers]]\nid = 1\nport = 3\n";
         let content = read("n.toml", text);
         assert_eq!(content.settings.len(), 1);
-        assert_eq!(content.settings[0].origin, Origin::File { path: "n.toml".into(), line: 2 });
+        assert_eq!(content.settings[0].origin, Origin { place: "n.toml".into(), line: Some(2) });
         let told: Vec<String> = content.problems.iter().map(ToString::to_string).collect();
         assert_eq!(told.len(), 3, "{told:?}");
         assert!(told.iter().any(|line| line == "n.toml:3: there is no setting node.regoin; did you mean node.region?"));
@@ -174,6 +174,6 @@ mod tests {
     #[test]
     fn broken_toml_is_a_problem_with_a_line() {
         let content = read("n.toml", "[node]\nid = = 3\n");
-        assert!(content.problems.iter().any(|problem| problem.line == Some(2)), "{:?}", content.problems);
+        assert!(content.problems.iter().any(|problem| problem.origin.line == Some(2)), "{:?}", content.problems);
     }
 }

@@ -84,7 +84,7 @@ impl Layers {
         }
         content.add_environment(&self.environment);
         for (path, value, flag) in &self.flags {
-            let origin = Origin::Flag(flag.clone());
+            let origin = Origin::named(flag);
             match keys::key(path) {
                 Some(key) => content.settings.push(Setting { key, value: value.clone(), origin }),
                 None => {
@@ -106,8 +106,7 @@ fn text_of(path: &Path, problems: &mut Vec<ConfigProblem>) -> Option<(String, St
     match std::fs::read_to_string(path) {
         Ok(text) => Some((name, text)),
         Err(error) => {
-            let message = format!("{UNREAD}: {error}");
-            problems.push(ConfigProblem { severity: Severity::Error, place: name, line: None, message });
+            problems.push(ConfigProblem::at(Severity::Error, &Origin::named(name), format!("{UNREAD}: {error}")));
             None
         }
     }
@@ -127,7 +126,7 @@ fn merge(settings: Vec<Setting>) -> Vec<Setting> {
     KEYS.iter()
         .filter_map(|key| {
             let said = settings.iter().rev().find(|setting| setting.key == key).cloned();
-            let default = || Some(Setting { key, value: key.default?.to_owned(), origin: Origin::Default });
+            let default = || Some(Setting { key, value: key.default?.to_owned(), origin: Origin::built_in() });
             said.or_else(default)
         })
         .collect()
@@ -195,7 +194,7 @@ quic = "c:9000"
         assert_eq!(config.cert_path, PathBuf::from("/abs/cert.pem"));
         assert_eq!(config.peers.iter().map(|peer| peer.id.0).collect::<Vec<_>>(), [1, 2, 3]);
         let level = loaded.effective.iter().find(|setting| setting.key.path == "log.level").expect("set");
-        assert_eq!(level.origin, Origin::Environment("NETHICAL_LOG_LEVEL".into()));
+        assert_eq!(level.origin, Origin::named("$NETHICAL_LOG_LEVEL"));
     }
 
     #[test]
