@@ -78,33 +78,15 @@ pub fn issue_node(ca: &CaFiles, node_id: u64, extra_names: &[String]) -> anyhow:
             names.push(name.clone());
         }
     }
-    let usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-    issue(ca, names, &own, usages)
-}
-
-/// Issues a certificate for a client, and returns it with its key, both PEM. Tests use it as a
-/// certificate that names no node.
-#[cfg(test)]
-fn issue_client(ca: &CaFiles, name: &str) -> anyhow::Result<(String, String)> {
-    ensure!(!name.is_empty(), "a client's certificate needs a name");
-    issue(ca, Vec::new(), &format!("client {name}"), vec![ExtendedKeyUsagePurpose::ClientAuth])
-}
-
-fn issue(
-    ca: &CaFiles,
-    names: Vec<String>,
-    common: &str,
-    usages: Vec<ExtendedKeyUsagePurpose>,
-) -> anyhow::Result<(String, String)> {
     let ca_key = KeyPair::from_pem(&ca.key_pem).context("reading the authority's key")?;
     let issuer = Issuer::from_ca_cert_pem(&ca.cert_pem, ca_key).context("reading the authority's certificate")?;
-    let key = KeyPair::generate().with_context(|| format!("making a key for {common}"))?;
-    let mut params = CertificateParams::new(names).with_context(|| format!("names of {common}"))?;
+    let key = KeyPair::generate().with_context(|| format!("making a key for {own}"))?;
+    let mut params = CertificateParams::new(names).with_context(|| format!("names of {own}"))?;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-    params.extended_key_usages = usages;
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
     params.use_authority_key_identifier_extension = true;
-    name_and_date(&mut params, common);
-    let certificate = params.signed_by(&key, &issuer).with_context(|| format!("signing for {common}"))?;
+    name_and_date(&mut params, &own);
+    let certificate = params.signed_by(&key, &issuer).with_context(|| format!("signing for {own}"))?;
     Ok((certificate.pem(), key.serialize_pem()))
 }
 
@@ -142,6 +124,15 @@ mod tests {
         let mut roots = RootCertStore::empty();
         roots.add(load_certificates(&ca.cert_pem).expect("own PEM").remove(0)).expect("own authority");
         Arc::new(roots)
+    }
+
+    /// Issues a certificate that names no node.
+    fn issue_client(ca: &CaFiles, name: &str) -> anyhow::Result<(String, String)> {
+        let issuer = Issuer::from_ca_cert_pem(&ca.cert_pem, KeyPair::from_pem(&ca.key_pem)?)?;
+        let (key, mut params) = (KeyPair::generate()?, CertificateParams::default());
+        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+        name_and_date(&mut params, name);
+        Ok((params.signed_by(&key, &issuer)?.pem(), key.serialize_pem()))
     }
 
     fn verify_server(ca: &CaFiles, cert_pem: &str, name: &'static str) -> Result<(), Error> {

@@ -9,7 +9,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use rustix::process::{Pid, Signal, kill_process};
+use serde::Deserialize;
 use tokio::process::{Child, Command};
+
+use nethical_protocol::status::ReadyCheck;
 
 use super::NodePlace;
 
@@ -131,15 +134,15 @@ pub async fn readiness(place: &NodePlace) -> Result<(), String> {
     }
 }
 
-/// Lists the failing checks in a verbose answer, whatever its format.
+/// Lists the failing checks in an answer of `/readyz`.
 fn failing_checks(text: &str) -> String {
-    let value: serde_json::Value = serde_json::from_str(text).unwrap_or_default();
-    let checks = value.get("checks").unwrap_or(&value).as_array().cloned().unwrap_or_default();
-    let failing: Vec<String> = checks
-        .iter()
-        .filter(|check| check["ok"] == false)
-        .map(|check| format!("{} ({})", check["name"].as_str().unwrap_or("?"), check["detail"].as_str().unwrap_or("")))
-        .collect();
+    #[derive(Default, Deserialize)]
+    struct Readiness {
+        checks: Vec<ReadyCheck>,
+    }
+    let Readiness { checks } = serde_json::from_str(text).unwrap_or_default();
+    let failing: Vec<String> =
+        checks.iter().filter(|check| !check.ok).map(|check| format!("{} ({})", check.name, check.detail)).collect();
     if failing.is_empty() { "it is not ready".to_owned() } else { failing.join(", ") }
 }
 
@@ -195,7 +198,6 @@ mod tests {
     fn failing_checks_are_named() {
         let text = r#"{"ready":false,"checks":[{"name":"policy","ok":false,"detail":"none"},{"name":"disk","ok":true,"detail":""}]}"#;
         assert_eq!(failing_checks(text), "policy (none)");
-        assert_eq!(failing_checks(r#"[{"name":"a","ok":false,"detail":"b"}]"#), "a (b)");
         assert_eq!(failing_checks("<html>"), "it is not ready");
     }
 }

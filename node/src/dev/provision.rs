@@ -114,7 +114,6 @@ fn shared(options: &DevOptions) -> Settings {
 
 #[cfg(test)]
 mod tests {
-
     use nethical_audit::keys::Keyring;
 
     use super::*;
