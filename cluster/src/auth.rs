@@ -13,7 +13,7 @@ use crate::api::Handlers;
 use crate::auth::credentials::issuers;
 use crate::auth::tokens::Tokens;
 use crate::control::ControlClient;
-use crate::control::change::{await_revision, commit};
+use crate::control::change::commit;
 use crate::rules::cache::Rules;
 use crate::rules::credentials::cascade::issuer_prefix;
 use crate::rules::{AskV1, blocklist};
@@ -46,15 +46,11 @@ pub fn register(auth: &Arc<Auth>, handlers: &mut Handlers) {
             if body.certificate.is_some() && caller.tenant.is_some() {
                 return Err(forbidden("only a cluster_admin says to which tenant a certificate belongs"));
             }
-            let key = credentials::create(auth.clone(), &caller.credential, body).await?;
-            await_revision(&auth.control, key.ack.revision).await;
-            Ok(key)
+            credentials::create(auth, &caller.credential, body).await
         })
         .on(async |auth, caller, RotateKey { id, body }| {
             check_role(&caller, role_of(&auth, &caller, &id)?)?;
-            let key = credentials::rotate(auth.clone(), &caller.credential, id, body).await?;
-            await_revision(&auth.control, key.ack.revision).await;
-            Ok(key)
+            credentials::rotate(auth, &caller.credential, id, body).await
         })
         .on(async |auth, caller, RevokeKey { id, query: RevokeSpec { keep_children } }| {
             // A repeat finds nothing in the list. Only a caller of the cluster may ask on.

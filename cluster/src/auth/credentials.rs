@@ -12,7 +12,7 @@ use nethical_protocol::error::{Code, Problem};
 
 use crate::auth::Auth;
 use crate::auth::tokens::{is_token, refused};
-use crate::control::change::change_by;
+use crate::control::change::{await_revision, change_by};
 use crate::rules::AskV1;
 use crate::rules::credentials::{caller_of, mark_of};
 
@@ -109,6 +109,8 @@ async fn put(
         AskV1::PutCredential { credential: credential.clone(), ttl_s, replaces },
     )
     .await?;
+    // The leader has set the credential's times, and this node may not have heard of them yet.
+    await_revision(&auth.control, ack.revision).await;
     let held = auth.rules.view().credentials().get(&credential.id).cloned();
     Ok(NewKey { key, credential: held.unwrap_or(credential).into(), ack })
 }
