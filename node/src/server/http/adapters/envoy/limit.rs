@@ -66,6 +66,9 @@ fn check(request: &RateLimitRequest) -> Result<(), Problem> {
     if request.descriptors.iter().any(|descriptor| descriptor.is_negative_hits) {
         return Err(Problem::new(Code::MalformedRequest, "is_negative_hits is not supported: hits are never refunded"));
     }
+    if request.descriptors.iter().any(|descriptor| descriptor.limit.is_some()) {
+        return Err(Problem::new(Code::MalformedRequest, "a descriptor cannot override its limit: set it in Nethical"));
+    }
     Ok(())
 }
 
@@ -197,7 +200,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn negative_hits_are_refused_by_name() {
+    fn negative_hits_and_overrides_of_limits_are_refused_by_name() {
         let descriptors = vec![RateLimitDescriptor::default(); 2];
         let mut request = RateLimitRequest { descriptors, ..RateLimitRequest::default() };
         check(&request).expect("ordinary hits");
@@ -205,5 +208,7 @@ mod tests {
         let problem = check(&request).expect_err("a refund");
         assert_eq!(problem.code, Code::MalformedRequest);
         assert!(problem.detail.contains("is_negative_hits"), "{problem}");
+        request.descriptors[1] = RateLimitDescriptor { limit: Some(Default::default()), ..Default::default() };
+        assert!(check(&request).expect_err("an override").detail.contains("override"));
     }
 }
