@@ -3,7 +3,6 @@
 //!
 //! The detectors are those of the governance crate, which also run in the cluster. The texts stay
 //! on this machine.
-#![allow(clippy::disallowed_methods, reason = "the command line reads the file that its user names")]
 
 use std::path::PathBuf;
 

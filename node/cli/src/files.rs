@@ -1,5 +1,4 @@
 //! Reads and replaces the small files that commands keep.
-#![allow(clippy::disallowed_methods, reason = "the command line reads and writes files outside of any node")]
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};

@@ -4,7 +4,6 @@
 //!
 //! The thresholds and CSV columns are those of the older load generator, so that results can be
 //! compared.
-#![allow(clippy::disallowed_methods, reason = "a load generator measures time and writes files")]
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -2,7 +2,6 @@
 //!
 //! The cluster does the work. `--wait` only looks on, also through other members if the asked one
 //! stops answering.
-#![allow(clippy::disallowed_methods, reason = "waits for nodes elsewhere; there is none in this process")]
 
 use std::time::{Duration, Instant};
 

@@ -1,7 +1,6 @@
 //! `nethical policy`: validates, compares, tests and activates Cedar bundles.
 //!
 //! Policies are evaluated by the governance crate, which also runs in the cluster.
-#![allow(clippy::disallowed_methods, reason = "the command line reads the policy file that its user names")]
 
 use std::path::Path;
 

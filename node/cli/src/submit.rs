@@ -1,6 +1,5 @@
 //! `nethical submit`: sends the actions in a JSON Lines file, in file order for each agent, and
 //! reports the decisions.
-#![allow(clippy::disallowed_methods, reason = "the command line reads files and measures time")]
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};

@@ -87,7 +87,6 @@ fn span_ns(text: &str) -> Option<i64> {
 }
 
 /// Reads this machine's clock.
-#[allow(clippy::disallowed_methods, reason = "the command line reads the clock for `now`")]
 pub fn now_ns() -> u64 {
     u64::try_from(Timestamp::now().as_nanosecond()).unwrap_or(u64::MAX)
 }

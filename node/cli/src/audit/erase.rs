@@ -1,6 +1,5 @@
 //! `nethical audit erase`: erases the records of an agent or a person, and waits until every key to
 //! them is destroyed.
-#![allow(clippy::disallowed_methods, reason = "a command at a person's terminal: no simulator runs it")]
 
 use std::time::{Duration, Instant};
 

@@ -3,7 +3,6 @@
 //!
 //! A running node checks its own segments; this command asks it to, and waits. The directories of
 //! stopped nodes are read here ([`files`]).
-#![allow(clippy::disallowed_methods, reason = "waits for nodes elsewhere; there is none in this process")]
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

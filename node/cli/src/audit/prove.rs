@@ -218,7 +218,6 @@ fn check_cluster(
     })
 }
 
-#[allow(clippy::disallowed_methods, reason = "the command line writes the file that its user named")]
 fn save(path: &std::path::Path, text: &str) -> anyhow::Result<()> {
     std::fs::write(path, text).with_context(|| format!("writing {}", path.display()))
 }

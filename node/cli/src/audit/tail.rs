@@ -155,7 +155,6 @@ impl Tail {
     }
 }
 
-#[allow(clippy::disallowed_methods, reason = "the command line waits before it asks again")]
 async fn pause(wait: Duration) {
     tokio::time::sleep(wait).await;
 }

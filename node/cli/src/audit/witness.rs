@@ -4,7 +4,6 @@
 //! The witness shares only the formats of `nethical_audit` with nodes: it has no keyring, no
 //! configuration and no cluster. It stores each checkpoint durably before it signs it, so that even
 //! a crash cannot make it sign two histories.
-#![allow(clippy::disallowed_methods, reason = "a process of its own, with its own clock, sockets and tasks")]
 
 use std::convert::Infallible;
 use std::net::SocketAddr;

@@ -1,6 +1,5 @@
 //! `nethical auth issuer` declares whose tokens count and what they grant; `nethical auth whoami`
 //! shows what the caller's own credential grants.
-#![allow(clippy::disallowed_methods, reason = "the command line reads key sets from files")]
 
 use std::path::PathBuf;
 

@@ -1,5 +1,4 @@
 //! Reads certificates from PEM files, and says whom commands trust.
-#![allow(clippy::disallowed_methods, reason = "the command line reads certificate files and the environment")]
 
 use anyhow::{anyhow, ensure};
 use rustls_pki_types::CertificateDer;

@@ -75,7 +75,6 @@ impl EndpointArgs {
     /// Returns the endpoint for a command whose `--endpoint` conflicts with another flag. Clap
     /// counts an environment variable as a given flag, so such a command reads the variable here
     /// instead.
-    #[allow(clippy::disallowed_methods, reason = "the command line reads the environment")]
     pub fn given(endpoint: Option<String>, token: Option<String>) -> Self {
         let endpoint = endpoint.or_else(|| std::env::var(ENDPOINT_VARIABLE).ok());
         Self { endpoint: endpoint.unwrap_or_else(|| ENDPOINT_DEFAULT.to_owned()), token }

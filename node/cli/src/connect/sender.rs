@@ -3,7 +3,6 @@
 //!
 //! The SDK handles retries, failover between endpoints and request ids. This module never sends an
 //! action twice.
-#![allow(clippy::disallowed_methods, reason = "the command line reads certificate files and the environment")]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

@@ -3,7 +3,6 @@
 //!
 //! A token is sent only to the nodes at which it was got. Two commands never renew it at once,
 //! since some issuers take a second use for a theft.
-#![allow(clippy::disallowed_methods, reason = "the command line keeps its settings in files")]
 
 use std::fs::{File, OpenOptions};
 use std::io::Write;

@@ -1,6 +1,5 @@
 //! `nethical policy taxonomy`: shows the ethical dimensions of every violation type, and the types
 //! that the taxonomy lacks.
-#![allow(clippy::disallowed_methods, reason = "the command line reads the file that its user names")]
 
 use std::path::{Path, PathBuf};
 

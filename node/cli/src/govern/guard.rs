@@ -1,6 +1,5 @@
 //! `nethical guard`: stands between an MCP client and its server, and asks the cluster before each
 //! tool call. Client and server notice nothing else: all other messages pass byte by byte.
-#![allow(clippy::disallowed_methods, reason = "a process of its own, without a node")]
 
 use std::net::SocketAddr;
 use std::os::fd::AsFd;

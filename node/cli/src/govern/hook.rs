@@ -1,6 +1,5 @@
 //! `nethical hook`: lets a coding agent ask the cluster before it runs a tool, through the hook in
 //! the agent's own settings.
-#![allow(clippy::disallowed_methods, reason = "the command line changes its user's settings")]
 
 use std::path::{Path, PathBuf};
 

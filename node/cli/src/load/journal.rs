@@ -4,7 +4,6 @@
 //! The journal holds one JSON object a line. Its `event` is `sent`, and later `answered` or
 //! `failed`. A line reaches the operating system before the request leaves, so it survives a killed
 //! client, but not a power loss.
-#![allow(clippy::disallowed_methods, reason = "the journal is a file of the command line, not of a node")]
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, BufWriter, Write};

@@ -1,5 +1,4 @@
 //! Writes the CSV file of a load run: one row for each action, with the older generator's columns.
-#![allow(clippy::disallowed_methods, reason = "the command line writes its own report file")]
 
 use std::fs::File;
 use std::path::Path;

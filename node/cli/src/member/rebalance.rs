@@ -1,6 +1,5 @@
 //! `nethical cluster rebalance status`: says if all nodes have their shares of replicas and
 //! leaders.
-#![allow(clippy::disallowed_methods, reason = "waits for nodes elsewhere; there is none in this process")]
 
 use nethical_protocol::api::{ListMembers, ListPartitions, MoveStep, PartitionList, PartitionQuery, PartitionView};
 

@@ -1,5 +1,4 @@
 //! Waits until an order is done. Tells each new reason for waiting on standard error.
-#![allow(clippy::disallowed_methods, reason = "waits for nodes elsewhere; there is none in this process")]
 
 use std::time::Instant;
 

@@ -2,7 +2,6 @@
 //!
 //! Types are part of a policy bundle (`cluster/governance/src/policy/tools.rs`), in a file or in a
 //! cluster.
-#![allow(clippy::disallowed_methods, reason = "the command line reads and writes the files that its user names")]
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

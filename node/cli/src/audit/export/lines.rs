@@ -3,7 +3,6 @@
 //!
 //! A file grows a page at a time. A continued export first cuts what lies behind its place: at most
 //! half a page.
-#![allow(clippy::disallowed_methods, reason = "the command line writes the file that its user named")]
 
 use std::fs::{File, OpenOptions};
 use std::io::{ErrorKind, Seek, SeekFrom, Write};

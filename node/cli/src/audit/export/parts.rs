@@ -5,7 +5,6 @@
 //! power loss between the two leaves a part that the place file does not know. The next run writes
 //! that part again under the same number, so every entry is in exactly one part. `DIR/*.parquet` is
 //! the export.
-#![allow(clippy::disallowed_methods, reason = "the command line writes the directory that its user named")]
 
 use std::fs;
 use std::path::{Path, PathBuf};

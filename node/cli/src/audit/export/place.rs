@@ -2,7 +2,6 @@
 //!
 //! The file is replaced as a whole. It records only durable entries: callers sync the entries first
 //! and keep the place afterwards.
-#![allow(clippy::disallowed_methods, reason = "the command line writes the file that its user named")]
 
 use std::fs;
 use std::io::ErrorKind;

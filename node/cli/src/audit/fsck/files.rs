@@ -2,7 +2,6 @@
 //!
 //! Segments without a seal (the open segment, or a log without a manifest) are only checked for
 //! consistency. Nothing is changed: a node starts with damaged segments and repairs them itself.
-#![allow(clippy::disallowed_methods, reason = "works on a copy of a node's files; there is no node in this process")]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

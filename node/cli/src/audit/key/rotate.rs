@@ -1,6 +1,5 @@
 //! `nethical audit key rotate`: gives the cluster's logs or one node a new key, and waits until
 //! that key signs.
-#![allow(clippy::disallowed_methods, reason = "a command at a person's terminal: no simulator runs it")]
 
 use std::time::{Duration, Instant};
 

@@ -3,7 +3,6 @@
 //!
 //! Checks each replica's copy of each log, then compares the copies of one log. Replicas that
 //! disagree about a leaf are named, even if each copy is consistent.
-#![allow(clippy::disallowed_methods, reason = "reads a copy of a node's files; there is no node in this process")]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;

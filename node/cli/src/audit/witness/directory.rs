@@ -2,7 +2,6 @@
 //!
 //! Every write is durable when the call returns: a witness that forgot a signed checkpoint could
 //! sign another history.
-#![allow(clippy::disallowed_methods, reason = "a process of its own, which reads and writes its directory")]
 
 use std::fs::{self, File, OpenOptions};
 use std::io;

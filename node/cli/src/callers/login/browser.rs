@@ -1,6 +1,5 @@
 //! The browser of this machine: opens a page, and takes the answer that the issuer sends back
 //! through it.
-#![allow(clippy::disallowed_methods, reason = "the command line starts the browser and waits for a person")]
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;

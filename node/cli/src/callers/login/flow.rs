@@ -1,6 +1,5 @@
 //! The two ways to log in: a code for another machine's browser (RFC 8628), and the browser of this
 //! machine, which answers on loopback (RFC 8252, with PKCE).
-#![allow(clippy::disallowed_methods, reason = "the command line waits for a person")]
 
 use anyhow::{Context, anyhow};
 use oauth2::{

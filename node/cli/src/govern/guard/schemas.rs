@@ -1,5 +1,4 @@
 //! Writes the tools that a server lists into a file for `nethical policy tool import`.
-#![allow(clippy::disallowed_methods, reason = "the command line writes the file that its user names")]
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -1,5 +1,4 @@
 //! The coding agents: their settings, their hooks and their answers.
-#![allow(clippy::disallowed_methods, reason = "the command line looks up its user's directories")]
 
 use std::path::PathBuf;
 
