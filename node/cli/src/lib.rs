@@ -29,6 +29,7 @@ pub mod member;
 
 pub mod policy;
 pub mod rules;
+mod serve;
 pub mod settle;
 pub mod submit;
 pub mod tenant;

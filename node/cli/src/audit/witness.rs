@@ -5,27 +5,25 @@
 //! configuration and no cluster. It stores each checkpoint durably before it signs it, so that even
 //! a crash cannot make it sign two histories.
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use anyhow::Context;
-use bytes::Bytes;
 use clap::Args;
-use http_body_util::{BodyExt, Full, Limited};
+use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
-use hyper::service::service_fn;
-use hyper::{Method, Request, Response, StatusCode};
-use hyper_util::rt::{TokioIo, TokioTimer};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use hyper::{Method, Request, StatusCode};
+use tokio::net::TcpListener;
+use tokio::sync::mpsc;
 
 use nethical_audit::note::{KeyKind, VerifierKey};
 use nethical_audit::witness::{ADD_CHECKPOINT, SUBMISSION_BYTES_MAX};
 
 use crate::output::{self, Exit, stop};
+use crate::serve::{Response, respond, serve};
+use crate::when::now_ns;
 
 pub mod desk;
 pub mod directory;
@@ -35,7 +33,7 @@ use directory::WitnessDirectory;
 
 /// Maximum number of connections at once.
 const CONNECTIONS_MAX: usize = 64;
-/// Time limit for a client's headers, and for its body.
+/// Time limit for a client's body.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// See `nethical audit witness --help`.
@@ -68,10 +66,16 @@ pub async fn run(args: WitnessArgs) -> anyhow::Result<()> {
         return Ok(());
     }
     let keys = args.log.iter().map(|vkey| log_key(vkey)).collect::<anyhow::Result<Vec<_>>>()?;
-    let desk = Desk::open(directory, cosigner, keys)?;
+    let desk = Arc::new(Desk::open(directory, cosigner, keys)?);
     let listener = TcpListener::bind(args.listen).await.with_context(|| format!("listening on {}", args.listen))?;
     output::remark(&format!("witness on http://{}", listener.local_addr()?));
-    serve(listener, desk).await
+    let (failed, mut failure) = mpsc::channel::<String>(1);
+    let served = serve(listener, CONNECTIONS_MAX, move |request| answer(request, desk.clone(), failed.clone()));
+    tokio::select! {
+        biased;
+        Some(why) = failure.recv() => Err(stop(Exit::Failed, why)),
+        ended = served => ended,
+    }
 }
 
 fn log_key(vkey: &str) -> anyhow::Result<VerifierKey> {
@@ -82,51 +86,25 @@ fn log_key(vkey: &str) -> anyhow::Result<VerifierKey> {
     }
 }
 
-async fn serve(listener: TcpListener, desk: Desk) -> anyhow::Result<()> {
-    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    let (failed, mut failure) = mpsc::channel::<String>(1);
-    loop {
-        let permit = permits.clone().acquire_owned().await.context("the semaphore is never closed")?;
-        let stream = tokio::select! {
-            biased;
-            Some(why) = failure.recv() => return Err(stop(Exit::Failed, why)),
-            accepted = listener.accept() => accepted.context("accepting a connection")?.0,
-        };
-        tokio::spawn(connection(stream, desk.clone(), failed.clone(), permit));
-    }
-}
-
-async fn connection(stream: TcpStream, desk: Desk, failed: mpsc::Sender<String>, permit: OwnedSemaphorePermit) {
-    let _permit = permit;
-    let service = service_fn(move |request| {
-        let (desk, failed) = (desk.clone(), failed.clone());
-        async move { Ok::<_, Infallible>(answer(request, desk, failed).await) }
-    });
-    let mut builder = hyper::server::conn::http1::Builder::new();
-    builder.timer(TokioTimer::new()).header_read_timeout(READ_TIMEOUT);
-    // A client that disconnects early already has its answer, or does not want it.
-    let _ = builder.serve_connection(TokioIo::new(stream), service).await;
-}
-
-async fn answer(request: Request<Incoming>, desk: Desk, failed: mpsc::Sender<String>) -> Response<Full<Bytes>> {
+async fn answer(request: Request<Incoming>, desk: Arc<Desk>, failed: mpsc::Sender<String>) -> Response {
     if request.uri().path().strip_prefix('/') != Some(ADD_CHECKPOINT) {
-        return reply(StatusCode::NOT_FOUND, "text/plain", "there is nothing at this path\n".to_owned());
+        return respond(StatusCode::NOT_FOUND, "text/plain", "there is nothing at this path\n");
     }
     if request.method() != Method::POST {
-        return reply(StatusCode::METHOD_NOT_ALLOWED, "text/plain", "checkpoints are posted\n".to_owned());
+        return respond(StatusCode::METHOD_NOT_ALLOWED, "text/plain", "checkpoints are posted\n");
     }
     let body = Limited::new(request.into_body(), SUBMISSION_BYTES_MAX).collect();
     let Ok(Ok(body)) = tokio::time::timeout(READ_TIMEOUT, body).await else {
-        return reply(StatusCode::BAD_REQUEST, "text/plain", "the body is too long, or too slow\n".to_owned());
+        return respond(StatusCode::BAD_REQUEST, "text/plain", "the body is too long, or too slow\n");
     };
-    let (body, at_s) = (body.to_bytes(), now_s());
+    let (body, at_s) = (body.to_bytes(), now_ns() / 1_000_000_000);
     let judged = tokio::task::spawn_blocking(move || desk.add_checkpoint(&body, at_s)).await;
     match judged {
-        Ok(Ok(line)) => reply(StatusCode::OK, "text/plain; charset=utf-8", line),
+        Ok(Ok(line)) => respond(StatusCode::OK, "text/plain; charset=utf-8", line),
         Ok(Err(DeskError::Refused(refusal))) => {
             output::remark(&format!("refused: {refusal}"));
             let (kind, text) = refusal.answer();
-            reply(StatusCode::from_u16(refusal.status()).unwrap_or(StatusCode::BAD_REQUEST), kind, text)
+            respond(StatusCode::from_u16(refusal.status()).unwrap_or(StatusCode::BAD_REQUEST), kind, text)
         }
         // End the process: a checkpoint that may not be durable must never be signed.
         Ok(Err(DeskError::Disk(error))) => broken(&failed, error.to_string()),
@@ -134,20 +112,9 @@ async fn answer(request: Request<Incoming>, desk: Desk, failed: mpsc::Sender<Str
     }
 }
 
-fn broken(failed: &mpsc::Sender<String>, why: String) -> Response<Full<Bytes>> {
+fn broken(failed: &mpsc::Sender<String>, why: String) -> Response {
     let _ = failed.try_send(why.clone());
-    reply(StatusCode::INTERNAL_SERVER_ERROR, "text/plain", format!("{why}\n"))
-}
-
-fn reply(status: StatusCode, kind: &'static str, text: String) -> Response<Full<Bytes>> {
-    let mut response = Response::new(Full::new(Bytes::from(text)));
-    *response.status_mut() = status;
-    response.headers_mut().insert(hyper::header::CONTENT_TYPE, hyper::header::HeaderValue::from_static(kind));
-    response
-}
-
-fn now_s() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
+    respond(StatusCode::INTERNAL_SERVER_ERROR, "text/plain", format!("{why}\n"))
 }
 
 #[cfg(test)]

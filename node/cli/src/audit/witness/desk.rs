@@ -4,7 +4,6 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::Arc;
 
 use parking_lot::Mutex;
 
@@ -25,13 +24,8 @@ pub enum DeskError {
     Disk(#[from] io::Error),
 }
 
-/// The state of a witness. Clones share it.
-#[derive(Clone)]
+/// The state of a witness.
 pub struct Desk {
-    inner: Arc<Inner>,
-}
-
-struct Inner {
     directory: WitnessDirectory,
     cosigner: Cosigner,
     keys: Vec<VerifierKey>,
@@ -49,7 +43,7 @@ impl Desk {
         for key in &keys {
             seen.insert(key.name().to_owned(), Mutex::new(directory.seen(key.name())?));
         }
-        Ok(Self { inner: Arc::new(Inner { directory, cosigner, keys, seen }) })
+        Ok(Self { directory, cosigner, keys, seen })
     }
 
     /// Returns the signature line for a submission. Blocks on the disk.
@@ -57,7 +51,7 @@ impl Desk {
     /// # Errors
     /// [`DeskError`].
     pub fn add_checkpoint(&self, body: &[u8], at_s: u64) -> Result<String, DeskError> {
-        let Inner { directory, cosigner, keys, seen } = &*self.inner;
+        let Self { directory, cosigner, keys, seen } = self;
         let submission = Submission::parse(body)?;
         let checkpoint = witness::trusted(&submission, keys)?;
         let unknown = || Refusal::UnknownLog(checkpoint.origin.clone());

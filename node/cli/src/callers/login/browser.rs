@@ -2,24 +2,24 @@
 //! through it.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use http_body_util::Full;
-use hyper::body::{Bytes, Incoming};
-use hyper::service::service_fn;
-use hyper::{Request, Response};
-use hyper_util::rt::TokioIo;
+use hyper::body::Incoming;
+use hyper::{Request, StatusCode};
 use reqwest::Url;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 
+use crate::serve::{Response, respond, serve};
+
 /// Time for a person to log in.
 const TIMEOUT: Duration = Duration::from_secs(300);
 
+/// Maximum number of connections at once.
+const CONNECTIONS_MAX: usize = 64;
 /// Page shown after the login.
 const DONE: &str = "<!doctype html><title>Nethical</title><p>Done. You can close this page and return to the terminal.";
 /// Path of the answer.
@@ -59,45 +59,30 @@ impl Answers {
 
     /// Waits for the code. Ignores answers that do not have this state: any page can send some.
     pub async fn code(self, state: &str) -> anyhow::Result<String> {
-        let (told, mut heard) = mpsc::channel(1);
+        let (told, mut heard) = mpsc::channel::<anyhow::Result<String>>(1);
         let state: Arc<str> = Arc::from(state);
-        let answered = async {
-            loop {
-                tokio::select! {
-                    code = heard.recv() => return code.context("the port is closed")?,
-                    Ok((stream, _)) = self.listener.accept() => {
-                        let (told, state) = (told.clone(), state.clone());
-                        let serve = service_fn(move |request| page(request, state.clone(), told.clone()));
-                        tokio::spawn(hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), serve));
-                    }
-                }
-            }
+        let served = serve(self.listener, CONNECTIONS_MAX, move |request| page(request, state.clone(), told.clone()));
+        let code = tokio::select! {
+            Some(code) = heard.recv() => code,
+            ended = served => return ended,
+            () = tokio::time::sleep(TIMEOUT) => bail!("nobody has logged in for {} minutes", TIMEOUT.as_secs() / 60),
         };
-        let late = |_| anyhow::anyhow!("nobody has logged in for {} minutes", TIMEOUT.as_secs() / 60);
-        let code = tokio::time::timeout(TIMEOUT, answered).await.map_err(late)?;
         // The browser gets its page before the command ends.
         tokio::time::sleep(Duration::from_millis(200)).await;
         code
     }
 }
 
-async fn page(
-    request: Request<Incoming>,
-    state: Arc<str>,
-    told: mpsc::Sender<anyhow::Result<String>>,
-) -> Result<Response<Full<Bytes>>, Infallible> {
-    let of = |status: u16, text: &str| {
-        let response = Response::builder().status(status).header("content-type", "text/html; charset=utf-8");
-        Ok(response.body(Full::from(text.to_owned())).expect("a fixed answer"))
-    };
+async fn page(request: Request<Incoming>, state: Arc<str>, told: mpsc::Sender<anyhow::Result<String>>) -> Response {
+    let of = |status, text: &'static str| respond(status, "text/html; charset=utf-8", text);
     let base = Url::parse("http://localhost").expect("a fixed address");
-    let Ok(address) = base.join(&request.uri().to_string()) else { return of(400, "no address") };
+    let Ok(address) = base.join(&request.uri().to_string()) else { return of(StatusCode::BAD_REQUEST, "no address") };
     let given: BTreeMap<String, String> = address.query_pairs().into_owned().collect();
     if address.path() != PATH || given.get("state").map(String::as_str) != Some(&*state) {
-        return of(404, "there is nothing here");
+        return of(StatusCode::NOT_FOUND, "there is nothing here");
     }
     let _ = told.try_send(code_in(&given));
-    of(200, DONE)
+    of(StatusCode::OK, DONE)
 }
 
 fn code_in(given: &BTreeMap<String, String>) -> anyhow::Result<String> {

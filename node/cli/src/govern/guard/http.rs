@@ -9,16 +9,12 @@ use std::time::Duration;
 use anyhow::Context;
 use bytes::Bytes;
 use futures::Stream;
-use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full, Limited, StreamBody};
 use hyper::body::{Frame, Incoming};
 use hyper::header::{CONTENT_ENCODING, CONTENT_TYPE, HOST, HeaderMap, HeaderName, HeaderValue, ORIGIN};
-use hyper::service::service_fn;
-use hyper::{Request, Response, StatusCode};
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper::{Request, StatusCode};
 use reqwest::Url;
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::net::TcpListener;
 
 use nethical_client::tls::trusting;
 
@@ -27,16 +23,15 @@ use super::exchange::{Exchange, Step};
 use super::judge::Judge;
 use crate::connect::certificates::of_machine;
 use crate::output::remark;
+use crate::serve::{self, Response, respond};
 
 /// Maximum number of connections at once.
 const CONNECTIONS_MAX: usize = 256;
-/// Time limit for a client's headers, and for connecting to the server.
+/// Time limit for connecting to the server.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Headers that concern one connection, or that the guard's changes make wrong.
 const OWN_HEADERS: [&str; 6] =
     ["accept-encoding", "connection", "content-length", "host", "keep-alive", "transfer-encoding"];
-
-type Body = UnsyncBoxBody<Bytes, Infallible>;
 
 struct Proxy {
     judge: Arc<Judge>,
@@ -52,42 +47,25 @@ pub async fn serve(judge: Arc<Judge>, listen: SocketAddr, upstream: Url) -> anyh
     let client =
         reqwest::Client::builder().tls_backend_preconfigured(tls).connect_timeout(TIMEOUT).no_proxy().build()?;
     let proxy = Arc::new(Proxy { judge, client, upstream });
-    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    loop {
-        let permit = permits.clone().acquire_owned().await.context("the semaphore is never closed")?;
-        let (stream, _) = listener.accept().await.context("accepting a connection")?;
-        tokio::spawn(connection(stream, proxy.clone(), permit));
-    }
+    serve::serve(listener, CONNECTIONS_MAX, move |request| answer(proxy.clone(), request)).await
 }
 
-async fn connection(stream: TcpStream, proxy: Arc<Proxy>, permit: OwnedSemaphorePermit) {
-    let _permit = permit;
-    // Otherwise an event waits until the client has acknowledged the headers.
-    let _ = stream.set_nodelay(true);
-    let service = service_fn(move |request| {
-        let proxy = proxy.clone();
-        async move {
-            let answer = forward(&proxy, request).await;
-            Ok::<_, Infallible>(answer.unwrap_or_else(|error| text(StatusCode::BAD_GATEWAY, format!("{error:#}\n"))))
-        }
-    });
-    let mut builder = hyper::server::conn::http1::Builder::new();
-    builder.timer(TokioTimer::new()).header_read_timeout(TIMEOUT);
-    // A client that disconnects early does not want its answer.
-    let _ = builder.serve_connection(TokioIo::new(stream), service).await;
+async fn answer(proxy: Arc<Proxy>, request: Request<Incoming>) -> Response {
+    let answer = forward(&proxy, request).await;
+    answer.unwrap_or_else(|error| respond(StatusCode::BAD_GATEWAY, "text/plain", format!("{error:#}\n")))
 }
 
-async fn forward(proxy: &Proxy, request: Request<Incoming>) -> anyhow::Result<Response<Body>> {
+async fn forward(proxy: &Proxy, request: Request<Incoming>) -> anyhow::Result<Response> {
     let (parts, body) = request.into_parts();
     if !is_own(&parts.headers) {
-        return Ok(text(StatusCode::FORBIDDEN, "a web page may not use this guard\n".to_owned()));
+        return Ok(respond(StatusCode::FORBIDDEN, "text/plain", "a web page may not use this guard\n"));
     }
     let body = Limited::new(body, MESSAGE_BYTES_MAX).collect().await.map_err(|error| anyhow::anyhow!(error))?;
     let mut body = String::from_utf8(body.to_bytes().into()).context("the message is not UTF-8")?;
     let exchange = Exchange::new(&proxy.judge);
     match exchange.request(&body).await {
         Step::Pass(line) => body = line,
-        Step::Answer(line) => return Ok(message(line)),
+        Step::Answer(line) => return Ok(respond(StatusCode::OK, "application/json", line)),
     }
     let mut headers = passed(&parts.headers);
     if !body.is_empty() {
@@ -197,18 +175,6 @@ async fn judged(exchange: &Exchange, event: &str) -> String {
     let others = event.lines().filter(|line| !line.is_empty() && data(line).is_none());
     let others: String = others.map(|line| format!("{line}\n")).collect();
     format!("{others}data: {}\n\n", answer.trim_end().replace('\n', " "))
-}
-
-fn message(line: String) -> Response<Body> {
-    let mut response = Response::new(Full::<Bytes>::from(line).boxed_unsync());
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-    response
-}
-
-fn text(status: StatusCode, text: String) -> Response<Body> {
-    let mut response = Response::new(Full::<Bytes>::from(text).boxed_unsync());
-    *response.status_mut() = status;
-    response
 }
 
 #[cfg(test)]
