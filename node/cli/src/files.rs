@@ -3,7 +3,7 @@
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 
@@ -24,8 +24,7 @@ pub fn read_text_if_exists(path: &Path) -> anyhow::Result<Option<String>> {
 
 /// Replaces a file atomically and durably. It gets the permissions `mode`, less the umask.
 pub fn replace_durably(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
-    let mut temporary = path.as_os_str().to_owned();
-    temporary.push(".tmp");
+    let temporary = with_suffix(path, ".tmp");
     let mut file = OpenOptions::new().create(true).truncate(true).write(true).mode(mode).open(&temporary)?;
     file.write_all(bytes)?;
     file.sync_all()?;
@@ -34,12 +33,21 @@ pub fn replace_durably(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     File::open(directory)?.sync_all()
 }
 
+/// Appends a suffix to a path.
+pub fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
+    let mut name = path.as_os_str().to_owned();
+    name.push(suffix);
+    PathBuf::from(name)
+}
+
 /// Reads a text file of at most `bytes_max` bytes.
 pub fn read_within(path: &Path, bytes_max: usize) -> anyhow::Result<String> {
-    let usage = |what: String| stop(Exit::Usage, format!("{}: {what}", path.display()));
     let bytes = fs::metadata(path).map_err(|error| unreadable(path, &error))?.len();
     if bytes > bytes_max as u64 {
-        return Err(usage(format!("has {bytes} bytes; at most {bytes_max} are accepted")));
+        return Err(stop(
+            Exit::Usage,
+            format!("{}: has {bytes} bytes; at most {bytes_max} are accepted", path.display()),
+        ));
     }
     fs::read_to_string(path).map_err(|error| unreadable(path, &error))
 }

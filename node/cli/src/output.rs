@@ -13,6 +13,7 @@ use comfy_table::{ColumnConstraint, ContentArrangement, Row, Table, Width, prese
 use indicatif::{ProgressBar, ProgressStyle};
 
 use nethical_protocol::control::{AckState, ControlAck};
+use nethical_protocol::error::Class;
 
 /// The format of a command's output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
@@ -74,6 +75,18 @@ pub enum Exit {
     Nobody = 5,
     /// The cluster answered and is not healthy.
     Unhealthy = 10,
+}
+
+impl Exit {
+    /// Returns the exit code for a problem of this class.
+    pub fn of(class: Class) -> Self {
+        match class {
+            Class::Unknown => Self::Unknown,
+            Class::Retry | Class::Broken => Self::Unhealthy,
+            Class::Redirect => Self::Refused,
+            Class::Refused => Self::Failed,
+        }
+    }
 }
 
 /// An error with an exit code. Other errors exit with 1.

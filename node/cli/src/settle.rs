@@ -5,7 +5,7 @@ use clap::{ArgGroup, Args};
 
 use nethical_protocol::action::money;
 use nethical_protocol::decision::{ActionOutcome, Settlement};
-use nethical_protocol::error::{Class, Problem};
+use nethical_protocol::error::Problem;
 use nethical_protocol::ids::DecisionId;
 
 use crate::connect::sender::TargetArgs;
@@ -45,18 +45,10 @@ pub async fn run(args: SettleArgs, format: Format) -> anyhow::Result<()> {
     };
     let clients = args.target.clients().await?;
     let client = clients.first().ok_or_else(|| stop(Exit::Usage, "name an endpoint"))?;
-    let settlement = client.settle(args.decision, outcome).await.map_err(|problem| failure(&problem))?;
+    let failure =
+        |problem: Problem| stop(Exit::of(problem.code.class()), format!("{problem}. {}", problem.code.advice()));
+    let settlement = client.settle(args.decision, outcome).await.map_err(failure)?;
     format.print(&settlement, || print(&settlement))
-}
-
-fn failure(problem: &Problem) -> anyhow::Error {
-    let exit = match problem.code.class() {
-        Class::Unknown => Exit::Unknown,
-        Class::Retry | Class::Broken => Exit::Unhealthy,
-        Class::Redirect => Exit::Refused,
-        Class::Refused => Exit::Failed,
-    };
-    stop(exit, format!("{problem}. {}", problem.code.advice()))
 }
 
 fn print(settlement: &Settlement) -> anyhow::Result<()> {
@@ -77,15 +69,9 @@ fn print(settlement: &Settlement) -> anyhow::Result<()> {
 
 /// Parses an amount such as `tokens.output=812`.
 fn amount(text: &str) -> Result<(String, u64), String> {
-    let wrong = || "write UNIT=AMOUNT, such as tokens.output=812".to_owned();
-    let (unit, amount) = text.rsplit_once('=').ok_or_else(wrong)?;
-    match unit.is_empty() {
-        true => Err(wrong()),
-        false => {
-            let counted = money::amount(unit, amount).map_err(|problem| problem.detail)?;
-            Ok((money::counted(unit).into_owned(), counted))
-        }
-    }
+    let parts = text.rsplit_once('=').filter(|(unit, _)| !unit.is_empty());
+    let (unit, amount) = parts.ok_or("write UNIT=AMOUNT, such as tokens.output=812")?;
+    Ok((money::counted(unit).into_owned(), money::amount(unit, amount).map_err(|problem| problem.detail)?))
 }
 
 #[cfg(test)]

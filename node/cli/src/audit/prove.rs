@@ -17,6 +17,7 @@ use nethical_protocol::api::{ClusterProofView, GetReceipt, GetVerifierKeys, Rece
 use nethical_protocol::ids::{DecisionId, GroupId, LogId};
 
 use super::{EndpointArgs, LogKeys, keys_of, time};
+use crate::files::with_suffix;
 use crate::output::{self, Exit, Format, stop};
 
 /// Nanoseconds of a second.
@@ -44,9 +45,7 @@ pub async fn run(args: ProveArgs, format: Format) -> anyhow::Result<()> {
     if let Some(path) = &args.save {
         save(path, &view.receipt)?;
         if let Some(cluster) = &view.cluster {
-            let mut beside = path.clone().into_os_string();
-            beside.push(".cluster");
-            save(Path::new(&beside), &cluster.proof)?;
+            save(&with_suffix(path, ".cluster"), &cluster.proof)?;
         }
     }
     if format == Format::Json {
@@ -218,7 +217,7 @@ fn check_cluster(
     })
 }
 
-fn save(path: &std::path::Path, text: &str) -> anyhow::Result<()> {
+fn save(path: &Path, text: &str) -> anyhow::Result<()> {
     std::fs::write(path, text).with_context(|| format!("writing {}", path.display()))
 }
 

@@ -10,12 +10,12 @@ use std::time::Duration;
 use anyhow::Context;
 use clap::Args;
 use futures::StreamExt as _;
-use reqwest::Method;
+use reqwest::{Method, Response};
 use sse_stream::Sse;
 
 use super::EndpointArgs;
 use super::query::FilterArgs;
-use crate::connect::http::{self, Admin, Stream, Unopened};
+use crate::connect::http::{self, Admin, Unopened};
 use crate::output::{self, Exit, Format, stop};
 
 mod line;
@@ -97,17 +97,16 @@ impl Tail {
                         Ended::Lost(why) => why,
                     }
                 }
-                Err(Unopened::Unreachable(error) | Unopened::Refused(_, error)) if !has_begun => return Err(error),
-                Err(Unopened::Refused(400..500, error)) => return Err(error),
-                Err(Unopened::Unreachable(error) | Unopened::Refused(_, error)) => format!("{error:#}"),
+                Err(Unopened { error, is_permanent }) if is_permanent || !has_begun => return Err(error),
+                Err(Unopened { error, .. }) => format!("{error:#}"),
             };
             output::remark(&format!("{why}; trying again in {} ms", wait.as_millis()));
-            pause(wait).await;
+            tokio::time::sleep(wait).await;
             wait = (wait * 2).min(WAIT_MAX);
         }
     }
 
-    async fn open(&self) -> Result<Stream, Unopened> {
+    async fn open(&self) -> Result<Response, Unopened> {
         let query: Vec<_> = self.query.iter().map(|(name, value)| (name.as_str(), value.clone())).collect();
         let request = self.admin.request(Method::GET, &["v1", "audit", "tail"], &query);
         match &self.cursor {
@@ -118,9 +117,9 @@ impl Tail {
         .await
     }
 
-    async fn read(&mut self, stream: Stream) -> anyhow::Result<Ended> {
-        let body = futures::stream::try_unfold(stream, |mut stream: Stream| async move {
-            let chunk = stream.next().await;
+    async fn read(&mut self, stream: Response) -> anyhow::Result<Ended> {
+        let body = futures::stream::try_unfold(stream, |mut stream: Response| async move {
+            let chunk = stream.chunk().await;
             chunk.map(|chunk| chunk.map(|bytes| (bytes, stream)))
         });
         let mut events = pin!(sse::events(body));
@@ -153,10 +152,6 @@ impl Tail {
         }
         Ok(None)
     }
-}
-
-async fn pause(wait: Duration) {
-    tokio::time::sleep(wait).await;
 }
 
 #[derive(Default, serde::Deserialize)]

@@ -3,7 +3,6 @@
 
 use std::path::PathBuf;
 
-use anyhow::Context;
 use clap::{Args, Subcommand};
 
 use nethical_protocol::api::{GetCaller, IssuerView, ListIssuers, PutIssuer, RemoveIssuer, RevokeSpec, WhoAmI};
@@ -12,6 +11,7 @@ use nethical_protocol::control::{Grant, IssuerSpec};
 
 use super::key::report_revocation;
 use crate::connect::endpoint::EndpointArgs;
+use crate::files::read_text;
 use crate::output::{self, Format, report};
 use crate::when;
 
@@ -103,7 +103,6 @@ pub async fn run(command: IssuerCommand, format: Format) -> anyhow::Result<()> {
 
 async fn put(args: PutArgs, format: Format) -> anyhow::Result<()> {
     let PutArgs { name, url, audience, grants, name_claim, client_id, jwks_url, jwks, endpoint, .. } = args;
-    let read = |path: &PathBuf| std::fs::read_to_string(path).with_context(|| format!("reading {}", path.display()));
     let has_grants = !grants.is_empty();
     let body = IssuerSpec {
         name: name.clone(),
@@ -115,7 +114,7 @@ async fn put(args: PutArgs, format: Format) -> anyhow::Result<()> {
         authorized_parties: args.authorized_parties,
         lifetime_s_max: args.max_lifetime,
         jwks_url: jwks_url.unwrap_or_default(),
-        jwks: jwks.as_ref().map(read).transpose()?.unwrap_or_default(),
+        jwks: jwks.as_deref().map(read_text).transpose()?.unwrap_or_default(),
     };
     let ack = endpoint.call(PutIssuer { name: name.clone(), body }).await?;
     if !has_grants {

@@ -48,7 +48,7 @@ pub async fn login(args: LoginArgs, format: Format) -> anyhow::Result<()> {
         true => flow::by_device(&provider, &args.scopes).await?,
         false => flow::by_browser(&provider, &args.scopes).await?,
     };
-    let login = Login::of(vec![admin.origin()], (&url, &client_id), &tokens)?;
+    let login = Login::of(vec![admin.origin()], &url, &client_id, &tokens)?;
     let known = admin.with_token(&login.token);
     // A token that the cluster refuses is not kept.
     let me = known.call(GetCaller {}).await?;

@@ -8,7 +8,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context;
-use reqwest::{Method, RequestBuilder, Url};
+use bytes::Bytes;
+use reqwest::{Method, RequestBuilder, Response, Url};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -126,7 +127,7 @@ impl Admin {
     pub fn request(&self, method: Method, segments: &[&str], query: &[(&str, String)]) -> Request {
         let mut url = self.url(segments);
         if !query.is_empty() {
-            url.query_pairs_mut().extend_pairs(query.iter().map(|(name, value)| (*name, value.as_str())));
+            url.query_pairs_mut().extend_pairs(query);
         }
         self.start(method, url)
     }
@@ -153,36 +154,20 @@ impl Admin {
     /// misspelt name is noticed.
     pub async fn require_tenant(&self, tenant: Option<&str>) -> anyhow::Result<()> {
         let Some(tenant) = tenant else { return Ok(()) };
-        let there = self.call(ListTenants {}).await?;
-        match there.iter().any(|spec| spec.tenant == tenant) {
-            true => Ok(()),
-            false => {
-                Err(stop(Exit::Failed, format!("there is no tenant {tenant:?}; `nethical tenant list` names them")))
-            }
+        if self.call(ListTenants {}).await?.iter().any(|spec| spec.tenant == tenant) {
+            return Ok(());
         }
+        Err(stop(Exit::Failed, format!("there is no tenant {tenant:?}; `nethical tenant list` names them")))
     }
 }
 
-/// A response body that is read as it arrives.
+/// The reason why a stream did not open.
 #[derive(Debug)]
-pub struct Stream {
-    answer: reqwest::Response,
-}
-
-impl Stream {
-    /// Returns the next bytes; `None` at the end. The caller limits the silence between them.
-    pub async fn next(&mut self) -> Result<Option<bytes::Bytes>, reqwest::Error> {
-        self.answer.chunk().await
-    }
-}
-
-/// The reasons why a stream did not open.
-#[derive(Debug)]
-pub enum Unopened {
-    /// No node answered.
-    Unreachable(anyhow::Error),
-    /// The node refused with this status.
-    Refused(u16, anyhow::Error),
+pub struct Unopened {
+    /// The failure, or the node's refusal.
+    pub error: anyhow::Error,
+    /// True if the node refused with a status of 4xx: asking again would not help.
+    pub is_permanent: bool,
 }
 
 /// A request that is being built.
@@ -210,64 +195,59 @@ impl Request {
         Self { builder: self.builder.timeout(wait), ..self }
     }
 
-    /// Returns the request with the credential of a login.
-    async fn ready(self) -> (RequestBuilder, String) {
+    /// Sends the request, with the token of a login if it has no credential yet.
+    async fn send(self) -> reqwest::Result<Response> {
         let token = match &self.server {
             // Renewing is rare, and large.
             Some(server) => Box::pin(session::token_for(server)).await,
             None => None,
         };
-        (token.into_iter().fold(self.builder, RequestBuilder::bearer_auth), self.address)
+        let builder = token.into_iter().fold(self.builder, RequestBuilder::bearer_auth);
+        builder.send().await
     }
 
     /// Sends the request. Returns status and body, whatever the status is.
+    pub async fn answer(self) -> reqwest::Result<(u16, String)> {
+        let answer = self.send().await?;
+        Ok((answer.status().as_u16(), answer.text().await?))
+    }
+
+    /// Like [`Request::answer`], but a failure has advice and an exit code.
     pub async fn raw(self) -> anyhow::Result<(u16, String)> {
-        let (builder, address) = self.ready().await;
-        let answer = builder.send().await.map_err(|error| unreachable(&address, &error))?;
-        let status = answer.status().as_u16();
-        let text = answer.text().await.map_err(|error| unreachable(&address, &error))?;
-        Ok((status, text))
+        let address = self.address.clone();
+        self.answer().await.map_err(|error| unreachable(&address, &error))
     }
 
-    /// Sends a question that changes nothing. Returns status and body, or the reason why there is
-    /// no answer.
-    pub async fn answer(self) -> Result<(u16, String), String> {
-        let answer = self.ready().await.0.send().await.map_err(|error| cause(&error))?;
-        let status = answer.status().as_u16();
-        Ok((status, answer.text().await.map_err(|error| cause(&error))?))
-    }
-
-    /// Sends the request. Returns the body of a success as a stream.
-    pub async fn open(self) -> Result<Stream, Unopened> {
-        let (builder, address) = self.ready().await;
-        let sent = builder.timeout(STREAM_WAIT).send();
-        let late = || Unopened::Unreachable(anyhow::anyhow!("{address} did not answer in time"));
-        let answer = tokio::time::timeout(REQUEST_WAIT, sent).await.map_err(|_| late())?;
-        let answer = answer.map_err(|error| Unopened::Unreachable(unreachable(&address, &error)))?;
-        let status = answer.status().as_u16();
-        if (200..300).contains(&status) {
-            return Ok(Stream { answer });
-        }
-        let text = answer.text().await.unwrap_or_default();
-        Err(Unopened::Refused(status, refusal(status, &text)))
+    /// Sends the request. Returns a success, whose body is read as it arrives. The caller limits
+    /// the silence within it.
+    pub async fn open(self) -> Result<Response, Unopened> {
+        let address = self.address.clone();
+        let error = match tokio::time::timeout(REQUEST_WAIT, self.within(STREAM_WAIT).send()).await {
+            Ok(Ok(answer)) if answer.status().is_success() => return Ok(answer),
+            Ok(Ok(answer)) => {
+                let status = answer.status();
+                let error = refusal(status.as_u16(), &answer.text().await.unwrap_or_default());
+                return Err(Unopened { error, is_permanent: status.is_client_error() });
+            }
+            Ok(Err(error)) => unreachable(&address, &error),
+            Err(_) => anyhow::anyhow!("{address} did not answer in time"),
+        };
+        Err(Unopened { error, is_permanent: false })
     }
 
     /// Sends the request. Returns the bytes of a success; a problem becomes an error with its exit
     /// code.
-    pub async fn bytes(self) -> anyhow::Result<Vec<u8>> {
-        let (builder, address) = self.ready().await;
-        let answer = builder.send().await.map_err(|error| unreachable(&address, &error))?;
-        let status = answer.status().as_u16();
-        let bytes = answer.bytes().await.map_err(|error| unreachable(&address, &error))?;
-        let is_success = (200..300).contains(&status);
-        if is_success { Ok(bytes.to_vec()) } else { Err(refusal(status, &String::from_utf8_lossy(&bytes))) }
+    pub async fn bytes(self) -> anyhow::Result<Bytes> {
+        let address = self.address.clone();
+        let lost = |error: reqwest::Error| unreachable(&address, &error);
+        let answer = self.send().await.map_err(lost)?;
+        let (status, bytes) = (answer.status(), answer.bytes().await.map_err(lost)?);
+        if status.is_success() { Ok(bytes) } else { Err(refusal(status.as_u16(), &String::from_utf8_lossy(&bytes))) }
     }
 
-    /// Sends the request. Returns the text of a success; a problem becomes an error with its exit
-    /// code.
+    /// Like [`Request::bytes`], for a text.
     pub async fn text(self) -> anyhow::Result<String> {
-        let (status, text) = self.raw().await?;
-        if (200..300).contains(&status) { Ok(text) } else { Err(refusal(status, &text)) }
+        Ok(String::from_utf8_lossy(&self.bytes().await?).into_owned())
     }
 
     /// Sends the request. Returns the JSON of a success, or of a denial that the status reports.
@@ -290,7 +270,7 @@ pub fn parsed<T: DeserializeOwned>(text: &str) -> anyhow::Result<T> {
 }
 
 /// Returns the first cause of a failure.
-fn cause(error: &reqwest::Error) -> String {
+pub fn cause(error: &reqwest::Error) -> String {
     if error.is_timeout() {
         return "did not answer in time".to_owned();
     }
@@ -331,11 +311,9 @@ struct ProblemBody {
 pub fn refusal(status: u16, text: &str) -> anyhow::Error {
     let problem: ProblemBody = serde_json::from_str(text).unwrap_or_default();
     let code = Code::ALL.iter().find(|code| code.as_str() == problem.code);
-    let exit = match code.map(|code| code.class()) {
-        _ if matches!(code, Some(Code::HoldMatchesNobody | Code::NotHeld)) => Exit::Nobody,
-        Some(Class::Unknown) => Exit::Unknown,
-        Some(Class::Redirect) => Exit::Refused,
-        Some(Class::Retry | Class::Broken) => Exit::Unhealthy,
+    let exit = match code {
+        Some(Code::HoldMatchesNobody | Code::NotHeld) => Exit::Nobody,
+        Some(code) if code.class() != Class::Refused => Exit::of(code.class()),
         _ if status == 401 || status == 403 => Exit::Refused,
         _ => Exit::Failed,
     };

@@ -3,13 +3,13 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, anyhow, ensure};
 use oauth2::basic::{
     BasicErrorResponse, BasicRevocationErrorResponse, BasicTokenIntrospectionResponse, BasicTokenType,
 };
 use oauth2::{
-    Client, ClientId, EndpointNotSet, EndpointSet, ExtraTokenFields, HttpRequest, HttpResponse, RefreshToken,
-    StandardRevocableToken, StandardTokenResponse, TokenUrl,
+    Client, ClientId, EndpointNotSet, EndpointSet, ErrorResponse, ExtraTokenFields, HttpRequest, HttpResponse,
+    RefreshToken, RequestTokenError, StandardRevocableToken, StandardTokenResponse, TokenUrl,
 };
 use serde::{Deserialize, Serialize};
 
@@ -72,17 +72,6 @@ impl About {
     }
 }
 
-/// A request that got no answer.
-#[derive(Debug, thiserror::Error)]
-pub enum Unanswered {
-    /// It was not sent, or the answer did not arrive.
-    #[error("{0}")]
-    Lost(#[from] reqwest::Error),
-    /// The answer is not HTTP.
-    #[error("{0}")]
-    Malformed(#[from] hyper::http::Error),
-}
-
 /// An identity provider, with the client under which people log in there.
 #[derive(Debug, Clone)]
 pub struct Provider {
@@ -116,18 +105,19 @@ impl Provider {
     }
 
     /// Sends a request of OAuth 2.0.
-    pub async fn send(self, request: HttpRequest) -> Result<HttpResponse, Unanswered> {
+    pub async fn send(self, request: HttpRequest) -> reqwest::Result<HttpResponse> {
         let answer = self.http.execute(request.try_into()?).await?;
-        let response = hyper::http::Response::builder().status(answer.status());
-        let response = answer.headers().iter().fold(response, |response, (name, value)| response.header(name, value));
-        Ok(response.body(answer.bytes().await?.to_vec())?)
+        let (status, headers) = (answer.status(), answer.headers().clone());
+        let mut response = HttpResponse::new(answer.bytes().await?.to_vec());
+        (*response.status_mut(), *response.headers_mut()) = (status, headers);
+        Ok(response)
     }
 
     /// Gets new tokens for the one that renews them.
     pub async fn renew(&self, refresh: &str) -> anyhow::Result<Tokens> {
         let (refresh, send) = (RefreshToken::new(refresh.to_owned()), |request| self.clone().send(request));
         let renewed = self.oauth()?.exchange_refresh_token(&refresh).request_async(&send).await;
-        renewed.map_err(|error| anyhow::anyhow!(told(&error)))
+        renewed.map_err(failure)
     }
 
     /// Gives a token back, so that nobody can renew it any more. Returns false if the provider
@@ -145,14 +135,11 @@ impl Provider {
     }
 }
 
-/// Returns the reason of a refused or failed request.
-pub fn told<T>(error: &oauth2::RequestTokenError<Unanswered, oauth2::StandardErrorResponse<T>>) -> String
-where
-    T: oauth2::ErrorResponseType + std::fmt::Display + 'static,
-{
+/// Explains a refused or failed request.
+pub fn failure<T: ErrorResponse + 'static>(error: RequestTokenError<reqwest::Error, T>) -> anyhow::Error {
     match error {
-        oauth2::RequestTokenError::ServerResponse(refusal) => format!("the issuer refuses: {refusal}"),
-        oauth2::RequestTokenError::Request(error) => format!("the issuer does not answer: {error}"),
-        error => format!("the issuer's answer is not understood: {error}"),
+        RequestTokenError::ServerResponse(refusal) => anyhow!("the issuer refuses: {refusal}"),
+        RequestTokenError::Request(error) => anyhow!("the issuer does not answer: {error}"),
+        error => anyhow!("the issuer's answer is not understood: {error}"),
     }
 }

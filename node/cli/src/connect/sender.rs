@@ -125,7 +125,7 @@ impl TargetArgs {
         for tenant in missing {
             output::remark(&format!("creating tenant {tenant}"));
             let ack = admin.call(PutTenant { tenant: tenant.to_string(), body: TenantSpec::named(tenant) }).await?;
-            crate::output::require_acknowledged(&ack).with_context(|| format!("creating tenant {tenant}"))?;
+            output::require_acknowledged(&ack).with_context(|| format!("creating tenant {tenant}"))?;
             remark(&format!("there was no tenant {tenant}: created"));
         }
         Ok(())
@@ -134,7 +134,7 @@ impl TargetArgs {
     /// Connects to all endpoints. Sends no action yet, but may ask http endpoints for their QUIC
     /// listeners.
     pub async fn connect(&self) -> anyhow::Result<Arc<dyn Decider>> {
-        Ok(Arc::new(Turns { clients: self.clients().await?, next: AtomicUsize::new(0) }))
+        self.connect_for(1).await
     }
 
     /// Like [`Self::connect`], with enough connections for `in_flight` requests.
@@ -157,19 +157,15 @@ impl TargetArgs {
             (given, _) => given.clone(),
         };
         let mut builder = token.into_iter().fold(Client::builder(), nethical_client::Builder::key);
-        let endpoints = match self.protocol() {
-            Protocol::Http => {
-                if self.endpoint.iter().any(|endpoint| endpoint.starts_with("https://")) {
-                    builder = builder.authority(SERVER_NAME, certificates::load_certificates(&read_ca(&self.ca)?)?);
-                }
-                self.endpoint.clone()
-            }
-            Protocol::Quic => {
-                let authority = certificates::load_certificates(&read_ca(&self.ca)?)?;
-                builder = builder.protocol(nethical_client::Protocol::Quic).authority(SERVER_NAME, authority);
-                self.quic_servers().await?
-            }
-        };
+        let is_quic = self.protocol() == Protocol::Quic;
+        if is_quic || self.endpoint.iter().any(|endpoint| endpoint.starts_with("https://")) {
+            builder = builder.authority(SERVER_NAME, certificates::load_certificates(&read_ca(&self.ca)?)?);
+        }
+        let mut endpoints = self.endpoint.clone();
+        if is_quic {
+            builder = builder.protocol(nethical_client::Protocol::Quic);
+            endpoints = self.quic_servers().await?;
+        }
         let turns = (0..endpoints.len()).map(|first| {
             let mut turned = endpoints.clone();
             turned.rotate_left(first);

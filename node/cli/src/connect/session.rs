@@ -5,10 +5,8 @@
 //! since some issuers take a second use for a theft.
 
 use std::fs::{File, OpenOptions};
-use std::io::Write;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::PathBuf;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::Context;
 use base64::Engine as _;
@@ -17,8 +15,9 @@ use oauth2::TokenResponse;
 use serde::{Deserialize, Serialize};
 
 use crate::connect::provider::{Provider, Tokens};
-use crate::files::read_text_if_exists;
+use crate::files::{read_text_if_exists, replace_durably};
 use crate::output::{Exit, remark, stop};
+use crate::when::now_ns;
 
 /// Name of the file with the logins.
 const FILE: &str = "logins.json";
@@ -42,7 +41,7 @@ pub struct Login {
 
 impl Login {
     /// Returns a login with the tokens of an issuer's answer.
-    pub fn of(servers: Vec<String>, (issuer, client_id): (&str, &str), tokens: &Tokens) -> anyhow::Result<Self> {
+    pub fn of(servers: Vec<String>, issuer: &str, client_id: &str, tokens: &Tokens) -> anyhow::Result<Self> {
         let token = tokens.extra_fields().id_token.clone();
         let token = token.context("the issuer gave no ID token; does its client know the scope `openid`?")?;
         let refresh = tokens.refresh_token().map(|refresh| refresh.secret().clone());
@@ -58,8 +57,11 @@ impl Login {
     }
 
     fn lasts(&self, for_s: u64) -> bool {
-        let now_s = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
-        now_s + for_s < self.ends_s()
+        now_ns() / 1_000_000_000 + for_s < self.ends_s()
+    }
+
+    fn is_at(&self, server: &str) -> bool {
+        self.servers.iter().any(|own| own == server)
     }
 }
 
@@ -81,16 +83,8 @@ fn load() -> anyhow::Result<Vec<Login>> {
 fn change<T>(change: impl FnOnce(&mut Vec<Login>) -> T) -> anyhow::Result<T> {
     let mut logins = load()?;
     let changed = change(&mut logins);
-    let (directory, text) = (directory()?, serde_json::to_string_pretty(&logins)?);
-    let (path, next) = (directory.join(FILE), directory.join(format!("{FILE}.{}", std::process::id())));
-    let _ = std::fs::remove_file(&next);
-    let write = || {
-        let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&next)?;
-        file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        std::fs::rename(&next, &path)
-    };
-    write().with_context(|| format!("writing {}", path.display()))?;
+    let (path, text) = (directory()?.join(FILE), serde_json::to_string_pretty(&logins)?);
+    replace_durably(&path, text.as_bytes(), 0o600).with_context(|| format!("writing {}", path.display()))?;
     Ok(changed)
 }
 
@@ -123,7 +117,7 @@ pub fn keep(login: Login) -> anyhow::Result<PathBuf> {
 pub fn forget(server: &str) -> anyhow::Result<Option<Login>> {
     let _lock = lock()?;
     change(|logins| {
-        let place = logins.iter().position(|login| login.servers.iter().any(|own| own == server))?;
+        let place = logins.iter().position(|login| login.is_at(server))?;
         Some(logins.remove(place))
     })
 }
@@ -132,7 +126,7 @@ pub fn forget(server: &str) -> anyhow::Result<Option<Login>> {
 /// to have ended, and the command goes on without it.
 pub async fn token_for(server: &str) -> Option<String> {
     let found = match load() {
-        Ok(logins) => logins.into_iter().find(|login| login.servers.iter().any(|own| own == server))?,
+        Ok(logins) => logins.into_iter().find(|login| login.is_at(server))?,
         Err(error) => {
             remark(&format!("the logins cannot be used: {error:#}"));
             return None;
@@ -153,14 +147,13 @@ pub async fn token_for(server: &str) -> Option<String> {
 
 async fn renewed(server: &str) -> anyhow::Result<String> {
     let _lock = tokio::task::spawn_blocking(lock).await??;
-    let find = |logins: Vec<Login>| logins.into_iter().find(|login| login.servers.iter().any(|own| own == server));
-    let old = find(load()?).context("it was ended by another command")?;
+    let old = load()?.into_iter().find(|login| login.is_at(server)).context("it was ended by another command")?;
     if old.lasts(EARLY_S) {
         return Ok(old.token);
     }
     let refresh = old.refresh.as_ref().context("its issuer does not renew it")?;
     let tokens = Provider::discover(&old.issuer, &old.client_id).await?.renew(refresh).await?;
-    let new = Login::of(old.servers.clone(), (&old.issuer, &old.client_id), &tokens)?;
+    let new = Login::of(old.servers.clone(), &old.issuer, &old.client_id, &tokens)?;
     // An issuer may let the old one stand.
     let new = Login { refresh: new.refresh.or_else(|| old.refresh.clone()), ..new };
     let token = new.token.clone();

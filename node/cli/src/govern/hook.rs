@@ -9,6 +9,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::connect::endpoint::EndpointArgs;
+use crate::files::with_suffix;
 use crate::output::{self, Exit, Format, print_line, remark, stop, unreadable};
 
 mod coder;
@@ -94,6 +95,14 @@ pub struct WhoArgs {
     pub tenant: Option<String>,
 }
 
+impl WhoArgs {
+    /// Returns the names that were given, as query parameters.
+    fn query(&self) -> Vec<(&'static str, String)> {
+        let names = [("agent", &self.agent), ("tenant", &self.tenant)];
+        names.into_iter().filter_map(|(name, value)| Some((name, value.clone()?))).collect()
+    }
+}
+
 /// The settings to change.
 #[derive(Debug, Args)]
 pub struct PlaceArgs {
@@ -141,14 +150,10 @@ fn url(args: &InstallArgs) -> anyhow::Result<String> {
     let mut url: Url =
         server.parse().map_err(|error| stop(Exit::Usage, format!("{server:?} is not an endpoint: {error}")))?;
     url.set_path(&format!("/hooks/{}", args.coder.route()));
-    let obligations = (!args.obligations.is_empty()).then(|| args.obligations.join(","));
-    let query = [
-        ("agent", args.who.agent.clone()),
-        ("tenant", args.who.tenant.clone()),
-        ("headless", args.headless.then(|| "1".to_owned())),
-        ("can", obligations),
-    ];
-    for (name, value) in query.into_iter().filter_map(|(name, value)| Some((name, value?))) {
+    let mut query = args.who.query();
+    query.extend(args.headless.then(|| ("headless", "1".to_owned())));
+    query.extend((!args.obligations.is_empty()).then(|| ("can", args.obligations.join(","))));
+    for (name, value) in query {
         url.query_pairs_mut().append_pair(name, &value);
     }
     Ok(url.into())
@@ -161,17 +166,18 @@ fn change(coder: Coder, place: &PlaceArgs, hook: Option<&Hook>, format: Format) 
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
         read => Some(read.map_err(|error| unreadable(&path, &error))?),
     };
+    let before = old.as_deref().unwrap_or_default();
     let wanted = hook.map(|hook| coder.entries(hook)).unwrap_or_default();
-    let new = settings::changed(old.as_deref().unwrap_or_default(), coder.route(), &wanted, coder.version());
+    let new = settings::changed(before, coder.route(), &wanted, coder.version());
     let new = new.map_err(|why| stop(Exit::Refused, format!("{}: {why}", path.display())))?;
-    let changed = old.as_deref().unwrap_or_default() != new;
+    let changed = before != new;
     let backup = (changed && !place.dry_run).then(|| store(&path, old.as_deref(), &new)).transpose()?.flatten();
     let next = if hook.is_some() { coder.next() } else { "" };
     if format == Format::Json {
         return output::print_json(&Change { settings: path, changed, backup, next });
     }
     print_line(&format!("{}{}", path.display(), if changed { ":" } else { ": nothing to change" }))?;
-    settings::differences(old.as_deref().unwrap_or_default(), &new).iter().try_for_each(|line| print_line(line))?;
+    settings::differences(before, &new).iter().try_for_each(|line| print_line(line))?;
     backup.iter().for_each(|backup| remark(&format!("the old file is {}", backup.display())));
     let told = if place.dry_run { "nothing was changed: this is a dry run" } else { next };
     if !told.is_empty() {
@@ -183,19 +189,15 @@ fn change(coder: Coder, place: &PlaceArgs, hook: Option<&Hook>, format: Format) 
 /// Replaces a settings file. Returns the copy of the old one. A link stays a link.
 fn store(path: &Path, old: Option<&str>, new: &str) -> anyhow::Result<Option<PathBuf>> {
     let path = std::fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
-    let beside = |end: &str| {
-        let mut name = path.clone().into_os_string();
-        name.push(end);
-        PathBuf::from(name)
-    };
+
     if let Some(directory) = path.parent() {
         std::fs::create_dir_all(directory)?;
     }
-    let backup = old.map(|_| beside(".before-nethical"));
+    let backup = old.map(|_| with_suffix(&path, ".before-nethical"));
     if let Some(backup) = &backup {
         std::fs::copy(&path, backup)?;
     }
-    let draft = beside(".nethical-draft");
+    let draft = with_suffix(&path, ".nethical-draft");
     std::fs::write(&draft, new)?;
     if old.is_some() {
         std::fs::set_permissions(&draft, std::fs::metadata(&path)?.permissions())?;
@@ -211,18 +213,14 @@ async fn test(args: &TestArgs, format: Format) -> anyhow::Result<()> {
         "hook_event_name": "PreToolUse", "session_id": "nethical-hook-test", "cwd": directory,
         "tool_name": "Bash", "tool_input": { "command": args.command },
     });
-    let who = [("agent", &args.who.agent), ("tenant", &args.who.tenant)];
-    let query: Vec<(&str, String)> = who.into_iter().filter_map(|(name, value)| Some((name, value.clone()?))).collect();
-    let request = args.endpoint.connect()?.request(Method::POST, &["hooks", args.coder.route()], &query);
+
+    let request = args.endpoint.connect()?.request(Method::POST, &["hooks", args.coder.route()], &args.who.query());
     let (status, text) = request.body(&event).raw().await?;
     let answer = serde_json::from_str::<Value>(&text)
         .ok()
         .filter(|_| status == 200)
         .ok_or_else(|| stop(Exit::Failed, format!("the hook fails with status {status}: {text}")))?;
-    if format == Format::Json {
-        return output::print_json(&answer);
-    }
-    print_line(&format!("{}: {}", args.command, coder::told(&answer)))
+    format.line(&answer, &format!("{}: {}", args.command, coder::told(&answer)))
 }
 
 #[cfg(test)]

@@ -66,7 +66,7 @@ async fn ask(endpoint: &EndpointArgs) -> anyhow::Result<ClusterStatus> {
         match look(&server).await {
             Ok((200, text)) => return http::parsed(&text),
             Ok((status, text)) => return Err(http::refusal(status, &text)),
-            Err(why) => tried.push((server.address(), why)),
+            Err(error) => tried.push((server.address(), http::cause(&error))),
         }
     }
     let Verdict { sentence, details, next, .. } = verdict::of_silence(&tried);
@@ -74,7 +74,7 @@ async fn ask(endpoint: &EndpointArgs) -> anyhow::Result<ClusterStatus> {
     Err(stop(Exit::Failed, [sentence].into_iter().chain(details).chain(next).collect::<Vec<_>>().join("\n")))
 }
 
-async fn look(server: &Admin) -> Result<(u16, String), String> {
+async fn look(server: &Admin) -> reqwest::Result<(u16, String)> {
     server.prepare(&GetStatus {}).within(TIMEOUT).answer().await
 }
 

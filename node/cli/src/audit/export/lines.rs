@@ -13,8 +13,9 @@ use serde_json::json;
 
 use nethical_protocol::api::EntryView;
 
-use super::place::{ExportProgress, Question, unwritten, with_suffix};
+use super::place::{ExportProgress, Question, unwritten};
 use super::{Form, ocsf};
+use crate::files::with_suffix;
 use crate::output::{Exit, stop};
 
 /// The destination of lines.

@@ -5,7 +5,7 @@
 
 use std::fs;
 use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use anyhow::Context;
 use serde::{Deserialize, Serialize};
@@ -80,13 +80,6 @@ pub fn put(path: &Path, bytes: &[u8]) -> anyhow::Result<()> {
 pub fn unwritten(path: &Path) -> String {
     let hint = "once it can be written (is there space?), run the same command again: it goes on where it ended";
     format!("writing {}; {hint}", path.display())
-}
-
-/// Appends a suffix to a path.
-pub fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
-    let mut name = path.as_os_str().to_owned();
-    name.push(suffix);
-    PathBuf::from(name)
 }
 
 #[cfg(test)]

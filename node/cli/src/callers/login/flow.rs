@@ -1,14 +1,14 @@
 //! The two ways to log in: a code for another machine's browser (RFC 8628), and the browser of this
 //! machine, which answers on loopback (RFC 8252, with PKCE).
 
-use anyhow::{Context, anyhow};
+use anyhow::Context;
 use oauth2::{
     AuthUrl, AuthorizationCode, CsrfToken, DeviceAuthorizationUrl, PkceCodeChallenge, RedirectUrl, Scope,
     StandardDeviceAuthorizationResponse,
 };
 
 use super::browser::{Answers, open};
-use crate::connect::provider::{About, Provider, Tokens, told};
+use crate::connect::provider::{About, Provider, Tokens, failure};
 use crate::output::remark;
 
 /// Scopes that help nodes to tell who somebody is, and the one that renews tokens.
@@ -38,13 +38,13 @@ pub async fn by_device(provider: &Provider, wanted: &[String]) -> anyhow::Result
     let client = provider.oauth()?.set_device_authorization_url(DeviceAuthorizationUrl::new(place)?);
     let send = |request| provider.clone().send(request);
     let begun = client.exchange_device_code().add_scopes(scopes(about, wanted)).request_async(&send).await;
-    let begun: StandardDeviceAuthorizationResponse = begun.map_err(|error| anyhow!(told(&error)))?;
+    let begun: StandardDeviceAuthorizationResponse = begun.map_err(failure)?;
     remark(&format!("open {} and type the code {}", begun.verification_uri().as_str(), begun.user_code().secret()));
     if let Some(whole) = begun.verification_uri_complete() {
         remark(&format!("or open {}", whole.secret()));
     }
     let got = client.exchange_device_access_token(&begun).request_async(&send, tokio::time::sleep, None).await;
-    got.map_err(|error| anyhow!(told(&error)))
+    got.map_err(failure)
 }
 
 /// Opens this machine's browser, and waits until a person has logged in there.
@@ -63,5 +63,5 @@ pub async fn by_browser(provider: &Provider, wanted: &[String]) -> anyhow::Resul
     let code = answers.code(state.secret()).await?;
     let send = |request| provider.clone().send(request);
     let asked = client.exchange_code(AuthorizationCode::new(code)).set_pkce_verifier(verifier);
-    asked.request_async(&send).await.map_err(|error| anyhow!(told(&error)))
+    asked.request_async(&send).await.map_err(failure)
 }
