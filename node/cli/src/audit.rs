@@ -8,10 +8,13 @@ use anyhow::Context;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
+use nethical_audit::checkpoint::Checkpoint;
 use nethical_audit::note::VerifierKey;
 use nethical_audit::signing_keys::{Generations, generations_of};
+use nethical_audit::tree::Frontier;
 use nethical_audit::verify::BadEntry;
 use nethical_protocol::api::VerifierKeys;
+use nethical_protocol::ids::LogId;
 
 use crate::audit::verify::files;
 use crate::connect::endpoint::EndpointArgs;
@@ -144,14 +147,9 @@ pub struct VerifyReport {
     pub ok: bool,
     /// Number of leaves in all logs; copies of one log count once.
     pub entries: u64,
-    /// Number of bodies that their logs say are erased.
-    pub erased: u64,
-    /// Number of erased bodies that are no longer stored.
-    pub dropped: u64,
-    /// Number of bodies that are no longer stored because their retention time was over.
-    pub expired: u64,
-    /// Number of bodies that are only in the cold tier, which was not read.
-    pub away: u64,
+    /// The sums over all logs.
+    #[serde(flatten)]
+    pub bodies: BodyCounts,
     /// Number of logs verified.
     #[serde(rename = "partitions")]
     pub groups: u64,
@@ -172,7 +170,7 @@ pub struct VerifyReport {
 }
 
 /// The result for one log.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Serialize)]
 pub struct LogReport {
     /// The log's partition.
     #[serde(rename = "partition")]
@@ -183,29 +181,52 @@ pub struct LogReport {
     pub entries: u64,
     /// Recomputed root hash, hex.
     pub root: String,
-    /// Number of bodies that the log says are erased.
-    pub erased: u64,
-    /// Number of erased bodies that are no longer stored, in the copy that has dropped most.
-    pub dropped: u64,
-    /// Number of bodies that are no longer stored because their retention time was over.
-    pub expired: u64,
-    /// Number of bodies that are only in the cold tier, which was not read.
-    pub away: u64,
+    /// Of several copies, the highest numbers.
+    #[serde(flatten)]
+    pub bodies: BodyCounts,
     /// True if the log verifies.
     pub ok: bool,
 }
 
+/// Numbers of bodies that cannot be read here.
+#[derive(Debug, Clone, Copy, Default, Serialize)]
+pub struct BodyCounts {
+    /// Bodies that their log says are erased.
+    pub erased: u64,
+    /// Erased bodies that are no longer stored.
+    pub dropped: u64,
+    /// Bodies that are no longer stored because their retention time was over.
+    pub expired: u64,
+    /// Bodies that are only in the cold tier, which was not read.
+    pub away: u64,
+}
+
 impl VerifyReport {
-    /// Adds the result of one log.
-    pub fn add(&mut self, log: LogReport) {
-        self.entries += log.entries;
-        self.erased += log.erased;
-        self.dropped += log.dropped;
-        self.expired += log.expired;
-        self.away += log.away;
+    /// Adds the result of one log, of which the leaves in `tree` are valid.
+    fn add(&mut self, log: LogId, tree: &Frontier, bodies: BodyCounts, ok: bool) {
+        let (entries, root) = (tree.size(), hex::encode(tree.root()));
+        self.entries += entries;
+        self.bodies.erased += bodies.erased;
+        self.bodies.dropped += bodies.dropped;
+        self.bodies.expired += bodies.expired;
+        self.bodies.away += bodies.away;
         self.groups += 1;
-        self.ok &= log.ok;
-        self.logs.push(log);
+        self.ok &= ok;
+        self.logs.push(LogReport { group: log.group.0, era: log.era, entries, root, bodies, ok });
+    }
+
+    /// Adds a log that was fetched with one checkpoint. `fault` is about the leaf after `tree`.
+    fn add_fetched(&mut self, log: LogId, tree: &Frontier, bodies: BodyCounts, fault: Option<String>) {
+        self.add(log, tree, bodies, fault.is_none());
+        match fault {
+            Some(reason) => self.blame_leaf(log, tree.size(), reason),
+            None => self.checkpoints += 1,
+        }
+    }
+
+    /// Records a bad entry for which no single segment is at fault.
+    fn blame_leaf(&mut self, log: LogId, leaf_index: u64, reason: String) {
+        self.blame(BadEntry { group: log.group.0, era: log.era, leaf_index, segment: String::new(), reason });
     }
 
     /// Records a bad entry. Only the first one is kept.
@@ -249,9 +270,8 @@ async fn verify(args: VerifyArgs, format: Format) -> anyhow::Result<()> {
     match &report.first_bad {
         None if report.ok => Ok(()),
         None => Err(stop(Exit::Failed, "the audit trail does not verify")),
-        Some(bad) => {
-            let place = if bad.segment.is_empty() { String::new() } else { format!(" ({})", bad.segment) };
-            let (group, leaf_index, reason) = (bad.group, bad.leaf_index, &bad.reason);
+        Some(BadEntry { group, leaf_index, segment, reason, .. }) => {
+            let place = if segment.is_empty() { String::new() } else { format!(" ({segment})") };
             Err(stop(
                 Exit::Failed,
                 format!("the audit trail does not verify: partition {group}, leaf {leaf_index}{place}: {reason}"),
@@ -267,24 +287,20 @@ fn print(report: &VerifyReport) -> anyhow::Result<()> {
         row![log.group, log.era, log.entries, log.root, ok]
     });
     output::print_rows(&header, rows, "no logs found")?;
-    let verdict = if report.ok { "all verify" } else { "NOT ALL VERIFY" };
-    if report.covered + report.beyond > 0 {
-        let beyond = match report.beyond {
-            0 => String::new(),
-            beyond => format!("; {beyond} cover more than the one copy that is here"),
-        };
-        output::print_line(&format!("{} checkpoints in the cluster log fit their logs{beyond}", report.covered))?;
+    let VerifyReport { entries, groups, copies, covered, beyond, bodies, .. } = *report;
+    let BodyCounts { erased, dropped, expired, away } = bodies;
+    let unless_zero = |count: u64, text: String| if count > 0 { text } else { String::new() };
+    if covered + beyond > 0 {
+        let beyond = unless_zero(beyond, format!("; {beyond} cover more than the one copy that is here"));
+        output::print_line(&format!("{covered} checkpoints in the cluster log fit their logs{beyond}"))?;
     }
-    let copies = if report.copies > 0 { format!(" ({} copies)", report.copies) } else { String::new() };
-    let dropped = if report.dropped > 0 { format!(" ({} of them dropped)", report.dropped) } else { String::new() };
-    let erased = match report.erased {
-        0 => String::new(),
-        erased => format!(", {erased} bodies are erased{dropped}"),
-    };
-    let expired = if report.expired > 0 { format!(", {} have expired", report.expired) } else { String::new() };
-    let away = if report.away > 0 { format!(", {} are in the cold tier", report.away) } else { String::new() };
-    let (entries, logs) = (report.entries, report.groups);
-    output::print_line(&format!("{entries} entries in {logs} logs{copies}: {verdict}{erased}{expired}{away}"))
+    let verdict = if report.ok { "all verify" } else { "NOT ALL VERIFY" };
+    let copies = unless_zero(copies, format!(" ({copies} copies)"));
+    let dropped = unless_zero(dropped, format!(" ({dropped} of them dropped)"));
+    let erased = unless_zero(erased, format!(", {erased} bodies are erased{dropped}"));
+    let expired = unless_zero(expired, format!(", {expired} have expired"));
+    let away = unless_zero(away, format!(", {away} are in the cold tier"));
+    output::print_line(&format!("{entries} entries in {groups} logs{copies}: {verdict}{erased}{expired}{away}"))
 }
 
 /// Parses the verifier keys that a node serves.
@@ -315,6 +331,12 @@ impl LogKeys {
         let all = names.clone().flat_map(|name| generations.keys(name)).collect();
         let in_force = names.flat_map(|name| generations.keys_in_force(name)).collect();
         Ok(Self { all, in_force, generations })
+    }
+
+    /// Opens a checkpoint of any log that a key in force has signed.
+    fn open(&self, note: &str) -> anyhow::Result<Checkpoint> {
+        let claimed = Checkpoint::parse_unverified(note)?;
+        Ok(Checkpoint::open(note, &claimed.origin, &self.in_force)?)
     }
 }
 

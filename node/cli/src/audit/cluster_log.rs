@@ -6,38 +6,16 @@
 
 use reqwest::Method;
 
-use nethical_audit::checkpoint::Checkpoint;
 use nethical_audit::publish::{Resource, unbundle};
 use nethical_audit::tree::{Frontier, TILE_LEAVES, leaf_hash};
-use nethical_audit::verify::BadEntry;
 use nethical_audit::verify::cluster::Claims;
 use nethical_protocol::ids::{GroupId, LogId};
 
-use super::{LogKeys, LogReport};
+use super::{BodyCounts, LogKeys, VerifyReport};
 use crate::connect::http::Admin;
 
 /// HTTP status of a log that is not published yet.
 const NOT_FOUND: u16 = 404;
-
-/// The outcome of fetching the cluster log.
-pub enum Fetched {
-    /// No cluster log is published yet.
-    Absent,
-    /// The log matches the signed root.
-    Sound {
-        /// The log.
-        log: LogReport,
-        /// The log's statements about other logs.
-        claims: Claims,
-    },
-    /// The log does not verify.
-    Bad {
-        /// The part of the log that was read.
-        log: LogReport,
-        /// The entry that does not verify.
-        bad: BadEntry,
-    },
-}
 
 /// The part of a log that was read so far.
 #[derive(Default)]
@@ -47,43 +25,41 @@ struct Reading {
     era: u32,
 }
 
-/// Fetches and recomputes the cluster log. `keys` holds the keys of the cluster log and of the logs
-/// that it covers.
-pub async fn fetch(admin: &Admin, cluster: &str, keys: &LogKeys) -> anyhow::Result<Fetched> {
+/// Fetches and recomputes the cluster log, and adds it to the report. Returns its statements about
+/// other logs; none if it is not published yet or does not verify.
+pub async fn verify(admin: &Admin, cluster: &str, keys: &LogKeys, report: &mut VerifyReport) -> anyhow::Result<Claims> {
     let ask = || admin.request(Method::GET, &["log", "cluster", "checkpoint"], &[]);
     if ask().raw().await?.0 == NOT_FOUND {
-        return Ok(Fetched::Absent);
+        return Ok(Claims::default());
     }
     let note = ask().text().await?;
     let mut reading = Reading { era: 1, ..Reading::default() };
-    let outcome = read(admin, cluster, keys, &note, &mut reading).await?;
-    let (group, era, entries) = (GroupId::CONTROL.0, reading.era, reading.tree.size());
-    let (root, erased, ok) = (hex::encode(reading.tree.root()), 0, outcome.is_ok());
-    let log = LogReport { group, era, entries, root, erased, dropped: 0, expired: 0, away: 0, ok };
-    Ok(match outcome {
-        Ok(()) => Fetched::Sound { log, claims: reading.claims },
-        Err(reason) => {
-            Fetched::Bad { log, bad: BadEntry { group, era, leaf_index: entries, segment: String::new(), reason } }
-        }
-    })
+    let fault = read(admin, cluster, keys, &note, &mut reading).await?;
+    let claims = if fault.is_none() { reading.claims } else { Claims::default() };
+    report.add_fetched(
+        LogId { group: GroupId::CONTROL, era: reading.era },
+        &reading.tree,
+        BodyCounts::default(),
+        fault,
+    );
+    Ok(claims)
 }
 
-/// Reads all leaves. The inner error names the entry that does not verify.
+/// Reads all leaves. Stops at one that does not verify, and returns the reason.
 async fn read(
     admin: &Admin,
     cluster: &str,
     keys: &LogKeys,
     note: &str,
     reading: &mut Reading,
-) -> anyhow::Result<Result<(), String>> {
-    let claimed = Checkpoint::parse_unverified(note);
-    let checkpoint = match claimed.and_then(|claimed| Checkpoint::open(note, &claimed.origin, &keys.in_force)) {
+) -> anyhow::Result<Option<String>> {
+    let checkpoint = match keys.open(note) {
         Ok(checkpoint) => checkpoint,
-        Err(error) => return Ok(Err(format!("the cluster log's checkpoint is not to be believed: {error}"))),
+        Err(error) => return Ok(Some(format!("the cluster log's checkpoint is not to be believed: {error}"))),
     };
     match LogId::of_origin(cluster, &checkpoint.origin) {
         Some(LogId { group: GroupId::CONTROL, era }) => reading.era = era,
-        _ => return Ok(Err(format!("the cluster log's checkpoint is of {}", checkpoint.origin))),
+        _ => return Ok(Some(format!("the cluster log's checkpoint is of {}", checkpoint.origin))),
     }
     while reading.tree.size() < checkpoint.size {
         let (index, left) = (reading.tree.size() / TILE_LEAVES, checkpoint.size - reading.tree.size());
@@ -92,14 +68,14 @@ async fn read(
         let segments: Vec<&str> = ["log", "cluster"].into_iter().chain(path.split('/')).collect();
         let bytes = admin.request(Method::GET, &segments, &[]).bytes().await?;
         let leaves = unbundle(&bytes).filter(|leaves| leaves.len() as u64 == width);
-        let Some(leaves) = leaves else { return Ok(Err(format!("{path} is not {width} leaves"))) };
+        let Some(leaves) = leaves else { return Ok(Some(format!("{path} is not {width} leaves"))) };
         for leaf in leaves {
             if let Err(reason) = reading.claims.add(cluster, leaf, &keys.all, &keys.generations) {
-                return Ok(Err(reason));
+                return Ok(Some(reason));
             }
             reading.tree.append(leaf_hash(leaf));
         }
     }
-    let whole = reading.tree.root() == checkpoint.root;
-    Ok(if whole { Ok(()) } else { Err("the leaves before this one do not have the root that was signed".to_owned()) })
+    let differs = reading.tree.root() != checkpoint.root;
+    Ok(differs.then(|| "the leaves before this one do not have the root that was signed".to_owned()))
 }

@@ -1,23 +1,21 @@
 //! Verifies the audit trail of a running cluster through any node. Recomputes every log from its
 //! leaves, and compares the result with the signed checkpoint. Trusts only the keys, not the node.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
 use nethical_audit::body;
-use nethical_audit::checkpoint::Checkpoint;
 use nethical_audit::leaf::LeafV1;
 use nethical_audit::note::VerifierKey;
 use nethical_audit::tree::{self, Frontier};
-use nethical_audit::verify::BadEntry;
-use nethical_audit::verify::cluster::{Claim, Claims};
+use nethical_audit::verify::cluster::Claim;
 use nethical_audit::verify::erased::Erased;
 use nethical_protocol::api::{GetRawLeaves, GetStatus, GetVerifierKeys, RawLeavesQuery};
 use nethical_protocol::ids::{GroupId, LogId};
 
-use super::{LogKeys, LogReport, VerifyReport, cluster_log};
+use super::{BodyCounts, LogKeys, VerifyReport, cluster_log};
 use crate::connect::http::Admin;
 use crate::output::{Exit, exit_code};
 
@@ -29,35 +27,19 @@ const PAGE_LEAVES: u64 = 1_000;
 /// Verifies the logs of all partitions, or of the partitions in `only`.
 pub async fn verify(admin: &Admin, only: &[u32]) -> anyhow::Result<VerifyReport> {
     let keys = admin.call(GetVerifierKeys {}).await?;
-    let cluster = keys.cluster.clone();
     let log_keys = LogKeys::of(&keys)?;
     let groups = if only.is_empty() { logs(&super::keys_of(&keys.vkeys)?, admin).await? } else { only.to_vec() };
     let bar = crate::output::bar(groups.len() as u64, "verifying logs");
     let mut report = VerifyReport { ok: true, ..VerifyReport::default() };
     // Read the cluster log first: the other logs are then at least as long as it says.
-    let claims = match cluster_log::fetch(admin, &cluster, &log_keys).await? {
-        cluster_log::Fetched::Sound { log, claims } => {
-            report.checkpoints += 1;
-            report.add(log);
-            claims
-        }
-        cluster_log::Fetched::Bad { log, bad } => {
-            report.add(log);
-            report.blame(bad);
-            Claims::default()
-        }
-        cluster_log::Fetched::Absent => Claims::default(),
-    };
+    let claims = cluster_log::verify(admin, &keys.cluster, &log_keys, &mut report).await?;
     for group in groups {
         let mut log = Log::new(group);
-        log.claims = claims.of(LogId { group: GroupId(group), era: log.era }).to_vec();
-        let fault = verify_log(admin, &mut log, &log_keys.in_force).await?;
+        let id = LogId { group: GroupId(group), era: log.era };
+        log.claims = claims.of(id).to_vec();
+        let fault = verify_log(admin, &mut log, &log_keys).await?;
         report.covered += log.covered;
-        report.checkpoints += u64::from(fault.is_none());
-        report.add(log.report(fault.is_none()));
-        if let Some(bad) = fault {
-            report.blame(bad);
-        }
+        report.add_fetched(id, &log.tree, BodyCounts { erased: log.erased.count(), ..log.bodies }, fault);
         bar.inc(1);
     }
     bar.finish_and_clear();
@@ -67,9 +49,9 @@ pub async fn verify(admin: &Admin, only: &[u32]) -> anyhow::Result<VerifyReport>
 /// Lists the partitions that keep a log: those that a key names as `<cluster>/p/<partition>/<era>`,
 /// else those in the status.
 async fn logs(keys: &[VerifierKey], admin: &Admin) -> anyhow::Result<Vec<u32>> {
-    let named: BTreeMap<u32, ()> = keys.iter().filter_map(|key| Some((log_of(key.name())?.0, ()))).collect();
+    let named: BTreeSet<u32> = keys.iter().filter_map(|key| Some(log_of(key.name())?.0)).collect();
     if !named.is_empty() {
-        return Ok(named.into_keys().collect());
+        return Ok(named.into_iter().collect());
     }
     let status = admin.call(GetStatus {}).await?;
     Ok(status.groups.iter().map(|group| group.id).filter(|id| *id >= 2).collect())
@@ -82,18 +64,16 @@ fn log_of(origin: &str) -> Option<(u32, u32)> {
     if p == "p" { Some((group.parse().ok()?, era.parse().ok()?)) } else { None }
 }
 
-/// Recomputes one log. Returns the first entry that does not verify.
-async fn verify_log(admin: &Admin, log: &mut Log, keys: &[VerifierKey]) -> anyhow::Result<Option<BadEntry>> {
+/// Recomputes one log. Stops at the first entry that does not verify, and returns the reason.
+async fn verify_log(admin: &Admin, log: &mut Log, keys: &LogKeys) -> anyhow::Result<Option<String>> {
     let name = log.group.to_string();
     let note = admin.request(reqwest::Method::GET, &["v1", "audit", "checkpoint", &name], &[]).text().await?;
-    let claimed = Checkpoint::parse_unverified(&note);
-    let checkpoint = match claimed.and_then(|claimed| Checkpoint::open(&note, &claimed.origin, keys)) {
+    let checkpoint = match keys.open(&note) {
         Ok(checkpoint) => checkpoint,
-        Err(error) => return Ok(log.bad(format!("the checkpoint is not to be believed: {error}"))),
+        Err(error) => return Ok(Some(format!("the checkpoint is not to be believed: {error}"))),
     };
-    match log_of(&checkpoint.origin) {
-        Some((group, era)) if (group, era) == (log.group, log.era) => {}
-        _ => return Ok(log.bad(format!("the checkpoint is of {}", checkpoint.origin))),
+    if log_of(&checkpoint.origin) != Some((log.group, log.era)) {
+        return Ok(Some(format!("the checkpoint is of {}", checkpoint.origin)));
     }
     let mut most = PAGE_LEAVES;
     while log.entries < checkpoint.size {
@@ -103,7 +83,7 @@ async fn verify_log(admin: &Admin, log: &mut Log, keys: &[VerifierKey]) -> anyho
             Ok(page) => page,
             // Ask for smaller pages, to get closer to an entry that no replica can read any more.
             Err(error) if exit_code(&error) == Exit::Unhealthy as u8 => match count {
-                1 => return Ok(log.bad(format!("no replica gives this entry: {error}"))),
+                1 => return Ok(Some(format!("no replica gives this entry: {error}"))),
                 _ => {
                     most = count / 2;
                     continue;
@@ -113,23 +93,24 @@ async fn verify_log(admin: &Admin, log: &mut Log, keys: &[VerifierKey]) -> anyho
         };
         if page.from != log.entries || page.leaves.is_empty() || page.leaves.len() as u64 > count {
             let (leaves, from) = (page.leaves.len(), page.from);
-            return Ok(log.bad(format!("asked for {count} leaves, got {leaves} from {from}")));
+            return Ok(Some(format!("asked for {count} leaves, got {leaves} from {from}")));
         }
         for (place, leaf) in page.leaves.iter().enumerate() {
             if let Err(reason) = log.append(leaf, page.bodies.get(place)) {
-                return Ok(log.bad(reason));
+                return Ok(Some(reason));
             }
         }
     }
     if let Some(claim) = log.claims.get(log.covered as usize) {
         let reason = format!("leaf {} of the cluster log covers {} leaves; the log ends here", claim.index, claim.size);
-        return Ok(log.bad(reason));
+        return Ok(Some(reason));
     }
-    let whole = log.tree.root() == checkpoint.root;
-    Ok(if whole { None } else { log.bad("the leaves before this one do not have the root that was signed".to_owned()) })
+    let differs = log.tree.root() != checkpoint.root;
+    Ok(differs.then(|| "the leaves before this one do not have the root that was signed".to_owned()))
 }
 
 /// A log that is being recomputed.
+#[derive(Default)]
 struct Log {
     group: u32,
     era: u32,
@@ -140,26 +121,13 @@ struct Log {
     /// Number of those statements that are true.
     covered: u64,
     erased: Erased,
-    dropped: u64,
-    expired: u64,
-    away: u64,
+    bodies: BodyCounts,
 }
 
 impl Log {
     /// A log of the first era, without statements of the cluster log.
     fn new(group: u32) -> Self {
-        Self {
-            group,
-            era: 1,
-            entries: 0,
-            tree: Frontier::default(),
-            claims: Vec::new(),
-            covered: 0,
-            erased: Erased::default(),
-            dropped: 0,
-            expired: 0,
-            away: 0,
-        }
+        Self { group, era: 1, ..Self::default() }
     }
 
     fn append(&mut self, leaf: &str, stored: Option<&String>) -> Result<(), String> {
@@ -172,9 +140,9 @@ impl Log {
         let stored = stored.unwrap_or_default();
         self.erased.take(&decoded, &stored);
         match body::dropped(&stored).map(|dropped| dropped.reason) {
-            Some(body::Reason::Erased) => self.dropped += 1,
-            Some(body::Reason::Expired) => self.expired += 1,
-            Some(body::Reason::Away) => self.away += 1,
+            Some(body::Reason::Erased) => self.bodies.dropped += 1,
+            Some(body::Reason::Expired) => self.bodies.expired += 1,
+            Some(body::Reason::Away) => self.bodies.away += 1,
             None => {}
         }
         self.tree.append(tree::leaf_hash(&bytes));
@@ -184,18 +152,6 @@ impl Log {
             self.covered += 1;
         }
         Ok(())
-    }
-
-    fn report(&self, ok: bool) -> LogReport {
-        let (group, era, entries, erased) = (self.group, self.era, self.entries, self.erased.count());
-        let (dropped, expired, away) = (self.dropped, self.expired, self.away);
-        let root = hex::encode(self.tree.root());
-        LogReport { group, era, entries, root, erased, dropped, expired, away, ok }
-    }
-
-    fn bad(&self, reason: String) -> Option<BadEntry> {
-        let (group, era, leaf_index) = (self.group, self.era, self.entries);
-        Some(BadEntry { group, era, leaf_index, segment: String::new(), reason })
     }
 }
 

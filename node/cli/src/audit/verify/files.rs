@@ -25,11 +25,11 @@ use nethical_audit::verify::{BadEntry, Checked, GroupLog, Verifier};
 use nethical_os::read_ahead::read_ahead;
 use nethical_protocol::ids::{GroupId, LogId};
 
-use crate::audit::{LogReport, VerifyReport};
+use crate::audit::{BodyCounts, VerifyReport};
 use crate::output::{Exit, stop};
 
 /// Maximum depth of the search for directories.
-pub(crate) const DEPTH_MAX: usize = 8;
+const DEPTH_MAX: usize = 8;
 
 /// Maximum length of a segment's header.
 const HEAD_BYTES: u64 = 4_096;
@@ -37,6 +37,7 @@ const HEAD_BYTES: u64 = 4_096;
 /// One replica's copy of one log.
 struct Copy {
     log: LogId,
+    directory: PathBuf,
     /// Segment files in the order of their first leaf.
     files: Vec<PathBuf>,
     /// Signed checkpoints in the same directory.
@@ -49,39 +50,34 @@ struct Copy {
 
 /// Verifies every log below `dir`.
 pub fn verify(dir: &Path) -> anyhow::Result<VerifyReport> {
-    let mut directories = BTreeSet::new();
-    search(dir, DEPTH_MAX, &mut directories)?;
-    if directories.is_empty() {
-        let message =
-            format!("there are no audit segments below {}; name a node's or cluster's directory", dir.display());
-        return Err(stop(Exit::Usage, message));
-    }
     let mut report = VerifyReport { ok: true, ..VerifyReport::default() };
     let mut logs: BTreeMap<LogId, Longest> = BTreeMap::new();
-    let mut copies = Vec::new();
-    for directory in &directories {
+    let mut copies: Vec<Copy> = Vec::new();
+    for directory in &log_directories(dir, is_segment)? {
         match open(directory, dir) {
-            Ok(copy) => copies.push((copy, directory)),
+            Ok(copy) => copies.push(copy),
             Err(bad) => report.blame(bad),
         }
     }
     // A node that was down or has just died may not know the latest rotation. The other nodes do.
     let known = copies
         .iter()
-        .map(|(copy, _)| copy.generations.clone())
+        .map(|copy| copy.generations.clone())
         .max_by_key(|known| (known.0.len(), known.0.iter().filter(|generation| !generation.is_in_force()).count()));
-    copies.iter_mut().for_each(|(copy, _)| copy.generations = known.clone().unwrap_or_default());
+    copies.iter_mut().for_each(|copy| copy.generations = known.clone().unwrap_or_default());
     // Read the cluster log first: the logs of running nodes are then at least as long as it says.
-    copies.sort_by_key(|(copy, _)| copy.log);
-    let (spoken, others) = copies.split_at(copies.partition_point(|(copy, _)| copy.log.group == GroupId::CONTROL));
-    let bar = crate::output::bar(copies.iter().map(|(copy, _)| copy.files.len() as u64).sum(), "verifying segments");
+    copies.sort_by_key(|copy| copy.log);
+    let (spoken, others) = copies.split_at(copies.partition_point(|copy| copy.log.group == GroupId::CONTROL));
+    let bar = crate::output::bar(copies.iter().map(|copy| copy.files.len() as u64).sum(), "verifying segments");
     for copies in [spoken, others] {
         verify_copies(copies, &bar, &mut logs, &mut report)?;
     }
     bar.finish_and_clear();
     hold_claims(&mut logs, &mut report);
     for (log, longest) in logs {
-        report.add(longest.report(log));
+        let mut tree = Frontier::default();
+        longest.hashes.iter().for_each(|hash| tree.append(*hash));
+        report.add(log, &tree, longest.bodies, !longest.bad);
     }
     Ok(report)
 }
@@ -105,31 +101,39 @@ fn hold_claims(logs: &mut BTreeMap<LogId, Longest>, report: &mut VerifyReport) {
                 }
                 Err(Unheld { claim, reason }) => {
                     longest.bad = true;
-                    let (group, era, leaf_index) = (log.group.0, log.era, claim.size.saturating_sub(1));
-                    report.blame(BadEntry { group, era, leaf_index, segment: String::new(), reason });
+                    report.blame_leaf(log, claim.size.saturating_sub(1), reason);
                 }
             }
         }
     }
 }
 
-/// Finds directories with segments below `dir`, up to `depth` levels deep.
-pub(crate) fn search(dir: &Path, depth: usize, found: &mut BTreeSet<PathBuf>) -> anyhow::Result<()> {
-    let entries = std::fs::read_dir(dir).with_context(|| format!("reading {}", dir.display()))?;
-    for entry in entries {
-        let entry = entry.with_context(|| format!("reading {}", dir.display()))?;
-        let (path, kind) = (entry.path(), entry.file_type()?);
-        // Skip the segments of the write-ahead log: they are no audit copy.
-        if kind.is_dir() && entry.file_name() == "wal" {
-            continue;
-        }
-        if kind.is_dir() && depth > 0 {
-            search(&path, depth - 1, found)?;
-        } else if kind.is_file() && is_segment(&path) {
-            found.insert(dir.to_owned());
+/// Finds the directories below `top` that have a wanted file. Fails if there is none.
+pub(crate) fn log_directories(top: &Path, is_wanted: fn(&Path) -> bool) -> anyhow::Result<BTreeSet<PathBuf>> {
+    let (mut found, mut open) = (BTreeSet::new(), vec![(top.to_owned(), 0)]);
+    while let Some((dir, depth)) = open.pop() {
+        for path in paths_in(&dir).with_context(|| format!("reading {}", dir.display()))? {
+            // Skip the segments of the write-ahead log: they are no audit copy.
+            if path.is_symlink() || path.ends_with("wal") {
+                continue;
+            }
+            if path.is_dir() && depth < DEPTH_MAX {
+                open.push((path, depth + 1));
+            } else if path.is_file() && is_wanted(&path) {
+                found.insert(dir.clone());
+            }
         }
     }
-    Ok(())
+    if found.is_empty() {
+        let hint = "name a node's or cluster's directory";
+        return Err(stop(Exit::Usage, format!("there are no audit segments below {}; {hint}", top.display())));
+    }
+    Ok(found)
+}
+
+/// Lists the entries of a directory in the order of their names.
+pub(crate) fn paths_in(dir: &Path) -> std::io::Result<BTreeSet<PathBuf>> {
+    std::fs::read_dir(dir)?.map(|entry| Ok(entry?.path())).collect()
 }
 
 fn open(directory: &Path, top: &Path) -> Result<Copy, BadEntry> {
@@ -140,9 +144,7 @@ fn open(directory: &Path, top: &Path) -> Result<Copy, BadEntry> {
         segment: path.display().to_string(),
         reason,
     };
-    let entries = std::fs::read_dir(directory).map_err(|error| blame(directory, error.to_string()))?;
-    let mut paths: Vec<PathBuf> = entries.filter_map(|entry| Some(entry.ok()?.path())).collect();
-    paths.sort();
+    let paths = paths_in(directory).map_err(|error| blame(directory, error.to_string()))?;
     let files = segment_files(&paths);
     let first = files.first().ok_or_else(|| blame(directory, "the segments are gone".to_owned()))?;
     let mut head = Vec::new();
@@ -150,67 +152,47 @@ fn open(directory: &Path, top: &Path) -> Result<Copy, BadEntry> {
     read.map_err(|error| blame(first, error.to_string()))?;
     let meta = meta_of(&head).map_err(|reason| blame(first, reason))?;
     // A file that a crash left incomplete ends in .tmp, and was never in force.
-    let notes = paths.iter().filter(|path| path.file_name().is_some_and(|name| name == "checkpoint"));
-    let checkpoints = notes.filter_map(|path| std::fs::read_to_string(path).ok()).collect();
-    let keyring = keyring_above(directory, top);
-    let generations = keyring.as_ref().map(|keyring| generations_above(directory, top, keyring)).unwrap_or_default();
-    Ok(Copy { log: meta.log, files, checkpoints, keyring, generations })
+    let checkpoints = std::fs::read_to_string(directory.join("checkpoint")).into_iter().collect();
+    let limit = top.parent().unwrap_or(top);
+    let above = || directory.ancestors().take_while(|dir| dir.starts_with(limit));
+    let keyring = above().find_map(keyring_in);
+    let generations = keyring.as_ref().and_then(|keyring| above().find_map(|dir| generations_in(dir, keyring)));
+    let (directory, generations) = (directory.to_owned(), generations.unwrap_or_default());
+    Ok(Copy { log: meta.log, directory, files, checkpoints, keyring, generations })
 }
 
 /// Reads the generations of the cluster's key from the slots that the node's keyring opens.
-fn generations_above(directory: &Path, top: &Path, keyring: &Keyring) -> Generations {
-    let limit = top.parent().unwrap_or(top);
-    let slots_in = |dir: &Path| -> Vec<Vec<u8>> {
-        seeds::SLOTS.iter().filter_map(|slot| std::fs::read(dir.join(seeds::DIR).join(slot)).ok()).collect()
-    };
-    let above = directory.ancestors().take_while(|dir| dir.starts_with(limit));
-    above
-        .filter_map(|dir| seeds::newest(&slots_in(dir), keyring))
-        .map(|seeds| seeds.published)
-        .next()
-        .unwrap_or_default()
+fn generations_in(dir: &Path, keyring: &Keyring) -> Option<Generations> {
+    let slots: Vec<Vec<u8>> =
+        seeds::SLOTS.iter().filter_map(|slot| std::fs::read(dir.join(seeds::DIR).join(slot)).ok()).collect();
+    Some(seeds::newest(&slots, keyring)?.published)
 }
 
 /// Returns true for segment files, hot or warm.
-fn is_segment(path: &Path) -> bool {
+pub(crate) fn is_segment(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == "seg" || extension == "warm")
 }
 
 /// Picks the segment files, one for each first leaf. An interrupted move leaves two; a starting
 /// node takes the warm one if it is intact, and so does this function.
-fn segment_files(paths: &[PathBuf]) -> Vec<PathBuf> {
-    let mut files: Vec<PathBuf> = paths.iter().filter(|path| is_segment(path)).cloned().collect();
-    let is_hot = |path: &Path| path.extension().is_some_and(|extension| extension == "seg");
-    let both: BTreeSet<_> = files.iter().filter(|path| !is_hot(path)).map(|path| path.with_extension("seg")).collect();
-    let is_whole = |path: &Path| WarmCopy::read(path).is_some_and(|copy| copy.is_whole());
-    let (left, right): (BTreeSet<_>, BTreeSet<_>) = files
-        .iter()
-        .filter(|path| both.contains(*path))
-        .cloned()
-        .partition(|path| is_whole(&path.with_extension("warm")));
-    files.retain(|path| !left.contains(path) && (is_hot(path) || !right.contains(&path.with_extension("seg"))));
-    files
+fn segment_files(paths: &BTreeSet<PathBuf>) -> Vec<PathBuf> {
+    let is_intact_warm = |path: &Path| {
+        let bytes = std::fs::read(path).unwrap_or_default();
+        warm_seal(&bytes).is_some_and(|seal| check_warm(&seal, &bytes, |_, _, _| {}).is_ok())
+    };
+    let mut files = BTreeMap::new();
+    // Of two files, the hot one comes first.
+    for path in paths.iter().filter(|path| is_segment(path)) {
+        if !files.contains_key(&path.file_stem()) || is_intact_warm(path) {
+            files.insert(path.file_stem(), path.clone());
+        }
+    }
+    files.into_values().collect()
 }
 
-/// A warm segment's file.
-struct WarmCopy {
-    bytes: Vec<u8>,
-    seal: SegmentSeal,
-}
-
-impl WarmCopy {
-    fn read(path: &Path) -> Option<Self> {
-        Self::of(std::fs::read(path).ok()?)
-    }
-
-    fn of(bytes: Vec<u8>) -> Option<Self> {
-        let (header, footer) = (WarmHeader::decode(&bytes).ok()?, WarmFooter::decode_end(&bytes).ok()?);
-        Some(Self { seal: SegmentSeal::of_warm(&header, &footer), bytes })
-    }
-
-    fn is_whole(&self) -> bool {
-        check_warm(&self.seal, &self.bytes, |_, _, _| {}).is_ok()
-    }
+/// Returns the seal that a warm segment's file states of itself.
+pub(crate) fn warm_seal(bytes: &[u8]) -> Option<SegmentSeal> {
+    Some(SegmentSeal::of_warm(&WarmHeader::decode(bytes).ok()?, &WarmFooter::decode_end(bytes).ok()?))
 }
 
 /// Reads the metadata in the header of a segment file.
@@ -228,26 +210,23 @@ fn leaves_of(bytes: Vec<u8>) -> Vec<Vec<u8>> {
         return scan.map(|scan| scan.map(|record| record.leaf.to_vec()).collect()).unwrap_or_default();
     }
     let mut leaves = Vec::new();
-    if let Some(copy) = WarmCopy::of(bytes) {
+    if let Some(seal) = warm_seal(&bytes) {
         // The verifier reports damage, so ignore it here.
-        let _ = check_warm(&copy.seal, &copy.bytes, |_, leaf, _| leaves.push(leaf.to_vec()));
+        let _ = check_warm(&seal, &bytes, |_, leaf, _| leaves.push(leaf.to_vec()));
     }
     leaves
 }
 
-/// Reads the keyring of the directory's node, if its key-encryption key lies beside it.
-fn keyring_above(directory: &Path, top: &Path) -> Option<Keyring> {
-    let limit = top.parent().unwrap_or(top);
-    directory.ancestors().take_while(|dir| dir.starts_with(limit)).find_map(|dir| {
-        let kek: [u8; KEY_BYTES] = parse_kek(&std::fs::read_to_string(dir.join("kek")).ok()?)?;
-        Keyring::decode_sealed(&kek, &std::fs::read(dir.join("keyring")).ok()?).ok()
-    })
+/// Reads the keyring in a directory, if its key-encryption key lies beside it.
+fn keyring_in(dir: &Path) -> Option<Keyring> {
+    let kek: [u8; KEY_BYTES] = parse_kek(&std::fs::read_to_string(dir.join("kek")).ok()?)?;
+    Keyring::decode_sealed(&kek, &std::fs::read(dir.join("keyring")).ok()?).ok()
 }
 
 /// Verifies copies in parallel, one for each core. Merges the results in the order of the copies,
 /// so that the report does not depend on timing.
 fn verify_copies(
-    copies: &[(Copy, &PathBuf)],
+    copies: &[Copy],
     bar: &ProgressBar,
     logs: &mut BTreeMap<LogId, Longest>,
     report: &mut VerifyReport,
@@ -255,18 +234,18 @@ fn verify_copies(
     let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
     for copies in copies.chunks(cores) {
         let checked: Vec<anyhow::Result<Checked>> = std::thread::scope(|scope| {
-            let checks: Vec<_> =
-                copies.iter().map(|(copy, directory)| scope.spawn(move || verify_copy(copy, directory, bar))).collect();
+            let checks: Vec<_> = copies.iter().map(|copy| scope.spawn(move || verify_copy(copy, bar))).collect();
             checks.into_iter().map(|check| check.join().map_err(|_| anyhow!("verifying a copy panicked"))?).collect()
         });
-        for ((copy, directory), checked) in copies.iter().zip(checked) {
-            take_in(copy, directory, checked?, logs, report);
+        for (copy, checked) in copies.iter().zip(checked) {
+            merge(copy, checked?, logs, report);
         }
     }
     Ok(())
 }
 
-fn verify_copy(copy: &Copy, directory: &Path, bar: &ProgressBar) -> anyhow::Result<Checked> {
+fn verify_copy(copy: &Copy, bar: &ProgressBar) -> anyhow::Result<Checked> {
+    let directory = copy.directory.as_path();
     let Some(keyring) = &copy.keyring else {
         let message = format!(
             "no keyring with its kek lies above {}: without it neither the cluster's name nor the signing key is known",
@@ -289,35 +268,28 @@ fn verify_copy(copy: &Copy, directory: &Path, bar: &ProgressBar) -> anyhow::Resu
 }
 
 /// Adds the result of a copy, and compares the copy with earlier ones of the same log.
-fn take_in(
-    copy: &Copy,
-    directory: &Path,
-    checked: Checked,
-    logs: &mut BTreeMap<LogId, Longest>,
-    report: &mut VerifyReport,
-) {
+fn merge(copy: &Copy, checked: Checked, logs: &mut BTreeMap<LogId, Longest>, report: &mut VerifyReport) {
     let Checked { report: checked, hashes } = checked;
+    let directory = copy.directory.display();
     report.copies += 1;
     report.checkpoints += checked.checkpoints;
-    let sound = checked.ok;
     if let Some(bad) = checked.first_bad {
-        report.blame(BadEntry { segment: format!("{} in {}", bad.segment, directory.display()), ..bad });
+        report.blame(BadEntry { segment: format!("{} in {directory}", bad.segment), ..bad });
     }
     let longest = logs.entry(copy.log).or_default();
-    longest.bad |= !sound;
+    longest.bad |= !checked.ok;
     longest.copies += 1;
-    longest.erased = longest.erased.max(checked.bodies_erased);
-    longest.dropped = longest.dropped.max(checked.bodies_dropped);
-    longest.expired = longest.expired.max(checked.bodies_expired);
-    longest.away = longest.away.max(checked.bodies_away);
+    let most = &mut longest.bodies;
+    most.erased = most.erased.max(checked.bodies_erased);
+    most.dropped = most.dropped.max(checked.bodies_dropped);
+    most.expired = most.expired.max(checked.bodies_expired);
+    most.away = most.away.max(checked.bodies_away);
     if checked.claims.leaves() > longest.claims.leaves() {
         longest.claims = checked.claims;
     }
     if let Some(leaf_index) = longest.compare(hashes) {
         longest.bad = true;
-        let reason = format!("{} differs from another replica's copy", directory.display());
-        let segment = String::new();
-        report.blame(BadEntry { group: copy.log.group.0, era: copy.log.era, leaf_index, segment, reason });
+        report.blame_leaf(copy.log, leaf_index, format!("{directory} differs from another replica's copy"));
     }
 }
 
@@ -350,10 +322,7 @@ fn keys_of(copy: &Copy, keyring: &Keyring) -> Vec<VerifierKey> {
 struct Longest {
     bad: bool,
     copies: u64,
-    erased: u64,
-    dropped: u64,
-    expired: u64,
-    away: u64,
+    bodies: BodyCounts,
     hashes: Vec<Hash>,
     /// Statements of the cluster log about other logs.
     claims: Claims,
@@ -373,15 +342,6 @@ impl Longest {
     fn cut(&self, claim: Claim) -> Unheld {
         let (index, size, here) = (claim.index, claim.size, self.hashes.len());
         Unheld { claim, reason: format!("leaf {index} of the cluster log covers {size} leaves, only {here} are here") }
-    }
-
-    fn report(&self, log: LogId) -> LogReport {
-        let mut tree = Frontier::default();
-        self.hashes.iter().for_each(|hash| tree.append(*hash));
-        let root = hex::encode(tree.root());
-        let (entries, erased, ok) = (tree.size(), self.erased, !self.bad);
-        let (dropped, expired, away) = (self.dropped, self.expired, self.away);
-        LogReport { group: log.group.0, era: log.era, entries, root, erased, dropped, expired, away, ok }
     }
 }
 

@@ -1,5 +1,7 @@
 //! Tests on directories laid out like a node's: every kind of damage is reported.
 
+use std::path::PathBuf;
+
 use nethical_audit::segment::{SegmentMeta, SegmentRules, SegmentWriter};
 use nethical_protocol::ids::{GroupId, LogId};
 
