@@ -8,6 +8,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
+use indicatif::ProgressBar;
 use serde::{Deserialize, Serialize};
 
 use nethical_protocol::api::{EntryPage, GetVerifierKeys};
@@ -29,7 +30,7 @@ pub mod parts;
 pub mod place;
 
 /// Number of entries of a page.
-const PAGE: u64 = 500;
+const PAGE: usize = 500;
 
 /// The examples below `nethical audit export --help`.
 pub const EXAMPLES: &str = "Writes the oldest entries first. Run it again with the same --out, and it continues where it \
@@ -99,8 +100,7 @@ pub async fn run(mut args: ExportArgs, format: Format) -> anyhow::Result<()> {
     let (before, cursor) = (sink.entries(), sink.place().cursor.clone());
     let mut pages = Pages::new(admin, &args.filter, "asc", PAGE, cursor);
     let spinner = output::spinner("exporting");
-    let all =
-        write_all(&mut pages, &mut sink, |entries| spinner.set_message(format!("exporting: {entries} entries"))).await;
+    let all = write_all(&mut pages, &mut sink, &spinner).await;
     // Keep the pages that came before a node or a partition failed.
     let kept = sink.finish();
     spinner.finish_and_clear();
@@ -110,13 +110,13 @@ pub async fn run(mut args: ExportArgs, format: Format) -> anyhow::Result<()> {
 }
 
 /// Writes page after page. Returns false if the output is closed.
-async fn write_all(pages: &mut Pages, sink: &mut Sink, progress: impl Fn(u64)) -> anyhow::Result<bool> {
+async fn write_all(pages: &mut Pages, sink: &mut Sink, spinner: &ProgressBar) -> anyhow::Result<bool> {
     loop {
         let page = pages.next().await?;
         if !sink.take(&page)? {
             return Ok(false);
         }
-        progress(sink.entries());
+        spinner.set_message(format!("exporting: {} entries", sink.entries()));
         // Continuing later skips nothing, but a file that lacks a partition must not look complete.
         complete(&page)?;
         if !page.more {
@@ -140,8 +140,8 @@ fn tell(place: &ExportProgress, before: u64, format: Format) -> anyhow::Result<(
 
 fn question_of(args: &ExportArgs) -> Question {
     let form = args.lines.to_possible_value().expect("no form is hidden").get_name().to_owned();
-    let asked = args.filter.query().into_iter().chain([("lines".to_owned(), form)]);
-    let mut question: Question = asked.collect();
+    let mut question = args.filter.query();
+    question.push(("lines".to_owned(), form));
     for (name, time) in args.filter.clone().times() {
         question.retain(|(key, _)| key != name);
         question.push((name.to_owned(), time.text.clone()));
@@ -184,11 +184,10 @@ impl Sink {
                     text.push_str(&lines::line(entry, *form, cluster)?);
                     text.push('\n');
                 }
-                let (bytes, entries) = (place.bytes + text.len() as u64, place.entries + page.entries.len() as u64);
-                let next = ExportProgress { cursor: Some(page.cursor.clone()), bytes, entries, ..place.clone() };
-                let is_read = lines.take(&text, &next)?;
-                *place = next;
-                Ok(is_read)
+                place.cursor = Some(page.cursor.clone());
+                place.bytes += text.len() as u64;
+                place.entries += page.entries.len() as u64;
+                lines.take(&text, place)
             }
         }
     }

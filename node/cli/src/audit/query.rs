@@ -14,7 +14,7 @@ use crate::when::Moment;
 /// Maximum number of entries that `--all` holds in memory; `audit export` streams any number.
 const ALL_MAX: usize = 100_000;
 /// Maximum number of entries of a page.
-const PAGE_MAX: u64 = 1_000;
+const PAGE_MAX: usize = 1_000;
 
 /// The filters of entries.
 #[derive(Debug, Clone, Args)]
@@ -132,29 +132,21 @@ impl FilterArgs {
 /// The pages of one query, in order.
 pub struct Pages {
     admin: Admin,
+    /// The query of the next page.
     query: EntryQuery,
-    limit: u64,
-    /// The cursor after the last page read.
-    pub cursor: Option<String>,
 }
 
 impl Pages {
     /// Starts after a cursor, or at the first page.
-    pub fn new(admin: Admin, filter: &FilterArgs, order: &str, limit: u64, cursor: Option<String>) -> Self {
-        let query = EntryQuery { order: Some(order.to_owned()), ..filter.entry_query() };
-        Self { admin, query, limit, cursor }
-    }
-
-    /// Sets the size of the next pages.
-    fn ask_for(&mut self, limit: usize) {
-        self.limit = limit as u64;
+    pub fn new(admin: Admin, filter: &FilterArgs, order: &str, limit: usize, cursor: Option<String>) -> Self {
+        let query = EntryQuery { order: Some(order.to_owned()), limit: Some(limit), cursor, ..filter.entry_query() };
+        Self { admin, query }
     }
 
     /// Fetches the next page.
     pub async fn next(&mut self) -> anyhow::Result<EntryPage> {
-        let query = EntryQuery { limit: Some(self.limit as usize), cursor: self.cursor.clone(), ..self.query.clone() };
-        let page = self.admin.call(ListEntries { query }).await?;
-        self.cursor = Some(page.cursor.clone());
+        let page = self.admin.call(ListEntries { query: self.query.clone() }).await?;
+        self.query.cursor = Some(page.cursor.clone());
         Ok(page)
     }
 }
@@ -164,7 +156,7 @@ impl Pages {
 async fn collect(pages: &mut Pages, wanted: usize, spinner: &ProgressBar) -> anyhow::Result<EntryPage> {
     let mut page = pages.next().await?;
     while page.entries.len() < wanted && page.more && page.incomplete.is_empty() {
-        pages.ask_for((wanted - page.entries.len()).min(PAGE_MAX as usize));
+        pages.query.limit = Some((wanted - page.entries.len()).min(PAGE_MAX));
         let next = pages.next().await?;
         page.entries.extend(next.entries);
         (page.cursor, page.more, page.incomplete) = (next.cursor, next.more, next.incomplete);
@@ -175,10 +167,10 @@ async fn collect(pages: &mut Pages, wanted: usize, spinner: &ProgressBar) -> any
 
 /// Runs the command.
 pub async fn run(args: QueryArgs, format: Format) -> anyhow::Result<()> {
-    let limit = if args.all { PAGE_MAX } else { args.limit };
-    let mut pages = Pages::new(args.endpoint.connect()?, &args.filter, &args.order, limit, args.cursor);
+    let wanted = if args.all { ALL_MAX } else { args.limit as usize };
+    let mut pages = Pages::new(args.endpoint.connect()?, &args.filter, &args.order, wanted.min(PAGE_MAX), args.cursor);
     let spinner = output::spinner("searching");
-    let page = collect(&mut pages, if args.all { ALL_MAX } else { limit as usize }, &spinner).await;
+    let page = collect(&mut pages, wanted, &spinner).await;
     spinner.finish_and_clear();
     let page = page?;
     if args.all && page.more && page.incomplete.is_empty() {
@@ -191,16 +183,13 @@ pub async fn run(args: QueryArgs, format: Format) -> anyhow::Result<()> {
 
 /// Fails if partitions are missing from a page.
 pub fn complete(page: &EntryPage) -> anyhow::Result<()> {
-    match page.incomplete.is_empty() {
-        true => Ok(()),
-        false => {
-            let groups = &page.incomplete;
-            Err(stop(
-                Exit::Unhealthy,
-                format!("no replica of partitions {groups:?} answered: their entries are missing"),
-            ))
-        }
+    if page.incomplete.is_empty() {
+        return Ok(());
     }
+    Err(stop(
+        Exit::Unhealthy,
+        format!("no replica of partitions {:?} answered: their entries are missing", page.incomplete),
+    ))
 }
 
 fn print(page: &EntryPage, filter: FilterArgs) -> anyhow::Result<()> {

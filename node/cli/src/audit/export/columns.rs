@@ -6,13 +6,13 @@
 use std::sync::{Arc, LazyLock};
 
 use parquet::basic::{Compression, ZstdLevel};
-use parquet::data_type::{BoolType, ByteArray, ByteArrayType, Int32Type, Int64Type};
+use parquet::column::writer::ColumnWriter;
+use parquet::data_type::{ByteArray, ByteArrayType};
 use parquet::errors::ParquetError;
 use parquet::file::properties::{EnabledStatistics, WriterProperties};
 use parquet::file::writer::{SerializedColumnWriter, SerializedFileWriter};
 use parquet::schema::parser::parse_message_type;
-use parquet::schema::types::{ColumnPath, SchemaDescriptor};
-use serde_json::Value;
+use parquet::schema::types::SchemaDescriptor;
 
 use nethical_protocol::api::EntryView;
 use nethical_protocol::decision::Decision;
@@ -69,19 +69,16 @@ enum Cell {
     Texts(Vec<String>),
 }
 
-/// The values that are present, in the library's types.
-enum Values {
-    Flags(Vec<bool>),
-    Ints(Vec<i32>),
-    Longs(Vec<i64>),
-    Texts(Vec<ByteArray>),
-}
-
-/// One column: its values, and their definition and repetition levels.
+/// One column: its definition and repetition levels, and the values that are present, in the
+/// vector of its type.
+#[derive(Clone, Default)]
 struct Column {
     definition: Vec<i16>,
     repetition: Vec<i16>,
-    values: Values,
+    flags: Vec<bool>,
+    ints: Vec<i32>,
+    longs: Vec<i64>,
+    texts: Vec<ByteArray>,
 }
 
 /// Rows that are not written yet, by column.
@@ -95,7 +92,7 @@ pub struct Columns {
 
 impl Default for Columns {
     fn default() -> Self {
-        Self { columns: (0..DESCRIPTOR.num_columns()).map(Column::new).collect(), rows: 0, raw_bytes: 0 }
+        Self { columns: vec![Column::default(); DESCRIPTOR.num_columns()], rows: 0, raw_bytes: 0 }
     }
 }
 
@@ -103,15 +100,11 @@ impl Columns {
     /// Adds an entry as a row.
     ///
     /// # Errors
-    /// If a value does not have its column's type, which is a bug in this file.
+    /// If the entry cannot be written as JSON.
     pub fn push(&mut self, entry: &EntryView) -> anyhow::Result<()> {
         for (at, (column, cell)) in self.columns.iter_mut().zip(row(entry)?).enumerate() {
             self.raw_bytes += CELL_BYTES + cell.text_bytes();
-            anyhow::ensure!(
-                column.push(at, cell),
-                "column {} has a value of another type",
-                DESCRIPTOR.column(at).name()
-            );
+            column.push(cell, DESCRIPTOR.column(at).max_def_level());
         }
         self.rows += 1;
         Ok(())
@@ -120,7 +113,7 @@ impl Columns {
     /// Encodes all rows as a Parquet file of one row group.
     ///
     /// # Errors
-    /// Errors of the library. No input causes them.
+    /// If a value does not have its column's type, which is a bug in this file.
     pub fn encode(&self) -> parquet::errors::Result<Vec<u8>> {
         let schema = DESCRIPTOR.root_schema_ptr();
         let mut file = SerializedFileWriter::new(Vec::new(), schema, Arc::new(properties()?))?;
@@ -136,17 +129,16 @@ impl Columns {
 }
 
 fn properties() -> parquet::errors::Result<WriterProperties> {
-    let unbounded = |properties: parquet::file::properties::WriterPropertiesBuilder, name: &str| {
-        let path = ColumnPath::from(name);
-        properties
-            .set_column_statistics_enabled(path.clone(), EnabledStatistics::None)
-            .set_column_dictionary_enabled(path, false)
-    };
-    let properties = WriterProperties::builder()
+    let mut properties = WriterProperties::builder()
         .set_compression(Compression::ZSTD(ZstdLevel::try_new(ZSTD_LEVEL)?))
         .set_statistics_enabled(EnabledStatistics::Chunk)
         .set_statistics_truncate_length(Some(BOUND_BYTES_MAX));
-    Ok(["decision", "body"].into_iter().fold(properties, unbounded).build())
+    for json in ["decision", "body"] {
+        properties = properties
+            .set_column_statistics_enabled(json.into(), EnabledStatistics::None)
+            .set_column_dictionary_enabled(json.into(), false);
+    }
+    Ok(properties.build())
 }
 
 impl Cell {
@@ -164,48 +156,24 @@ impl Cell {
 }
 
 impl Column {
-    fn new(at: usize) -> Self {
-        use parquet::basic::Type;
-        let values = match DESCRIPTOR.column(at).physical_type() {
-            Type::BOOLEAN => Values::Flags(Vec::new()),
-            Type::INT32 => Values::Ints(Vec::new()),
-            Type::INT64 => Values::Longs(Vec::new()),
-            _ => Values::Texts(Vec::new()),
-        };
-        Self { definition: Vec::new(), repetition: Vec::new(), values }
-    }
-
-    /// Adds a row's value. Returns false if its type does not match.
-    fn push(&mut self, at: usize, cell: Cell) -> bool {
-        let whole = DESCRIPTOR.column(at).max_def_level();
-        let absent = matches!(cell, Cell::None);
-        let (texts, is_list) = match cell {
-            Cell::Texts(texts) => (texts, true),
-            Cell::Text(text) => (vec![text], false),
-            other => {
-                self.level(if absent { 0 } else { whole }, 0);
-                return self.push_number(other);
+    /// Adds a row's value. `present` is the definition level of a value that is not absent.
+    fn push(&mut self, cell: Cell, present: i16) {
+        match cell {
+            Cell::None => return self.level(0, 0),
+            Cell::Flag(flag) => self.flags.push(flag),
+            Cell::Int(int) => self.ints.push(int.cast_signed()),
+            Cell::Long(long) => self.longs.push(long),
+            Cell::Text(text) => self.texts.push(text.into_bytes().into()),
+            Cell::Texts(texts) if texts.is_empty() => return self.level(present - 1, 0),
+            Cell::Texts(texts) => {
+                for (place, text) in texts.into_iter().enumerate() {
+                    self.texts.push(text.into_bytes().into());
+                    self.level(present, i16::from(place > 0));
+                }
+                return;
             }
-        };
-        let Values::Texts(values) = &mut self.values else { return false };
-        let count = texts.len();
-        values.extend(texts.into_iter().map(|text| ByteArray::from(text.into_bytes())));
-        if is_list && count == 0 {
-            self.level(whole - 1, 0);
         }
-        (0..count).for_each(|place| self.level(whole, i16::from(place > 0)));
-        true
-    }
-
-    fn push_number(&mut self, cell: Cell) -> bool {
-        match (&mut self.values, cell) {
-            (_, Cell::None) => {}
-            (Values::Flags(values), Cell::Flag(value)) => values.push(value),
-            (Values::Ints(values), Cell::Int(value)) => values.push(value.cast_signed()),
-            (Values::Longs(values), Cell::Long(value)) => values.push(value),
-            _ => return false,
-        }
-        true
+        self.level(present, 0);
     }
 
     fn level(&mut self, definition: i16, repetition: i16) {
@@ -215,11 +183,11 @@ impl Column {
 
     fn write(&self, writer: &mut SerializedColumnWriter<'_>) -> parquet::errors::Result<usize> {
         let (definition, repetition) = (Some(self.definition.as_slice()), Some(self.repetition.as_slice()));
-        match &self.values {
-            Values::Flags(values) => writer.typed::<BoolType>().write_batch(values, definition, repetition),
-            Values::Ints(values) => writer.typed::<Int32Type>().write_batch(values, definition, repetition),
-            Values::Longs(values) => writer.typed::<Int64Type>().write_batch(values, definition, repetition),
-            Values::Texts(values) => writer.typed::<ByteArrayType>().write_batch(values, definition, repetition),
+        match writer.untyped() {
+            ColumnWriter::BoolColumnWriter(writer) => writer.write_batch(&self.flags, definition, repetition),
+            ColumnWriter::Int32ColumnWriter(writer) => writer.write_batch(&self.ints, definition, repetition),
+            ColumnWriter::Int64ColumnWriter(writer) => writer.write_batch(&self.longs, definition, repetition),
+            _ => writer.typed::<ByteArrayType>().write_batch(&self.texts, definition, repetition),
         }
     }
 }
@@ -227,11 +195,10 @@ impl Column {
 /// Returns an entry's values in the order of the schema.
 fn row(entry: &EntryView) -> anyhow::Result<Vec<Cell>> {
     let (id, decision) = (entry.decision_id, entry.decision.as_ref());
-    let word = |path: &[&str]| {
-        let found = path.iter().try_fold(entry.body.as_deref()?, |value, name| value.get(name));
-        found.and_then(Value::as_str).map(Cell::text)
+    let body = |pointer: &str| {
+        let found = entry.body.as_deref().and_then(|body| body.pointer(pointer)?.as_str());
+        Cell::text(found.unwrap_or_default())
     };
-    let body = |path: &[&str]| word(path).unwrap_or(Cell::None);
     let decided = |cell: fn(&Decision) -> Cell| decision.map_or(Cell::None, cell);
     Ok(vec![
         Cell::Text(id.to_string()),
@@ -241,14 +208,14 @@ fn row(entry: &EntryView) -> anyhow::Result<Vec<Cell>> {
         Cell::Text(entry.kind.clone()),
         // A log time after 2262 does not fit in a signed 64-bit integer.
         Cell::Long(i64::try_from(entry.at_ns).unwrap_or(i64::MAX)),
-        body(&["tenant"]),
-        body(&["agent"]),
-        body(&["session"]),
-        body(&["request_id"]),
-        decision.and_then(|_| word(&["kind"])).unwrap_or(Cell::None),
-        body(&["name"]),
-        body(&["resource", "type"]),
-        body(&["resource", "id"]),
+        body("/tenant"),
+        body("/agent"),
+        body("/session"),
+        body("/request_id"),
+        decision.map_or(Cell::None, |_| body("/kind")),
+        body("/name"),
+        body("/resource/type"),
+        body("/resource/id"),
         decided(|decision| Cell::text(decision.verdict.as_str())),
         decided(|decision| Cell::Flag(decision.allowed)),
         decided(|decision| Cell::Int(decision.risk.score.into())),

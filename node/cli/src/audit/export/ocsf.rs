@@ -6,7 +6,7 @@
 //! below `unmapped`, so that nothing is lost. Missing values are omitted, or called unknown if the
 //! schema requires them; none is made up. The tables are in `docs/audit.md`.
 
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use nethical_protocol::api::EntryView;
 use nethical_protocol::decision::Decision;
@@ -52,31 +52,39 @@ pub fn event(entry: &EntryView, cluster: &str) -> Value {
         "time": entry.at_ns / 1_000_000,
         "message": subject.message(entry, cluster),
         "metadata": metadata(entry, cluster, &subject),
-        "actor": actor(entry, cluster, &subject),
+        "actor": actor(cluster, &subject),
         "src_endpoint": { "svc_name": subject.source() },
         "api": api(&subject),
         "unmapped": unmapped(entry),
     });
-    let event_map = event.as_object_mut().expect("it was made as an object");
-    set(event_map, scale::status(entry), "status");
+    set(&mut event, scale::status(entry), "status");
     if let Some(decision) = &entry.decision {
-        control(event_map, decision);
+        control(&mut event, decision);
     } else if let Some((action, disposition)) = scale::approval(entry) {
-        set(event_map, action, "action");
-        set(event_map, disposition, "disposition");
+        set(&mut event, action, "action");
+        set(&mut event, disposition, "disposition");
     }
     if let Some(agent) = subject.actor {
-        let session = subject.session.map(|session| ("instance_uid".to_owned(), json!(session)));
-        event_map.insert(
-            "ai_agent".into(),
-            Value::Object([("uid".to_owned(), json!(agent))].into_iter().chain(session).collect()),
-        );
+        event["ai_agent"] = without_nulls(json!({ "uid": agent, "instance_uid": subject.session }));
     }
     let resources = subject.resources();
     if !resources.is_empty() {
-        event_map.insert("resources".into(), resources.into());
+        event["resources"] = resources.into();
     }
     event
+}
+
+/// Omits the attributes of an object that have no value.
+fn without_nulls(mut object: Value) -> Value {
+    if let Value::Object(attributes) = &mut object {
+        attributes.retain(|_, value| !value.is_null());
+    }
+    object
+}
+
+/// Returns the text at a JSON pointer into a body, unless it is absent or empty.
+fn text_at<'a>(body: Option<&'a Value>, pointer: &str) -> Option<&'a str> {
+    body?.pointer(pointer)?.as_str().filter(|text| !text.is_empty())
 }
 
 /// The actor and target that a body names. All are absent if the body is not shown.
@@ -98,17 +106,17 @@ struct Subject<'a> {
 impl<'a> Subject<'a> {
     fn of(entry: &'a EntryView) -> Self {
         let body = entry.body.as_deref();
-        let word = |name: &str| body.and_then(|body| body.get(name)?.as_str()).filter(|word| !word.is_empty());
+
         let is_decision = entry.decision.is_some();
-        let agent = word("agent");
+        let agent = text_at(body, "/agent");
         Self {
-            activity: word("kind").filter(|_| is_decision).unwrap_or(&entry.kind),
-            tenant: word("tenant"),
+            activity: text_at(body, "/kind").filter(|_| is_decision).unwrap_or(&entry.kind),
+            tenant: text_at(body, "/tenant"),
             actor: agent.filter(|_| is_decision),
             target: agent.filter(|_| !is_decision),
-            session: word("session"),
-            name: word("name"),
-            request_id: word("request_id"),
+            session: text_at(body, "/session"),
+            name: text_at(body, "/name"),
+            request_id: text_at(body, "/request_id"),
             body,
             is_decision,
         }
@@ -135,14 +143,11 @@ impl<'a> Subject<'a> {
 
     /// Lists the resource that the action touches, or the agent that a hold stops.
     fn resources(&self) -> Vec<Value> {
-        let resource = self.body.and_then(|body| body.get("resource"));
-        let word = |name: &str| resource.and_then(|of| of.get(name)?.as_str()).filter(|word| !word.is_empty());
-        let touched = word("id").map(|id| match word("type") {
-            Some(kind) => json!({ "uid": id, "type": kind, "role_id": 1, "role": "Target" }),
-            None => json!({ "uid": id, "role_id": 1, "role": "Target" }),
-        });
-        let held = self.target.map(|agent| json!({ "uid": agent, "type": "agent", "role_id": 1, "role": "Target" }));
-        touched.into_iter().chain(held).collect()
+        let touched = (text_at(self.body, "/resource/id"), text_at(self.body, "/resource/type"));
+        let named = [touched, (self.target, Some("agent"))].into_iter().filter(|(uid, _)| uid.is_some());
+        named
+            .map(|(uid, kind)| without_nulls(json!({ "uid": uid, "type": kind, "role_id": 1, "role": "Target" })))
+            .collect()
     }
 }
 
@@ -150,24 +155,20 @@ fn metadata(entry: &EntryView, cluster: &str, subject: &Subject<'_>) -> Value {
     let controls = entry.decision.is_some() || scale::approval(entry).is_some();
     let used = [(controls, "security_control"), (subject.actor.is_some(), "ai_operation")];
     let profiles: Vec<&str> = used.into_iter().filter_map(|(is_used, name)| is_used.then_some(name)).collect();
-    let mut metadata = json!({
+    without_nulls(json!({
         "version": SCHEMA_VERSION,
         "product": { "name": PRODUCT, "vendor_name": PRODUCT, "version": env!("CARGO_PKG_VERSION") },
         "profiles": profiles,
         "uid": entry.decision_id,
         "log_name": entry.decision_id.log.origin(cluster),
         "event_code": entry.kind,
-    });
-    if let Some(tenant) = subject.tenant {
-        metadata["tenant_uid"] = json!(tenant);
-    }
-    metadata
+        "tenant_uid": subject.tenant,
+    }))
 }
 
 /// Returns the actor: an agent, the person who decided on an approval, or the cluster.
-fn actor(entry: &EntryView, cluster: &str, subject: &Subject<'_>) -> Value {
-    let approver = entry.body.as_ref().and_then(|body| body.get("approver")?.as_str()).filter(|name| !name.is_empty());
-    let mut actor = match (subject.actor, approver) {
+fn actor(cluster: &str, subject: &Subject<'_>) -> Value {
+    let mut actor = match (subject.actor, text_at(subject.body, "/approver")) {
         (Some(agent), _) => json!({ "application": { "uid": agent, "name": agent, "type": "AI agent" } }),
         (None, Some(person)) => json!({ "user": { "name": person } }),
         (None, None) if subject.is_decision => json!({ "application": { "name": UNKNOWN, "type": "AI agent" } }),
@@ -189,40 +190,32 @@ fn api(subject: &Subject<'_>) -> Value {
 }
 
 /// Sets the attributes of the profile `security_control`, and the answer to the caller.
-fn control(event: &mut Map<String, Value>, decision: &Decision) {
+fn control(event: &mut Value, decision: &Decision) {
     let (action, disposition) = scale::outcome(decision.verdict);
     set(event, action, "action");
     set(event, disposition, "disposition");
     set(event, scale::risk_level(decision.risk.score), "risk_level");
     let reasons: Vec<_> = decision.reasons.iter().map(|reason| format!("{}: {}", reason.code, reason.detail)).collect();
-    event.insert("risk_score".into(), json!(decision.risk.score));
-    event.insert("is_alert".into(), json!(scale::is_alert(decision)));
-    event.insert("status_code".into(), json!(decision.verdict.as_str()));
+    event["risk_score"] = json!(decision.risk.score);
+    event["is_alert"] = json!(scale::is_alert(decision));
+    event["status_code"] = json!(decision.verdict.as_str());
     if !reasons.is_empty() {
-        event.insert("status_detail".into(), json!(reasons.join("; ")));
+        event["status_detail"] = json!(reasons.join("; "));
     }
-    let revision = decision.revision.policy.to_string();
     let bundle = Some(&decision.revision.bundle).filter(|bundle| !bundle.is_empty());
-    let mut policy = json!({ "name": "policy bundle", "version": revision });
-    if let Some(bundle) = bundle {
-        policy["uid"] = json!(bundle);
-    }
-    event.insert("policy".into(), policy);
+    let version = decision.revision.policy.to_string();
+    event["policy"] = without_nulls(json!({ "name": "policy bundle", "version": version, "uid": bundle }));
 }
 
 /// Sets a number and its caption side by side, as the schema requires.
-fn set(event: &mut Map<String, Value>, Caption { id, caption }: Caption, name: &str) {
-    event.insert(format!("{name}_id"), json!(id));
-    event.insert(name.to_owned(), json!(caption));
+fn set(event: &mut Value, Caption { id, caption }: Caption, name: &str) {
+    event[format!("{name}_id")] = json!(id);
+    event[name] = json!(caption);
 }
 
 /// Collects everything without an OCSF attribute, under its own name.
 fn unmapped(entry: &EntryView) -> Value {
-    let mut unmapped =
-        Map::from_iter([("at_ns".to_owned(), json!(entry.at_ns)), ("leaf_hash".to_owned(), json!(entry.leaf_hash))]);
-    if let Some(state) = &entry.body_state {
-        unmapped.insert("body_state".into(), json!(state));
-    }
+    let mut unmapped = json!({ "at_ns": entry.at_ns, "leaf_hash": entry.leaf_hash, "body_state": entry.body_state });
     let decision = serde_json::to_value(&entry.decision).unwrap_or_default();
     let placed_body: &[&str] = if entry.decision.is_some() { &BODY_PLACED } else { &[] };
     let body = entry.body.as_deref().cloned().unwrap_or_default();
@@ -232,10 +225,10 @@ fn unmapped(entry: &EntryView) -> Value {
             |key: &str, value: &Value| placed.contains(&key) || (key == "resource" && !is_empty(&value["id"]));
         fields.retain(|key, value| !is_placed(key, value) && !is_empty(value));
         if !fields.is_empty() {
-            unmapped.insert(name.to_owned(), Value::Object(fields));
+            unmapped[name] = Value::Object(fields);
         }
     }
-    Value::Object(unmapped)
+    without_nulls(unmapped)
 }
 
 fn is_empty(value: &Value) -> bool {

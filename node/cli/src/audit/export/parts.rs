@@ -42,18 +42,16 @@ impl Parts {
     /// If `dir` is a file, or the directory holds files of another program, an export of another
     /// query, or fewer parts than were written.
     pub fn open(dir: &Path, question: Question) -> anyhow::Result<Self> {
-        let refuse = |why: String| Err(stop(Exit::Refused, format!("{} {why}", dir.display())));
+        let refuse = |why: &str| Err(stop(Exit::Refused, format!("{} {why}", dir.display())));
         if dir.exists() && !dir.is_dir() {
-            return refuse(
-                "is not a directory, and Parquet is written as a directory of parts; name another place".into(),
-            );
+            return refuse("is not a directory, and Parquet is written as a directory of parts; name another place");
         }
         fs::create_dir_all(dir).with_context(|| unwritten(dir))?;
         let kept = match ExportProgress::read(&dir.join(PLACE), dir, &question)? {
             Some(kept) => kept,
             None if is_foreign(dir)? => {
                 return refuse(
-                    "is neither empty nor an export that can be continued; name another directory, or empty it".into(),
+                    "is neither empty nor an export that can be continued; name another directory, or empty it",
                 );
             }
             None => {
@@ -71,7 +69,7 @@ impl Parts {
                 let found = found.map_or_else(|error| error.to_string(), |bytes| format!("{bytes} bytes"));
                 let (parts, bytes) = (kept.parts.unwrap_or(0), kept.bytes);
                 let hint = "bring them back, or name another directory for a new export";
-                refuse(format!("does not have the {parts} parts of {bytes} bytes that were written ({found}); {hint}"))
+                refuse(&format!("does not have the {parts} parts of {bytes} bytes that were written ({found}); {hint}"))
             }
         }
     }
