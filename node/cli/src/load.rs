@@ -180,31 +180,28 @@ pub async fn drive(decider: Arc<dyn Decider>, plan: Plan, notes: Arc<Notes>) -> 
     let counted_from = started + plan.warmup;
     let end = counted_from + plan.duration;
     let mut schedule = (plan.rps > 0.0).then(|| schedule(started, end, plan.batch as f64 / plan.rps));
-    let run = Arc::new(Run { decider, plan, notes, tally: Mutex::new(Tally::new()) });
+    let run = Arc::new(Run { decider, plan, notes, tally: Mutex::default() });
     let (mut tasks, mut kept, mut sequence) = (JoinSet::new(), ScheduleDelays::default(), run.plan.first);
     loop {
         // An open loop measures from the time when a request is due, a closed one from sending.
-        let due = match &mut schedule {
-            Some(schedule) => Some(schedule.recv().await),
-            None => None,
-        };
-        if due == Some(None) {
-            break;
+        let mut due = None;
+        if let Some(schedule) = &mut schedule {
+            let Some(moment) = schedule.recv().await else { break };
+            due = Some(moment);
         }
         kept.waited_for_place += u64::from(due.is_some() && places.available_permits() == 0);
         let place = places.clone().acquire_owned().await.context("the semaphore is never closed")?;
         let now = Instant::now();
-        let intended = due.flatten().unwrap_or(now);
+        let intended = due.unwrap_or(now);
         if intended >= end || now >= end + run.plan.duration {
             break;
         }
         kept.sent_late += u64::from(now > intended + LATE);
-        let request = Request { first: sequence, intended, counted: intended >= counted_from };
+        let (first, run) = (sequence, run.clone());
         sequence += run.plan.batch;
-        let run = run.clone();
         tasks.spawn(async move {
             let _place = place;
-            request.send(&run).await
+            run.send(first, intended, intended >= counted_from).await
         });
         while let Some(done) = tasks.try_join_next() {
             done.context("a request of the load ended early")??;
@@ -240,17 +237,11 @@ fn schedule(started: Instant, end: Instant, every_s: f64) -> mpsc::Receiver<Inst
     moments
 }
 
-/// One request of the schedule.
-struct Request {
-    first: u64,
-    intended: Instant,
-    counted: bool,
-}
-
-impl Request {
-    async fn send(self, run: &Run) -> anyhow::Result<()> {
-        let Run { decider, plan, notes, tally } = run;
-        let range = self.first..self.first + plan.batch;
+impl Run {
+    /// Sends the request that begins with the action `first` and was due at `intended`.
+    async fn send(&self, first: u64, intended: Instant, is_counted: bool) -> anyhow::Result<()> {
+        let Self { decider, plan, notes, tally } = self;
+        let range = first..first + plan.batch;
         let mut actions: Vec<_> = range.map(|sequence| plan.generator.action(&plan.tenant, sequence)).collect();
         actions.iter_mut().for_each(stamp);
         if let Some(journal) = &notes.journal {
@@ -258,11 +249,11 @@ impl Request {
         }
         let agents: Vec<String> = actions.iter().map(|action| action.agent.clone()).collect();
         let answers = decider.decide(actions).await;
-        let latency = self.intended.elapsed();
+        let latency = intended.elapsed();
         if let Some(journal) = &notes.journal {
             journal.came_back(&answers)?;
         }
-        if self.counted {
+        if is_counted {
             let mut tally = tally.lock();
             answers.iter().for_each(|answer| tally.answer(answer, latency));
             drop(tally);
@@ -386,8 +377,7 @@ fn print(report: &LoadReport) -> anyhow::Result<()> {
         row!["error rate %", format!("{:.3}", report.error_rate * 100.0)],
         row!["result", if report.pass { "PASS" } else { "FAIL" }],
     ];
-    let rows = latency::rows(&report.summary).into_iter().map(|(name, value)| [name, value]);
-    output::print_rows(&["", ""], rows.chain(totals), "")
+    output::print_rows(&["", ""], latency::rows(&report.summary).into_iter().chain(totals), "")
 }
 
 #[cfg(test)]

@@ -9,6 +9,8 @@ use std::time::Instant;
 
 use anyhow::Context;
 use clap::Args;
+use indicatif::ProgressBar;
+use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
 use nethical_client::action::from_line;
@@ -109,13 +111,12 @@ fn deal(actions: Vec<Numbered>, lanes: usize) -> Vec<Vec<Numbered>> {
 }
 
 /// Sends one lane, batch by batch.
-async fn send_lane(decider: Arc<dyn Decider>, lane: Vec<Numbered>, batch: usize, bar: indicatif::ProgressBar) -> Tally {
-    let mut tally = Tally::new();
+async fn send_lane(decider: &dyn Decider, lane: Vec<Numbered>, batch: usize, tally: &Mutex<Tally>, bar: &ProgressBar) {
     let mut rest = lane.into_iter();
     loop {
         let (lines, mut actions): (Vec<u64>, Vec<Action>) = rest.by_ref().take(batch).unzip();
         if actions.is_empty() {
-            return tally;
+            return;
         }
         // Set the id's time when the action is sent. In a long file, older ids would otherwise fall
         // out of the cluster's dedup window.
@@ -123,6 +124,7 @@ async fn send_lane(decider: Arc<dyn Decider>, lane: Vec<Numbered>, batch: usize,
         let started = Instant::now();
         let answers = decider.decide(actions).await;
         let latency = started.elapsed();
+        let mut tally = tally.lock();
         for (line, answer) in lines.iter().zip(&answers) {
             tally.answer(answer, latency);
             tally.receipt(*line, answer);
@@ -139,16 +141,16 @@ pub async fn send_all(
     lanes: usize,
 ) -> anyhow::Result<Summary> {
     let bar = output::bar(actions.len() as u64, "submitting");
-    let mut tasks = JoinSet::new();
+    let (mut tasks, tally) = (JoinSet::new(), Arc::new(Mutex::new(Tally::default())));
     for lane in deal(actions, lanes) {
-        tasks.spawn(send_lane(decider.clone(), lane, batch, bar.clone()));
+        let (decider, tally, bar) = (decider.clone(), tally.clone(), bar.clone());
+        tasks.spawn(async move { send_lane(&*decider, lane, batch, &tally, &bar).await });
     }
-    let mut tally = Tally::new();
     while let Some(done) = tasks.join_next().await {
-        tally.merge(done.context("a lane of the submission ended early")?);
+        done.context("a lane of the submission ended early")?;
     }
     bar.finish_and_clear();
-    Ok(tally.finish())
+    Ok(std::mem::take(&mut *tally.lock()).finish())
 }
 
 /// Runs the command.
@@ -168,8 +170,7 @@ pub async fn run(args: SubmitArgs, format: Format) -> anyhow::Result<()> {
     args.target.create_tenants(&tenants, args.create_tenants).await?;
     let decider = args.target.connect().await?;
     let summary = send_all(decider, actions, args.target.batch as usize, args.concurrency as usize).await?;
-    let rows = latency::rows(&summary).into_iter().map(|(name, value)| [name, value]);
-    format.list(&summary, &["", ""], rows, "")?;
+    format.list(&summary, &["", ""], latency::rows(&summary), "")?;
     verdict_of(&summary)
 }
 
@@ -193,7 +194,6 @@ mod tests {
     use super::*;
     use crate::load::latency::tests::decided;
     use futures::future::BoxFuture;
-    use parking_lot::Mutex;
 
     /// Answers every action, and records the order of the requests.
     #[derive(Default)]

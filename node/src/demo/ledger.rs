@@ -8,8 +8,9 @@ use std::time::Instant;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
-use nethical_cli::audit::recorded::{Attempt, ReceivedDecision, Recorded};
+use nethical_cli::audit::recorded::Attempt;
 use nethical_cli::connect::sender::Decider;
+use nethical_cli::load::journal::DecisionRecord;
 use nethical_protocol::action::Action;
 use nethical_protocol::decision::{ItemAnswer, Verdict};
 
@@ -24,7 +25,7 @@ pub struct Ledger {
 struct Note {
     agent: String,
     submitted_ns: u64,
-    told: Option<ReceivedDecision>,
+    told: Option<DecisionRecord>,
 }
 
 impl Ledger {
@@ -39,7 +40,7 @@ impl Ledger {
     }
 
     /// Returns all decisions that were received.
-    pub fn told(&self) -> Vec<ReceivedDecision> {
+    pub fn told(&self) -> Vec<DecisionRecord> {
         self.notes.lock().values().filter_map(|note| note.told.clone()).collect()
     }
 
@@ -51,7 +52,7 @@ impl Ledger {
 
     /// Returns one agent's actions, with the recorded verdict if there is one, else the received
     /// one.
-    pub fn attempts_of(&self, agent: &str, recorded: &[Recorded]) -> Vec<Attempt> {
+    pub fn attempts_of(&self, agent: &str, recorded: &[DecisionRecord]) -> Vec<Attempt> {
         let recorded: BTreeMap<&str, Verdict> =
             recorded.iter().map(|record| (record.request_id.as_str(), record.verdict)).collect();
         let notes = self.notes.lock();
@@ -86,12 +87,7 @@ impl Decider for Noting {
             let mut notes = self.ledger.notes.lock();
             for answer in &answers {
                 let (Ok(decision), Some(note)) = (&answer.result, notes.get_mut(&answer.request_id)) else { continue };
-                note.told = Some(ReceivedDecision {
-                    request_id: answer.request_id.clone(),
-                    decision_id: decision.decision_id.to_string(),
-                    verdict: decision.verdict,
-                    leaf_hash: decision.audit.leaf_hash.clone(),
-                });
+                note.told = Some(DecisionRecord::of(decision));
             }
             answers
         })
@@ -140,7 +136,7 @@ mod tests {
         let silent = actions[1].request_id.clone();
         noting.decide(actions).await;
         assert_eq!((ledger.told().len(), ledger.requests_of(&agent).len()), (2, 4));
-        let record = Recorded {
+        let record = DecisionRecord {
             request_id: silent.clone(),
             decision_id: "2.1.7".into(),
             verdict: Verdict::Block,

@@ -8,10 +8,10 @@ use nethical_protocol::api::{EntryQuery, ListEntries};
 
 use super::CompareArgs;
 use super::query::complete;
-use crate::audit::recorded::{self, ReceivedDecision, Recorded};
+use crate::audit::recorded;
 use crate::connect::http::Admin;
-use crate::load::journal::{self, Record};
-use crate::output::{self, Exit, Format, stop};
+use crate::load::journal::{self, DecisionRecord, Record};
+use crate::output::{Exit, Format, stop};
 
 /// Maximum number of pages of 1,000 entries: ten million decisions, about 2 GB of memory.
 const PAGES_MAX: usize = 10_000;
@@ -33,37 +33,28 @@ struct Report {
 pub async fn run(args: CompareArgs, format: Format) -> anyhow::Result<()> {
     let records = journal::read(&args.journal)?;
     let (sent, told) = split(&records);
-    let recorded = recorded(&args.endpoint.connect()?).await?;
+    let mut own = recorded(&args.endpoint.connect()?).await?;
+    own.retain(|record| sent.contains(record.request_id.as_str()));
     let known: BTreeSet<&str> = told.iter().map(|told| told.request_id.as_str()).collect();
-    let own = recorded.iter().filter(|record| sent.contains(record.request_id.as_str()));
-    let own: Vec<Recorded> = own.cloned().collect();
     let untold = own.iter().filter(|record| !known.contains(record.request_id.as_str())).count();
     let broken = recorded::told_decisions_are_recorded_once(&told, &own);
     let (ok, allowed) = (broken.is_empty(), own.iter().filter(|record| record.verdict.is_allowed()).count());
-    let report = Report { ok, sent: sent.len(), told: told.len(), recorded: own.len(), allowed, untold, broken };
-    match format {
-        Format::Json => output::print_json(&report)?,
-        Format::Table => output::print_line(&format!(
-            "{} sent, {} acknowledged, {} recorded ({untold} of them without an acknowledgement)",
-            report.sent, report.told, report.recorded
-        ))?,
-    }
+    let (sent, told, recorded) = (sent.len(), told.len(), own.len());
+    let report = Report { ok, sent, told, recorded, allowed, untold, broken };
+    let text =
+        format!("{sent} sent, {told} acknowledged, {recorded} recorded ({untold} of them without an acknowledgement)");
+    format.line(&report, &text)?;
     if report.ok { Ok(()) } else { Err(stop(Exit::Failed, report.broken.join("; "))) }
 }
 
 /// Splits a journal into the request ids sent and the decisions received.
-fn split(records: &[Record]) -> (BTreeSet<&str>, Vec<ReceivedDecision>) {
+fn split(records: &[Record]) -> (BTreeSet<&str>, Vec<DecisionRecord>) {
     let mut sent = BTreeSet::new();
     let mut told = Vec::new();
     for record in records {
         match record {
             Record::Sent { request_id, .. } => drop(sent.insert(request_id.as_str())),
-            Record::Answered { request_id, decision_id, verdict, leaf_hash, .. } => told.push(ReceivedDecision {
-                request_id: request_id.clone(),
-                decision_id: decision_id.clone(),
-                verdict: *verdict,
-                leaf_hash: leaf_hash.clone(),
-            }),
+            Record::Answered { record, .. } => told.push(record.clone()),
             Record::Failed { .. } => {}
         }
     }
@@ -71,7 +62,7 @@ fn split(records: &[Record]) -> (BTreeSet<&str>, Vec<ReceivedDecision>) {
 }
 
 /// Reads all decisions in the audit trail, page by page through one node.
-pub async fn recorded(admin: &Admin) -> anyhow::Result<Vec<Recorded>> {
+pub async fn recorded(admin: &Admin) -> anyhow::Result<Vec<DecisionRecord>> {
     let (mut records, mut cursor) = (Vec::new(), None);
     for _ in 0..PAGES_MAX {
         let query = EntryQuery { limit: Some(1_000), order: Some("asc".to_owned()), cursor, ..Default::default() };
@@ -79,7 +70,7 @@ pub async fn recorded(admin: &Admin) -> anyhow::Result<Vec<Recorded>> {
         complete(&page)?;
         records.extend(page.entries.into_iter().filter_map(|entry| {
             let decision = entry.decision?;
-            Some(Recorded {
+            Some(DecisionRecord {
                 request_id: decision.request_id,
                 decision_id: entry.decision_id.to_string(),
                 verdict: decision.verdict,
@@ -103,13 +94,13 @@ mod tests {
     #[test]
     fn a_journal_splits_into_what_was_sent_and_what_was_told() {
         let sent = |id: &str| Record::Sent { request_id: id.into(), tenant: "t".into(), agent: "a".into() };
-        let answered = Record::Answered {
+        let record = DecisionRecord {
             request_id: "r1".into(),
             decision_id: "2.1.0".into(),
             verdict: Verdict::Allow,
             leaf_hash: "h".into(),
-            decided_at_ns: 1,
         };
+        let answered = Record::Answered { record, decided_at_ns: 1 };
         let failed = Record::Failed { request_id: "r2".into(), code: Code::OutcomeUnknown, class: Class::Unknown };
         let records = [sent("r1"), sent("r2"), answered, failed];
         let (sent, told) = split(&records);

@@ -8,34 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use nethical_protocol::decision::Verdict;
 
+use crate::load::journal::DecisionRecord;
+
 /// Maximum number of lines that a report prints for one guarantee; further ones are counted.
 const LINES_MAX: usize = 5;
-
-/// A decision that a client received.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ReceivedDecision {
-    /// Request id that the client chose.
-    pub request_id: String,
-    /// Id of the decision, and so the place of its record.
-    pub decision_id: String,
-    /// Verdict that the client received.
-    pub verdict: Verdict,
-    /// Leaf hash that the client received, hex.
-    pub leaf_hash: String,
-}
-
-/// A decision in the audit trail.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Recorded {
-    /// Request id that the client chose.
-    pub request_id: String,
-    /// Id of the decision.
-    pub decision_id: String,
-    /// The recorded verdict.
-    pub verdict: Verdict,
-    /// RFC 6962 leaf hash, hex.
-    pub leaf_hash: String,
-}
 
 /// An action of a quarantined agent.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -50,8 +26,8 @@ pub struct Attempt {
 
 /// Checks that the audit trail holds every received decision exactly once and unchanged, and that
 /// no request id has two decisions.
-pub fn told_decisions_are_recorded_once(told: &[ReceivedDecision], recorded: &[Recorded]) -> Vec<String> {
-    let mut by_request: BTreeMap<&str, Vec<&Recorded>> = BTreeMap::new();
+pub fn told_decisions_are_recorded_once(told: &[DecisionRecord], recorded: &[DecisionRecord]) -> Vec<String> {
+    let mut by_request: BTreeMap<&str, Vec<&DecisionRecord>> = BTreeMap::new();
     for record in recorded {
         by_request.entry(&record.request_id).or_default().push(record);
     }
@@ -95,7 +71,7 @@ pub fn none_is_allowed_after(acknowledged_ns: u64, attempts: &[Attempt]) -> Vec<
 }
 
 /// Checks that at most `limit` actions of `spender` (request ids) were allowed.
-pub fn admissions_stay_within(limit: u64, spender: &BTreeSet<String>, recorded: &[Recorded]) -> Vec<String> {
+pub fn admissions_stay_within(limit: u64, spender: &BTreeSet<String>, recorded: &[DecisionRecord]) -> Vec<String> {
     let own = recorded.iter().filter(|record| spender.contains(&record.request_id));
     let admitted = own.filter(|record| record.verdict.is_allowed()).count() as u64;
     if admitted <= limit {
@@ -118,21 +94,15 @@ fn shortened(mut lines: Vec<String>) -> Vec<String> {
 mod tests {
     use super::*;
 
-    fn history() -> (Vec<ReceivedDecision>, Vec<Recorded>) {
-        let told = |n: u64| ReceivedDecision {
-            request_id: format!("r{n}"),
-            decision_id: format!("2.1.{n}"),
-            verdict: Verdict::Allow,
-            leaf_hash: format!("h{n}"),
-        };
-        let record = |n: u64| Recorded {
+    fn history() -> (Vec<DecisionRecord>, Vec<DecisionRecord>) {
+        let record = |n: u64| DecisionRecord {
             request_id: format!("r{n}"),
             decision_id: format!("2.1.{n}"),
             verdict: Verdict::Allow,
             leaf_hash: format!("h{n}"),
         };
         // The last decision was recorded but its answer lost, which is legitimate.
-        ((0..10).map(told).collect(), (0..11).map(record).collect())
+        ((0..10).map(record).collect(), (0..11).map(record).collect())
     }
 
     #[test]
@@ -151,7 +121,7 @@ mod tests {
     #[test]
     fn sabotage_a_second_execution_is_found_even_where_nobody_was_told() {
         let (told, mut recorded) = history();
-        let again = Recorded { decision_id: "5.1.3".into(), ..recorded[10].clone() };
+        let again = DecisionRecord { decision_id: "5.1.3".into(), ..recorded[10].clone() };
         recorded.push(again);
         assert!(told_decisions_are_recorded_once(&told, &recorded)[0].contains("r10 was executed 2 times"));
     }
@@ -159,7 +129,7 @@ mod tests {
     #[test]
     fn sabotage_a_record_that_says_something_else_is_found() {
         let (told, recorded) = history();
-        let doctored = |change: fn(&mut Recorded)| {
+        let doctored = |change: fn(&mut DecisionRecord)| {
             let mut recorded = recorded.clone();
             change(&mut recorded[3]);
             told_decisions_are_recorded_once(&told, &recorded)

@@ -8,6 +8,7 @@
 
 use serde_json::json;
 
+use nethical_client::request::id;
 use nethical_protocol::action::{Action, ActionKind, Cost};
 
 /// Number of different templates.
@@ -264,11 +265,8 @@ impl Generator {
 
 /// Gives an action a new UUIDv7 as its request id, and the time in it.
 pub fn stamp(action: &mut Action) {
-    let id = uuid::Uuid::now_v7();
-    let (seconds, nanoseconds) = id.get_timestamp().expect("a v7 id carries its time").to_unix();
-    action.request_id = id.to_string();
-    action.issued_at_ms = seconds * 1_000 + u64::from(nanoseconds / 1_000_000);
-    action.client_chosen = true;
+    let id = id::resolve(None, None);
+    (action.request_id, action.issued_at_ms, action.client_chosen) = (id.text, id.issued_at_ms, true);
 }
 
 /// SplitMix64 (Steele, Lea, Flood 2014): small, fast, and the same on every machine. Not for

@@ -6,7 +6,7 @@
 //! client, but not a power loss.
 
 use std::fs::File;
-use std::io::{BufRead, BufReader, BufWriter, Write};
+use std::io::{BufWriter, Write};
 use std::path::Path;
 
 use anyhow::Context;
@@ -14,10 +14,35 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use nethical_protocol::action::Action;
-use nethical_protocol::decision::{ItemAnswer, Verdict};
+use nethical_protocol::decision::{Decision, ItemAnswer, Verdict};
 use nethical_protocol::error::{Class, Code};
 
 use crate::output::unreadable;
+
+/// The facts that identify a decision, as a client received it or as the audit trail has it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DecisionRecord {
+    /// Request id that the client chose.
+    pub request_id: String,
+    /// Id of the decision, and so the place of its record.
+    pub decision_id: String,
+    /// Verdict of the decision.
+    pub verdict: Verdict,
+    /// RFC 6962 leaf hash, hex.
+    pub leaf_hash: String,
+}
+
+impl DecisionRecord {
+    /// Returns the record of a decision that a client received.
+    pub fn of(decision: &Decision) -> Self {
+        Self {
+            request_id: decision.request_id.clone(),
+            decision_id: decision.decision_id.to_string(),
+            verdict: decision.verdict,
+            leaf_hash: decision.audit.leaf_hash.clone(),
+        }
+    }
+}
 
 /// One line of the journal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,14 +59,9 @@ pub enum Record {
     },
     /// A decision was received.
     Answered {
-        /// Request id that the client chose.
-        request_id: String,
-        /// Id of the decision, and so the place of its record.
-        decision_id: String,
-        /// Verdict of the decision.
-        verdict: Verdict,
-        /// RFC 6962 leaf hash, hex.
-        leaf_hash: String,
+        /// The decision.
+        #[serde(flatten)]
+        record: DecisionRecord,
         /// Log time of the decision.
         decided_at_ns: u64,
     },
@@ -94,32 +114,26 @@ impl Journal {
 }
 
 fn record_of(answer: &ItemAnswer) -> Record {
-    let request_id = answer.request_id.clone();
     match &answer.result {
-        Ok(decision) => Record::Answered {
-            request_id,
-            decision_id: decision.decision_id.to_string(),
-            verdict: decision.verdict,
-            leaf_hash: decision.audit.leaf_hash.clone(),
-            decided_at_ns: decision.decided_at_ns,
-        },
-        Err(problem) => Record::Failed { request_id, code: problem.code, class: problem.code.class() },
+        Ok(decision) => {
+            Record::Answered { record: DecisionRecord::of(decision), decided_at_ns: decision.decided_at_ns }
+        }
+        Err(problem) => {
+            Record::Failed { request_id: answer.request_id.clone(), code: problem.code, class: problem.code.class() }
+        }
     }
 }
 
 /// Reads a journal. Skips an incomplete last line, which a killed client leaves; any other bad line
 /// is an error.
 pub fn read(path: &Path) -> anyhow::Result<Vec<Record>> {
-    let unreadable = |error| unreadable(path, &error);
-    let file = File::open(path).map_err(unreadable)?;
-    let lines: Vec<String> = BufReader::new(file).lines().collect::<Result<_, _>>().map_err(unreadable)?;
-    let last = lines.len().saturating_sub(1);
-    let mut records = Vec::with_capacity(lines.len());
-    for (index, line) in lines.iter().enumerate() {
+    let text = std::fs::read_to_string(path).map_err(|error| unreadable(path, &error))?;
+    let (mut records, count) = (Vec::new(), text.lines().count());
+    for (number, line) in (1..).zip(text.lines()) {
         match serde_json::from_str(line) {
             Ok(record) => records.push(record),
-            Err(_) if index == last => {}
-            Err(error) => anyhow::bail!("{}:{}: {error}", path.display(), index + 1),
+            Err(_) if number == count => {}
+            Err(error) => anyhow::bail!("{}:{number}: {error}", path.display()),
         }
     }
     Ok(records)
@@ -146,9 +160,8 @@ mod tests {
         let records = read(&path).expect("readable");
         assert_eq!(records.len(), 3);
         assert!(matches!(&records[0], Record::Sent { agent, .. } if *agent == action.agent));
-        assert!(
-            matches!(&records[1], Record::Answered { decision_id, verdict: Verdict::Block, .. } if decision_id == "2.1.4")
-        );
+        let Record::Answered { record, .. } = &records[1] else { panic!("an answer") };
+        assert_eq!((record.decision_id.as_str(), record.verdict), ("2.1.4", Verdict::Block));
         assert!(matches!(&records[2], Record::Failed { class: Class::Unknown, .. }));
     }
 }

@@ -7,8 +7,10 @@ use std::time::Duration;
 use hdrhistogram::Histogram;
 use serde::Serialize;
 
-use nethical_protocol::decision::{ItemAnswer, Verdict};
+use nethical_protocol::decision::ItemAnswer;
 use nethical_protocol::error::{Class, Problem};
+
+use super::journal::DecisionRecord;
 
 /// Maximum latency that is recorded; longer ones count as this. Three significant digits need about
 /// 200 KiB.
@@ -32,14 +34,9 @@ pub struct Latency {
 pub struct Receipt {
     /// Line in the file, from 1.
     pub line: u64,
-    /// Request id of the action.
-    pub request_id: String,
-    /// Id of the decision, and so the place of its record.
-    pub decision_id: String,
-    /// Verdict of the decision.
-    pub verdict: Verdict,
-    /// RFC 6962 leaf hash, hex.
-    pub leaf_hash: String,
+    /// The decision.
+    #[serde(flatten)]
+    pub record: DecisionRecord,
 }
 
 /// The output of `submit -o json`; `load` adds to it.
@@ -77,17 +74,12 @@ pub struct Tally {
 
 impl Default for Tally {
     fn default() -> Self {
-        Self::new()
+        let latency_us = Histogram::new_with_max(LATENCY_MAX_US, 3).expect("the bounds are constant and valid");
+        Self { summary: Summary::default(), latency_us }
     }
 }
 
 impl Tally {
-    /// Creates an empty tally.
-    pub fn new() -> Self {
-        let latency_us = Histogram::new_with_max(LATENCY_MAX_US, 3).expect("the bounds are constant and valid");
-        Self { summary: Summary::default(), latency_us }
-    }
-
     /// Counts one answer with its latency.
     pub fn answer(&mut self, answer: &ItemAnswer, latency: Duration) {
         self.summary.submitted += 1;
@@ -118,36 +110,8 @@ impl Tally {
     /// Keeps the receipt of a decided line.
     pub fn receipt(&mut self, line: u64, answer: &ItemAnswer) {
         if let Ok(decision) = &answer.result {
-            self.summary.receipts.push(Receipt {
-                line,
-                request_id: decision.request_id.clone(),
-                decision_id: decision.decision_id.to_string(),
-                verdict: decision.verdict,
-                leaf_hash: decision.audit.leaf_hash.clone(),
-            });
+            self.summary.receipts.push(Receipt { line, record: DecisionRecord::of(decision) });
         }
-    }
-
-    /// Adds the counts of another worker.
-    pub fn merge(&mut self, other: Tally) {
-        let (mine, theirs) = (&mut self.summary, other.summary);
-        if mine.first_failure.is_none() || (theirs.unknown > 0 && mine.unknown == 0) {
-            mine.first_failure = theirs.first_failure;
-        }
-        mine.submitted += theirs.submitted;
-        mine.decided += theirs.decided;
-        mine.failed += theirs.failed;
-        mine.unknown += theirs.unknown;
-        let add = |into: &mut BTreeMap<String, u64>, from: BTreeMap<String, u64>| {
-            from.into_iter().for_each(|(word, count)| *into.entry(word).or_default() += count);
-        };
-        add(&mut mine.verdicts, theirs.verdicts);
-        add(&mut mine.failures, theirs.failures);
-        for (verdict, reasons) in theirs.reasons {
-            add(mine.reasons.entry(verdict).or_default(), reasons);
-        }
-        mine.receipts.extend(theirs.receipts);
-        self.latency_us.add(&other.latency_us).expect("both histograms have the same bounds");
     }
 
     /// Returns the counts with their percentiles, and the receipts in the order of their lines.
@@ -168,23 +132,24 @@ impl Tally {
 }
 
 /// Returns the summary as (name, value) rows for a table.
-pub fn rows(summary: &Summary) -> Vec<(String, String)> {
+pub fn rows(summary: &Summary) -> Vec<[String; 2]> {
     let latency = &summary.latency_ms;
     let mut rows = vec![
-        ("submitted".to_owned(), summary.submitted.to_string()),
-        ("decided".to_owned(), summary.decided.to_string()),
-        ("failed".to_owned(), format!("{} ({} of unknown outcome)", summary.failed, summary.unknown)),
+        row!["submitted", summary.submitted],
+        row!["decided", summary.decided],
+        row!["failed", format!("{} ({} of unknown outcome)", summary.failed, summary.unknown)],
     ];
-    let why = |verdict| {
+    for (verdict, count) in &summary.verdicts {
         let reasons = summary.reasons.get(verdict).into_iter().flatten().map(|(code, count)| format!("{code} {count}"));
-        let told = reasons.collect::<Vec<_>>().join(", ");
-        if told.is_empty() { told } else { format!(" ({told})") }
-    };
-    let verdicts = summary.verdicts.iter();
-    rows.extend(verdicts.map(|(verdict, count)| (format!("  {verdict}"), format!("{count}{}", why(verdict)))));
-    rows.extend(summary.failures.iter().map(|(code, count)| (format!("  {code}"), count.to_string())));
+        let why = reasons.collect::<Vec<_>>().join(", ");
+        rows.push([
+            format!("  {verdict}"),
+            if why.is_empty() { count.to_string() } else { format!("{count} ({why})") },
+        ]);
+    }
+    rows.extend(summary.failures.iter().map(|(code, count)| row![format!("  {code}"), count]));
     let times = format!("{:.2} / {:.2} / {:.2} / {:.2}", latency.p50, latency.p95, latency.p99, latency.max);
-    rows.push(("latency ms p50/p95/p99/max".to_owned(), times));
+    rows.push(row!["latency ms p50/p95/p99/max", times]);
     rows
 }
 
@@ -192,7 +157,7 @@ pub fn rows(summary: &Summary) -> Vec<(String, String)> {
 pub mod tests {
     use super::*;
     use nethical_protocol::decision::{
-        AgentStatus, AgentSummary, AuditPosition, Decision, Reason, Revision, Risk, legacy_word,
+        AgentStatus, AgentSummary, AuditPosition, Decision, Reason, Revision, Risk, Verdict, legacy_word,
     };
     use nethical_protocol::error::Code;
     use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId, LogId};
@@ -242,28 +207,26 @@ pub mod tests {
 
     #[test]
     fn answers_are_counted_and_percentiles_are_in_milliseconds() {
-        let mut left = Tally::new();
+        let mut tally = Tally::default();
         for index in 1..=100 {
-            left.answer(&decided("a", index, Verdict::Allow), Duration::from_millis(index));
+            tally.answer(&decided("a", index, Verdict::Allow), Duration::from_millis(index));
         }
-        let mut right = Tally::new();
         let mut blocked = decided("b", 1, Verdict::Block);
         if let Ok(decision) = &mut blocked.result {
             decision.reasons = vec![Reason { code: "policy".to_owned(), detail: "no refunds".to_owned() }];
         }
-        right.answer(&blocked, Duration::from_millis(1));
-        right.answer(&failed("c", Code::OutcomeUnknown), Duration::from_secs(5));
-        right.answer(&failed("d", Code::NoQuorum), Duration::from_secs(5));
-        right.receipt(9, &decided("b", 1, Verdict::Block));
-        left.merge(right);
-        let summary = left.finish();
+        tally.answer(&blocked, Duration::from_millis(1));
+        tally.answer(&failed("c", Code::OutcomeUnknown), Duration::from_secs(5));
+        tally.answer(&failed("d", Code::NoQuorum), Duration::from_secs(5));
+        tally.receipt(9, &decided("b", 1, Verdict::Block));
+        let summary = tally.finish();
         assert_eq!((summary.submitted, summary.decided, summary.failed, summary.unknown), (103, 101, 2, 1));
         assert_eq!(summary.verdicts["allow"], 100);
         assert_eq!(summary.verdicts["block"], 1);
-        assert!(rows(&summary).contains(&("  block".to_owned(), "1 (policy 1)".to_owned())), "{:?}", rows(&summary));
+        assert!(rows(&summary).contains(&row!["  block", "1 (policy 1)"]), "{:?}", rows(&summary));
         assert!((summary.latency_ms.p50 - 50.0).abs() < 1.0, "{:?}", summary.latency_ms);
         assert!((summary.latency_ms.max - 100.0).abs() < 0.2, "{:?}", summary.latency_ms);
         assert_eq!(summary.first_failure.as_ref().map(|problem| problem.code), Some(Code::OutcomeUnknown));
-        assert_eq!(summary.receipts[0].decision_id, "2.1.1");
+        assert_eq!(summary.receipts[0].record.decision_id, "2.1.1");
     }
 }

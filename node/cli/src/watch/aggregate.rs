@@ -4,8 +4,8 @@
 use clap::Args;
 use reqwest::Method;
 use serde_json::json;
-use uuid::Uuid;
 
+use nethical_client::request::id;
 use nethical_protocol::decision::{Decision, Verdict};
 use nethical_protocol::limits::AGGREGATE_CLOSED_AFTER_MS;
 use nethical_protocol::settings::privacy::{AggregateBy, AggregateView, EPSILON_UNIT};
@@ -74,7 +74,7 @@ pub async fn run(args: AggregateArgs, format: Format) -> anyhow::Result<()> {
     if since >= until {
         return Err(stop(Exit::Usage, "--since must be before --until, which is 11 seconds ago at the latest"));
     }
-    let request_id = args.request_id.clone().unwrap_or_else(|| Uuid::now_v7().to_string());
+    let request_id = args.request_id.clone().unwrap_or_else(id::mint);
     let mut body = json!({
         "tenant": args.tenant,
         "by": args.by,
