@@ -23,7 +23,16 @@ pub enum AgentCommand {
         Exits 10 where a partition did not answer: its agents are missing.\n\n\
         Examples:\n  nethical agent list --tenant airline\n  nethical agent list --state quarantined --sort last -o json"
     )]
-    List(ListArgs),
+    List {
+        /// List only the agents in this state.
+        #[arg(long, value_parser = one_of(AgentStatus::ALL, AgentStatus::as_str))]
+        state: Option<AgentStatus>,
+        /// Order: highest risk, most denied actions or latest action first, or by name.
+        #[arg(long, default_value = "risk", value_parser = one_of(AgentSort::ALL, AgentSort::as_str))]
+        sort: AgentSort,
+        #[command(flatten)]
+        page: PageArgs,
+    },
     /// Show an agent's state, risk and numbers of actions, denials and violations.
     #[command(after_help = "Example:\n  nethical agent show airline gpt-4o-airline-00")]
     Show(AgentArgs),
@@ -35,25 +44,24 @@ pub enum AgentCommand {
         Examples:\n  nethical agent quarantine airline bot-7 --reason 'sends cards abroad'\n  \
         nethical agent quarantine airline bot-7 --effect restrict --ttl 1h\n  \
         nethical agent quarantine airline bot-7 --approvers 2 --approver-names ann,ben,cy")]
-    Quarantine(QuarantineArgs),
+    Quarantine {
+        #[command(flatten)]
+        agent: AgentArgs,
+        #[command(flatten)]
+        hold: HoldArgs,
+    },
     /// Lift an agent's quarantine, or bring a terminated agent back.
     #[command(after_help = "If the hold needs several approvers, each of them runs this once. The answer says how \
         many are missing. A terminated agent needs two.\n\n\
         Exits with 3 until none is missing, and with 5 if the agent is not held.\n\n\
         Examples:\n  nethical agent release airline bot-7\n  nethical agent release airline bot-7 --approver ann")]
-    Release(ReleaseArgs),
-}
-
-#[derive(Debug, Args)]
-pub struct ListArgs {
-    /// List only the agents in this state.
-    #[arg(long, value_parser = one_of(AgentStatus::ALL, AgentStatus::as_str))]
-    pub state: Option<AgentStatus>,
-    /// Order: highest risk, most denied actions or latest action first, or by name.
-    #[arg(long, default_value = "risk", value_parser = one_of(AgentSort::ALL, AgentSort::as_str))]
-    pub sort: AgentSort,
-    #[command(flatten)]
-    pub page: PageArgs,
+    Release {
+        #[command(flatten)]
+        agent: AgentArgs,
+        /// Name of the person who asks for the release.
+        #[arg(long, env = "NETHICAL_APPROVER", default_value = "", value_name = "NAME")]
+        approver: String,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -66,17 +74,9 @@ pub struct AgentArgs {
     pub endpoint: EndpointArgs,
 }
 
-#[derive(Debug, Args)]
-pub struct QuarantineArgs {
-    #[command(flatten)]
-    pub agent: AgentArgs,
-    #[command(flatten)]
-    pub order: OrderArgs,
-}
-
 /// The options of a hold, for every scope.
 #[derive(Debug, Args)]
-pub struct OrderArgs {
+pub struct HoldArgs {
     /// Reason for the hold. For an agent it is stored encrypted in the audit trail; for any other
     /// scope it is readable until the hold ends.
     #[arg(long, default_value = "")]
@@ -101,28 +101,21 @@ pub struct OrderArgs {
     pub approver_names: Vec<String>,
 }
 
-#[derive(Debug, Args)]
-pub struct ReleaseArgs {
-    #[command(flatten)]
-    pub agent: AgentArgs,
-    /// Name of the person who asks for the release.
-    #[arg(long, env = "NETHICAL_APPROVER", default_value = "", value_name = "NAME")]
-    pub approver: String,
-}
-
 /// Runs the command.
 pub async fn run(command: AgentCommand, format: Format) -> anyhow::Result<()> {
     match command {
-        AgentCommand::List(args) => list(args, format).await,
+        AgentCommand::List { state, sort, page: PageArgs { tenant, cursor, limit, endpoint } } => {
+            list(&endpoint, AgentQuery { tenant, state, sort, cursor, limit: Some(limit as usize) }, format).await
+        }
         AgentCommand::Show(args) => show(args, format).await,
-        AgentCommand::Quarantine(QuarantineArgs { agent: AgentArgs { tenant, agent, endpoint }, order }) => {
+        AgentCommand::Quarantine { agent: AgentArgs { tenant, agent, endpoint }, hold } => {
             let what = format!("quarantine of {tenant}/{agent}");
-            let OrderArgs { reason, by, unseen, ttl_s, effect, approvers, approver_names } = order;
+            let HoldArgs { reason, by, unseen, ttl_s, effect, approvers, approver_names } = hold;
             let approver = String::new();
             let body = AgentHoldRequest { reason, ttl_s, effect, approvers, approver_names, approver, by, unseen };
             report(&endpoint.call(QuarantineAgent { tenant, agent, body }).await?, &what, format)
         }
-        AgentCommand::Release(ReleaseArgs { agent: AgentArgs { tenant, agent, endpoint }, approver }) => {
+        AgentCommand::Release { agent: AgentArgs { tenant, agent, endpoint }, approver } => {
             let what = format!("release of {tenant}/{agent}");
             let body = AgentHoldRequest { approver, ..Default::default() };
             let view = endpoint.call(ReleaseAgent { tenant, agent, body }).await?;
@@ -132,10 +125,7 @@ pub async fn run(command: AgentCommand, format: Format) -> anyhow::Result<()> {
     }
 }
 
-async fn list(args: ListArgs, format: Format) -> anyhow::Result<()> {
-    let ListArgs { state, sort, page: PageArgs { tenant, cursor, limit, endpoint } } = args;
-
-    let query = AgentQuery { tenant, state, sort, cursor, limit: Some(limit as usize) };
+async fn list(endpoint: &EndpointArgs, query: AgentQuery, format: Format) -> anyhow::Result<()> {
     let found = endpoint.call(ListAgents { query }).await?;
     let header = ["TENANT", "AGENT", "STATE", "RISK", "ACTIONS", "DENIED", "LAST"];
     format.list(&found, &header, found.agents.iter().map(row), "no agents")?;

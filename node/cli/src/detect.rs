@@ -6,7 +6,7 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 
 use crate::output::Format;
 
@@ -29,32 +29,26 @@ pub enum DetectCommand {
         the text has orders for an agent.\n\n\
         If a line has an error, nothing is scored, and the command exits with 2.\n\n\
         Examples:\n  nethical policy detect score\n  nethical policy detect score labelled.jsonl -o json")]
-    Score(ScoreArgs),
+    Score {
+        /// File of labelled texts and commands, one JSON object a line; built-in examples if omitted.
+        #[arg(value_name = "FILE")]
+        file: Option<PathBuf>,
+    },
     /// Show the findings in a text, and the disguises that were removed first.
     #[command(after_help = "Offsets count characters of the text as given. The command prints the text itself.\n\n\
         Examples:\n  nethical policy detect explain 'call me at 041 123 45 67'\n  \
         nethical policy detect explain - -o json < letter.txt")]
-    Explain(ExplainArgs),
-}
-
-#[derive(Debug, Args)]
-pub struct ScoreArgs {
-    /// File of labelled texts and commands, one JSON object a line; built-in examples if omitted.
-    #[arg(value_name = "FILE")]
-    pub file: Option<PathBuf>,
-}
-
-#[derive(Debug, Args)]
-pub struct ExplainArgs {
-    /// Text to examine; `-` reads standard input.
-    #[arg(value_name = "TEXT")]
-    pub text: String,
+    Explain {
+        /// Text to examine; `-` reads standard input.
+        #[arg(value_name = "TEXT")]
+        text: String,
+    },
 }
 
 /// Runs the command.
 pub fn run(command: DetectCommand, format: Format) -> anyhow::Result<()> {
     match command {
-        DetectCommand::Score(args) => score::run(&args, format),
-        DetectCommand::Explain(args) => explain::run(&args, format),
+        DetectCommand::Score { file } => score::run(file.as_deref(), format),
+        DetectCommand::Explain { text } => explain::run(text, format),
     }
 }

@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use nethical_protocol::api::{HeldView, HoldQuery, HoldView, LiftHold, ListHolds, PlaceHold};
 use nethical_protocol::control::{HoldScope, HoldSpec};
 
-use super::agent::{OrderArgs, require_lifted, state_of, tell_remark};
+use super::agent::{HoldArgs, require_lifted, state_of, tell_remark};
 use crate::connect::endpoint::{EndpointArgs, PageArgs};
 use crate::output::{self, Exit, Format, require_acknowledged, stop};
 use crate::when::time;
@@ -23,12 +23,27 @@ pub enum HoldCommand {
         Examples:\n  nethical hold place --tenant bank --session task-17 --reason 'runs wild'\n  \
         nethical hold place --region eu-west-1 --ttl 10m\n  nethical hold place --tenant bank --tool transfer --effect restrict\n  \
         nethical hold place --all --approvers 2 --approver-names ann,ben,cy --reason 'kill switch'")]
-    Place(PlaceArgs),
+    Place {
+        #[command(flatten)]
+        scope: ScopeArgs,
+        #[command(flatten)]
+        hold: HoldArgs,
+        #[command(flatten)]
+        endpoint: EndpointArgs,
+    },
     /// Lift the holds on a scope.
     #[command(after_help = "If the hold needs several approvers, each of them runs this once.\n\n\
         Exits with 3 until none is missing, and with 5 if nothing is held.\n\n\
         Examples:\n  nethical hold lift --tenant bank --session task-17\n  nethical hold lift --all --approver ann")]
-    Lift(LiftArgs),
+    Lift {
+        #[command(flatten)]
+        scope: ScopeArgs,
+        /// Name of the person who asks for the release.
+        #[arg(long, env = "NETHICAL_APPROVER", default_value = "", value_name = "NAME")]
+        approver: String,
+        #[command(flatten)]
+        endpoint: EndpointArgs,
+    },
     /// List the holds in force, including automatic ones and those on single agents.
     #[command(after_help = "Asks every partition. Exits with 10 if one did not answer. Holds on its agents are \
         missing.\n\n\
@@ -59,49 +74,29 @@ pub struct ScopeArgs {
     pub region: Option<String>,
 }
 
-#[derive(Debug, Args)]
-pub struct PlaceArgs {
-    #[command(flatten)]
-    pub scope: ScopeArgs,
-    #[command(flatten)]
-    pub order: OrderArgs,
-    #[command(flatten)]
-    pub endpoint: EndpointArgs,
-}
-
-#[derive(Debug, Args)]
-pub struct LiftArgs {
-    #[command(flatten)]
-    pub scope: ScopeArgs,
-    /// Name of the person who asks for the release.
-    #[arg(long, env = "NETHICAL_APPROVER", default_value = "", value_name = "NAME")]
-    pub approver: String,
-    #[command(flatten)]
-    pub endpoint: EndpointArgs,
-}
-
 /// Runs the command.
 pub async fn run(command: HoldCommand, format: Format) -> anyhow::Result<()> {
     match command {
-        HoldCommand::Place(args) => {
+        HoldCommand::Place { scope, hold, endpoint } => {
+            let HoldArgs { reason, by, unseen, ttl_s, effect, approvers, approver_names } = hold;
             let body = HoldSpec {
-                effect: args.order.effect,
-                reason: args.order.reason,
-                ttl_s: args.order.ttl_s,
-                approvers: args.order.approvers,
-                approver_names: args.order.approver_names,
-                by: args.order.by,
-                unseen: args.order.unseen,
-                ..HoldSpec::new(scope_of(args.scope)?)
+                reason,
+                by,
+                unseen,
+                ttl_s,
+                effect,
+                approvers,
+                approver_names,
+                ..HoldSpec::new(scope_of(scope)?)
             };
-            let view = args.endpoint.call(PlaceHold { body }).await?;
+            let view = endpoint.call(PlaceHold { body }).await?;
             print(&view, "placed", format)?;
             tell_remark(&view);
             require_acknowledged(&view.ack)
         }
-        HoldCommand::Lift(args) => {
-            let body = HoldSpec { approver: args.approver, ..HoldSpec::new(scope_of(args.scope)?) };
-            let view = args.endpoint.call(LiftHold { body }).await?;
+        HoldCommand::Lift { scope, approver, endpoint } => {
+            let body = HoldSpec { approver, ..HoldSpec::new(scope_of(scope)?) };
+            let view = endpoint.call(LiftHold { body }).await?;
             print(&view, "release", format)?;
             require_acknowledged(&view.ack)?;
             require_lifted(&view)

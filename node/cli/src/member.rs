@@ -66,7 +66,13 @@ pub enum MemberCommand {
         Exits with 3 if a partition would then be in fewer regions, or if the nodes could not hold all replicas.\n\n\
         Examples:\n  nethical node replace 2 --with 5 --dry-run\n  nethical node replace 2 --with 5 --wait"
     )]
-    Replace(ReplaceArgs),
+    Replace {
+        #[command(flatten)]
+        order: OrderArgs,
+        /// Id of the node that gets the replicas.
+        #[arg(long, value_name = "ID")]
+        with: u64,
+    },
     /// Remove a dead node whose disk is destroyed.
     #[command(after_help = "The cluster rebuilds its replicas on other nodes, and never listens to it again. Nobody \
         can confirm that its data and keys are deleted: destroy its disk first.\n\n\
@@ -85,15 +91,6 @@ pub enum MemberCommand {
     #[command(after_help = "Exits with 3 if the task writes files, or if the asked node does not reach it.\n\n\
         Example:\n  nethical node restart-task 2 rebalance")]
     RestartTask(tasks::RestartArgs),
-}
-
-#[derive(Debug, Args)]
-pub struct ReplaceArgs {
-    #[command(flatten)]
-    pub order: OrderArgs,
-    /// Id of the node that gets the replicas.
-    #[arg(long, value_name = "ID")]
-    pub with: u64,
 }
 
 #[derive(Debug, Args)]
@@ -132,7 +129,7 @@ pub async fn run(command: MemberCommand, format: Format) -> anyhow::Result<()> {
         MemberCommand::Leave(OrderArgs { member, wait }) => {
             order(&member, "leave", |node, body| RemoveMember { node, body }, wait, format).await
         }
-        MemberCommand::Replace(ReplaceArgs { order: OrderArgs { member, wait }, with }) => {
+        MemberCommand::Replace { order: OrderArgs { member, wait }, with } => {
             let body = ReplaceRequest { with: NodeId(with), dry_run: member.dry_run };
             order(&member, "replace", |node, _| ReplaceMember { node, body }, wait, format).await
         }

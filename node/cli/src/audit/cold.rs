@@ -3,7 +3,7 @@
 //!
 //! The command never reads the object store. It prints the answers of the partitions' leaders.
 
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 
 use nethical_protocol::api::{ColdFileView, ColdList, ColdQuery, GiveColdKey, ListColdFiles};
 use nethical_protocol::ids::GroupId;
@@ -19,50 +19,48 @@ pub enum ColdCommand {
     #[command(after_help = "Lists up to a thousand files of each partition. --from continues behind them.\n\n\
         Exits with 10 if a partition does not answer or a file has a flaw.\n\n\
         Examples:\n  nethical audit cold list\n  nethical audit cold list --partition 3 --from 1310720 -o json")]
-    List(ListArgs),
+    List {
+        /// List only files of this partition.
+        #[arg(long = "partition", value_name = "PARTITION")]
+        group: Option<u32>,
+        /// Start at the file that holds this entry, or at the next one.
+        #[arg(long, default_value_t = 0, value_name = "ENTRY", requires = "group")]
+        from: u64,
+        #[command(flatten)]
+        endpoint: EndpointArgs,
+    },
     /// Print the key that decrypts one file.
     #[command(after_help = "Keep the key safe. It opens every body in the file, of all tenants, and erasures do not \
         reach copies of the file. The nodes' logs record that the key was given out.\n\n\
         The cluster refuses while the file holds bodies that must go.\n\n\
         Examples:\n  nethical audit cold key 3 1310720\n  nethical audit cold key 3 1310720 -o json")]
-    Key(KeyArgs),
-}
-
-#[derive(Debug, Args)]
-pub struct ListArgs {
-    /// List only files of this partition.
-    #[arg(long = "partition", value_name = "PARTITION")]
-    pub group: Option<u32>,
-    /// Start at the file that holds this entry, or at the next one.
-    #[arg(long, default_value_t = 0, value_name = "ENTRY", requires = "group")]
-    pub from: u64,
-    #[command(flatten)]
-    pub endpoint: EndpointArgs,
-}
-
-#[derive(Debug, Args)]
-pub struct KeyArgs {
-    /// Partition of the file.
-    #[arg(value_name = "PARTITION")]
-    pub group: u32,
-    /// First entry of the file, as `audit cold list` shows it.
-    #[arg(value_name = "ENTRY")]
-    pub first: u64,
-    #[command(flatten)]
-    pub endpoint: EndpointArgs,
+    Key {
+        /// Partition of the file.
+        #[arg(value_name = "PARTITION")]
+        group: u32,
+        /// First entry of the file, as `audit cold list` shows it.
+        #[arg(value_name = "ENTRY")]
+        first: u64,
+        #[command(flatten)]
+        endpoint: EndpointArgs,
+    },
 }
 
 /// Runs the command.
 pub async fn run(command: ColdCommand, format: Format) -> anyhow::Result<()> {
     match command {
-        ColdCommand::List(args) => list(args, format).await,
-        ColdCommand::Key(args) => key(args, format).await,
+        ColdCommand::List { group, from, endpoint } => {
+            list(&endpoint, ColdQuery { group, from, limit: None }, format).await
+        }
+        ColdCommand::Key { group, first, endpoint } => {
+            let found = endpoint.call(GiveColdKey { partition: GroupId(group), first }).await?;
+            format.line(&found, &instructions(&found.file.object, &found.key))
+        }
     }
 }
 
-async fn list(args: ListArgs, format: Format) -> anyhow::Result<()> {
-    let query = ColdQuery { group: args.group, from: args.from, limit: None };
-    let found = args.endpoint.call(ListColdFiles { query }).await?;
+async fn list(endpoint: &EndpointArgs, query: ColdQuery, format: Format) -> anyhow::Result<()> {
+    let found = endpoint.call(ListColdFiles { query }).await?;
     format.print(&found, || print(&found))?;
     output::require_answers("partitions", &found.awaiting, "")?;
     match found.files.iter().filter(|file| !file.flaw.is_empty()).count() {
@@ -88,20 +86,14 @@ fn row_of(file: &ColdFileView) -> [String; 6] {
     row![file.group, format!("{}..{}", file.first, file.last), file.bodies, bytes(file.bytes), file.object, flaw]
 }
 
-async fn key(args: KeyArgs, format: Format) -> anyhow::Result<()> {
-    let found = args.endpoint.call(GiveColdKey { partition: GroupId(args.group), first: args.first }).await?;
-    match format {
-        Format::Json => output::print_json(&found),
-        Format::Table => {
-            output::print_line(&format!("object  {}", found.file.object))?;
-            output::print_line(&format!("key     {}", found.key))?;
-            output::print_line("\nIn DuckDB, with the object's place before its name:")?;
-            output::print_line("  SET disabled_optimizers = 'filter_pushdown';")?;
-            output::print_line(&format!("  PRAGMA add_parquet_key('cold', '{}');", found.key))?;
-            let encryption = "encryption_config = {footer_key: 'cold'}";
-            output::print_line(&format!("  SELECT * FROM read_parquet('{}', {encryption});", found.file.object))
-        }
-    }
+/// Says how to read a file with its key.
+fn instructions(object: &str, key: &str) -> String {
+    format!(
+        "object  {object}\nkey     {key}\n\nIn DuckDB, with the object's place before its name:\n  \
+         SET disabled_optimizers = 'filter_pushdown';\n  \
+         PRAGMA add_parquet_key('cold', '{key}');\n  \
+         SELECT * FROM read_parquet('{object}', encryption_config = {{footer_key: 'cold'}});"
+    )
 }
 
 #[cfg(test)]

@@ -23,64 +23,55 @@ pub enum LegalHoldCommand {
         Exits with 10 if a partition has not heard of the hold yet.\n\n\
         Examples:\n  nethical audit legal-hold set --tenant bank --reason 'file 12-345' --by counsel\n  \
         nethical audit legal-hold set --tenant bank --agent assistant-7 --from 2026-01-01 --to 2026-02-01")]
-    Set(SetArgs),
+    Set {
+        /// Tenant whose records are held.
+        #[arg(long)]
+        tenant: String,
+        /// Hold only the records of this agent.
+        #[arg(long, conflicts_with = "person")]
+        agent: Option<String>,
+        /// Hold only the records about this person, as actions named them in `context.data_subject`.
+        #[arg(long)]
+        person: Option<String>,
+        /// Hold only records from this log time on: 7d (ago), 2026-01-31, 2026-01-31T09:00, yesterday.
+        #[arg(long, alias = "since", value_name = "TIME", allow_hyphen_values = true)]
+        from: Option<Moment>,
+        /// Hold only records before this log time, in the same formats.
+        #[arg(long, alias = "until", value_name = "TIME", allow_hyphen_values = true)]
+        to: Option<Moment>,
+        /// Reason for the hold, for the record. It is stored unencrypted, so name no person in it.
+        #[arg(long, default_value = "")]
+        reason: String,
+        /// Name of the person who sets the hold, for the record; stored unencrypted.
+        #[arg(long, default_value = "", value_name = "NAME")]
+        by: String,
+        #[command(flatten)]
+        endpoint: EndpointArgs,
+    },
     /// Lift a legal hold: records past their retention time expire at once.
     #[command(after_help = "Example:\n  nethical audit legal-hold lift 17 --by counsel")]
-    Lift(LiftArgs),
+    Lift {
+        /// Id of the legal hold.
+        #[arg(value_name = "ID")]
+        id: u64,
+        /// Name of the person who lifts the hold, for the record; stored unencrypted.
+        #[arg(long, default_value = "", value_name = "NAME")]
+        by: String,
+        #[command(flatten)]
+        endpoint: EndpointArgs,
+    },
     /// List legal holds, newest first, or show one.
     #[command(after_help = "Examples:\n  nethical audit legal-hold list\n  nethical audit legal-hold list 17 -o json")]
-    List(ListArgs),
-}
-
-#[derive(Debug, Args)]
-pub struct SetArgs {
-    /// Tenant whose records are held.
-    #[arg(long)]
-    pub tenant: String,
-    /// Hold only the records of this agent.
-    #[arg(long, conflicts_with = "person")]
-    pub agent: Option<String>,
-    /// Hold only the records about this person, as actions named them in `context.data_subject`.
-    #[arg(long)]
-    pub person: Option<String>,
-    /// Hold only records from this log time on: 7d (ago), 2026-01-31, 2026-01-31T09:00, yesterday.
-    #[arg(long, alias = "since", value_name = "TIME", allow_hyphen_values = true)]
-    pub from: Option<Moment>,
-    /// Hold only records before this log time, in the same formats.
-    #[arg(long, alias = "until", value_name = "TIME", allow_hyphen_values = true)]
-    pub to: Option<Moment>,
-    /// Reason for the hold, for the record. It is stored unencrypted, so name no person in it.
-    #[arg(long, default_value = "")]
-    pub reason: String,
-    /// Name of the person who sets the hold, for the record; stored unencrypted.
-    #[arg(long, default_value = "", value_name = "NAME")]
-    pub by: String,
-    #[command(flatten)]
-    pub endpoint: EndpointArgs,
-}
-
-#[derive(Debug, Args)]
-pub struct LiftArgs {
-    /// Id of the legal hold.
-    #[arg(value_name = "ID")]
-    pub id: u64,
-    /// Name of the person who lifts the hold, for the record; stored unencrypted.
-    #[arg(long, default_value = "", value_name = "NAME")]
-    pub by: String,
-    #[command(flatten)]
-    pub endpoint: EndpointArgs,
-}
-
-#[derive(Debug, Args)]
-pub struct ListArgs {
-    /// Show only this legal hold.
-    #[arg(value_name = "ID")]
-    pub id: Option<u64>,
-    /// List only the legal holds of this tenant.
-    #[arg(long, conflicts_with = "id")]
-    pub tenant: Option<String>,
-    #[command(flatten)]
-    pub endpoint: EndpointArgs,
+    List {
+        /// Show only this legal hold.
+        #[arg(value_name = "ID")]
+        id: Option<u64>,
+        /// List only the legal holds of this tenant.
+        #[arg(long, conflicts_with = "id")]
+        tenant: Option<String>,
+        #[command(flatten)]
+        endpoint: EndpointArgs,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -95,32 +86,26 @@ pub struct RetentionArgs {
 /// Runs `audit legal-hold`.
 pub async fn run(command: LegalHoldCommand, format: Format) -> anyhow::Result<()> {
     match command {
-        LegalHoldCommand::Set(args) => set(args, format).await,
-        LegalHoldCommand::Lift(args) => {
-            let body = LiftLegalHoldRequest { by: args.by };
-            report(&args.endpoint.call(LiftLegalHold { id: args.id, body }).await?, format)
+        LegalHoldCommand::Set { tenant, agent, person, from, to, reason, by, endpoint } => {
+            let [from, to] = [from, to].map(|time| time.map(|time| rfc3339(time.at_ns)));
+            let body = LegalHoldRequest { tenant, agent, person, from, to, reason, by };
+            report(&endpoint.call(SetLegalHold { body }).await?, format)
         }
-        LegalHoldCommand::List(args) => list(args, format).await,
+        LegalHoldCommand::Lift { id, by, endpoint } => {
+            report(&endpoint.call(LiftLegalHold { id, body: LiftLegalHoldRequest { by } }).await?, format)
+        }
+        LegalHoldCommand::List { id, tenant, endpoint } => {
+            let client = endpoint.connect()?;
+            let found = match id {
+                Some(id) => vec![client.call(GetLegalHold { id }).await?],
+                None => client.call(ListLegalHolds { query: TenantQuery { tenant: tenant.clone() } }).await?,
+            };
+            if found.is_empty() {
+                client.require_tenant(tenant.as_deref()).await?;
+            }
+            format.print(&found, || print(&found))
+        }
     }
-}
-
-async fn set(args: SetArgs, format: Format) -> anyhow::Result<()> {
-    let SetArgs { tenant, agent, person, from, to, reason, by, endpoint } = args;
-    let [from, to] = [from, to].map(|time| time.map(|time| rfc3339(time.at_ns)));
-    let body = LegalHoldRequest { tenant, agent, person, from, to, reason, by };
-    report(&endpoint.call(SetLegalHold { body }).await?, format)
-}
-
-async fn list(args: ListArgs, format: Format) -> anyhow::Result<()> {
-    let client = args.endpoint.connect()?;
-    let found = match args.id {
-        Some(id) => vec![client.call(GetLegalHold { id }).await?],
-        None => client.call(ListLegalHolds { query: TenantQuery { tenant: args.tenant.clone() } }).await?,
-    };
-    if found.is_empty() {
-        client.require_tenant(args.tenant.as_deref()).await?;
-    }
-    format.print(&found, || print(&found))
 }
 
 /// Runs `audit retention`.
@@ -151,8 +136,8 @@ fn report(view: &LegalHoldView, format: Format) -> anyhow::Result<()> {
 
 fn print(found: &[LegalHoldView]) -> anyhow::Result<()> {
     let rows = found.iter().map(|view| {
-        let subject = view.subject.iter().map(|subject| subject.chars().take(16).collect::<String>());
-        let scope = [view.scope.clone()].into_iter().chain(subject).collect::<Vec<_>>().join(" ");
+        let subject = view.subject.as_ref().map(|subject| format!(" {subject:.16}"));
+        let scope = format!("{}{}", view.scope, subject.unwrap_or_default());
         row![view.id, view.tenant, scope, range(view), said(view.set_at_ns, &view.set_by), state(view), view.reason]
     });
     output::print_rows(

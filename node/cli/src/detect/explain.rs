@@ -11,7 +11,6 @@ use nethical_governance::detect::{DETECTORS_VERSION, Detectors, Span, label, nam
 use nethical_governance::text::normalise::{Form, Normalised};
 use nethical_protocol::limits::BODY_BYTES_MAX;
 
-use super::ExplainArgs;
 use crate::output::{self, Exit, Format, stop};
 
 /// Maximum number of characters of a finding that a table shows.
@@ -53,8 +52,8 @@ struct Taken {
 }
 
 /// Explains the findings in a text.
-pub fn run(args: &ExplainArgs, format: Format) -> anyhow::Result<()> {
-    let text = if args.text == "-" { read_input()? } else { args.text.clone() };
+pub fn run(text: String, format: Format) -> anyhow::Result<()> {
+    let text = if text == "-" { read_input()? } else { text };
     let report = report_of(&text);
     format.print(&report, || print(&report))
 }

@@ -2,6 +2,7 @@
 //! or on the built-in examples.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
@@ -11,7 +12,6 @@ use nethical_governance::detect::score::{Labelled, Score, Tally};
 use nethical_governance::detect::{DETECTORS_VERSION, Detectors, injection};
 use nethical_protocol::fields::malformed;
 
-use super::ScoreArgs;
 use crate::files::read_within;
 use crate::output::{self, Exit, Format, stop};
 
@@ -85,8 +85,8 @@ impl Ratios {
 }
 
 /// Measures on a file, or on the built-in examples.
-pub fn run(args: &ScoreArgs, format: Format) -> anyhow::Result<()> {
-    let report = match &args.file {
+pub fn run(file: Option<&Path>, format: Format) -> anyhow::Result<()> {
+    let report = match file {
         Some(file) => {
             let text = read_within(file, FILE_BYTES_MAX)?;
             report_of(&text).map_err(|problems| refusal(&file.display().to_string(), &problems))?

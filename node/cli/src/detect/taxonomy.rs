@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 use serde::Serialize;
 
 use nethical_governance::detect::taxonomy::{DIMENSIONS, Taxonomy};
@@ -18,14 +18,11 @@ pub enum TaxonomyCommand {
     #[command(after_help = "Scores are weighted, in thousandths, for a finding of full severity.\n\n\
         Exits with 1 if the file has errors, or covers less than its alert threshold.\n\n\
         Examples:\n  nethical policy taxonomy report\n  nethical policy taxonomy report --file taxonomy.json -o json")]
-    Report(ReportArgs),
-}
-
-#[derive(Debug, Args)]
-pub struct ReportArgs {
-    /// File of the taxonomy; the built-in one if omitted.
-    #[arg(long, value_name = "FILE")]
-    pub file: Option<PathBuf>,
+    Report {
+        /// File of the taxonomy; the built-in one if omitted.
+        #[arg(long, value_name = "FILE")]
+        file: Option<PathBuf>,
+    },
 }
 
 /// The output of `-o json`. All numbers except `types_mapped` and `types_known` are thousandths.
@@ -54,8 +51,8 @@ struct Row {
 
 /// Runs the command.
 pub fn run(command: TaxonomyCommand, format: Format) -> anyhow::Result<()> {
-    let TaxonomyCommand::Report(args) = command;
-    let taxonomy = args.file.as_deref().map_or_else(|| Ok(Taxonomy::default()), read)?;
+    let TaxonomyCommand::Report { file } = command;
+    let taxonomy = file.as_deref().map_or_else(|| Ok(Taxonomy::default()), read)?;
     let report = report_of(&taxonomy);
     format.print(&report, || print(&report))?;
     if report.coverage < report.coverage_alert {

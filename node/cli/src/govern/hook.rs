@@ -29,7 +29,13 @@ pub enum HookCommand {
     Install(InstallArgs),
     /// Remove the hook from the settings of a coding agent.
     #[command(after_help = "Example:\n  nethical hook uninstall claude-code")]
-    Uninstall(UninstallArgs),
+    Uninstall {
+        /// The coding agent.
+        #[arg(value_enum, value_name = "CODER")]
+        coder: Coder,
+        #[command(flatten)]
+        place: PlaceArgs,
+    },
     /// Send a command through the hook, and show the answer that the agent would get.
     #[command(
         after_help = "The command does not run. The decision is real: it is recorded, and counts for limits.\n\n\
@@ -59,15 +65,6 @@ pub struct InstallArgs {
     pub place: PlaceArgs,
     #[command(flatten)]
     pub endpoint: EndpointArgs,
-}
-
-#[derive(Debug, Args)]
-pub struct UninstallArgs {
-    /// The coding agent.
-    #[arg(value_enum, value_name = "CODER")]
-    pub coder: Coder,
-    #[command(flatten)]
-    pub place: PlaceArgs,
 }
 
 #[derive(Debug, Args)]
@@ -132,7 +129,7 @@ pub async fn run(command: HookCommand, format: Format) -> anyhow::Result<()> {
             let hook = Hook { url: url(&args)?, is_headless: args.headless, key_variable };
             change(args.coder, &args.place, Some(&hook), format)
         }
-        HookCommand::Uninstall(args) => change(args.coder, &args.place, None, format),
+        HookCommand::Uninstall { coder, place } => change(coder, &place, None, format),
         HookCommand::Test(args) => test(&args, format).await,
     }
 }

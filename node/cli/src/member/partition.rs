@@ -21,7 +21,14 @@ pub enum PartitionCommand {
     List(EndpointArgs),
     /// Show the partition that decides about an agent.
     #[command(after_help = "Example:\n  nethical cluster partition where airline booking-bot")]
-    Where(WhereArgs),
+    Where {
+        /// Tenant of the agent.
+        tenant: String,
+        /// Name of the agent.
+        agent: String,
+        #[command(flatten)]
+        endpoint: EndpointArgs,
+    },
     /// Move a replica of a partition to another node.
     #[command(
         after_help = "The new node first gets all data, then the vote. Nobody waits meanwhile. Balancing leaves the \
@@ -31,7 +38,21 @@ pub enum PartitionCommand {
         Examples:\n  nethical cluster partition move 7 --to 4 --dry-run\n  \
         nethical cluster partition move 7 --to 4 --from 2 --wait"
     )]
-    Move(MoveArgs),
+    Move {
+        #[command(flatten)]
+        group: PartitionArgs,
+        /// Id of the node that gets the replica.
+        #[arg(long, value_name = "ID")]
+        to: u64,
+        /// Id of the node that loses its replica; the cluster chooses if omitted.
+        #[arg(long, value_name = "ID")]
+        from: Option<u64>,
+        /// Wait until it is done, for at most an hour or for --wait=TIME. The cluster continues after
+        /// that.
+        #[arg(long, value_name = "TIME", num_args = 0..=1, require_equals = true, default_missing_value = "1h",
+        value_parser = when::seconds, conflicts_with = "dry_run")]
+        wait: Option<u64>,
+    },
     /// End a move that is not complete. The partition stays where it votes now.
     #[command(after_help = "Balancing would begin some moves again, so it leaves the partition alone until \
         `nethical cluster partition release`.\n\n\
@@ -41,16 +62,6 @@ pub enum PartitionCommand {
     /// Return a partition that was moved by hand to automatic balancing.
     #[command(after_help = "Example:\n  nethical cluster partition release 7")]
     Release(PartitionArgs),
-}
-
-#[derive(Debug, Args)]
-pub struct WhereArgs {
-    /// Tenant of the agent.
-    pub tenant: String,
-    /// Name of the agent.
-    pub agent: String,
-    #[command(flatten)]
-    pub endpoint: EndpointArgs,
 }
 
 #[derive(Debug, Args)]
@@ -65,39 +76,22 @@ pub struct PartitionArgs {
     pub endpoint: EndpointArgs,
 }
 
-#[derive(Debug, Args)]
-pub struct MoveArgs {
-    #[command(flatten)]
-    pub group: PartitionArgs,
-    /// Id of the node that gets the replica.
-    #[arg(long, value_name = "ID")]
-    pub to: u64,
-    /// Id of the node that loses its replica; the cluster chooses if omitted.
-    #[arg(long, value_name = "ID")]
-    pub from: Option<u64>,
-    /// Wait until it is done, for at most an hour or for --wait=TIME. The cluster continues after
-    /// that.
-    #[arg(long, value_name = "TIME", num_args = 0..=1, require_equals = true, default_missing_value = "1h",
-        value_parser = when::seconds, conflicts_with = "dry_run")]
-    pub wait: Option<u64>,
-}
-
 /// Runs the command.
 pub async fn run(command: PartitionCommand, format: Format) -> anyhow::Result<()> {
     match command {
         PartitionCommand::List(endpoint) => list(&endpoint, PartitionQuery::default(), format).await,
-        PartitionCommand::Where(WhereArgs { tenant, agent, endpoint }) => {
+        PartitionCommand::Where { tenant, agent, endpoint } => {
             list(&endpoint, PartitionQuery { tenant: Some(tenant), agent: Some(agent) }, format).await
         }
-        PartitionCommand::Move(MoveArgs { group, to, from, wait }) => {
+        PartitionCommand::Move { group, to, from, wait } => {
             let body = MoveRequest { to: NodeId(to), from: from.map(NodeId), dry_run: group.dry_run };
-            order(&group, |group, _| MovePartition { partition: group, body }, wait, format).await
+            order(&group, |partition, _| MovePartition { partition, body }, wait, format).await
         }
         PartitionCommand::Cancel(args) => {
-            order(&args, |group, body| CancelMove { partition: group, body }, None, format).await
+            order(&args, |partition, body| CancelMove { partition, body }, None, format).await
         }
         PartitionCommand::Release(args) => {
-            order(&args, |group, body| ReleasePartition { partition: group, body }, None, format).await
+            order(&args, |partition, body| ReleasePartition { partition, body }, None, format).await
         }
     }
 }
