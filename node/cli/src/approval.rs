@@ -1,6 +1,6 @@
 //! `nethical approval`: lists, approves and denies escalated actions.
 
-use clap::{Args, Subcommand, ValueEnum};
+use clap::{Args, Subcommand};
 
 use nethical_protocol::api::{
     ApprovalQuery, ApprovalView, ApproveAction, ApproveRequest, DenyAction, DenyRequest, GetApproval, ListApprovals,
@@ -23,7 +23,12 @@ pub enum ApprovalCommand {
     List(ListArgs),
     /// Show an approval with its exact action.
     #[command(after_help = "Example:\n  nethical approval show 3.1.42")]
-    Show(ShowArgs),
+    Show {
+        /// Id of the approval, which is the id of the decision that escalated.
+        id: DecisionId,
+        #[command(flatten)]
+        endpoint: EndpointArgs,
+    },
     /// Approve an action: the agent may do exactly this action once, before the approval expires.
     #[command(after_help = "The agent must then submit the same action again and name the approval.\n\n\
         With --any or --for-session, the approval also covers similar actions. The agent need not name it for them. \
@@ -32,41 +37,39 @@ pub enum ApprovalCommand {
         Examples:\n  nethical approval approve 3.1.42 --approver ann --reason 'agreed with the customer'\n  \
         nethical approval approve 3.1.42 --approver ann --any message --uses 10\n  \
         nethical approval approve 3.1.42 --approver ann --for-session --uses 10 --ttl 1h")]
-    Approve(ApproveArgs),
+    Approve {
+        #[command(flatten)]
+        answer: AnswerArgs,
+        /// Number of actions that the approval may let through.
+        #[arg(long, value_name = "N", default_value_t = 1,
+        value_parser = clap::value_parser!(u32).range(1..=i64::from(APPROVAL_USES_MAX)))]
+        uses: u32,
+        /// Time from now until the approval expires, such as 1h; by default it keeps its time.
+        #[arg(long, value_parser = when::seconds_within(1, APPROVAL_TTL_S_MAX))]
+        ttl: Option<u64>,
+        /// Also cover all other calls of this tool by the agent in its session, with any arguments.
+        #[arg(long, conflicts_with = "any")]
+        for_session: bool,
+        /// Also cover the same call with any other value of this argument; may be repeated.
+        #[arg(long, value_name = "ARG")]
+        any: Vec<String>,
+    },
     /// Deny an action.
     #[command(after_help = "Example:\n  nethical approval deny 3.1.42 --approver ann --reason 'unknown payee'")]
-    Deny(WordArgs),
+    Deny(AnswerArgs),
 }
 
 #[derive(Debug, Args)]
 pub struct ListArgs {
     /// Only approvals in this state.
-    #[arg(long, value_enum, default_value_t = StateArg::Pending)]
-    pub state: StateArg,
+    #[arg(long, default_value = "pending", value_parser = ["pending", "approved", "denied", "expired", "used", "any"])]
+    pub state: String,
     #[command(flatten)]
     pub page: PageArgs,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum StateArg {
-    Pending,
-    Approved,
-    Denied,
-    Expired,
-    Used,
-    Any,
-}
-
 #[derive(Debug, Args)]
-pub struct ShowArgs {
-    /// Id of the approval, which is the id of the decision that escalated.
-    pub id: DecisionId,
-    #[command(flatten)]
-    pub endpoint: EndpointArgs,
-}
-
-#[derive(Debug, Args)]
-pub struct WordArgs {
+pub struct AnswerArgs {
     /// Id of the approval, which is the id of the decision that escalated.
     pub id: DecisionId,
     /// Name of the person who decides; stored encrypted in the audit trail.
@@ -79,31 +82,12 @@ pub struct WordArgs {
     pub endpoint: EndpointArgs,
 }
 
-#[derive(Debug, Args)]
-pub struct ApproveArgs {
-    #[command(flatten)]
-    pub word: WordArgs,
-    /// Number of actions that the approval may let through.
-    #[arg(long, value_name = "N", default_value_t = 1,
-        value_parser = clap::value_parser!(u32).range(1..=i64::from(APPROVAL_USES_MAX)))]
-    pub uses: u32,
-    /// Time from now until the approval expires, such as 1h; by default it keeps its time.
-    #[arg(long, value_parser = when::seconds_within(1, APPROVAL_TTL_S_MAX))]
-    pub ttl: Option<u64>,
-    /// Also cover all other calls of this tool by the agent in its session, with any arguments.
-    #[arg(long, conflicts_with = "any")]
-    pub for_session: bool,
-    /// Also cover the same call with any other value of this argument; may be repeated.
-    #[arg(long, value_name = "ARG")]
-    pub any: Vec<String>,
-}
-
 /// Runs the command.
 pub async fn run(command: ApprovalCommand, format: Format) -> anyhow::Result<()> {
     match command {
         ApprovalCommand::List(args) => list(args, format).await,
-        ApprovalCommand::Show(args) => show(&args.endpoint.call(GetApproval { decision_id: args.id }).await?, format),
-        ApprovalCommand::Approve(ApproveArgs { word: args, uses, ttl, for_session, any }) => {
+        ApprovalCommand::Show { id, endpoint } => show(&endpoint.call(GetApproval { decision_id: id }).await?, format),
+        ApprovalCommand::Approve { answer: args, uses, ttl, for_session, any } => {
             let reach = Reach { uses, ttl_s: ttl.unwrap_or(0), for_session, any };
             let body = ApproveRequest { approver: args.approver, reason: args.reason, reach };
             report(&args.endpoint.call(ApproveAction { decision_id: args.id, body }).await?, "approved", format)
@@ -116,7 +100,7 @@ pub async fn run(command: ApprovalCommand, format: Format) -> anyhow::Result<()>
 }
 
 async fn list(args: ListArgs, format: Format) -> anyhow::Result<()> {
-    let state = (args.state != StateArg::Any).then(|| format!("{:?}", args.state).to_lowercase());
+    let state = Some(args.state).filter(|state| state != "any");
     let PageArgs { tenant, cursor, limit, endpoint } = args.page;
     let query = ApprovalQuery { tenant, state, cursor, limit: Some(limit as usize) };
     let found = endpoint.call(ListApprovals { query }).await?;

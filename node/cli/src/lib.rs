@@ -1,5 +1,7 @@
 //! Commands that are clients of a cluster. A change here does not compile the cluster again.
 
+use std::str::FromStr;
+
 use clap::Subcommand;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 
@@ -114,7 +116,8 @@ pub enum AuthCommand {
     #[command(name = "whoami", after_help = "Example:\n  nethical auth whoami")]
     WhoAmI(connect::endpoint::EndpointArgs),
     /// Forget the token of `nethical login`, and give it back to its issuer.
-    Logout(login::LogoutArgs),
+    #[command(after_help = "Example:\n  nethical auth logout")]
+    Logout(connect::endpoint::EndpointArgs),
 }
 
 impl Command {
@@ -169,4 +172,12 @@ fn one_of<T: Copy + Send + Sync + 'static, const N: usize>(
     PossibleValuesParser::new(values.map(word)).map(move |typed: String| {
         values.into_iter().find(|value| word(*value) == typed).expect("clap accepts only these words")
     })
+}
+
+/// Parses a decimal number with up to `places` digits on each side of the point, without a float.
+/// Returns it in units of its last place: `0.5` with three places is 500.
+fn fixed_point<T: FromStr>(text: &str, places: usize) -> Option<T> {
+    let (whole, fraction) = text.split_once('.').unwrap_or((text, "0"));
+    let is_digits = |part: &str| (1..=places).contains(&part.len()) && part.bytes().all(|byte| byte.is_ascii_digit());
+    format!("{whole}{fraction:0<places$}").parse().ok().filter(|_| is_digits(whole) && is_digits(fraction))
 }

@@ -1,5 +1,6 @@
 //! `nethical limit`: sets, lists and removes limits, and shows what is left of them.
 
+use clap::builder::TypedValueParser;
 use clap::{Args, Subcommand, ValueEnum};
 
 use nethical_protocol::action::money;
@@ -43,10 +44,27 @@ pub enum LimitCommand {
         it shows those of the agent's last action.\n\n\
         Exits with 10 if a partition did not answer. What it holds is neither used nor left.\n\n\
         Example:\n  nethical limit usage airline gpt-4o-airline-00")]
-    Usage(UsageArgs),
+    Usage {
+        /// Tenant of the agent.
+        tenant: String,
+        /// Agent whose usage is shown.
+        agent: String,
+        /// Person behind the agent, for limits that count by person.
+        #[arg(long, default_value = "")]
+        user: String,
+        #[command(flatten)]
+        endpoint: EndpointArgs,
+    },
     /// Remove a limit and its counters.
     #[command(after_help = "Example:\n  nethical limit remove airline per-agent")]
-    Remove(RemoveArgs),
+    Remove {
+        /// Tenant of the limit.
+        tenant: String,
+        /// Id of the limit.
+        id: String,
+        #[command(flatten)]
+        endpoint: EndpointArgs,
+    },
     /// Report the actual usage of an action that reserved costs.
     Settle(Box<settle::SettleArgs>),
 }
@@ -114,8 +132,8 @@ pub struct KindArgs {
     #[arg(long, value_name = "N")]
     pub rate: Option<String>,
     /// Allow the request rate of this plan.
-    #[arg(long, value_enum)]
-    pub plan: Option<PlanArg>,
+    #[arg(long, value_parser = one_of(PLANS, |(name, _)| name).map(|(_, kind)| kind))]
+    pub plan: Option<LimitKind>,
     /// Allow this many units per calendar window.
     #[arg(long, value_name = "N")]
     pub budget: Option<String>,
@@ -128,12 +146,6 @@ pub struct KindArgs {
     /// Allow this many live reservations at once.
     #[arg(long, value_name = "N")]
     pub concurrency: Option<u64>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum PlanArg {
-    Standard,
-    Premium,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -164,29 +176,6 @@ impl WindowArg {
             None => when::seconds(text).map(Self::Seconds).map_err(|why| format!("{why}; or day, week or month")),
         }
     }
-}
-
-#[derive(Debug, Args)]
-pub struct UsageArgs {
-    /// Tenant of the agent.
-    pub tenant: String,
-    /// Agent whose usage is shown.
-    pub agent: String,
-    /// Person behind the agent, for limits that count by person.
-    #[arg(long, default_value = "")]
-    pub user: String,
-    #[command(flatten)]
-    pub endpoint: EndpointArgs,
-}
-
-#[derive(Debug, Args)]
-pub struct RemoveArgs {
-    /// Tenant of the limit.
-    pub tenant: String,
-    /// Id of the limit.
-    pub id: String,
-    #[command(flatten)]
-    pub endpoint: EndpointArgs,
 }
 
 impl SetArgs {
@@ -225,7 +214,7 @@ impl SetArgs {
                 let (amount, burst) = (self.amount(rate)?, self.amount(self.burst.as_ref().unwrap_or(rate))?);
                 LimitKind::Rate { amount, period_s, burst }
             }
-            KindArgs { plan: Some(plan), .. } => PLANS[*plan as usize].1,
+            KindArgs { plan: Some(plan), .. } => *plan,
             KindArgs { rolling: Some(cap), .. } => LimitKind::Rolling { cap: self.amount(cap)?, window_s },
             KindArgs { lifetime: Some(cap), .. } => LimitKind::Lifetime { cap: self.amount(cap)? },
             KindArgs { concurrency: Some(cap), .. } => LimitKind::Concurrency { cap: *cap },
@@ -237,17 +226,9 @@ impl SetArgs {
 }
 
 impl KeyArg {
+    /// Returns the part of the same name. The cluster is no part of a key.
     fn part(self) -> Option<KeyPart> {
-        Some(match self {
-            KeyArg::Cluster => return None,
-            KeyArg::Tenant => KeyPart::Tenant,
-            KeyArg::Cohort => KeyPart::Cohort,
-            KeyArg::Agent => KeyPart::Agent,
-            KeyArg::Session => KeyPart::Session,
-            KeyArg::Tool => KeyPart::Tool,
-            KeyArg::Region => KeyPart::Region,
-            KeyArg::User => KeyPart::User,
-        })
+        KeyPart::from_word(self.to_possible_value()?.get_name())
     }
 }
 
@@ -258,7 +239,7 @@ pub async fn run(command: LimitCommand, format: Format) -> anyhow::Result<()> {
             let ack = args.endpoint.call(PutLimit { body: LimitRequest::from(&args.spec()?) }).await?;
             report(&ack, &format!("limit {}/{}", args.tenant, args.id), format)
         }
-        LimitCommand::Remove(RemoveArgs { tenant, id, endpoint }) => {
+        LimitCommand::Remove { tenant, id, endpoint } => {
             let what = format!("removal of limit {tenant}/{id}");
             report(&endpoint.call(RemoveLimit { tenant, id }).await?, &what, format)
         }
@@ -271,7 +252,7 @@ pub async fn run(command: LimitCommand, format: Format) -> anyhow::Result<()> {
             }
             print_limits(&limits, format)
         }
-        LimitCommand::Usage(UsageArgs { tenant, agent, user, endpoint }) => {
+        LimitCommand::Usage { tenant, agent, user, endpoint } => {
             let usage = endpoint.call(GetLimitUsage { query: UsageQuery { tenant, agent, user } }).await?;
             print_usage(&usage, format)?;
             require_all(&usage)

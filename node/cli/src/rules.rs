@@ -9,7 +9,7 @@ use nethical_protocol::api::{ListQuarantineRules, PutQuarantineRules};
 use nethical_protocol::settings::quarantine::{HoldEffect, QuarantineRule, QuarantineSpec, QuarantineWhen};
 
 use crate::connect::endpoint::EndpointArgs;
-use crate::output::{self, Format, report};
+use crate::output::{Format, report};
 use crate::{one_of, when};
 
 pub const HELP: &str = "The rules replace the tenant's earlier ones. Without any rule, automatic quarantine ends.\n\n\
@@ -32,11 +32,11 @@ pub struct PutRulesArgs {
     pub elevated: Vec<u16>,
     /// Quarantine after COUNT violations of at least this severity (250 to 1000) within this time,
     /// such as 5:500:60s.
-    #[arg(long, value_name = "COUNT:SEVERITY:TIME")]
-    pub violations: Vec<Violations>,
+    #[arg(long, value_name = "COUNT:SEVERITY:TIME", value_parser = violations)]
+    pub violations: Vec<QuarantineWhen>,
     /// Quarantine after a finding of this detector with at least this severity (1 to 1000).
-    #[arg(long, value_name = "DETECTOR:SEVERITY")]
-    pub finding: Vec<Finding>,
+    #[arg(long, value_name = "DETECTOR:SEVERITY", value_parser = finding)]
+    pub finding: Vec<QuarantineWhen>,
     /// Effect on the agent's actions.
     #[arg(long, default_value = "block", value_parser = one_of(HoldEffect::ALL, HoldEffect::as_str))]
     pub effect: HoldEffect,
@@ -47,29 +47,19 @@ pub struct PutRulesArgs {
     pub endpoint: EndpointArgs,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Violations(u8, u16, u64);
-
-impl FromStr for Violations {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let parts: Vec<&str> = text.split(':').collect();
-        let [count, severity, within_s] = parts[..] else { return Err("write COUNT:SEVERITY:TIME".to_owned()) };
-        Ok(Self(number(count)?, number(severity)?, when::seconds(within_s)?))
-    }
+fn violations(text: &str) -> Result<QuarantineWhen, String> {
+    let parts: Vec<&str> = text.split(':').collect();
+    let [count, severity, within] = parts[..] else { return Err("write COUNT:SEVERITY:TIME".to_owned()) };
+    Ok(QuarantineWhen::Violations {
+        count: number(count)?,
+        severity: number(severity)?,
+        within_s: when::seconds(within)?,
+    })
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Finding(String, u16);
-
-impl FromStr for Finding {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let (name, severity) = text.split_once(':').ok_or("write DETECTOR:SEVERITY")?;
-        Ok(Self(name.to_owned(), number(severity)?))
-    }
+fn finding(text: &str) -> Result<QuarantineWhen, String> {
+    let (name, severity) = text.split_once(':').ok_or("write DETECTOR:SEVERITY")?;
+    Ok(QuarantineWhen::Finding { finding: name.to_owned(), severity: number(severity)? })
 }
 
 fn number<T: FromStr>(text: &str) -> Result<T, String> {
@@ -78,44 +68,33 @@ fn number<T: FromStr>(text: &str) -> Result<T, String> {
 
 /// Sets the rules of a tenant or of the cluster.
 pub async fn put(args: PutRulesArgs, format: Format) -> anyhow::Result<()> {
-    let spec = spec_of(&args);
+    let elevated = args.elevated.into_iter().map(|actions| QuarantineWhen::Elevated { actions });
+    let rule = |when| QuarantineRule { when, effect: args.effect, ttl_s: args.ttl_s };
+    let rules = args.finding.into_iter().chain(args.violations).chain(elevated).map(rule).collect();
+    let spec = QuarantineSpec { tenant: args.tenant.unwrap_or_default(), rules };
     let whose = if args.cluster { "all tenants".to_owned() } else { format!("tenant {}", spec.tenant) };
     let what = format!("{} rules of {whose}", spec.rules.len());
     report(&args.endpoint.call(PutQuarantineRules { body: spec }).await?, &what, format)
 }
 
-fn spec_of(args: &PutRulesArgs) -> QuarantineSpec {
-    let elevated = args.elevated.iter().map(|actions| QuarantineWhen::Elevated { actions: *actions });
-    let violations = args.violations.iter().map(|Violations(count, severity, within_s)| QuarantineWhen::Violations {
-        count: *count,
-        severity: *severity,
-        within_s: *within_s,
-    });
-    let finding = args
-        .finding
-        .iter()
-        .map(|Finding(name, severity)| QuarantineWhen::Finding { finding: name.clone(), severity: *severity });
-    let rule = |when| QuarantineRule { when, effect: args.effect, ttl_s: args.ttl_s };
-    let rules = finding.chain(violations).chain(elevated).map(rule).collect();
-    QuarantineSpec { tenant: args.tenant.clone().unwrap_or_default(), rules }
-}
-
 /// Lists the rules of all tenants and of the cluster.
 pub async fn list(endpoint: EndpointArgs, format: Format) -> anyhow::Result<()> {
     let sets = endpoint.call(ListQuarantineRules {}).await?;
-    if format == Format::Json {
-        return output::print_json(&sets);
-    }
-    let mut table = output::table(&["TENANT", "RULE", "WHEN", "EFFECT", "TTL"]);
+    let mut rows = Vec::new();
     for set in &sets {
         let tenant = if set.tenant.is_empty() { "(all)" } else { &set.tenant };
         for (place, rule) in (1..).zip(&set.rules) {
             let effect = rule.effect.as_str();
             let ttl = if rule.ttl_s == 0 { "never".to_owned() } else { format!("{} s", rule.ttl_s) };
-            table.add_row(row![tenant, place, words(&rule.when), effect, ttl]);
+            rows.push(row![tenant, place, words(&rule.when), effect, ttl]);
         }
     }
-    output::print_table(&table, "no rules; agents are quarantined by operators only")
+    format.list(
+        &sets,
+        &["TENANT", "RULE", "WHEN", "EFFECT", "TTL"],
+        rows,
+        "no rules; agents are quarantined by operators only",
+    )
 }
 
 fn words(when: &QuarantineWhen) -> String {
@@ -134,12 +113,16 @@ mod tests {
 
     #[test]
     fn thresholds_are_read_or_refused() {
-        assert_eq!("5:500:60".parse(), Ok(Violations(5, 500, 60)));
-        assert_eq!("5:500:1m".parse(), Ok(Violations(5, 500, 60)));
-        assert_eq!("exfiltration:500".parse(), Ok(Finding("exfiltration".into(), 500)));
+        let five = Ok(QuarantineWhen::Violations { count: 5, severity: 500, within_s: 60 });
+        assert_eq!(violations("5:500:60"), five);
+        assert_eq!(violations("5:500:1m"), five);
+        assert_eq!(
+            finding("exfiltration:500"),
+            Ok(QuarantineWhen::Finding { finding: "exfiltration".into(), severity: 500 })
+        );
         for bad in ["", "5", "5:500", "5:500:60:1", "300:500:60", "a:b:c"] {
-            assert!(bad.parse::<Violations>().is_err(), "{bad}");
+            assert!(violations(bad).is_err(), "{bad}");
         }
-        assert!("exfiltration".parse::<Finding>().is_err() && "x:70000".parse::<Finding>().is_err());
+        assert!(finding("exfiltration").is_err() && finding("x:70000").is_err());
     }
 }

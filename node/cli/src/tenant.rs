@@ -1,13 +1,13 @@
 //! `nethical tenant`: creates, lists and deletes tenants. [`super::rules`] manages the rules for
 //! automatic quarantine.
 
-use clap::{Args, Subcommand, ValueEnum};
+use clap::{Args, Subcommand};
 
 use nethical_protocol::api::{DeleteTenant, DeleteTenantRequest, ListTenants, PutTenant};
 use nethical_protocol::control::{Placement, Redaction, TenantSpec};
 use nethical_protocol::settings::model::ModelBlending;
 use nethical_protocol::settings::privacy::PrivacyMode;
-use nethical_protocol::settings::retention::{Age, RetentionClass, RetentionSpec};
+use nethical_protocol::settings::retention::{Age, RetentionSpec};
 use nethical_protocol::settings::sla::SlaTargets;
 use nethical_protocol::settings::tiers::TierAges;
 
@@ -49,7 +49,21 @@ pub enum TenantCommand {
             shows the progress. The name is never given again.\n\n\
             Example:\n  nethical tenant delete airline --reason 'contract ended'"
     )]
-    Delete(DeleteArgs),
+    Delete {
+        /// Name of the tenant.
+        tenant: String,
+        /// Delete it without asking for the name again.
+        #[arg(long)]
+        yes: bool,
+        /// Reason, for the record. It is stored unencrypted, so name no person in it.
+        #[arg(long, default_value = "")]
+        reason: String,
+        /// Time to wait until every key of its records is destroyed, such as 60 or 2m.
+        #[arg(long, value_name = "TIME", default_value = "60", value_parser = when::seconds)]
+        wait: u64,
+        #[command(flatten)]
+        endpoint: EndpointArgs,
+    },
     /// List all tenants.
     #[command(after_help = "Example:\n  nethical tenant list -o json")]
     List(EndpointArgs),
@@ -89,8 +103,8 @@ pub struct PutArgs {
     #[arg(long, value_parser = retention, value_name = "CLASS=AGE,…")]
     pub retention: Option<RetentionSpec>,
     /// Index the words of bodies, so that `audit query --text` finds entries by them.
-    #[arg(long, value_enum, value_name = "SETTING")]
-    pub text_search: Option<SwitchArg>,
+    #[arg(long, value_parser = one_of([false, true], |is_on| if is_on { "on" } else { "off" }), value_name = "SETTING")]
+    pub text_search: Option<bool>,
     /// Maximum age of records in a tier before they move to the next one: hot, warm; 1h to 100y, or
     /// forever. With warm=forever, bodies never leave the nodes' disks.
     #[arg(long, value_parser = tier_ages, value_name = "TIER=AGE,…")]
@@ -107,29 +121,6 @@ pub struct PutArgs {
     pub endpoint: EndpointArgs,
 }
 
-#[derive(Debug, Args)]
-pub struct DeleteArgs {
-    /// Name of the tenant.
-    pub tenant: String,
-    /// Delete it without asking for the name again.
-    #[arg(long)]
-    pub yes: bool,
-    /// Reason, for the record. It is stored unencrypted, so name no person in it.
-    #[arg(long, default_value = "")]
-    pub reason: String,
-    /// Time to wait until every key of its records is destroyed, such as 60 or 2m.
-    #[arg(long, value_name = "TIME", default_value = "60", value_parser = when::seconds)]
-    pub wait: u64,
-    #[command(flatten)]
-    pub endpoint: EndpointArgs,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum SwitchArg {
-    Off,
-    On,
-}
-
 fn alias(text: &str) -> Result<(String, String), &'static str> {
     let (alias, tool) = text.split_once('=').ok_or("write ALIAS=TOOL, as in wire=pay_invoice")?;
     Ok((alias.to_owned(), tool.to_owned()))
@@ -139,7 +130,14 @@ fn alias(text: &str) -> Result<(String, String), &'static str> {
 pub async fn run(command: TenantCommand, format: Format) -> anyhow::Result<()> {
     match command {
         TenantCommand::Put(args) => put(args, format).await,
-        TenantCommand::Delete(args) => delete(args, format).await,
+        TenantCommand::Delete { tenant, yes, reason, wait, endpoint } => {
+            let client = endpoint.connect()?;
+            if !yes {
+                confirm(&tenant)?;
+            }
+            let view = client.call(DeleteTenant { tenant, body: DeleteTenantRequest { reason } }).await?;
+            erase::follow(&client, view, wait, format).await
+        }
         TenantCommand::List(endpoint) => list(endpoint, format).await,
         TenantCommand::PutRules(args) => rules::put(args, format).await,
         TenantCommand::Rules(endpoint) => rules::list(endpoint, format).await,
@@ -158,7 +156,7 @@ async fn put(args: PutArgs, format: Format) -> anyhow::Result<()> {
         model_blending: args.model_blending,
         privacy_mode: args.privacy_mode,
         retention: args.retention,
-        text_search: args.text_search.map(|setting| setting == SwitchArg::On),
+        text_search: args.text_search,
         tier_ages: args.tier_ages,
         time_zone: args.time_zone,
         tool_aliases: args.tool_aliases.map(|pairs| pairs.into_iter().collect()),
@@ -167,27 +165,15 @@ async fn put(args: PutArgs, format: Format) -> anyhow::Result<()> {
     report(&ack, &format!("tenant {}", args.tenant), format)
 }
 
-async fn delete(args: DeleteArgs, format: Format) -> anyhow::Result<()> {
-    let DeleteArgs { tenant, yes, reason, wait, endpoint } = args;
-    let client = endpoint.connect()?;
-    if !yes {
-        confirm(&tenant)?;
-    }
-    let view = client.call(DeleteTenant { tenant, body: DeleteTenantRequest { reason } }).await?;
-    erase::follow(&client, view, wait, format).await
-}
-
 /// Asks a person to type the tenant's name. Nothing brings a deleted tenant back.
 fn confirm(tenant: &str) -> anyhow::Result<()> {
     let mut typed = String::new();
     output::remark(&format!("This deletes tenant {tenant} and all of its records for ever. Type its name to go on:"));
     std::io::stdin().read_line(&mut typed)?;
-    match typed.trim_end_matches(['\r', '\n']) == tenant {
-        true => Ok(()),
-        false => {
-            Err(stop(Exit::Refused, "that is not the tenant's name, so nothing was deleted; --yes skips the question"))
-        }
+    if typed.trim_end_matches(['\r', '\n']) == tenant {
+        return Ok(());
     }
+    Err(stop(Exit::Refused, "that is not the tenant's name, so nothing was deleted; --yes skips the question"))
 }
 
 async fn list(endpoint: EndpointArgs, format: Format) -> anyhow::Result<()> {
@@ -210,12 +196,11 @@ async fn list(endpoint: EndpointArgs, format: Format) -> anyhow::Result<()> {
 fn retention(text: &str) -> Result<RetentionSpec, String> {
     let mut spec = RetentionSpec::default();
     for named in named_ages(text, "CLASS") {
-        let (class, age) = named?;
-        let known = RetentionClass::ALL.into_iter().find(|known| known.as_str() == class);
-        match known.ok_or_else(|| format!("{class:?} is none of routine, notable, administrative"))? {
-            RetentionClass::Routine => spec.routine = Some(age),
-            RetentionClass::Notable => spec.notable = Some(age),
-            RetentionClass::Administrative => spec.administrative = Some(age),
+        match named? {
+            ("routine", age) => spec.routine = Some(age),
+            ("notable", age) => spec.notable = Some(age),
+            ("administrative", age) => spec.administrative = Some(age),
+            (class, _) => return Err(format!("{class:?} is none of routine, notable, administrative")),
         }
     }
     Ok(spec)

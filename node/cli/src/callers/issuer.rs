@@ -9,7 +9,7 @@ use nethical_protocol::api::{GetCaller, IssuerView, ListIssuers, PutIssuer, Remo
 use nethical_protocol::control::caller::Role;
 use nethical_protocol::control::{Grant, IssuerSpec};
 
-use super::key::report_revocation;
+use super::key::{report_revocation, role_word};
 use crate::connect::endpoint::EndpointArgs;
 use crate::files::read_text;
 use crate::output::{self, Format, report};
@@ -39,7 +39,15 @@ pub enum IssuerCommand {
     #[command(after_help = "Keys that bearers of its tokens created are revoked with it, and theirs in turn. The \
         command lists them. Exits with 4 while some node may still admit one.\n\n\
         Example:\n  nethical auth issuer remove corp")]
-    Remove(RemoveArgs),
+    Remove {
+        /// Short name of the issuer.
+        name: String,
+        /// Keep the credentials that bearers of its tokens created.
+        #[arg(long)]
+        keep_children: bool,
+        #[command(flatten)]
+        endpoint: EndpointArgs,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -77,23 +85,12 @@ pub struct PutArgs {
     pub endpoint: EndpointArgs,
 }
 
-#[derive(Debug, Args)]
-pub struct RemoveArgs {
-    /// Short name of the issuer.
-    pub name: String,
-    /// Keep the credentials that bearers of its tokens created.
-    #[arg(long)]
-    pub keep_children: bool,
-    #[command(flatten)]
-    pub endpoint: EndpointArgs,
-}
-
 /// Runs the command.
 pub async fn run(command: IssuerCommand, format: Format) -> anyhow::Result<()> {
     match command {
         IssuerCommand::Put(args) => put(args, format).await,
         IssuerCommand::List(endpoint) => list(&endpoint, format).await,
-        IssuerCommand::Remove(RemoveArgs { name, keep_children, endpoint }) => {
+        IssuerCommand::Remove { name, keep_children, endpoint } => {
             let revocation =
                 endpoint.call(RemoveIssuer { name: name.clone(), query: RevokeSpec { keep_children } }).await?;
             report_revocation(&revocation, &format!("issuer {name} removed"), format)
@@ -149,6 +146,6 @@ pub fn shown(me: &WhoAmI) -> String {
     let agents = if me.agents.is_empty() { String::new() } else { format!(", for {}", me.agents.join(", ")) };
     let may: Vec<&str> = me.may.iter().map(|verb| verb.as_str()).collect();
     let until = me.until_ns.map(|until_ns| format!("\nuntil {}", when::time(until_ns))).unwrap_or_default();
-    let role = grant::word(Some(me.role));
+    let role = role_word(me.role);
     format!("{}: {role} of {of}{agents}\nmay {}\nrecorded as {}{until}", me.name, may.join(", "), me.credential)
 }

@@ -1,6 +1,6 @@
 //! `nethical key`: creates, lists, renews and revokes credentials of callers.
 
-use clap::{Args, Subcommand, ValueEnum};
+use clap::{Args, Subcommand};
 
 use nethical_protocol::api::{
     CreateKey, KeySpec, KeyView, ListKeys, NewKey, Revocation, RevokeKey, RevokeSpec, RotateKey, RotateKeySpec,
@@ -10,7 +10,7 @@ use nethical_protocol::control::caller::Role;
 
 use crate::connect::endpoint::{EndpointArgs, TenantArgs};
 use crate::output::{self, Format, print_line, report, require_acknowledged};
-use crate::when;
+use crate::{one_of, when};
 
 /// Create, list, renew and revoke credentials of callers.
 #[derive(Debug, Subcommand)]
@@ -34,13 +34,29 @@ pub enum KeyCommand {
     /// Create a key in place of another one, with the same rights.
     #[command(after_help = "Both keys are valid for the overlap. Without one, the old key ends at once.\n\n\
         Example:\n  nethical key rotate 4f1c9a27d0e3 --overlap 1h")]
-    Rotate(RotateArgs),
+    Rotate {
+        /// Id of the old credential.
+        id: String,
+        /// Time for which the old key stays valid, such as 1h.
+        #[arg(long, value_parser = when::seconds, value_name = "TIME")]
+        overlap: Option<u64>,
+        #[command(flatten)]
+        endpoint: EndpointArgs,
+    },
     /// Revoke a credential and all that descend from it. Once this is acknowledged, no node admits
     /// them.
     #[command(after_help = "Keys that it created or rotated are revoked with it, and theirs in turn. The command \
         lists them. Exits with 4 while some node may still admit one.\n\n\
         Examples:\n  nethical key revoke 4f1c9a27d0e3\n  nethical key revoke 4f1c9a27d0e3 --keep-children")]
-    Revoke(RevokeArgs),
+    Revoke {
+        /// Id of the credential.
+        id: String,
+        /// Keep the credentials that it created.
+        #[arg(long)]
+        keep_children: bool,
+        #[command(flatten)]
+        endpoint: EndpointArgs,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -48,8 +64,8 @@ pub struct CreateArgs {
     /// Name of the person or program that will use it.
     pub name: String,
     /// Role, which says what it may do.
-    #[arg(long, value_enum)]
-    pub role: RoleArg,
+    #[arg(long, value_parser = one_of(ROLES, role_word))]
+    pub role: Role,
     /// Its tenant. Without one, it is of all tenants.
     #[arg(long)]
     pub tenant: Option<String>,
@@ -66,49 +82,17 @@ pub struct CreateArgs {
     pub endpoint: EndpointArgs,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum RoleArg {
-    Agent,
-    Gateway,
-    Auditor,
-    Operator,
-    TenantAdmin,
-    ClusterAdmin,
-}
+/// The roles that a credential or a grant can have.
+pub(super) const ROLES: [Role; 6] =
+    [Role::Agent, Role::Gateway, Role::Auditor, Role::Operator, Role::TenantAdmin, Role::ClusterAdmin];
 
-impl RoleArg {
-    fn role(self) -> Role {
-        match self {
-            Self::Agent => Role::Agent,
-            Self::Gateway => Role::Gateway,
-            Self::Auditor => Role::Auditor,
-            Self::Operator => Role::Operator,
-            Self::TenantAdmin => Role::TenantAdmin,
-            Self::ClusterAdmin => Role::ClusterAdmin,
-        }
+/// Returns a role as people type it.
+pub(super) fn role_word(role: Role) -> &'static str {
+    match role {
+        Role::TenantAdmin => "tenant-admin",
+        Role::ClusterAdmin => "cluster-admin",
+        other => other.as_str(),
     }
-}
-
-#[derive(Debug, Args)]
-pub struct RotateArgs {
-    /// Id of the old credential.
-    pub id: String,
-    /// Time for which the old key stays valid, such as 1h.
-    #[arg(long, value_parser = when::seconds, value_name = "TIME")]
-    pub overlap: Option<u64>,
-    #[command(flatten)]
-    pub endpoint: EndpointArgs,
-}
-
-#[derive(Debug, Args)]
-pub struct RevokeArgs {
-    /// Id of the credential.
-    pub id: String,
-    /// Keep the credentials that it created.
-    #[arg(long)]
-    pub keep_children: bool,
-    #[command(flatten)]
-    pub endpoint: EndpointArgs,
 }
 
 /// Runs the command.
@@ -116,14 +100,17 @@ pub async fn run(command: KeyCommand, format: Format) -> anyhow::Result<()> {
     match command {
         KeyCommand::Create(args) => create(args, format).await,
         KeyCommand::List(args) => list(args, format).await,
-        KeyCommand::Rotate(args) => {
-            let body = RotateKeySpec { overlap_s: args.overlap.unwrap_or(0) };
-            show(&args.endpoint.call(RotateKey { id: args.id, body }).await?, format)
+        KeyCommand::Rotate { id, overlap, endpoint } => {
+            let body = RotateKeySpec { overlap_s: overlap.unwrap_or(0) };
+            show(&endpoint.call(RotateKey { id, body }).await?, format)
         }
-        KeyCommand::Revoke(args) => {
-            let query = RevokeSpec { keep_children: args.keep_children };
-            let revocation = args.endpoint.call(RevokeKey { id: args.id.clone(), query }).await?;
-            report_revocation(&revocation, &format!("credential {} revoked", args.id), format)
+        KeyCommand::Revoke { id, keep_children, endpoint } => {
+            let what = format!("credential {id} revoked");
+            report_revocation(
+                &endpoint.call(RevokeKey { id, query: RevokeSpec { keep_children } }).await?,
+                &what,
+                format,
+            )
         }
     }
 }
@@ -143,8 +130,7 @@ pub(super) fn report_revocation(answer: &Revocation, what: &str, format: Format)
 
 async fn create(args: CreateArgs, format: Format) -> anyhow::Result<()> {
     let CreateArgs { name, role, tenant, agents, ttl, certificate, endpoint } = args;
-    let (role, tenant, ttl_s) = (role.role(), tenant.unwrap_or_default(), ttl.unwrap_or(0));
-    let body = KeySpec { name, role, tenant, agents, ttl_s, certificate };
+    let body = KeySpec { name, role, tenant: tenant.unwrap_or_default(), agents, ttl_s: ttl.unwrap_or(0), certificate };
     show(&endpoint.call(CreateKey { body }).await?, format)
 }
 

@@ -31,13 +31,6 @@ pub struct LoginArgs {
     pub endpoint: EndpointArgs,
 }
 
-#[derive(Debug, Args)]
-#[command(after_help = "Example:\n  nethical auth logout")]
-pub struct LogoutArgs {
-    #[command(flatten)]
-    pub endpoint: EndpointArgs,
-}
-
 /// Logs in at an issuer that the cluster trusts, and keeps the token.
 pub async fn login(args: LoginArgs, format: Format) -> anyhow::Result<()> {
     let admin = args.endpoint.connect()?;
@@ -84,8 +77,8 @@ async fn servers(admin: &Admin) -> Vec<String> {
 }
 
 /// Forgets the token, and gives it back to its issuer.
-pub async fn logout(args: LogoutArgs, format: Format) -> anyhow::Result<()> {
-    let server = args.endpoint.connect()?.origin();
+pub async fn logout(endpoint: EndpointArgs, format: Format) -> anyhow::Result<()> {
+    let server = endpoint.connect()?.origin();
     let Some(login) = session::forget(&server)? else {
         return Err(stop(Exit::Nobody, format!("nobody is logged in at {server}")));
     };

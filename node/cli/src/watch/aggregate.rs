@@ -12,9 +12,9 @@ use nethical_protocol::settings::privacy::{AggregateBy, AggregateView, EPSILON_U
 use nethical_protocol::time::rfc3339;
 
 use crate::connect::endpoint::EndpointArgs;
-use crate::one_of;
 use crate::output::{self, Exit, Format, exit_code, stop};
 use crate::when::{Moment, now_ns};
+use crate::{fixed_point, one_of};
 
 /// Assumed difference between this machine's clock and a node's.
 const CLOCKS_APART_MS: u64 = 1_000;
@@ -173,14 +173,8 @@ fn epsilon(micros: u64) -> String {
 }
 
 /// Parses epsilon into micros without a float: `0.5` → 500_000.
-fn micros(text: &str) -> Result<u64, String> {
-    let (whole, fraction) = text.split_once('.').unwrap_or((text, "0"));
-    let digits = |text: &str| (1..=6).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_digit());
-    if !digits(whole) || !digits(fraction) {
-        return Err("write ε with up to six digits behind the point, such as 0.5".to_owned());
-    }
-    let number = |text: &str| text.parse::<u64>().map_err(|error| error.to_string());
-    Ok(number(whole)? * 1_000_000 + number(&format!("{fraction:0<6}"))?)
+fn micros(text: &str) -> Result<u64, &'static str> {
+    fixed_point(text, 6).ok_or("write ε with up to six digits behind the point, such as 0.5")
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use nethical_protocol::api::GetSla;
 use nethical_protocol::settings::sla::{SlaList, SlaQuery, SlaScope, SlaStatus, SlaTargets, SlaView};
 
 use crate::connect::endpoint::EndpointArgs;
+use crate::fixed_point;
 use crate::output::{self, Exit, Format, stop};
 
 /// See `nethical monitor sla --help`.
@@ -154,13 +155,9 @@ pub fn targets(text: &str) -> Result<SlaTargets, String> {
     let wrong = || "expected PERCENT,P95,P99 such as 99.9,200,500".to_owned();
     let parts: Vec<&str> = text.split(',').map(str::trim).collect();
     let [percent, p95, p99] = parts[..] else { return Err(wrong()) };
-    let (whole, fraction) = percent.split_once('.').unwrap_or((percent, ""));
-    let digits = |text: &str| text.len() <= 4 && text.bytes().all(|byte| byte.is_ascii_digit());
-    if whole.is_empty() || !digits(whole) || !digits(fraction) {
-        return Err("PERCENT has up to four digits behind the point, such as 99.9".to_owned());
-    }
+    let availability_ppm =
+        fixed_point(percent, 4).ok_or("PERCENT has up to four digits behind the point, such as 99.9")?;
     let number = |text: &str| text.parse::<u32>().map_err(|_| wrong());
-    let availability_ppm = number(whole)? * 10_000 + number(&format!("{fraction:0<4}"))?;
     let targets = SlaTargets { availability_ppm, p95_ms: number(p95)?, p99_ms: number(p99)? };
     targets.check().map_err(|problem| problem.detail)?;
     Ok(targets)

@@ -6,6 +6,8 @@ use std::collections::BTreeMap;
 use nethical_protocol::control::Grant;
 use nethical_protocol::control::caller::Role;
 
+use crate::callers::key::{ROLES, role_word};
+
 /// The word for a grant that refuses.
 const NOBODY: &str = "nobody";
 
@@ -24,11 +26,8 @@ fn role_of(word: &str) -> Result<Option<Role>, String> {
     if word == NOBODY {
         return Ok(None);
     }
-    let known = Role::ALL.into_iter().filter(|role| !matches!(role, Role::Root | Role::Public));
-    let known: Vec<Role> = known.collect();
-    let found = known.iter().find(|role| role.as_str() == word.replace('-', "_"));
-    let words = || known.iter().map(|role| self::word(Some(*role))).collect::<Vec<_>>().join(", ");
-    found.map(|role| Some(*role)).ok_or_else(|| format!("{word:?} is none of {}, {NOBODY}", words()))
+    let found = ROLES.into_iter().find(|role| role_word(*role) == word.replace('_', "-"));
+    found.map(Some).ok_or_else(|| format!("{word:?} is none of {}, {NOBODY}", ROLES.map(role_word).join(", ")))
 }
 
 /// Splits the conditions. A value may contain ` and `, unless an `=` follows.
@@ -45,14 +44,9 @@ fn claims_of(conditions: &str) -> Result<BTreeMap<String, String>, String> {
     if claims.len() == count { Ok(claims) } else { Err("a claim comes twice".to_owned()) }
 }
 
-/// Returns the word for a role.
-pub fn word(role: Option<Role>) -> String {
-    role.map_or(NOBODY.to_owned(), |role| role.as_str().replace('_', "-"))
-}
-
 /// Returns a grant in words.
 pub fn shown(grant: &Grant) -> String {
-    let mut text = word(grant.role);
+    let mut text = grant.role.map_or(NOBODY, role_word).to_owned();
     if !grant.tenant.is_empty() {
         text += &format!(" of {}", grant.tenant);
     }
