@@ -1,6 +1,7 @@
 //! `nethical approval`: lists, approves and denies escalated actions.
 
 use clap::{Args, Subcommand};
+use itertools::Itertools;
 
 use nethical_protocol::api::{
     ApprovalQuery, ApprovalView, ApproveAction, ApproveRequest, DenyAction, DenyRequest, GetApproval, ListApprovals,
@@ -122,7 +123,7 @@ fn state_of(view: &ApprovalView) -> String {
 fn row(view: &ApprovalView) -> [String; 7] {
     let sealed = || "(sealed)".to_owned();
     let named = |part: &str| view.action.as_ref().and_then(|action| action[part].as_str()).map(str::to_owned);
-    let why: Vec<&str> = view.reasons.iter().map(|reason| reason.detail.as_str()).collect();
+
     row![
         view.id,
         state_of(view),
@@ -130,7 +131,7 @@ fn row(view: &ApprovalView) -> [String; 7] {
         view.agent.clone().unwrap_or_else(sealed),
         named("name").unwrap_or_else(sealed),
         time(view.expires_at_ns),
-        why.join("; ")
+        view.reasons.iter().map(|reason| &reason.detail).join("; ")
     ]
 }
 

@@ -2,6 +2,7 @@
 
 use clap::builder::TypedValueParser;
 use clap::{Args, Subcommand, ValueEnum};
+use itertools::Itertools;
 
 use nethical_protocol::action::money;
 use nethical_protocol::api::{
@@ -277,11 +278,11 @@ fn describe(limit: &LimitSpec) -> String {
 
 fn print_limits(limits: &[LimitSpec], format: Format) -> anyhow::Result<()> {
     let rows = limits.iter().map(|limit| {
-        let key: Vec<&str> = limit.key.iter().map(|part| part.as_str()).collect();
-        let only = [&limit.agent, &limit.cohort].into_iter().filter(|name| !name.is_empty()).chain(limit.tools_named());
-        let only: Vec<&str> = only.map(String::as_str).collect();
+        let key = limit.key.iter().map(|part| part.as_str()).join(",");
+        let only = [&limit.agent, &limit.cohort].into_iter().filter(|name| !name.is_empty());
+        let only = only.chain(limit.tools_named()).join(" ");
         let unit = money::written(&limit.unit, 0).1;
-        row![limit.tenant, limit.id, unit, describe(limit), key.join(","), only.join(" "), limit.mode.as_str()]
+        row![limit.tenant, limit.id, unit, describe(limit), key, only, limit.mode.as_str()]
     });
     let header = ["TENANT", "LIMIT", "UNIT", "AMOUNT", "KEY", "ONLY", "MODE"];
     format.list(&limits, &header, rows, "no limits; set one with `nethical limit set`")
@@ -289,9 +290,9 @@ fn print_limits(limits: &[LimitSpec], format: Format) -> anyhow::Result<()> {
 
 fn print_usage(usage: &[LimitUsage], format: Format) -> anyhow::Result<()> {
     let rows = usage.iter().map(|entry| {
-        let counted: Vec<String> = entry.counted.iter().map(|(part, name)| format!(" {part}={name}")).collect();
+        let counted: String = entry.counted.iter().map(|(part, name)| format!(" {part}={name}")).collect();
         row![
-            format!("{}{}", entry.limit.id, counted.concat()),
+            format!("{}{counted}", entry.limit.id),
             money::written(&entry.limit.unit, 0).1,
             describe(&entry.limit),
             money::written(&entry.limit.unit, entry.used).0,
@@ -313,12 +314,12 @@ fn print_usage(usage: &[LimitUsage], format: Format) -> anyhow::Result<()> {
 /// Fails if a partition did not answer, because its share of the usage is then missing.
 fn require_all(usage: &[LimitUsage]) -> anyhow::Result<()> {
     let Some(first) = usage.iter().find(|entry| !entry.awaiting.is_empty()) else { return Ok(()) };
-    let unknown: Vec<String> = usage
+    let unknown: String = usage
         .iter()
         .filter(|entry| entry.unknown > 0)
         .map(|entry| format!("; of {} they hold {} units, used or not", entry.limit.id, entry.unknown))
         .collect();
-    let message = format!("partitions {:?} did not answer{}", first.awaiting, unknown.concat());
+    let message = format!("partitions {:?} did not answer{unknown}", first.awaiting);
     Err(stop(Exit::Unhealthy, message))
 }
 

@@ -5,12 +5,14 @@
 //! clean.
 
 use std::borrow::Cow;
+use std::fmt::Display;
 use std::io::{self, IsTerminal, Write};
 use std::path::Path;
 use std::time::Duration;
 
 use comfy_table::{ColumnConstraint, ContentArrangement, Row, Table, Width, presets};
 use indicatif::{ProgressBar, ProgressStyle};
+use itertools::Itertools;
 
 use nethical_protocol::control::{AckState, ControlAck};
 use nethical_protocol::error::Class;
@@ -183,8 +185,8 @@ pub fn remark(text: &str) {
 }
 
 /// Formats ids for a cell of a table: separated by spaces, or a dash for none.
-pub fn numbers(ids: &[impl ToString]) -> String {
-    if ids.is_empty() { "-".to_owned() } else { ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ") }
+pub fn numbers(ids: &[impl Display]) -> String {
+    if ids.is_empty() { "-".to_owned() } else { ids.iter().join(" ") }
 }
 
 /// Returns an empty table with a header.
@@ -261,9 +263,9 @@ fn folded(table: &Table, widths: &[u16], last_word: u16, width: usize) -> String
         }
         lines.push(line);
         let told = lines.iter().map(|line| line.trim_end()).filter(|line| !line.is_empty());
-        told.map(|line| wrapped(line, width)).collect::<Vec<_>>().join("\n")
+        told.map(|line| wrapped(line, width)).join("\n")
     };
-    table.header().into_iter().chain(table.row_iter()).map(of_row).collect::<Vec<_>>().join("\n")
+    table.header().into_iter().chain(table.row_iter()).map(of_row).join("\n")
 }
 
 /// Breaks a line into lines of at most `width`, only between words.
@@ -276,7 +278,7 @@ pub fn wrapped(line: &str, width: usize) -> String {
         line_now.push_str(word);
     }
     lines.push(line_now);
-    lines.iter().map(|line| line.trim_end()).collect::<Vec<_>>().join("\n")
+    lines.iter().map(|line| line.trim_end()).join("\n")
 }
 
 /// Indentation of a continued line.
@@ -295,8 +297,8 @@ pub fn harmless(text: &str) -> String {
 
 /// Like [`harmless`], but keeps line ends and tabs, for texts whose lines are ours.
 fn harmless_lines(text: &str) -> String {
-    let line = |line: &str| line.split('\t').map(harmless).collect::<Vec<_>>().join("\t");
-    text.split('\n').map(line).collect::<Vec<_>>().join("\n")
+    let line = |line: &str| line.split('\t').map(harmless).join("\t");
+    text.split('\n').map(line).join("\n")
 }
 
 /// Shows a spinner on standard error, invisible if that is not a terminal. Clear it when done.

@@ -2,6 +2,7 @@
 //! automatic quarantine.
 
 use clap::{Args, Subcommand};
+use itertools::Itertools;
 
 use nethical_protocol::api::{DeleteTenant, DeleteTenantRequest, ListTenants, PutTenant};
 use nethical_protocol::control::{Placement, Redaction, TenantSpec};
@@ -186,7 +187,7 @@ async fn list(endpoint: EndpointArgs, format: Format) -> anyhow::Result<()> {
             tenant.storage_redaction.unwrap_or_default().as_str(),
             tenant.model_blending.unwrap_or_default().as_str(),
             tenant.privacy_mode.unwrap_or_default().as_str(),
-            tenant.detectors_off.iter().flatten().cloned().collect::<Vec<_>>().join(", ")
+            tenant.detectors_off.iter().flatten().join(", ")
         ]
     });
     format.list(&tenants, &header, rows, "no tenants yet; create one with `nethical tenant put NAME`")

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
+use itertools::Itertools;
 
 use nethical_protocol::api::{EraseSubject, ErasureView, GetErasure, ListErasures};
 use nethical_protocol::control::EraseSpec;
@@ -106,7 +107,7 @@ fn awaited(view: &ErasureView) -> String {
         [] => format!("partition {}: {}", awaits.group, awaits.what),
         nodes => format!("partition {}: {} on nodes {nodes:?}", awaits.group, awaits.what),
     };
-    view.awaiting.iter().map(of_group).collect::<Vec<_>>().join("; ")
+    view.awaiting.iter().map(of_group).join("; ")
 }
 
 fn progress(view: &ErasureView) -> String {

@@ -2,12 +2,12 @@
 //! handles a secret key.
 
 use clap::Subcommand;
+use itertools::Itertools;
 use serde::Serialize;
 
 use nethical_audit::note::{KeyKind, VerifierKey};
 use nethical_audit::signing_keys::generation_of;
 use nethical_protocol::api::{ClusterKeyView, GetVerifierKeys, VerifierKeys};
-use nethical_protocol::ids::NodeId;
 
 use super::{EndpointArgs, keys_of, time};
 use crate::output::{self, Format};
@@ -178,9 +178,8 @@ fn list(keys: &VerifierKeys, format: Format) -> anyhow::Result<()> {
 
 /// Describes the step that a generation waits for.
 fn pending(view: &ClusterKeyView) -> Option<String> {
-    let (generation, nodes) =
-        (view.generation, view.awaits.iter().map(|node| NodeId(*node).to_string()).collect::<Vec<_>>());
-    let waits = if nodes.is_empty() { String::new() } else { format!("; nodes {} are waited for", nodes.join(", ")) };
+    let (generation, nodes) = (view.generation, view.awaits.iter().join(", "));
+    let waits = if nodes.is_empty() { nodes } else { format!("; nodes {nodes} are waited for") };
     match view.state.as_str() {
         "turning" => {
             Some(format!("generation {generation} of the cluster's key is turning: nodes are given it{waits}"))

@@ -2,6 +2,7 @@
 
 use clap::Args;
 use indicatif::ProgressBar;
+use itertools::Itertools;
 
 use nethical_protocol::api::{EntryPage, EntryQuery, EntryView, ListEntries};
 use nethical_protocol::time::rfc3339;
@@ -216,7 +217,7 @@ pub fn cells(entry: &EntryView) -> [String; 8] {
         if entry.kind == "decision" { word(entry, "name") } else { format!("({})", entry.kind) },
         decision.map_or_else(dash, |decision| decision.risk.score.to_string()),
         decision.map_or_else(dash, |decision| decision.verdict.as_str().to_owned()),
-        why.chain(changes(entry)).collect::<Vec<_>>().join("; ")
+        why.chain(changes(entry)).join("; ")
     ]
 }
 

@@ -6,6 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use itertools::Itertools;
+
 use nethical_protocol::decision::Verdict;
 
 use crate::load::journal::DecisionRecord;
@@ -33,8 +35,8 @@ pub fn told_decisions_are_recorded_once(told: &[DecisionRecord], recorded: &[Dec
     }
     let mut broken = Vec::new();
     for (request_id, records) in by_request.iter().filter(|(_, records)| records.len() > 1) {
-        let places: Vec<&str> = records.iter().map(|record| record.decision_id.as_str()).collect();
-        broken.push(format!("request {request_id} was executed {} times: {}", records.len(), places.join(", ")));
+        let places = records.iter().map(|record| &record.decision_id).join(", ");
+        broken.push(format!("request {request_id} was executed {} times: {places}", records.len()));
     }
     for told in told {
         let id = &told.request_id;

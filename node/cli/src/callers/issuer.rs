@@ -4,6 +4,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use itertools::Itertools;
 
 use nethical_protocol::api::{GetCaller, IssuerView, ListIssuers, PutIssuer, RemoveIssuer, RevokeSpec, WhoAmI};
 use nethical_protocol::control::caller::Role;
@@ -124,8 +125,8 @@ async fn list(endpoint: &EndpointArgs, format: Format) -> anyhow::Result<()> {
     let found = endpoint.call(ListIssuers {}).await?;
     let rows = found.issuers.iter().map(|IssuerView { spec, keys, problem }| {
         let keys = problem.as_ref().map_or(keys.to_string(), |why| format!("{keys}; {why}"));
-        let grants: Vec<String> = spec.grants.iter().map(grant::shown).collect();
-        row![spec.name, spec.url, spec.audience.join(", "), keys, grants.join("\n")]
+
+        row![spec.name, spec.url, spec.audience.join(", "), keys, spec.grants.iter().map(grant::shown).join("\n")]
     });
     let header = ["NAME", "ISSUER", "AUDIENCE", "KEYS", "GRANTS"];
     format.list(&found, &header, rows, "no issuers yet; declare one with `nethical auth issuer put NAME --url URL`")
@@ -144,8 +145,8 @@ pub fn shown(me: &WhoAmI) -> String {
     }
     let of = me.tenant.as_ref().map_or("all tenants".to_owned(), |tenant| format!("tenant {tenant}"));
     let agents = if me.agents.is_empty() { String::new() } else { format!(", for {}", me.agents.join(", ")) };
-    let may: Vec<&str> = me.may.iter().map(|verb| verb.as_str()).collect();
+    let may = me.may.iter().map(|verb| verb.as_str()).join(", ");
     let until = me.until_ns.map(|until_ns| format!("\nuntil {}", when::time(until_ns))).unwrap_or_default();
     let role = role_word(me.role);
-    format!("{}: {role} of {of}{agents}\nmay {}\nrecorded as {}{until}", me.name, may.join(", "), me.credential)
+    format!("{}: {role} of {of}{agents}\nmay {may}\nrecorded as {}{until}", me.name, me.credential)
 }

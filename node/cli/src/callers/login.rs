@@ -1,6 +1,7 @@
 //! `nethical login` and `nethical auth logout`: a person's own token for all commands.
 
 use clap::Args;
+use itertools::Itertools;
 
 use nethical_protocol::api::{GetCaller, GetStatus, ListLogins, LoginOffer};
 
@@ -52,15 +53,15 @@ pub async fn login(args: LoginArgs, format: Format) -> anyhow::Result<()> {
 
 /// Chooses among the issuers at which people can log in.
 fn chosen(offers: Vec<LoginOffer>, name: Option<&str>) -> anyhow::Result<LoginOffer> {
-    let names: Vec<String> = offers.iter().map(|offer| offer.name.clone()).collect();
-    let mut fitting = offers.into_iter().filter(|offer| name.is_none_or(|name| offer.name == name));
-    match (fitting.next(), fitting.next()) {
-        (Some(offer), None) => Ok(offer),
+    let names = offers.iter().map(|offer| &offer.name).join(", ");
+    let fitting = offers.into_iter().filter(|offer| name.is_none_or(|name| offer.name == name));
+    match Itertools::exactly_one(fitting).ok() {
+        Some(offer) => Ok(offer),
         _ if names.is_empty() => {
             let hint = "declare one with `nethical auth issuer put NAME … --client-id ID`, or use a key with --token";
             Err(stop(Exit::Refused, format!("nobody can log in at this cluster: {hint}")))
         }
-        _ => Err(stop(Exit::Usage, format!("choose an issuer with --issuer: {}", names.join(", ")))),
+        _ => Err(stop(Exit::Usage, format!("choose an issuer with --issuer: {names}"))),
     }
 }
 
@@ -70,10 +71,7 @@ async fn servers(admin: &Admin) -> Vec<String> {
     let nodes = status.map(|status| status.nodes).unwrap_or_default();
     let others = nodes.iter().filter(|node| !node.http.is_empty());
     let others = others.map(|node| admin.of_other(node.http.trim_start_matches("http://")).origin());
-    let mut servers: Vec<String> = others.chain([admin.origin()]).collect();
-    servers.sort();
-    servers.dedup();
-    servers
+    others.chain([admin.origin()]).sorted().dedup().collect()
 }
 
 /// Forgets the token, and gives it back to its issuer.

@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use anyhow::Context;
 use clap::{Args, ValueEnum};
 use futures::future::BoxFuture;
+use itertools::Itertools;
 
 use nethical_client::Client;
 use nethical_protocol::action::Action;
@@ -116,11 +117,9 @@ impl TargetArgs {
         };
         let there: BTreeSet<&str> = there.iter().map(|spec| spec.tenant.as_str()).collect();
         let missing: Vec<&str> = tenants.keys().copied().filter(|tenant| !there.contains(tenant)).collect();
-        let doubts =
-            missing.iter().filter(|_| !all).filter_map(|tenant| doubt(tenant, tenants, &there, self.token.is_some()));
-        let doubts: Vec<String> = doubts.collect();
-        if !doubts.is_empty() {
-            return Err(stop(Exit::Usage, format!("{} (--create-tenants creates it)", doubts.join(" "))));
+        let doubts = missing.iter().filter_map(|tenant| doubt(tenant, tenants, &there, self.token.is_some())).join(" ");
+        if !all && !doubts.is_empty() {
+            return Err(stop(Exit::Usage, format!("{doubts} (--create-tenants creates it)")));
         }
         for tenant in missing {
             output::remark(&format!("creating tenant {tenant}"));

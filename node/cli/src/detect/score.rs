@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use itertools::Itertools;
 use serde::{Deserialize, Serialize};
 
 use nethical_governance::analysis;
@@ -199,8 +200,8 @@ fn print_types(report: &Report) -> anyhow::Result<()> {
     output::print_rows(&header, rows, "nothing was scored")?;
     output::remark(&format!("{} sentences, detectors version {}", report.sentences, report.detectors_version));
     if !report.not_looked_for.is_empty() {
-        let labels = report.not_looked_for.iter().map(|(kind, count)| format!("{kind} {count}"));
-        output::remark(&format!("no detector looks for: {}", labels.collect::<Vec<_>>().join(", ")));
+        let labels = report.not_looked_for.iter().map(|(kind, count)| format!("{kind} {count}")).join(", ");
+        output::remark(&format!("no detector looks for: {labels}"));
     }
     Ok(())
 }

@@ -4,6 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
+use itertools::Itertools;
 use serde::Serialize;
 
 use nethical_governance::detect::taxonomy::{DIMENSIONS, Taxonomy};
@@ -69,8 +70,7 @@ pub fn run(command: TaxonomyCommand, format: Format) -> anyhow::Result<()> {
 pub fn read(path: &Path) -> anyhow::Result<Taxonomy> {
     let text = std::fs::read_to_string(path).map_err(|error| output::unreadable(path, &error))?;
     Taxonomy::parse(&text).map_err(|problems| {
-        let lines: Vec<String> = problems.iter().map(|what| format!("{}: {what}", path.display())).collect();
-        stop(Exit::Failed, lines.join("\n"))
+        stop(Exit::Failed, problems.iter().map(|what| format!("{}: {what}", path.display())).join("\n"))
     })
 }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
+use itertools::Itertools;
 use serde::Serialize;
 
 use nethical_protocol::decision::ItemAnswer;
@@ -140,8 +141,8 @@ pub fn rows(summary: &Summary) -> Vec<[String; 2]> {
         row!["failed", format!("{} ({} of unknown outcome)", summary.failed, summary.unknown)],
     ];
     for (verdict, count) in &summary.verdicts {
-        let reasons = summary.reasons.get(verdict).into_iter().flatten().map(|(code, count)| format!("{code} {count}"));
-        let why = reasons.collect::<Vec<_>>().join(", ");
+        let reasons = summary.reasons.get(verdict).into_iter().flatten();
+        let why = reasons.map(|(code, count)| format!("{code} {count}")).join(", ");
         rows.push([
             format!("  {verdict}"),
             if why.is_empty() { count.to_string() } else { format!("{count} ({why})") },

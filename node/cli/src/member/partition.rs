@@ -1,6 +1,8 @@
 //! `nethical cluster partition`: shows partitions with their replicas, and moves replicas between
 //! nodes.
 
+use itertools::Itertools;
+
 use nethical_protocol::api::{
     CancelMove, DryRun, ListMembers, ListPartitions, MovePartition, MoveRequest, MoveStep, Operation, PartitionList,
     PartitionQuery, PartitionView, ReleasePartition,
@@ -101,14 +103,14 @@ async fn list(endpoint: &EndpointArgs, query: PartitionQuery, format: Format) ->
     let header = ["PARTITION", "NODES", "VOTERS", "LEADER", "BEHIND", "MOVE"];
     let rows = found.groups.iter().map(|view| {
         let by_hand = if view.pinned { " (by hand)" } else { "" };
-        let behind: Vec<String> = view.behind.iter().map(|one| format!("{}:{}", one.node, one.entries)).collect();
+        let behind = view.behind.iter().map(|one| format!("{}:{}", one.node, one.entries)).collect_vec();
         let moving = view.moving.as_ref().map(|one| format!("{}: {}", one.step.as_str(), one.waits));
         row![
             view.group,
             format!("{}{by_hand}", numbers(&view.wanted)),
             numbers(&view.voters),
             view.leader.map_or("none".to_owned(), |leader| leader.to_string()),
-            if behind.is_empty() { "-".to_owned() } else { behind.join(" ") },
+            numbers(&behind),
             moving.unwrap_or_else(|| "-".to_owned())
         ]
     });

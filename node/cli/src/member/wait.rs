@@ -2,6 +2,8 @@
 
 use std::time::Instant;
 
+use itertools::Itertools;
+
 use nethical_protocol::api::{GetStatus, ListMembers, MoveStep, Operation};
 
 use super::*;
@@ -61,7 +63,7 @@ pub async fn until_left(servers: ServerPool, node: NodeId, ordered: u64, end: In
 pub fn led(status: &ClusterStatus, node: NodeId) -> Option<String> {
     let groups = |leader: Option<u64>| {
         let led = status.groups.iter().filter(|group| group.leader == leader);
-        led.map(|group| group.id.to_string()).collect::<Vec<_>>().join(" ")
+        led.map(|group| group.id.to_string()).join(" ")
     };
     match (groups(Some(node.0)), groups(None)) {
         (led, _) if !led.is_empty() => Some(format!("node {node} still leads partitions {led}")),

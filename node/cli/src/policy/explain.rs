@@ -1,6 +1,7 @@
 //! `nethical policy explain`: says in words why an action was decided as it was.
 
 use clap::Args;
+use itertools::Itertools;
 
 use nethical_protocol::api::{ExplainDecision, ExplainedRule, Explanation};
 use nethical_protocol::ids::DecisionId;
@@ -44,7 +45,7 @@ fn told(found: &Explanation) -> String {
         lines.push(String::new());
         lines.extend(rule_lines(rule));
     }
-    lines.iter().map(|line| output::harmless(line)).collect::<Vec<_>>().join("\n")
+    lines.iter().map(|line| output::harmless(line)).join("\n")
 }
 
 fn rule_lines(rule: &ExplainedRule) -> Vec<String> {

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
+use itertools::Itertools;
 use serde::Serialize;
 
 use nethical_governance::policy::tools::{Arg, Imported, Is, Tools, import};
@@ -139,11 +140,8 @@ fn declared(text: &str) -> anyhow::Result<Tools> {
 
 /// The error for a bundle that does not fit the types of its tools.
 fn unfit(problems: &[PolicyError]) -> anyhow::Error {
-    let told: Vec<String> = problems.iter().map(|problem| format!("  {problem}")).collect();
-    stop(
-        Exit::Failed,
-        format!("with these types the bundle has problems, so nothing was changed:\n{}", told.join("\n")),
-    )
+    let told = problems.iter().map(|problem| format!("  {problem}")).join("\n");
+    stop(Exit::Failed, format!("with these types the bundle has problems, so nothing was changed:\n{told}"))
 }
 
 /// Writes a bundle back. Returns the file's name, or the digest.
@@ -180,11 +178,8 @@ fn left_out(report: &Report) -> anyhow::Result<()> {
         let name = nethical_governance::analysis::names::with_server(tool);
         !report.imported.iter().any(|imported| imported.ends_with(&name))
     };
-    let left: Vec<&str> = named.iter().filter(is_left_out).copied().collect();
-    match left.is_empty() {
-        true => Ok(()),
-        false => Err(stop(Exit::Failed, format!("no types for {}", left.join(", ")))),
-    }
+    let left = named.iter().filter(is_left_out).collect_vec();
+    if left.is_empty() { Ok(()) } else { Err(stop(Exit::Failed, format!("no types for {}", left.iter().join(", ")))) }
 }
 
 async fn list(args: ListArgs, format: Format) -> anyhow::Result<()> {
@@ -192,9 +187,9 @@ async fn list(args: ListArgs, format: Format) -> anyhow::Result<()> {
     let is_shown = |tenant: &str| tenant.is_empty() || args.tenant.as_ref().is_none_or(|wanted| wanted == tenant);
     let shown: Vec<_> = tools.iter().filter(|tool| is_shown(&tool.tenant)).collect();
     let rows = shown.iter().map(|tool| {
-        let args: Vec<String> = tool.args.iter().map(|(name, arg)| described(name, arg)).collect();
+        let args = tool.args.iter().map(|(name, arg)| described(name, arg)).join(", ");
         let tenant = if tool.tenant.is_empty() { "all" } else { &tool.tenant };
-        row![tenant, tool.name, args.join(", ")]
+        row![tenant, tool.name, args]
     });
     let header = ["TENANT", "TOOL", "ARGUMENTS"];
     format.list(&shown, &header, rows, "no types yet; import them with `nethical policy tool import FILE`")

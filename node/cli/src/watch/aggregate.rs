@@ -2,6 +2,7 @@
 //! decided and charged like an action.
 
 use clap::Args;
+use itertools::Itertools;
 use reqwest::Method;
 use serde_json::json;
 
@@ -109,7 +110,6 @@ fn window(since: u64, until: u64) -> String {
 }
 
 fn denial(denied: &Decision, window: &str) -> anyhow::Error {
-    let why: Vec<&str> = denied.reasons.iter().map(|reason| reason.detail.as_str()).collect();
     let wait = denied.retry_after_ms.map(|wait_ms| format!("; there is capacity in {} s", wait_ms.div_ceil(1_000)));
     let next = denied.approval.as_ref().filter(|_| denied.verdict == Verdict::Escalate).map(|approval| {
         let id = approval.id;
@@ -118,7 +118,7 @@ fn denial(denied: &Decision, window: &str) -> anyhow::Error {
     let message = format!(
         "{}: nothing was exported and nothing charged: {}{}{}",
         denied.verdict.as_str(),
-        why.join("; "),
+        denied.reasons.iter().map(|reason| &reason.detail).join("; "),
         wait.unwrap_or_default(),
         next.unwrap_or_default()
     );

@@ -2,6 +2,7 @@
 //! the answers of all nodes.
 
 use clap::Args;
+use itertools::Itertools;
 
 use nethical_protocol::api::GetSla;
 use nethical_protocol::settings::sla::{SlaList, SlaQuery, SlaScope, SlaStatus, SlaTargets, SlaView};
@@ -44,15 +45,9 @@ pub async fn run(args: SlaArgs, format: Format) -> anyhow::Result<()> {
             list.awaiting
         ));
     }
-    let broken: Vec<&str> = list.tenants.iter().filter(|view| view.status == SlaStatus::Breached).map(name).collect();
-    match broken.is_empty() {
-        true => Ok(()),
-        false => Err(stop(Exit::Unhealthy, format!("broken for {}", broken.join(", ")))),
-    }
-}
-
-fn name(view: &SlaView) -> &str {
-    &view.tenant
+    let broken =
+        list.tenants.iter().filter(|view| view.status == SlaStatus::Breached).map(|view| &view.tenant).join(", ");
+    if broken.is_empty() { Ok(()) } else { Err(stop(Exit::Unhealthy, format!("broken for {broken}"))) }
 }
 
 /// Fetches all pages and joins them.
@@ -136,14 +131,14 @@ fn millis(us: Option<u64>) -> String {
 /// Formats seconds in their two largest units: `30d`, `1h 5m`, `42s`.
 fn seconds(seconds: u64) -> String {
     let parts = [(seconds / 86_400, "d"), (seconds / 3_600 % 24, "h"), (seconds / 60 % 60, "m"), (seconds % 60, "s")];
-    let told: Vec<String> = parts
+    let told = parts
         .iter()
         .skip_while(|(count, _)| *count == 0)
         .take(2)
         .filter(|(count, _)| *count > 0)
         .map(|(count, unit)| format!("{count}{unit}"))
-        .collect();
-    if told.is_empty() { "0s".to_owned() } else { told.join(" ") }
+        .join(" ");
+    if told.is_empty() { "0s".to_owned() } else { told }
 }
 
 /// Parses `99.95,150,400` into availability in parts per million and two latencies in milliseconds,

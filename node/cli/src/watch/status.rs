@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 use futures::future::join_all;
+use itertools::Itertools;
 use serde::Serialize;
 
 use nethical_protocol::api::GetStatus;
@@ -71,7 +72,7 @@ async fn ask(endpoint: &EndpointArgs) -> anyhow::Result<ClusterStatus> {
     }
     let Verdict { sentence, details, next, .. } = verdict::of_silence(&tried);
     let next = next.map(|next| format!("next: {next}"));
-    Err(stop(Exit::Failed, [sentence].into_iter().chain(details).chain(next).collect::<Vec<_>>().join("\n")))
+    Err(stop(Exit::Failed, [sentence].into_iter().chain(details).chain(next).join("\n")))
 }
 
 async fn look(server: &Admin) -> reqwest::Result<(u16, String)> {

@@ -6,6 +6,7 @@
 //! below `unmapped`, so that nothing is lost. Missing values are omitted, or called unknown if the
 //! schema requires them; none is made up. The tables are in `docs/audit.md`.
 
+use itertools::Itertools;
 use serde_json::{Value, json};
 
 use nethical_protocol::api::EntryView;
@@ -195,12 +196,12 @@ fn control(event: &mut Value, decision: &Decision) {
     set(event, action, "action");
     set(event, disposition, "disposition");
     set(event, scale::risk_level(decision.risk.score), "risk_level");
-    let reasons: Vec<_> = decision.reasons.iter().map(|reason| format!("{}: {}", reason.code, reason.detail)).collect();
+    let reasons = decision.reasons.iter().map(|reason| format!("{}: {}", reason.code, reason.detail)).join("; ");
     event["risk_score"] = json!(decision.risk.score);
     event["is_alert"] = json!(scale::is_alert(decision));
     event["status_code"] = json!(decision.verdict.as_str());
     if !reasons.is_empty() {
-        event["status_detail"] = json!(reasons.join("; "));
+        event["status_detail"] = json!(reasons);
     }
     let bundle = Some(&decision.revision.bundle).filter(|bundle| !bundle.is_empty());
     let version = decision.revision.policy.to_string();

@@ -8,6 +8,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use anyhow::Context;
+use itertools::Itertools;
 use serde::{Deserialize, Serialize};
 
 use crate::files::replace_durably;
@@ -57,9 +58,8 @@ impl ExportProgress {
             return Err(stop(Exit::Refused, format!("{file} does not say how far {of} has come; {hint}")));
         };
         if asked(&place.question) != asked(question) {
-            let asked: Vec<_> =
-                asked(&place.question).into_iter().map(|(name, value)| format!("{name}={value}")).collect();
-            let hint = format!("ask the same ({}), or name another place", asked.join(" "));
+            let asked = asked(&place.question).into_iter().map(|(name, value)| format!("{name}={value}")).join(" ");
+            let hint = format!("ask the same ({asked}), or name another place");
             return Err(stop(Exit::Refused, format!("{of} is the export of another question; {hint}")));
         }
         Ok(Some(place))

@@ -3,6 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use itertools::Itertools;
+
 use nethical_protocol::control::Grant;
 use nethical_protocol::control::caller::Role;
 
@@ -53,8 +55,8 @@ pub fn shown(grant: &Grant) -> String {
     if !grant.agents.is_empty() {
         text += &format!(" for {}", grant.agents.join(","));
     }
-    let claims: Vec<String> = grant.claims.iter().map(|(name, value)| format!("{name}={value}")).collect();
-    format!("{text} if {}", claims.join(" and "))
+    let claims = grant.claims.iter().map(|(name, value)| format!("{name}={value}")).join(" and ");
+    format!("{text} if {claims}")
 }
 
 #[cfg(test)]

@@ -13,6 +13,7 @@ use http_body_util::{BodyExt, Full, Limited, StreamBody};
 use hyper::body::{Frame, Incoming};
 use hyper::header::{CONTENT_ENCODING, CONTENT_TYPE, HOST, HeaderMap, HeaderName, HeaderValue, ORIGIN};
 use hyper::{Request, StatusCode};
+use itertools::Itertools;
 use reqwest::Url;
 use tokio::net::TcpListener;
 
@@ -167,7 +168,7 @@ impl Events {
 /// Returns an event with the message that the client may see.
 async fn judged(exchange: &Exchange, event: &str) -> String {
     let data = |line: &str| line.strip_prefix("data:").map(|data| data.trim_start().to_owned());
-    let message = event.lines().filter_map(data).collect::<Vec<_>>().join("\n");
+    let message = event.lines().filter_map(data).join("\n");
     let answer = exchange.answer(message.clone()).await;
     if answer == message {
         return event.to_owned();

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use itertools::Itertools;
 use parking_lot::Mutex;
 use serde_json::value::RawValue;
 
@@ -29,8 +30,8 @@ impl Schemas {
             return remark(&format!("nethical guard: {} takes no more tools", file.display()));
         }
         tools.extend(page.iter().map(|(name, tool)| (name.clone(), tool.get().to_owned())));
-        let all: Vec<&str> = tools.values().map(String::as_str).collect();
-        if let Err(error) = std::fs::write(file, format!("{{\"tools\":[\n{}\n]}}\n", all.join(",\n"))) {
+
+        if let Err(error) = std::fs::write(file, format!("{{\"tools\":[\n{}\n]}}\n", tools.values().join(",\n"))) {
             remark(&format!("nethical guard: {} is not written: {error}", file.display()));
         }
     }

@@ -1,6 +1,7 @@
 //! Judges the state of a cluster: one sentence that says if agents are being governed, the reasons,
 //! and the next command. Pure.
 
+use itertools::Itertools;
 use serde::Serialize;
 
 use nethical_protocol::ids::GroupId;
@@ -35,12 +36,9 @@ pub fn of(status: &ClusterStatus) -> Verdict {
 
 /// Judges that no node answered. Each listener comes with the reason.
 pub fn of_silence(tried: &[(String, String)]) -> Verdict {
-    let servers: Vec<&str> = tried.iter().map(|(server, _)| server.as_str()).collect();
+    let servers = tried.iter().map(|(server, _)| server).join(" or at ");
     Verdict {
-        sentence: format!(
-            "no node answers at {}: this does not say if agents are being governed",
-            servers.join(" or at ")
-        ),
+        sentence: format!("no node answers at {servers}: this does not say if agents are being governed"),
         details: tried.iter().map(|(server, why)| format!("{server}: {why}")).collect(),
         next: Some("nethical status --endpoint http://HOST:8000".to_owned()),
         exit: Exit::Failed as u8,
@@ -172,14 +170,10 @@ impl<'a> Triage<'a> {
     fn next(&self) -> Option<String> {
         let (status, unwell) = (self.status, self.unready.first().copied().or_else(|| self.leader_of_standing()));
         let draining = status.nodes.iter().find(|node| node.state == MemberState::Draining);
-        let missing: Vec<&NodeStatus> =
-            self.gone.iter().copied().filter(|node| node.state != MemberState::Leaving).collect();
+        let missing = self.gone.iter().copied().filter(|node| node.state != MemberState::Leaving);
+        let hosts = missing.map(host).dedup().join(", ");
         match unwell {
-            _ if !missing.is_empty() => {
-                let mut hosts: Vec<String> = missing.into_iter().map(host).collect();
-                hosts.dedup();
-                Some(format!("on {}: nethical node --config CONFIG", hosts.join(", ")))
-            }
+            _ if !hosts.is_empty() => Some(format!("on {hosts}: nethical node --config CONFIG")),
             // A dead node that leaves need not come back. Its moves say what they wait for.
             _ if !self.gone.is_empty() => Some("nethical node list".to_owned()),
             Some(node) => Some(format!("curl 'http://{}/readyz?verbose'", bare(&node.http))),
