@@ -121,15 +121,15 @@ fn state_of(view: &ApprovalView) -> String {
 }
 
 fn row(view: &ApprovalView) -> [String; 7] {
-    let sealed = || "(sealed)".to_owned();
-    let named = |part: &str| view.action.as_ref().and_then(|action| action[part].as_str()).map(str::to_owned);
+    const SEALED: &str = "(sealed)";
+    let name = view.action.as_ref().and_then(|action| action["name"].as_str());
 
     row![
         view.id,
         state_of(view),
-        view.tenant.clone().unwrap_or_else(sealed),
-        view.agent.clone().unwrap_or_else(sealed),
-        named("name").unwrap_or_else(sealed),
+        view.tenant.as_deref().unwrap_or(SEALED),
+        view.agent.as_deref().unwrap_or(SEALED),
+        name.unwrap_or(SEALED),
         time(view.expires_at_ns),
         view.reasons.iter().map(|reason| &reason.detail).join("; ")
     ]

@@ -189,6 +189,16 @@ pub fn numbers(ids: &[impl Display]) -> String {
     if ids.is_empty() { "-".to_owned() } else { ids.iter().join(" ") }
 }
 
+/// Formats a value for a cell of a table, or a dash for none.
+pub fn or_dash(value: Option<impl Display>) -> String {
+    value.map_or("-".to_owned(), |value| value.to_string())
+}
+
+/// Formats thousandths as a percentage with one decimal.
+pub fn percent(permille: u64) -> String {
+    format!("{}.{} %", permille / 10, permille % 10)
+}
+
 /// Returns an empty table with a header.
 pub fn table(header: &[&str]) -> Table {
     let mut table = Table::new();
@@ -346,13 +356,8 @@ pub fn require_acknowledged(ack: &ControlAck) -> anyhow::Result<()> {
 
 /// Prints the state of a control change.
 pub fn report(ack: &ControlAck, what: &str, format: Format) -> anyhow::Result<()> {
-    match format {
-        Format::Json => print_json(ack)?,
-        Format::Table if ack.state == AckState::Acknowledged => {
-            print_line(&format!("{what}: in force everywhere (control revision {})", ack.revision))?;
-        }
-        Format::Table => print_line(&format!("{what}: PENDING (control revision {})", ack.revision))?,
-    }
+    let state = if ack.state == AckState::Acknowledged { "in force everywhere" } else { "PENDING" };
+    format.line(ack, &format!("{what}: {state} (control revision {})", ack.revision))?;
     require_acknowledged(ack)
 }
 
@@ -387,6 +392,11 @@ mod tests {
         assert_eq!(text.lines().count(), 2, "{text}");
         assert!(text.contains("bot\u{fffd}[2K\u{fffd}admin  allow  block\u{fffd}"), "{text}");
         assert_eq!(harmless_lines("a\tb\r\nc\u{9b}"), "a\tb\u{fffd}\nc\u{fffd}");
+    }
+
+    #[test]
+    fn thousandths_are_told_in_per_cent() {
+        assert_eq!([0, 5, 731, 1_000].map(percent), ["0.0 %", "0.5 %", "73.1 %", "100.0 %"]);
     }
 
     #[test]

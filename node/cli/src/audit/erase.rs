@@ -4,7 +4,6 @@
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use indicatif::{ProgressBar, ProgressStyle};
 use itertools::Itertools;
 
 use nethical_protocol::api::{EraseSubject, ErasureView, GetErasure, ListErasures};
@@ -61,15 +60,14 @@ pub async fn run(args: EraseArgs, format: Format) -> anyhow::Result<()> {
 
 /// Shows the progress of an erasure until it is complete or the time is over, and prints its state.
 pub async fn follow(client: &Admin, mut view: ErasureView, wait_s: u64, format: Format) -> anyhow::Result<()> {
-    let bar = ProgressBar::new_spinner().with_style(ProgressStyle::with_template("{spinner} {msg}")?);
+    let spinner = output::spinner("");
     let until = Instant::now() + Duration::from_secs(wait_s);
     while view.state != "erased" && Instant::now() < until {
-        bar.set_message(progress(&view));
-        bar.tick();
+        spinner.set_message(progress(&view));
         tokio::time::sleep(LOOK_EVERY).await;
         view = client.call(GetErasure { id: view.id }).await?;
     }
-    bar.finish_and_clear();
+    spinner.finish_and_clear();
     format.print(&view, || print(std::slice::from_ref(&view)))?;
     match view.state.as_str() {
         "pending" => {
@@ -96,18 +94,18 @@ pub async fn list(args: ErasuresArgs, format: Format) -> anyhow::Result<()> {
 
 fn print(found: &[ErasureView]) -> anyhow::Result<()> {
     let rows = found.iter().map(|view| {
-        let subject: String = view.subject.chars().take(16).collect();
+        let subject = format!("{:.16}", view.subject);
         row![view.id, view.tenant, view.kind, subject, time(view.at_ns), view.state, awaited(view)]
     });
     output::print_rows(&["ID", "TENANT", "KIND", "SUBJECT", "ASKED", "STATE", "AWAITS"], rows, "nothing was erased")
 }
 
 fn awaited(view: &ErasureView) -> String {
-    let of_group = |awaits: &nethical_protocol::api::ErasureAwaits| match awaits.nodes.as_slice() {
+    let mut steps = view.awaiting.iter().map(|awaits| match awaits.nodes.as_slice() {
         [] => format!("partition {}: {}", awaits.group, awaits.what),
         nodes => format!("partition {}: {} on nodes {nodes:?}", awaits.group, awaits.what),
-    };
-    view.awaiting.iter().map(of_group).join("; ")
+    });
+    steps.join("; ")
 }
 
 fn progress(view: &ErasureView) -> String {

@@ -10,7 +10,7 @@ use nethical_audit::signing_keys::generation_of;
 use nethical_protocol::api::{ClusterKeyView, GetVerifierKeys, VerifierKeys};
 
 use super::{EndpointArgs, keys_of, time};
-use crate::output::{self, Format};
+use crate::output::{self, Format, or_dash};
 
 pub mod rotate;
 
@@ -89,27 +89,24 @@ impl KeyRow {
 /// Runs the command.
 pub async fn run(command: KeyCommand, format: Format) -> anyhow::Result<()> {
     match command {
-        KeyCommand::List { endpoint } => list(&fetch(&endpoint).await?, format),
+        KeyCommand::List { endpoint } => list(&endpoint.call(GetVerifierKeys {}).await?, format),
         KeyCommand::Vkey { group, cluster, cosigners, witnesses, all, endpoint } => {
-            let keys = fetch(&endpoint).await?;
+            let keys = endpoint.call(GetVerifierKeys {}).await?;
             let origin = group.map(|group| format!("{}/p/{group}/", keys.cluster));
             let rows = rows(&keys)?;
-            let is_wanted = |row: &&KeyRow| match (cluster, cosigners, witnesses) {
-                (true, ..) => row.kind == "log" && is_cluster_log(&keys, &row.name),
-                (_, true, _) => row.kind == "cosigner",
-                (.., true) => row.kind == "witness",
-                _ => row.kind == "log" && !is_cluster_log(&keys, &row.name),
+            let kind = match (cosigners, witnesses) {
+                (true, _) => "cosigner",
+                (_, true) => "witness",
+                _ => "log",
             };
             let is_wanted = |row: &&KeyRow| {
-                is_wanted(row)
+                row.kind == kind
+                    && (kind != "log" || is_cluster_log(&keys, &row.name) == cluster)
                     && (all || row.state == "current")
                     && origin.as_ref().is_none_or(|origin| row.name.starts_with(origin))
             };
             let vkeys: Vec<&String> = rows.iter().filter(is_wanted).map(|row| &row.vkey).collect();
-            if format == Format::Json {
-                return output::print_json(&vkeys);
-            }
-            vkeys.into_iter().try_for_each(|vkey| output::print_line(vkey))
+            format.print(&vkeys, || vkeys.iter().try_for_each(|vkey| output::print_line(vkey)))
         }
         KeyCommand::Rotate(args) => rotate::run(args, format).await,
     }
@@ -117,10 +114,6 @@ pub async fn run(command: KeyCommand, format: Format) -> anyhow::Result<()> {
 
 fn is_cluster_log(keys: &VerifierKeys, name: &str) -> bool {
     keys.cluster_log.split('+').next() == Some(name)
-}
-
-async fn fetch(endpoint: &EndpointArgs) -> anyhow::Result<VerifierKeys> {
-    endpoint.call(GetVerifierKeys {}).await
 }
 
 /// Lists all keys: those of each log, then those of each node, newest first, then those of
@@ -165,14 +158,21 @@ fn list(keys: &VerifierKeys, format: Format) -> anyhow::Result<()> {
     if format == Format::Json {
         return output::print_json(&rows);
     }
-    let mut table = output::table(&["NAME", "KIND", "GENERATION", "ID", "STATE", "SINCE", "UNTIL"]);
-    for row in &rows {
-        let since = if row.since_ns == 0 { "-".to_owned() } else { time(row.since_ns) };
-        let until = row.until_ns.map_or("-".to_owned(), time);
-        let generation = if row.generation == 0 { "-".to_owned() } else { row.generation.to_string() };
-        table.add_row([row.name.as_str(), row.kind, &generation, &row.id, &row.state, &since, &until]);
-    }
-    output::print_table(&table, "this node has no signing key")?;
+    let header = ["NAME", "KIND", "GENERATION", "ID", "STATE", "SINCE", "UNTIL"];
+    let rows = rows.iter().map(|row| {
+        let (generation, since) =
+            ((row.generation > 0).then_some(row.generation), (row.since_ns > 0).then(|| time(row.since_ns)));
+        row![
+            row.name,
+            row.kind,
+            or_dash(generation),
+            row.id,
+            row.state,
+            or_dash(since),
+            or_dash(row.until_ns.map(time))
+        ]
+    });
+    output::print_rows(&header, rows, "this node has no signing key")?;
     keys.signing.iter().filter_map(pending).try_for_each(|line| output::print_line(&line))
 }
 
@@ -180,21 +180,16 @@ fn list(keys: &VerifierKeys, format: Format) -> anyhow::Result<()> {
 fn pending(view: &ClusterKeyView) -> Option<String> {
     let (generation, nodes) = (view.generation, view.awaits.iter().join(", "));
     let waits = if nodes.is_empty() { nodes } else { format!("; nodes {nodes} are waited for") };
-    match view.state.as_str() {
-        "turning" => {
-            Some(format!("generation {generation} of the cluster's key is turning: nodes are given it{waits}"))
-        }
+    let step = match view.state.as_str() {
+        "turning" => format!("is turning: nodes are given it{waits}"),
         "overlapping" => {
             let until = view.until_ns.map_or(String::new(), |until_ns| format!(" until {}", time(until_ns)));
-            Some(format!(
-                "generation {generation} of the cluster's key signs beside the newest{until}; --now ends that"
-            ))
+            format!("signs beside the newest{until}; --now ends that")
         }
-        "retiring" => {
-            Some(format!("generation {generation} of the cluster's key signs nothing; nodes destroy it{waits}"))
-        }
-        _ => None,
-    }
+        "retiring" => format!("signs nothing; nodes destroy it{waits}"),
+        _ => return None,
+    };
+    Some(format!("generation {generation} of the cluster's key {step}"))
 }
 
 #[cfg(test)]

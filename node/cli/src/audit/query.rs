@@ -9,7 +9,7 @@ use nethical_protocol::time::rfc3339;
 
 use super::{EndpointArgs, time};
 use crate::connect::http::Admin;
-use crate::output::{self, Exit, Format, stop};
+use crate::output::{self, Exit, Format, or_dash, stop};
 use crate::when::Moment;
 
 /// Maximum number of entries that `--all` holds in memory; `audit export` streams any number.
@@ -207,7 +207,7 @@ pub const COLUMNS: [&str; 8] = ["TIME", "DECISION", "TENANT", "AGENT", "ACTION",
 /// Formats an entry for [`COLUMNS`]. An entry that is not a decision shows its kind as its action.
 pub fn cells(entry: &EntryView) -> [String; 8] {
     let decision = entry.decision.as_ref();
-    let dash = || "-".to_owned();
+
     let why = decision.iter().flat_map(|decision| &decision.reasons).map(|reason| reason.detail.clone());
     row![
         time(entry.at_ns),
@@ -215,8 +215,8 @@ pub fn cells(entry: &EntryView) -> [String; 8] {
         word(entry, "tenant"),
         word(entry, "agent"),
         if entry.kind == "decision" { word(entry, "name") } else { format!("({})", entry.kind) },
-        decision.map_or_else(dash, |decision| decision.risk.score.to_string()),
-        decision.map_or_else(dash, |decision| decision.verdict.as_str().to_owned()),
+        or_dash(decision.map(|decision| decision.risk.score)),
+        or_dash(decision.map(|decision| decision.verdict.as_str())),
         why.chain(changes(entry)).join("; ")
     ]
 }
@@ -235,7 +235,7 @@ pub fn word(entry: &EntryView, name: &str) -> String {
     if let Some(state) = &entry.body_state {
         return format!("({state})");
     }
-    let word = entry.body.as_ref().and_then(|body| body.get(name)).and_then(|value| value.as_str());
+    let word = entry.body.as_ref().and_then(|body| body[name].as_str());
     word.filter(|word| !word.is_empty()).unwrap_or("-").to_owned()
 }
 

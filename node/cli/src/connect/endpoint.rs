@@ -57,19 +57,20 @@ impl EndpointArgs {
     /// Connects to the HTTP listener. If several listeners are listed, as `submit` allows, the
     /// first one that speaks HTTP is used.
     pub fn connect(&self) -> anyhow::Result<http::Admin> {
-        let mut servers = self.endpoint.split(',').map(str::trim);
-        let server = servers.find(|server| !server.starts_with("quic://")).unwrap_or(&self.endpoint);
-        http::Admin::new(server, self.token.clone())
+        http::Admin::new(self.http_listeners()[0], self.token.clone())
     }
 
     /// Returns clients for all listed listeners that speak HTTP.
     pub fn servers(&self) -> anyhow::Result<Vec<http::Admin>> {
+        self.http_listeners().into_iter().map(|server| http::Admin::new(server, self.token.clone())).collect()
+    }
+
+    /// Lists the listeners that speak HTTP. Without one, it lists the whole flag, which a client
+    /// then refuses with advice.
+    fn http_listeners(&self) -> Vec<&str> {
         let servers: Vec<&str> =
             self.endpoint.split(',').map(str::trim).filter(|server| !server.starts_with("quic://")).collect();
-        if servers.is_empty() {
-            return Ok(vec![self.connect()?]);
-        }
-        servers.into_iter().map(|server| http::Admin::new(server, self.token.clone())).collect()
+        if servers.is_empty() { vec![self.endpoint.as_str()] } else { servers }
     }
 
     /// Returns the endpoint for a command whose `--endpoint` conflicts with another flag. Clap

@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use nethical_governance::detect::taxonomy::{DIMENSIONS, Taxonomy};
 
-use crate::output::{self, Exit, Format, stop};
+use crate::output::{self, Exit, Format, percent, stop};
 
 /// Show the ethical taxonomy that explains decisions.
 #[derive(Debug, Subcommand)]
@@ -76,13 +76,13 @@ pub fn read(path: &Path) -> anyhow::Result<Taxonomy> {
 
 fn report_of(taxonomy: &Taxonomy) -> Report {
     let coverage = taxonomy.coverage();
-    let row = |(violation, meaning): &(&'static str, Option<nethical_governance::detect::taxonomy::Meaning>)| {
+    let rows = coverage.types.iter().map(|(violation, meaning)| {
         let [privacy, manipulation, fairness, safety] = meaning.map_or([0; 4], |meaning| meaning.scores);
         let primary = meaning.and_then(|meaning| meaning.primary).map(|place| DIMENSIONS[place]);
         let overall = meaning.map_or(0, |meaning| meaning.overall);
         Row { violation, mapped: meaning.is_some(), primary, overall, privacy, manipulation, fairness, safety }
-    };
-    let types: Vec<Row> = coverage.types.iter().map(row).collect();
+    });
+    let types: Vec<Row> = rows.collect();
     Report {
         version: taxonomy.version.clone(),
         coverage: coverage.covered,
@@ -98,14 +98,11 @@ fn print(report: &Report) -> anyhow::Result<()> {
     let header = ["VIOLATION", "PRIMARY", "PRIVACY", "MANIPULATION", "FAIRNESS", "SAFETY", "OVERALL"];
     let rows = report.types.iter().map(|row| {
         let primary = if row.mapped { row.primary.unwrap_or("-") } else { "(not mapped)" };
-        let scores =
-            [row.privacy, row.manipulation, row.fairness, row.safety, row.overall].map(|score| score.to_string());
-        row![row.violation, primary].into_iter().chain(scores)
+        row![row.violation, primary, row.privacy, row.manipulation, row.fairness, row.safety, row.overall]
     });
     output::print_rows(&header, rows, "")?;
     let Report { types_mapped, types_known, coverage, coverage_target, .. } = report;
-    let percent = |thousandths: u16| format!("{}.{} %", thousandths / 10, thousandths % 10);
-    let (covered, target) = (percent(*coverage), percent(*coverage_target));
+    let (covered, target) = (percent((*coverage).into()), percent((*coverage_target).into()));
     output::print_line(&format!(
         "{types_mapped} of {types_known} violation types mapped: {covered}; the target is {target}"
     ))

@@ -111,7 +111,7 @@ async fn list(endpoint: &EndpointArgs, query: PartitionQuery, format: Format) ->
             numbers(&view.voters),
             view.leader.map_or("none".to_owned(), |leader| leader.to_string()),
             numbers(&behind),
-            moving.unwrap_or_else(|| "-".to_owned())
+            output::or_dash(moving)
         ]
     });
     format.list(&found, &header, rows, "no partitions")

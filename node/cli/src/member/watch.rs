@@ -3,8 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use serde::Serialize;
-
 use nethical_protocol::api::{GetStatus, ListMembers, ListTasks, MoveStep, TaskList, TaskView};
 use nethical_protocol::status::NodeStatus;
 
@@ -21,20 +19,12 @@ struct ClusterView {
 }
 
 /// One thing that has happened.
-#[derive(Debug, PartialEq, Eq, Serialize)]
+#[derive(Debug, PartialEq, Eq)]
 struct Event {
     /// The node or partition, as in `node 4`.
     what: String,
     /// Rest of the sentence that tells what has happened to it.
     event: String,
-}
-
-/// An event with its time, as JSON.
-#[derive(Serialize)]
-struct TimedEvent<'e> {
-    at: &'e str,
-    #[serde(flatten)]
-    event: &'e Event,
 }
 
 /// Runs until the output is closed.
@@ -43,25 +33,25 @@ pub async fn run(endpoint: &EndpointArgs, format: Format) -> anyhow::Result<()> 
     let members = first.call(ListMembers {}).await?;
     let mut servers = ServerPool::new(first, &members);
     output::remark(&format!("watching {} members; Ctrl-C ends this", members.members.len()));
-    let (mut before, mut silence) = (None, String::new());
+    let (mut before, mut is_silent) = (None, false);
     loop {
         let events = match look(&mut servers).await {
             Ok(now) => {
-                silence.clear();
+                is_silent = false;
                 let events = before.as_ref().map(|before| events(before, &now)).unwrap_or_default();
                 before = Some(now);
                 events
             }
+            Err(_) if is_silent => Vec::new(),
             Err(error) => {
-                let why = error.to_string();
-                let is_new = std::mem::replace(&mut silence, why.clone()).is_empty();
-                is_new.then(|| event("the cluster", format!("cannot be asked: {why}"))).into_iter().collect()
+                is_silent = true;
+                vec![event("the cluster", format!("cannot be asked: {error}"))]
             }
         };
         let at = when::time(when::now_ns());
         for event in &events {
             let line = match format {
-                Format::Json => serde_json::to_string(&TimedEvent { at: &at, event })?,
+                Format::Json => json!({ "at": at, "what": event.what, "event": event.event }).to_string(),
                 Format::Table => output::harmless(&format!("{at}  {} {}", event.what, event.event)),
             };
             if !output::tell_line(&line)? {

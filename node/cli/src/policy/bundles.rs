@@ -4,6 +4,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use itertools::Itertools;
 
 use nethical_protocol::api::{
     ActivatePolicy, ActivateQuery, Agreement, CanaryView, GetPolicy, GetStoredPolicy, KeptPolicy, ListPolicies,
@@ -165,13 +166,10 @@ fn mix(counts: &VerdictCounts) -> String {
     let each = Verdict::ALL.into_iter().zip([allow, restrict, escalate, block, terminate]);
     let share = |(verdict, count): (Verdict, u64)| {
         let permille = u128::from(count) * 1_000 / u128::from(decisions.max(1));
-        format!("{}.{} % {}", permille / 10, permille % 10, verdict.as_str())
+        format!("{} {}", output::percent(permille as u64), verdict.as_str())
     };
-    let shares: Vec<String> = each.filter(|(_, count)| *count > 0).map(share).collect();
-    match shares.is_empty() {
-        true => "no decisions yet".to_owned(),
-        false => format!("{decisions} decisions: {}", shares.join(", ")),
-    }
+    let shares = each.filter(|(_, count)| *count > 0).map(share).join(", ");
+    if shares.is_empty() { "no decisions yet".to_owned() } else { format!("{decisions} decisions: {shares}") }
 }
 
 /// Fetches a stored bundle by its digest or the first digits of it.

@@ -130,14 +130,12 @@ pub fn run(args: &TestArgs, format: Format) -> anyhow::Result<()> {
     let failures: Vec<Failure> = cases.iter().filter_map(|case| judge(&detectors, &bundle, case)).collect();
     let (count, failed) = (cases.len(), failures.len());
     let digest = hex::encode(bundle.digest());
-    print(&Report { bundle: file, digest, cases: count, passed: count - failed, failed, failures }, format)?;
+    let report = Report { bundle: file, digest, cases: count, passed: count - failed, failed, failures };
+    format.print(&report, || print(&report))?;
     if failed == 0 { Ok(()) } else { Err(stop(Exit::Failed, format!("{failed} of {count} cases failed"))) }
 }
 
-fn print(report: &Report, format: Format) -> anyhow::Result<()> {
-    if format == Format::Json {
-        return output::print_json(report);
-    }
+fn print(report: &Report) -> anyhow::Result<()> {
     let mut table = output::table(&["CASE", "EXPECTED", "GOT", "RULES", "MISSING"]);
     for failure in &report.failures {
         let (expected, got) = (failure.expected.as_str(), failure.got.as_str());
@@ -156,7 +154,7 @@ fn read(text: &str, is_toml: bool) -> Result<Vec<Ready>, String> {
         let Some(Value::Array(cases)) = file.get_mut("case").map(Value::take) else {
             return Err("no [[case]] in it".to_owned());
         };
-        cases.into_iter().enumerate().map(|(index, case)| (format!("case {}", index + 1), case)).collect()
+        (1..).zip(cases).map(|(number, case)| (format!("case {number}"), case)).collect()
     } else {
         let lines = text.lines().enumerate().filter(|(_, line)| !line.trim().is_empty());
         let read = |(index, line): (usize, &str)| {

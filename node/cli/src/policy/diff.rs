@@ -56,10 +56,7 @@ pub async fn run(args: DiffArgs, format: Format) -> anyhow::Result<()> {
 pub async fn text_of(named: &str, endpoint: &EndpointArgs) -> anyhow::Result<String> {
     let path = std::path::Path::new(named);
     match named {
-        "active" if !path.exists() => {
-            let view = endpoint.call(GetPolicy {}).await?;
-            Ok(view.text)
-        }
+        "active" if !path.exists() => Ok(endpoint.call(GetPolicy {}).await?.text),
         _ if !path.exists() && bundles::is_digest(named) => Ok(bundles::kept(&endpoint.connect()?, named).await?.text),
         _ => super::read(path),
     }

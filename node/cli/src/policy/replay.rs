@@ -13,7 +13,6 @@ use nethical_protocol::api::{Flip, GetStatus, Lacking, ReplayPage, ReplayPolicy,
 
 use super::validate;
 use crate::connect::endpoint::EndpointArgs;
-use crate::connect::http::Admin;
 use crate::output::{self, Exit, Format, stop};
 use crate::when::{Moment, now_ns};
 
@@ -66,28 +65,20 @@ pub async fn run(args: ReplayArgs, format: Format) -> anyhow::Result<()> {
         return Err(stop(Exit::Usage, "--from is later than --to"));
     }
     let admin = args.endpoint.connect()?;
-    let leaves = leaves_by_group(&admin).await?;
+    let status = admin.call(GetStatus {}).await?;
+    let leaves: BTreeMap<u32, u64> = status.groups.iter().map(|group| (group.id, group.leaves)).collect();
     let bar = output::bar(leaves.values().sum(), "replaying");
-    let (mut summary, mut cursor) = (Summary::default(), None::<String>);
+    let (mut summary, mut cursor) = (Summary::default(), None);
     loop {
-        let query = ReplayQuery { from_ns: from, to_ns: to, cursor: cursor.take() };
+        let query = ReplayQuery { from_ns: from, to_ns: to, cursor };
         let page = admin.call(ReplayPolicy { query, body: text.clone() }).await?;
         take(&page, &mut summary, &bar, format)?;
-        match page.cursor {
-            Some(next) => {
-                bar.set_position(position(&leaves, &next));
-                cursor = Some(next);
-            }
-            None => break,
-        }
+        let Some(next) = page.cursor else { break };
+        bar.set_position(position(&leaves, &next));
+        cursor = Some(next);
     }
     bar.finish_and_clear();
-    finish(&summary, format)
-}
-
-async fn leaves_by_group(admin: &Admin) -> anyhow::Result<BTreeMap<u32, u64>> {
-    let status = admin.call(GetStatus {}).await?;
-    Ok(status.groups.iter().map(|group| (group.id, group.leaves)).collect())
+    print(&Line::Summary(&summary), format)
 }
 
 /// Counts the leaves before a cursor, which names a group and a leaf.
@@ -103,41 +94,26 @@ fn take(page: &ReplayPage, summary: &mut Summary, bar: &ProgressBar, format: For
     summary.flips += page.flips.len() as u64;
     summary.lacking += page.lacking.len() as u64;
     bar.suspend(|| {
-        page.flips.iter().try_for_each(|flip| print_flip(flip, format))?;
-        page.lacking.iter().try_for_each(|lacking| print_lacking(lacking, format))
+        page.flips.iter().try_for_each(|flip| print(&Line::Flip(flip), format))?;
+        page.lacking.iter().try_for_each(|lacking| print(&Line::Lacking(lacking), format))
     })
 }
 
-fn print_flip(flip: &Flip, format: Format) -> anyhow::Result<()> {
-    if format == Format::Json {
-        return print_object(&Line::Flip(flip));
-    }
-    let Flip { decision_id, tenant, agent, action, recorded, candidate, rules, decided, .. } = flip;
-    let (recorded, candidate, decided) = (recorded.as_str(), candidate.as_str(), decided.as_str());
-    output::print_line(&format!(
-        "{decision_id}  {recorded} -> {candidate}  {tenant}/{agent} {action}  (was decided {decided}; now {})",
-        rules.join(", ")
-    ))
-}
-
-fn print_lacking(lacking: &Lacking, format: Format) -> anyhow::Result<()> {
-    match format {
-        Format::Json => print_object(&Line::Lacking(lacking)),
-        Format::Table => output::print_line(&format!("{}  cannot be replayed: {}", lacking.decision_id, lacking.why)),
-    }
-}
-
-fn finish(summary: &Summary, format: Format) -> anyhow::Result<()> {
-    if format == Format::Json {
-        return print_object(&Line::Summary(summary));
-    }
-    let Summary { decisions, same, flips, lacking } = summary;
-    let text = format!("{decisions} decisions: {flips} would flip, {same} stay, {lacking} cannot be replayed");
-    output::print_line(&text)
-}
-
-fn print_object(line: &Line<'_>) -> anyhow::Result<()> {
-    output::print_line(&serde_json::to_string(line)?)
+fn print(line: &Line<'_>, format: Format) -> anyhow::Result<()> {
+    output::print_line(&match line {
+        _ if format == Format::Json => serde_json::to_string(line)?,
+        Line::Flip(Flip { decision_id, tenant, agent, action, recorded, candidate, rules, decided, .. }) => format!(
+            "{decision_id}  {} -> {}  {tenant}/{agent} {action}  (was decided {}; now {})",
+            recorded.as_str(),
+            candidate.as_str(),
+            decided.as_str(),
+            rules.join(", ")
+        ),
+        Line::Lacking(lacking) => format!("{}  cannot be replayed: {}", lacking.decision_id, lacking.why),
+        Line::Summary(Summary { decisions, same, flips, lacking }) => {
+            format!("{decisions} decisions: {flips} would flip, {same} stay, {lacking} cannot be replayed")
+        }
+    })
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use clap::{Args, Subcommand};
 use itertools::Itertools;
 use serde::Serialize;
 
-use nethical_governance::policy::tools::{Arg, Imported, Is, Tools, import};
+use nethical_governance::policy::tools::{Arg, Imported, Is, Tools, Untyped, import};
 use nethical_governance::policy::{Bundle, PolicyError};
 use nethical_protocol::api::{GetPolicy, StorePolicy};
 
@@ -74,15 +74,9 @@ pub struct ListArgs {
 #[derive(Debug, Serialize)]
 struct Report {
     imported: Vec<String>,
-    untyped: Vec<ToolProblem>,
+    untyped: Vec<Untyped>,
     /// The file, or the digest of the stored bundle.
     bundle: String,
-}
-
-#[derive(Debug, Serialize)]
-struct ToolProblem {
-    tool: String,
-    why: String,
 }
 
 /// Runs the command.
@@ -108,8 +102,7 @@ async fn import_file(args: ImportArgs, format: Format) -> anyhow::Result<()> {
     let after = tools.put_into(&before);
     Bundle::check(&after).map_err(|problems| unfit(&problems))?;
     let bundle = store(args.bundle.as_deref(), &args.endpoint, after).await?;
-    let untyped: Vec<ToolProblem> =
-        untyped.into_iter().map(|one| ToolProblem { tool: one.tool, why: one.why }).collect();
+
     let report = Report { imported, untyped, bundle };
     print(&report, args.bundle.is_some(), format)?;
     left_out(&report)
@@ -230,7 +223,7 @@ mod tests {
     fn a_tool_that_was_left_out_makes_the_import_fail() {
         let report = |untyped: &str| Report {
             imported: vec!["books_pay".to_owned()],
-            untyped: vec![ToolProblem { tool: untyped.to_owned(), why: String::new() }],
+            untyped: vec![Untyped { tool: untyped.to_owned(), why: String::new() }],
             bundle: String::new(),
         };
         assert!(left_out(&report("pay")).is_ok(), "only an argument has no type");

@@ -6,7 +6,7 @@ use clap::Subcommand;
 use nethical_protocol::api::{ConfusionView, GetScores, ScoreQuery, ScoreReport, ScorerView};
 
 use crate::connect::endpoint::TenantArgs;
-use crate::output::{self, Format};
+use crate::output::{self, Format, percent};
 
 /// Compare alternative risk scorers with the rules in force.
 #[derive(Debug, Subcommand)]
@@ -66,19 +66,4 @@ fn row(of: &ScorerView) -> [String; 8] {
 
 fn four(of: &ConfusionView) -> String {
     format!("{}/{}/{}/{}", of.true_positives, of.false_positives, of.false_negatives, of.true_negatives)
-}
-
-/// Formats thousandths as a percentage with one decimal.
-fn percent(permille: u64) -> String {
-    format!("{}.{} %", permille / 10, permille % 10)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn thousandths_are_told_in_per_cent() {
-        assert_eq!([0, 5, 731, 1_000].map(percent), ["0.0 %", "0.5 %", "73.1 %", "100.0 %"]);
-    }
 }

@@ -9,7 +9,7 @@ use nethical_protocol::settings::sla::{SlaList, SlaQuery, SlaScope, SlaStatus, S
 
 use crate::connect::endpoint::EndpointArgs;
 use crate::fixed_point;
-use crate::output::{self, Exit, Format, stop};
+use crate::output::{self, Exit, Format, or_dash, stop};
 
 /// See `nethical monitor sla --help`.
 #[derive(Debug, Args)]
@@ -31,13 +31,9 @@ pub struct SlaArgs {
 /// Runs the command.
 pub async fn run(args: SlaArgs, format: Format) -> anyhow::Result<()> {
     let list = all(&args).await?;
-    match (format, &args.tenant) {
-        (Format::Json, _) => output::print_json(&list)?,
-        (Format::Table, None) => print(&list)?,
-        (Format::Table, Some(_)) => {
-            print(&list)?;
-            list.tenants.iter().try_for_each(print_windows)?;
-        }
+    format.print(&list, || print(&list))?;
+    if format == Format::Table && args.tenant.is_some() {
+        list.tenants.iter().try_for_each(print_windows)?;
     }
     if !list.awaiting.is_empty() {
         output::remark(&format!(
@@ -55,16 +51,16 @@ async fn all(args: &SlaArgs) -> anyhow::Result<SlaList> {
     let admin = args.endpoint.connect()?;
     let scope = if args.here { SlaScope::Node } else { SlaScope::All };
     let mut list = SlaList::default();
-    let mut cursor: Option<String> = None;
+    let mut cursor = None;
     loop {
-        let query = SlaQuery { tenant: args.tenant.clone(), scope, cursor: cursor.take() };
+        let query = SlaQuery { tenant: args.tenant.clone(), scope, cursor };
         let page = admin.call(GetSla { query }).await?;
         list.tenants.extend(page.tenants);
         list.nodes = page.nodes;
         list.awaiting.extend(page.awaiting);
-        match page.cursor {
-            Some(next) => cursor = Some(next),
-            None => break,
+        cursor = page.cursor;
+        if cursor.is_none() {
+            break;
         }
     }
     list.awaiting.sort_unstable();
@@ -79,9 +75,9 @@ fn print(list: &SlaList) -> anyhow::Result<()> {
         row![
             view.tenant,
             view.status.as_str(),
-            month.and_then(|window| window.availability_ppm).map_or("-".to_owned(), percent),
+            or_dash(month.and_then(|window| window.availability_ppm).map(percent)),
             percent(view.targets.availability_ppm),
-            format!("{}.{} %", view.budget.used_permille / 10, view.budget.used_permille % 10),
+            output::percent(view.budget.used_permille),
             times(view.budget.burn_1h_permille),
             times(view.budget.burn_5m_permille),
             of(hour.and_then(|window| window.p95_us), view.targets.p95_ms),
@@ -100,7 +96,7 @@ fn print_windows(view: &SlaView) -> anyhow::Result<()> {
             seconds(window.counted_s),
             window.answered,
             window.failed,
-            window.availability_ppm.map_or("-".to_owned(), percent),
+            or_dash(window.availability_ppm.map(percent)),
             millis(window.p50_us),
             millis(window.p95_us),
             millis(window.p99_us)

@@ -13,7 +13,7 @@ use nethical_protocol::status::ClusterStatus;
 
 use crate::connect::endpoint::EndpointArgs;
 use crate::connect::http::{self, Admin};
-use crate::output::{self, Exit, Format, numbers, stop};
+use crate::output::{self, Exit, Format, numbers, or_dash, stop};
 
 mod verdict;
 
@@ -106,44 +106,41 @@ fn print(verdict: &Verdict, status: &ClusterStatus) -> anyhow::Result<()> {
         output::print_line(&output::width().map_or(line.clone(), |width| output::wrapped(&line, width)))?;
     }
     output::print_line("")?;
-    output::print_table(&nodes_table(status), "no nodes")?;
+    print_nodes(status)?;
     output::print_line("")?;
-    output::print_table(&groups_table(status), "no partitions")
+    print_partitions(status)
 }
 
-fn nodes_table(status: &ClusterStatus) -> comfy_table::Table {
-    let mut table = output::table(&["NODE", "REGION", "STATE", "HTTP", "QUIC", "PID", "READY", "LEADS"]);
-    for node in &status.nodes {
-        table.add_row(row![
+fn print_nodes(status: &ClusterStatus) -> anyhow::Result<()> {
+    let rows = status.nodes.iter().map(|node| {
+        let ready = match (node.answers(), node.ready) {
+            (false, _) => "GONE",
+            (true, false) => "NO",
+            (true, true) => "yes",
+        };
+        row![
             node.id,
             node.region,
             node.state.as_str(),
             node.http,
             node.quic,
-            node.pid.map_or("-".to_owned(), |pid| pid.to_string()),
-            match (node.answers(), node.ready) {
-                (false, _) => "GONE",
-                (true, false) => "NO",
-                (true, true) => "yes",
-            },
+            or_dash(node.pid),
+            ready,
             numbers(&node.leader_of)
-        ]);
-    }
-    table
+        ]
+    });
+    output::print_rows(&["NODE", "REGION", "STATE", "HTTP", "QUIC", "PID", "READY", "LEADS"], rows, "no nodes")
 }
 
-fn groups_table(status: &ClusterStatus) -> comfy_table::Table {
-    let mut table = output::table(&["PARTITION", "LEADER", "TERM", "APPLIED", "LEAVES", "REPLICAS", "REACHED"]);
-    for group in &status.groups {
-        table.add_row(row![
-            group.id,
-            group.leader.map_or("none".to_owned(), |leader| leader.to_string()),
-            group.term,
-            group.applied,
-            group.leaves,
-            numbers(&group.replicas),
-            format!("{} of {}", group.reached.len(), group.replicas.len())
-        ]);
-    }
-    table
+fn print_partitions(status: &ClusterStatus) -> anyhow::Result<()> {
+    let rows = status.groups.iter().map(|group| {
+        let leader = group.leader.map_or("none".to_owned(), |leader| leader.to_string());
+        let reached = format!("{} of {}", group.reached.len(), group.replicas.len());
+        row![group.id, leader, group.term, group.applied, group.leaves, numbers(&group.replicas), reached]
+    });
+    output::print_rows(
+        &["PARTITION", "LEADER", "TERM", "APPLIED", "LEAVES", "REPLICAS", "REACHED"],
+        rows,
+        "no partitions",
+    )
 }

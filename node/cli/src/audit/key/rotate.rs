@@ -4,12 +4,11 @@
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use indicatif::{ProgressBar, ProgressStyle};
 
 use nethical_protocol::api::{ClusterKeyView, GetVerifierKeys, RotateKeys, RotateSpec, VerifierKeys};
 
 use super::super::EndpointArgs;
-use crate::output::{Exit, Format, stop};
+use crate::output::{self, Exit, Format, stop};
 use crate::when;
 
 /// Time limit for the answer: a node stores its new key before it asks the control group.
@@ -58,15 +57,14 @@ pub async fn run(args: RotateArgs, format: Format) -> anyhow::Result<()> {
     let client = args.endpoint.connect()?;
     let asked = client.prepare(&RotateKeys { body });
     let mut keys: VerifierKeys = asked.within(ASK_TIMEOUT).json().await?;
-    let bar = ProgressBar::new_spinner().with_style(ProgressStyle::with_template("{spinner} {msg}")?);
+    let spinner = output::spinner("");
     let until = Instant::now() + Duration::from_secs(args.wait);
     while let Some(open) = open(&keys, args.now).filter(|_| Instant::now() < until) {
-        bar.set_message(super::pending(open).unwrap_or_default());
-        bar.tick();
+        spinner.set_message(super::pending(open).unwrap_or_default());
         tokio::time::sleep(LOOK_EVERY).await;
         keys = client.call(GetVerifierKeys {}).await?;
     }
-    bar.finish_and_clear();
+    spinner.finish_and_clear();
     super::list(&keys, format)?;
     match open(&keys, args.now) {
         Some(open) if args.wait > 0 => {

@@ -27,7 +27,7 @@ pub struct Imported {
 }
 
 /// A tool, or one of its arguments, that got no type.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
 pub struct Untyped {
     /// Name of the tool.
     pub tool: String,
