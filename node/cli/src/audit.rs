@@ -4,7 +4,7 @@
 
 use std::path::PathBuf;
 
-use anyhow::Context;
+use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
@@ -18,7 +18,7 @@ use nethical_protocol::ids::LogId;
 
 use crate::audit::verify::files;
 use crate::connect::endpoint::EndpointArgs;
-use crate::output::{self, Exit, Format, stop};
+use crate::output::{self, Format};
 
 pub mod cluster_log;
 pub mod cold;
@@ -111,16 +111,13 @@ pub enum AuditCommand {
     #[command(after_help = "Exits with 1 if a decision is not recorded as the client was told, or if a request was \
         executed twice.\n\n\
         Examples:\n  nethical load --rps 500 --duration 30 --journal load.journal\n  nethical audit compare load.journal")]
-    Compare(CompareArgs),
-}
-
-#[derive(Debug, Args)]
-pub struct CompareArgs {
-    /// Journal that `nethical load --journal` wrote.
-    #[arg(value_name = "FILE")]
-    pub journal: PathBuf,
-    #[command(flatten)]
-    pub endpoint: EndpointArgs,
+    Compare {
+        /// Journal that `nethical load --journal` wrote.
+        #[arg(value_name = "FILE")]
+        journal: PathBuf,
+        #[command(flatten)]
+        endpoint: EndpointArgs,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -254,7 +251,7 @@ pub async fn run(command: AuditCommand, format: Format) -> anyhow::Result<()> {
         AuditCommand::Refusals(args) => refusals::run(args, format).await,
         AuditCommand::Tail(args) => tail::run(args, format).await,
         AuditCommand::Export(args) => export::run(args, format).await,
-        AuditCommand::Compare(args) => compare::run(args, format).await,
+        AuditCommand::Compare { journal, endpoint } => compare::run(&journal, &endpoint, format).await,
     }
 }
 
@@ -269,13 +266,10 @@ async fn verify(args: VerifyArgs, format: Format) -> anyhow::Result<()> {
     format.print(&report, || print(&report))?;
     match &report.first_bad {
         None if report.ok => Ok(()),
-        None => Err(stop(Exit::Failed, "the audit trail does not verify")),
+        None => bail!("the audit trail does not verify"),
         Some(BadEntry { group, leaf_index, segment, reason, .. }) => {
             let place = if segment.is_empty() { String::new() } else { format!(" ({segment})") };
-            Err(stop(
-                Exit::Failed,
-                format!("the audit trail does not verify: partition {group}, leaf {leaf_index}{place}: {reason}"),
-            ))
+            bail!("the audit trail does not verify: partition {group}, leaf {leaf_index}{place}: {reason}")
         }
     }
 }

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use clap::Args;
 use parking_lot::Mutex;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -23,7 +23,7 @@ use nethical_protocol::control::caller::Role;
 
 use crate::connect::sender::{Decider, TargetArgs};
 use crate::load::actions::{Generator, stamp};
-use crate::output::{self, Exit, Format, stop};
+use crate::output::{self, Format};
 
 pub mod actions;
 pub mod journal;
@@ -334,7 +334,8 @@ pub async fn run(args: LoadArgs, format: Format) -> anyhow::Result<()> {
     if let Some(hint) = held_back(&report, in_flight) {
         output::remark(&hint);
     }
-    if report.pass { Ok(()) } else { Err(stop(Exit::Failed, format!("FAIL: {}", report.missed.join("; ")))) }
+    ensure!(report.pass, "FAIL: {}", report.missed.join("; "));
+    Ok(())
 }
 
 /// Returns the tenant of the actions. Creates it unless the caller is a gateway or an agent, which

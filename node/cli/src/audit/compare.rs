@@ -1,17 +1,19 @@
 //! `nethical audit compare`: compares the decisions that a client received with the audit trail.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
+use anyhow::ensure;
 use serde::Serialize;
 
 use nethical_protocol::api::{EntryQuery, ListEntries};
 
-use super::CompareArgs;
 use super::query::complete;
 use crate::audit::recorded;
+use crate::connect::endpoint::EndpointArgs;
 use crate::connect::http::Admin;
 use crate::load::journal::{self, DecisionRecord, Record};
-use crate::output::{Exit, Format, stop};
+use crate::output::Format;
 
 /// Maximum number of pages of 1,000 entries: ten million decisions, about 2 GB of memory.
 const PAGES_MAX: usize = 10_000;
@@ -30,10 +32,10 @@ struct Report {
 }
 
 /// Runs the command.
-pub async fn run(args: CompareArgs, format: Format) -> anyhow::Result<()> {
-    let records = journal::read(&args.journal)?;
+pub async fn run(journal: &Path, endpoint: &EndpointArgs, format: Format) -> anyhow::Result<()> {
+    let records = journal::read(journal)?;
     let (sent, told) = split(&records);
-    let mut own = recorded(&args.endpoint.connect()?).await?;
+    let mut own = recorded(&endpoint.connect()?).await?;
     own.retain(|record| sent.contains(record.request_id.as_str()));
     let known: BTreeSet<&str> = told.iter().map(|told| told.request_id.as_str()).collect();
     let untold = own.iter().filter(|record| !known.contains(record.request_id.as_str())).count();
@@ -44,7 +46,8 @@ pub async fn run(args: CompareArgs, format: Format) -> anyhow::Result<()> {
     let text =
         format!("{sent} sent, {told} acknowledged, {recorded} recorded ({untold} of them without an acknowledgement)");
     format.line(&report, &text)?;
-    if report.ok { Ok(()) } else { Err(stop(Exit::Failed, report.broken.join("; "))) }
+    ensure!(ok, "{}", report.broken.join("; "));
+    Ok(())
 }
 
 /// Splits a journal into the request ids sent and the decisions received.

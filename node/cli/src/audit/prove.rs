@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
@@ -18,7 +18,7 @@ use nethical_protocol::ids::{DecisionId, GroupId, LogId};
 
 use super::{EndpointArgs, LogKeys, keys_of, time};
 use crate::files::with_suffix;
-use crate::output::{self, Exit, Format, stop};
+use crate::output::{self, Format};
 
 /// Nanoseconds of a second.
 const NANOS: u64 = 1_000_000_000;
@@ -41,7 +41,8 @@ pub async fn run(args: ProveArgs, format: Format) -> anyhow::Result<()> {
     let id = args.decision_id.to_string();
     let view = admin.call(GetReceipt { decision_id: args.decision_id }).await?;
     let keys = admin.call(GetVerifierKeys {}).await?;
-    let proven = check_receipt(&view, args.decision_id, &keys)?;
+    let proven = check_receipt(&view, args.decision_id, &keys);
+    let proven = proven.with_context(|| format!("the receipt of {id} does not hold"))?;
     if let Some(path) = &args.save {
         save(path, &view.receipt)?;
         if let Some(cluster) = &view.cluster {
@@ -84,59 +85,59 @@ fn print_cluster(cluster: &ProvenCluster) -> anyhow::Result<()> {
 }
 
 /// The output of `audit prove -o json`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Proven {
+#[derive(Debug, Serialize)]
+struct Proven {
     /// The decision.
-    pub decision_id: DecisionId,
+    decision_id: DecisionId,
     /// Origin of the log that holds the decision.
-    pub origin: String,
+    origin: String,
     /// Index of the leaf in its log, from 0.
-    pub leaf_index: u64,
+    leaf_index: u64,
     /// Canonical bytes of the leaf, base64.
-    pub leaf: String,
+    leaf: String,
     /// Leaf hash, hex.
-    pub leaf_hash: String,
+    leaf_hash: String,
     /// Number of leaves that the checkpoint covers.
-    pub tree_size: u64,
+    tree_size: u64,
     /// Sibling hashes from the leaf up, hex.
-    pub hashes: Vec<String>,
+    hashes: Vec<String>,
     /// The signed checkpoint.
-    pub checkpoint: String,
+    checkpoint: String,
     /// Replicas that state by signature that they hold all of these leaves durably.
-    pub vouched: Vec<Voucher>,
+    vouched: Vec<Voucher>,
     /// The same proof as text (c2sp.org/tlog-proof).
-    pub receipt: String,
+    receipt: String,
     /// Proof that the cluster log holds the checkpoint; absent as long as it does not.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub cluster: Option<ProvenCluster>,
+    cluster: Option<ProvenCluster>,
 }
 
 /// Proof that a partition's checkpoint is a leaf of the cluster log.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct ProvenCluster {
+#[derive(Debug, Serialize)]
+struct ProvenCluster {
     /// Origin of the cluster log.
-    pub origin: String,
+    origin: String,
     /// Index of the checkpoint's leaf in the cluster log, from 0.
-    pub leaf_index: u64,
+    leaf_index: u64,
     /// Number of leaves that the cluster log's checkpoint covers.
-    pub tree_size: u64,
+    tree_size: u64,
     /// Sibling hashes from the leaf up, hex.
-    pub hashes: Vec<String>,
+    hashes: Vec<String>,
     /// The cluster log's signed checkpoint.
-    pub checkpoint: String,
+    checkpoint: String,
     /// Replicas that state by signature that they hold all of the cluster log durably.
-    pub vouched: Vec<Voucher>,
+    vouched: Vec<Voucher>,
     /// Witnesses that state by signature that they saw no other history of the cluster log.
-    pub witnessed: Vec<Voucher>,
+    witnessed: Vec<Voucher>,
 }
 
 /// A valid cosignature.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Voucher {
+struct Voucher {
     /// Name of the cosigner's key.
-    pub name: String,
+    name: String,
     /// Time of the cosignature, UTC.
-    pub at: String,
+    at: String,
 }
 
 /// Verifies a receipt: leaf, hashes and signature must match each other and the decision `asked`
@@ -144,24 +145,19 @@ pub struct Voucher {
 fn check_receipt(view: &ReceiptView, asked: DecisionId, keys: &VerifierKeys) -> anyhow::Result<Proven> {
     let leaf = STANDARD.decode(&view.leaf).context("the receipt's leaf is not base64")?;
     let (known, origin) = (LogKeys::of(keys)?, asked.log.origin(&keys.cluster));
-    let refuse = |why: String| stop(Exit::Failed, format!("the receipt of {asked} does not hold: {why}"));
-    let proof = Proof::parse(&view.receipt).map_err(|error| refuse(error.to_string()))?;
-    if proof.index != asked.leaf_index {
-        return Err(refuse(format!("it is about leaf {}", proof.index)));
-    }
-    let checkpoint = proof.verify(&leaf, &origin, &known.all).map_err(|error| refuse(error.to_string()))?;
-    let note = Note::parse(&proof.checkpoint).map_err(|error| refuse(error.to_string()))?;
+    let proof = Proof::parse(&view.receipt)?;
+    ensure!(proof.index == asked.leaf_index, "it is about leaf {}", proof.index);
+    let checkpoint = proof.verify(&leaf, &origin, &known.all)?;
+    let note = Note::parse(&proof.checkpoint)?;
     let vouched = vouched(&note, &keys_of(&keys.all_cosigners())?);
-    let cluster = view.cluster.as_ref().map(|cluster| check_cluster(cluster, &checkpoint, keys, &known));
-    let cluster = cluster.transpose().map_err(|error| refuse(format!("{error:#}")))?;
+    let cluster = view.cluster.as_ref().map(|cluster| check_cluster(cluster, &checkpoint, keys, &known)).transpose()?;
     // The signature of a retired key counts if the cluster log shows that the key was in force
     // then.
     let is_current = Checkpoint::open(&proof.checkpoint, &origin, &known.in_force).is_ok();
-    if !is_current && cluster.is_none() {
-        return Err(refuse(
-            "a retired key alone signed its checkpoint, and the cluster log does not have it".to_owned(),
-        ));
-    }
+    ensure!(
+        is_current || cluster.is_some(),
+        "a retired key alone signed its checkpoint, and the cluster log does not have it"
+    );
     Ok(Proven {
         decision_id: asked,
         origin,
@@ -195,11 +191,11 @@ fn check_cluster(
     known: &LogKeys,
 ) -> anyhow::Result<ProvenCluster> {
     let leaf = ClusterLeaf::open(&keys.cluster, view.leaf.as_bytes(), &known.all).context("the cluster log's leaf")?;
-    anyhow::ensure!(leaf.checkpoint == *of, "the cluster log's leaf is another checkpoint than the receipt's");
+    ensure!(leaf.checkpoint == *of, "the cluster log's leaf is another checkpoint than the receipt's");
     let newest = VerifierKey::parse(&keys.cluster_log).context("the cluster log's verifier key")?;
     let origin = newest.name().to_owned();
     let log = LogId::of_origin(&keys.cluster, &origin).filter(|log| log.group == GroupId::CONTROL);
-    anyhow::ensure!(log.is_some(), "{origin} is not the origin of a cluster log");
+    ensure!(log.is_some(), "{origin} is not the origin of a cluster log");
     let proof = Proof::parse(&view.proof).context("the cluster log's proof")?;
     let signed_by = known.generations.may_have_signed(&of.origin, leaf.key_id, proof.index);
     signed_by.map_err(|why| anyhow::anyhow!("leaf {} of the cluster log: {why}", proof.index))?;

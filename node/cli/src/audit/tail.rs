@@ -16,7 +16,7 @@ use sse_stream::Sse;
 use super::EndpointArgs;
 use super::query::FilterArgs;
 use crate::connect::http::{self, Admin, Unopened};
-use crate::output::{self, Exit, Format, stop};
+use crate::output::{self, Format};
 
 mod line;
 mod sse;
@@ -127,7 +127,7 @@ impl Tail {
             let message = match tokio::time::timeout(QUIET_MAX, events.next()).await {
                 Ok(Some(Ok(message))) => message,
                 Ok(Some(Err(error @ ReadError::Lost(_)))) => return Ok(Ended::Lost(error.to_string())),
-                Ok(Some(Err(error))) => return Err(stop(Exit::Failed, error.to_string())),
+                Ok(Some(Err(error))) => return Err(error.into()),
                 Ok(None) => return Ok(Ended::Lost("the node has ended the tail".to_owned())),
                 Err(_) => return Ok(Ended::Lost(format!("nothing was heard for {} s", QUIET_MAX.as_secs()))),
             };

@@ -7,7 +7,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use bytes::Bytes;
 use reqwest::{Method, RequestBuilder, Response, Url};
 use serde::Serialize;
@@ -154,10 +154,9 @@ impl Admin {
     /// misspelt name is noticed.
     pub async fn require_tenant(&self, tenant: Option<&str>) -> anyhow::Result<()> {
         let Some(tenant) = tenant else { return Ok(()) };
-        if self.call(ListTenants {}).await?.iter().any(|spec| spec.tenant == tenant) {
-            return Ok(());
-        }
-        Err(stop(Exit::Failed, format!("there is no tenant {tenant:?}; `nethical tenant list` names them")))
+        let exists = self.call(ListTenants {}).await?.iter().any(|spec| spec.tenant == tenant);
+        ensure!(exists, "there is no tenant {tenant:?}; `nethical tenant list` names them");
+        Ok(())
     }
 }
 

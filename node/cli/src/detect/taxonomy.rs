@@ -3,6 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
+use anyhow::ensure;
 use clap::Subcommand;
 use itertools::Itertools;
 use serde::Serialize;
@@ -56,10 +57,12 @@ pub fn run(command: TaxonomyCommand, format: Format) -> anyhow::Result<()> {
     let taxonomy = file.as_deref().map_or_else(|| Ok(Taxonomy::default()), read)?;
     let report = report_of(&taxonomy);
     format.print(&report, || print(&report))?;
-    if report.coverage < report.coverage_alert {
-        let message = format!("{} of {} violation types are mapped", report.types_mapped, report.types_known);
-        return Err(stop(Exit::Failed, message));
-    }
+    ensure!(
+        report.coverage >= report.coverage_alert,
+        "{} of {} violation types are mapped",
+        report.types_mapped,
+        report.types_known
+    );
     Ok(())
 }
 

@@ -3,6 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
+use anyhow::Context;
 use clap::{Args, Subcommand};
 use reqwest::{Method, Url};
 use serde::Serialize;
@@ -216,7 +217,7 @@ async fn test(args: &TestArgs, format: Format) -> anyhow::Result<()> {
     let answer = serde_json::from_str::<Value>(&text)
         .ok()
         .filter(|_| status == 200)
-        .ok_or_else(|| stop(Exit::Failed, format!("the hook fails with status {status}: {text}")))?;
+        .with_context(|| format!("the hook fails with status {status}: {text}"))?;
     format.line(&answer, &format!("{}: {}", args.command, coder::told(&answer)))
 }
 

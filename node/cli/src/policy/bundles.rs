@@ -205,7 +205,8 @@ pub fn is_digest(text: &str) -> bool {
     (PREFIX_DIGITS_MIN..=64).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
-fn short(digest: &str) -> &str {
+/// Returns the first digits of a digest.
+pub fn short(digest: &str) -> &str {
     digest.get(..SHORT_DIGITS).unwrap_or(digest)
 }
 

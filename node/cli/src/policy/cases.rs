@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use anyhow::ensure;
 use clap::Args;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -132,7 +133,8 @@ pub fn run(args: &TestArgs, format: Format) -> anyhow::Result<()> {
     let digest = hex::encode(bundle.digest());
     let report = Report { bundle: file, digest, cases: count, passed: count - failed, failed, failures };
     format.print(&report, || print(&report))?;
-    if failed == 0 { Ok(()) } else { Err(stop(Exit::Failed, format!("{failed} of {count} cases failed"))) }
+    ensure!(failed == 0, "{failed} of {count} cases failed");
+    Ok(())
 }
 
 fn print(report: &Report) -> anyhow::Result<()> {

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use anyhow::ensure;
 use clap::{Args, Subcommand};
 use itertools::Itertools;
 use serde::Serialize;
@@ -14,6 +15,7 @@ use nethical_governance::policy::tools::{Arg, Imported, Is, Tools, Untyped, impo
 use nethical_governance::policy::{Bundle, PolicyError};
 use nethical_protocol::api::{GetPolicy, StorePolicy};
 
+use super::bundles::short;
 use crate::connect::endpoint::EndpointArgs;
 use crate::output::{self, Exit, Format, stop};
 
@@ -152,16 +154,14 @@ fn print(report: &Report, is_file: bool, format: Format) -> anyhow::Result<()> {
     }
     report.untyped.iter().for_each(|fault| output::remark(&format!("{}: {}", fault.tool, fault.why)));
     let count = report.imported.len();
-    match is_file {
-        true => output::print_line(&format!("types of {count} tools are in {}", report.bundle)),
-        false => {
-            let digest = report.bundle.get(..12).unwrap_or(&report.bundle);
-            output::print_line(&format!("types of {count} tools are in bundle {digest}, which is not in force"))?;
-            output::remark(&format!("put it in force with `nethical policy activate {digest}`"));
-            output::remark(&format!("write it into your own file with `nethical policy show {digest} > FILE`"));
-            Ok(())
-        }
+    if is_file {
+        return output::print_line(&format!("types of {count} tools are in {}", report.bundle));
     }
+    let digest = short(&report.bundle);
+    output::print_line(&format!("types of {count} tools are in bundle {digest}, which is not in force"))?;
+    output::remark(&format!("put it in force with `nethical policy activate {digest}`"));
+    output::remark(&format!("write it into your own file with `nethical policy show {digest} > FILE`"));
+    Ok(())
 }
 
 /// Fails if a whole tool has no types.
@@ -172,7 +172,8 @@ fn left_out(report: &Report) -> anyhow::Result<()> {
         !report.imported.iter().any(|imported| imported.ends_with(&name))
     };
     let left = named.iter().filter(is_left_out).collect_vec();
-    if left.is_empty() { Ok(()) } else { Err(stop(Exit::Failed, format!("no types for {}", left.iter().join(", ")))) }
+    ensure!(left.is_empty(), "no types for {}", left.iter().join(", "));
+    Ok(())
 }
 
 async fn list(args: ListArgs, format: Format) -> anyhow::Result<()> {

@@ -3,6 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
+use anyhow::ensure;
 use clap::Args;
 use serde::Serialize;
 
@@ -34,10 +35,8 @@ struct Report {
 pub fn run(args: &ValidateArgs, format: Format) -> anyhow::Result<()> {
     let report = report_of(&args.file, &super::read(&args.file)?);
     format.print(&report, || print(&report))?;
-    match report.problems.len() {
-        0 => Ok(()),
-        count => Err(stop(Exit::Failed, format!("{}: {count} problems; nothing was sent to a cluster", report.file))),
-    }
+    ensure!(report.valid, "{}: {} problems; nothing was sent to a cluster", report.file, report.problems.len());
+    Ok(())
 }
 
 fn report_of(path: &Path, text: &str) -> Report {

@@ -6,14 +6,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use serde::Serialize;
 
 use nethical_audit::segment::warm::check_warm;
 use nethical_audit::segment::{ScanEnd, SegmentScan, SegmentSeal, check_file};
 
 use crate::audit::verify::files::{is_segment, log_directories, paths_in, warm_seal};
-use crate::output::{self, Exit, Format, stop};
+use crate::output::{self, Format};
 
 /// The output of `audit fsck --data -o json`.
 #[derive(Debug, Default, Serialize)]
@@ -55,7 +55,8 @@ pub struct DamagedSegment {
 pub fn run(dir: &Path, format: Format) -> anyhow::Result<()> {
     let report = check(dir)?;
     format.print(&report, || print(&report))?;
-    if report.ok { Ok(()) } else { Err(stop(Exit::Failed, format!("{} segments are damaged", report.damage.len()))) }
+    ensure!(report.ok, "{} segments are damaged", report.damage.len());
+    Ok(())
 }
 
 /// Checks everything below `dir`.
