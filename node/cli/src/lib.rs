@@ -51,7 +51,8 @@ pub enum Command {
     /// Put load on a cluster and measure its latency.
     Load(load::LoadArgs),
     /// Show the health of nodes and partitions.
-    Status(status::StatusArgs),
+    #[command(after_help = status::HELP)]
+    Status(connect::endpoint::EndpointArgs),
     /// Show, quarantine and release agents.
     #[command(subcommand)]
     Agent(agent::AgentCommand),

@@ -145,10 +145,8 @@ pub async fn run(command: MemberCommand, format: Format) -> anyhow::Result<()> {
 async fn list(endpoint: &EndpointArgs, format: Format) -> anyhow::Result<()> {
     let found = endpoint.call(ListMembers {}).await?;
     format.print(&found, || print(&found))?;
-    match missing(&found) {
-        missing if missing.is_empty() => Ok(()),
-        missing => Err(stop(Exit::Unhealthy, format!("cannot be reached: {}", missing.join(", ")))),
-    }
+    let missing = missing(&found).join(", ");
+    if missing.is_empty() { Ok(()) } else { Err(stop(Exit::Unhealthy, format!("cannot be reached: {missing}"))) }
 }
 
 /// Lists the members that take part and cannot be reached.
@@ -203,7 +201,9 @@ async fn order<O: Operation<Response = MemberList>>(
         let servers = ServerPool::new(admin, &found);
         let until = Instant::now() + Duration::from_secs(wait_s);
         found = match verb {
-            "drain" => wait::until_idle(servers, node, until).await.map(|()| found)?,
+            "drain" => {
+                wait::until(servers, GetStatus {}, until, |status| wait::led(status, node)).await.map(|_| found)?
+            }
             _ => wait::until_left(servers, node, found.epoch, until).await?,
         };
     }

@@ -53,7 +53,7 @@ pub enum KeyCommand {
 }
 
 /// A row of `audit key list`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Serialize)]
 struct KeyRow {
     name: String,
     /// `log`, `cosigner` or `witness`.

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use itertools::Itertools;
 
-use nethical_protocol::api::{GetStatus, ListMembers, MoveStep, Operation};
+use nethical_protocol::api::{ListMembers, MoveStep, Operation};
 
 use super::*;
 
@@ -35,11 +35,6 @@ pub async fn until<O: Operation + Clone>(
         }
         tokio::time::sleep(LOOK_EVERY).await;
     }
-}
-
-/// Waits until a node leads no partition, and every partition has another leader.
-pub async fn until_idle(servers: ServerPool, node: NodeId, end: Instant) -> anyhow::Result<()> {
-    until(servers, GetStatus {}, end, |status| led(status, node)).await.map(drop)
 }
 
 /// Waits until a node has left, or is dead and has no replica any more. Returns the members.

@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use clap::Args;
 use futures::future::join_all;
 use itertools::Itertools;
 use serde::Serialize;
@@ -22,17 +21,12 @@ use verdict::Verdict;
 /// Time limit of a listener. Nodes ask each other for at most a second.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// See `nethical status --help`.
-#[derive(Debug, Args)]
-#[command(after_help = "The first line says if agents are being governed. `next:` names the next command, if one is \
+/// The text below `nethical status --help`.
+pub const HELP: &str = "The first line says if agents are being governed. `next:` names the next command, if one is \
     needed.\n\n\
     If --endpoint lists several listeners, separated by commas, the first that answers is used.\n\n\
     Exits with 10 if a node is missing or not ready, or a partition decides nothing, and with 1 if no node answers.\n\n\
-    Examples:\n  nethical status\n  nethical status --endpoint http://127.0.0.1:8002 -o json")]
-pub struct StatusArgs {
-    #[command(flatten)]
-    pub endpoint: EndpointArgs,
-}
+    Examples:\n  nethical status\n  nethical status --endpoint http://127.0.0.1:8002 -o json";
 
 /// The output as JSON.
 #[derive(Serialize)]
@@ -44,9 +38,9 @@ struct StatusOutput<'a> {
 }
 
 /// Runs the command.
-pub async fn run(args: StatusArgs, format: Format) -> anyhow::Result<()> {
-    let first = ask(&args.endpoint).await?;
-    let client = args.endpoint.connect()?;
+pub async fn run(endpoint: EndpointArgs, format: Format) -> anyhow::Result<()> {
+    let first = ask(&endpoint).await?;
+    let client = endpoint.connect()?;
     let status = widest(first, &client).await;
     let mut verdict = verdict::of(&status);
     // Nodes report their addresses without a scheme. All have TLS if one has.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::future::select_ok;
 use reqwest::Method;
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::sync::OnceCell;
 
 use nethical_client::request::id;
@@ -144,31 +144,20 @@ impl Judge {
     /// Asks for each tool if the agent could ever call it under this policy. `None` if nobody
     /// says so. The call itself is decided in any case.
     pub async fn may_call(&self, tools: &[&str]) -> Option<Vec<bool>> {
-        #[derive(Deserialize)]
-        struct Answers {
-            answers: Vec<Item>,
-        }
-        #[derive(Deserialize)]
-        struct Item {
-            peek: Option<Peeked>,
-        }
-        #[derive(Deserialize)]
-        struct Peeked {
-            barred: bool,
-        }
         self.identify().await;
         let body = json!({ "actions": tools.iter().map(|tool| self.question(tool)).collect::<Vec<_>>() });
         for server in &self.servers {
             let request = server.request(Method::POST, &["v1", "decisions:batch"], &[]).body(&body).within(ATTEMPT);
-            let Ok(Answers { answers }) = request.json().await else { continue };
-            let is_open = |item: Item| item.peek.is_none_or(|peek| !peek.barred);
-            let open: Vec<bool> = answers.into_iter().map(is_open).collect();
+            let Ok(batch) = request.json::<Value>().await else { continue };
+            let Some(answers) = batch["answers"].as_array() else { continue };
+            let open: Vec<bool> =
+                answers.iter().map(|answer| answer["peek"]["barred"].as_bool() != Some(true)).collect();
             return Some(open).filter(|open| open.len() == tools.len());
         }
         None
     }
 
-    fn question(&self, tool: &str) -> serde_json::Value {
+    fn question(&self, tool: &str) -> Value {
         let Action { tenant, agent, session, name, resource_type, resource_id, .. } = self.action(tool, "{}");
         json!({
             "tenant": tenant, "agent_id": agent, "session": session, "kind": "tool_call", "name": name,
