@@ -67,11 +67,11 @@ pub enum AgentCommand {
 #[derive(Debug, Args)]
 pub struct AgentArgs {
     /// The tenant.
-    pub tenant: String,
+    tenant: String,
     /// The agent.
-    pub agent: String,
+    agent: String,
     #[command(flatten)]
-    pub endpoint: EndpointArgs,
+    endpoint: EndpointArgs,
 }
 
 /// The options of a hold, for every scope.

@@ -64,23 +64,23 @@ pub enum ApprovalCommand {
 pub struct ListArgs {
     /// Only approvals in this state.
     #[arg(long, default_value = "pending", value_parser = ["pending", "approved", "denied", "expired", "used", "any"])]
-    pub state: String,
+    state: String,
     #[command(flatten)]
-    pub page: PageArgs,
+    page: PageArgs,
 }
 
 #[derive(Debug, Args)]
 pub struct AnswerArgs {
     /// Id of the approval, which is the id of the decision that escalated.
-    pub id: DecisionId,
+    id: DecisionId,
     /// Name of the person who decides; stored encrypted in the audit trail.
     #[arg(long, env = "NETHICAL_APPROVER", value_name = "NAME")]
-    pub approver: String,
+    approver: String,
     /// Reason for the decision; stored encrypted in the audit trail.
     #[arg(long, default_value = "")]
-    pub reason: String,
+    reason: String,
     #[command(flatten)]
-    pub endpoint: EndpointArgs,
+    endpoint: EndpointArgs,
 }
 
 /// Runs the command.

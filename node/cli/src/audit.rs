@@ -125,16 +125,16 @@ pub struct VerifyArgs {
     /// Data directory of one node, or of a whole `nethical dev` cluster. Its files are verified
     /// offline.
     #[arg(long, value_name = "DIR", conflicts_with = "endpoint")]
-    pub data: Option<PathBuf>,
+    data: Option<PathBuf>,
     /// HTTP listener of any node, if --data is not given [env: NETHICAL_ENDPOINT].
     #[arg(long, value_name = "URL")]
-    pub endpoint: Option<String>,
+    endpoint: Option<String>,
     /// Verify only these partitions (online).
     #[arg(long = "partition", value_delimiter = ',', value_name = "PARTITION", conflicts_with = "data")]
-    pub group: Vec<u32>,
+    group: Vec<u32>,
     /// Administrator's bearer token.
     #[arg(long, env = "NETHICAL_TOKEN", hide_env_values = true, value_name = "TOKEN")]
-    pub token: Option<String>,
+    token: Option<String>,
 }
 
 /// The output of `audit verify -o json`.

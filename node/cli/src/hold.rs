@@ -56,22 +56,22 @@ pub enum HoldCommand {
 pub struct ScopeArgs {
     /// Hold everything in the cluster.
     #[arg(long, conflicts_with_all = ["tenant", "region"])]
-    pub all: bool,
+    all: bool,
     /// Hold this tenant, or the part of it that another flag names.
     #[arg(long)]
-    pub tenant: Option<String>,
+    tenant: Option<String>,
     /// Hold this cohort of the tenant.
     #[arg(long, requires = "tenant", group = "part")]
-    pub cohort: Option<String>,
+    cohort: Option<String>,
     /// Hold this action name of the tenant.
     #[arg(long, requires = "tenant", group = "part")]
-    pub tool: Option<String>,
+    tool: Option<String>,
     /// Hold this session of the tenant.
     #[arg(long, requires = "tenant", group = "part")]
-    pub session: Option<String>,
+    session: Option<String>,
     /// Hold this region, for the tenant or for all tenants.
     #[arg(long, group = "part")]
-    pub region: Option<String>,
+    region: Option<String>,
 }
 
 /// Runs the command.

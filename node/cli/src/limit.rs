@@ -73,56 +73,56 @@ pub enum LimitCommand {
 #[derive(Debug, Args)]
 pub struct SetArgs {
     /// Tenant that the limit binds; '*' for all tenants of the cluster together (requests only).
-    pub tenant: String,
+    tenant: String,
     /// Id of the limit, unique within the tenant.
-    pub id: String,
+    id: String,
     #[command(flatten)]
-    pub kind: KindArgs,
+    kind: KindArgs,
     /// Length of the period: 60, 90s, 5m.
     #[arg(long = "period", alias = "period-s", value_name = "TIME", default_value = "60", value_parser = when::seconds)]
-    pub period_s: u64,
+    period_s: u64,
     /// Units that may be used at once; the rate if omitted.
     #[arg(long, value_name = "N", conflicts_with_all = ["budget", "rolling", "lifetime", "concurrency"])]
-    pub burst: Option<String>,
+    burst: Option<String>,
     /// Length of the window: 3600, 1h, 7d; 1d is a UTC day. A budget may also have day, week or
     /// month, by the clocks of --timezone.
     #[arg(long, alias = "window-s", value_name = "TIME", default_value = "1d", value_parser = WindowArg::parse)]
-    pub window: WindowArg,
+    window: WindowArg,
     /// Time zone of a day, week or month: Asia/Tokyo. UTC if omitted.
     #[arg(long, value_name = "NAME", default_value = "", requires = "budget")]
-    pub timezone: String,
+    timezone: String,
     /// Unit to count: requests, or a unit of the actions' cost. Money, such as usd, may have
     /// fractions.
     #[arg(long, default_value = "requests")]
-    pub unit: String,
+    unit: String,
     /// Keep one counter for each combination of these keys.
     #[arg(long, value_enum, value_delimiter = ',', default_values_t = [KeyArg::Agent])]
-    pub key: Vec<KeyArg>,
+    key: Vec<KeyArg>,
     /// Treatment of actions beyond the limit: refuse them (enforce), let them go ahead without
     /// charging them (shadow), or let them go ahead and charge them (soft).
     #[arg(long, default_value = "enforce", value_parser = one_of(LimitMode::ALL, LimitMode::as_str))]
-    pub mode: LimitMode,
+    mode: LimitMode,
     /// Treatment of usage beyond the reserved amount: charge it and let later actions wait (debt),
     /// or only report it (cap).
     #[arg(long, default_value = "debt", value_parser = one_of(Overrun::ALL, Overrun::as_str))]
-    pub overrun: Overrun,
+    overrun: Overrun,
     /// Units that are reserved for critical actions (`options.priority`).
     #[arg(long, value_name = "N", default_value = "0")]
-    pub reserve: String,
+    reserve: String,
     /// Count only this agent.
     #[arg(long, default_value = "")]
-    pub agent: String,
+    agent: String,
     /// Count only these tools, in any spelling; `*` stands for any text.
     #[arg(long, value_delimiter = ',', value_name = "NAME")]
-    pub tool: Vec<String>,
+    tool: Vec<String>,
     /// Count only this cohort.
     #[arg(long, default_value = "")]
-    pub cohort: String,
+    cohort: String,
     /// Leave out these agents.
     #[arg(long, value_delimiter = ',', value_name = "AGENT")]
-    pub except: Vec<String>,
+    except: Vec<String>,
     #[command(flatten)]
-    pub endpoint: EndpointArgs,
+    endpoint: EndpointArgs,
 }
 
 /// The kind of a limit: exactly one of these.
@@ -131,22 +131,22 @@ pub struct SetArgs {
 pub struct KindArgs {
     /// Allow this many units per period.
     #[arg(long, value_name = "N")]
-    pub rate: Option<String>,
+    rate: Option<String>,
     /// Allow the request rate of this plan.
     #[arg(long, value_parser = one_of(PLANS, |(name, _)| name).map(|(_, kind)| kind))]
-    pub plan: Option<LimitKind>,
+    plan: Option<LimitKind>,
     /// Allow this many units per calendar window.
     #[arg(long, value_name = "N")]
-    pub budget: Option<String>,
+    budget: Option<String>,
     /// Allow this many units in any window, wherever it begins.
     #[arg(long, value_name = "N")]
-    pub rolling: Option<String>,
+    rolling: Option<String>,
     /// Allow this many units in total, forever.
     #[arg(long, value_name = "N")]
-    pub lifetime: Option<String>,
+    lifetime: Option<String>,
     /// Allow this many live reservations at once.
     #[arg(long, value_name = "N")]
-    pub concurrency: Option<u64>,
+    concurrency: Option<u64>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

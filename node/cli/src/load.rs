@@ -60,35 +60,35 @@ const IN_FLIGHT_OPEN: u64 = 1_024;
 pub struct LoadArgs {
     /// Number of agents.
     #[arg(long, default_value_t = 100, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=10_000_000))]
-    pub agents: u64,
+    agents: u64,
     /// Actions a second over all agents; 0 sends as fast as possible.
     #[arg(long, default_value_t = 50.0, value_name = "R", value_parser = rate)]
-    pub rps: f64,
+    rps: f64,
     /// Length of the measurement: 60, 90s, 5m.
     #[arg(long, default_value = "60", value_name = "TIME", value_parser = when::seconds_within(1, 86_400))]
-    pub duration: u64,
+    duration: u64,
     /// Length of the warm-up before the measurement, which is not counted.
     #[arg(long, default_value = "0", value_name = "TIME", value_parser = when::seconds_within(0, 3_600))]
-    pub warmup: u64,
+    warmup: u64,
     #[command(flatten)]
-    pub target: TargetArgs,
+    target: TargetArgs,
     /// Maximum number of requests in flight. Further requests wait, and the wait counts as latency
     /// [default: 1024, or 256 with --rps 0].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=65_536))]
-    pub in_flight: Option<u64>,
+    in_flight: Option<u64>,
     /// Tenant of the actions. An administrator creates it if it does not exist [default: the key's
     /// tenant, or load-test].
     #[arg(long)]
-    pub tenant: Option<String>,
+    tenant: Option<String>,
     /// Seed of the generator: the same seed gives the same actions.
     #[arg(long, default_value_t = 1)]
-    pub seed: u64,
+    seed: u64,
     /// CSV file to write, with one row for each action.
     #[arg(long, value_name = "FILE.csv")]
-    pub output: Option<PathBuf>,
+    output: Option<PathBuf>,
     /// Journal to write, for `nethical audit compare`.
     #[arg(long, value_name = "FILE")]
-    pub journal: Option<PathBuf>,
+    journal: Option<PathBuf>,
 }
 
 fn rate(text: &str) -> Result<f64, String> {

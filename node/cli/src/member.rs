@@ -96,24 +96,24 @@ pub enum MemberCommand {
 #[derive(Debug, Args)]
 pub struct OrderArgs {
     #[command(flatten)]
-    pub member: MemberArgs,
+    member: MemberArgs,
     /// Wait until it is done, for at most an hour or for --wait=TIME. The cluster continues after
     /// that.
     #[arg(long, value_name = "TIME", num_args = 0..=1, require_equals = true, default_missing_value = "1h",
         value_parser = when::seconds, conflicts_with = "dry_run")]
-    pub wait: Option<u64>,
+    wait: Option<u64>,
 }
 
 #[derive(Debug, Args)]
 pub struct MemberArgs {
     /// Id of the node.
     #[arg(value_name = "ID")]
-    pub id: u64,
+    id: u64,
     /// Only check if the cluster would accept this.
     #[arg(long)]
-    pub dry_run: bool,
+    dry_run: bool,
     #[command(flatten)]
-    pub endpoint: EndpointArgs,
+    endpoint: EndpointArgs,
 }
 
 /// Runs the command.

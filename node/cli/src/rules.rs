@@ -23,28 +23,28 @@ pub const HELP: &str = "The rules replace the tenant's earlier ones. Without any
 pub struct PutRulesArgs {
     /// Tenant whose agents the rules apply to.
     #[arg(required_unless_present = "cluster", conflicts_with = "cluster")]
-    pub tenant: Option<String>,
+    tenant: Option<String>,
     /// Apply the rules to the agents of all tenants.
     #[arg(long)]
-    pub cluster: bool,
+    cluster: bool,
     /// Quarantine after this many judged actions in a row with an elevated risk tier.
     #[arg(long, value_name = "ACTIONS")]
-    pub elevated: Vec<u16>,
+    elevated: Vec<u16>,
     /// Quarantine after COUNT violations of at least this severity (250 to 1000) within this time,
     /// such as 5:500:60s.
     #[arg(long, value_name = "COUNT:SEVERITY:TIME", value_parser = violations)]
-    pub violations: Vec<QuarantineWhen>,
+    violations: Vec<QuarantineWhen>,
     /// Quarantine after a finding of this detector with at least this severity (1 to 1000).
     #[arg(long, value_name = "DETECTOR:SEVERITY", value_parser = finding)]
-    pub finding: Vec<QuarantineWhen>,
+    finding: Vec<QuarantineWhen>,
     /// Effect on the agent's actions.
     #[arg(long, default_value = "block", value_parser = one_of(HoldEffect::ALL, HoldEffect::as_str))]
-    pub effect: HoldEffect,
+    effect: HoldEffect,
     /// Time until the quarantine ends by itself, such as 90s, 30m or 7d; 0 for never.
     #[arg(long = "ttl", alias = "ttl-s", default_value = "0", value_name = "TIME", value_parser = when::seconds)]
-    pub ttl_s: u64,
+    ttl_s: u64,
     #[command(flatten)]
-    pub endpoint: EndpointArgs,
+    endpoint: EndpointArgs,
 }
 
 fn violations(text: &str) -> Result<QuarantineWhen, String> {

@@ -26,15 +26,15 @@ use crate::output::{self, Exit, Format, stop};
 pub struct SettleArgs {
     /// Id of the decision that reserved the costs.
     #[arg(value_name = "DECISION")]
-    pub decision: DecisionId,
+    decision: DecisionId,
     /// Commit the usage of these units. Without a value, everything was used as reserved.
     #[arg(long, value_name = "UNIT=AMOUNT", num_args = 0.., value_parser = amount)]
-    pub commit: Option<Vec<(String, u64)>>,
+    commit: Option<Vec<(String, u64)>>,
     /// Release the whole reservation: nothing was used.
     #[arg(long)]
-    pub release: bool,
+    release: bool,
     #[command(flatten)]
-    pub target: TargetArgs,
+    target: TargetArgs,
 }
 
 /// Runs the command.

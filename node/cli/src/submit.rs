@@ -41,20 +41,20 @@ const LINES_MAX: usize = 2_000_000;
 pub struct SubmitArgs {
     /// JSON Lines file with one action a line.
     #[arg(value_name = "FILE")]
-    pub file: PathBuf,
+    file: PathBuf,
     #[command(flatten)]
-    pub target: TargetArgs,
+    target: TargetArgs,
     /// Maximum number of requests in flight; those of one agent are sent one after another.
     #[arg(long, default_value_t = 8, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=1024))]
-    pub concurrency: u64,
+    concurrency: u64,
     /// Claim this approval. The file must then hold only the approved action.
     #[arg(long, value_name = "ID")]
-    pub approval: Option<String>,
+    approval: Option<String>,
     /// Create all missing tenants of the file. Without this flag, a cluster with an admin token
     /// creates none; another cluster creates those whose name is not close to that of an existing
     /// tenant.
     #[arg(long)]
-    pub create_tenants: bool,
+    create_tenants: bool,
 }
 
 /// An action with its line number, from 1.

@@ -79,47 +79,47 @@ pub enum TenantCommand {
 #[derive(Debug, Args)]
 pub struct PutArgs {
     /// Name of the tenant.
-    pub tenant: String,
+    tenant: String,
     /// Placement of the tenant's agents: over all partitions or in one. Fixed at creation.
     #[arg(long, default_value = "spread", value_parser = one_of([Placement::Spread, Placement::Single], Placement::as_str))]
-    pub placement: Placement,
+    placement: Placement,
     /// Personal data to cut out of actions before they are stored in the audit trail.
     #[arg(long, value_parser = one_of(Redaction::ALL, Redaction::as_str), value_name = "POLICY")]
-    pub storage_redaction: Option<Redaction>,
+    storage_redaction: Option<Redaction>,
     /// Detectors to ignore for this tenant, separated by commas; '' for none.
     #[arg(long, value_name = "NAMES")]
-    pub detectors_off: Option<String>,
+    detectors_off: Option<String>,
     /// Promised service level: percentage of answers that are decisions, then the 95th and 99th
     /// percentile of latency in milliseconds.
     #[arg(long, value_parser = crate::watch::sla::targets, value_name = "PERCENT,P95,P99")]
-    pub sla: Option<SlaTargets>,
+    sla: Option<SlaTargets>,
     /// Use of risk scores that callers' models provide, in the gray zone.
     #[arg(long, value_parser = one_of(ModelBlending::ALL, ModelBlending::as_str), value_name = "SETTING")]
-    pub model_blending: Option<ModelBlending>,
+    model_blending: Option<ModelBlending>,
     /// Mode of aggregate exports: exact, or with noise that is charged to a limit in
     /// epsilon_micros.
     #[arg(long, value_parser = one_of(PrivacyMode::ALL, PrivacyMode::as_str), value_name = "MODE")]
-    pub privacy_mode: Option<PrivacyMode>,
+    privacy_mode: Option<PrivacyMode>,
     /// Retention time of bodies by class: routine, notable, administrative; 1h to 100y, or forever.
     #[arg(long, value_parser = retention, value_name = "CLASS=AGE,…")]
-    pub retention: Option<RetentionSpec>,
+    retention: Option<RetentionSpec>,
     /// Index the words of bodies, so that `audit query --text` finds entries by them.
     #[arg(long, value_parser = one_of([false, true], |is_on| if is_on { "on" } else { "off" }), value_name = "SETTING")]
-    pub text_search: Option<bool>,
+    text_search: Option<bool>,
     /// Maximum age of records in a tier before they move to the next one: hot, warm; 1h to 100y, or
     /// forever. With warm=forever, bodies never leave the nodes' disks.
     #[arg(long, value_parser = tier_ages, value_name = "TIER=AGE,…")]
-    pub tier_ages: Option<TierAges>,
+    tier_ages: Option<TierAges>,
     /// Time zone of the tenant's clocks by its IANA name, such as Europe/Berlin. Policies see the
     /// time there. A new tenant has UTC.
     #[arg(long, value_name = "ZONE")]
-    pub time_zone: Option<String>,
+    time_zone: Option<String>,
     /// Other names of tools, such as wire=pay_invoice,post=send_mail. They replace all earlier
     /// ones; without a value, none is left.
     #[arg(long, value_name = "ALIAS=TOOL", num_args = 0..=1, value_delimiter = ',', value_parser = alias)]
-    pub tool_aliases: Option<Vec<(String, String)>>,
+    tool_aliases: Option<Vec<(String, String)>>,
     #[command(flatten)]
-    pub endpoint: EndpointArgs,
+    endpoint: EndpointArgs,
 }
 
 fn alias(text: &str) -> Result<(String, String), &'static str> {

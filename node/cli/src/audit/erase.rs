@@ -22,31 +22,31 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 pub struct EraseArgs {
     /// Tenant whose records are erased.
     #[arg(long)]
-    pub tenant: String,
+    tenant: String,
     /// Agent whose actions are erased.
     #[arg(long)]
-    pub agent: Option<String>,
+    agent: Option<String>,
     /// Person whose records are erased, as actions named them in `context.data_subject`.
     #[arg(long)]
-    pub person: Option<String>,
+    person: Option<String>,
     /// Reason for the erasure, for the record. It is stored unencrypted, so name no person in it.
     #[arg(long, default_value = "")]
-    pub reason: String,
+    reason: String,
     /// Time to wait until every key is destroyed, such as 60 or 2m. 0 returns as soon as nobody can
     /// read the records.
     #[arg(long, value_name = "TIME", default_value = "60", value_parser = when::seconds)]
-    pub wait: u64,
+    wait: u64,
     #[command(flatten)]
-    pub endpoint: EndpointArgs,
+    endpoint: EndpointArgs,
 }
 
 #[derive(Debug, Args)]
 pub struct ErasuresArgs {
     /// Show only this erasure.
     #[arg(value_name = "ID")]
-    pub id: Option<u64>,
+    id: Option<u64>,
     #[command(flatten)]
-    pub endpoint: EndpointArgs,
+    endpoint: EndpointArgs,
 }
 
 /// Runs `audit erase`.

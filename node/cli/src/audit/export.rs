@@ -60,19 +60,19 @@ pub enum Form {
 #[derive(Debug, Args)]
 pub struct ExportArgs {
     #[command(flatten)]
-    pub filter: FilterArgs,
+    filter: FilterArgs,
     /// File or directory to write; standard output if omitted. An export that is there already is
     /// continued.
     #[arg(long, value_name = "FILE|DIR", required_if_eq("lines", "parquet"))]
-    pub out: Option<PathBuf>,
+    out: Option<PathBuf>,
     /// Format of the entries.
     #[arg(long, value_enum, default_value_t = Form::Ndjson)]
-    pub lines: Form,
+    lines: Form,
     /// Continue after this cursor (standard output only; a file remembers its own).
     #[arg(long, conflicts_with = "out")]
-    pub cursor: Option<String>,
+    cursor: Option<String>,
     #[command(flatten)]
-    pub endpoint: EndpointArgs,
+    endpoint: EndpointArgs,
 }
 
 /// The summary that `audit export` prints to standard error at its end.

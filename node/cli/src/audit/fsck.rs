@@ -36,15 +36,15 @@ pub const EXAMPLES: &str = "Asks all nodes to read their closed segments and col
 pub struct FsckArgs {
     /// Check the files below this directory instead of asking a node.
     #[arg(long, value_name = "DIR")]
-    pub data: Option<PathBuf>,
+    data: Option<PathBuf>,
     /// Show the last results without starting a new pass.
     #[arg(long, conflicts_with = "data")]
-    pub status: bool,
+    status: bool,
     /// Time to wait for the pass, such as 90s or 10m. The pass itself continues after that.
     #[arg(long, default_value = "1h", value_name = "TIME", value_parser = when::seconds)]
-    pub wait: u64,
+    wait: u64,
     #[command(flatten)]
-    pub endpoint: EndpointArgs,
+    endpoint: EndpointArgs,
 }
 
 /// Runs the command.

@@ -78,9 +78,9 @@ pub enum LegalHoldCommand {
 pub struct RetentionArgs {
     /// Tenant whose retention times are shown.
     #[arg(long)]
-    pub tenant: String,
+    tenant: String,
     #[command(flatten)]
-    pub endpoint: EndpointArgs,
+    endpoint: EndpointArgs,
 }
 
 /// Runs `audit legal-hold`.

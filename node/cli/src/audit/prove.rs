@@ -26,13 +26,13 @@ const NANOS: u64 = 1_000_000_000;
 #[derive(Debug, Args)]
 pub struct ProveArgs {
     /// Id of the decision, partition.era.leaf, such as 3.1.42.
-    pub decision_id: DecisionId,
+    decision_id: DecisionId,
     /// Write the C2SP tlog-proof to this file, for other verifiers. The cluster log's proof goes to
     /// FILE.cluster, if there is one.
     #[arg(long, value_name = "FILE")]
-    pub save: Option<PathBuf>,
+    save: Option<PathBuf>,
     #[command(flatten)]
-    pub endpoint: EndpointArgs,
+    endpoint: EndpointArgs,
 }
 
 /// Runs the command.

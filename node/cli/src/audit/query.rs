@@ -22,65 +22,65 @@ const PAGE_MAX: usize = 1_000;
 pub struct FilterArgs {
     /// Select only entries of this partition.
     #[arg(long = "partition", value_name = "PARTITION")]
-    pub group: Option<u32>,
+    group: Option<u32>,
     /// Select only entries of this tenant.
     #[arg(long)]
-    pub tenant: Option<String>,
+    tenant: Option<String>,
     /// Select only entries of this agent of the tenant.
     #[arg(long, requires = "tenant")]
-    pub agent: Option<String>,
+    agent: Option<String>,
     /// Select only entries of this session of the tenant.
     #[arg(long, requires = "tenant")]
-    pub session: Option<String>,
+    session: Option<String>,
     /// Select only entries with this action name of the tenant.
     #[arg(long, requires = "tenant")]
-    pub tool: Option<String>,
+    tool: Option<String>,
     /// Select entries from this log time on: 7d (ago), 2026-01-31, 2026-01-31T09:00, yesterday.
     #[arg(long, alias = "since", value_name = "TIME", allow_hyphen_values = true)]
-    pub from: Option<Moment>,
+    from: Option<Moment>,
     /// Select entries before this log time, in the same formats.
     #[arg(long, alias = "until", value_name = "TIME", allow_hyphen_values = true)]
-    pub to: Option<Moment>,
+    to: Option<Moment>,
     /// Select only this verdict: allow, restrict, escalate, block or terminate.
     #[arg(long)]
-    pub verdict: Option<String>,
+    verdict: Option<String>,
     /// Select only decisions with at least this risk, 0 to 1000.
     #[arg(long, value_name = "RISK")]
-    pub risk_min: Option<u16>,
+    risk_min: Option<u16>,
     /// Select only decisions with at most this risk, 0 to 1000.
     #[arg(long, value_name = "RISK")]
-    pub risk_max: Option<u16>,
+    risk_max: Option<u16>,
     /// Select only decisions that this rule determined, alone or with others.
     #[arg(long)]
-    pub rule: Option<String>,
+    rule: Option<String>,
     /// Select only this kind: decision, control, hold-placed, hold-lifted, era-opened,
     /// reservation-ended, approval-decided, denials-repeated or subjects-erased.
     #[arg(long)]
-    pub kind: Option<String>,
+    kind: Option<String>,
     /// Select only entries whose bodies hold all of these words: refund, "in a row", begin*. Text
     /// search must be on for the tenant.
     #[arg(long, requires = "tenant", value_name = "WORDS")]
-    pub text: Option<String>,
+    text: Option<String>,
 }
 
 #[derive(Debug, Args)]
 pub struct QueryArgs {
     #[command(flatten)]
-    pub filter: FilterArgs,
+    filter: FilterArgs,
     /// desc lists the newest entries first, asc the oldest.
     #[arg(long, default_value = "desc", value_parser = ["asc", "desc"])]
-    pub order: String,
+    order: String,
     /// Maximum number of entries to print.
     #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u64).range(1..=1_000))]
-    pub limit: u64,
+    limit: u64,
     /// Continue after this cursor, which an earlier page of the same query printed.
     #[arg(long)]
-    pub cursor: Option<String>,
+    cursor: Option<String>,
     /// Print all pages, up to 100,000 entries; `nethical audit export` takes any number.
     #[arg(long)]
-    pub all: bool,
+    all: bool,
     #[command(flatten)]
-    pub endpoint: EndpointArgs,
+    endpoint: EndpointArgs,
 }
 
 impl FilterArgs {

@@ -19,12 +19,12 @@ pub const EXAMPLES: &str = "Refused calls are not decisions, so the audit trail 
 pub struct RefusalsArgs {
     /// Only calls of this tenant.
     #[arg(long)]
-    pub tenant: Option<String>,
+    tenant: Option<String>,
     /// Maximum number of lines.
     #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u64).range(1..=REFUSALS_PAGE_MAX as u64))]
-    pub limit: u64,
+    limit: u64,
     #[command(flatten)]
-    pub endpoint: EndpointArgs,
+    endpoint: EndpointArgs,
 }
 
 /// Runs the command.

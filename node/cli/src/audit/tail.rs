@@ -43,13 +43,13 @@ const WAIT_MAX: Duration = Duration::from_secs(10);
 #[derive(Debug, Args)]
 pub struct TailArgs {
     #[command(flatten)]
-    pub filter: FilterArgs,
+    filter: FilterArgs,
     /// Continue after this cursor, which another tail or a page of `audit query --order asc` with
     /// the same filters printed.
     #[arg(long)]
-    pub cursor: Option<String>,
+    cursor: Option<String>,
     #[command(flatten)]
-    pub endpoint: EndpointArgs,
+    endpoint: EndpointArgs,
 }
 
 /// A tail in progress.

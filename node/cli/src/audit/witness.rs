@@ -41,20 +41,20 @@ const READ_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct WitnessArgs {
     /// Address to listen on.
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:8700")]
-    pub listen: SocketAddr,
+    listen: SocketAddr,
     /// Directory for the witness's key and the checkpoints that it signed last. Keep it safe: a
     /// witness without its directory must be replaced.
     #[arg(long, value_name = "DIR")]
-    pub data: PathBuf,
+    data: PathBuf,
     /// Verifier key of a log to watch (`nethical audit key vkey --cluster`); may be repeated.
     #[arg(long, value_name = "VKEY", required_unless_present = "print_key")]
-    pub log: Vec<String>,
+    log: Vec<String>,
     /// Name of the witness in signature lines, chosen at the first start.
     #[arg(long, value_name = "NAME")]
-    pub name: Option<String>,
+    name: Option<String>,
     /// Print the witness's verifier key and exit.
     #[arg(long)]
-    pub print_key: bool,
+    print_key: bool,
 }
 
 /// Runs the witness until it is stopped or its disk fails.

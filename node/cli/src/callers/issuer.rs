@@ -54,36 +54,36 @@ pub enum IssuerCommand {
 #[derive(Debug, Args)]
 pub struct PutArgs {
     /// Short name, with which the ids of its callers begin.
-    pub name: String,
+    name: String,
     /// Address of the issuer, exactly as its tokens have it in `iss`.
     #[arg(long)]
-    pub url: String,
+    url: String,
     /// Audience of which a token must have one. May be repeated.
     #[arg(long, required = true, value_name = "NAME")]
-    pub audience: Vec<String>,
+    audience: Vec<String>,
     /// Rights of some of its tokens. May be repeated; the first that fits counts.
     #[arg(long = "grant", value_parser = grant::parse, value_name = "GRANT")]
-    pub grants: Vec<Grant>,
+    grants: Vec<Grant>,
     /// Claim that names callers in records. People must not be able to change it.
     #[arg(long, value_name = "CLAIM", default_value = "sub")]
-    pub name_claim: String,
+    name_claim: String,
     /// Client under which people log in with `nethical login`.
     #[arg(long, value_name = "ID")]
-    pub client_id: Option<String>,
+    client_id: Option<String>,
     /// Other client whose tokens count, as `azp` names it; `*` for any text. May be repeated.
     #[arg(long = "authorized-party", value_name = "ID")]
-    pub authorized_parties: Vec<String>,
+    authorized_parties: Vec<String>,
     /// Longest lifetime of a token that counts, such as 1h. Default: 1d.
     #[arg(long, value_parser = when::seconds, value_name = "TIME")]
-    pub max_lifetime: Option<u64>,
+    max_lifetime: Option<u64>,
     /// Address of its keys, if the issuer does not tell it.
     #[arg(long, value_name = "URL")]
-    pub jwks_url: Option<String>,
+    jwks_url: Option<String>,
     /// File with its keys, for nodes that cannot reach it.
     #[arg(long, value_name = "FILE")]
-    pub jwks: Option<PathBuf>,
+    jwks: Option<PathBuf>,
     #[command(flatten)]
-    pub endpoint: EndpointArgs,
+    endpoint: EndpointArgs,
 }
 
 /// Runs the command.

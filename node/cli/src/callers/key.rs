@@ -62,24 +62,24 @@ pub enum KeyCommand {
 #[derive(Debug, Args)]
 pub struct CreateArgs {
     /// Name of the person or program that will use it.
-    pub name: String,
+    name: String,
     /// Role, which says what it may do.
     #[arg(long, value_parser = one_of(ROLES, role_word))]
-    pub role: Role,
+    role: Role,
     /// Its tenant. Without one, it is of all tenants.
     #[arg(long)]
-    pub tenant: Option<String>,
+    tenant: Option<String>,
     /// Agent for which it may ask, `*` for any text. May be repeated. Default: all of its tenant.
     #[arg(long = "agent", value_name = "NAME")]
-    pub agents: Vec<String>,
+    agents: Vec<String>,
     /// Time until it ends, such as 30d. Default: never.
     #[arg(long, value_parser = when::seconds, value_name = "TIME")]
-    pub ttl: Option<u64>,
+    ttl: Option<u64>,
     /// URI or DNS name of a client certificate that takes the place of a key.
     #[arg(long, value_name = "NAME")]
-    pub certificate: Option<String>,
+    certificate: Option<String>,
     #[command(flatten)]
-    pub endpoint: EndpointArgs,
+    endpoint: EndpointArgs,
 }
 
 /// The roles that a credential or a grant can have.

@@ -21,15 +21,15 @@ mod flow;
 pub struct LoginArgs {
     /// Short name of the issuer, if the cluster offers several.
     #[arg(long, value_name = "NAME")]
-    pub issuer: Option<String>,
+    issuer: Option<String>,
     /// Show a code for another machine's browser, and open none here.
     #[arg(long)]
-    pub device: bool,
+    device: bool,
     /// Scope to ask for. May be repeated. Default: those of OpenID Connect that the issuer knows.
     #[arg(long = "scope", value_name = "SCOPE")]
-    pub scopes: Vec<String>,
+    scopes: Vec<String>,
     #[command(flatten)]
-    pub endpoint: EndpointArgs,
+    endpoint: EndpointArgs,
 }
 
 /// Logs in at an issuer that the cluster trusts, and keeps the token.

@@ -50,19 +50,19 @@ const CLIENTS_KEY_VARIABLE: &str = "NETHICAL_KEY";
 pub struct GuardArgs {
     /// Name of the agent in decisions. Default: that of its key, else `mcp-client`.
     #[arg(long, value_name = "NAME")]
-    pub agent: Option<String>,
+    agent: Option<String>,
     /// Tenant of the agent. Default: that of its key, else `default`.
     #[arg(long)]
-    pub tenant: Option<String>,
+    tenant: Option<String>,
     /// Name of the server: policies can write `NAME/tool`. Default: name of the command or host.
     #[arg(long, value_name = "NAME")]
-    pub server: Option<String>,
+    server: Option<String>,
     /// Obligation that the server's surroundings fulfil, such as sandbox. May be repeated.
     #[arg(long = "can", value_name = "OBLIGATION")]
-    pub obligations: Vec<String>,
+    obligations: Vec<String>,
     /// Write the tools that the server lists into this file, for `nethical policy tool import`.
     #[arg(long, value_name = "FILE")]
-    pub save_tools: Option<PathBuf>,
+    save_tools: Option<PathBuf>,
     /// HTTP listeners to ask, in order of preference. May be repeated.
     #[arg(
         long,
@@ -71,19 +71,19 @@ pub struct GuardArgs {
         default_value = "http://127.0.0.1:8001",
         value_name = "URL"
     )]
-    pub endpoint: Vec<String>,
+    endpoint: Vec<String>,
     /// Key of the agent: `nth_…`.
     #[arg(long, env = KEY_VARIABLE, hide_env_values = true, value_name = "KEY")]
-    pub token: Option<String>,
+    token: Option<String>,
     /// Guard a server that listens on HTTP already, instead of starting one.
     #[arg(long, value_name = "URL", conflicts_with = "command")]
-    pub upstream: Option<Url>,
+    upstream: Option<Url>,
     /// Address for the clients of that server.
     #[arg(long, default_value = "127.0.0.1:8700", value_name = "ADDRESS", requires = "upstream")]
-    pub listen: SocketAddr,
+    listen: SocketAddr,
     /// Command that starts the server.
     #[arg(last = true, required_unless_present = "upstream", value_name = "COMMAND")]
-    pub command: Vec<String>,
+    command: Vec<String>,
 }
 
 impl GuardArgs {

@@ -49,37 +49,37 @@ pub enum HookCommand {
 pub struct InstallArgs {
     /// The coding agent.
     #[arg(value_enum, value_name = "CODER")]
-    pub coder: Coder,
+    coder: Coder,
     #[command(flatten)]
-    pub who: WhoArgs,
+    who: WhoArgs,
     /// Nobody sits in front of the agent: a call that needs a person ends the run, which can be
     /// resumed. For `claude -p` only.
     #[arg(long)]
-    pub headless: bool,
+    headless: bool,
     /// Obligation that the agent's surroundings fulfil, such as sandbox. May be repeated.
     #[arg(long = "can", value_name = "OBLIGATION")]
-    pub obligations: Vec<String>,
+    obligations: Vec<String>,
     /// Environment variable of the agent that holds its key. `nethical key create` makes keys.
     #[arg(long, value_name = "NAME")]
-    pub key_variable: Option<String>,
+    key_variable: Option<String>,
     #[command(flatten)]
-    pub place: PlaceArgs,
+    place: PlaceArgs,
     #[command(flatten)]
-    pub endpoint: EndpointArgs,
+    endpoint: EndpointArgs,
 }
 
 #[derive(Debug, Args)]
 pub struct TestArgs {
     /// The coding agent.
     #[arg(value_enum, value_name = "CODER")]
-    pub coder: Coder,
+    coder: Coder,
     /// Shell command to ask about.
     #[arg(long, default_value = "echo hello", value_name = "TEXT")]
-    pub command: String,
+    command: String,
     #[command(flatten)]
-    pub who: WhoArgs,
+    who: WhoArgs,
     #[command(flatten)]
-    pub endpoint: EndpointArgs,
+    endpoint: EndpointArgs,
 }
 
 /// The names under which the cluster knows the agent.
@@ -87,10 +87,10 @@ pub struct TestArgs {
 pub struct WhoArgs {
     /// Name of the agent in decisions. Default: the coding agent's.
     #[arg(long, value_name = "NAME")]
-    pub agent: Option<String>,
+    agent: Option<String>,
     /// Tenant of the agent. Default: that of its key, else `default`.
     #[arg(long)]
-    pub tenant: Option<String>,
+    tenant: Option<String>,
 }
 
 impl WhoArgs {
@@ -106,10 +106,10 @@ impl WhoArgs {
 pub struct PlaceArgs {
     /// Settings file. Default: the user's own one.
     #[arg(long, value_name = "FILE")]
-    pub settings: Option<PathBuf>,
+    settings: Option<PathBuf>,
     /// Show the change without making it.
     #[arg(long)]
-    pub dry_run: bool,
+    dry_run: bool,
 }
 
 /// The change to a settings file, as `-o json` prints it.

@@ -70,12 +70,12 @@ pub enum PartitionCommand {
 pub struct PartitionArgs {
     /// Number of the partition.
     #[arg(value_name = "PARTITION")]
-    pub group: u32,
+    group: u32,
     /// Only check if the cluster would accept this.
     #[arg(long)]
-    pub dry_run: bool,
+    dry_run: bool,
     #[command(flatten)]
-    pub endpoint: EndpointArgs,
+    endpoint: EndpointArgs,
 }
 
 /// Runs the command.

@@ -8,11 +8,11 @@ use super::*;
 pub struct RestartArgs {
     /// Id of the node.
     #[arg(value_name = "ID")]
-    pub id: u64,
+    id: u64,
     /// Name of the task, as `nethical node tasks` shows it.
-    pub task: String,
+    task: String,
     #[command(flatten)]
-    pub endpoint: EndpointArgs,
+    endpoint: EndpointArgs,
 }
 
 /// Prints the tasks of all nodes that the asked one reaches.

@@ -27,49 +27,49 @@ const PREFIX_DIGITS_MIN: usize = 4;
 pub struct PutArgs {
     /// File of Cedar policies.
     #[arg(value_name = "FILE")]
-    pub file: PathBuf,
+    file: PathBuf,
     /// Activate the bundle at once.
     #[arg(long)]
-    pub activate: bool,
+    activate: bool,
     #[command(flatten)]
-    pub endpoint: EndpointArgs,
+    endpoint: EndpointArgs,
 }
 
 #[derive(Debug, Args)]
 pub struct DigestArgs {
     /// SHA-256 of the bundle, or its first digits.
     #[arg(value_name = "DIGEST")]
-    pub digest: String,
+    digest: String,
     #[command(flatten)]
-    pub endpoint: EndpointArgs,
+    endpoint: EndpointArgs,
 }
 
 #[derive(Debug, Args)]
 pub struct ActivateArgs {
     #[command(flatten)]
-    pub which: DigestArgs,
+    which: DigestArgs,
     /// Activate the bundle only for this percentage of agents; the active bundle decides for the
     /// others.
     #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u8).range(1..=100))]
-    pub canary: Option<u8>,
+    canary: Option<u8>,
 }
 
 #[derive(Debug, Args)]
 pub struct ShowArgs {
     /// SHA-256 of a stored bundle, or its first digits; the active bundle if omitted.
     #[arg(value_name = "DIGEST")]
-    pub digest: Option<String>,
+    digest: Option<String>,
     #[command(flatten)]
-    pub endpoint: EndpointArgs,
+    endpoint: EndpointArgs,
 }
 
 #[derive(Debug, Args)]
 pub struct ShadowArgs {
     /// SHA-256 of a stored bundle, or its first digits; `off` for none.
     #[arg(value_name = "DIGEST|off")]
-    pub digest: String,
+    digest: String,
     #[command(flatten)]
-    pub endpoint: EndpointArgs,
+    endpoint: EndpointArgs,
 }
 
 pub async fn put(args: PutArgs, format: Format) -> anyhow::Result<()> {

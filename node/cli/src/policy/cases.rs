@@ -46,10 +46,10 @@ pub const HELP: &str = "CASES is TOML if its name ends in .toml, and otherwise o
 pub struct TestArgs {
     /// File of Cedar policies.
     #[arg(value_name = "BUNDLE")]
-    pub bundle: PathBuf,
+    bundle: PathBuf,
     /// File of actions with their expected verdicts.
     #[arg(value_name = "CASES")]
-    pub cases: PathBuf,
+    cases: PathBuf,
 }
 
 /// A case as the file has it.

@@ -14,12 +14,12 @@ use crate::output::{self, Format};
 pub struct DiffArgs {
     /// Old bundle: a file, `active` for the cluster's active one, or the digest of a stored one.
     #[arg(value_name = "OLD")]
-    pub old: String,
+    old: String,
     /// New bundle, in the same forms.
     #[arg(value_name = "NEW")]
-    pub new: String,
+    new: String,
     #[command(flatten)]
-    pub endpoint: EndpointArgs,
+    endpoint: EndpointArgs,
 }
 
 /// The output of `-o json`.

@@ -13,9 +13,9 @@ use crate::output::{self, Format};
 pub struct ExplainArgs {
     /// Id of the decision, as answers and `nethical audit query` show it.
     #[arg(value_name = "DECISION")]
-    pub id: DecisionId,
+    id: DecisionId,
     #[command(flatten)]
-    pub endpoint: EndpointArgs,
+    endpoint: EndpointArgs,
 }
 
 /// Asks the cluster for the reasons, and prints them.

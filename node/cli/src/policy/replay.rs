@@ -26,16 +26,16 @@ pub const HELP: &str = "Compares verdicts by policy. It does not replay holds, l
 pub struct ReplayArgs {
     /// File of Cedar policies: the candidate.
     #[arg(long, value_name = "FILE")]
-    pub bundle: PathBuf,
+    bundle: PathBuf,
     /// Replay decisions from this time on: 24h (ago), 2026-01-31, 2026-01-31T09:00, yesterday; all
     /// if omitted.
     #[arg(long, alias = "since", value_name = "TIME", allow_hyphen_values = true)]
-    pub from: Option<Moment>,
+    from: Option<Moment>,
     /// Replay decisions up to this time, in the same formats; up to now if omitted.
     #[arg(long, alias = "until", value_name = "TIME", allow_hyphen_values = true)]
-    pub to: Option<Moment>,
+    to: Option<Moment>,
     #[command(flatten)]
-    pub endpoint: EndpointArgs,
+    endpoint: EndpointArgs,
 }
 
 /// The result of a replay.

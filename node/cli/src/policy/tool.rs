@@ -46,30 +46,30 @@ pub enum ToolCommand {
 pub struct ImportArgs {
     /// File with the schemas of tools.
     #[arg(value_name = "FILE")]
-    pub file: PathBuf,
+    file: PathBuf,
     /// Tenant whose tools they are; all tenants if omitted.
     #[arg(long, default_value = "", hide_default_value = true, value_name = "NAME")]
-    pub tenant: String,
+    tenant: String,
     /// Server of these tools, if others have tools of the same names.
     #[arg(long, value_name = "NAME")]
-    pub server: Option<String>,
+    server: Option<String>,
     /// File of policies to write the types into, instead of the cluster's active bundle.
     #[arg(long, value_name = "FILE")]
-    pub bundle: Option<PathBuf>,
+    bundle: Option<PathBuf>,
     #[command(flatten)]
-    pub endpoint: EndpointArgs,
+    endpoint: EndpointArgs,
 }
 
 #[derive(Debug, Args)]
 pub struct ListArgs {
     /// Only tools of this tenant, and those of all tenants.
     #[arg(long, value_name = "NAME")]
-    pub tenant: Option<String>,
+    tenant: Option<String>,
     /// File of policies to read, instead of the cluster's active bundle.
     #[arg(long, value_name = "FILE")]
-    pub bundle: Option<PathBuf>,
+    bundle: Option<PathBuf>,
     #[command(flatten)]
-    pub endpoint: EndpointArgs,
+    endpoint: EndpointArgs,
 }
 
 /// Result of an import, as `-o json` prints it.

@@ -15,7 +15,7 @@ use crate::output::{self, Exit, Format, stop};
 pub struct ValidateArgs {
     /// File of Cedar policies.
     #[arg(value_name = "FILE")]
-    pub file: PathBuf,
+    file: PathBuf,
 }
 
 /// The output of `-o json`.

@@ -35,37 +35,37 @@ const CLOCKS_APART_MS: u64 = 1_000;
 pub struct AggregateArgs {
     /// Tenant whose decisions are counted.
     #[arg(long)]
-    pub tenant: String,
+    tenant: String,
     /// Property to count by.
     #[arg(long, value_parser = one_of(AggregateBy::ALL, AggregateBy::as_str))]
-    pub by: AggregateBy,
+    by: AggregateBy,
     /// Tool, cohort, region or rule to count separately; may be repeated. All others are counted
     /// together.
     #[arg(long = "cell", value_name = "NAME")]
-    pub cells: Vec<String>,
+    cells: Vec<String>,
     /// Count decisions from this log time on: 7d (ago), 2026-01-31, 2026-01-31T09:00, yesterday.
     #[arg(long, alias = "from", value_name = "TIME", allow_hyphen_values = true)]
-    pub since: Moment,
+    since: Moment,
     /// Count decisions before this log time, in the same formats; 11 seconds ago if omitted,
     /// because the window must be over.
     #[arg(long, alias = "to", value_name = "TIME", allow_hyphen_values = true)]
-    pub until: Option<Moment>,
+    until: Option<Moment>,
     /// Privacy cost of the export, for a tenant in mode differential; 0.5 if omitted. A higher cost
     /// means less noise.
     #[arg(long, value_name = "EPSILON", value_parser = micros)]
-    pub epsilon: Option<u64>,
+    epsilon: Option<u64>,
     /// Maximum contribution of one agent to all counts together, for a tenant in mode differential;
     /// 10 if omitted. A higher one means more noise.
     #[arg(long, value_name = "N")]
-    pub per_agent: Option<u32>,
+    per_agent: Option<u32>,
     /// Repeat the export with this request id.
     #[arg(long, value_name = "ID")]
-    pub request_id: Option<String>,
+    request_id: Option<String>,
     /// Claim this approval, if policy escalated the export.
     #[arg(long, value_name = "ID")]
-    pub approval: Option<String>,
+    approval: Option<String>,
     #[command(flatten)]
-    pub endpoint: EndpointArgs,
+    endpoint: EndpointArgs,
 }
 
 /// Runs the command.

@@ -20,12 +20,12 @@ use crate::output::{self, Exit, Format, or_dash, stop};
     Examples:\n  nethical monitor sla\n  nethical monitor sla airline\n  nethical monitor sla airline --here -o json")]
 pub struct SlaArgs {
     /// Show only this tenant, with its windows; all tenants if omitted.
-    pub tenant: Option<String>,
+    tenant: Option<String>,
     /// Count only the answers of the node that is asked.
     #[arg(long)]
-    pub here: bool,
+    here: bool,
     #[command(flatten)]
-    pub endpoint: EndpointArgs,
+    endpoint: EndpointArgs,
 }
 
 /// Runs the command.

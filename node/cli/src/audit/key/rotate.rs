@@ -32,22 +32,22 @@ pub const EXAMPLES: &str = "Without --node, rotates the cluster's key. Every nod
 pub struct RotateArgs {
     /// Reason for the rotation, for the record.
     #[arg(long, default_value = "")]
-    pub reason: String,
+    reason: String,
     /// Time in which the old key signs beside the new one: 90s, 30m, 12h, 7d [default: 7d]
     #[arg(long, value_name = "TIME", value_parser = when::seconds, conflicts_with_all = ["now", "node"])]
-    pub overlap: Option<u64>,
+    overlap: Option<u64>,
     /// Rotate without overlap. If two keys sign already, the old one ends now.
     #[arg(long, conflicts_with = "node")]
-    pub now: bool,
+    now: bool,
     /// Rotate the cosigning key of this node instead of the cluster's key.
     #[arg(long, value_name = "NODE")]
-    pub node: Option<u64>,
+    node: Option<u64>,
     /// Time to wait until the new key signs, such as 60 or 2m. With --now: until the old key is
     /// destroyed.
     #[arg(long, value_name = "TIME", default_value = "60", value_parser = when::seconds)]
-    pub wait: u64,
+    wait: u64,
     #[command(flatten)]
-    pub endpoint: EndpointArgs,
+    endpoint: EndpointArgs,
 }
 
 /// Runs the command.
