@@ -43,7 +43,7 @@ pub enum ApprovalCommand {
         answer: AnswerArgs,
         /// Number of actions that the approval may let through.
         #[arg(long, value_name = "N", default_value_t = 1,
-        value_parser = clap::value_parser!(u32).range(1..=i64::from(APPROVAL_USES_MAX)))]
+            value_parser = clap::value_parser!(u32).range(1..=i64::from(APPROVAL_USES_MAX)))]
         uses: u32,
         /// Time from now until the approval expires, such as 1h; by default it keeps its time.
         #[arg(long, value_parser = when::seconds_within(1, APPROVAL_TTL_S_MAX))]
@@ -123,7 +123,6 @@ fn state_of(view: &ApprovalView) -> String {
 fn row(view: &ApprovalView) -> [String; 7] {
     const SEALED: &str = "(sealed)";
     let name = view.action.as_ref().and_then(|action| action["name"].as_str());
-
     row![
         view.id,
         state_of(view),

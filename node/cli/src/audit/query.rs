@@ -207,7 +207,6 @@ pub const COLUMNS: [&str; 8] = ["TIME", "DECISION", "TENANT", "AGENT", "ACTION",
 /// Formats an entry for [`COLUMNS`]. An entry that is not a decision shows its kind as its action.
 pub fn cells(entry: &EntryView) -> [String; 8] {
     let decision = entry.decision.as_ref();
-
     let why = decision.iter().flat_map(|decision| &decision.reasons).map(|reason| reason.detail.clone());
     row![
         time(entry.at_ns),

@@ -32,7 +32,7 @@ pub enum IssuerCommand {
         --grant 'gateway of airline for deploy-* if repository=example/airline'\n  \
         nethical auth issuer put k8s --url https://kubernetes.default.svc --audience nethical --jwks keys.json \\\n    \
         --grant 'agent of {/kubernetes.io/namespace} for {sub} if sub=system:serviceaccount:*'")]
-    Put(PutArgs),
+    Put(Box<PutArgs>),
     /// List the issuers with their grants, and the state of their keys.
     #[command(after_help = "Example:\n  nethical auth issuer list")]
     List(EndpointArgs),
@@ -89,7 +89,7 @@ pub struct PutArgs {
 /// Runs the command.
 pub async fn run(command: IssuerCommand, format: Format) -> anyhow::Result<()> {
     match command {
-        IssuerCommand::Put(args) => put(args, format).await,
+        IssuerCommand::Put(args) => put(*args, format).await,
         IssuerCommand::List(endpoint) => list(&endpoint, format).await,
         IssuerCommand::Remove { name, keep_children, endpoint } => {
             let revocation =
@@ -125,7 +125,6 @@ async fn list(endpoint: &EndpointArgs, format: Format) -> anyhow::Result<()> {
     let found = endpoint.call(ListIssuers {}).await?;
     let rows = found.issuers.iter().map(|IssuerView { spec, keys, problem }| {
         let keys = problem.as_ref().map_or(keys.to_string(), |why| format!("{keys}; {why}"));
-
         row![spec.name, spec.url, spec.audience.join(", "), keys, spec.grants.iter().map(grant::shown).join("\n")]
     });
     let header = ["NAME", "ISSUER", "AUDIENCE", "KEYS", "GRANTS"];

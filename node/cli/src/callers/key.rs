@@ -106,11 +106,8 @@ pub async fn run(command: KeyCommand, format: Format) -> anyhow::Result<()> {
         }
         KeyCommand::Revoke { id, keep_children, endpoint } => {
             let what = format!("credential {id} revoked");
-            report_revocation(
-                &endpoint.call(RevokeKey { id, query: RevokeSpec { keep_children } }).await?,
-                &what,
-                format,
-            )
+            let revocation = endpoint.call(RevokeKey { id, query: RevokeSpec { keep_children } }).await?;
+            report_revocation(&revocation, &what, format)
         }
     }
 }

@@ -187,7 +187,6 @@ fn change(coder: Coder, place: &PlaceArgs, hook: Option<&Hook>, format: Format) 
 /// Replaces a settings file. Returns the copy of the old one. A link stays a link.
 fn store(path: &Path, old: Option<&str>, new: &str) -> anyhow::Result<Option<PathBuf>> {
     let path = std::fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
-
     if let Some(directory) = path.parent() {
         std::fs::create_dir_all(directory)?;
     }
@@ -211,7 +210,6 @@ async fn test(args: &TestArgs, format: Format) -> anyhow::Result<()> {
         "hook_event_name": "PreToolUse", "session_id": "nethical-hook-test", "cwd": directory,
         "tool_name": "Bash", "tool_input": { "command": args.command },
     });
-
     let request = args.endpoint.connect()?.request(Method::POST, &["hooks", args.coder.route()], &args.who.query());
     let (status, text) = request.body(&event).raw().await?;
     let answer = serde_json::from_str::<Value>(&text)

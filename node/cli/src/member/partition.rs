@@ -52,7 +52,7 @@ pub enum PartitionCommand {
         /// Wait until it is done, for at most an hour or for --wait=TIME. The cluster continues after
         /// that.
         #[arg(long, value_name = "TIME", num_args = 0..=1, require_equals = true, default_missing_value = "1h",
-        value_parser = when::seconds, conflicts_with = "dry_run")]
+            value_parser = when::seconds, conflicts_with = "dry_run")]
         wait: Option<u64>,
     },
     /// End a move that is not complete. The partition stays where it votes now.

@@ -104,7 +104,6 @@ async fn import_file(args: ImportArgs, format: Format) -> anyhow::Result<()> {
     let after = tools.put_into(&before);
     Bundle::check(&after).map_err(|problems| unfit(&problems))?;
     let bundle = store(args.bundle.as_deref(), &args.endpoint, after).await?;
-
     let report = Report { imported, untyped, bundle };
     print(&report, args.bundle.is_some(), format)?;
     left_out(&report)

@@ -107,7 +107,6 @@ struct Subject<'a> {
 impl<'a> Subject<'a> {
     fn of(entry: &'a EntryView) -> Self {
         let body = entry.body.as_deref();
-
         let is_decision = entry.decision.is_some();
         let agent = text_at(body, "/agent");
         Self {

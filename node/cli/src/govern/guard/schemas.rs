@@ -30,7 +30,6 @@ impl Schemas {
             return remark(&format!("nethical guard: {} takes no more tools", file.display()));
         }
         tools.extend(page.iter().map(|(name, tool)| (name.clone(), tool.get().to_owned())));
-
         if let Err(error) = std::fs::write(file, format!("{{\"tools\":[\n{}\n]}}\n", tools.values().join(",\n"))) {
             remark(&format!("nethical guard: {} is not written: {error}", file.display()));
         }
