@@ -40,7 +40,8 @@ pub use away::{away_of, commitment_to};
 pub use dropped::{Dropped, Reason, away, drop_body, dropped, has_no_hash, stored_hash};
 pub use pack::DICTIONARY;
 
-use crate::keys::{BodyKeys, TAG_BYTES, aead_key};
+use crate::field::{Field, put};
+use crate::keys::{BodyKeys, NonceBytes, TAG_BYTES, aead_key, open_copy};
 use crate::reader::Reader;
 
 /// Bytes of a command id.
@@ -54,6 +55,7 @@ const FORM_PERSON: u8 = 2;
 const AGENT_HEAD_BYTES: usize = 1 + 4 + COMMAND_ID_BYTES;
 const KEY_PURPOSE: &[u8] = b"nethical body key 1";
 const SALT_PURPOSE: &[u8] = b"nethical body salt 1";
+const FIXED_NONCE: NonceBytes = [0; NONCE_LEN];
 
 /// Reason why a body cannot be read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -94,11 +96,9 @@ pub struct SealedFor {
 impl SealedFor {
     fn head(&self, command_id: &[u8; COMMAND_ID_BYTES]) -> Vec<u8> {
         let mut out = vec![if self.person.is_some() { FORM_PERSON } else { FORM_AGENT }];
-        out.extend_from_slice(&self.generation.to_le_bytes());
-        out.extend_from_slice(command_id);
-        if let Some((person, generation)) = &self.person {
-            out.extend_from_slice(&person.0);
-            out.extend_from_slice(&generation.to_le_bytes());
+        put!(&mut out, self.generation, command_id);
+        if let Some(person) = self.person {
+            person.write_to(&mut out);
         }
         out
     }
@@ -118,7 +118,7 @@ impl<'a> Head<'a> {
         let form = reader.u8().filter(|form| [FORM_AGENT, FORM_PERSON].contains(form))?;
         let (generation, command_id) = (reader.u32()?, reader.array()?);
         let person = match form {
-            FORM_PERSON => Some((KeyedId(reader.array()?), reader.u32()?)),
+            FORM_PERSON => Some(reader.field()?),
             _ => None,
         };
         let sealed_for = SealedFor { generation, person };
@@ -140,7 +140,11 @@ pub fn seal(
     out.extend_from_slice(&head);
     pack::pack_onto(&mut out, plaintext);
     let key = aead_key(&keys.derive(KEY_PURPOSE, command_id));
-    let tag = key.seal_in_place_separate_tag(fixed_nonce(), Aad::from(&head), &mut out[head.len()..]);
+    let tag = key.seal_in_place_separate_tag(
+        Nonce::assume_unique_for_key(FIXED_NONCE),
+        Aad::from(&head),
+        &mut out[head.len()..],
+    );
     out.extend_from_slice(tag.expect("a body is far below AES-GCM's bound of 64 GiB").as_ref());
     (out, sealed_commitment(keys, command_id, plaintext))
 }
@@ -180,20 +184,14 @@ pub fn open(keys: &BodyKeys, stored: &[u8]) -> Result<(Vec<u8>, [u8; 32]), BodyE
         return open_plain(stored);
     }
     let Head { command_id, bytes: head, sealed, .. } = Head::read(stored).ok_or(BodyError::Malformed)?;
-    let key = aead_key(&keys.derive(KEY_PURPOSE, &command_id));
-    let mut bytes = sealed.to_vec();
-    let opened = key.open_in_place(fixed_nonce(), Aad::from(head), &mut bytes).map_err(|_| BodyError::Sealed)?;
-    let body = pack::unpack(opened)?;
+    let key = keys.derive(KEY_PURPOSE, &command_id);
+    let body = pack::unpack(&open_copy(&key, FIXED_NONCE, head, sealed).ok_or(BodyError::Sealed)?)?;
     let commitment = sealed_commitment(keys, &command_id, &body);
     Ok((body, commitment))
 }
 
 fn sealed_commitment(keys: &BodyKeys, command_id: &[u8; COMMAND_ID_BYTES], plaintext: &[u8]) -> [u8; 32] {
     Sha256::new_with_prefix(keys.derive(SALT_PURPOSE, command_id)).chain_update(plaintext).finalize().into()
-}
-
-fn fixed_nonce() -> Nonce {
-    Nonce::assume_unique_for_key([0; NONCE_LEN])
 }
 
 #[cfg(test)]

@@ -106,8 +106,28 @@ pub(crate) fn parse_decimal(text: &str) -> Option<u64> {
 }
 
 /// A hash in standard base64.
-pub(crate) fn parse_hash(text: &str) -> Option<Hash> {
+fn parse_hash(text: &str) -> Option<Hash> {
     STANDARD.decode(text).ok()?.try_into().ok()
+}
+
+/// Hashes in a proof. Enough for 2^63 leaves.
+pub const HASHES_MAX: usize = 63;
+
+/// Completes the text of a proof after its first lines: one hash a line, an empty line, and the
+/// signed checkpoint.
+pub(crate) fn proof_text(mut text: String, hashes: &[Hash], checkpoint: &str) -> String {
+    for hash in hashes {
+        text += &STANDARD.encode(hash);
+        text.push('\n');
+    }
+    text + "\n" + checkpoint
+}
+
+/// Parses the hashes of a proof, one a line.
+pub(crate) fn parse_hashes<'a>(lines: impl Iterator<Item = &'a str>) -> Result<Vec<Hash>, &'static str> {
+    let hashes: Option<Vec<Hash>> = lines.take(HASHES_MAX + 1).map(parse_hash).collect();
+    let hashes = hashes.ok_or("a line is not a base64 SHA-256 value")?;
+    if hashes.len() > HASHES_MAX { Err("there are too many hashes") } else { Ok(hashes) }
 }
 
 #[cfg(test)]

@@ -11,6 +11,9 @@ use ring::{hkdf, hmac};
 
 use nethical_protocol::ids::KeyedId;
 
+use crate::field::{Field, put};
+use crate::reader::Reader;
+
 pub mod key_slot;
 pub mod keyring;
 pub mod ring_keys;
@@ -71,9 +74,7 @@ impl TenantKeys {
         }
         let mut mac = self.mac_for(purpose);
         mac.update(name);
-        let tag = mac.sign();
-        let (id, _) = tag.as_ref().split_first_chunk().expect("an HMAC-SHA-256 tag has 32 bytes");
-        KeyedId(*id)
+        id_of(mac)
     }
 
     /// Distinguishes requests that share a request id. HMAC over the parts, each after its length,
@@ -91,18 +92,13 @@ impl TenantKeys {
             mac.update(&(part.len() as u64).to_le_bytes());
             mac.update(part);
         }
-        let tag = mac.sign();
-        KeyedId(*tag.as_ref().first_chunk().expect("an HMAC-SHA-256 tag has 32 bytes"))
+        id_of(mac)
     }
 
     /// Derives 32 bytes for one purpose and one context: HKDF-Expand with info = purpose ‖
     /// context.
     pub fn derive(&self, purpose: &[u8], context: &[u8]) -> [u8; KEY_BYTES] {
-        let mut out = [0; KEY_BYTES];
-        let info = [purpose, context];
-        let expanded = self.prk.expand(&info, hkdf::HKDF_SHA256).expect("32 bytes are within HKDF's bound");
-        expanded.fill(&mut out).expect("the length asked for is the length of the buffer");
-        out
+        expand(&self.prk, purpose, context)
     }
 
     fn mac_for(&self, purpose: &str) -> hmac::Context {
@@ -119,28 +115,40 @@ impl std::fmt::Debug for TenantKeys {
     }
 }
 
+/// Finishes an HMAC and cuts it to 16 bytes.
+fn id_of(mac: hmac::Context) -> KeyedId {
+    KeyedId(*mac.sign().as_ref().first_chunk().expect("an HMAC-SHA-256 tag has 32 bytes"))
+}
+
+/// HKDF-Expand (RFC 5869) to 32 bytes, with info = purpose ‖ context.
+fn expand(prk: &hkdf::Prk, purpose: &[u8], context: &[u8]) -> [u8; KEY_BYTES] {
+    let mut out = [0; KEY_BYTES];
+    let info = [purpose, context];
+    let expanded = prk.expand(&info, hkdf::HKDF_SHA256).expect("32 bytes are within HKDF's bound");
+    expanded.fill(&mut out).expect("the length asked for is the length of the buffer");
+    out
+}
+
 /// Wraps a tenant key: key-encryption key's id (u32 little endian) ‖ nonce ‖ AES-256-GCM(tenant
 /// key). The nonce must be random and fresh. Below 2^32 wraps under one key-encryption key, a
 /// repeated nonce stays improbable (NIST SP 800-38D, 8.3).
 pub fn wrap(ring_key: &[u8; KEY_BYTES], key_id: u32, nonce: NonceBytes, tenant_key: &[u8; KEY_BYTES]) -> Vec<u8> {
     let mut out = Vec::with_capacity(WRAPPED_BYTES);
-    out.extend_from_slice(&key_id.to_le_bytes());
-    out.extend_from_slice(&nonce);
+    put!(&mut out, key_id, nonce);
     seal_onto(&mut out, ring_key, nonce, &wrap_label(key_id), tenant_key);
     out
 }
 
 /// Id of the key-encryption key that opens a wrapped key.
 pub fn wrapped_key_id(wrapped: &[u8]) -> Option<u32> {
-    wrapped.first_chunk().map(|id| u32::from_le_bytes(*id))
+    Reader::new(wrapped).u32()
 }
 
 /// Unwraps a tenant key.
 pub fn unwrap(ring_key: &[u8; KEY_BYTES], wrapped: &[u8]) -> Result<[u8; KEY_BYTES], WrapError> {
-    let whole: &[u8; WRAPPED_BYTES] = wrapped.try_into().map_err(|_| WrapError::Length(wrapped.len()))?;
-    let key_id = wrapped_key_id(whole).ok_or(WrapError::Length(wrapped.len()))?;
-    let (head, sealed) = whole.split_at(4 + NONCE_LEN);
-    let nonce = head[4..].try_into().map_err(|_| WrapError::Length(wrapped.len()))?;
+    let head = Reader::new(wrapped).field().filter(|_| wrapped.len() == WRAPPED_BYTES);
+    let (key_id, nonce): (u32, NonceBytes) = head.ok_or(WrapError::Length(wrapped.len()))?;
+    let sealed = &wrapped[4 + NONCE_LEN..];
     let opened = open_copy(ring_key, nonce, &wrap_label(key_id), sealed).ok_or(WrapError::Sealed)?;
     opened.try_into().map_err(|_| WrapError::Sealed)
 }
@@ -161,6 +169,16 @@ pub(crate) fn seal_onto(out: &mut Vec<u8>, key: &[u8; KEY_BYTES], nonce: NonceBy
     let nonce = Nonce::assume_unique_for_key(nonce);
     let tag = aead_key(key).seal_in_place_separate_tag(nonce, Aad::from(aad), &mut out[start..]);
     out.extend_from_slice(tag.expect("plaintexts here are far below AES-GCM's bound").as_ref());
+}
+
+/// Completes a key file that begins with `out`: appends nonce, length, encrypted contents and
+/// checksum. All bytes before the contents are associated data.
+fn seal_file(mut out: Vec<u8>, key: &[u8; KEY_BYTES], nonce: NonceBytes, contents: &[u8]) -> Vec<u8> {
+    put!(&mut out, nonce, (contents.len() + TAG_BYTES) as u32);
+    let head = out.clone();
+    seal_onto(&mut out, key, nonce, &head, contents);
+    put!(&mut out, crc32c::crc32c(&out));
+    out
 }
 
 /// Decrypts ciphertext ‖ tag. `None` if key, nonce, aad or bytes are wrong.

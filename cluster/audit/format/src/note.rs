@@ -190,8 +190,7 @@ impl VerifierKey {
 impl std::fmt::Display for VerifierKey {
     /// The text form `name+id+key`.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let mut key = vec![self.kind as u8];
-        key.extend_from_slice(&self.public);
+        let key = [&[self.kind as u8][..], &self.public].concat();
         write!(f, "{}+{:08x}+{}", self.name, self.id, STANDARD.encode(key))
     }
 }
@@ -200,14 +199,6 @@ impl Signature {
     /// The signature line with its newline.
     pub fn line(&self) -> String {
         signature_line(&self.name, self.key_id, &self.bytes)
-    }
-
-    /// Parses one line without its newline.
-    ///
-    /// # Errors
-    /// [`NoteError::Malformed`] and [`NoteError::Name`].
-    pub fn parse(line: &str) -> Result<Self, NoteError> {
-        parse_signature(line)
     }
 }
 
@@ -272,8 +263,7 @@ fn public_of(key: &Ed25519KeyPair) -> [u8; 32] {
 }
 
 fn signature_line(name: &str, key_id: u32, signature: &[u8]) -> String {
-    let mut bytes = key_id.to_be_bytes().to_vec();
-    bytes.extend_from_slice(signature);
+    let bytes = [&key_id.to_be_bytes()[..], signature].concat();
     format!("{SIGNATURE_START}{name} {}\n", STANDARD.encode(bytes))
 }
 

@@ -11,14 +11,12 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-use crate::checkpoint::{Checkpoint, CheckpointError, parse_decimal, parse_hash};
+use crate::checkpoint::{Checkpoint, CheckpointError, parse_decimal, parse_hashes, proof_text};
 use crate::note::VerifierKey;
 use crate::tree::{self, Hash};
 
 /// First line of every proof.
 pub const FORMAT: &str = "c2sp.org/tlog-proof@v1";
-/// Hashes in a proof. Enough for 2^63 leaves.
-pub const HASHES_MAX: usize = 63;
 
 /// A parsed proof.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,12 +54,7 @@ impl Proof {
             text += &format!("extra {}\n", STANDARD.encode(extra));
         }
         text += &format!("index {}\n", self.index);
-        for hash in &self.hashes {
-            text += &STANDARD.encode(hash);
-            text.push('\n');
-        }
-        text.push('\n');
-        text + &self.checkpoint
+        proof_text(text, &self.hashes, &self.checkpoint)
     }
 
     /// Parses the text form. Keeps the checkpoint verbatim.
@@ -81,11 +74,7 @@ impl Proof {
         };
         let index = lines.next().and_then(|line| line.strip_prefix("index ")).and_then(parse_decimal);
         let index = index.ok_or(refuse("there is no index line"))?;
-        let hashes = lines.take(HASHES_MAX + 1).map(parse_hash).collect::<Option<Vec<_>>>();
-        let hashes = hashes.ok_or(refuse("a line is not a base64 SHA-256 value"))?;
-        if hashes.len() > HASHES_MAX {
-            return Err(refuse("there are too many hashes"));
-        }
+        let hashes = parse_hashes(lines).map_err(refuse)?;
         Ok(Self { extra, index, hashes, checkpoint: checkpoint.to_owned() })
     }
 

@@ -16,8 +16,6 @@ const LEVELS: u8 = 8;
 const WIDTH: u16 = TILE_LEAVES as u16;
 /// Prefix of every path element of a number except the last.
 const MORE: char = 'x';
-/// Path elements of the greatest index, 2^56.
-const ELEMENTS_MAX: usize = 7;
 
 const _: () = assert!(LEAF_BYTES_MAX <= u16::MAX as usize, "a bundle counts an entry's bytes in 16 bits");
 
@@ -104,12 +102,11 @@ impl Resource {
 
 /// Builds `x001/x234/067`, with `.p/<width>` appended for a partial tile.
 fn place(index: u64, width: u16) -> String {
-    let digits = index.to_string();
-    let padded = format!("{}{digits}", "0".repeat((3 - digits.len() % 3) % 3));
-    let elements: Vec<&str> = (0..padded.len() / 3).map(|at| &padded[3 * at..3 * at + 3]).collect();
-    let (last, more) = elements.split_last().expect("a number has a digit");
-    let mut path: String = more.iter().map(|element| format!("{MORE}{element}/")).collect();
-    path += last;
+    let (mut path, mut more) = (format!("{:03}", index % 1_000), index / 1_000);
+    while more > 0 {
+        path = format!("{MORE}{:03}/{path}", more % 1_000);
+        more /= 1_000;
+    }
     if width < WIDTH {
         path += &format!(".p/{width}");
     }
@@ -123,18 +120,8 @@ fn parse_place(text: &str) -> Option<(u64, u16)> {
         }
         None => (text, WIDTH),
     };
-    let elements: Vec<&str> = number.split('/').take(ELEMENTS_MAX + 1).collect();
-    let (last, more) = elements.split_last()?;
-    let mut digits = String::new();
-    for element in more {
-        digits += element.strip_prefix(MORE)?;
-    }
-    digits += last;
-    if elements.len() > ELEMENTS_MAX || !digits.bytes().all(|digit| digit.is_ascii_digit()) {
-        return None;
-    }
-    let index = digits.parse().ok()?;
-    // Each tile has exactly one name. Refuse extra elements, and elements without three digits.
+    let index = number.replace([MORE, '/'], "").parse().ok()?;
+    // Each tile has exactly one name. Refuse every other spelling of its number.
     (place(index, width) == text).then_some((index, width))
 }
 

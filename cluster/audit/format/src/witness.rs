@@ -4,10 +4,7 @@
 //! Pure code. A witness must durably store the result of [`judge`] *before* it signs. It must
 //! handle one submission per log at a time. The caller has to ensure both.
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
-
-use crate::checkpoint::{Checkpoint, parse_decimal, parse_hash};
+use crate::checkpoint::{Checkpoint, parse_decimal, parse_hashes, proof_text};
 use crate::note::{KeyKind, Note, VerifierKey};
 use crate::tree::{self, Hash};
 
@@ -20,8 +17,6 @@ pub const SIZE_TYPE: &str = "text/x.tlog.size";
 pub const SUBMISSION_BYTES_MAX: usize = 64 * 1024;
 /// Bytes of an answer: cosignature lines or a size.
 pub const ANSWER_BYTES_MAX: usize = 16 * 1024;
-/// Hashes in a consistency proof.
-const HASHES_MAX: usize = 63;
 
 /// A log's new checkpoint, with a proof that it extends the tree of `old` leaves.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,13 +32,7 @@ pub struct Submission {
 impl Submission {
     /// Encodes the body of the request.
     pub fn encode(&self) -> String {
-        let mut text = format!("old {}\n", self.old);
-        for hash in &self.proof {
-            text += &STANDARD.encode(hash);
-            text.push('\n');
-        }
-        text.push('\n');
-        text + &self.checkpoint
+        proof_text(format!("old {}\n", self.old), &self.proof, &self.checkpoint)
     }
 
     /// Parses the body of a request. Keeps the checkpoint verbatim.
@@ -58,11 +47,7 @@ impl Submission {
         let mut lines = head.split('\n');
         let old = lines.next().and_then(|line| line.strip_prefix("old ")).and_then(parse_decimal);
         let old = old.ok_or(refuse("the first line is not `old` and a decimal number"))?;
-        let proof = lines.take(HASHES_MAX + 1).map(parse_hash).collect::<Option<Vec<_>>>();
-        let proof = proof.ok_or(refuse("a line is not a base64 SHA-256 value"))?;
-        if proof.len() > HASHES_MAX {
-            return Err(refuse("there are too many hashes"));
-        }
+        let proof = parse_hashes(lines).map_err(refuse)?;
         Ok(Self { old, proof, checkpoint: checkpoint.to_owned() })
     }
 }
@@ -134,8 +119,7 @@ impl Refusal {
 pub fn trusted(submission: &Submission, keys: &[VerifierKey]) -> Result<Checkpoint, Refusal> {
     let claimed = Checkpoint::parse_unverified(&submission.checkpoint);
     let claimed = claimed.map_err(|_| Refusal::Malformed("the checkpoint is not one"))?;
-    let is_of = |key: &&VerifierKey| key.kind() == KeyKind::Log && key.name() == claimed.origin;
-    if !keys.iter().any(|key| is_of(&key)) {
+    if !keys.iter().any(|key| key.kind() == KeyKind::Log && key.name() == claimed.origin) {
         return Err(Refusal::UnknownLog(claimed.origin));
     }
     Checkpoint::open(&submission.checkpoint, &claimed.origin, keys).map_err(|_| Refusal::NotSigned)

@@ -1,5 +1,8 @@
 //! Tests of the witness protocol with generated trees.
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+
 use super::*;
 use crate::note::Signer;
 use crate::note::cosign::Cosigner;

@@ -10,6 +10,7 @@
 use sha2::{Digest, Sha256};
 
 use super::{Head, SealedFor};
+use crate::field::{Field, put};
 use crate::reader::Reader;
 use crate::tree::Hash;
 
@@ -31,12 +32,7 @@ pub enum Reason {
 
 impl Reason {
     fn of(byte: u8) -> Option<Self> {
-        match byte {
-            1 => Some(Self::Erased),
-            2 => Some(Self::Expired),
-            3 => Some(Self::Away),
-            _ => None,
-        }
+        [Self::Erased, Self::Expired, Self::Away].into_iter().find(|reason| *reason as u8 == byte)
     }
 }
 
@@ -98,9 +94,7 @@ pub fn drop_body(stored: &[u8], reason: Reason) -> Option<Vec<u8>> {
 
 pub(super) fn of_parts(reason: Reason, bytes: u32, rest_hash: &Hash, head: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(FIXED_BYTES + head.len());
-    out.extend_from_slice(&[FORM_DROPPED, reason as u8]);
-    out.extend_from_slice(&bytes.to_le_bytes());
-    out.extend_from_slice(rest_hash);
+    put!(&mut out, FORM_DROPPED, reason as u8, bytes, rest_hash);
     out.extend_from_slice(head);
     out
 }

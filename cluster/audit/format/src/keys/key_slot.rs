@@ -3,7 +3,7 @@
 //! The caller keeps two slots and writes each change to both. No slot therefore retains a destroyed
 //! key.
 
-use super::{KEY_BYTES, NonceBytes, TAG_BYTES, open_copy, seal_onto};
+use super::{KEY_BYTES, NonceBytes, open_copy, seal_file};
 use crate::field::{Field, put};
 use crate::reader::Reader;
 
@@ -20,15 +20,9 @@ pub struct Kind {
 
 /// Encodes a slot.
 pub fn seal(kind: Kind, sequence: u64, at_rest: &[u8; KEY_BYTES], nonce: NonceBytes, contents: &[u8]) -> Vec<u8> {
-    let mut out = Vec::with_capacity(HEAD_BYTES + contents.len() + TAG_BYTES + 4);
-    out.extend_from_slice(&kind.magic);
-    put!(&mut out, kind.version, sequence);
-    out.extend_from_slice(&nonce);
-    put!(&mut out, (contents.len() + TAG_BYTES) as u32);
-    let head = out.clone();
-    seal_onto(&mut out, at_rest, nonce, &head, contents);
-    put!(&mut out, crc32c::crc32c(&out));
-    out
+    let mut head = kind.magic.to_vec();
+    put!(&mut head, kind.version, sequence);
+    seal_file(head, at_rest, nonce, contents)
 }
 
 /// Decodes a slot into contents and sequence. `None` for a torn slot, another layout, or another

@@ -18,7 +18,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{KEY_BYTES, NonceBytes, open_copy, seal_onto};
+use super::{KEY_BYTES, NonceBytes, open_copy, seal_file};
 use crate::field::{Field, put};
 use crate::reader::Reader;
 
@@ -76,29 +76,17 @@ impl Keyring {
     /// Encodes the file, encrypted under the key-encryption key. The nonce must be random and
     /// fresh.
     pub fn encode_sealed(&self, kek: &[u8; KEY_BYTES], nonce: NonceBytes) -> Vec<u8> {
-        let contents = self.contents();
-        let mut out = Vec::with_capacity(HEAD_BYTES + contents.len() + 20);
-        out.extend_from_slice(&MAGIC);
-        put!(&mut out, VERSION);
-        out.extend_from_slice(&nonce);
-        put!(&mut out, (contents.len() + super::TAG_BYTES) as u32);
-        let head = out.clone();
-        seal_onto(&mut out, kek, nonce, &head, &contents);
-        put!(&mut out, crc32c::crc32c(&out));
-        out
+        let mut head = MAGIC.to_vec();
+        put!(&mut head, VERSION);
+        seal_file(head, kek, nonce, &self.contents())
     }
 
     /// Decodes the file.
     pub fn decode_sealed(kek: &[u8; KEY_BYTES], bytes: &[u8]) -> Result<Self, KeyringError> {
         let (body, checksum) = bytes.split_last_chunk::<4>().ok_or(KeyringError::Malformed)?;
         let (head, sealed) = body.split_at_checked(HEAD_BYTES).ok_or(KeyringError::Malformed)?;
-        let mut reader = Reader::new(head);
-        if reader.array() != Some(MAGIC) {
-            return Err(KeyringError::Malformed);
-        }
-        let (Some(version), Some(nonce), Some(length)) = (reader.u16(), reader.array(), reader.u32()) else {
-            return Err(KeyringError::Malformed);
-        };
+        let fields = head.strip_prefix(&MAGIC).and_then(|fields| Reader::new(fields).field());
+        let (version, nonce, length): (u16, NonceBytes, u32) = fields.ok_or(KeyringError::Malformed)?;
         if version != VERSION {
             return Err(KeyringError::Version(version));
         }
@@ -120,15 +108,13 @@ impl Keyring {
         let mut out = Vec::new();
         put!(&mut out, self.cluster.len() as u16);
         out.extend_from_slice(self.cluster.as_bytes());
-        out.extend_from_slice(&self.cluster_id);
-        put!(&mut out, self.ring_keys.len() as u16);
+        put!(&mut out, self.cluster_id, self.ring_keys.len() as u16);
         for (id, key) in &self.ring_keys {
-            put!(&mut out, id);
-            out.extend_from_slice(key);
+            put!(&mut out, id, key);
         }
         for seed in [&self.signing_seed, &self.cosigning_seed] {
             out.push(u8::from(seed.is_some()));
-            out.extend_from_slice(seed.as_ref().map_or(&[], <[u8; KEY_BYTES]>::as_slice));
+            out.extend(seed.iter().flatten());
         }
         out.push(u8::from(self.bootstrapped));
         out

@@ -9,7 +9,7 @@
 use ring::hkdf;
 use sha2::{Digest, Sha256};
 
-use super::{KEY_BYTES, NonceBytes, TAG_BYTES, open_copy, seal_onto};
+use super::{KEY_BYTES, NonceBytes, TAG_BYTES, expand, open_copy, seal_onto};
 
 /// Bytes of a wrapped subject key: nonce, key, tag. The key-encryption key's number is stored
 /// beside it.
@@ -80,11 +80,7 @@ impl BodyKeys {
     /// Derives 32 bytes for one purpose and one context: HKDF-Expand with info = purpose ‖
     /// context.
     pub(crate) fn derive(&self, purpose: &[u8], context: &[u8]) -> [u8; KEY_BYTES] {
-        let mut out = [0; KEY_BYTES];
-        let info = [purpose, context];
-        let expanded = self.0.expand(&info, hkdf::HKDF_SHA256).expect("32 bytes are within HKDF's bound");
-        expanded.fill(&mut out).expect("the length asked for is the length of the buffer");
-        out
+        expand(&self.0, purpose, context)
     }
 }
 

@@ -6,9 +6,7 @@
 //! its leaves durably*. The caller must ensure both before it signs. The signed message does not
 //! name the cosigner, so two cosigners must never share a key.
 
-use ring::signature::Ed25519KeyPair;
-
-use super::{KeyKind, Note, NoteError, VerifierKey, check_name, public_of, signature_line};
+use super::{KeyKind, Note, NoteError, Signer, VerifierKey, public_of, signature_line};
 
 /// First line of the signed message.
 const HEADER: &str = "cosignature/v1";
@@ -16,10 +14,8 @@ const HEADER: &str = "cosignature/v1";
 const TIME_MAX: u64 = i64::MAX as u64;
 
 /// Cosigns checkpoints under one name.
-pub struct Cosigner {
-    name: String,
-    key: Ed25519KeyPair,
-}
+#[derive(Debug)]
+pub struct Cosigner(Signer);
 
 impl Cosigner {
     /// Creates a cosigner from a 32-byte Ed25519 seed. No other cosigner may use this seed.
@@ -27,14 +23,12 @@ impl Cosigner {
     /// # Errors
     /// [`NoteError::Name`] if the name is not permitted in a note.
     pub fn from_seed(name: &str, seed: &[u8; 32]) -> Result<Self, NoteError> {
-        check_name(name)?;
-        let key = Ed25519KeyPair::from_seed_unchecked(seed).expect("a seed of 32 bytes is always accepted");
-        Ok(Self { name: name.to_owned(), key })
+        Signer::from_seed(name, seed).map(Self)
     }
 
     /// The key that verifies this cosigner's signatures.
     pub fn verifier_key(&self) -> VerifierKey {
-        VerifierKey::of(&self.name, KeyKind::Cosigner, public_of(&self.key))
+        VerifierKey::of(&self.0.name, KeyKind::Cosigner, public_of(&self.0.key))
     }
 
     /// Returns one signature line, to append to a note with this text. `at_s` is in seconds since
@@ -42,14 +36,8 @@ impl Cosigner {
     pub fn cosign(&self, text: &str, at_s: u64) -> String {
         let at_s = at_s.min(TIME_MAX);
         let mut timed = at_s.to_be_bytes().to_vec();
-        timed.extend_from_slice(self.key.sign(message(text, at_s).as_bytes()).as_ref());
-        signature_line(&self.name, self.verifier_key().id(), &timed)
-    }
-}
-
-impl std::fmt::Debug for Cosigner {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Cosigner({})", self.name)
+        timed.extend_from_slice(self.0.key.sign(message(text, at_s).as_bytes()).as_ref());
+        signature_line(&self.0.name, self.verifier_key().id(), &timed)
     }
 }
 
@@ -59,8 +47,9 @@ impl Note {
     pub fn cosigned_by<'k>(&self, keys: &'k [VerifierKey]) -> Vec<(&'k VerifierKey, u64)> {
         let mut found: Vec<(&VerifierKey, u64)> = Vec::new();
         for signature in &self.signatures {
-            let cosigners = keys.iter().filter(|key| key.kind == KeyKind::Cosigner);
-            let Some(key) = cosigners.into_iter().find(|key| key.signed(signature)) else { continue };
+            let Some(key) = keys.iter().find(|key| key.kind == KeyKind::Cosigner && key.signed(signature)) else {
+                continue;
+            };
             let is_new = found.iter().all(|(known, _)| *known != key);
             if let Some((at_s, _)) =
                 timed(&signature.bytes).filter(|_| is_new && key.fits(&self.text, &signature.bytes))
@@ -87,7 +76,6 @@ pub(super) fn message(text: &str, at_s: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::note::Signer;
 
     const AT_S: u64 = 1_679_315_147;
 
