@@ -35,7 +35,7 @@ pub use bodies::{BodyRoots, may_be_bodies};
 pub use check::{Flaw, SegmentCheck, SegmentDefect, check_file};
 pub use footer::{SegmentFooter, footer_bytes};
 pub use index::{FrameSpan, SegmentIndex};
-pub use scan::{Damage, ScanEnd, SegmentScan};
+pub use scan::{ScanEnd, SegmentScan};
 pub use seal::{SegmentSeal, WarmSeal};
 pub use warm::{WarmFooter, WarmHeader, WarmWriter};
 pub use writer::SegmentWriter;
@@ -137,6 +137,29 @@ pub enum SegmentError {
     Footer,
 }
 
+/// Defect of a segment's bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum Damage {
+    /// The bytes end inside a record, an end mark, the index or the footer.
+    #[error("the bytes are cut short")]
+    Truncated,
+    /// A record's lengths are out of bounds.
+    #[error("the record's lengths are out of bounds")]
+    Length,
+    /// A record's bytes changed.
+    #[error("the record's checksum does not match its bytes")]
+    Checksum,
+    /// A frame's end mark does not match its records.
+    #[error("the frame's end mark does not match its records")]
+    Mark,
+    /// The search index does not match the records. The records themselves are intact.
+    #[error("the search index does not match the records")]
+    Index,
+    /// The footer does not match the records.
+    #[error("the footer does not match the records")]
+    Footer,
+}
+
 impl SegmentMeta {
     /// The segment of `log` that starts at `first_index`, under the released rules.
     pub fn new(cluster: &str, log: LogId, first_index: u64) -> Self {
@@ -148,15 +171,17 @@ impl SegmentMeta {
         format!("{:020}.seg", self.first_index)
     }
 
+    /// True if both have the same cluster, log and first leaf, whatever their rules.
+    pub fn is_same_segment(&self, other: &Self) -> bool {
+        *self == Self { rules: self.rules, ..*other }
+    }
+
     /// The header's bytes.
     pub fn encode(&self) -> [u8; HEADER_BYTES] {
         let mut out = Vec::with_capacity(HEADER_BYTES);
-        out.extend_from_slice(&MAGIC);
-        put!(&mut out, VERSION);
-        out.extend_from_slice(&[0, 0]);
+        put!(&mut out, MAGIC, VERSION, 0u16);
         put!(&mut out, self.log.group.0, self.log.era, self.rules.frame_raw_bytes, self.first_index);
-        put!(&mut out, self.rules.segment_raw_bytes, self.rules.segment_leaves);
-        out.extend_from_slice(&self.cluster_hash);
+        put!(&mut out, self.rules.segment_raw_bytes, self.rules.segment_leaves, self.cluster_hash);
         put!(&mut out, crc32c::crc32c(&out));
         out.try_into().expect("the fields above take 80 bytes")
     }
@@ -195,8 +220,7 @@ impl SegmentMeta {
 /// Appends a record: leaf length, body length, crc32c over both lengths, leaf and body; then leaf
 /// and body.
 fn put_record(out: &mut Vec<u8>, leaf: &[u8], body: &[u8]) {
-    assert!((1..=LEAF_BYTES_MAX).contains(&leaf.len()), "a leaf's encoding is bounded by its lists");
-    assert!(body.len() <= BODY_BYTES_MAX, "an entry's bound holds for the bodies in it");
+    assert!(record_fits(leaf, body), "a leaf's encoding is bounded by its lists, and a body by its entry");
     let start = out.len();
     put!(out, leaf.len() as u32, body.len() as u32);
     let checksum = record_checksum(&out[start..], leaf, body);
@@ -205,32 +229,29 @@ fn put_record(out: &mut Vec<u8>, leaf: &[u8], body: &[u8]) {
     out.extend_from_slice(body);
 }
 
-/// Reason why a record cannot be read.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum RecordFault {
-    Truncated,
-    Length,
-    Checksum,
-}
-
 /// Reads a record: leaf, body, and the record's length in bytes.
-fn read_record(bytes: &[u8]) -> Result<(&[u8], &[u8], usize), RecordFault> {
+fn read_record(bytes: &[u8]) -> Result<(&[u8], &[u8], usize), Damage> {
     let mut reader = Reader::new(bytes);
-    let fault = RecordFault::Truncated;
+    let fault = Damage::Truncated;
     let (leaf_bytes, body_bytes) = (reader.u32().ok_or(fault)? as usize, reader.u32().ok_or(fault)? as usize);
     if !(1..=LEAF_BYTES_MAX).contains(&leaf_bytes) || body_bytes > BODY_BYTES_MAX {
-        return Err(RecordFault::Length);
+        return Err(Damage::Length);
     }
     let checksum = reader.u32().ok_or(fault)?;
     let (leaf, body) = (reader.take(leaf_bytes).ok_or(fault)?, reader.take(body_bytes).ok_or(fault)?);
     if record_checksum(&bytes[..8], leaf, body) != checksum {
-        return Err(RecordFault::Checksum);
+        return Err(Damage::Checksum);
     }
     Ok((leaf, body, RECORD_HEAD_BYTES + leaf_bytes + body_bytes))
 }
 
 fn record_checksum(lengths: &[u8], leaf: &[u8], body: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c_append(crc32c::crc32c(lengths), leaf), body)
+}
+
+/// True if leaf and stored body are within the bounds of a record.
+pub fn record_fits(leaf: &[u8], stored: &[u8]) -> bool {
+    (1..=LEAF_BYTES_MAX).contains(&leaf.len()) && stored.len() <= BODY_BYTES_MAX
 }
 
 #[cfg(test)]

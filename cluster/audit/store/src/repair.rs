@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use nethical_audit::segment::{SegmentScan, may_be_bodies};
+use nethical_audit::segment::{SegmentScan, may_be_bodies, record_fits};
 use nethical_audit::tree::{leaf_hash, root_of};
 use nethical_env::read_all;
 use nethical_protocol::ids::NodeId;
@@ -298,20 +298,13 @@ impl AuditStore {
             if found.is_empty() {
                 return records;
             }
-            records.extend((next..until).zip(found).filter(|(_, (leaf, body))| fits(leaf, body)));
+            records.extend((next..until).zip(found).filter(|(_, (leaf, body))| record_fits(leaf, body)));
             if !records.contains_key(&next) {
                 return records;
             }
         }
         records
     }
-}
-
-/// True if the sizes of a record are valid for a segment.
-fn fits(leaf: &[u8], body: &[u8]) -> bool {
-    use nethical_audit::segment::BODY_BYTES_MAX;
-    use nethical_protocol::limits::LEAF_BYTES_MAX;
-    (1..=LEAF_BYTES_MAX).contains(&leaf.len()) && body.len() <= BODY_BYTES_MAX
 }
 
 fn nowhere(from: u64) -> String {

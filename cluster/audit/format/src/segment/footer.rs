@@ -70,6 +70,11 @@ pub(super) fn length_in(end: &[u8; END_BYTES], magic: [u8; 8]) -> Option<usize> 
     Reader::new(end).u32().filter(|_| end.ends_with(&magic)).map(|length| length as usize)
 }
 
+/// Returns the footer at the end of `bytes`, whose length `length_of` reads from the last bytes.
+pub(super) fn last_bytes(bytes: &[u8], length_of: fn(&[u8; END_BYTES]) -> Option<usize>) -> Option<&[u8]> {
+    bytes.get(bytes.len().checked_sub(length_of(bytes.last_chunk()?)?)?..)
+}
+
 /// Appends the last bytes of a footer: its length, its checksum and `magic`.
 pub(super) fn put_end(out: &mut Vec<u8>, magic: [u8; 8]) {
     put!(out, (out.len() + END_BYTES) as u32, crc32c::crc32c(out), magic);
@@ -103,10 +108,7 @@ impl SegmentFooter {
 
     /// Reads the footer at the end of `bytes`: a footer alone or a whole segment.
     pub fn decode_end(bytes: &[u8]) -> Result<Self, SegmentError> {
-        let end = bytes.last_chunk::<END_BYTES>().ok_or(SegmentError::NoFooter)?;
-        let length = footer_bytes(end).ok_or(SegmentError::NoFooter)?;
-        let start = bytes.len().checked_sub(length).ok_or(SegmentError::NoFooter)?;
-        let footer = &bytes[start..];
+        let footer = last_bytes(bytes, footer_bytes).ok_or(SegmentError::NoFooter)?;
         if !is_intact(footer) {
             return Err(SegmentError::FooterChecksum);
         }
@@ -114,23 +116,15 @@ impl SegmentFooter {
     }
 
     fn read_fields(footer: &[u8]) -> Option<Self> {
-        let mut reader = Reader::new(footer);
-        if reader.array() != Some(MAGIC) {
-            return None;
-        }
+        let mut reader = Reader::new(footer.strip_prefix(&MAGIC)?);
         let (leaves, frames, tiles) = (reader.u32()? as usize, reader.u32()? as usize, reader.u32()? as usize);
-        // Check this before allocating memory: the counts must match the number of bytes exactly.
-        let hashes = leaves.checked_add(tiles)?.checked_mul(HASH_BYTES)?;
-        let wanted = frames.checked_mul(FRAME_BYTES)?.checked_add(hashes)?.checked_add(FIXED_BYTES)?;
-        if wanted != footer.len() || tiles != leaves / TILE_LEAVES as usize {
-            return None;
-        }
-        Some(Self {
+        let read = Self {
             content_digest: reader.field()?,
             index: reader.field()?,
             frames: reader.list(frames)?,
             leaf_hashes: reader.list(leaves)?,
             tile_hashes: reader.list(tiles)?,
-        })
+        };
+        (reader.remaining() == END_BYTES && tiles == leaves / TILE_LEAVES as usize).then_some(read)
     }
 }

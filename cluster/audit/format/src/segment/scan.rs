@@ -5,9 +5,7 @@
 //! from a torn tail. Damage in the last record looks like a torn tail.
 
 use super::state::State;
-use super::{
-    HEADER_BYTES, MARK_BYTES, Record, RecordFault, SegmentError, SegmentMeta, SegmentWriter, read_record, search,
-};
+use super::{Damage, HEADER_BYTES, MARK_BYTES, Record, SegmentError, SegmentMeta, SegmentWriter, read_record, search};
 use crate::tree;
 
 /// An iterator over a segment's records. [`SegmentScan::end`] tells the result afterwards.
@@ -34,29 +32,6 @@ pub enum ScanEnd {
         /// Defect of the bytes.
         damage: Damage,
     },
-}
-
-/// Defect of a segment's bytes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Damage {
-    /// The bytes end inside a record, an end mark, the index or the footer.
-    #[error("the bytes are cut short")]
-    Truncated,
-    /// A record's lengths are out of bounds.
-    #[error("the record's lengths are out of bounds")]
-    Length,
-    /// A record's bytes changed.
-    #[error("the record's checksum does not match its bytes")]
-    Checksum,
-    /// A frame's end mark does not match its records.
-    #[error("the frame's end mark does not match its records")]
-    Mark,
-    /// The search index does not match the records. The records themselves are intact.
-    #[error("the search index does not match the records")]
-    Index,
-    /// The footer does not match the records.
-    #[error("the footer does not match the records")]
-    Footer,
 }
 
 impl<'a> SegmentScan<'a> {
@@ -127,13 +102,9 @@ impl<'a> SegmentScan<'a> {
         self.bytes.get(self.state.bytes as usize..).unwrap_or_default()
     }
 
-    fn stop(&mut self, end: ScanEnd) {
-        self.end = Some(end);
-    }
-
     fn stop_damaged(&mut self, damage: Damage) {
         let (offset, leaf_index) = (self.state.bytes, self.state.next_index());
-        self.stop(ScanEnd::Damaged { offset, leaf_index, damage });
+        self.end = Some(ScanEnd::Damaged { offset, leaf_index, damage });
     }
 
     /// Reads the end mark if one is due. False if the scan ended there.
@@ -145,7 +116,7 @@ impl<'a> SegmentScan<'a> {
                 return true;
             }
             Some(_) => self.stop_damaged(Damage::Mark),
-            None if self.rest().is_empty() => self.stop(ScanEnd::Open),
+            None if self.rest().is_empty() => self.end = Some(ScanEnd::Open),
             None => self.stop_damaged(Damage::Truncated),
         }
         false
@@ -157,12 +128,13 @@ impl<'a> SegmentScan<'a> {
         let ((index, footer), rest) = (self.state.ending(), self.rest());
         let footer = footer.encode();
         if rest.is_empty() {
-            return self.stop(ScanEnd::Open);
+            self.end = Some(ScanEnd::Open);
+            return;
         }
         let (own_index, own_footer) = rest.split_at(rest.len().min(index.len()));
         let is_index = own_index == index;
         if is_index && own_footer == footer {
-            self.stop(ScanEnd::Closed);
+            self.end = Some(ScanEnd::Closed);
         } else if rest.len() < index.len() + footer.len() {
             self.stop_damaged(Damage::Truncated);
         } else {
@@ -184,7 +156,7 @@ impl<'a> Iterator for SegmentScan<'a> {
         }
         let rest = self.rest();
         if rest.is_empty() {
-            self.stop(ScanEnd::Open);
+            self.end = Some(ScanEnd::Open);
             return None;
         }
         match read_record(rest) {
@@ -193,12 +165,8 @@ impl<'a> Iterator for SegmentScan<'a> {
                 self.state.take_record(&rest[..length], leaf, body, tree::leaf_hash(leaf));
                 Some(Record { leaf_index, leaf, body })
             }
-            Err(fault) => {
-                self.stop_damaged(match fault {
-                    RecordFault::Truncated => Damage::Truncated,
-                    RecordFault::Length => Damage::Length,
-                    RecordFault::Checksum => Damage::Checksum,
-                });
+            Err(damage) => {
+                self.stop_damaged(damage);
                 None
             }
         }

@@ -85,11 +85,8 @@ impl SegmentSeal {
 
     /// Encodes the seal for the manifest, followed by the record of its move.
     pub fn encode(&self) -> Vec<u8> {
-        let mut out = Vec::with_capacity(FIXED_BYTES + self.tile_hashes.len() * TILE_BYTES + WARM_BYTES);
-        out.extend_from_slice(&MAGIC);
-        put!(&mut out, (self.tile_hashes.len() as u64 * TILE_LEAVES) as u32);
-        out.extend_from_slice(&self.meta.encode());
-        out.extend_from_slice(&self.content_digest);
+        let mut out = MAGIC.to_vec();
+        put!(&mut out, (self.tile_hashes.len() as u64 * TILE_LEAVES) as u32, self.meta.encode(), self.content_digest);
         self.tile_hashes.iter().chain(&self.body_hashes).for_each(|hash| out.extend_from_slice(hash));
         put!(&mut out, crc32c::crc32c(&out));
         out.extend(self.warm.iter().flat_map(|warm| warm.encode(self.meta.first_index)));

@@ -114,8 +114,7 @@ impl State {
     fn mark(&self) -> [u8; MARK_BYTES] {
         let first_index = self.frames.last().map_or(self.meta.first_index, |frame| frame.first_index);
         let mut out = Vec::with_capacity(MARK_BYTES);
-        out.extend_from_slice(&MARK_MAGIC);
-        put!(&mut out, self.frame.count, first_index, self.frame.raw_bytes);
+        put!(&mut out, MARK_MAGIC, self.frame.count, first_index, self.frame.raw_bytes);
         let checksum = crc32c::crc32c_append(self.frame.checksum, &out);
         put!(&mut out, checksum);
         out.try_into().expect("the fields above take 24 bytes")

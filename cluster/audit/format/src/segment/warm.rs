@@ -12,9 +12,8 @@
 //! [`WarmWriter`] produces bytes to append, [`WarmFooter`] gives positions, [`WarmCheck`] compares
 //! a file with its seal. FORMATS.md has the byte tables.
 
-use nethical_protocol::limits::LEAF_BYTES_MAX;
-
-use super::{BODY_BYTES_MAX, HEADER_BYTES, SegmentMeta};
+use super::{HEADER_BYTES, SegmentMeta};
+use crate::field::{Field, put};
 use crate::reader::Reader;
 use crate::tree::Hash;
 
@@ -80,14 +79,9 @@ impl WarmHeader {
 
     /// The header's bytes.
     pub fn encode(&self) -> Vec<u8> {
-        let mut out = Vec::with_capacity(WARM_HEADER_BYTES);
-        out.extend_from_slice(&MAGIC);
-        out.extend_from_slice(&VERSION.to_le_bytes());
-        out.extend_from_slice(&[0, 0]);
-        out.extend_from_slice(&self.meta.encode());
-        out.extend_from_slice(&self.hot_digest);
-        out.extend_from_slice(&self.dictionary);
-        out.extend_from_slice(&crc32c::crc32c(&out).to_le_bytes());
+        let mut out = MAGIC.to_vec();
+        put!(&mut out, VERSION, 0u16, self.meta.encode(), self.hot_digest, self.dictionary);
+        put!(&mut out, crc32c::crc32c(&out));
         out
     }
 
@@ -124,11 +118,6 @@ impl SegmentMeta {
     pub fn warm_file_name(&self) -> String {
         format!("{:020}.warm", self.first_index)
     }
-}
-
-/// True if leaf and body are within their bounds.
-fn fits(leaf: &[u8], stored: &[u8]) -> bool {
-    (1..=LEAF_BYTES_MAX).contains(&leaf.len()) && stored.len() <= BODY_BYTES_MAX
 }
 
 #[cfg(test)]

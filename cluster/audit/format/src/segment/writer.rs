@@ -92,13 +92,6 @@ impl SegmentWriter {
         &self.state.rows
     }
 
-    /// The leaf hashes of a complete tile, if this segment contains it. `tile` counts from the
-    /// log's start.
-    pub fn tile(&self, tile: u64) -> Option<Vec<Hash>> {
-        let inside = tile.checked_sub(self.meta().first_index / TILE_LEAVES)? as usize;
-        self.leaf_hashes().chunks_exact(TILE_LEAVES as usize).nth(inside).map(<[Hash]>::to_vec)
-    }
-
     /// Positions of all records returned so far.
     pub fn index(&self) -> SegmentIndex {
         let given = self.bytes_given();

@@ -2,11 +2,14 @@
 //! leaves and bodies. The bytes before the footer determine it. Readers must not trust it
 //! unchecked.
 
+use sha2::{Digest, Sha256};
+
 use super::{WarmError, WarmHeader};
-use crate::body::{DICTIONARY, Dropped, Reason};
+use crate::body::{DICTIONARY, Reason, dropped};
 use crate::field::{Field, layout, put};
 use crate::reader::Reader;
-use crate::segment::footer::{END_BYTES, FrameStart, IndexPlace, is_intact, length_in, put_end};
+use crate::segment::footer::{END_BYTES, FrameStart, IndexPlace, is_intact, last_bytes, length_in, put_end};
+use crate::segment::search::{self, Rows};
 use crate::segment::{SegmentIndex, SegmentSeal, WarmSeal};
 use crate::tree::{Hash, TILE_LEAVES};
 
@@ -15,8 +18,6 @@ const END_MAGIC: [u8; 8] = *b"NTHLWEND";
 /// Magic, three counts, sums, digest, position of the search index.
 const HEAD_BYTES: usize = 16 + 44 + 32 + 16;
 const FIXED_BYTES: usize = HEAD_BYTES + END_BYTES;
-const FRAME_BYTES: usize = 24;
-const HASH_BYTES: usize = 32;
 
 /// Statistics of a warm segment.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -37,18 +38,47 @@ pub struct WarmSums {
     pub packed_bytes: u64,
 }
 
-impl WarmSums {
-    pub(super) fn add(&mut self, leaf: &[u8], stored: &[u8], dropped: Option<&Dropped<'_>>) {
-        self.leaf_bytes += leaf.len() as u64;
-        self.body_bytes += dropped.map_or(stored.len() as u64, |dropped| u64::from(dropped.bytes));
+/// What the records of a warm segment determine of its ending. Writer and check both collect it.
+#[derive(Default)]
+pub(super) struct Summary {
+    /// Digest of the file's bytes so far.
+    pub(super) content: Sha256,
+    pub(super) rows: Rows,
+    pub(super) sums: WarmSums,
+}
+
+impl Summary {
+    /// Adds a leaf with its stored body or placeholder.
+    pub(super) fn push(&mut self, leaf: &[u8], stored: &[u8]) {
+        self.rows.push(leaf);
+        let (sums, dropped) = (&mut self.sums, dropped(stored));
+        sums.leaf_bytes += leaf.len() as u64;
+        sums.body_bytes += dropped.map_or(stored.len() as u64, |dropped| u64::from(dropped.bytes));
         if let Some(dropped) = dropped {
-            self.freed_bytes += dropped.freed();
+            sums.freed_bytes += dropped.freed();
             match dropped.reason {
-                Reason::Erased => self.erased += 1,
-                Reason::Expired => self.expired += 1,
-                Reason::Away => self.away += 1,
+                Reason::Erased => sums.erased += 1,
+                Reason::Expired => sums.expired += 1,
+                Reason::Away => sums.away += 1,
             }
         }
+    }
+
+    /// Returns search index and footer as bytes, and the footer's contents. The frames end at
+    /// `offset`.
+    pub(super) fn ending(self, seal: SegmentSeal, frames: Vec<WarmSpan>, offset: u64) -> (Vec<u8>, WarmFooter) {
+        let mut out = search::encode(&self.rows, seal.meta.first_index, &starts(&frames));
+        let footer = WarmFooter {
+            leaves: self.rows.len() as u32,
+            sums: self.sums,
+            content_digest: self.content.chain_update(&out).finalize().into(),
+            index: IndexPlace { offset, length: out.len() as u32, dictionary: DICTIONARY },
+            frames,
+            tile_hashes: seal.tile_hashes,
+            body_hashes: seal.body_hashes,
+        };
+        out.extend(footer.encode());
+        (out, footer)
     }
 }
 
@@ -92,12 +122,15 @@ pub fn warm_footer_bytes(end: &[u8; END_BYTES]) -> Option<usize> {
     length_in(end, END_MAGIC).filter(|length| *length >= FIXED_BYTES)
 }
 
+fn starts(frames: &[WarmSpan]) -> Vec<FrameStart> {
+    frames.iter().map(|span| FrameStart { offset: span.offset, first_index: span.first_index }).collect()
+}
+
 impl WarmFooter {
     /// Positions of the frames, as an index that finds a leaf's frame.
     pub fn frame_index(&self, first_index: u64) -> SegmentIndex {
-        let start = |span: &WarmSpan| FrameStart { offset: span.offset, first_index: span.first_index };
         let next = first_index.saturating_add(u64::from(self.leaves));
-        SegmentIndex::of(self.frames.iter().map(start).collect(), self.index.offset, next)
+        SegmentIndex::of(starts(&self.frames), self.index.offset, next)
     }
 
     /// Encodes the footer.
@@ -114,28 +147,14 @@ impl WarmFooter {
 
     /// Reads the footer at the end of `bytes`: a footer alone or a whole warm segment.
     pub fn decode_end(bytes: &[u8]) -> Result<Self, WarmError> {
-        let length = bytes.last_chunk::<END_BYTES>().and_then(warm_footer_bytes).ok_or(WarmError::Footer)?;
-        let start = bytes.len().checked_sub(length).ok_or(WarmError::Footer)?;
-        let footer = &bytes[start..];
-        if !is_intact(footer) {
-            return Err(WarmError::Footer);
-        }
-        Self::read_fields(footer).ok_or(WarmError::Footer)
+        let footer = last_bytes(bytes, warm_footer_bytes).filter(|footer| is_intact(footer));
+        footer.and_then(Self::read_fields).ok_or(WarmError::Footer)
     }
 
     fn read_fields(footer: &[u8]) -> Option<Self> {
-        let mut reader = Reader::new(footer);
-        if reader.array() != Some(MAGIC) {
-            return None;
-        }
+        let mut reader = Reader::new(footer.strip_prefix(&MAGIC)?);
         let (leaves, frames, tiles) = (reader.u32()?, reader.u32()? as usize, reader.u32()? as usize);
-        // Check this before allocating memory: the counts must match the number of bytes exactly.
-        let hashes = tiles.checked_mul(2 * HASH_BYTES)?;
-        let wanted = frames.checked_mul(FRAME_BYTES)?.checked_add(hashes)?.checked_add(FIXED_BYTES)?;
-        if wanted != footer.len() || frames == 0 || tiles as u64 * TILE_LEAVES != u64::from(leaves) {
-            return None;
-        }
-        Some(Self {
+        let read = Self {
             leaves,
             sums: reader.field()?,
             content_digest: reader.field()?,
@@ -143,13 +162,10 @@ impl WarmFooter {
             frames: reader.list(frames)?,
             tile_hashes: reader.list(tiles)?,
             body_hashes: reader.list(tiles)?,
-        })
+        };
+        let is_whole = frames > 0 && tiles as u64 * TILE_LEAVES == u64::from(leaves);
+        (is_whole && reader.remaining() == END_BYTES).then_some(read)
     }
-}
-
-/// Position of a warm segment's search index.
-pub(super) fn index_place(offset: u64, length: usize) -> IndexPlace {
-    IndexPlace { offset, length: length as u32, dictionary: DICTIONARY }
 }
 
 impl WarmSeal {

@@ -14,9 +14,11 @@ use zstd::bulk::Compressor;
 
 use nethical_protocol::limits::{LEAF_BYTES_MAX, SEGMENT_LEAVES_MAX};
 
-use super::{FRAME_LEAF_BYTES, WarmError, WarmSpan, dictionary, fits};
+use super::{FRAME_LEAF_BYTES, WarmError, WarmSpan, dictionary};
 use crate::body::dropped::split;
+use crate::field::{Field, put};
 use crate::reader::Reader;
+use crate::segment::record_fits;
 use crate::tree::Hash;
 use crate::unpack;
 
@@ -27,30 +29,26 @@ const ROW_BYTES: usize = 2 + 1 + 4 + 4;
 const UNPACKED_BYTES_MAX: usize =
     4 + FRAME_LEAF_BYTES + LEAF_BYTES_MAX + SEGMENT_LEAVES_MAX as usize * (ROW_BYTES + u8::MAX as usize);
 
-/// A frame under construction.
+/// A frame under construction, as encoded columns.
 #[derive(Debug, Clone, Default)]
 pub(super) struct FrameBuilder {
-    rows: Vec<Row>,
+    leaf_lengths: Vec<u8>,
+    head_lengths: Vec<u8>,
+    rest_lengths: Vec<u8>,
+    checksums: Vec<u8>,
     leaves: Vec<u8>,
     heads: Vec<u8>,
     rests: Vec<u8>,
 }
 
-#[derive(Debug, Clone, Copy)]
-struct Row {
-    leaf: u16,
-    head: u8,
-    rest: u32,
-    checksum: u32,
-}
-
 impl FrameBuilder {
     pub(super) fn push(&mut self, leaf: &[u8], stored: &[u8]) {
-        assert!(fits(leaf, stored), "whoever reads records off a segment has checked their bounds");
+        assert!(record_fits(leaf, stored), "whoever reads records off a segment has checked their bounds");
         let (head, rest) = split(stored);
-        let head_bytes = u8::try_from(head.len()).expect("a head has at most 87 bytes");
-        let (leaf_bytes, rest_bytes, checksum) = (leaf.len() as u16, rest.len() as u32, crc32c::crc32c(rest));
-        self.rows.push(Row { leaf: leaf_bytes, head: head_bytes, rest: rest_bytes, checksum });
+        put!(&mut self.leaf_lengths, leaf.len() as u16);
+        self.head_lengths.push(u8::try_from(head.len()).expect("a head has at most 87 bytes"));
+        put!(&mut self.rest_lengths, rest.len() as u32);
+        put!(&mut self.checksums, crc32c::crc32c(rest));
         self.leaves.extend_from_slice(leaf);
         self.heads.extend_from_slice(head);
         self.rests.extend_from_slice(rest);
@@ -61,22 +59,17 @@ impl FrameBuilder {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.rows.is_empty()
+        self.leaves.is_empty()
     }
 
     /// Returns the compressed part and the rests.
     pub(super) fn finish(&mut self) -> (Vec<u8>, Vec<u8>) {
-        let frame = std::mem::take(self);
-        let mut raw = (frame.rows.len() as u32).to_le_bytes().to_vec();
-        frame.rows.iter().for_each(|row| raw.extend_from_slice(&row.leaf.to_le_bytes()));
-        frame.rows.iter().for_each(|row| raw.push(row.head));
-        frame.rows.iter().for_each(|row| raw.extend_from_slice(&row.rest.to_le_bytes()));
-        frame.rows.iter().for_each(|row| raw.extend_from_slice(&row.checksum.to_le_bytes()));
-        raw.extend_from_slice(&frame.heads);
-        raw.extend_from_slice(&frame.leaves);
+        let Self { leaf_lengths, head_lengths, rest_lengths, checksums, leaves, heads, rests } = std::mem::take(self);
+        let count = (head_lengths.len() as u32).to_le_bytes().to_vec();
+        let raw = [count, leaf_lengths, head_lengths, rest_lengths, checksums, heads, leaves].concat();
         let packer = Compressor::with_prepared_dictionary(dictionary::encoder());
         let packed = packer.and_then(|mut packer| packer.compress(&raw));
-        (packed.expect("packing in memory fails only where there is none"), frame.rests)
+        (packed.expect("packing in memory fails only where there is none"), rests)
     }
 }
 
@@ -159,22 +152,18 @@ impl WarmLeaves {
 fn read_rows(raw: &[u8]) -> Option<Vec<Placed>> {
     let mut reader = Reader::new(raw);
     let count = reader.u32()? as usize;
-    let rows = reader.take(count.checked_mul(ROW_BYTES)?)?;
-    let (leaves, rows) = rows.split_at_checked(2 * count)?;
-    let (heads, rows) = rows.split_at_checked(count)?;
-    let (rests, checksums) = rows.split_at_checked(4 * count)?;
-    let (mut leaves, mut rests) = (Reader::new(leaves), Reader::new(rests));
-    let mut checksums = Reader::new(checksums);
-    let heads_at = 4 + count * ROW_BYTES;
+    let (leaves, heads) = (reader.list::<u16>(count)?, reader.take(count)?);
+    let (rests, checksums) = (reader.list::<u32>(count)?, reader.list::<u32>(count)?);
+    let heads_at = raw.len() - reader.remaining();
     let (mut head_at, mut leaf_at) = (heads_at, heads_at + heads.iter().map(|head| usize::from(*head)).sum::<usize>());
     let (mut rest_at, mut records) = (0u64, Vec::with_capacity(count));
-    for head in heads {
-        let (leaf, head, rest) = (usize::from(leaves.u16()?), usize::from(*head), u64::from(rests.u32()?));
+    for (row, checksum) in checksums.into_iter().enumerate() {
+        let (leaf, head, rest) = (usize::from(leaves[row]), usize::from(heads[row]), u64::from(rests[row]));
         records.push(Placed {
             leaf: leaf_at..leaf_at + leaf,
             head: head_at..head_at + head,
             rest: rest_at..rest_at + rest,
-            checksum: checksums.u32()?,
+            checksum,
         });
         (leaf_at, head_at, rest_at) = (leaf_at + leaf, head_at + head, rest_at + rest);
     }
@@ -198,6 +187,6 @@ impl<B: AsRef<[u8]>> WarmFrame<B> {
         let (leaf, head, _) = self.leaves.get(leaf_index)?;
         let rest = self.leaves.rest(leaf_index, self.from, self.rests.as_ref())?;
         let stored = [head, rest].concat();
-        fits(leaf, &stored).then_some((leaf, stored))
+        record_fits(leaf, &stored).then_some((leaf, stored))
     }
 }
