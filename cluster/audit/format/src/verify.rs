@@ -162,20 +162,14 @@ impl Verifier<'_> {
         B: AsRef<[u8]>,
     {
         let mut check = GroupCheck::new(self, log.log);
-        let first_bad = self.verify_log(&mut check, log).err();
-        check.into_checked(first_bad)
-    }
-
-    fn verify_log<S, B>(&self, check: &mut GroupCheck<'_>, log: GroupLog<S>) -> Result<(), BadEntry>
-    where
-        S: IntoIterator<Item = (String, B)>,
-        B: AsRef<[u8]>,
-    {
-        check.expect_checkpoints(self.open_checkpoints(log.log, &log.checkpoints)?)?;
-        for (name, bytes) in log.segments {
-            check.segment(&name, bytes.as_ref())?;
-        }
-        check.finish()
+        let verified = self.open_checkpoints(log.log, &log.checkpoints).and_then(|roots| {
+            check.expect_checkpoints(roots)?;
+            for (name, bytes) in log.segments {
+                check.segment(&name, bytes.as_ref())?;
+            }
+            check.finish()
+        });
+        check.into_checked(verified.err())
     }
 
     /// Returns the roots in the checkpoints, by size. Two roots for one size are a split view.

@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use nethical_audit::segment::search::tenant_key;
+use nethical_audit::segment::search::key_of;
 use nethical_audit_store::{Aged, AuditStore};
 use nethical_protocol::settings::tiers::TierAges;
 use nethical_protocol::{probe, sometimes};
@@ -38,7 +38,7 @@ impl Ages {
     pub fn hot(view: &ControlView, default_ns: u64) -> Self {
         let wanted = view.tenants().map(|tenant| {
             let stay_ns = tenant.tier_ages().hot.map_or(default_ns, |age| age.ns());
-            (tenant_key(tenant.id), stay_ns, tenant.retention().least().ns())
+            (key_of(tenant.id), stay_ns, tenant.retention().least().ns())
         });
         Self::of(default_ns, wanted)
     }
@@ -46,7 +46,7 @@ impl Ages {
     /// Ages at which bodies leave the nodes' disks.
     pub fn warm(view: &ControlView, default_ns: u64) -> Self {
         let stay_ns = |ages: TierAges| ages.warm.map_or(default_ns, |age| age.ns());
-        let wanted = view.tenants().map(|tenant| (tenant_key(tenant.id), stay_ns(tenant.tier_ages()), u64::MAX));
+        let wanted = view.tenants().map(|tenant| (key_of(tenant.id), stay_ns(tenant.tier_ages()), u64::MAX));
         Self::of(default_ns, wanted.filter(|_| !probe::planted("tier-ages-ignored")))
     }
 

@@ -22,8 +22,8 @@ pub mod row;
 use bloom::Presence;
 pub use posting::{Dimension, Postings};
 pub use ranges::Zone;
-pub use row::Rows;
-use row::{bucket_of, key_of, rule_key};
+pub use row::{Rows, key_of};
+use row::{bucket_of, rule_key};
 
 const MAGIC: [u8; 4] = *b"SIDX";
 /// Magic, leaves, frames, zone of all leaves, size of the presence filter, length and checksum of
@@ -90,9 +90,8 @@ pub fn encode(rows: &Rows, first_index: u64, frames: &[FrameStart]) -> Vec<u8> {
     }
     let presence = Presence::of(&keys);
     let mut out = Vec::with_capacity(HEAD_BYTES_MAX + bodies.iter().map(Vec::len).sum::<usize>());
-    out.extend_from_slice(&MAGIC);
-    put!(&mut out, rows.len() as u32, frames.len() as u32, presence.bytes().len() as u32);
-    rows.zone(0..rows.len()).put(&mut out);
+    put!(&mut out, MAGIC, rows.len() as u32, frames.len() as u32, presence.bytes().len() as u32);
+    rows.zone(0..rows.len()).write_to(&mut out);
     for body in &bodies {
         put!(&mut out, body.len() as u32, crc32c::crc32c(body));
     }
@@ -108,7 +107,7 @@ fn encode_zones(rows: &Rows, first_index: u64, frames: &[FrameStart]) -> Vec<u8>
     let mut out = Vec::with_capacity(frames.len() * ranges::ZONE_BYTES);
     for (number, start) in starts.iter().enumerate() {
         let end = starts.get(number + 1).copied().unwrap_or(rows.len());
-        rows.zone(*start..end).put(&mut out);
+        rows.zone(*start..end).write_to(&mut out);
     }
     out
 }
@@ -120,10 +119,7 @@ impl SearchHead {
     }
 
     fn read(bytes: &[u8]) -> Option<Self> {
-        let mut reader = Reader::new(bytes);
-        if reader.array() != Some(MAGIC) {
-            return None;
-        }
+        let mut reader = Reader::new(bytes.strip_prefix(&MAGIC)?);
         let (leaves, frames, presence_bytes) = (reader.u32()?, reader.u32()?, reader.u32()? as usize);
         if presence_bytes > bloom::BYTES_MAX {
             return None;
@@ -132,7 +128,7 @@ impl SearchHead {
         if crc32c::crc32c(bytes.get(..covered)?).to_le_bytes() != *bytes.get(covered..covered + 4)? {
             return None;
         }
-        let zone = Zone::read(&mut reader)?;
+        let zone = reader.field()?;
         let mut offset = covered as u64 + 4;
         let mut parts = [PartSpan { offset, length: 0, checksum: 0 }; PARTS];
         for part in &mut parts {
@@ -165,7 +161,8 @@ impl PartSpan {
     /// Decodes the zone maps.
     pub fn zones(&self, bytes: &[u8]) -> Result<Vec<Zone>, DamagedIndex> {
         self.check(bytes)?;
-        ranges::read_all(bytes).ok_or(DamagedIndex)
+        let mut reader = Reader::new(bytes);
+        reader.list(bytes.len() / ranges::ZONE_BYTES).filter(|_| reader.is_empty()).ok_or(DamagedIndex)
     }
 
     /// Decodes the postings.
@@ -198,11 +195,6 @@ pub fn wanted(filter: &Filter) -> Vec<(Dimension, Vec<u64>)> {
     all.extend(id(Dimension::Tenant, filter.tenant.filter(|_| filter.agent.is_none())));
     all.extend(filter.kind.map(|kind| (Dimension::Kind, vec![u64::from(kind)])));
     all
-}
-
-/// Key of a tenant in the index.
-pub fn tenant_key(tenant: KeyedId) -> u64 {
-    key_of(tenant)
 }
 
 /// Keys of the tenants with leaves in a segment, ascending, from the postings by tenant. `None` if

@@ -7,15 +7,13 @@ use sha2::{Digest, Sha256};
 use nethical_protocol::ids::{GroupId, KeyedId, LogId};
 use nethical_protocol::limits::REQUEST_AHEAD_MAX_MS;
 
-use super::cluster::Claims;
 use super::erased::Erased;
 use super::{BadEntry, Checked, Report, Verifier};
 use crate::body::{self, BodyError};
 use crate::leaf::{LeafEvent, LeafV1};
 use crate::segment::warm::check_warm;
 use crate::segment::{
-    Record, ScanEnd, SegmentDefect, SegmentError, SegmentFooter, SegmentMeta, SegmentScan, SegmentSeal, WarmFooter,
-    WarmHeader,
+    Record, ScanEnd, SegmentError, SegmentFooter, SegmentMeta, SegmentScan, SegmentSeal, WarmFooter, WarmHeader,
 };
 use crate::tree::{self, Frontier, Hash};
 
@@ -36,16 +34,11 @@ pub(super) struct GroupCheck<'a> {
     /// Client-chosen request ids with their times, and their leaves. Sorted once at the end.
     requests: Vec<((KeyedId, u64), u64)>,
     erased: Erased,
-    /// Claims of the cluster log.
-    claims: Claims,
+
     /// Hashes of the valid leaves.
     hashes: Vec<Hash>,
-    checkpoints_passed: u64,
-    bodies_opened: u64,
-    bodies_closed: u64,
-    bodies_dropped: u64,
-    bodies_expired: u64,
-    bodies_away: u64,
+    /// Counts and claims so far.
+    report: Report,
 }
 
 impl<'a> GroupCheck<'a> {
@@ -61,14 +54,9 @@ impl<'a> GroupCheck<'a> {
             last_is_closed: true,
             requests: Vec::new(),
             erased: Erased::default(),
-            claims: Claims::default(),
+
             hashes: Vec::new(),
-            checkpoints_passed: 0,
-            bodies_opened: 0,
-            bodies_closed: 0,
-            bodies_dropped: 0,
-            bodies_expired: 0,
-            bodies_away: 0,
+            report: Report::default(),
         }
     }
 
@@ -85,15 +73,9 @@ impl<'a> GroupCheck<'a> {
             ok: first_bad.is_none(),
             entries: self.entries(),
             groups: 1,
-            checkpoints: self.checkpoints_passed,
-            bodies_opened: self.bodies_opened,
-            bodies_closed: self.bodies_closed,
             bodies_erased: self.erased.count(),
-            bodies_dropped: self.bodies_dropped,
-            bodies_expired: self.bodies_expired,
-            bodies_away: self.bodies_away,
-            claims: self.claims,
             first_bad,
+            ..self.report
         };
         Checked { report, hashes: self.hashes }
     }
@@ -135,10 +117,10 @@ impl<'a> GroupCheck<'a> {
             Err(SegmentError::NoFooter) => None,
             Err(error) => return Err(self.bad(next, error)),
         };
-        let first = next;
+
         for record in scan.by_ref() {
             let hash = tree::leaf_hash(record.leaf);
-            let inside = (record.leaf_index - first) as usize;
+            let inside = (record.leaf_index - next) as usize;
             if claimed.as_ref().is_some_and(|footer| footer.leaf_hashes.get(inside) != Some(&hash)) {
                 return Err(self.bad(record.leaf_index, "the leaf's hash is not the one in the segment's footer"));
             }
@@ -185,8 +167,7 @@ impl<'a> GroupCheck<'a> {
         if let Some(bad) = bad {
             return Err(bad);
         }
-        let told = |fault: SegmentDefect| self.bad(fault.first, fault.flaw);
-        checked.map(drop).map_err(told)?;
+        checked.map_err(|fault| self.bad(fault.first, fault.flaw))?;
         self.last_is_closed = true;
         Ok(())
     }
@@ -225,7 +206,8 @@ impl<'a> GroupCheck<'a> {
         if !record.body.is_empty() {
             return Err(self.bad(record.leaf_index, "a leaf of the cluster log has no body"));
         }
-        let added = self.claims.add(self.verifier.cluster, record.leaf, self.verifier.keys, self.verifier.generations);
+        let added =
+            self.report.claims.add(self.verifier.cluster, record.leaf, self.verifier.keys, self.verifier.generations);
         added.map_err(|reason| self.bad(record.leaf_index, reason))
     }
 
@@ -259,21 +241,14 @@ impl<'a> GroupCheck<'a> {
 
     fn check_body(&mut self, at: u64, leaf: &LeafV1, stored: &[u8]) -> Result<(), BadEntry> {
         self.erased.take(leaf, stored);
-        match body::dropped(stored).map(|dropped| dropped.reason) {
-            // A missing erasure record is found at the end of the log.
-            Some(body::Reason::Erased) => {
-                self.bodies_dropped += 1;
-                return Ok(());
+        if let Some(dropped) = body::dropped(stored) {
+            match dropped.reason {
+                // A missing erasure record is found at the end of the log.
+                body::Reason::Erased => self.report.bodies_dropped += 1,
+                body::Reason::Expired => self.report.bodies_expired += 1,
+                body::Reason::Away => self.report.bodies_away += 1,
             }
-            Some(body::Reason::Expired) => {
-                self.bodies_expired += 1;
-                return Ok(());
-            }
-            Some(body::Reason::Away) => {
-                self.bodies_away += 1;
-                return Ok(());
-            }
-            None => {}
+            return Ok(());
         }
         let sealed_for = body::sealed_for(stored);
         let agent = leaf.event.agent().map(|(_, _, agent)| agent);
@@ -282,7 +257,7 @@ impl<'a> GroupCheck<'a> {
             _ if body::is_plain(stored) => body::open_plain(stored),
             Some(keys) => body::open(&keys, stored),
             None if stored.is_empty() || sealed_for.is_some() => {
-                self.bodies_closed += 1;
+                self.report.bodies_closed += 1;
                 return Ok(());
             }
             None => Err(BodyError::Malformed),
@@ -291,7 +266,7 @@ impl<'a> GroupCheck<'a> {
         if commitment != leaf.body_commitment {
             return Err(self.bad(at, "the body is not the one that the leaf commits to"));
         }
-        self.bodies_opened += 1;
+        self.report.bodies_opened += 1;
         Ok(())
     }
 
@@ -305,7 +280,7 @@ impl<'a> GroupCheck<'a> {
             return Err(self.bad(from, reason));
         }
         self.believed_size = size;
-        self.checkpoints_passed += 1;
+        self.report.checkpoints += 1;
         Ok(())
     }
 

@@ -3,7 +3,7 @@
 use super::*;
 
 impl AuditStore {
-    /// Tenants with leaves in a closed segment, as [`search::tenant_key`], ascending. `None` if
+    /// Tenants with leaves in a closed segment, as [`search::key_of`], ascending. `None` if
     /// there is no such segment, or if it has too many tenants to list.
     ///
     /// # Errors

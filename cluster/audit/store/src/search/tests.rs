@@ -220,7 +220,7 @@ async fn a_rotten_record_is_an_error_and_not_an_absence() {
 #[tokio::test]
 async fn an_index_says_whose_leaves_its_segment_has() {
     let rig = rig().await;
-    let mut both = [search::tenant_key(id(1, 0)), search::tenant_key(id(1, 1))];
+    let mut both = [search::key_of(id(1, 0)), search::key_of(id(1, 1))];
     both.sort_unstable();
     for _ in 0..2 {
         let found = rig.store.tenants_in(&rig.cache, 256).await.expect("it reads");

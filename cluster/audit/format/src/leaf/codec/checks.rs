@@ -5,55 +5,48 @@ use crate::leaf::{ApprovalLeaf, DecisionLeaf, ErasedLeaf, HoldLeaf, ReservationL
 use nethical_protocol::limits::REASONS_MAX;
 
 pub(super) fn check_decision(decision: &DecisionLeaf) -> Result<(), LeafError> {
-    let lists = [
-        ("rules", decision.rules.len(), RULES_MAX),
-        ("detections", decision.detections.len(), DETECTIONS_MAX),
-        ("reasons", decision.reasons.len(), REASONS_MAX),
-        ("costs", decision.costs.len(), COSTS_MAX),
-        ("quota", decision.quota.len(), QUOTA_MAX),
-    ];
-    if let Some((name, ..)) = lists.into_iter().find(|(_, length, most)| length > most) {
-        return Err(LeafError::List(name));
-    }
-    let ranges = [
-        ("policy_verdict", decision.policy_verdict < 5),
-        ("verdict", decision.verdict < 5),
-        ("status", decision.status < 4),
-        ("flags", decision.flags & !FLAGS_KNOWN == 0),
-        ("risk", decision.risk <= 1_000),
-        ("tier", decision.tier < 4),
-        ("reserved", u32::from(decision.reserved) >> decision.costs.len() == 0),
-        ("quota flags", decision.quota.iter().all(|quota| quota.flags < 6)),
-    ];
-    ranges.into_iter().find(|(_, fits)| !fits).map_or(Ok(()), |(name, _)| Err(LeafError::Range(name)))
+    list("rules", &decision.rules, RULES_MAX)?;
+    list("detections", &decision.detections, DETECTIONS_MAX)?;
+    list("reasons", &decision.reasons, REASONS_MAX)?;
+    list("costs", &decision.costs, COSTS_MAX)?;
+    list("quota", &decision.quota, QUOTA_MAX)?;
+    range("policy_verdict", decision.policy_verdict < 5)?;
+    range("verdict", decision.verdict < 5)?;
+    range("status", decision.status < 4)?;
+    range("flags", decision.flags & !FLAGS_KNOWN == 0)?;
+    range("risk", decision.risk <= 1_000)?;
+    range("tier", decision.tier < 4)?;
+    range("reserved", u32::from(decision.reserved) >> decision.costs.len() == 0)?;
+    range("quota flags", decision.quota.iter().all(|quota| quota.flags < 6))
 }
 
 pub(super) fn check_ended(ended: &ReservationLeaf) -> Result<(), LeafError> {
-    match (ended.costs.len() <= COSTS_MAX, ended.quota.len() <= QUOTA_MAX) {
-        (false, _) => Err(LeafError::List("costs")),
-        (_, false) => Err(LeafError::List("quota")),
-        _ if ended.end > 2 => Err(LeafError::Range("end")),
-        _ if ended.quota.iter().any(|(quota, _)| quota.flags >= 6) => Err(LeafError::Range("quota flags")),
-        _ => Ok(()),
-    }
+    list("costs", &ended.costs, COSTS_MAX)?;
+    list("quota", &ended.quota, QUOTA_MAX)?;
+    range("end", ended.end < 3)?;
+    range("quota flags", ended.quota.iter().all(|(quota, _)| quota.flags < 6))
 }
 
 pub(super) fn check_approval(decided: &ApprovalLeaf) -> Result<(), LeafError> {
-    if (1..=3).contains(&decided.state) { Ok(()) } else { Err(LeafError::Range("state")) }
+    range("state", (1..=3).contains(&decided.state))
 }
 
 pub(super) fn check_hold(hold: &HoldLeaf) -> Result<(), LeafError> {
-    match (hold.effect < 2, hold.status < 4) {
-        (false, _) => Err(LeafError::Range("effect")),
-        (_, false) => Err(LeafError::Range("status")),
-        _ => Ok(()),
-    }
+    range("effect", hold.effect < 2)?;
+    range("status", hold.status < 4)
 }
 
 pub(super) fn check_erased(erased: &[ErasedLeaf]) -> Result<(), LeafError> {
-    match (erased.len(), erased.iter().all(|one| one.below > 0)) {
-        (1..=ERASED_MAX, true) => Ok(()),
-        (1..=ERASED_MAX, false) => Err(LeafError::Range("generation")),
-        _ => Err(LeafError::List("erased")),
+    if !(1..=ERASED_MAX).contains(&erased.len()) {
+        return Err(LeafError::List("erased"));
     }
+    range("generation", erased.iter().all(|one| one.below > 0))
+}
+
+fn list<T>(name: &'static str, items: &[T], most: usize) -> Result<(), LeafError> {
+    if items.len() <= most { Ok(()) } else { Err(LeafError::List(name)) }
+}
+
+fn range(name: &'static str, fits: bool) -> Result<(), LeafError> {
+    if fits { Ok(()) } else { Err(LeafError::Range(name)) }
 }

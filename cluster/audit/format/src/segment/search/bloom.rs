@@ -9,7 +9,7 @@ use super::posting::Dimension;
 
 /// Bits for each key, if there is capacity. One absent key in a hundred then seems present.
 const BITS_PER_KEY: usize = 10;
-const PROBES: u64 = 4;
+const PROBES: usize = 4;
 const BYTES_MIN: usize = 64;
 /// Bytes of the largest filter.
 pub const BYTES_MAX: usize = 2_048;
@@ -54,15 +54,10 @@ impl Presence {
 
     /// Chooses bits by double hashing (Kirsch, Mitzenmacher 2006). Keys are already random. Mixing
     /// only separates the dimensions.
-    fn bits(&self, dimension: Dimension, key: u64) -> [usize; PROBES as usize] {
+    fn bits(&self, dimension: Dimension, key: u64) -> [usize; PROBES] {
         let mixed = (key ^ (dimension as u64 + 1)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         let (start, step) = (mixed >> 32, (mixed & 0xffff_ffff) | 1);
         let bits = self.bytes.len() as u64 * 8;
-        let mut probe = 0;
-        [(); PROBES as usize].map(|()| {
-            let bit = start.wrapping_add(step.wrapping_mul(probe)) % bits;
-            probe += 1;
-            bit as usize
-        })
+        std::array::from_fn(|probe| ((start + step * probe as u64) % bits) as usize)
     }
 }

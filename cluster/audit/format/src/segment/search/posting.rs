@@ -8,6 +8,7 @@
 
 use roaring::RoaringBitmap;
 
+use crate::field::{Field, put};
 use crate::reader::Reader;
 
 /// Searchable properties of leaves.
@@ -54,10 +55,7 @@ const DIRECTORY_BYTES: usize = (BUCKETS + 1) * 4;
 /// Encodes one dimension from sorted pairs of key and position.
 pub(super) fn encode(pairs: &[(u64, u16)]) -> Vec<u8> {
     let hashed_bytes = HEAD_BYTES + DIRECTORY_BYTES + 4 * pairs.len();
-    match encode_keyed(pairs, hashed_bytes) {
-        Some(keyed) => keyed,
-        None => encode_hashed(pairs),
-    }
+    encode_keyed(pairs, hashed_bytes).unwrap_or_else(|| encode_hashed(pairs))
 }
 
 /// Encodes the keyed form. `None` if it takes more than `bytes_max`.
@@ -67,21 +65,18 @@ fn encode_keyed(pairs: &[(u64, u16)], bytes_max: usize) -> Option<Vec<u8>> {
     if places_at > bytes_max {
         return None;
     }
-    let mut out = vec![0; places_at];
-    out[..4].copy_from_slice(&KEYED.to_le_bytes());
-    out[4..8].copy_from_slice(&(keys as u32).to_le_bytes());
-    for (number, of_key) in pairs.chunk_by(|left, right| left.0 == right.0).enumerate() {
-        let start = (out.len() - places_at) as u32;
+    let (mut out, mut places) = (Vec::with_capacity(places_at), Vec::<u8>::new());
+    put!(&mut out, KEYED, keys as u32);
+    for of_key in pairs.chunk_by(|left, right| left.0 == right.0) {
         let bitmap = bitmap_of(of_key);
-        let entry = HEAD_BYTES + number * KEY_BYTES;
-        out[entry..entry + 8].copy_from_slice(&of_key[0].0.to_le_bytes());
         let flag = if bitmap.is_some() { IS_ROARING } else { 0 };
-        out[entry + 8..entry + 12].copy_from_slice(&(start | flag).to_le_bytes());
+        put!(&mut out, of_key[0].0, places.len() as u32 | flag);
         match bitmap {
-            Some(bitmap) => bitmap.serialize_into(&mut out).expect("writing to memory cannot fail"),
-            None => of_key.iter().for_each(|(_, place)| out.extend_from_slice(&place.to_le_bytes())),
+            Some(bitmap) => bitmap.serialize_into(&mut places).expect("writing to memory cannot fail"),
+            None => of_key.iter().for_each(|(_, place)| place.write_to(&mut places)),
         }
     }
+    out.extend(places);
     (out.len() <= bytes_max).then_some(out)
 }
 
@@ -99,14 +94,12 @@ fn encode_hashed(pairs: &[(u64, u16)]) -> Vec<u8> {
     let mut hashed: Vec<(u32, u16)> = pairs.iter().map(|(key, place)| (hash_of(*key), *place)).collect();
     hashed.sort_unstable();
     let mut out = Vec::with_capacity(HEAD_BYTES + DIRECTORY_BYTES + 4 * pairs.len());
-    out.extend_from_slice(&HASHED.to_le_bytes());
-    out.extend_from_slice(&(pairs.len() as u32).to_le_bytes());
+    put!(&mut out, HASHED, pairs.len() as u32);
     for bucket in 0..=BUCKETS as u32 {
-        let start = hashed.partition_point(|(hash, _)| hash >> 16 < bucket) as u32;
-        out.extend_from_slice(&start.to_le_bytes());
+        put!(&mut out, hashed.partition_point(|(hash, _)| hash >> 16 < bucket) as u32);
     }
-    hashed.iter().for_each(|(hash, _)| out.extend_from_slice(&(*hash as u16).to_le_bytes()));
-    hashed.iter().for_each(|(_, place)| out.extend_from_slice(&place.to_le_bytes()));
+    hashed.iter().for_each(|(hash, _)| (*hash as u16).write_to(&mut out));
+    hashed.iter().for_each(|(_, place)| place.write_to(&mut out));
     out
 }
 
@@ -183,8 +176,7 @@ impl Postings {
         if number >= self.count {
             return None;
         }
-        let mut reader = Reader::new(self.bytes.get(HEAD_BYTES + number * KEY_BYTES..)?);
-        Some((reader.u64()?, reader.u32()?))
+        Reader::new(self.bytes.get(HEAD_BYTES + number * KEY_BYTES..)?).field()
     }
 
     fn find_hashed(&self, hash: u32) -> Option<RoaringBitmap> {

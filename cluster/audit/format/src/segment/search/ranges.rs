@@ -1,6 +1,6 @@
 //! Zone maps: range of log times and risks in each frame. They allow skipping whole frames.
 
-use crate::field::{Field, put};
+use crate::field::{Field, layout};
 use crate::filter::Filter;
 use crate::reader::Reader;
 
@@ -19,6 +19,8 @@ pub struct Zone {
     /// Highest risk; 0 if no leaf has one.
     pub risk_max: u16,
 }
+
+layout!(Zone: first_ns, last_ns, risk_min, risk_max);
 
 impl Zone {
     /// The zone of no leaves.
@@ -40,22 +42,4 @@ impl Zone {
         let in_time = self.first_ns <= last && first <= self.last_ns;
         in_time && (!filter.is_about_decisions() || (self.risk_min <= most && least <= self.risk_max))
     }
-
-    pub(super) fn put(&self, out: &mut Vec<u8>) {
-        put!(out, self.first_ns, self.last_ns, self.risk_min, self.risk_max);
-    }
-
-    pub(super) fn read(reader: &mut Reader<'_>) -> Option<Self> {
-        let (first_ns, last_ns) = (reader.u64()?, reader.u64()?);
-        Some(Self { first_ns, last_ns, risk_min: reader.u16()?, risk_max: reader.u16()? })
-    }
-}
-
-/// Decodes the zones of a segment's frames.
-pub(super) fn read_all(bytes: &[u8]) -> Option<Vec<Zone>> {
-    if !bytes.len().is_multiple_of(ZONE_BYTES) {
-        return None;
-    }
-    let mut reader = Reader::new(bytes);
-    (0..bytes.len() / ZONE_BYTES).map(|_| Zone::read(&mut reader)).collect()
 }

@@ -7,6 +7,7 @@
 use nethical_protocol::ids::KeyedId;
 
 use super::posting::Dimension;
+use super::ranges::Zone;
 use crate::filter::{Filter, RISK_MAX, owner_of};
 use crate::leaf::{LeafEvent, LeafV1};
 
@@ -17,7 +18,7 @@ const NO_VERDICT: u8 = u8::MAX;
 const NO_RISK: u16 = u16::MAX;
 
 /// Search data of one leaf. Absent keys are 0.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Row {
     at_ns: u64,
     tenant: u64,
@@ -39,7 +40,7 @@ pub struct Rows {
 
 /// Key of a keyed id in the index: its first 8 bytes, which are practically random. 0 stands only
 /// for an absent id.
-pub(super) fn key_of(id: KeyedId) -> u64 {
+pub fn key_of(id: KeyedId) -> u64 {
     if id.is_none() { 0 } else { rule_key(*id.0.first_chunk().expect("16 bytes begin with 8")) }
 }
 
@@ -57,13 +58,18 @@ pub fn bucket_of(risk: u16) -> u16 {
 impl Rows {
     /// Adds the next leaf. An undecodable leaf can only be found by its position.
     pub fn push(&mut self, leaf: &[u8]) {
-        let row = match LeafV1::decode(leaf) {
-            Ok(leaf) => self.row_of(&leaf),
-            Err(_) => {
-                let (risk, verdict) = (NO_RISK, NO_VERDICT);
-                Row { at_ns: 0, tenant: 0, agent: 0, session: 0, tool: 0, risk, verdict, kind: 0 }
+        let mut row = Row { risk: NO_RISK, verdict: NO_VERDICT, ..Row::default() };
+        if let Ok(leaf) = LeafV1::decode(leaf) {
+            let (tenant, agent) = owner_of(&leaf.event);
+            (row.at_ns, row.kind) = (leaf.now_ns, leaf.event.kind_byte());
+            (row.tenant, row.agent) = (key_of(tenant), key_of(agent));
+            if let LeafEvent::Decision(found) = &leaf.event {
+                (row.session, row.tool) = (key_of(found.session), key_of(found.tool));
+                (row.risk, row.verdict) = (found.risk, found.verdict);
+                let place = self.rows.len() as u32;
+                self.rules.extend(found.rules.iter().map(|rule| (place, rule_key(*rule))));
             }
-        };
+        }
         self.rows.push(row);
     }
 
@@ -75,27 +81,6 @@ impl Rows {
     /// True if there are no leaves.
     pub fn is_empty(&self) -> bool {
         self.rows.is_empty()
-    }
-
-    fn row_of(&mut self, leaf: &LeafV1) -> Row {
-        let (tenant, agent) = owner_of(&leaf.event);
-        let mut row = Row {
-            at_ns: leaf.now_ns,
-            tenant: key_of(tenant),
-            agent: key_of(agent),
-            session: 0,
-            tool: 0,
-            risk: NO_RISK,
-            verdict: NO_VERDICT,
-            kind: leaf.event.kind_byte(),
-        };
-        if let LeafEvent::Decision(found) = &leaf.event {
-            (row.session, row.tool) = (key_of(found.session), key_of(found.tool));
-            (row.risk, row.verdict) = (found.risk, found.verdict);
-            let place = self.rows.len() as u32;
-            self.rules.extend(found.rules.iter().map(|rule| (place, rule_key(*rule))));
-        }
-        row
     }
 
     /// Sorted pairs of key and position for all leaves that have a key. A rule that a leaf names
@@ -116,8 +101,8 @@ impl Rows {
 
     /// Range of log times and risks of some leaves. Without any risk, the lowest is above the
     /// highest.
-    pub(super) fn zone(&self, places: std::ops::Range<usize>) -> crate::segment::search::ranges::Zone {
-        let mut zone = crate::segment::search::ranges::Zone::EMPTY;
+    pub(super) fn zone(&self, places: std::ops::Range<usize>) -> Zone {
+        let mut zone = Zone::EMPTY;
         for row in self.rows.get(places).unwrap_or_default() {
             zone.take(row.at_ns, (row.risk != NO_RISK).then_some(row.risk));
         }
@@ -142,10 +127,7 @@ impl Rows {
         let begin = places.start;
         let rows = self.rows.get(places).unwrap_or_default();
         let found = rows.iter().enumerate().filter(|(_, row)| fits(row)).map(|(at, _)| (begin + at) as u32);
-        match filter.rule {
-            None => found.collect(),
-            Some(rule) => found.filter(|place| self.names(*place, rule_key(rule))).collect(),
-        }
+        found.filter(|place| filter.rule.is_none_or(|rule| self.names(*place, rule_key(rule)))).collect()
     }
 
     fn names(&self, place: u32, rule: u64) -> bool {
