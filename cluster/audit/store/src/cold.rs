@@ -35,11 +35,8 @@ impl AuditStore {
     /// Closed segments that are durable and undamaged. Each is given by its first leaf and the
     /// index after its last.
     pub fn whole_segments(&self) -> Vec<(u64, u64)> {
-        let durable = self.sealed.borrow().durable;
         let inner = self.inner.lock();
-        let is_whole =
-            |segment: &&Arc<Closed>| segment.next <= durable && !inner.damages.contains_key(&segment.first());
-        inner.closed.iter().filter(is_whole).map(|segment| (segment.first(), segment.next)).collect()
+        self.undamaged(&inner).map(|segment| (segment.first(), segment.next)).collect()
     }
 
     /// First leaves of segments with bodies that only a cold file has.
@@ -50,26 +47,15 @@ impl AuditStore {
     }
 
     fn warm_whole<'a>(&self, inner: &'a Inner) -> impl Iterator<Item = &'a Arc<Closed>> {
-        let durable = self.sealed.borrow().durable;
-        inner.closed.iter().filter(move |segment| {
-            segment.warm.is_some_and(|warm| warm.away == 0)
-                && segment.next <= durable
-                && !inner.damages.contains_key(&segment.first())
-        })
+        self.undamaged(inner).filter(|segment| segment.warm.is_some_and(|warm| warm.away == 0))
     }
 
     /// Rewrites a warm segment without the bodies at these places, counted from its first leaf. The
     /// caller has verified that a cold file has them. Returns the number of removed bodies.
     ///
     /// # Errors
-    /// Returns the reason as text. The segment is then unchanged.
-    pub async fn send_away(
-        &self,
-        first: u64,
-        places: &RoaringBitmap,
-        rule: &Rule,
-        pace: &Pace<'_>,
-    ) -> Result<u64, String> {
+    /// Fails if the file cannot be rewritten. The segment is then unchanged.
+    pub async fn send_away(&self, first: u64, places: &RoaringBitmap, rule: &Rule, pace: &Pace<'_>) -> io::Result<u64> {
         let Some(target) = self.target(first).filter(|target| target.seal.warm.is_some()) else { return Ok(0) };
         let how = Rewrite { rule, away: Some(places), pace, others: None };
         self.rewrite(&target, how).await.map(|moved| moved.away)

@@ -7,9 +7,10 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
-use nethical_audit::segment::{Flaw, SegmentDefect};
+use nethical_audit::segment::{Damage as Bad, Flaw, SegmentDefect};
+use nethical_protocol::ids::LogId;
 
-use super::AuditStore;
+use super::{AuditStore, Inner};
 
 /// Number of audit entries that are damaged on this node.
 pub const DAMAGED_LEAVES: &str = "nethical_audit_damaged_leaves";
@@ -67,11 +68,9 @@ impl AuditStore {
 
     /// Records the result of checking a closed segment. Replaces its earlier entry.
     pub(super) fn note_fault(&self, segment_first: u64, fault: &SegmentDefect, why: &str) {
-        let tried = self.inner.lock().damages.remove(&segment_first).map(|old| old.tried).unwrap_or_default();
-        self.note(segment_first, fault.first, fault.last, why, fault.flaw == Flaw::Content);
-        if let Some(noted) = self.inner.lock().damages.get_mut(&segment_first) {
-            noted.tried = tried;
-        }
+        let mut inner = self.inner.lock();
+        let tried = inner.damages.remove(&segment_first).map(|old| old.tried).unwrap_or_default();
+        inner.note_damage(self.log, segment_first, fault, why).tried = tried;
     }
 
     /// Records that a leaf could not be read although it should be on disk.
@@ -79,28 +78,14 @@ impl AuditStore {
         let durable = self.sealed.borrow().durable;
         let segment = {
             let inner = self.inner.lock();
-            let open = inner.open.as_ref().map(|open| open.writer.meta().first_index);
             match inner.closed_with(index) {
                 Some(closed) => (closed.next <= durable).then_some(closed.first()),
-                None => open.filter(|first| *first <= index && index < durable),
+                None => inner.writer_of(index).filter(|_| index < durable).map(|writer| writer.meta().first_index),
             }
         };
         if let Some(segment) = segment {
-            self.note(segment, index, index, why, false);
-        }
-    }
-
-    fn note(&self, segment_first: u64, first: u64, last: u64, why: &str, is_forged: bool) {
-        let mut inner = self.inner.lock();
-        let closed = inner.closed_with(segment_first).filter(|segment| segment.first() == segment_first);
-        let segment = closed.map_or_else(|| format!("{segment_first:020}.seg"), |segment| segment.file_name());
-        let is_new = !inner.damages.contains_key(&segment_first);
-        let new = Damage { segment, first, last, why: why.to_owned(), is_forged, tried: String::new() };
-        let held = inner.damages.entry(segment_first).or_insert(new);
-        (held.first, held.last) = (held.first.min(first), held.last.max(last));
-        held.is_forged |= is_forged;
-        if is_new {
-            tracing::error!(partition = %self.log.group, segment = held.segment, first, last, why, "the audit trail's copy on this node is damaged");
+            let defect = SegmentDefect { first: index, last: index, flaw: Flaw::Bytes(Bad::Checksum) };
+            self.inner.lock().note_damage(self.log, segment, &defect, why);
         }
     }
 
@@ -114,5 +99,27 @@ impl AuditStore {
         if let Some(damage) = self.inner.lock().damages.get_mut(&segment_first) {
             why.clone_into(&mut damage.tried);
         }
+    }
+}
+
+impl Inner {
+    /// Records a defect of a segment, or widens its entry by it. Returns the entry.
+    pub(super) fn note_damage(
+        &mut self,
+        log: LogId,
+        segment_first: u64,
+        defect: &SegmentDefect,
+        why: &str,
+    ) -> &mut Damage {
+        let SegmentDefect { first, last, flaw } = *defect;
+        let closed = self.closed_at(segment_first);
+        let segment = closed.map_or_else(|| format!("{segment_first:020}.seg"), |segment| segment.file_name());
+        let held = self.damages.entry(segment_first).or_insert_with(|| {
+            tracing::error!(partition = %log.group, segment, first, last, why, "the audit trail's copy on this node is damaged");
+            Damage { segment, first, last, why: why.to_owned(), is_forged: false, tried: String::new() }
+        });
+        (held.first, held.last) = (held.first.min(first), held.last.max(last));
+        held.is_forged |= flaw == Flaw::Content;
+        held
     }
 }

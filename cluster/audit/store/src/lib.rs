@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
 use nethical_audit::segment::footer::END_BYTES;
-use nethical_audit::segment::warm::WarmHeader;
+use nethical_audit::segment::warm::{WarmHeader, warm_footer_bytes};
 use nethical_audit::segment::{
     SegmentFooter, SegmentIndex, SegmentMeta, SegmentSeal, SegmentWriter, WarmFooter, WarmSeal, footer_bytes,
 };
@@ -24,6 +24,7 @@ use nethical_env::{Disk, File};
 use nethical_protocol::ids::LogId;
 
 use crate::checkpoint::{Announced, Signers};
+use crate::host::Pair;
 use crate::tail::Trail;
 
 pub mod append;
@@ -95,6 +96,7 @@ pub struct Sealed {
     pub durable: u64,
 }
 
+#[derive(Default)]
 struct Inner {
     closed: Vec<Arc<Closed>>,
     open: Option<Open>,
@@ -105,6 +107,7 @@ struct Inner {
 }
 
 /// A closed segment.
+#[derive(Clone)]
 struct Closed {
     meta: SegmentMeta,
     next: u64,
@@ -152,11 +155,10 @@ struct Warm {
 }
 
 impl Places {
-    /// Places of a closed hot segment. The length of its file is not known yet.
-    fn hot(footer: &SegmentFooter, first_index: u64, search: Searchable) -> Self {
+    /// Places of a closed hot segment.
+    fn hot(footer: &SegmentFooter, first_index: u64, file_bytes: u64, search: Searchable) -> Self {
         let footer_at = footer.index.offset + u64::from(footer.index.length);
-        let index = SegmentIndex::from_footer(footer, first_index);
-        Self { index, footer_at, file_bytes: footer_at, search, warm: None }
+        Self { index: SegmentIndex::from_footer(footer, first_index), footer_at, file_bytes, search, warm: None }
     }
 
     /// Places of a warm segment.
@@ -176,6 +178,28 @@ struct Open {
 }
 
 impl Closed {
+    fn new(seal: &SegmentSeal, places: Option<Places>) -> Self {
+        Self {
+            meta: seal.meta,
+            next: seal.next_index(),
+            digest: seal.content_digest,
+            bodies: seal.body_hashes.as_slice().into(),
+            warm: seal.warm,
+            turn: 0,
+            places: places.map(Arc::new),
+        }
+    }
+
+    /// Closes a full segment whose records were all written. Returns the bytes that follow them.
+    fn close(writer: SegmentWriter) -> (Self, Vec<u8>) {
+        let (meta, next, at) = (*writer.meta(), writer.next_index(), writer.bytes_given());
+        let bodies: Arc<[Hash]> = writer.body_roots().into();
+        let (ending, footer) = writer.close();
+        let search = Searchable::of(footer.index, &ending);
+        let places = Some(Arc::new(Places::hot(&footer, meta.first_index, at + ending.len() as u64, search)));
+        (Self { meta, next, digest: footer.content_digest, bodies, warm: None, turn: 0, places }, ending)
+    }
+
     fn first(&self) -> u64 {
         self.meta.first_index
     }
@@ -196,6 +220,28 @@ impl Inner {
     fn closed_with(&self, index: u64) -> Option<&Arc<Closed>> {
         let after = self.closed.partition_point(|segment| segment.first() <= index);
         self.closed.get(after.checked_sub(1)?).filter(|segment| index < segment.next)
+    }
+
+    /// Closed segment that begins with a leaf.
+    fn closed_at(&self, first: u64) -> Option<&Arc<Closed>> {
+        self.closed_with(first).filter(|segment| segment.first() == first)
+    }
+
+    /// True if the segment's file has not been replaced.
+    fn is_current(&self, segment: &Arc<Closed>) -> bool {
+        self.closed_at(segment.first()).is_some_and(|held| Arc::ptr_eq(held, segment))
+    }
+
+    /// Replaces the closed segment that has the same first leaf.
+    fn replace(&mut self, closed: Closed) {
+        if let Some(segment) = self.closed.iter_mut().find(|segment| segment.first() == closed.first()) {
+            *segment = Arc::new(closed);
+        }
+    }
+
+    /// Writer of the open segment, unless the leaf is before it.
+    fn writer_of(&self, index: u64) -> Option<&SegmentWriter> {
+        self.open.as_ref().map(|open| &open.writer).filter(|writer| writer.meta().first_index <= index)
     }
 
     /// Seal of a closed segment.
@@ -277,6 +323,11 @@ impl AuditStore {
         self.log
     }
 
+    /// Path of a file in the log's directory.
+    fn path(&self, name: &str) -> String {
+        format!("{}/{name}", dir_of(self.log))
+    }
+
     /// Sets the root that the tree must have at this size. Called after a snapshot, whose missing
     /// leaves are still to be fetched.
     pub fn expect(&self, size: u64, root: Hash) {
@@ -298,13 +349,13 @@ impl AuditStore {
 
     /// Reads at most `count` leaves with their bodies from an index on, first from segments, then
     /// from the tail.
-    pub async fn read(&self, from: u64, count: u64) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
+    pub async fn read(&self, from: u64, count: u64) -> io::Result<Vec<Pair>> {
         self.read_within(from, count, usize::MAX).await
     }
 
     /// Reads like [`AuditStore::read`], but at most this number of bytes. Returns at least one
     /// record if there is any.
-    pub async fn read_within(&self, from: u64, count: u64, bytes_max: usize) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
+    pub async fn read_within(&self, from: u64, count: u64, bytes_max: usize) -> io::Result<Vec<Pair>> {
         let (mut found, mut bytes) = (Vec::new(), 0usize);
         let end = from.saturating_add(count);
         while from + (found.len() as u64) < end && bytes < bytes_max {
@@ -329,7 +380,7 @@ impl AuditStore {
 
     /// Records of one frame from an index on. Empty if the frame is not stored here. An unreadable
     /// frame is recorded as damaged.
-    async fn read_frame(&self, index: u64, end: u64) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
+    async fn read_frame(&self, index: u64, end: u64) -> io::Result<Vec<Pair>> {
         let Some((name, file, place)) = self.open_at(index).await? else { return Ok(Vec::new()) };
         let frame = match file {
             Ok(file) => place.read(&*file, index..end).await,
@@ -350,31 +401,31 @@ impl AuditStore {
     async fn open_at(&self, index: u64) -> io::Result<Option<(String, io::Result<Arc<dyn File>>, FramePlace)>> {
         let _held = self.files.read().await;
         let Some((name, place)) = self.place_of(index)? else { return Ok(None) };
-        let file = self.disk.open(&format!("{}/{name}", dir_of(self.log)), false).await;
+        let file = self.disk.open(&self.path(&name), false).await;
         Ok(Some((name, file, place)))
     }
 
     fn place_of(&self, index: u64) -> io::Result<Option<(String, FramePlace)>> {
         let inner = self.inner.lock();
-        if let Some(open) = inner.open.as_ref().filter(|open| open.writer.meta().first_index <= index) {
+        if let Some(writer) = inner.writer_of(index) {
             let written = self.sealed.borrow().written;
-            let span = open.writer.frame_of(index).filter(|_| index < written);
-            return Ok(span.map(|span| (open.writer.meta().file_name(), FramePlace::hot(span))));
+            let span = writer.frame_of(index).filter(|_| index < written);
+            return Ok(span.map(|span| (writer.meta().file_name(), FramePlace::hot(span))));
         }
         let Some(segment) = inner.closed_with(index) else { return Ok(None) };
         let name = segment.file_name();
         let place = segment.places.as_ref().and_then(|places| places.frame_of(index));
-        place.map(|place| Some((name.clone(), place))).ok_or_else(|| damaged(&name, index))
+        let place = place.ok_or_else(|| damaged(&name, index))?;
+        Ok(Some((name, place)))
     }
 
     /// Opens the file of a closed segment. `None` if the segment was rewritten meanwhile.
     async fn open_closed(&self, segment: &Arc<Closed>) -> io::Result<Option<Arc<dyn File>>> {
         let _held = self.files.read().await;
-        let is_current = self.inner.lock().closed_with(segment.first()).is_some_and(|held| Arc::ptr_eq(held, segment));
-        if !is_current {
+        if !self.inner.lock().is_current(segment) {
             return Ok(None);
         }
-        self.disk.open(&format!("{}/{}", dir_of(self.log), segment.file_name()), false).await.map(Some)
+        self.disk.open(&self.path(&segment.file_name()), false).await.map(Some)
     }
 }
 
@@ -414,14 +465,26 @@ async fn create(disk: &dyn Disk, cluster: &str, log: LogId, first: u64) -> io::R
 
 /// Start and content of the footer. `None` if the file does not end in one.
 async fn read_footer(disk: &dyn Disk, path: &str) -> io::Result<Option<(u64, SegmentFooter)>> {
-    let file = disk.open(path, false).await?;
+    let found = read_end(&*disk.open(path, false).await?, footer_bytes).await?;
+    Ok(found.and_then(|(start, footer)| Some((start, SegmentFooter::decode_end(&footer).ok()?))))
+}
+
+/// Reads the footer of a warm segment, if there is one.
+async fn read_warm_footer(file: &dyn File) -> io::Result<Option<WarmFooter>> {
+    Ok(read_end(file, warm_footer_bytes).await?.and_then(|(_, footer)| WarmFooter::decode_end(&footer).ok()))
+}
+
+/// Start and bytes of a footer, whose length `length_of` reads from the last bytes of the file.
+async fn read_end(
+    file: &dyn File,
+    length_of: fn(&[u8; END_BYTES]) -> Option<usize>,
+) -> io::Result<Option<(u64, Bytes)>> {
     let length = file.len().await?;
     let Some(at) = length.checked_sub(END_BYTES as u64) else { return Ok(None) };
     let end = file.read_at(at, END_BYTES).await?;
-    let Some(bytes) = end.first_chunk::<END_BYTES>().and_then(footer_bytes) else { return Ok(None) };
+    let Some(bytes) = end.first_chunk::<END_BYTES>().and_then(length_of) else { return Ok(None) };
     let Some(start) = length.checked_sub(bytes as u64) else { return Ok(None) };
-    let footer = file.read_at(start, bytes).await?;
-    Ok(SegmentFooter::decode_end(&footer).ok().map(|footer| (start, footer)))
+    Ok(Some((start, file.read_at(start, bytes).await?)))
 }
 
 #[cfg(test)]

@@ -7,12 +7,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use nethical_audit::segment::warm::{WARM_HEADER_BYTES, check_warm, warm_footer_bytes};
-use nethical_audit::segment::{Damage as Bad, Flaw, HEADER_BYTES, ScanEnd, SegmentDefect, SegmentScan, WarmHeader};
+use nethical_audit::segment::warm::{WARM_HEADER_BYTES, check_warm};
+use nethical_audit::segment::{Damage as Bad, Flaw, HEADER_BYTES, ScanEnd, SegmentScan, WarmHeader};
 use nethical_env;
 use nethical_protocol::sometimes;
 
-use super::damage::Damage;
 use super::*;
 
 /// File with the seals of all closed segments, in order.
@@ -54,7 +53,7 @@ pub(super) async fn recover(disk: &dyn Disk, cluster: &str, log: LogId) -> io::R
         }
     }
     let (manifest, seals) = read_manifest(disk, cluster, log, &dir).await?;
-    let mut start = Start { disk, cluster, log, dir, files, warm, seals, inner: empty() };
+    let mut start = Start { disk, cluster, log, dir, files, warm, seals, inner: Inner::default() };
     start.take_closed().await?;
     start.take_open().await?;
     let mut inner = start.inner;
@@ -69,11 +68,6 @@ pub(super) async fn recover(disk: &dyn Disk, cluster: &str, log: LogId) -> io::R
     }
     inner.manifest_bytes = wanted.len() as u64;
     Ok(inner)
-}
-
-fn empty() -> Inner {
-    let (closed, tree, damages) = (Vec::new(), TileTree::default(), Damages::new());
-    Inner { closed, open: None, tree, manifest_bytes: 0, damages }
 }
 
 /// Used instead of body roots if a segment has no seal and its file is damaged.
@@ -135,13 +129,7 @@ impl Start<'_> {
                     let warm = seal.warm.filter(|_| !self.files.contains_key(&first));
                     let seal = SegmentSeal { warm, ..seal };
                     // If file and seal differ, the scrubber finds out which leaves are lost.
-                    let fault = SegmentDefect { first, last: seal.next_index() - 1, flaw: Flaw::Bytes(Bad::Footer) };
-                    let why = match self.files.contains_key(&first) {
-                        true => fault.flaw.to_string(),
-                        false => "the file is missing".to_owned(),
-                    };
-                    self.push(&seal, read.map(|(_, places)| places));
-                    self.note(fault, why);
+                    self.push_damaged(&seal, read.map(|(_, places)| places), self.files.contains_key(&first));
                 }
             }
         }
@@ -149,27 +137,21 @@ impl Start<'_> {
 
     fn push(&mut self, seal: &SegmentSeal, places: Option<Places>) {
         seal.tile_hashes.iter().for_each(|tile| self.inner.tree.append_tile(*tile));
-        let (meta, digest, next) = (seal.meta, seal.content_digest, seal.next_index());
-        let (bodies, warm) = (seal.body_hashes.as_slice().into(), seal.warm);
-        self.inner.closed.push(Arc::new(Closed {
-            meta,
-            next,
-            digest,
-            bodies,
-            warm,
-            turn: 0,
-            places: places.map(Arc::new),
-        }));
+        self.inner.closed.push(Arc::new(Closed::new(seal, places)));
     }
 
-    fn note(&mut self, fault: SegmentDefect, why: String) {
+    /// Adds a segment whose file is missing or does not match its seal.
+    fn push_damaged(&mut self, seal: &SegmentSeal, places: Option<Places>, has_file: bool) {
         sometimes!(true, "a start found a damaged audit segment");
-        let is_warm = self.inner.closed.last().is_some_and(|segment| segment.warm.is_some());
-        let segment = format!("{:020}{}", fault.first, if is_warm { WARM_ENDING } else { ENDING });
-        let (group, first, last) = (self.log.group, fault.first, fault.last);
-        tracing::error!(partition = %group, segment, first, last, why, "the audit trail's copy on this node is damaged");
-        let damage = Damage { segment, first, last, why, is_forged: false, tried: String::new() };
-        self.inner.damages.insert(first, damage);
+        self.push(seal, places);
+        let defect = seal.defect(Flaw::Bytes(Bad::Footer));
+        let why = if has_file { defect.flaw.to_string() } else { "the file is missing".to_owned() };
+        self.inner.note_damage(self.log, defect.first, &defect, &why);
+    }
+
+    /// Header of this log's segment that begins with a leaf.
+    fn meta(&self, first: u64) -> SegmentMeta {
+        SegmentMeta::new(self.cluster, self.log, first)
     }
 
     /// Seal and positions from the segment's file, if header and footer are valid and match the
@@ -183,8 +165,7 @@ impl Start<'_> {
         let file = self.disk.open(&path, false).await?;
         file.settle().await?;
         let Ok(meta) = SegmentMeta::decode(&file.read_at(0, HEADER_BYTES).await?) else { return Ok(None) };
-        let own = SegmentMeta::new(self.cluster, self.log, first);
-        if (meta.log, meta.first_index, meta.cluster_hash) != (self.log, first, own.cluster_hash) {
+        if !meta.is_same_segment(&self.meta(first)) {
             return Ok(None);
         }
         let is_synced = successor.is_some() || self.seals.contains_key(&first);
@@ -200,7 +181,7 @@ impl Start<'_> {
             },
         };
         let search = Searchable::read(self.disk, &path, footer.index).await?;
-        let places = Places { footer_at, file_bytes: file.len().await?, ..Places::hot(&footer, first, search) };
+        let places = Places { footer_at, ..Places::hot(&footer, first, file.len().await?, search) };
         let seal = SegmentSeal::of(meta, &footer, bodies);
         let seal = seal.filter(|seal| successor.is_none_or(|successor| seal.next_index() <= successor));
         Ok(seal.map(|seal| (seal, places)))
@@ -214,8 +195,7 @@ impl Start<'_> {
             if is_beside {
                 sometimes!(true, "a start finished a move to the warm tier");
                 tracing::info!(path, partition = %self.log.group, "a move to the warm tier is finished");
-                self.disk.remove(&self.path(first)).await?;
-                self.disk.sync_dir(&self.dir).await?;
+                self.remove(&self.path(first)).await?;
                 self.files.remove(&first);
             }
             self.seals.remove(&first);
@@ -224,8 +204,7 @@ impl Start<'_> {
         }
         if is_beside {
             tracing::warn!(path, partition = %self.log.group, "a move to the warm tier that was cut short is undone");
-            self.disk.remove(&path).await?;
-            self.disk.sync_dir(&self.dir).await?;
+            self.remove(&path).await?;
             self.warm.remove(&first);
             return Ok(false);
         }
@@ -234,9 +213,7 @@ impl Start<'_> {
         let Some(mut seal) = self.seals.remove(&first) else { return Ok(false) };
         let nothing = WarmSeal { digest: [0; 32], erased: 0, expired: 0, away: 0 };
         seal.warm = Some(seal.warm.unwrap_or(nothing));
-        let fault = SegmentDefect { first, last: seal.next_index() - 1, flaw: Flaw::Bytes(Bad::Footer) };
-        self.push(&seal, None);
-        self.note(fault, fault.flaw.to_string());
+        self.push_damaged(&seal, None, true);
         Ok(true)
     }
 
@@ -251,8 +228,7 @@ impl Start<'_> {
         let file = self.disk.open(path, false).await?;
         file.settle().await?;
         let Ok(header) = WarmHeader::decode(&file.read_at(0, WARM_HEADER_BYTES).await?) else { return Ok(None) };
-        let own = SegmentMeta::new(self.cluster, self.log, first);
-        if (header.meta.log, header.meta.first_index, header.meta.cluster_hash) != (self.log, first, own.cluster_hash) {
+        if !header.meta.is_same_segment(&self.meta(first)) {
             return Ok(None);
         }
         let Some(footer) = read_warm_footer(&*file).await? else { return Ok(None) };
@@ -284,8 +260,7 @@ impl Start<'_> {
             self.set_aside(&name).await?;
         }
         if self.inner.open.is_none() {
-            let open = create(self.disk, self.cluster, self.log, first).await?;
-            self.inner.open = Some(open);
+            self.inner.open = Some(create(self.disk, self.cluster, self.log, first).await?);
         }
         Ok(())
     }
@@ -296,26 +271,18 @@ impl Start<'_> {
         let file = self.disk.open(&path, false).await?;
         file.settle().await?;
         let mut bytes = nethical_env::read_all(self.disk, &path).await?.to_vec();
-        let own = SegmentMeta::new(self.cluster, self.log, first);
-        let found = SegmentMeta::decode(&bytes).ok();
-        let is_ours =
-            |meta: SegmentMeta| (meta.log, meta.first_index, meta.cluster_hash) == (own.log, first, own.cluster_hash);
-        let has_header = found.is_some_and(is_ours);
+        let own = self.meta(first);
+        let has_header = SegmentMeta::decode(&bytes).is_ok_and(|meta| meta.is_same_segment(&own));
         if let Some(header) = bytes.get_mut(..HEADER_BYTES).filter(|_| !has_header) {
             // The header is damaged, but the records have their own checksums.
             header.copy_from_slice(&own.encode());
         }
-        let scan = SegmentScan::new(&bytes).ok().map(|mut scan| {
-            scan.finish();
-            scan
-        });
-        let Some(scan) = scan.filter(|scan| has_header || scan.next_index() > first) else {
+        let Some(scan) = scanned(&bytes).filter(|scan| has_header || scan.next_index() > first) else {
             if self.files.is_empty() {
                 // The power failed while the file was being created. None of its content was ever
                 // acknowledged as sealed.
                 tracing::warn!(name, "a segment without a header is removed");
-                self.disk.remove(&path).await?;
-                self.disk.sync_dir(&self.dir).await?;
+                self.remove(&path).await?;
             } else {
                 self.set_aside(name).await?;
             }
@@ -349,6 +316,12 @@ impl Start<'_> {
         self.disk.sync_dir(&self.dir).await
     }
 
+    /// Removes a file durably.
+    async fn remove(&self, path: &str) -> io::Result<()> {
+        self.disk.remove(path).await?;
+        self.disk.sync_dir(&self.dir).await
+    }
+
     fn path(&self, first: u64) -> String {
         format!("{}/{}", self.dir, self.files.get(&first).cloned().unwrap_or_else(|| format!("{first:020}{ENDING}")))
     }
@@ -357,16 +330,12 @@ impl Start<'_> {
 /// Body roots of a file. `None` unless every byte is valid, footer included.
 async fn body_roots(disk: &dyn Disk, path: &str) -> io::Result<Option<Vec<Hash>>> {
     let bytes = nethical_env::read_all(disk, path).await?;
-    let Ok(mut scan) = SegmentScan::new(&bytes) else { return Ok(None) };
-    Ok((scan.finish() == ScanEnd::Closed).then(|| scan.body_roots().to_vec()))
+    Ok(scanned(&bytes).filter(|scan| scan.end() == Some(ScanEnd::Closed)).map(|scan| scan.body_roots().to_vec()))
 }
 
-/// Reads the footer of a warm segment, if there is one.
-pub(super) async fn read_warm_footer(file: &dyn File) -> io::Result<Option<WarmFooter>> {
-    let length = file.len().await?;
-    let Some(at) = length.checked_sub(END_BYTES as u64) else { return Ok(None) };
-    let end = file.read_at(at, END_BYTES).await?;
-    let Some(bytes) = end.first_chunk::<END_BYTES>().and_then(warm_footer_bytes) else { return Ok(None) };
-    let Some(start) = length.checked_sub(bytes as u64) else { return Ok(None) };
-    Ok(WarmFooter::decode_end(&file.read_at(start, bytes).await?).ok())
+/// Scans a hot segment to the end of its valid part. `None` without a valid header.
+pub(super) fn scanned(bytes: &[u8]) -> Option<SegmentScan<'_>> {
+    let mut scan = SegmentScan::new(bytes).ok()?;
+    scan.finish();
+    Some(scan)
 }

@@ -21,15 +21,7 @@ use super::*;
 use crate::drop_rule::Rule;
 
 /// Leaf and body, by index.
-pub(super) type Records = BTreeMap<u64, (Vec<u8>, Vec<u8>)>;
-
-/// A file that is being rebuilt.
-struct Rebuilt {
-    places: Places,
-    digest: Hash,
-    /// Number of records from other replicas.
-    fetched: u64,
-}
+pub(super) type Records = BTreeMap<u64, Pair>;
 
 impl AuditStore {
     /// Repairs one damaged segment. Returns the number of records from other replicas. Does nothing
@@ -46,18 +38,21 @@ impl AuditStore {
     ) -> Result<u64, String> {
         let is_forged = self.inner.lock().damages.get(&first).map(|damage| damage.is_forged);
         let (Some(is_forged), Some(target)) = (is_forged, self.target(first)) else { return Ok(0) };
-        let after_repair = match target.seal.warm {
-            Some(_) => self.repair_warm(replicas, &target, rule, pace).await,
-            None => {
-                let own = if is_forged { None } else { self.salvage(&target).await };
-                match self.try_peers(replicas, &target, own.as_ref(), pace).await {
-                    Ok(fetched) => Ok(fetched),
-                    // If other replicas have dropped bodies, the original file cannot be restored.
-                    // A warm file may still be possible.
-                    Err(why) => self.repair_warm(replicas, &target, rule, pace).await.map_err(|_| why),
-                }
+        let others = Others { replicas, nodes: replicas.nodes(self.log) };
+        // Rebuilds the file as a warm one from all readable records, local or not.
+        let how = Rewrite { rule, away: None, pace, others: Some(&others) };
+        let after_repair = if target.seal.warm.is_some() {
+            self.rewrite(&target, how).await.map(|moved| moved.fetched)
+        } else {
+            let own = if is_forged { None } else { self.salvage(&target).await };
+            match self.try_peers(&others, &target, own.as_ref(), pace).await {
+                Ok(fetched) => Ok(fetched),
+                // If other replicas have dropped bodies, the original file cannot be restored. A
+                // warm file may still be possible.
+                Err(why) => self.rewrite(&target, how).await.map(|moved| moved.fetched).map_err(|_| why),
             }
         };
+        let after_repair = after_repair.map_err(|error| error.to_string());
         match &after_repair {
             Ok(fetched) => {
                 sometimes!(true, "a damaged audit segment was repaired");
@@ -77,56 +72,37 @@ impl AuditStore {
     /// the whole file.
     async fn try_peers(
         &self,
-        replicas: &dyn Replicas,
+        others: &Others<'_>,
         target: &Target,
         own: Option<&SegmentIndex>,
         pace: &Pace<'_>,
-    ) -> Result<u64, String> {
-        let peers = replicas.nodes(self.log);
-        let mut last = String::new();
+    ) -> io::Result<u64> {
         // First uses the local records. If the result does not match the digest, uses only records
         // of other replicas.
         for kept in [own, None] {
-            for turn in 0..peers.len().max(1) {
-                let turned: Vec<NodeId> = peers.iter().cycle().skip(turn).take(peers.len()).copied().collect();
-                let rebuilt = self.rebuild(replicas, target, kept, &turned, pace).await?;
+            for turn in 0..others.nodes.len().max(1) {
+                let mut turned = others.clone();
+                turned.nodes.rotate_left(turn);
+                let (rebuilt, fetched) = self.rebuild(&turned, target, kept, pace).await?;
                 let fits = rebuilt.digest == target.seal.content_digest;
                 if fits || probe::planted("repair-believes-peers") {
                     always!(fits, "repaired-is-what-was-sealed", "{} of partition {}", target.path, self.log.group);
-                    return self.put_in_place(target, rebuilt).await.map_err(|error| error.to_string());
+                    self.put_in_place(target, rebuilt).await?;
+                    return Ok(fetched);
                 }
                 sometimes!(true, "a repair found that other bodies were encrypted");
-                last = "no replica's bodies are those that were sealed".to_owned();
             }
-            if peers.is_empty() {
+            if others.nodes.is_empty() {
                 break;
             }
         }
-        Err(last)
+        Err(io::Error::other("no replica's bodies are those that were sealed"))
     }
 
-    /// Rebuilds the file as a warm one from all readable records, local or not.
-    async fn repair_warm(
-        &self,
-        replicas: &dyn Replicas,
-        target: &Target,
-        rule: &Rule,
-        pace: &Pace<'_>,
-    ) -> Result<u64, String> {
-        let others = Others { replicas, nodes: replicas.nodes(self.log) };
-        let how = Rewrite { rule, away: None, pace, others: Some(&others) };
-        let moved = self.rewrite(target, how).await;
-        moved.map(|moved| moved.fetched)
-    }
-
-    /// Positions of the records that are still in the damaged file.
+    /// Positions of the records that are still in a damaged hot file.
     async fn salvage(&self, target: &Target) -> Option<SegmentIndex> {
-        if let Some(places) = &target.places {
+        if let Some(places) = &target.segment.places {
             return Some(places.index.clone());
-        }
-        // Only the footer of a warm file has the positions.
-        if target.seal.warm.is_some() {
-            return None;
         }
         let mut bytes = read_all(&*self.disk, &target.path).await.ok()?.to_vec();
         let header = target.seal.meta.encode();
@@ -136,66 +112,58 @@ impl AuditStore {
         scan.into_writer().map(|writer| writer.index())
     }
 
-    /// Writes the new file beside the old one.
+    /// Writes the new file beside the old one. Also returns the number of records from other
+    /// replicas.
     async fn rebuild(
         &self,
-        replicas: &dyn Replicas,
+        others: &Others<'_>,
         target: &Target,
         own: Option<&SegmentIndex>,
-        peers: &[NodeId],
         pace: &Pace<'_>,
-    ) -> Result<Rebuilt, String> {
-        let told = |error: io::Error| error.to_string();
-        let seal = &target.seal;
-        let (mut writer, header) = SegmentWriter::create(seal.meta);
-        let file = self.disk.open(&format!("{}.tmp", target.path), true).await.map_err(told)?;
-        file.set_len(0).await.map_err(told)?;
-        file.write_at(0, Bytes::copy_from_slice(&header)).await.map_err(told)?;
+    ) -> io::Result<(Closed, u64)> {
+        let unfilled = || io::Error::other("the records do not fill the segment that was sealed");
+        let (mut writer, header) = SegmentWriter::create(target.seal.meta);
+        let file = self.disk.open(&format!("{}.tmp", target.path), true).await?;
+        file.set_len(0).await?;
+        file.write_at(0, Bytes::copy_from_slice(&header)).await?;
         let mut fetched = 0;
-        for (tile, root) in seal.tile_hashes.iter().enumerate() {
-            let from = seal.meta.first_index + tile as u64 * TILE_LEAVES;
-            let (records, foreign) = self.tile_of(replicas, target, own, peers, (from, root)).await?;
+        for root in &target.seal.tile_hashes {
+            let (records, foreign) = self.tile_of(others, target, own, writer.next_index(), root).await?;
             fetched += foreign;
             let (at, mut bytes) = (writer.bytes_given(), Vec::new());
             for (leaf, body) in records.values() {
                 if writer.is_full() {
-                    return Err("the records do not fill the segment that was sealed".to_owned());
+                    return Err(unfilled());
                 }
                 bytes.extend(writer.push(leaf, body).unwrap_or_default());
             }
             bytes.extend(writer.flush_frame().unwrap_or_default());
             pace.spend(bytes.len()).await;
-            file.write_at(at, Bytes::from(bytes)).await.map_err(told)?;
+            file.write_at(at, Bytes::from(bytes)).await?;
         }
         if !writer.is_full() {
-            return Err("the records do not fill the segment that was sealed".to_owned());
+            return Err(unfilled());
         }
         let at = writer.bytes_given();
-        let (ending, footer) = writer.close();
-        let search = Searchable::of(footer.index, &ending);
-        let file_bytes = at + ending.len() as u64;
-        file.write_and_sync(at, Bytes::from(ending)).await.map_err(told)?;
-        let places = Places { file_bytes, ..Places::hot(&footer, seal.meta.first_index, search) };
-        Ok(Rebuilt { places, digest: footer.content_digest, fetched })
+        let (closed, ending) = Closed::close(writer);
+        file.write_and_sync(at, Bytes::from(ending)).await?;
+        Ok((closed, fetched))
     }
 
-    async fn put_in_place(&self, target: &Target, rebuilt: Rebuilt) -> io::Result<u64> {
+    async fn put_in_place(&self, target: &Target, rebuilt: Closed) -> io::Result<()> {
         {
             let _alone = self.files.write().await;
-            if !self.is_current(target) {
+            if !self.inner.lock().is_current(&target.segment) {
                 return Err(io::Error::other("the segment was moved meanwhile"));
             }
             self.disk.rename(&format!("{}.tmp", target.path), &target.path).await?;
         }
         self.disk.sync_dir(&dir_of(self.log)).await?;
         let mut inner = self.inner.lock();
-        let first = target.seal.meta.first_index;
-        if let Some(segment) = inner.closed.iter_mut().find(|segment| segment.first() == first) {
-            let Closed { meta, next, digest, warm, turn, .. } = **segment;
-            let (bodies, places) = (segment.bodies.clone(), Some(Arc::new(rebuilt.places)));
-            *segment = Arc::new(Closed { meta, next, digest, bodies, warm, turn: turn + 1, places });
+        if let Some(held) = inner.closed_at(rebuilt.first()).cloned() {
+            inner.replace(Closed { turn: held.turn + 1, places: rebuilt.places, ..Closed::clone(&held) });
         }
-        Ok(rebuilt.fetched)
+        Ok(())
     }
 
     /// Records of one tile for a warm file, and the number from other replicas. Leaves and bodies
@@ -206,63 +174,77 @@ impl AuditStore {
         rule: &Rule,
         others: Option<&Others<'_>>,
         tile: usize,
-    ) -> Result<(Records, u64), String> {
+    ) -> io::Result<(Records, u64)> {
         let seal = &target.seal;
         let from = seal.meta.first_index + tile as u64 * TILE_LEAVES;
         let (Some(root), Some(bodies)) = (seal.tile_hashes.get(tile), seal.body_hashes.get(tile)) else {
-            return Err("the segment has no such tile".to_owned());
+            return Err(io::Error::other("the segment has no such tile"));
         };
-        let here = match &target.places {
+        let here = match &target.segment.places {
             Some(places) => self.own_records(target, places, from).await,
             None => Records::new(),
         };
-        if is_to_move(&here, (root, bodies), rule) {
+        let fits = |records: &Records| {
+            is_tile(records, root)
+                && may_be_bodies(records.values().map(|(_, stored)| stored.as_slice()), bodies)
+                && (!rule.is_current() || records.values().all(|(leaf, stored)| may_be_stored(rule, leaf, stored)))
+        };
+        if fits(&here) {
             return Ok((here, 0));
         }
-        let Some(others) = others.filter(|_| rule.is_current()) else { return Err(nowhere(from)) };
+        let last = from + TILE_LEAVES - 1;
+        let nowhere = || io::Error::other(format!("leaves {from} to {last} with their bodies are whole nowhere"));
+        let others = others.filter(|_| rule.is_current()).ok_or_else(nowhere)?;
+        self.complete(others, &here, from, fits).await.ok_or_else(nowhere)
+    }
+
+    /// Records of one tile for a hot file, and the number from other replicas. Uses the local
+    /// records if they match the tile's root.
+    async fn tile_of(
+        &self,
+        others: &Others<'_>,
+        target: &Target,
+        own: Option<&SegmentIndex>,
+        from: u64,
+        root: &Hash,
+    ) -> io::Result<(Records, u64)> {
+        let here = match own {
+            Some(index) => self.salvaged_records(target, index, from).await,
+            None => Records::new(),
+        };
+        if is_tile(&here, root) {
+            return Ok((here, 0));
+        }
+        let fits = |records: &Records| {
+            let is_believed = probe::planted("repair-believes-peers") && records.len() as u64 == TILE_LEAVES;
+            is_believed || is_tile(records, root)
+        };
+        let found = self.complete(others, &here, from, fits).await;
+        found.ok_or_else(|| {
+            io::Error::other(format!("no replica has leaves {from} to {} whole", from + TILE_LEAVES - 1))
+        })
+    }
+
+    /// Asks each replica in turn for a tile's missing records, and then for all of them, until
+    /// `fits` accepts the result. Also returns the number of fetched records.
+    async fn complete(
+        &self,
+        others: &Others<'_>,
+        here: &Records,
+        from: u64,
+        fits: impl Fn(&Records) -> bool,
+    ) -> Option<(Records, u64)> {
         for peer in &others.nodes {
             for kept in [here.clone(), Records::new()] {
                 let before = kept.len() as u64;
                 let records = self.filled(others.replicas, *peer, kept, from).await;
-                if is_to_move(&records, (root, bodies), rule) {
-                    return Ok((records, TILE_LEAVES - before));
+                if fits(&records) {
+                    return Some((records, TILE_LEAVES - before));
                 }
                 sometimes!(records.len() as u64 == TILE_LEAVES, "a repair refused another replica's leaves");
             }
         }
-        Err(nowhere(from))
-    }
-
-    /// Records of one tile, and the number from other replicas. Uses the local records if they
-    /// match the tile's root. Otherwise fetches the missing ones from each replica in turn, and
-    /// finally the whole tile.
-    async fn tile_of(
-        &self,
-        replicas: &dyn Replicas,
-        target: &Target,
-        own: Option<&SegmentIndex>,
-        peers: &[NodeId],
-        (from, root): (u64, &Hash),
-    ) -> Result<(Records, u64), String> {
-        let mut here = Records::new();
-        if let Some(index) = own {
-            here = self.salvaged_records(target, index, from).await;
-            if is_tile(&here, root) {
-                return Ok((here, 0));
-            }
-        }
-        for peer in peers {
-            for kept in [here.clone(), Records::new()] {
-                let before = kept.len() as u64;
-                let records = self.filled(replicas, *peer, kept, from).await;
-                let is_believed = probe::planted("repair-believes-peers") && records.len() as u64 == TILE_LEAVES;
-                if is_believed || is_tile(&records, root) {
-                    return Ok((records, TILE_LEAVES - before));
-                }
-                sometimes!(records.len() as u64 == TILE_LEAVES, "a repair refused another replica's leaves");
-            }
-        }
-        Err(format!("no replica has leaves {from} to {} whole", from + TILE_LEAVES - 1))
+        None
     }
 
     /// Readable records of a tile in the file.
@@ -295,9 +277,6 @@ impl AuditStore {
         while let Some(next) = (from..end).find(|index| !records.contains_key(index)) {
             let until = (next..end).find(|index| records.contains_key(index)).unwrap_or(end);
             let found = replicas.records(peer, self.log, next, until - next).await;
-            if found.is_empty() {
-                return records;
-            }
             records.extend((next..until).zip(found).filter(|(_, (leaf, body))| record_fits(leaf, body)));
             if !records.contains_key(&next) {
                 return records;
@@ -305,18 +284,6 @@ impl AuditStore {
         }
         records
     }
-}
-
-fn nowhere(from: u64) -> String {
-    format!("leaves {from} to {} with their bodies are whole nowhere", from + TILE_LEAVES - 1)
-}
-
-/// True if the records match the roots of a tile's leaves and bodies, and every dropped body is
-/// permitted.
-fn is_to_move(records: &Records, (root, bodies): (&Hash, &Hash), rule: &Rule) -> bool {
-    is_tile(records, root)
-        && may_be_bodies(records.values().map(|(_, stored)| stored.as_slice()), bodies)
-        && (!rule.is_current() || records.values().all(|(leaf, stored)| may_be_stored(rule, leaf, stored)))
 }
 
 fn is_tile(records: &Records, root: &Hash) -> bool {

@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 use nethical_audit::body::dropped;
 use nethical_audit::leaf::LeafV1;
 use nethical_audit::segment::warm::{WARM_HEADER_BYTES, WarmCheck};
-use nethical_audit::segment::{Damage as Bad, Flaw, HEADER_BYTES, SegmentCheck, SegmentDefect};
+use nethical_audit::segment::{Damage as Bad, Flaw, FrameSpan, HEADER_BYTES, SegmentCheck, SegmentDefect};
 use nethical_env::Clock;
 use nethical_protocol::sometimes;
 
@@ -39,7 +39,7 @@ impl Pace<'_> {
 /// Expected state of a closed segment.
 pub(super) struct Target {
     pub(super) seal: SegmentSeal,
-    pub(super) places: Option<Arc<Places>>,
+
     pub(super) path: String,
     pub(super) segment: Arc<Closed>,
 }
@@ -52,14 +52,46 @@ pub(super) async fn check_file(
     rule: &Rule,
     pace: &Pace<'_>,
 ) -> (u64, Result<(), SegmentDefect>) {
-    match &places.warm {
-        None => examine_hot(file, seal, places, pace).await,
-        Some(warm) => examine_warm(file, seal, (places, warm), rule, pace).await,
-    }
+    let Some(warm) = &places.warm else {
+        let header = file.read_at(0, HEADER_BYTES).await.unwrap_or_default();
+        let mut check = SegmentCheck::begin(seal, &header);
+        let (bytes, behind) = read_frames(file, places, pace, |span, next, frame| check.frame(span, next, frame)).await;
+        return (header.len() as u64 + bytes, check.finish(&behind));
+    };
+    let header = file.read_at(0, WARM_HEADER_BYTES).await.unwrap_or_default();
+    let (mut check, mut unexplained) = (WarmCheck::begin(seal, &warm.footer, &header), None);
+    let read = read_frames(file, places, pace, |span, next, frame| {
+        check.frame(span, next, frame, |index, leaf, stored| {
+            if rule.is_current() && !may_be_stored(rule, leaf, stored) {
+                unexplained.get_or_insert(SegmentDefect { first: index, last: index, flaw: Flaw::Dropped });
+            }
+        });
+    });
+    let (bytes, behind) = read.await;
+    (header.len() as u64 + bytes, check.finish(&behind).and(unexplained.map_or(Ok(()), Err)))
 }
 
-/// Result of a check. Describes the damage, if there is any.
-type ScrubResult = Result<(), (SegmentDefect, String)>;
+/// Passes each frame to `each`, with the index of the leaf after it. Returns the number of bytes
+/// read, and the bytes after the last frame. Unreadable bytes are left out.
+async fn read_frames(
+    file: &dyn File,
+    places: &Places,
+    pace: &Pace<'_>,
+    mut each: impl FnMut(&FrameSpan, u64, &[u8]),
+) -> (u64, Bytes) {
+    let mut bytes = 0;
+    for (span, next) in places.index.spans() {
+        let frame = file.read_at(span.offset, span.length as usize).await.unwrap_or_default();
+        each(&span, next, &frame);
+        bytes += frame.len() as u64;
+        pace.spend(frame.len()).await;
+    }
+    let frames_end = places.index.frames_end();
+    let rest = file.len().await.unwrap_or_default().saturating_sub(frames_end);
+    let behind = file.read_at(frames_end, rest.min(FOOTER_READ_MAX) as usize).await.unwrap_or_default();
+    pace.spend(behind.len()).await;
+    (bytes + behind.len() as u64, behind)
+}
 
 impl AuditStore {
     /// First leaves of the closed segments, in order.
@@ -72,8 +104,8 @@ impl AuditStore {
     /// File of a closed segment, relative to the data directory, and the index after its last leaf.
     pub fn closed_segment(&self, first: u64) -> Option<(String, u64)> {
         let inner = self.inner.lock();
-        let segment = inner.closed_with(first).filter(|segment| segment.first() == first)?;
-        Some((format!("{}/{}", dir_of(self.log), segment.file_name()), segment.next))
+        let segment = inner.closed_at(first)?;
+        Some((self.path(&segment.file_name()), segment.next))
     }
 
     /// Reads one closed segment and records any damage. Returns the bytes read, and true if the
@@ -81,8 +113,17 @@ impl AuditStore {
     /// decides whether missing bodies are permitted.
     pub async fn scrub(&self, first: u64, rule: &Rule, pace: &Pace<'_>) -> Option<(u64, bool)> {
         let target = self.target(first)?;
-        let (bytes, found) = self.examine(&target, rule, pace).await;
-        if !self.is_current(&target) {
+        let explained = |defect: SegmentDefect| (defect, defect.flaw.to_string());
+        // Any read error counts as damage, because the data is lost.
+        let (bytes, found) = match (self.open_closed(&target.segment).await.transpose()?, &target.segment.places) {
+            (Err(error), _) => (0, Err((target.seal.defect(Flaw::Header), format!("the file does not open: {error}")))),
+            (Ok(_), None) => (0, Err(explained(target.seal.defect(Flaw::Bytes(Bad::Footer))))),
+            (Ok(file), Some(places)) => {
+                let (bytes, found) = check_file(&*file, &target.seal, places, rule, pace).await;
+                (bytes, found.map_err(explained))
+            }
+        };
+        if !self.inner.lock().is_current(&target.segment) {
             return None;
         }
         metrics::counter!(damage::SCRUBBED_BYTES_TOTAL).increment(bytes);
@@ -100,94 +141,16 @@ impl AuditStore {
     pub(super) fn target(&self, first: u64) -> Option<Target> {
         let durable = self.sealed.borrow().durable;
         let inner = self.inner.lock();
-        let segment = inner.closed_with(first).filter(|segment| segment.first() == first && segment.next <= durable)?;
-        let path = format!("{}/{}", dir_of(self.log), segment.file_name());
-        Some(Target { seal: inner.seal_of(segment), places: segment.places.clone(), path, segment: segment.clone() })
+        let segment = inner.closed_at(first).filter(|segment| segment.next <= durable)?;
+        let path = self.path(&segment.file_name());
+        Some(Target { seal: inner.seal_of(segment), path, segment: segment.clone() })
     }
-
-    /// True if the segment's file has not been replaced.
-    pub(super) fn is_current(&self, target: &Target) -> bool {
-        let inner = self.inner.lock();
-        inner.closed_with(target.segment.first()).is_some_and(|held| Arc::ptr_eq(held, &target.segment))
-    }
-
-    /// Reads and checks the whole file. Any read error counts as damage, because the data is lost.
-    async fn examine(&self, target: &Target, rule: &Rule, pace: &Pace<'_>) -> (u64, ScrubResult) {
-        let (first, last) = (target.seal.meta.first_index, target.seal.next_index() - 1);
-        let all = |flaw, why| (0, Err((SegmentDefect { first, last, flaw }, why)));
-        let file = match self.open_closed(&target.segment).await {
-            Ok(Some(file)) => file,
-            Ok(None) => return (0, Ok(())),
-            Err(error) => return all(Flaw::Header, format!("the file does not open: {error}")),
-        };
-        let Some(places) = target.places.as_deref() else {
-            return all(Flaw::Bytes(Bad::Footer), Bad::Footer.to_string());
-        };
-        let (bytes, found) = check_file(&*file, &target.seal, places, rule, pace).await;
-        (bytes, found.map_err(|fault| (fault, fault.flaw.to_string())))
-    }
-}
-
-async fn examine_hot(
-    file: &dyn File,
-    seal: &SegmentSeal,
-    places: &Places,
-    pace: &Pace<'_>,
-) -> (u64, Result<(), SegmentDefect>) {
-    let header = file.read_at(0, HEADER_BYTES).await.unwrap_or_default();
-    let mut check = SegmentCheck::begin(seal, &header);
-    let mut bytes = header.len() as u64;
-    for (span, next) in places.index.spans() {
-        let frame = file.read_at(span.offset, span.length as usize).await.unwrap_or_default();
-        check.frame(&span, next, &frame);
-        bytes += frame.len() as u64;
-        pace.spend(frame.len()).await;
-    }
-    let behind = read_behind(file, places).await;
-    pace.spend(behind.len()).await;
-    (bytes + behind.len() as u64, check.finish(&behind))
-}
-
-async fn examine_warm(
-    file: &dyn File,
-    seal: &SegmentSeal,
-    (places, warm): (&Places, &Warm),
-    rule: &Rule,
-    pace: &Pace<'_>,
-) -> (u64, Result<(), SegmentDefect>) {
-    let header = file.read_at(0, WARM_HEADER_BYTES).await.unwrap_or_default();
-    let mut check = WarmCheck::begin(seal, &warm.footer, &header);
-    let (mut bytes, mut unexplained) = (header.len() as u64, None);
-    for (span, next) in places.index.spans() {
-        let frame = file.read_at(span.offset, span.length as usize).await.unwrap_or_default();
-        check.frame(&span, next, &frame, |index, leaf, stored| {
-            if !may_be_stored(rule, leaf, stored) {
-                unexplained.get_or_insert(index);
-            }
-        });
-        bytes += frame.len() as u64;
-        pace.spend(frame.len()).await;
-    }
-    let behind = read_behind(file, places).await;
-    pace.spend(behind.len()).await;
-    let found = check.finish(&behind).map(drop);
-    let found = found.and_then(|()| match unexplained {
-        Some(index) if rule.is_current() => Err(SegmentDefect { first: index, last: index, flaw: Flaw::Dropped }),
-        _ => Ok(()),
-    });
-    (bytes + behind.len() as u64, found)
 }
 
 /// False for a dropped body that should still exist, according to the applied state.
 pub(super) fn may_be_stored(rule: &Rule, leaf: &[u8], stored: &[u8]) -> bool {
     let Some(gone) = dropped(stored) else { return true };
     LeafV1::decode(leaf).is_ok_and(|leaf| rule.permits(&leaf, gone.sealed_for(), gone.reason))
-}
-
-async fn read_behind(file: &dyn File, places: &Places) -> Bytes {
-    let frames_end = places.index.frames_end();
-    let rest = file.len().await.unwrap_or_default().saturating_sub(frames_end);
-    file.read_at(frames_end, rest.min(FOOTER_READ_MAX) as usize).await.unwrap_or_default()
 }
 
 /// Progress of the node's scrubber.

@@ -11,7 +11,6 @@ use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use bytes::Bytes;
 use roaring::RoaringBitmap;
 
 use nethical_audit::filter::Filter;
@@ -23,7 +22,7 @@ use nethical_protocol::ids::KeyedId;
 use nethical_protocol::limits::{SEARCH_BYTES_MAX, SEARCH_FRAMES_MAX, SEARCH_SEGMENTS_MAX, SEARCH_TEXT_BYTES_MAX};
 use nethical_protocol::sometimes;
 
-use super::{AuditStore, Closed, IndexCache, damaged, dir_of};
+use super::{AuditStore, Closed, IndexCache, damaged};
 use crate::search::cache::Loaded;
 use crate::text::file::Texts;
 use crate::text::words::TextQuery;
@@ -102,10 +101,7 @@ pub(super) struct Searchable {
 impl Searchable {
     /// Reads the head of an index from its bytes.
     pub(super) fn of(place: IndexPlace, bytes: &[u8]) -> Self {
-        let head = OnceLock::new();
-        if let Ok(found) = SearchHead::decode(bytes) {
-            let _ = head.set(found);
-        }
+        let head = SearchHead::decode(bytes).map(OnceLock::from).unwrap_or_default();
         Self { place, head, tenants: OnceLock::new() }
     }
 
@@ -193,7 +189,7 @@ impl AuditStore {
                 Stretch::Tail(first, hits) => walk.take_tail(first, hits),
                 Stretch::Open(name, index, places, first) => {
                     if !places.is_empty() {
-                        let file = self.disk.open(&format!("{}/{name}", dir_of(self.log)), false).await?;
+                        let file = self.disk.open(&self.path(&name), false).await?;
                         let files = Files { name: &name, file: &*file, index: &index, at: None };
                         look(&mut walk, &files, &places, &[]).await?;
                     }
@@ -214,9 +210,7 @@ impl AuditStore {
                     let zone = at.search.head.get().map(|head| head.zone);
                     walk.pass(if walk.is_ascending() { segment.next } else { segment.first() }, zone);
                 }
-                Stretch::Missing => {
-                    return Err(io::Error::new(io::ErrorKind::NotFound, "leaves are on their way here"));
-                }
+                Stretch::Missing => return Err(late()),
             }
         }
         Ok(walk.found)
@@ -240,17 +234,17 @@ impl AuditStore {
             }
         }
         let inner = self.inner.lock();
-        if let Some(open) = inner.open.as_ref().filter(|open| open.writer.meta().first_index <= index) {
-            let (first, written) = (open.writer.meta().first_index, self.sealed.borrow().written);
+        if let Some(writer) = inner.writer_of(index) {
+            let (first, written) = (writer.meta().first_index, self.sealed.borrow().written);
             if index >= written {
                 return Stretch::Missing;
             }
             let Range { start, end } = walk.left();
             let stretch = start.max(first)..end.min(written);
             let places = (stretch.start - first) as usize..(stretch.end - first) as usize;
-            let found = open.writer.rows().find(filter, places).into_iter().map(|place| first + u64::from(place));
+            let found = writer.rows().find(filter, places).into_iter().map(|place| first + u64::from(place));
             let end = if walk.is_ascending() { written } else { first };
-            return Stretch::Open(open.writer.meta().file_name(), open.writer.index(), found.collect(), end);
+            return Stretch::Open(writer.meta().file_name(), writer.index(), found.collect(), end);
         }
         inner.closed_with(index).map_or(Stretch::Missing, |segment| Stretch::Closed(segment.clone()))
     }
@@ -335,10 +329,7 @@ impl AuditStore {
         file: &dyn File,
     ) -> io::Result<Vec<Loaded>> {
         let key = |part: IndexSection| (self.log, segment.first(), segment.turn, part);
-        let held: Option<Vec<Loaded>> = parts.iter().map(|part| cache.get(key(*part))).collect();
-        if let Some(held) = held {
-            return Ok(held);
-        }
+
         let mut loaded = Vec::with_capacity(parts.len());
         for part in &parts {
             let found = match cache.get(key(*part)) {
@@ -366,15 +357,15 @@ impl AuditStore {
         metrics::counter!(INDEXES_REBUILT).increment(1);
         let bytes = file.read_at(0, file.len().await? as usize).await?;
         let index = if segment.warm.is_some() { rebuild::warm_index(&bytes) } else { rebuild::hot_index(&bytes) };
-        let index = index.ok_or_else(|| damaged(name, segment.first()))?;
-        let head = SearchHead::decode(&index).map_err(|_| damaged(name, segment.first()))?;
+        let lost = || damaged(name, segment.first());
+        let index = index.ok_or_else(lost)?;
+        let head = SearchHead::decode(&index).map_err(|_| lost())?;
         let _ = searchable.head.set(head.clone());
         let mut loaded = Vec::with_capacity(parts.len());
         for part in parts {
             let span = head.span(*part);
             let bytes = index.get(span.offset as usize..).and_then(|rest| rest.get(..span.length as usize));
-            let part_bytes = Bytes::copy_from_slice(bytes.ok_or_else(|| damaged(name, segment.first()))?);
-            let found = decode_part(&head, *part, part_bytes).map_err(|_| damaged(name, segment.first()))?;
+            let found = decode_part(&head, *part, bytes.ok_or_else(lost)?.to_vec()).map_err(|_| lost())?;
             cache.put((self.log, segment.first(), segment.turn, *part), found.clone());
             loaded.push(found);
         }
@@ -391,11 +382,10 @@ type Judged = (u64, u64, Option<Hit>);
 
 impl<'a> Walk<'a> {
     fn begin(search: &'a Search, size: u64) -> Self {
-        let reached = match search.order {
-            Order::Ascending => search.from.unwrap_or(0),
-            Order::Descending => search.from.unwrap_or(size).min(size),
+        let (reached, reached_ns) = match search.order {
+            Order::Ascending => (search.from.unwrap_or(0), 0),
+            Order::Descending => (search.from.unwrap_or(size).min(size), u64::MAX),
         };
-        let reached_ns = if search.order == Order::Ascending { 0 } else { u64::MAX };
         let found = SearchResult { reached, reached_ns, ..SearchResult::default() };
         let mut walk =
             Self { search, look: None, text_bytes: 0, has_asked: false, found, size, frames: 0, segments: 0, bytes: 0 };
@@ -435,18 +425,23 @@ impl<'a> Walk<'a> {
         if !self.is_ascending() {
             looked_at.reverse();
         }
-        for (index, at_ns, hit) in looked_at {
+        for judged in looked_at {
             if self.is_full() {
                 return;
             }
-            self.found.reached = if self.is_ascending() { index + 1 } else { index };
-            self.found.reached_ns = at_ns;
-            if let Some(hit) = hit {
-                self.bytes += hit.leaf.len() + hit.body.len();
-                self.found.hits.push(hit);
-            }
+            self.advance(judged);
         }
         self.note_end();
+    }
+
+    /// Moves past a checked leaf.
+    fn advance(&mut self, (index, at_ns, hit): Judged) {
+        self.found.reached = if self.is_ascending() { index + 1 } else { index };
+        self.found.reached_ns = at_ns;
+        if let Some(hit) = hit {
+            self.bytes += hit.leaf.len() + hit.body.len();
+            self.found.hits.push(hit);
+        }
     }
 
     /// Adds matches from the tail in the requested order. The tail begins at `first`.
@@ -455,10 +450,7 @@ impl<'a> Walk<'a> {
             if self.is_full() {
                 break;
             }
-            self.found.reached = if self.is_ascending() { hit.leaf_index + 1 } else { hit.leaf_index };
-            self.found.reached_ns = hit.at_ns;
-            self.bytes += hit.leaf.len() + hit.body.len();
-            self.found.hits.push(hit);
+            self.advance((hit.leaf_index, hit.at_ns, Some(hit)));
         }
         self.pass(if self.is_ascending() { self.size } else { first }, None);
     }
@@ -484,14 +476,14 @@ async fn read_part(
     let span = head.span(part);
     let at = searchable.place.offset.saturating_add(span.offset);
     let bytes = file.read_at(at, span.length as usize).await?;
-    Ok(decode_part(head, part, bytes))
+    Ok(decode_part(head, part, bytes.into()))
 }
 
-fn decode_part(head: &SearchHead, part: IndexSection, bytes: Bytes) -> Result<Loaded, DamagedIndex> {
+fn decode_part(head: &SearchHead, part: IndexSection, bytes: Vec<u8>) -> Result<Loaded, DamagedIndex> {
     let span = head.span(part);
     Ok(match part {
         IndexSection::Zones => Loaded::Zones(Arc::new(span.zones(&bytes)?)),
-        IndexSection::Postings(_) => Loaded::Postings(Arc::new(span.postings(bytes.into())?)),
+        IndexSection::Postings(_) => Loaded::Postings(Arc::new(span.postings(bytes)?)),
     })
 }
 

@@ -14,15 +14,14 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use nethical_audit::segment::SegmentWriter;
-use nethical_audit::tree::{Hash, TILE_LEAVES};
+use nethical_audit::tree::TILE_LEAVES;
 use nethical_env;
 use nethical_env::{Clock, timeout};
 use nethical_protocol::{always, buggify, probe, sometimes};
 
 use super::host::{Host, Pair};
 use super::open::MANIFEST;
-use super::search::Searchable;
-use super::{AuditStore, Closed, Places, create, dir_of};
+use super::{AuditStore, Closed, create, dir_of};
 
 pub mod copy;
 
@@ -77,7 +76,8 @@ impl AuditStore {
             if records.is_empty() || records[0].index != next {
                 break;
             }
-            self.write(&records, clock).await?;
+            let pairs: Vec<_> = records.iter().map(|record| (&record.bytes[..], &record.body[..])).collect();
+            self.write_pairs(&pairs, clock).await?;
             host.wrote(self.log, &records);
         }
         if self.is_wanted() || (self.is_dirty() && clock.now().saturating_sub(*synced_at) >= sync_every()) {
@@ -106,11 +106,6 @@ impl AuditStore {
         (*self.wanted.lock()).max(self.fetched.load(Ordering::SeqCst)) > self.sealed.borrow().durable
     }
 
-    async fn write(&self, records: &[Arc<crate::tail::Record>], clock: &dyn Clock) -> io::Result<()> {
-        let pairs: Vec<(&[u8], &[u8])> = records.iter().map(|record| (&record.bytes[..], &record.body[..])).collect();
-        self.write_pairs(&pairs, clock).await
-    }
-
     /// Appends records to the open segment. Closes it when it is full, and starts the next one.
     pub(super) async fn write_pairs(&self, mut records: &[(&[u8], &[u8])], clock: &dyn Clock) -> io::Result<()> {
         while !records.is_empty() {
@@ -121,14 +116,15 @@ impl AuditStore {
             file.write_at(chunk.at, Bytes::from(chunk.records)).await?;
             if let Some(writer) = chunk.full {
                 // This takes a while for a full segment, so it runs without a lock.
-                let (closed, ending) = close(writer);
+                let (closed, ending) = Closed::close(writer);
                 nethical_env::pass(clock, "seal.ending").await;
                 file.write_at(ending_at, Bytes::from(ending)).await?;
                 nethical_env::pass(clock, "seal.before").await;
                 file.sync().await?;
                 nethical_env::pass(clock, "seal.after").await;
                 sometimes!(true, "an audit segment was closed");
-                self.write_seal(&closed).await?;
+                let seal = self.inner.lock().seal_of(&closed).encode();
+                self.append_to_manifest(seal).await?;
                 let open = create(&*self.disk, &self.cluster, self.log, chunk.next).await?;
                 {
                     let mut inner = self.inner.lock();
@@ -143,18 +139,12 @@ impl AuditStore {
         Ok(())
     }
 
-    /// Adds the seal of a full segment to the manifest, after the segment's file is durable.
-    async fn write_seal(&self, closed: &Closed) -> io::Result<()> {
-        let seal = self.inner.lock().seal_of(closed).encode();
-        self.append_to_manifest(seal).await
-    }
-
     /// Appends to the manifest durably. The next write replaces the remainder of a failed one.
     pub(super) async fn append_to_manifest(&self, bytes: Vec<u8>) -> io::Result<()> {
         let _held = self.manifest.lock().await;
         let at = self.inner.lock().manifest_bytes;
         let end = at + bytes.len() as u64;
-        let file = self.disk.open(&format!("{}/{MANIFEST}", dir_of(self.log)), false).await?;
+        let file = self.disk.open(&self.path(MANIFEST), false).await?;
         file.write_and_sync(at, Bytes::from(bytes)).await?;
         self.inner.lock().manifest_bytes = end;
         Ok(())
@@ -265,33 +255,13 @@ impl AuditStore {
     fn check_expected(&self) -> io::Result<()> {
         let mut expected = self.expected.lock();
         let (size, root) = self.stored();
-        match *expected {
-            Some((wanted, wanted_root)) if wanted == size => {
-                *expected = None;
-                match root == wanted_root {
-                    true => Ok(()),
-                    false => Err(io::Error::new(
-                        io::ErrorKind::InvalidData,
-                        "fetched leaves do not have the snapshot's root",
-                    )),
-                }
-            }
-            _ => Ok(()),
+        if expected.take_if(|(wanted, _)| *wanted == size).is_some_and(|(_, wanted)| wanted != root) {
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "fetched leaves do not have the snapshot's root"));
         }
+        Ok(())
     }
 }
 
 fn sync_every() -> Duration {
     Duration::from_millis(probe::knob("seal.sync-ms", SYNC_EVERY_MS))
-}
-
-/// Closes a full segment whose records were all written. Returns the bytes that follow them.
-fn close(writer: SegmentWriter) -> (Closed, Vec<u8>) {
-    let (meta, next, at) = (*writer.meta(), writer.next_index(), writer.bytes_given());
-    let bodies: Arc<[Hash]> = writer.body_roots().into();
-    let (ending, footer) = writer.close();
-    let places = Places::hot(&footer, meta.first_index, Searchable::of(footer.index, &ending));
-    let file_bytes = at + ending.len() as u64;
-    let places = Some(Arc::new(Places { file_bytes, ..places }));
-    (Closed { meta, next, digest: footer.content_digest, bodies, warm: None, turn: 0, places }, ending)
 }

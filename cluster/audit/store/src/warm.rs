@@ -17,13 +17,13 @@ use nethical_audit::body::dropped::split;
 use nethical_audit::body::{Reason, away_of, drop_body, sealed_for};
 use nethical_audit::leaf::LeafV1;
 use nethical_audit::segment::warm::{WARM_HEADER_BYTES, WarmCheck};
-use nethical_audit::segment::{SegmentDefect, SegmentScan, WarmHeader, WarmWriter};
+use nethical_audit::segment::{SegmentDefect, WarmHeader, WarmWriter};
 use nethical_env;
 use nethical_env::Clock;
 use nethical_protocol::{probe, sometimes};
 
 use super::host::Others;
-use super::open::BODIES_UNKNOWN;
+use super::open::{BODIES_UNKNOWN, scanned};
 use super::scrub::{Pace, Target};
 use super::*;
 use crate::drop_rule::Rule;
@@ -152,7 +152,7 @@ impl AuditStore {
         unswept.chain(moves.unfinished.iter().copied()).collect()
     }
 
-    fn undamaged<'a>(&self, inner: &'a Inner) -> impl Iterator<Item = &'a Arc<Closed>> {
+    pub(super) fn undamaged<'a>(&self, inner: &'a Inner) -> impl Iterator<Item = &'a Arc<Closed>> {
         let durable = self.sealed.borrow().durable;
         let is_whole = move |segment: &&Arc<Closed>| {
             segment.places.is_some() && segment.next <= durable && !inner.damages.contains_key(&segment.first())
@@ -182,7 +182,7 @@ impl AuditStore {
         let durable = nethical_env::timeout(pace.clock, BARRIER_TIMEOUT, self.barrier(self.trail.end())).await;
         durable.ok_or("the newest leaves are not in segments yet")?.map_err(told)?;
         self.moves.lock().under_way = Some(first);
-        let moved = self.rewrite(&target, Rewrite { rule, away: None, pace, others: None }).await;
+        let moved = self.rewrite(&target, Rewrite { rule, away: None, pace, others: None }).await.map_err(told);
         let mut moves = self.moves.lock();
         moves.under_way = None;
         match &moved {
@@ -200,7 +200,7 @@ impl AuditStore {
     /// True if a warm segment has a body that may be dropped. Reads only its leaves and the heads
     /// of their bodies.
     async fn has_droppable(&self, target: &Target, rule: &Rule, pace: &Pace<'_>) -> io::Result<bool> {
-        let (Some(places), Some(file)) = (&target.places, self.open_closed(&target.segment).await?) else {
+        let (Some(places), Some(file)) = (&target.segment.places, self.open_closed(&target.segment).await?) else {
             return Ok(false);
         };
         for place in places.frames_over(target.seal.meta.first_index..target.seal.next_index()) {
@@ -218,11 +218,11 @@ impl AuditStore {
     /// and other replicas' for unreadable ones.
     ///
     /// # Errors
-    /// Returns the reason as text. The old file then stays in use, unchanged.
-    pub(super) async fn rewrite(&self, target: &Target, how: Rewrite<'_>) -> Result<Moved, String> {
+    /// Fails if the disk fails or records are missing. The old file then stays in use, unchanged.
+    pub(super) async fn rewrite(&self, target: &Target, how: Rewrite<'_>) -> io::Result<Moved> {
         // Repairs and moves use the same temporary name.
         let _alone = self.rewriting.lock().await;
-        let written = match self.write_aside(target, how).await {
+        let (closed, moved) = match self.write_aside(target, how).await {
             Ok(written) => written,
             Err(why) => {
                 // Best effort: the next attempt or the next start removes it.
@@ -230,28 +230,27 @@ impl AuditStore {
                 return Err(why);
             }
         };
-        if target.seal.warm.is_none() && how.others.is_some() && !has_dropped(&written.0) {
-            return Err("no replica has what was sealed".to_owned());
+        if target.seal.warm.is_none() && how.others.is_some() && !has_dropped(&closed) {
+            return Err(io::Error::other("no replica has what was sealed"));
         }
-        self.switch(target, written.0, how.pace).await.map_err(|error| error.to_string())?;
+        self.switch(target, closed, how.pace).await?;
         metrics::counter!(MOVES_TOTAL).increment(1);
-        metrics::counter!(DROPPED_TOTAL).increment(written.1.dropped);
+        metrics::counter!(DROPPED_TOTAL).increment(moved.dropped);
         sometimes!(true, "an audit segment was moved to the warm tier");
         sometimes!(target.seal.warm.is_some(), "a warm audit segment was rebuilt");
-        sometimes!(written.1.dropped > 0, "a dropped body left its segment");
-        Ok(written.1)
+        sometimes!(moved.dropped > 0, "a dropped body left its segment");
+        Ok(moved)
     }
 
     /// Writes the new file durably beside the old one, reads it again and checks it against the
     /// seal.
-    async fn write_aside(&self, target: &Target, how: Rewrite<'_>) -> Result<(Closed, Moved), String> {
-        let told = |error: io::Error| error.to_string();
+    async fn write_aside(&self, target: &Target, how: Rewrite<'_>) -> io::Result<(Closed, Moved)> {
         let pace = how.pace;
         let path = format!("{}.tmp", self.warm_path(target));
-        let file = self.disk.open(&path, true).await.map_err(told)?;
-        file.set_len(0).await.map_err(told)?;
+        let file = self.disk.open(&path, true).await?;
+        file.set_len(0).await?;
         let (mut writer, header) = WarmWriter::create(&target.seal);
-        file.write_at(0, Bytes::from(header)).await.map_err(told)?;
+        file.write_at(0, Bytes::from(header)).await?;
         let mut moved = Moved::default();
         for tile in 0..target.seal.tile_hashes.len() {
             let (records, fetched) = self.tile_to_move(target, how.rule, how.others, tile).await?;
@@ -265,25 +264,23 @@ impl AuditStore {
                 bytes.extend(writer.push(leaf, gone.as_deref().unwrap_or(stored)).unwrap_or_default());
             }
             pace.spend(records.values().map(|(leaf, stored)| leaf.len() + stored.len()).sum()).await;
-            file.write_at(at, Bytes::from(bytes)).await.map_err(told)?;
+            file.write_at(at, Bytes::from(bytes)).await?;
         }
         let at = writer.bytes_given();
         let (ending, footer) = writer.close();
         let file_bytes = at + ending.len() as u64;
-        file.write_at(at, Bytes::from(ending)).await.map_err(told)?;
+        file.write_at(at, Bytes::from(ending)).await?;
         nethical_env::pass(pace.clock, "warm.written").await;
         if !probe::planted("source-goes-before-its-copy-is-durable") {
-            file.sync().await.map_err(told)?;
+            file.sync().await?;
             self.verify_aside(target, &*file, &footer, pace).await?;
         }
         nethical_env::pass(pace.clock, "warm.verified").await;
-        let search = Searchable::read(&*self.disk, &path, footer.index).await.map_err(told)?;
+        let search = Searchable::read(&*self.disk, &path, footer.index).await?;
         let header = WarmHeader::new(target.seal.meta, target.seal.content_digest);
         let warm = Some(WarmSeal::of(&footer));
         let places = Some(Arc::new(Places::warm(&header, footer, file_bytes, search)));
-        let Closed { meta, next, digest, turn, .. } = *target.segment;
-        let bodies = target.segment.bodies.clone();
-        Ok((Closed { meta, next, digest, bodies, warm, turn: turn + 1, places }, moved))
+        Ok((Closed { warm, turn: target.segment.turn + 1, places, ..Closed::clone(&target.segment) }, moved))
     }
 
     /// Reads the new file from disk and compares the roots of its leaves and bodies with the seal.
@@ -293,20 +290,20 @@ impl AuditStore {
         file: &dyn File,
         footer: &WarmFooter,
         pace: &Pace<'_>,
-    ) -> Result<(), String> {
-        let told = |error: io::Error| error.to_string();
-        file.settle().await.map_err(told)?;
-        let header = file.read_at(0, WARM_HEADER_BYTES).await.map_err(told)?;
+    ) -> io::Result<()> {
+        file.settle().await?;
+        let header = file.read_at(0, WARM_HEADER_BYTES).await?;
         let mut check = WarmCheck::begin(&target.seal, footer, &header);
         let index = footer.frame_index(target.seal.meta.first_index);
         for (span, next) in index.spans() {
-            let frame = file.read_at(span.offset, span.length as usize).await.map_err(told)?;
+            let frame = file.read_at(span.offset, span.length as usize).await?;
             check.frame(&span, next, &frame, |_, _, _| {});
             pace.spend(frame.len()).await;
         }
-        let rest = file.len().await.map_err(told)?.saturating_sub(index.frames_end());
-        let behind = file.read_at(index.frames_end(), rest as usize).await.map_err(told)?;
-        let wrong = |fault: SegmentDefect| format!("the new file is not what was sealed: {}", fault.flaw);
+        let rest = file.len().await?.saturating_sub(index.frames_end());
+        let behind = file.read_at(index.frames_end(), rest as usize).await?;
+        let wrong =
+            |fault: SegmentDefect| io::Error::other(format!("the new file is not what was sealed: {}", fault.flaw));
         check.finish(&behind).map(drop).map_err(wrong)
     }
 
@@ -318,14 +315,12 @@ impl AuditStore {
             // The lock keeps readers from opening a file in between and using the other file's
             // positions.
             let _alone = self.files.write().await;
-            if !self.is_current(target) || self.retired.load(Ordering::SeqCst) {
+            if !self.inner.lock().is_current(&target.segment) || self.retired.load(Ordering::SeqCst) {
                 return Err(io::Error::other("the segment was rebuilt meanwhile"));
             }
             self.disk.rename(&format!("{path}.tmp"), &path).await?;
             let mut inner = self.inner.lock();
-            if let Some(segment) = inner.closed.iter_mut().find(|segment| segment.first() == first) {
-                *segment = Arc::new(closed);
-            }
+            inner.replace(closed);
             self.moves.lock().unfinished.insert(first);
         }
         nethical_env::pass(clock, "warm.renamed").await;
@@ -342,11 +337,8 @@ impl AuditStore {
         }
         let dir = dir_of(self.log);
         self.disk.sync_dir(&dir).await?;
-        let warm = {
-            let inner = self.inner.lock();
-            let segment = inner.closed_with(first).filter(|segment| segment.first() == first);
-            segment.and_then(|segment| segment.warm.map(|warm| (warm, segment.meta.file_name())))
-        };
+        let warm =
+            self.inner.lock().closed_at(first).and_then(|segment| Some((segment.warm?, segment.meta.file_name())));
         let Some((warm, hot)) = warm else { return Ok(()) };
         self.append_to_manifest(warm.encode(first)).await?;
         nethical_env::pass(clock, "warm.noted").await;
@@ -366,26 +358,21 @@ impl AuditStore {
         let bytes = file.read_at(0, file.len().await? as usize).await?;
         let footer = SegmentFooter::decode_end(&bytes).ok();
         let is_sealed = footer.is_some_and(|footer| footer.content_digest == target.seal.content_digest);
-        let scan = SegmentScan::new(&bytes).ok().filter(|_| is_sealed).map(|mut scan| {
-            scan.finish();
-            scan
-        });
+        let scan = scanned(&bytes).filter(|_| is_sealed);
         let Some(scan) = scan.filter(|scan| scan.body_roots().len() == target.seal.tile_hashes.len()) else {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "its bodies are not known before it is repaired"));
         };
         let seal = SegmentSeal { body_hashes: scan.body_roots().to_vec(), ..target.seal.clone() };
         self.append_to_manifest(seal.encode()).await?;
         let mut inner = self.inner.lock();
-        if let Some(segment) = inner.closed.iter_mut().find(|segment| Arc::ptr_eq(segment, &target.segment)) {
-            let Closed { meta, next, digest, warm, turn, .. } = **segment;
-            let (bodies, places) = (seal.body_hashes.into(), segment.places.clone());
-            *segment = Arc::new(Closed { meta, next, digest, bodies, warm, turn, places });
+        if inner.is_current(&target.segment) {
+            inner.replace(Closed { bodies: seal.body_hashes.into(), ..Closed::clone(&target.segment) });
         }
         Ok(())
     }
 
     fn warm_path(&self, target: &Target) -> String {
-        format!("{}/{}", dir_of(self.log), target.seal.meta.warm_file_name())
+        self.path(&target.seal.meta.warm_file_name())
     }
 
     /// Current state of the tiers.

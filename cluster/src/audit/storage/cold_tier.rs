@@ -470,7 +470,7 @@ impl Tier<'_> {
             return Ok(());
         }
         nethical_env::pass(self.clock(), "cold.checked").await;
-        self.replica.store.send_away(first, &places, &rule, &pace).await?;
+        self.replica.store.send_away(first, &places, &rule, &pace).await.map_err(|error| error.to_string())?;
         nethical_env::pass(self.clock(), "cold.dropped").await;
         sometimes!(true, "a replica dropped bodies that a cold file has");
         Ok(())

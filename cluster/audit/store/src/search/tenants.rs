@@ -9,11 +9,9 @@ impl AuditStore {
     /// # Errors
     /// Fails if the segment cannot be read.
     pub async fn tenants_in(&self, cache: &IndexCache, first: u64) -> io::Result<Option<Arc<[u64]>>> {
-        let segment = self.inner.lock().closed.iter().find(|segment| segment.first() == first).cloned();
-        let Some((segment, places)) = segment.and_then(|segment| Some((segment.clone(), segment.places.clone()?)))
-        else {
-            return Ok(None);
-        };
+        let segment = self.inner.lock().closed_at(first).cloned();
+        let Some(segment) = segment else { return Ok(None) };
+        let Some(places) = &segment.places else { return Ok(None) };
         if let Some(known) = places.search.tenants.get() {
             return Ok(known.clone());
         }

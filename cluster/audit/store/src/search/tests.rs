@@ -1,6 +1,7 @@
 //! Tests that a search finds the same entries as a full scan: in both directions, page by page, and
 //! with a damaged index.
 
+use bytes::Bytes;
 use proptest::prelude::*;
 
 use nethical_audit::leaf::{DecisionLeaf, LeafEvent, LeafV1};
@@ -9,6 +10,7 @@ use nethical_fakes::MemoryDisk;
 use nethical_protocol::ids::{GroupId, KeyedId, LogId};
 
 use super::*;
+use crate::dir_of;
 use crate::tail::Record;
 
 const LOG: LogId = LogId { group: GroupId(7), era: 1 };

@@ -28,10 +28,10 @@ use nethical_protocol::{probe, sometimes};
 
 use crate::drop_rule::Rule;
 use crate::host::{Host, Offer};
-use crate::open::{PART_ENDING, read_warm_footer};
+use crate::open::PART_ENDING;
 use crate::scrub::{Pace, check_file};
 use crate::search::Searchable;
-use crate::{AuditStore, Closed, Places, Sealed, create, dir_of, read_footer};
+use crate::{AuditStore, Closed, Places, Sealed, create, dir_of, read_footer, read_warm_footer};
 
 /// Bytes of a part, except the last one of a file.
 const PART_BYTES: u64 = 1024 * 1024;
@@ -84,7 +84,7 @@ impl AuditStore {
     pub async fn offer(&self, first: u64, size: u64) -> io::Result<Option<Offer>> {
         let is_damaged = self.inner.lock().damages.contains_key(&first);
         let Some(target) = self.target(first).filter(|_| !is_damaged) else { return Ok(None) };
-        let (Some(places), next) = (&target.places, target.seal.next_index()) else { return Ok(None) };
+        let (Some(places), next) = (&target.segment.places, target.seal.next_index()) else { return Ok(None) };
         let proof = if next <= size { self.prove_extension(next, size).await? } else { None };
         let file_bytes = places.file_bytes;
         Ok(proof.map(|proof| Offer { seal: target.seal.encode(), proof, file_bytes }))
@@ -137,9 +137,7 @@ impl AuditStore {
     /// trusted one.
     fn judge(&self, offer: &Offer, first: u64, (size, root): (u64, Hash)) -> Option<SegmentSeal> {
         let seal = SegmentSeal::decode_all(&offer.seal).pop()?;
-        let own = SegmentMeta::new(&self.cluster, self.log, first);
-        let is_next =
-            (seal.meta.log, seal.meta.first_index, seal.meta.cluster_hash) == (self.log, first, own.cluster_hash);
+        let is_next = seal.meta.is_same_segment(&SegmentMeta::new(&self.cluster, self.log, first));
         if !is_next || seal.next_index() > size || offer.file_bytes > FILE_BYTES_MAX {
             return None;
         }
@@ -160,7 +158,7 @@ impl AuditStore {
         let (first, digest) = (seal.meta.first_index, digest_of(seal));
         let name = format!("{first:020}-{}{PART_ENDING}", hex::encode(&digest[..8]));
         self.drop_parts(Some(&name)).await?;
-        let path = format!("{}/{name}", dir_of(self.log));
+        let path = self.path(&name);
         let file = self.disk.open(&path, true).await?;
         file.settle().await?;
         let from = file.len().await?;
@@ -199,13 +197,8 @@ impl AuditStore {
             return Ok(None);
         };
         let pace = Pace { clock, bytes_per_s: u64::MAX };
-        if check_file(file, seal, &places, &Rule::default(), &pace).await.1.is_err() {
-            return Ok(None);
-        }
-        let (meta, next, digest, bodies) =
-            (seal.meta, seal.next_index(), seal.content_digest, seal.body_hashes.as_slice().into());
-        let places = Some(Arc::new(places));
-        Ok(Some(Closed { meta, next, digest, bodies, warm: seal.warm, turn: 0, places }))
+        let (_, checked) = check_file(file, seal, &places, &Rule::default(), &pace).await;
+        Ok(checked.is_ok().then(|| Closed::new(seal, Some(places))))
     }
 
     /// Positions in a copied file, from its footer.
@@ -214,7 +207,7 @@ impl AuditStore {
         if seal.warm.is_none() {
             let Some((footer_at, footer)) = read_footer(&*self.disk, path).await? else { return Ok(None) };
             let search = Searchable::read(&*self.disk, path, footer.index).await?;
-            return Ok(Some(Places { footer_at, file_bytes, ..Places::hot(&footer, seal.meta.first_index, search) }));
+            return Ok(Some(Places { footer_at, ..Places::hot(&footer, seal.meta.first_index, file_bytes, search) }));
         }
         let header = WarmHeader::decode(&file.read_at(0, WARM_HEADER_BYTES).await?);
         let (Ok(header), Some(footer)) = (header, read_warm_footer(file).await?) else { return Ok(None) };
@@ -231,9 +224,9 @@ impl AuditStore {
         let (dir, next) = (dir_of(self.log), closed.next);
         {
             let _alone = self.files.write().await;
-            self.disk.rename(path, &format!("{dir}/{}", closed.file_name())).await?;
+            self.disk.rename(path, &self.path(&closed.file_name())).await?;
             if closed.warm.is_some() {
-                self.disk.remove(&format!("{dir}/{}", closed.meta.file_name())).await?;
+                self.disk.remove(&self.path(&closed.meta.file_name())).await?;
             }
         }
         self.disk.sync_dir(&dir).await?;
