@@ -1,15 +1,17 @@
 //! Publishes a replica's log: tiles, entry bundles, proofs, and the root of its durable leaves.
 //! Only reads.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 
 use nethical_audit::publish::{Resource, bundle};
 use nethical_audit::segment::footer::tile_offset;
-use nethical_audit::tree::{Hash, TILE_LEAVES, leaf_hash, root_of};
+use nethical_audit::tree::tiles::TileSource;
+use nethical_audit::tree::{Hash, TILE_LEAVES, TileTree, TreeError, leaf_hash, root_of};
 use nethical_env::File;
 
-use super::{AuditStore, Closed, Places, damaged, dir_of};
+use super::{AuditStore, Closed, Places, damaged};
 
 impl AuditStore {
     /// Bytes of a tile or bundle. `None` if the log is not that long, and for checkpoints, which
@@ -55,16 +57,7 @@ impl AuditStore {
     /// # Errors
     /// Fails if a segment cannot be read or is damaged.
     pub async fn root_at(&self, size: u64) -> io::Result<Option<Hash>> {
-        // The root of a prefix needs the leaf hashes of one tile only, unless that tile is the
-        // tree's own tail.
-        let tile = size / TILE_LEAVES;
-        let hashes = self.tile(tile).await?;
-        let inner = self.inner.lock();
-        if size > inner.tree.size() {
-            return Ok(None);
-        }
-        let source = |wanted: u64| if wanted == tile { hashes.clone() } else { None };
-        inner.tree.root_at(size, &source).map(Some).map_err(io::Error::other)
+        self.with_tiles(&[size], |tree, tiles| tree.root_at(size, tiles)).await
     }
 
     /// Inclusion proof of a leaf in the tree of the first `size` leaves, from the leaf up. `None`
@@ -73,15 +66,7 @@ impl AuditStore {
     /// # Errors
     /// Fails if a segment cannot be read or is damaged.
     pub async fn prove_at(&self, index: u64, size: u64) -> io::Result<Option<Vec<Hash>>> {
-        let (own, last) = (index / TILE_LEAVES, size / TILE_LEAVES);
-        let tiles = [(own, self.tile(own).await?), (last, self.tile(last).await?)];
-        let inner = self.inner.lock();
-        if index >= size || size > inner.tree.size() {
-            return Ok(None);
-        }
-        let source =
-            |wanted: u64| tiles.iter().find(|(tile, _)| *tile == wanted).and_then(|(_, hashes)| hashes.clone());
-        inner.tree.inclusion_proof(index, size, &source).map(Some).map_err(io::Error::other)
+        self.with_tiles(&[index, size], |tree, tiles| tree.inclusion_proof(index, size, tiles)).await
     }
 
     /// Consistency proof between the trees of the first `old` and the first `new` leaves (RFC 6962,
@@ -90,20 +75,27 @@ impl AuditStore {
     /// # Errors
     /// Fails if a segment cannot be read or is damaged.
     pub async fn prove_extension(&self, old: u64, new: u64) -> io::Result<Option<Vec<Hash>>> {
-        let (from, last) = (old / TILE_LEAVES, new / TILE_LEAVES);
-        let tiles = [(from, self.tile(from).await?), (last, self.tile(last).await?)];
-        let inner = self.inner.lock();
-        if old > new || new > inner.tree.size() {
-            return Ok(None);
-        }
-        let source =
-            |wanted: u64| tiles.iter().find(|(tile, _)| *tile == wanted).and_then(|(_, hashes)| hashes.clone());
-        inner.tree.consistency_proof(old, new, &source).map(Some).map_err(io::Error::other)
+        self.with_tiles(&[old, new], |tree, tiles| tree.consistency_proof(old, new, tiles)).await
     }
 
-    /// Leaf hashes of a complete tile. `None` if it is not complete.
-    pub(super) async fn tile(&self, tile: u64) -> io::Result<Option<Vec<Hash>>> {
-        self.leaf_hashes(tile, TILE_LEAVES as usize).await
+    /// Computes a root or a proof, which needs only the tiles of these leaves besides the tree in
+    /// memory. `None` if an index or size is outside the tree.
+    async fn with_tiles<T>(
+        &self,
+        leaves: &[u64],
+        compute: impl FnOnce(&TileTree, TileSource<'_>) -> Result<T, TreeError>,
+    ) -> io::Result<Option<T>> {
+        let mut tiles = BTreeMap::new();
+        for leaf in leaves {
+            let tile = leaf / TILE_LEAVES;
+            tiles.insert(tile, self.leaf_hashes(tile, TILE_LEAVES as usize).await?);
+        }
+        let source = |tile: u64| tiles.get(&tile).cloned().flatten();
+        let computed = compute(&self.inner.lock().tree, &source);
+        match computed {
+            Err(TreeError::OutOfRange { .. }) => Ok(None),
+            computed => computed.map(Some).map_err(io::Error::other),
+        }
     }
 
     /// First `width` leaf hashes of a tile. `None` if it has fewer. A tile never spans two
@@ -114,9 +106,9 @@ impl AuditStore {
         let held = self.files.read().await;
         let (segment, root) = {
             let inner = self.inner.lock();
-            if let Some(open) = inner.open.as_ref().filter(|open| open.writer.meta().first_index <= first) {
-                let at = (first - open.writer.meta().first_index) as usize;
-                return Ok(open.writer.leaf_hashes().get(at..at.saturating_add(width)).map(<[Hash]>::to_vec));
+            if let Some(writer) = inner.writer_of(first) {
+                let at = (first - writer.meta().first_index) as usize;
+                return Ok(writer.leaf_hashes().get(at..at.saturating_add(width)).map(<[Hash]>::to_vec));
             }
             let Some(segment) = inner.closed_with(first) else { return Ok(None) };
             let Some([root]) = inner.tree.level(1, tile, 1) else { return Ok(None) };
@@ -124,7 +116,7 @@ impl AuditStore {
         };
         let name = segment.file_name();
         let Some(places) = &segment.places else { return Err(damaged(&name, first)) };
-        let file = self.disk.open(&format!("{}/{name}", dir_of(self.log)), false).await?;
+        let file = self.disk.open(&self.path(&name), false).await?;
         drop(held);
         let mut hashes = match places.warm {
             None => stored_hashes(&*file, &segment, places, first).await?,

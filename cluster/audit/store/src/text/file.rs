@@ -114,24 +114,13 @@ impl Texts {
     }
 
     async fn take_in(&self, name: &str) -> io::Result<()> {
-        let (key, is_aside) = match name.strip_suffix(".tmp") {
-            Some(name) => (key_of(name), true),
-            None => (key_of(name), false),
-        };
-        let Some(key) = key else { return self.disk.remove(&format!("{DIR}/{name}")).await };
-        let path = format!("{DIR}/{name}");
-        let head = self.head(&path).await?;
-        match (head, is_aside) {
-            // The key is overwritten: the file was never renamed to its final name, or has been
-            // replaced.
-            (_, true) => self.destroy(&path).await,
-            (Some(head), false) => {
-                let bytes = self.disk.open(&path, false).await?.len().await?;
-                self.known.lock().insert(key, (head.covers, bytes));
-                Ok(())
-            }
-            (None, false) => self.destroy(&path).await,
-        }
+        let (path, whole) = (format!("{DIR}/{name}"), name.strip_suffix(".tmp").unwrap_or(name));
+        let Some(key) = key_of(whole) else { return self.disk.remove(&path).await };
+        // A file that was never renamed to its final name is destroyed like a damaged one.
+        let Some(head) = self.head(&path).await?.filter(|_| name == whole) else { return self.destroy(&path).await };
+        let bytes = self.disk.open(&path, false).await?.len().await?;
+        self.known.lock().insert(key, (head.covers, bytes));
+        Ok(())
     }
 
     /// Notes on a log's files.
