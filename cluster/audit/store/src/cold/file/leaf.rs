@@ -5,12 +5,12 @@
 
 use nethical_audit::leaf::codec::VERSION;
 
-use super::row::{Cell, Row};
+use super::row::Row;
 use super::schema::{Column, Kind};
 
 /// Part of a leaf.
 #[derive(Clone, Copy)]
-enum ColumnMapping {
+pub(super) enum ColumnMapping {
     /// A value of fixed size.
     Field(Column),
     /// A one-byte count and that number of fixed-size items. The column contains the items.
@@ -101,15 +101,18 @@ fn event(kind: u64) -> &'static [ColumnMapping] {
 
 /// Splits a leaf into columns. `None` if its layout differs.
 pub(super) fn split<'a>(leaf: &'a [u8], row: &mut Row<'a>) -> Option<()> {
-    let (&[version, kind], mut rest) = leaf.split_first_chunk()?;
+    let (&[version, kind], rest) = leaf.split_first_chunk()?;
     if version != VERSION {
         return None;
     }
     put_int(row, Column::LeafKind, &[kind])?;
-    for part in HEAD.iter().chain(event(u64::from(kind))) {
-        rest = take(*part, rest, row)?;
-    }
-    rest.is_empty().then_some(())
+    let rest = take_all(HEAD, rest, row)?;
+    take_all(event(u64::from(kind)), rest, row)?.is_empty().then_some(())
+}
+
+/// Puts the first bytes into these columns. Returns the remaining bytes.
+pub(super) fn take_all<'a>(parts: &[ColumnMapping], bytes: &'a [u8], row: &mut Row<'a>) -> Option<&'a [u8]> {
+    parts.iter().try_fold(bytes, |rest, part| take(*part, rest, row))
 }
 
 fn take<'a>(part: ColumnMapping, rest: &'a [u8], row: &mut Row<'a>) -> Option<&'a [u8]> {
@@ -125,7 +128,7 @@ fn take<'a>(part: ColumnMapping, rest: &'a [u8], row: &mut Row<'a>) -> Option<&'
     };
     let (value, rest) = rest.split_at_checked(length)?;
     match column.spec().kind {
-        Kind::Fixed(_) | Kind::Binary | Kind::Hashes => row.put(column, Some(Cell::Bytes(value.into()))),
+        Kind::Fixed(_) | Kind::Binary | Kind::Hashes => row.put_bytes(column, value),
         _ => put_int(row, column, value)?,
     }
     Some(rest)
@@ -148,10 +151,14 @@ pub(super) fn join(row: &Row<'_>) -> Option<Vec<u8>> {
     let kind = row.int(Column::LeafKind)?;
     let mut out = Vec::with_capacity(512);
     out.extend_from_slice(&[VERSION, u8::try_from(kind).ok()?]);
-    for part in HEAD.iter().chain(event(kind)) {
-        give(*part, row, &mut out)?;
-    }
+    give_all(HEAD, row, &mut out)?;
+    give_all(event(kind), row, &mut out)?;
     Some(out)
+}
+
+/// Reverses [`take_all`].
+pub(super) fn give_all(parts: &[ColumnMapping], row: &Row<'_>, out: &mut Vec<u8>) -> Option<()> {
+    parts.iter().try_for_each(|part| give(*part, row, out))
 }
 
 fn give(part: ColumnMapping, row: &Row<'_>, out: &mut Vec<u8>) -> Option<()> {

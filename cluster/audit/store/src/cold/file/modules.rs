@@ -64,14 +64,16 @@ impl Opener {
         while !rest.is_empty() {
             let kinds =
                 if is_dictionary { (DICTIONARY_PAGE_HEADER, DICTIONARY_PAGE) } else { (DATA_PAGE_HEADER, DATA_PAGE) };
-            let place =
-                PagePosition { group: group as i16, column: column as i16, page: (!is_dictionary).then_some(page) };
+            // A module's associated data names its type and position.
+            let place = |kind: u8| {
+                let numbers = [group as i16, column as i16].into_iter().chain((!is_dictionary).then_some(page));
+                [kind].into_iter().chain(numbers.flat_map(i16::to_le_bytes)).collect::<Vec<u8>>()
+            };
             let (header, after) = cut(rest)?;
-            let header =
-                self.open(header, &place.of(kinds.0)).ok_or_else(|| damaged("a page's header does not open"))?;
+            let header = self.open(header, &place(kinds.0)).ok_or_else(|| damaged("a page's header does not open"))?;
             let (sealed_page, after) = cut(after)?;
             check_header(&header, sealed_page.len() + LENGTH_BYTES)?;
-            let opened = self.open(sealed_page, &place.of(kinds.1)).ok_or_else(|| damaged("a page does not open"))?;
+            let opened = self.open(sealed_page, &place(kinds.1)).ok_or_else(|| damaged("a page does not open"))?;
             plain.extend_from_slice(&header);
             plain.extend_from_slice(&opened);
             // The header's size includes these bytes. `Pages` removes them again.
@@ -91,23 +93,6 @@ impl Opener {
         let length = self.key.open_in_place(nonce, Aad::from(associated), &mut bytes).ok()?.len();
         bytes.truncate(length);
         Some(bytes)
-    }
-}
-
-/// Position of a page's module.
-struct PagePosition {
-    group: i16,
-    column: i16,
-    page: Option<i16>,
-}
-
-impl PagePosition {
-    fn of(&self, kind: u8) -> Vec<u8> {
-        let mut out = vec![kind];
-        out.extend_from_slice(&self.group.to_le_bytes());
-        out.extend_from_slice(&self.column.to_le_bytes());
-        self.page.iter().for_each(|page| out.extend_from_slice(&page.to_le_bytes()));
-        out
     }
 }
 

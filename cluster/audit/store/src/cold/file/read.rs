@@ -20,7 +20,10 @@ impl Footer {
         let mut cells: Vec<Cells<'_>> = chunks.iter().map(Chunk::cells).collect();
         let mut out = Vec::with_capacity(rows);
         for leaf_index in first..first + rows as u64 {
-            let row = next_row(&mut cells)?;
+            let mut row = Row::default();
+            for (column, cells) in COLUMNS.into_iter().zip(&mut cells) {
+                row.put(column, cells.next_cell()?);
+            }
             if row.int(Column::LeafIndex) != Some(leaf_index) {
                 return Err(damaged("a leaf is not in its place"));
             }
@@ -38,14 +41,6 @@ impl Footer {
         let pages = self.opener.pages(sealed, group, column as usize, has_dictionary)?;
         Chunk::read(column, Box::new(pages.reader(metadata, rows).map_err(damaged)?), rows)
     }
-}
-
-fn next_row<'a>(cells: &mut [Cells<'a>]) -> Result<Row<'a>, ColdError> {
-    let mut row = Row::default();
-    for (column, cells) in COLUMNS.into_iter().zip(cells) {
-        row.put(column, cells.next_cell()?);
-    }
-    Ok(row)
 }
 
 /// Decodes a whole file in memory, one row group at a time. Calls `each` with every leaf's index

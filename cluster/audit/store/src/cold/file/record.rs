@@ -51,22 +51,16 @@ impl<'a> Row<'a> {
         let leaf = self.leaf().ok_or_else(|| damaged("a leaf lacks a column"))?;
         let body = match self.int(Column::BodyState) {
             Some(NONE) => Body::Stored(Vec::new()),
-            Some(STORED) => Body::Stored(self.stored()?),
-            Some(CLEAR) => {
-                let plaintext = || body::join(self).ok_or_else(|| damaged("a body lacks a column"));
-                Body::Clear { head: self.head()?, plaintext: plaintext()? }
+            Some(STORED) => {
+                let stored = self.bytes(Column::StoredBody).filter(|stored| !stored.is_empty());
+                Body::Stored(stored.ok_or_else(|| damaged("a stored body is not there"))?.to_vec())
             }
+            Some(CLEAR) => Body::Clear {
+                head: head::join(self).ok_or_else(|| damaged("a body's head lacks a column"))?,
+                plaintext: body::join(self).ok_or_else(|| damaged("a body lacks a column"))?,
+            },
             _ => return Err(damaged("a body is in no known state")),
         };
         Ok(Record { leaf, body })
-    }
-
-    fn stored(&self) -> Result<Vec<u8>, ColdError> {
-        let stored = self.bytes(Column::StoredBody).filter(|stored| !stored.is_empty());
-        stored.map(<[u8]>::to_vec).ok_or_else(|| damaged("a stored body is not there"))
-    }
-
-    fn head(&self) -> Result<Vec<u8>, ColdError> {
-        head::join(self).ok_or_else(|| damaged("a body's head lacks a column"))
     }
 }
