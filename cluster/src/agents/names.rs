@@ -23,7 +23,6 @@ use nethical_protocol::sometimes;
 
 use crate::agents::Agents;
 use crate::audit::reader::open_body::{self, Opened};
-use crate::audit::reader::subject_keys::of as sealed_in;
 use crate::decide::actor::seal;
 use crate::decide::observers::agent_names::{NameSighting, SealedName};
 use crate::decide::replica::PartitionReplica;
@@ -199,7 +198,7 @@ async fn named_in(
         let Some((slot, tenant, agent)) = leaf.event.agent() else { continue };
         let key = AgentKey { slot: Slot(slot), tenant, agent };
         let is_word = matches!(leaf.event, LeafEvent::ApprovalDecided(_));
-        if lacking.contains(&key) && !is_word && sealed_in(stored).is_some() {
+        if lacking.contains(&key) && !is_word && body::keys_needed(stored).is_some() {
             newest.insert(key, (leaf, stored));
         }
     }

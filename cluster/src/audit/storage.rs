@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use nethical_audit_store::AuditStore;
+use nethical_audit_store::host::Pair;
 use nethical_audit_store::scrub::Fsck;
 use nethical_env::Env;
 use nethical_protocol::api::*;
@@ -26,6 +28,12 @@ pub mod segment_ages;
 pub mod text_index;
 pub mod warm_tier;
 
+/// Why a step of maintenance failed. Only its text is used.
+pub type Failure = Box<dyn std::error::Error + Send + Sync>;
+
+/// Number of records that maintenance reads at once.
+const READ_LEAVES: u64 = 256;
+
 /// Moves, indexes and repairs closed audit segments.
 pub struct AuditStorage {
     pub world: Env,
@@ -39,6 +47,12 @@ pub struct AuditStorage {
     pub segment_writer: Arc<SegmentWriterHost>,
     /// Progress of the scrubber.
     pub fsck: Fsck,
+}
+
+/// Reads the next records from leaf `at` on, at least one, and none from `next` on.
+async fn read_batch(store: &AuditStore, at: u64, next: u64) -> Result<Vec<Pair>, Failure> {
+    let found = store.read(at, READ_LEAVES.min(next - at)).await?;
+    if found.is_empty() { Err(format!("leaf {at} is not here").into()) } else { Ok(found) }
 }
 
 /// Registers the handlers of its operations.

@@ -36,7 +36,7 @@ pub mod away;
 pub mod dropped;
 pub mod pack;
 
-pub use away::{away_of, commitment_to};
+pub use away::{away_of, commitment_to, keys_needed};
 pub use dropped::{Dropped, Reason, away, drop_body, dropped, has_no_hash, stored_hash};
 pub use pack::DICTIONARY;
 

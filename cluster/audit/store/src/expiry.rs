@@ -21,8 +21,7 @@ pub fn facts_of(leaf: &LeafV1, sealed_for: Option<SealedFor>) -> Option<BodyFact
 
 /// True if nobody may read the record's body any more, according to the group's applied state.
 pub fn is_expired(ledger: &Ledger, leaf: &LeafV1, stored: &[u8]) -> bool {
-    let of = body::sealed_for(stored).or_else(|| body::away_of(stored)?.sealed_for());
-    facts_of(leaf, of).is_some_and(|body| ledger.retention().is_expired(&body, ledger.now_ns()))
+    facts_of(leaf, body::keys_needed(stored)).is_some_and(|body| ledger.retention().is_expired(&body, ledger.now_ns()))
 }
 
 const _: () = assert!(RiskTier::High as u8 == retention::TIER_HIGH);

@@ -19,7 +19,7 @@ use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::{always, sometimes};
 
 use crate::audit::reader::messages::{OpenBodiesRequestV1, OpenBodiesResponseV1, OpenedBodyV1};
-use crate::audit::reader::subject_keys::{has_keys, keys_for, of};
+use crate::audit::reader::subject_keys::{has_keys, keys_for};
 use crate::audit::reader::{AuditReader, cold_body};
 use crate::decide::replica::PartitionReplica;
 use crate::replicas::leaders::confirmed_lead;
@@ -77,7 +77,7 @@ impl Opened {
 /// Returns one result for each.
 pub async fn open(reader: &Arc<AuditReader>, group: GroupId, records: &[(u64, &[u8])]) -> Vec<Opened> {
     let mut opened: Vec<Opened> = records.iter().map(|(_, stored)| without_body(stored)).collect();
-    let sealed: Vec<usize> = (0..records.len()).filter(|at| of(records[*at].1).is_some()).collect();
+    let sealed: Vec<usize> = (0..records.len()).filter(|at| body::keys_needed(records[*at].1).is_some()).collect();
     let mut left = sealed.as_slice();
     while let Some(asked) = left.get(..left.len().min(ASKED_MAX)).filter(|asked| !asked.is_empty()) {
         let indexes: Vec<u64> = asked.iter().map(|at| records[*at].0).collect();
@@ -158,7 +158,7 @@ async fn read(reader: &AuditReader, group: u32, index: u64) -> Result<(LeafV1, V
 /// True if a body has expired by this node's clock but not by log time. Either log time has stood
 /// still, or the clock is wrong.
 fn is_due(reader: &AuditReader, replica: &PartitionReplica, leaf: &LeafV1, stored: &[u8]) -> bool {
-    let Some(body) = expiry::facts_of(leaf, of(stored)) else { return false };
+    let Some(body) = expiry::facts_of(leaf, body::keys_needed(stored)) else { return false };
     let machine = replica.machine.lock();
     let is_past = |now_ns: u64| machine.ledger.retention().is_expired(&body, now_ns);
     !is_past(machine.ledger.now_ns()) && is_past(reader.world.clock.wall_ns())
@@ -173,7 +173,7 @@ async fn opened(reader: &AuditReader, replica: &PartitionReplica, leaf: &LeafV1,
         Some(body::Reason::Expired) => return OpenedBodyV1::Expired,
         Some(body::Reason::Away) | None => {}
     }
-    let Some(sealed_for) = of(stored).filter(|_| leaf.event.agent().is_some()) else {
+    let Some(sealed_for) = body::keys_needed(stored).filter(|_| leaf.event.agent().is_some()) else {
         return unavailable("the leaf names no agent under whose key a body could be sealed".to_owned());
     };
     let keys = match keys_for(reader, replica, leaf, sealed_for) {

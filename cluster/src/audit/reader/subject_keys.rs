@@ -1,6 +1,6 @@
 //! Finds the keys of a stored body: the agent's, and the person's if it names one.
 
-use nethical_audit::body::{self, SealedFor};
+use nethical_audit::body::SealedFor;
 use nethical_audit::keys::BodyKeys;
 use nethical_audit::leaf::LeafV1;
 use nethical_governance::subject::{SubjectId, WrappedSecret};
@@ -10,11 +10,6 @@ use nethical_protocol::ids::KeyedId;
 use crate::audit::reader::AuditReader;
 use crate::decide::actor::seal;
 use crate::decide::replica::PartitionReplica;
-
-/// Subjects whose keys a body needs, if the body still exists in a segment or in the cold tier.
-pub(crate) fn of(stored: &[u8]) -> Option<SealedFor> {
-    body::sealed_for(stored).or_else(|| body::away_of(stored)?.sealed_for())
-}
 
 /// Encrypted secrets that give the keys of a body's agent and person. `None` if one of them was
 /// erased, or if their tenant has ended.

@@ -19,7 +19,7 @@ use roaring::RoaringBitmap;
 use sha2::{Digest, Sha256};
 
 use nethical_audit::body::dropped::split;
-use nethical_audit::body::{away_of, commitment_to, sealed_for};
+use nethical_audit::body::{commitment_to, keys_needed, sealed_for};
 use nethical_audit::keys::subject::wrap_subject;
 use nethical_audit::leaf::LeafV1;
 use nethical_audit_store::Aged;
@@ -36,8 +36,8 @@ use nethical_protocol::{probe, sometimes};
 
 use crate::audit::reader::cold_body::{file_with, object_name};
 use crate::audit::reader::subject_keys::keys_for;
-use crate::audit::storage::AuditStorage;
 use crate::audit::storage::warm_tier::Ages;
+use crate::audit::storage::{AuditStorage, Failure, READ_LEAVES, read_batch};
 use crate::decide::actor::seal;
 use crate::decide::actor::term::LeaderState;
 use crate::decide::replica::PartitionReplica;
@@ -49,7 +49,7 @@ mod repair;
 mod sweep;
 
 pub use nethical_audit_store::cold::state::ColdState;
-pub use repair::{Flaw, flaws, inspect};
+pub use repair::{flaws, inspect};
 pub use sweep::examine;
 
 /// Number of files stored since the start.
@@ -63,8 +63,6 @@ const SWEEP_LOOKS: u32 = 6 * 60;
 const BYTES_PER_S: u64 = 8 * 1024 * 1024;
 /// Time limit for the group to record a file.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// Number of records read at once.
-const READ_LEAVES: u64 = 256;
 
 /// A replica with its object store.
 #[derive(Clone, Copy)]
@@ -124,15 +122,13 @@ fn every() -> Duration {
 /// files' keys again.
 pub async fn clear(storage: &AuditStorage, replica: &PartitionReplica, lead: &LeaderState) -> bool {
     let erased_in = |file: &ColdFile| replica.machine.lock().ledger.subjects().erased_since(file).next().is_some();
-    let files: Vec<ColdFile> = replica.machine.lock().ledger.subjects().cold_files().copied().collect();
-    let due: Vec<ColdFile> = files.into_iter().filter(erased_in).collect();
+    let due: Vec<ColdFile> = files_of(replica).into_iter().filter(erased_in).collect();
     if due.is_empty() || probe::planted("cold-file-kept") {
         return true;
     }
-    let Some(objects) = storage.world.objects.clone() else { return false };
+    let Ok(tier) = Tier::of(storage, replica) else { return false };
     let _alone = replica.cold.alone.lock().await;
-    let tier = Tier { storage, replica, objects: &*objects };
-    let (rule, mut is_clear) = (storage.replicas.drop_rule(&replica.store), true);
+    let (rule, mut is_clear) = (tier.rule(), true);
     for file in due {
         let came = tier.renew_where_due(lead, &rule, &file).await;
         is_clear &= came.is_ok();
@@ -150,16 +146,25 @@ pub fn holds_erased(replica: &PartitionReplica) -> bool {
     subjects.needs_turn() && subjects.cold_files().any(|file| subjects.erased_since(file).next().is_some())
 }
 
-/// All records of a file, for callers that may read them.
-///
-/// # Errors
-/// Returns a message if the store does not answer, or if the file is lost or was changed.
-pub async fn whole(storage: &AuditStorage, replica: &PartitionReplica, first: u64) -> Result<Vec<Record>, String> {
-    let objects = storage.world.objects.clone().ok_or("this node has no object store (audit.cold_url)")?;
-    Tier { storage, replica, objects: &*objects }.fetch(first).await.map(|(_, records)| records)
+/// Files that the log names, according to the state applied here.
+fn files_of(replica: &PartitionReplica) -> Vec<ColdFile> {
+    replica.machine.lock().ledger.subjects().cold_files().copied().collect()
 }
 
-impl Tier<'_> {
+impl<'a> Tier<'a> {
+    pub(super) fn of(storage: &'a AuditStorage, replica: &'a PartitionReplica) -> Result<Self, &'static str> {
+        let objects = storage.world.objects.as_deref().ok_or("this node has no object store (audit.cold_url)")?;
+        Ok(Self { storage, replica, objects })
+    }
+
+    fn rule(&self) -> Rule {
+        self.storage.replicas.drop_rule(&self.replica.store)
+    }
+
+    fn control_rev(&self) -> ControlRevision {
+        self.replica.machine.lock().ledger.control_revision()
+    }
+
     fn clock(&self) -> &dyn Clock {
         &*self.storage.world.clock
     }
@@ -172,13 +177,14 @@ impl Tier<'_> {
         object_name(&self.storage.options.cluster, self.replica.store.log(), first, object)
     }
 
-    fn note(&self, tried: Try, came: &Result<(), String>) {
-        self.replica.cold.note(self.replica.store.log(), tried, came, self.clock().now(), every());
+    fn note(&self, tried: Try, came: &Result<(), Failure>) {
+        let came = came.as_ref().copied().map_err(ToString::to_string);
+        self.replica.cold.note(self.replica.store.log(), tried, &came, self.clock().now(), every());
     }
 
     /// Records the result of work that only the leader does. Returns false if this replica is no
     /// longer the leader; that explains a failure.
-    fn note_led(&self, lead: &LeaderState, first: u64, came: &Result<(), String>) -> bool {
+    fn note_led(&self, lead: &LeaderState, first: u64, came: &Result<(), Failure>) -> bool {
         if lead.has_ended() {
             self.replica.cold.forget_led();
             return false;
@@ -192,10 +198,16 @@ impl Tier<'_> {
         self.replica.cold.rests(first, self.clock().now())
     }
 
+    /// True also if the last check found no bodies to move in this segment, and the drop rule has
+    /// not changed since.
+    fn rests_or_idles(&self, first: u64) -> bool {
+        self.replica.cold.is_idle(first, self.rule().stamp()) || self.rests(first)
+    }
+
     /// Stores segments that are old enough and not in any file yet.
     async fn store_due(&self, lead: &LeaderState) {
         for Aged { first, next, .. } in self.old().await {
-            if file_with(self.replica, first).is_some() || self.is_idle(first) || self.rests(first) {
+            if file_with(self.replica, first).is_some() || self.rests_or_idles(first) {
                 continue;
             }
             let came = self.store(lead, first, next).await;
@@ -223,34 +235,24 @@ impl Tier<'_> {
         ages.due(storage, store, now_ns, store.warm_before(before_ns)).await
     }
 
-    async fn store(&self, lead: &LeaderState, first: u64, next: u64) -> Result<(), String> {
-        let control_rev = self.replica.machine.lock().ledger.control_revision();
+    async fn store(&self, lead: &LeaderState, first: u64, next: u64) -> Result<(), Failure> {
+        let control_rev = self.control_rev();
         self.reach().await?;
         let records = self.own_records(first, next).await?;
         // A file without bodies would save nothing.
         if records.iter().all(|record| matches!(record.body, Body::Stored(_))) {
-            self.note_idle(first);
+            self.replica.cold.note_idle(first, self.rule().stamp());
             return Ok(());
         }
         self.put(lead, first, records, control_rev, None).await
     }
 
     /// Checks that the store answers, before preparing a file that could not be stored.
-    async fn reach(&self) -> Result<(), String> {
+    async fn reach(&self) -> Result<(), Failure> {
         match self.objects.get(&self.name(u64::MAX, &[0; 32]), 0..1).await {
             Ok(_) | Err(nethical_env::ObjectError::Missing) => Ok(()),
-            Err(error) => Err(error.to_string()),
+            Err(error) => Err(error.into()),
         }
-    }
-
-    /// True if the last check found no bodies to move in this segment, and the drop rule has not
-    /// changed since.
-    fn is_idle(&self, first: u64) -> bool {
-        self.replica.cold.is_idle(first, self.storage.replicas.drop_rule(&self.replica.store).stamp())
-    }
-
-    fn note_idle(&self, first: u64) {
-        self.replica.cold.note_idle(first, self.storage.replicas.drop_rule(&self.replica.store).stamp());
     }
 
     /// Stores a file, reads it back and records it in the group's log.
@@ -261,28 +263,27 @@ impl Tier<'_> {
         records: Vec<Record>,
         control_rev: ControlRevision,
         replaces: Option<[u8; 32]>,
-    ) -> Result<(), String> {
+    ) -> Result<(), Failure> {
         let (leaves, mut key) = (records.len() as u32, [0; 32]);
         self.storage.world.scope.fill(&mut key);
         let bodies = records.iter().filter(|record| matches!(record.body, Body::Clear { .. })).count() as u32;
         let encoded = heavy(&*self.storage.world.heavy, move || file::encode(first, &records, &key)).await;
-        let bytes = Bytes::from(encoded.ok_or("packing it did not end")?.map_err(|error| error.to_string())?);
+        let bytes = Bytes::from(encoded.ok_or("packing it did not end")??);
         let object: [u8; 32] = Sha256::digest(&bytes).into();
         let name = self.name(first, &object);
         nethical_env::pass(self.clock(), "cold.encoded").await;
-        let told = |error: nethical_env::ObjectError| error.to_string();
-        self.objects.put(&name, bytes.clone()).await.map_err(told)?;
+        self.objects.put(&name, bytes.clone()).await?;
         nethical_env::pass(self.clock(), "cold.put").await;
         let length = bytes.len() as u64;
-        let read = self.objects.get(&name, 0..length + 1).await.map_err(told)?;
+        let read = self.objects.get(&name, 0..length + 1).await?;
         if read != bytes {
-            return Err("the object store gave back other bytes than it was given".to_owned());
+            return Err("the object store gave back other bytes than it was given".into());
         }
         // A tenant may have extended its storage period meanwhile. The new period counts after the
         // group has applied it, which is after all earlier proposals of this leader.
         if replaces.is_none() && !self.old().await.iter().any(|segment| segment.first == first) {
             let _ = self.objects.remove(&name).await;
-            return Err("a tenant wants its bodies to stay now".to_owned());
+            return Err("a tenant wants its bodies to stay now".into());
         }
         let key = self.wrap(&key)?;
         let put = ColdPutV1 { first, leaves, object, bytes: length, bodies, key, control_rev, replaces };
@@ -292,7 +293,7 @@ impl Tier<'_> {
             // No log names this object. If removing it fails, the garbage collection removes it
             // later.
             let _ = self.objects.remove(&name).await;
-            return Err("what is erased, or the key-encryption key, changed meanwhile".to_owned());
+            return Err("what is erased, or the key-encryption key, changed meanwhile".into());
         }
         nethical_env::pass(self.clock(), "cold.noted").await;
         self.replica.cold.note_flaw(first, Ok(()));
@@ -306,7 +307,7 @@ impl Tier<'_> {
         Ok(())
     }
 
-    fn wrap(&self, key: &[u8; 32]) -> Result<WrappedV1, String> {
+    fn wrap(&self, key: &[u8; 32]) -> Result<WrappedV1, Failure> {
         let ring =
             self.replica.machine.lock().ledger.subjects().ring().ok_or("the partition has no key-encryption key")?;
         let ring_key = self.storage.keys.ring_keys.get(self.replica.group.id(), ring);
@@ -318,9 +319,8 @@ impl Tier<'_> {
 
     /// Replaces files with bodies that nobody may read any more.
     async fn renew_due(&self, lead: &LeaderState) {
-        let rule = self.storage.replicas.drop_rule(&self.replica.store);
-        let files: Vec<ColdFile> = self.replica.machine.lock().ledger.subjects().cold_files().copied().collect();
-        for file in files {
+        let rule = self.rule();
+        for file in files_of(self.replica) {
             if self.replica.cold.is_swept(file.first, rule.stamp()) || self.rests(file.first) {
                 continue;
             }
@@ -336,56 +336,39 @@ impl Tier<'_> {
 
     /// Replaces a file if it has more bodies than may be read now. When it was written, all its
     /// bodies were readable.
-    async fn renew_where_due(&self, lead: &LeaderState, rule: &Rule, file: &ColdFile) -> Result<(), String> {
-        match self.readable(rule, file).await? < file.bodies && !probe::planted("cold-file-kept") {
+    async fn renew_where_due(&self, lead: &LeaderState, rule: &Rule, file: &ColdFile) -> Result<(), Failure> {
+        match self.has_unreadable(rule, file).await? && !probe::planted("cold-file-kept") {
             true => self.renew(lead, file).await,
             false => Ok(()),
         }
     }
 
     /// True if a file contains bodies that nobody may read any more.
-    pub(super) async fn has_to_go(
-        storage: &AuditStorage,
-        replica: &PartitionReplica,
-        file: &ColdFile,
-    ) -> Result<bool, String> {
-        let objects = storage.world.objects.clone().ok_or("this node has no object store (audit.cold_url)")?;
-        let tier = Tier { storage, replica, objects: &*objects };
-        Ok(tier.readable(&storage.replicas.drop_rule(&replica.store), file).await? < file.bodies)
-    }
-
-    /// Number of bodies of this file that may be read now.
-    async fn readable(&self, rule: &Rule, file: &ColdFile) -> Result<u32, String> {
+    async fn has_unreadable(&self, rule: &Rule, file: &ColdFile) -> Result<bool, Failure> {
         let (pace, mut at, mut readable) = (self.pace(), file.first, 0);
         while at < file.next() {
-            let found = self.replica.store.read(at, READ_LEAVES.min(file.next() - at)).await;
-            let found = found.map_err(|error| error.to_string())?;
-            if found.is_empty() {
-                return Err(format!("leaf {at} is not here"));
-            }
+            let found = read_batch(&self.replica.store, at, file.next()).await?;
             for (leaf, stored) in &found {
-                let of = sealed_for(stored).or_else(|| away_of(stored)?.sealed_for());
-                let Some(of) = of else { continue };
-                let leaf = LeafV1::decode(leaf).map_err(|error| error.to_string())?;
-                readable += u32::from(self.may_read(rule, &leaf, of));
+                let Some(of) = keys_needed(stored) else { continue };
+                readable += u32::from(self.may_read(rule, &LeafV1::decode(leaf)?, of));
             }
             at += found.len() as u64;
             pace.spend((READ_LEAVES * 128) as usize).await;
         }
-        Ok(readable)
+        Ok(readable < file.bodies)
     }
 
     /// Replaces a file by one without the bodies that nobody may read any more.
-    async fn renew(&self, lead: &LeaderState, file: &ColdFile) -> Result<(), String> {
-        let control_rev = self.replica.machine.lock().ledger.control_revision();
+    async fn renew(&self, lead: &LeaderState, file: &ColdFile) -> Result<(), Failure> {
+        let control_rev = self.control_rev();
         let (held, mut records) = self.fetch(file.first).await?;
         if held.object != file.object {
-            return Err("the file was rebuilt meanwhile".to_owned());
+            return Err("the file was rebuilt meanwhile".into());
         }
-        let rule = self.storage.replicas.drop_rule(&self.replica.store);
+        let rule = self.rule();
         for record in &mut records {
             let Body::Clear { head, .. } = &record.body else { continue };
-            let leaf = LeafV1::decode(&record.leaf).map_err(|error| error.to_string())?;
+            let leaf = LeafV1::decode(&record.leaf)?;
             let of = sealed_for(head).ok_or("a body in the file names no keys")?;
             if !self.may_read(&rule, &leaf, of) {
                 record.body = Body::Stored(Vec::new());
@@ -395,45 +378,39 @@ impl Tier<'_> {
     }
 
     /// Reads a whole file that the log names.
-    async fn fetch(&self, first: u64) -> Result<(ColdFile, Vec<Record>), String> {
+    pub(super) async fn fetch(&self, first: u64) -> Result<(ColdFile, Vec<Record>), Failure> {
         let (file, wrapped) = file_with(self.replica, first).ok_or("the log names no such file")?;
         let key =
             seal::open(&self.storage.keys, self.replica.group.id(), &wrapped).map_err(|problem| problem.detail)?;
         let name = self.name(file.first, &file.object);
         let bytes = self.objects.get(&name, 0..file.bytes + 1).await.map_err(|error| format!("{name}: {error}"))?;
-        let work = move || -> Result<Vec<Record>, String> {
+        let work = move || -> Result<Vec<Record>, Failure> {
             if <[u8; 32]>::from(Sha256::digest(&bytes)) != file.object {
-                return Err("the object is not what was stored".to_owned());
+                return Err("the object is not what was stored".into());
             }
             let mut records = Vec::with_capacity(file.leaves as usize);
-            file::decode(&bytes, &key, |_, record| records.push(record)).map_err(|error| error.to_string())?;
+            file::decode(&bytes, &key, |_, record| records.push(record))?;
             let is_whole = records.len() == file.leaves as usize;
-            is_whole.then_some(records).ok_or_else(|| "the object has other leaves than the log says".to_owned())
+            if is_whole { Ok(records) } else { Err("the object has other leaves than the log says".into()) }
         };
         let records = heavy(&*self.storage.world.heavy, work).await.ok_or("reading it did not end")?;
-        records.map(|records| (file, records)).map_err(|why| format!("{name}: {why}"))
+        Ok((file, records.map_err(|why| format!("{name}: {why}"))?))
     }
 
     /// Drops bodies from this node's segments after finding them in a file and checking each
     /// against its leaf.
     async fn drop_stored(&self) {
-        let files: BTreeMap<u64, u64> = {
-            let machine = self.replica.machine.lock();
-            machine.ledger.subjects().cold_files().map(|file| (file.first, file.next())).collect()
-        };
-        if files.is_empty() {
-            return;
-        }
+        let files: BTreeMap<u64, u64> = files_of(self.replica).iter().map(|file| (file.first, file.next())).collect();
         for (first, next) in self.replica.store.warm_among(|first, next| files.get(&first) == Some(&next)) {
-            if self.is_idle(first) || self.rests(first) {
+            if self.rests_or_idles(first) {
                 continue;
             }
             let mut came = self.drop_own(first, next).await;
             if let (Err(why), Some(lead), Some((file, _))) =
                 (&came, self.replica.lead(), file_with(self.replica, first))
             {
-                tracing::warn!(partition = %self.replica.store.log().group, first, why, "a cold file is not what it has to be");
-                if self.try_repair(&lead, &file).await == Ok(true) {
+                tracing::warn!(partition = %self.replica.store.log().group, first, why = why.to_string(), "a cold file is not what it has to be");
+                if matches!(self.try_repair(&lead, &file).await, Ok(true)) {
                     came = Ok(());
                 }
             }
@@ -444,21 +421,16 @@ impl Tier<'_> {
         }
     }
 
-    async fn drop_own(&self, first: u64, next: u64) -> Result<(), String> {
+    async fn drop_own(&self, first: u64, next: u64) -> Result<(), Failure> {
         let (_, records) = self.fetch(first).await?;
         let (pace, mut places, mut at) = (self.pace(), RoaringBitmap::new(), first);
-        let rule = self.storage.replicas.drop_rule(&self.replica.store);
+        let rule = self.rule();
         while at < next {
-            let own =
-                self.replica.store.read(at, READ_LEAVES.min(next - at)).await.map_err(|error| error.to_string())?;
-            if own.is_empty() {
-                return Err(format!("leaf {at} is not here"));
-            }
-            for (leaf, stored) in &own {
+            for (leaf, stored) in read_batch(&self.replica.store, at, next).await? {
                 let place = (at - first) as u32;
-                let record = records.get(place as usize).filter(|record| record.leaf == *leaf);
+                let record = records.get(place as usize).filter(|record| record.leaf == leaf);
                 let record = record.ok_or_else(|| format!("the file has another leaf {at}"))?;
-                if self.is_there(&rule, record, stored)? {
+                if self.is_there(&rule, record, &stored)? {
                     places.insert(place);
                 }
                 at += 1;
@@ -466,20 +438,20 @@ impl Tier<'_> {
             pace.spend((READ_LEAVES * 1_024) as usize).await;
         }
         if places.is_empty() {
-            self.note_idle(first);
+            self.replica.cold.note_idle(first, self.rule().stamp());
             return Ok(());
         }
         nethical_env::pass(self.clock(), "cold.checked").await;
-        self.replica.store.send_away(first, &places, &rule, &pace).await.map_err(|error| error.to_string())?;
+        self.replica.store.send_away(first, &places, &rule, &pace).await?;
         nethical_env::pass(self.clock(), "cold.dropped").await;
         sometimes!(true, "a replica dropped bodies that a cold file has");
         Ok(())
     }
 
     /// True if the file has the body stored here. Fails if the file should have it but does not.
-    fn is_there(&self, rule: &Rule, record: &Record, stored: &[u8]) -> Result<bool, String> {
+    fn is_there(&self, rule: &Rule, record: &Record, stored: &[u8]) -> Result<bool, Failure> {
         let Some(of) = sealed_for(stored) else { return Ok(false) };
-        let leaf = LeafV1::decode(&record.leaf).map_err(|error| error.to_string())?;
+        let leaf = LeafV1::decode(&record.leaf)?;
         let index = leaf.leaf_index;
         let keys = keys_for(&self.storage.reader, self.replica, &leaf, of).map_err(|problem| problem.detail)?;
         let Some(keys) = keys.filter(|_| rule.may_drop(&leaf, Some(of)).is_none()) else {
@@ -487,11 +459,11 @@ impl Tier<'_> {
             return Ok(false);
         };
         let Body::Clear { head, plaintext } = &record.body else {
-            return Err(format!("the file lacks the body of leaf {index}"));
+            return Err(format!("the file lacks the body of leaf {index}").into());
         };
         let commitment = commitment_to(&keys, head, plaintext).map_err(|error| format!("leaf {index}: {error}"))?;
         if head != split(stored).0 || commitment != leaf.body_commitment {
-            return Err(format!("the file has another body of leaf {index}"));
+            return Err(format!("the file has another body of leaf {index}").into());
         }
         Ok(true)
     }

@@ -21,7 +21,7 @@ use nethical_protocol::{buggify, probe};
 
 use crate::audit::reader::messages::{LeavesV1, RecordsRequestV1};
 use crate::audit::storage::AuditStorage;
-use crate::audit::storage::cold_tier::{self, Flaw};
+use crate::audit::storage::cold_tier;
 use crate::audit::storage::messages::FsckRequestV1;
 
 /// Time in milliseconds from the start of one pass to the start of the next.
@@ -147,7 +147,7 @@ pub fn report(storage: &AuditStorage) -> FsckNode {
         }));
     }
     for replica in storage.replicas.partitions() {
-        damage.extend(cold_tier::flaws(storage, &replica).into_iter().map(of_object));
+        damage.extend(cold_tier::flaws(storage, &replica));
     }
     let shown = page_len::<FsckDamage>(&damage, MESSAGE_PAGE_BYTES_MAX).min(DAMAGE_MAX);
     let more = (damage.len() - shown) as u64;
@@ -156,11 +156,6 @@ pub fn report(storage: &AuditStorage) -> FsckNode {
     let read = if begun == done { segments } else { fsck.read.load(Ordering::SeqCst).min(segments) };
     let (wanted, repaired) = (fsck.wanted.load(Ordering::SeqCst), fsck.repaired.load(Ordering::SeqCst));
     FsckNode { node: storage.options.node.0, begun, done, wanted, segments, read, repaired, damage, more, gaps }
-}
-
-fn of_object(flaw: Flaw) -> FsckDamage {
-    let Flaw { log, object, first, last, why, tried } = flaw;
-    FsckDamage { group: log.group.0, era: log.era, segment: object, first, last, why, tried }
 }
 
 /// State of all nodes' segments. With `begin`, starts a new pass on every node.

@@ -12,15 +12,15 @@ use std::time::Duration;
 
 use roaring::RoaringBitmap;
 
-use nethical_audit::body::{self, SealedFor, away_of, sealed_for};
+use nethical_audit::body::{self, SealedFor, away_of, keys_needed};
 use nethical_audit::leaf::LeafV1;
 use nethical_audit::reader::Reader;
 use nethical_audit_store::body::BodyV1;
-use nethical_audit_store::cold::file::Body;
+use nethical_audit_store::cold::file::{Body, Record};
 use nethical_audit_store::drop_rule::Rule;
 use nethical_audit_store::scrub::Pace;
-use nethical_audit_store::text::file::{Covers, FileKey, TextState};
-use nethical_audit_store::text::index::{Builder, Doc, IndexError, TextIndex};
+use nethical_audit_store::text::file::{Covers, FileKey, TextState, Texts};
+use nethical_audit_store::text::index::{Builder, Doc, TextIndex};
 use nethical_audit_store::text::words::words_in;
 use nethical_env::heavy;
 use nethical_governance::subject::SubjectId;
@@ -28,7 +28,8 @@ use nethical_protocol::ids::KeyedId;
 use nethical_protocol::{probe, sometimes};
 
 use crate::audit::reader::subject_keys::keys_for;
-use crate::audit::storage::{AuditStorage, cold_tier};
+use crate::audit::storage::cold_tier::Tier;
+use crate::audit::storage::{AuditStorage, Failure, READ_LEAVES, read_batch};
 use crate::decide::replica::PartitionReplica;
 
 /// Number of bodies indexed since the start.
@@ -46,8 +47,6 @@ const REST_LOOKS: u32 = 10;
 const BYTES_PER_S: u64 = 8 * 1024 * 1024;
 /// Interval between checks for erased words.
 const CLEAN_EVERY: Duration = Duration::from_millis(500);
-/// Number of records read at once.
-const READ_LEAVES: u64 = 256;
 
 /// A body to be indexed: its place, its leaf, the keys that it needs and its plaintext.
 type Opened = (u32, LeafV1, SealedFor, Vec<u8>);
@@ -55,6 +54,7 @@ type Opened = (u32, LeafV1, SealedFor, Vec<u8>);
 struct Tend<'a> {
     storage: &'a AuditStorage,
     replica: &'a PartitionReplica,
+    texts: &'a Texts,
     state: Arc<TextState>,
 }
 
@@ -73,7 +73,7 @@ pub async fn pump(storage: Arc<AuditStorage>) {
             }
             if let Err(why) = Tend::of(&storage, &replica).look().await {
                 metrics::counter!(FAILED_TOTAL).increment(1);
-                tracing::warn!(partition = %replica.group.id(), why, "a text index could not be made; it is tried again");
+                tracing::warn!(partition = %replica.group.id(), %why, "a text index could not be made; it is tried again");
                 *left = REST_LOOKS;
             }
         }
@@ -94,7 +94,7 @@ pub async fn pump(storage: Arc<AuditStorage>) {
 pub async fn keep_clean(storage: Arc<AuditStorage>, replica: Arc<PartitionReplica>) {
     while !replica.has_retired() {
         if let Err(why) = purge(&storage, &replica).await {
-            tracing::warn!(partition = %replica.group.id(), why, "erased words are still in text indexes; it is tried again");
+            tracing::warn!(partition = %replica.group.id(), %why, "erased words are still in text indexes; it is tried again");
         }
         storage.world.clock.sleep(CLEAN_EVERY).await;
     }
@@ -105,7 +105,7 @@ pub async fn keep_clean(storage: Arc<AuditStorage>, replica: Arc<PartitionReplic
 ///
 /// # Errors
 /// Fails if the disk fails. Some files may then still contain such words.
-async fn purge(storage: &AuditStorage, replica: &PartitionReplica) -> Result<(), String> {
+async fn purge(storage: &AuditStorage, replica: &PartitionReplica) -> Result<(), Failure> {
     if is_clean(storage, replica) {
         return Ok(());
     }
@@ -113,8 +113,8 @@ async fn purge(storage: &AuditStorage, replica: &PartitionReplica) -> Result<(),
     let _alone = tend.state.alone.lock().await;
     let erased = replica.machine.lock().ledger.erasure_state().erased_rev;
     let log = replica.store.log();
-    storage.reader.texts.discard_unknown(log).await.map_err(|error| error.to_string())?;
-    for first in storage.reader.texts.of_log(log) {
+    tend.texts.discard_unknown(log).await?;
+    for first in tend.texts.of_log(log) {
         tend.take_out_erased(first).await?;
     }
     let mut clean = tend.state.clean.lock();
@@ -130,7 +130,8 @@ pub fn is_clean(storage: &AuditStorage, replica: &PartitionReplica) -> bool {
 
 impl<'a> Tend<'a> {
     fn of(storage: &'a AuditStorage, replica: &'a PartitionReplica) -> Self {
-        Self { storage, replica, state: storage.reader.texts.state(replica.store.log()) }
+        let texts = &storage.reader.texts;
+        Self { storage, replica, texts, state: texts.state(replica.store.log()) }
     }
 
     fn key(&self, first: u64) -> FileKey {
@@ -143,10 +144,10 @@ impl<'a> Tend<'a> {
 
     /// Does all due work for a replica's segments, first removals, then new indexes. A failure with
     /// one segment does not stop the others.
-    async fn look(&self) -> Result<(), String> {
+    async fn look(&self) -> Result<(), Failure> {
         let (log, mut came) = (self.replica.store.log(), Ok(()));
         let segments = self.replica.store.whole_segments();
-        for first in self.storage.reader.texts.of_log(log) {
+        for first in self.texts.of_log(log) {
             let next = segments.iter().find(|(known, _)| *known == first).map(|(_, next)| *next);
             came = came.and(self.tidy(first, next).await);
         }
@@ -166,20 +167,20 @@ impl<'a> Tend<'a> {
 
     /// Removes an index that no tenant needs or that covers another range. Otherwise removes
     /// outdated words from it.
-    async fn tidy(&self, first: u64, next: Option<u64>) -> Result<(), String> {
+    async fn tidy(&self, first: u64, next: Option<u64>) -> Result<(), Failure> {
         let _alone = self.state.alone.lock().await;
-        let (Some(wanted), texts) = (self.wanted(), &self.storage.reader.texts) else { return Ok(()) };
-        match texts.covers(self.key(first)) {
+        let Some(wanted) = self.wanted() else { return Ok(()) };
+        match self.texts.covers(self.key(first)) {
             None => Ok(()),
             Some(covers) if Some(covers.next) == next && !wanted.is_empty() => self.sweep(first, covers, &wanted).await,
-            Some(_) => texts.remove(self.key(first)).await.map_err(|error| error.to_string()),
+            Some(_) => Ok(self.texts.remove(self.key(first)).await?),
         }
     }
 
-    async fn make_where_wanted(&self, first: u64, next: u64) -> Result<(), String> {
+    async fn make_where_wanted(&self, first: u64, next: u64) -> Result<(), Failure> {
         let _alone = self.state.alone.lock().await;
         let Some(wanted) = self.wanted().filter(|wanted| !wanted.is_empty()) else { return Ok(()) };
-        let covers = self.storage.reader.texts.covers(self.key(first));
+        let covers = self.texts.covers(self.key(first));
         match covers.is_some_and(|covers| covers.next == next && wanted.is_subset(&covers.tenants)) {
             true => Ok(()),
             false => self.make(first, next, wanted).await,
@@ -187,38 +188,33 @@ impl<'a> Tend<'a> {
     }
 
     /// Creates a segment's index from its bodies.
-    async fn make(&self, first: u64, next: u64, tenants: BTreeSet<KeyedId>) -> Result<(), String> {
+    async fn make(&self, first: u64, next: u64, tenants: BTreeSet<KeyedId>) -> Result<(), Failure> {
         let rule = self.storage.replicas.drop_rule(&self.replica.store);
         let cold = match self.replica.store.cold_segments().contains(&first) {
-            true => self.cold_bodies(first).await?,
-            false => BTreeMap::new(),
+            true => Tier::of(self.storage, self.replica)?.fetch(first).await?.1,
+            false => Vec::new(),
         };
-        let told = |error: IndexError| error.to_string();
+        sometimes!(!cold.is_empty(), "bodies were indexed from the cold tier");
         let (pace, mut at, mut builder) = (self.pace(), first, Builder::default());
         while at < next {
-            let found = self.replica.store.read(at, READ_LEAVES.min(next - at)).await;
-            let found = found.map_err(|error| error.to_string())?;
-            if found.is_empty() {
-                return Err(format!("leaf {at} is not here"));
-            }
+            let found = read_batch(&self.replica.store, at, next).await?;
             let mut opened = Vec::new();
-            for (number, (leaf, stored)) in found.iter().enumerate() {
-                let place = (at - first) as u32 + number as u32;
-                let in_cold = cold.get(&place);
+            for (place, (leaf, stored)) in ((at - first) as u32..).zip(&found) {
                 opened.extend(
-                    self.open(&rule, &tenants, leaf, stored, in_cold)?.map(|(leaf, of, said)| (place, leaf, of, said)),
+                    self.open(&rule, &tenants, leaf, stored, cold.get(place as usize))?
+                        .map(|(leaf, of, said)| (place, leaf, of, said)),
                 );
             }
             let added = heavy(&*self.storage.world.heavy, move || {
-                builder.add(docs_of(opened)?).map_err(told)?;
-                Ok::<_, String>(builder)
+                builder.add(docs_of(opened)?)?;
+                Ok::<_, Failure>(builder)
             });
             builder = added.await.ok_or("reading bodies did not end")??;
             at += found.len() as u64;
             pace.spend(found.iter().map(|(leaf, stored)| leaf.len() + stored.len()).sum()).await;
         }
         let made = heavy(&*self.storage.world.heavy, move || builder.finish()).await;
-        let index = made.ok_or("indexing it did not end")?.map_err(told)?;
+        let index = made.ok_or("indexing it did not end")??;
         let indexed = index.len() as u64;
         self.put(first, Covers { next, tenants }, index).await?;
         self.state.swept.lock().insert(first, rule.stamp());
@@ -236,51 +232,44 @@ impl<'a> Tend<'a> {
         tenants: &BTreeSet<KeyedId>,
         leaf: &[u8],
         stored: &[u8],
-        in_cold: Option<&Vec<u8>>,
-    ) -> Result<Option<(LeafV1, SealedFor, Vec<u8>)>, String> {
-        let Some(of) = sealed_for(stored).or_else(|| away_of(stored)?.sealed_for()) else { return Ok(None) };
-        let leaf = LeafV1::decode(leaf).map_err(|error| error.to_string())?;
+        in_cold: Option<&Record>,
+    ) -> Result<Option<(LeafV1, SealedFor, Vec<u8>)>, Failure> {
+        let Some(of) = keys_needed(stored) else { return Ok(None) };
+        let leaf = LeafV1::decode(leaf)?;
         let is_wanted = leaf.event.agent().is_some_and(|(_, tenant, _)| tenants.contains(&tenant));
         if !is_wanted || rule.may_drop(&leaf, Some(of)).is_some() {
             return Ok(None);
         }
         let keys = keys_for(&self.storage.reader, self.replica, &leaf, of).map_err(|problem| problem.detail)?;
         let Some(keys) = keys else {
-            let unknown = || format!("the keys of leaf {} are not known here yet", leaf.leaf_index);
-            return if self.is_erased(&leaf, of) { Ok(None) } else { Err(unknown()) };
+            if self.is_erased(&leaf, of) {
+                return Ok(None);
+            }
+            return Err(format!("the keys of leaf {} are not known here yet", leaf.leaf_index).into());
         };
         if away_of(stored).is_some() {
-            let said = in_cold.ok_or_else(|| format!("the cold file lacks the body of leaf {}", leaf.leaf_index))?;
-            return Ok(Some((leaf, of, said.clone())));
+            let Some(Record { body: Body::Clear { plaintext, .. }, .. }) = in_cold else {
+                return Err(format!("the cold file lacks the body of leaf {}", leaf.leaf_index).into());
+            };
+            return Ok(Some((leaf, of, plaintext.clone())));
         }
         let opened = body::open(&keys, stored);
         let (said, _) = opened.map_err(|error| format!("leaf {}: {error}", leaf.leaf_index))?;
         Ok(Some((leaf, of, said)))
     }
 
-    async fn cold_bodies(&self, first: u64) -> Result<BTreeMap<u32, Vec<u8>>, String> {
-        let records = cold_tier::whole(self.storage, self.replica, first).await?;
-        sometimes!(true, "bodies were indexed from the cold tier");
-        let clear = |(place, record): (usize, nethical_audit_store::cold::file::Record)| match record.body {
-            Body::Clear { plaintext, .. } => Some((place as u32, plaintext)),
-            Body::Stored(_) => None,
-        };
-        Ok(records.into_iter().enumerate().filter_map(clear).collect())
-    }
-
     /// Removes tenants that disabled text search, and bodies that expired since the last check.
-    async fn sweep(&self, first: u64, covers: Covers, wanted: &BTreeSet<KeyedId>) -> Result<(), String> {
+    async fn sweep(&self, first: u64, covers: Covers, wanted: &BTreeSet<KeyedId>) -> Result<(), Failure> {
         let rule = self.storage.replicas.drop_rule(&self.replica.store);
         let is_swept = self.state.swept.lock().get(&first) == Some(&rule.stamp());
         if is_swept && covers.tenants.is_subset(wanted) {
             return Ok(());
         }
-        let Some(index) = self.load(first).await? else { return Ok(()) };
-        let told = |error: IndexError| error.to_string();
+        let Some(index) = self.texts.load(self.key(first)).await? else { return Ok(()) };
         let mut dead = RoaringBitmap::new();
         let kept: BTreeSet<KeyedId> = covers.tenants.intersection(wanted).copied().collect();
         for tenant in covers.tenants.difference(wanted) {
-            dead |= index.of_tenant(*tenant).map_err(told)?;
+            dead |= index.of_tenant(*tenant)?;
         }
         if !is_swept {
             dead |= self.expired(first, covers.next, &rule, &index).await?;
@@ -294,15 +283,11 @@ impl<'a> Tend<'a> {
     }
 
     /// Places of bodies that may be dropped according to their leaves.
-    async fn expired(&self, first: u64, next: u64, rule: &Rule, index: &TextIndex) -> Result<RoaringBitmap, String> {
+    async fn expired(&self, first: u64, next: u64, rule: &Rule, index: &TextIndex) -> Result<RoaringBitmap, Failure> {
         let (pace, mut dead, mut at) = (self.pace(), RoaringBitmap::new(), first);
         let mut places = index.places().iter().peekable();
         while at < next && places.peek().is_some() {
-            let found = self.replica.store.read(at, READ_LEAVES.min(next - at)).await;
-            let found = found.map_err(|error| error.to_string())?;
-            if found.is_empty() {
-                return Err(format!("leaf {at} is not here"));
-            }
+            let found = read_batch(&self.replica.store, at, next).await?;
             for (index, (leaf, stored)) in (at..).zip(&found) {
                 let Some(place) = places.next_if(|place| first + u64::from(*place) == index) else { continue };
                 if !self.may_stay(rule, leaf, stored)? {
@@ -315,9 +300,9 @@ impl<'a> Tend<'a> {
         Ok(dead)
     }
 
-    fn may_stay(&self, rule: &Rule, leaf: &[u8], stored: &[u8]) -> Result<bool, String> {
-        let Some(of) = sealed_for(stored).or_else(|| away_of(stored)?.sealed_for()) else { return Ok(false) };
-        let leaf = LeafV1::decode(leaf).map_err(|error| error.to_string())?;
+    fn may_stay(&self, rule: &Rule, leaf: &[u8], stored: &[u8]) -> Result<bool, Failure> {
+        let Some(of) = keys_needed(stored) else { return Ok(false) };
+        let leaf = LeafV1::decode(leaf)?;
         let is_kept = probe::planted("erased-words-kept");
         Ok(is_kept || (rule.may_drop(&leaf, Some(of)).is_none() && !self.is_erased(&leaf, of)))
     }
@@ -332,15 +317,15 @@ impl<'a> Tend<'a> {
 
     /// Removes bodies whose keys are destroyed. If this fails, removes the whole index, which can
     /// be rebuilt.
-    async fn take_out_erased(&self, first: u64) -> Result<(), String> {
+    async fn take_out_erased(&self, first: u64) -> Result<(), Failure> {
         let Err(why) = self.try_take_out_erased(first).await else { return Ok(()) };
-        tracing::warn!(partition = %self.replica.group.id(), first, why, "a text index is removed: erased words could not be taken out");
-        self.storage.reader.texts.remove(self.key(first)).await.map_err(|error| error.to_string())
+        tracing::warn!(partition = %self.replica.group.id(), first, %why, "a text index is removed: erased words could not be taken out");
+        Ok(self.texts.remove(self.key(first)).await?)
     }
 
-    async fn try_take_out_erased(&self, first: u64) -> Result<(), String> {
-        let Some(covers) = self.storage.reader.texts.covers(self.key(first)) else { return Ok(()) };
-        let Some(index) = self.load(first).await? else { return Ok(()) };
+    async fn try_take_out_erased(&self, first: u64) -> Result<(), Failure> {
+        let Some(covers) = self.texts.covers(self.key(first)) else { return Ok(()) };
+        let Some(index) = self.texts.load(self.key(first)).await? else { return Ok(()) };
         let gone: Vec<Vec<u8>> = {
             let machine = self.replica.machine.lock();
             let is_gone = |subject: &Vec<u8>| {
@@ -351,7 +336,7 @@ impl<'a> Tend<'a> {
         if gone.is_empty() || probe::planted("erased-words-kept") {
             return Ok(());
         }
-        let dead = index.of_subjects(&gone).map_err(|error| error.to_string())?;
+        let dead = index.of_subjects(&gone)?;
         self.put_without(first, covers, index, dead).await?;
         sometimes!(true, "erased words left a text index");
         Ok(())
@@ -363,23 +348,18 @@ impl<'a> Tend<'a> {
         covers: Covers,
         index: Arc<TextIndex>,
         dead: RoaringBitmap,
-    ) -> Result<(), String> {
+    ) -> Result<(), Failure> {
         let left = heavy(&*self.storage.world.heavy, move || index.without(&dead)).await;
-        let left = left.ok_or("rebuilding it did not end")?.map_err(|error| error.to_string())?;
+        let left = left.ok_or("rebuilding it did not end")??;
         self.put(first, covers, left).await
     }
 
-    async fn load(&self, first: u64) -> Result<Option<Arc<TextIndex>>, String> {
-        self.storage.reader.texts.load(self.key(first)).await.map_err(|error| error.to_string())
-    }
-
-    async fn put(&self, first: u64, covers: Covers, index: TextIndex) -> Result<(), String> {
-        let (texts, clock) = (&self.storage.reader.texts, &*self.storage.world.clock);
-        texts.put(clock, self.key(first), covers, Arc::new(index)).await.map_err(|error| error.to_string())
+    async fn put(&self, first: u64, covers: Covers, index: TextIndex) -> Result<(), Failure> {
+        Ok(self.texts.put(&*self.storage.world.clock, self.key(first), covers, Arc::new(index)).await?)
     }
 }
 
-fn docs_of(opened: Vec<Opened>) -> Result<Vec<Doc>, String> {
+fn docs_of(opened: Vec<Opened>) -> Result<Vec<Doc>, Failure> {
     let doc = |(place, leaf, of, said): Opened| {
         let body = BodyV1::from_bytes(&said).map_err(|error| format!("leaf {}: {error}", leaf.leaf_index))?;
         let Some((_, tenant, _)) = leaf.event.agent() else { return Ok(None) };

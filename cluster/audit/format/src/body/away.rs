@@ -6,12 +6,17 @@
 //! subject's keys, still proves that a body from the cold tier is the right one. After an erasure
 //! this check is impossible. This module reads no cold files.
 
-use super::{BodyError, Dropped, Head, Reason, dropped, sealed_commitment};
+use super::{BodyError, Dropped, Head, Reason, SealedFor, dropped, sealed_commitment, sealed_for};
 use crate::keys::BodyKeys;
 
 /// Reads the placeholder of a body in the cold tier. None for all other bodies.
 pub fn away_of(stored: &[u8]) -> Option<Dropped<'_>> {
     dropped(stored).filter(|gone| gone.reason == Reason::Away)
+}
+
+/// Identifies the keys of an encrypted body that still exists, here or in the cold tier.
+pub fn keys_needed(stored: &[u8]) -> Option<SealedFor> {
+    sealed_for(stored).or_else(|| away_of(stored)?.sealed_for())
 }
 
 /// Computes the commitment to a plaintext body. `head` is the stored head of the encrypted body.
@@ -28,7 +33,7 @@ mod tests {
     use nethical_protocol::ids::KeyedId;
 
     use super::*;
-    use crate::body::{SealedFor, away, command_id, drop_body, open, seal, sealed_for};
+    use crate::body::{away, command_id, drop_body, open, seal};
 
     #[test]
     fn a_body_that_is_elsewhere_names_its_keys_and_is_believed_by_its_leaf() {

@@ -99,18 +99,17 @@ impl ColdFilesRequestV1 {
 
 fn files_here(storage: &AuditStorage, replica: &PartitionReplica, ask: &ColdFilesRequestV1) -> ColdFilesResponseV1 {
     let limit = ask.limit.clamp(1, FILES_MAX) as usize;
-    let mut files: Vec<ColdFile> = {
+    let files: Vec<ColdFile> = {
         let machine = replica.machine.lock();
         let behind = machine.ledger.subjects().cold_files().filter(|file| file.next() > ask.from);
         behind.take(limit + 1).copied().collect()
     };
-    let has_more = files.len() > limit;
-    files.truncate(limit);
+
     let read = crate::audit::storage::cold_tier::flaws(storage, replica).into_iter().map(|flaw| (flaw.first, flaw.why));
     let flaws: Vec<(u64, String)> = read.chain(replica.cold.failed()).collect();
-    let mut page: Vec<ColdFileV1> = files.iter().map(|file| told(storage, replica, file, &flaws)).collect();
+    let mut page: Vec<ColdFileV1> = files.iter().take(limit).map(|file| told(storage, replica, file, &flaws)).collect();
     page.truncate(page_len(&page, MESSAGE_PAGE_BYTES_MAX));
-    let has_more = has_more || page.len() < files.len();
+    let has_more = page.len() < files.len();
     Ok((page, has_more))
 }
 
@@ -127,26 +126,19 @@ fn told(storage: &AuditStorage, replica: &PartitionReplica, file: &ColdFile, fla
 async fn key_here(storage: &AuditStorage, replica: &PartitionReplica, first: u64) -> ColdFilesResponseV1 {
     let found = file_with(replica, first).filter(|(file, _)| file.first == first);
     let Some((file, wrapped)) = found else { return Ok((Vec::new(), false)) };
-    let refused = |why: String| Err(LeaderError::Problem(Problem::new(Code::NotReady, why).retry_after_ms(5_000)));
-    match Tier::has_to_go(storage, replica, &file).await {
-        Ok(false) => {}
-        Ok(true) => {
-            return refused("the file holds bodies that are to go, and must be rebuilt without them first".to_owned());
-        }
-        Err(why) => return refused(why),
+    let refused = |why: String| LeaderError::Problem(Problem::new(Code::NotReady, why).retry_after_ms(5_000));
+    let tier = Tier::of(storage, replica).map_err(|why| refused(why.to_owned()))?;
+    if tier.has_unreadable(&tier.rule(), &file).await.map_err(|why| refused(why.to_string()))? {
+        return Err(refused("the file holds bodies that are to go, and must be rebuilt without them first".to_owned()));
     }
     // Checks again for an erasure or a replacement applied meanwhile.
     let is_current = file_with(replica, first).is_some_and(|(now, _)| now == file);
     if !is_current || replica.machine.lock().ledger.subjects().erased_since(&file).next().is_some() {
-        return refused("the file is being rebuilt".to_owned());
+        return Err(refused("the file is being rebuilt".to_owned()));
     }
-    match seal::open(&storage.keys, replica.group.id(), &wrapped) {
-        Ok(key) => {
-            metrics::counter!(KEYS_GIVEN_TOTAL).increment(1);
-            tracing::warn!(partition = %replica.group.id(), first, "the key of a cold file was given out");
-            let file = told(storage, replica, &file, &[]);
-            Ok((vec![ColdFileV1 { key: key.to_vec(), ..file }], false))
-        }
-        Err(problem) => refused(problem.detail),
-    }
+    let key = seal::open(&storage.keys, replica.group.id(), &wrapped).map_err(|problem| refused(problem.detail))?;
+    metrics::counter!(KEYS_GIVEN_TOTAL).increment(1);
+    tracing::warn!(partition = %replica.group.id(), first, "the key of a cold file was given out");
+    let file = told(storage, replica, &file, &[]);
+    Ok((vec![ColdFileV1 { key: key.to_vec(), ..file }], false))
 }

@@ -8,29 +8,25 @@ use nethical_audit_store::cold::file::{self, Body, Record};
 use nethical_audit_store::drop_rule::Rule;
 
 use crate::audit::reader::subject_keys::keys_for;
-use crate::audit::storage::cold_tier::{READ_LEAVES, Tier};
+use crate::audit::storage::cold_tier::Tier;
+use crate::audit::storage::{Failure, READ_LEAVES, read_batch};
 
 impl Tier<'_> {
     /// Records of a segment with all readable bodies decrypted.
-    pub(super) async fn own_records(&self, first: u64, next: u64) -> Result<Vec<Record>, String> {
-        let rule = self.storage.replicas.drop_rule(&self.replica.store);
+    pub(super) async fn own_records(&self, first: u64, next: u64) -> Result<Vec<Record>, Failure> {
+        let rule = self.rule();
         let (pace, mut records) = (self.pace(), Vec::with_capacity((next - first) as usize));
         let mut raw_bytes = 0u64;
         while first + (records.len() as u64) < next {
             let from = first + records.len() as u64;
-            let stored = self.replica.store.read(from, READ_LEAVES.min(next - from)).await;
-            let stored = stored.map_err(|error| error.to_string())?;
-            if stored.is_empty() {
-                return Err(format!("leaf {from} is not here"));
-            }
-            for (leaf, stored) in stored {
+            for (leaf, stored) in read_batch(&self.replica.store, from, next).await? {
                 let body = self.in_the_clear(&rule, &leaf, &stored)?;
                 raw_bytes += (leaf.len() + stored.len()) as u64;
                 raw_bytes += if let Body::Clear { plaintext, .. } = &body { plaintext.len() as u64 } else { 0 };
                 records.push(Record { leaf, body });
             }
             if raw_bytes > file::RAW_BYTES_MAX {
-                return Err("its bodies are too many bytes for one file".to_owned());
+                return Err("its bodies are too many bytes for one file".into());
             }
             pace.spend((READ_LEAVES * 1_024) as usize).await;
         }
@@ -38,10 +34,10 @@ impl Tier<'_> {
     }
 
     /// The decrypted body for a file, or nothing if nobody may read it.
-    fn in_the_clear(&self, rule: &Rule, leaf: &[u8], stored: &[u8]) -> Result<Body, String> {
+    fn in_the_clear(&self, rule: &Rule, leaf: &[u8], stored: &[u8]) -> Result<Body, Failure> {
         let nothing = || Ok(Body::Stored(Vec::new()));
         let Some(of) = sealed_for(stored) else { return nothing() };
-        let leaf = LeafV1::decode(leaf).map_err(|error| error.to_string())?;
+        let leaf = LeafV1::decode(leaf)?;
         if rule.may_drop(&leaf, Some(of)).is_some() {
             return nothing();
         }
@@ -50,7 +46,7 @@ impl Tier<'_> {
         let opened = body::open(&keys, stored);
         let (plaintext, commitment) = opened.map_err(|error| format!("leaf {}: {error}", leaf.leaf_index))?;
         if commitment != leaf.body_commitment {
-            return Err(format!("leaf {}: the body is not the one that the leaf commits to", leaf.leaf_index));
+            return Err(format!("leaf {}: the body is not the one that the leaf commits to", leaf.leaf_index).into());
         }
         Ok(Body::Clear { head: split(stored).0.to_vec(), plaintext })
     }

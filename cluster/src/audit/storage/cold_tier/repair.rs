@@ -4,49 +4,29 @@
 
 use nethical_audit_store::cold::state::Wrong;
 use nethical_governance::subject::ColdFile;
-use nethical_protocol::ids::LogId;
+use nethical_protocol::api::FsckDamage;
 use nethical_protocol::sometimes;
 
 use crate::audit::reader::cold_body::{file_with, object_name};
-use crate::audit::storage::AuditStorage;
-use crate::audit::storage::cold_tier::Tier;
+use crate::audit::storage::cold_tier::{Tier, files_of};
+use crate::audit::storage::{AuditStorage, Failure};
 use crate::decide::actor::term::LeaderState;
 use crate::decide::replica::PartitionReplica;
-
-/// A lost or damaged file of the cold tier.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Flaw {
-    /// Log of the file.
-    pub log: LogId,
-    /// Name of the object.
-    pub object: String,
-    /// Index of the first leaf.
-    pub first: u64,
-    /// Index of the last leaf.
-    pub last: u64,
-    /// Description of the problem.
-    pub why: String,
-    /// Reason why it is not repaired, and advice.
-    pub tried: String,
-}
 
 /// Reads all cold files of the groups led by this node, and repairs them if possible. Runs only on
 /// request, because it transfers the files completely.
 pub async fn inspect(storage: &AuditStorage) {
-    let Some(objects) = storage.world.objects.clone() else { return };
     for replica in storage.replicas.partitions() {
-        let Some(lead) = replica.lead() else { continue };
-        let files: Vec<ColdFile> = replica.machine.lock().ledger.subjects().cold_files().copied().collect();
-        let tier = Tier { storage, replica: &replica, objects: &*objects };
-        for file in files {
+        let (Ok(tier), Some(lead)) = (Tier::of(storage, &replica), replica.lead()) else { continue };
+        for file in files_of(&replica) {
             let _alone = replica.cold.alone.lock().await;
             if lead.has_ended() {
                 break;
             }
             // Bodies that expired since the last check are no error.
-            let _ = tier.renew_where_due(&lead, &storage.replicas.drop_rule(&replica.store), &file).await;
+            let _ = tier.renew_where_due(&lead, &tier.rule(), &file).await;
             let Some((file, _)) = file_with(&replica, file.first) else { continue };
-            let found = match tier.examine(&file).await {
+            let found = match tier.examine(&file).await.map_err(|why| why.to_string()) {
                 Ok(()) => Ok(()),
                 Err(why) => {
                     // The object's name is shown separately.
@@ -65,14 +45,14 @@ pub async fn inspect(storage: &AuditStorage) {
 }
 
 /// Problems found by the last check of a replica's files, except files replaced since.
-pub fn flaws(storage: &AuditStorage, replica: &PartitionReplica) -> Vec<Flaw> {
+pub fn flaws(storage: &AuditStorage, replica: &PartitionReplica) -> Vec<FsckDamage> {
     let (log, cluster) = (replica.store.log(), &storage.options.cluster);
     let found = replica.cold.flaws();
     let machine = replica.machine.lock();
     let named = |(first, Wrong { why, tried }): (u64, Wrong)| {
         let (file, _) = machine.ledger.subjects().cold_at(first)?;
-        let object = object_name(cluster, log, first, &file.object);
-        Some(Flaw { log, object, first, last: file.next() - 1, why, tried })
+        let segment = object_name(cluster, log, first, &file.object);
+        Some(FsckDamage { group: log.group.0, era: log.era, segment, first, last: file.next() - 1, why, tried })
     };
     found.into_iter().filter_map(named).collect()
 }
@@ -88,13 +68,13 @@ impl Tier<'_> {
 
     /// Replaces a lost or damaged file by a new one from the bodies on this node. Returns false if
     /// they are no longer here.
-    pub(super) async fn try_repair(&self, lead: &LeaderState, file: &ColdFile) -> Result<bool, String> {
+    pub(super) async fn try_repair(&self, lead: &LeaderState, file: &ColdFile) -> Result<bool, Failure> {
         self.reach().await?;
         let is_it = |first, next| (first, next) == (file.first, file.next());
         if self.replica.store.warm_among(is_it).is_empty() {
             return Ok(false);
         }
-        let control_rev = self.replica.machine.lock().ledger.control_revision();
+        let control_rev = self.control_rev();
         let records = self.own_records(file.first, file.next()).await?;
         self.put(lead, file.first, records, control_rev, Some(file.object)).await?;
         sometimes!(true, "a cold file was rebuilt from bodies that were still here");

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use nethical_audit::body::{away_of, sealed_for};
+use nethical_audit::body::{away_of, keys_needed};
 use nethical_audit::leaf::LeafV1;
 use nethical_audit_store::cold::file::Body;
 use nethical_env::ObjectError;
@@ -12,8 +12,8 @@ use nethical_governance::subject::ColdFile;
 use nethical_protocol::sometimes;
 
 use crate::audit::reader::cold_body::directory;
-use crate::audit::storage::AuditStorage;
-use crate::audit::storage::cold_tier::{TIMEOUT, Tier, Try};
+use crate::audit::storage::cold_tier::{TIMEOUT, Tier, Try, files_of};
+use crate::audit::storage::{AuditStorage, Failure};
 use crate::decide::actor::term::LeaderState;
 use crate::decide::replica::PartitionReplica;
 
@@ -28,11 +28,8 @@ impl Tier<'_> {
         if self.replica.propose(lead, HeaderV1::Tick, Vec::new(), TIMEOUT).await.is_err() {
             return;
         }
-        let mut named: BTreeMap<String, ColdFile> = {
-            let machine = self.replica.machine.lock();
-            let files = machine.ledger.subjects().cold_files();
-            files.map(|file| (self.name(file.first, &file.object), *file)).collect()
-        };
+        let files = files_of(self.replica).into_iter();
+        let mut named: BTreeMap<_, _> = files.map(|file| (self.name(file.first, &file.object), file)).collect();
         for found in listed {
             match named.remove(&found.name) {
                 Some(file) if file.bytes != found.bytes => self.tell_lost(&file, "has another length"),
@@ -55,18 +52,16 @@ impl Tier<'_> {
     fn tell_lost(&self, file: &ColdFile, what: &str) {
         let (first, last) = (file.first, file.next() - 1);
         let why = format!("the object with the bodies of entries {first} to {last} {what}");
-        self.note(Try { first, is_led: true }, &Err(why));
+        self.note(Try { first, is_led: true }, &Err(why.into()));
     }
 }
 
 /// Reads all cold files of a replica's log and reports every inconsistency: unreadable files,
 /// bodies that nobody may read any more, and missing bodies.
 pub async fn examine(storage: &AuditStorage, replica: &PartitionReplica) -> Vec<String> {
-    let Some(objects) = storage.world.objects.clone() else { return Vec::new() };
-    let tier = Tier { storage, replica, objects: &*objects };
-    let files: Vec<ColdFile> = replica.machine.lock().ledger.subjects().cold_files().copied().collect();
+    let Ok(tier) = Tier::of(storage, replica) else { return Vec::new() };
     let mut found = Vec::new();
-    for file in files {
+    for file in files_of(replica) {
         if let Err(why) = tier.examine(&file).await {
             found.push(format!("entries {} to {}: {why}", file.first, file.next() - 1));
         }
@@ -75,19 +70,18 @@ pub async fn examine(storage: &AuditStorage, replica: &PartitionReplica) -> Vec<
 }
 
 impl Tier<'_> {
-    pub(super) async fn examine(&self, file: &ColdFile) -> Result<(), String> {
+    pub(super) async fn examine(&self, file: &ColdFile) -> Result<(), Failure> {
         let (_, records) = self.fetch(file.first).await?;
-        let rule = self.storage.replicas.drop_rule(&self.replica.store);
-        let own = self.replica.store.read(file.first, u64::from(file.leaves)).await;
-        let own = own.map_err(|error| error.to_string())?;
+        let rule = self.rule();
+        let own = self.replica.store.read(file.first, u64::from(file.leaves)).await?;
         for (record, (leaf, stored)) in records.iter().zip(&own) {
-            let of = sealed_for(stored).or_else(|| away_of(stored)?.sealed_for());
+            let of = keys_needed(stored);
             let (Some(of), Ok(leaf)) = (of, LeafV1::decode(leaf)) else { continue };
             let (index, may_read) = (leaf.leaf_index, self.may_read(&rule, &leaf, of));
             match &record.body {
-                Body::Clear { .. } if !may_read => return Err(format!("the body of leaf {index} is to be gone")),
+                Body::Clear { .. } if !may_read => return Err(format!("the body of leaf {index} is to be gone").into()),
                 Body::Stored(_) if may_read && away_of(stored).is_some() => {
-                    return Err(format!("the body of leaf {index} is nowhere"));
+                    return Err(format!("the body of leaf {index} is nowhere").into());
                 }
                 _ => {}
             }
