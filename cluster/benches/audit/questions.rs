@@ -13,7 +13,7 @@ use nethical_audit::filter::Filter;
 use nethical_audit_store::drop_rule::Rule;
 use nethical_audit_store::scrub::Pace;
 use nethical_audit_store::search::{Order, Search};
-use nethical_audit_store::warm::TierSums;
+use nethical_audit_store::warm::Tiers;
 use nethical_audit_store::{AuditStore, IndexCache};
 use nethical_env::clock::RealClock;
 use nethical_os::disk::RealDisk;
@@ -72,16 +72,15 @@ async fn read_some(store: &AuditStore, traffic: &mut Traffic, records: u64, what
 async fn make_warm(stores: &[Arc<AuditStore>]) {
     let clock = RealClock::new();
     let pace = Pace { clock: &clock, bytes_per_s: u64::MAX };
-    let (mut hot, mut warm, started) = (TierSums::default(), TierSums::default(), Instant::now());
+    let (hot, started) = (Tiers::of(stores).hot, Instant::now());
     for store in stores {
-        hot.add(&store.tiers().hot);
         // All written records are durable. This is set here because no segment writer runs.
         store.trail.release(store.stored().0);
         for first in store.closed_segments() {
             store.tend(first, &Rule::default(), &pace).await.expect("it moves");
         }
-        warm.add(&store.tiers().warm);
     }
+    let warm = Tiers::of(stores).warm;
     let per_leaf = |bytes: u64| bytes as f64 / warm.leaves.max(1) as f64;
     let ratio = |of: u64, to: u64| of as f64 / to.max(1) as f64;
     println!(

@@ -20,6 +20,8 @@ use nethical_audit::segment::warm::{WARM_HEADER_BYTES, WarmCheck};
 use nethical_audit::segment::{SegmentDefect, WarmHeader, WarmWriter};
 use nethical_env;
 use nethical_env::Clock;
+use nethical_protocol::api::TierView;
+use nethical_protocol::ids::GroupId;
 use nethical_protocol::{probe, sometimes};
 
 use super::host::Others;
@@ -77,60 +79,28 @@ pub struct Moved {
     pub away: u64,
 }
 
-/// Totals of one tier of a log on this node.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct TierSums {
-    /// Number of closed segments.
-    pub segments: u64,
-    /// Number of leaves.
-    pub leaves: u64,
-    /// Bytes of the files.
-    pub file_bytes: u64,
-    /// Uncompressed bytes of leaves and bodies, including dropped ones.
-    pub raw_bytes: u64,
-    /// Uncompressed bytes of the leaves alone, as far as known.
-    pub leaf_bytes: u64,
-    /// Compressed bytes of the leaves.
-    pub packed_bytes: u64,
-    /// Number of bodies dropped as erased.
-    pub erased: u64,
-    /// Number of bodies dropped as expired.
-    pub expired: u64,
-    /// Number of bodies that are only in a cold file.
-    pub away: u64,
-    /// Bytes freed by all of these.
-    pub freed_bytes: u64,
-}
-
-impl TierSums {
-    /// Adds the totals of another log.
-    pub fn add(&mut self, other: &Self) {
-        self.segments += other.segments;
-        self.leaves += other.leaves;
-        self.file_bytes += other.file_bytes;
-        self.raw_bytes += other.raw_bytes;
-        self.leaf_bytes += other.leaf_bytes;
-        self.packed_bytes += other.packed_bytes;
-        self.erased += other.erased;
-        self.expired += other.expired;
-        self.away += other.away;
-        self.freed_bytes += other.freed_bytes;
-    }
-}
-
-/// State of a log's tiers.
+/// State of the tiers of some logs. The caller fills in what only the node knows.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Tiers {
     /// Segments in their original form.
-    pub hot: TierSums,
+    pub hot: TierView,
     /// Segments in the warm tier.
-    pub warm: TierSums,
+    pub warm: TierView,
     /// Warm segments with bodies that only a cold file has.
-    pub cold: TierSums,
+    pub cold: TierView,
     /// Number of segments being moved.
     pub under_way: u64,
-    /// Segments whose last move failed, with the reason.
-    pub failed: Vec<(u64, String)>,
+    /// Segments whose last move failed: group, first leaf and reason.
+    pub failed: Vec<(GroupId, u64, String)>,
+}
+
+impl Tiers {
+    /// Adds up the current state of these logs.
+    pub fn of(stores: &[Arc<AuditStore>]) -> Self {
+        let mut tiers = Self::default();
+        stores.iter().for_each(|store| store.add_to(&mut tiers));
+        tiers
+    }
 }
 
 impl AuditStore {
@@ -375,14 +345,11 @@ impl AuditStore {
         self.path(&target.seal.meta.warm_file_name())
     }
 
-    /// Current state of the tiers.
-    pub fn tiers(&self) -> Tiers {
+    /// Adds the current state of this log.
+    fn add_to(&self, tiers: &mut Tiers) {
         let (inner, moves) = (self.inner.lock(), self.moves.lock());
-        let mut tiers = Tiers {
-            under_way: u64::from(moves.under_way.is_some()),
-            failed: moves.failed.iter().map(|(first, why)| (*first, why.clone())).collect(),
-            ..Tiers::default()
-        };
+        tiers.under_way += u64::from(moves.under_way.is_some());
+        tiers.failed.extend(moves.failed.iter().map(|(first, why)| (self.log.group, *first, why.clone())));
         for segment in &inner.closed {
             let sums = match segment.warm {
                 None => &mut tiers.hot,
@@ -403,10 +370,8 @@ impl AuditStore {
             sums.packed_bytes += found.packed_bytes;
             sums.erased += u64::from(found.erased);
             sums.expired += u64::from(found.expired);
-            sums.away += u64::from(found.away);
             sums.freed_bytes += found.freed_bytes;
         }
-        tiers
     }
 }
 

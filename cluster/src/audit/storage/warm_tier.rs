@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use nethical_audit_store::AuditStore;
 use nethical_audit_store::scrub::Pace;
-use nethical_audit_store::warm::{MOVES_FAILED_TOTAL, TierSums};
+use nethical_audit_store::warm::{MOVES_FAILED_TOTAL, Tiers};
 use nethical_protocol::api::{FailedMove, TierList, TierView};
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::limits::MESSAGE_PAGE_BYTES_MAX;
@@ -107,29 +107,11 @@ async fn old(storage: &AuditStorage, store: &AuditStore) -> Option<Vec<u64>> {
 }
 
 fn tell(storage: &AuditStorage) {
-    let Sums { hot, warm, cold } = sums(storage);
+    let Tiers { hot, warm, cold, .. } = Tiers::of(&storage.replicas.audits());
     for (tier, sums) in [("hot", hot), ("warm", warm), ("cold", cold)] {
         metrics::gauge!(TIER_BYTES, "tier" => tier).set(sums.file_bytes as f64);
         metrics::gauge!(TIER_SEGMENTS, "tier" => tier).set(sums.segments as f64);
     }
-}
-
-/// Totals of all tiers over all logs on this node.
-#[derive(Default)]
-struct Sums {
-    hot: TierSums,
-    warm: TierSums,
-    cold: TierSums,
-}
-
-fn sums(storage: &AuditStorage) -> Sums {
-    let mut sums = Sums::default();
-    for tiers in storage.replicas.audits().into_iter().map(|store| store.tiers()) {
-        sums.hot.add(&tiers.hot);
-        sums.warm.add(&tiers.warm);
-        sums.cold.add(&tiers.cold);
-    }
-    sums
 }
 
 /// Bytes of the objects with bodies that are no longer on this node.
@@ -151,44 +133,21 @@ impl TiersRequestV1 {
 
 /// State of this node's tiers.
 fn report(storage: &AuditStorage) -> TierList {
-    let Sums { hot, warm, cold } = sums(storage);
+    let Tiers { hot, warm, cold, under_way, mut failed } = Tiers::of(&storage.replicas.audits());
     let node = storage.options.node.0;
-    let (mut under_way, mut failed) = (0, Vec::new());
-    for store in storage.replicas.audits() {
-        let tiers = store.tiers();
-        under_way += tiers.under_way;
-        let group = store.log().group.0;
-        failed.extend(tiers.failed.into_iter().map(|(first, why)| FailedMove { node, group, first, why }));
-    }
     for replica in storage.replicas.partitions() {
-        let group = replica.group.id().0;
-        failed.extend(replica.cold.failed().into_iter().map(|(first, why)| FailedMove { node, group, first, why }));
+        failed.extend(replica.cold.failed().into_iter().map(|(first, why)| (replica.group.id(), first, why)));
     }
+    let mut failed: Vec<_> =
+        failed.into_iter().map(|(group, first, why)| FailedMove { node, group: group.0, first, why }).collect();
     failed.truncate(page_len::<FailedMove>(&failed, MESSAGE_PAGE_BYTES_MAX).min(FAILED_MAX));
-    let mut tiers = vec![view(node, "hot", &hot), view(node, "warm", &warm)];
+    let view = |tier: &str, sums: TierView| TierView { node, tier: tier.to_owned(), ..sums };
+    let mut tiers = vec![view("hot", hot), view("warm", warm)];
     if cold.segments > 0 {
         let (object_bytes, promoted_bytes) = (object_bytes(storage), storage.reader.promoted.sums().1);
-        tiers.push(TierView { object_bytes, promoted_bytes, ..view(node, "cold", &cold) });
+        tiers.push(TierView { object_bytes, promoted_bytes, ..view("cold", cold) });
     }
     TierList { tiers, under_way, failed, awaiting: Vec::new() }
-}
-
-fn view(node: u64, tier: &str, sums: &TierSums) -> TierView {
-    TierView {
-        node,
-        tier: tier.to_owned(),
-        segments: sums.segments,
-        leaves: sums.leaves,
-        file_bytes: sums.file_bytes,
-        object_bytes: 0,
-        promoted_bytes: 0,
-        raw_bytes: sums.raw_bytes,
-        leaf_bytes: sums.leaf_bytes,
-        packed_bytes: sums.packed_bytes,
-        erased: sums.erased,
-        expired: sums.expired,
-        freed_bytes: sums.freed_bytes,
-    }
 }
 
 /// State of all nodes' tiers.

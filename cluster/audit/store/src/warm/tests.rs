@@ -122,6 +122,10 @@ fn hot_before(store: &AuditStore, before_ns: u64) -> Vec<u64> {
     store.hot_before(before_ns).into_iter().map(|segment| segment.first).collect()
 }
 
+fn tiers_of(store: &Arc<AuditStore>) -> Tiers {
+    Tiers::of(std::slice::from_ref(store))
+}
+
 pub(crate) fn gone() -> Rule {
     Rule::for_tests(KeyedId([1; 16]), KeyedId([GONE; 16]), 1)
 }
@@ -139,7 +143,7 @@ async fn old_segments_are_moved_and_all_readers_find_what_they_found() {
         names(&disk).await,
         ["00000000000000000000.warm", "00000000000000000256.seg", "00000000000000000512.seg"]
     );
-    let tiers = store.tiers();
+    let tiers = tiers_of(&store);
     assert_eq!((tiers.hot.segments, tiers.warm.segments, tiers.warm.leaves), (1, 1, 256));
     assert!(tiers.warm.packed_bytes * 3 < tiers.warm.leaf_bytes, "{tiers:?}");
     assert_eq!(hot_before(&store, 10_000), [256]);
@@ -147,7 +151,7 @@ async fn old_segments_are_moved_and_all_readers_find_what_they_found() {
     let again = open(&disk).await;
     assert_eq!(again.stored(), root);
     reads_as_written(&again, 0).await;
-    assert_eq!(again.tiers().warm, tiers.warm);
+    assert_eq!(tiers_of(&again).warm, tiers.warm);
 }
 
 #[tokio::test]
@@ -173,7 +177,7 @@ async fn bodies_that_may_go_are_dropped_by_a_move_and_from_warm_segments_later()
     let disk = furnished().await;
     let store = open(&disk).await;
     assert_eq!(tend(&store, 0, &Rule::default()).await, Ok(Some(Moved::default())));
-    let before = store.tiers().warm.file_bytes;
+    let before = tiers_of(&store).warm.file_bytes;
     let rule = gone();
     assert_eq!((hot_before(&store, 10_000), store.unswept(&rule)), (vec![256], vec![0]));
     assert_eq!(tend(&store, 0, &rule).await, Ok(Some(Moved { fetched: 0, dropped: 51, away: 0 })));
@@ -181,7 +185,7 @@ async fn bodies_that_may_go_are_dropped_by_a_move_and_from_warm_segments_later()
     assert!(hot_before(&store, 10_000).is_empty() && store.unswept(&rule).is_empty());
     assert_eq!(tend(&store, 0, &rule).await, Ok(None), "nothing is left to drop");
     reads_as_written(&store, 512).await;
-    let warm = store.tiers().warm;
+    let warm = tiers_of(&store).warm;
     assert_eq!((warm.segments, warm.erased), (2, 102));
     assert!(warm.freed_bytes > 0 && warm.file_bytes < 2 * before, "{warm:?}");
     let again = open(&disk).await;
@@ -239,11 +243,11 @@ async fn a_full_disk_fails_a_move_and_loses_nothing() {
     disk.set_bytes_max(Some(0));
     let failed = tend(&store, 0, &Rule::default()).await;
     assert!(failed.is_err(), "{failed:?}");
-    assert_eq!(store.tiers().failed.len(), 1);
+    assert_eq!(tiers_of(&store).failed.len(), 1);
     reads_as_written(&store, 0).await;
     disk.set_bytes_max(None);
     assert_eq!(tend(&store, 0, &Rule::default()).await, Ok(Some(Moved::default())));
-    assert!(store.tiers().failed.is_empty());
+    assert!(tiers_of(&store).failed.is_empty());
     reads_as_written(&store, 0).await;
 }
 
