@@ -8,6 +8,7 @@ use nethical_audit_store::IndexCache;
 use nethical_audit_store::body::BodyV1;
 use nethical_audit_store::cold::cache::Promoted;
 use nethical_audit_store::cold::parts::ColdParts;
+use nethical_audit_store::search::SearchResult;
 use nethical_audit_store::text::file::Texts;
 use nethical_env::Env;
 use nethical_protocol::action::Action;
@@ -18,7 +19,7 @@ use nethical_protocol::limits::FRAME_BYTES_MAX;
 
 use crate::api::Handlers;
 use crate::audit::reader::messages::{
-    LeavesRequestV1, LeavesV1, OpenBodiesRequestV1, OpenBodiesResponseV1, SearchRequestV1, SearchResponseV1,
+    LeavesRequestV1, LeavesV1, OpenBodiesRequestV1, OpenBodiesResponseV1, SearchRequestV1,
 };
 use crate::decide::keys::Keys;
 use crate::replicas::LocalReplicas;
@@ -87,7 +88,7 @@ pub async fn tenant_of(reader: &AuditReader, id: DecisionId) -> Result<String, P
     }
     let found = reader.leaves(id.log.group, id.leaf_index, 1).await?;
     let (bytes, _) = found.records.into_iter().next().ok_or_else(none)?;
-    let leaf = LeafV1::decode(&bytes).map_err(|error| Problem::new(Code::Internal, error.to_string()))?;
+    let leaf = LeafV1::decode(&bytes).map_err(entry::internal)?;
     let (_, tenant, _) = leaf.event.agent().filter(|_| leaf.era == id.log.era).ok_or_else(none)?;
     let view = reader.rules.view();
     let named = view.tenants().find(|known| known.id == tenant).map(|known| known.spec.tenant.clone());
@@ -141,23 +142,20 @@ impl AuditReader {
     /// Reads leaves with their bodies, if possible from this node's replica. Asks other nodes if
     /// this one has no replica, lacks the leaves or finds them damaged.
     pub async fn leaves(&self, group: GroupId, from: u64, count: u64) -> Result<LeavesV1, Problem> {
+        let is_enough = |found: &LeavesV1| !found.records.is_empty() || from >= found.size;
         let here = self.leaves_here(group, from, count).await;
-        if let Some(Ok(found)) = &here
-            && (!found.records.is_empty() || from >= found.size)
-        {
-            return Ok(LeavesV1 { size: found.size, records: found.records.clone() });
+        let mut last = here.unwrap_or_else(|| Err(not_found("partition", group)));
+        if last.as_ref().is_ok_and(is_enough) {
+            return last;
         }
-        let mut last =
-            here.unwrap_or_else(|| Err(Problem::new(Code::NotFound, format!("there is no partition {group}"))));
-        let (own, ask) = (self.options.node, LeavesRequestV1 { group: group.0, from, count });
-        for node in self.topology.holders(group).into_iter().filter(|node| *node != own) {
+        let ask = LeavesRequestV1 { group: group.0, from, count };
+        for node in self.topology.other_holders(group) {
             match self.rpc.call(node, &ask, LEAVES_TIMEOUT).await {
-                Ok(Some(Some(found))) if !found.records.is_empty() || from >= found.size => return Ok(found),
-                Ok(_) => {}
+                Ok(Some(Some(found))) if is_enough(&found) => return Ok(found),
                 Err(error) if last.is_err() => {
                     last = Err(Problem::new(Code::NoQuorum, error.to_string()).retry_after_ms(500));
                 }
-                Err(_) => {}
+                _ => {}
             }
         }
         last
@@ -185,5 +183,5 @@ rpcs! {
     AuditReader;
     58 on Bulk: LeavesRequestV1 => Option<LeavesV1>;
     82 on Bulk: OpenBodiesRequestV1 => OpenBodiesResponseV1;
-    85 on Bulk: SearchRequestV1 => SearchResponseV1;
+    85 on Bulk: SearchRequestV1 => Option<SearchResult>;
 }

@@ -36,7 +36,7 @@ use crate::audit::reader::entry::internal;
 use crate::audit::rotation::messages::{SeedsRequestV1, SeedsResponseV1};
 use crate::audit::signing::keys::{cluster_keys, cosigner_keys};
 use crate::audit::signing::signing_seeds::public_of;
-use crate::audit::signing::{self, CheckpointSigner, check_heard, in_force, own_public};
+use crate::audit::signing::{self, CheckpointSigner, in_force, own_public};
 use crate::control::ControlClient;
 use crate::control::change::{self, await_revision, commit};
 use crate::replicas::leaders::{confirmed_leader, control_here, control_leader};
@@ -448,7 +448,7 @@ pub async fn turn_own(
 /// has recorded its public key.
 async fn turn_own_here(rotation: &Arc<KeyRotation>, by: &str, reason: String) -> Result<ControlAck, Problem> {
     let (seeds, node) = (&rotation.signer.seeds, rotation.options.node.0);
-    check_heard(&rotation.signer)?;
+    rotation.rules.check_heard()?;
     let turned = rotation.rules.view().signing().cosigners().get(&node).map_or(1, Vec::len);
     let before =
         own_public(&rotation.signer).ok_or_else(|| Problem::new(Code::NotReady, "this node has no cosigning key"))?;
@@ -508,7 +508,7 @@ async fn rotate_keys(
 fn known_keys(rotation: &KeyRotation, awaits: &[u64]) -> Result<VerifierKeys, Problem> {
     let (cluster, view) = (rotation.options.cluster.clone(), rotation.rules.view());
     let newest = signing::generations(&rotation.signer, view.signing()).0.pop();
-    let newest = newest.ok_or_else(|| Problem::new(Code::NotReady, "this node has no signing key"))?;
+    let newest = newest.ok_or_else(signing::no_key)?;
     let origin = |group: GroupId| LogId { group, era: 1 }.origin(&cluster);
     let vkey = |group| newest.key(&origin(group)).map(|key| key.to_string()).map_err(internal);
     let vkeys = rotation.topology.partitions().map(vkey).collect::<Result<_, _>>()?;

@@ -25,7 +25,7 @@ use crate::audit::segment_writer::correlation::Correlation;
 use crate::audit::segment_writer::overshoot::{OVERSHOOT_TOTAL, Overshoot};
 use crate::audit::signing::{CheckpointSigner, sign};
 use crate::replicas::LocalReplicas;
-use crate::runtime::message::message;
+use crate::runtime::message::{encoded, message};
 use crate::runtime::options::Options;
 use crate::runtime::rpc::{Rpc, RpcRequest, rpcs};
 use crate::runtime::topology::TopologyWatch;
@@ -70,15 +70,7 @@ message! {
         pub size: u64,
     }
 
-    /// Hashes of a closed audit segment.
-    struct SegmentResponseV1 {
-        /// Seal of the segment, as in a manifest.
-        pub seal: Vec<u8>,
-        /// Consistency proof from the segment's end to the tree that the sender trusts.
-        pub proof: Vec<[u8; 32]>,
-        /// Bytes of the file.
-        pub file_bytes: u64,
-    }
+
 
     /// Asks for a part of a segment's file.
     struct SegmentPartRequestV1 {
@@ -101,10 +93,11 @@ message! {
     }
 }
 
+encoded!(Offer);
+
 impl Replicas for SegmentWriterHost {
     fn nodes(&self, log: LogId) -> Vec<NodeId> {
-        let own = self.options.node;
-        self.topology.holders(log.group).into_iter().filter(|node| *node != own).collect()
+        self.topology.other_holders(log.group)
     }
 
     fn leaves(&self, node: NodeId, log: LogId, from: u64, count: u64) -> BoxFuture<'_, Vec<Pair>> {
@@ -134,8 +127,7 @@ impl Host for SegmentWriterHost {
 
     fn segment(&self, node: NodeId, log: LogId, first: u64, size: u64) -> BoxFuture<'_, Option<Offer>> {
         let ask = SegmentRequestV1 { group: log.group.0, era: log.era, first, size };
-        let offer = |SegmentResponseV1 { seal, proof, file_bytes }| Offer { seal, proof, file_bytes };
-        async move { self.rpc.call(node, &ask, TIMEOUT).await.ok().flatten().flatten().map(offer) }.boxed()
+        async move { self.rpc.call(node, &ask, TIMEOUT).await.ok().flatten().flatten() }.boxed()
     }
 
     fn part(&self, node: NodeId, log: LogId, first: u64, digest: Hash, at: u64) -> BoxFuture<'_, Option<Bytes>> {
@@ -169,9 +161,8 @@ fn store(host: &SegmentWriterHost, group: u32, era: u32) -> Option<Arc<AuditStor
 }
 
 impl SegmentRequestV1 {
-    pub(crate) async fn handle(self, host: Arc<SegmentWriterHost>, _: NodeId) -> Option<SegmentResponseV1> {
-        let offer = store(&host, self.group, self.era)?.offer(self.first, self.size).await.ok().flatten();
-        offer.map(|Offer { seal, proof, file_bytes }| SegmentResponseV1 { seal, proof, file_bytes })
+    pub(crate) async fn handle(self, host: Arc<SegmentWriterHost>, _: NodeId) -> Option<Offer> {
+        store(&host, self.group, self.era)?.offer(self.first, self.size).await.ok()?
     }
 }
 
@@ -204,6 +195,6 @@ fn add_up(host: &SegmentWriterHost, group: GroupId, records: &[Arc<Record>]) {
 
 rpcs! {
     SegmentWriterHost;
-    112 on Bulk: SegmentRequestV1 => Option<SegmentResponseV1>;
+    112 on Bulk: SegmentRequestV1 => Option<Offer>;
     113 on Bulk: SegmentPartRequestV1 => Option<SegmentPartResponseV1>;
 }

@@ -64,18 +64,13 @@ pub fn keys_of(signer: &CheckpointSigner, origin: &str) -> Vec<VerifierKey> {
     keys.filter_map(|public| VerifierKey::new(origin, KeyKind::Log, public).ok()).collect()
 }
 
-/// Fails if this node may not sign, because it has not confirmed the current keys recently.
-pub(crate) fn check_heard(signer: &CheckpointSigner) -> Result<(), Problem> {
-    signer.rules.check_heard()
-}
-
 /// Signers for a log's checkpoints, one per current key.
 ///
 /// # Errors
 /// `not-ready` if a current seed is missing or if the node does not sign. `control-stale` if it has
 /// not confirmed the current keys recently.
 pub fn signers(signer: &CheckpointSigner, store: &AuditStore) -> Result<Arc<Signers>, Problem> {
-    check_heard(signer)?;
+    signer.rules.check_heard()?;
     let by = in_force(signer);
     let mut known = store.signers.lock();
     if let Some(known) = known.as_ref().filter(|known| known.by == by) {
@@ -89,7 +84,7 @@ pub fn signers(signer: &CheckpointSigner, store: &AuditStore) -> Result<Arc<Sign
     };
     let signers = by.iter().map(signer_of).collect::<Result<Vec<_>, Problem>>()?;
     if signers.is_empty() {
-        return Err(Problem::new(Code::NotReady, "this node has no signing key"));
+        return Err(no_key());
     }
     sometimes!(signers.len() > 1, "a checkpoint was signed by two generations of the cluster's key");
     let made = Arc::new(Signers { by, signers });
@@ -100,7 +95,7 @@ pub fn signers(signer: &CheckpointSigner, store: &AuditStore) -> Result<Arc<Sign
 /// Signer with which this node vouches. `None` if its seed is missing or if the node has not
 /// confirmed the current key recently.
 pub fn cosigner(signer: &CheckpointSigner) -> Option<Arc<Cosigner>> {
-    check_heard(signer).ok()?;
+    signer.rules.check_heard().ok()?;
     let public = own_public(signer)?;
     let mut known = signer.cosigner.lock();
     if let Some((_, known)) = known.as_ref().filter(|(by, _)| *by == public) {
@@ -127,7 +122,7 @@ pub fn own_name(signer: &CheckpointSigner, node: NodeId) -> String {
 /// Signs a checkpoint over stored leaves with the cluster's current keys, under the log's origin.
 pub fn sign(signer: &CheckpointSigner, store: &AuditStore, size: u64, root: Hash) -> Option<String> {
     let signers = signers(signer, store).ok()?;
-    sign_with(signer, store, &signers, size, root)
+    sign_with(signer, store, &signers, size, root).ok()
 }
 
 /// Signs like [`sign`], with the given signers.
@@ -137,7 +132,12 @@ pub fn sign_with(
     signers: &Signers,
     size: u64,
     root: Hash,
-) -> Option<String> {
+) -> Result<String, Problem> {
     let origin = store.log().origin(&signer.options.cluster);
-    Checkpoint { origin, size, root }.sign_by(&signers.signers)
+    Checkpoint { origin, size, root }.sign_by(&signers.signers).ok_or_else(no_key)
+}
+
+/// This node has no seed of the cluster's key.
+pub(crate) fn no_key() -> Problem {
+    Problem::new(Code::NotReady, "this node has no signing key")
 }

@@ -178,6 +178,11 @@ impl TopologyWatch {
         topology.placement(group).map(|placement| placement.holders().collect()).unwrap_or_default()
     }
 
+    /// The [`Self::holders`] of a group except this node.
+    pub fn other_holders(&self, group: GroupId) -> Vec<NodeId> {
+        self.holders(group).into_iter().filter(|node| *node != self.own).collect()
+    }
+
     /// All other nodes of the cluster.
     pub fn peers(&self) -> Vec<NodeId> {
         let own = self.own;

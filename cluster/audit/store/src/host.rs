@@ -19,8 +19,9 @@ use crate::tail::Record;
 /// A leaf and its stored body, as bytes.
 pub type Pair = (Vec<u8>, Vec<u8>);
 
-/// Hashes of a closed segment, from a replica that has it.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// Hashes of a closed segment, from a replica that has it. Its fields are frozen, like those of
+/// every message.
+#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Offer {
     /// Seal of the segment, as in a manifest.
     pub seal: Vec<u8>,

@@ -63,7 +63,7 @@ pub struct Search {
 }
 
 /// A matching entry.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Hit {
     /// Index in the log.
     pub leaf_index: u64,
@@ -75,8 +75,8 @@ pub struct Hit {
     pub body: Vec<u8>,
 }
 
-/// Result of a search.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+/// Result of a search. Nodes send it to each other, so its fields are frozen.
+#[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct SearchResult {
     /// Matching entries in the requested order.
     pub hits: Vec<Hit>,

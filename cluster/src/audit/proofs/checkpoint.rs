@@ -1,11 +1,13 @@
 //! Publishes a log's checkpoints with the signatures of replicas that vouch for them.
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
 
 use nethical_audit::checkpoint::Checkpoint;
+use nethical_audit::proof::Proof;
 use nethical_audit::tree::Hash;
 use nethical_audit_store::AuditStore;
 use nethical_audit_store::checkpoint::Announced;
@@ -16,6 +18,7 @@ use nethical_protocol::{always, sometimes};
 
 use crate::audit::proofs::Proofs;
 use crate::audit::proofs::messages::{VouchRequestV1, VouchResponseV1};
+use crate::audit::reader::entry::internal;
 use crate::audit::signing;
 
 /// Minimum time between two new notes, however many callers ask.
@@ -39,7 +42,7 @@ const NANOS: u64 = 1_000_000_000;
 /// `control-stale` if this node may not have heard that its keys are retired. Otherwise fails like
 /// [`announced`].
 pub async fn shown(proofs: &Arc<Proofs>, store: &Arc<AuditStore>, size: u64) -> Result<Announced, Problem> {
-    signing::check_heard(&proofs.signer)?;
+    proofs.signer.rules.check_heard()?;
     let is_witnessed = store.log().group == GroupId::CONTROL;
     let (now, end) = (proofs.world.clock.now(), store.trail.end());
     let by = signing::in_force(&proofs.signer);
@@ -56,7 +59,6 @@ pub async fn shown(proofs: &Arc<Proofs>, store: &Arc<AuditStore>, size: u64) -> 
 /// # Errors
 /// `not-ready` if the node may not sign. `overloaded` if its disk is too slow.
 pub async fn announced(proofs: &Arc<Proofs>, store: &Arc<AuditStore>, size: u64) -> Result<Announced, Problem> {
-    let late = || Problem::new(Code::Overloaded, "the audit segment writer is behind").retry_after_ms(1_000);
     let turn = timeout(&*proofs.world.clock, TURN_TIMEOUT, store.announced.lock()).await;
     let mut last = turn.ok_or_else(late)?;
     let now = proofs.world.clock.now();
@@ -71,7 +73,7 @@ pub async fn announced(proofs: &Arc<Proofs>, store: &Arc<AuditStore>, size: u64)
     // A slow disk makes the note cover less, but does not delay it. An empty tree must not be
     // published, and every log has at least one leaf.
     let synced = timeout(&*proofs.world.clock, SYNC_TIMEOUT, store.barrier(applied)).await;
-    synced.transpose().map_err(broken)?;
+    synced.transpose().map_err(internal)?;
     if store.sealed().borrow().durable < size.max(1) {
         return Err(late());
     }
@@ -86,10 +88,9 @@ pub async fn announced(proofs: &Arc<Proofs>, store: &Arc<AuditStore>, size: u64)
 }
 
 async fn announce(proofs: &Arc<Proofs>, store: &Arc<AuditStore>, at: Duration) -> Result<Announced, Problem> {
-    let (size, root) = store.durable().await.map_err(broken)?;
+    let (size, root) = store.durable().await.map_err(internal)?;
     let signers = signing::signers(&proofs.signer, store)?;
-    let note = signing::sign_with(&proofs.signer, store, &signers, size, root);
-    let mut note = note.ok_or_else(|| Problem::new(Code::NotReady, "this node has no signing key"))?;
+    let mut note = signing::sign_with(&proofs.signer, store, &signers, size, root)?;
     let log = store.log();
     let own = proofs.options.node;
     let others: Vec<_> = proofs.topology.placed(log.group).into_iter().filter(|node| *node != own).collect();
@@ -161,6 +162,19 @@ fn vouch(proofs: &Proofs, store: &AuditStore, size: u64, root: Hash) -> Option<S
     Some(cosigner.cosign(&Checkpoint { origin, size, root }.text(), at_s))
 }
 
-pub(crate) fn broken(error: std::io::Error) -> Problem {
-    Problem::new(Code::Internal, error.to_string())
+/// Returns a leaf and the text of its proof (c2sp.org/tlog-proof) in a checkpoint of `size` leaves.
+/// `None` if there is no such leaf.
+pub(crate) async fn prove(
+    store: &AuditStore,
+    index: u64,
+    size: u64,
+    checkpoint: String,
+) -> io::Result<Option<(Vec<u8>, String)>> {
+    let found = store.read(index, 1).await?.pop().zip(store.prove_at(index, size).await?);
+    Ok(found.map(|((leaf, _), hashes)| (leaf, Proof { extra: None, index, hashes, checkpoint }.encode())))
+}
+
+/// The segment writer did not make leaves durable in time.
+pub(crate) fn late() -> Problem {
+    Problem::new(Code::Overloaded, "the audit segment writer is behind").retry_after_ms(1_000)
 }

@@ -21,7 +21,7 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, LogId};
 use nethical_protocol::{probe, sometimes};
 
-use crate::audit::proofs::cover::{is_vouched, newest, partitions};
+use crate::audit::proofs::cover::{is_vouched, newest};
 use crate::audit::proofs::{Proofs, publish};
 use crate::audit::signing;
 use crate::replicas::Plain;
@@ -84,7 +84,7 @@ async fn round(proofs: &Arc<Proofs>, control: &Plain<ControlMachine>) -> Result<
     let clock = &*proofs.world.clock;
     timeout(clock, TIMEOUT, control.group.confirm()).await.and_then(Result::ok).ok_or_else(late)?;
     let asked: Vec<GroupId> =
-        partitions(proofs).into_iter().filter(|group| may_say_more(proofs, control, *group)).collect();
+        proofs.topology.partitions().filter(|group| may_say_more(proofs, control, *group)).collect();
     let asks = futures::stream::iter(asked.into_iter().map(|group| fetch(proofs.clone(), group)));
     let mut found: Vec<(ClusterLeaf, String, String)> =
         asks.buffer_unordered(ASKED_AT_ONCE).filter_map(|found| async move { found }).collect().await;

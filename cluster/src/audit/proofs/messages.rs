@@ -56,19 +56,14 @@ message! {
         pub leaf_index: u64,
     }
 
-    /// Answer of the control group's leader.
-    enum CoverResponseV1 {
-        /// The leaf is covered.
-        Covered {
-            /// Checkpoint of the partition with its cosignatures.
-            note: String,
-            /// The same checkpoint, exactly as in the cluster log.
-            leaf: String,
-            /// Proof of that entry as text (c2sp.org/tlog-proof).
-            proof: String,
-        },
-        /// The leaf is not covered yet, or the proof is not available now.
-        Not,
+    /// Entry of the cluster log that covers a leaf of a partition's log.
+    struct CoverV1 {
+        /// Checkpoint of the partition with its cosignatures.
+        pub note: String,
+        /// The same checkpoint, exactly as in the cluster log.
+        pub leaf: String,
+        /// Proof that the entry is in a checkpoint of the cluster log (c2sp.org/tlog-proof).
+        pub proof: String,
     }
 
     /// Asks a replica to vouch for a checkpoint if it holds all its leaves durably.

@@ -13,7 +13,6 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 
 use nethical_audit::checkpoint::Checkpoint;
-use nethical_audit::proof::Proof;
 use nethical_audit::publish::Resource;
 use nethical_audit_store::AuditStore;
 use nethical_env::timeout;
@@ -22,12 +21,12 @@ use nethical_protocol::api::{ClusterProofView, ReceiptView};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{DecisionId, GroupId, NodeId};
 
-use crate::audit::proofs::checkpoint::{announced, broken, shown};
+use crate::audit::proofs::checkpoint::{announced, late, prove, shown};
 use crate::audit::proofs::messages::{PublishedRequestV1, PublishedResponseV1};
 use crate::audit::proofs::{Proofs, cover};
 use crate::audit::reader::entry::internal;
+use crate::audit::reader::not_found;
 use crate::audit::signing;
-use crate::decide::replica::PartitionReplica;
 use crate::replicas::leaders::control_leader;
 
 /// Maximum wait of a proof or checkpoint for the segment writer.
@@ -54,7 +53,6 @@ pub async fn published(proofs: Arc<Proofs>, group: GroupId, resource: Resource) 
     }
     match anywhere(&proofs, group, ask).await? {
         PublishedResponseV1::Found(bytes) => Ok(Bytes::from(bytes)),
-        PublishedResponseV1::Problem(problem) => Err(problem),
         _ => Err(Problem::new(Code::NotFound, format!("the log of partition {group} has no {}", resource.path()))),
     }
 }
@@ -66,9 +64,8 @@ pub async fn published(proofs: Arc<Proofs>, group: GroupId, resource: Resource) 
 pub async fn newest(proofs: Arc<Proofs>, group: GroupId) -> Result<String, Problem> {
     match anywhere(&proofs, group, PublishedRequestV1::Newest { group: group.0 }).await? {
         PublishedResponseV1::Found(note) => Ok(String::from_utf8_lossy(&note).into_owned()),
-        PublishedResponseV1::Problem(problem) => Err(problem),
         _ if group.is_partition() => Err(Problem::new(Code::NotReady, format!("partition {group} is starting"))),
-        _ => Err(Problem::new(Code::NotFound, format!("there is no partition {group}"))),
+        _ => Err(not_found("partition", group)),
     }
 }
 
@@ -94,7 +91,7 @@ async fn witnessed(proofs: &Proofs, ask: &PublishedRequestV1) -> Option<Bytes> {
 /// Fails like [`published`].
 pub async fn receipt(proofs: Arc<Proofs>, id: DecisionId) -> Result<ReceiptView, Problem> {
     if !id.log.group.is_partition() {
-        return Err(Problem::new(Code::NotFound, format!("there is no decision {id}")));
+        return Err(not_found("decision", id));
     }
     let cover = cover::cover(&proofs, id).await;
     let against = cover.as_ref().map(|cover| cover.note.clone());
@@ -103,8 +100,8 @@ pub async fn receipt(proofs: Arc<Proofs>, id: DecisionId) -> Result<ReceiptView,
             let cluster = cover.map(|cover| ClusterProofView { leaf: cover.leaf, proof: cover.proof });
             Ok(ReceiptView { decision_id: id, leaf: STANDARD.encode(leaf), receipt: proof, cluster })
         }
-        PublishedResponseV1::Problem(problem) => Err(problem),
-        _ => Err(Problem::new(Code::NotFound, format!("there is no decision {id}"))),
+
+        _ => Err(not_found("decision", id)),
     }
 }
 
@@ -116,13 +113,12 @@ async fn anywhere(
     ask: PublishedRequestV1,
 ) -> Result<PublishedResponseV1, Problem> {
     if !proofs.topology.has_audit(group) {
-        return Err(Problem::new(Code::NotFound, format!("there is no log of partition {group}")));
+        return Err(not_found("log of partition", group));
     }
     let mut last = here(proofs, &ask).await;
     let is_had =
         |found: &PublishedResponseV1| !matches!(found, PublishedResponseV1::Absent | PublishedResponseV1::Problem(_));
-    let own = proofs.options.node;
-    for node in proofs.topology.holders(group).into_iter().filter(|node| *node != own) {
+    for node in proofs.topology.other_holders(group) {
         if is_had(&last) {
             break;
         }
@@ -135,7 +131,10 @@ async fn anywhere(
             _ => {}
         }
     }
-    Ok(last)
+    match last {
+        PublishedResponseV1::Problem(problem) => Err(problem),
+        found => Ok(found),
+    }
 }
 
 impl PublishedRequestV1 {
@@ -146,66 +145,42 @@ impl PublishedRequestV1 {
 
 async fn here(proofs: &Arc<Proofs>, ask: &PublishedRequestV1) -> PublishedResponseV1 {
     let found = match ask {
-        PublishedRequestV1::Resource { group, path } => {
-            match (proofs.replicas.audit(GroupId(*group)), Resource::parse(path)) {
-                (Some(store), Some(resource)) => resource_here(proofs, &store, resource).await,
-                _ => Ok(PublishedResponseV1::Absent),
-            }
-        }
-        PublishedRequestV1::Newest { group } => {
-            let has_started = !proofs.replicas.starting.lock().contains_key(&GroupId(*group));
-            match proofs.replicas.partition(GroupId(*group)).filter(|_| has_started) {
-                Some(replica) => {
-                    signed_checkpoint(proofs, &replica).await.map(|note| PublishedResponseV1::Found(note.into()))
-                }
-                None => Ok(PublishedResponseV1::Absent),
-            }
-        }
-        PublishedRequestV1::Receipt { id, against } => match proofs.replicas.partition(id.log.group) {
-            Some(replica) => receipt_here(proofs, &replica.store, *id, against.as_deref()).await,
-            None => Ok(PublishedResponseV1::Absent),
-        },
+        PublishedRequestV1::Resource { group, path } => resource_here(proofs, GroupId(*group), path).await,
+        PublishedRequestV1::Newest { group } => newest_here(proofs, GroupId(*group)).await,
+        PublishedRequestV1::Receipt { id, against } => receipt_here(proofs, *id, against.as_deref()).await,
     };
     found.unwrap_or_else(PublishedResponseV1::Problem)
 }
 
-async fn resource_here(
-    proofs: &Arc<Proofs>,
-    store: &Arc<AuditStore>,
-    resource: Resource,
-) -> Result<PublishedResponseV1, Problem> {
-    if resource == Resource::Checkpoint && store.trail.end() == 0 {
-        return Ok(PublishedResponseV1::Absent);
-    }
-    if resource == Resource::Checkpoint {
-        let announced = shown(proofs, store, 0).await?;
-        return Ok(PublishedResponseV1::Found(announced.note.into_bytes()));
-    }
-    let found = store.resource(resource).await.map_err(broken)?;
+async fn resource_here(proofs: &Arc<Proofs>, group: GroupId, path: &str) -> Result<PublishedResponseV1, Problem> {
+    let found = match proofs.replicas.audit(group).zip(Resource::parse(path)) {
+        Some((store, Resource::Checkpoint)) if store.trail.end() > 0 => {
+            Some(shown(proofs, &store, 0).await?.note.into_bytes())
+        }
+        Some((_, Resource::Checkpoint)) | None => None,
+        Some((store, resource)) => store.resource(resource).await.map_err(internal)?,
+    };
     Ok(found.map_or(PublishedResponseV1::Absent, PublishedResponseV1::Found))
 }
 
 async fn receipt_here(
     proofs: &Arc<Proofs>,
-    store: &Arc<AuditStore>,
     id: DecisionId,
     against: Option<&str>,
 ) -> Result<PublishedResponseV1, Problem> {
-    if store.log() != id.log || store.trail.end() <= id.leaf_index {
+    let store = proofs.replicas.partition(id.log.group).map(|replica| replica.store.clone());
+    let Some(store) = store.filter(|store| store.log() == id.log && id.leaf_index < store.trail.end()) else {
         return Ok(PublishedResponseV1::Absent);
-    }
+    };
     let (size, note) = match against {
-        Some(note) => match fitting(proofs, store, note).await? {
+        Some(note) => match fitting(proofs, &store, note).await? {
             Some(size) => (size, note.to_owned()),
             None => return Ok(PublishedResponseV1::Absent),
         },
-        None => announced(proofs, store, id.leaf_index + 1).await.map(|announced| (announced.size, announced.note))?,
+        None => announced(proofs, &store, id.leaf_index + 1).await.map(|announced| (announced.size, announced.note))?,
     };
-    let leaf = store.read(id.leaf_index, 1).await.map_err(broken)?.into_iter().next();
-    let hashes = store.prove_at(id.leaf_index, size).await.map_err(broken)?;
-    let (Some((leaf, _)), Some(hashes)) = (leaf, hashes) else { return Ok(PublishedResponseV1::Absent) };
-    let proof = Proof { extra: None, index: id.leaf_index, hashes, checkpoint: note }.encode();
-    Ok(PublishedResponseV1::Receipt { leaf, proof })
+    let found = prove(&store, id.leaf_index, size, note).await.map_err(internal)?;
+    Ok(found.map_or(PublishedResponseV1::Absent, |(leaf, proof)| PublishedResponseV1::Receipt { leaf, proof }))
 }
 
 /// Size of a checkpoint recorded in the cluster log, after comparing it with this copy of the log.
@@ -215,7 +190,7 @@ async fn fitting(proofs: &Proofs, store: &AuditStore, note: &str) -> Result<Opti
     let claimed = claimed.filter(|claimed| claimed.origin == store.log().origin(&proofs.options.cluster));
     let malformed = || Problem::new(Code::Internal, "the cluster log's checkpoint is of another log");
     let Checkpoint { size, root, .. } = claimed.ok_or_else(malformed)?;
-    let Some(own) = store.root_at(size).await.map_err(broken)? else { return Ok(None) };
+    let Some(own) = store.root_at(size).await.map_err(internal)? else { return Ok(None) };
     always!(own == root, "cluster-log-holds-this-tree", "{} at {size} leaves", store.log().group);
     if own != root {
         tracing::error!(partition = %store.log().group, size, "the cluster log holds another root of this log");
@@ -224,20 +199,18 @@ async fn fitting(proofs: &Proofs, store: &AuditStore, note: &str) -> Result<Opti
     Ok(Some(size))
 }
 
-/// Waits until segments contain this many leaves. Gives up after a time limit, because the segment
-/// writer may have stopped.
-async fn sealed(proofs: &Proofs, replica: &PartitionReplica, leaves: u64) -> Result<(), Problem> {
-    let late = || Problem::new(Code::Overloaded, "the audit segment writer is behind").retry_after_ms(1_000);
-    let barrier = timeout(&*proofs.world.clock, SEAL_TIMEOUT, replica.store.barrier(leaves)).await;
-    barrier.ok_or_else(late)?.map_err(internal)
-}
-
 /// Signed checkpoint over everything that this replica has applied. Waits until it is in segments.
-async fn signed_checkpoint(proofs: &Proofs, replica: &PartitionReplica) -> Result<String, Problem> {
+async fn newest_here(proofs: &Proofs, group: GroupId) -> Result<PublishedResponseV1, Problem> {
+    let has_started = !proofs.replicas.starting.lock().contains_key(&group);
+    let Some(replica) = proofs.replicas.partition(group).filter(|_| has_started) else {
+        return Ok(PublishedResponseV1::Absent);
+    };
     let applied = replica.machine.lock().tree().0;
-    sealed(proofs, replica, applied).await?;
+    // The segment writer may have stopped.
+    let sealed = timeout(&*proofs.world.clock, SEAL_TIMEOUT, replica.store.barrier(applied)).await;
+    sealed.ok_or_else(late)?.map_err(internal)?;
     let (size, root) = replica.store.stored();
     let signers = signing::signers(&proofs.signer, &replica.store)?;
-    signing::sign_with(&proofs.signer, &replica.store, &signers, size, root)
-        .ok_or_else(|| Problem::new(Code::NotReady, "this node has no signing key"))
+    let note = signing::sign_with(&proofs.signer, &replica.store, &signers, size, root)?;
+    Ok(PublishedResponseV1::Found(note.into()))
 }

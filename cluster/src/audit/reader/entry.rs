@@ -22,8 +22,6 @@ use crate::decide::reply::{ReplyOptions, Words, decision_of};
 use crate::rules::view::ControlView;
 
 pub use nethical_audit::leaf::codec::KINDS;
-/// Maximum number of raw leaves in one answer.
-const RAW_MAX: u64 = 2_048;
 
 fn id_of(leaf: &LeafV1) -> DecisionId {
     DecisionId { log: LogId { group: GroupId(leaf.group), era: leaf.era }, leaf_index: leaf.leaf_index }
@@ -136,7 +134,7 @@ pub async fn raw_leaves(reader: Arc<AuditReader>, group: GroupId, from: u64, cou
     if !reader.topology.has_partition(group) {
         return Err(Problem::new(Code::NotFound, format!("partition {group} has no audit log")));
     }
-    let found = reader.leaves(group, from, count.min(RAW_MAX)).await?;
+    let found = reader.leaves(group, from, count).await?;
     let (leaves, bodies) =
         found.records.iter().map(|(leaf, body)| (STANDARD.encode(leaf), STANDARD.encode(body))).unzip();
     Ok(RawLeaves { from, leaves, bodies })

@@ -1,8 +1,9 @@
 //! Messages for reading, decrypting and searching records.
 
 use nethical_audit::filter::Filter;
+use nethical_audit_store::search::SearchResult;
 
-use crate::runtime::message::message;
+use crate::runtime::message::{encoded, message};
 use crate::runtime::rpc::leader_responses;
 
 message! {
@@ -63,35 +64,12 @@ message! {
         pub words: Option<String>,
     }
 
-    /// Answer of a replica.
-    enum SearchResponseV1 {
-        /// Result of the search.
-        Found {
-            /// Entries in the requested order.
-            hits: Vec<HitV1>,
-            /// Position to continue from.
-            reached: u64,
-            /// Log time at that position.
-            reached_ns: u64,
-            /// True if the search reached the end of the log.
-            is_end: bool,
-        },
-        /// This node has no replica, or its replica is incomplete. Another node must be asked.
-        Absent,
-    }
 
-    /// A matching entry.
-    struct HitV1 {
-        /// Index in the log.
-        pub leaf_index: u64,
-        /// Log time of the entry.
-        pub at_ns: u64,
-        /// Canonical bytes of the leaf.
-        pub leaf: Vec<u8>,
-        /// Stored body.
-        pub body: Vec<u8>,
-    }
+
+
 }
+
+encoded!(SearchResult);
 
 leader_responses! {
     /// Bodies of the first requested leaves, in order. May be fewer than requested.

@@ -25,7 +25,7 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::limits::{NAME_BYTES_MAX, SEARCH_BYTES_MAX, SEARCH_PAGE_MAX};
 
-use crate::audit::reader::messages::{HitV1, SearchRequestV1, SearchResponseV1};
+use crate::audit::reader::messages::SearchRequestV1;
 use crate::audit::reader::{AuditReader, entry};
 use crate::rules::view::ControlView;
 use crate::runtime::message::Message;
@@ -84,23 +84,14 @@ pub async fn entries(reader: Arc<AuditReader>, query: EntryQuery) -> Result<Entr
         filter.from_ns = Some(filter.from_ns.map_or(cursor.since_ns, |from_ns| from_ns.max(cursor.since_ns)));
         filter.times().ok_or_else(|| malformed("what is asked for was over when it was first asked"))?;
     }
-    let ask = SearchRequestV1 { filter, ..ask };
-    let bytes_max = (PAGE_BYTES_MAX / groups.len().max(1)).min(SEARCH_BYTES_MAX) as u32;
+    let ask = SearchRequestV1 { filter, bytes_max: bytes_of_each(&groups), ..ask };
+    let with_cursors = query.cursors && ascending;
     if let Some(text) = text {
-        let with_cursors = query.cursors && ascending;
-        let page = Page { groups, ask, cursor, limit, bytes_max, with_cursors };
-        return text::page(&reader, &view, page, &text).await;
+        return text::page(&reader, &view, Page { groups, ask, cursor, limit, with_cursors }, &text).await;
     }
-    let ask_of = |group: GroupId| {
-        let from = cursor.positions.get(&group.0).copied();
-        SearchRequestV1 { group: group.0, from, bytes_max, ..ask.clone() }
-    };
-    let asks = groups.into_iter().map(ask_of).collect();
-    let answers = all(&reader, asks).await;
-    let incomplete = answers.iter().filter(|(_, found)| found.is_none()).map(|(group, _)| *group).collect();
-    let told = answers.into_iter().filter_map(|(group, found)| Some((group, found?))).collect();
-    let merged = merge::merge(ascending, limit, told);
-    let mut cursors = match query.cursors && ascending {
+    let (answers, incomplete) = all(&reader, &groups, &ask, &cursor.positions).await;
+    let merged = merge::merge(ascending, limit, answers);
+    let mut cursors = match with_cursors {
         true => cursor.behind_each(merged.hits.iter().map(|(group, hit)| (*group, hit.leaf_index))),
         false => Vec::new(),
     };
@@ -122,7 +113,6 @@ struct Page {
     ask: SearchRequestV1,
     cursor: Cursor,
     limit: usize,
-    bytes_max: u32,
     with_cursors: bool,
 }
 
@@ -139,42 +129,65 @@ async fn end(reader: &Arc<AuditReader>, groups: &[GroupId], ascending: bool, que
         return Err(malformed("from_end needs order=asc"));
     }
     let since_ns = reader.world.clock.wall_ns().saturating_sub(NOW_SLACK.as_nanos() as u64).max(1);
-    let newest = |group: &GroupId| SearchRequestV1 {
-        group: group.0,
-        filter: Filter::default(),
-        ascending: false,
-        from: None,
-        limit: 1,
-        bytes_max: 1,
-        words: None,
-    };
-    let answers = all(reader, groups.iter().map(newest).collect()).await;
+    let answers = newest_of(reader, groups, Filter::default(), 1, 1).await;
     // If nothing was found, there is no entry from the reached position on.
     let behind = |found: SearchResult| found.hits.first().map_or(found.reached, |hit| hit.leaf_index.saturating_add(1));
-    let positions = answers.into_iter().filter_map(|(group, found)| Some((group, behind(found?)))).collect();
+    let positions = answers.into_iter().map(|(group, found)| (group, behind(found))).collect();
     Ok(Cursor { ascending, question, since_ns, positions })
 }
 
-/// Asks every group, several at a time.
-async fn all(reader: &Arc<AuditReader>, asks: Vec<SearchRequestV1>) -> Vec<(u32, Option<SearchResult>)> {
-    let mut answers = Vec::with_capacity(asks.len());
-    for some in asks.chunks(GROUPS_AT_ONCE) {
-        let found = join_all(some.iter().map(|ask| anywhere(reader, ask.clone()))).await;
-        answers.extend(some.iter().map(|ask| ask.group).zip(found));
+/// Asks every group from its position on, several at a time. Returns the answers, and the groups
+/// that gave none.
+async fn all(
+    reader: &AuditReader,
+    groups: &[GroupId],
+    ask: &SearchRequestV1,
+    positions: &BTreeMap<u32, u64>,
+) -> (BTreeMap<u32, SearchResult>, Vec<u32>) {
+    let (mut answers, mut incomplete) = (BTreeMap::new(), Vec::new());
+    for some in groups.chunks(GROUPS_AT_ONCE) {
+        let ask_of =
+            |group: &GroupId| SearchRequestV1 { group: group.0, from: positions.get(&group.0).copied(), ..ask.clone() };
+        let asks: Vec<SearchRequestV1> = some.iter().map(ask_of).collect();
+        let found = join_all(asks.iter().map(|ask| anywhere(reader, ask))).await;
+        for (ask, found) in asks.iter().zip(found) {
+            match found {
+                Some(found) => {
+                    answers.insert(ask.group, found);
+                }
+                None => incomplete.push(ask.group),
+            }
+        }
     }
-    answers
+    (answers, incomplete)
+}
+
+/// Asks every group for its newest entries that match. Leaves out groups that do not answer.
+async fn newest_of(
+    reader: &AuditReader,
+    groups: &[GroupId],
+    filter: Filter,
+    limit: u32,
+    bytes_max: u32,
+) -> BTreeMap<u32, SearchResult> {
+    let ask = SearchRequestV1 { group: 0, filter, ascending: false, from: None, limit, bytes_max, words: None };
+    all(reader, groups, &ask, &BTreeMap::new()).await.0
+}
+
+/// Bytes that each group may send for a page.
+fn bytes_of_each(groups: &[GroupId]) -> u32 {
+    (PAGE_BYTES_MAX / groups.len().max(1)).min(SEARCH_BYTES_MAX) as u32
 }
 
 /// Newest matching entries of all groups that answer, about `count` in total.
 pub(crate) async fn newest(reader: &Arc<AuditReader>, filter: Filter, count: usize) -> Vec<entry::StoredRecord> {
     let groups: Vec<GroupId> = reader.topology.partitions().collect();
     let limit = count.div_ceil(groups.len().max(1)).min(SEARCH_PAGE_MAX) as u32;
-    let bytes_max = (PAGE_BYTES_MAX / groups.len().max(1)).min(SEARCH_BYTES_MAX) as u32;
-    let ask = SearchRequestV1 { group: 0, filter, ascending: false, from: None, limit, bytes_max, words: None };
-    let answers =
-        all(reader, groups.iter().map(|group| SearchRequestV1 { group: group.0, ..ask.clone() }).collect()).await;
-    let found = answers.into_iter().flat_map(|(group, found)| found.into_iter().map(move |found| (group, found)));
-    found.flat_map(|(group, found)| found.hits.into_iter().filter_map(move |hit| found_of(group, hit).ok())).collect()
+    let answers = newest_of(reader, &groups, filter, limit, bytes_of_each(&groups)).await;
+    answers
+        .into_iter()
+        .flat_map(|(group, found)| found.hits.into_iter().filter_map(move |hit| found_of(group, hit).ok()))
+        .collect()
 }
 
 fn malformed(detail: impl Into<String>) -> Problem {
@@ -250,25 +263,18 @@ fn kind_of(word: &str) -> Result<u8, Problem> {
 
 /// Asks this node, then the other replicas, until one has the whole range. Replicas answer only
 /// from their own data, so no two ask each other in a loop. `None` if none answered.
-async fn anywhere(reader: &Arc<AuditReader>, ask: SearchRequestV1) -> Option<SearchResult> {
-    if let Some(found) = here(reader, &ask).await {
+async fn anywhere(reader: &AuditReader, ask: &SearchRequestV1) -> Option<SearchResult> {
+    if let Some(found) = here(reader, ask).await {
         return Some(found);
     }
-    let own = reader.options.node;
-    for node in reader.topology.holders(GroupId(ask.group)).into_iter().filter(|node| *node != own) {
-        if let Some(found) = there(reader, node, &ask).await {
+    for node in reader.topology.other_holders(GroupId(ask.group)) {
+        if let Ok(Some(Some(found))) = reader.rpc.call(node, ask, SEARCH_TIMEOUT).await
+            && found.hits.len() <= ask.limit as usize
+        {
             return Some(found);
         }
     }
     None
-}
-
-async fn there(reader: &AuditReader, node: NodeId, ask: &SearchRequestV1) -> Option<SearchResult> {
-    let answer = reader.rpc.call(node, ask, SEARCH_TIMEOUT).await.ok()??;
-    let SearchResponseV1::Found { hits, reached, reached_ns, is_end } = answer else { return None };
-    let hit = |HitV1 { leaf_index, at_ns, leaf, body }| Hit { leaf_index, at_ns, leaf, body };
-    let found = SearchResult { hits: hits.into_iter().map(hit).collect(), reached, reached_ns, is_end };
-    (found.hits.len() <= ask.limit as usize).then_some(found)
 }
 
 /// Searches this node's replica. `None` if there is none or if it is incomplete.
@@ -294,10 +300,7 @@ async fn here(reader: &AuditReader, ask: &SearchRequestV1) -> Option<SearchResul
 }
 
 impl SearchRequestV1 {
-    pub(crate) async fn handle(self, reader: Arc<AuditReader>, _: NodeId) -> SearchResponseV1 {
-        let Some(found) = here(&reader, &self).await else { return SearchResponseV1::Absent };
-        let SearchResult { hits, reached, reached_ns, is_end } = found;
-        let hit = |Hit { leaf_index, at_ns, leaf, body }| HitV1 { leaf_index, at_ns, leaf, body };
-        SearchResponseV1::Found { hits: hits.into_iter().map(hit).collect(), reached, reached_ns, is_end }
+    pub(crate) async fn handle(self, reader: Arc<AuditReader>, _: NodeId) -> Option<SearchResult> {
+        here(&reader, &self).await
     }
 }

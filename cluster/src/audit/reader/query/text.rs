@@ -6,7 +6,6 @@
 //! now is returned and marked, never skipped. Each page is bounded in bodies and returns its
 //! position.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,9 +17,7 @@ use nethical_protocol::sometimes;
 
 use crate::audit::reader::AuditReader;
 use crate::audit::reader::entry::{self, StoredRecord};
-use crate::audit::reader::messages::SearchRequestV1;
 use crate::audit::reader::open_body::Opened;
-use crate::audit::reader::query::cursor::Cursor;
 use crate::audit::reader::query::{Page, all, found_of, malformed, merge};
 use crate::rules::view::ControlView;
 
@@ -59,22 +56,15 @@ pub(super) async fn page(
     page: Page,
     text: &TextQuery,
 ) -> Result<EntryPage, Problem> {
-    let Page { groups, ask, mut cursor, limit, bytes_max, with_cursors } = page;
+    let Page { groups, mut ask, mut cursor, limit, with_cursors } = page;
     let (mut found, mut cursors, mut whole, mut opened) = (Vec::new(), Vec::new(), EntryPage::default(), 0);
     let clock = reader.world.clock.clone();
     let until = clock.now() + TIMEOUT;
     for _ in 0..ROUNDS_MAX {
         let wanted = (TEXT_BODIES_MAX - opened).min(SEARCH_PAGE_MAX);
-        let asks = groups.iter().map(|group| SearchRequestV1 {
-            group: group.0,
-            from: cursor.positions.get(&group.0).copied(),
-            bytes_max,
-            limit: wanted as u32,
-            ..ask.clone()
-        });
-        let answers = all(reader, asks.collect()).await;
-        whole.incomplete = answers.iter().filter(|(_, found)| found.is_none()).map(|(group, _)| *group).collect();
-        let told: BTreeMap<u32, _> = answers.into_iter().filter_map(|(group, found)| Some((group, found?))).collect();
+        ask.limit = wanted as u32;
+        let (told, incomplete) = all(reader, &groups, &ask, &cursor.positions).await;
+        whole.incomplete = incomplete;
         let candidates = merge::merge(cursor.ascending, wanted, told.clone());
         let round = judge(reader, &candidates.hits, text, limit - found.len()).await?;
         // If the page is full before all candidates were checked, groups continue after the last
@@ -85,7 +75,8 @@ pub(super) async fn page(
         };
         opened += round.judged;
         if with_cursors {
-            cursors.extend(cursors_of(&cursor, &merged.hits, &round.matching));
+            let behind = cursor.behind_each(merged.hits.iter().map(|(group, hit)| (*group, hit.leaf_index)));
+            cursors.extend(round.matching.iter().filter_map(|at| behind.get(*at).cloned()));
         }
         found.extend(round.found);
         cursor.positions.extend(merged.positions);
@@ -134,9 +125,4 @@ async fn judge(
         }
     }
     Ok(round)
-}
-
-fn cursors_of(cursor: &Cursor, hits: &[(u32, nethical_audit_store::search::Hit)], matching: &[usize]) -> Vec<String> {
-    let all = cursor.behind_each(hits.iter().map(|(group, hit)| (*group, hit.leaf_index)));
-    matching.iter().filter_map(|at| all.get(*at).cloned()).collect()
 }
