@@ -133,7 +133,7 @@ pub(crate) struct Ring {
 }
 
 /// Progress of a group's erasures.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct ErasureState {
     /// Latest control revision applied.
     pub control_rev: ControlRevision,

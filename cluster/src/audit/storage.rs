@@ -9,6 +9,7 @@ use nethical_env::Env;
 use nethical_protocol::api::*;
 
 use crate::api::Handlers;
+use crate::audit::Failure;
 use crate::audit::reader::AuditReader;
 use crate::audit::reader::messages::{LeavesV1, RecordsRequestV1};
 use crate::audit::segment_writer::SegmentWriterHost;
@@ -27,9 +28,6 @@ pub mod scrub;
 pub mod segment_ages;
 pub mod text_index;
 pub mod warm_tier;
-
-/// Why a step of maintenance failed. Only its text is used.
-pub type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 /// Number of records that maintenance reads at once.
 const READ_LEAVES: u64 = 256;

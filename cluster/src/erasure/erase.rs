@@ -20,13 +20,14 @@ use nethical_audit::keys::subject::{descend, ring_number};
 use nethical_env;
 use nethical_governance::command::HeaderV1;
 use nethical_governance::outcome::OutcomeV1;
-use nethical_governance::subject::{ErasureState, KeyId, PunctureV1, RewrapV1, TurnV1, WrappedV1};
+use nethical_governance::subject::{PunctureV1, RewrapV1, TurnV1, WrappedV1};
 use nethical_protocol::api::{ErasureAwaits, ErasureView};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, GroupId, NodeId};
 use nethical_protocol::{probe, sometimes};
 
 use crate::agents::names;
+use crate::audit::Failure;
 use crate::audit::storage::{cold_tier, text_index};
 use crate::decide::actor::seal;
 use crate::decide::actor::term::LeaderState;
@@ -73,10 +74,15 @@ pub async fn tend(erasure: Arc<Erasure>, replica: Arc<PartitionReplica>) {
         if let Err(problem) = &look {
             tracing::debug!(partition = %group, %problem, "key-encryption keys are looked after later");
         }
-        let is_bootstrap = replica.machine.lock().ledger.subjects().ring().is_none();
+        let is_bootstrap = ring_of(&replica).is_none();
         let wait = if is_bootstrap || look == Ok(Look::Again) { LOOK_AGAIN } else { LOOK_EVERY };
         erasure.world.clock.sleep(wait).await;
     }
+}
+
+/// Number of the group's current key-encryption key, according to the state applied here.
+fn ring_of(replica: &PartitionReplica) -> Option<u64> {
+    replica.machine.lock().ledger.subjects().ring()
 }
 
 async fn look(erasure: &Arc<Erasure>, replica: &Arc<PartitionReplica>) -> Result<Look, Problem> {
@@ -96,29 +102,25 @@ async fn look(erasure: &Arc<Erasure>, replica: &Arc<PartitionReplica>) -> Result
             return Ok(Look::Rest);
         }
         turn(erasure, replica, &lead).await?;
-        return Ok(Look::Again);
-    }
-    if unturned {
+    } else if unturned {
         rewrap(erasure, replica, &lead).await?;
-        return Ok(Look::Again);
-    }
-    if !past.is_empty() {
+    } else if !past.is_empty() {
         settle(erasure, replica, &lead, past).await?;
-        return Ok(Look::Again);
+    } else {
+        replica.ring_awaiting.lock().clear();
+        return Ok(supplied);
     }
-    replica.ring_awaiting.lock().clear();
-    Ok(supplied)
+    Ok(Look::Again)
 }
 
 /// Fetches a missing current key-encryption key from another node and stores it before use.
 async fn supply(erasure: &Erasure, replica: &PartitionReplica) -> Result<Look, Problem> {
     let group = replica.group.id();
-    let Some(ring) = replica.machine.lock().ledger.subjects().ring() else { return Ok(Look::Rest) };
+    let Some(ring) = ring_of(replica) else { return Ok(Look::Rest) };
     if erasure.keys.ring_keys.get(group, ring).is_some() {
         return Ok(Look::Rest);
     }
-    let own = erasure.options.node;
-    for node in erasure.topology.holders(group).into_iter().filter(|node| *node != own) {
+    for node in erasure.topology.other_holders(group) {
         let answer = call(erasure, node, &RingKeyRequestV1::Get { group: group.0, ring }).await;
         if let Some(RingKeyResponseV1::Key { order, key }) = answer
             && ring_number(&key) == ring
@@ -183,9 +185,14 @@ async fn turn(erasure: &Erasure, replica: &PartitionReplica, lead: &LeaderState)
     let order = order(erasure, replica)? + 1;
     // Reuses a key that reached too few nodes. Otherwise a leader without a quorum would keep
     // creating new ones.
-    let RingKey { key, .. } = match erasure.keys.ring_keys.of_order(group, order) {
-        Some(made) => made,
-        None => make(erasure, group, order).await?,
+    let key = match erasure.keys.ring_keys.of_order(group, order) {
+        Some(made) => made.key,
+        None => {
+            let mut key = [0; 32];
+            erasure.world.scope.fill(&mut key);
+            erasure.keys.ring_keys.put(RingKey { group: group.0, order, key }).await.map_err(broken)?;
+            key
+        }
     };
     nethical_env::pass(&*erasure.world.clock, "ring.made").await;
     let (own, placed) = (erasure.options.node, erasure.topology.placed(group));
@@ -205,7 +212,7 @@ async fn turn(erasure: &Erasure, replica: &PartitionReplica, lead: &LeaderState)
 /// The first seed of a new group, encrypted under its first key-encryption key. None for other
 /// groups.
 fn root(erasure: &Erasure, replica: &PartitionReplica, ring: u64) -> Result<Option<WrappedV1>, Problem> {
-    if replica.machine.lock().ledger.subjects().ring().is_some() {
+    if ring_of(replica).is_some() {
         return Ok(None);
     }
     let mut seed = [0; 32];
@@ -215,19 +222,10 @@ fn root(erasure: &Erasure, replica: &PartitionReplica, ring: u64) -> Result<Opti
 
 /// Order of the current key-encryption key. 0 if there is none yet.
 fn order(erasure: &Erasure, replica: &PartitionReplica) -> Result<u64, Problem> {
-    let Some(ring) = replica.machine.lock().ledger.subjects().ring() else { return Ok(0) };
+    let Some(ring) = ring_of(replica) else { return Ok(0) };
     let held = erasure.keys.ring_keys.find(replica.group.id(), ring);
     held.map(|held| held.order)
         .ok_or_else(|| Problem::new(Code::NotReady, "the key-encryption key in force is not here"))
-}
-
-/// Creates a key-encryption key and stores it durably on this node.
-async fn make(erasure: &Erasure, group: GroupId, order: u64) -> Result<RingKey, Problem> {
-    let mut key = [0; 32];
-    erasure.world.scope.fill(&mut key);
-    let made = RingKey { group: group.0, order, key };
-    erasure.keys.ring_keys.put(made).await.map_err(broken)?;
-    Ok(made)
 }
 
 /// Encrypts the remaining keys under the current key-encryption key.
@@ -242,20 +240,14 @@ async fn rewrap(erasure: &Erasure, replica: &PartitionReplica, lead: &LeaderStat
         };
         let (Some(ring), Some((last, ..))) = (ring, old.last()) else { return Ok(()) };
         from = Some(*last);
-        let keys = old.iter().map(|held| renewed(erasure, group, ring, held)).collect::<Result<_, _>>()?;
+        let mut keys = Vec::with_capacity(old.len());
+        for (id, generation, wrapped) in &old {
+            let key = seal::open(&erasure.keys, group, wrapped)?;
+            keys.push((*id, *generation, seal::wrap(&erasure.keys, group, ring, &key)?));
+        }
         replica.propose(lead, HeaderV1::Rewrap(RewrapV1 { keys }), Vec::new(), TIMEOUT).await?;
         nethical_env::pass(&*erasure.world.clock, "ring.rewrapped").await;
     }
-}
-
-fn renewed(
-    erasure: &Erasure,
-    group: GroupId,
-    ring: u64,
-    (id, generation, old): &(KeyId, u32, WrappedV1),
-) -> Result<(KeyId, u32, WrappedV1), Problem> {
-    let key = seal::open(&erasure.keys, group, old)?;
-    Ok((*id, *generation, seal::wrap(&erasure.keys, group, ring, &key)?))
 }
 
 /// Asks every node of the group for old key-encryption keys. If none has any, records this in the
@@ -313,48 +305,49 @@ impl RingKeyRequestV1 {
     pub(crate) async fn handle(self, erasure: Arc<Erasure>, from: NodeId) -> RingKeyResponseV1 {
         let (Self::Put { group, .. } | Self::Get { group, .. } | Self::Held { group, .. }) = &self;
         let group = GroupId(*group);
-        match erasure.topology.holders(group).contains(&from) {
-            true => answer(&erasure, group, self).await,
-            false => RingKeyResponseV1::Refused(format!("node {from} keeps no replica of partition {group}")),
-        }
+        answer(&erasure, group, from, self).await.unwrap_or_else(|why| RingKeyResponseV1::Refused(why.to_string()))
     }
 }
 
-async fn answer(erasure: &Arc<Erasure>, group: GroupId, ask: RingKeyRequestV1) -> RingKeyResponseV1 {
-    let keys = &erasure.keys.ring_keys;
+async fn answer(
+    erasure: &Erasure,
+    group: GroupId,
+    from: NodeId,
+    ask: RingKeyRequestV1,
+) -> Result<RingKeyResponseV1, Failure> {
+    let (keys, holders) = (&erasure.keys.ring_keys, erasure.topology.holders(group));
+    if !holders.contains(&from) {
+        return Err(format!("node {from} keeps no replica of partition {group}").into());
+    }
     match ask {
-        RingKeyRequestV1::Put { .. } if !erasure.topology.holders(group).contains(&erasure.options.node) => {
-            RingKeyResponseV1::Refused("the partition is not wanted here".to_owned())
+        RingKeyRequestV1::Put { .. } if !holders.contains(&erasure.options.node) => {
+            Err("the partition is not wanted here".into())
         }
-        RingKeyRequestV1::Put { order, key, .. } => match keys.put(RingKey { group: group.0, order, key }).await {
-            Ok(()) => RingKeyResponseV1::Kept,
-            Err(error) => RingKeyResponseV1::Refused(error.to_string()),
-        },
-        RingKeyRequestV1::Get { ring, .. } => match keys.find(group, ring) {
-            Some(held) => RingKeyResponseV1::Key { order: held.order, key: held.key },
-            None => RingKeyResponseV1::Refused("it is not here".to_owned()),
-        },
+        RingKeyRequestV1::Put { order, key, .. } => {
+            keys.put(RingKey { group: group.0, order, key }).await?;
+            Ok(RingKeyResponseV1::Kept)
+        }
+        RingKeyRequestV1::Get { ring, .. } => {
+            let RingKey { order, key, .. } = keys.find(group, ring).ok_or("it is not here")?;
+            Ok(RingKeyResponseV1::Key { order, key })
+        }
         RingKeyRequestV1::Held { past, least, asked, .. } => {
             // Destroys old keys now, without waiting for the replica's next check. A node without a
             // replica of the group destroys none.
-            if let Some(replica) = erasure.replicas.partition(group)
-                && let Err(problem) = destroy(erasure, &replica).await
-            {
-                return RingKeyResponseV1::Refused(problem.detail);
+            if let Some(replica) = erasure.replicas.partition(group) {
+                destroy(erasure, &replica).await.map_err(|problem| problem.detail)?;
             }
             if probe::planted("ring-key-kept") {
-                return RingKeyResponseV1::Held(Vec::new());
+                return Ok(RingKeyResponseV1::Held(Vec::new()));
             }
             if may_have_words(erasure, group, &past) {
-                return RingKeyResponseV1::Refused(
-                    "text indexes here may still have words of whom was erased".to_owned(),
-                );
+                return Err("text indexes here may still have words of whom was erased".into());
             }
-            match keys.promise(group, &past, least).await {
-                Ok(left) if covers(erasure, group, &asked) => RingKeyResponseV1::Held(left),
-                Ok(_) => RingKeyResponseV1::Refused("the partition may have a holder that was not asked".to_owned()),
-                Err(error) => RingKeyResponseV1::Refused(error.to_string()),
+            let left = keys.promise(group, &past, least).await?;
+            if !covers(erasure, group, &asked) {
+                return Err("the partition may have a holder that was not asked".into());
             }
+            Ok(RingKeyResponseV1::Held(left))
         }
     }
 }
@@ -378,9 +371,7 @@ impl ErasuresRequestV1 {
             let state = replica.machine.lock().ledger.erasure_state();
             GroupErasureV1 {
                 group: replica.group.id().0,
-                control_rev: state.control_rev.0,
-                erased_rev: state.erased_rev.0,
-                done_rev: state.done_rev.0,
+                state,
                 awaiting: replica.ring_awaiting.lock().iter().map(|node| node.0).collect(),
                 in_files: cold_tier::holds_erased(&replica),
             }
@@ -389,37 +380,37 @@ impl ErasuresRequestV1 {
     }
 }
 
-/// Progress of erasures in all groups whose leaders answer.
-pub async fn reports(erasure: &Arc<Erasure>) -> Vec<GroupErasureV1> {
-    let ask = ErasuresRequestV1 { node: erasure.options.node.0 };
-    let answers = erasure.rpc.ask_all(&ask, TIMEOUT).await;
-    answers.into_iter().filter_map(|(_, told)| told).flat_map(|told| told.groups).collect()
+/// Progress of erasures in every partition. `None` for one whose leader does not answer.
+pub type Reports = BTreeMap<u32, Option<GroupErasureV1>>;
+
+/// Asks the leaders of all partitions.
+pub async fn reports(erasure: &Erasure) -> Reports {
+    let answers = erasure.rpc.ask_all(&ErasuresRequestV1 {}, TIMEOUT).await;
+    let told = answers.into_iter().filter_map(|(_, told)| told).flat_map(|told| told.groups);
+    let mut told: BTreeMap<u32, GroupErasureV1> = told.map(|report| (report.group, report)).collect();
+    erasure.topology.partitions().map(|group| (group.0, told.remove(&group.0))).collect()
 }
 
 /// All erasures of the cluster, newest first, or a single one. Contains the progress reported by
 /// the groups' leaders.
 pub async fn views(erasure: Arc<Erasure>, only: Option<u64>) -> Vec<ErasureView> {
-    let told: BTreeMap<u32, GroupErasureV1> =
-        reports(&erasure).await.into_iter().map(|report| (report.group, report)).collect();
-    let groups: Vec<u32> = erasure.topology.partitions().map(|group| group.0).collect();
+    let reports = reports(&erasure).await;
     let view = erasure.rules.view();
     let is_asked = |revision: ControlRevision| only.is_none_or(|only| revision.0 == only);
     let asked = view.erasures().iter().rev().filter(|(revision, _)| is_asked(**revision)).take(VIEWS_MAX);
-    let subjects = asked.map(|(revision, order)| view_of(*revision, order, &groups, &told));
+    let subjects = asked.map(|(revision, order)| view_of(*revision, order, &reports));
     let ended = view.ended().all().filter(|ending| is_asked(ending.revision));
-    let mut views: Vec<ErasureView> = subjects.chain(ended.map(|ending| view_of_end(ending, &groups, &told))).collect();
+    let mut views: Vec<ErasureView> = subjects.chain(ended.map(|ending| view_of_end(ending, &reports))).collect();
     views.sort_by_key(|view| std::cmp::Reverse(view.id));
     views.truncate(VIEWS_MAX);
     views
 }
 
 /// Progress of a tenant's end. Nobody can read its records once every group has heard of the end.
-fn view_of_end(ending: &Ending, groups: &[u32], told: &BTreeMap<u32, GroupErasureV1>) -> ErasureView {
+fn view_of_end(ending: &Ending, reports: &Reports) -> ErasureView {
     let Ending { revision, event, last, .. } = ending;
-    let is_heard = |awaits: &ErasureAwaits| [DESTROYING, RENEWING].contains(&awaits.what.as_str());
-    let of =
-        |revision: ControlRevision| groups.iter().filter_map(move |group| awaits(revision, *group, told.get(group)));
-    let mut awaiting: Vec<ErasureAwaits> = of(*revision).filter(|awaits| !is_heard(awaits)).collect();
+    let mut awaiting = awaited(*revision, reports);
+    awaiting.retain(is_pending);
     let state = match (awaiting.is_empty(), last) {
         (false, _) => "pending",
         (true, None) => {
@@ -428,7 +419,7 @@ fn view_of_end(ending: &Ending, groups: &[u32], told: &BTreeMap<u32, GroupErasur
             "erasing"
         }
         (true, Some(last)) => {
-            awaiting = of(*last).collect();
+            awaiting = awaited(*last, reports);
             if awaiting.is_empty() { "erased" } else { "erasing" }
         }
     };
@@ -444,18 +435,11 @@ fn view_of_end(ending: &Ending, groups: &[u32], told: &BTreeMap<u32, GroupErasur
     }
 }
 
-fn view_of(
-    revision: ControlRevision,
-    erasure: &ErasureV1,
-    groups: &[u32],
-    told: &BTreeMap<u32, GroupErasureV1>,
-) -> ErasureView {
-    let awaiting: Vec<ErasureAwaits> =
-        groups.iter().filter_map(|group| awaits(revision, *group, told.get(group))).collect();
-    let is_pending = awaiting.iter().any(|awaits| ![DESTROYING, RENEWING].contains(&awaits.what.as_str()));
+fn view_of(revision: ControlRevision, erasure: &ErasureV1, reports: &Reports) -> ErasureView {
+    let awaiting = awaited(revision, reports);
     let state = if awaiting.is_empty() {
         "erased"
-    } else if is_pending {
+    } else if awaiting.iter().any(is_pending) {
         "pending"
     } else {
         "erasing"
@@ -472,21 +456,25 @@ fn view_of(
     }
 }
 
-/// Unfinished part of an erasure in one group. `None` if it is complete there.
-fn awaits(revision: ControlRevision, group: u32, told: Option<&GroupErasureV1>) -> Option<ErasureAwaits> {
-    let Some(told) = told else {
-        return Some(ErasureAwaits { group, what: "its leader's answer".to_owned(), nodes: Vec::new() });
+/// Unfinished parts of an erasure, one for each group in which it is not complete.
+fn awaited(revision: ControlRevision, reports: &Reports) -> Vec<ErasureAwaits> {
+    let awaits = |(group, told): (&u32, &Option<GroupErasureV1>)| {
+        let what = match told {
+            None => "its leader's answer",
+            Some(told) if told.state.is_complete(revision) => return None,
+            Some(told) if told.state.control_rev < revision => "to hear of it",
+            Some(told) if told.in_files => RENEWING,
+            Some(_) => DESTROYING,
+        };
+        let nodes = told.as_ref().map(|told| told.awaiting.clone()).unwrap_or_default();
+        Some(ErasureAwaits { group: *group, what: what.to_owned(), nodes })
     };
-    let rev = ControlRevision;
-    let (control_rev, erased_rev, done_rev) = (rev(told.control_rev), rev(told.erased_rev), rev(told.done_rev));
-    let state = ErasureState { control_rev, erased_rev, done_rev };
-    let what = match (state.is_complete(revision), control_rev < revision) {
-        (true, _) => return None,
-        (false, true) => "to hear of it",
-        (false, false) if told.in_files => RENEWING,
-        (false, false) => DESTROYING,
-    };
-    Some(ErasureAwaits { group, what: what.to_owned(), nodes: told.awaiting.clone() })
+    reports.iter().filter_map(awaits).collect()
+}
+
+/// True if the group may not have heard of the erasure, so that its data may still be read.
+fn is_pending(awaits: &ErasureAwaits) -> bool {
+    ![DESTROYING, RENEWING].contains(&awaits.what.as_str())
 }
 
 fn broken(error: std::io::Error) -> Problem {

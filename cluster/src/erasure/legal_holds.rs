@@ -2,7 +2,6 @@
 //!
 //! Changes go through [`crate::control::change`].
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,6 +11,7 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::settings::retention::{LegalHoldSpec, LegalScope};
 
+use crate::audit::reader::not_found;
 use crate::control::change::{self, hold_of};
 use crate::control::messages::ChangeRulesV1;
 use crate::erasure::{Erasure, erase};
@@ -49,20 +49,18 @@ pub async fn lift(erasure: Arc<Erasure>, credential: &str, id: u64, by: String) 
 }
 
 async fn one(erasure: Arc<Erasure>, id: ControlRevision) -> Result<LegalHoldView, Problem> {
-    let none = || Problem::new(Code::NotFound, format!("there is no legal hold {id}"));
-    views(erasure, Some(id.0), None).await.pop().ok_or_else(none)
+    views(erasure, Some(id.0), None).await.pop().ok_or_else(|| not_found("legal hold", id))
 }
 
 /// Legal holds, newest first, optionally only one hold or one tenant. Each lists the groups that
 /// have not applied it yet. A silent group counts as one of them, because its bodies may still
 /// expire.
 pub async fn views(erasure: Arc<Erasure>, only: Option<u64>, tenant: Option<String>) -> Vec<LegalHoldView> {
-    let told: BTreeMap<u32, u64> =
-        erase::reports(&erasure).await.into_iter().map(|report| (report.group, report.control_rev)).collect();
-    let groups: Vec<u32> = erasure.topology.partitions().map(|group| group.0).collect();
+    let reports = erase::reports(&erasure).await;
     let awaiting = |revision: ControlRevision| {
-        let is_behind = |group: &&u32| told.get(group).is_none_or(|applied| *applied < revision.0);
-        groups.iter().filter(is_behind).copied().collect()
+        let behind =
+            reports.iter().filter(|(_, told)| told.as_ref().is_none_or(|told| told.state.control_rev < revision));
+        behind.map(|(group, _)| *group).collect()
     };
     let view = erasure.rules.view();
     let asked = view.legal_holds().iter().rev().filter(|(id, (hold, _))| {

@@ -1,5 +1,7 @@
 //! Messages about key-encryption keys and the progress of erasures.
 
+use nethical_governance::subject::ErasureState;
+
 use crate::runtime::message::message;
 
 message! {
@@ -53,10 +55,7 @@ message! {
     }
 
     /// Asks for the progress of erasures in the groups that the receiver leads.
-    struct ErasuresRequestV1 {
-        /// The asking node.
-        pub node: u64,
-    }
+    struct ErasuresRequestV1 {}
 
     /// Progress of erasures in the groups that the node leads.
     struct ErasuresResponseV1 {
@@ -70,12 +69,8 @@ message! {
 pub struct GroupErasureV1 {
     /// The group.
     pub group: u32,
-    /// Applied control revision.
-    pub control_rev: u64,
-    /// Last erasure that destroyed a key in this group.
-    pub erased_rev: u64,
-    /// Revision up to which all erasures are complete in this group.
-    pub done_rev: u64,
+    /// Revisions that it has applied, erased and completed.
+    pub state: ErasureState,
     /// Nodes that still hold a key-encryption key to be destroyed, or that do not answer.
     pub awaiting: Vec<u64>,
     /// True if files of the cold tier still contain erased bodies.

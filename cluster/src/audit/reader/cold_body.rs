@@ -17,6 +17,7 @@ use nethical_governance::subject::{ColdFile, WrappedV1};
 use nethical_protocol::ids::LogId;
 use nethical_protocol::sometimes;
 
+use crate::audit::Failure;
 use crate::audit::reader::AuditReader;
 use crate::decide::actor::seal;
 use crate::decide::replica::PartitionReplica;
@@ -25,10 +26,11 @@ use crate::decide::replica::PartitionReplica;
 ///
 /// # Errors
 /// Returns a message if the store does not answer, or if the file is lost or was changed.
-pub async fn body(reader: &AuditReader, replica: &PartitionReplica, leaf_index: u64) -> Result<Vec<u8>, String> {
-    let nowhere = || "the body is in the cold tier, and the log names no file of it".to_owned();
-    let (file, wrapped) = file_with(replica, leaf_index).ok_or_else(nowhere)?;
-    let (group, place) = part_of(leaf_index - file.first);
+pub async fn body(reader: &AuditReader, replica: &PartitionReplica, leaf_index: u64) -> Result<Vec<u8>, Failure> {
+    let (file, wrapped) =
+        file_with(replica, leaf_index).ok_or("the body is in the cold tier, and the log names no file of it")?;
+    let inside = (leaf_index - file.first) as usize;
+    let (group, place) = (inside / file::GROUP_LEAVES, inside % file::GROUP_LEAVES);
     let part = match reader.cold_parts.get((file.object, group)) {
         Some(part) => part,
         None => {
@@ -41,12 +43,7 @@ pub async fn body(reader: &AuditReader, replica: &PartitionReplica, leaf_index: 
         }
     };
     let body = part.get(place).cloned().flatten();
-    body.ok_or_else(|| "the body is in the cold tier, and its file does not have it".to_owned())
-}
-
-fn part_of(place: u64) -> (usize, usize) {
-    let leaves = file::GROUP_LEAVES as u64;
-    ((place / leaves) as usize, (place % leaves) as usize)
+    Ok(body.ok_or("the body is in the cold tier, and its file does not have it")?)
 }
 
 /// A part of a file, and its key.
@@ -59,7 +56,7 @@ struct Wanted {
 impl Wanted {
     /// Reads the part from the disk cache if it is there and decrypts. Otherwise fetches it from
     /// the store.
-    async fn read(&self, reader: &AuditReader, replica: &PartitionReplica) -> Result<BodyChunk, String> {
+    async fn read(&self, reader: &AuditReader, replica: &PartitionReplica) -> Result<BodyChunk, Failure> {
         let key = (self.file.object, self.group);
         if let Some(kept) = reader.promoted.get(key).await {
             if let Ok(part) = self.open(reader, kept).await {
@@ -72,47 +69,47 @@ impl Wanted {
         }
         let objects = reader.world.objects.as_ref().ok_or("this node has no object store (audit.cold_url)")?;
         let name = object_name(&reader.options.cluster, replica.store.log(), self.file.first, &self.file.object);
-        let told = |why: String| format!("{why} ({name})");
+        let told = |why: Failure| format!("{why} ({name})");
         let fetched = self.fetch(&**objects, &name).await.map_err(told)?;
         let part = self.open(reader, fetched.clone()).await.map_err(told)?;
         reader.promoted.offer(key, &fetched).await;
         Ok(part)
     }
 
-    async fn fetch(&self, objects: &dyn Objects, name: &str) -> Result<Fetched, String> {
+    async fn fetch(&self, objects: &dyn Objects, name: &str) -> Result<Fetched, Failure> {
         let (tail, footer) = footer(objects, name, self.file.bytes, &self.opens).await?;
         if self.group >= footer.groups() {
-            return Err("the file is shorter than the log says".to_owned());
+            return Err("the file is shorter than the log says".into());
         }
-        let part = objects.get(name, footer.whole_range(self.group)).await.map_err(|error| error.to_string())?;
+        let part = objects.get(name, footer.whole_range(self.group)).await?;
         let tail = tail.slice(tail.len() - file::footer_bytes(&tail)..);
         Ok(Fetched { tail, part })
     }
 
-    async fn open(&self, reader: &AuditReader, Fetched { tail, part }: Fetched) -> Result<BodyChunk, String> {
+    async fn open(&self, reader: &AuditReader, Fetched { tail, part }: Fetched) -> Result<BodyChunk, Failure> {
         let (bytes, group, opens) = (self.file.bytes, self.group, self.opens);
         let read = move || match file::footer(&tail, bytes, &opens)? {
             Tail::Read(footer) if group < footer.groups() => footer.read_whole(group, &part).map(Some),
             _ => Ok(None),
         };
         let records = heavy(&*reader.world.heavy, read).await.ok_or("reading it did not end")?;
-        let records = records.map_err(|error: file::ColdError| error.to_string())?.ok_or("its end does not read")?;
+        let records = records?.ok_or("its end does not read")?;
         let clear = |body: Body| if let Body::Clear { plaintext, .. } = body { Some(plaintext) } else { None };
         Ok(Arc::new(records.into_iter().map(|record| clear(record.body)).collect()))
     }
 }
 
-async fn footer(objects: &dyn Objects, name: &str, bytes: u64, key: &[u8; 32]) -> Result<(Bytes, Footer), String> {
+async fn footer(objects: &dyn Objects, name: &str, bytes: u64, key: &[u8; 32]) -> Result<(Bytes, Footer), Failure> {
     let mut wanted = file::TAIL_BYTES.min(bytes);
     // The end of the file contains the footer's length, so a second attempt is enough.
     for _ in 0..2 {
-        let tail: Bytes = objects.get(name, bytes - wanted..bytes).await.map_err(|error| error.to_string())?;
-        match file::footer(&tail, bytes, key).map_err(|error| error.to_string())? {
+        let tail: Bytes = objects.get(name, bytes - wanted..bytes).await?;
+        match file::footer(&tail, bytes, key)? {
             Tail::Read(footer) => return Ok((tail, footer)),
             Tail::More(more) => wanted = more.min(bytes),
         }
     }
-    Err("the file's end does not read".to_owned())
+    Err("the file's end does not read".into())
 }
 
 /// Object name of a file. It reveals no more than the log.

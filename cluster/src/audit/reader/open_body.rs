@@ -9,8 +9,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nethical_audit::body::{self, Dropped};
-use nethical_audit::keys::BodyKeys;
+use nethical_audit::body;
 use nethical_audit::leaf::LeafV1;
 use nethical_audit_store::body::BodyV1;
 use nethical_audit_store::expiry;
@@ -18,6 +17,7 @@ use nethical_governance::command::HeaderV1;
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::{always, sometimes};
 
+use crate::audit::Failure;
 use crate::audit::reader::messages::{OpenBodiesRequestV1, OpenBodiesResponseV1, OpenedBodyV1};
 use crate::audit::reader::subject_keys::{has_keys, keys_for};
 use crate::audit::reader::{AuditReader, cold_body};
@@ -137,8 +137,9 @@ impl OpenBodiesRequestV1 {
                     }
                     opened(&reader, &replica, &leaf, &stored).await
                 }
-                Err(why) => OpenedBodyV1::Unavailable(why),
+                Err(why) => Err(why),
             };
+            let told = told.unwrap_or_else(|why| OpenedBodyV1::Unavailable(why.to_string()));
             bytes += if let OpenedBodyV1::Body(plaintext) = &told { plaintext.len() } else { 0 };
             bodies.push(told);
             if bytes > ANSWER_BYTES_MAX {
@@ -149,10 +150,10 @@ impl OpenBodiesRequestV1 {
     }
 }
 
-async fn read(reader: &AuditReader, group: u32, index: u64) -> Result<(LeafV1, Vec<u8>), String> {
+async fn read(reader: &AuditReader, group: u32, index: u64) -> Result<(LeafV1, Vec<u8>), Failure> {
     let found = reader.leaves(GroupId(group), index, 1).await.map_err(|problem| problem.detail)?;
     let (leaf, stored) = found.records.into_iter().next().ok_or("the record is not here yet")?;
-    Ok((LeafV1::decode(&leaf).map_err(|error| error.to_string())?, stored))
+    Ok((LeafV1::decode(&leaf)?, stored))
 }
 
 /// True if a body has expired by this node's clock but not by log time. Either log time has stood
@@ -164,64 +165,47 @@ fn is_due(reader: &AuditReader, replica: &PartitionReplica, leaf: &LeafV1, store
     !is_past(machine.ledger.now_ns()) && is_past(reader.world.clock.wall_ns())
 }
 
-/// Opens one body with the keys and retention periods in the current state.
-async fn opened(reader: &AuditReader, replica: &PartitionReplica, leaf: &LeafV1, stored: &[u8]) -> OpenedBodyV1 {
-    let unavailable = |why: String| OpenedBodyV1::Unavailable(why);
-    // This replica may have dropped a body that another one still has.
-    match body::dropped(stored).map(|dropped| dropped.reason) {
-        Some(body::Reason::Erased) => return OpenedBodyV1::Erased,
-        Some(body::Reason::Expired) => return OpenedBodyV1::Expired,
-        Some(body::Reason::Away) | None => {}
-    }
-    let Some(sealed_for) = body::keys_needed(stored).filter(|_| leaf.event.agent().is_some()) else {
-        return unavailable("the leaf names no agent under whose key a body could be sealed".to_owned());
-    };
-    let keys = match keys_for(reader, replica, leaf, sealed_for) {
-        Ok(Some(keys)) => keys,
-        Ok(None) => return OpenedBodyV1::Erased,
-        Err(problem) => return unavailable(problem.detail),
-    };
-    if expiry::is_expired(&replica.machine.lock().ledger, leaf, stored) {
-        sometimes!(true, "a body had expired");
-        return OpenedBodyV1::Expired;
-    }
-    if let Some(gone) = body::away_of(stored) {
-        return fetched(reader, replica, leaf, &keys, &gone).await;
-    }
-    match body::open(&keys, stored) {
-        Ok((plaintext, commitment)) if commitment == leaf.body_commitment => OpenedBodyV1::Body(plaintext),
-        Ok(_) => unavailable("the body is not the one that the leaf commits to".to_owned()),
-        Err(error) => {
-            let group = replica.group.id();
-            always!(false, "bodies-open-under-their-keys", "partition {group} leaf {}: {error}", leaf.leaf_index);
-            unavailable(error.to_string())
-        }
-    }
-}
-
-/// Fetches a body from the cold tier. Accepts it only if it matches the commitment in its leaf.
-async fn fetched(
+/// Opens one body with the keys and retention periods in the current state. Accepts it only if it
+/// matches the commitment in its leaf.
+async fn opened(
     reader: &AuditReader,
     replica: &PartitionReplica,
     leaf: &LeafV1,
-    keys: &BodyKeys,
-    gone: &Dropped<'_>,
-) -> OpenedBodyV1 {
-    let plaintext = match cold_body::body(reader, replica, leaf.leaf_index).await {
-        Ok(plaintext) => plaintext,
-        Err(why) => return OpenedBodyV1::Unavailable(why),
+    stored: &[u8],
+) -> Result<OpenedBodyV1, Failure> {
+    // This replica may have dropped a body that another one still has.
+    match body::dropped(stored).map(|dropped| dropped.reason) {
+        Some(body::Reason::Erased) => return Ok(OpenedBodyV1::Erased),
+        Some(body::Reason::Expired) => return Ok(OpenedBodyV1::Expired),
+        Some(body::Reason::Away) | None => {}
+    }
+    let sealed_for = body::keys_needed(stored).filter(|_| leaf.event.agent().is_some());
+    let sealed_for = sealed_for.ok_or("the leaf names no agent under whose key a body could be sealed")?;
+    let Some(keys) = keys_for(reader, replica, leaf, sealed_for).map_err(|problem| problem.detail)? else {
+        return Ok(OpenedBodyV1::Erased);
     };
-    // Checks the keys again, because an erasure may have been acknowledged during the fetch.
-    if !gone.sealed_for().is_some_and(|of| has_keys(replica, leaf, of)) {
-        return OpenedBodyV1::Erased;
+    if expiry::is_expired(&replica.machine.lock().ledger, leaf, stored) {
+        sometimes!(true, "a body had expired");
+        return Ok(OpenedBodyV1::Expired);
     }
-    match body::commitment_to(keys, gone.head(), &plaintext) {
-        Ok(commitment) if commitment == leaf.body_commitment => {
-            sometimes!(true, "a body was read from the cold tier");
-            OpenedBodyV1::Body(plaintext)
+    if let Some(gone) = body::away_of(stored) {
+        let plaintext = cold_body::body(reader, replica, leaf.leaf_index).await?;
+        // Checks the keys again, because an erasure may have been acknowledged during the fetch.
+        if !has_keys(replica, leaf, sealed_for) {
+            return Ok(OpenedBodyV1::Erased);
         }
-        _ => {
-            OpenedBodyV1::Unavailable("the cold tier has another body than the one that the leaf commits to".to_owned())
+        if body::commitment_to(&keys, gone.head(), &plaintext) != Ok(leaf.body_commitment) {
+            return Err("the cold tier has another body than the one that the leaf commits to".into());
         }
+        sometimes!(true, "a body was read from the cold tier");
+        return Ok(OpenedBodyV1::Body(plaintext));
     }
+    let (plaintext, commitment) = body::open(&keys, stored).inspect_err(|error| {
+        let group = replica.group.id();
+        always!(false, "bodies-open-under-their-keys", "partition {group} leaf {}: {error}", leaf.leaf_index);
+    })?;
+    if commitment != leaf.body_commitment {
+        return Err("the body is not the one that the leaf commits to".into());
+    }
+    Ok(OpenedBodyV1::Body(plaintext))
 }

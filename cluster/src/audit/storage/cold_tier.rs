@@ -34,10 +34,11 @@ use nethical_governance::subject::{ColdFile, ColdPutV1, WrappedV1};
 use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::{probe, sometimes};
 
+use crate::audit::Failure;
 use crate::audit::reader::cold_body::{file_with, object_name};
 use crate::audit::reader::subject_keys::keys_for;
 use crate::audit::storage::warm_tier::Ages;
-use crate::audit::storage::{AuditStorage, Failure, READ_LEAVES, read_batch};
+use crate::audit::storage::{AuditStorage, READ_LEAVES, read_batch};
 use crate::decide::actor::seal;
 use crate::decide::actor::term::LeaderState;
 use crate::decide::replica::PartitionReplica;

@@ -27,9 +27,10 @@ use nethical_governance::subject::SubjectId;
 use nethical_protocol::ids::KeyedId;
 use nethical_protocol::{probe, sometimes};
 
+use crate::audit::Failure;
 use crate::audit::reader::subject_keys::keys_for;
 use crate::audit::storage::cold_tier::Tier;
-use crate::audit::storage::{AuditStorage, Failure, READ_LEAVES, read_batch};
+use crate::audit::storage::{AuditStorage, READ_LEAVES, read_batch};
 use crate::decide::replica::PartitionReplica;
 
 /// Number of bodies indexed since the start.

@@ -7,9 +7,10 @@ use nethical_audit::leaf::LeafV1;
 use nethical_audit_store::cold::file::{self, Body, Record};
 use nethical_audit_store::drop_rule::Rule;
 
+use crate::audit::Failure;
 use crate::audit::reader::subject_keys::keys_for;
 use crate::audit::storage::cold_tier::Tier;
-use crate::audit::storage::{Failure, READ_LEAVES, read_batch};
+use crate::audit::storage::{READ_LEAVES, read_batch};
 
 impl Tier<'_> {
     /// Records of a segment with all readable bodies decrypted.

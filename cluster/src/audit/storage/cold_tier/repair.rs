@@ -7,9 +7,10 @@ use nethical_governance::subject::ColdFile;
 use nethical_protocol::api::FsckDamage;
 use nethical_protocol::sometimes;
 
+use crate::audit::Failure;
 use crate::audit::reader::cold_body::{file_with, object_name};
+use crate::audit::storage::AuditStorage;
 use crate::audit::storage::cold_tier::{Tier, files_of};
-use crate::audit::storage::{AuditStorage, Failure};
 use crate::decide::actor::term::LeaderState;
 use crate::decide::replica::PartitionReplica;
 

@@ -11,9 +11,10 @@ use nethical_governance::command::HeaderV1;
 use nethical_governance::subject::ColdFile;
 use nethical_protocol::sometimes;
 
+use crate::audit::Failure;
 use crate::audit::reader::cold_body::directory;
+use crate::audit::storage::AuditStorage;
 use crate::audit::storage::cold_tier::{TIMEOUT, Tier, Try, files_of};
-use crate::audit::storage::{AuditStorage, Failure};
 use crate::decide::actor::term::LeaderState;
 use crate::decide::replica::PartitionReplica;
 
