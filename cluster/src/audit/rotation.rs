@@ -155,19 +155,20 @@ impl SigningRole {
     fn needed(ask: &SeedsRequestV1) -> Self {
         match ask {
             SeedsRequestV1::Get { .. } => Self::Signer,
-            SeedsRequestV1::Put { .. } | SeedsRequestV1::Held { .. } => Self::Control,
+            SeedsRequestV1::Put(_) | SeedsRequestV1::Held { .. } => Self::Control,
             SeedsRequestV1::Awaited | SeedsRequestV1::TurnOwn { .. } => Self::Member,
         }
     }
 }
 
 fn part_of(rotation: &KeyRotation, node: NodeId) -> SigningRole {
-    let logs = rotation
-        .topology
-        .groups()
-        .filter(|group| rotation.topology.has_audit(*group))
-        .map(|group| (group, rotation.topology.holders(group)));
+    let logs = audited(rotation).map(|group| (group, rotation.topology.holders(group)));
     SigningRole::of(node, &rotation.topology.now().ring(), logs)
+}
+
+/// The groups that have an audit log.
+fn audited(rotation: &KeyRotation) -> impl Iterator<Item = GroupId> {
+    rotation.topology.groups().filter(|group| rotation.topology.has_audit(*group))
 }
 
 /// All other nodes that sign.
@@ -191,11 +192,11 @@ async fn supply(rotation: &KeyRotation, signing: &Signing) -> Result<Look, Probl
 async fn fetch(rotation: &KeyRotation, number: u32, public: Public) -> Result<(), Problem> {
     for node in signing_peers(rotation) {
         let answer = call(rotation, node, &SeedsRequestV1::Get { public }).await;
-        if let Some(SeedsResponseV1::Seed { generation, term, seed }) = answer
-            && public_of(&seed) == public
+        if let Some(SeedsResponseV1::Seed(held)) = answer
+            && public_of(&held.seed) == public
         {
             sometimes!(true, "a node fetched a signing seed that it lacked");
-            return rotation.signer.seeds.put(ClusterSeed { generation, term, seed }).await.map_err(broken);
+            return rotation.signer.seeds.put(held).await.map_err(broken);
         }
     }
     let detail = format!("no node that can be reached holds generation {number} of the cluster's signing key");
@@ -268,11 +269,15 @@ async fn turn(rotation: &Arc<KeyRotation>, control: &Plain<ControlMachine>, sign
     // creating new ones.
     let made = match seeds.made_in(generation, term) {
         Some(made) => made,
-        None => make(rotation, generation, term).await?,
+        None => {
+            let made = ClusterSeed { generation, term, seed: new_seed(rotation) };
+            seeds.put(made).await.map_err(broken)?;
+            made
+        }
     };
     nethical_env::pass(&*rotation.world.clock, "seeds.made").await;
     let peers = signing_peers(rotation);
-    let (signing_nodes, ask) = (peers.len() + 1, SeedsRequestV1::Put { generation, term, seed: made.seed });
+    let (signing_nodes, ask) = (peers.len() + 1, SeedsRequestV1::Put(made));
     let answers = join_all(peers.iter().map(|node| call(rotation, *node, &ask))).await;
     let kept = peers.iter().zip(&answers).filter(|(_, answer)| **answer == Some(SeedsResponseV1::Kept));
     let mut holders: BTreeSet<NodeId> = kept.map(|(node, _)| *node).collect();
@@ -280,7 +285,7 @@ async fn turn(rotation: &Arc<KeyRotation>, control: &Plain<ControlMachine>, sign
     *rotation.signing_awaits.lock() = peers.into_iter().filter(|node| !holders.contains(node)).collect();
     let is_quorum = holders.len() > signing_nodes / 2;
     let has_holder = |group| rotation.topology.placed(group).iter().any(|node| holders.contains(node));
-    if !is_quorum || !rotation.topology.groups().filter(|group| rotation.topology.has_audit(*group)).all(has_holder) {
+    if !is_quorum || !audited(rotation).all(has_holder) {
         return Err(Problem::new(Code::NoQuorum, "too few nodes hold the new signing seed"));
     }
     nethical_env::pass(&*rotation.world.clock, "seeds.held").await;
@@ -291,13 +296,10 @@ async fn turn(rotation: &Arc<KeyRotation>, control: &Plain<ControlMachine>, sign
     Ok(())
 }
 
-/// Creates a seed and stores it durably on this node.
-async fn make(rotation: &KeyRotation, generation: u32, term: u64) -> Result<ClusterSeed, Problem> {
+fn new_seed(rotation: &KeyRotation) -> [u8; 32] {
     let mut seed = [0; 32];
     rotation.world.scope.fill(&mut seed);
-    let made = ClusterSeed { generation, term, seed };
-    rotation.signer.seeds.put(made).await.map_err(broken)?;
-    Ok(made)
+    seed
 }
 
 /// Ends an overlap whose time is over.
@@ -382,37 +384,31 @@ impl SeedsRequestV1 {
 async fn answer(rotation: &Arc<KeyRotation>, ask: SeedsRequestV1) -> Result<SeedsResponseV1, Problem> {
     let seeds = &rotation.signer.seeds;
     Ok(match ask {
-        SeedsRequestV1::Put { generation, term, seed } => {
-            seeds.put(ClusterSeed { generation, term, seed }).await.map_err(broken)?;
+        SeedsRequestV1::Put(seed) => {
+            seeds.put(seed).await.map_err(broken)?;
             SeedsResponseV1::Kept
         }
         SeedsRequestV1::Get { public } => {
             let absent = || Problem::new(Code::NotFound, "that signing seed is not here");
-            let ClusterSeed { generation, term, seed } = seeds.cluster(&public).ok_or_else(absent)?;
-            SeedsResponseV1::Seed { generation, term, seed }
+            SeedsResponseV1::Seed(seeds.cluster(&public).ok_or_else(absent)?)
         }
         SeedsRequestV1::Held { past, least } => {
             destroy(rotation, rotation.rules.view().signing()).await?;
             SeedsResponseV1::Held(held_here(rotation, &past, least).await?)
         }
-        SeedsRequestV1::Awaited => SeedsResponseV1::Awaited(awaited_here(rotation)),
+        SeedsRequestV1::Awaited => {
+            SeedsResponseV1::Awaited(rotation.signing_awaits.lock().iter().map(|node| node.0).collect())
+        }
         SeedsRequestV1::TurnOwn { reason, by } => SeedsResponseV1::Turned(turn_own_here(rotation, &by, reason).await?),
     })
 }
 
-fn awaited_here(rotation: &KeyRotation) -> Vec<u64> {
-    rotation.signing_awaits.lock().iter().map(|node| node.0).collect()
-}
-
 /// Nodes that the control group's leader waits for.
 pub async fn awaited(rotation: &KeyRotation) -> Vec<u64> {
-    match control_leader(&rotation.replicas) {
-        Some(leader) if leader == rotation.options.node => awaited_here(rotation),
-        Some(leader) => match call(rotation, leader, &SeedsRequestV1::Awaited).await {
-            Some(SeedsResponseV1::Awaited(nodes)) => nodes,
-            _ => Vec::new(),
-        },
-        None => Vec::new(),
+    let Some(leader) = control_leader(&rotation.replicas) else { return Vec::new() };
+    match rotation.rpc.ask(leader, &SeedsRequestV1::Awaited, TIMEOUT).await.flatten() {
+        Some(SeedsResponseV1::Awaited(nodes)) => nodes,
+        _ => Vec::new(),
     }
 }
 
@@ -457,8 +453,7 @@ async fn turn_own_here(rotation: &Arc<KeyRotation>, by: &str, reason: String) ->
     let public = match seeds.own_made(generation) {
         Some((public, _)) => public,
         None => {
-            let mut seed = [0; 32];
-            rotation.world.scope.fill(&mut seed);
+            let seed = new_seed(rotation);
             seeds.put_own(OwnSeed { generation, seed }).await.map_err(broken)?;
             public_of(&seed)
         }
@@ -554,7 +549,7 @@ mod tests {
         );
         let asks = [
             (SeedsRequestV1::Get { public: [0; 32] }, vec![1, 2, 3]),
-            (SeedsRequestV1::Put { generation: 2, term: 1, seed: [0; 32] }, vec![1, 2]),
+            (SeedsRequestV1::Put(ClusterSeed { generation: 2, term: 1, seed: [0; 32] }), vec![1, 2]),
             (SeedsRequestV1::Held { past: Vec::new(), least: 1 }, vec![1, 2]),
             (SeedsRequestV1::Awaited, vec![1, 2, 3, 4]),
             (SeedsRequestV1::TurnOwn { reason: String::new(), by: String::new() }, vec![1, 2, 3, 4]),

@@ -19,7 +19,7 @@ use nethical_protocol::{always, sometimes};
 use crate::audit::proofs::Proofs;
 use crate::audit::proofs::messages::{VouchRequestV1, VouchResponseV1};
 use crate::audit::reader::entry::internal;
-use crate::audit::signing;
+use crate::audit::{Failure, signing};
 
 /// Minimum time between two new notes, however many callers ask.
 const RENEW: Duration = Duration::from_secs(1);
@@ -115,14 +115,16 @@ async fn announce(proofs: &Arc<Proofs>, store: &Arc<AuditStore>, at: Duration) -
 impl VouchRequestV1 {
     /// Vouches for another replica's checkpoint. Waits briefly for the disk.
     pub(crate) async fn handle(self, proofs: Arc<Proofs>, _: NodeId) -> VouchResponseV1 {
-        vouch_for(&proofs, &self).await.map_or_else(VouchResponseV1::Refused, VouchResponseV1::Vouched)
+        vouch_for(&proofs, &self)
+            .await
+            .map_or_else(|why| VouchResponseV1::Refused(why.to_string()), VouchResponseV1::Vouched)
     }
 }
 
-async fn vouch_for(proofs: &Proofs, ask: &VouchRequestV1) -> Result<String, String> {
+async fn vouch_for(proofs: &Proofs, ask: &VouchRequestV1) -> Result<String, Failure> {
     let store = proofs.replicas.audit(GroupId(ask.group)).ok_or("no replica here")?;
     if store.log().era != ask.era {
-        return Err("another era".to_owned());
+        return Err("another era".into());
     }
     // Waits until the leaves are applied before asking the segment writer. Otherwise the segment
     // writer would hurry for a size that may never be reached.
@@ -131,16 +133,15 @@ async fn vouch_for(proofs: &Proofs, ask: &VouchRequestV1) -> Result<String, Stri
         store.barrier(ask.size).await
     };
     let held = timeout(&*proofs.world.clock, SYNC_TIMEOUT, held).await;
-    held.ok_or("not durable here yet")?.map_err(|error| error.to_string())?;
-    let root = store.root_at(ask.size).await.map_err(|error| error.to_string())?;
+    held.ok_or("not durable here yet")??;
+    let root = store.root_at(ask.size).await?;
     let is_ours = root == Some(ask.root);
     always!(is_ours, "checkpoints-of-replicas-agree", "partition {} at {} leaves", ask.group, ask.size);
     if !is_ours {
         tracing::error!(partition = ask.group, size = ask.size, "another replica's checkpoint does not fit this log");
-        return Err("another root".to_owned());
+        return Err("another root".into());
     }
-    vouch(proofs, &store, ask.size, ask.root)
-        .ok_or_else(|| "not whole here, or a greater tree is vouched for".to_owned())
+    Ok(vouch(proofs, &store, ask.size, ask.root).ok_or("not whole here, or a greater tree is vouched for")?)
 }
 
 /// Signature of this replica, confirming that it holds these leaves durably and never vouched for

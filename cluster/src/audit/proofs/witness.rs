@@ -20,7 +20,7 @@ use nethical_protocol::ids::GroupId;
 use nethical_protocol::{always, probe, sometimes};
 
 use crate::audit::proofs::{Proofs, checkpoint};
-use crate::audit::signing;
+use crate::audit::{Failure, signing};
 use crate::replicas::Plain;
 use crate::replicas::leaders::control_here;
 use crate::rules::ControlMachine;
@@ -41,14 +41,11 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// Result of one round with a witness.
-#[derive(Debug, PartialEq, Eq)]
 enum Outcome {
     /// The witness has signed the newest checkpoint, or there is none.
     Current,
     /// The witness reported its last size. Submit again at once.
     Taught,
-    /// The witness could not be asked. Contains the reason.
-    Failed(String),
     /// The witness has seen a conflicting history.
     Conflict,
 }
@@ -67,18 +64,18 @@ pub async fn attend(proofs: Arc<Proofs>, witness: Witness) {
             continue;
         };
         let mut outcome = submit(&proofs, &control, &witness, &mut old).await;
-        if outcome == Outcome::Taught {
+        if let Ok(Outcome::Taught) = outcome {
             outcome = submit(&proofs, &control, &witness, &mut old).await;
         }
         pause = match outcome {
-            Outcome::Current => LOOK,
-            Outcome::Taught => pause.saturating_mul(2).min(PAUSE_MAX),
-            Outcome::Failed(why) => {
+            Ok(Outcome::Current) => LOOK,
+            Ok(Outcome::Taught) => pause.saturating_mul(2).min(PAUSE_MAX),
+            Err(why) => {
                 sometimes!(true, "a witness did not answer");
-                tracing::warn!(witness = witness.key.name(), why, "a witness has not signed");
+                tracing::warn!(witness = witness.key.name(), %why, "a witness has not signed");
                 pause.saturating_mul(2).min(PAUSE_MAX)
             }
-            Outcome::Conflict => {
+            Ok(Outcome::Conflict) => {
                 always!(false, "no-other-history-was-witnessed", "{} refuses the cluster log", witness.key.name());
                 metrics::counter!(CONFLICTS_TOTAL).increment(1);
                 // Starts again from the beginning, because the witness may have been set up again.
@@ -91,69 +88,60 @@ pub async fn attend(proofs: Arc<Proofs>, witness: Witness) {
 }
 
 /// Makes one submission, if there is a checkpoint that the witness has not signed for this leader.
-async fn submit(proofs: &Arc<Proofs>, control: &Plain<ControlMachine>, witness: &Witness, old: &mut u64) -> Outcome {
+async fn submit(
+    proofs: &Arc<Proofs>,
+    control: &Plain<ControlMachine>,
+    witness: &Witness,
+    old: &mut u64,
+) -> Result<Outcome, Failure> {
     let (clock, Some(store)) = (&proofs.world.clock, proofs.replicas.audit(GroupId::CONTROL)) else {
-        return Outcome::Current;
+        return Ok(Outcome::Current);
     };
     let by = signing::in_force(&proofs.signer);
     if store.trail.end() == 0 || proofs.witnessed.has(store.trail.end(), witness.key.name(), &by) {
-        return Outcome::Current;
+        return Ok(Outcome::Current);
     }
     // A replaced leader may be behind the checkpoints that its successor has sent.
     if !matches!(timeout(&**clock, CONFIRM_TIMEOUT, control.group.confirm()).await, Some(Ok(()))) {
-        return Outcome::Failed("no quorum confirms this leader".to_owned());
+        return Err("no quorum confirms this leader".into());
     }
-    let note = match checkpoint::announced(proofs, &store, 1).await {
-        Ok(note) => note,
-        Err(problem) => return Outcome::Failed(problem.detail),
-    };
+    let note = checkpoint::announced(proofs, &store, 1).await.map_err(|problem| problem.detail)?;
     if proofs.witnessed.has(note.size, witness.key.name(), &note.signed_by) {
-        return Outcome::Current;
+        return Ok(Outcome::Current);
     }
     if *old > note.size {
         // A confirmed leader has everything that any leader ever sent.
         let is_ours = *old <= store.trail.end();
-        return if is_ours {
-            Outcome::Failed("what it signed is not durable here yet".to_owned())
-        } else {
-            Outcome::Conflict
-        };
+        return if is_ours { Err("what it signed is not durable here yet".into()) } else { Ok(Outcome::Conflict) };
     }
-    let proof = match store.prove_extension(*old, note.size).await {
-        Ok(Some(proof)) => proof,
-        Ok(None) => return Outcome::Failed("the stored log is shorter than what was announced".to_owned()),
-        Err(error) => return Outcome::Failed(error.to_string()),
-    };
+    let proof = store.prove_extension(*old, note.size).await?;
+    let proof = proof.ok_or("the stored log is shorter than what was announced")?;
     let submission = Submission { old: *old, proof, checkpoint: shown(proofs, &store, &note) };
     let url = format!("{}/{ADD_CHECKPOINT}", witness.url);
     let body = Bytes::from(submission.encode());
-    let posted = match proofs.world.outside.post(&url, body, TIMEOUT).await {
-        Ok(posted) => posted,
-        Err(why) => return Outcome::Failed(why),
-    };
+    let posted = proofs.world.outside.post(&url, body, TIMEOUT).await?;
     match (posted.status, witness::size_of(&posted.body)) {
-        (200, _) => match witness::lines_of(&posted.body, &note.note, &witness.key) {
-            Some(line) => {
-                *old = note.size;
-                proofs.witnessed.add(&note, witness.key.name(), line, clock.now());
-                metrics::counter!(COSIGNED_TOTAL).increment(1);
-                sometimes!(true, "a witness signed the cluster log's checkpoint");
-                Outcome::Current
-            }
-            None => Outcome::Failed("its answer is not a line of its own for this checkpoint".to_owned()),
-        },
+        (200, _) => {
+            let line = witness::lines_of(&posted.body, &note.note, &witness.key);
+            let line = line.ok_or("its answer is not a line of its own for this checkpoint")?;
+            *old = note.size;
+            proofs.witnessed.add(&note, witness.key.name(), line, clock.now());
+            metrics::counter!(COSIGNED_TOTAL).increment(1);
+            sometimes!(true, "a witness signed the cluster log's checkpoint");
+            Ok(Outcome::Current)
+        }
         (409, Some(size)) if size != *old => {
             sometimes!(true, "a witness told the size that it had signed");
             *old = size;
-            Outcome::Taught
+            Ok(Outcome::Taught)
         }
         // The witness signed another root for the same size, or a valid proof does not match its
         // history.
-        (409 | 422, _) => Outcome::Conflict,
-        (403, _) => Outcome::Failed(
-            "it knows no key that signs the cluster log: start it with the new one as another --log".to_owned(),
-        ),
-        (status, _) => Outcome::Failed(format!("it answers with status {status}")),
+        (409 | 422, _) => Ok(Outcome::Conflict),
+        (403, _) => {
+            Err("it knows no key that signs the cluster log: start it with the new one as another --log".into())
+        }
+        (status, _) => Err(format!("it answers with status {status}").into()),
     }
 }
 

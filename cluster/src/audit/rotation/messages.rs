@@ -1,6 +1,7 @@
 //! Messages about seeds of signing keys. They carry secrets and use only mutually authenticated
 //! streams.
 
+use nethical_audit::keys::seeds::ClusterSeed;
 use nethical_protocol::control::ControlAck;
 use nethical_protocol::error::Problem;
 
@@ -10,14 +11,7 @@ message! {
     /// Requests about seeds of the cluster's signing key and of a node's own key.
     enum SeedsRequestV1 {
         /// Store this seed durably. It will be used soon.
-        Put {
-            /// Generation of the seed.
-            generation: u32,
-            /// Term of the control group in which the seed was created.
-            term: u64,
-            /// The seed.
-            seed: [u8; 32],
-        },
+        Put(ClusterSeed),
         /// Send the seed with this public key.
         Get {
             /// The public key.
@@ -47,14 +41,7 @@ message! {
         /// The seed is stored durably.
         Kept,
         /// A seed.
-        Seed {
-            /// Generation of the seed.
-            generation: u32,
-            /// Term in which the seed was created.
-            term: u64,
-            /// The seed.
-            seed: [u8; 32],
-        },
+        Seed(ClusterSeed),
         /// Requested seeds that are still stored.
         Held(Vec<[u8; 32]>),
         /// Awaited nodes.

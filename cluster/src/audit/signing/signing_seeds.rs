@@ -88,10 +88,9 @@ impl SigningSeeds {
         let slots = Slots { disk, scope, kind: KIND, at_rest, dir: DIR, names: SLOTS };
         let whole = slots.whole().await?;
         let sequences: Vec<u64> = whole.iter().map(|(_, sequence)| *sequence).collect();
-        let newest = whole.into_iter().max_by_key(|(_, sequence)| *sequence);
-        let (contents, sequence) = newest.map_or((None, 0), |(contents, sequence)| (Some(contents), sequence));
+        let (contents, sequence) = whole.into_iter().max_by_key(|(_, sequence)| *sequence).unwrap_or_default();
         let mut held = SeedFileState::default();
-        contents.and_then(|contents| Seeds::decode(&contents)).into_iter().for_each(|seeds| held.take(seeds));
+        held.take(Seeds::decode(&contents).unwrap_or_default());
         held.first = keyring
             .signing_seed
             .take()

@@ -31,7 +31,7 @@ const AT_REST: &[u8] = b"nethical seeds at rest 1";
 const IN_FORCE: u64 = u64::MAX;
 
 /// A seed of the cluster's signing key.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct ClusterSeed {
     /// Generation of the seed.
     pub generation: u32,
