@@ -65,9 +65,7 @@ impl Checkpoint {
     pub fn parse_text(text: &str) -> Result<Self, CheckpointError> {
         let refuse = CheckpointError::Malformed;
         let body = text.strip_suffix('\n').ok_or(refuse("it does not end in a newline"))?;
-        let mut lines = body.split('\n');
-        let (Some(origin), Some(size), Some(root), None) = (lines.next(), lines.next(), lines.next(), lines.next())
-        else {
+        let [origin, size, root] = body.splitn(4, '\n').collect::<Vec<_>>()[..] else {
             return Err(refuse("three lines are wanted: origin, size, root"));
         };
         if origin.is_empty() {

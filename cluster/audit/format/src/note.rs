@@ -134,8 +134,7 @@ impl VerifierKey {
     /// Parses the text form `name+id+key`.
     pub fn parse(vkey: &str) -> Result<Self, NoteError> {
         let refuse = NoteError::VerifierKey;
-        let mut parts = vkey.trim_end().splitn(3, '+');
-        let (Some(name), Some(id), Some(key)) = (parts.next(), parts.next(), parts.next()) else {
+        let [name, id, key] = vkey.trim_end().splitn(3, '+').collect::<Vec<_>>()[..] else {
             return Err(refuse("three parts with + between them are wanted"));
         };
         check_name(name)?;

@@ -71,17 +71,15 @@ impl Resource {
     /// Lists all resources that a verifier needs for the first `size` leaves, except the
     /// checkpoint: all full and partial tiles, and the bundles.
     pub fn all(size: u64) -> impl Iterator<Item = Self> {
-        let at_level = |level: u8, hashes: u64| {
-            let full = (0..hashes / TILE_LEAVES).map(move |index| Self::Tile { level, index, width: WIDTH });
-            let rest = (hashes % TILE_LEAVES) as u16;
-            full.chain((rest > 0).then_some(Self::Tile { level, index: hashes / TILE_LEAVES, width: rest }))
+        // Index and width of each tile of a level.
+        let places = move |level: u8| {
+            let hashes = size >> (8 * u32::from(level));
+            (0..hashes.div_ceil(TILE_LEAVES))
+                .map(move |index| (index, (hashes - index * TILE_LEAVES).min(TILE_LEAVES) as u16))
         };
-        let tiles = (0..LEVELS).flat_map(move |level| at_level(level, size >> (8 * u32::from(level))));
-        let bundles = at_level(0, size).filter_map(|tile| match tile {
-            Self::Tile { index, width, .. } => Some(Self::Entries { index, width }),
-            _ => None,
-        });
-        tiles.chain(bundles)
+        let tiles = (0..LEVELS)
+            .flat_map(move |level| places(level).map(move |(index, width)| Self::Tile { level, index, width }));
+        tiles.chain(places(0).map(|(index, width)| Self::Entries { index, width }))
     }
 
     /// Returns the index of the first leaf that the resource covers, and the log size from which

@@ -50,24 +50,11 @@ pub fn verify_inclusion(leaf_hash: &Hash, index: u64, size: u64, proof: &[Hash],
     if index >= size {
         return false;
     }
-    let (mut node, mut last, mut hash) = (index, size - 1, *leaf_hash);
-    for sibling in proof {
-        if last == 0 {
-            return false;
-        }
-        if node & 1 == 1 || node == last {
-            hash = node_hash(sibling, &hash);
-            while node & 1 == 0 && node != 0 {
-                node >>= 1;
-                last >>= 1;
-            }
-        } else {
-            hash = node_hash(&hash, sibling);
-        }
-        node >>= 1;
-        last >>= 1;
-    }
-    last == 0 && hash == *root
+    let mut hash = *leaf_hash;
+    let is_whole = climb(index, size - 1, proof, |sibling, is_left| {
+        hash = if is_left { node_hash(sibling, &hash) } else { node_hash(&hash, sibling) };
+    });
+    is_whole && hash == *root
 }
 
 /// True if `proof` shows that the new tree only appends leaves to the old one (RFC 9162, 2.1.4.2).
@@ -88,30 +75,38 @@ pub fn verify_consistency(old_size: u64, new_size: u64, proof: &[Hash], old_root
         (false, Some((first, rest))) => (*first, rest),
         (false, None) => return false,
     };
-    let (mut node, mut last) = (old_size - 1, new_size - 1);
-    while node & 1 == 1 {
-        node >>= 1;
-        last >>= 1;
-    }
+    // The path starts at the largest complete subtree that ends with the old tree.
+    let level = old_size.trailing_zeros();
     let (mut old_hash, mut new_hash) = (first, first);
-    for sibling in rest {
-        if last == 0 {
-            return false;
-        }
-        if node & 1 == 1 || node == last {
+    let is_whole = climb((old_size - 1) >> level, (new_size - 1) >> level, rest, |sibling, is_left| {
+        if is_left {
             old_hash = node_hash(sibling, &old_hash);
             new_hash = node_hash(sibling, &new_hash);
-            while node & 1 == 0 && node != 0 {
-                node >>= 1;
-                last >>= 1;
-            }
         } else {
             new_hash = node_hash(&new_hash, sibling);
         }
+    });
+    is_whole && old_hash == *old_root && new_hash == *new_root
+}
+
+/// The loop of both verifications in RFC 9162. Follows a path up from `node`, in a level that ends
+/// with `last`, and tells `each` sibling and if it is on the left. True if the path ends at the
+/// root.
+fn climb(mut node: u64, mut last: u64, path: &[Hash], mut each: impl FnMut(&Hash, bool)) -> bool {
+    for sibling in path {
+        if last == 0 {
+            return false;
+        }
+        let is_left = node & 1 == 1 || node == last;
+        each(sibling, is_left);
+        while is_left && node & 1 == 0 && node != 0 {
+            node >>= 1;
+            last >>= 1;
+        }
         node >>= 1;
         last >>= 1;
     }
-    last == 0 && old_hash == *old_root && new_hash == *new_root
+    last == 0
 }
 
 #[cfg(test)]

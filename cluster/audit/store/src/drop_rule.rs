@@ -8,6 +8,8 @@
 
 use std::collections::BTreeMap;
 
+use parking_lot::Mutex;
+
 use nethical_audit::body::{Reason, SealedFor};
 use nethical_audit::leaf::LeafV1;
 use nethical_governance::ledger::Ledger;
@@ -102,6 +104,22 @@ impl Rule {
             self.gone.get(&SubjectId { tenant, subject }).is_some_and(|below| generation < *below)
         };
         is_below(agent, sealed_for.generation) || sealed_for.person.is_some_and(|(person, of)| is_below(person, of))
+    }
+}
+
+/// The [`Rule::stamp`] with which each segment was last checked, by its first leaf.
+#[derive(Debug, Default)]
+pub struct Stamps(Mutex<BTreeMap<u64, u64>>);
+
+impl Stamps {
+    /// True if checking the segment with this rule would find nothing new.
+    pub fn is_checked(&self, first: u64, rule: &Rule) -> bool {
+        self.0.lock().get(&first) == Some(&rule.stamp())
+    }
+
+    /// Records that a segment was checked with this rule.
+    pub fn note(&self, first: u64, rule: &Rule) {
+        self.0.lock().insert(first, rule.stamp());
     }
 }
 

@@ -78,12 +78,10 @@ impl FramePlace {
 
     /// Reads the frame with at least the bodies of these leaves.
     pub(super) async fn read(&self, file: &dyn File, leaves: Range<u64>) -> io::Result<Frame> {
-        let Some((packed, _)) = self.warm else {
-            let bytes = file.read_at(self.span.offset, self.span.length as usize).await?;
-            return Ok(Frame::Hot(self.span, bytes));
-        };
+        let whole = || file.read_at(self.span.offset, self.bytes());
+        let Some((packed, _)) = self.warm else { return Ok(Frame::Hot(self.span, whole().await?)) };
         if self.span.length <= WHOLE_BYTES_MAX {
-            let bytes = file.read_at(self.span.offset, self.span.length as usize).await?;
+            let bytes = whole().await?;
             let rests = bytes.slice((packed.packed_bytes as usize).min(bytes.len())..);
             return Ok(Frame::Warm(WarmFrame { leaves: self.unpack(&bytes)?, from: 0, rests }));
         }

@@ -202,7 +202,7 @@ impl<'a> Tier<'a> {
     /// True also if the last check found no bodies to move in this segment, and the drop rule has
     /// not changed since.
     fn rests_or_idles(&self, first: u64) -> bool {
-        self.replica.cold.is_idle(first, self.rule().stamp()) || self.rests(first)
+        self.replica.cold.idle.is_checked(first, &self.rule()) || self.rests(first)
     }
 
     /// Stores segments that are old enough and not in any file yet.
@@ -242,7 +242,7 @@ impl<'a> Tier<'a> {
         let records = self.own_records(first, next).await?;
         // A file without bodies would save nothing.
         if records.iter().all(|record| matches!(record.body, Body::Stored(_))) {
-            self.replica.cold.note_idle(first, self.rule().stamp());
+            self.replica.cold.idle.note(first, &self.rule());
             return Ok(());
         }
         self.put(lead, first, records, control_rev, None).await
@@ -322,7 +322,7 @@ impl<'a> Tier<'a> {
     async fn renew_due(&self, lead: &LeaderState) {
         let rule = self.rule();
         for file in files_of(self.replica) {
-            if self.replica.cold.is_swept(file.first, rule.stamp()) || self.rests(file.first) {
+            if self.replica.cold.swept.is_checked(file.first, &rule) || self.rests(file.first) {
                 continue;
             }
             let came = self.renew_where_due(lead, &rule, &file).await;
@@ -330,7 +330,7 @@ impl<'a> Tier<'a> {
                 return;
             }
             if came.is_ok() {
-                self.replica.cold.note_swept(file.first, rule.stamp());
+                self.replica.cold.swept.note(file.first, &rule);
             }
         }
     }
@@ -439,7 +439,7 @@ impl<'a> Tier<'a> {
             pace.spend((READ_LEAVES * 1_024) as usize).await;
         }
         if places.is_empty() {
-            self.replica.cold.note_idle(first, self.rule().stamp());
+            self.replica.cold.idle.note(first, &self.rule());
             return Ok(());
         }
         nethical_env::pass(self.clock(), "cold.checked").await;

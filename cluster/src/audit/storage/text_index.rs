@@ -218,7 +218,7 @@ impl<'a> Tend<'a> {
         let index = made.ok_or("indexing it did not end")??;
         let indexed = index.len() as u64;
         self.put(first, Covers { next, tenants }, index).await?;
-        self.state.swept.lock().insert(first, rule.stamp());
+        self.state.swept.note(first, &rule);
         // A subject may have been erased meanwhile.
         self.take_out_erased(first).await?;
         metrics::counter!(INDEXED_TOTAL).increment(indexed);
@@ -262,7 +262,7 @@ impl<'a> Tend<'a> {
     /// Removes tenants that disabled text search, and bodies that expired since the last check.
     async fn sweep(&self, first: u64, covers: Covers, wanted: &BTreeSet<KeyedId>) -> Result<(), Failure> {
         let rule = self.storage.replicas.drop_rule(&self.replica.store);
-        let is_swept = self.state.swept.lock().get(&first) == Some(&rule.stamp());
+        let is_swept = self.state.swept.is_checked(first, &rule);
         if is_swept && covers.tenants.is_subset(wanted) {
             return Ok(());
         }
@@ -279,7 +279,7 @@ impl<'a> Tend<'a> {
             self.put_without(first, Covers { tenants: kept, ..covers }, index, dead).await?;
             sometimes!(true, "expired or unwanted words left a text index");
         }
-        self.state.swept.lock().insert(first, rule.stamp());
+        self.state.swept.note(first, &rule);
         Ok(())
     }
 

@@ -1,8 +1,8 @@
 //! Cache of decrypted cold-file parts in memory.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
+use lru::LruCache;
 use parking_lot::Mutex;
 
 use nethical_protocol::probe;
@@ -17,24 +17,24 @@ pub type BodyChunk = Arc<Vec<Option<Vec<u8>>>>;
 
 /// The most recently read parts. The key includes the object, so a rewritten file is never answered
 /// from here.
-#[derive(Default)]
-pub struct ColdParts {
-    held: Mutex<VecDeque<(PartKey, BodyChunk)>>,
+pub struct ColdParts(Mutex<LruCache<PartKey, BodyChunk>>);
+
+impl Default for ColdParts {
+    fn default() -> Self {
+        Self(Mutex::new(LruCache::unbounded()))
+    }
 }
 
 impl ColdParts {
     pub fn get(&self, key: PartKey) -> Option<BodyChunk> {
-        let mut held = self.held.lock();
-        let at = held.iter().position(|(known, _)| *known == key)?;
-        let found = held.remove(at)?;
-        let part = found.1.clone();
-        held.push_front(found);
-        Some(part)
+        self.0.lock().get(&key).cloned()
     }
 
     pub fn put(&self, key: PartKey, part: BodyChunk) {
-        let mut held = self.held.lock();
-        held.push_front((key, part));
-        held.truncate(probe::knob("cold.parts", PARTS_MAX) as usize);
+        let mut held = self.0.lock();
+        held.put(key, part);
+        while held.len() as u64 > probe::knob("cold.parts", PARTS_MAX) {
+            held.pop_lru();
+        }
     }
 }

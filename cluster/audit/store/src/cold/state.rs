@@ -10,6 +10,8 @@ use parking_lot::Mutex;
 
 use nethical_protocol::ids::LogId;
 
+use crate::drop_rule::Stamps;
+
 /// Maximum pause after failures, in rounds.
 const REST_LOOKS_MAX: u32 = 8;
 
@@ -22,10 +24,10 @@ pub struct ColdState {
     failed: Mutex<BTreeMap<u64, Failed>>,
     /// Problems found when files were last read.
     flaws: Mutex<BTreeMap<u64, Wrong>>,
-    /// Stamp of the drop rule with which each file was last checked.
-    swept: Mutex<BTreeMap<u64, u64>>,
-    /// Segments without bodies to move, with the stamp of the drop rule at that time.
-    idle: Mutex<BTreeMap<u64, u64>>,
+    /// Files without bodies that must go.
+    pub swept: Stamps,
+    /// Segments without bodies to move.
+    pub idle: Stamps,
 }
 
 /// An attempt.
@@ -104,26 +106,6 @@ impl ColdState {
     /// True while a segment pauses after a failed attempt.
     pub fn rests(&self, first: u64, now: Duration) -> bool {
         self.failed.lock().get(&first).is_some_and(|failed| now < failed.until)
-    }
-
-    /// True if the file was checked with this stamp of the drop rule.
-    pub fn is_swept(&self, first: u64, stamp: u64) -> bool {
-        self.swept.lock().get(&first) == Some(&stamp)
-    }
-
-    /// Records that a file was checked.
-    pub fn note_swept(&self, first: u64, stamp: u64) {
-        self.swept.lock().insert(first, stamp);
-    }
-
-    /// True if the segment had no bodies to move with this stamp of the drop rule.
-    pub fn is_idle(&self, first: u64, stamp: u64) -> bool {
-        self.idle.lock().get(&first) == Some(&stamp)
-    }
-
-    /// Records that a segment has no bodies to move.
-    pub fn note_idle(&self, first: u64, stamp: u64) {
-        self.idle.lock().insert(first, stamp);
     }
 }
 

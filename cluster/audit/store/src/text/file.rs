@@ -13,11 +13,12 @@
 //! ..  index   a slot under that key: [`super::index::TextIndex::bytes`]
 //! ```
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use lru::LruCache;
 use parking_lot::Mutex;
 
 use nethical_audit::keys::key_slot::{self, Kind};
@@ -29,6 +30,7 @@ use nethical_protocol::ids::{ControlRevision, GroupId, KeyedId, LogId, NodeId};
 use nethical_protocol::sometimes;
 
 use super::index::TextIndex;
+use crate::drop_rule::Stamps;
 
 /// Number of damaged text indexes that were removed since the start.
 pub const DAMAGED_TOTAL: &str = "nethical_audit_text_damaged_total";
@@ -66,8 +68,8 @@ pub struct Texts {
     at_rest: [u8; 32],
     /// Coverage and size of every file on disk.
     known: Mutex<BTreeMap<FileKey, (Covers, u64)>>,
-    /// Recently decrypted indexes with their sizes.
-    opened: Mutex<VecDeque<(FileKey, Arc<TextIndex>, usize)>>,
+    /// Recently decrypted indexes. Bounded by their bytes, not by their number.
+    opened: Mutex<LruCache<FileKey, Arc<TextIndex>>>,
     /// Notes on each log's files.
     states: Mutex<BTreeMap<LogId, Arc<TextState>>>,
     /// Read-locked while a file is read, write-locked while one is replaced or removed.
@@ -95,7 +97,8 @@ impl Texts {
     ) -> io::Result<Self> {
         let at_rest = at_rest(keyring, node)?;
         disk.create_dir(DIR).await?;
-        let (known, opened, states, files) = Default::default();
+        let (known, states, files) = Default::default();
+        let opened = Mutex::new(LruCache::unbounded());
         let texts = Self { disk, scope, heavy, at_rest, known, opened, states, files };
         for name in texts.disk.list(DIR).await? {
             if let Err(error) = texts.take_in(&name).await {
@@ -160,8 +163,8 @@ impl Texts {
     /// # Errors
     /// Fails if the disk fails.
     pub async fn load(&self, key: FileKey) -> io::Result<Option<Arc<TextIndex>>> {
-        if let Some(found) = self.remembered_index(key) {
-            return Ok(Some(found));
+        if let Some(found) = self.opened.lock().get(&key) {
+            return Ok(Some(found.clone()));
         }
         let held = self.files.read().await;
         if self.covers(key).is_none() {
@@ -175,7 +178,6 @@ impl Texts {
             return Ok(None);
         }
         let (bytes, at_rest) = (read?, self.at_rest);
-        let length = bytes.len();
         let opened = heavy(&*self.heavy, move || open_all(&bytes, &at_rest)).await.flatten();
         let Some(index) = opened.map(Arc::new) else {
             drop(held);
@@ -185,22 +187,11 @@ impl Texts {
             return Ok(None);
         };
         let mut opened = self.opened.lock();
-        opened.push_front((key, index.clone(), length));
-        let mut kept = 0;
-        opened.retain(|(_, _, bytes)| {
-            kept += bytes;
-            kept <= CACHE_BYTES_MAX
-        });
+        opened.put(key, index.clone());
+        while opened.iter().map(|(_, index)| index.bytes().len()).sum::<usize>() > CACHE_BYTES_MAX {
+            opened.pop_lru();
+        }
         Ok(Some(index))
-    }
-
-    fn remembered_index(&self, key: FileKey) -> Option<Arc<TextIndex>> {
-        let mut opened = self.opened.lock();
-        let at = opened.iter().position(|(known, ..)| *known == key)?;
-        let found = opened.remove(at)?;
-        let index = found.1.clone();
-        opened.push_front(found);
-        Some(index)
     }
 
     /// Stores an index and replaces any earlier one. First the new file is made durable, then the
@@ -292,7 +283,7 @@ impl Texts {
 
     fn forget(&self, key: FileKey) {
         self.known.lock().remove(&key);
-        self.opened.lock().retain(|(known, ..)| *known != key);
+        self.opened.lock().pop(&key);
     }
 
     async fn destroy(&self, path: &str) -> io::Result<()> {
@@ -390,6 +381,6 @@ pub struct TextState {
     /// Control revision up to which no file has words of erased subjects. `None` before the first
     /// check.
     pub clean: Mutex<Option<ControlRevision>>,
-    /// Stamp of the drop rule with which each index was last checked.
-    pub swept: Mutex<BTreeMap<u64, u64>>,
+    /// Indexes without words that must go.
+    pub swept: Stamps,
 }

@@ -106,34 +106,26 @@ fn cut(bytes: &[u8]) -> Result<(&[u8], &[u8]), ColdError> {
 
 /// Checks the numbers in a page's header against their bounds before anything is allocated.
 fn check_header(header: &[u8], page_bytes: usize) -> Result<(), ColdError> {
-    let sizes = Sizes::read(header).ok_or_else(|| damaged("a page's header is not as this release writes it"))?;
-    if sizes.sealed as usize != page_bytes {
+    let (plain, sealed, values) =
+        page_sizes(header).ok_or_else(|| damaged("a page's header is not as this release writes it"))?;
+    if sealed as usize != page_bytes {
         return Err(damaged("a page has another size than its header says"));
     }
-    too_large("bytes of a page", sizes.plain.into(), PAGE_BYTES_MAX)?;
-    too_large("values of a page", sizes.values.into(), GROUP_LEAVES as u64)
+    too_large("bytes of a page", plain.into(), PAGE_BYTES_MAX)?;
+    too_large("values of a page", values.into(), GROUP_LEAVES as u64)
 }
 
-/// Numbers at the start of every page header.
-struct Sizes {
-    plain: u32,
-    sealed: u32,
-    values: u32,
-}
-
-impl Sizes {
-    /// Reads only the needed part of Thrift's compact protocol: three numbers, and the first number
-    /// of the next structure.
-    fn read(header: &[u8]) -> Option<Self> {
-        const NUMBER: u8 = 0x15;
-        let (_kind, rest) = number(header.strip_prefix(&[NUMBER])?)?;
-        let (plain, rest) = number(rest.strip_prefix(&[NUMBER])?)?;
-        let (sealed, rest) = number(rest.strip_prefix(&[NUMBER])?)?;
-        // Field of a version 1 data page, a dictionary page or a version 2 data page.
-        let rest = rest.split_first().and_then(|(field, rest)| [0x2c, 0x4c, 0x5c].contains(field).then_some(rest))?;
-        let (values, _) = number(rest.strip_prefix(&[NUMBER])?)?;
-        Some(Self { plain, sealed, values })
-    }
+/// Reads a page's plain bytes, encrypted bytes and values from its header in Thrift's compact
+/// protocol: three numbers, and the first number of the next structure.
+fn page_sizes(header: &[u8]) -> Option<(u32, u32, u32)> {
+    const NUMBER: u8 = 0x15;
+    let (_kind, rest) = number(header.strip_prefix(&[NUMBER])?)?;
+    let (plain, rest) = number(rest.strip_prefix(&[NUMBER])?)?;
+    let (sealed, rest) = number(rest.strip_prefix(&[NUMBER])?)?;
+    // Field of a version 1 data page, a dictionary page or a version 2 data page.
+    let rest = rest.split_first().and_then(|(field, rest)| [0x2c, 0x4c, 0x5c].contains(field).then_some(rest))?;
+    let (values, _) = number(rest.strip_prefix(&[NUMBER])?)?;
+    Some((plain, sealed, values))
 }
 
 /// Reads a non-negative number. Also returns the remaining bytes.
