@@ -78,7 +78,7 @@ pub struct KeyRotation {
 
 /// Result of a check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Look {
+pub(crate) enum Look {
     /// Nothing needs to be done.
     Rest,
     /// Something was done or is awaited.

@@ -70,8 +70,6 @@ message! {
         pub size: u64,
     }
 
-
-
     /// Asks for a part of a segment's file.
     struct SegmentPartRequestV1 {
         /// The group.

@@ -28,6 +28,7 @@ use nethical_protocol::{probe, sometimes};
 
 use crate::agents::names;
 use crate::audit::Failure;
+use crate::audit::rotation::Look;
 use crate::audit::storage::{cold_tier, text_index};
 use crate::decide::actor::seal;
 use crate::decide::actor::term::LeaderState;
@@ -54,15 +55,6 @@ const DESTROYING: &str = "key-encryption keys to be destroyed";
 const RENEWING: &str = "files of the cold tier to be rebuilt";
 /// Maximum number of erasures in one answer.
 const VIEWS_MAX: usize = 1_000;
-
-/// Result of a check.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Look {
-    /// Nothing needs to be done.
-    Rest,
-    /// Something was done or is awaited.
-    Again,
-}
 
 /// Provides a replica with key-encryption keys, and completes erasures while it leads its group.
 /// Runs until the replica is retired.

@@ -12,25 +12,20 @@ use nethical_env::Fault;
 use crate::AuditStore;
 use crate::tail::Record;
 
-/// Size and root of the stored segments. The replayed tree must have the same root at that size.
-#[derive(Debug, Clone, Copy)]
-struct Stored {
-    size: u64,
-    root: Hash,
-}
-
 /// The growing end of a log.
 pub struct Growth {
     frontier: Frontier,
     store: Arc<AuditStore>,
-    stored: Option<Stored>,
+    /// Size and root of the stored segments. The replayed tree must have the same root at that
+    /// size.
+    stored: Option<(u64, Hash)>,
 }
 
 impl Growth {
     /// A log without leaves. Its replay must match the segments already in `store`.
     pub fn new(store: Arc<AuditStore>) -> Self {
-        let (size, root) = store.stored();
-        Self { frontier: Frontier::default(), store, stored: (size > 0).then_some(Stored { size, root }) }
+        let stored = Some(store.stored()).filter(|(size, _)| *size > 0);
+        Self { frontier: Frontier::default(), store, stored }
     }
 
     /// Store of the leaves.
@@ -81,15 +76,12 @@ impl Growth {
     /// # Errors
     /// Fails if the roots differ.
     pub fn check_stored(&mut self) -> Result<(), Fault> {
-        let Some(stored) = self.stored.filter(|stored| stored.size == self.frontier.size()) else { return Ok(()) };
-        self.stored = None;
-        match self.frontier.root() == stored.root {
-            true => Ok(()),
-            false => Err(Fault(format!(
-                "segments of partition {} differ from the log at {} leaves",
-                self.store.log().group,
-                stored.size
-            ))),
+        match self.stored.take_if(|(size, _)| *size == self.frontier.size()) {
+            Some((size, root)) if root != self.frontier.root() => {
+                let group = self.store.log().group;
+                Err(Fault(format!("segments of partition {group} differ from the log at {size} leaves")))
+            }
+            _ => Ok(()),
         }
     }
 }

@@ -39,7 +39,6 @@ impl Pace<'_> {
 /// Expected state of a closed segment.
 pub(super) struct Target {
     pub(super) seal: SegmentSeal,
-
     pub(super) path: String,
     pub(super) segment: Arc<Closed>,
 }

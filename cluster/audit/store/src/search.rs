@@ -270,21 +270,20 @@ impl AuditStore {
         places.insert_range(left.start.max(segment.first()).saturating_sub(segment.first()) as u32..leaves);
         places.remove_range((left.end.min(segment.next) - segment.first()) as u32..);
         let mut zones = Arc::default();
-        for (part, keys) in loaded.into_iter().zip(wanted.iter().map(|(_, keys)| Some(keys)).chain([None])) {
-            match (part, keys) {
-                (Loaded::Postings(postings), Some(keys)) => {
-                    places &= search::places_of(&postings, keys)
+        for (number, part) in loaded.into_iter().enumerate() {
+            match part {
+                Loaded::Postings(postings) => {
+                    places &= search::places_of(&postings, &wanted[number].1)
                         .map_err(|_| damaged(&segment.file_name(), segment.first()))?;
                 }
-                (Loaded::Zones(found), _) => zones = found,
-                (Loaded::Postings(_), None) => {}
+                Loaded::Zones(found) => zones = found,
             }
         }
         Ok((places.iter().map(|place| segment.first() + u64::from(place)).collect(), zones))
     }
 
     /// Keeps the places that may have the words. Keeps all of them if no index can tell.
-    async fn with_words(&self, walk: &mut Walk<'_>, segment: &Closed, places: Vec<u64>) -> Vec<u64> {
+    async fn with_words(&self, walk: &mut Walk<'_>, segment: &Closed, mut places: Vec<u64>) -> Vec<u64> {
         let Some(look) = walk.look.filter(|_| !places.is_empty()) else { return places };
         let key = (self.log, segment.first());
         let covers = look.texts.covers(key);
@@ -295,28 +294,25 @@ impl AuditStore {
         }
         let found = match look.texts.load(key).await {
             // An index that was replaced meanwhile may cover other tenants.
-            Ok(Some(_)) if look.texts.covers(key) != covers => return places,
-            Ok(Some(index)) => {
+            Ok(Some(index)) if look.texts.covers(key) == covers => {
                 let (clock, until) = look.until;
                 walk.text_bytes += index.bytes().len();
                 walk.has_asked = walk.text_bytes >= SEARCH_TEXT_BYTES_MAX || clock.now() >= until;
                 index.find(look.query).map_err(io::Error::other)
             }
-            Ok(None) => return places,
-            Err(error) => Err(error),
+            other => other.map(|_| None),
         };
         match found {
             Ok(Some(found)) => {
                 sometimes!(true, "a search asked a text index");
-                let first = segment.first();
-                places.into_iter().filter(|place| found.contains((place - first) as u32)).collect()
+                places.retain(|place| found.contains((place - segment.first()) as u32));
             }
-            Ok(None) => places,
+            Ok(None) => {}
             Err(error) => {
                 tracing::warn!(partition = %self.log.group, first = segment.first(), %error, "a text index is passed over");
-                places
             }
         }
+        places
     }
 
     /// Loads parts of a segment's index from the cache or from its file.
@@ -329,7 +325,6 @@ impl AuditStore {
         file: &dyn File,
     ) -> io::Result<Vec<Loaded>> {
         let key = |part: IndexSection| (self.log, segment.first(), segment.turn, part);
-
         let mut loaded = Vec::with_capacity(parts.len());
         for part in &parts {
             let found = match cache.get(key(*part)) {

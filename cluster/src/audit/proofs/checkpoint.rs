@@ -64,7 +64,8 @@ pub async fn announced(proofs: &Arc<Proofs>, store: &Arc<AuditStore>, size: u64)
     let now = proofs.world.clock.now();
     let applied = store.trail.end();
     let by = signing::in_force(&proofs.signer);
-    if let Some(last) = last.as_ref().filter(|last| last.size >= size && last.signed_by == by) {
+    let usable = last.clone().filter(|last| last.size >= size && last.signed_by == by);
+    if let Some(last) = &usable {
         let is_current = last.size == applied && last.is_whole;
         if is_current || now.saturating_sub(last.at) < RENEW {
             return Ok(last.clone());
@@ -78,12 +79,9 @@ pub async fn announced(proofs: &Arc<Proofs>, store: &Arc<AuditStore>, size: u64)
         return Err(late());
     }
     match announce(proofs, store, now).await {
-        Ok(announced) => {
-            *last = Some(announced.clone());
-            Ok(announced)
-        }
+        Ok(announced) => Ok(last.insert(announced).clone()),
         // A node without contact signs nothing new. Its earlier notes remain valid.
-        Err(problem) => last.clone().filter(|last| last.size >= size && last.signed_by == by).ok_or(problem),
+        Err(problem) => usable.ok_or(problem),
     }
 }
 

@@ -100,7 +100,6 @@ pub async fn receipt(proofs: Arc<Proofs>, id: DecisionId) -> Result<ReceiptView,
             let cluster = cover.map(|cover| ClusterProofView { leaf: cover.leaf, proof: cover.proof });
             Ok(ReceiptView { decision_id: id, leaf: STANDARD.encode(leaf), receipt: proof, cluster })
         }
-
         _ => Err(not_found("decision", id)),
     }
 }

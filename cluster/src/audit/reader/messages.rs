@@ -63,10 +63,6 @@ message! {
         /// according to its index.
         pub words: Option<String>,
     }
-
-
-
-
 }
 
 encoded!(SearchResult);

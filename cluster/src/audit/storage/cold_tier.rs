@@ -122,8 +122,8 @@ fn every() -> Duration {
 /// then may the group change its key-encryption key, because the change also encrypts the remaining
 /// files' keys again.
 pub async fn clear(storage: &AuditStorage, replica: &PartitionReplica, lead: &LeaderState) -> bool {
-    let erased_in = |file: &ColdFile| replica.machine.lock().ledger.subjects().erased_since(file).next().is_some();
-    let due: Vec<ColdFile> = files_of(replica).into_iter().filter(erased_in).collect();
+    let mut due = files_of(replica);
+    due.retain(|file| replica.machine.lock().ledger.subjects().erased_since(file).next().is_some());
     if due.is_empty() || probe::planted("cold-file-kept") {
         return true;
     }
@@ -199,8 +199,8 @@ impl<'a> Tier<'a> {
         self.replica.cold.rests(first, self.clock().now())
     }
 
-    /// True also if the last check found no bodies to move in this segment, and the drop rule has
-    /// not changed since.
+    /// True while a segment pauses, or if the last check with the current drop rule found no bodies
+    /// to move.
     fn rests_or_idles(&self, first: u64) -> bool {
         self.replica.cold.idle.is_checked(first, &self.rule()) || self.rests(first)
     }
@@ -232,8 +232,7 @@ impl<'a> Tier<'a> {
             return Vec::new();
         }
         let ages = Ages::warm(&view, after_ms.saturating_mul(1_000_000));
-        let Some(before_ns) = now_ns.checked_sub(ages.least_ns()) else { return Vec::new() };
-        ages.due(storage, store, now_ns, store.warm_before(before_ns)).await
+        ages.due(storage, store, now_ns, store.warm_before(now_ns.saturating_sub(ages.least_ns()))).await
     }
 
     async fn store(&self, lead: &LeaderState, first: u64, next: u64) -> Result<(), Failure> {

@@ -64,17 +64,13 @@ impl Ages {
     /// Age at which a segment with these tenants must move. `None` means that the tenants are
     /// unknown.
     pub fn due_ns(&self, tenants: Option<&[u64]>) -> u64 {
-        let (mut stay_ns, mut go_ns) = (None::<u64>, u64::MAX);
-        let mut count = |wanted: Wanted| {
-            stay_ns = stay_ns.max(Some(wanted.stay_ns));
-            go_ns = go_ns.min(wanted.go_ns);
-        };
         let default = Wanted { stay_ns: self.default_ns, go_ns: u64::MAX };
-        match tenants {
-            Some(tenants) => tenants.iter().for_each(|id| count(*self.own.get(id).unwrap_or(&default))),
-            None => self.own.values().copied().chain([default]).for_each(count),
-        }
-        stay_ns.unwrap_or(self.default_ns).min(go_ns)
+        let wanted: Vec<&Wanted> = match tenants {
+            Some(tenants) => tenants.iter().map(|id| self.own.get(id).unwrap_or(&default)).collect(),
+            None => self.own.values().chain([&default]).collect(),
+        };
+        let stay_ns = wanted.iter().map(|wanted| wanted.stay_ns).max().unwrap_or(self.default_ns);
+        wanted.iter().map(|wanted| wanted.go_ns).fold(stay_ns, u64::min)
     }
 
     /// Selects the segments that are due at a log time.

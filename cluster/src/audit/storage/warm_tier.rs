@@ -101,8 +101,7 @@ async fn old(storage: &AuditStorage, store: &AuditStore) -> Option<Vec<u64>> {
     }
     let now_ns = replica.machine.lock().ledger.now_ns();
     let ages = Ages::hot(&storage.rules.view(), after_ms.saturating_mul(1_000_000));
-    let Some(before_ns) = now_ns.checked_sub(ages.least_ns()) else { return Some(Vec::new()) };
-    let due = ages.due(storage, store, now_ns, store.hot_before(before_ns)).await;
+    let due = ages.due(storage, store, now_ns, store.hot_before(now_ns.saturating_sub(ages.least_ns()))).await;
     Some(due.into_iter().map(|segment| segment.first).collect())
 }
 

@@ -64,8 +64,8 @@ impl Rings {
         let mut reader = Reader::new(contents);
         let count = reader.u32()? as usize;
         let keys = reader.list::<RingKey>(count.min(RING_KEYS_MAX + 1))?;
-        let count = reader.u32()?;
-        let promised = (0..count).map(|_| Some((reader.u32()?, reader.u64()?))).collect::<Option<_>>()?;
+        let count = reader.u32()? as usize;
+        let promised = reader.list::<(u32, u64)>(count)?.into_iter().collect();
         (reader.is_empty() && keys.len() <= RING_KEYS_MAX).then_some(Self { keys, promised })
     }
 }

@@ -34,7 +34,6 @@ pub(super) struct GroupCheck<'a> {
     /// Client-chosen request ids with their times, and their leaves. Sorted once at the end.
     requests: Vec<((KeyedId, u64), u64)>,
     erased: Erased,
-
     /// Hashes of the valid leaves.
     hashes: Vec<Hash>,
     /// Counts and claims so far.
@@ -54,7 +53,6 @@ impl<'a> GroupCheck<'a> {
             last_is_closed: true,
             requests: Vec::new(),
             erased: Erased::default(),
-
             hashes: Vec::new(),
             report: Report::default(),
         }
@@ -117,7 +115,6 @@ impl<'a> GroupCheck<'a> {
             Err(SegmentError::NoFooter) => None,
             Err(error) => return Err(self.bad(next, error)),
         };
-
         for record in scan.by_ref() {
             let hash = tree::leaf_hash(record.leaf);
             let inside = (record.leaf_index - next) as usize;

@@ -246,10 +246,9 @@ impl AuditStore {
 
     /// Removes all unfinished copies except one.
     pub(super) async fn drop_parts(&self, except: Option<&str>) -> io::Result<()> {
-        let dir = dir_of(self.log);
-        for name in self.disk.list(&dir).await?.iter().filter(|name| name.ends_with(PART_ENDING)) {
-            if Some(name.as_str()) != except {
-                self.disk.remove(&format!("{dir}/{name}")).await?;
+        for name in self.disk.list(&dir_of(self.log)).await? {
+            if name.ends_with(PART_ENDING) && Some(name.as_str()) != except {
+                self.disk.remove(&self.path(&name)).await?;
             }
         }
         Ok(())

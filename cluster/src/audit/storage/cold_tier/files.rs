@@ -104,7 +104,6 @@ fn files_here(storage: &AuditStorage, replica: &PartitionReplica, ask: &ColdFile
         let behind = machine.ledger.subjects().cold_files().filter(|file| file.next() > ask.from);
         behind.take(limit + 1).copied().collect()
     };
-
     let read = crate::audit::storage::cold_tier::flaws(storage, replica).into_iter().map(|flaw| (flaw.first, flaw.why));
     let flaws: Vec<(u64, String)> = read.chain(replica.cold.failed()).collect();
     let mut page: Vec<ColdFileV1> = files.iter().take(limit).map(|file| told(storage, replica, file, &flaws)).collect();

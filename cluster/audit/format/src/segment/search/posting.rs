@@ -136,11 +136,6 @@ impl Postings {
         self.bytes.len()
     }
 
-    /// Number of keys in the keyed form, of leaves in the hashed form.
-    pub fn count(&self) -> usize {
-        self.count
-    }
-
     /// All keys, ascending. None in the hashed form.
     pub fn keys(&self) -> Option<Vec<u64>> {
         if self.is_hashed {

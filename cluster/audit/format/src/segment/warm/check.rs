@@ -12,7 +12,6 @@ use super::frame::{WarmFrame, WarmLeaves};
 use super::{WARM_HEADER_BYTES, WarmHeader, dictionary};
 use crate::segment::bodies::BodyRoots;
 use crate::segment::check::{Findings, part};
-
 use crate::segment::{Damage, Flaw, FrameSpan, SegmentDefect, SegmentSeal};
 use crate::tree::{Hash, TILE_LEAVES, leaf_hash};
 

@@ -106,16 +106,6 @@ impl WarmLeaves {
         Ok(Self { raw, first_index: span.first_index, records })
     }
 
-    /// Number of leaves.
-    pub fn len(&self) -> usize {
-        self.records.len()
-    }
-
-    /// True without leaves. Only a damaged frame is empty.
-    pub fn is_empty(&self) -> bool {
-        self.records.is_empty()
-    }
-
     /// Index after the last leaf.
     pub fn next_index(&self) -> u64 {
         self.first_index.saturating_add(self.records.len() as u64)

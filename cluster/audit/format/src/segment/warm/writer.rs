@@ -6,7 +6,6 @@ use super::footer::{Summary, WarmFooter, WarmSpan};
 use super::frame::FrameBuilder;
 use super::{WARM_HEADER_BYTES, WarmHeader};
 use crate::segment::SegmentSeal;
-
 use crate::tree::{Hash, TILE_LEAVES, leaf_hash, root_of};
 
 /// A warm segment under construction. Uses memory for one frame, one tile's hashes and the

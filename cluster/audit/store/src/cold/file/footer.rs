@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use parquet::file::metadata::{ColumnChunkMetaData, ParquetMetaData, ParquetMetaDataReader, RowGroupMetaData};
+use parquet::file::metadata::{ParquetMetaData, ParquetMetaDataReader, RowGroupMetaData};
 
 use super::modules::Opener;
 use super::schema::{COLUMNS, schema};
@@ -154,8 +154,9 @@ fn starts(
         if rows == 0 || checked(group.num_rows())? != rows {
             return Err(damaged("a row group has another number of rows than it should"));
         }
-        starts.push(column_starts(group, rows, at)?);
-        at = starts.last().map_or(at, |starts| starts[COLUMNS.len()]);
+        let columns = column_starts(group, rows, at)?;
+        at = columns[COLUMNS.len()];
+        starts.push(columns);
         left -= rows;
     }
     let is_whole = left == 0 && at == footer_starts;
@@ -168,7 +169,8 @@ fn column_starts(group: &RowGroupMetaData, rows: u64, start: u64) -> Result<[u64
         return Err(damaged("a row group has another number of columns than it should"));
     }
     for (number, column) in group.columns().iter().enumerate() {
-        if first_byte(column)? != starts[number] || checked(column.num_values())? != rows {
+        let first_byte = column.dictionary_page_offset().unwrap_or(column.data_page_offset());
+        if checked(first_byte)? != starts[number] || checked(column.num_values())? != rows {
             return Err(damaged("a column is not where it should be"));
         }
         too_large("bytes of a column", checked(column.uncompressed_size())?, CHUNK_BYTES_MAX)?;
@@ -176,8 +178,4 @@ fn column_starts(group: &RowGroupMetaData, rows: u64, start: u64) -> Result<[u64
         starts[number + 1] = end.ok_or_else(|| damaged("a column has no end"))?;
     }
     Ok(starts)
-}
-
-fn first_byte(column: &ColumnChunkMetaData) -> Result<u64, ColdError> {
-    checked(column.dictionary_page_offset().unwrap_or(column.data_page_offset()))
 }

@@ -17,7 +17,7 @@ use nethical_protocol::limits::LEAF_BYTES_MAX;
 
 use super::column::Chunk;
 use super::row::Row;
-use super::schema::{COLUMNS, Coding, Column, Kind, schema};
+use super::schema::{COLUMNS, Coding, Kind, schema};
 use super::{
     Body, ColdError, FIRST_INDEX_KEY, GROUP_LEAVES, LAYOUT, LAYOUT_KEY, LEAVES_MAX, RAW_BYTES_MAX, RECORD_BYTES_MAX,
     Record, too_large,
@@ -104,7 +104,13 @@ fn properties(key: &[u8; 32]) -> Result<WriterProperties, ColdError> {
     for column in COLUMNS {
         let path = ColumnPath::from(column.spec().name);
         builder = builder.set_column_dictionary_enabled(path.clone(), column.spec().coding == Coding::Dictionary);
-        if let Some(encoding) = encoding(column) {
+        if column.spec().coding == Coding::Delta {
+            let encoding = match column.spec().kind {
+                Kind::U8 | Kind::U16 | Kind::U32 | Kind::U64 | Kind::Nanos | Kind::Millis => {
+                    Encoding::DELTA_BINARY_PACKED
+                }
+                _ => Encoding::DELTA_LENGTH_BYTE_ARRAY,
+            };
             builder = builder.set_column_encoding(path.clone(), encoding);
         }
         if column.spec().is_bounded {
@@ -112,15 +118,4 @@ fn properties(key: &[u8; 32]) -> Result<WriterProperties, ColdError> {
         }
     }
     Ok(builder.build())
-}
-
-/// Encoding of values outside a dictionary.
-fn encoding(column: Column) -> Option<Encoding> {
-    match (column.spec().coding, column.spec().kind) {
-        (Coding::Delta, Kind::U8 | Kind::U16 | Kind::U32 | Kind::U64 | Kind::Nanos | Kind::Millis) => {
-            Some(Encoding::DELTA_BINARY_PACKED)
-        }
-        (Coding::Delta, _) => Some(Encoding::DELTA_LENGTH_BYTE_ARRAY),
-        (Coding::Dictionary | Coding::Plain, _) => None,
-    }
 }
