@@ -122,7 +122,6 @@ impl TargetArgs {
             return Err(stop(Exit::Usage, format!("{doubts} (--create-tenants creates it)")));
         }
         for tenant in missing {
-            output::remark(&format!("creating tenant {tenant}"));
             let ack = admin.call(PutTenant { tenant: tenant.to_string(), body: TenantSpec::named(tenant) }).await?;
             output::require_acknowledged(&ack).with_context(|| format!("creating tenant {tenant}"))?;
             remark(&format!("there was no tenant {tenant}: created"));
