@@ -17,7 +17,7 @@ pub mod gossip;
 
 /// The state of admission control that nodes share.
 pub struct AdmissionState {
-    pub world: Env,
+    pub env: Env,
     pub topology: Arc<TopologyWatch>,
     pub rpc: Arc<Rpc>,
     /// Addresses that the listeners ignore.

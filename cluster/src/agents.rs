@@ -24,7 +24,7 @@ pub mod names;
 
 /// Shows agents, and keeps the directory of their names.
 pub struct Agents {
-    pub world: Env,
+    pub env: Env,
     pub topology: Arc<TopologyWatch>,
     pub rules: Arc<Rules>,
     pub keys: Arc<Keys>,

@@ -28,7 +28,7 @@ const ATTEMPTS: usize = 7;
 
 /// Identifies callers, and manages their credentials.
 pub struct Auth {
-    pub world: Env,
+    pub env: Env,
     pub rules: Arc<Rules>,
     pub control: Arc<ControlClient>,
     /// Issuers' keys, and the callers that they prove.

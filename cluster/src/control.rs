@@ -34,7 +34,7 @@ const TENANTS_ASKED_MAX: usize = 256;
 
 /// Commits changes to the control group, and fetches the rules from it.
 pub struct ControlClient {
-    pub world: Env,
+    pub env: Env,
     pub options: Arc<Options>,
     pub topology: Arc<TopologyWatch>,
     pub keyring: Arc<Keyring>,

@@ -25,7 +25,7 @@ pub mod ring_keys;
 
 /// What the leader of a partition needs to decide.
 pub struct LeaderContext {
-    pub world: Env,
+    pub env: Env,
     pub options: Arc<Options>,
     pub topology: Arc<TopologyWatch>,
     pub prepared: Arc<Prepared>,
@@ -40,7 +40,7 @@ impl LeaderContext {
     /// Fails if a majority of the other nodes contradict this node's clock. Ids that a listener
     /// makes would then be refused as too old or from the future.
     pub fn check_clock(&self) -> Result<(), Problem> {
-        let Some(off_ms) = self.timekeeper.off_by_ms(&*self.world.clock, self.topology.size()) else { return Ok(()) };
+        let Some(off_ms) = self.timekeeper.off_by_ms(&*self.env.clock, self.topology.size()) else { return Ok(()) };
         Err(log_time::off(off_ms))
     }
 }

@@ -31,7 +31,7 @@ pub mod messages;
 
 /// Erases subjects, unless a legal hold forbids it.
 pub struct Erasure {
-    pub world: Env,
+    pub env: Env,
     pub options: Arc<Options>,
     pub topology: Arc<TopologyWatch>,
     pub rpc: Arc<Rpc>,

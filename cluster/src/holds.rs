@@ -39,7 +39,7 @@ const REASON_BYTES_MAX: usize = 2_048;
 
 /// Places, lifts and lists holds.
 pub struct Holds {
-    pub world: Env,
+    pub env: Env,
     pub options: Arc<Options>,
     pub topology: Arc<TopologyWatch>,
     pub rules: Arc<Rules>,
@@ -119,8 +119,8 @@ async fn on_agent(
 ) -> Result<HoldView, Problem> {
     let group = group_of_agent(&holds.replicas, tenant, agent)?;
     let mut random = [0; 16];
-    holds.world.scope.fill(&mut random);
-    let issued_at_ms = holds.world.clock.wall_ns() / 1_000_000;
+    holds.env.scope.fill(&mut random);
+    let issued_at_ms = holds.env.clock.wall_ns() / 1_000_000;
     let ask = HoldAgentRequestV1 {
         spec: spec.clone(),
         lift,
@@ -136,7 +136,7 @@ async fn on_agent(
 /// Number of further persons needed to release a scope, as far as this node knows. 0 if one person
 /// is enough or if nothing is held.
 fn missing(holds: &Holds, spec: &HoldSpec) -> u8 {
-    let missing = holds.rules.view().missing(&spec.scope, holds.world.clock.wall_ns());
+    let missing = holds.rules.view().missing(&spec.scope, holds.env.clock.wall_ns());
     if missing == 1 && !spec.is_guarded() && spec.approver.is_empty() { 0 } else { missing }
 }
 

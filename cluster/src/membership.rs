@@ -50,7 +50,7 @@ pub mod voters;
 
 /// Manages the members of the cluster and the placement of replicas.
 pub struct Membership {
-    pub world: Env,
+    pub env: Env,
     pub options: Arc<Options>,
     pub topology: Arc<TopologyWatch>,
     pub keyring: Arc<Keyring>,
@@ -107,7 +107,7 @@ impl Membership {
         let mut differences = bootstrap::differences(&record, options);
         differences.extend(bootstrap::other_bootstrap(&record, keyring));
         bootstrap::refuse(&differences)?;
-        bootstrap::save(&self.world.disk, &record).await?;
+        bootstrap::save(&self.env.disk, &record).await?;
         if record.partitions != options.partitions {
             return Err(Refusal::StartAgain);
         }
@@ -127,7 +127,7 @@ rpcs! {
 }
 
 fn handle_probe(membership: &Arc<Membership>, _: NodeId, _: &[u8]) -> PendingResponse {
-    let mut answer = membership.world.clock.wall_ns().to_le_bytes().to_vec();
+    let mut answer = membership.env.clock.wall_ns().to_le_bytes().to_vec();
     answer.push(u8::from(membership.machine.is_short(membership.options.node)));
     Some(async move { Bytes::from(answer) }.boxed())
 }

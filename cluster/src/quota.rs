@@ -34,7 +34,7 @@ pub mod usage;
 
 /// Manages limits, their leases and their reservations.
 pub struct Quota {
-    pub world: Env,
+    pub env: Env,
     pub options: Arc<Options>,
     pub topology: Arc<TopologyWatch>,
     pub rules: Arc<Rules>,
@@ -54,7 +54,7 @@ pub fn register(quota: &Arc<Quota>, handlers: &mut Handlers) {
         })
         .on(async |quota, by, PutLimit { body }| {
             let mut spec = body.spec()?;
-            spec.offsets = clocks_of(&spec.timezone, quota.world.clock.wall_ns())?;
+            spec.offsets = clocks_of(&spec.timezone, quota.env.clock.wall_ns())?;
             commit(quota.control.clone(), by, AskV1::PutLimit(spec)).await
         })
         .on(|quota, by, RemoveLimit { tenant, id }| {

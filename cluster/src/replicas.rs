@@ -29,7 +29,7 @@ pub mod meta;
 
 /// The Raft replicas on this node.
 pub struct LocalReplicas {
-    pub world: Env,
+    pub env: Env,
     pub options: Arc<Options>,
     pub topology: Arc<TopologyWatch>,
     pub machine: Arc<Machine>,
@@ -184,6 +184,6 @@ impl LocalReplicas {
     /// True if this node should take no further entries of a group, because its disk is nearly
     /// full.
     pub fn rests(&self, group: GroupId) -> bool {
-        self.machine.rests(self.options.node, || (self.topology.placed(group), self.world.directory.present()))
+        self.machine.rests(self.options.node, || (self.topology.placed(group), self.env.directory.present()))
     }
 }

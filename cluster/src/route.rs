@@ -54,7 +54,7 @@ const HOP_MARGIN: Duration = Duration::from_millis(5);
 
 /// What routing needs to reach a leader and to answer for it.
 pub struct Router {
-    pub world: Env,
+    pub env: Env,
     pub options: Arc<Options>,
     pub topology: Arc<TopologyWatch>,
     pub prepared: Arc<Prepared>,
@@ -92,7 +92,7 @@ impl Decider {
 
     /// Decides a batch. The order is kept as described for this module.
     pub fn decide(&self, actions: Vec<Action>, deadline: Duration) -> BoxFuture<'static, Vec<ItemAnswer>> {
-        let until = self.router.world.clock.now() + deadline;
+        let until = self.router.env.clock.now() + deadline;
         let span = spans::route();
         let ids: Vec<String> = actions.iter().map(|action| action.request_id.clone()).collect();
         let may_appear = |tenant: &str| self.router.rules.may_appear(tenant);
@@ -220,14 +220,14 @@ impl Decider {
     }
 
     fn forward(&self, to: NodeId, group: GroupId, actions: Vec<Action>, until: Duration) -> AttemptFuture {
-        let left = until.saturating_sub(self.router.world.clock.now());
+        let left = until.saturating_sub(self.router.env.clock.now());
         let inner = left.saturating_sub(HOP_MARGIN);
         let epoch = self.router.topology.bootstrap_record().map_or(0, |bootstrap_record| bootstrap_record.epoch);
         let ids: Vec<String> = actions.iter().map(|action| action.request_id.clone()).collect();
         observe_forwarded("forward.sent", group, to, &actions);
         let (span, trace) = spans::forward(to, group);
         let message = ForwardRequestV1 { group: group.0, epoch, deadline_ms: inner.as_millis() as u64, actions, trace };
-        let call = self.router.world.wire.call(to, Lane::Decide, KIND_FORWARD, message.to_bytes(), left);
+        let call = self.router.env.wire.call(to, Lane::Decide, KIND_FORWARD, message.to_bytes(), left);
         let router = self.router.clone();
         async move {
             let all = |problem: Problem| Attempt {
@@ -287,15 +287,15 @@ impl Decider {
                     // Simulates a network or client that repeats a request without waiting for the
                     // answer.
                     let repeated = self.attempt(part.group, vec![part.actions[at].clone()], until);
-                    self.router.world.scope.spawn(repeated);
+                    self.router.env.scope.spawn(repeated);
                 }
                 answers[at] = Some(answer);
             }
             let pause = Duration::from_millis(RETRY_PAUSES_MS[round.min(RETRY_PAUSES_MS.len() - 1)]);
-            if open.is_empty() || self.router.world.clock.now() + pause >= until {
+            if open.is_empty() || self.router.env.clock.now() + pause >= until {
                 break;
             }
-            self.router.world.clock.sleep(pause).await;
+            self.router.env.clock.sleep(pause).await;
             let again = open.iter().map(|at| part.actions[*at].clone()).collect();
             attempt = self.attempt(part.group, again, until);
         }
@@ -380,7 +380,7 @@ fn lost(id: &str) -> ItemAnswer {
 fn handle_forward(router: &Arc<Router>, from: NodeId, body: &[u8]) -> PendingResponse {
     let ask = ForwardRequestV1::from_bytes(body).ok()?;
     let (router, group) = (router.clone(), GroupId(ask.group));
-    let until = router.world.clock.now() + Duration::from_millis(ask.deadline_ms);
+    let until = router.env.clock.now() + Duration::from_millis(ask.deadline_ms);
     let replica = router.replicas.partition(group);
     observe_forwarded("forward.taken", group, from, &ask.actions);
     let span = spans::forwarded(ask.trace);

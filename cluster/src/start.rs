@@ -115,44 +115,44 @@ impl Deref for Starter {
 /// Starts a node and returns its handles. Groups start in the background; `/readyz` reports when
 /// all are running.
 pub fn start(
-    world: Env,
+    env: Env,
     prepared: Arc<Prepared>,
     options: Options,
     keyring: Keyring,
     on_fatal: OnFatal,
 ) -> BoxFuture<'static, Result<Arc<NodeHandles>, Fault>> {
-    begin((world, prepared), options, keyring, on_fatal).boxed()
+    begin((env, prepared), options, keyring, on_fatal).boxed()
 }
 
 async fn begin(
-    (mut world, prepared): (Env, Arc<Prepared>),
+    (mut env, prepared): (Env, Arc<Prepared>),
     mut options: Options,
     mut keyring: Keyring,
     on_fatal: OnFatal,
 ) -> Result<Arc<NodeHandles>, Fault> {
-    let scope = world.scope.clone();
+    let scope = env.scope.clone();
     let refused = |refusal: bootstrap::Refusal| Fault(refusal.to_string());
-    let bootstrap_record = bootstrap::fit(&*world.disk, &mut options).await.map_err(refused)?;
+    let bootstrap_record = bootstrap::fit(&*env.disk, &mut options).await.map_err(refused)?;
     // Another cluster's log must not be opened, and no peer may hear of it.
-    bootstrap::check_cluster(&*world.disk, &keyring).await.map_err(refused)?;
-    let topology = first_topology(&world, bootstrap_record.as_ref(), &options).await.map_err(failed("the topology"))?;
+    bootstrap::check_cluster(&*env.disk, &keyring).await.map_err(refused)?;
+    let topology = first_topology(&env, bootstrap_record.as_ref(), &options).await.map_err(failed("the topology"))?;
     let mut identity =
-        Identity::load(&world.disk, options.node, &keyring).await.map_err(failed("this node's identity"))?;
-    let own = |objects| Arc::new(OwnObjects::new(objects, world.clock.clone(), &keyring)) as Arc<dyn Objects>;
-    world.objects = world.objects.take().map(own);
-    let (wal, recovered) = open_log(&world, &mut identity, on_fatal.clone()).await?;
-    let ring_keys = RingKeys::open(world.disk.clone(), scope.clone(), &keyring, options.node)
+        Identity::load(&env.disk, options.node, &keyring).await.map_err(failed("this node's identity"))?;
+    let own = |objects| Arc::new(OwnObjects::new(objects, env.clock.clone(), &keyring)) as Arc<dyn Objects>;
+    env.objects = env.objects.take().map(own);
+    let (wal, recovered) = open_log(&env, &mut identity, on_fatal.clone()).await?;
+    let ring_keys = RingKeys::open(env.disk.clone(), scope.clone(), &keyring, options.node)
         .await
         .map_err(failed("the key-encryption keys"))?;
-    let parts = (world.disk.clone(), world.heavy.clone());
+    let parts = (env.disk.clone(), env.heavy.clone());
     let texts = Texts::open(parts, scope.clone(), &keyring, options.node).await.map_err(failed("the text indexes"))?;
     let promoted =
-        Promoted::open(world.disk.clone(), options.promoted_bytes).await.map_err(failed("parts of cold files"))?;
-    let seeds = SigningSeeds::open(world.disk.clone(), scope.clone(), &mut keyring, world.keyring.clone())
+        Promoted::open(env.disk.clone(), options.promoted_bytes).await.map_err(failed("parts of cold files"))?;
+    let seeds = SigningSeeds::open(env.disk.clone(), scope.clone(), &mut keyring, env.keyring.clone())
         .await
         .map_err(failed("the signing seeds"))?;
     let handles = NodeHandles::assemble(Opened {
-        world,
+        env,
         prepared,
         options,
         topology,
@@ -167,7 +167,7 @@ async fn begin(
     if let Some(record) = bootstrap_record {
         handles.topology.set_bootstrap_record(record, &handles.options);
     }
-    handles.world.wire.serve(handles.peer_service());
+    handles.env.wire.serve(handles.peer_service());
     let identity = tokio::sync::Mutex::new(identity);
     let starter = Arc::new(Starter { handles: handles.clone(), identity, recovered, forgotten: Mutex::default() });
     starter.start_placed();
@@ -195,36 +195,36 @@ fn spawn_task(
     kind: Kind,
     start: impl Fn(Arc<NodeHandles>) -> BoxFuture<'static, ()> + Send + Sync + 'static,
 ) {
-    let (world, own) = (&handles.world, handles.clone());
-    let (task, runs_in) = ((handles.options.node, name, kind), (world.scope.clone(), world.clock.clone()));
+    let (env, own) = (&handles.env, handles.clone());
+    let (task, runs_in) = ((handles.options.node, name, kind), (env.scope.clone(), env.clock.clone()));
     handles.supervision.tasks.spawn(task, runs_in, move || start(own.clone()).map(Ok).boxed());
 }
 
 /// Topology with which a node starts: the last one that it knew, or that of the bootstrap.
 async fn first_topology(
-    world: &Env,
+    env: &Env,
     bootstrap_record: Option<&BootstrapRecordV1>,
     options: &Options,
 ) -> std::io::Result<Topology> {
-    let known = topology::load(&*world.disk).await?;
+    let known = topology::load(&*env.disk).await?;
     let bootstrapped = || bootstrap_record.map(|record| topology::of_bootstrap(record, options));
     Ok(known.or_else(bootstrapped).unwrap_or_else(|| topology::of_options(options)))
 }
 
 /// Opens the write-ahead log. If it has lost acknowledged changes, starts it over and marks every
 /// replica as lost.
-async fn open_log(world: &Env, identity: &mut Identity, on_fatal: OnFatal) -> Result<(Wal, Recovered), Fault> {
+async fn open_log(env: &Env, identity: &mut Identity, on_fatal: OnFatal) -> Result<(Wal, Recovered), Fault> {
     let fault = failed("the write-ahead log");
-    let options = WalOptions::new(on_fatal, world.clock.clone());
-    let (wal, recovered) = Wal::open(world.disk.clone(), world.scope.clone(), options.clone()).await.map_err(fault)?;
+    let options = WalOptions::new(on_fatal, env.clock.clone());
+    let (wal, recovered) = Wal::open(env.disk.clone(), env.scope.clone(), options.clone()).await.map_err(fault)?;
     if !recovered.has_lost() {
         return Ok((wal, recovered));
     }
     tracing::error!(rot = ?recovered.rot, lost_tail = recovered.lost_tail, "the log has lost acknowledged changes: all replicas here begin new lives");
     identity.lose_all();
-    identity.save(&world.disk).await.map_err(|error| Fault(error.to_string()))?;
+    identity.save(&env.disk).await.map_err(|error| Fault(error.to_string()))?;
     let options = WalOptions { start_over: true, ..options };
-    Wal::open(world.disk.clone(), world.scope.clone(), options).await.map_err(fault)
+    Wal::open(env.disk.clone(), env.scope.clone(), options).await.map_err(fault)
 }
 
 impl Starter {
@@ -268,7 +268,7 @@ impl Starter {
     async fn pause_after(&self, group: GroupId, fault: String) {
         tracing::error!(partition = %group, %fault, "a partition does not start");
         self.replicas.starting.lock().insert(group, format!("does not start: {fault}"));
-        self.world.clock.sleep(Duration::from_secs(2)).await;
+        self.env.clock.sleep(Duration::from_secs(2)).await;
     }
 
     /// Starts a group's replica from its log and snapshot. Bootstraps the group if that has not
@@ -336,7 +336,7 @@ impl Starter {
                 // First records the end of this life, then drops its log, and only then begins the
                 // next one. After any crash, no life begins with the log of another.
                 identity.lose(group);
-                identity.save(&self.world.disk).await?;
+                identity.save(&self.env.disk).await?;
                 // A group that has moved away and returns has lost nothing.
                 if !was_lost || self.topology.is_settled_here(group) {
                     tracing::error!(partition = %group, acknowledged = word.acknowledged, found = ?last, "the replica has lost acknowledged log");
@@ -352,13 +352,13 @@ impl Starter {
         let before = topology.placement(group).map_or(0, Placement::lives_before);
         let heard_of = word.replica.map_or(0, life_of).max(before);
         let replica = identity.begin(group, heard_of);
-        identity.save(&self.world.disk).await?;
+        identity.save(&self.env.disk).await?;
         Ok((replica, false))
     }
 
     fn snapshot_store(&self, group: GroupId, barrier: SealBarrier) -> SnapshotStore {
-        let world = &self.world;
-        SnapshotStore::new(world.disk.clone(), world.clock.clone(), group, barrier)
+        let env = &self.env;
+        SnapshotStore::new(env.disk.clone(), env.clock.clone(), group, barrier)
     }
 
     async fn group_of(
@@ -369,9 +369,8 @@ impl Starter {
         machine: Arc<Mutex<dyn Machine>>,
         barrier: SealBarrier,
     ) -> Result<Group, Fault> {
-        let (timing, world, snapshot_store) =
-            (self.options.timing, self.world.clone(), self.snapshot_store(id, barrier));
-        Group::start(GroupParts { id, replica, timing, world, log, snapshot_store, machine }).await
+        let (timing, env, snapshot_store) = (self.options.timing, self.env.clone(), self.snapshot_store(id, barrier));
+        Group::start(GroupParts { id, replica, timing, env, log, snapshot_store, machine }).await
     }
 
     async fn plain<M: Machine>(
@@ -394,10 +393,10 @@ impl Starter {
         let group = self.group_of(id, replica, log, machine.clone(), barrier).await?;
         let replica = PartitionReplica::new(self.context.clone(), group.clone(), machine, store);
         self.replicas.put_partition(replica.clone());
-        self.world.scope.spawn(replica.clone().follow());
-        self.world.scope.spawn(erase::tend(self.erasure.clone(), replica.clone()));
-        self.world.scope.spawn(names::tend(self.agents.clone(), replica.clone()));
-        self.world.scope.spawn(replica.keep_house());
+        self.env.scope.spawn(replica.clone().follow());
+        self.env.scope.spawn(erase::tend(self.erasure.clone(), replica.clone()));
+        self.env.scope.spawn(names::tend(self.agents.clone(), replica.clone()));
+        self.env.scope.spawn(replica.keep_house());
         self.join_in(&group).await
     }
 
@@ -408,7 +407,7 @@ impl Starter {
             former.retire();
         }
         let log = LogId { group, era: FIRST_ERA };
-        let store = AuditStore::open(self.world.disk.clone(), &self.options.cluster, log).await;
+        let store = AuditStore::open(self.env.disk.clone(), &self.options.cluster, log).await;
         let store = store.map_err(|error| Fault(format!("audit segments of partition {group}: {error}")))?;
         self.replicas.put_audit(store.clone());
         let sealing = store.clone();
@@ -416,7 +415,7 @@ impl Starter {
             let store = sealing.clone();
             async move { store.barrier(leaves).await }.boxed()
         });
-        self.world.scope.spawn(store.clone().seal(self.segment_writer.clone()));
+        self.env.scope.spawn(store.clone().seal(self.segment_writer.clone()));
         Ok((store, barrier))
     }
 }
@@ -430,7 +429,7 @@ async fn supervise_replicas(starter: Arc<Starter>) {
     let mut memories: BTreeMap<GroupId, Memory> = BTreeMap::new();
     let changing = Changing::default();
     loop {
-        starter.world.clock.sleep(ROUND).await;
+        starter.env.clock.sleep(ROUND).await;
         let mut handed_over = false;
         for group in starter.replicas.replicas() {
             round(&starter.membership, &group, &changing, memories.entry(group.id()).or_default(), &mut handed_over)
@@ -456,6 +455,6 @@ async fn restart_stopped(starter: &Arc<Starter>) {
         starter.replicas.starting.lock().insert(id, "is starting again".to_owned());
         starter.replicas.end_replica(id).await;
         let (log, life) = (group.log().clone(), group.replica());
-        starter.world.scope.spawn(starter.clone().run(id, life, log));
+        starter.env.scope.spawn(starter.clone().run(id, life, log));
     }
 }

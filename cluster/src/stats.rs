@@ -32,7 +32,7 @@ pub mod sla_counts;
 
 /// Collects statistics.
 pub struct Stats {
-    pub world: Env,
+    pub env: Env,
     pub options: Arc<Options>,
     pub topology: Arc<TopologyWatch>,
     pub rpc: Arc<Rpc>,
@@ -64,14 +64,14 @@ pub fn register(stats: &Arc<Stats>, handlers: &mut Handlers) {
 impl Stats {
     /// Counts a listener's answer to a tenant.
     pub fn answered(&self, answered: &Answered) {
-        if !self.sla.note(self.world.clock.now(), answered, self.rules.view().tenant(&answered.tenant).is_some()) {
+        if !self.sla.note(self.env.clock.now(), answered, self.rules.view().tenant(&answered.tenant).is_some()) {
             metrics::counter!("nethical_sla_uncounted_total").increment(answered.decided + answered.failed);
         }
     }
 
     /// Keeps a trace of a refused call.
     pub fn refused(&self, call: &RefusedCall) {
-        self.refusals.note(self.world.clock.wall_ns(), call, self.rules.view().tenant(&call.tenant).is_some());
+        self.refusals.note(self.env.clock.wall_ns(), call, self.rules.view().tenant(&call.tenant).is_some());
     }
 }
 

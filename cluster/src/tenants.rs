@@ -22,7 +22,7 @@ pub mod deletion;
 
 /// Creates, lists and deletes tenants.
 pub struct Tenants {
-    pub world: Env,
+    pub env: Env,
     pub topology: Arc<TopologyWatch>,
     pub rules: Arc<Rules>,
     pub replicas: Arc<LocalReplicas>,

@@ -11,7 +11,7 @@
 //! DIR/node-<k>/config.toml        rewritten at each start; data, certificates and keyring stay
 //! DIR/node-<k>/{ca,cert,key}.pem, keyring, kek, data/, pid, log
 //! ```
-#![allow(clippy::disallowed_methods, reason = "starts processes and waits for them; there is no world outside a node")]
+#![allow(clippy::disallowed_methods, reason = "starts processes and waits for them; there is no `Env` outside a node")]
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -162,11 +162,11 @@ async fn serve_in(scope: &Scope, (disk, ballast): (RealDisk, Ballast), config: &
     let files = renewal::Files::read(config)?;
     renewal::ExpiryWarning::default().announce(&files);
     refuse_twin(config, &disk, files.peer()?).await?;
-    let (world, wire) = world(config, scope, disk, (keyring.cluster_id, Arc::new(file)), files.peer()?)?;
-    let (world, tunnels) = Tunnels::through(world);
+    let (env, wire) = env(config, scope, disk, (keyring.cluster_id, Arc::new(file)), files.peer()?)?;
+    let (env, tunnels) = Tunnels::through(env);
     let prepared = Arc::new(prepared(config)?);
     let handles =
-        scope.enter(nethical_cluster::start::start(world, prepared, options, keyring, Arc::new(end_process))).await;
+        scope.enter(nethical_cluster::start::start(env, prepared, options, keyring, Arc::new(end_process))).await;
     let handles = handles.map_err(|fault| anyhow::anyhow!("{fault}")).context("starting the cluster half")?;
     let (stopping, stop) = watch::channel(false);
     let bans = listeners::bans(config, &handles);
@@ -183,7 +183,7 @@ async fn serve_in(scope: &Scope, (disk, ballast): (RealDisk, Ballast), config: &
         scope.spawn(undrain::until_up(Arc::new(handles.service(|_| ())), config.node));
     }
     tracing::info!(node = %config.node, region = %config.region, residency_domain = %config.residency_domain, http = %config.http_listen, quic = %config.quic_listen, "listeners are open");
-    let (mut refusal, clock) = (handles.membership.refusal.subscribe(), handles.world.clock.clone());
+    let (mut refusal, clock) = (handles.membership.refusal.subscribe(), handles.env.clock.clone());
     let ended = tokio::select! {
         Some(words) = nethical_env::timeout(&*clock, TWIN_WAIT, wire.refused_as_twin()) => Err(twin(&words)),
         asked = wait_for_signal() => asked.map(|()| Ended::Stopped),
@@ -234,7 +234,7 @@ fn end_process(error: &std::io::Error) {
     std::process::abort();
 }
 
-fn world(
+fn env(
     config: &NodeConfig,
     scope: &Scope,
     disk: RealDisk,

@@ -332,7 +332,7 @@ impl Fleet {
             return;
         }
         self.event(Some(node), "start", &[]);
-        let (world, scope) = self.begin(node);
+        let (env, scope) = self.begin(node);
         let fleet = self.clone();
         self.inner.scope.spawn(async move {
             let (watched, told) = (scope.clone(), fleet.clone());
@@ -342,7 +342,7 @@ impl Fleet {
                 }
             });
             let starting = scope.spawn(start::start(
-                world,
+                env,
                 fleet.inner.prepared.clone(),
                 fleet.options(node),
                 fleet.keyring(node),
@@ -442,11 +442,11 @@ impl Fleet {
 
     /// Starts a node's next life, in its own runtime if nodes have them.
     fn begin(&self, node: NodeId) -> (Env, Scope) {
-        let Some(lives) = &self.inner.lives else { return self.world(node) };
-        lives.begin(node, || self.world(node)).expect("the system gives runtimes")
+        let Some(lives) = &self.inner.lives else { return self.env(node) };
+        lives.begin(node, || self.env(node)).expect("the system gives runtimes")
     }
 
-    fn world(&self, node: NodeId) -> (Env, Scope) {
+    fn env(&self, node: NodeId) -> (Env, Scope) {
         let seed = self.inner.seed;
         let mut machines = self.inner.machines.lock();
         let machine = machines.get_mut(&node).expect("looked up before");
@@ -461,7 +461,7 @@ impl Fleet {
                 quic.attach(node, scope.clone(), clock.clone()).expect("certificates made from a seed are good")
             }
         };
-        let world = Env {
+        let env = Env {
             clock: clock.clone(),
             scope: scope.clone(),
             wire,
@@ -473,7 +473,7 @@ impl Fleet {
             objects: Some(self.inner.objects.attach(node, scope.clone())),
             heavy: Arc::new(nethical_env::AtOnce),
         };
-        (world, scope)
+        (env, scope)
     }
 
     /// Returns the keyring in a node's file.

@@ -240,7 +240,7 @@ pub trait BlockingPool: Send + Sync {
     fn run(&self, work: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()>;
 }
 
-/// Runs the work at once, in the caller. For worlds in which computing takes no time.
+/// Runs the work at once, in the caller. For environments in which computing takes no time.
 pub struct AtOnce;
 
 impl BlockingPool for AtOnce {

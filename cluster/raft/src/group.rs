@@ -133,7 +133,7 @@ pub struct GroupParts {
     /// Timers.
     pub timing: Timing,
     /// Access to time, tasks, network and disk.
-    pub world: Env,
+    pub env: Env,
     /// The group's log.
     pub log: LogStore,
     /// The group's snapshots.
@@ -176,9 +176,9 @@ impl Group {
     }
 
     async fn open(parts: GroupParts) -> Result<Self, Fault> {
-        let GroupParts { id, replica, timing, world, log, snapshot_store, machine } = parts;
+        let GroupParts { id, replica, timing, env, log, snapshot_store, machine } = parts;
         let adapter = Adapter::open(machine, snapshot_store).await?;
-        let network = Network { wire: world.wire.clone(), group: id };
+        let network = Network { wire: env.wire.clone(), group: id };
         let raft = Raft::new(replica.0, config(id, timing), network, log.clone(), adapter)
             .await
             .map_err(|error| Fault(format!("partition {id} does not start: {error}")))?;
@@ -186,12 +186,12 @@ impl Group {
         // it answers its first request, so afterwards they show the recovered membership.
         raft.is_initialized().await.map_err(|error| Fault(format!("partition {id} does not start: {error}")))?;
         let ended = Arc::new(AtomicBool::new(false));
-        let leadership = follow_leadership(&world.scope, &raft, id, ended.clone());
+        let leadership = follow_leadership(&env.scope, &raft, id, ended.clone());
         Ok(Self {
             inner: Arc::new(Inner {
                 id,
                 replica,
-                scope: world.scope,
+                scope: env.scope,
                 raft,
                 log,
                 leadership,

@@ -22,14 +22,14 @@ message! {
 
 impl CrowdRequestV1 {
     pub(crate) async fn handle(self, admission: Arc<AdmissionState>, _: NodeId) -> CrowdV1 {
-        admission.floods.crowd(admission.world.clock.now())
+        admission.floods.crowd(admission.env.clock.now())
     }
 }
 
 /// Runs until the node stops. A flood keeps `percent` of its rate. `busy` tells the mean time for
 /// which the node's threads have had work since their start.
 pub async fn judge(admission: Arc<AdmissionState>, percent: u64, busy: impl Fn() -> Duration) {
-    let (clock, floods) = (&admission.world.clock, &admission.floods);
+    let (clock, floods) = (&admission.env.clock, &admission.floods);
     let (mut since, mut worked, mut slowed) = (clock.now(), busy(), BTreeMap::new());
     loop {
         clock.sleep((since + ROUND).saturating_sub(clock.now())).await;

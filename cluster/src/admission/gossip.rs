@@ -21,7 +21,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 impl BansV1 {
     /// Takes over the asking node's bans, and answers with those of this one.
     pub(crate) async fn handle(self, admission: Arc<AdmissionState>, _: NodeId) -> BansV1 {
-        let now = admission.world.clock.now();
+        let now = admission.env.clock.now();
         admission.bans.hear(&self.bans, now);
         BansV1 { bans: admission.bans.told(now) }
     }
@@ -29,7 +29,7 @@ impl BansV1 {
 
 /// Exchanges bans with all other nodes. Runs until the node stops.
 pub async fn share(admission: Arc<AdmissionState>) {
-    let (clock, bans) = (admission.world.clock.clone(), &admission.bans);
+    let (clock, bans) = (admission.env.clock.clone(), &admission.bans);
     loop {
         let _ = timeout(&*clock, ROUND, bans.fresh.notified()).await;
         let own = BansV1 { bans: bans.told(clock.now()) };

@@ -89,7 +89,7 @@ impl AgentsRequestV1 {
         let (replica, _) = confirmed_lead(&agents.replicas, group, REQUEST_TIMEOUT).await?;
         let names = Names::new(agents.clone(), replica.clone());
         let next = move |after| replica.machine.lock().ledger.agents_after(after, AGENTS_READ);
-        let found = heavy(&*agents.world.heavy, move || first(&self, next, |key| names.of(key))).await;
+        let found = heavy(&*agents.env.heavy, move || first(&self, next, |key| names.of(key))).await;
         let found = found.unwrap_or_default();
         if found.iter().any(|agent| agent.name.is_none()) {
             agents.observers.agent_names.lack(group);

@@ -59,7 +59,7 @@ pub async fn write(agents: Arc<Agents>) {
 async fn keep_all(agents: &Arc<Agents>, noted: Vec<NameSighting>) {
     let here = agents.clone();
     let count = move || noted.iter().filter_map(|named| keep(&here, named)).count();
-    heavy(&*agents.world.heavy, count).await;
+    heavy(&*agents.env.heavy, count).await;
 }
 
 /// Seals and stores a name. Does nothing if the agent has no key, or if the name is there.
@@ -148,7 +148,7 @@ impl Names {
 /// Fills the directory for a replica when it begins to lead, and when a reader lacked names. Runs
 /// until the replica is retired.
 pub async fn tend(agents: Arc<Agents>, replica: Arc<PartitionReplica>) {
-    let clock = agents.world.clock.clone();
+    let clock = agents.env.clock.clone();
     let (mut filled, mut next, mut forgot) = (0, (Duration::ZERO, FILL_AGAIN), clock.now());
     while !replica.has_retired() {
         clock.sleep(LOOK_EVERY).await;
@@ -170,7 +170,7 @@ pub async fn tend(agents: Arc<Agents>, replica: Arc<PartitionReplica>) {
 /// Reads missing names from the newest bodies of the trail.
 async fn fill(agents: &Arc<Agents>, replica: &Arc<PartitionReplica>) {
     let names = Names::new(agents.clone(), replica.clone());
-    let lacking = heavy(&*agents.world.heavy, move || names.lacking()).await;
+    let lacking = heavy(&*agents.env.heavy, move || names.lacking()).await;
     let (mut lacking, mut end) = (lacking.unwrap_or_default(), replica.store.trail.end());
     let least = end.saturating_sub(LEAVES_MAX);
     while !lacking.is_empty() && end > least && replica.lead().is_some() {
@@ -180,7 +180,7 @@ async fn fill(agents: &Arc<Agents>, replica: &Arc<PartitionReplica>) {
         sometimes!(!found.is_empty(), "names of agents were read from the trail");
         keep_all(agents, found).await;
         end = first;
-        agents.world.clock.sleep(PAUSE).await;
+        agents.env.clock.sleep(PAUSE).await;
     }
 }
 

@@ -25,7 +25,7 @@ pub mod witness;
 
 /// Publishes checkpoints and proves records against them.
 pub struct Proofs {
-    pub world: Env,
+    pub env: Env,
     pub options: Arc<Options>,
     pub topology: Arc<TopologyWatch>,
     pub rpc: Arc<Rpc>,

@@ -50,7 +50,7 @@ const RAW_LEAVES_DEFAULT: u64 = 256;
 
 /// Reads and searches the records of all groups.
 pub struct AuditReader {
-    pub world: Env,
+    pub env: Env,
     pub options: Arc<Options>,
     pub topology: Arc<TopologyWatch>,
     pub prepared: Arc<Prepared>,

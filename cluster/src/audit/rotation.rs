@@ -61,7 +61,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Rotates signing keys.
 pub struct KeyRotation {
-    pub world: Env,
+    pub env: Env,
     pub options: Arc<Options>,
     pub topology: Arc<TopologyWatch>,
     pub timekeeper: Arc<Timekeeper>,
@@ -88,7 +88,7 @@ pub(crate) enum Look {
 /// Provides this node with seeds and destroys retired ones. While the node leads the control group,
 /// also rotates keys. Runs until the node stops.
 pub async fn tend(rotation: Arc<KeyRotation>) {
-    let clock = rotation.world.clock.clone();
+    let clock = rotation.env.clock.clone();
     let (mut changed, mut signed_by) = (rotation.rules.revision(), in_force(&rotation.signer));
     loop {
         let look = look(&rotation).await;
@@ -225,7 +225,7 @@ async fn destroy(rotation: &KeyRotation, signing: &Signing) -> Result<(), Proble
     if rotation.signer.seeds.destroy(cluster_goes, own_goes).await.map_err(broken)? {
         sometimes!(true, "a signing seed was destroyed");
         tracing::info!("a signing seed was destroyed");
-        nethical_env::pass(&*rotation.world.clock, "seeds.destroyed").await;
+        nethical_env::pass(&*rotation.env.clock, "seeds.destroyed").await;
     }
     Ok(())
 }
@@ -275,7 +275,7 @@ async fn turn(rotation: &Arc<KeyRotation>, control: &Plain<ControlMachine>, sign
             made
         }
     };
-    nethical_env::pass(&*rotation.world.clock, "seeds.made").await;
+    nethical_env::pass(&*rotation.env.clock, "seeds.made").await;
     let peers = signing_peers(rotation);
     let (signing_nodes, ask) = (peers.len() + 1, SeedsRequestV1::Put(made));
     let answers = join_all(peers.iter().map(|node| call(rotation, *node, &ask))).await;
@@ -288,7 +288,7 @@ async fn turn(rotation: &Arc<KeyRotation>, control: &Plain<ControlMachine>, sign
     if !is_quorum || !audited(rotation).all(has_holder) {
         return Err(Problem::new(Code::NoQuorum, "too few nodes hold the new signing seed"));
     }
-    nethical_env::pass(&*rotation.world.clock, "seeds.held").await;
+    nethical_env::pass(&*rotation.env.clock, "seeds.held").await;
     let public = public_of(&made.seed);
     propose(rotation, control, SigningAskV1::Turn { generation, public, before, term }).await?;
     sometimes!(true, "the cluster turned to a new signing key");
@@ -298,7 +298,7 @@ async fn turn(rotation: &Arc<KeyRotation>, control: &Plain<ControlMachine>, sign
 
 fn new_seed(rotation: &KeyRotation) -> [u8; 32] {
     let mut seed = [0; 32];
-    rotation.world.scope.fill(&mut seed);
+    rotation.env.scope.fill(&mut seed);
     seed
 }
 
@@ -309,7 +309,7 @@ async fn retire(
     old: &ClusterKey,
     log_ns: u64,
 ) -> Result<Look, Problem> {
-    let now_ns = rotation.timekeeper.base_ns(&*rotation.world.clock, rotation.topology.size()).unwrap_or(0).max(log_ns);
+    let now_ns = rotation.timekeeper.base_ns(&*rotation.env.clock, rotation.topology.size()).unwrap_or(0).max(log_ns);
     if old.retires_ns.is_none_or(|until_ns| now_ns < until_ns) {
         return Ok(Look::Rest);
     }
@@ -339,10 +339,10 @@ async fn settle(
     *rotation.signing_awaits.lock() = awaits;
     if !is_settled {
         sometimes!(true, "a retired signing key waited for a node");
-        rotation.world.clock.sleep(LOOK_EVERY).await;
+        rotation.env.clock.sleep(LOOK_EVERY).await;
         return Ok(());
     }
-    nethical_env::pass(&*rotation.world.clock, "seeds.settled").await;
+    nethical_env::pass(&*rotation.env.clock, "seeds.settled").await;
     for key in retiring {
         propose(rotation, control, SigningAskV1::Destroyed { generation: key.generation.number }).await?;
     }
@@ -458,7 +458,7 @@ async fn turn_own_here(rotation: &Arc<KeyRotation>, by: &str, reason: String) ->
             public_of(&seed)
         }
     };
-    nethical_env::pass(&*rotation.world.clock, "seeds.own").await;
+    nethical_env::pass(&*rotation.env.clock, "seeds.own").await;
     change::change_by(&rotation.control, by, AskV1::Signing(SigningAskV1::Cosigner { node, before, public, reason }))
         .await
 }

@@ -40,7 +40,7 @@ const PART_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Serves the segment writers of this node's logs, and checks what they write.
 pub struct SegmentWriterHost {
-    pub world: Env,
+    pub env: Env,
     pub options: Arc<Options>,
     pub topology: Arc<TopologyWatch>,
     pub rpc: Arc<Rpc>,
@@ -120,7 +120,7 @@ async fn fetch<Q: RpcRequest<Response = Option<LeavesV1>>>(
 
 impl Host for SegmentWriterHost {
     fn clock(&self) -> &dyn Clock {
-        &*self.world.clock
+        &*self.env.clock
     }
 
     fn segment(&self, node: NodeId, log: LogId, first: u64, size: u64) -> BoxFuture<'_, Option<Offer>> {

@@ -34,7 +34,7 @@ const READ_LEAVES: u64 = 256;
 
 /// Moves, indexes and repairs closed audit segments.
 pub struct AuditStorage {
-    pub world: Env,
+    pub env: Env,
     pub options: Arc<Options>,
     pub topology: Arc<TopologyWatch>,
     pub rpc: Arc<Rpc>,

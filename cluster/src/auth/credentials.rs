@@ -22,7 +22,7 @@ pub mod issuers;
 pub fn identify(auth: &Auth, proof: &Proof) -> Result<Caller, Problem> {
     let view = auth.rules.view_for_admission()?;
     match proof {
-        Proof::Key(text) if is_token(text) => auth.tokens.caller(&view, &*auth.world.clock, text),
+        Proof::Key(text) if is_token(text) => auth.tokens.caller(&view, &*auth.env.clock, text),
         _ => check(auth, view.credentials().proven(proof)).map(caller_of),
     }
 }
@@ -31,7 +31,7 @@ pub fn identify(auth: &Auth, proof: &Proof) -> Result<Caller, Problem> {
 pub fn check_caller(auth: &Auth, caller: &Caller) -> Result<(), Problem> {
     let view = auth.rules.view_for_admission()?;
     match &caller.token {
-        Some(token) => auth.tokens.check(&view, &*auth.world.clock, caller, token),
+        Some(token) => auth.tokens.check(&view, &*auth.env.clock, caller, token),
         None => check(auth, view.credentials().get(&caller.credential)).map(drop),
     }
 }
@@ -39,7 +39,7 @@ pub fn check_caller(auth: &Auth, caller: &Caller) -> Result<(), Problem> {
 /// Fails unless a credential was found and is in force.
 fn check<'a>(auth: &Auth, found: Option<&'a Credential>) -> Result<&'a Credential, Problem> {
     match found {
-        Some(held) if held.is_valid(auth.world.clock.wall_ns()) => Ok(held),
+        Some(held) if held.is_valid(auth.env.clock.wall_ns()) => Ok(held),
         Some(_) => Err(refused("the credential has ended")),
         None => Err(refused("the credential is unknown or revoked")),
     }
@@ -47,7 +47,7 @@ fn check<'a>(auth: &Auth, found: Option<&'a Credential>) -> Result<&'a Credentia
 
 /// Credentials in force, by tenant and name.
 pub fn list(auth: &Auth, tenant: Option<&str>) -> KeyList {
-    let (view, now_ns) = (auth.rules.view(), auth.world.clock.wall_ns());
+    let (view, now_ns) = (auth.rules.view(), auth.env.clock.wall_ns());
     let wanted = |held: &&Credential| held.is_valid(now_ns) && tenant.is_none_or(|tenant| held.tenant == tenant);
     let mut credentials: Vec<KeyView> =
         view.credentials().all().filter(wanted).map(|held| held.clone().into()).collect();
@@ -79,7 +79,7 @@ pub async fn rotate(auth: Arc<Auth>, by: &str, old: String, spec: RotateKeySpec)
         let detail = format!("credential {old} stands for the certificate {name:?}, which is renewed by its issuer");
         return Err(Problem::new(Code::InvalidControl, detail));
     }
-    let clock = &auth.world.clock;
+    let clock = &auth.env.clock;
     let left_s = held.until_ns.saturating_sub(clock.wall_ns()).div_ceil(1_000_000_000);
     let ttl_s = if held.until_ns == 0 { 0 } else { left_s.max(1) };
     let (id, key) = fresh(&auth);
@@ -90,7 +90,7 @@ pub async fn rotate(auth: Arc<Auth>, by: &str, old: String, spec: RotateKeySpec)
 /// Returns the answer to a revocation that this node has seen. `cause` is as in
 /// [`crate::rules::EventV1::CredentialRevoked`].
 pub fn revocation(auth: &Auth, cause: &str, ack: ControlAck) -> Revocation {
-    let (view, now_ns) = (auth.rules.view(), auth.world.clock.wall_ns());
+    let (view, now_ns) = (auth.rules.view(), auth.env.clock.wall_ns());
     let taken = view.credentials().revoked_with(cause).iter().filter(|held| held.is_valid(now_ns));
     let revoked = taken.cloned().map(KeyView::from).collect();
     Revocation { ack, revoked }
@@ -118,8 +118,8 @@ async fn put(
 /// Returns a new id, and a key that contains it.
 fn fresh(auth: &Auth) -> (String, String) {
     let (mut id, mut secret) = ([0; 6], [0; 32]);
-    auth.world.scope.fill(&mut id);
-    auth.world.scope.fill(&mut secret);
+    auth.env.scope.fill(&mut id);
+    auth.env.scope.fill(&mut secret);
     let id = hex::encode(id);
     let key = format!("{KEY_PREFIX}{id}_{}", hex::encode(secret));
     (id, key)

@@ -29,7 +29,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// Keeps the keys of all issuers up to date. Runs until the node stops.
 pub async fn attend(auth: Arc<Auth>) {
     loop {
-        let (view, now) = (auth.rules.view(), auth.world.clock.now());
+        let (view, now) = (auth.rules.view(), auth.env.clock.now());
         auth.tokens.retain(&view);
         let fetched = view.issuers().all().filter(|issuer| issuer.spec.jwks.is_empty());
         for issuer in fetched {
@@ -38,10 +38,10 @@ pub async fn attend(auth: Arc<Auth>) {
                 // Noted before the answer, so that one question is under way at most, and a silent
                 // issuer delays no other one.
                 auth.tokens.learn(IssuerKeys { asked: Some(now), is_under_way: true, ..known });
-                auth.world.scope.spawn(ask(auth.clone(), issuer.clone()));
+                auth.env.scope.spawn(ask(auth.clone(), issuer.clone()));
             }
         }
-        let _ = timeout(&*auth.world.clock, LOOK_EVERY, auth.tokens.wanted.notified()).await;
+        let _ = timeout(&*auth.env.clock, LOOK_EVERY, auth.tokens.wanted.notified()).await;
     }
 }
 
@@ -56,7 +56,7 @@ fn is_due(known: &IssuerKeys, now: Duration) -> bool {
 }
 
 async fn ask(auth: Arc<Auth>, issuer: Arc<Declared>) {
-    let (clock, outside) = (&*auth.world.clock, &*auth.world.outside);
+    let (clock, outside) = (&*auth.env.clock, &*auth.env.outside);
     let answer = fetch(outside, &issuer).await;
     let known = IssuerKeys { is_under_way: false, is_wanted: false, ..auth.tokens.known(&issuer) };
     let learnt = known.with_answer(answer, clock.now());

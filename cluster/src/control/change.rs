@@ -50,7 +50,7 @@ impl ChangeRequestV1 {
         let view = client.rules.view();
         let tenant = view.credentials().get(&self.by).map(|asking| asking.tenant.as_str());
         if let Some(account) = account_of(&self, tenant) {
-            client.paces.count(&account, client.world.clock.now())?;
+            client.paces.count(&account, client.env.clock.now())?;
         }
         let change = complete(&client, &control, self.change)?;
         Ok(propose_here(&client, &control, &self.by, change).await?)
@@ -61,7 +61,7 @@ impl ChangeRequestV1 {
 /// hold could expire before it is acknowledged. Permanent changes need no time and get 0 if
 /// the clock is not reliable.
 fn stamp(client: &ControlClient, change: &AskV1) -> Result<u64, Problem> {
-    let (clock, nodes) = (&*client.world.clock, client.topology.size());
+    let (clock, nodes) = (&*client.env.clock, client.topology.size());
     let lapses = match change {
         AskV1::PlaceHold(spec) => spec.ttl_s > 0,
         AskV1::PutCredential { ttl_s, replaces, .. } => *ttl_s > 0 || replaces.is_some(),
@@ -85,7 +85,7 @@ pub(crate) async fn propose_here(
     let entry = ControlEntryV1::Change(ChangeV1 { now_ns, by: by.to_owned(), change });
     let unknown = || Problem::new(Code::OutcomeUnknown, "the control group did not answer in time");
     let reply = control.group.propose(entry.to_bytes()).await.map_err(|_| unknown())?;
-    let Some(Ok(reply)) = timeout(&*client.world.clock, CALL_TIMEOUT, reply).await else { return Err(unknown()) };
+    let Some(Ok(reply)) = timeout(&*client.env.clock, CALL_TIMEOUT, reply).await else { return Err(unknown()) };
     match reply.get::<Changed>().as_deref().ok_or_else(unknown)? {
         Changed::Refused(problem) => Err(problem.clone()),
         Changed::Revision(revision) | Changed::Unchanged(revision) => {
@@ -170,8 +170,8 @@ fn fresh_wrapped_key(client: &ControlClient) -> Result<Vec<u8>, Problem> {
     let newest = client.keyring.ring_keys.last_key_value();
     let (id, ring_key) = newest.ok_or_else(|| Problem::new(Code::NotReady, "this node has no key-encryption key"))?;
     let (mut key, mut nonce) = ([0; 32], [0; 12]);
-    client.world.scope.fill(&mut key);
-    client.world.scope.fill(&mut nonce);
+    client.env.scope.fill(&mut key);
+    client.env.scope.fill(&mut nonce);
     Ok(keys::wrap(ring_key, *id, nonce, &key))
 }
 
@@ -183,7 +183,7 @@ async fn acknowledge(
     revision: ControlRevision,
     awaited: Awaited,
 ) -> ControlAck {
-    let clock = &client.world.clock;
+    let clock = &client.env.clock;
     let begun = clock.now();
     nudge(client);
     loop {
@@ -206,7 +206,7 @@ fn missing(
     revision: ControlRevision,
     awaited: Awaited,
 ) -> (Vec<u32>, Vec<u64>) {
-    let (term, now) = (control.group.leadership().borrow().term, client.world.clock.now());
+    let (term, now) = (control.group.leadership().borrow().term, client.env.clock.now());
     let (mut groups, mut nodes) = (Vec::new(), Vec::new());
     if matches!(awaited, Awaited::Partitions | Awaited::Everybody) {
         let partitions = client.topology.partitions();
@@ -229,8 +229,8 @@ fn admitting(topology: &Topology) -> impl Iterator<Item = NodeId> + '_ {
 fn nudge(client: &ControlClient) {
     client.nudged.notify_one();
     for peer in client.topology.peers() {
-        let call = client.world.wire.call(peer, Lane::Control, KIND_NUDGE, Bytes::new(), CALL_TIMEOUT);
-        client.world.scope.spawn(call);
+        let call = client.env.wire.call(peer, Lane::Control, KIND_NUDGE, Bytes::new(), CALL_TIMEOUT);
+        client.env.scope.spawn(call);
     }
 }
 
@@ -247,7 +247,7 @@ pub async fn change_by(
 ) -> Result<ControlAck, Problem> {
     let ask = ChangeRequestV1 { by: by.to_owned(), change: change.into() };
     check_size(&ask)?;
-    let clock = client.world.clock.clone();
+    let clock = client.env.clock.clone();
     let until = clock.now() + ACK_TIMEOUT + CALL_TIMEOUT;
     let mut problem =
         Problem::new(Code::NoQuorum, "the control group has no leader that is known here").retry_after_ms(500);
@@ -322,7 +322,7 @@ pub async fn commit(
 /// Waits briefly until this node's own view has reached a revision.
 pub async fn await_revision(client: &ControlClient, revision: ControlRevision) {
     let mut known = client.rules.revision();
-    let _ = timeout(&*client.world.clock, REQUEST_TIMEOUT, known.wait_for(|known| *known >= revision)).await;
+    let _ = timeout(&*client.env.clock, REQUEST_TIMEOUT, known.wait_for(|known| *known >= revision)).await;
 }
 
 #[cfg(test)]

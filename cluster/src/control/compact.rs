@@ -19,7 +19,7 @@ const COMPACT_REVISIONS: u64 = 256;
 
 /// Compacts the history while this node leads the control group. Runs until the node stops.
 pub async fn run(client: Arc<ControlClient>) {
-    let clock = client.world.clock.clone();
+    let clock = client.env.clock.clone();
     loop {
         clock.sleep(CHECK_EVERY).await;
         // The number of partitions is certain only with the bootstrap record.

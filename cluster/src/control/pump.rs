@@ -48,7 +48,7 @@ impl FetchRulesRequestV1 {
             Err(hint) => return FetchRulesResponseV1::NotLeader(hint),
         };
         let term = control.group.leadership().borrow().term;
-        client.heard.note(term, (self.node, self.known), &self.applied, client.world.clock.now());
+        client.heard.note(term, (self.node, self.known), &self.applied, client.env.clock.now());
         let machine = control.machine.lock();
         let bytes_max = probe::knob("control.fetch-bytes", FETCH_BYTES_MAX) as usize;
         FetchRulesResponseV1::Page(machine.state.page_after(ControlRevision(self.after), bytes_max))
@@ -57,7 +57,7 @@ impl FetchRulesRequestV1 {
 
 /// Fetches all current events of the control group. Returns false if it cannot be reached.
 pub async fn catch_up(client: &Arc<ControlClient>) -> bool {
-    let clock = &client.world.clock;
+    let clock = &client.env.clock;
     let caught_up = async {
         while fetch_once(client).await != Some(false) {
             clock.sleep(Duration::from_millis(10)).await;
@@ -82,9 +82,9 @@ pub async fn pump(client: Arc<ControlClient>) {
                     () = client.rules.contact.wanted.notified() => {}
                 }
             };
-            let _ = timeout(&*client.world.clock, more.map_or(FETCH_AGAIN, |_| FETCH_EVERY), wanted).await;
+            let _ = timeout(&*client.env.clock, more.map_or(FETCH_AGAIN, |_| FETCH_EVERY), wanted).await;
         } else if behind {
-            client.world.clock.sleep(Duration::from_millis(10)).await;
+            client.env.clock.sleep(Duration::from_millis(10)).await;
         }
     }
 }
@@ -97,7 +97,7 @@ fn applied_here(client: &ControlClient) -> Vec<(u32, u64)> {
 /// One round: asks the control group's leader, adds the events to the view and reports the applied
 /// revisions. Returns true if there is more to fetch, and `None` after a failure.
 async fn fetch_once(client: &Arc<ControlClient>) -> Option<bool> {
-    let clock = &client.world.clock;
+    let clock = &client.env.clock;
     let (after, known) = (client.rules.fetched_revision(), client.rules.view().revision());
     let applied = applied_here(client);
     let led: Vec<GroupId> = applied.iter().map(|(group, _)| GroupId(*group)).collect();
@@ -192,7 +192,7 @@ pub async fn attend(client: Arc<ControlClient>) {
                 tracing::warn!(%problem, "a tenant was not created");
             }
         }
-        let _ = timeout(&*client.world.clock, FETCH_EVERY, client.tenants_wanted.notified()).await;
+        let _ = timeout(&*client.env.clock, FETCH_EVERY, client.tenants_wanted.notified()).await;
     }
 }
 

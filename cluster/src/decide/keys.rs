@@ -11,7 +11,7 @@ use crate::runtime::options::Options;
 
 /// The keys and ids under which this node seals bodies.
 pub struct Keys {
-    pub world: Env,
+    pub env: Env,
     pub options: Arc<Options>,
     /// Key-encryption keys of the groups on this node. Subjects' keys are encrypted under them.
     pub ring_keys: RingKeys,

@@ -71,7 +71,7 @@ impl PartitionReplica {
     /// True if the group has a leader that may decide, or had one a moment ago. A hand-over must
     /// not take all of the group's nodes out of a load balancer.
     pub fn is_led(&self) -> bool {
-        let now = self.context.world.clock.now();
+        let now = self.context.env.clock.now();
         self.led_at.lock().is_some_and(|at| now.saturating_sub(at) < 3 * HOUSEKEEPING)
     }
 
@@ -96,16 +96,16 @@ impl PartitionReplica {
             self.end_unless(now);
             if now.here && self.lead().is_none() && self.begin(now.term).await.is_err() {
                 let wait = if self.give_up_if_off().await { HOUSEKEEPING } else { BEGIN_RETRY };
-                self.context.world.clock.sleep(wait).await;
+                self.context.env.clock.sleep(wait).await;
                 continue;
             }
             if now.leader.is_some() {
-                *self.led_at.lock() = Some(self.context.world.clock.now());
+                *self.led_at.lock() = Some(self.context.env.clock.now());
             }
             if now.here {
                 self.give_up_if_off().await;
             }
-            if let Some(Err(_)) = timeout(&*self.context.world.clock, HOUSEKEEPING, leadership.changed()).await {
+            if let Some(Err(_)) = timeout(&*self.context.env.clock, HOUSEKEEPING, leadership.changed()).await {
                 self.end_unless(Leadership::default());
                 return;
             }
@@ -117,12 +117,12 @@ impl PartitionReplica {
     /// could decide: this leader must not stamp entries, and the others see no reason for an
     /// election.
     async fn give_up_if_off(&self) -> bool {
-        let (clock, nodes) = (&*self.context.world.clock, self.context.topology.size());
+        let (clock, nodes) = (&*self.context.env.clock, self.context.topology.size());
         if !self.context.timekeeper.is_off(clock, nodes) {
             return false;
         }
         let progress = self.group.progress();
-        let present = self.context.world.directory.present();
+        let present = self.context.env.directory.present();
         let may_lead = |node: &NodeId| present.contains(node) && self.context.timekeeper.trusts(*node, clock, nodes);
         let fit = progress.voting.iter().filter(|(_, node)| **node != self.context.options.node && may_lead(node));
         let Some((successor, node)) = fit.max_by_key(|(replica, _)| progress.matched.get(replica)) else {
@@ -147,9 +147,9 @@ impl PartitionReplica {
     async fn begin(&self, term: u64) -> Result<(), ()> {
         // A confirmed read means that the term's blank entry is applied here. No actor may start
         // before that.
-        let confirmed = timeout(&*self.context.world.clock, CONFIRM_TIMEOUT, self.group.confirm()).await;
+        let confirmed = timeout(&*self.context.env.clock, CONFIRM_TIMEOUT, self.group.confirm()).await;
         confirmed.ok_or(())?.map_err(|_| ())?;
-        nethical_env::pass(&*self.context.world.clock, "lead.begin").await;
+        nethical_env::pass(&*self.context.env.clock, "lead.begin").await;
         let lead = LeaderState::begin(self.context.clone(), self.group.clone(), self.machine.clone(), term);
         let lead = lead.map_err(|problem| tracing::warn!(partition = %self.group.id(), %problem, "cannot lead yet"))?;
         *self.lead.write() = Some(lead);
@@ -160,19 +160,19 @@ impl PartitionReplica {
     /// Stops idle actors, and advances log time if something is due. Runs until the node stops.
     pub async fn keep_house(self: Arc<Self>) {
         loop {
-            self.context.world.clock.sleep(HOUSEKEEPING).await;
+            self.context.env.clock.sleep(HOUSEKEEPING).await;
             if self.retired.load(Ordering::SeqCst) {
                 return;
             }
             let Some(lead) = self.lead() else { continue };
             if lead.passivate_idle() > 0 {
-                nethical_env::pass(&*self.context.world.clock, "actor.passivate").await;
+                nethical_env::pass(&*self.context.env.clock, "actor.passivate").await;
             }
             // Proposes all at once. One after the other, the notes of many runaway agents would
             // delay log time for all others.
             let repeats = lead.repeats.take().into_iter();
             join_all(repeats.map(|repeats| self.propose(&lead, repeats, Vec::new(), HOUSEKEEPING))).await;
-            if self.due_ns() <= self.context.world.clock.wall_ns() {
+            if self.due_ns() <= self.context.env.clock.wall_ns() {
                 let _ = self.propose(&lead, HeaderV1::Tick, Vec::new(), HOUSEKEEPING).await;
             }
         }
@@ -207,7 +207,7 @@ impl PartitionReplica {
         let full = |_| Problem::new(Code::Overloaded, "the partition's queue is full").retry_after_ms(200);
         lead.proposer().propose(proposal).map_err(full)?;
         let unknown = || Problem::new(Code::OutcomeUnknown, "the partition did not answer in time");
-        match timeout(&*self.context.world.clock, wait, rx).await {
+        match timeout(&*self.context.env.clock, wait, rx).await {
             Some(Ok(Ok(applied))) => Ok(applied),
             Some(Ok(Err(nethical_raft::group::ProposeError::NotLeader))) => {
                 Err(Problem::new(Code::NotLeader, "leadership moved"))

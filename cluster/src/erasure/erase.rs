@@ -60,7 +60,7 @@ const VIEWS_MAX: usize = 1_000;
 /// Runs until the replica is retired.
 pub async fn tend(erasure: Arc<Erasure>, replica: Arc<PartitionReplica>) {
     let group = replica.group.id();
-    erasure.world.scope.spawn(text_index::keep_clean(erasure.storage.clone(), replica.clone()));
+    erasure.env.scope.spawn(text_index::keep_clean(erasure.storage.clone(), replica.clone()));
     while !replica.has_retired() {
         let look = look(&erasure, &replica).await;
         if let Err(problem) = &look {
@@ -68,7 +68,7 @@ pub async fn tend(erasure: Arc<Erasure>, replica: Arc<PartitionReplica>) {
         }
         let is_bootstrap = ring_of(&replica).is_none();
         let wait = if is_bootstrap || look == Ok(Look::Again) { LOOK_AGAIN } else { LOOK_EVERY };
-        erasure.world.clock.sleep(wait).await;
+        erasure.env.clock.sleep(wait).await;
     }
 }
 
@@ -181,12 +181,12 @@ async fn turn(erasure: &Erasure, replica: &PartitionReplica, lead: &LeaderState)
         Some(made) => made.key,
         None => {
             let mut key = [0; 32];
-            erasure.world.scope.fill(&mut key);
+            erasure.env.scope.fill(&mut key);
             erasure.keys.ring_keys.put(RingKey { group: group.0, order, key }).await.map_err(broken)?;
             key
         }
     };
-    nethical_env::pass(&*erasure.world.clock, "ring.made").await;
+    nethical_env::pass(&*erasure.env.clock, "ring.made").await;
     let (own, placed) = (erasure.options.node, erasure.topology.placed(group));
     let ask = RingKeyRequestV1::Put { group: group.0, order, key };
     let others = placed.iter().filter(|node| **node != own);
@@ -195,7 +195,7 @@ async fn turn(erasure: &Erasure, replica: &PartitionReplica, lead: &LeaderState)
     if holders <= placed.len() / 2 {
         return Err(Problem::new(Code::NoQuorum, "too few nodes hold the new key-encryption key"));
     }
-    nethical_env::pass(&*erasure.world.clock, "ring.held").await;
+    nethical_env::pass(&*erasure.env.clock, "ring.held").await;
     let turn = TurnV1 { ring: ring_number(&key), root: root(erasure, replica, ring_number(&key))? };
     replica.propose(lead, HeaderV1::TurnRing(turn), Vec::new(), TIMEOUT).await?;
     Ok(())
@@ -208,7 +208,7 @@ fn root(erasure: &Erasure, replica: &PartitionReplica, ring: u64) -> Result<Opti
         return Ok(None);
     }
     let mut seed = [0; 32];
-    erasure.world.scope.fill(&mut seed);
+    erasure.env.scope.fill(&mut seed);
     seal::wrap(&erasure.keys, replica.group.id(), ring, &seed).map(Some)
 }
 
@@ -238,7 +238,7 @@ async fn rewrap(erasure: &Erasure, replica: &PartitionReplica, lead: &LeaderStat
             keys.push((*id, *generation, seal::wrap(&erasure.keys, group, ring, &key)?));
         }
         replica.propose(lead, HeaderV1::Rewrap(RewrapV1 { keys }), Vec::new(), TIMEOUT).await?;
-        nethical_env::pass(&*erasure.world.clock, "ring.rewrapped").await;
+        nethical_env::pass(&*erasure.env.clock, "ring.rewrapped").await;
     }
 }
 
@@ -273,10 +273,10 @@ async fn settle(
     *replica.ring_awaiting.lock() = awaiting;
     if !is_settled {
         sometimes!(true, "an erasure waited for a replica");
-        erasure.world.clock.sleep(LOOK_EVERY).await;
+        erasure.env.clock.sleep(LOOK_EVERY).await;
         return Ok(());
     }
-    nethical_env::pass(&*erasure.world.clock, "ring.destroyed").await;
+    nethical_env::pass(&*erasure.env.clock, "ring.destroyed").await;
     replica.propose(lead, HeaderV1::SettleErasures(past), Vec::new(), TIMEOUT).await?;
     Ok(())
 }

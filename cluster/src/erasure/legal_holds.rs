@@ -81,7 +81,7 @@ pub async fn retention(erasure: Arc<Erasure>, tenant: String) -> Result<Retentio
 
 /// Waits until this node has received a revision, and returns its view.
 pub(crate) async fn heard(erasure: &Erasure, revision: ControlRevision) -> Result<Arc<ControlView>, Problem> {
-    let clock = &erasure.world.clock;
+    let clock = &erasure.env.clock;
     let until = clock.now() + HEARD_TIMEOUT;
     loop {
         let view = erasure.rules.view();

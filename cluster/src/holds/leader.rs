@@ -72,7 +72,7 @@ impl HoldAgentRequestV1 {
             authority: self.spec.authority,
             control_rev: view.revision(),
         };
-        check_release(&lead, &order, &self, holds.world.clock.wall_ns())?;
+        check_release(&lead, &order, &self, holds.env.clock.wall_ns())?;
         let header = if self.lift { HeaderV1::LiftHold(order) } else { HeaderV1::PlaceHold(order) };
         held(&holds, &replica, &lead, header, sealed.bytes).await
     }

@@ -100,7 +100,7 @@ fn of_rules(
         (Some(held), Some(wanted)) => held == wanted,
         _ => true,
     };
-    let in_force = view.holds(holds.world.clock.wall_ns());
+    let in_force = view.holds(holds.env.clock.wall_ns());
     let wanted = in_force.filter(|(id, held)| id.0 > after && holds_them(held));
     let awaiting = |id: ControlRevision| {
         let behind = told.iter().filter(|(_, said)| said.control_rev < id).map(|(group, _)| group.0);

@@ -159,7 +159,7 @@ async fn ask(holds: &Arc<Holds>, group: GroupId, any: Vec<Filter>) -> (u32, Opti
 impl HasActedRequestV1 {
     /// Searches a group's log, newest first, if a quorum has confirmed this node as its leader.
     pub(crate) async fn handle(self, holds: Arc<Holds>, _: NodeId) -> HasActedResponseV1 {
-        let clock = &*holds.world.clock;
+        let clock = &*holds.env.clock;
         let until = clock.now() + LOOK_TIMEOUT;
         let (replica, _) = confirmed_lead(&holds.replicas, self.group, LOOK_TIMEOUT).await?;
         for filter in self.any {
@@ -219,7 +219,7 @@ async fn names(holds: &Arc<Holds>, tenant: Option<&Tenant>, part: fn(&Action) ->
         let found = query::newest(&holds.reader, filter, READ_MAX).await;
         entry::open_all(&holds.reader, &found).await
     };
-    let opened = timeout(&*holds.world.clock, TIMEOUT, read).await.unwrap_or_default();
+    let opened = timeout(&*holds.env.clock, TIMEOUT, read).await.unwrap_or_default();
     let bodies = opened.into_iter().filter_map(Opened::body);
     let named = bodies.filter_map(|body| match body {
         BodyV1::Decision { action, .. } => Some(part(&action).to_owned()),

@@ -41,7 +41,7 @@ impl Health {
     /// Sets all gauges. Call this every few seconds: a replica is behind if it still lacks what its
     /// leader had at the call before.
     pub fn publish(&mut self, membership: &Membership) {
-        let (topology, now) = (membership.topology.now(), membership.world.clock.now());
+        let (topology, now) = (membership.topology.now(), membership.env.clock.now());
         for state in MemberState::ALL {
             let members = topology.members.iter().filter(|member| member.state == state).count();
             gauge!(MEMBERS, "state" => state.as_str()).set(members as f64);
@@ -54,7 +54,7 @@ impl Health {
     }
 
     fn publish_groups(&mut self, membership: &Membership, copies: usize) {
-        let present: BTreeSet<NodeId> = membership.world.directory.present().into_iter().collect();
+        let present: BTreeSet<NodeId> = membership.env.directory.present().into_iter().collect();
         let (replicas, mut led) = (membership.replicas.replicas(), BTreeMap::new());
         let (mut headless, mut thin, mut behind) = (0, 0, 0);
         for group in &replicas {

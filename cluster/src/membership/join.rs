@@ -95,8 +95,7 @@ impl JoinRequestV2 {
         }
         if !group.progress().replicas.contains_key(&self.replica) {
             tracing::info!(partition = %id, node = %from, replica = self.replica, "a new replica gets the log");
-            let added =
-                timeout(&*membership.world.clock, ADD_TIMEOUT, group.add_learner(ReplicaId(self.replica), from));
+            let added = timeout(&*membership.env.clock, ADD_TIMEOUT, group.add_learner(ReplicaId(self.replica), from));
             match added.await {
                 Some(Ok(())) => {}
                 Some(Err(fault)) => return JoinResponseV2::Failed(fault.0),

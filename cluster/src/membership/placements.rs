@@ -172,7 +172,7 @@ fn deletion(placement: &Placement, present: &BTreeSet<NodeId>) -> String {
 
 /// Nodes that can be reached, this one included.
 pub(super) fn present(membership: &Membership) -> BTreeSet<NodeId> {
-    membership.world.directory.present().into_iter().chain([membership.options.node]).collect()
+    membership.env.directory.present().into_iter().chain([membership.options.node]).collect()
 }
 
 /// Newest topology, as confirmed by the control group.

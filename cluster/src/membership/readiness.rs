@@ -36,7 +36,7 @@ impl Membership {
             check("segment-writer", self.check_segment_writer()),
         ];
         // Connections outlive a certificate. A node that still decides stays ready.
-        let certificate = self.machine.check_certificate(self.world.clock.wall_ns());
+        let certificate = self.machine.check_certificate(self.env.clock.wall_ns());
         let decides = checks.iter().all(|check| check.ok);
         checks.insert(0, check("certificate", if decides { certificate.or_else(Ok) } else { certificate }));
         checks
@@ -45,7 +45,7 @@ impl Membership {
     /// Fails until this node knows its cluster, and the cluster counts it as a member.
     pub(crate) fn check_bootstrap(&self) -> Result<String, String> {
         let state = self.topology.now().member(self.options.node).map(|member| member.state);
-        let (peers, present) = (self.topology.peers(), self.world.directory.present());
+        let (peers, present) = (self.topology.peers(), self.env.directory.present());
         match self.topology.bootstrap_record() {
             Some(_) if matches!(state, None | Some(MemberState::Invited)) => Err("this node is joining".to_owned()),
             Some(bootstrap_record) => Ok(format!("epoch {}", bootstrap_record.epoch)),
@@ -69,7 +69,7 @@ impl Membership {
     fn check_disk(&self) -> Result<String, String> {
         for replica in self.settled_partitions() {
             let members = self.topology.placed(replica.group.id());
-            self.machine.check_space(&members, || self.world.directory.present()).map_err(|problem| problem.detail)?;
+            self.machine.check_space(&members, || self.env.directory.present()).map_err(|problem| problem.detail)?;
         }
         let is_short = self.machine.is_short(self.options.node);
         Ok(if is_short { "nearly full; other nodes have space" } else { "has space" }.to_owned())

@@ -42,12 +42,12 @@ impl Invitations {
 pub async fn run(membership: Arc<Membership>) {
     let mut invitations = Invitations::default();
     // A new node is not ready before its report.
-    timeout(&*membership.world.clock, ROUND, membership.topology.current()).await;
+    timeout(&*membership.env.clock, ROUND, membership.topology.current()).await;
     report(&membership).await;
     loop {
-        membership.world.clock.sleep(ROUND).await;
+        membership.env.clock.sleep(ROUND).await;
         report(&membership).await;
-        let stale = invitations.stale(&membership.topology.now(), membership.world.clock.now());
+        let stale = invitations.stale(&membership.topology.now(), membership.env.clock.now());
         if control_led_here(&membership.replicas).is_some() {
             step(&membership, stale).await;
         }

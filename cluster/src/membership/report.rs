@@ -13,14 +13,14 @@ use crate::runtime::report::{GroupReportV1, NodeReportV1, ReportRequestV1};
 impl ReportRequestV1 {
     pub(crate) async fn handle(self, membership: Arc<Membership>, _: NodeId) -> NodeReportV1 {
         let leaves = |group| membership.replicas.partition(group).map_or(0, |replica| replica.machine.lock().tree().0);
-        let ((started, started_ns), world) = (membership.started, &membership.world);
+        let ((started, started_ns), env) = (membership.started, &membership.env);
         let ms = |time: Duration| time.as_millis() as u64;
         NodeReportV1 {
             node: membership.options.node.0,
             pid: membership.options.pid,
             started_ms: started_ns / 1_000_000,
-            up_ms: ms(world.clock.now().saturating_sub(started)),
-            heard: world.directory.silence().into_iter().map(|(node, silent)| (node.0, ms(silent))).collect(),
+            up_ms: ms(env.clock.now().saturating_sub(started)),
+            heard: env.directory.silence().into_iter().map(|(node, silent)| (node.0, ms(silent))).collect(),
             ready: membership.is_ready(),
             groups: membership
                 .replicas

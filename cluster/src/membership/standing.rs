@@ -31,7 +31,7 @@ impl StandingRequestV1 {
 /// Asks the others if this node is still a member, while it leaves and whenever the control group
 /// is silent. Runs until the node stops.
 pub async fn attend(membership: Arc<Membership>) {
-    let (clock, own) = (membership.world.clock.clone(), membership.options.node);
+    let (clock, own) = (membership.env.clock.clone(), membership.options.node);
     loop {
         clock.sleep(ROUND).await;
         let topology = membership.topology.now();

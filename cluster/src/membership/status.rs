@@ -14,7 +14,7 @@ use crate::runtime::report::{GroupReportV1, NodeReportV1, reports};
 pub async fn cluster_status(membership: &Arc<Membership>) -> ClusterStatus {
     let reports = reports(&membership.rpc).await;
     let topology = membership.topology.now();
-    let now_ms = membership.world.clock.wall_ns() / 1_000_000;
+    let now_ms = membership.env.clock.wall_ns() / 1_000_000;
     let groups: Vec<PartitionStatus> = membership
         .topology
         .groups()

@@ -40,7 +40,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Asks all peers for their wall clocks at once, and if their disks are nearly full. Asks again
 /// soon if one did not answer. Runs until the node stops.
 pub async fn probe_clocks(membership: Arc<Membership>) {
-    let clock = membership.world.clock.clone();
+    let clock = membership.env.clock.clone();
     loop {
         let peers = membership.topology.peers();
         let answered = join_all(peers.iter().map(|peer| probe_clock(&membership, *peer))).await;
@@ -51,20 +51,20 @@ pub async fn probe_clocks(membership: Arc<Membership>) {
 
 /// Probes one peer. Returns false if it did not answer.
 async fn probe_clock(membership: &Membership, peer: NodeId) -> bool {
-    let (clock, sent) = (&membership.world.clock, membership.world.clock.now());
-    let call = membership.world.wire.call(peer, Lane::Pulse, KIND_PROBE, Bytes::new(), PROBE_TIMEOUT);
+    let (clock, sent) = (&membership.env.clock, membership.env.clock.now());
+    let call = membership.env.wire.call(peer, Lane::Pulse, KIND_PROBE, Bytes::new(), PROBE_TIMEOUT);
     let answer = call.await.unwrap_or_default();
     let Some(wall) = answer.first_chunk::<8>() else { return false };
     membership.machine.note_space(peer, answer.get(8).is_some_and(|is_short| *is_short != 0));
     membership.timekeeper.probed(peer, u64::from_le_bytes(*wall), sent, clock.now());
-    membership.world.directory.heard(peer, clock.now());
+    membership.env.directory.heard(peer, clock.now());
     true
 }
 
 /// Fetches the bootstrap record from the meta group on this node or from a peer. The leader of the
 /// meta group writes it. Ends when the record is known or contradicts the configuration.
 pub async fn learn_bootstrap(membership: Arc<Membership>) {
-    let clock = membership.world.clock.clone();
+    let clock = membership.env.clock.clone();
     let mut told_at = clock.now();
     while membership.topology.bootstrap_record().is_none() {
         if clock.now() > told_at + Duration::from_secs(10)
@@ -97,11 +97,11 @@ pub async fn remember_bootstrap(membership: Arc<Membership>) {
     // A node with the mark creates no group, so its own groups must be durable first.
     let has_started = || membership.replicas.starting.lock().is_empty();
     while !has_started() || membership.replicas.wal.flush().await.is_err() {
-        membership.world.clock.sleep(Duration::from_millis(20)).await;
+        membership.env.clock.sleep(Duration::from_millis(20)).await;
     }
-    while let Err(error) = membership.world.keyring.mark_bootstrapped().await {
+    while let Err(error) = membership.env.keyring.mark_bootstrapped().await {
         tracing::warn!(%error, "the keyring does not remember the bootstrap yet");
-        membership.world.clock.sleep(Duration::from_secs(5)).await;
+        membership.env.clock.sleep(Duration::from_secs(5)).await;
     }
 }
 
@@ -111,7 +111,7 @@ async fn find_bootstrap(membership: &Membership) -> Option<BootstrapRecordV1> {
     if known.is_some() || !plain.group.leadership().borrow().here {
         return known;
     }
-    let confirmed = timeout(&*membership.world.clock, CONFIRM_TIMEOUT, plain.group.confirm()).await;
+    let confirmed = timeout(&*membership.env.clock, CONFIRM_TIMEOUT, plain.group.confirm()).await;
     let is_new = matches!(confirmed, Some(Ok(()))) && plain.machine.lock().bootstrap_record.is_none();
     if is_new && let Ok(reply) = plain.group.propose(bootstrap_entry(membership)).await {
         let _ = reply.await;
@@ -143,7 +143,7 @@ pub(crate) async fn round(
     memory: &mut Memory,
     handed_over: &mut bool,
 ) {
-    let now = membership.world.clock.now();
+    let now = membership.env.clock.now();
     let progress = group.progress();
     membership.replicas.note_acknowledged(group.id(), &progress);
     let pinned_max = probe::knob("snapshot.pinned-segments", WAL_PINNED_SEGMENTS_MAX);
@@ -198,7 +198,7 @@ fn needs_snapshot(group: GroupId, progress: &Progress, new_bytes: u64, pins: boo
 /// slow replica would need one snapshot after the other. `None` if the leader waits for none.
 fn fed(membership: &Membership, group: &Group) -> Option<u64> {
     let may_wait = group.log().pinned_segments() < HELD_SEGMENTS_MAX && !probe::planted("purge-during-transfer");
-    group.fed(&membership.world.directory.present()).filter(|_| may_wait)
+    group.fed(&membership.env.directory.present()).filter(|_| may_wait)
 }
 
 /// Gives up the leadership of a leader that hears no quorum. It can commit nothing, but its
@@ -214,7 +214,7 @@ async fn give_up_unanswered(membership: &Membership, group: &Group, progress: &P
 
 /// Gives up the leadership of a leader whose disk is nearly full: it could only write on.
 async fn give_up_full(membership: &Membership, group: &Group, progress: &Progress) {
-    let (present, machine) = (membership.world.directory.present(), &membership.machine);
+    let (present, machine) = (membership.env.directory.present(), &membership.machine);
     let has_capacity = |(_, node): &(&u64, &NodeId)| present.contains(node) && !machine.is_short(**node);
     let others = progress.voting.iter().filter(has_capacity);
     let Some((successor, _)) = others.max_by_key(|(replica, _)| progress.matched.get(replica)) else { return };
@@ -228,13 +228,13 @@ fn successor(membership: &Membership, group: &Group, progress: &Progress) -> Opt
     let topology = membership.topology.now();
     let is_up = |node: &&NodeId| topology.member(**node).is_some_and(|member| member.state == MemberState::Up);
     let preferred = topology.placement(group.id())?.wanted.iter().find(is_up).copied()?;
-    if preferred == membership.options.node || !membership.world.directory.present().contains(&preferred) {
+    if preferred == membership.options.node || !membership.env.directory.present().contains(&preferred) {
         return None;
     }
     if membership.machine.is_short(preferred) {
         return None;
     }
-    let (clock, nodes) = (&*membership.world.clock, membership.topology.size());
+    let (clock, nodes) = (&*membership.env.clock, membership.topology.size());
     if !membership.timekeeper.trusts(preferred, clock, nodes) {
         return None;
     }

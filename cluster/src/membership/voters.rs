@@ -34,8 +34,8 @@ pub fn settle(membership: &Arc<Membership>, group: &Group, changing: &Changing) 
         return;
     }
     let (membership, group, changing) = (membership.clone(), group.clone(), changing.clone());
-    membership.world.scope.clone().spawn(async move {
-        let stepped = timeout(&*membership.world.clock, CHANGE_TIMEOUT, step(&membership, &group)).await;
+    membership.env.scope.clone().spawn(async move {
+        let stepped = timeout(&*membership.env.clock, CHANGE_TIMEOUT, step(&membership, &group)).await;
         if let Some(Err(fault)) = stepped {
             tracing::debug!(partition = %group.id(), %fault, "the members are changed later");
         }
@@ -73,7 +73,7 @@ async fn step(membership: &Arc<Membership>, group: &Group) -> Result<(), Fault> 
         sometimes!(true, "the voters of a partition were changed");
         tracing::info!(partition = %id, ?voters, former = ?votes_now, "the partition gets other voters");
         report(group, &voters, &progress);
-        nethical_env::pass(&*membership.world.clock, "members.change").await;
+        nethical_env::pass(&*membership.env.clock, "members.change").await;
         let has_lost = |replica: &u64| {
             let node = progress.replicas.get(replica);
             !votes_now.contains(replica) && progress.voting.values().any(|of| Some(of) == node)
@@ -108,7 +108,7 @@ fn report(group: &Group, voters: &BTreeSet<u64>, progress: &Progress) {
 /// first confirm this: only then may former nodes delete their data.
 async fn confirm(membership: &Arc<Membership>, group: &Group, placement: &Placement) -> Result<(), Fault> {
     group.confirm().await.map_err(|error| Fault(error.to_string()))?;
-    nethical_env::pass(&*membership.world.clock, "members.confirmed").await;
+    nethical_env::pass(&*membership.env.clock, "members.confirmed").await;
     let settled = Change::Settled { group: group.id(), nodes: placement.wanted.clone() };
     change(&membership.control, ChangeRulesV1::Topology(settled))
         .await

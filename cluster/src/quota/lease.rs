@@ -63,7 +63,7 @@ pub async fn fetch_all(quota: &Arc<Quota>, lead: &Arc<LeaderState>, asks: Vec<Le
 async fn fetch(quota: &Arc<Quota>, lead: &Arc<LeaderState>, ask: LeaseAskV1) -> Result<LeaseOutcome, Problem> {
     let (mut told, is_first) = lead.fetches.join(&ask);
     if is_first {
-        quota.world.scope.spawn(fetch_and_tell(quota.clone(), lead.clone(), place_of(&ask)));
+        quota.env.scope.spawn(fetch_and_tell(quota.clone(), lead.clone(), place_of(&ask)));
     }
     let answer = told.wait_for(Option::is_some).await.map(|fetched| fetched.clone());
     answer.ok().flatten().unwrap_or_else(|| Err(unavailable("this leader ended")))
@@ -75,7 +75,7 @@ pub fn fetch_ahead(quota: &Arc<Quota>, lead: &Arc<LeaderState>, ahead: &[AheadV1
     for one in ahead {
         let ask = lead.machine().lock().ledger.ask_ahead(one);
         if let Some(ask) = ask.filter(|ask| lead.fetches.join_ahead(*ask)) {
-            quota.world.scope.spawn(fetch_and_tell(quota.clone(), lead.clone(), place_of(&ask)));
+            quota.env.scope.spawn(fetch_and_tell(quota.clone(), lead.clone(), place_of(&ask)));
         }
     }
 }
@@ -159,7 +159,7 @@ async fn grant(
     if first.covers(&ask) {
         return Ok(first.take(&ask, false));
     }
-    let now = quota.world.clock.now();
+    let now = quota.env.clock.now();
     if lead.fetches.is_drained(&ask, now) {
         sometimes!(true, "a lease was refused without another recall");
         return Ok(first.take(&ask, true));
@@ -279,7 +279,7 @@ impl RecallRequestV1 {
 async fn give_back(replica: &PartitionReplica, lead: &LeaderState, lease: LeaseKey) -> Option<CountersV1> {
     let until = lead.now() + KEPT_TIMEOUT;
     loop {
-        let (share, clock) = (replica.machine.lock().ledger.share(&lease), &lead.context().world.clock);
+        let (share, clock) = (replica.machine.lock().ledger.share(&lease), &lead.context().env.clock);
         if share.counters.balance() == 0 {
             return Some(share.counters);
         }

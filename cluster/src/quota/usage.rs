@@ -175,7 +175,7 @@ impl UsageRequestV1 {
         let user = tenant.keys.keyed_id("user", &self.user);
         let subject = Subject { session, cohort, tool, region, user, ..Subject::of(actor) };
         let machine = replica.machine.lock();
-        let limits = machine.ledger.usage(&subject, quota.world.clock.wall_ns());
+        let limits = machine.ledger.usage(&subject, quota.env.clock.wall_ns());
         // Leaf 0 opens the log and is not a decision.
         let last = (index > 0).then(|| DecisionId { log: machine.log(), leaf_index: index });
         Ok((limits, last))
@@ -187,7 +187,7 @@ async fn last_decision(quota: &Quota, replica: &PartitionReplica, actor: &ActorK
     let filter = Filter { tenant, agent, kind, ..Filter::default() };
     let search = Search { filter, order: Order::Descending, from: None, limit: 1, bytes_max: 1 };
     let found = replica.store.search(&quota.reader.index_cache, &search);
-    let found = timeout(&*quota.world.clock, LOOK_TIMEOUT, found).await?.ok()?;
+    let found = timeout(&*quota.env.clock, LOOK_TIMEOUT, found).await?.ok()?;
     let hit = found.hits.first()?;
     match LeafV1::decode(&hit.leaf).ok()?.event {
         LeafEvent::Decision(decision) => Some((hit.leaf_index, *decision)),
@@ -199,7 +199,7 @@ impl SharesRequestV1 {
     /// Answers with a group's shares of leases, if a quorum has confirmed this node as its leader.
     pub(crate) async fn handle(self, quota: Arc<Quota>, _: NodeId) -> SharesResponseV1 {
         let (replica, _) = confirmed_lead(&quota.replicas, self.group, ASK_TIMEOUT).await?;
-        let (machine, now_ns) = (replica.machine.lock(), quota.world.clock.wall_ns());
+        let (machine, now_ns) = (replica.machine.lock(), quota.env.clock.wall_ns());
         // Debts older than the allowed period are dropped, here as in the parent.
         let lives = |share: &Share| share.counters.debt() == share.debt(now_ns);
         let shares = self.leases.iter().map(|lease| machine.ledger.share(lease));
@@ -213,7 +213,7 @@ impl LeaseTotalsRequestV1 {
     /// their parent group.
     pub(crate) async fn handle(self, quota: Arc<Quota>, _: NodeId) -> LeaseTotalsResponseV1 {
         let (replica, _) = confirmed_lead(&quota.replicas, self.group, ASK_TIMEOUT).await?;
-        let (machine, now_ns) = (replica.machine.lock(), quota.world.clock.wall_ns());
+        let (machine, now_ns) = (replica.machine.lock(), quota.env.clock.wall_ns());
         let wholes = self.told.iter().map(|(lease, told)| machine.ledger.whole(lease, told, now_ns));
         Ok(wholes.collect())
     }

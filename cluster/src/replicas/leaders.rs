@@ -64,7 +64,7 @@ pub async fn confirmed_lead(
     max_wait: Duration,
 ) -> Result<(Arc<PartitionReplica>, Arc<LeaderState>), Option<u64>> {
     let (replica, lead) = lead_of(replicas, group)?;
-    match timeout(&*replicas.world.clock, max_wait, replica.group.confirm()).await {
+    match timeout(&*replicas.env.clock, max_wait, replica.group.confirm()).await {
         Some(Ok(())) => Ok((replica, lead)),
         _ => Err(None),
     }
@@ -103,7 +103,7 @@ pub(crate) fn control_leader(replicas: &LocalReplicas) -> Option<NodeId> {
 /// circle. Now and then this node ignores them.
 pub(crate) fn look_for_control(replicas: &LocalReplicas, asked: Option<NodeId>, hint: Option<u64>) {
     let mut rng = [0; 2];
-    replicas.world.scope.fill(&mut rng);
+    replicas.env.scope.fill(&mut rng);
     let hint = hint.map(NodeId).filter(|node| Some(*node) != asked && *node != replicas.options.node);
     let hint = hint.or_else(|| replicas.followed(GroupId::CONTROL).filter(|node| Some(*node) != asked));
     let others: Vec<NodeId> = candidates(replicas).filter(|node| Some(*node) != asked).collect();
@@ -127,7 +127,7 @@ fn candidates(replicas: &LocalReplicas) -> impl Iterator<Item = NodeId> + use<> 
 pub(crate) async fn confirmed_leader(replicas: &LocalReplicas) -> Result<Plain<ControlMachine>, Option<u64>> {
     let hint = || replicas.followed(GroupId::CONTROL).map(|node| node.0);
     let control = control_led_here(replicas).ok_or_else(hint)?;
-    match timeout(&*replicas.world.clock, CALL_TIMEOUT, control.group.confirm()).await {
+    match timeout(&*replicas.env.clock, CALL_TIMEOUT, control.group.confirm()).await {
         Some(Ok(())) => Ok(control),
         _ => Err(None),
     }
@@ -145,7 +145,7 @@ pub async fn ask_leader<T, Q: RpcRequest<Response = LeaderResponse<T>>>(
     question: &Q,
     max_wait: Duration,
 ) -> Result<T, Problem> {
-    let (clock, own) = (&replicas.world.clock, replicas.options.node);
+    let (clock, own) = (&replicas.env.clock, replicas.options.node);
     let until = clock.now() + max_wait;
     let mut hint: Option<NodeId> = None;
     // Asks one holder after the other as long as nobody names the leader.
@@ -191,7 +191,7 @@ impl LocalReplicas {
     pub async fn while_leading<T>(&self, group: GroupId, leader: NodeId, answer: impl Future<Output = T>) -> Option<T> {
         let (mut answer, mut wait) = (std::pin::pin!(answer), GRACE);
         loop {
-            if let Some(answer) = timeout(&*self.world.clock, wait, &mut answer).await {
+            if let Some(answer) = timeout(&*self.env.clock, wait, &mut answer).await {
                 return Some(answer);
             }
             if self.is_replaced(group, leader) {
@@ -203,7 +203,7 @@ impl LocalReplicas {
 
     /// True if a node is silent, and its group has another leader or has had the time to elect one.
     fn is_replaced(&self, group: GroupId, leader: NodeId) -> bool {
-        let Some(silent_for) = self.world.directory.silence().remove(&leader) else { return false };
+        let Some(silent_for) = self.env.directory.silence().remove(&leader) else { return false };
         let election = Duration::from_millis(self.options.timing.election_max_ms) * SILENT_ELECTIONS;
         match self.followed(group) {
             Some(followed) => followed != leader && silent_for >= GRACE,
@@ -215,7 +215,7 @@ impl LocalReplicas {
     pub async fn confirms(&self, group: GroupId) -> bool {
         let leads = |group: &Group| group.leadership().borrow().here;
         let Some(replica) = self.replica(group).filter(leads) else { return false };
-        matches!(timeout(&*self.world.clock, CONFIRM_TIMEOUT, replica.confirm()).await, Some(Ok(())))
+        matches!(timeout(&*self.env.clock, CONFIRM_TIMEOUT, replica.confirm()).await, Some(Ok(())))
     }
 
     /// Time since a quorum last answered this leader. `None` if that is recent, on other replicas,

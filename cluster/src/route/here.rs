@@ -161,7 +161,7 @@ async fn see_through(
     let mut rounds = 0;
     loop {
         let left = until.saturating_sub(lead.now());
-        let settled = timeout(&*router.world.clock, left, waiting).await;
+        let settled = timeout(&*router.env.clock, left, waiting).await;
         let Some(Ok(Settled::Short(short))) = settled else { return Ok(settled) };
         if rounds == LEASES_ASKED_MAX {
             return Ok(Some(Ok(Settled::Short(short))));
@@ -169,7 +169,7 @@ async fn see_through(
         rounds += 1;
         let (asks, tenant, action) = *short;
         let left = until.saturating_sub(lead.now());
-        let fetched = timeout(&*router.world.clock, left, lease::fetch_all(&router.quota, lead, asks).boxed()).await;
+        let fetched = timeout(&*router.env.clock, left, lease::fetch_all(&router.quota, lead, asks).boxed()).await;
         fetched.unwrap_or_else(|| Err(lease::unavailable("the deadline ran out")))?;
         waiting = lead.submit(tenant, action, until, true)?;
     }
@@ -182,7 +182,7 @@ async fn applied(
     (entry, at): (&AppliedEntry, usize),
     until: Duration,
 ) -> Result<Decision, Problem> {
-    nethical_env::pass(&*router.world.clock, "reply.before").await;
+    nethical_env::pass(&*router.env.clock, "reply.before").await;
     // After the revocation bound, a verdict must not be returned (ARCHITECTURE 2).
     if lead.check_contact().is_err() {
         sometimes!(true, "a verdict was withheld because contact to the control group was lost");
@@ -205,7 +205,7 @@ async fn applied(
             if asked.wants_receipt {
                 let left = until.saturating_sub(lead.now());
                 let found = publish::receipt(router.proofs.clone(), decision.decision_id).boxed();
-                let found = timeout(&*router.world.clock, left, found).await;
+                let found = timeout(&*router.env.clock, left, found).await;
                 decision.audit.receipt = found.and_then(Result::ok).map(|view| view.receipt);
             }
             Ok(decision)

@@ -61,10 +61,10 @@ impl Decider {
 /// Asks the leader of one group, in as many messages as the actions and their answers need.
 async fn ask(router: &Arc<Router>, part: GroupBatch, max_wait: Duration) -> (Vec<usize>, Vec<Result<Peek, Problem>>) {
     let GroupBatch { group, places, actions } = part;
-    let until = router.world.clock.now() + max_wait;
+    let until = router.env.clock.now() + max_wait;
     let mut results: Vec<Result<Peek, Problem>> = Vec::with_capacity(actions.len());
     while results.len() < actions.len() {
-        let (open, left) = (&actions[results.len()..], until.saturating_sub(router.world.clock.now()));
+        let (open, left) = (&actions[results.len()..], until.saturating_sub(router.env.clock.now()));
         let page = open[..page_len(open, MESSAGE_PAGE_BYTES_MAX)].to_vec();
         let question = PeekRequestV1 { group: group.0, deadline_ms: left.as_millis() as u64, actions: page };
         match ask_leader(&router.replicas, group, &question, left).await {
@@ -87,7 +87,7 @@ impl PeekRequestV1 {
 }
 
 async fn dry_run_here(router: &Router, lead: &LeaderState, actions: &[Action]) -> PeekResponseV1 {
-    let now_ns = router.world.clock.wall_ns();
+    let now_ns = router.env.clock.wall_ns();
     if !has_expired(lead, now_ns).await {
         let detail = "the partition makes no progress, so expired entries still count there";
         return Err(Problem::new(Code::NoQuorum, detail).retry_after_ms(500).into());
@@ -118,7 +118,7 @@ async fn has_expired(lead: &LeaderState, now_ns: u64) -> bool {
         }
         true
     };
-    timeout(&*lead.context().world.clock, 2 * CONFIRM_TIMEOUT, expired).await.unwrap_or(false)
+    timeout(&*lead.context().env.clock, 2 * CONFIRM_TIMEOUT, expired).await.unwrap_or(false)
 }
 
 /// Judges one action. Evaluates it again if its agent or the rules change meanwhile.

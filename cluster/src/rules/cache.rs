@@ -20,7 +20,7 @@ use crate::runtime::options::Options;
 
 /// This node's copy of the cluster's rules, and how fresh it is.
 pub struct Rules {
-    pub world: Env,
+    pub env: Env,
     pub options: Arc<Options>,
     pub keyring: Arc<Keyring>,
     pub prepared: Arc<Prepared>,
@@ -66,7 +66,7 @@ impl Rules {
     /// Fails if this node has not heard all of the cluster's rules lately, for example after its
     /// start.
     pub fn check_heard(&self) -> Result<(), Problem> {
-        self.contact.check(self.view().revision(), self.world.clock.now())
+        self.contact.check(self.view().revision(), self.env.clock.now())
     }
 
     /// Rules by which callers are admitted. A node admits nobody unless it was up to date lately:
@@ -74,7 +74,7 @@ impl Rules {
     /// that knows.
     pub fn view_for_admission(&self) -> Result<Arc<ControlView>, Problem> {
         let view = self.view();
-        self.contact.check_admission(view.revision(), self.world.clock.now())?;
+        self.contact.check_admission(view.revision(), self.env.clock.now())?;
         Ok(view)
     }
 

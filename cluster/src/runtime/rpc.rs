@@ -24,7 +24,7 @@ pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Sends requests to nodes.
 pub struct Rpc {
-    pub world: Env,
+    pub env: Env,
     pub options: Arc<Options>,
     pub topology: Arc<TopologyWatch>,
     /// Handles the requests to this node itself. Weak, because features hold the client.
@@ -160,7 +160,7 @@ impl Rpc {
         question: &Q,
         timeout: Duration,
     ) -> impl Future<Output = Result<Option<Q::Response>, TransportError>> + Send + use<Q> {
-        let answer = self.world.wire.call(node, Q::LANE, Q::KIND, question.to_bytes(), timeout);
+        let answer = self.env.wire.call(node, Q::LANE, Q::KIND, question.to_bytes(), timeout);
         async move { Ok(Q::Response::from_bytes(&answer.await?).ok()) }
     }
 

@@ -33,7 +33,7 @@ const BACKOFF_MAX: Duration = Duration::from_secs(60);
 
 /// The node's background tasks, and what a supervisor needs to reach those of other nodes.
 pub struct Supervision {
-    pub world: Env,
+    pub env: Env,
     pub options: Arc<Options>,
     pub topology: Arc<TopologyWatch>,
     pub keyring: Arc<Keyring>,

@@ -27,9 +27,9 @@ pub struct PeerService {
 
 impl Service for PeerService {
     fn handle(&self, from: NodeId, lane: Lane, kind: u16, body: Bytes) -> BoxFuture<'static, Bytes> {
-        let (world, has_left) = (&self.replicas.world, self.replicas.topology.now().has_left(from));
+        let (env, has_left) = (&self.replicas.env, self.replicas.topology.now().has_left(from));
         if !has_left {
-            world.directory.heard(from, world.clock.now());
+            env.directory.heard(from, env.clock.now());
         }
         let answer = match kind {
             _ if has_left && kind != StandingRequestV1::KIND => None,

@@ -52,7 +52,7 @@ use crate::tenants::{self, Tenants};
 
 /// The handles of a running node. Only start-up code and the simulator get all of them.
 pub struct NodeHandles {
-    pub world: Env,
+    pub env: Env,
     pub options: Arc<Options>,
     pub topology: Arc<TopologyWatch>,
     pub keyring: Arc<Keyring>,
@@ -88,7 +88,7 @@ pub struct NodeHandles {
 
 /// What a node has read from its disk and its configuration.
 pub(super) struct Opened {
-    pub world: Env,
+    pub env: Env,
     pub prepared: Arc<Prepared>,
     pub options: Options,
     pub topology: Topology,
@@ -116,62 +116,62 @@ macro_rules! features {
 impl NodeHandles {
     /// Creates the features. Each has handles only of earlier ones, so they form no cycle.
     pub(super) fn assemble(opened: Opened) -> Arc<Self> {
-        let Opened { world, prepared, options, topology, keyring, ring_keys, seeds, texts, promoted, on_fatal, wal } =
+        let Opened { env, prepared, options, topology, keyring, ring_keys, seeds, texts, promoted, on_fatal, wal } =
             opened;
         let mut random = [0; 8];
-        world.scope.fill(&mut random);
-        let (process_random, started) = (u64::from_le_bytes(random), (world.clock.now(), world.clock.wall_ns()));
-        let agent_names = AgentNames::new(world.kv.clone());
+        env.scope.fill(&mut random);
+        let (process_random, started) = (u64::from_le_bytes(random), (env.clock.now(), env.clock.wall_ns()));
+        let agent_names = AgentNames::new(env.kv.clone());
         let topology = Arc::new(TopologyWatch::new(topology, options.node, options.partitions));
         let (options, keyring) = (Arc::new(options), Arc::new(keyring));
         let (timekeeper, machine) = (Arc::new(Timekeeper::default()), Arc::new(Machine::default()));
         let (index_cache, copies) = (IndexCache::new(INDEX_CACHE_BYTES_MAX), Throttle::new(options.copy_bytes_per_s));
 
         features! {
-            rpc = Rpc { uses: world, options, topology; defaults: handlers; }
-            supervision = Supervision { uses: world, options, topology, keyring; defaults: tasks; }
-            rules = Rules { uses: world, options, keyring, prepared; defaults: contact, view, loading, revision; }
-            keys = Keys { uses: world, options; owns: ring_keys, process_random; defaults: sealed_bodies; }
+            rpc = Rpc { uses: env, options, topology; defaults: handlers; }
+            supervision = Supervision { uses: env, options, topology, keyring; defaults: tasks; }
+            rules = Rules { uses: env, options, keyring, prepared; defaults: contact, view, loading, revision; }
+            keys = Keys { uses: env, options; owns: ring_keys, process_random; defaults: sealed_bodies; }
             observers = Observers { owns: agent_names; defaults: shadow, scores, canary; }
-            context = LeaderContext { uses: world, options, topology, prepared, timekeeper, machine, rules, keys,
+            context = LeaderContext { uses: env, options, topology, prepared, timekeeper, machine, rules, keys,
                 observers; }
-            replicas = LocalReplicas { uses: world, options, topology, machine, rpc, rules; owns: wal; defaults: meta,
+            replicas = LocalReplicas { uses: env, options, topology, machine, rpc, rules; owns: wal; defaults: meta,
                 control, partitions, audits, control_hint, attending, acknowledged, starting, ending; }
-            control = ControlClient { uses: world, options, topology, keyring, prepared, timekeeper, rpc, rules,
+            control = ControlClient { uses: env, options, topology, keyring, prepared, timekeeper, rpc, rules,
                 replicas; defaults: asked_tenants, heard, paces, tenants_wanted, nudged; }
-            reader = AuditReader { uses: world, options, topology, prepared, rpc, rules, keys, replicas;
+            reader = AuditReader { uses: env, options, topology, prepared, rpc, rules, keys, replicas;
                 owns: index_cache, texts, promoted; defaults: cold_parts; }
             signer = CheckpointSigner { uses: options, rules; owns: seeds; defaults: cosigner; }
-            proofs = Proofs { uses: world, options, topology, rpc, replicas, signer; defaults: gathered, witnessed; }
-            rotation = KeyRotation { uses: world, options, topology, timekeeper, rpc, rules, replicas, control, signer,
+            proofs = Proofs { uses: env, options, topology, rpc, replicas, signer; defaults: gathered, witnessed; }
+            rotation = KeyRotation { uses: env, options, topology, timekeeper, rpc, rules, replicas, control, signer,
                 proofs; defaults: signing_awaits; }
-            segment_writer = SegmentWriterHost { uses: world, options, topology, rpc, replicas, signer;
+            segment_writer = SegmentWriterHost { uses: env, options, topology, rpc, replicas, signer;
                 owns: copies, on_fatal;
                 defaults: overshoot, correlation; }
-            storage = AuditStorage { uses: world, options, topology, rpc, rules, keys, replicas, reader, segment_writer;
+            storage = AuditStorage { uses: env, options, topology, rpc, rules, keys, replicas, reader, segment_writer;
                 defaults: fsck; }
-            agents = Agents { uses: world, topology, rules, keys, observers, replicas, reader; }
-            erasure = Erasure { uses: world, options, topology, rpc, rules, keys, replicas, control, reader, storage,
+            agents = Agents { uses: env, topology, rules, keys, observers, replicas, reader; }
+            erasure = Erasure { uses: env, options, topology, rpc, rules, keys, replicas, control, reader, storage,
                 agents; }
             approvals = Approvals { uses: topology, rules, replicas, reader; }
-            auth = Auth { uses: world, rules, control; defaults: tokens; }
-            holds = Holds { uses: world, options, topology, rules, replicas, control, reader; }
-            membership = Membership { uses: world, options, topology, keyring, timekeeper, machine, rpc, rules, keys,
+            auth = Auth { uses: env, rules, control; defaults: tokens; }
+            holds = Holds { uses: env, options, topology, rules, replicas, control, reader; }
+            membership = Membership { uses: env, options, topology, keyring, timekeeper, machine, rpc, rules, keys,
                 observers, context, replicas, control, signer; owns: started; defaults: refusal, ready; }
             policy = Policies { uses: topology, prepared, rpc, rules, control, reader; }
-            quota = Quota { uses: world, options, topology, rules, replicas, control, reader; }
-            tenants = Tenants { uses: world, topology, rules, replicas, control, reader; }
-            router = Router { uses: world, options, topology, prepared, rules, context, replicas, control, reader,
+            quota = Quota { uses: env, options, topology, rules, replicas, control, reader; }
+            tenants = Tenants { uses: env, topology, rules, replicas, control, reader; }
+            router = Router { uses: env, options, topology, prepared, rules, context, replicas, control, reader,
                 signer, proofs, quota; }
-            stats = Stats { uses: world, options, topology, rpc, rules, observers, replicas, reader,
+            stats = Stats { uses: env, options, topology, rpc, rules, observers, replicas, reader,
                 segment_writer, agents;
                 defaults: sla, refusals; }
-            admission = AdmissionState { uses: world, topology, rpc; defaults: bans, floods; }
+            admission = AdmissionState { uses: env, topology, rpc; defaults: bans, floods; }
         }
 
         let decider = Decider::new(router.clone());
         features! {
-            handles = NodeHandles { uses: world, options, topology, keyring, machine, rpc, supervision, rules, keys,
+            handles = NodeHandles { uses: env, options, topology, keyring, machine, rpc, supervision, rules, keys,
                 context, replicas, control, reader, signer, proofs, rotation, segment_writer, storage, agents, erasure,
                 approvals, auth, holds, membership, policy, quota, tenants, router, stats, admission; owns: decider;
                 defaults: rpc_handlers; }

@@ -47,7 +47,7 @@ impl Starter {
         enough: impl Fn(&PeerSurvey, usize) -> bool,
         timeout: Option<Duration>,
     ) -> PeerSurvey {
-        let clock = &self.world.clock;
+        let clock = &self.env.clock;
         let own = self.options.node;
         let (begun, mut word) = (clock.now(), PeerSurvey::default());
         loop {
@@ -133,7 +133,7 @@ impl Starter {
             let wait = if self.is_ready_to_vote(group) { "waits for a vote" } else { "fetches its data" };
             self.replicas.starting.lock().insert(id, wait.to_owned());
             self.ask_to_join(group).await;
-            self.world.clock.sleep(ASK_EVERY * 5).await;
+            self.env.clock.sleep(ASK_EVERY * 5).await;
         }
         Ok(())
     }
@@ -144,7 +144,7 @@ impl Starter {
     pub(super) async fn remind_leaders(self: Arc<Self>) {
         let own = self.options.node;
         loop {
-            self.world.clock.sleep(REMIND_EVERY).await;
+            self.env.clock.sleep(REMIND_EVERY).await;
             let topology = self.topology.now();
             let moving = topology.groups.iter().filter(|one| !one.is_settled && one.wanted.contains(&own));
             let is_up = |group: &Group| group.is_running() && !self.replicas.starting.lock().contains_key(&group.id());

@@ -39,7 +39,7 @@ impl Starter {
                 continue;
             }
             self.replicas.starting.lock().insert(group, "is starting".to_owned());
-            self.world.scope.spawn(self.clone().launch(group));
+            self.env.scope.spawn(self.clone().launch(group));
         }
     }
 
@@ -51,18 +51,18 @@ impl Starter {
         loop {
             let now = changes.borrow_and_update().clone();
             if now.epoch != saved {
-                match topology::save(&self.world.disk, &now).await {
+                match topology::save(&self.env.disk, &now).await {
                     Ok(()) => saved = now.epoch,
                     Err(error) => tracing::warn!(%error, "the topology is not kept on disk yet"),
                 }
             }
-            let (world, is_current) = (&self.world, self.topology.is_current());
+            let (env, is_current) = (&self.env, self.topology.is_current());
             // All addresses may have changed while this node was down. Tries those in its
             // configuration in turn with those that it knew.
-            let turn = world.clock.now().as_secs() / TURN_S % 2 == 1;
+            let turn = env.clock.now().as_secs() / TURN_S % 2 == 1;
             let configured = now.epoch == 0 || (!is_current && turn);
             let configured = if configured { &self.options.addresses[..] } else { &[] };
-            world.wire.set_members(&callers(&now, configured));
+            env.wire.set_members(&callers(&now, configured));
             if now.has_left(self.options.node) {
                 return self.end_membership().await;
             }
@@ -78,7 +78,7 @@ impl Starter {
             if is_done && saved == now.epoch && is_current {
                 let _ = changed.await;
             } else {
-                let _ = timeout(&*self.world.clock, AGAIN, changed).await;
+                let _ = timeout(&*self.env.clock, AGAIN, changed).await;
             }
         }
     }
@@ -136,20 +136,20 @@ impl Starter {
         let mut identity = self.identity.lock().await;
         // If the group returns, it begins a new life here, also after a crash halfway.
         identity.lose(group);
-        identity.save(&self.world.disk).await?;
+        identity.save(&self.env.disk).await?;
         drop(identity);
-        nethical_env::pass(&*self.world.clock, "leave.lost").await;
+        nethical_env::pass(&*self.env.clock, "leave.lost").await;
         self.replicas.wal.forget_group(group);
         self.replicas.wal.flush().await?;
         self.forgotten.lock().insert(group);
         self.snapshot_store(group, no_barrier()).forget().await?;
         match store {
             Some(store) => store.delete().await?,
-            None => nethical_audit_store::remove(&*self.world.disk, log).await?,
+            None => nethical_audit_store::remove(&*self.env.disk, log).await?,
         }
         self.reader.texts.remove_log(log).await?;
         self.keys.ring_keys.forget(group).await?;
-        nethical_env::pass(&*self.world.clock, "leave.deleted").await;
+        nethical_env::pass(&*self.env.clock, "leave.deleted").await;
         let wiped = Change::Wiped { group, node: self.options.node };
         change(&self.control, ChangeRulesV1::Topology(wiped))
             .await

@@ -51,7 +51,7 @@ type Noise = Option<(u64, u32)>;
 /// the same id.
 pub async fn export(stats: Arc<Stats>, decider: Decider, query: AggregateQuery) -> Result<AggregateAnswer, Problem> {
     query.check()?;
-    query.check_closed(stats.world.clock.wall_ns())?;
+    query.check_closed(stats.env.clock.wall_ns())?;
     let (tenant, view) = (stats.rules.tenant(&query.tenant)?, stats.rules.view());
     let noise = noise_of(&view, &tenant, &query)?;
     let named = named_cells(&view, &query)?;

@@ -24,7 +24,7 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 
 impl SlaRequestV1 {
     pub(crate) async fn handle(self, stats: Arc<Stats>, _: NodeId) -> Vec<SlaCountsV1> {
-        stats.sla.page(stats.world.clock.now(), &self)
+        stats.sla.page(stats.env.clock.now(), &self)
     }
 }
 
@@ -74,7 +74,7 @@ fn view(stats: &Stats, name: String, counted: &WindowTotals) -> SlaView {
 /// status.
 pub fn publish(stats: &Stats) {
     let (mut used, mut by_status, mut after) = (0, [0u32; SlaStatus::ALL.len()], String::new());
-    let now = stats.world.clock.now();
+    let now = stats.env.clock.now();
     while let Some((name, counted)) = stats.sla.next(now, &after) {
         let view = view(stats, name.clone(), &counted);
         used = used.max(view.budget.used_permille);

@@ -59,7 +59,7 @@ leader_responses! {
 /// stops.
 pub async fn attend(tenants: Arc<Tenants>) {
     loop {
-        tenants.world.clock.sleep(LOOK_EVERY).await;
+        tenants.env.clock.sleep(LOOK_EVERY).await;
         if control_led_here(&tenants.replicas).is_none() {
             continue;
         }

@@ -3,7 +3,7 @@
 //!
 //! The result holds the effective settings with their origins, and all problems, including those of
 //! [`super::check`].
-#![allow(clippy::disallowed_methods, reason = "configuration files are read before there is a world to read them by")]
+#![allow(clippy::disallowed_methods, reason = "configuration files are read before there is an `Env` to read them by")]
 
 use std::path::{Path, PathBuf};
 

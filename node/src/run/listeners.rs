@@ -54,7 +54,7 @@ fn admission(config: &NodeConfig, scope: &Scope, handles: &NodeHandles, bans: Ar
         actions_per_second: config.actions_per_second,
         requests_per_second: config.requests_per_second,
     };
-    Admission::new(settings, bans, handles.admission.floods.clone(), handles.world.clock.clone())
+    Admission::new(settings, bans, handles.admission.floods.clone(), handles.env.clock.clone())
 }
 
 /// Raises this process's limit of open files, which is often 1,024, as far as the system allows.

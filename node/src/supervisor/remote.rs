@@ -62,9 +62,9 @@ fn name(node: NodeId) -> String {
 /// Runs ractor_cluster as a supervised background task of the node.
 pub fn spawn(supervisor: TaskSupervisor, tunnels: Arc<Tunnels>) {
     let supervision = supervisor.0.clone();
-    let (task, world) = ((supervision.options.node, "ractor-cluster", Kind::Talks), &supervision.world);
+    let (task, env) = ((supervision.options.node, "ractor-cluster", Kind::Talks), &supervision.env);
     let start = move || run(supervisor.clone(), tunnels.clone()).boxed();
-    supervision.tasks.spawn(task, (world.scope.clone(), world.clock.clone()), start);
+    supervision.tasks.spawn(task, (env.scope.clone(), env.clock.clone()), start);
 }
 
 /// Kills an actor and its children when it is dropped.

@@ -44,10 +44,10 @@ pub struct Tunnels {
 }
 
 impl Tunnels {
-    /// Returns a world whose wire passes the calls of tunnels to them.
-    pub fn through(world: Env) -> (Env, Arc<Self>) {
+    /// Returns an `Env` whose wire passes the calls of tunnels to them.
+    pub fn through(env: Env) -> (Env, Arc<Self>) {
         let tunnels = Arc::new(Self::default());
-        (Env { wire: Arc::new(Beside(world.wire, tunnels.clone())), ..world }, tunnels)
+        (Env { wire: Arc::new(Beside(env.wire, tunnels.clone())), ..env }, tunnels)
     }
 
     /// Keeps a tunnel open to each member, and to nobody else. Never returns. The tunnels of an
@@ -61,10 +61,10 @@ impl Tunnels {
             let is_due = |peer: &NodeId| *peer > supervision.options.node && !self.open.lock().contains_key(peer);
             for peer in peers.into_iter().filter(is_due) {
                 let mut number = Number::default();
-                supervision.world.scope.fill(&mut number);
+                supervision.env.scope.fill(&mut number);
                 self.begin(peer, number, false);
             }
-            supervision.world.clock.sleep(PULSE).await;
+            supervision.env.clock.sleep(PULSE).await;
         }
     }
 
@@ -78,8 +78,8 @@ impl Tunnels {
         let ((ours, theirs), (parts, mut came)) = (tokio::io::duplex(PART_BYTES), mpsc::channel::<Bytes>(PARTS_MAX));
         self.open.lock().insert(peer, (number, parts));
         opened(theirs, is_called);
-        let (world, (read, mut write)) = (supervision.world.clone(), tokio::io::split(ours));
-        supervision.world.scope.spawn(async move {
+        let (env, (read, mut write)) = (supervision.env.clone(), tokio::io::split(ours));
+        supervision.env.scope.spawn(async move {
             let receive = async {
                 while let Some(part) = came.recv().await
                     && write.write_all(&part).await.is_ok()
@@ -87,7 +87,7 @@ impl Tunnels {
             };
             tokio::select! {
                 () = receive => {}
-                () = send(&world, (peer, number), !is_called, read) => {}
+                () = send(&env, (peer, number), !is_called, read) => {}
             }
         });
     }
@@ -106,16 +106,16 @@ impl Tunnels {
 }
 
 /// Sends a stream until it ends or a call fails.
-async fn send(world: &Env, (peer, number): (NodeId, Number), mut opens: bool, mut read: ReadHalf<DuplexStream>) {
+async fn send(env: &Env, (peer, number): (NodeId, Number), mut opens: bool, mut read: ReadHalf<DuplexStream>) {
     let mut part = vec![0; PART_BYTES];
     loop {
-        let length = match timeout(&*world.clock, PULSE, read.read(&mut part)).await {
+        let length = match timeout(&*env.clock, PULSE, read.read(&mut part)).await {
             Some(Ok(0) | Err(_)) => return,
             Some(Ok(length)) => length,
             None => 0,
         };
         let body = [&number[..], &[u8::from(std::mem::take(&mut opens))], &part[..length]].concat();
-        if !world.wire.call(peer, Lane::Control, KIND, body.into(), TIMEOUT).await.is_ok_and(|answer| answer == TAKEN) {
+        if !env.wire.call(peer, Lane::Control, KIND, body.into(), TIMEOUT).await.is_ok_and(|answer| answer == TAKEN) {
             return;
         }
     }

@@ -52,7 +52,7 @@ fn purged(fleet: &Fleet, group: GroupId, leader: NodeId, up_to: u64) -> Option<S
     if own.log().pinned_segments() >= HELD_SEGMENTS_MAX {
         return None;
     }
-    let (progress, present) = (own.progress(), handles.world.directory.present());
+    let (progress, present) = (own.progress(), handles.env.directory.present());
     let is_new = |replica: &u64, node: &NodeId| !progress.voting.contains_key(replica) && present.contains(node);
     let new = progress.replicas.iter().filter(|(replica, node)| is_new(replica, node));
     let mut lacking = new.filter_map(|(replica, node)| {

@@ -44,7 +44,7 @@ const NANOS: u64 = 1_000_000_000;
 pub async fn shown(proofs: &Arc<Proofs>, store: &Arc<AuditStore>, size: u64) -> Result<Announced, Problem> {
     proofs.signer.rules.check_heard()?;
     let is_witnessed = store.log().group == GroupId::CONTROL;
-    let (now, end) = (proofs.world.clock.now(), store.trail.end());
+    let (now, end) = (proofs.env.clock.now(), store.trail.end());
     let by = signing::in_force(&proofs.signer);
     let best = if is_witnessed { proofs.witnessed.best(size, end, now, &by) } else { None };
     match best {
@@ -59,9 +59,9 @@ pub async fn shown(proofs: &Arc<Proofs>, store: &Arc<AuditStore>, size: u64) -> 
 /// # Errors
 /// `not-ready` if the node may not sign. `overloaded` if its disk is too slow.
 pub async fn announced(proofs: &Arc<Proofs>, store: &Arc<AuditStore>, size: u64) -> Result<Announced, Problem> {
-    let turn = timeout(&*proofs.world.clock, TURN_TIMEOUT, store.announced.lock()).await;
+    let turn = timeout(&*proofs.env.clock, TURN_TIMEOUT, store.announced.lock()).await;
     let mut last = turn.ok_or_else(late)?;
-    let now = proofs.world.clock.now();
+    let now = proofs.env.clock.now();
     let applied = store.trail.end();
     let by = signing::in_force(&proofs.signer);
     let usable = last.clone().filter(|last| last.size >= size && last.signed_by == by);
@@ -73,7 +73,7 @@ pub async fn announced(proofs: &Arc<Proofs>, store: &Arc<AuditStore>, size: u64)
     }
     // A slow disk makes the note cover less, but does not delay it. An empty tree must not be
     // published, and every log has at least one leaf.
-    let synced = timeout(&*proofs.world.clock, SYNC_TIMEOUT, store.barrier(applied)).await;
+    let synced = timeout(&*proofs.env.clock, SYNC_TIMEOUT, store.barrier(applied)).await;
     synced.transpose().map_err(internal)?;
     if store.sealed().borrow().durable < size.max(1) {
         return Err(late());
@@ -130,7 +130,7 @@ async fn vouch_for(proofs: &Proofs, ask: &VouchRequestV1) -> Result<String, Fail
         store.trail.reach(ask.size).await;
         store.barrier(ask.size).await
     };
-    let held = timeout(&*proofs.world.clock, SYNC_TIMEOUT, held).await;
+    let held = timeout(&*proofs.env.clock, SYNC_TIMEOUT, held).await;
     held.ok_or("not durable here yet")??;
     let root = store.root_at(ask.size).await?;
     let is_ours = root == Some(ask.root);
@@ -157,7 +157,7 @@ fn vouch(proofs: &Proofs, store: &AuditStore, size: u64, root: Hash) -> Option<S
     }
     *vouched = size;
     let origin = store.log().origin(&proofs.options.cluster);
-    let at_s = proofs.world.clock.wall_ns() / NANOS;
+    let at_s = proofs.env.clock.wall_ns() / NANOS;
     Some(cosigner.cosign(&Checkpoint { origin, size, root }.text(), at_s))
 }
 

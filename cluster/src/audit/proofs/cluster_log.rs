@@ -42,7 +42,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Collects checkpoints while this node leads the control group. Runs until the node stops.
 pub async fn gather(proofs: Arc<Proofs>) {
-    let clock = proofs.world.clock.clone();
+    let clock = proofs.env.clock.clone();
     let mut last: Option<Duration> = None;
     loop {
         clock.sleep(LOOK.min(every())).await;
@@ -81,7 +81,7 @@ fn has_grown(proofs: &Proofs, control: &Plain<ControlMachine>) -> bool {
 /// cluster log.
 async fn round(proofs: &Arc<Proofs>, control: &Plain<ControlMachine>) -> Result<(), Problem> {
     let late = || Problem::new(Code::NoQuorum, "the control group did not answer in time");
-    let clock = &*proofs.world.clock;
+    let clock = &*proofs.env.clock;
     timeout(clock, TIMEOUT, control.group.confirm()).await.and_then(Result::ok).ok_or_else(late)?;
     let asked: Vec<GroupId> =
         proofs.topology.partitions().filter(|group| may_say_more(proofs, control, *group)).collect();

@@ -206,7 +206,7 @@ async fn newest_here(proofs: &Proofs, group: GroupId) -> Result<PublishedRespons
     };
     let applied = replica.machine.lock().tree().0;
     // The segment writer may have stopped.
-    let sealed = timeout(&*proofs.world.clock, SEAL_TIMEOUT, replica.store.barrier(applied)).await;
+    let sealed = timeout(&*proofs.env.clock, SEAL_TIMEOUT, replica.store.barrier(applied)).await;
     sealed.ok_or_else(late)?.map_err(internal)?;
     let (size, root) = replica.store.stored();
     let signers = signing::signers(&proofs.signer, &replica.store)?;

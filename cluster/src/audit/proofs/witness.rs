@@ -53,7 +53,7 @@ enum Outcome {
 /// Sends new checkpoints to one witness while this node leads the control group. Runs until the
 /// node stops. At most one submission is under way.
 pub async fn attend(proofs: Arc<Proofs>, witness: Witness) {
-    let clock = proofs.world.clock.clone();
+    let clock = proofs.env.clock.clone();
     let (mut old, mut pause) = (0, LOOK);
     loop {
         clock.sleep(pause).await;
@@ -94,7 +94,7 @@ async fn submit(
     witness: &Witness,
     old: &mut u64,
 ) -> Result<Outcome, Failure> {
-    let (clock, Some(store)) = (&proofs.world.clock, proofs.replicas.audit(GroupId::CONTROL)) else {
+    let (clock, Some(store)) = (&proofs.env.clock, proofs.replicas.audit(GroupId::CONTROL)) else {
         return Ok(Outcome::Current);
     };
     let by = signing::in_force(&proofs.signer);
@@ -119,7 +119,7 @@ async fn submit(
     let submission = Submission { old: *old, proof, checkpoint: shown(proofs, &store, &note) };
     let url = format!("{}/{ADD_CHECKPOINT}", witness.url);
     let body = Bytes::from(submission.encode());
-    let posted = proofs.world.outside.post(&url, body, TIMEOUT).await?;
+    let posted = proofs.env.outside.post(&url, body, TIMEOUT).await?;
     match (posted.status, witness::size_of(&posted.body)) {
         (200, _) => {
             let line = witness::lines_of(&posted.body, &note.note, &witness.key);

@@ -67,7 +67,7 @@ impl Wanted {
             sometimes!(true, "a promoted part did not open and was fetched again");
             reader.promoted.forget(key).await;
         }
-        let objects = reader.world.objects.as_ref().ok_or("this node has no object store (audit.cold_url)")?;
+        let objects = reader.env.objects.as_ref().ok_or("this node has no object store (audit.cold_url)")?;
         let name = object_name(&reader.options.cluster, replica.store.log(), self.file.first, &self.file.object);
         let told = |why: Failure| format!("{why} ({name})");
         let fetched = self.fetch(&**objects, &name).await.map_err(told)?;
@@ -92,7 +92,7 @@ impl Wanted {
             Tail::Read(footer) if group < footer.groups() => footer.read_whole(group, &part).map(Some),
             _ => Ok(None),
         };
-        let records = heavy(&*reader.world.heavy, read).await.ok_or("reading it did not end")?;
+        let records = heavy(&*reader.env.heavy, read).await.ok_or("reading it did not end")?;
         let records = records?.ok_or("its end does not read")?;
         let clear = |body: Body| if let Body::Clear { plaintext, .. } = body { Some(plaintext) } else { None };
         Ok(Arc::new(records.into_iter().map(|record| clear(record.body)).collect()))

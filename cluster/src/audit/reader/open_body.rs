@@ -117,7 +117,7 @@ async fn ask(reader: &Arc<AuditReader>, ask: OpenBodiesRequestV1) -> Result<Vec<
         match reader.rpc.ask(node, &ask, TIMEOUT).await {
             Some(Ok(bodies)) => return Ok(bodies),
             Some(Err(LeaderError::NotLeader(Some(hint)))) if NodeId(hint) != node => next = Some(NodeId(hint)),
-            Some(Err(_)) | None => reader.world.clock.sleep(ASK_AGAIN).await,
+            Some(Err(_)) | None => reader.env.clock.sleep(ASK_AGAIN).await,
         }
     }
     Err("the partition's leader does not answer".to_owned())
@@ -162,7 +162,7 @@ fn is_due(reader: &AuditReader, replica: &PartitionReplica, leaf: &LeafV1, store
     let Some(body) = expiry::facts_of(leaf, body::keys_needed(stored)) else { return false };
     let machine = replica.machine.lock();
     let is_past = |now_ns: u64| machine.ledger.retention().is_expired(&body, now_ns);
-    !is_past(machine.ledger.now_ns()) && is_past(reader.world.clock.wall_ns())
+    !is_past(machine.ledger.now_ns()) && is_past(reader.env.clock.wall_ns())
 }
 
 /// Opens one body with the keys and retention periods in the current state. Accepts it only if it

@@ -128,7 +128,7 @@ async fn end(reader: &Arc<AuditReader>, groups: &[GroupId], ascending: bool, que
     if !ascending {
         return Err(malformed("from_end needs order=asc"));
     }
-    let since_ns = reader.world.clock.wall_ns().saturating_sub(NOW_SLACK.as_nanos() as u64).max(1);
+    let since_ns = reader.env.clock.wall_ns().saturating_sub(NOW_SLACK.as_nanos() as u64).max(1);
     let answers = newest_of(reader, groups, Filter::default(), 1, 1).await;
     // If nothing was found, there is no entry from the reached position on.
     let behind = |found: SearchResult| found.hits.first().map_or(found.reached, |hit| hit.leaf_index.saturating_add(1));
@@ -286,11 +286,11 @@ async fn here(reader: &AuditReader, ask: &SearchRequestV1) -> Option<SearchResul
     let search = Search { filter: ask.filter, order, from: ask.from, limit, bytes_max };
     let text = ask.words.as_deref().and_then(|words| TextQuery::parse(words).ok());
     let look = text.as_ref().zip(search.filter.tenant);
-    let clock = &*reader.world.clock;
+    let clock = &*reader.env.clock;
     let until = (clock, clock.now() + LOOK_TIMEOUT);
     let look = look.map(|(query, tenant)| Look { texts: &reader.texts, tenant, query, until });
     let found = replica.store.search_with(&reader.index_cache, &search, look);
-    match timeout(&*reader.world.clock, SEARCH_TIMEOUT, found).await? {
+    match timeout(&*reader.env.clock, SEARCH_TIMEOUT, found).await? {
         Ok(found) => Some(found),
         Err(error) => {
             tracing::warn!(partition = ask.group, %error, "this replica cannot answer a question about its log");

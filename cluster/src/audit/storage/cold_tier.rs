@@ -75,9 +75,9 @@ pub(super) struct Tier<'a> {
 
 /// Maintains the cold tier of this node's replicas. Runs until the node stops.
 pub async fn pump(storage: Arc<AuditStorage>) {
-    let clock = storage.world.clock.clone();
+    let clock = storage.env.clock.clone();
     let every = every();
-    let Some(objects) = storage.world.objects.clone() else { return };
+    let Some(objects) = storage.env.objects.clone() else { return };
     let mut looks = 0u32;
     loop {
         clock.sleep(every).await;
@@ -154,7 +154,7 @@ fn files_of(replica: &PartitionReplica) -> Vec<ColdFile> {
 
 impl<'a> Tier<'a> {
     pub(super) fn of(storage: &'a AuditStorage, replica: &'a PartitionReplica) -> Result<Self, &'static str> {
-        let objects = storage.world.objects.as_deref().ok_or("this node has no object store (audit.cold_url)")?;
+        let objects = storage.env.objects.as_deref().ok_or("this node has no object store (audit.cold_url)")?;
         Ok(Self { storage, replica, objects })
     }
 
@@ -167,7 +167,7 @@ impl<'a> Tier<'a> {
     }
 
     fn clock(&self) -> &dyn Clock {
-        &*self.storage.world.clock
+        &*self.storage.env.clock
     }
 
     fn pace(&self) -> Pace<'_> {
@@ -265,9 +265,9 @@ impl<'a> Tier<'a> {
         replaces: Option<[u8; 32]>,
     ) -> Result<(), Failure> {
         let (leaves, mut key) = (records.len() as u32, [0; 32]);
-        self.storage.world.scope.fill(&mut key);
+        self.storage.env.scope.fill(&mut key);
         let bodies = records.iter().filter(|record| matches!(record.body, Body::Clear { .. })).count() as u32;
-        let encoded = heavy(&*self.storage.world.heavy, move || file::encode(first, &records, &key)).await;
+        let encoded = heavy(&*self.storage.env.heavy, move || file::encode(first, &records, &key)).await;
         let bytes = Bytes::from(encoded.ok_or("packing it did not end")??);
         let object: [u8; 32] = Sha256::digest(&bytes).into();
         let name = self.name(first, &object);
@@ -313,7 +313,7 @@ impl<'a> Tier<'a> {
         let ring_key = self.storage.keys.ring_keys.get(self.replica.group.id(), ring);
         let ring_key = ring_key.ok_or("the partition's key-encryption key is on its way to this node")?;
         let mut nonce = [0; 12];
-        self.storage.world.scope.fill(&mut nonce);
+        self.storage.env.scope.fill(&mut nonce);
         Ok(WrappedV1 { ring, bytes: wrap_subject(&ring_key, nonce, key) })
     }
 
@@ -393,7 +393,7 @@ impl<'a> Tier<'a> {
             let is_whole = records.len() == file.leaves as usize;
             if is_whole { Ok(records) } else { Err("the object has other leaves than the log says".into()) }
         };
-        let records = heavy(&*self.storage.world.heavy, work).await.ok_or("reading it did not end")?;
+        let records = heavy(&*self.storage.env.heavy, work).await.ok_or("reading it did not end")?;
         Ok((file, records.map_err(|why| format!("{name}: {why}"))?))
     }
 

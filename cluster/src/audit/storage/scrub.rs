@@ -45,7 +45,7 @@ const RECORDS_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// Runs the scrubber until the node stops.
 pub async fn pump(storage: Arc<AuditStorage>) {
-    let (clock, fsck) = (storage.world.clock.clone(), &storage.fsck);
+    let (clock, fsck) = (storage.env.clock.clone(), &storage.fsck);
     let every = Duration::from_millis(probe::knob("scrub.every-ms", EVERY_MS));
     let (mut due, mut repair_at) = (clock.now() + FIRST_AFTER.min(every), clock.now());
     loop {
@@ -71,7 +71,7 @@ async fn pass(storage: &AuditStorage, is_asked: bool) {
     let fsck = &storage.fsck;
     fsck.read.store(0, Ordering::SeqCst);
     let number = fsck.begun.fetch_add(1, Ordering::SeqCst) + 1;
-    let pace = Pace { clock: &*storage.world.clock, bytes_per_s };
+    let pace = Pace { clock: &*storage.env.clock, bytes_per_s };
     for store in storage.replicas.audits() {
         for first in store.closed_segments() {
             let rule = storage.replicas.drop_rule(&store);
@@ -89,7 +89,7 @@ async fn pass(storage: &AuditStorage, is_asked: bool) {
 
 /// Checks recorded damage again and repairs it. Returns false if a repair failed.
 async fn repair_all(storage: &AuditStorage) -> bool {
-    let pace = Pace { clock: &*storage.world.clock, bytes_per_s: ASKED_BYTES_PER_S };
+    let pace = Pace { clock: &*storage.env.clock, bytes_per_s: ASKED_BYTES_PER_S };
     let mut is_whole = true;
     for store in storage.replicas.audits() {
         let damaged = store.damages();

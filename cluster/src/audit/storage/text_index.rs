@@ -61,7 +61,7 @@ struct Tend<'a> {
 
 /// Runs the maintenance until the node stops.
 pub async fn pump(storage: Arc<AuditStorage>) {
-    let clock = storage.world.clock.clone();
+    let clock = storage.env.clock.clone();
     let every = Duration::from_millis(probe::knob("text.every-ms", EVERY_MS));
     let mut resting = BTreeMap::new();
     loop {
@@ -97,7 +97,7 @@ pub async fn keep_clean(storage: Arc<AuditStorage>, replica: Arc<PartitionReplic
         if let Err(why) = purge(&storage, &replica).await {
             tracing::warn!(partition = %replica.group.id(), %why, "erased words are still in text indexes; it is tried again");
         }
-        storage.world.clock.sleep(CLEAN_EVERY).await;
+        storage.env.clock.sleep(CLEAN_EVERY).await;
     }
 }
 
@@ -140,7 +140,7 @@ impl<'a> Tend<'a> {
     }
 
     fn pace(&self) -> Pace<'_> {
-        Pace { clock: &*self.storage.world.clock, bytes_per_s: BYTES_PER_S }
+        Pace { clock: &*self.storage.env.clock, bytes_per_s: BYTES_PER_S }
     }
 
     /// Does all due work for a replica's segments, first removals, then new indexes. A failure with
@@ -206,7 +206,7 @@ impl<'a> Tend<'a> {
                         .map(|(leaf, of, said)| (place, leaf, of, said)),
                 );
             }
-            let added = heavy(&*self.storage.world.heavy, move || {
+            let added = heavy(&*self.storage.env.heavy, move || {
                 builder.add(docs_of(opened)?)?;
                 Ok::<_, Failure>(builder)
             });
@@ -214,7 +214,7 @@ impl<'a> Tend<'a> {
             at += found.len() as u64;
             pace.spend(found.iter().map(|(leaf, stored)| leaf.len() + stored.len()).sum()).await;
         }
-        let made = heavy(&*self.storage.world.heavy, move || builder.finish()).await;
+        let made = heavy(&*self.storage.env.heavy, move || builder.finish()).await;
         let index = made.ok_or("indexing it did not end")??;
         let indexed = index.len() as u64;
         self.put(first, Covers { next, tenants }, index).await?;
@@ -350,13 +350,13 @@ impl<'a> Tend<'a> {
         index: Arc<TextIndex>,
         dead: RoaringBitmap,
     ) -> Result<(), Failure> {
-        let left = heavy(&*self.storage.world.heavy, move || index.without(&dead)).await;
+        let left = heavy(&*self.storage.env.heavy, move || index.without(&dead)).await;
         let left = left.ok_or("rebuilding it did not end")??;
         self.put(first, covers, left).await
     }
 
     async fn put(&self, first: u64, covers: Covers, index: TextIndex) -> Result<(), Failure> {
-        Ok(self.texts.put(&*self.storage.world.clock, self.key(first), covers, Arc::new(index)).await?)
+        Ok(self.texts.put(&*self.storage.env.clock, self.key(first), covers, Arc::new(index)).await?)
     }
 }
 

@@ -53,7 +53,7 @@ pub fn pause_max() -> Duration {
 
 /// Runs the moves until the node stops.
 pub async fn pump(storage: Arc<AuditStorage>) {
-    let clock = storage.world.clock.clone();
+    let clock = storage.env.clock.clone();
     let every = interval();
     let mut resting = std::collections::BTreeMap::new();
     loop {
@@ -73,7 +73,7 @@ pub async fn pump(storage: Arc<AuditStorage>) {
 /// Does all due work for a log. Returns false after a failure.
 async fn look(storage: &AuditStorage, store: &AuditStore) -> bool {
     let Some(old) = old(storage, store).await else { return true };
-    let pace = Pace { clock: &*storage.world.clock, bytes_per_s: BYTES_PER_S };
+    let pace = Pace { clock: &*storage.env.clock, bytes_per_s: BYTES_PER_S };
     let rule = storage.replicas.drop_rule(store);
     for first in old.into_iter().chain(store.unswept(&rule)) {
         match store.tend(first, &rule, &pace).await {

@@ -17,7 +17,7 @@ const KEYS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The caller that a credential proves. Waits a moment if its issuer is being asked for keys.
 pub async fn identify_soon(auth: &Auth, proof: &Proof) -> Result<Caller, Problem> {
-    let clock = &auth.world.clock;
+    let clock = &auth.env.clock;
     let until = clock.now() + KEYS_TIMEOUT;
     loop {
         let mut answered = auth.tokens.answered();

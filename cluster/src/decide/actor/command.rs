@@ -112,7 +112,7 @@ impl Builder {
         let bands = capacity.under([Some(&bundle), other.as_ref(), candidate.as_ref()].into_iter().flatten());
         let (agent_version, agent, shown) = agent_seen(lead, &actor, subject.session);
         let marker = Marker::new(self.id(tenant, "marks", "key"));
-        let time = LocalTime::at(lead.context().world.clock.wall_ns(), tenant.time_zone());
+        let time = LocalTime::at(lead.context().env.clock.wall_ns(), tenant.time_zone());
         let mut seen = SeenV1 { time, bands, bundle: bundle.id(), ..agent };
         let wanted = lead.context().prepared.detectors.without(tenant.detectors_off());
         let (facts, bands) = (AgentFacts::from(&seen), seen.bands_for(&bundle));
@@ -266,7 +266,7 @@ fn foreseen(
     model: Option<u16>,
     evaluation: &EvaluationV1,
 ) -> Foreseen {
-    let now_ns = lead.context().world.clock.wall_ns();
+    let now_ns = lead.context().env.clock.wall_ns();
     let past = lead.machine().lock().ledger.past(actor, now_ns);
     Foreseen::of((tenant.id, tenant.model_blending()), model, past, evaluation)
 }
@@ -289,7 +289,7 @@ impl QuotaHeadroom<'_> {
         if named.is_empty() {
             return Vec::new();
         }
-        let now_ns = self.lead.context().world.clock.wall_ns();
+        let now_ns = self.lead.context().env.clock.wall_ns();
         let machine = self.lead.machine().lock();
         let look = |number| machine.ledger.band(number, self.subject, self.costs, now_ns);
         let band = |limit: &str| self.view.limit_number(self.tenant, limit).map_or(Band::None, look);

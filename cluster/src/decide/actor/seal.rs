@@ -114,7 +114,7 @@ impl BodyEncryptor {
 /// Creates a key and encrypts it under a key-encryption key of this node.
 fn fresh(keys: &Keys, group: GroupId, ring: u64, generation: u32) -> Result<CachedKey, Problem> {
     let mut key = [0; 32];
-    keys.world.scope.fill(&mut key);
+    keys.env.scope.fill(&mut key);
     Ok(CachedKey { generation, wrapped: wrap(keys, group, ring, &key)?, key })
 }
 
@@ -125,7 +125,7 @@ fn fresh(keys: &Keys, group: GroupId, ring: u64, generation: u32) -> Result<Cach
 pub fn wrap(keys: &Keys, group: GroupId, ring: u64, secret: &[u8; 32]) -> Result<WrappedV1, Problem> {
     let ring_key = keys.ring_keys.get(group, ring).ok_or_else(lacking)?;
     let mut nonce = [0; 12];
-    keys.world.scope.fill(&mut nonce);
+    keys.env.scope.fill(&mut nonce);
     Ok(WrappedV1 { ring, bytes: wrap_subject(&ring_key, nonce, secret) })
 }
 

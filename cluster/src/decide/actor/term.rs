@@ -64,12 +64,12 @@ impl LeaderState {
         machine: Arc<Mutex<PartitionMachine>>,
         term: u64,
     ) -> Result<Arc<Self>, Problem> {
-        let clock = context.world.clock.clone();
+        let clock = context.env.clock.clone();
         let base = context.timekeeper.base_ns(&*clock, context.topology.size())?;
         let last_ns = machine.lock().ledger.now_ns();
         let stamp = Stamp::begin(last_ns, base, &*clock)?;
         let supervisor = supervisor::start(group.id())?;
-        let proposer = Proposer::start(&context.world.scope, group.clone(), term, stamp, clock);
+        let proposer = Proposer::start(&context.env.scope, group.clone(), term, stamp, clock);
         let (actors, waiting, fetches, repeats, dry_runs, ended) = Default::default();
         Ok(Arc::new(Self {
             term,
@@ -98,12 +98,12 @@ impl LeaderState {
 
     /// True after [`LeaderState::end`].
     pub fn has_ended(&self) -> bool {
-        self.ended.load(Ordering::SeqCst) || self.context.world.scope.is_dead()
+        self.ended.load(Ordering::SeqCst) || self.context.env.scope.is_dead()
     }
 
     /// Monotonic time.
     pub fn now(&self) -> Duration {
-        self.context.world.clock.now()
+        self.context.env.clock.now()
     }
 
     /// Proposes commands to the log.
@@ -158,9 +158,9 @@ impl LeaderState {
 
     /// Checks that there is capacity for further decisions on the disks of most replicas.
     fn check_space(&self) -> Result<(), Problem> {
-        let (topology, world) = (self.context.topology.now(), &self.context.world);
+        let (topology, env) = (self.context.topology.now(), &self.context.env);
         let members = topology.placement(self.group()).map_or(&[][..], |placement| &placement.wanted);
-        self.context.machine.check_space(members, || world.directory.present())
+        self.context.machine.check_space(members, || env.directory.present())
     }
 
     /// Hands an action to its agent's actor. The order of calls is the order of the agent's

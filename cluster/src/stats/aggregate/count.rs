@@ -156,7 +156,7 @@ impl CountRequestV1 {
 }
 
 async fn count_here(stats: &Stats, group: GroupId, ask: &CountRequestV1) -> Result<Vec<u64>, Problem> {
-    let closed_ns = stats.world.clock.wall_ns().saturating_sub(AGGREGATE_CLOSED_AFTER_MS / 2 * 1_000_000);
+    let closed_ns = stats.env.clock.wall_ns().saturating_sub(AGGREGATE_CLOSED_AFTER_MS / 2 * 1_000_000);
     if ask.to_ns > closed_ns {
         return Err(Problem::new(Code::NotReady, "the window is not over by this node's clock").retry_after_ms(1_000));
     }

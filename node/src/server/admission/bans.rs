@@ -65,7 +65,7 @@ impl Bans {
     /// Uses the bans that a node shares with others. The addresses of these networks are never
     /// banned.
     pub fn sparing(spared: Vec<Network>, node: &AdmissionState) -> Self {
-        Self { spared, table: node.bans.clone(), clock: node.world.clock.clone() }
+        Self { spared, table: node.bans.clone(), clock: node.env.clock.clone() }
     }
 
     /// True if an address is to be ignored.

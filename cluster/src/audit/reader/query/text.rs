@@ -58,7 +58,7 @@ pub(super) async fn page(
 ) -> Result<EntryPage, Problem> {
     let Page { groups, mut ask, mut cursor, limit, with_cursors } = page;
     let (mut found, mut cursors, mut whole, mut opened) = (Vec::new(), Vec::new(), EntryPage::default(), 0);
-    let clock = reader.world.clock.clone();
+    let clock = reader.env.clock.clone();
     let until = clock.now() + TIMEOUT;
     for _ in 0..ROUNDS_MAX {
         let wanted = (TEXT_BODIES_MAX - opened).min(SEARCH_PAGE_MAX);
