@@ -227,7 +227,7 @@ impl Decider {
         observe_forwarded("forward.sent", group, to, &actions);
         let (span, trace) = spans::forward(to, group);
         let message = ForwardRequestV1 { group: group.0, epoch, deadline_ms: inner.as_millis() as u64, actions, trace };
-        let call = self.router.env.wire.call(to, Lane::Decide, KIND_FORWARD, message.to_bytes(), left);
+        let call = self.router.env.transport.call(to, Lane::Decide, KIND_FORWARD, message.to_bytes(), left);
         let router = self.router.clone();
         async move {
             let all = |problem: Problem| Attempt {

@@ -167,7 +167,7 @@ async fn begin(
     if let Some(record) = bootstrap_record {
         handles.topology.set_bootstrap_record(record, &handles.options);
     }
-    handles.env.wire.serve(handles.peer_service());
+    handles.env.transport.serve(handles.peer_service());
     let identity = tokio::sync::Mutex::new(identity);
     let starter = Arc::new(Starter { handles: handles.clone(), identity, recovered, forgotten: Mutex::default() });
     starter.start_placed();

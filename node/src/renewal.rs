@@ -114,7 +114,7 @@ pub fn http_tls(files: &Files) -> anyhow::Result<Arc<rustls::ServerConfig>> {
 /// Everything in a node that shows a certificate.
 pub struct Shown {
     /// Connections to and from other nodes.
-    pub wire: Arc<QuicPeerTransport>,
+    pub transport: Arc<QuicPeerTransport>,
     /// The QUIC listener.
     pub quic: Endpoint,
     /// The HTTP listener; `None` if it has no TLS.
@@ -126,7 +126,7 @@ impl Shown {
         // Make all of them before any is used.
         let (peer, quic) = (files.peer()?, quic::configured(&files.quic()?)?);
         let http = http_tls(files)?;
-        self.wire.renew(peer.chain, peer.key, peer.authorities)?;
+        self.transport.renew(peer.chain, peer.key, peer.authorities)?;
         self.quic.set_server_config(Some(quic));
         if let Some(shown) = &self.http {
             shown.send_replace(http);

@@ -162,7 +162,7 @@ async fn serve_in(scope: &Scope, (disk, ballast): (RealDisk, Ballast), config: &
     let files = renewal::Files::read(config)?;
     renewal::ExpiryWarning::default().announce(&files);
     refuse_twin(config, &disk, files.peer()?).await?;
-    let (env, wire) = env(config, scope, disk, (keyring.cluster_id, Arc::new(file)), files.peer()?)?;
+    let (env, transport) = env(config, scope, disk, (keyring.cluster_id, Arc::new(file)), files.peer()?)?;
     let (env, tunnels) = Tunnels::through(env);
     let prepared = Arc::new(prepared(config)?);
     let handles =
@@ -170,7 +170,8 @@ async fn serve_in(scope: &Scope, (disk, ballast): (RealDisk, Ballast), config: &
     let handles = handles.map_err(|fault| anyhow::anyhow!("{fault}")).context("starting the cluster half")?;
     let (stopping, stop) = watch::channel(false);
     let bans = listeners::bans(config, &handles);
-    let listeners = listeners::open(config, scope, listener, &handles, (stop, &bans), (files, wire.clone())).await?;
+    let listeners =
+        listeners::open(config, scope, listener, &handles, (stop, &bans), (files, transport.clone())).await?;
     scope.spawn(maintenance::keep_space(ballast, handles.machine.clone(), config.node));
     scope.spawn(maintenance::keep_metrics(
         handles.replicas.clone(),
@@ -185,7 +186,7 @@ async fn serve_in(scope: &Scope, (disk, ballast): (RealDisk, Ballast), config: &
     tracing::info!(node = %config.node, region = %config.region, residency_domain = %config.residency_domain, http = %config.http_listen, quic = %config.quic_listen, "listeners are open");
     let (mut refusal, clock) = (handles.membership.refusal.subscribe(), handles.env.clock.clone());
     let ended = tokio::select! {
-        Some(words) = nethical_env::timeout(&*clock, TWIN_WAIT, wire.refused_as_twin()) => Err(twin(&words)),
+        Some(words) = nethical_env::timeout(&*clock, TWIN_WAIT, transport.refused_as_twin()) => Err(twin(&words)),
         asked = wait_for_signal() => asked.map(|()| Ended::Stopped),
         refusal = refusal.wait_for(Option::is_some) => match refusal.ok().and_then(|refusal| refusal.clone()) {
             Some(Refusal::StartAgain) => Ok(Ended::StartAgain),
@@ -252,15 +253,15 @@ fn env(
         ca: identity.authorities,
         queue: Default::default(),
     };
-    let wire = QuicPeerTransport::bind(scope.clone(), clock.clone(), quic)?;
+    let transport = QuicPeerTransport::bind(scope.clone(), clock.clone(), quic)?;
     let kv = SledKv::open(&config.data_dir.join("sled"), "directory").context("the local index (it may be deleted)")?;
     let directory = Arc::new(PresenceTable::new(config.node, clock.clone()));
     let (disk, kv) = (Arc::new(disk), Arc::new(kv));
     let outside = Arc::new(HttpOutside::new().context("the client for witnesses")?);
     let heavy = Arc::new(nethical_os::disk::Aside::default());
     let objects = objects(config, &clock)?;
-    let (scope, seen) = (scope.clone(), wire.clone());
-    Ok((Env { clock, scope, wire, outside, disk, keyring, kv, directory, heavy, objects }, seen))
+    let (scope, seen) = (scope.clone(), transport.clone());
+    Ok((Env { clock, scope, transport, outside, disk, keyring, kv, directory, heavy, objects }, seen))
 }
 
 /// Opens the store of the cold tier. Its credentials come from the environment variables of its own

@@ -32,7 +32,7 @@ use crate::world::keyring::SimKeyring;
 use crate::world::links::{Links, latencies};
 use crate::world::objects::SimStore;
 use crate::world::quic::QuicNetwork;
-use crate::world::wire::Network;
+use crate::world::transport::Network;
 use crate::world::witness::SimWitness;
 
 pub mod foreign_disk;
@@ -41,8 +41,8 @@ pub mod links;
 pub mod objects;
 mod options;
 pub mod quic;
+pub mod transport;
 pub mod udp;
-pub mod wire;
 pub mod witness;
 
 /// Name of the cluster, the first part of every log's origin.
@@ -455,7 +455,7 @@ impl Fleet {
         let scope = Scope::labelled(rng::seed_of(seed, &purpose), node.0);
         machine.scope = Some(scope.clone());
         let clock: Arc<dyn Clock> = Arc::new(machine.clock.clone());
-        let wire: Arc<dyn Transport> = match &self.inner.quic {
+        let transport: Arc<dyn Transport> = match &self.inner.quic {
             None => self.inner.network.attach(node, scope.clone()),
             Some(quic) => {
                 quic.attach(node, scope.clone(), clock.clone()).expect("certificates made from a seed are good")
@@ -464,7 +464,7 @@ impl Fleet {
         let env = Env {
             clock: clock.clone(),
             scope: scope.clone(),
-            wire,
+            transport,
             outside: Arc::new(self.inner.witness.clone()),
             disk: Arc::new(machine.disk.clone()),
             keyring: Arc::new(machine.keyring.clone()),

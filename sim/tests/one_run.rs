@@ -29,7 +29,7 @@ async fn a_run_finds_no_violation_whatever_the_runtime_rolls() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nor_does_one_over_the_clusters_own_wire() {
+async fn nor_does_one_over_the_clusters_own_transport() {
     let (at_ms, nodes) = (20_000, vec![1, 2, 3]);
     let plan = calm(1_000).with_faults(vec![Entry { id: 1, at_ms, for_ms: 400, fault: Fault::Power { nodes } }]);
     let report = run(&Plan { net: Net::Quic, ..plan }, Trace::new(false), None).await;

@@ -30,7 +30,7 @@ pub struct Env {
     /// Tasks and random numbers of this node. Ends with the node.
     pub scope: Scope,
     /// The other nodes.
-    pub wire: Arc<dyn Transport>,
+    pub transport: Arc<dyn Transport>,
     /// Services outside the cluster.
     pub outside: Arc<dyn HttpClient>,
     /// This node's data directory.

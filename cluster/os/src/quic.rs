@@ -73,7 +73,7 @@ pub use queue::QueueBounds;
 pub use tls::node_of_certificate;
 pub use twin::find_twin;
 
-/// Options of a wire.
+/// Options of a transport.
 pub struct QuicOptions {
     /// This node.
     pub node: NodeId,
@@ -94,7 +94,7 @@ pub struct QuicOptions {
     pub queue: QueueBounds,
 }
 
-/// Reasons why a wire cannot be created.
+/// Reasons why a transport cannot be created.
 #[derive(Debug, thiserror::Error)]
 pub enum QuicError {
     /// Certificate, key or authority cannot be used.
@@ -113,7 +113,7 @@ pub enum QuicError {
     Socket(io::Error),
 }
 
-/// The wire of one node. All its tasks end with the scope in which it was bound.
+/// The transport of one node. All its tasks end with the scope in which it was bound.
 pub struct QuicPeerTransport {
     local: Arc<Local>,
     provider: Arc<CryptoProvider>,
@@ -144,15 +144,15 @@ impl QuicPeerTransport {
             counters: TransportCounters::default(),
             twin: watch::Sender::default(),
         });
-        let wire = Arc::new(Self {
+        let transport = Arc::new(Self {
             local,
             provider: ground.provider,
             bounds: queue,
             peers: RwLock::default(),
             service: OnceLock::new(),
         });
-        wire.set_members(&peers);
-        Ok(wire)
+        transport.set_members(&peers);
+        Ok(transport)
     }
 
     /// Uses another certificate and other authorities for new connections. Open ones stay.

@@ -1,7 +1,8 @@
 //! openraft's network. Appends are pipelined on the log lane; votes and heartbeats use the pulse
 //! lane.
 //!
-//! Each instance talks to one replica. If the wire refuses or loses a call, the replica counts as
+//! Each instance talks to one replica. If the transport refuses or loses a call, the replica counts
+//! as
 //! *unreachable*, and openraft backs off. An append may be repeated at any time, because followers
 //! answer by position.
 
@@ -38,14 +39,14 @@ const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
 /// Creates a [`Peer`] for each replica of a group.
 pub struct Network {
     /// The other nodes.
-    pub wire: Arc<dyn Transport>,
+    pub transport: Arc<dyn Transport>,
     /// The group.
     pub group: GroupId,
 }
 
 /// Connection to one replica.
 pub struct Peer {
-    wire: Arc<dyn Transport>,
+    transport: Arc<dyn Transport>,
     group: u32,
     target: u64,
     node: NodeId,
@@ -54,7 +55,7 @@ pub struct Peer {
 
 impl Network {
     fn peer(&self, target: u64, node: NodeId, lane: Lane) -> Peer {
-        Peer { wire: self.wire.clone(), group: self.group.0, target, node, lane }
+        Peer { transport: self.transport.clone(), group: self.group.0, target, node, lane }
     }
 }
 
@@ -90,7 +91,7 @@ fn absent() -> RPCError<Types> {
 
 impl Peer {
     async fn ask(&self, lane: Lane, kind: u16, body: Bytes, timeout: Duration) -> Result<Bytes, RPCError<Types>> {
-        self.wire.call(self.node, lane, kind, body, timeout).await.map_err(unreachable)
+        self.transport.call(self.node, lane, kind, body, timeout).await.map_err(unreachable)
     }
 
     async fn ask_vote(
@@ -169,11 +170,12 @@ impl RaftNetworkV2<Types> for Peer {
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
     {
-        let (wire, group, target, node, lane) = (self.wire.clone(), self.group, self.target, self.node, self.lane);
+        let (transport, group, target, node, lane) =
+            (self.transport.clone(), self.group, self.target, self.node, self.lane);
         let answers = input
             .map(move |request| {
                 let body = codec::encode_append(group, target, &request);
-                wire.call(node, lane, codec::KIND_APPEND, body, APPEND_TIMEOUT)
+                transport.call(node, lane, codec::KIND_APPEND, body, APPEND_TIMEOUT)
             })
             .buffered(APPENDS_IN_FLIGHT_MAX)
             .map(|answer| {

@@ -229,7 +229,7 @@ fn admitting(topology: &Topology) -> impl Iterator<Item = NodeId> + '_ {
 fn nudge(client: &ControlClient) {
     client.nudged.notify_one();
     for peer in client.topology.peers() {
-        let call = client.env.wire.call(peer, Lane::Control, KIND_NUDGE, Bytes::new(), CALL_TIMEOUT);
+        let call = client.env.transport.call(peer, Lane::Control, KIND_NUDGE, Bytes::new(), CALL_TIMEOUT);
         client.env.scope.spawn(call);
     }
 }

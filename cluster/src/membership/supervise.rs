@@ -52,7 +52,7 @@ pub async fn probe_clocks(membership: Arc<Membership>) {
 /// Probes one peer. Returns false if it did not answer.
 async fn probe_clock(membership: &Membership, peer: NodeId) -> bool {
     let (clock, sent) = (&membership.env.clock, membership.env.clock.now());
-    let call = membership.env.wire.call(peer, Lane::Pulse, KIND_PROBE, Bytes::new(), PROBE_TIMEOUT);
+    let call = membership.env.transport.call(peer, Lane::Pulse, KIND_PROBE, Bytes::new(), PROBE_TIMEOUT);
     let answer = call.await.unwrap_or_default();
     let Some(wall) = answer.first_chunk::<8>() else { return false };
     membership.machine.note_space(peer, answer.get(8).is_some_and(|is_short| *is_short != 0));

@@ -160,11 +160,11 @@ impl Rpc {
         question: &Q,
         timeout: Duration,
     ) -> impl Future<Output = Result<Option<Q::Response>, TransportError>> + Send + use<Q> {
-        let answer = self.env.wire.call(node, Q::LANE, Q::KIND, question.to_bytes(), timeout);
+        let answer = self.env.transport.call(node, Q::LANE, Q::KIND, question.to_bytes(), timeout);
         async move { Ok(Q::Response::from_bytes(&answer.await?).ok()) }
     }
 
-    /// Asks any node. This node answers without the wire.
+    /// Asks any node. This node answers without the transport.
     pub async fn ask<Q: RpcRequest>(&self, node: NodeId, question: &Q, timeout: Duration) -> Option<Q::Response> {
         match node == self.options.node {
             true => Some(question.clone().respond(local_feature::<Q>(&self.handlers)?, node).boxed().await),

@@ -43,8 +43,8 @@ impl Starter {
         }
     }
 
-    /// Follows the topology until the node stops: keeps a copy on disk, tells the wire who is a
-    /// member, and starts and ends replicas.
+    /// Follows the topology until the node stops: keeps a copy on disk, tells the transport who is
+    /// a member, and starts and ends replicas.
     pub(super) async fn follow_topology(self: Arc<Self>) {
         let mut changes = self.topology.subscribe();
         let mut saved = changes.borrow().epoch;
@@ -62,7 +62,7 @@ impl Starter {
             let turn = env.clock.now().as_secs() / TURN_S % 2 == 1;
             let configured = now.epoch == 0 || (!is_current && turn);
             let configured = if configured { &self.options.addresses[..] } else { &[] };
-            env.wire.set_members(&callers(&now, configured));
+            env.transport.set_members(&callers(&now, configured));
             if now.has_left(self.options.node) {
                 return self.end_membership().await;
             }

@@ -77,7 +77,7 @@ pub async fn open(
     listener: TcpListener,
     handles: &NodeHandles,
     (stop, bans): (Stop, &Arc<Bans>),
-    (files, wire): (renewal::Files, Arc<QuicPeerTransport>),
+    (files, transport): (renewal::Files, Arc<QuicPeerTransport>),
 ) -> anyhow::Result<Vec<ListenerTask>> {
     let supervisor = Arc::new(TaskSupervisor(handles.supervision.clone()));
     let service: Arc<dyn Service> = Arc::new(handles.service(|handlers| supervisor.register(handlers)));
@@ -102,7 +102,7 @@ pub async fn open(
             listen::serve(listener, routes::router(&http, routes::is_monitoring), options, scope.clone(), stop.clone());
         listeners.push(scope.spawn(serving));
     }
-    let shown = renewal::Shown { wire, quic: endpoint.clone(), http: tls };
+    let shown = renewal::Shown { transport, quic: endpoint.clone(), http: tls };
     let machine = handles.machine.clone();
     let note = move |ends_s| machine.note_certificate(ends_s);
     scope.spawn(renewal::keep(config.clone(), files, shown, note));

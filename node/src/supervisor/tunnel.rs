@@ -1,4 +1,4 @@
-//! Carries one byte stream between each two members over the wire, for ractor_cluster.
+//! Carries one byte stream between each two members over the transport, for ractor_cluster.
 //!
 //! Tunnels need no port of their own, and only members with certificates have them. The node with
 //! the lower id opens one. Each call has the tunnel's random number (8 bytes), a flag that opens it
@@ -44,10 +44,10 @@ pub struct Tunnels {
 }
 
 impl Tunnels {
-    /// Returns an `Env` whose wire passes the calls of tunnels to them.
+    /// Returns an `Env` whose transport passes the calls of tunnels to them.
     pub fn through(env: Env) -> (Env, Arc<Self>) {
         let tunnels = Arc::new(Self::default());
-        (Env { wire: Arc::new(Beside(env.wire, tunnels.clone())), ..env }, tunnels)
+        (Env { transport: Arc::new(Beside(env.transport, tunnels.clone())), ..env }, tunnels)
     }
 
     /// Keeps a tunnel open to each member, and to nobody else. Never returns. The tunnels of an
@@ -115,13 +115,18 @@ async fn send(env: &Env, (peer, number): (NodeId, Number), mut opens: bool, mut 
             None => 0,
         };
         let body = [&number[..], &[u8::from(std::mem::take(&mut opens))], &part[..length]].concat();
-        if !env.wire.call(peer, Lane::Control, KIND, body.into(), TIMEOUT).await.is_ok_and(|answer| answer == TAKEN) {
+        if !env
+            .transport
+            .call(peer, Lane::Control, KIND, body.into(), TIMEOUT)
+            .await
+            .is_ok_and(|answer| answer == TAKEN)
+        {
             return;
         }
     }
 }
 
-/// A wire or its service, with tunnels beside it.
+/// A transport or its service, with tunnels beside it.
 struct Beside<T: ?Sized>(Arc<T>, Arc<Tunnels>);
 
 impl Transport for Beside<dyn Transport> {

@@ -103,8 +103,8 @@ macro_rules! declare_metrics {
         $($(#[doc = $meaning] pub const $name: &str = $text;)?)+
 
         /// The table of metrics: type, name and meaning, which becomes the `# HELP` line at
-        /// `/metrics`. [`TransportCounts::METRICS`] lists those of the wire. A test fails for a
-        /// metric that is in neither table.
+        /// `/metrics`. [`TransportCounts::METRICS`] lists those of the transport. A test fails for
+        /// a metric that is in neither table.
         pub const METRICS: &[(Kind, &str, &str)] = &[$(($kind, $name, $meaning)),+];
 
         /// Creates all promised series, so that rates start at zero and alerts resolve.

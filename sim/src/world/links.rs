@@ -1,5 +1,5 @@
-//! The state of all directed links: latency, and the effects of faults. Both simulated wires ask
-//! for it before each message.
+//! The state of all directed links: latency, and the effects of faults. Both simulated transports
+//! ask for it before each message.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

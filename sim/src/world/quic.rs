@@ -1,4 +1,4 @@
-//! Runs the cluster's own QUIC wire on simulated datagrams, with seeded handshakes.
+//! Runs the cluster's own QUIC transport on simulated datagrams, with seeded handshakes.
 //!
 //! quinn, rustls and ring are those of production. Both sides present certificates, which expire by
 //! the machines' simulated clocks. Only the socket and the source of random numbers are replaced.
@@ -52,7 +52,7 @@ pub fn network(plan: &Plan, clock: &SimClock, trace: &Trace, links: &Links) -> Q
     QuicNetwork::new(plan.seed, plan.nodes(), udp).expect("every seed makes keys and certificates")
 }
 
-/// The QUIC wires of a run's nodes.
+/// The QUIC transports of a run's nodes.
 pub struct QuicNetwork {
     udp: UdpNetwork,
     ca: CertificateDer<'static>,
@@ -74,7 +74,7 @@ impl QuicNetwork {
         Ok(Self { udp, ca, nodes })
     }
 
-    /// Creates the wire of a starting node. Its earlier wires are dead.
+    /// Creates the transport of a starting node. Its earlier transports are dead.
     pub fn attach(
         &self,
         node: NodeId,
@@ -98,7 +98,7 @@ impl QuicNetwork {
         QuicPeerTransport::bind(scope, clock, options)
     }
 
-    /// Removes a node: nothing listens at its address, and its wire is dead.
+    /// Removes a node: nothing listens at its address, and its transport is dead.
     pub fn detach(&self, node: NodeId) {
         self.udp.detach(node);
     }
@@ -130,7 +130,8 @@ fn authority() -> CertificateParams {
     params
 }
 
-/// Returns a certificate's parameters as the wire requires them: the node's name, and both usages.
+/// Returns a certificate's parameters as the transport requires them: the node's name, and both
+/// usages.
 fn leaf(node: NodeId) -> Result<CertificateParams, rcgen::Error> {
     let mut params = CertificateParams::new(vec![format!("node-{node}.nethical")])?;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];

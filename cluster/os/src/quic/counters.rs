@@ -1,12 +1,12 @@
 //! Counts what happens on the wire: all that is dropped, refused or broken off.
 //!
-//! Each count is also a metric `nethical_wire_<name>_total`.
+//! Each count is also a metric `nethical_transport_<name>_total`.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 macro_rules! counters {
     ($(#[doc = $meaning:literal] $name:ident;)*) => {
-        /// The counters of one wire.
+        /// The counters of one transport.
         #[derive(Default)]
         pub struct TransportCounters { $($name: AtomicU64,)* }
 
@@ -17,14 +17,14 @@ macro_rules! counters {
         impl TransportCounts {
             /// Name and meaning of each metric.
             pub const METRICS: &[(&str, &str)] =
-                &[$((concat!("nethical_wire_", stringify!($name), "_total"), $meaning),)*];
+                &[$((concat!("nethical_transport_", stringify!($name), "_total"), $meaning),)*];
         }
 
         impl TransportCounters {
             $(
                 pub(super) fn $name(&self) {
                     self.$name.fetch_add(1, Ordering::Relaxed);
-                    metrics::counter!(concat!("nethical_wire_", stringify!($name), "_total")).increment(1);
+                    metrics::counter!(concat!("nethical_transport_", stringify!($name), "_total")).increment(1);
                 }
             )*
 

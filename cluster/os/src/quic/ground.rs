@@ -1,8 +1,8 @@
-//! Socket, names and handshake cryptography of a wire.
+//! Socket, names and handshake cryptography of a transport.
 //!
 //! A node takes them from the operating system. A simulator provides a socket on its own network
-//! and cryptography with seeded randomness; certificates are verified in the same way. The wire
-//! gets time from its clock and all other randomness from its scope.
+//! and cryptography with seeded randomness; certificates are verified in the same way. The
+//! transport gets time from its clock and all other randomness from its scope.
 
 use std::io;
 use std::net::{SocketAddr, UdpSocket};

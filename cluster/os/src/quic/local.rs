@@ -1,4 +1,4 @@
-//! This node's end of the wire: what its dialers, lanes and served streams share.
+//! This node's end of the transport: what its dialers, lanes and served streams share.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use super::addresses::Resolve;
 use super::counters::TransportCounters;
 use super::members::Members;
 
-/// This node's end of the wire.
+/// This node's end of the transport.
 pub(super) struct Local {
     pub(super) node: NodeId,
     pub(super) cluster_id: [u8; 32],

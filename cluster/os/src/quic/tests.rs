@@ -49,7 +49,7 @@ fn fresh_scope() -> Scope {
 /// A node of a test; killed when dropped.
 struct Node {
     scope: Scope,
-    wire: Arc<QuicPeerTransport>,
+    transport: Arc<QuicPeerTransport>,
     address: SocketAddr,
 }
 
@@ -80,13 +80,13 @@ impl Node {
 
     fn with(options: QuicOptions) -> Result<Self, QuicError> {
         let scope = fresh_scope();
-        let wire = QuicPeerTransport::bind(scope.clone(), Arc::new(RealClock::new()), options)?;
-        let address = wire.local_address().expect("bound");
-        Ok(Self { scope, wire, address })
+        let transport = QuicPeerTransport::bind(scope.clone(), Arc::new(RealClock::new()), options)?;
+        let address = transport.local_address().expect("bound");
+        Ok(Self { scope, transport, address })
     }
 
     async fn call(&self, to: u64, lane: Lane, body: &[u8], deadline: Duration) -> Result<Bytes, TransportError> {
-        self.wire.call(NodeId(to), lane, 7, Bytes::copy_from_slice(body), deadline).await
+        self.transport.call(NodeId(to), lane, 7, Bytes::copy_from_slice(body), deadline).await
     }
 }
 
@@ -99,8 +99,9 @@ impl Drop for Node {
 /// Makes these nodes members of one cluster, together with `absent` ones that nobody can reach.
 fn introduce(nodes: &[&Node], absent: &[u64]) {
     let absent = absent.iter().map(|node| (NodeId(*node), "127.0.0.1:1".to_owned()));
-    let members = nodes.iter().map(|node| (node.wire.local.node, node.address.to_string())).chain(absent).collect();
-    nodes.iter().for_each(|node| node.wire.set_members(&members));
+    let members =
+        nodes.iter().map(|node| (node.transport.local.node, node.address.to_string())).chain(absent).collect();
+    nodes.iter().for_each(|node| node.transport.set_members(&members));
 }
 
 /// Answers with the request's body. Reports each call to the test, in the order of `handle`.
@@ -109,7 +110,7 @@ struct Echo(mpsc::Sender<(NodeId, Lane, u16, Bytes)>);
 impl Echo {
     fn serve(node: &Node) -> mpsc::Receiver<(NodeId, Lane, u16, Bytes)> {
         let (sender, receiver) = mpsc::channel(100_000);
-        node.wire.serve(Arc::new(Echo(sender)));
+        node.transport.serve(Arc::new(Echo(sender)));
         receiver
     }
 }
@@ -138,7 +139,7 @@ async fn calls_of_one_lane_arrive_in_the_order_in_which_they_were_made() {
     for number in 0..2_000u32 {
         for (node, lane) in [(&one, Lane::Log), (&one, Lane::Decide), (&three, Lane::Log)] {
             let body = Bytes::copy_from_slice(&number.to_le_bytes());
-            answers.push((number, node.wire.call(NodeId(2), lane, 7, body, LONG)));
+            answers.push((number, node.transport.call(NodeId(2), lane, 7, body, LONG)));
         }
     }
     for (number, answer) in answers {
@@ -159,7 +160,7 @@ async fn a_call_to_nobody_is_not_sent() {
     let authority = Authority::new();
     let one = Node::start(&authority, 1);
     let nobody = std::net::UdpSocket::bind("127.0.0.1:0").expect("a port that never answers");
-    one.wire.set_members(&BTreeMap::from([(NodeId(2), nobody.local_addr().expect("bound").to_string())]));
+    one.transport.set_members(&BTreeMap::from([(NodeId(2), nobody.local_addr().expect("bound").to_string())]));
     let unknown = one.call(9, Lane::Pulse, b"x", LONG).await;
     assert!(matches!(unknown, Err(TransportError::NotSent { to: NodeId(9), .. })), "{unknown:?}");
     let early = one.call(2, Lane::Pulse, b"x", Duration::from_millis(50)).await;
@@ -176,8 +177,8 @@ async fn a_call_that_was_sent_and_not_answered_is_lost() {
     let (one, two) = (Node::start(&authority, 1), Node::start(&authority, 2));
     let mut heard = Echo::serve(&two);
     introduce(&[&one, &two], &[]);
-    let by_deadline = one.wire.call(NodeId(2), Lane::Log, 7, Bytes::from_static(b"never"), Duration::from_secs(1));
-    let by_death = one.wire.call(NodeId(2), Lane::Log, 7, Bytes::from_static(b"never"), LONG);
+    let by_deadline = one.transport.call(NodeId(2), Lane::Log, 7, Bytes::from_static(b"never"), Duration::from_secs(1));
+    let by_death = one.transport.call(NodeId(2), Lane::Log, 7, Bytes::from_static(b"never"), LONG);
     let by_panic = one.call(2, Lane::Log, b"panic", LONG).await;
     assert_eq!(by_panic, Err(TransportError::Lost { to: NodeId(2), why: "the service panicked".into() }));
     assert!(matches!(by_deadline.await, Err(TransportError::Lost { .. })));
@@ -217,7 +218,7 @@ async fn a_peer_that_restarts_is_reached_again() {
     let three = Node::start(&authority, 2);
     let _heard = Echo::serve(&three);
     introduce(&[&one, &three], &[]);
-    while three.wire.counts().accepted < 2 {
+    while three.transport.counts().accepted < 2 {
         let _either = one.call(2, Lane::Log, b"moved", LONG).await;
     }
     while one.call(2, Lane::Log, b"moved", LONG).await.is_err() {}
@@ -231,10 +232,10 @@ async fn large_bodies_pass_while_pulses_go_on() {
     introduce(&[&one, &two], &[]);
     let large = Bytes::from(vec![5; 1024 * 1024]);
     let (over, mut bulk_over) = oneshot::channel();
-    let wire = one.wire.clone();
+    let transport = one.transport.clone();
     let sent = large.clone();
     one.scope.spawn(async move {
-        let calls = (0..24).map(|_| wire.call(NodeId(2), Lane::Bulk, 1, sent.clone(), LONG)).collect::<Vec<_>>();
+        let calls = (0..24).map(|_| transport.call(NodeId(2), Lane::Bulk, 1, sent.clone(), LONG)).collect::<Vec<_>>();
         let mut answers = Vec::new();
         for call in calls {
             answers.push(call.await);
@@ -270,7 +271,7 @@ async fn who_has_no_certificate_of_the_cluster_is_refused() {
     let answer = trusts_wrong.call(2, Lane::Decide, b"x", LONG).await;
     assert!(matches!(answer, Err(TransportError::NotSent { .. })), "{answer:?}");
     let impostor = Node::start(&authority, 3);
-    impostor.wire.set_members(&BTreeMap::from([(NodeId(4), two.address.to_string())]));
+    impostor.transport.set_members(&BTreeMap::from([(NodeId(4), two.address.to_string())]));
     let answer = impostor.call(4, Lane::Decide, b"x", LONG).await;
     assert!(matches!(answer, Err(TransportError::NotSent { .. })), "node 2 answered for node 4: {answer:?}");
     assert!(heard.try_recv().is_err(), "none of these was handled");
@@ -279,8 +280,8 @@ async fn who_has_no_certificate_of_the_cluster_is_refused() {
     assert!(matches!(misnamed, Err(QuicError::Certificates(_))), "a node needs a certificate of its own name");
 }
 
-/// Opens a connection with the wire's endpoint but without its tasks, so that a test can send any
-/// bytes.
+/// Opens a connection with the transport's endpoint but without its tasks, so that a test can send
+/// any bytes.
 async fn raw(authority: &Authority, name: &str, to: &Node) -> Result<Connection, String> {
     connect(raw_end(authority, name)?, to).await
 }
@@ -332,9 +333,9 @@ async fn garbage_closes_its_connection_and_nothing_else() {
         let _closed_early = send.write_all(bytes).await;
         assert_eq!(closed_with(connection.closed().await), Some(transport::CLOSE_MALFORMED));
     }
-    assert_eq!(two.wire.counts().malformed, garbage.len() as u64);
+    assert_eq!(two.transport.counts().malformed, garbage.len() as u64);
     assert!(one.call(2, Lane::Log, b"after", LONG).await.is_ok(), "the server goes on");
-    assert_eq!(one.wire.counts().dialled, 2, "and no other connection suffered");
+    assert_eq!(one.transport.counts().dialled, 2, "and no other connection suffered");
     assert_eq!(heard.recv().await.expect("handled").3, "before");
     assert_eq!(heard.recv().await.expect("handled").3, "after");
 }
@@ -348,7 +349,7 @@ async fn a_certificate_without_a_node_or_with_our_own_is_refused() {
         let connection = raw(&authority, name, &two).await.expect("a handshake");
         assert_eq!(closed_with(connection.closed().await), Some(transport::CLOSE_IDENTITY), "{name}");
     }
-    assert_eq!((two.wire.counts().refused, two.wire.counts().accepted), (2, 0));
+    assert_eq!((two.transport.counts().refused, two.transport.counts().accepted), (2, 0));
 }
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! Tests the production wire between two nodes on simulated datagrams.
+//! Tests the production transport between two nodes on simulated datagrams.
 
 use bytes::Bytes;
 use futures::FutureExt;
@@ -49,9 +49,9 @@ fn pair(seed: u64) -> Pair {
 
 fn start(network: &QuicNetwork, node: NodeId, life: u64, clock: SimClock) -> (Scope, Arc<QuicPeerTransport>) {
     let scope = Scope::new(rng::seed_of(life, &format!("node {node}")));
-    let wire = network.attach(node, scope.clone(), Arc::new(clock)).expect("good certificates");
-    wire.serve(Arc::new(Echo));
-    (scope, wire)
+    let transport = network.attach(node, scope.clone(), Arc::new(clock)).expect("good certificates");
+    transport.serve(Arc::new(Echo));
+    (scope, transport)
 }
 
 impl Pair {
@@ -111,7 +111,7 @@ async fn certificates_lapse_by_the_machines_wall() {
     let pair = pair(5);
     assert!(pair.call(b"in time").await.is_ok());
     let late = pair.clock.machine(2 * VALID.as_millis() as i64);
-    let (_scope, wire) = start(&pair.network, A, 2, late);
-    let answer = wire.call(B, Lane::Decide, 7, Bytes::from_static(b"too late"), LONG).await;
+    let (_scope, transport) = start(&pair.network, A, 2, late);
+    let answer = transport.call(B, Lane::Decide, 7, Bytes::from_static(b"too late"), LONG).await;
     assert!(matches!(answer, Err(TransportError::NotSent { .. })), "{answer:?}");
 }

@@ -58,13 +58,13 @@ async fn a_stranger_with_a_good_certificate_is_refused_by_name() {
     let (one, two) = (Node::start(&authority, 1), Node::start(&authority, 2));
     let mut heard = Echo::serve(&two);
     introduce(&[&two], &[3]);
-    one.wire.set_members(&BTreeMap::from([(NodeId(2), two.address.to_string())]));
+    one.transport.set_members(&BTreeMap::from([(NodeId(2), two.address.to_string())]));
     for _ in 0..3 {
         let why = why_no_answer(&one, 2).await;
         assert!(why.contains("node 1 is not a member of this cluster"), "{why}");
     }
-    assert!(two.wire.counts().refused > 0);
-    assert_eq!(two.wire.counts().accepted, 0);
+    assert!(two.transport.counts().refused > 0);
+    assert_eq!(two.transport.counts().accepted, 0);
     assert!(heard.try_recv().is_err(), "nothing was handled");
 }
 
@@ -75,9 +75,9 @@ async fn a_second_process_of_a_node_is_refused_while_the_first_one_answers() {
     let _heard = Echo::serve(&two);
     introduce(&[&one, &two], &[]);
     assert!(one.call(2, Lane::Decide, b"x", LONG).await.is_ok());
-    twin.wire.set_members(&BTreeMap::from([(NodeId(2), two.address.to_string())]));
+    twin.transport.set_members(&BTreeMap::from([(NodeId(2), two.address.to_string())]));
     assert!(why_no_answer(&twin, 2).await.contains("runs already"));
-    assert_eq!(twin.wire.refused_as_twin().await, format!("node 1 runs already at {}", one.address));
+    assert_eq!(twin.transport.refused_as_twin().await, format!("node 1 runs already at {}", one.address));
     assert!(one.call(2, Lane::Decide, b"x", LONG).await.is_ok());
     drop(one);
     while twin.call(2, Lane::Decide, b"moved", LONG).await.is_err() {}
@@ -91,7 +91,7 @@ async fn a_removed_member_is_cut_off_and_may_come_back() {
     introduce(&[&one, &two], &[]);
     assert!(one.call(2, Lane::Decide, b"x", LONG).await.is_ok());
     assert!(two.call(1, Lane::Decide, b"x", LONG).await.is_ok());
-    let waiting = one.wire.call(NodeId(2), Lane::Log, 7, Bytes::from_static(b"never"), LONG);
+    let waiting = one.transport.call(NodeId(2), Lane::Log, 7, Bytes::from_static(b"never"), LONG);
     assert_eq!(heard.recv().await.expect("handled").3, "x");
     assert_eq!(heard.recv().await.expect("handled").3, "never");
 
@@ -139,7 +139,7 @@ async fn a_peer_that_moved_is_found_behind_its_name() {
     names.lead("two.test:9100", &[silent.local_addr().expect("bound"), after.address]);
     drop(before);
     while one.call(2, Lane::Decide, b"x", LONG).await.is_err() {}
-    assert!(after.wire.counts().accepted > 0);
+    assert!(after.transport.counts().accepted > 0);
 }
 
 #[tokio::test]
@@ -155,7 +155,7 @@ async fn clusters_with_one_authority_refuse_each_other_and_say_so() {
             assert!(why.contains("this node belongs to another cluster"), "{why}");
         }
     }
-    assert!(one.wire.counts().refused > 0 && two.wire.counts().refused > 0);
+    assert!(one.transport.counts().refused > 0 && two.transport.counts().refused > 0);
     assert!(heard.0.try_recv().is_err() && heard.1.try_recv().is_err(), "nothing was handled");
 }
 
@@ -167,9 +167,9 @@ async fn a_renewed_certificate_is_shown_without_a_restart() {
     introduce(&[&one, &two], &[]);
     assert!(why_no_answer(&one, 2).await.contains("certificate"), "they trust different authorities");
     let (chain, key) = new.issue("node-3.nethical");
-    assert!(one.wire.renew(chain, key, vec![new.certificate.clone()]).is_err(), "it is another node's");
+    assert!(one.transport.renew(chain, key, vec![new.certificate.clone()]).is_err(), "it is another node's");
     let (chain, key) = new.issue("node-1.nethical");
-    one.wire.renew(chain, key, vec![new.certificate.clone()]).expect("its own certificate");
+    one.transport.renew(chain, key, vec![new.certificate.clone()]).expect("its own certificate");
     for (from, to) in [(&one, 2), (&two, 1)] {
         while from.call(to, Lane::Decide, b"x", LONG).await.is_err() {}
     }

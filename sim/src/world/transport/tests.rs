@@ -32,7 +32,7 @@ struct Pair {
     network: Network,
     links: Links,
     clock: SimClock,
-    wire: Arc<SimTransport>,
+    transport: Arc<SimTransport>,
     echo: Echo,
 }
 
@@ -42,15 +42,15 @@ fn pair(work: Duration) -> Pair {
     let latency_ms = BTreeMap::from([((A, B), LATENCY_MS), ((B, A), LATENCY_MS)]);
     let links = Links::new(clock.clone(), latency_ms);
     let network = Network::new(clock.clone(), Trace::new(false), crate::engine::rng::fork(1, "test"), links.clone());
-    let wire = network.attach(A, Scope::new([1; 32]));
+    let transport = network.attach(A, Scope::new([1; 32]));
     let echo = Echo { work, ..Echo::default() };
     network.attach(B, Scope::new([2; 32])).serve(Arc::new(EchoService(echo.clone(), clock.clone())));
-    Pair { network, links, clock, wire, echo }
+    Pair { network, links, clock, transport, echo }
 }
 
 impl Pair {
     fn call(&self, body: &'static str) -> BoxFuture<'static, Result<Bytes, TransportError>> {
-        self.wire.call(B, Lane::Log, 7, Bytes::from_static(body.as_bytes()), Duration::from_secs(10))
+        self.transport.call(B, Lane::Log, 7, Bytes::from_static(body.as_bytes()), Duration::from_secs(10))
     }
 }
 
@@ -93,7 +93,7 @@ async fn what_is_under_way_when_the_link_is_cut_is_gone() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_dead_node_answers_nobody_and_its_wire_is_dead() {
+async fn a_dead_node_answers_nobody_and_its_transport_is_dead() {
     let pair = pair(Duration::from_secs(1));
     let call = pair.call("a");
     pair.clock.sleep(Duration::from_millis(500)).await;
@@ -102,7 +102,10 @@ async fn a_dead_node_answers_nobody_and_its_wire_is_dead() {
     assert!(matches!(pair.call("b").await, Err(TransportError::NotSent { .. })), "nobody listens");
     pair.network.detach(A);
     let again = pair.network.attach(A, Scope::new([3; 32]));
-    assert!(matches!(pair.call("c").await, Err(TransportError::NotSent { .. })), "the wire of the life before is dead");
+    assert!(
+        matches!(pair.call("c").await, Err(TransportError::NotSent { .. })),
+        "the transport of the life before is dead"
+    );
     drop(again);
 }
 
@@ -153,7 +156,7 @@ async fn a_node_that_is_no_member_is_neither_called_nor_heard() {
     b.set_members(&table(&[B]));
     assert!(matches!(call.await, Err(TransportError::Lost { .. })), "it was on its way");
     b.set_members(&table(&[A, B]));
-    pair.wire.set_members(&table(&[A]));
+    pair.transport.set_members(&table(&[A]));
     assert!(matches!(pair.call("d").await, Err(TransportError::NotSent { .. })), "B left, as A knows");
     assert_eq!(*pair.echo.got.lock(), ["b"]);
 }

@@ -101,7 +101,7 @@ impl Network {
         Self { inner: Arc::new(Inner { scope: Scope::new([0; 32]), clock, trace, links, state }) }
     }
 
-    /// Creates the wire of a starting node. Its earlier wires are dead.
+    /// Creates the transport of a starting node. Its earlier transports are dead.
     pub fn attach(&self, node: NodeId, scope: Scope) -> Arc<SimTransport> {
         let mut state = self.inner.state.lock();
         let end = state.ends.entry(node).or_default();
@@ -111,7 +111,7 @@ impl Network {
         Arc::new(SimTransport { network: self.clone(), node, incarnation })
     }
 
-    /// Removes a node: nothing listens there, and its wire is dead.
+    /// Removes a node: nothing listens there, and its transport is dead.
     pub fn detach(&self, node: NodeId) {
         let mut state = self.inner.state.lock();
         let end = state.ends.entry(node).or_default();
@@ -127,17 +127,17 @@ impl Network {
     /// Sends a message. The error names the obstacle.
     fn post(
         &self,
-        wire: &SimTransport,
+        transport: &SimTransport,
         to: NodeId,
         lane: Lane,
         kind: u16,
         body: Bytes,
     ) -> Result<oneshot::Receiver<Bytes>, &'static str> {
-        let path = Path { from: wire.node, to, lane };
+        let path = Path { from: transport.node, to, lane };
         let link = self.inner.links.condition(path.from, to);
         let now = self.inner.clock.real();
         let mut state = self.inner.state.lock();
-        if !state.is_alive(wire.node, wire.incarnation) {
+        if !state.is_alive(transport.node, transport.incarnation) {
             return Err("this node has died");
         }
         if !state.knows(path.from, to) {
@@ -162,7 +162,8 @@ impl Network {
         let carrier = self.carrier(&mut state, path);
         let arrives = (now + latency).max(carrier.last_arrival);
         carrier.last_arrival = arrives;
-        let packet = Packet { arrives, sender: wire.incarnation, receiver, kind, body, reply, is_lost, is_doubled };
+        let packet =
+            Packet { arrives, sender: transport.incarnation, receiver, kind, body, reply, is_lost, is_doubled };
         match carrier.queue.try_send(packet) {
             Ok(()) => Ok(answer),
             Err(_) => Err("the lane's queue is full"),
