@@ -19,7 +19,7 @@ use nethical_protocol::action::Action;
 use nethical_protocol::api::{Answered, Operation, RefusedCall};
 use nethical_protocol::control::Proof;
 use nethical_protocol::control::caller::{Caller, Role};
-use nethical_protocol::decision::peek::DryRunAnswer;
+use nethical_protocol::decision::dry_run::DryRunAnswer;
 use nethical_protocol::decision::{ActionOutcome, ItemAnswer, Settlement};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{DecisionId, GroupId};
@@ -37,7 +37,7 @@ pub trait Service: Send + Sync + 'static {
     fn decide(&self, actions: Vec<Action>, deadline: Duration) -> BoxFuture<'_, Vec<ItemAnswer>>;
     /// Judges actions without deciding them. Writes, charges, opens and teaches nothing. Returns
     /// one answer for each, in order.
-    fn peek(&self, actions: Vec<Action>, deadline: Duration) -> BoxFuture<'_, Vec<DryRunAnswer>>;
+    fn dry_run(&self, actions: Vec<Action>, deadline: Duration) -> BoxFuture<'_, Vec<DryRunAnswer>>;
     /// Reports the actual usage of an action with a reservation. A repeat returns the first record.
     fn settle(&self, decision: DecisionId, outcome: ActionOutcome) -> Answer<'_, Settlement>;
     /// Counts a tenant's decisions. The export is decided and charged as an action of a reserved

@@ -34,7 +34,7 @@ use crate::decide::LeaderContext;
 use crate::quota::Quota;
 use crate::replicas::{LocalReplicas, meta};
 use crate::route::here::{Attempt, decide_here};
-use crate::route::messages::{ForwardRequestV1, ForwardResponseV1, KIND_FORWARD, PeekRequestV1, PeekResponseV1};
+use crate::route::messages::{DryRunRequestV1, DryRunResponseV1, ForwardRequestV1, ForwardResponseV1, KIND_FORWARD};
 use crate::rules::cache::Rules;
 use crate::rules::compiled::Prepared;
 use crate::runtime::message::Message;
@@ -43,9 +43,9 @@ use crate::runtime::rpc::{PendingResponse, rpcs};
 use crate::runtime::spans;
 use crate::runtime::topology::TopologyWatch;
 
+mod dry_run;
 pub mod here;
 pub mod messages;
-mod peek;
 
 /// Pauses between attempts, in milliseconds.
 const RETRY_PAUSES_MS: [u64; 6] = [5, 10, 20, 40, 80, 160];
@@ -402,7 +402,7 @@ fn handle_forward(router: &Arc<Router>, from: NodeId, body: &[u8]) -> PendingRes
 
 rpcs! {
     Router, KIND_FORWARD => handle_forward;
-    114 on Decide: PeekRequestV1 => PeekResponseV1;
+    114 on Decide: DryRunRequestV1 => DryRunResponseV1;
 }
 
 #[cfg(test)]

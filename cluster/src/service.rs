@@ -13,7 +13,7 @@ use nethical_protocol::action::Action;
 use nethical_protocol::api::{Answered, RefusedCall};
 use nethical_protocol::control::Proof;
 use nethical_protocol::control::caller::Caller;
-use nethical_protocol::decision::peek::DryRunAnswer;
+use nethical_protocol::decision::dry_run::DryRunAnswer;
 use nethical_protocol::decision::{ActionOutcome, ItemAnswer, Settlement};
 use nethical_protocol::error::Problem;
 use nethical_protocol::ids::{DecisionId, GroupId};
@@ -49,8 +49,8 @@ impl Service for ClusterService {
         self.decider.decide(actions, deadline)
     }
 
-    fn peek(&self, actions: Vec<Action>, deadline: Duration) -> BoxFuture<'_, Vec<DryRunAnswer>> {
-        self.decider.peek(actions, deadline)
+    fn dry_run(&self, actions: Vec<Action>, deadline: Duration) -> BoxFuture<'_, Vec<DryRunAnswer>> {
+        self.decider.dry_run(actions, deadline)
     }
 
     fn settle(&self, decision: DecisionId, outcome: ActionOutcome) -> Answer<'_, Settlement> {

@@ -14,7 +14,7 @@ use crate::is_default;
 use crate::limits::COSTS_PER_ACTION_MAX;
 use crate::schema;
 
-pub mod peek;
+pub mod dry_run;
 
 word_enum! {
     /// The five verdicts by severity; the most severe wins.

@@ -13,7 +13,7 @@ use nethical_governance::detect::{self};
 use nethical_governance::outcome::{EndV1, RiskTier, Unapproved};
 use nethical_governance::policy::Bundle;
 use nethical_governance::scores::Class;
-use nethical_protocol::decision::peek::Peek;
+use nethical_protocol::decision::dry_run::DryRunResult;
 use nethical_protocol::decision::{
     AgentStatus, AgentSummary, ApprovalRef, AuditPosition, Decision, Ethics, EthicsScore, LimitMode, Obligation,
     QuotaState, Reason, Reservation, Revision, Risk, RiskFactor, SettledQuota, Settlement, Verdict, legacy_word,
@@ -85,14 +85,19 @@ pub fn decision_of(
 }
 
 /// Answer to a dry run, from the record that the decision would leave.
-pub fn dry_run_of(Words { view, .. }: Words<'_>, request_id: &str, foretold: &DecisionLeaf, explain: bool) -> Peek {
+pub fn dry_run_of(
+    Words { view, .. }: Words<'_>,
+    request_id: &str,
+    foretold: &DecisionLeaf,
+    explain: bool,
+) -> DryRunResult {
     let verdict = Verdict::ALL[usize::from(foretold.verdict).min(4)];
     // 0 means that no enforced limit refused the action, or that waiting would not help. Then no
     // time is given.
     let wait_ns = Some(foretold.retry_after_ns).filter(|wait_ns| *wait_ns > 0);
-    Peek {
+    DryRunResult {
         request_id: request_id.to_owned(),
-        peek: true,
+        is_dry_run: true,
         verdict,
         would_allow: verdict.is_allowed(),
         barred: false,

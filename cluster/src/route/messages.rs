@@ -2,7 +2,7 @@
 
 use nethical_protocol::action::Action;
 use nethical_protocol::decision::ItemAnswer;
-use nethical_protocol::decision::peek::DryRunAnswer;
+use nethical_protocol::decision::dry_run::DryRunAnswer;
 
 use crate::runtime::message::message;
 use crate::runtime::rpc::leader_responses;
@@ -35,7 +35,7 @@ message! {
     }
 
     /// Asks what the decisions on actions of one group would be now.
-    struct PeekRequestV1 {
+    struct DryRunRequestV1 {
         /// Group to which the sender routed the actions.
         pub group: u32,
         /// Time in milliseconds that the sender waits.
@@ -47,5 +47,5 @@ message! {
 
 leader_responses! {
     /// Answers to a dry run, one per action, in order.
-    PeekResponseV1 = Vec<DryRunAnswer>;
+    DryRunResponseV1 = Vec<DryRunAnswer>;
 }

@@ -28,7 +28,7 @@ use crate::membership::messages::{HelloRequestV1, HelloResponseV1, JoinRequestV2
 use crate::quota::messages::{
     LeaseRequestV1, LeaseTotalsRequestV1, RecallRequestV1, SettleRequestV1, SharesRequestV1, UsageRequestV1,
 };
-use crate::route::messages::{ForwardRequestV1, ForwardResponseV1, PeekRequestV1};
+use crate::route::messages::{DryRunRequestV1, ForwardRequestV1, ForwardResponseV1};
 use crate::rules::{AskV1, EventV1, RevisedEventV1, RulesPageV1};
 use crate::runtime::bootstrap::BootstrapRecordV1;
 use crate::runtime::message::Message;
@@ -98,7 +98,7 @@ fn read_as_everything(bytes: &[u8]) {
         LeaseRequestV1, RecallRequestV1, UsageRequestV1, SharesRequestV1, LeaseTotalsRequestV1, AgentRequestV1, AgentsRequestV1, CountRequestV1,
         ReportRequestV1, AlarmsRequestV1, SlaRequestV1, ScoresRequestV1, FsckRequestV1, TiersRequestV1, ErasuresRequestV1,
         SearchRequestV1, PublishedRequestV1, CoverRequestV1, VouchRequestV1, OpenBodiesRequestV1, ColdFilesRequestV1, RingKeyRequestV1, SeedsRequestV1,
-        ReplicasRequestV1, SegmentRequestV1, SegmentPartRequestV1, PeekRequestV1, RefusalsRequestV1, BansV1, AgentsLeftRequestV1, BootstrapRecordV1,
+        ReplicasRequestV1, SegmentRequestV1, SegmentPartRequestV1, DryRunRequestV1, RefusalsRequestV1, BansV1, AgentsLeftRequestV1, BootstrapRecordV1,
         client::DecideV1, client::DecidedV1, client::ProblemV1, client::SettleV1, client::SettledV1,
         client::IdentifyV1, client::IdentifiedV1, crate::admission::floods::CrowdV1,
     );

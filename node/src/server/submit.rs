@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 pub(crate) use nethical_client::request::{Item, Refusal, check, id, refuse};
-use nethical_protocol::decision::peek::DryRunAnswer;
+use nethical_protocol::decision::dry_run::DryRunAnswer;
 use nethical_protocol::decision::{ItemAnswer, Verdict};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::limits::{BATCH_ACTIONS_MAX, DEADLINE_DEFAULT_MS, DEADLINE_MAX_MS};
@@ -32,7 +32,7 @@ pub enum Answer {
     /// The action was decided, or refused.
     Decided(ItemAnswer),
     /// The action was only judged.
-    Peeked(DryRunAnswer),
+    DryRun(DryRunAnswer),
 }
 
 impl Answer {
@@ -40,7 +40,7 @@ impl Answer {
     pub fn failed(mode: Mode, request_id: String, problem: Problem) -> Self {
         match mode {
             Mode::Enforce => Self::Decided(ItemAnswer { request_id, result: Err(problem) }),
-            Mode::Peek => Self::Peeked(DryRunAnswer { request_id, result: Err(problem) }),
+            Mode::DryRun => Self::DryRun(DryRunAnswer { request_id, result: Err(problem) }),
         }
     }
 
@@ -48,7 +48,7 @@ impl Answer {
     pub fn verdict(&self) -> (Mode, Result<Verdict, Code>) {
         match self {
             Self::Decided(it) => (Mode::Enforce, it.result.as_ref().map(|ok| ok.verdict).map_err(|error| error.code)),
-            Self::Peeked(it) => (Mode::Peek, it.result.as_ref().map(|ok| ok.verdict).map_err(|error| error.code)),
+            Self::DryRun(it) => (Mode::DryRun, it.result.as_ref().map(|ok| ok.verdict).map_err(|error| error.code)),
         }
     }
 
@@ -56,7 +56,7 @@ impl Answer {
     pub fn outcome(&self) -> (&str, Option<&Problem>) {
         match self {
             Self::Decided(answer) => (&answer.request_id, answer.result.as_ref().err()),
-            Self::Peeked(answer) => (&answer.request_id, answer.result.as_ref().err()),
+            Self::DryRun(answer) => (&answer.request_id, answer.result.as_ref().err()),
         }
     }
 }

@@ -231,7 +231,7 @@ impl Batch {
         for (mode, outcome) in outcomes {
             decides |= mode == Mode::Enforce;
             match outcome {
-                Ok(verdict) => verdicts[usize::from(mode == Mode::Peek)][verdict as usize] += 1,
+                Ok(verdict) => verdicts[usize::from(mode == Mode::DryRun)][verdict as usize] += 1,
                 Err(code) => *codes.entry(code.as_str()).or_default() += 1,
             }
         }

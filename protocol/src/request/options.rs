@@ -14,8 +14,8 @@ pub enum Mode {
     /// Decide the action.
     #[default]
     Enforce,
-    /// Say what a decision would be now, and change nothing ([`crate::decision::peek`]).
-    Peek,
+    /// Say what a decision would be now, and change nothing ([`crate::decision::dry_run`]).
+    DryRun,
 }
 
 /// Importance of the action. Critical actions may use the reserved part of a limit.
@@ -54,7 +54,7 @@ impl Options {
     pub(super) fn mode(&self) -> Result<Mode, Problem> {
         match self.mode.as_deref() {
             None | Some("enforce") => Ok(Mode::Enforce),
-            Some("dry_run" | "peek") => Ok(Mode::Peek),
+            Some("dry_run" | "peek") => Ok(Mode::DryRun),
             Some(other) => Err(unknown("mode", other, "options", &["enforce", "dry_run", "peek"])),
         }
     }

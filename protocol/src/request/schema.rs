@@ -159,7 +159,7 @@ crate::schemas! {
 
     /// Options of one action.
     struct Options {
-        /// With `peek`, the answer says what a decision would be now, and nothing is decided,
+        /// With `dry_run`, the answer says what a decision would be now, and nothing is decided,
         /// recorded or charged. Only `/v1/decisions` and its batch accept it.
         mode: Option<EvaluationMode>,
         /// Milliseconds that the caller waits: 1 to 30,000.

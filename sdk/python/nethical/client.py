@@ -136,9 +136,9 @@ class Nethical:
 
     def _still_waits(self, request: Mapping[str, Any]) -> bool:
         """Ask what a decision would be. This leaves no record, and its answer is not permission to act."""
-        peek = {**request, "request_id": new_id(), "options": {**request["options"], "mode": "dry_run"}}
+        dry_run = {**request, "request_id": new_id(), "options": {**request["options"], "mode": "dry_run"}}
         try:
-            answer = self._cluster.ask("/v1/decisions", peek, peek["request_id"], lambda reply: reply.body)
+            answer = self._cluster.ask("/v1/decisions", dry_run, dry_run["request_id"], lambda reply: reply.body)
         except Refused:
             return False  # This node does not make dry runs.
         return answer.get("verdict") == "escalate"

@@ -37,7 +37,7 @@ pub fn decode_for(text: &str, dialect: Dialect, own: Option<&str>) -> Decoded {
     let only = "this request is only decided: send a dry run to /v1/decisions or /v1/decisions:batch";
     match decode_any(text, dialect, own) {
         (decoded, Mode::Enforce) => decoded,
-        (decoded, Mode::Peek) => refused(Some(decoded.request_id), Problem::new(Code::MalformedRequest, only)),
+        (decoded, Mode::DryRun) => refused(Some(decoded.request_id), Problem::new(Code::MalformedRequest, only)),
     }
 }
 
@@ -256,10 +256,10 @@ mod tests {
     }
 
     #[test]
-    fn only_who_can_peek_reads_a_peek() {
+    fn only_callers_that_support_dry_runs_read_one() {
         let text = r#"{"tenant":"t","agent_id":"a","kind":"message","name":"n","options":{"mode":"peek"}}"#;
         let (decoded, mode) = decode_any(text, Dialect::Native, None);
-        assert!(decoded.item.is_ok() && mode == Mode::Peek);
+        assert!(decoded.item.is_ok() && mode == Mode::DryRun);
         assert_eq!(code_of(text), Code::MalformedRequest);
     }
 

@@ -124,9 +124,10 @@ export class Nethical {
 
   /** Asks what a decision would be. This leaves no record, and its answer is not permission to act. */
   async #stillWaits(request: Json): Promise<boolean> {
-    const peek: Json = { ...request, request_id: newId(), options: { ...(request.options as Json), mode: "dry_run" } };
+    const options = { ...(request.options as Json), mode: "dry_run" };
+    const dryRun: Json = { ...request, request_id: newId(), options };
     try {
-      const answer = await this.#cluster.ask("/v1/decisions", peek, String(peek.request_id), ({ body }) => body);
+      const answer = await this.#cluster.ask("/v1/decisions", dryRun, String(dryRun.request_id), ({ body }) => body);
       return answer.verdict === "escalate";
     } catch (error) {
       if (error instanceof Refused) return false; // This node does not make dry runs.

@@ -28,7 +28,7 @@ pub fn decide_alone(evaluation: EvaluationV1, kind: ActionKind, status: AgentSta
     ledger.policy = Some(PolicyInForce { revision: POLICY_REV, digest: [0; 32], canary: None });
     ledger.tenants.insert(SOMEBODY, Placement::Single);
     ledger.agents.insert(actor, agent);
-    ledger.peek(NOW_NS, &command(evaluation, kind, actor, agent.version())).ok()
+    ledger.dry_run(NOW_NS, &command(evaluation, kind, actor, agent.version())).ok()
 }
 
 fn command(evaluation: EvaluationV1, kind: ActionKind, actor: ActorKeys, agent_version: [u8; 8]) -> DecideV1 {

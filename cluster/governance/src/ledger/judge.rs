@@ -67,7 +67,7 @@ impl Ledger {
     ///
     /// # Errors
     /// As for a decision that is not executed.
-    pub fn peek(&self, now_ns: u64, decide: &DecideV1) -> Result<DecidedV1, Unfit> {
+    pub fn dry_run(&self, now_ns: u64, decide: &DecideV1) -> Result<DecidedV1, Unfit> {
         let now_ns = now_ns.max(self.now_ns);
         let before = self.fitting(decide)?;
         let judgement = self.quota.judge(&subject_of(decide), &decide.costs, now_ns);

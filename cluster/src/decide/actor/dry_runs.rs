@@ -15,7 +15,7 @@ pub struct DryRuns(Arc<Mutex<BTreeMap<String, usize>>>);
 
 /// Place of one dry run. Dropping it frees the place.
 #[derive(Debug)]
-pub struct PeekPermit {
+pub struct DryRunPermit {
     all: Arc<Mutex<BTreeMap<String, usize>>>,
     tenant: String,
 }
@@ -25,7 +25,7 @@ impl DryRuns {
     ///
     /// # Errors
     /// `overloaded` if the tenant has no place left.
-    pub fn enter(&self, tenant: &str) -> Result<PeekPermit, Problem> {
+    pub fn enter(&self, tenant: &str) -> Result<DryRunPermit, Problem> {
         let mut held = self.0.lock();
         let count = held.entry(tenant.to_owned()).or_default();
         if *count >= DRY_RUNS_PER_TENANT_MAX {
@@ -33,11 +33,11 @@ impl DryRuns {
             return Err(Problem::new(Code::Overloaded, detail).retry_after_ms(200));
         }
         *count += 1;
-        Ok(PeekPermit { all: self.0.clone(), tenant: tenant.to_owned() })
+        Ok(DryRunPermit { all: self.0.clone(), tenant: tenant.to_owned() })
     }
 }
 
-impl Drop for PeekPermit {
+impl Drop for DryRunPermit {
     fn drop(&mut self) {
         let mut held = self.all.lock();
         if let Some(count) = held.get_mut(&self.tenant) {
@@ -56,7 +56,7 @@ mod tests {
     #[test]
     fn a_tenant_takes_its_own_places_alone_and_gives_them_back() {
         let dry_runs = DryRuns::default();
-        let held: Vec<PeekPermit> =
+        let held: Vec<DryRunPermit> =
             (0..DRY_RUNS_PER_TENANT_MAX).map(|_| dry_runs.enter("a").expect("a place")).collect();
         assert_eq!(dry_runs.enter("a").expect_err("it is full").code, Code::Overloaded);
         assert!(dry_runs.enter("b").is_ok());

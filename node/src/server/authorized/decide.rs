@@ -17,7 +17,7 @@ use nethical_protocol::action::{Action, Cost};
 use nethical_protocol::api::Answered;
 use nethical_protocol::control::caller::{Verb, forbidden};
 use nethical_protocol::decision::ItemAnswer;
-use nethical_protocol::decision::peek::DryRunAnswer;
+use nethical_protocol::decision::dry_run::DryRunAnswer;
 use nethical_protocol::error::{Class, Code, Problem};
 use nethical_protocol::request::Mode;
 
@@ -50,9 +50,9 @@ impl Authorized {
     }
 
     /// Has items judged without deciding them.
-    pub async fn peek(&self, items: Vec<Item>, deadline: Duration) -> Vec<DryRunAnswer> {
-        let answers = self.submit(items.into_iter().map(|item| (item, Mode::Peek)).collect(), deadline).await;
-        answers.into_iter().filter_map(|answer| if let Answer::Peeked(it) = answer { Some(it) } else { None }).collect()
+    pub async fn dry_run(&self, items: Vec<Item>, deadline: Duration) -> Vec<DryRunAnswer> {
+        let answers = self.submit(items.into_iter().map(|item| (item, Mode::DryRun)).collect(), deadline).await;
+        answers.into_iter().filter_map(|answer| if let Answer::DryRun(it) = answer { Some(it) } else { None }).collect()
     }
 
     /// Has each item decided or judged, as its mode says.
@@ -134,7 +134,7 @@ impl Authorized {
             Ok(_) => "answers are missing in the batch",
             Err(_) => "no answer came inside the deadline",
         };
-        let problem = Problem::new(if mode == Mode::Peek { Code::NoQuorum } else { Code::OutcomeUnknown }, detail);
+        let problem = Problem::new(if mode == Mode::DryRun { Code::NoQuorum } else { Code::OutcomeUnknown }, detail);
         tracing::error!(%problem, actions = own.slots.len(), "the cluster failed to answer");
         own.slots.iter().map(|(_, request_id, _)| Answer::failed(mode, request_id.clone(), problem.clone())).collect()
     }
@@ -148,10 +148,10 @@ impl Authorized {
                 let decided = self.service.decide(actions, deadline).inspect(|answers| spans.end(answers));
                 decided.map(|answers| answers.into_iter().map(Answer::Decided).collect()).boxed()
             }
-            (Ok(()), Mode::Peek) => self
+            (Ok(()), Mode::DryRun) => self
                 .service
-                .peek(actions, deadline)
-                .map(|answers| answers.into_iter().map(Answer::Peeked).collect())
+                .dry_run(actions, deadline)
+                .map(|answers| answers.into_iter().map(Answer::DryRun).collect())
                 .boxed(),
         }
     }

@@ -6,7 +6,7 @@ use nethical_protocol::action::Cost;
 use nethical_protocol::api::{EntryQuery, GetPolicy, GetReceipt, ListEntries, PlaceHold, PutTenant};
 use nethical_protocol::control::{HoldScope, HoldSpec, TenantSpec};
 use nethical_protocol::decision::ItemAnswer;
-use nethical_protocol::decision::peek::DryRunAnswer;
+use nethical_protocol::decision::dry_run::DryRunAnswer;
 use nethical_protocol::settings::privacy::{EPSILON_UNIT, EXPORT_SUBJECT};
 
 use super::*;
@@ -167,16 +167,16 @@ async fn a_service_that_never_answers_is_answered_for_as_unknown() {
 }
 
 #[tokio::test]
-async fn a_peek_decides_nothing_and_counts_for_no_promise() {
+async fn a_dry_run_decides_nothing_and_counts_for_no_promise() {
     let script = Scripted::deciding(vec![Ok(decision("b"))]);
     let api = script.as_caller("developer");
     let early = refuse("a", Problem::new(Code::UnknownKind, "no"));
-    let answers = api.peek(vec![Err(early.clone()), Ok(action("b"))], deadline(None)).await;
+    let answers = api.dry_run(vec![Err(early.clone()), Ok(action("b"))], deadline(None)).await;
     assert_eq!(answers[0], DryRunAnswer::from(early));
-    assert!(answers[1].result.as_ref().is_ok_and(|peek| peek.peek && peek.would_allow));
+    assert!(answers[1].result.as_ref().is_ok_and(|dry_run| dry_run.is_dry_run && dry_run.would_allow));
     assert_eq!(script.answered_lines(), []);
     let api = Scripted::silent().as_caller("developer");
-    let answers = api.peek(vec![Ok(action("a"))], deadline(Some(50))).await;
+    let answers = api.dry_run(vec![Ok(action("a"))], deadline(Some(50))).await;
     assert_eq!(answers[0].result.as_ref().map_err(|p| p.code), Err(Code::NoQuorum), "nothing can be decided");
 }
 

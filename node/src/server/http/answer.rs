@@ -8,7 +8,7 @@ use axum::http::StatusCode;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use nethical_protocol::decision::peek::{DryRunAnswer, Peek};
+use nethical_protocol::decision::dry_run::{DryRunAnswer, DryRunResult};
 use nethical_protocol::decision::{
     AgentStatus, Decision, ItemAnswer, LimitMode, QuotaState, RESET_NEVER_S, Reason, Verdict,
 };
@@ -40,9 +40,9 @@ impl<'a> From<&'a Decision> for AnswerBody<'a> {
     }
 }
 
-impl<'a> From<&'a Peek> for AnswerBody<'a> {
-    fn from(peek: &'a Peek) -> Self {
-        let Peek { verdict, reasons, agent, quota, retry_after_ms, .. } = peek;
+impl<'a> From<&'a DryRunResult> for AnswerBody<'a> {
+    fn from(dry_run: &'a DryRunResult) -> Self {
+        let DryRunResult { verdict, reasons, agent, quota, retry_after_ms, .. } = dry_run;
         Self { verdict: *verdict, reasons, state: agent.state, quota, retry_after_ms: *retry_after_ms }
     }
 }
@@ -65,7 +65,8 @@ struct BatchItem<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     decision: Option<&'a Decision>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    peek: Option<&'a Peek>,
+    #[serde(rename = "peek")]
+    dry_run: Option<&'a DryRunResult>,
     #[serde(skip_serializing_if = "Option::is_none")]
     problem: Option<Document>,
 }
@@ -101,9 +102,9 @@ pub fn single<T: Serialize>(
 }
 
 /// Replies to one dry run.
-pub fn peeked(answer: &DryRunAnswer, strict: bool, echo: &str) -> Handled {
+pub fn of_dry_run(answer: &DryRunAnswer, strict: bool, echo: &str) -> Handled {
     let reply = match &answer.result {
-        Ok(peek) => decided(peek, strict, peek)?,
+        Ok(dry_run) => decided(dry_run, strict, dry_run)?,
         Err(refusal) => problem::reply(refusal, &answer.request_id),
     };
     Ok(with_preference(reply.header("x-request-id", echo), strict))
@@ -151,7 +152,7 @@ pub fn batch(answers: &[Answer], strict: bool) -> Handled {
 }
 
 fn blank(request_id: &str, status: u16) -> BatchItem<'_> {
-    BatchItem { request_id, status, class: None, decision: None, peek: None, problem: None }
+    BatchItem { request_id, status, class: None, decision: None, dry_run: None, problem: None }
 }
 
 fn item(answer: &Answer, strict: bool) -> BatchItem<'_> {
@@ -159,11 +160,11 @@ fn item(answer: &Answer, strict: bool) -> BatchItem<'_> {
         Answer::Decided(ItemAnswer { request_id, result: Ok(decision) }) => {
             BatchItem { decision: Some(decision), ..blank(request_id, status_of(decision, strict).as_u16()) }
         }
-        Answer::Peeked(DryRunAnswer { request_id, result: Ok(peek) }) => {
-            BatchItem { peek: Some(peek), ..blank(request_id, status_of(peek, strict).as_u16()) }
+        Answer::DryRun(DryRunAnswer { request_id, result: Ok(dry_run) }) => {
+            BatchItem { dry_run: Some(dry_run), ..blank(request_id, status_of(dry_run, strict).as_u16()) }
         }
         Answer::Decided(ItemAnswer { request_id, result: Err(refusal) })
-        | Answer::Peeked(DryRunAnswer { request_id, result: Err(refusal) }) => {
+        | Answer::DryRun(DryRunAnswer { request_id, result: Err(refusal) }) => {
             let (class, problem) = (Some(refusal.code.class()), Some(Document::new(refusal, request_id)));
             BatchItem { class, problem, ..blank(request_id, refusal.code.status()) }
         }

@@ -8,7 +8,7 @@ use serde_json::value::RawValue;
 
 use nethical_client::request::{Decoded, decode_any, decode_for, id_in, refused, split_batch};
 use nethical_protocol::action::money;
-use nethical_protocol::decision::peek::Peek;
+use nethical_protocol::decision::dry_run::DryRunResult;
 use nethical_protocol::decision::{ActionOutcome, Decision, ItemAnswer, Settlement};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::fields::{JsonFields, malformed, unknown};
@@ -54,20 +54,20 @@ endpoints! {
 
 nethical_protocol::schemas! {
     #[serde(untagged)]
-    enum DecisionOrDryRun { Decided(Decision), Peeked(Peek) }
+    enum DecisionOrDryRun { Decided(Decision), DryRun(DryRunResult) }
 
     /// A settlement, or the decision about `content`.
     #[serde(untagged)]
     enum OutcomeAnswer { Settled(Settlement), Observed(Decision) }
 }
 
-/// Decides one action, or only judges it if `options.mode` is `peek`.
+/// Decides one action, or only judges it if `options.mode` is `dry_run`.
 pub async fn one(call: Call) -> Handled {
     let (decoded, mode) = decode_any(&call.body, Dialect::Native, call.own_tenant());
     let echo = echo_of(&call, &decoded);
-    if mode == Mode::Peek {
-        let answer = call.api.peek(vec![decoded.item], submit::deadline(decoded.deadline_ms)).await.remove(0);
-        return answer::peeked(&answer, call.wants_strict_status(), &echo);
+    if mode == Mode::DryRun {
+        let answer = call.api.dry_run(vec![decoded.item], submit::deadline(decoded.deadline_ms)).await.remove(0);
+        return answer::of_dry_run(&answer, call.wants_strict_status(), &echo);
     }
     let answer = submit_one(&call, decoded).await;
     answer::single(&answer, call.wants_strict_status(), &echo, Clone::clone)

@@ -14,7 +14,7 @@ use nethical_protocol::action::Action;
 use nethical_protocol::api::{Answered, RefusedCall};
 use nethical_protocol::control::Proof;
 use nethical_protocol::control::caller::{Caller, Role};
-use nethical_protocol::decision::peek::{DryRunAnswer, Peek};
+use nethical_protocol::decision::dry_run::{DryRunAnswer, DryRunResult};
 use nethical_protocol::decision::{ActionOutcome, AuditPosition, Decision, ItemAnswer, Settlement};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{DecisionId, GroupId};
@@ -38,11 +38,11 @@ impl Service for Scripted {
         if self.silent { futures::future::pending().boxed() } else { async move { answers }.boxed() }
     }
 
-    fn peek(&self, actions: Vec<Action>, deadline: Duration) -> BoxFuture<'_, Vec<DryRunAnswer>> {
-        let peek = |answer: ItemAnswer| {
-            let result = answer.result.map(|decision| Peek {
+    fn dry_run(&self, actions: Vec<Action>, deadline: Duration) -> BoxFuture<'_, Vec<DryRunAnswer>> {
+        let dry_run = |answer: ItemAnswer| {
+            let result = answer.result.map(|decision| DryRunResult {
                 request_id: decision.request_id,
-                peek: true,
+                is_dry_run: true,
                 verdict: decision.verdict,
                 would_allow: decision.allowed,
                 barred: false,
@@ -56,7 +56,7 @@ impl Service for Scripted {
             });
             DryRunAnswer { request_id: answer.request_id, result }
         };
-        self.decide(actions, deadline).map(move |answers| answers.into_iter().map(peek).collect()).boxed()
+        self.decide(actions, deadline).map(move |answers| answers.into_iter().map(dry_run).collect()).boxed()
     }
 
     fn settle(&self, decision: DecisionId, outcome: ActionOutcome) -> Answer<'_, Settlement> {

@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use nethical_protocol::action::Action;
 use nethical_protocol::decision::ItemAnswer;
-use nethical_protocol::decision::peek::DryRunAnswer;
+use nethical_protocol::decision::dry_run::DryRunAnswer;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::settings::model::score_in;
 use nethical_protocol::settings::privacy::{EPSILON_UNIT, EXPORT_SUBJECT};

@@ -1,14 +1,14 @@
 //! OpenID AuthZEN Authorization API 1.0: one evaluation, or many in a request.
 //!
-//! An evaluation decides an action, with a record and everything that follows. In the mode `peek`
-//! it only asks what the decision would be. A denial is a 200 with `decision: false`.
+//! An evaluation decides an action, with a record and everything that follows. In the mode
+//! `dry_run` it only asks what the decision would be. A denial is a 200 with `decision: false`.
 
 use serde::Serialize;
 
 use nethical_client::request::id;
 use nethical_protocol::control::caller::Verb;
 use nethical_protocol::decision::ItemAnswer;
-use nethical_protocol::decision::peek::DryRunAnswer;
+use nethical_protocol::decision::dry_run::DryRunAnswer;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::DecisionId;
 use nethical_protocol::schema::{EvaluationMode, Object};
@@ -143,10 +143,10 @@ async fn until(call: &Call, mode: Mode, read: impl Iterator<Item = Read>, last: 
 async fn one(call: &Call, mode: Mode, text: &str) -> Handled {
     let question = Question::read(text, call.own_tenant())?;
     let read = [Ok(question.clone())];
-    if mode == Mode::Peek {
-        let answer = peek(call, &read).await.remove(0);
+    if mode == Mode::DryRun {
+        let answer = dry_run(call, &read).await.remove(0);
         answer.result.as_ref().map_err(Clone::clone)?;
-        return Ok(Reply::json(&Evaluation::peeked(&question, &answer))?.header("x-request-id", echo(call)));
+        return Ok(Reply::json(&Evaluation::of_dry_run(&question, &answer))?.header("x-request-id", echo(call)));
     }
     let answer = decide(call, &read).await.remove(0);
     let evaluation = Evaluation::decided(&question, &answer, &discovery::base(call));
@@ -165,10 +165,10 @@ async fn judge(call: &Call, mode: Mode, read: &[Read]) -> Vec<Evaluation> {
         Ok(question) => write(question),
         Err(problem) => Evaluation::failed(problem),
     };
-    if mode == Mode::Peek {
-        let answers = peek(call, read).await;
+    if mode == Mode::DryRun {
+        let answers = dry_run(call, read).await;
         let all = read.iter().zip(&answers);
-        return all.map(|(read, answer)| or_failed(read, &|asked| Evaluation::peeked(asked, answer))).collect();
+        return all.map(|(read, answer)| or_failed(read, &|asked| Evaluation::of_dry_run(asked, answer))).collect();
     }
     let (answers, base) = (decide(call, read).await, discovery::base(call));
     let all = read.iter().zip(&answers);
@@ -183,8 +183,8 @@ async fn decide(call: &Call, read: &[Read]) -> Vec<ItemAnswer> {
 }
 
 /// Asks what would be decided. Charges, records and opens nothing.
-async fn peek(call: &Call, read: &[Read]) -> Vec<DryRunAnswer> {
-    let answers = call.api.peek(items(read), deadline(read)).await;
+async fn dry_run(call: &Call, read: &[Read]) -> Vec<DryRunAnswer> {
+    let answers = call.api.dry_run(items(read), deadline(read)).await;
     remember(call, read, answers.iter().map(|answer| answer.result.is_ok()));
     answers
 }

@@ -71,9 +71,9 @@ impl ProxiedRequest<'_> {
         let decide = |item| ask_until_approved(call, item, deadline, &can);
         let Some(tool) = tool else { return decide(self.item(own)).await };
         let plain = self.item(own);
-        let answer = call.api.peek(vec![plain.clone()], deadline).await.remove(0);
+        let answer = call.api.dry_run(vec![plain.clone()], deadline).await.remove(0);
         match answer.result {
-            Ok(peek) if peek.would_allow && fulfils(&peek.obligations, &can) => decide(tool.item(own)).await,
+            Ok(dry_run) if dry_run.would_allow && fulfils(&dry_run.obligations, &can) => decide(tool.item(own)).await,
             Ok(_) => {
                 let ruled = decide(plain).await;
                 if ruled.ruling.goes() { decide(tool.item(own)).await } else { ruled }

@@ -228,19 +228,19 @@ async fn the_older_routes_take_the_flat_body_and_answer_in_its_words() {
 }
 
 #[tokio::test]
-async fn a_peek_says_would_allow_and_never_allowed() {
+async fn a_dry_run_says_would_allow_and_never_allowed() {
     let rig =
         rig(Scripted::deciding(vec![Ok(decision("")), Ok(over_quota()), Ok(decision("")), Ok(decision(""))])).await;
-    let mut peek = native();
-    peek["options"]["mode"] = "peek".into();
-    let response = rig.post("/v1/decisions", &peek).await;
+    let mut dry_run = native();
+    dry_run["options"]["mode"] = "peek".into();
+    let response = rig.post("/v1/decisions", &dry_run).await;
     let told = response.json();
     assert_eq!((response.status, &told["peek"], &told["would_allow"]), (200, &json!(true), &json!(true)));
     assert!(told.get("allowed").is_none() && told.get("decision_id").is_none(), "{told}");
     let headers = [("prefer", "status=strict"), ("content-type", "application/json")];
-    let strict = rig.send("POST", "/v1/decisions", &headers, peek.to_string().as_bytes()).await;
+    let strict = rig.send("POST", "/v1/decisions", &headers, dry_run.to_string().as_bytes()).await;
     assert_eq!((strict.status, strict.json()["would_allow"].clone()), (429, json!(false)));
-    let response = rig.post("/v1/decisions:batch", &json!([peek, line(Some(OTHER_ID))])).await.json();
+    let response = rig.post("/v1/decisions:batch", &json!([dry_run, line(Some(OTHER_ID))])).await.json();
     let answers = &response["answers"];
     assert!(answers[0]["peek"]["would_allow"] == true && answers[0].get("decision").is_none(), "{response}");
     assert!(answers[1]["decision"]["allowed"] == true && answers[1].get("peek").is_none(), "{response}");

@@ -195,7 +195,7 @@ fn obliged(verdict: Verdict, id: &str) -> Decision {
 }
 
 #[tokio::test]
-async fn authzen_peeks_and_searches_permit_only_what_the_client_can_fulfil() {
+async fn authzen_dry_runs_and_searches_permit_only_what_the_client_can_fulfil() {
     for (id, supported, is_permitted) in [
         ("sandbox", Value::Null, false),
         ("redact", Value::Null, false),

@@ -7,7 +7,7 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 
 use nethical_client::ruling::{Can, FULFILLED, fulfils, rule};
-use nethical_protocol::decision::peek::{DryRunAnswer, Peek};
+use nethical_protocol::decision::dry_run::{DryRunAnswer, DryRunResult};
 use nethical_protocol::decision::{ApprovalRef, Decision, ItemAnswer, Obligation, Reason, Verdict};
 use nethical_protocol::error::Problem;
 use nethical_protocol::fields::{JsonField, JsonFields};
@@ -113,20 +113,20 @@ impl Evaluation {
     }
 
     /// Writes the answer to a question.
-    pub fn peeked(question: &Question, answer: &DryRunAnswer) -> Self {
-        let peek = match &answer.result {
-            Ok(peek) => peek,
+    pub fn of_dry_run(question: &Question, answer: &DryRunAnswer) -> Self {
+        let dry_run = match &answer.result {
+            Ok(dry_run) => dry_run,
             Err(problem) => return Self::failed(problem),
         };
         let beside = Beside {
             tenant: &question.action.tenant,
-            reason: code(&peek.reasons),
-            reason_admin: English { en: told(&peek.reasons) },
-            reason_user: English { en: told(&peek.reasons) },
-            obligations: Some(custom(&peek.obligations).collect()),
+            reason: code(&dry_run.reasons),
+            reason_admin: English { en: told(&dry_run.reasons) },
+            reason_user: English { en: told(&dry_run.reasons) },
+            obligations: Some(custom(&dry_run.obligations).collect()),
             ..Beside::default()
         };
-        Self { decision: would_permit(question, peek), context: with(&beside, peek) }
+        Self { decision: would_permit(question, dry_run), context: with(&beside, dry_run) }
     }
 
     /// Denies an evaluation that failed.
@@ -140,8 +140,8 @@ impl Evaluation {
 }
 
 /// True if the client would be permitted to act, with the obligations that it has taken on.
-pub fn would_permit(question: &Question, peek: &Peek) -> bool {
-    peek.would_allow && fulfils(&peek.obligations, &abilities(question, &peek.obligations))
+pub fn would_permit(question: &Question, dry_run: &DryRunResult) -> bool {
+    dry_run.would_allow && fulfils(&dry_run.obligations, &abilities(question, &dry_run.obligations))
 }
 
 /// Returns what the client can do. A stock client reads `decision` alone, so it fulfils obligations

@@ -34,8 +34,8 @@ pub enum Mode {
     #[default]
     Enforce,
     /// Somebody wants to know what the decision would be.
-    #[serde(alias = "dry_run")]
-    Peek,
+    #[serde(rename = "peek", alias = "dry_run")]
+    DryRun,
 }
 
 /// Rule for the number of evaluations that are judged.

@@ -36,7 +36,7 @@ nethical_protocol::schemas! {
 
     /// The options of `/v1/decisions` are accepted too.
     struct AuthZenOptions {
-        /// `peek` only asks: nothing is charged, recorded or opened, and the answer is not
+        /// `dry_run` only asks: nothing is charged, recorded or opened, and the answer is not
         /// permission to act.
         mode: Option<EvaluationMode>,
         evaluations_semantic: Option<AuthZenSemantic>,

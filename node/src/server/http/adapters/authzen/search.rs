@@ -19,7 +19,7 @@ use nethical_protocol::request::{TENANT_DEFAULT, object};
 use super::super::super::call::{Call, Handled, Reply};
 use super::evaluation::{Duty, custom, would_permit};
 use super::question::{EntityKind, Question, check_expansion, parts_of};
-use super::{echo, peek, shares_names};
+use super::{dry_run, echo, shares_names};
 use crate::server::http::memory::names::{Entity, Names, Parts};
 use crate::server::submit::check_count;
 
@@ -87,13 +87,13 @@ async fn search(call: &Call, sought: EntityKind) -> Handled {
     let parts = completed(parts, &names);
     let read = |one: &Entity| Question::read(&evaluation(&members, &parts, sought, one), call.own_tenant());
     let questions = candidates.iter().map(read).collect::<Result<Vec<Question>, Problem>>()?;
-    let answers = peek(call, &questions.iter().cloned().map(Ok).collect::<Vec<_>>()).await;
+    let answers = dry_run(call, &questions.iter().cloned().map(Ok).collect::<Vec<_>>()).await;
     let bare: Vec<Entity> = candidates.into_iter().map(|one| Entity { properties: None, ..one }).collect();
     let mut found = Vec::new();
     for ((name, question), answer) in bare.iter().zip(&questions).zip(&answers) {
         match &answer.result {
-            Ok(peek) if would_permit(question, peek) => {
-                found.push(SearchResults { name, obligations: custom(&peek.obligations).collect() })
+            Ok(dry_run) if would_permit(question, dry_run) => {
+                found.push(SearchResults { name, obligations: custom(&dry_run.obligations).collect() })
             }
             // The caller may not ask about this one.
             Err(problem) if problem.code != Code::Forbidden => return Err(problem.clone()),

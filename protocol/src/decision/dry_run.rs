@@ -15,11 +15,12 @@ use crate::error::Problem;
 #[derive(
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
 )]
-pub struct Peek {
+pub struct DryRunResult {
     /// The request id of the question.
     pub request_id: String,
     /// Always true. Tells a question's answer from a decision.
-    pub peek: bool,
+    #[serde(rename = "peek")]
+    pub is_dry_run: bool,
     /// The verdict that the action would get now.
     pub verdict: Verdict,
     /// True if the action would be allowed now.
@@ -49,5 +50,5 @@ pub struct DryRunAnswer {
     /// The request id of the question.
     pub request_id: String,
     /// Answer or problem.
-    pub result: Result<Peek, Problem>,
+    pub result: Result<DryRunResult, Problem>,
 }

@@ -12,7 +12,7 @@ use futures::future::{BoxFuture, join_all};
 use nethical_env::timeout;
 use nethical_governance::ledger::Unfit;
 use nethical_protocol::action::Action;
-use nethical_protocol::decision::peek::{DryRunAnswer, Peek};
+use nethical_protocol::decision::dry_run::{DryRunAnswer, DryRunResult};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::limits::{MESSAGE_PAGE_BYTES_MAX, STALE_RETRIES_MAX};
@@ -24,7 +24,7 @@ use crate::decide::apply::leaf;
 use crate::decide::reply::{Words, bundle_of, dry_run_of};
 use crate::replicas::leaders::{ask_leader, confirmed_lead};
 use crate::route::here::{agents_full, danger_of, tell_danger};
-use crate::route::messages::{PeekRequestV1, PeekResponseV1};
+use crate::route::messages::{DryRunRequestV1, DryRunResponseV1};
 use crate::route::{Decider, GroupBatch, Router};
 
 /// Longest wait for a quorum to confirm the leader.
@@ -32,13 +32,13 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Decider {
     /// Judges a batch without deciding it. Returns one answer for each action, in order.
-    pub fn peek(&self, actions: Vec<Action>, max_wait: Duration) -> BoxFuture<'static, Vec<DryRunAnswer>> {
+    pub fn dry_run(&self, actions: Vec<Action>, max_wait: Duration) -> BoxFuture<'static, Vec<DryRunAnswer>> {
         let ids: Vec<String> = actions.iter().map(|action| action.request_id.clone()).collect();
         let (parts, refused) = self.split(actions, |tenant| Err(self.unknown(tenant)));
         let router = self.router.clone();
         async move {
             let missing = || Err(Problem::new(Code::Internal, "the question was not answered"));
-            let mut results: Vec<Result<Peek, Problem>> = ids.iter().map(|_| missing()).collect();
+            let mut results: Vec<Result<DryRunResult, Problem>> = ids.iter().map(|_| missing()).collect();
             refused.into_iter().for_each(|(place, problem)| results[place] = Err(problem));
             for (places, answers) in join_all(parts.into_iter().map(|part| ask(&router, part, max_wait))).await {
                 places.into_iter().zip(answers).for_each(|(place, answer)| results[place] = answer);
@@ -59,14 +59,18 @@ impl Decider {
 }
 
 /// Asks the leader of one group, in as many messages as the actions and their answers need.
-async fn ask(router: &Arc<Router>, part: GroupBatch, max_wait: Duration) -> (Vec<usize>, Vec<Result<Peek, Problem>>) {
+async fn ask(
+    router: &Arc<Router>,
+    part: GroupBatch,
+    max_wait: Duration,
+) -> (Vec<usize>, Vec<Result<DryRunResult, Problem>>) {
     let GroupBatch { group, places, actions } = part;
     let until = router.env.clock.now() + max_wait;
-    let mut results: Vec<Result<Peek, Problem>> = Vec::with_capacity(actions.len());
+    let mut results: Vec<Result<DryRunResult, Problem>> = Vec::with_capacity(actions.len());
     while results.len() < actions.len() {
         let (open, left) = (&actions[results.len()..], until.saturating_sub(router.env.clock.now()));
         let page = open[..page_len(open, MESSAGE_PAGE_BYTES_MAX)].to_vec();
-        let question = PeekRequestV1 { group: group.0, deadline_ms: left.as_millis() as u64, actions: page };
+        let question = DryRunRequestV1 { group: group.0, deadline_ms: left.as_millis() as u64, actions: page };
         match ask_leader(&router.replicas, group, &question, left).await {
             Ok(answers) if answers.is_empty() => break,
             Ok(answers) => results.extend(answers.into_iter().map(|answer| answer.result)),
@@ -76,9 +80,9 @@ async fn ask(router: &Arc<Router>, part: GroupBatch, max_wait: Duration) -> (Vec
     (places, results)
 }
 
-impl PeekRequestV1 {
+impl DryRunRequestV1 {
     /// Judges the actions, if a quorum has confirmed this node as leader of their group.
-    pub(crate) async fn handle(self, router: Arc<Router>, _: NodeId) -> PeekResponseV1 {
+    pub(crate) async fn handle(self, router: Arc<Router>, _: NodeId) -> DryRunResponseV1 {
         let max_wait = Duration::from_millis(self.deadline_ms).min(CONFIRM_TIMEOUT);
         let (_, lead) = confirmed_lead(&router.replicas, GroupId(self.group), max_wait).await?;
         lead.check_may_decide()?;
@@ -86,7 +90,7 @@ impl PeekRequestV1 {
     }
 }
 
-async fn dry_run_here(router: &Router, lead: &LeaderState, actions: &[Action]) -> PeekResponseV1 {
+async fn dry_run_here(router: &Router, lead: &LeaderState, actions: &[Action]) -> DryRunResponseV1 {
     let now_ns = router.env.clock.wall_ns();
     if !has_expired(lead, now_ns).await {
         let detail = "the partition makes no progress, so expired entries still count there";
@@ -122,7 +126,7 @@ async fn has_expired(lead: &LeaderState, now_ns: u64) -> bool {
 }
 
 /// Judges one action. Evaluates it again if its agent or the rules change meanwhile.
-fn judge(router: &Router, lead: &LeaderState, action: &Action, now_ns: u64) -> Result<Peek, Problem> {
+fn judge(router: &Router, lead: &LeaderState, action: &Action, now_ns: u64) -> Result<DryRunResult, Problem> {
     let view = router.rules.view();
     let absent = || Problem::new(Code::NotReady, "the tenant has not reached this partition yet").retry_after_ms(100);
     let tenant = view.tenant(&action.tenant).ok_or_else(absent)?;
@@ -130,16 +134,16 @@ fn judge(router: &Router, lead: &LeaderState, action: &Action, now_ns: u64) -> R
     tenant.resolve_alias(action);
     for _ in 0..=STALE_RETRIES_MAX {
         let asked = Builder::default().evaluate(lead, tenant, action)?.decide;
-        let judged = lead.machine().lock().ledger.peek(now_ns, &asked);
+        let judged = lead.machine().lock().ledger.dry_run(now_ns, &asked);
         match judged {
             Ok(decided) => {
                 let (cluster, taxonomy) = (&router.options.cluster, &router.prepared.taxonomy);
                 let foretold = leaf::decision(&asked, &decided);
                 let words = Words { cluster, view: &view, taxonomy };
-                let mut peek = dry_run_of(words, &action.request_id, &foretold, action.explain);
-                tell_danger(&mut peek.reasons, &foretold, danger_of(action));
-                peek.barred = bundle_of(&view, &foretold).is_some_and(|bundle| bundle.bars(action, &foretold.rules));
-                return Ok(peek);
+                let mut dry_run = dry_run_of(words, &action.request_id, &foretold, action.explain);
+                tell_danger(&mut dry_run.reasons, &foretold, danger_of(action));
+                dry_run.barred = bundle_of(&view, &foretold).is_some_and(|bundle| bundle.bars(action, &foretold.rules));
+                return Ok(dry_run);
             }
             Err(Unfit::Stale(_)) => {}
             Err(Unfit::UnknownTenant) => return Err(absent()),

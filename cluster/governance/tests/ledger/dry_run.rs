@@ -34,7 +34,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 60, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_peek_says_what_the_decision_that_follows_says(
+    fn a_dry_run_says_what_the_decision_that_follows_says(
         rng in prop::collection::vec(any_rng(), 3..250),
         is_shared in any::<bool>(),
     ) {
@@ -49,7 +49,7 @@ proptest! {
             // The leader lets due items expire.
             bench.apply(HeaderV1::Tick);
             let before = bench.ledger.digest();
-            let foretold = bench.ledger.peek(bench.now_ns, decide);
+            let foretold = bench.ledger.dry_run(bench.now_ns, decide);
             prop_assert_eq!(bench.ledger.digest(), before);
             match bench.apply(header).outcome {
                 OutcomeV1::Decided(decided) => {
@@ -67,12 +67,12 @@ proptest! {
 }
 
 #[test]
-fn a_peek_needs_no_log_entry_to_see_time_pass() {
+fn a_dry_run_needs_no_log_entry_to_see_time_pass() {
     let mut bench = ready(Placement::Single);
     bench.fact(ControlFact::Limit(limit(1, "requests", LimitKind::Rate { amount: 1, period_s: 1, burst: 1 })));
     let decide = bench.decision("a");
     bench.decide(decide.clone());
-    let verdict = |now_ns| bench.ledger.peek(now_ns, &decide).map(|decided| decided.verdict);
+    let verdict = |now_ns| bench.ledger.dry_run(now_ns, &decide).map(|decided| decided.verdict);
     assert_eq!(verdict(bench.now_ns), Ok(Verdict::Block));
     assert_eq!(verdict(bench.now_ns + 1_000_000_000), Ok(Verdict::Allow));
 }
@@ -82,7 +82,7 @@ fn a_shared_limit_is_judged_by_its_parents_last_word() {
     let mut bench = ready(Placement::Spread);
     bench.fact(ControlFact::Limit(limit(1, "requests", LimitKind::Lifetime { cap: 1 })));
     let decide = bench.decision("a");
-    assert_eq!(bench.ledger.peek(bench.now_ns, &decide).map(|decided| decided.verdict), Ok(Verdict::Allow));
+    assert_eq!(bench.ledger.dry_run(bench.now_ns, &decide).map(|decided| decided.verdict), Ok(Verdict::Allow));
     // It asks for the only unit, uses it, and is refused another one.
     for has_asked in [false, true, false] {
         let decide = DecideV1 { has_asked, ..bench.decision("a") };
@@ -92,7 +92,7 @@ fn a_shared_limit_is_judged_by_its_parents_last_word() {
     }
     // Long after the refusal, a decision would ask again. A dry run does not.
     bench.now_ns += 60_000_000_000;
-    let decided = bench.ledger.peek(bench.now_ns, &bench.decision("a")).expect("it fits");
+    let decided = bench.ledger.dry_run(bench.now_ns, &bench.decision("a")).expect("it fits");
     assert_eq!((decided.verdict, decided.reasons.len()), (Verdict::Block, 1));
     assert!(matches!(decided.reasons[0], ReasonV1::QuotaExceeded(_)));
 }
