@@ -1,6 +1,6 @@
-//! Decides the fate of each datagram on a link, as a pure function without clock or sockets.
+//! Decides the delivery of each datagram on a link, as a pure function without clock or sockets.
 //!
-//! The fate depends only on (seed, direction, session, position). Two relays with the same seed
+//! The delivery depends only on (seed, direction, session, position). Two relays with the same seed
 //! therefore lose the same datagrams, regardless of timing. Delays and cuts are given as durations.
 
 use std::str::FromStr;
@@ -80,9 +80,9 @@ pub struct Link {
     pub cuts: Vec<Cut>,
 }
 
-/// The fate of one datagram.
+/// The delivery of one datagram.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Fate {
+pub enum Delivery {
     /// The datagram is lost.
     Lost,
     /// The datagram arrives after this delay.
@@ -90,15 +90,15 @@ pub enum Fate {
 }
 
 impl Link {
-    /// Returns the fate of the datagram at `position` (from 0) of one direction of one session.
-    pub fn fate(&self, direction: Direction, session: u64, position: u64) -> Fate {
+    /// Returns the delivery of the datagram at `position` (from 0) of one direction of one session.
+    pub fn delivery(&self, direction: Direction, session: u64, position: u64) -> Delivery {
         let place = mix(self.seed ^ mix(session.wrapping_mul(2).wrapping_add(direction as u64) ^ mix(position)));
         if place % 100 < u64::from(self.loss_percent) {
-            return Fate::Lost;
+            return Delivery::Lost;
         }
         let jitter_us = u64::try_from(self.jitter.as_micros()).unwrap_or(u64::MAX);
         let extra_us = if jitter_us == 0 { 0 } else { mix(place) % jitter_us };
-        Fate::After(self.latency + Duration::from_micros(extra_us))
+        Delivery::After(self.latency + Duration::from_micros(extra_us))
     }
 
     /// Returns true if the direction is cut at this time since the start.
@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     fn lost(plan: &Link, direction: Direction, session: u64) -> Vec<u64> {
-        (0..10_000).filter(|position| plan.fate(direction, session, *position) == Fate::Lost).collect()
+        (0..10_000).filter(|position| plan.delivery(direction, session, *position) == Delivery::Lost).collect()
     }
 
     #[test]
@@ -145,13 +145,17 @@ mod tests {
     fn delays_stay_between_latency_and_latency_plus_jitter() {
         let (latency, jitter) = (Duration::from_millis(40), Duration::from_millis(10));
         let plan = Link { latency, jitter, ..Link::default() };
-        let delays: Vec<Fate> = (0..1_000).map(|position| plan.fate(Direction::ToTarget, 0, position)).collect();
-        for fate in &delays {
-            assert!(matches!(fate, Fate::After(delay) if (latency..latency + jitter).contains(delay)), "{fate:?}");
+        let delays: Vec<Delivery> =
+            (0..1_000).map(|position| plan.delivery(Direction::ToTarget, 0, position)).collect();
+        for delivery in &delays {
+            assert!(
+                matches!(delivery, Delivery::After(delay) if (latency..latency + jitter).contains(delay)),
+                "{delivery:?}"
+            );
         }
-        assert!(delays.iter().any(|fate| *fate != delays[0]), "jitter varies");
+        assert!(delays.iter().any(|delivery| *delivery != delays[0]), "jitter varies");
         let steady = Link { latency, ..Link::default() };
-        assert_eq!(steady.fate(Direction::FromTarget, 3, 9), Fate::After(latency));
+        assert_eq!(steady.delivery(Direction::FromTarget, 3, 9), Delivery::After(latency));
     }
 
     #[test]

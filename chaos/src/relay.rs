@@ -18,7 +18,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
-use crate::link::{Direction, Fate, Link};
+use crate::link::{Delivery, Direction, Link};
 
 /// Maximum number of sessions. A new sender replaces the one that was silent longest.
 pub const SESSIONS_MAX: usize = 64;
@@ -230,10 +230,10 @@ impl Way {
     fn take(&mut self, datagram: &[u8]) {
         let position = self.position;
         self.position += 1;
-        let fate = self.shared.link.fate(self.direction, self.session, position);
+        let delivery = self.shared.link.delivery(self.direction, self.session, position);
         let is_cut = self.shared.is_cut(self.direction);
-        let is_full = match fate {
-            Fate::After(delay) if !is_cut => {
+        let is_full = match delivery {
+            Delivery::After(delay) if !is_cut => {
                 let delay = delay + self.shared.held.borrow().delay;
                 self.line.try_send((Instant::now() + delay, position, datagram.to_vec())).is_err()
             }
@@ -242,7 +242,7 @@ impl Way {
         self.shared.count(self.direction, |counts| {
             counts.taken += 1;
             counts.cut += u64::from(is_cut);
-            counts.lost += u64::from(!is_cut && fate == Fate::Lost);
+            counts.lost += u64::from(!is_cut && delivery == Delivery::Lost);
             counts.overflowed += u64::from(is_full);
         });
     }

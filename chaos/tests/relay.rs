@@ -6,7 +6,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use nethical_chaos::link::{Direction, Fate, Link};
+use nethical_chaos::link::{Delivery, Direction, Link};
 use nethical_chaos::relay::{Relay, RelayError, SESSIONS_MAX};
 use tokio::net::UdpSocket;
 
@@ -104,7 +104,7 @@ async fn arrivals(plan: &Link) -> Vec<u8> {
 async fn one_seed_loses_the_same_datagrams_twice() {
     let plan = Link { seed: 42, loss_percent: 30, ..Link::default() };
     let expected: Vec<u8> =
-        (0..100).filter(|n| plan.fate(Direction::ToTarget, 0, u64::from(*n)) != Fate::Lost).collect();
+        (0..100).filter(|n| plan.delivery(Direction::ToTarget, 0, u64::from(*n)) != Delivery::Lost).collect();
     let (first, second) = (arrivals(&plan).await, arrivals(&plan).await);
     assert_eq!(first, expected);
     assert_eq!(first, second);

@@ -67,7 +67,7 @@ pub enum ProposeError {
     #[error("{0}")]
     Refused(nethical_protocol::error::Problem),
     /// The proposal was appended, but its outcome is unknown here.
-    #[error("the entry's fate is not known")]
+    #[error("the entry's outcome is not known")]
     Unknown,
     /// The replica has stopped.
     #[error("the replica has stopped")]

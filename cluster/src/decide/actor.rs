@@ -119,11 +119,11 @@ impl AgentState {
         ask.span.propose(&ask.action.request_id);
         let (lead, denials, is_named) = (self.lead.clone(), self.denials.clone(), self.is_named.clone());
         // The ask travels with the proposal. If its evaluation was stale, it returns to this actor.
-        let done = move |fate: ProposalResult| {
-            note(&lead, counted, &fate);
-            remember(&lead, &denials, asked, &fate);
-            tell_name(&lead, &is_named, &ask.action.agent, &fate);
-            land(&lead, myself, ask, fate);
+        let done = move |result: ProposalResult| {
+            note(&lead, counted, &result);
+            remember(&lead, &denials, asked, &result);
+            tell_name(&lead, &is_named, &ask.action.agent, &result);
+            land(&lead, myself, ask, result);
         };
         let proposal = Proposal { command, done: Box::new(done) };
         if let Err(refused) = self.lead.proposer().propose(proposal) {
@@ -134,8 +134,8 @@ impl AgentState {
 }
 
 /// Remembers a denial, because the agent may ask for the same again.
-fn remember(lead: &LeaderState, denials: &Denials, asked: Duration, fate: &ProposalResult) {
-    let Ok((entry, at)) = fate else { return };
+fn remember(lead: &LeaderState, denials: &Denials, asked: Duration, result: &ProposalResult) {
+    let Ok((entry, at)) = result else { return };
     let AppliedCommand { outcome: OutcomeV1::Decided(decided), record: Some(record) } = &entry.results[*at] else {
         return;
     };
@@ -153,8 +153,8 @@ fn remember(lead: &LeaderState, denials: &Denials, asked: Duration, fate: &Propo
 }
 
 /// Tells the directory the agent's name, once per actor. Never waits for it.
-fn tell_name(lead: &LeaderState, is_named: &AtomicBool, name: &str, fate: &ProposalResult) {
-    let Ok((entry, at)) = fate else { return };
+fn tell_name(lead: &LeaderState, is_named: &AtomicBool, name: &str, result: &ProposalResult) {
+    let Ok((entry, at)) = result else { return };
     if let Some(record) = &entry.results[*at].record
         && !is_named.swap(true, Ordering::Relaxed)
     {
@@ -165,8 +165,8 @@ fn tell_name(lead: &LeaderState, is_named: &AtomicBool, name: &str, fate: &Propo
 }
 
 /// Counts the verdicts of scorers, shadow and canary for a new decision. Ignores repeats.
-fn note(lead: &LeaderState, counted: Observations, fate: &ProposalResult) {
-    let Ok((entry, at)) = fate else { return };
+fn note(lead: &LeaderState, counted: Observations, result: &ProposalResult) {
+    let Ok((entry, at)) = result else { return };
     if let OutcomeV1::Decided(decided) = &entry.results[*at].outcome {
         counted.foreseen.iter().for_each(|foreseen| lead.context().observers.scores.note(foreseen, decided));
         counted.shadow.into_iter().for_each(|pair| lead.context().observers.shadow.note(pair));
@@ -175,13 +175,13 @@ fn note(lead: &LeaderState, counted: Observations, fate: &ProposalResult) {
 }
 
 /// Answers an ask after its command was applied, or sends it round again.
-fn land(lead: &LeaderState, actor: ActorRef<Envelope>, mut ask: Ask, fate: ProposalResult) {
-    if let Ok((entry, at)) = &fate
+fn land(lead: &LeaderState, actor: ActorRef<Envelope>, mut ask: Ask, result: ProposalResult) {
+    if let Ok((entry, at)) = &result
         && let OutcomeV1::LeaseShort(short) = &entry.results[*at].outcome
     {
         return ask.give_back(short.clone());
     }
-    match fate {
+    match result {
         Ok((entry, at)) if !matches!(entry.results[at].outcome, OutcomeV1::Stale(_)) => {
             let args_json = std::mem::take(&mut ask.action.args_json);
             ask.settle(Settled::Applied(entry, at, args_json));

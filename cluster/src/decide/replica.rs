@@ -199,9 +199,9 @@ impl PartitionReplica {
         let (tx, rx) = tokio::sync::oneshot::channel();
         let proposal = Proposal {
             command: CommandV1 { header, body },
-            done: Box::new(move |fate| {
+            done: Box::new(move |result| {
                 drop(place);
-                let _ = tx.send(fate);
+                let _ = tx.send(result);
             }),
         };
         let full = |_| Problem::new(Code::Overloaded, "the partition's queue is full").retry_after_ms(200);

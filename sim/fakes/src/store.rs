@@ -91,7 +91,7 @@ impl Inode {
         }
     }
 
-    /// Decides the fate of each pending change in a crash.
+    /// Decides what becomes of each pending change in a crash.
     fn crash(&mut self, rng: &mut impl Rng) {
         let mut pending = std::mem::take(&mut self.pending);
         if rng.random_ratio(1, 4) {

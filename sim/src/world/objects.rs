@@ -323,7 +323,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn what_a_node_does_not_live_to_hear_of_happens_or_not_and_alike_each_time() {
-        let fates = |seed| {
+        let outcomes = |seed| {
             let (store, objects) = store(seed);
             for number in 0..40 {
                 // Poll the put once, so that it is on its way, and drop it.
@@ -331,10 +331,10 @@ mod tests {
             }
             store.all().into_keys().collect::<Vec<_>>()
         };
-        let happened = fates(7).len();
+        let happened = outcomes(7).len();
         assert!((5..35).contains(&happened), "{happened} of 40");
-        assert_eq!(fates(7), fates(7));
-        assert_ne!(fates(7), fates(8));
+        assert_eq!(outcomes(7), outcomes(7));
+        assert_ne!(outcomes(7), outcomes(8));
     }
 
     #[tokio::test(start_paused = true)]

@@ -155,7 +155,7 @@ impl UdpNetwork {
         let mut state = self.inner.state.lock();
         let arrivals = match state.arrivals(self.inner.clock.real(), (from, to), link, contents.len()) {
             Ok(arrivals) => arrivals,
-            Err(fate) => return self.note(fate, from, to, contents.len()),
+            Err(loss) => return self.note(loss, from, to, contents.len()),
         };
         let mut reader = None;
         for arrives in arrivals.into_iter().flatten() {

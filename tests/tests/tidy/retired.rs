@@ -1,10 +1,11 @@
 //! Finds words that the glossary in ARCHITECTURE.md has replaced by standard terms.
 
 /// Each retired word, with what to write instead.
-const RETIRED: [(&str, &str); 15] = [
+const RETIRED: [(&str, &str); 16] = [
     ("anew", "again"),
     ("dice", "rng"),
     ("door", "listener"),
+    ("fate", "result or delivery"),
     ("folder", "directory"),
     ("founded", "bootstrapped"),
     ("founding", "bootstrap"),

@@ -28,7 +28,7 @@ fn on(scope: LegalScope) -> LegalHoldFact {
 }
 
 /// Returns two flags: the body has expired, and it may be deleted.
-fn fate(retention: &Retention, body: &BodyFacts, at_h: u64) -> (bool, bool) {
+fn state_at(retention: &Retention, body: &BodyFacts, at_h: u64) -> (bool, bool) {
     (retention.is_expired(body, at_h * HOUR_NS), retention.may_drop(body, at_h * HOUR_NS))
 }
 
@@ -37,14 +37,18 @@ fn a_body_expires_at_its_age_and_may_be_dropped_an_hour_later() {
     let mut retention = Retention::default();
     retention.set(T, ages(10), 0);
     let body = routine(5);
-    assert_eq!(fate(&retention, &body, 14), (false, false));
+    assert_eq!(state_at(&retention, &body, 14), (false, false));
     assert!(!retention.is_expired(&body, 15 * HOUR_NS - 1));
-    assert_eq!(fate(&retention, &body, 15), (true, false));
+    assert_eq!(state_at(&retention, &body, 15), (true, false));
     assert!(!retention.may_drop(&body, 16 * HOUR_NS - 1));
-    assert_eq!(fate(&retention, &body, 16), (true, true));
+    assert_eq!(state_at(&retention, &body, 16), (true, true));
     let other = BodyFacts { class: RetentionClass::Notable, ..body };
-    assert_eq!(fate(&retention, &other, 16), (false, false));
-    assert_eq!(fate(&retention, &BodyFacts { tenant: P, ..body }, 16), (false, false), "another tenant keeps a year");
+    assert_eq!(state_at(&retention, &other, 16), (false, false));
+    assert_eq!(
+        state_at(&retention, &BodyFacts { tenant: P, ..body }, 16),
+        (false, false),
+        "another tenant keeps a year"
+    );
     retention.set(T, RetentionAges { notable: Age::FOREVER, ..ages(10) }, 16 * HOUR_NS);
     assert!(!retention.is_expired(&other, u64::MAX - 1));
 }
@@ -64,12 +68,16 @@ fn longer_ages_do_not_bring_back_what_has_expired_and_shorter_ones_end_it_at_onc
     let mut retention = Retention::default();
     retention.set(T, ages(10), 0);
     retention.set(T, ages(100), 12 * HOUR_NS);
-    assert_eq!(fate(&retention, &routine(2), 12), (true, false));
-    assert_eq!(fate(&retention, &routine(2), 13), (true, true));
-    assert_eq!(fate(&retention, &routine(3), 13), (false, false));
+    assert_eq!(state_at(&retention, &routine(2), 12), (true, false));
+    assert_eq!(state_at(&retention, &routine(2), 13), (true, true));
+    assert_eq!(state_at(&retention, &routine(3), 13), (false, false));
     retention.set(T, ages(1), 14 * HOUR_NS);
-    assert_eq!(fate(&retention, &routine(3), 14), (true, true), "ten hours and the grace after the end of its new age");
-    assert_eq!(fate(&retention, &routine(13), 14), (true, false));
+    assert_eq!(
+        state_at(&retention, &routine(3), 14),
+        (true, true),
+        "ten hours and the grace after the end of its new age"
+    );
+    assert_eq!(state_at(&retention, &routine(13), 14), (true, false));
 }
 
 #[test]
@@ -80,17 +88,17 @@ fn a_legal_hold_keeps_what_it_covers_until_it_is_lifted() {
     let in_time = LegalHoldFact { from_ns: 5 * HOUR_NS, to_ns: 6 * HOUR_NS, ..on(LegalScope::Agent(A)) };
     retention.hold(ControlRevision(3), in_time, 7 * HOUR_NS);
     retention.hold(ControlRevision(4), on(LegalScope::Person(P)), 7 * HOUR_NS);
-    assert_eq!(fate(&retention, &routine(5), 100), (false, false));
-    assert_eq!(fate(&retention, &routine(6), 100), (true, true), "behind the time of the hold");
-    assert_eq!(fate(&retention, &BodyFacts { agent: P, ..routine(5) }, 100), (true, true), "another agent's");
-    assert_eq!(fate(&retention, &BodyFacts { agent: P, ..about }, 100), (false, false));
+    assert_eq!(state_at(&retention, &routine(5), 100), (false, false));
+    assert_eq!(state_at(&retention, &routine(6), 100), (true, true), "behind the time of the hold");
+    assert_eq!(state_at(&retention, &BodyFacts { agent: P, ..routine(5) }, 100), (true, true), "another agent's");
+    assert_eq!(state_at(&retention, &BodyFacts { agent: P, ..about }, 100), (false, false));
     retention.lift(ControlRevision(3), 100 * HOUR_NS);
-    assert_eq!(fate(&retention, &routine(5), 100), (true, false), "at once, and dropped no sooner than others");
-    assert_eq!(fate(&retention, &routine(5), 101), (true, true));
-    assert_eq!(fate(&retention, &about, 200), (false, false), "the other hold stands");
+    assert_eq!(state_at(&retention, &routine(5), 100), (true, false), "at once, and dropped no sooner than others");
+    assert_eq!(state_at(&retention, &routine(5), 101), (true, true));
+    assert_eq!(state_at(&retention, &about, 200), (false, false), "the other hold stands");
     retention.lift(ControlRevision(4), 200 * HOUR_NS);
     retention.lift(ControlRevision(4), 300 * HOUR_NS);
-    assert_eq!(fate(&retention, &about, 201), (true, true), "lifted once");
+    assert_eq!(state_at(&retention, &about, 201), (true, true), "lifted once");
 }
 
 #[test]
@@ -100,8 +108,8 @@ fn a_hold_that_comes_late_keeps_what_could_not_be_dropped_yet() {
     let half_ns = 15 * HOUR_NS + HOUR_NS / 2;
     assert!(retention.is_expired(&routine(5), half_ns));
     retention.hold(ControlRevision(3), on(LegalScope::Tenant), half_ns);
-    assert_eq!(fate(&retention, &routine(5), 50), (false, false));
-    assert_eq!(fate(&retention, &routine(4), 50), (true, true), "it was gone");
+    assert_eq!(state_at(&retention, &routine(5), 50), (false, false));
+    assert_eq!(state_at(&retention, &routine(4), 50), (true, true), "it was gone");
 }
 
 #[test]
@@ -111,8 +119,8 @@ fn one_hold_takes_over_from_another() {
     retention.hold(ControlRevision(3), on(LegalScope::Agent(A)), 7 * HOUR_NS);
     retention.hold(ControlRevision(4), on(LegalScope::Tenant), 100 * HOUR_NS);
     retention.lift(ControlRevision(3), 200 * HOUR_NS);
-    assert_eq!(fate(&retention, &routine(5), 300), (false, false), "the second was set while the first kept it");
-    assert_eq!(fate(&retention, &BodyFacts { agent: P, ..routine(5) }, 300), (true, true), "no hold kept this one");
+    assert_eq!(state_at(&retention, &routine(5), 300), (false, false), "the second was set while the first kept it");
+    assert_eq!(state_at(&retention, &BodyFacts { agent: P, ..routine(5) }, 300), (true, true), "no hold kept this one");
 }
 
 /// Possible events, at most an hour apart.

@@ -213,7 +213,7 @@ async fn a_socket_dies_with_its_incarnation_and_the_address_lives_on() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_same_rng_give_the_same_fates() {
+async fn the_same_seed_gives_the_same_deliveries() {
     let mut digests = BTreeMap::new();
     for _ in 0..2 {
         let pair = pair();
@@ -230,8 +230,9 @@ async fn the_same_rng_give_the_same_fates() {
             pair.send(&[number; 300]);
             pair.clock.sleep(Duration::from_millis(3)).await;
         }
-        let fates: Vec<_> = pair.heard().await.into_iter().map(|(at, datagram)| (at - begun, datagram[0])).collect();
-        *digests.entry(fates).or_insert(0) += 1;
+        let deliveries: Vec<_> =
+            pair.heard().await.into_iter().map(|(at, datagram)| (at - begun, datagram[0])).collect();
+        *digests.entry(deliveries).or_insert(0) += 1;
     }
     assert_eq!(digests.into_values().collect::<Vec<_>>(), [2]);
 }
