@@ -49,9 +49,9 @@ pub fn decision_of(
     leaf: &LeafV1,
     hash: &[u8; 32],
     recorded: &DecisionLeaf,
-    wish: ReplyOptions,
+    options: ReplyOptions,
 ) -> Decision {
-    let said = dry_run_of(words, request_id, recorded, wish.explain);
+    let said = dry_run_of(words, request_id, recorded, options.explain);
     let log = LogId { group: GroupId(leaf.group), era: leaf.era };
     Decision {
         request_id: said.request_id,
@@ -73,14 +73,14 @@ pub fn decision_of(
         revision: said.revision,
         decided_at_ns: leaf.now_ns,
         degraded: false,
-        replayed: wish.replayed,
+        replayed: options.replayed,
         audit: AuditPosition {
             log: log.origin(words.cluster),
             leaf_index: leaf.leaf_index,
             leaf_hash: hex::encode(hash),
             receipt: None,
         },
-        ethics: wish.explain.then(|| ethics(words.taxonomy, recorded)).flatten(),
+        ethics: options.explain.then(|| ethics(words.taxonomy, recorded)).flatten(),
     }
 }
 

@@ -250,9 +250,9 @@ fn decision(
     };
     let (cluster, view) = (&router.options.cluster, router.rules.view());
     let taxonomy = &router.prepared.taxonomy;
-    let wish = ReplyOptions { explain: asked.explain, replayed };
+    let options = ReplyOptions { explain: asked.explain, replayed };
     let mut decision =
-        decision_of(Words { cluster, view: &view, taxonomy }, &asked.request_id, leaf, hash, recorded, wish);
+        decision_of(Words { cluster, view: &view, taxonomy }, &asked.request_id, leaf, hash, recorded, options);
     tell_danger(&mut decision.reasons, recorded, asked.danger.clone());
     Ok(decision)
 }

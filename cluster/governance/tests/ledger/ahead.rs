@@ -48,7 +48,7 @@ struct Cluster {
     children: Vec<Bench>,
     way: BTreeMap<(u64, u64), Message>,
     under_way: BTreeSet<(usize, LeaseKey)>,
-    wished: BTreeSet<(usize, LeaseKey)>,
+    requested: BTreeSet<(usize, LeaseKey)>,
     sent: u64,
     rng: u64,
     is_cut: bool,
@@ -62,7 +62,7 @@ impl Cluster {
             children,
             way: BTreeMap::new(),
             under_way: BTreeSet::new(),
-            wished: BTreeSet::new(),
+            requested: BTreeSet::new(),
             sent: 0,
             rng: seed | 1,
             is_cut: false,
@@ -127,7 +127,7 @@ impl Cluster {
         self.under_way.remove(&(child, lease));
         let told = self.children[child].ledger.share(&lease).counters;
         let is_new_life = told.born_ns != ask.counters.born_ns && told.debt() > 0;
-        if self.wished.remove(&(child, lease)) || is_new_life {
+        if self.requested.remove(&(child, lease)) || is_new_life {
             self.ask_ahead(child, lease, now_ns);
         }
     }
@@ -210,7 +210,7 @@ impl Cluster {
                 OutcomeV1::Decided(decided) => {
                     for ahead in &decided.ahead {
                         if self.under_way.contains(&(child, ahead.lease)) {
-                            self.wished.insert((child, ahead.lease));
+                            self.requested.insert((child, ahead.lease));
                         } else {
                             self.ask_ahead(child, ahead.lease, now_ns);
                         }

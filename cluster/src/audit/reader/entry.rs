@@ -120,9 +120,9 @@ fn decision_in(
         Some(BodyV1::Decision { action, .. }) => action.request_id.as_str(),
         _ => "",
     };
-    let wish = ReplyOptions { explain: true, replayed: false };
+    let options = ReplyOptions { explain: true, replayed: false };
     let (cluster, taxonomy) = (&reader.options.cluster, &reader.prepared.taxonomy);
-    Some(decision_of(Words { cluster, view, taxonomy }, request_id, leaf, hash, found, wish))
+    Some(decision_of(Words { cluster, view, taxonomy }, request_id, leaf, hash, found, options))
 }
 
 pub(crate) fn internal(error: impl std::fmt::Display) -> Problem {

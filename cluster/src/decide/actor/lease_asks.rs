@@ -58,13 +58,13 @@ impl Fetches {
         let mut under_way = self.under_way.lock();
         let is_first = !under_way.contains_key(&place_of(ask));
         let next = under_way.entry(place_of(ask)).or_default();
-        if let Some(wish) = next {
-            if std::mem::take(&mut wish.is_ahead) {
-                wish.ask = *ask
+        if let Some(pending) = next {
+            if std::mem::take(&mut pending.is_ahead) {
+                pending.ask = *ask
             } else {
-                wish.ask.join(ask)
+                pending.ask.join(ask)
             }
-            return (wish.tell.subscribe(), is_first);
+            return (pending.tell.subscribe(), is_first);
         }
         let (tell, told) = watch::channel(None);
         *next = Some(PendingLeaseRequest { ask: *ask, tell, is_ahead: false });
