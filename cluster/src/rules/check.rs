@@ -22,7 +22,7 @@ pub(super) mod limit;
 /// An active hold with the persons who requested its release.
 struct ActiveHold<'a> {
     spec: &'a HoldSpec,
-    voices: BTreeSet<&'a str>,
+    approved_by: BTreeSet<&'a str>,
 }
 
 /// Active holds, by the revision that placed them.
@@ -31,11 +31,11 @@ fn holds(state: &ControlState) -> BTreeMap<ControlRevision, ActiveHold<'_>> {
     for event in state.events() {
         match &event.event {
             EventV1::Hold { spec, until_ns, .. } if *until_ns == 0 || *until_ns > state.now_ns() => {
-                found.insert(event.revision, ActiveHold { spec, voices: BTreeSet::new() });
+                found.insert(event.revision, ActiveHold { spec, approved_by: BTreeSet::new() });
             }
             EventV1::HoldVoiced { id, approver } => {
                 if let Some(held) = found.get_mut(id) {
-                    held.voices.insert(approver.as_str());
+                    held.approved_by.insert(approver.as_str());
                 }
             }
             EventV1::HoldLifted { id, .. } => {
@@ -191,7 +191,7 @@ pub(super) fn place_hold(state: &ControlState, spec: &HoldSpec) -> Result<Option
     spec.check_release()?;
     tenant.map_or(Ok(()), |tenant| check_tenant(state, tenant))?;
     let in_force = holds(state);
-    if in_force.values().any(|held| is_same(held.spec, spec) && held.voices.is_empty()) {
+    if in_force.values().any(|held| is_same(held.spec, spec) && held.approved_by.is_empty()) {
         return Ok(None);
     }
     // Whoever holds little always finds a place, as in the tables of a partition.
@@ -218,7 +218,7 @@ pub(super) fn lift_hold(state: &ControlState, spec: &HoldSpec) -> Result<Option<
         return Err(Problem::new(Code::NotHeld, format!("{} is not held", spec.scope)));
     }
     for (id, held) in in_force {
-        match voice(id, &held, spec) {
+        match release_event(id, &held, spec) {
             Ok(None) => {}
             Ok(event) => return Ok(event),
             Err(problem) => refused = Some(problem),
@@ -228,7 +228,7 @@ pub(super) fn lift_hold(state: &ControlState, spec: &HoldSpec) -> Result<Option<
 }
 
 /// Event for a person's request to release an order. `None` if the same person requested it before.
-fn voice(id: ControlRevision, held: &ActiveHold<'_>, request: &HoldSpec) -> Result<Option<EventV1>, Problem> {
+fn release_event(id: ControlRevision, held: &ActiveHold<'_>, request: &HoldSpec) -> Result<Option<EventV1>, Problem> {
     let (approver, names) = (request.approver.as_str(), &held.spec.approver_names);
     let is_cluster_wide = held.spec.authority.is_cluster_wide;
     if names.is_empty() && is_cluster_wide && !request.authority.is_cluster_wide {
@@ -248,9 +248,9 @@ fn voice(id: ControlRevision, held: &ActiveHold<'_>, request: &HoldSpec) -> Resu
             "the tenant created this key, so it is not the {approver:?} that hold {id} names"
         )));
     }
-    match held.voices.contains(approver) {
+    match held.approved_by.contains(approver) {
         true => Ok(None),
-        false if held.voices.len() + 1 >= usize::from(held.spec.approvers) => lifted(),
+        false if held.approved_by.len() + 1 >= usize::from(held.spec.approvers) => lifted(),
         false => Ok(Some(EventV1::HoldVoiced { id, approver: approver.to_owned() })),
     }
 }

@@ -89,13 +89,13 @@ pub struct HeldScope {
     /// Log time at which the order ends. 0 means never.
     pub until_ns: u64,
     /// Persons who have requested the release.
-    voices: BTreeSet<String>,
+    approved_by: BTreeSet<String>,
 }
 
 impl HeldScope {
     /// Number of further persons needed for the release. 1 if any single person can release it.
     pub fn missing(&self) -> u8 {
-        usize::from(self.spec.approvers.max(1)).saturating_sub(self.voices.len()) as u8
+        usize::from(self.spec.approvers.max(1)).saturating_sub(self.approved_by.len()) as u8
     }
 }
 
@@ -244,15 +244,15 @@ impl ControlView {
     fn fold_hold(&mut self, event: &RevisedEventV1) {
         match &event.event {
             EventV1::Hold { spec, at_ns, until_ns } => {
-                let (spec, at_ns, until_ns, voices) = (spec.clone(), *at_ns, *until_ns, BTreeSet::new());
+                let (spec, at_ns, until_ns, approved_by) = (spec.clone(), *at_ns, *until_ns, BTreeSet::new());
                 let pattern_of = tools::pattern_of(&spec).and(spec.scope.tenant()).map(str::to_owned);
                 self.holds.retain(|_, held| !is_long_expired(held.until_ns, at_ns));
-                self.holds.insert(event.revision, HeldScope { spec, at_ns, until_ns, voices });
+                self.holds.insert(event.revision, HeldScope { spec, at_ns, until_ns, approved_by });
                 pattern_of.iter().for_each(|tenant| self.collect_patterns(tenant));
             }
             EventV1::HoldVoiced { id, approver } => {
                 if let Some(held) = self.holds.get_mut(id) {
-                    held.voices.insert(approver.clone());
+                    held.approved_by.insert(approver.clone());
                 }
             }
             EventV1::HoldLifted { id, .. } => {

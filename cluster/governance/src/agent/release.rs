@@ -19,7 +19,7 @@ pub struct Release {
     /// termination, all of them must approve, and others make up the number.
     pub names: Vec<KeyedId>,
     /// Approvers so far, sorted.
-    pub voices: Vec<KeyedId>,
+    pub approved_by: Vec<KeyedId>,
     /// True if a cluster-wide caller set the conditions. Approvers who are not named must then be
     /// cluster-wide too.
     pub is_cluster_wide: bool,
@@ -42,7 +42,7 @@ impl Release {
         (is_guarded || is_cluster_wide).then_some(Self {
             needed,
             names,
-            voices: Vec::new(),
+            approved_by: Vec::new(),
             is_cluster_wide,
             keys_until,
         })
@@ -52,7 +52,7 @@ impl Release {
     /// no fewer approvers than before, and earlier approvals no longer count.
     pub fn of_terminated(before: Option<Self>) -> Self {
         let before = before.unwrap_or_default();
-        Self { needed: before.needed.max(TERMINATED_APPROVERS), voices: Vec::new(), ..before }
+        Self { needed: before.needed.max(TERMINATED_APPROVERS), approved_by: Vec::new(), ..before }
     }
 
     /// True if a caller cannot release the agent at will, and so may not weaken its hold either.
@@ -64,7 +64,7 @@ impl Release {
     /// approvers never falls, names yield only to a higher authority, and a tenant changes nothing
     /// that a cluster-wide caller has set.
     pub fn merged(self, later: Option<Self>) -> Self {
-        let old = Self { voices: Vec::new(), ..self };
+        let old = Self { approved_by: Vec::new(), ..self };
         let Some(later) = later.filter(|later| later.is_cluster_wide || !old.is_cluster_wide) else { return old };
         let needed = old.needed.max(later.needed);
         let keeps_names = !old.names.is_empty() && old.is_cluster_wide == later.is_cluster_wide;
@@ -83,7 +83,7 @@ impl Release {
         if self.names.contains(&approver) {
             return authority.minted_at <= self.keys_until;
         }
-        let others = self.voices.iter().filter(|voice| **voice != approver && !self.names.contains(voice)).count();
+        let others = self.approved_by.iter().filter(|other| **other != approver && !self.names.contains(other)).count();
         let is_wanted = !approver.is_none() && self.names.len() + others < usize::from(self.needed);
         (authority.is_cluster_wide || !self.is_cluster_wide) && (is_wanted || self.needed == 0)
     }
@@ -95,16 +95,16 @@ impl Release {
             return self.missing().max(1);
         }
         if self.missing() > 0
-            && let Err(at) = self.voices.binary_search(&approver)
+            && let Err(at) = self.approved_by.binary_search(&approver)
         {
-            self.voices.insert(at, approver);
+            self.approved_by.insert(at, approver);
         }
         self.missing()
     }
 
     /// Number of approvers still missing.
     pub fn missing(&self) -> u8 {
-        self.needed.saturating_sub(u8::try_from(self.voices.len()).unwrap_or(u8::MAX))
+        self.needed.saturating_sub(u8::try_from(self.approved_by.len()).unwrap_or(u8::MAX))
     }
 }
 

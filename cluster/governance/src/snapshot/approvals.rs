@@ -18,13 +18,13 @@ pub(super) fn check_approval(approval: &Approval) -> Result<(), SnapshotError> {
 }
 
 pub(super) fn check_release(release: &Release) -> Result<(), SnapshotError> {
-    let Release { needed, names, voices, .. } = release;
+    let Release { needed, names, approved_by, .. } = release;
     let needed = usize::from(*needed);
-    if needed > HOLD_APPROVERS_MAX || voices.len() > needed || names.len() > HOLD_APPROVER_NAMES_MAX {
+    if needed > HOLD_APPROVERS_MAX || approved_by.len() > needed || names.len() > HOLD_APPROVER_NAMES_MAX {
         return Err(contents("a release is out of its bounds"));
     }
     let rises = |ids: &[KeyedId]| ids.is_sorted_by(|left, right| left < right);
-    if !rises(names) || !rises(voices) {
+    if !rises(names) || !rises(approved_by) {
         return Err(contents("the approvers of a release are out of order"));
     }
     Ok(())
