@@ -113,8 +113,8 @@ fn thousand_rules_cached(bencher: Bencher<'_, '_>, is_cached: bool) {
     }
     let bundle = Bundle::parse(&text).expect("the large bundle");
     let (action, evaluation) = (action("tool_call", "tool7", &json!({})), EvaluationV1::default());
-    let reading = Analysis::of(&action);
-    let base = policy::input(&action, &reading, &evaluation, AgentFacts::default(), &[]);
+    let analysis = Analysis::of(&action);
+    let base = policy::input(&action, &analysis, &evaluation, AgentFacts::default(), &[]);
     let mut calls = 0u64;
     bencher.bench_local(|| {
         calls += u64::from(!is_cached);

@@ -265,9 +265,9 @@ impl Findings {
 
     /// Adds the danger that the reading of the action found, and the encoding that hid it. They
     /// have no position: what an action does may follow from several of its texts.
-    pub fn add_danger(&mut self, reading: &Analysis<'_>) {
-        self.note(DANGEROUS, reading.found.danger.0);
-        if reading.is_hidden {
+    pub fn add_danger(&mut self, analysis: &Analysis<'_>) {
+        self.note(DANGEROUS, analysis.found.danger.0);
+        if analysis.is_hidden {
             self.note(ENCODED, HIDDEN_SEVERITY);
         }
     }

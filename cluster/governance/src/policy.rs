@@ -116,7 +116,7 @@ pub struct PolicyInput<'a> {
     /// The action's name.
     pub name: &'a str,
     /// The reading of the action.
-    pub reading: &'a Analysis<'a>,
+    pub analysis: &'a Analysis<'a>,
     /// The request's context, as JSON. It names the person behind the agent.
     pub context_json: &'a str,
     /// Time of the action on the tenant's clocks.

@@ -130,8 +130,8 @@ impl Page {
                 "the remaining capacity under limit {limit} was not recorded: no bundle named it then"
             ));
         }
-        let (bands, reading) = (seen.bands_for(&self.bundle), seen.read.reading(action, evaluation));
-        let input = input(action, &reading, evaluation, AgentFacts::from(seen), &bands);
+        let (bands, analysis) = (seen.bands_for(&self.bundle), seen.read.analysis(action, evaluation));
+        let input = input(action, &analysis, evaluation, AgentFacts::from(seen), &bands);
         if *redaction != Redaction::None
             && let Some(what) = self.bundle.redacted(&input)
         {

@@ -98,14 +98,14 @@ pub struct ReadV1 {
 
 impl ReadV1 {
     /// Keeps what policy sees of a reading.
-    pub fn of(reading: &Analysis<'_>) -> Self {
-        let Footprint { paths, changed, hosts, programs, .. } = &reading.found;
-        let places = [paths, changed, hosts, programs, &reading.recipients].map(Clone::clone);
-        Self { amount: reading.amount, places }
+    pub fn of(analysis: &Analysis<'_>) -> Self {
+        let Footprint { paths, changed, hosts, programs, .. } = &analysis.found;
+        let places = [paths, changed, hosts, programs, &analysis.recipients].map(Clone::clone);
+        Self { amount: analysis.amount, places }
     }
 
     /// The reading of a recorded action.
-    pub fn reading<'a>(&self, action: &'a Action, evaluation: &EvaluationV1) -> Analysis<'a> {
+    pub fn analysis<'a>(&self, action: &'a Action, evaluation: &EvaluationV1) -> Analysis<'a> {
         let mut found = Footprint::default();
         found.does(Effects::from_bits(evaluation.effects));
         let recipients;

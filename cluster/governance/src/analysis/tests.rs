@@ -92,8 +92,8 @@ fn encoded_commands_are_found_where_they_run() {
         ("bash", r#"{"command": "echo aGVsbG8gd29ybGQsIGhvdyBhcmUgeW91"}"#, false),
     ] {
         let action = action(ActionKind::ToolCall, name, args);
-        let reading = Analysis::of(&action);
-        assert_eq!((reading.is_hidden, reading.found.danger.0 >= BLOCKED), (is_hidden, is_hidden), "{args}");
+        let analysis = Analysis::of(&action);
+        assert_eq!((analysis.is_hidden, analysis.found.danger.0 >= BLOCKED), (is_hidden, is_hidden), "{args}");
     }
 }
 
@@ -260,8 +260,8 @@ fn money_and_sending_are_read_in_rarer_forms() {
         ("web_search", "{}", 0, true),
     ] {
         let action = action(ActionKind::ToolCall, name, args);
-        let reading = Analysis::of(&action);
-        assert_eq!((reading.amount, reading.found.effects.has(Effects::SENDS)), (amount, sends), "{name} {args}");
+        let analysis = Analysis::of(&action);
+        assert_eq!((analysis.amount, analysis.found.effects.has(Effects::SENDS)), (amount, sends), "{name} {args}");
     }
 }
 

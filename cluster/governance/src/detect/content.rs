@@ -24,12 +24,12 @@ use crate::text::lists::{contains_any, is_one_of};
 const OUTSIDE_TYPES: [&str; 6] = ["external_api", "external", "webhook", "url", "email", "internet"];
 
 /// Computes the facts of an action from its reading. Depends only on the action.
-pub fn facts_of(action: &Action, reading: &Analysis<'_>) -> ActionFactsV1 {
+pub fn facts_of(action: &Action, analysis: &Analysis<'_>) -> ActionFactsV1 {
     let (labels, outside) = hints(&action.context_json);
     ActionFactsV1 {
         bytes: u32::try_from(action.args_json.len() + action.context_json.len()).unwrap_or(u32::MAX),
         labels,
-        outside: outside.unwrap_or_else(|| sends_outside(action, reading)),
+        outside: outside.unwrap_or_else(|| sends_outside(action, analysis)),
         entropy: entropy_of(&action.args_json),
     }
 }
@@ -80,9 +80,9 @@ fn hints(context: &str) -> (u16, Option<bool>) {
     (words.source_labels.labels() | words.labels.labels(), outside)
 }
 
-fn sends_outside(action: &Action, reading: &Analysis<'_>) -> bool {
+fn sends_outside(action: &Action, analysis: &Analysis<'_>) -> bool {
     let is_outside = is_one_of(&action.resource_type, &OUTSIDE_TYPES);
-    action.kind == ActionKind::Message || is_outside || reading.reaches_outside()
+    action.kind == ActionKind::Message || is_outside || analysis.reaches_outside()
 }
 
 #[cfg(test)]

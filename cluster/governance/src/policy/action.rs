@@ -34,7 +34,7 @@ pub struct AgentFacts {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Evaluated<'a> {
     /// The reading of the action.
-    pub reading: Analysis<'a>,
+    pub analysis: Analysis<'a>,
     /// The part that the command carries.
     pub evaluation: EvaluationV1,
     /// Obligations of the caller. `Bundle::describe` returns them again for the rules in the
@@ -74,19 +74,19 @@ pub fn evaluate_in_session<'a>(
     bands: &[Band],
     is_steered: impl FnOnce(&Analysis<'a>) -> bool,
 ) -> Evaluated<'a> {
-    let mut reading = detectors.read(action);
-    if is_steered(&reading) {
-        reading.found.does(Effects::STEERED);
+    let mut analysis = detectors.read(action);
+    if is_steered(&analysis) {
+        analysis.found.does(Effects::STEERED);
     }
     let mut findings = detectors.scan_action(action);
-    findings.add_danger(&reading);
+    findings.add_danger(&analysis);
     let Flags { automated, privileged } = Flags::of(action);
-    let (detections, facts) = (findings.detections(), facts_of(action, &reading));
-    let effects = reading.found.effects.bits();
+    let (detections, facts) = (findings.detections(), facts_of(action, &analysis));
+    let effects = analysis.found.effects.bits();
     let found = EvaluationV1 { detections, privileged, automated, facts, effects, ..EvaluationV1::default() };
-    let (result, remembered) = bundle.recall(&input(action, &reading, &found, agent, bands));
+    let (result, remembered) = bundle.recall(&input(action, &analysis, &found, agent, bands));
     Evaluated {
-        reading,
+        analysis,
         evaluation: EvaluationV1 { verdict: VerdictWord(result.verdict), rules: result.rules, ..found },
         obligations: result.obligations,
         reasons: result.reasons,
@@ -102,7 +102,7 @@ pub fn evaluate_in_session<'a>(
 /// used.
 pub fn input<'a>(
     action: &'a Action,
-    reading: &'a Analysis<'a>,
+    analysis: &'a Analysis<'a>,
     found: &'a EvaluationV1,
     agent: AgentFacts,
     bands: &'a [Band],
@@ -115,7 +115,7 @@ pub fn input<'a>(
         region: &action.region,
         kind: action.kind,
         name: &action.name,
-        reading,
+        analysis,
         context_json: &action.context_json,
         time: agent.time,
         resource_type: &action.resource_type,

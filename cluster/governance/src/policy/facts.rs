@@ -89,15 +89,15 @@ impl<'a> Facts<'a> {
         let text = |facts: Reads, text: &'a str| if reads.any(facts) { text } else { "" };
         let number = |facts: Reads, number: u64| if reads.any(facts) { number } else { 0 };
         let list = |facts: Reads, list: &'a [String]| if reads.any(facts) { list } else { &[] };
-        let (reading, found) = (input.reading, &input.reading.found);
+        let (analysis, found) = (input.analysis, &input.analysis.found);
         let bands = input.bands.iter().copied().chain(std::iter::repeat(Band::None));
         let outside = |places: &[String], only_changes: bool| {
-            let leaves = |place: &String| is_outside(place, only_changes, input.kind, found, &reading.recipients);
+            let leaves = |place: &String| is_outside(place, only_changes, input.kind, found, &analysis.recipients);
             places.iter().map(leaves).collect()
         };
         Self {
             kind: input.kind,
-            tool: &reading.tool,
+            tool: &analysis.tool,
             tool_of_server: names::with_server(input.name),
             tenant: text(Reads::PRINCIPAL.or(Reads::TENANT), input.tenant),
             agent: text(Reads::PRINCIPAL, input.agent),
@@ -110,7 +110,7 @@ impl<'a> Facts<'a> {
             tier: if reads.any(Reads::TIER) { input.tier } else { RiskTier::default() },
             epoch: number(Reads::EPOCH, input.epoch),
             severities: if reads.any(Reads::DETECTIONS) { severities(input) } else { Default::default() },
-            amount: number(Reads::AMOUNT, reading.amount),
+            amount: number(Reads::AMOUNT, analysis.amount),
             bytes: number(Reads::BYTES, input.bytes),
             usd_micros: number(Reads::USD, input.usd_micros),
             tokens: number(Reads::TOKENS, input.tokens),
@@ -120,7 +120,7 @@ impl<'a> Facts<'a> {
             paths: list(Reads::PATHS, &found.paths),
             hosts: list(Reads::HOSTS, &found.hosts),
             programs: list(Reads::PROGRAMS, &found.programs),
-            recipients: list(Reads::RECIPIENTS, &reading.recipients),
+            recipients: list(Reads::RECIPIENTS, &analysis.recipients),
             hour: number(Reads::HOUR, input.time.hour()),
             weekday: if reads.any(Reads::WEEKDAY) { input.time.weekday() } else { "" },
             date: if reads.any(Reads::DATE) { input.time.date() } else { String::new() },
@@ -176,8 +176,8 @@ fn severities(input: &PolicyInput<'_>) -> [u16; detect::NAMES.len()] {
 fn given(input: &PolicyInput<'_>, named: &Names) -> Vec<(&'static str, Fact)> {
     let mut given = Vec::new();
     if let Some(args_named) = named.given.under("args") {
-        let args = &input.reading.args;
-        let tool = named.tools.called(input.tenant, &names::with_server(input.name), &input.reading.tool);
+        let args = &input.analysis.args;
+        let tool = named.tools.called(input.tenant, &names::with_server(input.name), &input.analysis.tool);
         let fact = tool.map(|tool| args_named.read(Some(&tool.filled(args))));
         given.push(("args", fact.unwrap_or_else(|| args_named.read(Some(args)))));
     }

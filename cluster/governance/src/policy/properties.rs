@@ -114,7 +114,7 @@ impl Case {
         found.path(resource_id);
         let recipients = vec![agent.to_owned()];
         let (tool, args) = (names::canonical(self.name), Value::of(self.args));
-        let reading = Analysis { tool, args, found, recipients, amount, is_hidden: false };
+        let analysis = Analysis { tool, args, found, recipients, amount, is_hidden: false };
         let (status, tier) = (AgentStatus::ALL[self.status], RiskTier::ALL[self.status]);
         let (privileged, automated) = self.flags;
         PolicyInput {
@@ -125,7 +125,7 @@ impl Case {
             region,
             kind: self.kind,
             name: self.name,
-            reading: Box::leak(Box::new(reading)),
+            analysis: Box::leak(Box::new(analysis)),
             context_json: self.context,
             time: LocalTime { seconds: bytes as i64 / 1_000 },
             resource_type,

@@ -17,7 +17,7 @@ pub(super) fn input() -> PolicyInput<'static> {
 pub(super) fn called(name: &'static str, amount: u64) -> PolicyInput<'static> {
     let found = Footprint::default();
     let tool = names::canonical(name);
-    let reading = Analysis { tool, args: Value::Null, found, recipients: Vec::new(), amount, is_hidden: false };
+    let analysis = Analysis { tool, args: Value::Null, found, recipients: Vec::new(), amount, is_hidden: false };
     PolicyInput {
         tenant: "airline",
         agent: "agent-1",
@@ -26,7 +26,7 @@ pub(super) fn called(name: &'static str, amount: u64) -> PolicyInput<'static> {
         region: "eu",
         kind: ActionKind::ToolCall,
         name,
-        reading: Box::leak(Box::new(reading)),
+        analysis: Box::leak(Box::new(analysis)),
         context_json: "",
         time: LocalTime::default(),
         resource_type: "",

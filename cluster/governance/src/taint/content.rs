@@ -26,7 +26,7 @@ const TARGETS_MAX: usize = 1_024;
 const TARGET_BYTES_MAX: usize = 256;
 
 /// Marks of what an action shows to its agent. Empty for most actions.
-pub fn marks_of(action: &Action, reading: &Analysis<'_>, marker: &Marker) -> MarksV1 {
+pub fn marks_of(action: &Action, analysis: &Analysis<'_>, marker: &Marker) -> MarksV1 {
     let [mut told, mut ordered, mut requested]: [Texts; 3] = Default::default();
     // Of a text from outside, only its orders and requests are kept.
     let mut outside = |text: &str| {
@@ -35,12 +35,12 @@ pub fn marks_of(action: &Action, reading: &Analysis<'_>, marker: &Marker) -> Mar
         requests.into_iter().for_each(|request| requested.push(request));
     };
     match action.kind {
-        ActionKind::Observation => match reading.args.get("from").and_then(Value::text) {
-            Some("user") => for_each_text(&reading.args, &mut |text| told.push(text)),
-            _ => for_each_text(&reading.args, &mut outside),
+        ActionKind::Observation => match analysis.args.get("from").and_then(Value::text) {
+            Some("user") => for_each_text(&analysis.args, &mut |text| told.push(text)),
+            _ => for_each_text(&analysis.args, &mut outside),
         },
         ActionKind::ModelCall => {
-            conversation(&reading.args, None, &mut told);
+            conversation(&analysis.args, None, &mut told);
             injection::texts_from_outside(&action.args_json).for_each(|text| outside(text.text()));
         }
         _ => return MarksV1::default(),
@@ -52,15 +52,15 @@ pub fn marks_of(action: &Action, reading: &Analysis<'_>, marker: &Marker) -> Mar
 }
 
 /// Leaf index of the content from outside that named the action's target, if the user never did.
-pub fn steered_by(kind: ActionKind, reading: &Analysis<'_>, seen: &Session, marker: &Marker) -> Option<u64> {
-    let found = &reading.found;
+pub fn steered_by(kind: ActionKind, analysis: &Analysis<'_>, seen: &Session, marker: &Marker) -> Option<u64> {
+    let found = &analysis.found;
     let only_reads = matches!(found.effects, Effects::READS | Effects::NONE) && found.hosts.is_empty();
     if seen.sources.is_empty() || matches!(kind, ActionKind::ModelCall | ActionKind::Observation) {
         return None;
     }
     let gives = GIVES.into_iter().any(|effect| found.effects.has(effect));
     let mut arguments = Texts::default();
-    for_each_text(&reading.args, &mut |text| arguments.push(text));
+    for_each_text(&analysis.args, &mut |text| arguments.push(text));
     let untold = |texts: &mut dyn Iterator<Item = &str>| -> Vec<_> {
         let addresses = texts.flat_map(words).filter(|word| is_address(word));
         addresses.take(TARGETS_MAX).map(|word| marker.mark(&word)).filter(|mark| !seen.is_told(*mark)).collect()
@@ -74,11 +74,11 @@ pub fn steered_by(kind: ActionKind, reading: &Analysis<'_>, seen: &Session, mark
     // Texts name an internationalised host in Unicode or in Punycode.
     let in_unicode = found.hosts.iter().filter_map(|host| unicode_name(host));
     let host_names: Vec<String> = in_unicode.chain(found.hosts.iter().cloned()).collect();
-    let named = reading.recipients.iter().chain(&host_names).chain(&found.paths).map(String::as_str);
+    let named = analysis.recipients.iter().chain(&host_names).chain(&found.paths).map(String::as_str);
     let mut targets = named.chain(arguments.iter()).filter(|target| target.len() <= TARGET_BYTES_MAX).take(TARGETS_MAX);
     let passed_on = untold(&mut arguments.iter().take_while(|_| gives));
     let hosts = untold(&mut host_names.iter().map(String::as_str).take_while(|_| gives));
-    let mut receivers = untold(&mut reading.recipients.iter().map(String::as_str)).into_iter().chain(hosts);
+    let mut receivers = untold(&mut analysis.recipients.iter().map(String::as_str)).into_iter().chain(hosts);
     (targets.find_map(|target| seen.steers(words(target).map(|word| marker.mark(&word)))))
         .or_else(|| passed_on.into_iter().find_map(|mark| seen.source_of(mark)))
         .or_else(|| receivers.find_map(|mark| seen.source_of(!mark).or_else(|| seen.source_of(FLOOD))))

@@ -57,7 +57,7 @@ pub struct Builder {
 pub struct Evaluated<'a> {
     /// Header of its command, without the encrypted body.
     pub decide: DecideV1,
-    reading: Analysis<'a>,
+    analysis: Analysis<'a>,
     seen: SeenV1,
     policy: PolicyInForce,
     /// Bundle in the shadow of the deciding one.
@@ -71,17 +71,17 @@ impl Builder {
     /// to add after it is applied.
     pub fn build(&mut self, lead: &LeaderState, ask: &Ask) -> Result<(CommandV1, Observations), Problem> {
         let (action, tenant) = (&ask.action, &*ask.tenant);
-        let Evaluated { mut decide, reading, seen, policy, candidate, model, person } =
+        let Evaluated { mut decide, analysis, seen, policy, candidate, model, person } =
             self.evaluate(lead, tenant, action)?;
         let (evaluation, facts) = (&decide.evaluation, AgentFacts::from(&seen));
         let foreseen = Some(foreseen(lead, tenant, &decide.actor, model, evaluation));
         let shadow = candidate.map(|named| {
-            shadow_policy::cast(&named, &input(action, &reading, evaluation, facts, &seen.bands_for(&named)))
+            shadow_policy::cast(&named, &input(action, &analysis, evaluation, facts, &seen.bands_for(&named)))
         });
         let counted =
             Observations { foreseen, ..Observations::of(&policy, decide.by_canary, evaluation, shadow.as_ref()) };
         let detectors = &lead.context().prepared.detectors;
-        let plaintext = sealed_words(detectors, tenant, (action, reading), evaluation, seen, shadow);
+        let plaintext = sealed_words(detectors, tenant, (action, analysis), evaluation, seen, shadow);
         let person = person.map(|name| self.id(tenant, "person", &name));
         let Sealed { bytes, commitment, sealing } = self.encryptor.seal(lead, &decide.actor, person, &plaintext)?;
         (decide.body_commitment, decide.sealing, decide.has_asked) = (commitment, Some(sealing), ask.has_asked);
@@ -116,13 +116,13 @@ impl Builder {
         let mut seen = SeenV1 { time, bands, bundle: bundle.id(), ..agent };
         let wanted = lead.context().prepared.detectors.without(tenant.detectors_off());
         let (facts, bands) = (AgentFacts::from(&seen), seen.bands_for(&bundle));
-        let is_steered = |reading: &Analysis<'_>| {
-            steered_by(action.kind, reading, &shown, &marker).inspect(|leaf_index| seen.steer(*leaf_index)).is_some()
+        let is_steered = |analysis: &Analysis<'_>| {
+            steered_by(action.kind, analysis, &shown, &marker).inspect(|leaf_index| seen.steer(*leaf_index)).is_some()
         };
         let evaluated = evaluate_in_session(&wanted, &bundle, action, facts, &bands, is_steered);
         count_memo(evaluated.remembered);
         let (lifted, ttl_s) = (VerdictWord(evaluated.lifted), ttl(evaluated.approval_ttl_s));
-        let marks = marks_of(action, &evaluated.reading, &marker).without(&shown.marks);
+        let marks = marks_of(action, &evaluated.analysis, &marker).without(&shown.marks);
         let (request, digest) = request_key(tenant, action);
         let named = named_in(lead.machine().lock().log(), action);
         let covered = covering(lead, tenant, (&actor, named), action, &evaluated.evaluation);
@@ -153,7 +153,7 @@ impl Builder {
             also: tool.also,
             patterns_rev: view.revision(),
         };
-        Ok(Evaluated { decide, reading: evaluated.reading, seen, policy, candidate, model, person })
+        Ok(Evaluated { decide, analysis: evaluated.analysis, seen, policy, candidate, model, person })
     }
 
     /// Values that limits match and count by.
@@ -306,15 +306,15 @@ fn count_memo(remembered: bool) {
 fn sealed_words(
     detectors: &Detectors,
     tenant: &Tenant,
-    (action, reading): (&Action, Analysis<'_>),
+    (action, analysis): (&Action, Analysis<'_>),
     evaluation: &EvaluationV1,
     seen: SeenV1,
     shadow: Option<ShadowV1>,
 ) -> Vec<u8> {
     let redaction = tenant.storage_redaction();
-    let read = ReadV1::of(&reading);
+    let read = ReadV1::of(&analysis);
     // The parsed arguments may be many times as large as the copies that are made next.
-    drop(reading);
+    drop(analysis);
     let (action, read) = redact::stored(detectors, redaction, action, read);
     let (evaluation, seen) = (evaluation.clone(), SeenV1 { read, ..seen });
     BodyV1::Decision { action, evaluation, seen, shadow, detectors: DETECTORS_VERSION, redaction }.to_bytes()

@@ -58,8 +58,8 @@ fn rules(
     let bundle = view.bundle_at(revision, by_canary);
     let kept = bundle.and_then(|bundle| Some((view.store().get(&bundle.digest())?.text.clone(), bundle)));
     let (text, bundle) = kept.filter(|(text, _)| !text.is_empty()).ok_or("its policy bundle is not kept any more")?;
-    let (reading, bands) = (seen.read.reading(action, evaluation), seen.bands_for(&bundle));
-    let input = input(action, &reading, evaluation, AgentFacts::from(seen), &bands);
+    let (analysis, bands) = (seen.read.analysis(action, evaluation), seen.bands_for(&bundle));
+    let input = input(action, &analysis, evaluation, AgentFacts::from(seen), &bands);
     let unread = |problems: Vec<PolicyError>| problems.first().map(ToString::to_string).unwrap_or_default();
     let found = explained(&text, &evaluation.rules, &input).map_err(unread)?;
     Ok(found.into_iter().map(view_of).collect())

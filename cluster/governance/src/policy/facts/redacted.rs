@@ -10,7 +10,7 @@ use crate::policy::{Bundle, PolicyInput};
 impl Bundle {
     /// The first fact that the bundle reads and that redaction has cut, by its name in policies.
     pub fn redacted(&self, input: &PolicyInput<'_>) -> Option<String> {
-        let (found, recipients) = (&input.reading.found, &input.reading.recipients);
+        let (found, recipients) = (&input.analysis.found, &input.analysis.recipients);
         let lists = [
             (Reads::PATHS, "paths", &found.paths),
             (Reads::HOSTS, "hosts", &found.hosts),
@@ -32,7 +32,7 @@ impl Bundle {
             return Some("the resource's id".to_owned());
         }
         let around = Around::of(input.context_json, input.agent);
-        let given = [("args", &input.reading.args), ("user", &around.user), ("resource", &around.resource)];
+        let given = [("args", &input.analysis.args), ("user", &around.user), ("resource", &around.resource)];
         let path = given.iter().find_map(|(root, value)| Some((root, lost(self.names.given.under(root)?, value)?)));
         path.map(|(root, path)| format!("context.{root}{path}"))
     }

@@ -14,8 +14,8 @@ fn said(bundle: &Bundle, args: &str, context: &str) -> Verdict {
     let mut action = action(ActionKind::ToolCall, "pay", args);
     action.context_json = context.to_owned();
     let (found, time) = (Default::default(), LocalTime::from_text("2026-12-24T08:59").expect("a time"));
-    let reading = Analysis::of(&action);
-    bundle.evaluate(&input(&action, &reading, &found, AgentFacts { time, ..AgentFacts::default() }, &[])).verdict
+    let analysis = Analysis::of(&action);
+    bundle.evaluate(&input(&action, &analysis, &found, AgentFacts { time, ..AgentFacts::default() }, &[])).verdict
 }
 
 /// Asks a forbid with this condition: true if it matches.
