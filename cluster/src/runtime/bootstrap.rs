@@ -20,7 +20,7 @@ use crate::runtime::message::message;
 use crate::runtime::options::Options;
 use crate::runtime::state_file::StateFile;
 
-const FILE: StateFile = StateFile { name: "founding", kind: 108 };
+const FILE: StateFile = StateFile { name: "bootstrap", kind: 108 };
 
 message! {
     /// The bootstrap record.

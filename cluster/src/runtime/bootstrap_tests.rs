@@ -136,7 +136,7 @@ async fn a_cluster_keeps_its_partitions_where_the_configuration_leaves_them_out(
 #[tokio::test]
 async fn a_directory_from_before_the_copy_still_knows_whose_it_is() {
     let disk = directory().await;
-    disk.remove("state/founding").await.unwrap();
+    disk.remove("state/bootstrap").await.unwrap();
     assert_eq!(fit(&*disk, &mut options(1..=4)).await, Ok(None), "the node learns the record when it runs");
     let mut renamed = Options { cluster: "farm".to_owned(), node: NodeId(2), ..options(1..=3) };
     let told = fit(&*disk, &mut renamed).await.unwrap_err().to_string();
@@ -146,7 +146,7 @@ async fn a_directory_from_before_the_copy_still_knows_whose_it_is() {
 #[tokio::test]
 async fn a_damaged_copy_counts_as_none() {
     let disk = directory().await;
-    let file = disk.open("state/founding", false).await.unwrap();
+    let file = disk.open("state/bootstrap", false).await.unwrap();
     let bytes = file.read_at(0, 1 << 20).await.unwrap();
     for at in [0, 5, 30, bytes.len() - 1] {
         let mut bad = bytes.to_vec();
@@ -164,12 +164,12 @@ async fn another_clusters_disk_is_refused_though_both_have_one_name() {
     let refused = Err(Refusal::Differs(told.to_owned()));
     assert_eq!(check_cluster(&*disk, &keyring(9)).await, refused);
     // One of the two files is enough.
-    disk.remove("state/founding").await.unwrap();
+    disk.remove("state/bootstrap").await.unwrap();
     assert_eq!(check_cluster(&*disk, &keyring(9)).await, refused);
     save(&disk, &record()).await.unwrap();
     disk.remove("state/identity").await.unwrap();
     assert_eq!(check_cluster(&*disk, &keyring(9)).await, refused);
-    disk.remove("state/founding").await.unwrap();
+    disk.remove("state/bootstrap").await.unwrap();
     assert_eq!(check_cluster(&*disk, &keyring(9)).await, Ok(()), "a new directory is anybody's");
 }
 

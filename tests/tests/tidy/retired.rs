@@ -30,8 +30,6 @@ const EXEMPT: &[(&str, &str)] = &[
     ("cluster/governance/src/analysis/tests.rs", "folder"),
     ("cluster/governance/src/detect/corpus.rs", "room"),
     ("cluster/governance/src/detect/injection/tests.rs", "folder"),
-    ("cluster/src/runtime/bootstrap.rs", "founding"),
-    ("cluster/src/runtime/bootstrap_tests.rs", "founding"),
     ("node/src/telemetry.rs", "upkeep"),
 ];
 
