@@ -50,7 +50,7 @@ use crate::rules::ControlMachine;
 use crate::rules::cluster_log::ClusterLog;
 use crate::rules::compiled::Prepared;
 use crate::runtime::bootstrap::{self, BootstrapRecordV1};
-use crate::runtime::identity::{Identity, life_of};
+use crate::runtime::identity::{Identity, incarnation_of};
 use crate::runtime::options::Options;
 use crate::runtime::tasks::Kind;
 use crate::runtime::topology;
@@ -245,7 +245,7 @@ impl Starter {
 
     /// Finds out the id of the group's replica, and opens its recovered log.
     async fn recovered_replica(&self, group: GroupId) -> std::io::Result<(ReplicaId, LogStore)> {
-        let (replica, found) = self.settle_life(group).await?;
+        let (replica, found) = self.settle_incarnation(group).await?;
         let recovered = if found { self.recovered.groups.get(&group) } else { None };
         Ok((replica, LogStore::new(self.replicas.wal.clone(), group, recovered)?))
     }
@@ -292,9 +292,9 @@ impl Starter {
         }
     }
 
-    /// Finds out the id of the group's replica, and if its log still exists. Begins a new life if
-    /// the replica is lost.
-    async fn settle_life(&self, group: GroupId) -> std::io::Result<(ReplicaId, bool)> {
+    /// Finds out the id of the group's replica, and if its log still exists. Begins a new
+    /// incarnation if the replica is lost.
+    async fn settle_incarnation(&self, group: GroupId) -> std::io::Result<(ReplicaId, bool)> {
         let is_forgotten = self.forgotten.lock().contains(&group);
         let local = self.recovered.groups.get(&group).filter(|_| !is_forgotten);
         let (known, was_lost) = {
@@ -303,13 +303,13 @@ impl Starter {
         };
         // Does not lock the identity while waiting, so that a silent peer does not delay one group
         // after another. Waits for all peers if possible, because a silent one may know of a later
-        // life.
+        // incarnation.
         let mut word = self.hear(group, |word, peers| word.answered == peers, Some(WORD_TIMEOUT)).await;
         if known.is_none() && !word.bootstrapped {
             word = self.hear(group, |word, peers| word.bootstrapped || word.answered == peers, None).await;
         }
-        // A replica begins its life only if the configuration matches the cluster, and after the
-        // node has heard of all moves: otherwise it could use a number again.
+        // A replica begins its incarnation only if the configuration matches the cluster, and after
+        // the node has heard of all moves: otherwise it could use a number again.
         if known.is_none() && word.bootstrapped {
             self.topology.bootstrapped().await;
             self.topology.current().await;
@@ -333,8 +333,9 @@ impl Starter {
             Some(replica) if !is_lost => return Ok((replica, local.is_some())),
             Some(_) => {
                 sometimes!(true, "a replica had lost what it acknowledged");
-                // First records the end of this life, then drops its log, and only then begins the
-                // next one. After any crash, no life begins with the log of another.
+                // First records the end of this incarnation, then drops its log, and only then
+                // begins the next one. After any crash, no incarnation begins with the log of
+                // another.
                 identity.lose(group);
                 identity.save(&self.env.disk).await?;
                 // A group that has moved away and returns has lost nothing.
@@ -349,8 +350,8 @@ impl Starter {
         self.snapshot_store(group, no_barrier()).forget().await?;
         self.forgotten.lock().insert(group);
         let topology = self.topology.now();
-        let before = topology.placement(group).map_or(0, Placement::lives_before);
-        let heard_of = word.replica.map_or(0, life_of).max(before);
+        let before = topology.placement(group).map_or(0, Placement::incarnations_before);
+        let heard_of = word.replica.map_or(0, incarnation_of).max(before);
         let replica = identity.begin(group, heard_of);
         identity.save(&self.env.disk).await?;
         Ok((replica, false))
@@ -454,7 +455,7 @@ async fn restart_stopped(starter: &Arc<Starter>) {
         tracing::error!(partition = %id, "the replica's core has stopped; it is started again from its log");
         starter.replicas.starting.lock().insert(id, "is starting again".to_owned());
         starter.replicas.end_replica(id).await;
-        let (log, life) = (group.log().clone(), group.replica());
-        starter.env.scope.spawn(starter.clone().run(id, life, log));
+        let (log, incarnation) = (group.log().clone(), group.replica());
+        starter.env.scope.spawn(starter.clone().run(id, incarnation, log));
     }
 }

@@ -23,9 +23,9 @@ pub mod plan;
 
 /// Replica numbers that one placement of a partition may use on a node: one for each lost disk. A
 /// node that returns to a partition continues above all numbers that it used there before.
-pub const LIVES_PER_PLACEMENT: u16 = 16;
+pub const INCARNATIONS_PER_PLACEMENT: u16 = 16;
 /// Maximum number of times that a partition moves: then its replica numbers are used up.
-pub const MOVES_MAX: u16 = u16::MAX / LIVES_PER_PLACEMENT - 1;
+pub const MOVES_MAX: u16 = u16::MAX / INCARNATIONS_PER_PLACEMENT - 1;
 
 word_enum! {
     /// State of a member.
@@ -102,7 +102,7 @@ pub struct Placement {
     pub is_settled: bool,
     /// Nodes that are not wanted any more, but may still hold data or keys.
     pub former: Vec<NodeId>,
-    /// Number of changes that brought new nodes. See [`LIVES_PER_PLACEMENT`].
+    /// Number of changes that brought new nodes. See [`INCARNATIONS_PER_PLACEMENT`].
     pub moves: u16,
     /// True if an administrator has chosen these nodes. Balancing then moves no replica of the
     /// partition.
@@ -128,8 +128,8 @@ impl Placement {
     }
 
     /// Highest replica number that a node may have used before this placement.
-    pub fn lives_before(&self) -> u16 {
-        self.moves.min(MOVES_MAX) * LIVES_PER_PLACEMENT
+    pub fn incarnations_before(&self) -> u16 {
+        self.moves.min(MOVES_MAX) * INCARNATIONS_PER_PLACEMENT
     }
 
     fn has_exactly(&self, nodes: &[NodeId]) -> bool {

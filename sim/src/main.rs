@@ -136,7 +136,8 @@ struct FuzzArguments {
     /// Transport of calls between nodes.
     #[arg(long, value_enum, default_value_t = Net::Message)]
     net: Net,
-    /// Runtimes of the nodes: one for all, or one for each life of a node as a second opinion.
+    /// Runtimes of the nodes: one for all, or one for each incarnation of a node as a second
+    /// opinion.
     #[arg(long, value_enum, default_value_t = Runtime::One)]
     runtime: Runtime,
     /// Format of the output.
@@ -167,7 +168,8 @@ struct RunArguments {
     /// Transport of calls between nodes.
     #[arg(long, value_enum, default_value_t = Net::Message)]
     net: Net,
-    /// Runtimes of the nodes: one for all, or one for each life of a node as a second opinion.
+    /// Runtimes of the nodes: one for all, or one for each incarnation of a node as a second
+    /// opinion.
     #[arg(long, value_enum, default_value_t = Runtime::One)]
     runtime: Runtime,
     /// Planted bug to activate; `mutants --list` names them.

@@ -22,7 +22,7 @@ use nethical_protocol::ids::{GroupId, NodeId};
 use crate::check::{Findings, sometimes};
 use crate::engine::clock::SimClock;
 use crate::engine::rng;
-use crate::engine::runtimes::Lives;
+use crate::engine::runtimes::Incarnations;
 use crate::findings::{gather, lacking, replicas_of};
 use crate::history::{History, Told};
 use crate::monitor::{Monitor, leaderships, members};
@@ -92,14 +92,14 @@ pub struct Report {
 }
 
 /// Runs a plan. Call this in a single-threaded runtime whose paused clock has not moved yet. With
-/// `lives`, nodes have their own runtimes, which the caller runs beside this one.
-pub async fn run(plan: &Plan, trace: Trace, lives: Option<Lives>) -> Report {
+/// `incarnations`, nodes have their own runtimes, which the caller runs beside this one.
+pub async fn run(plan: &Plan, trace: Trace, incarnations: Option<Incarnations>) -> Report {
     let tasks_before = tokio::runtime::Handle::current().metrics().num_alive_tasks();
     let clock = SimClock::begin();
     let watch = Watch::new(clock.clone());
     let meddler = Meddler::new(plan, clock.clone(), trace.clone(), watch.clone());
     meddler.install();
-    let fleet = Fleet::new(plan, clock, trace.clone(), watch, lives);
+    let fleet = Fleet::new(plan, clock, trace.clone(), watch, incarnations);
     let known = fleet.clone();
     meddler.on_observe(move |node, name, facts| members::observe(&known, node, name, facts));
     let (work, history, callers) = (plan.work.clone(), History::default(), Callers::default());

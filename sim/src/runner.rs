@@ -15,7 +15,7 @@ use anyhow::{Context, anyhow};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::engine::runtimes::{Lives, Runtime};
+use crate::engine::runtimes::{Incarnations, Runtime};
 use crate::engine::{detectors, runtime};
 use crate::plan::Plan;
 use crate::run::{Report, run};
@@ -105,11 +105,11 @@ fn on_this_thread(plan: &Plan, trace: &Trace) -> anyhow::Result<Done> {
     let begun = cpu_ns();
     hear_panics();
     let runtime = runtime().context("making the runtime")?;
-    let lives = (plan.runtime == Runtime::PerNode).then(Lives::default);
-    let running = run(plan, trace.clone(), lives.clone());
-    let mut report = match lives {
+    let incarnations = (plan.runtime == Runtime::PerNode).then(Incarnations::default);
+    let running = run(plan, trace.clone(), incarnations.clone());
+    let mut report = match incarnations {
         None => runtime.block_on(running),
-        Some(lives) => lives.block_on(&runtime, running),
+        Some(incarnations) => incarnations.block_on(&runtime, running),
     };
     drop(runtime);
     for panic in PANICS.with(Cell::take) {

@@ -57,7 +57,8 @@ pub struct Watch {
 struct Inner {
     violations: Vec<Violation>,
     replicas: BTreeMap<(NodeId, u64), Replica>,
-    /// Replicas that have voted, and whose data is gone or was damaged: node, group and life.
+    /// Replicas that have voted, and whose data is gone or was damaged: node, group and
+    /// incarnation.
     gone: BTreeSet<(NodeId, u64, u64)>,
     /// Epoch of the last topology that each node has saved.
     topologies: BTreeMap<NodeId, u64>,
@@ -75,7 +76,7 @@ struct Inner {
 /// its start.
 #[derive(Default, Clone, Copy)]
 struct Replica {
-    life: u64,
+    incarnation: u64,
     vote: (u64, u64),
     flushed: u64,
     applied: u64,
@@ -128,7 +129,7 @@ impl Watch {
         let (own, others) = std::mem::take(&mut inner.replicas).into_iter().partition(|((of, _), _)| *of == node);
         inner.replicas = others;
         let voted = BTreeMap::into_iter(own).filter(|(_, replica)| replica.vote.0 > 0);
-        inner.gone.extend(voted.map(|((_, group), replica)| (node, group, replica.life)));
+        inner.gone.extend(voted.map(|((_, group), replica)| (node, group, replica.incarnation)));
         inner.topologies.remove(&node);
     }
 
@@ -141,8 +142,8 @@ impl Watch {
                     inner.replica(node, *group).vote = (*term, *voted);
                     None
                 }
-                ("vote.loaded", [group, life, term, voted, ..]) => {
-                    inner.vote_loaded(node, *group, *life, (*term, *voted))
+                ("vote.loaded", [group, incarnation, term, voted, ..]) => {
+                    inner.vote_loaded(node, *group, *incarnation, (*term, *voted))
                 }
                 ("log.flushed", [group, last, ..]) => {
                     let replica = inner.replica(node, *group);
@@ -199,16 +200,17 @@ impl Inner {
     }
 
     /// Checks that a durable vote still exists at the next start (dissertation, section 3.8). A new
-    /// life has voted in no term, and never has the number of one that had.
-    fn vote_loaded(&mut self, node: NodeId, group: u64, life: u64, loaded: (u64, u64)) -> Found {
-        if loaded.0 == 0 && self.gone.contains(&(node, group, life)) {
-            let what =
-                format!("node {node} partition {group}: replica {life:x} has voted, lost its data and begins again");
+    /// incarnation has voted in no term, and never has the number of one that had.
+    fn vote_loaded(&mut self, node: NodeId, group: u64, incarnation: u64, loaded: (u64, u64)) -> Found {
+        if loaded.0 == 0 && self.gone.contains(&(node, group, incarnation)) {
+            let what = format!(
+                "node {node} partition {group}: replica {incarnation:x} has voted, lost its data and begins again"
+            );
             return Some(("lives", what));
         }
         let replica = self.replica(node, group);
-        if replica.life != life {
-            *replica = Replica { life, vote: loaded, ..Replica::default() };
+        if replica.incarnation != incarnation {
+            *replica = Replica { incarnation, vote: loaded, ..Replica::default() };
             return None;
         }
         replica.applied = 0;
@@ -358,7 +360,7 @@ mod tests {
 
     #[test]
     fn a_number_that_had_voted_is_never_used_again() {
-        let begins = |life| (ONE, "vote.loaded", life);
+        let begins = |incarnation| (ONE, "vote.loaded", incarnation);
         let (old, new): (&[u64], &[u64]) = (&[2, 9, 0, 0], &[2, 10, 0, 0]);
         let (votes, lost): ((_, _, &[u64]), _) = ((ONE, "vote.saved", &[2, 5, 9]), (ONE, "forget", &[][..]));
         assert_eq!(found(&[begins(old), votes, lost, begins(old)]), ["lives"]);

@@ -24,7 +24,7 @@ use nethical_protocol::sometimes;
 
 use crate::engine::clock::SimClock;
 use crate::engine::rng;
-use crate::engine::runtimes::Lives;
+use crate::engine::runtimes::Incarnations;
 use crate::plan::{FleetSpec, Net, Plan};
 use crate::trace::{Field, Trace};
 use crate::watch::Watch;
@@ -86,7 +86,7 @@ struct Machine {
     ailing: BTreeSet<u32>,
     /// Time until which a past fault may still end the node.
     forgiven_until: Duration,
-    lives: u64,
+    incarnations: u64,
 }
 
 /// A running node.
@@ -117,7 +117,7 @@ struct Inner {
     quic: Option<QuicNetwork>,
     watch: Watch,
     /// The nodes' own runtimes, if they have them.
-    lives: Option<Lives>,
+    incarnations: Option<Incarnations>,
     /// Shared by all nodes of a run, but not by all runs: a run must not depend on earlier ones.
     prepared: Arc<Prepared>,
     /// The witness, which is not part of the fleet.
@@ -132,7 +132,7 @@ struct Inner {
 
 impl Fleet {
     /// Creates the machines of a plan, all of them off.
-    pub fn new(plan: &Plan, clock: SimClock, trace: Trace, watch: Watch, lives: Option<Lives>) -> Self {
+    pub fn new(plan: &Plan, clock: SimClock, trace: Trace, watch: Watch, incarnations: Option<Incarnations>) -> Self {
         let (seed, spec) = (plan.seed, plan.fleet.clone());
         let links = Links::new(clock.clone(), latencies(&spec));
         let network = Network::new(clock.clone(), trace.clone(), rng::fork(seed, "wire"), links.clone());
@@ -158,7 +158,7 @@ impl Fleet {
                     dark: if is_spare(node) { BTreeSet::from([SPARE]) } else { BTreeSet::new() },
                     ailing: BTreeSet::new(),
                     forgiven_until: Duration::ZERO,
-                    lives: 0,
+                    incarnations: 0,
                 },
             );
         }
@@ -175,7 +175,7 @@ impl Fleet {
             network,
             quic,
             watch,
-            lives,
+            incarnations,
             prepared: Arc::new(Prepared::with(crate::engine::detectors().clone())),
             scope,
             witness,
@@ -405,7 +405,7 @@ impl Fleet {
             scope.kill();
         }
         leads.iter().for_each(|lead| lead.end());
-        self.inner.lives.iter().for_each(|lives| lives.end(node));
+        self.inner.incarnations.iter().for_each(|incarnations| incarnations.end(node));
     }
 
     /// Applies the death to the disk.
@@ -440,18 +440,18 @@ impl Fleet {
         self.inner.scope.kill();
     }
 
-    /// Starts a node's next life, in its own runtime if nodes have them.
+    /// Starts a node's next incarnation, in its own runtime if nodes have them.
     fn begin(&self, node: NodeId) -> (Env, Scope) {
-        let Some(lives) = &self.inner.lives else { return self.env(node) };
-        lives.begin(node, || self.env(node)).expect("the system gives runtimes")
+        let Some(incarnations) = &self.inner.incarnations else { return self.env(node) };
+        incarnations.begin(node, || self.env(node)).expect("the system gives runtimes")
     }
 
     fn env(&self, node: NodeId) -> (Env, Scope) {
         let seed = self.inner.seed;
         let mut machines = self.inner.machines.lock();
         let machine = machines.get_mut(&node).expect("looked up before");
-        machine.lives += 1;
-        let purpose = format!("node {node} life {}", machine.lives);
+        machine.incarnations += 1;
+        let purpose = format!("node {node} life {}", machine.incarnations);
         let scope = Scope::labelled(rng::seed_of(seed, &purpose), node.0);
         machine.scope = Some(scope.clone());
         let clock: Arc<dyn Clock> = Arc::new(machine.clock.clone());

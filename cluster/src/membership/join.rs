@@ -65,14 +65,15 @@ impl HelloRequestV1 {
         let has_log = membership.replicas.wal.last(group).is_some() || membership.replicas.wal.purged(group).is_some();
         let Some(progress) = membership.replicas.replica(group).map(|replica| replica.progress()) else {
             // A group that has moved away was bootstrapped. Without this word, a node that lost its
-            // disk would begin its first life again.
+            // disk would begin its first incarnation again.
             let has_moved = membership.topology.now().placement(group).is_some_and(|placement| placement.moves > 0);
             return HelloResponseV1 { attending, bootstrapped: has_log || has_moved, ..HelloResponseV1::default() };
         };
         let confirmed = membership.replicas.confirms(group).await;
         let progress = membership.replicas.replica(group).map_or(progress, |replica| replica.progress());
-        let mut lives = progress.replicas.iter().filter(|(_, node)| **node == self.node).map(|(replica, _)| *replica);
-        let replica = lives.next_back();
+        let mut incarnations =
+            progress.replicas.iter().filter(|(_, node)| **node == self.node).map(|(replica, _)| *replica);
+        let replica = incarnations.next_back();
         let voter = progress.voting.iter().filter(|(_, node)| **node == self.node).map(|(replica, _)| *replica).max();
         let acknowledged = replica.and_then(|replica| membership.replicas.acknowledged(group, replica, &progress));
         let bootstrapped = has_log || !progress.replicas.is_empty();

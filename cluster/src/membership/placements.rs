@@ -50,7 +50,7 @@ fn report(membership: &Membership, group: &Group, starting: Option<String>) -> R
     let (id, leads) = (group.id(), membership.replicas.is_heeded(group));
     let Progress { term, voting, replicas, matched, is_joint, .. } = group.progress();
     let last = group.log().last_index();
-    // Ids rise with each life, so the newest replica of a node comes last.
+    // Ids rise with each incarnation, so the newest replica of a node comes last.
     let newest: BTreeMap<NodeId, u64> = replicas.iter().map(|(replica, node)| (*node, *replica)).collect();
     let lacks = |replica: u64| last.saturating_sub(matched.get(&replica).copied().unwrap_or(0));
     let others = newest.into_iter().filter(|(node, _)| leads && *node != membership.options.node);

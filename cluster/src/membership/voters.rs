@@ -125,8 +125,8 @@ fn voters(placement: &Placement, progress: &Progress, ready: &BTreeSet<u64>, las
         progress.voting.contains_key(replica) || has_all || probe::planted("vote-without-log")
     };
     let of = |node: &NodeId| {
-        let lives = progress.replicas.iter().filter(|(_, of)| *of == node).map(|(replica, _)| *replica);
-        lives.filter(|replica| may_vote(replica)).max()
+        let incarnations = progress.replicas.iter().filter(|(_, of)| *of == node).map(|(replica, _)| *replica);
+        incarnations.filter(|replica| may_vote(replica)).max()
     };
     placement.wanted.iter().map(of).collect()
 }

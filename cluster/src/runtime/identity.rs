@@ -1,13 +1,13 @@
 //! The node and the cluster to which a data directory belongs, and the ids of this node's replicas,
-//! in a file with a checksum. A replica that must be replaced begins a new *life* with a new
-//! number. The file is saved before a life begins.
+//! in a file with a checksum. A replica that must be replaced begins a new *incarnation* with a new
+//! number. The file is saved before an incarnation begins.
 //!
 //! Two clusters may have the same name, but never the same id ([`Keyring::cluster_id`]). A node on
 //! the disk of another cluster would overwrite acknowledged decisions with that cluster's log.
 //!
 //! A replica that lost acknowledged entries never returns under its old id (ARCHITECTURE 5); its
-//! next life gets the next number. If a node has no identity file but its peers know the node, it
-//! has lost everything.
+//! next incarnation gets the next number. If a node has no identity file but its peers know the
+//! node, it has lost everything.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -31,7 +31,7 @@ pub struct Identity {
     pub(super) node: NodeId,
     pub(super) cluster: String,
     #[rkyv(with = AsVec)]
-    lives: BTreeMap<GroupId, u16>,
+    incarnations: BTreeMap<GroupId, u16>,
     #[rkyv(with = AsVec)]
     lost: BTreeSet<GroupId>,
     pub(super) cluster_id: [u8; 32],
@@ -59,13 +59,13 @@ pub fn another_cluster(cluster_id: &[u8; 32], keyring: &Keyring) -> Option<Strin
     })
 }
 
-/// Replica id from the node and the number of the replica's life.
-pub fn replica_id(node: NodeId, life: u16) -> ReplicaId {
-    ReplicaId(node.0 << 16 | u64::from(life))
+/// Replica id from the node and the number of the replica's incarnation.
+pub fn replica_id(node: NodeId, incarnation: u16) -> ReplicaId {
+    ReplicaId(node.0 << 16 | u64::from(incarnation))
 }
 
-/// Number of the life in a replica id.
-pub fn life_of(replica: u64) -> u16 {
+/// Number of the incarnation in a replica id.
+pub fn incarnation_of(replica: u64) -> u16 {
     (replica & 0xffff) as u16
 }
 
@@ -80,7 +80,7 @@ impl Identity {
     pub async fn load(disk: &Arc<dyn Disk>, node: NodeId, keyring: &Keyring) -> io::Result<Self> {
         let Some(found) = Self::read(&**disk).await? else {
             let (cluster, cluster_id) = (keyring.cluster.clone(), keyring.cluster_id);
-            return Ok(Self { node, cluster, cluster_id, lives: BTreeMap::new(), lost: BTreeSet::new() });
+            return Ok(Self { node, cluster, cluster_id, incarnations: BTreeMap::new(), lost: BTreeSet::new() });
         };
         if (found.node, &found.cluster) != (node, &keyring.cluster) {
             return Err(bad(format!("the data is of node {} in cluster {:?}", found.node, found.cluster)));
@@ -88,9 +88,9 @@ impl Identity {
         another_cluster(&found.cluster_id, keyring).map_or(Ok(found), |why| Err(bad(why)))
     }
 
-    /// This node's replica of a group, if it has begun a life.
+    /// This node's replica of a group, if it has begun an incarnation.
     pub fn replica(&self, group: GroupId) -> Option<ReplicaId> {
-        self.lives.get(&group).map(|life| replica_id(self.node, *life))
+        self.incarnations.get(&group).map(|incarnation| replica_id(self.node, *incarnation))
     }
 
     /// True if the replica has lost acknowledged entries.
@@ -98,18 +98,18 @@ impl Identity {
         self.lost.contains(&group)
     }
 
-    /// Begins a new life of a replica. Its number is higher than all known ones.
+    /// Begins a new incarnation of a replica. Its number is higher than all known ones.
     pub fn begin(&mut self, group: GroupId, heard_of: u16) -> ReplicaId {
-        let own = self.lives.get(&group).copied().unwrap_or(0);
-        let life = if probe::planted("life-used-again") { own.max(1) } else { own.max(heard_of) + 1 };
-        self.lives.insert(group, life);
+        let own = self.incarnations.get(&group).copied().unwrap_or(0);
+        let incarnation = if probe::planted("life-used-again") { own.max(1) } else { own.max(heard_of) + 1 };
+        self.incarnations.insert(group, incarnation);
         self.lost.remove(&group);
-        replica_id(self.node, life)
+        replica_id(self.node, incarnation)
     }
 
     /// Records that all replicas of this node have lost acknowledged entries.
     pub fn lose_all(&mut self) {
-        self.lost.extend(self.lives.keys().copied());
+        self.lost.extend(self.incarnations.keys().copied());
     }
 
     /// Records that one replica has lost acknowledged entries.

@@ -134,7 +134,7 @@ impl Starter {
         let store = self.replicas.audit(group);
         self.replicas.drop_replica(group);
         let mut identity = self.identity.lock().await;
-        // If the group returns, it begins a new life here, also after a crash halfway.
+        // If the group returns, it begins a new incarnation here, also after a crash halfway.
         identity.lose(group);
         identity.save(&self.env.disk).await?;
         drop(identity);

@@ -148,7 +148,7 @@ fn a_node_that_returns_to_a_group_continues_above_its_old_numbers() {
     make(&mut topology, &placed(&[first[0].0, first[1].0, other.0]));
     make(&mut topology, &placed(&[first[0].0, first[1].0, first[2].0]));
     let placement = topology.placement(GroupId(2)).expect("known");
-    assert_eq!((placement.lives_before(), &placement.former[..]), (32, &[other][..]));
+    assert_eq!((placement.incarnations_before(), &placement.former[..]), (32, &[other][..]));
 }
 
 #[test]

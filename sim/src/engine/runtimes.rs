@@ -1,5 +1,5 @@
-//! Gives each life of a node its own runtime, all in lock-step. This is a second opinion on runs
-//! with one shared runtime.
+//! Gives each incarnation of a node its own runtime, all in lock-step. This is a second opinion on
+//! runs with one shared runtime.
 //!
 //! A node's death drops its runtime with all of its tasks, so that none can outlive the node and
 //! influence the verdict. Such runs are slower, and time advances in ticks of a millisecond: nodes
@@ -32,7 +32,7 @@ pub enum Runtime {
     /// One runtime for all: fast, and time is exact.
     #[default]
     One,
-    /// One runtime for each life of a node, in lock-step. It is dropped with the node.
+    /// One runtime for each incarnation of a node, in lock-step. It is dropped with the node.
     PerNode,
 }
 
@@ -52,23 +52,23 @@ impl Runtime {
 
 /// The runtimes of running nodes. Clones share them.
 #[derive(Clone, Default)]
-pub struct Lives {
+pub struct Incarnations {
     inner: Arc<Mutex<Inner>>,
 }
 
 #[derive(Default)]
 struct Inner {
-    living: BTreeMap<NodeId, Life>,
+    living: BTreeMap<NodeId, Incarnation>,
     /// Runtimes of dead nodes. A runtime cannot be dropped inside another one.
-    dead: Vec<Life>,
+    dead: Vec<Incarnation>,
 }
 
-struct Life {
+struct Incarnation {
     runtime: Arc<runtime::Runtime>,
     aligned: Aligned,
 }
 
-impl Lives {
+impl Incarnations {
     /// Runs `work` in a new runtime of a node. Its tasks run there too.
     ///
     /// # Errors
@@ -81,15 +81,15 @@ impl Lives {
         let done = aligned.during(work);
         drop(guard);
         self.end(node);
-        self.inner.lock().living.insert(node, Life { runtime, aligned });
+        self.inner.lock().living.insert(node, Incarnation { runtime, aligned });
         Ok(done)
     }
 
-    /// Ends a node's life. Its runtime gets no more turns.
+    /// Ends a node's incarnation. Its runtime gets no more turns.
     pub fn end(&self, node: NodeId) {
         let mut inner = self.inner.lock();
-        if let Some(life) = inner.living.remove(&node) {
-            inner.dead.push(life);
+        if let Some(incarnation) = inner.living.remove(&node) {
+            inner.dead.push(incarnation);
         }
     }
 
@@ -119,8 +119,12 @@ impl Lives {
     fn turn(&self, tick: Instant) {
         let living = self.inner.lock().living.keys().copied().collect::<Vec<_>>();
         for node in living {
-            let Some((runtime, aligned)) =
-                self.inner.lock().living.get(&node).map(|life| (life.runtime.clone(), life.aligned))
+            let Some((runtime, aligned)) = self
+                .inner
+                .lock()
+                .living
+                .get(&node)
+                .map(|incarnation| (incarnation.runtime.clone(), incarnation.aligned))
             else {
                 continue;
             };

@@ -132,7 +132,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "disk-replaced",
-        what: "A machine comes back with an empty disk, and its replicas begin new lives.",
+        what: "A machine comes back with an empty disk, and its replicas begin new incarnations.",
         expected: Expected::Good,
         seen: &["a lost replica was replaced under a new id", "a leader's snapshot was installed"],
         bounds: LONG,

@@ -85,7 +85,7 @@ impl SimStore {
         Self { inner: Arc::new(Inner { clock, trace, state: Mutex::new(state) }) }
     }
 
-    /// Returns the store's interface for one life of a node.
+    /// Returns the store's interface for one incarnation of a node.
     pub fn attach(&self, node: NodeId, scope: Scope) -> Arc<dyn Objects> {
         Arc::new(Attached { store: self.clone(), node, scope })
     }
@@ -200,7 +200,7 @@ impl Drop for OnItsWay {
     }
 }
 
-/// The store as one life of a node reaches it.
+/// The store as one incarnation of a node reaches it.
 struct Attached {
     store: SimStore,
     node: NodeId,

@@ -193,7 +193,7 @@ async fn live(driver: &Driver, clock: &RealClock, rng: &mut ChaCha12Rng, term: u
     }
 }
 
-async fn many_lives(seed: u64) -> (u64, u64) {
+async fn many_incarnations(seed: u64) -> (u64, u64) {
     let mut rng = ChaCha12Rng::seed_from_u64(seed);
     let (mut disk, clock) = (MemoryDisk::new(), Arc::new(RealClock::new()));
     let latency = DiskLatency {
@@ -203,12 +203,12 @@ async fn many_lives(seed: u64) -> (u64, u64) {
     disk.set_latency(clock.clone(), latency, seed);
     let (mut state, mut sequence, mut segments) = (State::new(), 0, 0);
     let mut committed = Vec::new();
-    for life in 0..6 {
-        let context = format!("seed {seed}, life {life}");
-        let scope = Scope::new([life as u8; 32]);
+    for incarnation in 0..6 {
+        let context = format!("seed {seed}, life {incarnation}");
+        let scope = Scope::new([incarnation as u8; 32]);
         let (wal, recovered) = open(&disk, &scope, small_options()).await;
         assert!(!recovered.has_lost(), "{context}: {recovered:?}");
-        if life == 0 {
+        if incarnation == 0 {
             assert!(recovered.groups.is_empty());
         }
         let history = Arc::new(Mutex::new(History::new(state.clone())));
@@ -222,7 +222,7 @@ async fn many_lives(seed: u64) -> (u64, u64) {
         let driver = Driver { wal, history: history.clone() };
         committed.drain(..).for_each(|group| driver.commit(group));
         scope.enter(driver.settle()).await;
-        scope.enter(live(&driver, &clock, &mut rng, life)).await;
+        scope.enter(live(&driver, &clock, &mut rng, incarnation)).await;
         let stats = driver.wal.stats();
         (sequence, segments) = (stats.sequence, stats.live_segments + stats.free_segments);
         scope.kill();
@@ -247,7 +247,7 @@ async fn many_lives(seed: u64) -> (u64, u64) {
 async fn random_lives_and_crashes_agree_with_the_naive_model() {
     let (mut sequences, mut segments) = (0, 0);
     for seed in 0..150 {
-        let (sequence, most) = many_lives(seed).await;
+        let (sequence, most) = many_incarnations(seed).await;
         sequences += sequence;
         segments = segments.max(most);
     }

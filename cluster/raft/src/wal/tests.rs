@@ -380,18 +380,21 @@ async fn the_log_works_on_real_files() {
         queue_bytes_max: 1 << 20,
         ..small_options()
     };
-    for life in 0..4u64 {
+    for incarnation in 0..4u64 {
         let disk = Arc::new(RealDisk::new(directory.path()).unwrap());
         let scope = scope();
         let (wal, recovered) = Wal::open(disk, scope.clone(), options.clone()).await.unwrap();
         assert!(!recovered.has_lost(), "{recovered:?}");
-        assert_eq!(recovered.groups.get(&A).and_then(|group| group.last_index), (life > 0).then(|| life * 100 - 1));
+        assert_eq!(
+            recovered.groups.get(&A).and_then(|group| group.last_index),
+            (incarnation > 0).then(|| incarnation * 100 - 1)
+        );
         let found = recovered.groups.get(&B).and_then(|group| group.vote.clone());
-        assert_eq!(found, (life > 0).then(|| Bytes::copy_from_slice(&(life - 1).to_le_bytes())));
-        for index in life * 100..life * 100 + 100 {
+        assert_eq!(found, (incarnation > 0).then(|| Bytes::copy_from_slice(&(incarnation - 1).to_le_bytes())));
+        for index in incarnation * 100..incarnation * 100 + 100 {
             append(&wal, A, index, &[index as u8; 700]).await;
             if index % 10 == 0 {
-                wal.save_vote(B, Bytes::copy_from_slice(&life.to_le_bytes())).await.unwrap();
+                wal.save_vote(B, Bytes::copy_from_slice(&incarnation.to_le_bytes())).await.unwrap();
             }
             if index % 50 == 49 {
                 wal.purge(A, index - 20, Bytes::new());

@@ -47,8 +47,8 @@ fn pair(seed: u64) -> Pair {
     Pair { network, clock, trace, link, a, b_scope, _b: b }
 }
 
-fn start(network: &QuicNetwork, node: NodeId, life: u64, clock: SimClock) -> (Scope, Arc<QuicPeerTransport>) {
-    let scope = Scope::new(rng::seed_of(life, &format!("node {node}")));
+fn start(network: &QuicNetwork, node: NodeId, incarnation: u64, clock: SimClock) -> (Scope, Arc<QuicPeerTransport>) {
+    let scope = Scope::new(rng::seed_of(incarnation, &format!("node {node}")));
     let transport = network.attach(node, scope.clone(), Arc::new(clock)).expect("good certificates");
     transport.serve(Arc::new(Echo));
     (scope, transport)

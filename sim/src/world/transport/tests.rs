@@ -104,7 +104,7 @@ async fn a_dead_node_answers_nobody_and_its_transport_is_dead() {
     let again = pair.network.attach(A, Scope::new([3; 32]));
     assert!(
         matches!(pair.call("c").await, Err(TransportError::NotSent { .. })),
-        "the transport of the life before is dead"
+        "the transport of the former incarnation is dead"
     );
     drop(again);
 }
