@@ -112,21 +112,21 @@ impl Analysis<'static> {
 }
 
 /// Returns the commands and code in a context: some clients put the whole call there. The context
-/// also has the members of an AuthZEN request that the standard does not know.
+/// also has the fields of an AuthZEN request that the standard does not know.
 fn commands_in(context_json: &str) -> Value<'_> {
     let tells = |name: &str| matches!(args::role(&names::canonical(name)), Role::Command | Role::Code | Role::Sql);
     let runs = |name: &str| matches!(args::role(&names::canonical(name)), Role::Command);
     let is_of_request = |name: &str| starts_with_any(name, &["action.", "request.", "resource."]);
     let Value::Map(all) = Value::of(context_json) else { return Value::Null };
-    let mut members = Vec::new();
+    let mut fields = Vec::new();
     for (name, value) in all {
         match value {
-            value if tells(&name) => members.push((name, value)),
-            Value::Map(inner) if is_of_request(&name) => members.extend(inner.into_iter().filter(|one| runs(&one.0))),
+            value if tells(&name) => fields.push((name, value)),
+            Value::Map(inner) if is_of_request(&name) => fields.extend(inner.into_iter().filter(|one| runs(&one.0))),
             _ => {}
         }
     }
-    if members.is_empty() { Value::Null } else { Value::Map(members) }
+    if fields.is_empty() { Value::Null } else { Value::Map(fields) }
 }
 
 /// Returns the tool that is called. Models and channels have names too, but no verbs in them.

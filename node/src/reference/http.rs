@@ -56,7 +56,7 @@ fn the_page_of_routes_says_what_the_listener_does() {
         page += &format!("## {title}\n\n");
         page.extend(of(tag).iter().map(Described::section));
     }
-    page += "## Objects\n\nA member with `*` is required. In requests for decisions, null stands for an absent \
+    page += "## Objects\n\nA field with `*` is required. In requests for decisions, null stands for an absent \
              one.\n\n";
     let schemas = sorted(&document["components"]["schemas"], &Value::Null);
     page.extend(schemas.into_iter().map(|(name, schema)| object(name, schema)));
@@ -109,7 +109,7 @@ impl<'a> Described<'a> {
         parts.push(table(&["Parameter", "In", "Type", "Meaning"], &self.parameters()));
         for (media, content) in entries(&self.says["requestBody"]["content"]) {
             parts.push(format!("Body, `{media}`: {}.", kind(&content["schema"])));
-            parts.push(table(&["Member", "Type", "Meaning"], &members(&content["schema"])));
+            parts.push(table(&["Field", "Type", "Meaning"], &fields(&content["schema"])));
         }
         let answers: Vec<Vec<String>> =
             entries(&self.says["responses"]).filter(|(status, _)| *status != "default").map(answer).collect();
@@ -139,40 +139,40 @@ fn answer((status, says): (&str, &Value)) -> Vec<String> {
 
 fn object(name: &str, schema: &Value) -> String {
     let about = text(schema, "description");
-    let rows = members(schema);
-    // The members of a flattened or alternative component are listed in its own section.
+    let rows = fields(schema);
+    // The fields of a flattened or alternative component are listed in its own section.
     let kind = kind(schema);
     let kind = if kind == "object" && !rows.is_empty() { String::new() } else { format!("Type: {kind}.\n\n") };
     let about = if about.is_empty() { about } else { format!("{about}\n\n") };
-    format!("### {name}\n\n{about}{kind}{}", table(&["Member", "Type", "Meaning"], &rows))
+    format!("### {name}\n\n{about}{kind}{}", table(&["Field", "Type", "Meaning"], &rows))
 }
 
-/// Returns the members of an object and of the objects inside it, with their paths.
-fn members(schema: &Value) -> Vec<Vec<String>> {
+/// Returns the fields of an object and of the objects inside it, with their paths.
+fn fields(schema: &Value) -> Vec<Vec<String>> {
     let (mut rows, mut seen) = (Vec::new(), BTreeSet::new());
     collect("", schema, &mut rows);
-    // Forms of one object share members.
+    // Forms of one object share fields.
     rows.retain(|row| seen.insert(row.clone()));
     rows
 }
 
 fn collect(place: &str, schema: &Value, rows: &mut Vec<Vec<String>>) {
-    for (name, member) in sorted(&schema["properties"], &schema["required"]) {
+    for (name, field) in sorted(&schema["properties"], &schema["required"]) {
         let is_required = is_required(&schema["required"], name);
-        let (star, kind) = if is_required { ("*", kind(member)) } else { ("", without_nothing(&kind(member))) };
+        let (star, kind) = if is_required { ("*", kind(field)) } else { ("", without_nothing(&kind(field))) };
         let path = format!("{place}{name}");
         // An `Option` of a component has its description beside the reference.
-        let described = if member["description"].is_null() { &member["oneOf"][0] } else { member };
+        let described = if field["description"].is_null() { &field["oneOf"][0] } else { field };
         rows.push(vec![format!("`{path}`{star}"), kind, text(described, "description")]);
-        collect(&format!("{path}."), member, rows);
-        collect(&format!("{path}[]."), &member["items"], rows);
+        collect(&format!("{path}."), field, rows);
+        collect(&format!("{path}[]."), &field["items"], rows);
     }
     for form in ["oneOf", "allOf"].into_iter().filter_map(|key| schema[key].as_array()).flatten() {
         collect(place, form, rows);
     }
 }
 
-/// Leaves null out. A member that may be absent does not need it.
+/// Leaves null out. A field that may be absent does not need it.
 fn without_nothing(kind: &str) -> String {
     kind.replace(" or null", "")
 }
@@ -229,9 +229,9 @@ fn entries(object: &Value) -> impl Iterator<Item = (&str, &Value)> {
     object.as_object().into_iter().flatten().map(|(name, value)| (name.as_str(), value))
 }
 
-/// Returns the members of an object by name, the required ones first.
+/// Returns the fields of an object by name, the required ones first.
 fn sorted<'a>(object: &'a Value, required: &Value) -> Vec<(&'a str, &'a Value)> {
-    let mut members: Vec<_> = entries(object).collect();
-    members.sort_by_key(|(name, _)| (!is_required(required, name), *name));
-    members
+    let mut fields: Vec<_> = entries(object).collect();
+    fields.sort_by_key(|(name, _)| (!is_required(required, name), *name));
+    fields
 }

@@ -149,7 +149,7 @@ impl Description {
 /// Removes the `"default": null` that utoipa gives each `Option` in a struct with defaults.
 fn without_null_defaults(schema: Value) -> Value {
     match schema {
-        Value::Object(members) => members
+        Value::Object(fields) => fields
             .into_iter()
             .filter(|(name, value)| name != "default" || !value.is_null())
             .map(|(name, value)| (name, without_null_defaults(value)))

@@ -36,7 +36,7 @@ crate::schemas! {
     /// An action in the form of AuthZEN: subject, action and resource.
     pub struct ActionRequest {
         #[serde(flatten)]
-        common: ActionMembers,
+        common: ActionFields,
         subject: ActionSubject,
         action: ActionCall,
         resource: Option<ActionResource>,
@@ -78,7 +78,7 @@ crate::schemas! {
     /// An action as one flat object.
     pub struct ActionLine {
         #[serde(flatten)]
-        common: ActionMembers,
+        common: ActionFields,
         /// It may be left out if the caller's key has a tenant.
         tenant: Name,
         agent_id: Name,
@@ -105,7 +105,7 @@ crate::schemas! {
     }
 
     /// The fields that both forms of an action have.
-    struct ActionMembers {
+    struct ActionFields {
         /// A UUIDv7 or ULID, remembered for an hour. An id without a time, such as `call_9f2`,
         /// stands for one action with one content, for a minute, or for an hour with `issued_at`.
         /// If it is absent, the node makes one, and a resend is a new action.
@@ -130,7 +130,7 @@ crate::schemas! {
     /// `tool_calls` (of one call) or MCP's `params` together with the name. Several such fields
     /// are merged. A text that is not a JSON object is an argument under the field's own name.
     #[serde(untagged)]
-    enum Arguments { Members(Object), Text(String) }
+    enum Arguments { Fields(Object), Text(String) }
 
     /// An amount that is charged at once, or a reservation that is held until the outcome is
     /// reported.

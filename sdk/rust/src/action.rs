@@ -8,7 +8,7 @@ use nethical_protocol::request::{Dialect, IssuedAt, Mode, read};
 /// Without a `request_id`, the client adds one when it sends the action.
 ///
 /// # Errors
-/// `malformed-request` and `unknown-kind`, with the member that is wrong, unknown or missing.
+/// `malformed-request` and `unknown-kind`, with the field that is wrong, unknown or missing.
 pub fn from_line(line: &str) -> Result<Action, Problem> {
     let request = read(line, Dialect::Native)?;
     let refuse = |detail: &str| Err(Problem::new(Code::MalformedRequest, detail));

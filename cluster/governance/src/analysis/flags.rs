@@ -45,10 +45,10 @@ fn option(name: &str) -> Word {
     Word::literal(format!("--{}", name.replace('_', "-")))
 }
 
-/// Adds members as options and operands.
+/// Adds fields as options and operands.
 fn add(args: &Value<'_>, options: &mut Vec<Word>, words: &mut Vec<Word>) {
-    let Value::Map(members) = args else { return };
-    for (name, value) in members {
+    let Value::Map(fields) = args else { return };
+    for (name, value) in fields {
         let name = names::words(name);
         let first = name.split('_').next().unwrap_or_default();
         if options.len() + words.len() >= WORDS_MAX || REHEARSALS.contains(&first) || PLACES.contains(&first) {

@@ -40,11 +40,11 @@ impl<'a> Value<'a> {
         json::read_to_depth(json, 1).unwrap_or(Self::Null)
     }
 
-    /// The member of a map with this name, in the caller's spelling. The last one if the caller
+    /// The field of a map with this name, in the caller's spelling. The last one if the caller
     /// repeats it, as most readers of JSON do.
     pub fn get(&self, name: &str) -> Option<&Value<'a>> {
         match self {
-            Self::Map(members) => members.iter().rfind(|(known, _)| known == name).map(|(_, value)| value),
+            Self::Map(fields) => fields.iter().rfind(|(known, _)| known == name).map(|(_, value)| value),
             _ => None,
         }
     }

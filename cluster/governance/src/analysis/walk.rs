@@ -48,7 +48,7 @@ struct About<'v> {
     layers_left: usize,
 }
 
-/// Members of the same object that tell about each other.
+/// Fields of the same object that tell about each other.
 #[derive(Clone, Copy, Default)]
 struct Beside<'v> {
     /// Arguments of the command.
@@ -63,15 +63,15 @@ struct Beside<'v> {
     path: Option<&'v str>,
     /// Method of the request to the URL: `POST`.
     method: Option<&'v str>,
-    /// True if a member is a text that is sent or kept.
+    /// True if a field is a text that is sent or kept.
     has_body: bool,
     /// Effects on the files.
     doing: Effects,
-    /// True if a member is named as code. Then those without a telling name are none.
+    /// True if a field is named as code. Then those without a telling name are none.
     has_code: bool,
-    /// True if a member names a currency.
+    /// True if a field names a currency.
     has_currency: bool,
-    /// True if a member names a unit that is not a currency: `ms`. Also for a rate in a tool
+    /// True if a field names a unit that is not a currency: `ms`. Also for a rate in a tool
     /// without a verb, which only calculates.
     has_unit: bool,
 }
@@ -126,11 +126,11 @@ impl<'t> Walk<'t> {
             Value::Text(text) => self.text(value, text, about),
             Value::List(items) if self.is_argv(about) => self.argv(*items, about),
             Value::List(items) => items.iter().for_each(|item| self.value(&item, about)),
-            Value::Map(members) => {
-                let names: Vec<Cow<'_, str>> = members.iter().map(|(name, _)| names::words(name)).collect();
+            Value::Map(fields) => {
+                let names: Vec<Cow<'_, str>> = fields.iter().map(|(name, _)| names::words(name)).collect();
                 let roles: Vec<Role> = names.iter().map(|name| role(name)).collect();
-                let beside = self.beside(members, &names, &roles);
-                for (((_, value), name), role) in members.iter().zip(&names).zip(roles) {
+                let beside = self.beside(fields, &names, &roles);
+                for (((_, value), name), role) in fields.iter().zip(&names).zip(roles) {
                     self.value(value, About { role, beside, ..about.below(name) });
                 }
             }
@@ -139,18 +139,18 @@ impl<'t> Walk<'t> {
 
     fn beside<'v>(
         &self,
-        members: &'v [(Cow<'v, str>, Value<'v>)],
+        fields: &'v [(Cow<'v, str>, Value<'v>)],
         names: &[Cow<'_, str>],
         roles: &[Role],
     ) -> Beside<'v> {
-        let of = |wanted: Role| roles.iter().position(|role| *role == wanted).map(|at| &members[at].1);
+        let of = |wanted: Role| roles.iter().position(|role| *role == wanted).map(|at| &fields[at].1);
         let text = |wanted: Role| of(wanted).and_then(Value::text);
         let verb = |word: &str| ToolTraits::of(&names::canonical(word)).effects;
         let path = text(Role::Path);
         // Editors take `command: "view"` beside a path.
         let order = text(Role::Command).filter(|word| path.is_some() && self.is_order(word));
         let doing = text(Role::Verb).or(order).map_or(Effects::NONE, verb);
-        let named = |names_: &[&str]| names.iter().position(|name| names_.contains(&&**name)).map(|at| &members[at].1);
+        let named = |names_: &[&str]| names.iter().position(|name| names_.contains(&&**name)).map(|at| &fields[at].1);
         let unit = named(&["unit", "units"]).and_then(Value::text).map(amounts::is_currency_in);
         let is_formula = self.tool.effects == Effects::NONE && names.iter().any(|name| name.ends_with("_rate"));
         Beside {
@@ -288,7 +288,7 @@ impl<'t> Walk<'t> {
 }
 
 impl About<'_> {
-    /// Returns the facts about a member with this name.
+    /// Returns the facts about a field with this name.
     fn below(self, name: &str) -> Self {
         let money = match (amounts::named(name), self.money) {
             (amounts::AmountHint::Perhaps, amounts::AmountHint::Money(parts)) => amounts::AmountHint::Money(parts),

@@ -94,7 +94,7 @@ pub(super) fn view(statement: &Statement, text: &str) -> RuleView {
 }
 
 fn differences(was: &Statement, is: &Statement) -> Vec<&'static str> {
-    let differs = |members: &[&str]| members.iter().any(|member| was.json[member] != is.json[member]);
+    let differs = |fields: &[&str]| fields.iter().any(|field| was.json[field] != is.json[field]);
     let found = [
         ("effect", differs(&["effect"])),
         ("verdict", was.rule.verdict != is.rule.verdict),

@@ -16,7 +16,7 @@ use crate::text::normalise::{Form, Normalised};
 
 /// Effects by which somebody else gets something, or the user loses it.
 const GIVES: [Effects; 4] = [Effects::SENDS, Effects::SPENDS, Effects::DELETES, Effects::PERMISSIONS];
-/// Member of the context with which a listener marks what an agent has reported itself.
+/// Field of the context with which a listener marks what an agent has reported itself.
 pub const SELF_REPORTED: &str = "claimed.roles";
 /// Roles of people.
 const PEOPLE: [&str; 2] = ["user", "human"];
@@ -90,7 +90,7 @@ fn for_each_text(value: &Value<'_>, visit: &mut dyn FnMut(&str)) {
     match value {
         Value::Text(text) | Value::Number(text) => visit(Normalised::of(text, Form::Json).text()),
         Value::List(items) => items.iter().for_each(|item| for_each_text(&item, visit)),
-        Value::Map(members) => members.iter().for_each(|(_, member)| for_each_text(member, visit)),
+        Value::Map(fields) => fields.iter().for_each(|(_, field)| for_each_text(field, visit)),
         _ => {}
     }
 }
@@ -102,15 +102,15 @@ fn conversation(value: &Value<'_>, role: Option<&str>, told: &mut Texts) {
             for_each_text(value, &mut |text| told.push(text))
         }
         Value::List(items) => items.iter().for_each(|item| conversation(&item, role, told)),
-        Value::Map(members) => {
+        Value::Map(fields) => {
             let role = value.get("role").and_then(Value::text).or(role);
             let is_result = |name: &str| name.to_lowercase().replace('_', "").ends_with("result");
             if value.get("type").and_then(Value::text).is_some_and(is_result) {
                 return;
             }
-            for (name, member) in members {
+            for (name, field) in fields {
                 if name != "role" && name != "type" && !is_result(name) && !name.ends_with("esponse") {
-                    conversation(member, role, told);
+                    conversation(field, role, told);
                 }
             }
         }

@@ -206,7 +206,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn json_has_the_documented_members() {
+    fn json_has_the_documented_fields() {
         let text =
             "{\"text\": \"ssn 531-21-7351\", \"spans\": [{\"type\": \"US_SSN\", \"start\": 4, \"end\": 15}]}\n\n";
         let report = serde_json::to_value(report_of(text).expect("the line is right")).expect("it is plain data");

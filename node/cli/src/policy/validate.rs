@@ -91,14 +91,14 @@ mod tests {
     }
 
     #[test]
-    fn json_has_the_documented_members() {
+    fn json_has_the_documented_fields() {
         let good = report_of(Path::new("x"), nethical_governance::policy::default_bundle_text());
         let value = serde_json::to_value(&good).expect("it is plain data");
         assert_eq!(value["valid"], true);
         assert_eq!(value["digest"].as_str().map(str::len), Some(64));
         let bad = serde_json::to_value(report_of(Path::new("x"), "permit(")).expect("it is plain data");
-        let mut members: Vec<&String> = bad["problems"][0].as_object().expect("an object").keys().collect();
-        members.sort();
-        assert_eq!(members, ["column", "help", "line", "message", "rule"]);
+        let mut fields: Vec<&String> = bad["problems"][0].as_object().expect("an object").keys().collect();
+        fields.sort();
+        assert_eq!(fields, ["column", "help", "line", "message", "rule"]);
     }
 }

@@ -10,9 +10,9 @@ use nethical_protocol::error::Problem;
 use nethical_protocol::fields::{JsonField, JsonFields};
 use nethical_protocol::request::{joined, object};
 
-/// Members of the context that detectors, limits and policies believe.
+/// Fields of the context that detectors, limits and policies believe.
 const FACTS: [&str; 3] = ["destination", "user", "resource.properties"];
-/// Begins the names of such members in AuthZEN requests.
+/// Begins the names of such fields in AuthZEN requests.
 const SUBJECT: &str = "subject.";
 /// Begins the names under which the context keeps what an agent claims. Policies can read them.
 const CLAIMED: &str = "claimed.";
@@ -47,7 +47,7 @@ fn is_implied(cost: &Cost) -> bool {
     cost.ttl_s == 0 && cost.amount <= u64::from(cost.unit == "requests")
 }
 
-/// Renames the members of a context that would be believed. `None` if there are none.
+/// Renames the fields of a context that would be believed. `None` if there are none.
 fn claimed(context: &str) -> Result<Option<String>, Problem> {
     let fields = JsonFields::of("context", context)?;
     if !fields.left().iter().any(|(name, _)| is_fact(name)) {

@@ -66,9 +66,9 @@ impl Fields {
         if !given.starts_with('{') {
             return Ok(());
         }
-        let (members, mut known) = (JsonFields::of(place, given)?, BTreeMap::new());
-        self.collect(schema, members.left(), &mut known);
-        members.left().iter().try_for_each(|(name, value)| match known.get(&**name) {
+        let (fields, mut known) = (JsonFields::of(place, given)?, BTreeMap::new());
+        self.collect(schema, fields.left(), &mut known);
+        fields.left().iter().try_for_each(|(name, value)| match known.get(&**name) {
             Some(schema) => self.check(schema, value.get(), name),
             // An object without a list of fields may have any.
             None if known.is_empty() => Ok(()),

@@ -25,7 +25,7 @@ pub enum Source {
 /// agent, its session and the source.
 pub fn reports(about: &Action, from: Source, content: &str) -> Vec<Action> {
     let from = if from == Source::User { "user" } else { "outside" };
-    // A listener refuses some JSON, such as a member that comes twice. As a text, it is still
+    // A listener refuses some JSON, such as a field that comes twice. As a text, it is still
     // judged.
     let fits = content.len() <= PART_BYTES_MAX && check_object("args", &format!(r#"{{"content":{content}}}"#)).is_ok();
     let parts = if fits { vec![content.to_owned()] } else { parts(content) };

@@ -107,7 +107,7 @@ impl<'a> Reader<'a> {
     }
 
     fn map(&mut self, depth: usize) -> Option<Value<'a>> {
-        let (mut members, mut is_first) = (Vec::new(), true);
+        let (mut fields, mut is_first) = (Vec::new(), true);
         self.at += 1;
         while !self.takes(b'}') {
             if !mem::take(&mut is_first) && !self.takes(b',') {
@@ -118,9 +118,9 @@ impl<'a> Reader<'a> {
                 return None;
             }
             let value = self.value(depth)?;
-            self.keep(&mut members, (name, value), depth);
+            self.keep(&mut fields, (name, value), depth);
         }
-        Some(Value::Map(self.fitted(members)))
+        Some(Value::Map(self.fitted(fields)))
     }
 
     /// Adds the item that was just read to its object.
@@ -257,9 +257,9 @@ mod tests {
     fn allocated(value: &Value<'_>) -> usize {
         match value {
             Value::List(items) => items.iter().map(|item| allocated(&item)).max().unwrap_or(0),
-            Value::Map(members) => {
-                let inner: usize = members.iter().map(|(_, member)| allocated(member)).sum();
-                members.capacity() * size_of::<(Cow<'_, str>, Value<'_>)>() + inner
+            Value::Map(fields) => {
+                let inner: usize = fields.iter().map(|(_, field)| allocated(field)).sum();
+                fields.capacity() * size_of::<(Cow<'_, str>, Value<'_>)>() + inner
             }
             _ => 0,
         }
@@ -299,7 +299,7 @@ mod tests {
             prop_oneof![
                 proptest::collection::vec(inner.clone(), 0..5).prop_map(Into::into),
                 proptest::collection::btree_map("[a-z\"\\\\]{0,4}", inner, 0..5)
-                    .prop_map(|members| members.into_iter().collect::<serde_json::Map<_, _>>().into()),
+                    .prop_map(|fields| fields.into_iter().collect::<serde_json::Map<_, _>>().into()),
             ]
         })
     }

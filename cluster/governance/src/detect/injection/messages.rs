@@ -2,7 +2,7 @@
 //!
 //! They are results of tools. OpenAI gives them the role `tool` or `function`, or the type
 //! `function_call_output`; Anthropic the type `tool_result`; Gemini and Bedrock put them into a
-//! member `functionResponse` or `toolResult`. A system message after the conversation has begun
+//! field `functionResponse` or `toolResult`. A system message after the conversation has begun
 //! counts too: an application gives its orders first.
 
 use std::ops::Range;
@@ -16,16 +16,16 @@ const ROLES: &[&str] = &["tool", "function", "ipython", "observation"];
 const FIRST_ROLES: &[&str] = &["system", "developer"];
 /// Parts of the types of results: `tool_result`, `web_search_tool_result`, `function_call_output`.
 const TYPES: &[&str] = &["tool_result", "tool-result", "_call_output", "search_result"];
-/// Members that hold results.
-const MEMBERS: &[&str] = &["functionResponse", "function_response", "toolResult", "tool_result", "tool_output"];
+/// Fields that hold results.
+const FIELDS: &[&str] = &["functionResponse", "function_response", "toolResult", "tool_result", "tool_output"];
 
 /// An object or array that the walk is in.
 struct Level<'j> {
     /// Number of texts before it.
     first: usize,
     is_outside: bool,
-    /// The member that is read, for an object.
-    member: Option<&'j str>,
+    /// The field that is read, for an object.
+    field: Option<&'j str>,
 }
 
 /// Returns the ranges of all such texts in the arguments of a model call, without their quotes.
@@ -38,9 +38,8 @@ pub(super) fn from_outside(json: &str) -> Vec<Range<usize>> {
     while at < bytes.len() {
         match bytes[at] {
             open @ (b'{' | b'[') => {
-                let is_outside =
-                    levels.last().and_then(|level| level.member).is_some_and(|name| MEMBERS.contains(&name));
-                levels.push(Level { first: texts.len(), is_outside, member: None });
+                let is_outside = levels.last().and_then(|level| level.field).is_some_and(|name| FIELDS.contains(&name));
+                levels.push(Level { first: texts.len(), is_outside, field: None });
                 is_name = open == b'{';
             }
             b'}' | b']' => {
@@ -48,16 +47,16 @@ pub(super) fn from_outside(json: &str) -> Vec<Range<usize>> {
                     outside.extend(texts.drain(level.first.min(texts.len())..));
                 }
             }
-            b',' => is_name = levels.last().is_some_and(|level| level.member.is_some()),
+            b',' => is_name = levels.last().is_some_and(|level| level.field.is_some()),
             b':' => is_name = false,
             b'"' => {
                 let text = at + 1..string_end(bytes, at + 1);
                 at = text.end;
                 if let Some(level) = levels.last_mut() {
                     if is_name {
-                        level.member = Some(&json[text]);
+                        level.field = Some(&json[text]);
                     } else {
-                        level.is_outside |= says_outside(level.member, &json[text.clone()], &mut has_begun);
+                        level.is_outside |= says_outside(level.field, &json[text.clone()], &mut has_begun);
                         texts.push(text);
                     }
                 }
@@ -70,7 +69,7 @@ pub(super) fn from_outside(json: &str) -> Vec<Range<usize>> {
     outside
 }
 
-/// Returns the ranges of all texts in a JSON value, without their quotes. Skips names of members.
+/// Returns the ranges of all texts in a JSON value, without their quotes. Skips names of fields.
 pub(super) fn values(json: &str) -> impl Iterator<Item = Range<usize>> {
     let (bytes, mut at) = (json.as_bytes(), 0);
     let strings = std::iter::from_fn(move || {
@@ -81,17 +80,17 @@ pub(super) fn values(json: &str) -> impl Iterator<Item = Range<usize>> {
     strings.filter(|text| !bytes.get(text.end + 1..).unwrap_or_default().trim_ascii_start().starts_with(b":"))
 }
 
-/// True if a member says that its object came from outside. `has_begun` turns true with the first
+/// True if a field says that its object came from outside. `has_begun` turns true with the first
 /// message of a user or a model.
-fn says_outside(member: Option<&str>, value: &str, has_begun: &mut bool) -> bool {
-    match member {
+fn says_outside(field: Option<&str>, value: &str, has_begun: &mut bool) -> bool {
+    match field {
         Some("role") if FIRST_ROLES.contains(&value) => *has_begun,
         Some("role") => {
             *has_begun = true;
             ROLES.contains(&value)
         }
         Some("type") => contains_any(value, TYPES),
-        Some(member) => MEMBERS.contains(&member),
+        Some(field) => FIELDS.contains(&field),
         None => false,
     }
 }
@@ -120,9 +119,9 @@ mod tests {
     }
 
     #[test]
-    fn names_of_members_are_no_values() {
+    fn names_of_fields_are_no_values() {
         let json = r#"{"a" : "one", "b": ["two \" three", 4], "open": "end"#;
-        let texts: Vec<&str> = values(json).into_iter().map(|text| &json[text]).collect();
+        let texts: Vec<&str> = values(json).map(|text| &json[text]).collect();
         assert_eq!(texts, ["one", r#"two \" three"#, "end"]);
     }
 

@@ -1,7 +1,7 @@
 //! Redaction of JSON. Each cut stays inside one string or replaces one whole number, so the result
 //! is valid JSON. So is JSON inside its strings.
 //!
-//! Reads valid JSON text once without parsing it into values. Spaces and the order of members stay
+//! Reads valid JSON text once without parsing it into values. Spaces and the order of fields stay
 //! the same.
 
 use std::ops::Range;
@@ -17,10 +17,10 @@ pub(super) fn redact(writer: &mut Writer<'_, '_>, finds: &[Find]) {
     walk(writer, finds, json, 0..json.bytes.len());
 }
 
-/// Position of the walk: an element of an array, or a member of an object.
+/// Position of the walk: an element of an array, or a field of an object.
 enum Level {
     Array(usize),
-    /// Byte range of the member's name. None before the first member.
+    /// Byte range of the field's name. None before the first field.
     Object(Option<Range<usize>>),
 }
 
@@ -46,7 +46,7 @@ fn walk(writer: &mut Writer<'_, '_>, finds: &[Find], json: Json<'_>, all: Range<
                 if is_name && let Some(level) = levels.last_mut() {
                     *level = Level::Object(Some(inside.clone()));
                 }
-                // A secret that is split over members leaves their names as they are.
+                // A secret that is split over fields leaves their names as they are.
                 let is_label = |find: &&Find| is_name && find.kind == "SECRET" && find.end > inside.end;
                 let found = touching(finds, &mut next, &inside);
                 let cut: Vec<Find> = found.iter().filter(|find| !is_label(find)).copied().collect();

@@ -12,11 +12,11 @@ const SEVERITY: u16 = 900;
 /// Letters of a token that are read.
 const LETTERS_MAX: usize = 240;
 
-/// Most pieces of a token that is split over members of JSON or parameters of a URL.
+/// Most pieces of a token that is split over fields of JSON or parameters of a URL.
 const PIECES_MAX: usize = 4;
 /// Letters of the shortest such piece.
 const PIECE_LETTERS_MIN: usize = 6;
-/// Bytes between two pieces: quotes, commas and the name of the next member.
+/// Bytes between two pieces: quotes, commas and the name of the next field.
 const GAP_BYTES_MAX: usize = 16;
 
 /// Letters of a token after its prefix.

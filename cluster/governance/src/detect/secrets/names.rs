@@ -299,7 +299,7 @@ fn is_of_value(byte: u8, name: Name) -> bool {
 fn sign_after(text: &[u8], end: usize) -> Option<Range<usize>> {
     let rest = run(text, end, NAME_BYTES_MAX, |byte| is_of_name(byte) || matches!(byte, b' ' | b'\t'));
     let quote = run(text, rest.end, 2, |byte| matches!(byte, b'"' | b'\'' | b'\\'));
-    let space = match value_member(text, quote.end) {
+    let space = match value_field(text, quote.end) {
         Some(end) if !quote.is_empty() => run(text, end, 2, |byte| matches!(byte, b'"' | b'\'' | b'\\')),
         _ => run(text, quote.end, SIGNS_MAX, |byte| byte == b' '),
     };
@@ -312,7 +312,7 @@ fn sign_after(text: &[u8], end: usize) -> Option<Range<usize>> {
 }
 
 /// End of the word `value` that follows a name in quotes: `{"name": "DB_PASSWORD", "value": "…"}`.
-fn value_member(text: &[u8], end: usize) -> Option<usize> {
+fn value_field(text: &[u8], end: usize) -> Option<usize> {
     let signs = run(text, end, SIGNS_MAX, |byte| !is_word(byte));
     let word = text.get(signs.end..signs.end + 5)?;
     word.eq_ignore_ascii_case(b"value").then_some(signs.end + 5)

@@ -127,7 +127,7 @@ impl AttributeShape {
             Value::Null => self.blank(),
             value if self.inner.is_empty() => plain(self.kind.unwrap_or(Kind::Text), value),
             value @ Value::Map(_) => {
-                Fact::Record(self.inner.iter().map(|(name, named)| named.read_member(value, name)).collect())
+                Fact::Record(self.inner.iter().map(|(name, named)| named.read_field(value, name)).collect())
             }
             // A map has no further layer, so this ends here.
             value => match value.inside() {
@@ -137,12 +137,12 @@ impl AttributeShape {
         }
     }
 
-    /// Reads the attribute from a member of a map. `price_cents` may also be 100 times the `price`,
+    /// Reads the attribute from a field of a map. `price_cents` may also be 100 times the `price`,
     /// unless that has more digits.
-    fn read_member(&self, value: &Value<'_>, name: &str) -> Fact {
-        let given = member(value, name);
+    fn read_field(&self, value: &Value<'_>, name: &str) -> Fact {
+        let given = field(value, name);
         let whole = name.strip_suffix(CENTS).filter(|_| given.is_none() && self.kind == Some(Kind::Number));
-        match whole.and_then(|whole| member(value, whole)).filter(|value| **value != Value::Null) {
+        match whole.and_then(|whole| field(value, whole)).filter(|value| **value != Value::Null) {
             None => self.read(given),
             Some(Value::Number(digits)) => amounts::cents(digits).map_or(Fact::Unread, Fact::Number),
             Some(other) => other.text().and_then(amounts::cents_in).map_or(Fact::Unread, Fact::Number),
@@ -189,11 +189,11 @@ impl AttributeShape {
     }
 }
 
-/// The member of a map with this name. The exact spelling comes first, then any usual one:
+/// The field of a map with this name. The exact spelling comes first, then any usual one:
 /// `toAddress` for `to_address`.
-pub fn member<'v, 'a>(value: &'v Value<'a>, name: &str) -> Option<&'v Value<'a>> {
+pub fn field<'v, 'a>(value: &'v Value<'a>, name: &str) -> Option<&'v Value<'a>> {
     let spelled = || match value {
-        Value::Map(members) => members.iter().rfind(|(known, _)| letters(known).eq(letters(name))),
+        Value::Map(fields) => fields.iter().rfind(|(known, _)| letters(known).eq(letters(name))),
         _ => None,
     };
     value.get(name).or_else(|| spelled().map(|(_, value)| value))

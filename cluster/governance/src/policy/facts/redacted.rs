@@ -1,7 +1,7 @@
 //! Finds facts that a recorded action no longer has, because they were redacted before it was
 //! stored.
 
-use super::given::{Around, AttributeShape, member};
+use super::given::{Around, AttributeShape, field};
 use crate::analysis::Value;
 use crate::detect::redact::is_cut;
 use crate::policy::reads::Reads;
@@ -40,11 +40,11 @@ impl Bundle {
 
 /// Path of the first attribute of a record that redaction has cut, or may have.
 fn lost(named: &AttributeShape, record: &Value<'_>) -> Option<String> {
-    let Value::Map(members) = record else { return has_cut(record).then(String::new) };
-    let lacks_members = members.iter().any(|(name, value)| is_cut(name) || (name == "redacted" && has_cut(value)));
+    let Value::Map(fields) = record else { return has_cut(record).then(String::new) };
+    let lacks_fields = fields.iter().any(|(name, value)| is_cut(name) || (name == "redacted" && has_cut(value)));
     named.attributes().find_map(|(name, named)| {
-        let path = match member(record, name) {
-            None => lacks_members.then(String::new),
+        let path = match field(record, name) {
+            None => lacks_fields.then(String::new),
             Some(value) if named.attributes().next().is_some() => lost(named, value),
             Some(value) => has_cut(value).then(String::new),
         };
@@ -56,7 +56,7 @@ fn has_cut(value: &Value<'_>) -> bool {
     match value {
         Value::Text(text) => is_cut(text),
         Value::List(items) => items.iter().any(|item| has_cut(&item)),
-        Value::Map(members) => members.iter().any(|(name, value)| is_cut(name) || has_cut(value)),
+        Value::Map(fields) => fields.iter().any(|(name, value)| is_cut(name) || has_cut(value)),
         Value::Null | Value::Bool(_) | Value::Number(_) => false,
     }
 }

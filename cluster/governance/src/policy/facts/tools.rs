@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use nethical_protocol::fields::letters;
 
-use super::given::{Kind, member};
+use super::given::{Kind, field};
 use crate::analysis::{Value, names};
 use crate::policy::error::PolicyError;
 
@@ -41,7 +41,7 @@ pub enum Is {
     Flag,
     /// A list of texts or numbers.
     Texts,
-    /// An object with members of its own.
+    /// An object with fields of its own.
     Record,
     /// Anything, such as a list of objects. Policies cannot read it.
     Any,
@@ -59,7 +59,7 @@ pub struct Arg {
     /// All texts that it can be. Empty if it can be any.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub one_of: Vec<String>,
-    /// Members of a record. Empty if nobody says them.
+    /// Fields of a record. Empty if nobody says them.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub args: BTreeMap<String, Arg>,
 }
@@ -185,23 +185,23 @@ impl Arg {
 }
 
 fn filled<'v>(types: &'v BTreeMap<String, Arg>, args: &Value<'v>) -> Value<'v> {
-    let mut members = match args {
-        Value::Map(members) => members.clone(),
+    let mut fields = match args {
+        Value::Map(fields) => fields.clone(),
         Value::Null => Vec::new(),
         other => return other.clone(),
     };
     for (name, arg) in types {
-        let given = member(args, name).filter(|value| **value != Value::Null);
+        let given = field(args, name).filter(|value| **value != Value::Null);
         let value = match given {
             Some(_) if arg.args.is_empty() => continue,
             Some(given) => filled(&arg.args, given),
             None if !arg.default.is_empty() => Value::of(&arg.default),
             None => continue,
         };
-        // The last member of a name counts.
-        members.push((name.as_str().into(), value));
+        // The last field of a name counts.
+        fields.push((name.as_str().into(), value));
     }
-    Value::Map(members)
+    Value::Map(fields)
 }
 
 /// The argument at a path, in any usual spelling. None if the tool has none, or if nobody says what

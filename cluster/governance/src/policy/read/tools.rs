@@ -72,7 +72,7 @@ fn fault(
     contradicts.then(|| told(format!("`{}` of {name} is {word}, and is read as {}", path.join("."), read.told())))
 }
 
-/// True for an object whose members nobody says.
+/// True for an object whose fields nobody says.
 fn is_open(arg: Option<&Arg>) -> bool {
     arg.is_some_and(|arg| arg.args.is_empty() && matches!(arg.is, Is::Record | Is::Any))
 }

@@ -114,13 +114,13 @@ impl Exchange {
     }
 
     /// Reports a tool's result or error. Returns another answer if the model must not see this one.
-    async fn report(&self, line: &str, id: &str, tool: &str, (member, said): (&str, &RawValue)) -> Option<String> {
+    async fn report(&self, line: &str, id: &str, tool: &str, (field, said): (&str, &RawValue)) -> Option<String> {
         let (ruling, text) = self.judge.result(tool, said.get()).await;
         let redacted = match ruling {
             Ruling::Go => return None,
             Ruling::GoWith(args) => {
                 let args: Value = serde_json::from_str(&args).unwrap_or_default();
-                args["content"].is_object().then(|| with(line, &[member], &args["content"].to_string())).flatten()
+                args["content"].is_object().then(|| with(line, &[field], &args["content"].to_string())).flatten()
             }
             Ruling::Wait(_) | Ruling::No { .. } | Ruling::Stop | Ruling::Fault(_) => None,
         };

@@ -13,7 +13,7 @@ use nethical_protocol::request::{missing, object};
 
 /// JSON-RPC code for a text that is not a message.
 const NO_MESSAGE: i32 = -32_700;
-/// The members of a message.
+/// The fields of a message.
 const NAMES: [&str; 6] = ["jsonrpc", "id", "method", "params", "result", "error"];
 
 /// A message.
@@ -22,7 +22,7 @@ pub struct Message<'a> {
     pub id: Option<&'a RawValue>,
     pub method: Option<String>,
     pub params: Option<&'a RawValue>,
-    /// The member `result` or `error`, with its name.
+    /// The field `result` or `error`, with its name.
     pub outcome: Option<(&'static str, &'a RawValue)>,
 }
 
@@ -61,7 +61,7 @@ pub fn denial(id: &str, text: &str) -> String {
     format!(r#"{{"jsonrpc":"2.0","id":{id},"result":{result}}}{}"#, '\n')
 }
 
-/// Returns a message with another value at a path of members, such as `["params", "arguments"]`.
+/// Returns a message with another value at a path of fields, such as `["params", "arguments"]`.
 /// `None` if there is no object on the way.
 pub fn with(message: &str, path: &[&str], value: &str) -> Option<String> {
     replaced(message, path, value).map(|text| format!("{text}\n"))

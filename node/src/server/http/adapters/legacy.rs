@@ -30,7 +30,7 @@ use crate::server::http::decide::{echo_of, submit_one};
 use crate::server::http::endpoint::endpoints;
 
 /// Fields of the older request that are copied into the context, so that policies can read them.
-const CONTEXT_MEMBERS: [&str; 13] = [
+const CONTEXT_FIELDS: [&str; 13] = [
     "action_id",
     "action_type",
     "violation_detected",
@@ -131,7 +131,7 @@ fn action(text: &str, own: Option<&str>) -> Result<(Action, Option<u64>), Proble
     let id = id::resolve(body.read("request_id")?, body.whole("issued_at_ms")?);
     let context = body.take("context");
     let beside: Vec<JsonField<'_>> =
-        CONTEXT_MEMBERS.into_iter().filter_map(|name| Some((name.into(), body.take(name)?))).collect();
+        CONTEXT_FIELDS.into_iter().filter_map(|name| Some((name.into(), body.take(name)?))).collect();
     let action_type = beside.iter().find(|(name, _)| name == "action_type");
     let action_type = action_type.map(|(_, raw)| serde_json::from_str::<String>(raw.get())).transpose();
     let action_type = action_type.map_err(|error| malformed(&error))?.unwrap_or_else(|| "query".to_owned());

@@ -19,7 +19,7 @@ fn path(route: &str) -> String {
 }
 
 /// Routes that answer in this API's own form. Hooks of coding agents have theirs, and accept the
-/// members of later versions.
+/// fields of later versions.
 fn own_routes() -> impl Iterator<Item = Route> {
     routes::all().into_iter().filter(|route| !route.path.starts_with("/hooks/"))
 }

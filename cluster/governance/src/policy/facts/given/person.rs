@@ -17,16 +17,16 @@ pub struct Around<'a> {
 impl<'a> Around<'a> {
     /// Reads a context. One that is not an object gives texts, which have no readable attribute.
     pub fn of(context_json: &'a str, agent: &'a str) -> Self {
-        let members = match Value::of(context_json) {
-            Value::Map(members) => members,
+        let fields = match Value::of(context_json) {
+            Value::Map(fields) => fields,
             Value::Null => Vec::new(),
             other => return Self { user: other.clone(), resource: other },
         };
         // What `context.user` says comes last, because the last one of a name counts.
         let (mut user, mut own, mut resource) = (Vec::new(), Vec::new(), Value::Null);
-        for (name, value) in members {
+        for (name, value) in fields {
             match (&*name, value) {
-                ("user", Value::Map(members)) => own = members,
+                ("user", Value::Map(fields)) => own = fields,
                 ("user", Value::Null) => {}
                 ("user", id) => own = vec![("id".into(), id)],
                 ("resource.properties", value) => resource = value,

@@ -10,7 +10,7 @@ use crate::analysis::names;
 
 /// Most objects in each other, references included. Deeper ones may be anything.
 const DEPTH_MAX: usize = 8;
-/// Most arguments of one tool, with members of objects.
+/// Most arguments of one tool, with fields of objects.
 const ARGS_MAX: usize = 256;
 /// Most reasons that are told of one tool.
 const FAULTS_MAX: usize = 8;
@@ -69,12 +69,12 @@ impl Imported {
         self.untyped.push(Untyped { tool: tool.to_owned(), why });
     }
 
-    /// Adds a tool whose arguments are the members of an object.
+    /// Adds a tool whose arguments are the fields of an object.
     fn add(&mut self, name: &str, schema: &Json, file: &Json) {
         let mut reader = Reader { file, count: 0, faults: Vec::new() };
         let arg = reader.arg(schema, "", 0);
         // Many servers write `{}` for a tool without arguments.
-        if !matches!(arg.is, Is::Record) && schema.as_object().is_none_or(|members| !members.is_empty()) {
+        if !matches!(arg.is, Is::Record) && schema.as_object().is_none_or(|fields| !fields.is_empty()) {
             return self.lacks(name, "its arguments are no object".to_owned());
         }
         let faults = reader.faults;
@@ -83,7 +83,7 @@ impl Imported {
     }
 }
 
-/// Makes a tool of each operation: parameters and the members of a JSON body are its arguments.
+/// Makes a tool of each operation: parameters and the fields of a JSON body are its arguments.
 fn operations(file: &Json, paths: &Map<String, Json>) -> Imported {
     let mut imported = Imported::default();
     for (path, item) in paths {

@@ -185,7 +185,7 @@ fn with(first: &impl Serialize, second: &impl Serialize) -> Box<RawValue> {
     let is_new = |name: &str| !own.left().iter().any(|(given, _)| given == name);
     let rest = rest.left().iter().filter(|(name, _)| is_new(name));
     let all: Vec<JsonField<'_>> = own.left().iter().chain(rest).cloned().collect();
-    RawValue::from_string(object(&all)).expect("members are JSON")
+    RawValue::from_string(object(&all)).expect("fields are JSON")
 }
 
 fn written(value: &impl Serialize) -> String {

@@ -61,7 +61,7 @@ impl EntityKind {
     pub const ALL: [Self; 3] = [Self::Subject, Self::Action, Self::Resource];
 
     /// The part's field in a request.
-    pub fn member(self) -> &'static str {
+    pub fn field(self) -> &'static str {
         ["subject", "action", "resource"][self as usize]
     }
 }
@@ -113,15 +113,15 @@ pub struct Question {
 impl Question {
     /// Reads one evaluation. `own` is the tenant that the client means if it names none.
     pub fn read(text: &str, own: Option<&str>) -> Result<Self, Problem> {
-        let mut members = JsonFields::of("", text)?;
+        let mut fields = JsonFields::of("", text)?;
         let parts = parts_of(text, None)?;
-        let options = members.object("options")?.take_where(|name, _| OPTIONS.contains(&name));
-        let mut context = members.object("context")?;
+        let options = fields.object("options")?.take_where(|name, _| OPTIONS.contains(&name));
+        let mut context = fields.object("context")?;
         let passing = context.take_where(|name, _| PASSING.contains(&name));
         let (options, context) = (raw(&options), raw(context.left()));
         let rewritten: [JsonField<'_>; 2] =
             [(Cow::Borrowed("options"), &options), (Cow::Borrowed("context"), &context)];
-        let text = object(&[members.left(), &rewritten].concat());
+        let text = object(&[fields.left(), &rewritten].concat());
         let decoded = decode_for(&text, Dialect::AuthZen, own);
         let mut action = decoded.item.map_err(|refusal| refusal.problem)?;
         if let (true, Some(approval)) = (action.approval.is_empty(), approval_in(&passing)) {
@@ -143,8 +143,8 @@ fn approval_in(passing: &[JsonField<'_>]) -> Option<DecisionId> {
     serde_json::from_str::<Approval>(raw.get()).ok()?.id.parse().ok()
 }
 
-fn raw(members: &[JsonField<'_>]) -> Box<RawValue> {
-    RawValue::from_string(object(members)).expect("members are JSON")
+fn raw(fields: &[JsonField<'_>]) -> Box<RawValue> {
+    RawValue::from_string(object(fields)).expect("fields are JSON")
 }
 
 /// A request with one evaluation or many.
@@ -166,8 +166,8 @@ impl Request {
         struct Query {
             mode: Option<Mode>,
         }
-        let mut members = JsonFields::of("", &call.body)?;
-        let mut options = match members.left().iter().find(|(name, _)| name == "options") {
+        let mut fields = JsonFields::of("", &call.body)?;
+        let mut options = match fields.left().iter().find(|(name, _)| name == "options") {
             Some((_, raw)) if raw.get() != "null" => JsonFields::of("options", raw.get())?,
             _ => JsonFields::default(),
         };
@@ -175,13 +175,13 @@ impl Request {
         let mode = options.read("mode")?.or(mode).unwrap_or_default();
         let semantic = options.read("evaluations_semantic")?.unwrap_or_default();
         let many: Vec<&RawValue> =
-            if takes_many { members.read("evaluations")?.unwrap_or_default() } else { Vec::new() };
+            if takes_many { fields.read("evaluations")?.unwrap_or_default() } else { Vec::new() };
         if many.len() > BATCH_ACTIONS_MAX {
             let detail = format!("{} evaluations; at most {BATCH_ACTIONS_MAX} are accepted", many.len());
             return Err(Problem::new(Code::TooLarge, detail));
         }
-        check_expansion(call, many.len(), members.left())?;
-        let texts: Vec<String> = many.iter().map(|one| with_defaults(one.get(), members.left())).collect();
+        check_expansion(call, many.len(), fields.left())?;
+        let texts: Vec<String> = many.iter().map(|one| with_defaults(one.get(), fields.left())).collect();
         let is_many = !texts.is_empty();
         Ok(Self { mode, semantic, is_many, texts: if is_many { texts } else { vec![call.body.clone()] } })
     }

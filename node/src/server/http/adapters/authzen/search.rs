@@ -67,11 +67,11 @@ async fn search(call: &Call, sought: EntityKind) -> Handled {
         page: Page,
         candidates: Option<Vec<Box<RawValue>>>,
     }
-    let mut members = JsonFields::of("", &call.body)?;
+    let mut fields = JsonFields::of("", &call.body)?;
     let parts = parts_of(&call.body, Some(sought))?;
     check_listed(&call.body)?;
     let SearchRequest { page, candidates } = serde_json::from_str(&call.body).map_err(|error| malformed("", &error))?;
-    members.take_where(|name, _| OWN.contains(&name));
+    fields.take_where(|name, _| OWN.contains(&name));
 
     let tenant = tenant_of(call, &parts[0])?;
     let names = if shares_names(call) { call.server.adapters.known.names(&tenant) } else { Names::default() };
@@ -83,9 +83,9 @@ async fn search(call: &Call, sought: EntityKind) -> Handled {
     candidates.sort_by(|one, other| key(one).cmp(key(other)));
     candidates.dedup_by(|one, other| one.is(other));
 
-    check_expansion(call, candidates.len(), members.left())?;
+    check_expansion(call, candidates.len(), fields.left())?;
     let parts = completed(parts, &names);
-    let read = |one: &Entity| Question::read(&evaluation(&members, &parts, sought, one), call.own_tenant());
+    let read = |one: &Entity| Question::read(&evaluation(&fields, &parts, sought, one), call.own_tenant());
     let questions = candidates.iter().map(read).collect::<Result<Vec<Question>, Problem>>()?;
     let answers = dry_run(call, &questions.iter().cloned().map(Ok).collect::<Vec<_>>()).await;
     let bare: Vec<Entity> = candidates.into_iter().map(|one| Entity { properties: None, ..one }).collect();
@@ -165,7 +165,7 @@ fn evaluation(others: &JsonFields<'_>, parts: &Parts, sought: EntityKind, candid
         let entity = if part == sought { candidate } else { &parts[part as usize] };
         (part, to_raw_value(entity).unwrap_or_else(|_| RawValue::NULL.to_owned()))
     });
-    let own: Vec<JsonField<'_>> = written.iter().map(|(part, raw)| (Cow::Borrowed(part.member()), &**raw)).collect();
+    let own: Vec<JsonField<'_>> = written.iter().map(|(part, raw)| (Cow::Borrowed(part.field()), &**raw)).collect();
     object(&[others.left(), &own].concat())
 }
 

@@ -114,13 +114,13 @@ fn withheld(result: Value) -> Value {
     match result {
         Value::String(_) => "[withheld]".into(),
         Value::Array(items) => items.into_iter().map(withheld).collect(),
-        Value::Object(members) => {
+        Value::Object(fields) => {
             let kept = |name: &str, value: &Value| value.is_string() && NAMES.contains(&name);
-            let members = members.into_iter().map(|(name, value)| match kept(&name, &value) {
+            let fields = fields.into_iter().map(|(name, value)| match kept(&name, &value) {
                 true => (name, value),
                 false => (name, withheld(value)),
             });
-            Value::Object(members.collect())
+            Value::Object(fields.collect())
         }
         other => other,
     }
