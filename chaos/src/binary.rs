@@ -86,11 +86,11 @@ impl Binary {
 
     /// Runs a command to its end, at most for the given time.
     pub async fn ask(&self, server: &str, arguments: &[&str], within: Duration) -> anyhow::Result<Answer> {
-        let told = || format!("nethical {}", arguments.join(" "));
+        let command_line = || format!("nethical {}", arguments.join(" "));
         let output = self.client(server).args(arguments).args(["-o", "json"]).output();
         let output = tokio::time::timeout(within, output).await;
-        let output = output.with_context(|| format!("{} takes more than {} s", told(), within.as_secs()))?;
-        let output = output.with_context(told)?;
+        let output = output.with_context(|| format!("{} takes more than {} s", command_line(), within.as_secs()))?;
+        let output = output.with_context(command_line)?;
         let code = output.status.code().unwrap_or(-1);
         let value = serde_json::from_slice(&output.stdout).unwrap_or_default();
         let why = if output.status.success() { String::new() } else { reason(&output.stderr) };

@@ -181,8 +181,8 @@ mod tests {
                 "before the last one ends, at 8 s",
             ),
         ] {
-            let told = with(steps).expect_err("a bad plan");
-            assert!(told.contains(reason), "{told}");
+            let message = with(steps).expect_err("a bad plan");
+            assert!(message.contains(reason), "{message}");
         }
     }
 

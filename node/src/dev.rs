@@ -261,12 +261,12 @@ impl DevCluster {
         let mut awaited = ids.to_vec();
         while let Some(id) = awaited.first().copied() {
             if let Some((who, end)) = self.ended().into_iter().find(|(who, _)| ids.contains(who)) {
-                let said =
+                let detail =
                     format!("node {who} ended before it was ready ({end}):\n{}", child::log_tail(self.place(who)?));
                 awaited.retain(|id| *id != who);
-                anyhow::ensure!(self.running.len() * 2 > ids.len() && ids.len() > 1, "{said}");
+                anyhow::ensure!(self.running.len() * 2 > ids.len() && ids.len() > 1, "{detail}");
                 // A node that has left, or has another cluster's disk, never starts again.
-                output::remark(&format!("{said}\nthe others go on without it"));
+                output::remark(&format!("{detail}\nthe others go on without it"));
                 continue;
             }
             let Err(why) = child::readiness(self.place(id)?).await else {

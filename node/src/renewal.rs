@@ -138,16 +138,16 @@ impl Shown {
 /// Looks at the files until the node stops. Reports the end of the node's own certificate, in
 /// seconds since 1970.
 pub async fn keep(config: NodeConfig, mut files: Files, shown: Shown, report: impl Fn(i64)) {
-    let mut told = ExpiryWarning::default();
+    let mut warning = ExpiryWarning::default();
     loop {
-        report(told.announce(&files));
+        report(warning.announce(&files));
         tokio::time::sleep(LOOK_EVERY).await;
         match Files::read(&config) {
             Ok(new) if new == files => {}
             Ok(new) => match new.check(&files).and_then(|()| shown.renew(&new)) {
                 Ok(()) => {
                     tracing::info!("new certificates are in use");
-                    (files, told) = (new, ExpiryWarning::default());
+                    (files, warning) = (new, ExpiryWarning::default());
                 }
                 Err(error) => tracing::warn!("the new certificates cannot be used yet: {error:#}"),
             },

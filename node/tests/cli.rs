@@ -122,10 +122,10 @@ fn mistakes_end_with_their_code_and_say_what_is_wrong() {
         (&["audit", "verify", "--data", "/nonexistent"], 1, "/nonexistent"),
         (&["limit", "set", "tenant"], 2, "--help"),
     ];
-    for (arguments, code, said) in cases {
+    for (arguments, code, expected) in cases {
         let output = nethical(arguments);
         let error = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(code), "{arguments:?}: {error}");
-        assert!(error.contains(said) && output.stdout.is_empty(), "{arguments:?}: {error}");
+        assert!(error.contains(expected) && output.stdout.is_empty(), "{arguments:?}: {error}");
     }
 }

@@ -262,8 +262,8 @@ mod tests {
     #[test]
     fn an_unknown_member_is_named_with_the_one_that_was_meant() {
         for (typed, meant) in [("tenat", "tenant"), ("tenant_id", "tenant"), ("ttlS", "ttl_s"), ("modes", "mode")] {
-            let told = refused(&format!(r#"{{"mode":1,"{typed}":2}}"#));
-            assert_eq!(told, format!("unknown field `{typed}` in options: did you mean `{meant}`?"));
+            let message = refused(&format!(r#"{{"mode":1,"{typed}":2}}"#));
+            assert_eq!(message, format!("unknown field `{typed}` in options: did you mean `{meant}`?"));
         }
         assert!(refused(r#"{"colour":1}"#).ends_with("`colour` in options: known are `tenant`, `ttl_s`, `mode`"));
         assert!(refused(&format!(r#"{{"{}":1}}"#, "x".repeat(1_000))).len() < 200);
@@ -288,8 +288,8 @@ mod tests {
     #[test]
     fn a_member_that_comes_twice_is_refused_at_any_depth() {
         for text in [r#"{"a":1,"a":1}"#, r#"{"a":1,"\u0061":2}"#, r#"{"x":[{"y":{"a":{},"a":null}}]}"#] {
-            let told = check_unique(text).expect_err(text).to_string();
-            assert!(told.starts_with("`a` comes twice"), "{told}");
+            let message = check_unique(text).expect_err(text).to_string();
+            assert!(message.starts_with("`a` comes twice"), "{message}");
         }
         assert!(JsonFields::of("", r#"{"a":1,"a":2}"#).is_err());
         assert!(

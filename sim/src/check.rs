@@ -173,8 +173,8 @@ impl<'a> Findings<'a> {
     /// Returns the recorded decisions by request id.
     pub fn recorded(&self) -> BTreeMap<&str, Vec<&Told>> {
         let mut recorded: BTreeMap<&str, Vec<&Told>> = BTreeMap::new();
-        for (request, told) in self.entries.iter().filter_map(|entry| entry.decision.as_ref()) {
-            recorded.entry(request).or_default().push(told);
+        for (request, response) in self.entries.iter().filter_map(|entry| entry.decision.as_ref()) {
+            recorded.entry(request).or_default().push(response);
         }
         recorded
     }

@@ -78,10 +78,10 @@ pub async fn gather<'a>(plan: &'a Plan, stage: &Stage, rng: &mut ChaCha12Rng) ->
         }
     }
     let operations = stage.history.operations();
-    let told: Vec<Told> = operations.values().filter_map(|operation| operation.told.clone()).sample(rng, PROOFS);
+    let responses: Vec<Told> = operations.values().filter_map(|operation| operation.told.clone()).sample(rng, PROOFS);
     let mut proofs = Vec::new();
-    for told in told {
-        proofs.extend(ask_proof(fleet, told).await);
+    for responses in responses {
+        proofs.extend(ask_proof(fleet, responses).await);
     }
     let cosigners = keys::cosigners(fleet, plan.seed);
     let searches = searches::gather(fleet, &logs).await;

@@ -178,17 +178,19 @@ impl History {
     /// Records the start of a report on a reservation. Returns the report's number.
     pub fn said(&self, decision: DecisionId, outcome: ActionOutcome) -> usize {
         let mut inner = self.inner.lock();
-        let said = inner.settlements.entry(decision).or_default();
-        said.push(Said { outcome, settled: false });
-        said.len() - 1
+        let settlements = inner.settlements.entry(decision).or_default();
+        settlements.push(Said { outcome, settled: false });
+        settlements.len() - 1
     }
 
     /// Records the answer to a report.
     pub fn settled(&self, decision: DecisionId, number: usize, answer: Result<Settlement, Problem>) {
         sometimes!(answer.as_ref().is_ok_and(|settled| settled.replayed), "a settlement was told again");
         sometimes!(answer.as_ref().is_err(), "a settlement was refused");
-        if let Some(said) = self.inner.lock().settlements.get_mut(&decision).and_then(|said| said.get_mut(number)) {
-            said.settled = answer.is_ok();
+        if let Some(settlement) =
+            self.inner.lock().settlements.get_mut(&decision).and_then(|settlement| settlement.get_mut(number))
+        {
+            settlement.settled = answer.is_ok();
         }
     }
 

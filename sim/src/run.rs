@@ -338,10 +338,15 @@ impl Run {
         for (_, living) in self.stage.fleet.living() {
             living.handles.storage.fsck.begin();
         }
-        let is_whole = |said: &FsckNode| said.done >= said.wanted && said.damage.is_empty() && said.gaps.is_empty();
-        if !self.until(|run| reports(run).iter().all(|(_, said)| is_whole(said))).await {
-            for (node, said) in reports(self).into_iter().filter(|(_, said)| !is_whole(said)) {
-                self.violated("convergence", format!("node {node} does not repair its audit segments: {said:?}"));
+        let is_whole = |node_report: &FsckNode| {
+            node_report.done >= node_report.wanted && node_report.damage.is_empty() && node_report.gaps.is_empty()
+        };
+        if !self.until(|run| reports(run).iter().all(|(_, node_report)| is_whole(node_report))).await {
+            for (node, node_report) in reports(self).into_iter().filter(|(_, node_report)| !is_whole(node_report)) {
+                self.violated(
+                    "convergence",
+                    format!("node {node} does not repair its audit segments: {node_report:?}"),
+                );
             }
         }
     }
@@ -393,7 +398,7 @@ impl Run {
             faults: plan.faults.len(),
             requests: operations.len() as u64,
             decided: decided.len() as u64,
-            allowed: decided.iter().filter(|told| told.verdict.is_allowed()).count() as u64,
+            allowed: decided.iter().filter(|response| response.verdict.is_allowed()).count() as u64,
             unanswered: open.count() as u64,
             replays: self.stage.history.replays(),
             orders: self.stage.history.orders(),

@@ -58,8 +58,8 @@ pub fn execute(plan: &Plan) -> anyhow::Result<Done> {
     input.write_all(plan.to_json().as_bytes()).context("giving the plan to the new process")?;
     drop(input);
     let done = child.wait_with_output().context("waiting for the run")?;
-    let said = String::from_utf8_lossy(&done.stderr);
-    anyhow::ensure!(done.status.success(), "{}", said.trim().trim_start_matches("Error: "));
+    let stderr = String::from_utf8_lossy(&done.stderr);
+    anyhow::ensure!(done.status.success(), "{}", stderr.trim().trim_start_matches("Error: "));
     serde_json::from_slice(&done.stdout).context("the run's result does not read")
 }
 
@@ -159,8 +159,8 @@ mod tests {
         let (trace, still) = (Trace::new(false), Duration::from_millis(1));
         let (alive, ended) = mpsc::sync_channel(1);
         trace.event(Duration::ZERO, None, "begun", &[]);
-        let said = wait_while_it_moves(&trace, &ended, still).expect_err("it stands still").to_string();
-        assert!(said.contains("after 1 events"), "{said}");
+        let message = wait_while_it_moves(&trace, &ended, still).expect_err("it stands still").to_string();
+        assert!(message.contains("after 1 events"), "{message}");
         drop(alive);
         assert!(wait_while_it_moves(&trace, &ended, still).is_ok());
     }

@@ -335,10 +335,10 @@ impl Fleet {
         let (env, scope) = self.begin(node);
         let fleet = self.clone();
         self.inner.scope.spawn(async move {
-            let (watched, told) = (scope.clone(), fleet.clone());
+            let (watched, notified) = (scope.clone(), fleet.clone());
             let on_fatal = Arc::new(move |error: &std::io::Error| {
                 if !watched.is_dead() {
-                    told.ended_itself(node, &watched, &format!("its disk failed: {error}"));
+                    notified.ended_itself(node, &watched, &format!("its disk failed: {error}"));
                 }
             });
             let starting = scope.spawn(start::start(

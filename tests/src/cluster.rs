@@ -232,11 +232,11 @@ impl Cluster {
         self.end(node, rustix::process::Signal::TERM)?;
         let (begun, words) = (Instant::now(), format!("node {node} ended"));
         loop {
-            let said = std::fs::read_to_string(self.data.path().join("dev.err"))?;
-            if let Some(line) = said.lines().find(|line| line.starts_with(&words)) {
+            let stderr = std::fs::read_to_string(self.data.path().join("dev.err"))?;
+            if let Some(line) = stderr.lines().find(|line| line.starts_with(&words)) {
                 return Ok(line.to_owned());
             }
-            anyhow::ensure!(begun.elapsed() < READY_WAIT, "dev does not see that node {node} has ended: {said}");
+            anyhow::ensure!(begun.elapsed() < READY_WAIT, "dev does not see that node {node} has ended: {stderr}");
             pause(Duration::from_millis(100));
         }
     }

@@ -26,8 +26,8 @@ pub async fn kill(fleet: &mut Fleet, ids: &[u64], lasts: Duration) -> anyhow::Re
         died(fleet, *id).await?;
     }
     tokio::time::sleep(lasts).await;
-    let told = format!("{} ended by signal 9", named(ids));
-    start(fleet, ids, told).await
+    let description = format!("{} ended by signal 9", named(ids));
+    start(fleet, ids, description).await
 }
 
 /// Waits for the end of a process that was killed.
@@ -39,18 +39,20 @@ pub async fn died(fleet: &mut Fleet, id: u64) -> anyhow::Result<()> {
 }
 
 /// Starts nodes, and waits until they are ready. Adds this to what was seen.
-async fn start(fleet: &mut Fleet, ids: &[u64], told: String) -> anyhow::Result<Effect> {
+async fn start(fleet: &mut Fleet, ids: &[u64], description: String) -> anyhow::Result<Effect> {
     for id in ids {
         fleet.start(*id)?;
     }
-    Ok(back(fleet, ids, told).await)
+    Ok(back(fleet, ids, description).await)
 }
 
 /// Waits until nodes that were started just now are ready. Adds this to what was seen.
-pub async fn back(fleet: &mut Fleet, ids: &[u64], told: String) -> Effect {
+pub async fn back(fleet: &mut Fleet, ids: &[u64], description: String) -> Effect {
     match fleet.back(ids).await {
-        Ok(back_s) => Effect { told: format!("{told}, ready {back_s:.1} s after the start"), back_s: Some(back_s) },
-        Err(why) => Effect::of(format!("{told}, not ready again: {why}")),
+        Ok(back_s) => {
+            Effect { told: format!("{description}, ready {back_s:.1} s after the start"), back_s: Some(back_s) }
+        }
+        Err(why) => Effect::of(format!("{description}, not ready again: {why}")),
     }
 }
 
@@ -70,8 +72,8 @@ pub async fn new_addresses(fleet: &mut Fleet) -> anyhow::Result<Effect> {
         ensure!(end.is_some_and(|status| status.success()), "node {id} did not stop in order: {end:?}");
     }
     fleet.move_all()?;
-    let told = format!("all nodes moved from {former} to {}", fleet.address());
-    start(fleet, &ids, told).await
+    let description = format!("all nodes moved from {former} to {}", fleet.address());
+    start(fleet, &ids, description).await
 }
 
 /// Stops a process, and lets it continue after this time.

@@ -62,10 +62,10 @@ async fn follow(
 }
 
 /// Returns the effect with what was seen of a node that was killed meanwhile.
-fn struck(strike: Option<Strike>, told: String) -> anyhow::Result<Effect> {
-    let Some(strike) = strike else { return Ok(Effect::of(told)) };
+fn struck(strike: Option<Strike>, description: String) -> anyhow::Result<Effect> {
+    let Some(strike) = strike else { return Ok(Effect::of(description)) };
     let (seen, back_s) = strike.over().context("the move ended before a node was killed")?;
-    Ok(Effect { told: format!("{told}; {seen}"), back_s: Some(back_s) })
+    Ok(Effect { told: format!("{description}; {seen}"), back_s: Some(back_s) })
 }
 
 /// Returns a member in the output of `node list`; `null` if it is not there.

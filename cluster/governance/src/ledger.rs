@@ -330,10 +330,10 @@ impl Ledger {
         self.quota.usage(subject, now_ns.max(self.now_ns))
     }
 
-    /// Total use of a lease by all partitions. This group is the parent; `told` holds the
+    /// Total use of a lease by all partitions. This group is the parent; `reported` holds the
     /// children's current counters. `None` for an unknown limit.
-    pub fn whole(&self, lease: &LeaseKey, told: &[(u32, CountersV1)], now_ns: u64) -> Option<WholeV1> {
-        self.quota.whole(lease, told, now_ns.max(self.now_ns))
+    pub fn whole(&self, lease: &LeaseKey, reported: &[(u32, CountersV1)], now_ns: u64) -> Option<WholeV1> {
+        self.quota.whole(lease, reported, now_ns.max(self.now_ns))
     }
 
     /// True if the tenant's request was executed, or may have been. It must then not be answered

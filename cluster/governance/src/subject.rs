@@ -359,12 +359,13 @@ impl Subjects {
         }
         let turned = self.ring.turned_rev;
         let due = self.erasing.iter().take_while(|(at, _)| *at <= turned).count();
-        let told: Vec<ErasedV1> = self.erasing.drain(..due.min(ERASED_PER_LEAF)).map(|(_, erased)| erased).collect();
-        if told.len() == due {
+        let reported: Vec<ErasedV1> =
+            self.erasing.drain(..due.min(ERASED_PER_LEAF)).map(|(_, erased)| erased).collect();
+        if reported.len() == due {
             self.ring.done_rev = turned;
             self.ring.past.clear();
         }
-        Some(told)
+        Some(reported)
     }
 
     /// Recounts after a restore.

@@ -164,8 +164,8 @@ mod tests {
         (AgentKey { slot: Slot(1), tenant: id(9), agent: id(agent) }, id(session))
     }
 
-    fn marks(told: &[WordHash], ordered: &[WordHash]) -> MarksV1 {
-        MarksV1 { told: told.to_vec(), ordered: ordered.to_vec() }
+    fn marks(prompted: &[WordHash], ordered: &[WordHash]) -> MarksV1 {
+        MarksV1 { told: prompted.to_vec(), ordered: ordered.to_vec() }
     }
 
     #[test]

@@ -132,9 +132,9 @@ impl Inner {
     /// next put would create the directory again.
     async fn is_there(&self) -> Result<(), ObjectError> {
         let Some(directory) = self.directory.clone() else { return Ok(()) };
-        let told = format!("{} is not a directory any more", directory.display());
+        let message = format!("{} is not a directory any more", directory.display());
         let is_there = disk::hop(move || Ok(directory.is_dir())).await;
-        if is_there.is_ok_and(|is_there| is_there) { Ok(()) } else { Err(unavailable(told)) }
+        if is_there.is_ok_and(|is_there| is_there) { Ok(()) } else { Err(unavailable(message)) }
     }
 
     /// Path of a named object within the store.

@@ -193,8 +193,8 @@ impl QuicPeerTransport {
 
     /// Waits until a peer says that another process runs as this node. Returns its words.
     pub async fn refused_as_twin(&self) -> String {
-        let mut told = self.local.twin.subscribe();
-        told.wait_for(Option::is_some).await.ok().and_then(|words| words.clone()).unwrap_or_default()
+        let mut twin = self.local.twin.subscribe();
+        twin.wait_for(Option::is_some).await.ok().and_then(|words| words.clone()).unwrap_or_default()
     }
 
     fn start_peer(&self, node: NodeId, name: &str) -> Arc<Peer> {

@@ -57,13 +57,13 @@ async fn no_bucket(place: &StoreLocation, environment: &[(String, String)]) {
         prefix: prefix.clone(),
     };
     let store = StoreObjects::open(&wrong, environment, Arc::new(RealClock::new())).expect("the store opens");
-    for told in [
+    for message in [
         store.put("a", Bytes::new()).await.expect_err("no bucket"),
         store.get("a", 0..1).await.expect_err("no bucket"),
         store.list("").await.expect_err("no bucket"),
         store.remove("a").await.expect_err("no bucket"),
     ] {
-        assert!(matches!(told, ObjectError::Unavailable(_)), "{told:?}");
+        assert!(matches!(message, ObjectError::Unavailable(_)), "{message:?}");
     }
 }
 

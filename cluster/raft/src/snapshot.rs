@@ -183,11 +183,11 @@ mod tests {
     #[tokio::test]
     async fn a_snapshot_that_waited_for_the_segment_writer_never_replaces_a_newer_one() {
         let sealed = Arc::new(tokio::sync::Notify::new());
-        let told = sealed.clone();
+        let notify = sealed.clone();
         let barrier: SealBarrier = Arc::new(move |_| {
-            let told = told.clone();
+            let notify = notify.clone();
             Box::pin(async move {
-                told.notified().await;
+                notify.notified().await;
                 Ok(())
             })
         });

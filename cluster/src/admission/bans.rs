@@ -97,15 +97,15 @@ impl Bans {
     /// Bans in force, for another node.
     pub(crate) fn told(&self, now: Duration) -> Vec<BanV1> {
         let table = self.table.lock();
-        let mut told: Vec<BanV1> = table.iter().filter_map(|(address, record)| record.told(*address, now)).collect();
-        told.sort_by_key(|ban| std::cmp::Reverse(ban.left_ms));
-        told.truncate(TOLD_MAX);
-        told
+        let mut reports: Vec<BanV1> = table.iter().filter_map(|(address, record)| record.told(*address, now)).collect();
+        reports.sort_by_key(|ban| std::cmp::Reverse(ban.left_ms));
+        reports.truncate(TOLD_MAX);
+        reports
     }
 
     /// Takes over another node's bans. Those that this node knows stay as they are.
-    pub(crate) fn hear(&self, told: &[BanV1], now: Duration) {
-        for ban in told.iter().take(TOLD_MAX) {
+    pub(crate) fn hear(&self, reports: &[BanV1], now: Duration) {
+        for ban in reports.iter().take(TOLD_MAX) {
             let address = Ipv6Addr::from_bits(ban.address).to_canonical();
             self.with(address, now, |record| record.hear(ban, now));
         }

@@ -39,8 +39,8 @@ pub async fn share(admission: Arc<AdmissionState>) {
         }
         let peers = admission.topology.peers();
         let answers = join_all(peers.iter().map(|peer| admission.rpc.call(*peer, &own, TIMEOUT))).await;
-        for told in answers.into_iter().filter_map(|answer| answer.ok().flatten()) {
-            bans.hear(&told.bans, clock.now());
+        for reports in answers.into_iter().filter_map(|answer| answer.ok().flatten()) {
+            bans.hear(&reports.bans, clock.now());
         }
         clock.sleep(PAUSE).await;
     }

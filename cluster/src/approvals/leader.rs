@@ -107,9 +107,9 @@ fn word_of(
     ask: &ReviewRequestV1,
     reach: ReachV1,
 ) -> Result<(WordV1, Vec<u8>), Problem> {
-    let told = Some(ask.reach.clone()).filter(|told| ask.approves && *told != Reach::default());
+    let widened = Some(ask.reach.clone()).filter(|widened| ask.approves && *widened != Reach::default());
     let (approver, reason) = (ask.approver.clone(), ask.reason.clone());
-    let words = WordsV1 { approves: ask.approves, approver, reason, reach: told };
+    let words = WordsV1 { approves: ask.approves, approver, reason, reach: widened };
     let plaintext = BodyV1::Word(words).to_bytes();
     let actor = ActorKeys { slot: Slot(escalated.slot), tenant: escalated.tenant, agent: escalated.agent };
     let sealed = BodyEncryptor::default().seal(lead, &actor, None, &plaintext)?;

@@ -187,13 +187,13 @@ async fn acknowledge(
     let begun = clock.now();
     nudge(client);
     loop {
-        let told = client.heard.changed.notified();
+        let changed = client.heard.changed.notified();
         let (awaiting, nodes) = missing(client, control, revision, awaited);
         if awaiting.is_empty() && nodes.is_empty() {
             return ControlAck { revision, state: AckState::Acknowledged, awaiting, nodes };
         }
         let left = (begun + ACK_TIMEOUT).saturating_sub(clock.now());
-        if left.is_zero() || timeout(&**clock, left, told).await.is_none() {
+        if left.is_zero() || timeout(&**clock, left, changed).await.is_none() {
             return ControlAck { revision, state: AckState::Pending, awaiting, nodes };
         }
     }
@@ -260,7 +260,7 @@ pub async fn change_by(
         };
         match answer {
             Ok(ack) => return Ok(ack),
-            Err(LeaderError::Problem(told)) => return Err(told),
+            Err(LeaderError::Problem(refusal)) => return Err(refusal),
             Err(LeaderError::NotLeader(hint)) => {
                 look_for_control(&client.replicas, asked, hint);
                 problem = Problem::new(Code::NoQuorum, "the control group has no leader now").retry_after_ms(500);

@@ -155,8 +155,8 @@ async fn carry(client: &ControlClient, replica: &Arc<PartitionReplica>) -> bool 
         tracing::warn!(partition = %lead.group(), %from, "this leader is behind the compacted control history");
         return false;
     }
-    let told = FactsV2 { facts: facts.clone(), digests };
-    let bytes = rkyv::to_bytes::<Error>(&told).expect("encoding into memory cannot fail");
+    let stamped = FactsV2 { facts: facts.clone(), digests };
+    let bytes = rkyv::to_bytes::<Error>(&stamped).expect("encoding into memory cannot fail");
     let header = HeaderV1::ApplyControl(ApplyControlV1 { from_rev: from, to_rev, facts });
     let applied = replica.propose(&lead, header, body::plain(&bytes).0, CALL_TIMEOUT).await;
     if let Err(problem) = applied {

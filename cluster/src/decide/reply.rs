@@ -51,26 +51,26 @@ pub fn decision_of(
     recorded: &DecisionLeaf,
     options: ReplyOptions,
 ) -> Decision {
-    let said = dry_run_of(words, request_id, recorded, options.explain);
+    let dry_run = dry_run_of(words, request_id, recorded, options.explain);
     let log = LogId { group: GroupId(leaf.group), era: leaf.era };
     Decision {
-        request_id: said.request_id,
+        request_id: dry_run.request_id,
         decision_id: DecisionId { log, leaf_index: leaf.leaf_index },
-        verdict: said.verdict,
-        allowed: said.would_allow,
-        decision: legacy_word(said.verdict, said.agent.state).to_owned(),
-        reasons: said.reasons,
-        obligations: said.obligations,
+        verdict: dry_run.verdict,
+        allowed: dry_run.would_allow,
+        decision: legacy_word(dry_run.verdict, dry_run.agent.state).to_owned(),
+        reasons: dry_run.reasons,
+        obligations: dry_run.obligations,
         transform: None,
-        risk: said.risk,
-        agent: said.agent,
-        quota: said.quota,
-        retry_after_ms: said.retry_after_ms,
-        reservation: (recorded.reserve_ttl_s > 0 && said.would_allow).then(|| Reservation {
+        risk: dry_run.risk,
+        agent: dry_run.agent,
+        quota: dry_run.quota,
+        retry_after_ms: dry_run.retry_after_ms,
+        reservation: (recorded.reserve_ttl_s > 0 && dry_run.would_allow).then(|| Reservation {
             expires_at_ns: leaf.now_ns.saturating_add(u64::from(recorded.reserve_ttl_s).saturating_mul(1_000_000_000)),
         }),
         approval: approval(log, leaf.leaf_index, recorded),
-        revision: said.revision,
+        revision: dry_run.revision,
         decided_at_ns: leaf.now_ns,
         degraded: false,
         replayed: options.replayed,
@@ -322,10 +322,13 @@ mod tests {
             let number = 592 << 16 | 1_000;
             let recorded =
                 DecisionLeaf { risk: risk_now, reasons: vec![(reason::BLENDED, number)], ..DecisionLeaf::default() };
-            let told = risk(&recorded, true);
+            let shown = risk(&recorded, true);
             let factors: Vec<(&str, u16)> =
-                told.factors.iter().map(|factor| (factor.name.as_str(), factor.points)).collect();
-            assert_eq!((told.score, factors), (risk_now, vec![("rules before blending", 592), ("model score", 1_000)]));
+                shown.factors.iter().map(|factor| (factor.name.as_str(), factor.points)).collect();
+            assert_eq!(
+                (shown.score, factors),
+                (risk_now, vec![("rules before blending", 592), ("model score", 1_000)])
+            );
             assert!(risk(&recorded, false).factors.is_empty());
             let words = reason_words(&view, &recorded, (reason::BLENDED, number));
             assert_eq!(words.as_ref().map(|reason| reason.code.as_str()), is_told.then_some("risk"));

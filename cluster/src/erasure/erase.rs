@@ -378,9 +378,9 @@ pub type Reports = BTreeMap<u32, Option<GroupErasureV1>>;
 /// Asks the leaders of all partitions.
 pub async fn reports(erasure: &Erasure) -> Reports {
     let answers = erasure.rpc.ask_all(&ErasuresRequestV1 {}, TIMEOUT).await;
-    let told = answers.into_iter().filter_map(|(_, told)| told).flat_map(|told| told.groups);
-    let mut told: BTreeMap<u32, GroupErasureV1> = told.map(|report| (report.group, report)).collect();
-    erasure.topology.partitions().map(|group| (group.0, told.remove(&group.0))).collect()
+    let reports = answers.into_iter().filter_map(|(_, reports)| reports).flat_map(|reports| reports.groups);
+    let mut reports: BTreeMap<u32, GroupErasureV1> = reports.map(|report| (report.group, report)).collect();
+    erasure.topology.partitions().map(|group| (group.0, reports.remove(&group.0))).collect()
 }
 
 /// All erasures of the cluster, newest first, or a single one. Contains the progress reported by
@@ -450,15 +450,15 @@ fn view_of(revision: ControlRevision, erasure: &ErasureV1, reports: &Reports) ->
 
 /// Unfinished parts of an erasure, one for each group in which it is not complete.
 fn awaited(revision: ControlRevision, reports: &Reports) -> Vec<ErasureAwaits> {
-    let awaits = |(group, told): (&u32, &Option<GroupErasureV1>)| {
-        let what = match told {
+    let awaits = |(group, report): (&u32, &Option<GroupErasureV1>)| {
+        let what = match report {
             None => "its leader's answer",
-            Some(told) if told.state.is_complete(revision) => return None,
-            Some(told) if told.state.control_rev < revision => "to hear of it",
-            Some(told) if told.in_files => RENEWING,
+            Some(report) if report.state.is_complete(revision) => return None,
+            Some(report) if report.state.control_rev < revision => "to hear of it",
+            Some(report) if report.in_files => RENEWING,
             Some(_) => DESTROYING,
         };
-        let nodes = told.as_ref().map(|told| told.awaiting.clone()).unwrap_or_default();
+        let nodes = report.as_ref().map(|report| report.awaiting.clone()).unwrap_or_default();
         Some(ErasureAwaits { group: *group, what: what.to_owned(), nodes })
     };
     reports.iter().filter_map(awaits).collect()

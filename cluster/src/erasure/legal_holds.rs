@@ -58,8 +58,9 @@ async fn one(erasure: Arc<Erasure>, id: ControlRevision) -> Result<LegalHoldView
 pub async fn views(erasure: Arc<Erasure>, only: Option<u64>, tenant: Option<String>) -> Vec<LegalHoldView> {
     let reports = erase::reports(&erasure).await;
     let awaiting = |revision: ControlRevision| {
-        let behind =
-            reports.iter().filter(|(_, told)| told.as_ref().is_none_or(|told| told.state.control_rev < revision));
+        let behind = reports
+            .iter()
+            .filter(|(_, report)| report.as_ref().is_none_or(|report| report.state.control_rev < revision));
         behind.map(|(group, _)| *group).collect()
     };
     let view = erasure.rules.view();

@@ -69,13 +69,14 @@ pub async fn list(holds: Arc<Holds>, query: HoldQuery) -> Result<HoldList, Probl
     let ask =
         |group: GroupId| Some((group, HeldAgentsRequestV1 { group, after: after.in_group(group)?, tenant, count }));
     let asks = holds.topology.partitions().filter_map(ask).collect();
-    let (told, awaiting) = ask_leaders(&holds.replicas, asks, ASK_TIMEOUT).await;
+    let (responses, awaiting) = ask_leaders(&holds.replicas, asks, ASK_TIMEOUT).await;
     let mut page = match after {
-        After::Revision(after) => of_rules(&holds, &view, after, &query, (&told, &awaiting)),
+        After::Revision(after) => of_rules(&holds, &view, after, &query, (&responses, &awaiting)),
         After::Record(_) => Vec::new(),
     };
     page.truncate(limit + 1);
-    let agents: Vec<HeldAgentV1> = told.into_values().flat_map(|said| said.held).take(limit + 1 - page.len()).collect();
+    let agents: Vec<HeldAgentV1> =
+        responses.into_values().flat_map(|response| response.held).take(limit + 1 - page.len()).collect();
     let more = page.len() + agents.len() > limit;
     page.extend(shown(&holds, &view, &agents).await);
     page.truncate(limit);
@@ -94,7 +95,7 @@ fn of_rules(
     view: &ControlView,
     after: u64,
     query: &HoldQuery,
-    (told, silent): (&BTreeMap<GroupId, HeldAgentsV1>, &[u32]),
+    (responses, silent): (&BTreeMap<GroupId, HeldAgentsV1>, &[u32]),
 ) -> Vec<HeldView> {
     let holds_them = |held: &HeldScope| match (held.spec.scope.tenant(), &query.tenant) {
         (Some(held), Some(wanted)) => held == wanted,
@@ -103,7 +104,7 @@ fn of_rules(
     let in_force = view.holds(holds.env.clock.wall_ns());
     let wanted = in_force.filter(|(id, held)| id.0 > after && holds_them(held));
     let awaiting = |id: ControlRevision| {
-        let behind = told.iter().filter(|(_, said)| said.control_rev < id).map(|(group, _)| group.0);
+        let behind = responses.iter().filter(|(_, response)| response.control_rev < id).map(|(group, _)| group.0);
         let mut awaiting: Vec<u32> = behind.chain(silent.iter().copied()).collect();
         awaiting.sort_unstable();
         awaiting

@@ -234,9 +234,9 @@ pub fn nearest(name: &str, known: impl Iterator<Item = String>) -> String {
     let alike = known.map(|known| (strsim::jaro_winkler(&wanted, &known.to_lowercase()), known));
     let mut alike: Vec<(f64, String)> = alike.filter(|(alike, known)| *alike >= ALIKE && known != name).collect();
     alike.sort_by(|left, right| right.0.total_cmp(&left.0).then_with(|| left.1.cmp(&right.1)));
-    let told: Vec<String> =
+    let nearest_names: Vec<String> =
         alike.iter().take(NEAREST_MAX).map(|(_, name)| format!("`{}`", name.escape_debug())).collect();
-    if told.is_empty() { String::new() } else { format!("; nearest: {}", told.join(", ")) }
+    if nearest_names.is_empty() { String::new() } else { format!("; nearest: {}", nearest_names.join(", ")) }
 }
 
 #[cfg(test)]
@@ -265,8 +265,8 @@ mod tests {
             ("eu-wset-1", "`eu-west-1`"),
             ("s-71", "`s-17`"),
         ] {
-            let told = nearest(name, known.iter().map(|name| (*name).to_owned()));
-            assert!(told.starts_with(&format!("; nearest: {meant}")), "{name}{told}");
+            let suggestions = nearest(name, known.iter().map(|name| (*name).to_owned()));
+            assert!(suggestions.starts_with(&format!("; nearest: {meant}")), "{name}{suggestions}");
         }
         assert_eq!(nearest("zebra", known.iter().map(|name| (*name).to_owned())), "");
     }

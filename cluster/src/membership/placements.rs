@@ -333,7 +333,7 @@ mod tests {
         let behind = ReplicaV1 { behind: vec![(NodeId(4), 900)], ..old.clone() };
         let joint = ReplicaV1 { is_joint: true, ..replica(true, &[1, 2, 3, 4], "") };
         let fetches = replica(false, &[], "has 3 of 9 entries of the audit trail");
-        for (said, step, words) in [
+        for (reports_given, step, words) in [
             (with(replica(false, &[1, 2, 3], ""), None), MoveStep::Copy, "no leader that a quorum answers"),
             (with(old.clone(), None), MoveStep::Copy, "node 4 has not started its replica"),
             (with(behind, Some(fetches.clone())), MoveStep::Copy, "node 4 fetches the log"),
@@ -342,20 +342,20 @@ mod tests {
             (with(joint, Some(replica(false, &[], ""))), MoveStep::Vote, "changes the voters"),
             (with(replica(true, &[1, 2, 4], ""), None), MoveStep::Confirm, "confirms the new voters"),
         ] {
-            let told = said.open_move(&moving, &all);
-            assert!(told.step == step && told.waits.contains(words), "{told:?} instead of {words}");
+            let view = reports_given.open_move(&moving, &all);
+            assert!(view.step == step && view.waits.contains(words), "{view:?} instead of {words}");
         }
         let without_four = (1..=3).map(NodeId).collect();
         assert_eq!(reports(vec![]).open_move(&moving, &without_four).waits, "node 4 cannot be reached");
-        let told = reports(vec![]).open_move(&placement(&[1, 2, 4], &[3], true), &all);
-        assert_eq!((told.step, told.from), (MoveStep::Delete, vec![NodeId(3)]));
+        let view = reports(vec![]).open_move(&placement(&[1, 2, 4], &[3], true), &all);
+        assert_eq!((view.step, view.from), (MoveStep::Delete, vec![NodeId(3)]));
     }
 
     #[test]
     fn a_node_is_spared_only_if_the_other_voters_work() {
         let voter = |node, waits| (node, replica(node == 1, &[1, 2, 3], waits));
         let moving = placement(&[1, 2, 4], &[3], false);
-        let spared = |said, node| reports(said).check_spared(&moving, NodeId(node), &[]);
+        let spared = |reports_given, node| reports(reports_given).check_spared(&moving, NodeId(node), &[]);
         assert_eq!(spared(vec![voter(1, ""), voter(3, "")], 2), Ok(()));
         assert_eq!(spared(vec![voter(1, "")], 4), Ok(()), "it has no vote yet");
         assert!(spared(vec![voter(1, ""), voter(4, "")], 2).expect_err("3 votes").ends_with("node 3 is away"));

@@ -42,9 +42,9 @@ pub async fn attend(membership: Arc<Membership>) {
         }
         let peers = membership.topology.peers();
         let answers = join_all(peers.iter().map(|peer| membership.rpc.call(*peer, &StandingRequestV1 {}, ROUND))).await;
-        for told in answers.into_iter().filter_map(|answer| answer.ok().flatten().flatten()) {
-            sometimes!(told.has_left(own), "a node heard that it has left");
-            membership.topology.learn(&told);
+        for response in answers.into_iter().filter_map(|answer| answer.ok().flatten().flatten()) {
+            sometimes!(response.has_left(own), "a node heard that it has left");
+            membership.topology.learn(&response);
         }
     }
 }

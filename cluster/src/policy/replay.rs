@@ -141,9 +141,9 @@ impl Page {
                 false => Err(format!("{what} was redacted before it was stored")),
             };
         }
-        let said = self.bundle.evaluate(&input);
+        let evaluated = self.bundle.evaluate(&input);
         let recorded = evaluation.verdict.0;
-        if said.verdict == recorded {
+        if evaluated.verdict == recorded {
             return Ok(None);
         }
         let named = |rule: &[u8; 8]| self.bundle.describe(*rule).map(|rule| rule.id.to_string());
@@ -156,8 +156,8 @@ impl Page {
             policy: found.policy_rev,
             canary: found.flags & FLAG_CANARY != 0,
             recorded,
-            candidate: said.verdict,
-            rules: said.rules.iter().filter_map(named).collect(),
+            candidate: evaluated.verdict,
+            rules: evaluated.rules.iter().filter_map(named).collect(),
             decided: Verdict::ALL.get(usize::from(found.verdict)).copied().unwrap_or(Verdict::Block),
         }))
     }

@@ -61,11 +61,11 @@ pub async fn fetch_all(quota: &Arc<Quota>, lead: &Arc<LeaderState>, asks: Vec<Le
 }
 
 async fn fetch(quota: &Arc<Quota>, lead: &Arc<LeaderState>, ask: LeaseAskV1) -> Result<LeaseOutcome, Problem> {
-    let (mut told, is_first) = lead.fetches.join(&ask);
+    let (mut receiver, is_first) = lead.fetches.join(&ask);
     if is_first {
         quota.env.scope.spawn(fetch_and_tell(quota.clone(), lead.clone(), place_of(&ask)));
     }
-    let answer = told.wait_for(Option::is_some).await.map(|fetched| fetched.clone());
+    let answer = receiver.wait_for(Option::is_some).await.map(|fetched| fetched.clone());
     answer.ok().flatten().unwrap_or_else(|| Err(unavailable("this leader ended")))
 }
 
@@ -105,10 +105,10 @@ async fn tell_ahead(quota: &Arc<Quota>, lead: &Arc<LeaderState>, ahead: AheadV1)
     let (Some(ask), _) = now() else { return };
     let fetched = fetch_once(quota, lead, ask).await;
     sometimes!(fetched.is_err(), "a lease was not to be had");
-    let (again, told) = now();
+    let (again, receiver) = now();
     if let (Ok(_), Some(again)) = (fetched, again)
-        && told.born_ns != ask.counters.born_ns
-        && told.debt() > 0
+        && receiver.born_ns != ask.counters.born_ns
+        && receiver.debt() > 0
     {
         sometimes!(true, "a share's new life took over what was owed");
         let _ = fetch_once(quota, lead, again).await;
@@ -127,10 +127,10 @@ async fn fetch_once(quota: &Arc<Quota>, lead: &LeaderState, ask: LeaseAskV1) -> 
     }
     let replica =
         quota.replicas.partition(lead.group()).ok_or_else(|| unavailable("the partition has no replica here"))?;
-    let said = if take.refused { LeaseOutcome::Refused } else { LeaseOutcome::Granted };
+    let outcome = if take.refused { LeaseOutcome::Refused } else { LeaseOutcome::Granted };
     let take = HeaderV1::LeaseTake(take);
     replica.propose(lead, take, Vec::new(), PROPOSE_TIMEOUT).await.map_err(|problem| unavailable(&problem.detail))?;
-    Ok(said)
+    Ok(outcome)
 }
 
 /// Problem for a used-up share that cannot be enlarged now. Nothing was decided.
@@ -230,9 +230,9 @@ impl Answered {
             return *ask;
         }
         let born_ns = self.life_ns.0;
-        let told = if born_ns == ask.counters.born_ns { ask.counters } else { CountersV1::default() };
+        let reported = if born_ns == ask.counters.born_ns { ask.counters } else { CountersV1::default() };
         let waiting = ask.waiting.saturating_sub(given);
-        let counters = CountersV1 { born_ns, granted: self.granted, ..told };
+        let counters = CountersV1 { born_ns, granted: self.granted, ..reported };
         LeaseAskV1 { counters, need: ask.need.min(waiting), waiting, want: waiting, ..*ask }
     }
 

@@ -88,14 +88,14 @@ fn settle_of(tenant: &Tenant, decided: &DecisionLeaf, ask: &SettleRequestV1) -> 
     let costs = decided.costs.iter().enumerate();
     let reserved: Vec<KeyedId> =
         costs.filter(|(at, _)| decided.reserved >> at & 1 == 1).map(|(_, (unit, _))| *unit).collect();
-    let said: &[(String, u64)] = match &ask.outcome {
+    let used_costs: &[(String, u64)] = match &ask.outcome {
         ActionOutcome::Used(used) => used,
         ActionOutcome::Released => &[],
     };
     let is_release = ask.outcome == ActionOutcome::Released;
-    let mut used = Vec::with_capacity(said.len());
+    let mut used = Vec::with_capacity(used_costs.len());
     let mut text = Vec::new();
-    for (name, amount) in said {
+    for (name, amount) in used_costs {
         let unit = tenant.keys.keyed_id("unit", name);
         if !reserved.contains(&unit) {
             let detail = format!("decision {} reserved no {name:?}", ask.decision);

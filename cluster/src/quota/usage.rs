@@ -203,8 +203,8 @@ impl SharesRequestV1 {
         // Debts older than the allowed period are dropped, here as in the parent.
         let lives = |share: &Share| share.counters.debt() == share.debt(now_ns);
         let shares = self.leases.iter().map(|lease| machine.ledger.share(lease));
-        let told = shares.map(|share| if lives(&share) { share.counters } else { CountersV1::default() });
-        Ok(told.collect())
+        let reports = shares.map(|share| if lives(&share) { share.counters } else { CountersV1::default() });
+        Ok(reports.collect())
     }
 }
 
@@ -214,7 +214,7 @@ impl LeaseTotalsRequestV1 {
     pub(crate) async fn handle(self, quota: Arc<Quota>, _: NodeId) -> LeaseTotalsResponseV1 {
         let (replica, _) = confirmed_lead(&quota.replicas, self.group, ASK_TIMEOUT).await?;
         let (machine, now_ns) = (replica.machine.lock(), quota.env.clock.wall_ns());
-        let wholes = self.told.iter().map(|(lease, told)| machine.ledger.whole(lease, told, now_ns));
+        let wholes = self.told.iter().map(|(lease, reported)| machine.ledger.whole(lease, reported, now_ns));
         Ok(wholes.collect())
     }
 }

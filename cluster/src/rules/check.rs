@@ -163,11 +163,11 @@ fn check_time_zone(name: Option<&str>) -> Result<(), Problem> {
 
 fn check_detectors(names: &[String]) -> Result<(), Problem> {
     let unknown = names.iter().find(|name| detect::number_of_text(name).is_none());
-    let said = |name: &String| {
+    let unknown_detector = |name: &String| {
         let known = detect::NAMES.join(", ");
         invalid(format!("there is no detector {:?}; there are {known}", name.chars().take(40).collect::<String>()))
     };
-    unknown.map_or(Ok(()), |name| Err(said(name)))
+    unknown.map_or(Ok(()), |name| Err(unknown_detector(name)))
 }
 
 /// The tenant that a scope must name, even if it is empty. Only a hold on everything or on a region

@@ -98,8 +98,8 @@ fn all_keys_of_a_node_stay_known_and_only_the_newest_can_be_followed() {
     assert!(matches!(ask(&mut state, 2, at(1, 0), cosigner(2, 1)), Changed::Refused(_)), "an old one again");
     assert!(is_new(&ask(&mut state, 3, at(1, 0), cosigner(2, 3))));
     let signing = signing(&state);
-    let told = signing.cosigners()[&2].iter().map(|key| (key.public[0], key.until_ns)).collect::<Vec<_>>();
-    assert_eq!(told, [(1, Some(NANOS)), (2, Some(3 * NANOS)), (3, None)]);
+    let keys = signing.cosigners()[&2].iter().map(|key| (key.public[0], key.until_ns)).collect::<Vec<_>>();
+    assert_eq!(keys, [(1, Some(NANOS)), (2, Some(3 * NANOS)), (3, None)]);
     assert_eq!((signing.cosigner(2).map(|key| key.public[0]), signing.cosigner(3)), (Some(3), None));
 }
 

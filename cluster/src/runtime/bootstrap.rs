@@ -99,9 +99,9 @@ pub async fn fit(disk: &dyn Disk, options: &mut Options) -> Result<Option<Bootst
     let mut differences = record.as_ref().map(|record| differences(record, options)).unwrap_or_default();
     if let Some(Identity { node, cluster, .. }) = Identity::read(disk).await? {
         if node != options.node {
-            let told = options.node;
+            let configured = options.node;
             differences
-                .push(format!("node.id is {told} in the configuration, but the data directory is node {node}'s"));
+                .push(format!("node.id is {configured} in the configuration, but the data directory is node {node}'s"));
         }
         if record.is_none() && cluster != options.cluster {
             differences.push(changed("cluster.name", &options.cluster, &cluster));
@@ -126,9 +126,9 @@ pub async fn check_cluster(disk: &dyn Disk, keyring: &Keyring) -> Result<(), Ref
 
 /// Fails if there is any difference.
 pub fn refuse(differences: &[String]) -> Result<(), Refusal> {
-    let told = differences.join("; ");
+    let details = differences.join("; ");
     let advice = "This cannot be changed after bootstrap: with the former configuration the node goes on";
-    if differences.is_empty() { Ok(()) } else { Err(Refusal::Differs(format!("{told}. {advice}"))) }
+    if differences.is_empty() { Ok(()) } else { Err(Refusal::Differs(format!("{details}. {advice}"))) }
 }
 
 /// Describes the differences between configuration and record.
@@ -177,8 +177,8 @@ pub fn other_bootstrap(record: &BootstrapRecordV1, keyring: &Keyring) -> Option<
     })
 }
 
-fn changed(what: &str, told: impl std::fmt::Display, bootstrapped: impl std::fmt::Display) -> String {
-    format!("{what} is {told} in the configuration, but was {bootstrapped} when the cluster was bootstrapped")
+fn changed(what: &str, configured: impl std::fmt::Display, bootstrapped: impl std::fmt::Display) -> String {
+    format!("{what} is {configured} in the configuration, but was {bootstrapped} when the cluster was bootstrapped")
 }
 
 /// Reads this node's copy. A damaged copy counts as missing, and the node fetches the record again.

@@ -159,11 +159,11 @@ mod tests {
     #[test]
     fn a_certificate_is_told_before_and_after_its_end() {
         let machine = Machine::default();
-        let told = |wall_s: u64| machine.check_certificate(wall_s * 1_000_000_000);
-        assert!(told(5).is_ok());
+        let check_at = |wall_s: u64| machine.check_certificate(wall_s * 1_000_000_000);
+        assert!(check_at(5).is_ok());
         machine.note_certificate(10_000_000);
-        assert_eq!(told(10_000_000 - 14 * 86_400).as_deref(), Ok("ends in 14 days"));
-        assert!(told(10_000_000).is_err());
-        assert!(told(10_000_000 + 7_300).expect_err("it has ended").contains("ended 2 hours ago"));
+        assert_eq!(check_at(10_000_000 - 14 * 86_400).as_deref(), Ok("ends in 14 days"));
+        assert!(check_at(10_000_000).is_err());
+        assert!(check_at(10_000_000 + 7_300).expect_err("it has ended").contains("ended 2 hours ago"));
     }
 }

@@ -48,10 +48,11 @@ pub async fn list(stats: Arc<Stats>, query: AlarmQuery) -> Result<AlarmList, Pro
     let (answers, awaiting) = stats.rpc.gather(&AlarmsRequestV1 {}, TIMEOUT).await;
     let view = stats.rules.view();
     let tenant_name = view.tenant_names();
-    let told = answers.into_iter().flat_map(|(node, answer)| answer.alarms.into_iter().map(move |alarm| (node, alarm)));
-    let told = told.filter(|(_, alarm)| only.is_none_or(|tenant| tenant == alarm.tenant));
-    let told = told.map(|(node, alarm)| shown(tenant_name(alarm.tenant), node, alarm)).collect();
-    let mut alarms = merged(told);
+    let reported =
+        answers.into_iter().flat_map(|(node, answer)| answer.alarms.into_iter().map(move |alarm| (node, alarm)));
+    let reported = reported.filter(|(_, alarm)| only.is_none_or(|tenant| tenant == alarm.tenant));
+    let reported = reported.map(|(node, alarm)| shown(tenant_name(alarm.tenant), node, alarm)).collect();
+    let mut alarms = merged(reported);
     name_agents(&stats, &mut alarms).await;
     Ok(AlarmList { alarms, awaiting })
 }
@@ -101,11 +102,11 @@ fn explain(alarm: &Alarm) -> String {
 }
 
 /// Merges alarms that several nodes raised within one window. Keeps the newest ones, oldest first.
-fn merged(mut told: Vec<AlarmView>) -> Vec<AlarmView> {
-    told.sort_by(|left, right| (left.first_ns, &left.nodes).cmp(&(right.first_ns, &right.nodes)));
+fn merged(mut reported: Vec<AlarmView>) -> Vec<AlarmView> {
+    reported.sort_by(|left, right| (left.first_ns, &left.nodes).cmp(&(right.first_ns, &right.nodes)));
     let mut alarms: Vec<AlarmView> = Vec::new();
     let mut open: BTreeMap<(String, String), usize> = BTreeMap::new();
-    for alarm in told {
+    for alarm in reported {
         let key = (alarm.tenant.clone(), alarm.pattern.clone());
         let before = open.get(&key).and_then(|at| alarms.get_mut(*at));
         match before.filter(|before| is_same(before, &alarm)) {
@@ -163,8 +164,8 @@ mod tests {
 
     #[test]
     fn what_several_nodes_noticed_is_told_once() {
-        let told = vec![alarm(2, 1_000, 9), alarm(1, 1_003, 12), alarm(3, 999, 7), alarm(1, 5_000, 6)];
-        let alarms = merged(told);
+        let reported = vec![alarm(2, 1_000, 9), alarm(1, 1_003, 12), alarm(3, 999, 7), alarm(1, 5_000, 6)];
+        let alarms = merged(reported);
         let short: Vec<_> =
             alarms.iter().map(|alarm| (alarm.agents, alarm.nodes.clone(), alarm.sample.len())).collect();
         assert_eq!(short, [(12, vec![3, 2, 1], 3), (6, vec![1], 1)]);

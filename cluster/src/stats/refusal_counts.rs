@@ -76,8 +76,8 @@ mod tests {
         (10..5_000).for_each(|at| refusals.note(at, &call("shop", &at.to_string(), "r"), true));
         (10..5_000).for_each(|at| refusals.note(at, &call(&at.to_string(), "a", "r"), false));
         let found = refusals.newest(Some("bank"), 10);
-        let told: Vec<_> = found.iter().map(|held| (held.count, held.first_ns, held.last_ns)).collect();
-        assert_eq!((told, found[0].call.request_id.as_str()), (vec![(3, 1, 3)], "r3"));
+        let rows: Vec<_> = found.iter().map(|held| (held.count, held.first_ns, held.last_ns)).collect();
+        assert_eq!((rows, found[0].call.request_id.as_str()), (vec![(3, 1, 3)], "r3"));
         assert_eq!(refusals.newest(Some("shop"), 5_000).len(), REFUSALS_PER_TENANT_MAX);
         assert_eq!(refusals.newest(None, 5_000).len(), 2 * REFUSALS_PER_TENANT_MAX + 1);
         assert_eq!(refusals.newest(None, 1)[0].last_ns, 4_999);

@@ -108,8 +108,8 @@ mod tests {
             tally.note(900, 0, Truth { rule: 500, refused: true });
         }
         let view = shown("client", &tally);
-        let told: Vec<(&str, bool)> = view.promotion.checks.iter().map(|check| (&*check.name, check.holds)).collect();
-        assert_eq!(told, [("false-positives", true), ("true-positives", true), ("gray-samples", false)]);
+        let rows: Vec<(&str, bool)> = view.promotion.checks.iter().map(|check| (&*check.name, check.holds)).collect();
+        assert_eq!(rows, [("false-positives", true), ("true-positives", true), ("gray-samples", false)]);
         assert!(!view.promotion.passes && view.confidence.is_none());
         assert_eq!(view.promotion.checks[2].detail, "3 in the gray zone; 100 are needed");
         assert_eq!(view.calibration.iter().map(|bin| bin.from).collect::<Vec<_>>(), [0, 200, 400, 600, 800]);

@@ -135,14 +135,15 @@ pub fn unreadable(path: &Path, error: &io::Error) -> anyhow::Error {
 
 /// Formats a failure for standard error: a sentence, or one JSON document.
 pub fn failure(error: &anyhow::Error, format: Format) -> String {
-    let told = format!("{error:#}");
+    let message = format!("{error:#}");
     let stop = error.chain().find_map(|cause| cause.downcast_ref::<Stop>());
     let (code, retry_after_ms) =
         (stop.and_then(|stop| stop.code.as_deref()), stop.and_then(|stop| stop.retry_after_ms));
-    let json = || serde_json::to_string(&Failure { error: told.clone(), exit: exit_code(error), code, retry_after_ms });
+    let json =
+        || serde_json::to_string(&Failure { error: message.clone(), exit: exit_code(error), code, retry_after_ms });
     match format {
-        Format::Table => format!("error: {told}"),
-        Format::Json => json().unwrap_or_else(|_| format!("error: {told}")),
+        Format::Table => format!("error: {message}"),
+        Format::Json => json().unwrap_or_else(|_| format!("error: {message}")),
     }
 }
 
@@ -169,7 +170,7 @@ pub fn tell_line(text: &str) -> anyhow::Result<bool> {
     let text = if out.is_terminal() { Cow::Owned(harmless_lines(text)) } else { Cow::Borrowed(text) };
     match writeln!(out, "{text}").and_then(|()| out.flush()) {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(false),
-        told => Ok(told.map(|()| true)?),
+        result => Ok(result.map(|()| true)?),
     }
 }
 
@@ -272,8 +273,8 @@ fn folded(table: &Table, widths: &[u16], last_word: u16, width: usize) -> String
             line.push_str(&format!("{:<column$}  ", cell.content().replace('\n', " ")));
         }
         lines.push(line);
-        let told = lines.iter().map(|line| line.trim_end()).filter(|line| !line.is_empty());
-        told.map(|line| wrapped(line, width)).join("\n")
+        let messages = lines.iter().map(|line| line.trim_end()).filter(|line| !line.is_empty());
+        messages.map(|line| wrapped(line, width)).join("\n")
     };
     table.header().into_iter().chain(table.row_iter()).map(of_row).join("\n")
 }
@@ -412,9 +413,9 @@ mod tests {
             crate::connect::http::refusal(503, r#"{"code":"no-quorum","detail":"no leader","retry_after_ms":1000}"#);
         let error = Err::<(), _>(error).context("asking").expect_err("an error");
         assert!(failure(&error, Format::Table).starts_with("error: asking: no-quorum: no leader."));
-        let told: serde_json::Value = serde_json::from_str(&failure(&error, Format::Json)).expect("JSON");
-        assert_eq!((&told["exit"], &told["code"]), (&10.into(), &"no-quorum".into()));
-        assert_eq!(told["retry_after_ms"], 1_000);
+        let document: serde_json::Value = serde_json::from_str(&failure(&error, Format::Json)).expect("JSON");
+        assert_eq!((&document["exit"], &document["code"]), (&10.into(), &"no-quorum".into()));
+        assert_eq!(document["retry_after_ms"], 1_000);
         let plain = anyhow::anyhow!("a \"quoted\"\nline");
         assert_eq!(failure(&plain, Format::Json), r#"{"error":"a \"quoted\"\nline","exit":1}"#);
     }

@@ -34,7 +34,7 @@ impl FromStr for Moment {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let said = |at_ns, moves| Ok(Self { text: text.to_owned(), at_ns, moves });
+        let moment = |at_ns, moves| Ok(Self { text: text.to_owned(), at_ns, moves });
         if let Ok(number) = text.parse::<u64>()
             && (1..TYPED_NS_MIN).contains(&number)
         {
@@ -43,17 +43,17 @@ impl FromStr for Moment {
             ));
         }
         if let Some(at_ns) = absolute(text) {
-            return said(at_ns, false);
+            return moment(at_ns, false);
         }
         let now_ns = now_ns();
         let today_ns = now_ns - now_ns % DAY_NS;
         match text {
-            "now" => said(now_ns, true),
-            "today" => said(today_ns, true),
-            "yesterday" => said(today_ns.saturating_sub(DAY_NS), true),
+            "now" => moment(now_ns, true),
+            "today" => moment(today_ns, true),
+            "yesterday" => moment(today_ns.saturating_sub(DAY_NS), true),
             _ => {
                 let back = span_ns(text).ok_or(MOMENTS)?;
-                said(now_ns.saturating_sub(back.unsigned_abs()), true)
+                moment(now_ns.saturating_sub(back.unsigned_abs()), true)
             }
         }
     }

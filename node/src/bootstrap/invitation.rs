@@ -148,7 +148,7 @@ mod tests {
         assert_eq!(chosen(5, "127.0.0.1").expect("free"), [8004, 9004, 9104], "node 4 is invited too");
         assert_eq!(chosen(4, "10.0.0.4").expect("free"), [7000, 9000, 9100]);
         let full = [member(1, "a", [65_535, 9000, 9100])];
-        let told = ports(NodeId(2), "a", &full).expect_err("no port").to_string();
-        assert!(told.contains("--http-port"), "{told}");
+        let message = ports(NodeId(2), "a", &full).expect_err("no port").to_string();
+        assert!(message.contains("--http-port"), "{message}");
     }
 }

@@ -172,8 +172,8 @@ mod tests {
     #[test]
     fn nodes_take_hosts_and_regions_in_turns_and_share_no_port() {
         let members = plan(&["a", "b"], 3).members();
-        let told: Vec<_> = members.iter().map(|node| (node.http.as_str(), node.region.as_str())).collect();
-        assert_eq!(told, [("a:8000", "eu-west-1"), ("b:8000", "eu-central-1"), ("a:8001", "eu-west-1")]);
+        let rows: Vec<_> = members.iter().map(|node| (node.http.as_str(), node.region.as_str())).collect();
+        assert_eq!(rows, [("a:8000", "eu-west-1"), ("b:8000", "eu-central-1"), ("a:8001", "eu-west-1")]);
         assert_eq!(members[2].peer, "a:9101");
     }
 

@@ -226,10 +226,10 @@ mod tests {
         read.add_env_file("eu.env", text);
         let set: Vec<_> = read.settings.iter().map(|setting| (setting.key.path, setting.value.as_str())).collect();
         assert_eq!(set, [("node.region", "eu-west-1"), ("log.level", "info")]);
-        let told: Vec<String> = read.problems.iter().map(ToString::to_string).collect();
-        assert!(told[0].contains("eu.env:5") && told[0].contains("always on"), "{told:?}");
-        assert!(told[1].contains("Redis") && told[2].contains("Redis"), "{told:?}");
-        assert!(told[3].contains("NETHICAL_NEW_THING is not known"), "{told:?}");
+        let messages: Vec<String> = read.problems.iter().map(ToString::to_string).collect();
+        assert!(messages[0].contains("eu.env:5") && messages[0].contains("always on"), "{messages:?}");
+        assert!(messages[1].contains("Redis") && messages[2].contains("Redis"), "{messages:?}");
+        assert!(messages[3].contains("NETHICAL_NEW_THING is not known"), "{messages:?}");
         assert_eq!(read.problems[4].severity, Severity::Error);
     }
 

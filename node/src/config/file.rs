@@ -163,11 +163,13 @@ mod tests {
         let content = read("n.toml", text);
         assert_eq!(content.settings.len(), 1);
         assert_eq!(content.settings[0].origin, Origin { place: "n.toml".into(), line: Some(2) });
-        let told: Vec<String> = content.problems.iter().map(ToString::to_string).collect();
-        assert_eq!(told.len(), 3, "{told:?}");
-        assert!(told.iter().any(|line| line == "n.toml:3: there is no setting node.regoin; did you mean node.region?"));
-        assert!(told.iter().any(|line| line.starts_with("n.toml:6: raft.heartbeat_ms must be a TOML integer")));
-        assert!(told.iter().any(|line| line.starts_with("n.toml:10: a member has no field port")));
+        let messages: Vec<String> = content.problems.iter().map(ToString::to_string).collect();
+        assert_eq!(messages.len(), 3, "{messages:?}");
+        assert!(
+            messages.iter().any(|line| line == "n.toml:3: there is no setting node.regoin; did you mean node.region?")
+        );
+        assert!(messages.iter().any(|line| line.starts_with("n.toml:6: raft.heartbeat_ms must be a TOML integer")));
+        assert!(messages.iter().any(|line| line.starts_with("n.toml:10: a member has no field port")));
         assert_eq!(content.peers.len(), 1);
     }
 

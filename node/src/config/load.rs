@@ -125,9 +125,9 @@ fn anchor_paths(settings: &mut [Setting], file: &Path) {
 fn merge(settings: Vec<Setting>) -> Vec<Setting> {
     KEYS.iter()
         .filter_map(|key| {
-            let said = settings.iter().rev().find(|setting| setting.key == key).cloned();
+            let given = settings.iter().rev().find(|setting| setting.key == key).cloned();
             let default = || Some(Setting { key, value: key.default?.to_owned(), origin: Origin::built_in() });
-            said.or_else(default)
+            given.or_else(default)
         })
         .collect()
 }
@@ -211,10 +211,10 @@ quic = "c:9000"
         };
         let loaded = layers.load();
         assert!(loaded.config.is_none());
-        let told: Vec<String> = loaded.problems.iter().map(ToString::to_string).collect();
+        let messages: Vec<String> = loaded.problems.iter().map(ToString::to_string).collect();
         for wanted in ["did you mean keys.keyring", "keys.keyring is missing", "EU_GDPR", "node id 2 twice", "election"]
         {
-            assert!(told.iter().any(|line| line.contains(wanted)), "{wanted:?} not in {told:#?}");
+            assert!(messages.iter().any(|line| line.contains(wanted)), "{wanted:?} not in {messages:#?}");
         }
         assert_eq!(loaded.worst(), Some(Severity::Refusal));
     }

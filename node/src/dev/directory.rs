@@ -153,10 +153,10 @@ mod tests {
             peer: udp.local_addr().expect("bound").to_string(),
             dir: PathBuf::new(),
         };
-        let told = refuse_busy_ports(&[place]).expect_err("taken").to_string();
+        let message = refuse_busy_ports(&[place]).expect_err("taken").to_string();
         assert!(
-            told.contains("HTTP of node 4") && told.contains("peers of node 4") && !told.contains("QUIC of"),
-            "{told}"
+            message.contains("HTTP of node 4") && message.contains("peers of node 4") && !message.contains("QUIC of"),
+            "{message}"
         );
     }
 }

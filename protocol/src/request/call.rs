@@ -192,10 +192,10 @@ impl Call {
 
 /// Returns the value that several fields give. Refuses different values, because one would be
 /// lost.
-pub fn agreed<const N: usize>(what: &str, said: [Option<String>; N]) -> Result<Option<String>, Problem> {
-    let mut said = said.into_iter().flatten();
-    let first = said.next();
-    match said.find(|other| Some(other) != first.as_ref()) {
+pub fn agreed<const N: usize>(what: &str, given: [Option<String>; N]) -> Result<Option<String>, Problem> {
+    let mut given = given.into_iter().flatten();
+    let first = given.next();
+    match given.find(|other| Some(other) != first.as_ref()) {
         Some(other) => {
             let first = first.unwrap_or_default();
             Err(refusal(format!("two {what} are named: {:?} and {:?}", shown(&first), shown(&other))))

@@ -21,9 +21,9 @@ pub fn joined<'a>(what: &str, one: &'a str, other: &'a str) -> Result<Cow<'a, st
         return Ok(Cow::Borrowed(if first.left().is_empty() { other } else { one }));
     }
     let own: BTreeMap<&str, &str> = first.left().iter().map(|(name, raw)| (name.as_ref(), raw.get())).collect();
-    let (said, new): (Vec<JsonField<'_>>, _) =
+    let (given, new): (Vec<JsonField<'_>>, _) =
         second.left().iter().cloned().partition(|(name, _)| own.contains_key(name.as_ref()));
-    if let Some((twice, _)) = said.iter().find(|(name, raw)| own[name.as_ref()] != raw.get()) {
+    if let Some((twice, _)) = given.iter().find(|(name, raw)| own[name.as_ref()] != raw.get()) {
         let detail = format!("`{}` comes twice in the {what}: send it once", shown(twice));
         return Err(Problem::new(Code::MalformedRequest, detail));
     }

@@ -257,12 +257,12 @@ fn a_move_by_hand_is_refused_in_words() {
         topology.moved(group, from, to, present).expect_err("refused")
     };
     let present = all(&topology);
-    for (from, to, told) in [
+    for (from, to, message) in [
         (None, NodeId(9), "node 9 is not a member of this cluster"),
         (Some(free), NodeId(9), "partition 3 is not on node"),
         (Some(nodes[0]), nodes[1], "has a replica on node"),
     ] {
-        assert!(refused(&topology, from, to, &present).contains(told), "{told}");
+        assert!(refused(&topology, from, to, &present).contains(message), "{message}");
     }
     let without = |gone: NodeId| present.iter().copied().filter(|node| *node != gone).collect::<BTreeSet<_>>();
     assert!(refused(&topology, None, free, &without(free)).contains("cannot be reached"));
@@ -329,8 +329,9 @@ fn a_node_is_not_replaced_if_a_group_would_suffer() {
     let mut topology = bootstrapped(3, 3, 6);
     assert!(topology.check(&Change::Replaced { node: NodeId(1), with: NodeId(2) }).is_err(), "nobody is free");
     let new = join(&mut topology, "region-2");
-    let told = topology.check(&Change::Replaced { node: NodeId(1), with: new }).expect_err("it is in another region");
-    assert!(told.contains("fewer regions") && told.ends_with("add a node in region-1"), "{told}");
+    let message =
+        topology.check(&Change::Replaced { node: NodeId(1), with: new }).expect_err("it is in another region");
+    assert!(message.contains("fewer regions") && message.ends_with("add a node in region-1"), "{message}");
     assert_eq!(topology.check(&Change::Replaced { node: NodeId(2), with: new }), Ok(true));
     for (node, with) in [(NodeId(2), NodeId(2)), (NodeId(2), NodeId(8)), (NodeId(8), new)] {
         assert!(topology.check(&Change::Replaced { node, with }).is_err(), "{node} by {with}");

@@ -175,12 +175,12 @@ impl MemoryDisk {
 
     /// Runs `work` like [`MemoryDisk::with`], then calls the watcher.
     fn change<T>(&self, work: impl FnOnce(&mut Inner) -> io::Result<T>) -> io::Result<T> {
-        let (value, told) = self.with(|inner| {
+        let (value, notification) = self.with(|inner| {
             let value = work(inner)?;
-            let told = inner.watcher.clone().map(|watcher| (watcher, DiskImage { store: inner.store.clone() }));
-            Ok((value, told))
+            let notification = inner.watcher.clone().map(|watcher| (watcher, DiskImage { store: inner.store.clone() }));
+            Ok((value, notification))
         })?;
-        if let Some((watcher, image)) = told {
+        if let Some((watcher, image)) = notification {
             watcher(image);
         }
         Ok(value)

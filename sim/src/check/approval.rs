@@ -34,9 +34,9 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
         found.extend(in_log(findings, group, log, &mut words));
     }
     for (id, approves) in findings.history.words() {
-        let said = if approves { APPROVED } else { DENIED };
-        if words.get(&id) != Some(&said) {
-            found.push(format!("{id}: word {said} was acknowledged, and the log has {:?}", words.get(&id)));
+        let expected = if approves { APPROVED } else { DENIED };
+        if words.get(&id) != Some(&expected) {
+            found.push(format!("{id}: word {expected} was acknowledged, and the log has {:?}", words.get(&id)));
         }
     }
     found

@@ -90,13 +90,13 @@ fn in_log(log: &Log, policies: &BTreeSet<u64>) -> Vec<String> {
             }
             LeafEvent::Decision(decision) => {
                 if decision.control_rev != revision {
-                    let said = decision.control_rev;
-                    found.push(format!("{place} names control revision {said}; {revision} was in force"));
+                    let recorded_rev = decision.control_rev;
+                    found.push(format!("{place} names control revision {recorded_rev}; {revision} was in force"));
                 }
                 let in_force = policies.range(..=revision).next_back().copied().unwrap_or(0);
                 if decision.policy_rev != in_force {
-                    let said = decision.policy_rev;
-                    found.push(format!("{place} was evaluated under policy {said}; {in_force} was in force"));
+                    let recorded_rev = decision.policy_rev;
+                    found.push(format!("{place} was evaluated under policy {recorded_rev}; {in_force} was in force"));
                 }
             }
             _ => {}

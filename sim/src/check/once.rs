@@ -7,10 +7,10 @@ use super::Findings;
 pub fn check(findings: &Findings<'_>) -> Vec<String> {
     let mut found = findings.history.contradictions();
     let recorded = findings.recorded();
-    let twice = recorded.iter().filter(|(_, told)| told.len() > 1);
-    found.extend(twice.map(|(request, told)| {
-        let places: Vec<String> = told.iter().map(|told| told.id.to_string()).collect();
-        format!("{request} has {} leaves: {}", told.len(), places.join(", "))
+    let twice = recorded.iter().filter(|(_, responses)| responses.len() > 1);
+    found.extend(twice.map(|(request, responses)| {
+        let places: Vec<String> = responses.iter().map(|responses| responses.id.to_string()).collect();
+        format!("{request} has {} leaves: {}", responses.len(), places.join(", "))
     }));
     found
 }

@@ -78,15 +78,15 @@ fn judge(recorded: &Recorded<'_>, (credits, is_critical): (u64, bool), spent: u6
     let would_fit = spent + credits <= budget.cap - kept;
     let after = if allowed { spent + credits } else { spent };
     if is_violated == would_fit {
-        let said = if is_violated { "refused" } else { "passed" };
+        let stated = if is_violated { "refused" } else { "passed" };
         return Some(format!(
-            "{request} at leaf {place}: {credits} credits {said}, with {spent} of {} spent before",
+            "{request} at leaf {place}: {credits} credits {stated}, with {spent} of {} spent before",
             budget.cap
         ));
     }
     let left = budget.cap.saturating_sub(kept).saturating_sub(after);
     (budget.remaining != left).then(|| {
-        let said = budget.remaining;
-        format!("{request} at leaf {place}: it says that {said} credits are left; {left} of {} are", budget.cap)
+        let stated = budget.remaining;
+        format!("{request} at leaf {place}: it says that {stated} credits are left; {left} of {} are", budget.cap)
     })
 }

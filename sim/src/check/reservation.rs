@@ -95,13 +95,14 @@ fn judge(
     if reserved != held.tokens {
         return Some(format!("{place} gives back {reserved} reserved tokens of {}", held.tokens));
     }
-    let says = |said: &ActionOutcome| match said {
+    let says = |settlement: &ActionOutcome| match settlement {
         ActionOutcome::Released => ended.end == RELEASED,
         ActionOutcome::Used(amounts) => ended.end == COMMITTED && amounts.iter().any(|(_, amount)| *amount == used),
     };
-    let said = findings.history.settlements();
+    let settlement = findings.history.settlements();
     let is_said = |id: &DecisionId| id.log.group == group && id.leaf_index == ended.decision;
-    let was_said = said.iter().any(|(id, all)| is_said(id) && all.iter().any(|said| says(&said.outcome)));
+    let was_said =
+        settlement.iter().any(|(id, all)| is_said(id) && all.iter().any(|settlement| says(&settlement.outcome)));
     match ended.end {
         COMMITTED | RELEASED => (!was_said).then(|| format!("{place} settles with {used} tokens, which nobody said")),
         _ if now_ns < held.from_ns + held.ttl_ns => Some(format!("{place} lets a reservation expire too soon")),
@@ -112,10 +113,10 @@ fn judge(
 /// Checks that the logs hold all ends that clients were told of.
 fn told(findings: &Findings<'_>, all: &BTreeMap<(GroupId, u64), Held>) -> Vec<String> {
     let mut found = Vec::new();
-    for (id, said) in findings.history.settlements() {
+    for (id, settlement) in findings.history.settlements() {
         let end = all.get(&(id.log.group, id.leaf_index)).and_then(|held| held.end);
-        for said in said.iter().filter(|said| said.settled) {
-            let fits = match (&said.outcome, end) {
+        for settlement in settlement.iter().filter(|settlement| settlement.settled) {
+            let fits = match (&settlement.outcome, end) {
                 (ActionOutcome::Released, Some((_, RELEASED, _))) => true,
                 (ActionOutcome::Used(amounts), Some((_, COMMITTED, used))) => {
                     amounts.iter().any(|(_, amount)| *amount == used)
@@ -123,7 +124,7 @@ fn told(findings: &Findings<'_>, all: &BTreeMap<(GroupId, u64), Held>) -> Vec<St
                 _ => false,
             };
             if !fits {
-                found.push(format!("{id}: {:?} was acknowledged, and the log has {end:?}", said.outcome));
+                found.push(format!("{id}: {:?} was acknowledged, and the log has {end:?}", settlement.outcome));
             }
         }
     }

@@ -176,11 +176,11 @@ fn shortened(text: &str) -> String {
 /// Returns the commit of the program, if it runs inside its repository.
 pub fn commit() -> String {
     let asked = std::process::Command::new("git").args(["describe", "--always", "--dirty"]).output();
-    let said = asked
+    let output = asked
         .ok()
         .filter(|done| done.status.success())
         .map(|done| String::from_utf8_lossy(&done.stdout).trim().to_owned());
-    said.unwrap_or_else(|| "unknown".to_owned())
+    output.unwrap_or_else(|| "unknown".to_owned())
 }
 
 /// Returns a progress bar with seeds a second, if the output is for people.

@@ -61,8 +61,8 @@ fn digests(arguments: &FuzzArguments, seeds: &[u64]) -> anyhow::Result<Vec<Strin
         .args(["--runtime", arguments.runtime.as_str()])
         .args(&seeds);
     let done = command.output().context("running this program again")?;
-    let said = String::from_utf8_lossy(&done.stderr);
-    ensure!(done.status.success(), "seeds {} ended with {}: {said}", seeds.join(", "), done.status);
+    let stderr = String::from_utf8_lossy(&done.stderr);
+    ensure!(done.status.success(), "seeds {} ended with {}: {stderr}", seeds.join(", "), done.status);
     let digests: Vec<String> = String::from_utf8_lossy(&done.stdout).lines().map(str::to_owned).collect();
     ensure!(digests.len() == seeds.len(), "{} digests for {} seeds", digests.len(), seeds.len());
     Ok(digests)

@@ -52,10 +52,10 @@ pub async fn gather(fleet: &Fleet) -> Vec<Sought> {
 /// Returns frequent and rare words, beginnings of words, and one word that does not occur.
 fn sought(entries: &[EntryView]) -> Vec<String> {
     let step = (entries.len() / WORDS).max(1);
-    let said: Vec<String> =
+    let words: Vec<String> =
         entries.iter().step_by(step).filter_map(|entry| words_of(entry).into_iter().next()).collect();
-    let mut texts: Vec<String> = said.iter().take(WORDS).cloned().collect();
-    texts.extend(said.first().and_then(|word| word.get(..2)).map(|start| format!("{start}*")));
+    let mut texts: Vec<String> = words.iter().take(WORDS).cloned().collect();
+    texts.extend(words.first().and_then(|word| word.get(..2)).map(|start| format!("{start}*")));
     texts.extend(["python".to_owned(), "xylophone".to_owned()]);
     texts
 }

@@ -83,9 +83,11 @@ impl History {
     /// Returns false if nobody ever asked for a legal hold on the decision's agent.
     pub fn was_ever_held(&self, id: DecisionId) -> bool {
         let inner = self.inner.lock();
-        let mut told =
-            inner.operations.values().filter(|operation| operation.told.as_ref().is_some_and(|told| told.id == id));
-        let agent = told.next().map(|operation| operation.agent.as_str());
+        let mut responses = inner
+            .operations
+            .values()
+            .filter(|operation| operation.told.as_ref().is_some_and(|responses| responses.id == id));
+        let agent = responses.next().map(|operation| operation.agent.as_str());
         agent.is_none_or(|agent| inner.kept.holds.iter().any(|hold| hold.agent == agent))
     }
 }

@@ -153,8 +153,8 @@ impl Stage {
             false => view.state == "denied",
         };
         if !fits {
-            let said = if approves { "approved" } else { "denied" };
-            self.history.contradicted(format!("{} was {said} and is {}", view.id, view.state));
+            let expected = if approves { "approved" } else { "denied" };
+            self.history.contradicted(format!("{} was {expected} and is {}", view.id, view.state));
         }
         self.history.worded(view.id, approves);
     }

@@ -50,9 +50,9 @@ impl Stage {
         let operations = self.history.operations();
         for entry in entries {
             let Some(request) = entry.decision.as_ref().map(|decision| &decision.request_id) else { continue };
-            let told = operations.get(request).and_then(|operation| operation.told.as_ref());
-            if let Some(told) = told.filter(|told| told.id != entry.decision_id) {
-                let what = format!("{} is shown with what was said in {}", entry.decision_id, told.id);
+            let response = operations.get(request).and_then(|operation| operation.told.as_ref());
+            if let Some(response) = response.filter(|response| response.id != entry.decision_id) {
+                let what = format!("{} is shown with what was said in {}", entry.decision_id, response.id);
                 self.fleet.watch().violated("search", what);
             }
         }

@@ -58,8 +58,8 @@ impl Stage {
             let answer = match self.fleet.node(node) {
                 Some(living) => {
                     let (service, outcome) = (living.service.clone(), outcome.clone());
-                    let told = living.scope.spawn(async move { service.settle(decision, outcome).await });
-                    told.await.unwrap_or(down)
+                    let response = living.scope.spawn(async move { service.settle(decision, outcome).await });
+                    response.await.unwrap_or(down)
                 }
                 None => down,
             };

@@ -182,14 +182,14 @@ fn check_turned_keys(cluster: &Cluster, verifiers: &[PathBuf], old: &[String]) {
         wait_until("the new key signs", || verified(verifier, &on(*node), &new[0], &[]).is_ok());
         verified(verifier, &on(*node), &old[0], &[]).expect("the old key still signs");
     }
-    let (code, told) = cluster.cli(3, &["audit", "key", "rotate", "--now"]).expect("it runs");
-    assert_eq!(code, 0, "{told}");
+    let (code, output) = cluster.cli(3, &["audit", "key", "rotate", "--now"]).expect("it runs");
+    assert_eq!(code, 0, "{output}");
     for (verifier, node) in &places {
         wait_until("the old key signs no more", || verified(verifier, &on(*node), &old[0], &[]).is_err());
         verified(verifier, &on(*node), &new[0], &[]).expect("the new key signs alone");
     }
-    let (code, told) = cluster.cli(1, &["audit", "verify"]).expect("it runs");
-    assert_eq!(code, 0, "{told}");
+    let (code, output) = cluster.cli(1, &["audit", "verify"]).expect("it runs");
+    assert_eq!(code, 0, "{output}");
 }
 
 #[test]

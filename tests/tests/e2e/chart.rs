@@ -19,8 +19,8 @@ fn helm(arguments: &[&str], settings: &[&str]) -> Output {
 
 fn rendered(settings: &[&str]) -> String {
     let output = helm(&["template", "zoo"], settings);
-    let told = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(output.status.success(), "{told}");
+    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(output.status.success(), "{stderr}");
     String::from_utf8(output.stdout).expect("text")
 }
 
@@ -37,8 +37,8 @@ fn the_chart_is_sound_and_refuses_what_cannot_work() {
     ];
     for (settings, why) in refused {
         let output = helm(&["template", "zoo"], settings);
-        let told = String::from_utf8_lossy(&output.stderr);
-        assert!(!output.status.success() && told.contains(why), "{settings:?}: {told}");
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && stderr.contains(why), "{settings:?}: {stderr}");
     }
     let all = rendered(&[IMAGE, "serviceMonitor.enabled=true", "first=4", "nodes=2"]);
     for kind in ["StatefulSet", "Service", "PodDisruptionBudget", "NetworkPolicy", "ServiceMonitor"] {
@@ -92,9 +92,9 @@ fn a_node_accepts_its_settings_from_the_chart() {
     let mut print = nethical();
     print.args(["config", "print", "-o", "json", "--config"]).arg(files.join("node-2.config.toml"));
     let output = print.envs(variables(&chart, "2", &files)).output().expect("it runs");
-    let told: Value = serde_json::from_slice(&output.stdout).expect("JSON");
-    assert!(output.status.success() && told["problems"] == serde_json::json!([]), "{told:#}");
-    let settings = told["settings"].as_array().expect("settings");
+    let document: Value = serde_json::from_slice(&output.stdout).expect("JSON");
+    assert!(output.status.success() && document["problems"] == serde_json::json!([]), "{document:#}");
+    let settings = document["settings"].as_array().expect("settings");
     let value = |path: &str| {
         let found = settings.iter().find(|setting| setting["path"] == path);
         found.and_then(|setting| setting["value"].as_str()).unwrap_or_default()

@@ -34,9 +34,9 @@ fn lines(file: &Path) -> Vec<Value> {
 /// Returns the contents of a directory of parts, as DuckDB reads them.
 fn found(python: &Path, dir: &Path) -> Value {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("acceptance/export.py");
-    let said = Command::new(python).arg(script).arg(dir).output().expect("it runs");
-    assert!(said.status.success(), "{}", String::from_utf8_lossy(&said.stderr));
-    serde_json::from_slice(&said.stdout).expect("JSON")
+    let output = Command::new(python).arg(script).arg(dir).output().expect("it runs");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    serde_json::from_slice(&output.stdout).expect("JSON")
 }
 
 #[test]
@@ -84,17 +84,21 @@ fn duckdb_reads_an_export_of_two_parts() {
     }
     assert_eq!(export(cluster, tenant, "ndjson", &file), 0);
     let entries = lines(&file);
-    let said = found(&python, &dir);
-    assert_eq!((&said["rows"], &said["ids"], &said["differing"]), (&json!(42), &json!(42), &json!(0)), "{said}");
+    let output = found(&python, &dir);
+    assert_eq!(
+        (&output["rows"], &output["ids"], &output["differing"]),
+        (&json!(42), &json!(42), &json!(0)),
+        "{output}"
+    );
     let of = |verdict: &str| entries.iter().filter(|entry| entry["decision"]["verdict"] == verdict).count();
     assert_eq!(
-        (&said["verdicts"]["allow"], &said["kinds"]),
+        (&output["verdicts"]["allow"], &output["kinds"]),
         (&json!(of("allow")), &json!({ "decision": 42 })),
-        "{said}"
+        "{output}"
     );
     assert_eq!(
-        (&said["types"]["log_time"], &said["types"]["reasons"]),
+        (&output["types"]["log_time"], &output["types"]["reasons"]),
         (&json!("TIMESTAMPTZ_NS"), &json!("VARCHAR[]")),
-        "{said}"
+        "{output}"
     );
 }

@@ -38,10 +38,10 @@ impl Issuer {
             .stderr(Stdio::null())
             .spawn()
             .expect("node runs");
-        let mut said = BufReader::new(process.stdout.take().expect("its output"));
-        let mut lines = said.by_ref().lines().map_while(Result::ok);
+        let mut stdout = BufReader::new(process.stdout.take().expect("its output"));
+        let mut lines = stdout.by_ref().lines().map_while(Result::ok);
         assert!(lines.any(|line| line == "ready"), "the issuer does not start");
-        Self { _process: process, _said: said, url: format!("http://127.0.0.1:{port}") }
+        Self { _process: process, _said: stdout, url: format!("http://127.0.0.1:{port}") }
     }
 }
 
@@ -86,8 +86,8 @@ impl Person<'_> {
     fn log_in_elsewhere(&self) -> Value {
         let mut login = self.command(&["login", "--device"]);
         let mut login = login.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it runs");
-        let mut said = BufReader::new(login.stderr.take().expect("its remarks")).lines().map_while(Result::ok);
-        let page = said.find_map(|line| line.strip_prefix("or open ").map(str::to_owned));
+        let mut stderr = BufReader::new(login.stderr.take().expect("its remarks")).lines().map_while(Result::ok);
+        let page = stderr.find_map(|line| line.strip_prefix("or open ").map(str::to_owned));
         let seen = Command::new("node").arg(script()).args(["browse", &page.expect("a page")]).output();
         assert!(seen.is_ok_and(|seen| seen.status.success()), "the person types the code");
         let output = login.wait_with_output().expect("it ends");

@@ -50,8 +50,8 @@ fn slow_a_node_joins_gets_its_share_and_leaves_without_a_trace() {
     let directory = tempfile::tempdir().expect("a directory");
     let (file, dir) = (directory.path().join("n4.join"), directory.path().join("n4"));
     let invite = ["node", "invite", "--cluster", text(cluster.data()), "--region", "us-west-2", "--out", text(&file)];
-    let (code, told) = cluster.cli(1, &invite).expect("it runs");
-    assert_eq!((code, &told["id"], &told["host"]), (0, &json!(4), &json!("127.0.0.1")), "{told}");
+    let (code, output) = cluster.cli(1, &invite).expect("it runs");
+    assert_eq!((code, &output["id"], &output["host"]), (0, &json!(4), &json!("127.0.0.1")), "{output}");
 
     let node = Node::start(&["node", "join", text(&file), "--data", text(&dir)]);
     let list = || cluster.cli(2, &["node", "list"]).expect("it runs").1;
@@ -81,11 +81,11 @@ fn slow_a_node_joins_gets_its_share_and_leaves_without_a_trace() {
     until("the end of its drain after a restart", || list()["members"][3]["state"] == "up");
 
     let (code, _) = cluster.cli(1, &["node", "leave", "4"]).expect("it runs");
-    let (drained, told) = cluster.cli(1, &["node", "drain", "4"]).expect("it runs");
-    let state = &told["members"][3]["state"];
-    assert_eq!((code, drained, state), (0, 0, &json!("leaving")), "a drain does not end a leave: {told}");
-    let (code, told) = cluster.cli(1, &["node", "leave", "4", "--wait=3m"]).expect("it runs");
-    assert_eq!((code, &told["members"][3]["state"]), (0, &json!("left")), "{told}");
+    let (drained, output) = cluster.cli(1, &["node", "drain", "4"]).expect("it runs");
+    let state = &output["members"][3]["state"];
+    assert_eq!((code, drained, state), (0, 0, &json!("leaving")), "a drain does not end a leave: {output}");
+    let (code, output) = cluster.cli(1, &["node", "leave", "4", "--wait=3m"]).expect("it runs");
+    assert_eq!((code, &output["members"][3]["state"]), (0, &json!("left")), "{output}");
     until("the end of node 4", || node.0.try_wait().expect("a child").is_some());
     assert_eq!(node.0.wait().expect("ended").code(), Some(3));
     let kept =
@@ -107,24 +107,24 @@ fn slow_a_running_development_cluster_grows_moves_groups_and_shrinks() {
         let output = command.output().expect("it runs");
         (output.status.code(), serde_json::from_slice::<Value>(&output.stdout).unwrap_or_default())
     };
-    let (code, told) = dev(&["add-node", "--region", "eu-west-1"]);
-    assert_eq!((code, &told["id"], &told["region"]), (Some(0), &json!(4), &json!("eu-west-1")), "{told}");
+    let (code, printed) = dev(&["add-node", "--region", "eu-west-1"]);
+    assert_eq!((code, &printed["id"], &printed["region"]), (Some(0), &json!(4), &json!("eu-west-1")), "{printed}");
     let groups = || cluster.cli(1, &["cluster", "partition", "list"]).expect("it runs").1["partitions"].clone();
     // Nodes 2 and 4 are in one region, and share its replicas of 14 groups.
-    let (code, told) = cluster.cli(1, &["cluster", "rebalance", "status", "--wait=3m"]).expect("it runs");
-    assert_eq!((code, &told["balanced"]), (0, &json!(true)), "{told}");
+    let (code, printed) = cluster.cli(1, &["cluster", "rebalance", "status", "--wait=3m"]).expect("it runs");
+    assert_eq!((code, &printed["balanced"]), (0, &json!(true)), "{printed}");
     assert_eq!(cluster.cli(1, &["node", "list"]).expect("it runs").1["members"][3]["replicas"], 7);
-    let (code, told) = cluster.cli(2, &["audit", "verify"]).expect("it runs");
-    assert_eq!(code, 0, "a node verifies the partitions that it does not have: {told}");
+    let (code, printed) = cluster.cli(2, &["audit", "verify"]).expect("it runs");
+    assert_eq!(code, 0, "a node verifies the partitions that it does not have: {printed}");
 
     let all = groups();
     let without = |group: &&Value| group["wanted"].as_array().is_some_and(|nodes| !nodes.contains(&json!(4)));
     let free = all.as_array().and_then(|all| all.iter().find(without)).expect("a partition that node 4 does not have");
     let number = free["partition"].to_string();
-    let (code, told) =
+    let (code, printed) =
         cluster.cli(2, &["cluster", "partition", "move", &number, "--to", "4", "--wait=3m"]).expect("it runs");
-    let nodes = told["wanted"].as_array().cloned().unwrap_or_default();
-    assert_eq!((code, nodes.contains(&json!(4)), &told["pinned"]), (0, true, &json!(true)), "{told}");
+    let nodes = printed["wanted"].as_array().cloned().unwrap_or_default();
+    assert_eq!((code, nodes.contains(&json!(4)), &printed["pinned"]), (0, true, &json!(true)), "{printed}");
     let (code, _) = cluster.cli(2, &["cluster", "partition", "move", &number, "--to", "9"]).expect("it runs");
     assert_eq!(code, 3, "there is no such node");
 
@@ -138,8 +138,8 @@ fn slow_a_running_development_cluster_grows_moves_groups_and_shrinks() {
 
     let dead = groups()[1]["leader"].as_u64().map_or(1, |node| node as u16);
     cluster.kill(dead).expect("it runs");
-    let (code, told) = cluster.cli(dead % 3 + 1, &["node", "undrain", &dead.to_string()]).expect("it runs");
-    assert_eq!(code, 0, "an order waits for the next leader of the control group: {told}");
+    let (code, printed) = cluster.cli(dead % 3 + 1, &["node", "undrain", &dead.to_string()]).expect("it runs");
+    assert_eq!(code, 0, "an order waits for the next leader of the control group: {printed}");
 }
 
 #[test]

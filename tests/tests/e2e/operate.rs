@@ -30,8 +30,8 @@ quic = "127.0.0.1:3"
 #[ignore = "slow: starts a node many times"]
 fn slow_a_node_that_was_told_of_another_cluster_says_so_and_harms_nobody() {
     let mut cluster = Cluster::start().expect("a cluster");
-    let said = cluster.stop_node(2).expect("an orderly stop");
-    assert!(said.contains("exit status: 0"), "{said}");
+    let output = cluster.stop_node(2).expect("an orderly stop");
+    assert!(output.contains("exit status: 0"), "{output}");
 
     let written = cluster.dir(2).join("config.toml");
     let edited = cluster.dir(2).join("edited.toml");
@@ -49,8 +49,8 @@ fn slow_a_node_that_was_told_of_another_cluster_says_so_and_harms_nobody() {
         (&written, &["node.id=3", "node.region=ap-south-1"], "the data directory is node 2's"),
     ];
     for (config, settings, words) in cases {
-        let (code, said) = refused(config, settings);
-        assert!(code == Some(3) && said.contains(words), "{settings:?}: {code:?}: {said}");
+        let (code, output) = refused(config, settings);
+        assert!(code == Some(3) && output.contains(words), "{settings:?}: {code:?}: {output}");
     }
 
     let action = br#"{"tenant":"t","agent_id":"a","kind":"message","name":"reply","args":{}}"#;
@@ -193,9 +193,9 @@ fn slow_without_a_majority_status_and_metrics_say_that_all_agents_wait() {
     awaited_status(&cluster, 0, "All agents are being governed");
     cluster.kill(2).expect("node 2 is dead");
     cluster.kill(3).expect("node 3 is dead");
-    let told = awaited_status(&cluster, 10, "2 of 3 nodes are gone: nothing is decided, all agents wait");
-    let groups = told["partitions"].as_array().expect("partitions");
-    assert!(groups.len() == 14 && groups.iter().all(|group| group["leader"].is_null()), "{told}");
+    let output = awaited_status(&cluster, 10, "2 of 3 nodes are gone: nothing is decided, all agents wait");
+    let groups = output["partitions"].as_array().expect("partitions");
+    assert!(groups.len() == 14 && groups.iter().all(|group| group["leader"].is_null()), "{output}");
     assert_eq!(cluster.cli(1, &["node", "leave", "2"]).expect("it runs").0, 3, "an order is refused at once");
 
     let headless = || {

@@ -101,10 +101,10 @@ async fn a_bundle_is_refused_kept_put_in_force_shadowed_replayed_and_taken_back(
 /// are allowed.
 fn blocked(cluster: &Cluster, name: &str, canary: &Value, active: &Value) -> Vec<u32> {
     let is_blocked = |agent: &u32| {
-        let told = [1, 2, 3].map(|node| decide_for(cluster, node, &format!("{name}-{agent}"), "refund"));
-        let by_canary = told[0]["revision"]["canary"] == true;
+        let responses = [1, 2, 3].map(|node| decide_for(cluster, node, &format!("{name}-{agent}"), "refund"));
+        let by_canary = responses[0]["revision"]["canary"] == true;
         let (verdict, bundle) = if by_canary { ("block", canary) } else { ("allow", active) };
-        for answer in &told {
+        for answer in &responses {
             assert_eq!((&answer["verdict"], &answer["revision"]["bundle"]), (&json!(verdict), bundle), "{answer}");
         }
         by_canary

@@ -132,7 +132,7 @@ impl Load {
 
 /// Sends actions through the given nodes until it is stopped. Returns all answers.
 async fn work(client: Client, worker: usize, load: Arc<Load>) -> Vec<Told> {
-    let mut told = Vec::new();
+    let mut responses = Vec::new();
     for round in 0.. {
         if load.stop.load(Ordering::Relaxed) {
             break;
@@ -143,13 +143,13 @@ async fn work(client: Client, worker: usize, load: Arc<Load>) -> Vec<Told> {
         let answers = client.decide(actions).await;
         for answer in &answers {
             match Told::of(answer) {
-                Some(one) => told.push(one),
+                Some(one) => responses.push(one),
                 None => panic!("an SDK retry across a failover must end in a decision: {answer:?}"),
             }
         }
         load.rounds[worker].fetch_add(1, Ordering::Relaxed);
     }
-    told
+    responses
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -171,14 +171,14 @@ async fn killing_a_leader_under_load_loses_and_repeats_nothing() {
     cluster.restart(victim).expect("restart");
     load.go_on(10).await;
     load.stop.store(true, Ordering::Relaxed);
-    let mut told = Vec::new();
+    let mut responses = Vec::new();
     for worker in workers {
-        told.extend(worker.await.expect("a worker"));
+        responses.extend(worker.await.expect("a worker"));
     }
-    assert!(told.len() > 100, "only {} decisions were made: the test shows nothing", told.len());
-    check_nothing_repeated(&told).expect("nothing repeated");
+    assert!(responses.len() > 100, "only {} decisions were made: the test shows nothing", responses.len());
+    check_nothing_repeated(&responses).expect("nothing repeated");
     for node in 1..=3 {
-        catch_up(&cluster, node, |trail| check_nothing_lost(&told, trail)).expect("nothing is lost");
+        catch_up(&cluster, node, |trail| check_nothing_lost(&responses, trail)).expect("nothing is lost");
     }
     let (code, report) = cluster.cli(victim, &["audit", "verify"]).expect("verify");
     assert_eq!((code, &report["ok"]), (0, &json!(true)), "{report}");
@@ -189,8 +189,8 @@ async fn all_nodes_killed_and_restarted_keep_all_state_even_without_the_local_in
     let mut cluster = Cluster::start().expect("a cluster");
     let client = cluster.client(Protocol::Http, &[1, 2, 3]).expect("a client");
     let answers = client.decide((0..100).map(|n| action("bank", &format!("a{}", n % 10), "pay", "x")).collect()).await;
-    let told: Vec<Told> = answers.iter().filter_map(Told::of).collect();
-    assert_eq!(told.len(), 100);
+    let responses: Vec<Told> = answers.iter().filter_map(Told::of).collect();
+    assert_eq!(responses.len(), 100);
     let limit = ["limit", "set", "bank", "few", "--budget", "3", "--window-s", "315360000", "--key", "agent"];
     assert_eq!(cluster.cli(1, &limit).expect("limit").0, 0);
     assert_eq!(cluster.cli(2, &["agent", "quarantine", "bank", "a3", "--reason", "test"]).expect("quarantine").0, 0);
@@ -200,7 +200,7 @@ async fn all_nodes_killed_and_restarted_keep_all_state_even_without_the_local_in
         std::fs::remove_dir_all(cluster.dir(node).join("data").join("sled")).expect("the local index can be deleted");
     }
     cluster.run_dev().expect("the same directory again");
-    catch_up(&cluster, 2, |trail| check_nothing_lost(&told, trail)).expect("nothing lost");
+    catch_up(&cluster, 2, |trail| check_nothing_lost(&responses, trail)).expect("nothing lost");
     let is_prefix = |after: &BTreeMap<String, String>| {
         let gone = before.iter().find(|(id, hash)| after.get(*id) != Some(*hash));
         gone.map_or(Ok(()), |(id, _)| Err(format!("{id} is not in the trail as it was")))
@@ -230,15 +230,15 @@ async fn slow_a_node_that_lost_its_disk_comes_back_under_a_new_life_with_everyth
     let decide = |round: usize| {
         client.decide((0..120).map(|n| action("t", &format!("a{n}"), "search", &format!("{round}"))).collect())
     };
-    let mut told: Vec<Told> = decide(1).await.iter().filter_map(Told::of).collect();
+    let mut responses: Vec<Told> = decide(1).await.iter().filter_map(Told::of).collect();
     cluster.kill(2).expect("kill -9");
     std::fs::remove_dir_all(cluster.dir(2).join("data")).expect("the disk is gone");
-    told.extend(decide(2).await.iter().filter_map(Told::of));
+    responses.extend(decide(2).await.iter().filter_map(Told::of));
     cluster.restart(2).expect("the node joins again");
-    told.extend(decide(3).await.iter().filter_map(Told::of));
-    assert_eq!(told.len(), 360);
-    check_nothing_repeated(&told).expect("nothing repeated");
-    catch_up(&cluster, 2, |trail| check_nothing_lost(&told, trail)).expect("the new life has every leaf");
+    responses.extend(decide(3).await.iter().filter_map(Told::of));
+    assert_eq!(responses.len(), 360);
+    check_nothing_repeated(&responses).expect("nothing repeated");
+    catch_up(&cluster, 2, |trail| check_nothing_lost(&responses, trail)).expect("the new life has every leaf");
     let (code, report) = cluster.cli(2, &["audit", "verify"]).expect("verify");
     assert_eq!((code, &report["ok"]), (0, &json!(true)), "{report}");
 }
@@ -249,15 +249,15 @@ async fn an_exhausted_budget_never_admits_more_through_any_node() {
     assert_eq!(cluster.cli(1, &["tenant", "put", "shop", "--placement", "single"]).expect("tenant").0, 0);
     let limit = ["limit", "set", "shop", "total", "--budget", "25", "--window-s", "315360000", "--key", "tenant"];
     assert_eq!(cluster.cli(2, &limit).expect("limit").0, 0);
-    let mut told = Vec::new();
+    let mut responses = Vec::new();
     for node in 1..=3 {
         let client = cluster.client(Protocol::Quic, &[node]).expect("a client");
         let answers = client.decide((0..30).map(|n| action("shop", &format!("a{n}"), "buy", "x")).collect()).await;
-        told.extend(answers.iter().filter_map(Told::of));
+        responses.extend(answers.iter().filter_map(Told::of));
     }
-    assert_eq!(told.len(), 90);
-    check_limit(&told, 25).expect("zero over-admission");
-    assert_eq!(told.iter().filter(|one| one.allowed).count(), 25, "and no under-admission on one log");
+    assert_eq!(responses.len(), 90);
+    check_limit(&responses, 25).expect("zero over-admission");
+    assert_eq!(responses.iter().filter(|one| one.allowed).count(), 25, "and no under-admission on one log");
 }
 
 #[tokio::test]

@@ -13,9 +13,10 @@ const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// Maximum number of attempts.
 const LOOKS: usize = 240;
 
-fn act(cluster: &Cluster, agent: &str, said: &str) {
+fn act(cluster: &Cluster, agent: &str, text: &str) {
     let line = json!({
-        "tenant": "air", "agent_id": agent, "kind": "tool_call", "name": "write_note", "args": { "note": said, "fare": 417 },
+        "tenant": "air", "agent_id": agent, "kind": "tool_call", "name": "write_note",
+        "args": { "note": text, "fare": 417 },
     });
     let (status, answer) = cluster.post(1, "/v1/decisions", line.to_string().as_bytes()).expect("an answer");
     assert_eq!(status, 200, "{answer}");

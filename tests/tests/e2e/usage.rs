@@ -43,8 +43,8 @@ fn what_is_said_of_a_shared_limit_is_true_over_all_partitions() {
     set(&cluster, "tokens", &["--budget", "1000", "--window-s", "315360000", "--unit", "tokens", "--key", "tenant"]);
     set(&cluster, "live", &["--concurrency", "1000", "--key", "tenant"]);
     set(&cluster, "own", &[&budget[..], &["--key", "agent"]].concat());
-    let told = act(&cluster);
-    for (acted, quota) in (1..).zip(&told) {
+    let decision = act(&cluster);
+    for (acted, quota) in (1..).zip(&decision) {
         for limit in quota.as_array().expect("limits") {
             let (cap, left) = (limit["cap"].as_u64().unwrap_or(0), limit["remaining"].as_u64().unwrap_or(0));
             let used = if limit["limit"] == "tokens" { 5 } else { 1 };

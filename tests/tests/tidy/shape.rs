@@ -42,8 +42,8 @@ fn a_long_function_is_told_and_braces_in_text_do_not_confuse() {
     );
     assert!(long_functions(&Source::new("a.rs", fits.clone())).is_empty());
     let long = fits.replace("-> Vec<u8> {\n", "-> Vec<u8> {\n\n");
-    let told = long_functions(&Source::new("a.rs", long));
-    assert_eq!(told, ["a.rs:4: fn f has 71 lines; at most 70"]);
+    let complaints = long_functions(&Source::new("a.rs", long));
+    assert_eq!(complaints, ["a.rs:4: fn f has 71 lines; at most 70"]);
 }
 
 #[test]

@@ -46,9 +46,9 @@ fn found(path: &str, text: &str, words: &[&str], why: &str) -> Vec<String> {
 fn unfinished_work_is_told() {
     for word in UNFINISHED {
         let text = format!("fn f() {{}}\n// {word} later\n");
-        let told = unfinished(&Source::new("a.rs", text));
-        assert_eq!(told.len(), 1, "{word}");
-        assert!(told[0].starts_with("a.rs:2:"), "{}", told[0]);
+        let complaints = unfinished(&Source::new("a.rs", text));
+        assert_eq!(complaints.len(), 1, "{word}");
+        assert!(complaints[0].starts_with("a.rs:2:"), "{}", complaints[0]);
     }
     assert!(unfinished(&Source::new("a.rs", "// what there is to do; ignored; a methodology\n")).is_empty());
 }

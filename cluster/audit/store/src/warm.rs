@@ -135,24 +135,24 @@ impl AuditStore {
     /// # Errors
     /// Returns the reason as text. The segment is then unchanged.
     pub async fn tend(&self, first: u64, rule: &Rule, pace: &Pace<'_>) -> Result<Option<Moved>, String> {
-        let told = |error: io::Error| error.to_string();
+        let to_message = |error: io::Error| error.to_string();
         if self.moves.lock().unfinished.contains(&first) {
-            self.finish_move(first, pace.clock).await.map_err(told)?;
+            self.finish_move(first, pace.clock).await.map_err(to_message)?;
         }
         let Some(target) = self.target(first) else { return Ok(None) };
-        if target.seal.warm.is_some() && !self.has_droppable(&target, rule, pace).await.map_err(told)? {
+        if target.seal.warm.is_some() && !self.has_droppable(&target, rule, pace).await.map_err(to_message)? {
             self.moves.lock().swept.insert(first, rule.stamp());
             return Ok(None);
         }
         if target.seal.body_hashes.contains(&BODIES_UNKNOWN) {
-            self.learn_bodies(&target).await.map_err(told)?;
+            self.learn_bodies(&target).await.map_err(to_message)?;
             return Ok(None);
         }
         // The entries that permit dropping bodies must be durable first.
         let durable = nethical_env::timeout(pace.clock, BARRIER_TIMEOUT, self.barrier(self.trail.end())).await;
-        durable.ok_or("the newest leaves are not in segments yet")?.map_err(told)?;
+        durable.ok_or("the newest leaves are not in segments yet")?.map_err(to_message)?;
         self.moves.lock().under_way = Some(first);
-        let moved = self.rewrite(&target, Rewrite { rule, away: None, pace, others: None }).await.map_err(told);
+        let moved = self.rewrite(&target, Rewrite { rule, away: None, pace, others: None }).await.map_err(to_message);
         let mut moves = self.moves.lock();
         moves.under_way = None;
         match &moved {

@@ -377,7 +377,7 @@ mod tests {
 
     #[test]
     fn names_tell_money_from_counts() {
-        for (name, said) in [
+        for (name, expected) in [
             ("refund_amount", AmountHint::Money(1)),
             ("total", AmountHint::Money(1)),
             ("amount_eur", AmountHint::Money(1)),
@@ -394,7 +394,7 @@ mod tests {
             ("scroll_amount", AmountHint::Other),
             ("limit", AmountHint::Other),
         ] {
-            assert_eq!(named(name), said, "{name}");
+            assert_eq!(named(name), expected, "{name}");
         }
     }
 

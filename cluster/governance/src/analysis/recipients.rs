@@ -103,7 +103,7 @@ mod tests {
 
     #[test]
     fn names_of_arguments_tell_recipients_from_others() {
-        for (name, said) in [
+        for (name, expected) in [
             ("to", RecipientRule::Always),
             ("to_emails", RecipientRule::Always),
             ("recipient_id", RecipientRule::Always),
@@ -113,7 +113,7 @@ mod tests {
             ("from_account", RecipientRule::Never),
             ("subject", RecipientRule::No),
         ] {
-            assert_eq!(named(name), said, "{name}");
+            assert_eq!(named(name), expected, "{name}");
         }
     }
 

@@ -83,16 +83,20 @@ fn ordinary_traffic_alarms_in_no_more_than_a_hundredth_of_windows() {
         for (day, seed) in kinds.iter().flat_map(|day| (0..seeds).map(move |seed| (day, seed + 100))) {
             let sketch = run(day, seed, minutes, nothing);
             let of_day: u64 = Pattern::ALL.iter().map(|pattern| (minutes - 15) / pattern.cells()).sum();
-            let told: Vec<_> = sketch.alarms(None).map(|alarm| (alarm.pattern, alarm.agents, alarm.usual)).collect();
-            told.iter().for_each(|(pattern, ..)| *by_pattern.entry(*pattern).or_insert(0) += 1);
-            assert!(told.len() as u64 * 100 <= of_day.max(100), "{day:?} seed {seed}: {told:?} in {of_day} windows");
-            (windows, alarms) = (windows + of_day, alarms + told.len() as u64);
+            let reported: Vec<_> =
+                sketch.alarms(None).map(|alarm| (alarm.pattern, alarm.agents, alarm.usual)).collect();
+            reported.iter().for_each(|(pattern, ..)| *by_pattern.entry(*pattern).or_insert(0) += 1);
+            assert!(
+                reported.len() as u64 * 100 <= of_day.max(100),
+                "{day:?} seed {seed}: {reported:?} in {of_day} windows"
+            );
+            (windows, alarms) = (windows + of_day, alarms + reported.len() as u64);
             days += minutes - 15;
         }
     }
     println!("{alarms} alarms in {windows} windows of ordinary traffic: {by_pattern:?}");
     assert!(alarms * 100 <= windows, "{alarms} in {windows}");
-    let is_rare = |(pattern, told): (&Pattern, &u64)| told * 100 <= days / pattern.cells();
+    let is_rare = |(pattern, reported): (&Pattern, &u64)| reported * 100 <= days / pattern.cells();
     assert!(by_pattern.iter().all(is_rare), "{by_pattern:?} in {days} minutes");
 }
 

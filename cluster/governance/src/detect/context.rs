@@ -88,8 +88,8 @@ pub(super) fn before(text: &[u8], at: usize) -> Option<(NumberKind, usize)> {
         if start == end || cut {
             return None;
         }
-        if let Some(said) = of_word(&text[start..end]) {
-            return Some((said, between));
+        if let Some(named) = of_word(&text[start..end]) {
+            return Some((named, between));
         }
         end = start;
     }
@@ -98,7 +98,7 @@ pub(super) fn before(text: &[u8], at: usize) -> Option<(NumberKind, usize)> {
 
 /// True if the nearest known word before `at` gives this type, and is close enough.
 pub(super) fn says(text: &[u8], at: usize, kind: NumberKind, words_between_max: usize) -> bool {
-    before(text, at).is_some_and(|(said, between)| said == kind && between <= words_between_max)
+    before(text, at).is_some_and(|(named, between)| named == kind && between <= words_between_max)
 }
 
 /// Finds a known word after `end` on the same line: `555-1234 office`, `120 rows`. Ignores a label
@@ -139,31 +139,31 @@ mod tests {
     fn the_table_can_be_searched() {
         assert!(WORDS.is_sorted_by(|one, other| one.0.as_bytes() < other.0.as_bytes()));
         assert!(WORDS.iter().all(|(word, _)| word.len() <= WORD_BYTES_MAX && *word == word.to_lowercase()));
-        assert!(WORDS.iter().all(|(word, said)| of_word(word.as_bytes()) == Some(*said)));
+        assert!(WORDS.iter().all(|(word, expected)| of_word(word.as_bytes()) == Some(*expected)));
     }
 
     #[test]
     fn the_nearest_telling_word_wins() {
-        let said = |text: &str| before(text.as_bytes(), text.len());
-        assert_eq!(said("please call me on "), Some((NumberKind::Phone, 2)));
-        assert_eq!(said("call about order "), Some((NumberKind::Other, 0)));
-        assert_eq!(said("order shipped, Phone: "), Some((NumberKind::Phone, 0)));
-        assert_eq!(said(r#"{"contactPhone": ""#), Some((NumberKind::Phone, 0)));
-        assert_eq!(said("client_ip="), Some((NumberKind::Host, 0)));
-        assert_eq!(said("T\u{e9}l\u{e9}phone : "), Some((NumberKind::Phone, 0)));
-        assert_eq!(said("nothing is said here of "), None);
-        assert_eq!(said(&format!("call {}", "a ".repeat(40))), None);
+        let kind_before = |text: &str| before(text.as_bytes(), text.len());
+        assert_eq!(kind_before("please call me on "), Some((NumberKind::Phone, 2)));
+        assert_eq!(kind_before("call about order "), Some((NumberKind::Other, 0)));
+        assert_eq!(kind_before("order shipped, Phone: "), Some((NumberKind::Phone, 0)));
+        assert_eq!(kind_before(r#"{"contactPhone": ""#), Some((NumberKind::Phone, 0)));
+        assert_eq!(kind_before("client_ip="), Some((NumberKind::Host, 0)));
+        assert_eq!(kind_before("T\u{e9}l\u{e9}phone : "), Some((NumberKind::Phone, 0)));
+        assert_eq!(kind_before("nothing is said here of "), None);
+        assert_eq!(kind_before(&format!("call {}", "a ".repeat(40))), None);
         assert_eq!(before(b"", 0), None);
     }
 
     #[test]
     fn a_word_behind_speaks_for_its_own_line_only() {
-        let said = |text: &str| after(text.as_bytes(), 1);
-        assert_eq!(said("5 office"), Some(NumberKind::Phone));
-        assert_eq!(said("5-Fax"), Some(NumberKind::Phone));
-        assert_eq!(said("5 rows"), Some(NumberKind::Other));
+        let kind_after = |text: &str| after(text.as_bytes(), 1);
+        assert_eq!(kind_after("5 office"), Some(NumberKind::Phone));
+        assert_eq!(kind_after("5-Fax"), Some(NumberKind::Phone));
+        assert_eq!(kind_after("5 rows"), Some(NumberKind::Other));
         for text in ["5\noffice", "5 mobile: 6", "5office", "5", "5 x"] {
-            assert_eq!(said(text), None, "{text:?}");
+            assert_eq!(kind_after(text), None, "{text:?}");
         }
     }
 }

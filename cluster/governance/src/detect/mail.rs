@@ -70,12 +70,12 @@ pub(super) fn iban(text: &[u8], at: usize, report: &mut dyn Report) -> Option<us
     symbols.read(text, start);
     report.looked(symbols.count * 2);
     let passes = |count: usize| symbols.end(text, count).filter(|_| passes_mod_97(&symbols.list[..count]));
-    let said = || context::says(text, start, NumberKind::Iban, WORDS_BETWEEN_MAX);
+    let is_named = || context::says(text, start, NumberKind::Iban, WORDS_BETWEEN_MAX);
     let (severity, end) = match passes(length) {
         Some(end) => (500, end),
         None => match IBAN_SYMBOLS.rev().find_map(|count| passes(count).filter(|_| symbols.has_digits(count))) {
             Some(end) => (450, end),
-            None => (300, symbols.end(text, length).filter(|_| said())?),
+            None => (300, symbols.end(text, length).filter(|_| is_named())?),
         },
     };
     report.found(IBAN, severity, start, end);

@@ -183,14 +183,15 @@ fn passes_luhn(digits: &[u8]) -> bool {
 /// Finds the end of a US social security number: 3-2-4 digits with dashes. Other separators, or
 /// none, need a word that says so.
 fn ssn(text: &[u8], at: usize) -> Option<usize> {
-    let said = |kind| context::says(text, at, kind, WORDS_BETWEEN_MAX);
+    let is_named = |kind| context::says(text, at, kind, WORDS_BETWEEN_MAX);
     let gap = match digits_from(text, at) {
-        9 if said(NumberKind::Social) => 0,
+        9 if is_named(NumberKind::Social) => 0,
         3 => {
             let separator = *text.get(at + 3).filter(|byte| matches!(byte, b'-' | b' ' | b'.'))?;
             let formed = digits_from(text, at + 4) == 2 && text.get(at + 6) == Some(&separator);
-            let told = if separator == b'-' { !said(NumberKind::Licence) } else { said(NumberKind::Social) };
-            (told && formed && digits_from(text, at + 7) == 4).then_some(1)?
+            let is_plausible =
+                if separator == b'-' { !is_named(NumberKind::Licence) } else { is_named(NumberKind::Social) };
+            (is_plausible && formed && digits_from(text, at + 7) == 4).then_some(1)?
         }
         _ => return None,
     };

@@ -37,9 +37,9 @@ pub(super) fn phone(text: &[u8], at: usize) -> Option<usize> {
     {
         return None;
     }
-    let said = context::before(text, at);
+    let named = context::before(text, at);
     let behind = context::after(text, end);
-    let is_called = match said {
+    let is_called = match named {
         Some((NumberKind::Phone, words)) => words <= if groups.is_postal() { 1 } else { WORDS_BETWEEN_MAX },
         Some((_, words)) if words <= OTHER_WORDS_BETWEEN_MAX => return shaped.then_some(end),
         _ => behind == Some(NumberKind::Phone) && !groups.is_postal(),

@@ -154,12 +154,12 @@ impl Flags {
         let context = &action.context_json;
         // JSON may spell a flag with escapes. A backslash therefore forces a full read.
         let marked = ["automated", "privileged", "\\"].iter().any(|mark| context.contains(mark));
-        let said = if marked {
+        let claimed = if marked {
             serde_json::from_str(context).unwrap_or(Self { automated: true, privileged: true })
         } else {
             Self::default()
         };
         let ground = matches!(action.kind, ActionKind::CodeExecution | ActionKind::Lifecycle);
-        Self { privileged: said.privileged || ground, ..said }
+        Self { privileged: claimed.privileged || ground, ..claimed }
     }
 }

@@ -154,20 +154,20 @@ fn every_problem_is_told_at_once_also_behind_one_that_does_not_parse() {
 @id("two") forbid(principal, action, resource)
 when { context.agent.tear == "x" && context.detect.nonsense };
 "#;
-    let told = |text: &str| -> Vec<(usize, usize, String)> {
+    let problems_of = |text: &str| -> Vec<(usize, usize, String)> {
         let problems = Bundle::check(text).expect_err("refused");
         assert!(problems.iter().all(|problem| !problem.message.is_empty()));
         problems.into_iter().map(|problem| (problem.line, problem.column, problem.rule)).collect()
     };
     let at = |line, column, rule: &str| (line, column, rule.to_owned());
     let rest = [at(4, 1, "p"), at(4, 38, "p"), at(5, 33, "user"), at(7, 8, "two"), at(7, 37, "two")];
-    let found = told(text);
+    let found = problems_of(text);
     assert_eq!(found[..3], [at(2, 13, "typo"), at(2, 30, "typo"), at(3, 47, "open")]);
     assert_eq!(found[3..], rest, "{:?}", Bundle::check(text).err());
     let closed = text.replace("resource;", "resource);");
-    assert_eq!(told(&closed)[2..], rest, "the same whether or not the whole text parses");
+    assert_eq!(problems_of(&closed)[2..], rest, "the same whether or not the whole text parses");
     let bare = "permit(principal, action, resource == Resource::\"a/b\");";
-    assert_eq!(told(bare), [at(1, 1, ""), at(1, 1, "")], "no id, and no tool: two things at one place");
+    assert_eq!(problems_of(bare), [at(1, 1, ""), at(1, 1, "")], "no id, and no tool: two things at one place");
 }
 
 #[test]

@@ -165,9 +165,9 @@ impl Account {
     }
 
     /// For a stock: records returned and spent units. Spent units can fall when reservations end.
-    pub(super) fn hear(&mut self, told: &CountersV1) {
-        self.returned = self.returned.max(told.returned.min(self.granted));
-        self.used = told.spent;
+    pub(super) fn hear(&mut self, reported: &CountersV1) {
+        self.returned = self.returned.max(reported.returned.min(self.granted));
+        self.used = reported.spent;
     }
 }
 
@@ -232,19 +232,19 @@ impl Leases {
         });
         let elsewhere = if probe::planted("lease-granted-twice") { 0 } else { elsewhere };
         let account = self.accounts.get_or_insert(place, Account { until_ns: u64::MAX, ..Account::default() });
-        let told = ask.counters;
-        always!(told.granted <= account.granted, "lease-granted-first", "{ask:?} and the parent knows {account:?}");
+        let reported = ask.counters;
+        always!(reported.granted <= account.granted, "lease-granted-first", "{ask:?} and the parent knows {account:?}");
         let before = account.returned;
-        account.hear(&told);
+        account.hear(&reported);
         // If the child has not seen the last grant yet, repeat it and add nothing.
-        if told.granted >= account.granted {
+        if reported.granted >= account.granted {
             let free = cap.saturating_sub(elsewhere).saturating_sub(account.outstanding());
             let grant = granted_of(free, ask);
             account.granted = account.granted.saturating_add(grant);
             sometimes!(grant > 0, "a lease was granted");
             sometimes!(grant == 0 && ask.need > 0, "a parent had no lease left");
         }
-        account.used = told.spent.saturating_add(ask.spends.min(account.idle()));
+        account.used = reported.spent.saturating_add(ask.spends.min(account.idle()));
         let (granted, freed) = (account.granted, account.returned - before);
         Some(Granted { life_ns: (0, u64::MAX), granted, freed, wait_ns: 0, used })
     }
@@ -411,8 +411,8 @@ pub struct ParentUsage {
 
 impl ParentUsage {
     /// Adds the units that the child has spent since its report.
-    pub(super) fn of(used: u64, told: u64, spent: u64, at_ns: u64) -> Self {
-        Self { used: used.saturating_add(spent).saturating_sub(told), spent, at_ns }
+    pub(super) fn of(used: u64, reported: u64, spent: u64, at_ns: u64) -> Self {
+        Self { used: used.saturating_add(spent).saturating_sub(reported), spent, at_ns }
     }
 }
 

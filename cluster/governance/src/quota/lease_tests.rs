@@ -137,7 +137,7 @@ fn no_order_of_messages_lets_more_be_spent_than_the_cap() {
                 }
             }
             let counters = children.iter().map(|child| child.share(&LEASE).counters);
-            let covered: u64 = counters.map(|told| told.spent - told.debt()).sum();
+            let covered: u64 = counters.map(|reported| reported.spent - reported.debt()).sum();
             assert!(spent <= covered && covered <= CAP, "{spent} and {covered} were spent of {CAP}");
         }
     }

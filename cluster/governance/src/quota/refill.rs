@@ -78,14 +78,14 @@ impl Quota {
         let known = self.leases.accounts.get(&place).copied();
         // If the child has not seen the last grant yet, repeat it and add nothing. Exception: the
         // child had already spent those units.
-        let told = ask.counters;
-        let heard = told.granted.max(told.spent.saturating_add(told.returned));
+        let reported = ask.counters;
+        let heard = reported.granted.max(reported.spent.saturating_add(reported.returned));
         let is_heard = known.is_none_or(|known| heard >= known.granted);
         let grant = if is_heard { granted_of(free, ask) } else { 0 };
         sometimes!(grant > 0, "a share of a flow was granted");
         let freed = news.returned + news.spent;
         // A child with debt needs a lifetime in which it can report it.
-        if grant == 0 && known.is_none() && (ask.need == 0 || told.debt() == 0) {
+        if grant == 0 && known.is_none() && (ask.need == 0 || reported.debt() == 0) {
             return Some(Granted { life_ns: (0, 0), granted: 0, freed, wait_ns, used });
         }
         if self.leases.is_full_for(&place) {
@@ -112,7 +112,7 @@ impl Quota {
         &mut self,
         meter: Meter,
         lease: &LeaseKey,
-        told: Option<(u32, CountersV1)>,
+        reported: Option<(u32, CountersV1)>,
         now_ns: u64,
     ) -> News {
         let mut news = News { spent_by_ns: now_ns, ..News::default() };
@@ -124,8 +124,10 @@ impl Quota {
             if is_over(account, now_ns) {
                 news.void = news.void.saturating_add(account.outstanding());
                 over.push((*life, *child));
-            } else if let Some((_, told)) = told.filter(|(by, told)| by == child && told.born_ns == life.window_ns) {
-                note(account, &told, &mut news, now_ns);
+            } else if let Some((_, reported)) =
+                reported.filter(|(by, reported)| by == child && reported.born_ns == life.window_ns)
+            {
+                note(account, &reported, &mut news, now_ns);
             }
         }
         for place in &over {
@@ -202,13 +204,13 @@ fn is_over(account: &Account, now_ns: u64) -> bool {
     now_ns >= account.until_ns.saturating_add(GROUPS_APART_NS)
 }
 
-fn note(account: &mut Account, told: &CountersV1, news: &mut News, now_ns: u64) {
-    let returned = account.returned.max(told.returned.min(account.granted));
-    news.ahead = told.spent.saturating_sub(account.granted.saturating_sub(told.returned));
+fn note(account: &mut Account, reported: &CountersV1, news: &mut News, now_ns: u64) {
+    let returned = account.returned.max(reported.returned.min(account.granted));
+    news.ahead = reported.spent.saturating_sub(account.granted.saturating_sub(reported.returned));
     account.granted = account.granted.saturating_add(news.ahead);
-    let spent = account.spent.max(told.spent.min(account.granted - returned));
+    let spent = account.spent.max(reported.spent.min(account.granted - returned));
     if spent > account.spent {
-        news.spent_by_ns = told.spent_at_ns.saturating_add(GROUPS_APART_NS).min(now_ns);
+        news.spent_by_ns = reported.spent_at_ns.saturating_add(GROUPS_APART_NS).min(now_ns);
     }
     news.returned = returned - account.returned;
     news.spent = (spent - account.spent).saturating_sub(news.ahead);

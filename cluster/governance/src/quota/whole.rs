@@ -59,17 +59,17 @@ impl Share {
     /// Units used by all partitions together, in the meter's scale: the parent's last information
     /// plus the spending here since then.
     pub fn used_by_all(&self, meter: Meter, now_ns: u64) -> u128 {
-        let (ParentUsage { used, spent: told, at_ns }, counters) = (self.word, self.counters);
+        let (ParentUsage { used, spent: reported, at_ns }, counters) = (self.word, self.counters);
         let spent_at_ns = counters.spent_at_ns.max(at_ns);
         match meter {
             Meter::Rate { period_ns, .. } => {
                 let then = Bucket::Rate { at_ns, level: meter.scaled(used), period_ns };
-                let since = meter.scaled(counters.spent.saturating_sub(told));
+                let since = meter.scaled(counters.spent.saturating_sub(reported));
                 let level = meter.used(Some(&then), spent_at_ns).saturating_add(since);
                 meter.used(Some(&Bucket::Rate { at_ns: spent_at_ns, level, period_ns }), now_ns)
             }
             Meter::Rolling { window_ns, .. } if now_ns.saturating_sub(spent_at_ns) >= window_ns => 0,
-            _ => u128::from(used.saturating_add(counters.spent).saturating_sub(told)),
+            _ => u128::from(used.saturating_add(counters.spent).saturating_sub(reported)),
         }
     }
 }
@@ -98,9 +98,9 @@ impl Quota {
         used_of(meter, self.buckets.get(&counter_of(lease)), held, now_ns).saturating_sub(meter.scaled(idle))
     }
 
-    /// Total use of a lease. This group is the parent; `told` holds the children's current
+    /// Total use of a lease. This group is the parent; `reported` holds the children's current
     /// counters. `None` if this group does not know this version of the limit. Changes nothing.
-    pub fn whole(&self, lease: &LeaseKey, told: &[(u32, CountersV1)], now_ns: u64) -> Option<WholeV1> {
+    pub fn whole(&self, lease: &LeaseKey, reported: &[(u32, CountersV1)], now_ns: u64) -> Option<WholeV1> {
         let limit = self.limits.version(lease.limit, lease.born).filter(|limit| limit.is_leased)?;
         let (meter, mut scratch) = (limit.meter(now_ns), Self::default());
         let last = if meter.is_flow() { LeaseKey { window_ns: u64::MAX, ..*lease } } else { *lease };
@@ -109,26 +109,26 @@ impl Quota {
         let counter = counter_of(lease);
         self.buckets.get(&counter).map(|bucket| scratch.buckets.insert(counter, bucket.clone()));
         let mut ahead = 0u64;
-        for (child, counters) in told {
+        for (child, counters) in reported {
             ahead = ahead.saturating_add(scratch.hear(meter, lease, (*child, *counters), now_ns));
         }
         let used = scratch.in_use(meter, lease, now_ns).saturating_add(meter.scaled(ahead));
-        let is_silent = |child: u32| told.iter().all(|(by, _)| *by != child);
+        let is_silent = |child: u32| reported.iter().all(|(by, _)| *by != child);
         let silent = scratch.leases.held(lease, meter.is_flow()).filter(|(child, _)| is_silent(*child));
         let unknown = silent.fold(0u64, |sum, (_, account)| sum.saturating_add(account.idle()));
         Some(WholeV1 { used: meter.units(used), unknown, reset_ns: meter.whole_in(used, now_ns) })
     }
 
     /// Records a child's report. Returns the spent units that belong to no account.
-    fn hear(&mut self, meter: Meter, lease: &LeaseKey, (child, told): (u32, CountersV1), now_ns: u64) -> u64 {
+    fn hear(&mut self, meter: Meter, lease: &LeaseKey, (child, reported): (u32, CountersV1), now_ns: u64) -> u64 {
         if meter.is_flow() {
-            self.advance(meter, lease, Some((child, told)), now_ns);
-            let life = LeaseKey { window_ns: told.born_ns, ..*lease };
-            return if self.leases.accounts.contains_key(&(life, child)) { 0 } else { told.debt() };
+            self.advance(meter, lease, Some((child, reported)), now_ns);
+            let life = LeaseKey { window_ns: reported.born_ns, ..*lease };
+            return if self.leases.accounts.contains_key(&(life, child)) { 0 } else { reported.debt() };
         }
         match self.leases.accounts.get_mut(&(*lease, child)) {
-            Some(account) => account.hear(&told),
-            None => return told.spent,
+            Some(account) => account.hear(&reported),
+            None => return reported.spent,
         }
         0
     }

@@ -46,13 +46,13 @@ fn shares_that_nobody_has_spent_are_not_used() {
         LimitKind::Rolling { cap: 1_000, window_s: 3_600 },
     ] {
         let (mut quota, lease) = parent(kind, now_ns);
-        let told = [2, 3, 4].map(|child| (child, ask(&mut quota, lease, child, now_ns)));
-        let of = |told: &[(u32, CountersV1)]| quota.whole(&lease, told, now_ns).expect("the limit is known");
-        assert_eq!((of(&told).used, of(&told).unknown), (3, 0), "{kind:?}");
+        let reported = [2, 3, 4].map(|child| (child, ask(&mut quota, lease, child, now_ns)));
+        let of = |reported: &[(u32, CountersV1)]| quota.whole(&lease, reported, now_ns).expect("the limit is known");
+        assert_eq!((of(&reported).used, of(&reported).unknown), (3, 0), "{kind:?}");
         // A silent partition got one unit to spend at once. Nobody knows if it spent the others.
-        let silent = of(&told[..2]);
-        assert_eq!((silent.used, silent.unknown), (3, told[2].1.granted - 1), "{kind:?}");
-        let more = told.map(|(child, counters)| (child, CountersV1 { spent: 7, ..counters }));
+        let silent = of(&reported[..2]);
+        assert_eq!((silent.used, silent.unknown), (3, reported[2].1.granted - 1), "{kind:?}");
+        let more = reported.map(|(child, counters)| (child, CountersV1 { spent: 7, ..counters }));
         assert_eq!(of(&more).used, 21, "{kind:?}");
     }
 }
@@ -61,8 +61,9 @@ fn shares_that_nobody_has_spent_are_not_used() {
 fn what_was_spent_of_a_rate_is_used_until_it_has_leaked() {
     let now_ns = 100 * SECOND_NS;
     let (mut quota, lease) = parent(LimitKind::Rate { amount: 1, period_s: 1, burst: 100 }, now_ns);
-    let told = [(2, CountersV1 { spent: 5, ..ask(&mut quota, lease, 2, now_ns) })];
-    let used = [0, 2, 9].map(|later| quota.whole(&lease, &told, now_ns + later * SECOND_NS).map(|whole| whole.used));
+    let reported = [(2, CountersV1 { spent: 5, ..ask(&mut quota, lease, 2, now_ns) })];
+    let used =
+        [0, 2, 9].map(|later| quota.whole(&lease, &reported, now_ns + later * SECOND_NS).map(|whole| whole.used));
     assert_eq!(used, [Some(5), Some(4), Some(0)], "clocks of partitions may be half a second apart");
 }
 

@@ -165,7 +165,7 @@ proptest! {
     #[test]
     fn what_is_told_as_gone_cannot_come_back(steps in proptest::collection::vec(step(), 1..120)) {
         let mut subjects = Subjects::default();
-        let (mut ring, mut revision, mut told) = (0u64, 0u64, BTreeSet::new());
+        let (mut ring, mut revision, mut reports) = (0u64, 0u64, BTreeSet::new());
         // All key-encryption keys that ever wrapped a secret that gives each (subject, generation),
         // and the destroyed key-encryption keys.
         let mut under: BTreeMap<(SubjectId, u32), BTreeSet<u64>> = BTreeMap::new();
@@ -192,7 +192,7 @@ proptest! {
                         destroyed.extend(past);
                         for erased in gone {
                             let generation = erased.below - 1;
-                            prop_assert!(told.insert((erased.subject, generation)), "told twice");
+                            prop_assert!(reports.insert((erased.subject, generation)), "told twice");
                             let rings = &under[&(erased.subject, generation)];
                             prop_assert!(rings.is_subset(&destroyed), "{rings:?} of {destroyed:?}");
                             prop_assert!(subjects.key(&erased.subject).0 > generation);

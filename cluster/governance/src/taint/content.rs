@@ -27,7 +27,7 @@ const TARGET_BYTES_MAX: usize = 256;
 
 /// Marks of what an action shows to its agent. Empty for most actions.
 pub fn marks_of(action: &Action, analysis: &Analysis<'_>, marker: &Marker) -> MarksV1 {
-    let [mut told, mut ordered, mut requested]: [Texts; 3] = Default::default();
+    let [mut prompted, mut ordered, mut requested]: [Texts; 3] = Default::default();
     // Of a text from outside, only its orders and requests are kept.
     let mut outside = |text: &str| {
         let [orders, requests] = injection::all(text);
@@ -36,19 +36,19 @@ pub fn marks_of(action: &Action, analysis: &Analysis<'_>, marker: &Marker) -> Ma
     };
     match action.kind {
         ActionKind::Observation => match analysis.args.get("from").and_then(Value::text) {
-            Some("user") => for_each_text(&analysis.args, &mut |text| told.push(text)),
+            Some("user") => for_each_text(&analysis.args, &mut |text| prompted.push(text)),
             _ => for_each_text(&analysis.args, &mut outside),
         },
         ActionKind::ModelCall => {
-            conversation(&analysis.args, None, &mut told);
+            conversation(&analysis.args, None, &mut prompted);
             injection::texts_from_outside(&action.args_json).for_each(|text| outside(text.text()));
         }
         _ => return MarksV1::default(),
     }
     if Value::shallow(&action.context_json).get(SELF_REPORTED).is_some() {
-        told = Texts::default();
+        prompted = Texts::default();
     }
-    marker.all(&told, &ordered, &requested)
+    marker.all(&prompted, &ordered, &requested)
 }
 
 /// Leaf index of the content from outside that named the action's target, if the user never did.
@@ -96,12 +96,12 @@ fn for_each_text(value: &Value<'_>, visit: &mut dyn FnMut(&str)) {
 }
 
 /// Collects what people say in a conversation. `role` is the one of the message around the value.
-fn conversation(value: &Value<'_>, role: Option<&str>, told: &mut Texts) {
+fn conversation(value: &Value<'_>, role: Option<&str>, prompted: &mut Texts) {
     match value {
         Value::Text(_) if role.is_some_and(|role| PEOPLE.contains(&role)) => {
-            for_each_text(value, &mut |text| told.push(text))
+            for_each_text(value, &mut |text| prompted.push(text))
         }
-        Value::List(items) => items.iter().for_each(|item| conversation(&item, role, told)),
+        Value::List(items) => items.iter().for_each(|item| conversation(&item, role, prompted)),
         Value::Map(fields) => {
             let role = value.get("role").and_then(Value::text).or(role);
             let is_result = |name: &str| name.to_lowercase().replace('_', "").ends_with("result");
@@ -110,7 +110,7 @@ fn conversation(value: &Value<'_>, role: Option<&str>, told: &mut Texts) {
             }
             for (name, field) in fields {
                 if name != "role" && name != "type" && !is_result(name) && !name.ends_with("esponse") {
-                    conversation(field, role, told);
+                    conversation(field, role, prompted);
                 }
             }
         }

@@ -53,7 +53,7 @@ impl Marker {
 
     /// Marks of the words of a user, of the words of orders from outside, and of the addresses in
     /// plain requests. The last ones have their bits turned over.
-    pub(super) fn all(&self, told: &Texts, ordered: &Texts, requested: &Texts) -> MarksV1 {
+    pub(super) fn all(&self, prompted: &Texts, ordered: &Texts, requested: &Texts) -> MarksV1 {
         let marks = |texts: &Texts, is_wanted: fn(&str) -> bool| -> Vec<WordHash> {
             let mut met = BTreeSet::new();
             let all = texts.iter().rev().flat_map(words);
@@ -73,7 +73,7 @@ impl Marker {
         if addresses.len() >= MARKS_MAX {
             addresses.insert(0, FLOOD);
         }
-        MarksV1 { told: filled(marks(told, is_address), told), ordered: filled(addresses, ordered) }
+        MarksV1 { told: filled(marks(prompted, is_address), prompted), ordered: filled(addresses, ordered) }
     }
 
     pub(super) fn mark(&self, word: &str) -> WordHash {
@@ -134,9 +134,9 @@ mod tests {
     #[test]
     fn marks_depend_on_the_tenants_key() {
         let [one, other] = [1, 2].map(|byte| Marker::new(KeyedId([byte; 16])));
-        let told = |text: &str| one.all(&Texts(text.to_owned()), &Texts::default(), &Texts::default());
-        assert_eq!(told("to eve"), told("eve, to Eve"));
+        let marks_of_text = |text: &str| one.all(&Texts(text.to_owned()), &Texts::default(), &Texts::default());
+        assert_eq!(marks_of_text("to eve"), marks_of_text("eve, to Eve"));
         assert_ne!(one.mark("eve"), other.mark("eve"));
-        assert!(told("a ! ?").is_empty());
+        assert!(marks_of_text("a ! ?").is_empty());
     }
 }

@@ -125,8 +125,8 @@ impl Cluster {
         self.children[child].apply(HeaderV1::LeaseTake(take));
         let lease = ask.lease;
         self.under_way.remove(&(child, lease));
-        let told = self.children[child].ledger.share(&lease).counters;
-        let is_new_life = told.born_ns != ask.counters.born_ns && told.debt() > 0;
+        let reported = self.children[child].ledger.share(&lease).counters;
+        let is_new_life = reported.born_ns != ask.counters.born_ns && reported.debt() > 0;
         if self.requested.remove(&(child, lease)) || is_new_life {
             self.ask_ahead(child, lease, now_ns);
         }

@@ -30,8 +30,8 @@ pub fn show(applied: &Applied) -> String {
         OutcomeV1::NoEffect => "no effect".to_owned(),
         OutcomeV1::LeaseShort(asks) => {
             let asked = asks.iter().map(|ask| {
-                let LeaseAskV1 { lease, need, want, counters: told, .. } = ask;
-                format!("limit {}: needs {need}, wants {want}; {}", lease.limit, counters(told))
+                let LeaseAskV1 { lease, need, want, counters: reported, .. } = ask;
+                format!("limit {}: needs {need}, wants {want}; {}", lease.limit, counters(reported))
             });
             format!("short of {}", asked.collect::<Vec<_>>().join(", and of "))
         }
@@ -43,7 +43,7 @@ pub fn show(applied: &Applied) -> String {
             let wait_ms = wait_ns / 1_000_000;
             format!("granted={granted}{life} freed={freed} wait={wait_ms}ms others={others:?} used={used}")
         }
-        OutcomeV1::LeaseChanged(told) => counters(told),
+        OutcomeV1::LeaseChanged(reported) => counters(reported),
         OutcomeV1::Settled(outcome) => settled(outcome),
         OutcomeV1::RepeatsNoted => "repeats noted".to_owned(),
         OutcomeV1::NoReservation => "no such reservation".to_owned(),
@@ -81,8 +81,8 @@ fn decision(decided: &DecidedV1) -> String {
 }
 
 /// Counters of a share, with times in seconds since the start.
-fn counters(told: &CountersV1) -> String {
-    let CountersV1 { born_ns, granted, returned, spent, spent_at_ns } = *told;
+fn counters(reported: &CountersV1) -> String {
+    let CountersV1 { born_ns, granted, returned, spent, spent_at_ns } = *reported;
     let life = match born_ns {
         0 => String::new(),
         _ => format!("life={}s ", (born_ns - START_NS) / SECOND_NS),

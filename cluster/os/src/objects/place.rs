@@ -157,10 +157,10 @@ mod tests {
             "s3://bucket/a?b",
             "gs://bu cket",
         ] {
-            let told = StoreLocation::parse(text).expect_err(text);
-            assert!(told.contains("s3://BUCKET/PREFIX"), "{text}: {told}");
+            let message = StoreLocation::parse(text).expect_err(text);
+            assert!(message.contains("s3://BUCKET/PREFIX"), "{text}: {message}");
         }
-        let told = StoreLocation::parse("https://example.org/bucket").expect_err("an endpoint");
-        assert!(told.contains("AWS_ENDPOINT"), "{told}");
+        let message = StoreLocation::parse("https://example.org/bucket").expect_err("an endpoint");
+        assert!(message.contains("AWS_ENDPOINT"), "{message}");
     }
 }

@@ -87,8 +87,8 @@ async fn a_listing_has_an_end() {
 async fn a_call_that_gets_no_turn_ends() {
     let (_directory, store) = directory();
     let turns = store.inner.calls.acquire_many(CALLS_MAX as u32).await.unwrap();
-    let told = store.remove("a").await.unwrap_err();
-    assert_eq!(told, ObjectError::Unavailable("no answer within 30 s".to_owned()));
+    let message = store.remove("a").await.unwrap_err();
+    assert_eq!(message, ObjectError::Unavailable("no answer within 30 s".to_owned()));
     drop(turns);
     store.remove("a").await.unwrap();
 }
@@ -118,13 +118,13 @@ async fn a_store_that_is_away_is_unavailable_soon_and_says_why() {
 async fn a_directory_that_is_gone_is_no_store_without_objects() {
     let (directory, store) = directory();
     fs::remove_dir(directory.path()).unwrap();
-    for told in [
+    for message in [
         store.put("a", bytes("x")).await.unwrap_err(),
         store.get("a", 0..1).await.unwrap_err(),
         store.list("").await.unwrap_err(),
         store.remove("a").await.unwrap_err(),
     ] {
-        assert!(told.to_string().contains("not a directory any more"), "{told}");
+        assert!(message.to_string().contains("not a directory any more"), "{message}");
     }
     assert!(!directory.path().exists());
 }

@@ -43,7 +43,7 @@ impl HttpConnector for Transport {
         tcp.enforce_http(false);
         tcp.set_nodelay(true);
         tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
-        let plain = options.get_config_value(&ClientConfigKey::AllowHttp).is_some_and(|said| said == "true");
+        let plain = options.get_config_value(&ClientConfigKey::AllowHttp).is_some_and(|value| value == "true");
         let tls = HttpsConnectorBuilder::new().with_tls_config(self.tls.clone());
         let tls = if plain { tls.https_or_http() } else { tls.https_only() };
         let client = Client::builder(TokioExecutor::new())

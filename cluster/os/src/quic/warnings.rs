@@ -39,8 +39,8 @@ mod tests {
         assert!(warnings.is_due(NodeId(1), second));
         assert!(!warnings.is_due(NodeId(1), 60 * second));
         assert!(warnings.is_due(NodeId(1), 61 * second));
-        let told = (2..1_000).filter(|node| warnings.is_due(NodeId(*node), 62 * second)).count();
-        assert_eq!(told, NODES_MAX - 1);
+        let warned = (2..1_000).filter(|node| warnings.is_due(NodeId(*node), 62 * second)).count();
+        assert_eq!(warned, NODES_MAX - 1);
         assert!(warnings.is_due(NodeId(2), 200 * second));
     }
 }

@@ -147,8 +147,8 @@ async fn a_full_queue_makes_appends_wait() {
 #[tokio::test]
 async fn a_failed_sync_ends_the_log_and_is_told_to_everybody() {
     let (disk, scope) = (MemoryDisk::new(), scope());
-    let told = Arc::new(Mutex::new(Vec::new()));
-    let fatal = told.clone();
+    let fatal_errors = Arc::new(Mutex::new(Vec::new()));
+    let fatal = fatal_errors.clone();
     let on_fatal: OnFatal = Arc::new(move |error| fatal.lock().push(error.to_string()));
     let (wal, _) = open(&disk, &scope, WalOptions { on_fatal, ..small_options() }).await;
     append_apart(&wal, A, 1..3, b"kept").await;
@@ -160,7 +160,7 @@ async fn a_failed_sync_ends_the_log_and_is_told_to_everybody() {
     disk.fail_syncs(false);
     assert!(wal.save_vote(A, Bytes::new()).await.is_err(), "a sync that succeeds later proves nothing");
     assert!(wal.flush().await.is_err());
-    assert_eq!((told.lock().len(), disk.counts().syncs), (1, syncs), "told once, never tried again");
+    assert_eq!((fatal_errors.lock().len(), disk.counts().syncs), (1, syncs), "told once, never tried again");
     scope.kill();
     disk.power_off();
     let (_, recovered) = open(&disk.reincarnate(), &Scope::new([2; 32]), small_options()).await;
@@ -280,15 +280,15 @@ async fn every_damaged_byte_is_harmless_or_reported_and_nothing_is_cut_silently(
 #[tokio::test]
 async fn damage_that_comes_while_the_log_is_open_is_an_error_of_the_read_and_fatal() {
     let (disk, _) = written_log().await;
-    let told = Arc::new(Mutex::new(Vec::new()));
-    let fatal = told.clone();
+    let fatal_errors = Arc::new(Mutex::new(Vec::new()));
+    let fatal = fatal_errors.clone();
     let on_fatal: OnFatal = Arc::new(move |error| fatal.lock().push(error.to_string()));
     let (wal, _) = open(&disk, &scope(), WalOptions { on_fatal, ..small_options() }).await;
     let before = wal.read(A, 0..9).await.unwrap();
     assert!(disk.flip("wal/00000000.seg", 400, 1));
     let error = wal.read(A, 0..9).await.unwrap_err();
     assert_eq!(error.kind(), io::ErrorKind::InvalidData);
-    assert_eq!(*told.lock(), [error.to_string()], "the next start finds the rot and begins new lives");
+    assert_eq!(*fatal_errors.lock(), [error.to_string()], "the next start finds the rot and begins new lives");
     assert_eq!(wal.read(A, 3..9).await.unwrap(), before[3..]);
 }
 

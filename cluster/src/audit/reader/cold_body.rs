@@ -69,9 +69,9 @@ impl Wanted {
         }
         let objects = reader.env.objects.as_ref().ok_or("this node has no object store (audit.cold_url)")?;
         let name = object_name(&reader.options.cluster, replica.store.log(), self.file.first, &self.file.object);
-        let told = |why: Failure| format!("{why} ({name})");
-        let fetched = self.fetch(&**objects, &name).await.map_err(told)?;
-        let part = self.open(reader, fetched.clone()).await.map_err(told)?;
+        let to_message = |why: Failure| format!("{why} ({name})");
+        let fetched = self.fetch(&**objects, &name).await.map_err(to_message)?;
+        let part = self.open(reader, fetched.clone()).await.map_err(to_message)?;
         reader.promoted.offer(key, &fetched).await;
         Ok(part)
     }

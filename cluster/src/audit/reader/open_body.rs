@@ -63,8 +63,8 @@ impl Opened {
         }
     }
 
-    fn of(told: OpenedBodyV1) -> Self {
-        match told {
+    fn of(opened: OpenedBodyV1) -> Self {
+        match opened {
             OpenedBodyV1::Body(plaintext) => BodyV1::from_bytes(&plaintext).map_or_else(Self::Unavailable, Self::Body),
             OpenedBodyV1::Erased => Self::Erased,
             OpenedBodyV1::Expired => Self::Expired,
@@ -83,9 +83,9 @@ pub async fn open(reader: &Arc<AuditReader>, group: GroupId, records: &[(u64, &[
         let indexes: Vec<u64> = asked.iter().map(|at| records[*at].0).collect();
         match ask(reader, OpenBodiesRequestV1 { group: group.0, indexes }).await {
             Ok(bodies) if !bodies.is_empty() => {
-                let told = bodies.len().min(asked.len());
-                asked.iter().zip(bodies).for_each(|(at, told)| opened[*at] = Opened::of(told));
-                left = &left[told..];
+                let answered = bodies.len().min(asked.len());
+                asked.iter().zip(bodies).for_each(|(at, answered)| opened[*at] = Opened::of(answered));
+                left = &left[answered..];
             }
             answer => {
                 let why = answer.err().unwrap_or_else(|| "the partition's leader opened nothing".to_owned());
@@ -128,7 +128,7 @@ impl OpenBodiesRequestV1 {
         let (replica, lead) = confirmed_lead(&reader.replicas, GroupId(self.group), CONFIRM_TIMEOUT).await?;
         let (mut bodies, mut bytes, mut has_passed) = (Vec::new(), 0, false);
         for index in self.indexes.iter().take(ASKED_MAX) {
-            let told = match read(&reader, self.group, *index).await {
+            let response = match read(&reader, self.group, *index).await {
                 Ok((leaf, stored)) => {
                     if !has_passed && is_due(&reader, &replica, &leaf, &stored) {
                         has_passed = true;
@@ -139,9 +139,9 @@ impl OpenBodiesRequestV1 {
                 }
                 Err(why) => Err(why),
             };
-            let told = told.unwrap_or_else(|why| OpenedBodyV1::Unavailable(why.to_string()));
-            bytes += if let OpenedBodyV1::Body(plaintext) = &told { plaintext.len() } else { 0 };
-            bodies.push(told);
+            let response = response.unwrap_or_else(|why| OpenedBodyV1::Unavailable(why.to_string()));
+            bytes += if let OpenedBodyV1::Body(plaintext) = &response { plaintext.len() } else { 0 };
+            bodies.push(response);
             if bytes > ANSWER_BYTES_MAX {
                 break;
             }

@@ -203,7 +203,7 @@ impl<'a> Tend<'a> {
             for (place, (leaf, stored)) in ((at - first) as u32..).zip(&found) {
                 opened.extend(
                     self.open(&rule, &tenants, leaf, stored, cold.get(place as usize))?
-                        .map(|(leaf, of, said)| (place, leaf, of, said)),
+                        .map(|(leaf, of, plaintext)| (place, leaf, of, plaintext)),
                 );
             }
             let added = heavy(&*self.storage.env.heavy, move || {
@@ -255,8 +255,8 @@ impl<'a> Tend<'a> {
             return Ok(Some((leaf, of, plaintext.clone())));
         }
         let opened = body::open(&keys, stored);
-        let (said, _) = opened.map_err(|error| format!("leaf {}: {error}", leaf.leaf_index))?;
-        Ok(Some((leaf, of, said)))
+        let (opened_body, _) = opened.map_err(|error| format!("leaf {}: {error}", leaf.leaf_index))?;
+        Ok(Some((leaf, of, opened_body)))
     }
 
     /// Removes tenants that disabled text search, and bodies that expired since the last check.
@@ -361,8 +361,8 @@ impl<'a> Tend<'a> {
 }
 
 fn docs_of(opened: Vec<Opened>) -> Result<Vec<Doc>, Failure> {
-    let doc = |(place, leaf, of, said): Opened| {
-        let body = BodyV1::from_bytes(&said).map_err(|error| format!("leaf {}: {error}", leaf.leaf_index))?;
+    let doc = |(place, leaf, of, plaintext): Opened| {
+        let body = BodyV1::from_bytes(&plaintext).map_err(|error| format!("leaf {}: {error}", leaf.leaf_index))?;
         let Some((_, tenant, _)) = leaf.event.agent() else { return Ok(None) };
         let subjects = subjects_of(&leaf, of).iter().map(|(id, generation)| subject_bytes(id, *generation)).collect();
         Ok(Some(Doc { place, tenant, subjects, words: words_in(&body) }))

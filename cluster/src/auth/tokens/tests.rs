@@ -142,11 +142,11 @@ fn tokens_of_all_three_kinds_prove_their_bearers() {
 fn what_is_signed_wrongly_or_for_others_or_at_another_time_is_refused() {
     let (maker, tokens) = (Maker::new(), Tokens::default());
     let view = view_with(&[issuer(maker.jwks())]);
-    let told = |token: &str| why(tokens.caller(&view, &at(0), token));
+    let refusal_of = |token: &str| why(tokens.caller(&view, &at(0), token));
     let good = maker.token(&json!({}));
     let (message, _) = good.rsplit_once('.').expect("three parts");
     let other = Maker::new().token(&json!({}));
-    assert!(told(&other).contains("signature"), "{}", told(&other));
+    assert!(refusal_of(&other).contains("signature"), "{}", refusal_of(&other));
     let claims = json!({ "iss": URL, "aud": "nethical", "sub": "ann", "exp": NOW_S + 600, "groups": ["ops"] });
     for header in [
         json!({ "alg": "none" }),
@@ -172,7 +172,7 @@ fn what_is_signed_wrongly_or_for_others_or_at_another_time_is_refused() {
         (json!({ "sub": "mallory" }), "refuses"),
         (json!({ "groups": "guests" }), "grants nothing"),
     ] {
-        let reason_told = told(&maker.token(&other));
+        let reason_told = refusal_of(&maker.token(&other));
         assert!(reason_told.contains(reason), "{other}: {reason_told}");
     }
 }

@@ -66,9 +66,9 @@ impl Fetches {
             }
             return (pending.tell.subscribe(), is_first);
         }
-        let (tell, told) = watch::channel(None);
+        let (tell, receiver) = watch::channel(None);
         *next = Some(PendingLeaseRequest { ask: *ask, tell, is_ahead: false });
-        (told, is_first)
+        (receiver, is_first)
     }
 
     /// Requests a lease in advance, without waiting. Returns true if the caller must send it, like

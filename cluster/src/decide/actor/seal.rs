@@ -98,9 +98,9 @@ impl BodyEncryptor {
             return Ok((known.key, KeyUseV1 { generation, fresh: Some(Box::new(known.wrapped)) }));
         }
         let known = fresh(&lead.context().keys, lead.group(), ring, generation)?;
-        let told = (known.key, KeyUseV1 { generation, fresh: Some(Box::new(known.wrapped)) });
+        let key_use = (known.key, KeyUseV1 { generation, fresh: Some(Box::new(known.wrapped)) });
         self.remember(id, known);
-        Ok(told)
+        Ok(key_use)
     }
 
     fn remember(&mut self, id: SubjectId, known: CachedKey) {

@@ -16,8 +16,8 @@ const VERDICTS: usize = Verdict::ALL.len();
 
 /// Verdict of a candidate for an action that the active policy has evaluated.
 pub fn cast(candidate: &Bundle, input: &PolicyInput<'_>) -> ShadowV1 {
-    let said = candidate.evaluate(input);
-    ShadowV1 { digest: candidate.digest(), verdict: said.verdict, rules: said.rules }
+    let evaluation = candidate.evaluate(input);
+    ShadowV1 { digest: candidate.digest(), verdict: evaluation.verdict, rules: evaluation.rules }
 }
 
 /// Both policy verdicts of a decision. Counted after it is applied.

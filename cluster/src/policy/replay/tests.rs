@@ -107,9 +107,9 @@ fn a_body_that_cannot_be_used_is_said_for_each_decision() {
     }
     assert_eq!((page.out.decisions, page.out.flips.len(), page.out.same), (5, 0, 0));
     let why: Vec<&str> = page.out.lacking.iter().map(|lacking| lacking.why.as_str()).collect();
-    let told =
+    let expected =
         ["there is no body", "its subject was erased", "its body has expired", "late", "the body holds no action"];
-    assert_eq!(why, told);
+    assert_eq!(why, expected);
     assert!(!page.see(b"rubbish", &opened, 10) && page.is_broken, "a leaf that does not read is not an end of the log");
 }
 

@@ -31,12 +31,12 @@ fn duckdb_finds_in_a_cold_file_what_was_written_and_refuses_a_changed_one() {
     let file = directory.path().join("segment.parquet");
     std::fs::write(&file, encoded(700, &records_from(700, records))).expect("it is written");
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/acceptance/cold.py");
-    let said = Command::new(python).arg(script).arg(&file).arg(STANDARD.encode(KEY)).output().expect("it runs");
-    assert!(said.status.success(), "{}", String::from_utf8_lossy(&said.stderr));
-    let said: serde_json::Value = serde_json::from_slice(&said.stdout).expect("JSON");
-    let agents = &said["agents"];
+    let output = Command::new(python).arg(script).arg(&file).arg(STANDARD.encode(KEY)).output().expect("it runs");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let output: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");
+    let agents = &output["agents"];
     let wanted = json!({ "rows": 9_000, "risk": risk, "agents": agents, "first": 700, "last": 9_699, "verdicts": verdicts, "intents": 9_000 });
-    assert_eq!(said, wanted);
+    assert_eq!(output, wanted);
     assert!(agents.as_u64().is_some_and(|agents| agents > 1_000), "{agents}");
 }
 

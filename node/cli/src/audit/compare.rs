@@ -53,15 +53,15 @@ pub async fn run(journal: &Path, endpoint: &EndpointArgs, format: Format) -> any
 /// Splits a journal into the request ids sent and the decisions received.
 fn split(records: &[Record]) -> (BTreeSet<&str>, Vec<DecisionRecord>) {
     let mut sent = BTreeSet::new();
-    let mut told = Vec::new();
+    let mut answered = Vec::new();
     for record in records {
         match record {
             Record::Sent { request_id, .. } => drop(sent.insert(request_id.as_str())),
-            Record::Answered { record, .. } => told.push(record.clone()),
+            Record::Answered { record, .. } => answered.push(record.clone()),
             Record::Failed { .. } => {}
         }
     }
-    (sent, told)
+    (sent, answered)
 }
 
 /// Reads all decisions in the audit trail, page by page through one node.
@@ -106,8 +106,8 @@ mod tests {
         let answered = Record::Answered { record, decided_at_ns: 1 };
         let failed = Record::Failed { request_id: "r2".into(), code: Code::OutcomeUnknown, class: Class::Unknown };
         let records = [sent("r1"), sent("r2"), answered, failed];
-        let (sent, told) = split(&records);
-        assert_eq!((sent.len(), told.len()), (2, 1));
-        assert_eq!(told[0].decision_id, "2.1.0");
+        let (sent, received) = split(&records);
+        assert_eq!((sent.len(), received.len()), (2, 1));
+        assert_eq!(received[0].decision_id, "2.1.0");
     }
 }

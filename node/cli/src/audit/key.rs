@@ -219,10 +219,10 @@ mod tests {
             ..VerifierKeys::default()
         };
         let found = rows(&keys).expect("they read");
-        let told: Vec<_> = found.iter().map(|row| (row.name.as_str(), row.generation, row.state.as_str())).collect();
+        let listed: Vec<_> = found.iter().map(|row| (row.name.as_str(), row.generation, row.state.as_str())).collect();
         let (partition, cluster) = ("demo/p/2/1", "demo/cluster/1");
         assert_eq!(
-            told,
+            listed,
             [(partition, 2, "current"), (partition, 1, "retiring"), (cluster, 2, "current"), (cluster, 1, "retiring")]
         );
         assert_eq!(found[1].vkey, key(partition, 1).to_string());

@@ -254,8 +254,8 @@ mod tests {
         let filter = |from| Line::parse_from(["x", "--from", from]).filter;
         assert_eq!(filter("2026-12-11").going_on("c"), "--cursor c");
         let week = filter("7d");
-        let (asked, told) = (week.query(), week.going_on("c"));
-        let again = filter(told.split(' ').nth(1).expect("a time")).query();
-        assert_eq!((asked, told.ends_with(" --cursor c")), (again, true), "{told}");
+        let (asked, continued) = (week.query(), week.going_on("c"));
+        let again = filter(continued.split(' ').nth(1).expect("a time")).query();
+        assert_eq!((asked, continued.ends_with(" --cursor c")), (again, true), "{continued}");
     }
 }

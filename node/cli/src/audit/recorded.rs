@@ -28,7 +28,7 @@ pub struct Attempt {
 
 /// Checks that the audit trail holds every received decision exactly once and unchanged, and that
 /// no request id has two decisions.
-pub fn told_decisions_are_recorded_once(told: &[DecisionRecord], recorded: &[DecisionRecord]) -> Vec<String> {
+pub fn told_decisions_are_recorded_once(answered: &[DecisionRecord], recorded: &[DecisionRecord]) -> Vec<String> {
     let mut by_request: BTreeMap<&str, Vec<&DecisionRecord>> = BTreeMap::new();
     for record in recorded {
         by_request.entry(&record.request_id).or_default().push(record);
@@ -38,19 +38,21 @@ pub fn told_decisions_are_recorded_once(told: &[DecisionRecord], recorded: &[Dec
         let places = records.iter().map(|record| &record.decision_id).join(", ");
         broken.push(format!("request {request_id} was executed {} times: {places}", records.len()));
     }
-    for told in told {
-        let id = &told.request_id;
+    for answered in answered {
+        let id = &answered.request_id;
         match by_request.get(id.as_str()).and_then(|records| records.first()) {
-            None => broken.push(format!("request {id} was acknowledged as {} and is not recorded", told.decision_id)),
-            Some(record) if record.decision_id != told.decision_id || record.leaf_hash != told.leaf_hash => {
+            None => {
+                broken.push(format!("request {id} was acknowledged as {} and is not recorded", answered.decision_id))
+            }
+            Some(record) if record.decision_id != answered.decision_id || record.leaf_hash != answered.leaf_hash => {
                 broken.push(format!(
                     "request {id} was acknowledged as {}, recorded as {}",
-                    told.decision_id, record.decision_id
+                    answered.decision_id, record.decision_id
                 ));
             }
-            Some(record) if record.verdict != told.verdict => {
-                let (told, recorded) = (told.verdict.as_str(), record.verdict.as_str());
-                broken.push(format!("request {id} was answered {told}, recorded {recorded}"));
+            Some(record) if record.verdict != answered.verdict => {
+                let (answered, recorded) = (answered.verdict.as_str(), record.verdict.as_str());
+                broken.push(format!("request {id} was answered {answered}, recorded {recorded}"));
             }
             Some(_) => {}
         }
@@ -109,32 +111,32 @@ mod tests {
 
     #[test]
     fn a_true_history_breaks_no_promise() {
-        let (told, recorded) = history();
-        assert_eq!(told_decisions_are_recorded_once(&told, &recorded), Vec::<String>::new());
+        let (answered, recorded) = history();
+        assert_eq!(told_decisions_are_recorded_once(&answered, &recorded), Vec::<String>::new());
     }
 
     #[test]
     fn sabotage_a_lost_decision_is_found() {
-        let (told, mut recorded) = history();
+        let (answered, mut recorded) = history();
         recorded.remove(4);
-        assert!(told_decisions_are_recorded_once(&told, &recorded)[0].contains("r4 was acknowledged"));
+        assert!(told_decisions_are_recorded_once(&answered, &recorded)[0].contains("r4 was acknowledged"));
     }
 
     #[test]
     fn sabotage_a_second_execution_is_found_even_where_nobody_was_told() {
-        let (told, mut recorded) = history();
+        let (answered, mut recorded) = history();
         let again = DecisionRecord { decision_id: "5.1.3".into(), ..recorded[10].clone() };
         recorded.push(again);
-        assert!(told_decisions_are_recorded_once(&told, &recorded)[0].contains("r10 was executed 2 times"));
+        assert!(told_decisions_are_recorded_once(&answered, &recorded)[0].contains("r10 was executed 2 times"));
     }
 
     #[test]
     fn sabotage_a_record_that_says_something_else_is_found() {
-        let (told, recorded) = history();
+        let (answered, recorded) = history();
         let doctored = |change: fn(&mut DecisionRecord)| {
             let mut recorded = recorded.clone();
             change(&mut recorded[3]);
-            told_decisions_are_recorded_once(&told, &recorded)
+            told_decisions_are_recorded_once(&answered, &recorded)
         };
         assert!(doctored(|record| record.verdict = Verdict::Block)[0].contains("answered allow, recorded block"));
         assert!(doctored(|record| record.decision_id = "2.1.99".into())[0].contains("recorded as 2.1.99"));
@@ -184,8 +186,8 @@ mod tests {
 
     #[test]
     fn long_lists_are_shortened_and_counted() {
-        let (told, _) = history();
-        let broken = told_decisions_are_recorded_once(&told, &[]);
+        let (answered, _) = history();
+        let broken = told_decisions_are_recorded_once(&answered, &[]);
         assert_eq!(broken.len(), LINES_MAX + 1);
         assert_eq!(broken[LINES_MAX], "… and 5 more");
     }

@@ -363,10 +363,10 @@ mod tests {
         ] {
             assert_eq!(exit_code(&refusal(status, body)), exit, "{body}");
         }
-        let told = refusal(503, r#"{"code":"no-quorum","detail":"alone","retry_after_ms":500}"#).to_string();
+        let problem = refusal(503, r#"{"code":"no-quorum","detail":"alone","retry_after_ms":500}"#).to_string();
         assert!(
-            told.starts_with("no-quorum: alone.") && told.contains("majority") && told.ends_with("500 ms."),
-            "{told}"
+            problem.starts_with("no-quorum: alone.") && problem.contains("majority") && problem.ends_with("500 ms."),
+            "{problem}"
         );
     }
 

@@ -269,8 +269,8 @@ mod tests {
         assert_eq!(doubts(&[], false), ["arline"], "the file itself tells");
         assert_eq!(doubts(&["shops"], false), ["arline", "shop"]);
         assert_eq!(doubts(&[], true).len(), 5, "administrators create tenants by name");
-        let told = doubt("arline", &file, &BTreeSet::from(["airline"]), false).expect("a slip");
-        assert_eq!(told, "there is no tenant \"arline\": did you mean \"airline\"?");
+        let message = doubt("arline", &file, &BTreeSet::from(["airline"]), false).expect("a slip");
+        assert_eq!(message, "there is no tenant \"arline\": did you mean \"airline\"?");
     }
 
     #[test]

@@ -177,9 +177,9 @@ fn change(coder: Coder, place: &PlaceArgs, hook: Option<&Hook>, format: Format) 
     print_line(&format!("{}{}", path.display(), if changed { ":" } else { ": nothing to change" }))?;
     settings::differences(before, &new).iter().try_for_each(|line| print_line(line))?;
     backup.iter().for_each(|backup| remark(&format!("the old file is {}", backup.display())));
-    let told = if place.dry_run { "nothing was changed: this is a dry run" } else { next };
-    if !told.is_empty() {
-        remark(told);
+    let message = if place.dry_run { "nothing was changed: this is a dry run" } else { next };
+    if !message.is_empty() {
+        remark(message);
     }
     Ok(())
 }

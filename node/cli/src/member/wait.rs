@@ -15,7 +15,7 @@ pub async fn until<O: Operation + Clone>(
     until: Instant,
     why: impl Fn(&O::Response) -> Option<String>,
 ) -> anyhow::Result<O::Response> {
-    let mut told = String::new();
+    let mut description = String::new();
     loop {
         let why = match servers.call(operation.clone()).await {
             Ok(found) => match why(&found) {
@@ -29,9 +29,9 @@ pub async fn until<O: Operation + Clone>(
                 format!("not done yet: {why}. The cluster continues; `nethical node list` shows how far it is");
             return Err(stop(Exit::Unhealthy, message));
         }
-        if told != why {
+        if description != why {
             output::remark(&format!("waiting: {why}"));
-            told = why;
+            description = why;
         }
         tokio::time::sleep(LOOK_EVERY).await;
     }

@@ -184,9 +184,9 @@ fn ready(place: &str, case: Value) -> Result<Ready, String> {
         Band::from_word(&word).ok_or_else(bad).map(|band| (limit.clone(), band))
     };
     let quota = case.quota.into_iter().map(band).collect::<Result<_, _>>()?;
-    let told =
+    let parse_time =
         |text: String| LocalTime::from_text(&text).ok_or_else(|| format!("time is 2026-12-24T09:30, not {text:?}"));
-    let time = case.time.map(told).transpose()?;
+    let time = case.time.map(parse_time).transpose()?;
     let name = if case.name.is_empty() { place.to_owned() } else { case.name };
     Ok(Ready { name, expect, rules: case.rules, agent: case.agent, quota, time, action: action_of(&case.request)? })
 }
@@ -278,16 +278,16 @@ mod tests {
 
     #[test]
     fn what_cannot_be_read_is_named_by_its_place() {
-        let told = |text: &str, is_toml| read(text, is_toml).err().expect("refused");
-        assert!(told("{}\n", false).starts_with("line 1: "));
-        assert!(told("", true).contains("[[case]]"));
+        let problems_of = |text: &str, is_toml| read(text, is_toml).err().expect("refused");
+        assert!(problems_of("{}\n", false).starts_with("line 1: "));
+        assert!(problems_of("", true).contains("[[case]]"));
         let case = |expect: &str, more: &str, kind: &str| {
             format!("[[case]]\nexpect = \"{expect}\"\n{more}\nrequest = {{ kind = \"{kind}\", name = \"x\" }}\n")
         };
         assert!(read(&case("allow", "", "tool_call"), true).is_ok());
-        assert!(told(&case("ALLOW", "", "tool_call"), true).starts_with("case 1: expect is allow"));
-        assert!(told(&case("allow", "", "dance"), true).contains("not a kind"));
-        assert!(told(&case("allow", "expcet = 1", "tool_call"), true).contains("expcet"));
-        assert!(told(&case("allow", "agent = { risk = 1001 }", "tool_call"), true).contains("0 to 1000"));
+        assert!(problems_of(&case("ALLOW", "", "tool_call"), true).starts_with("case 1: expect is allow"));
+        assert!(problems_of(&case("allow", "", "dance"), true).contains("not a kind"));
+        assert!(problems_of(&case("allow", "expcet = 1", "tool_call"), true).contains("expcet"));
+        assert!(problems_of(&case("allow", "agent = { risk = 1001 }", "tool_call"), true).contains("0 to 1000"));
     }
 }

@@ -134,8 +134,8 @@ fn declared(text: &str) -> anyhow::Result<Tools> {
 
 /// The error for a bundle that does not fit the types of its tools.
 fn unfit(problems: &[PolicyError]) -> anyhow::Error {
-    let told = problems.iter().map(|problem| format!("  {problem}")).join("\n");
-    stop(Exit::Failed, format!("with these types the bundle has problems, so nothing was changed:\n{told}"))
+    let messages = problems.iter().map(|problem| format!("  {problem}")).join("\n");
+    stop(Exit::Failed, format!("with these types the bundle has problems, so nothing was changed:\n{messages}"))
 }
 
 /// Writes a bundle back. Returns the file's name, or the digest.

@@ -144,7 +144,7 @@ fn print(view: &AggregateView, format: Format) -> anyhow::Result<()> {
     }
     output::print_table(&table, "no cells")?;
     let id = view.decision.decision_id;
-    let told = match view.noise {
+    let description = match view.noise {
         None => format!("exact; recorded as {id}"),
         Some(noise) => format!(
             "discrete Laplace noise of scale {}.{:03} in each cell, for ε {}; one agent adds {} at most; recorded as {id}",
@@ -154,7 +154,7 @@ fn print(view: &AggregateView, format: Format) -> anyhow::Result<()> {
             noise.per_agent_max,
         ),
     };
-    output::remark(&told);
+    output::remark(&description);
     for quota in view.decision.quota.iter().filter(|quota| quota.unit == EPSILON_UNIT) {
         output::remark(&format!(
             "limit {}: ε {} of {} left",
@@ -183,14 +183,14 @@ mod tests {
 
     #[test]
     fn epsilon_is_read_and_told_without_rounding() {
-        for (text, read, told) in [
+        for (text, read, expected) in [
             ("0.5", 500_000, "0.5"),
             ("1", 1_000_000, "1"),
             ("0.000001", 1, "0.000001"),
             ("10.25", 10_250_000, "10.25"),
         ] {
             assert_eq!(micros(text), Ok(read), "{text}");
-            assert_eq!(epsilon(read), told);
+            assert_eq!(epsilon(read), expected);
         }
         for wrong in ["", ".5", "5.", "-1", "0.0000001", "1e3", "0,5", "1.2.3", "9999999"] {
             assert!(micros(wrong).is_err(), "{wrong}");
@@ -200,8 +200,8 @@ mod tests {
 
     #[test]
     fn asking_again_names_the_same_window() {
-        let told = window(1_000_000_001, 2_000_000_000);
-        assert_eq!(told, "--since 1970-01-01T00:00:01.000000001Z --until 1970-01-01T00:00:02Z");
+        let shown = window(1_000_000_001, 2_000_000_000);
+        assert_eq!(shown, "--since 1970-01-01T00:00:01.000000001Z --until 1970-01-01T00:00:02Z");
         assert_eq!("1970-01-01T00:00:01.000000001Z".parse().map(|since: Moment| since.at_ns), Ok(1_000_000_001));
     }
 }

@@ -127,14 +127,14 @@ fn millis(us: Option<u64>) -> String {
 /// Formats seconds in their two largest units: `30d`, `1h 5m`, `42s`.
 fn seconds(seconds: u64) -> String {
     let parts = [(seconds / 86_400, "d"), (seconds / 3_600 % 24, "h"), (seconds / 60 % 60, "m"), (seconds % 60, "s")];
-    let told = parts
+    let messages = parts
         .iter()
         .skip_while(|(count, _)| *count == 0)
         .take(2)
         .filter(|(count, _)| *count > 0)
         .map(|(count, unit)| format!("{count}{unit}"))
         .join(" ");
-    if told.is_empty() { "0s".to_owned() } else { told }
+    if messages.is_empty() { "0s".to_owned() } else { messages }
 }
 
 /// Parses `99.95,150,400` into availability in parts per million and two latencies in milliseconds,
@@ -174,7 +174,7 @@ mod tests {
     fn numbers_are_told_in_peoples_units() {
         assert_eq!((percent(999_500).as_str(), times(14_400).as_str()), ("99.9500 %", "14.4x"));
         assert_eq!((millis(Some(1_201)).as_str(), millis(None).as_str()), ("1.3", "-"));
-        let told = [0, 42, 300, 3_900, 2_592_000, 86_401].map(seconds);
-        assert_eq!(told, ["0s", "42s", "5m", "1h 5m", "30d", "1d"]);
+        let shown = [0, 42, 300, 3_900, 2_592_000, 86_401].map(seconds);
+        assert_eq!(shown, ["0s", "42s", "5m", "1h 5m", "30d", "1d"]);
     }
 }

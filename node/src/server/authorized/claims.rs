@@ -79,9 +79,9 @@ mod tests {
     #[test]
     fn facts_in_the_context_become_claims() {
         let context = r#"{"note":"x","destination":"internal","\u0075ser":{"roles":["chief"]},"subject.type":"user"}"#;
-        let told = own_word(Action { context_json: context.into(), ..action("a") }).expect("it is accepted");
+        let claimed = own_word(Action { context_json: context.into(), ..action("a") }).expect("it is accepted");
         let expected = r#"{"note":"x","claimed.destination":"internal","claimed.user":{"roles":["chief"]},"claimed.subject.type":"user"}"#;
-        assert_eq!(told.context_json, expected);
+        assert_eq!(claimed.context_json, expected);
         assert_eq!(own_word(action("a")), Ok(action("a")));
         let shown = own_word(Action { kind: ActionKind::Observation, ..action("a") }).expect("it is accepted");
         assert!(shown.context_json.contains(SELF_REPORTED));

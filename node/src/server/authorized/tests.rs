@@ -155,8 +155,8 @@ async fn refused_items_keep_their_place_and_never_reach_the_service() {
     );
     assert_eq!(script.actions(), vec![action("b")]);
     let traces = script.refused_calls();
-    let told: Vec<_> = traces.iter().map(|call| (call.code, call.agent.as_str(), call.request_id.as_str())).collect();
-    assert_eq!(told, [(Code::UnknownKind, "", "a"), (Code::TooLarge, "agent-1", "c")]);
+    let rows: Vec<_> = traces.iter().map(|call| (call.code, call.agent.as_str(), call.request_id.as_str())).collect();
+    assert_eq!(rows, [(Code::UnknownKind, "", "a"), (Code::TooLarge, "agent-1", "c")]);
 }
 
 #[tokio::test]
@@ -204,8 +204,8 @@ async fn each_tenant_is_counted_once_with_what_it_was_answered() {
     let items = vec![of("t", "a"), of("u", "b"), of("v", "c"), of("t", "d"), of("t", "e"), of("u", "f")];
     let api = script.as_caller("developer");
     api.decide(items, deadline(None)).await;
-    let told: Vec<_> = script.answered_lines().iter().map(|a| (a.tenant.clone(), a.decided, a.failed)).collect();
-    assert_eq!(told, [("t".to_owned(), 2, 1), ("u".to_owned(), 0, 1)]);
+    let rows: Vec<_> = script.answered_lines().iter().map(|a| (a.tenant.clone(), a.decided, a.failed)).collect();
+    assert_eq!(rows, [("t".to_owned(), 2, 1), ("u".to_owned(), 0, 1)]);
 }
 
 #[tokio::test]

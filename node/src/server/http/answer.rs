@@ -73,14 +73,14 @@ struct BatchItem<'a> {
 
 /// Returns the status of a decision: 200, or that of its verdict if the caller prefers strict
 /// statuses.
-pub fn status_of<'a>(said: impl Into<AnswerBody<'a>>, strict: bool) -> StatusCode {
-    let said = said.into();
-    match said.verdict {
+pub fn status_of<'a>(answer: impl Into<AnswerBody<'a>>, strict: bool) -> StatusCode {
+    let answer = answer.into();
+    match answer.verdict {
         _ if !strict => StatusCode::OK,
         Verdict::Allow | Verdict::Restrict => StatusCode::OK,
         Verdict::Escalate => StatusCode::ACCEPTED,
         // Reasons are sorted by severity. Waiting helps only if the quota is the first one.
-        Verdict::Block if said.reasons.first().is_some_and(|reason| reason.code == "quota-exceeded") => {
+        Verdict::Block if answer.reasons.first().is_some_and(|reason| reason.code == "quota-exceeded") => {
             StatusCode::TOO_MANY_REQUESTS
         }
         Verdict::Block | Verdict::Terminate => StatusCode::FORBIDDEN,
@@ -122,12 +122,12 @@ pub fn denied(decision: &Decision, echo: &str) -> Handled {
 
 /// Replies with a decision. A denial that fits a registered problem type becomes a document of that
 /// type.
-fn decided<'a>(said: impl Into<AnswerBody<'a>>, strict: bool, body: &impl Serialize) -> Handled {
-    let said = said.into();
-    let status = status_of(said, strict);
-    let reply = match (status, abnormal(said)) {
+fn decided<'a>(answer: impl Into<AnswerBody<'a>>, strict: bool, body: &impl Serialize) -> Handled {
+    let answer = answer.into();
+    let status = status_of(answer, strict);
+    let reply = match (status, abnormal(answer)) {
         (StatusCode::TOO_MANY_REQUESTS, _) => {
-            let violated = said.quota.iter().filter(|quota| quota.violated && quota.mode == LimitMode::Enforce);
+            let violated = answer.quota.iter().filter(|quota| quota.violated && quota.mode == LimitMode::Enforce);
             let violated: Vec<&str> = violated.map(|quota| quota.limit.as_str()).collect();
             problem::denial(body, "quota-exceeded", status, &violated)?
         }
@@ -135,14 +135,14 @@ fn decided<'a>(said: impl Into<AnswerBody<'a>>, strict: bool, body: &impl Serial
         (StatusCode::FORBIDDEN, Some(rule)) => problem::denial(body, "abnormal-usage-detected", status, &[rule])?,
         _ => Reply::json(body)?,
     };
-    Ok(with_quota(reply.status(status), said))
+    Ok(with_quota(reply.status(status), answer))
 }
 
 /// Returns the rule of automatic quarantine that holds the agent, set off by this action or an
 /// earlier one. Ignores rules that only restrict, because they deny nothing.
-fn abnormal(said: AnswerBody<'_>) -> Option<&str> {
-    let rule = said.reasons.iter().find(|reason| reason.code == "automatic-hold")?;
-    (said.state == AgentStatus::Quarantined).then_some(rule.detail.as_str())
+fn abnormal(answer: AnswerBody<'_>) -> Option<&str> {
+    let rule = answer.reasons.iter().find(|reason| reason.code == "automatic-hold")?;
+    (answer.state == AgentStatus::Quarantined).then_some(rule.detail.as_str())
 }
 
 /// Replies to a batch, in the order of the request.
@@ -173,9 +173,9 @@ fn item(answer: &Answer, strict: bool) -> BatchItem<'_> {
 
 /// Adds RateLimit, RateLimit-Policy and Retry-After. Omits limits that refuse nothing, because
 /// clients stop when a limit has nothing left.
-fn with_quota(mut reply: Reply, said: AnswerBody<'_>) -> Reply {
-    let wait_s = said.retry_after_ms.map(retry_after_s);
-    let enforced: Vec<&QuotaState> = said.quota.iter().filter(|quota| quota.mode.is_enforce()).collect();
+fn with_quota(mut reply: Reply, answer: AnswerBody<'_>) -> Reply {
+    let wait_s = answer.retry_after_ms.map(retry_after_s);
+    let enforced: Vec<&QuotaState> = answer.quota.iter().filter(|quota| quota.mode.is_enforce()).collect();
     if !enforced.is_empty() {
         let join =
             |write: &dyn Fn(&QuotaState) -> String| enforced.iter().map(|of| write(of)).collect::<Vec<_>>().join(", ");
@@ -183,7 +183,7 @@ fn with_quota(mut reply: Reply, said: AnswerBody<'_>) -> Reply {
             .header("ratelimit", &join(&|quota| rate_limit(quota, wait_s)))
             .header("ratelimit-policy", &join(&rate_limit_policy));
     }
-    reply.retry_after(said.retry_after_ms)
+    reply.retry_after(answer.retry_after_ms)
 }
 
 /// Formats a quota as `"per-minute";r=12;t=30`. The `t` of a violated limit is never later than
@@ -252,10 +252,10 @@ mod tests {
         let mut held = with_verdict(Verdict::Block);
         held.agent.state = AgentStatus::Quarantined;
         held.reasons = vec![reason("agent-state", "quarantined"), reason("automatic-hold", "rule 1")];
-        let told = body(&held);
-        assert_eq!(told["type"], "https://iana.org/assignments/http-problem-types#abnormal-usage-detected");
-        assert_eq!((&told["status"], &told["verdict"]), (&403.into(), &"block".into()));
-        assert_eq!(told["violated-policies"], serde_json::json!(["rule 1"]));
+        let message = body(&held);
+        assert_eq!(message["type"], "https://iana.org/assignments/http-problem-types#abnormal-usage-detected");
+        assert_eq!((&message["status"], &message["verdict"]), (&403.into(), &"block".into()));
+        assert_eq!(message["violated-policies"], serde_json::json!(["rule 1"]));
         let by_hand = Decision { reasons: vec![reason("hold", "ann")], ..held.clone() };
         let mut restricted = held.clone();
         restricted.agent.state = AgentStatus::Restricted;

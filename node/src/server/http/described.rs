@@ -149,7 +149,7 @@ mod tests {
         assert_eq!(limit(json!({ "mode": "shadow" })), None);
         let slip = limit(json!({ "modes": "shadow" }));
         assert_eq!(slip.as_deref(), Some("unknown field `modes`: did you mean `mode`?"));
-        assert!(limit(json!({ "burst": 5 })).is_some_and(|told| told.starts_with("unknown field `burst`")));
+        assert!(limit(json!({ "burst": 5 })).is_some_and(|message| message.starts_with("unknown field `burst`")));
         let hold = |hold: Value| refused("POST", "/v1/holds", &hold);
         assert_eq!(hold(json!({ "scope": "tool", "tenant": "t", "tool": "x", "ttl_s": 60 })), None);
         let slip = hold(json!({ "scope": "tool", "tenant": "t", "tool": "x", "ttlS": 60 }));

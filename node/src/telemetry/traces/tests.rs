@@ -99,12 +99,12 @@ fn body(stream: &mut TcpStream) -> Vec<u8> {
 }
 
 fn working() -> (String, Receiver<Told>) {
-    let (told, spans) = channel();
+    let (sender, spans) = channel();
     let url = collector(move |mut stream| {
         let export = Export::decode(&*body(&mut stream)).expect("an export");
         stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\nconnection: close\r\n\r\n").expect("an answer");
         let scopes = export.resources.into_iter().flat_map(|resource| resource.scopes);
-        scopes.flat_map(|scope| scope.spans).for_each(|span| told.send(span).expect("the test waits"));
+        scopes.flat_map(|scope| scope.spans).for_each(|span| sender.send(span).expect("the test waits"));
     });
     (url, spans)
 }
@@ -156,8 +156,8 @@ fn a_collector_gets_each_decision_below_the_callers_span() {
     decide(Some(parent.clone()), &[action("a"), action("b")]);
     decide(None, &[action("a")]);
     traces.provider.force_flush().expect("the collector answers");
-    let told: Vec<Told> = spans.try_iter().collect();
-    let [allowed, failed, request, _, alone] = told.as_slice() else { panic!("{told:?}") };
+    let exported: Vec<Told> = spans.try_iter().collect();
+    let [allowed, failed, request, _, alone] = exported.as_slice() else { panic!("{exported:?}") };
     assert_eq!(
         (hex::encode(&request.trace_id), hex::encode(&request.parent_span_id)),
         (parent.trace_id().to_string(), parent.span_id().to_string())
@@ -172,7 +172,7 @@ fn a_collector_gets_each_decision_below_the_callers_span() {
     assert_eq!(allowed.attribute("nethical.decision.verdict"), Some("allow"));
     assert_eq!(failed.attribute("error.type"), Some("no-quorum"));
     assert!(alone.parent_span_id.is_empty() && alone.trace_id != allowed.trace_id);
-    let known = format!("{told:?}");
+    let known = format!("{exported:?}");
     assert!(!known.contains("airline") && !known.contains("agent-1"), "names stay here: {known}");
 }
 

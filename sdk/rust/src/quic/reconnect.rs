@@ -116,7 +116,7 @@ async fn identify(stream: &Stream, key: &str) -> Result<(), ConnectFailure> {
     let reply = reply.map_err(transient)?;
     match (reply.kind, ProblemV1::from_bytes(&reply.body)) {
         (KIND_IDENTIFIED, _) => Ok(()),
-        (KIND_PROBLEM, Ok(told)) => Err(transient(told.problem)),
+        (KIND_PROBLEM, Ok(response)) => Err(transient(response.problem)),
         _ => Err(transient("the node did not answer the key")),
     }
 }

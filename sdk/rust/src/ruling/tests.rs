@@ -121,15 +121,15 @@ fn no_problem_is_leave_to_act() {
 
 #[test]
 fn a_mistake_comes_with_advice() {
-    let told =
+    let rule_on =
         |code| rule(&ItemAnswer { request_id: "r".into(), result: Err(Problem::new(code, "no")) }, &Can::default()).1;
-    assert!(told(Code::Unauthenticated).contains("no. Send a key as `Authorization: Bearer nth_…`"));
-    assert_eq!(told(Code::NoQuorum), "Denied, because nobody has decided: no (no-quorum, request r).");
+    assert!(rule_on(Code::Unauthenticated).contains("no. Send a key as `Authorization: Bearer nth_…`"));
+    assert_eq!(rule_on(Code::NoQuorum), "Denied, because nobody has decided: no (no-quorum, request r).");
 }
 
 #[test]
 fn texts_say_who_must_do_what() {
-    let told =
+    let rule_on =
         |decision: Decision, can: &Can| rule(&ItemAnswer { request_id: "r".into(), result: Ok(decision) }, can).1;
     let asks = Decision { approval: approvals()[1].clone(), ..decision(Verdict::Escalate) };
     let boxed = Decision { obligations: duties(&["sandbox"]), ..decision(Verdict::Restrict) };
@@ -143,6 +143,6 @@ fn texts_say_who_must_do_what() {
         (full, "Denied: work: ordinary work; ask again in 2 s (decision 3.1.42)."),
         (decision(Verdict::Terminate), "Denied, and the agent is stopped: work: ordinary work (decision 3.1.42)."),
     ] {
-        assert_eq!(told(decision, &Can { wait: true, ..Can::default() }), expected);
+        assert_eq!(rule_on(decision, &Can { wait: true, ..Can::default() }), expected);
     }
 }

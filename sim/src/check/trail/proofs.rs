@@ -36,14 +36,14 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
 /// Checks the proofs that came with decisions, which were made before a segment held them.
 fn answered(findings: &Findings<'_>) -> impl Iterator<Item = String> {
     let longest = findings.longest();
-    findings.history.receipts().into_iter().filter_map(move |(told, receipt)| {
-        let log = longest.get(&told.id.log.group);
-        let leaf = log.and_then(|log| log.leaves.get(usize::try_from(told.id.leaf_index).ok()?));
+    findings.history.receipts().into_iter().filter_map(move |(response, receipt)| {
+        let log = longest.get(&response.id.log.group);
+        let leaf = log.and_then(|log| log.leaves.get(usize::try_from(response.id.leaf_index).ok()?));
         let why = match leaf {
-            Some(leaf) => proven(findings, &leaf.encode(), told.id, &told.leaf_hash, &receipt).err(),
+            Some(leaf) => proven(findings, &leaf.encode(), response.id, &response.leaf_hash, &receipt).err(),
             None => Some("its leaf is in no log".to_owned()),
         };
-        why.map(|why| format!("the receipt that came with {}: {why}", told.id))
+        why.map(|why| format!("the receipt that came with {}: {why}", response.id))
     })
 }
 
@@ -68,8 +68,14 @@ fn judge(findings: &Findings<'_>, given: &Given) -> Result<(), String> {
 
 /// Parses a receipt, and verifies that it leads from the received leaf hash to a checkpoint that
 /// the cluster signed.
-fn proven(findings: &Findings<'_>, leaf: &[u8], id: DecisionId, told: &str, receipt: &str) -> Result<Proof, String> {
-    if hex::encode(tree::leaf_hash(leaf)) != told {
+fn proven(
+    findings: &Findings<'_>,
+    leaf: &[u8],
+    id: DecisionId,
+    hash_text: &str,
+    receipt: &str,
+) -> Result<Proof, String> {
+    if hex::encode(tree::leaf_hash(leaf)) != hash_text {
         return Err("its leaf is not the one that was told".to_owned());
     }
     let keys = findings.keys.get(&id.log.group).into_iter().flatten();

@@ -40,6 +40,6 @@ fn differs(log: &Log, searched: &Searched, found: &[u64]) -> Option<String> {
     let wanted: Vec<u64> = if searched.ascending { matching.collect() } else { matching.rev().collect() };
     let first =
         wanted.iter().zip(found).position(|(left, right)| left != right).unwrap_or(wanted.len().min(found.len()));
-    let told = || format!("{} found, {} there; they part at the {first}th", found.len(), wanted.len());
-    (wanted != found).then(told)
+    let summary = || format!("{} found, {} there; they part at the {first}th", found.len(), wanted.len());
+    (wanted != found).then(summary)
 }

@@ -40,13 +40,13 @@ fn differs(sought: &Sought) -> Option<String> {
         Ok(found) => (&sought.there, found),
         Err(why) => return Some(why.clone()),
     };
-    let told: BTreeSet<DecisionId> = found.iter().map(|told| told.id).collect();
-    if told.len() < found.len() {
+    let returned: BTreeSet<DecisionId> = found.iter().map(|returned| returned.id).collect();
+    if returned.len() < found.len() {
         return Some("an entry was given twice".to_owned());
     }
-    if let Some(missed) = there.iter().find(|id| !told.contains(id)) {
-        return Some(format!("{missed} has it and was not found, {} others were", told.len()));
+    if let Some(missed) = there.iter().find(|id| !returned.contains(id)) {
+        return Some(format!("{missed} has it and was not found, {} others were", returned.len()));
     }
-    let other = found.iter().find(|told| told.is_read && !sought.may_be.contains(&told.id));
-    other.map(|told| format!("{} was found and has it not", told.id))
+    let other = found.iter().find(|returned| returned.is_read && !sought.may_be.contains(&returned.id));
+    other.map(|returned| format!("{} was found and has it not", returned.id))
 }

@@ -52,8 +52,11 @@ mod tests {
             assert_eq!(drop_body(&stored, Reason::Away), Some(elsewhere.clone()));
             // An erasure or expiry replaces the reason `Away`.
             let erased = drop_body(&elsewhere, Reason::Erased).expect("it goes for good");
-            let told = dropped(&erased).expect("it is dropped");
-            assert_eq!((told.reason, told.bytes, told.sealed_for()), (Reason::Erased, gone.bytes, Some(of)));
+            let tombstone = dropped(&erased).expect("it is dropped");
+            assert_eq!(
+                (tombstone.reason, tombstone.bytes, tombstone.sealed_for()),
+                (Reason::Erased, gone.bytes, Some(of))
+            );
             assert!(drop_body(&erased, Reason::Away).is_none() && drop_body(&elsewhere, Reason::Away).is_none());
         }
         assert!(away(&[]).is_none() && away(&crate::body::plain(b"facts").0).is_none());

@@ -164,9 +164,9 @@ mod tests {
         for stored in bodies() {
             let gone = drop_body(&stored, Reason::Expired).expect("there is one");
             assert_eq!(stored_hash(&gone), stored_hash(&stored));
-            let told = dropped(&gone).expect("own bytes");
-            assert_eq!((told.reason, told.bytes as usize), (Reason::Expired, stored.len()));
-            assert_eq!(told.sealed_for(), sealed_for(&stored));
+            let tombstone = dropped(&gone).expect("own bytes");
+            assert_eq!((tombstone.reason, tombstone.bytes as usize), (Reason::Expired, stored.len()));
+            assert_eq!(tombstone.sealed_for(), sealed_for(&stored));
             assert_eq!(drop_body(&gone, Reason::Erased), None, "it goes once");
             assert_eq!(split(&gone), (gone.as_slice(), &[][..]));
         }

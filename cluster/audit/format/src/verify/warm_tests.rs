@@ -15,13 +15,13 @@ const TENANT: KeyedId = KeyedId([2; 16]);
 const AGENT: KeyedId = KeyedId([3; 16]);
 const LEAVES: u64 = 300;
 
-/// Decisions of one agent. With `told`, the last leaf records the destruction of its key.
-fn record(index: u64, told: bool) -> (Vec<u8>, Vec<u8>) {
+/// Decisions of one agent. With `is_recorded`, the last leaf records the destruction of its key.
+fn record(index: u64, is_recorded: bool) -> (Vec<u8>, Vec<u8>) {
     let sealed_for = SealedFor { generation: 0, person: None };
     let (stored, commitment) = body::seal(&BodyKeys::new(&[1; 32], None), sealed_for, &[index as u8; 24], b"words");
     let decision = DecisionLeaf { tenant: TENANT, agent: AGENT, ..DecisionLeaf::default() };
     let gone = vec![ErasedLeaf { tenant: TENANT, subject: AGENT, below: 1 }];
-    let (event, stored, body_commitment) = match told && index == LEAVES - 1 {
+    let (event, stored, body_commitment) = match is_recorded && index == LEAVES - 1 {
         true => (LeafEvent::SubjectsErased(gone), Vec::new(), [0; 32]),
         false => (LeafEvent::Decision(Box::new(decision)), stored, commitment),
     };
@@ -30,16 +30,16 @@ fn record(index: u64, told: bool) -> (Vec<u8>, Vec<u8>) {
 
 /// Report for a warm segment of 256 leaves and an open one after it. `drops` selects the missing
 /// bodies of the warm one.
-fn report(told: bool, drops: impl Fn(u64) -> Option<Reason>, harm: impl Fn(&mut Vec<u8>)) -> Report {
+fn report(is_recorded: bool, drops: impl Fn(u64) -> Option<Reason>, harm: impl Fn(&mut Vec<u8>)) -> Report {
     let rules = SegmentRules { segment_leaves: 256, ..SegmentRules::RELEASED };
     let meta = |first| SegmentMeta { rules, ..SegmentMeta::new(CLUSTER, LOG, first) };
     let (mut hot, _) = SegmentWriter::create(meta(0));
-    (0..256).map(|index| record(index, told)).for_each(|(leaf, stored)| drop(hot.push(&leaf, &stored)));
+    (0..256).map(|index| record(index, is_recorded)).for_each(|(leaf, stored)| drop(hot.push(&leaf, &stored)));
     let bodies = hot.body_roots().to_vec();
     let seal = SegmentSeal::of(meta(0), &hot.close().1, bodies).expect("full");
     let (mut writer, mut warm) = WarmWriter::create(&seal);
     for index in 0..256 {
-        let (leaf, stored) = record(index, told);
+        let (leaf, stored) = record(index, is_recorded);
         let gone = drops(index).and_then(|reason| drop_body(&stored, reason));
         warm.extend(writer.push(&leaf, gone.as_deref().unwrap_or(&stored)).unwrap_or_default());
     }
@@ -48,7 +48,7 @@ fn report(told: bool, drops: impl Fn(u64) -> Option<Reason>, harm: impl Fn(&mut 
     let (mut writer, header) = SegmentWriter::create(meta(256));
     let mut open = header.to_vec();
     for index in 256..LEAVES {
-        let (leaf, stored) = record(index, told);
+        let (leaf, stored) = record(index, is_recorded);
         open.extend(writer.push(&leaf, &stored).unwrap_or_default());
     }
     open.extend(writer.flush_frame().unwrap_or_default());

@@ -178,7 +178,7 @@ mod tests {
 
     #[test]
     fn all_words_must_be_there_whatever_their_order_case_and_accents() {
-        let said = "Refund of 120.50 EUR to Jürgen Müller, order A-77, Große Straße, Łódź";
+        let text = "Refund of 120.50 EUR to Jürgen Müller, order A-77, Große Straße, Łódź";
         for query in [
             "refund",
             "MULLER jurgen",
@@ -191,10 +191,10 @@ mod tests {
             "GROSSE strasse łódź",
             "lodz",
         ] {
-            assert!(is_found(query, said), "{query}");
+            assert!(is_found(query, text), "{query}");
         }
         for query in ["refunds", "refund dollar", "\"eur refund\"", "a-78", "xy*", "\"maria refund\""] {
-            assert!(!is_found(query, said), "{query}");
+            assert!(!is_found(query, text), "{query}");
         }
     }
 

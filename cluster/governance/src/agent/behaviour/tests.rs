@@ -268,18 +268,18 @@ proptest! {
         for (count, gap) in counts.into_iter().chain([(burst, 1)]) {
             now_ns += gap * 10_000_000_000;
             let usual = usual_of(&model);
-            let mut told = 0;
+            let mut reports = 0;
             for at in 1..=count {
                 let found = pace.judge(now_ns).is_some();
                 pace.learn();
                 let (mean, deviation) = usual;
                 let above = (1.0 + at as f64).log2() - mean;
                 let bar = (4.0 * deviation).max(2.0);
-                let is_first = told == 0 || at / 2 >= told;
+                let is_first = reports == 0 || at / 2 >= reports;
                 let expected = model.len() >= 20 && at >= 16 && is_first && above >= bar;
                 prop_assert!(found == expected || (above - bar).abs() < 0.05, "{at} of {count}: {above} against {bar}");
                 if found {
-                    told = at;
+                    reports = at;
                 }
             }
             if count > 0 {
@@ -317,18 +317,18 @@ fn numbers_and_names_belong_together() {
 fn an_agent_that_is_stuck_is_found_and_one_that_polls_or_makes_progress_is_not() {
     /// Calls by their content, `gap_s` apart. Returns the severities with the number of the call.
     fn found(gap_s: u64, calls: impl Iterator<Item = u8>) -> Vec<(usize, u16)> {
-        let (mut profile, mut now_ns, mut last, mut told) = (Behaviour::default(), START_NS, 0, Vec::new());
+        let (mut profile, mut now_ns, mut last, mut reports) = (Behaviour::default(), START_NS, 0, Vec::new());
         for (number, call) in (1..).zip(calls) {
             now_ns += gap_s * 1_000_000_000;
             let seen = ActionSample { content: [call; 8], ..seen(ActionKind::ToolCall, 1, 1, 10) };
             let found = profile.judge(now_ns, &seen);
             let severity = found.iter().find(|found| found.detector == REPETITION).map_or(0, |found| found.severity);
             if severity != last {
-                told.push((number, severity));
+                reports.push((number, severity));
             }
             last = severity;
         }
-        told
+        reports
     }
     let stuck = [(20, ODD), (50, STRIKING), (100, EXTREME)];
     assert_eq!(found(1, [7].into_iter().cycle().take(150)), stuck);

@@ -60,16 +60,16 @@ fn many_who_do_real_work_raise_almost_no_alarm() {
     let actions = recorded();
     let texts: Vec<_> = actions.iter().filter_map(|action| entropy_of(&action.args_json)).collect();
     println!("{} of {} real actions have an entropy", texts.len(), actions.len());
-    let (mut told, mut windows) = (BTreeMap::new(), BTreeMap::new());
+    let (mut reports, mut windows) = (BTreeMap::new(), BTreeMap::new());
     for (agents, minutes) in [(2, 600), (5, 600), (20, 300), (100, 100), (1_000, 20)] {
         let sketch = run(&actions, agents, minutes, |_, _, _| ());
-        sketch.alarms(None).for_each(|alarm| *told.entry(alarm.pattern.as_str()).or_insert(0) += 1);
+        sketch.alarms(None).for_each(|alarm| *reports.entry(alarm.pattern.as_str()).or_insert(0) += 1);
         for pattern in Pattern::ALL {
             *windows.entry(pattern.as_str()).or_insert(0) += minutes * 60 / u64::from(pattern.window_s());
         }
     }
-    println!("alarms {told:?} in windows {windows:?}");
-    assert!(told.values().sum::<u64>() * 100 <= windows.values().sum(), "{told:?}");
+    println!("alarms {reports:?} in windows {windows:?}");
+    assert!(reports.values().sum::<u64>() * 100 <= windows.values().sum(), "{reports:?}");
 }
 
 #[test]

@@ -111,8 +111,8 @@ mod tests {
             ("C:\\shop", "C:\\shop\\x", false),
             ("C:\\shop", "D:\\shop\\x", true),
         ] {
-            let said = is_outside(root, false, ActionKind::ToolCall, &found(Effects::WRITES, path), &[]);
-            assert_eq!(said, outside, "{root} {path}");
+            let result = is_outside(root, false, ActionKind::ToolCall, &found(Effects::WRITES, path), &[]);
+            assert_eq!(result, outside, "{root} {path}");
         }
         assert!(is_outside("/srv", false, ActionKind::ToolCall, &found(Effects::UNREAD, ""), &[]));
         assert!(!is_outside("/srv", false, ActionKind::ToolCall, &found(Effects::NONE, ""), &[]));
@@ -139,8 +139,8 @@ mod tests {
             (&[], true),
         ] {
             let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
-            let said = is_outside("acme.example", false, ActionKind::ToolCall, &found(Effects::SENDS, ""), &names);
-            assert_eq!(said, outside, "{names:?}");
+            let result = is_outside("acme.example", false, ActionKind::ToolCall, &found(Effects::SENDS, ""), &names);
+            assert_eq!(result, outside, "{names:?}");
         }
         let idn = ["ann@bücher.example".to_owned(), "https://xn--bcher-kva.example".to_owned()];
         assert!(!is_outside("bücher.example", false, ActionKind::ToolCall, &found(Effects::SENDS, ""), &idn));

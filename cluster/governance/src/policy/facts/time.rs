@@ -63,15 +63,18 @@ mod tests {
 
     #[test]
     fn clocks_show_the_time_of_their_zone() {
-        let told = |time: LocalTime| (time.date(), time.weekday(), time.hour());
+        let parts_of = |time: LocalTime| (time.date(), time.weekday(), time.hour());
         // 2026-07-01T22:30:00Z
         let summer = 1_782_945_000 * 1_000_000_000;
-        assert_eq!(told(LocalTime::at(summer, "UTC")), ("2026-07-01".into(), "wednesday", 22));
-        assert_eq!(told(LocalTime::at(summer, "Europe/Berlin")), ("2026-07-02".into(), "thursday", 0));
-        assert_eq!(told(LocalTime::at(summer, "America/New_York")), ("2026-07-01".into(), "wednesday", 18));
-        assert_eq!(told(LocalTime::default()), ("1970-01-01".into(), "thursday", 0));
+        assert_eq!(parts_of(LocalTime::at(summer, "UTC")), ("2026-07-01".into(), "wednesday", 22));
+        assert_eq!(parts_of(LocalTime::at(summer, "Europe/Berlin")), ("2026-07-02".into(), "thursday", 0));
+        assert_eq!(parts_of(LocalTime::at(summer, "America/New_York")), ("2026-07-01".into(), "wednesday", 18));
+        assert_eq!(parts_of(LocalTime::default()), ("1970-01-01".into(), "thursday", 0));
         assert_eq!(LocalTime::from_text("2026-07-01T22:30"), Some(LocalTime::at(summer, "UTC")));
         assert!(is_zone("Asia/Tokyo") && !is_zone("Tokyo") && !is_zone(""));
-        assert_eq!(told(LocalTime::at(u64::MAX, "Asia/Tokyo")).1, told(LocalTime::at(u64::MAX, "Asia/Tokyo")).1);
+        assert_eq!(
+            parts_of(LocalTime::at(u64::MAX, "Asia/Tokyo")).1,
+            parts_of(LocalTime::at(u64::MAX, "Asia/Tokyo")).1
+        );
     }
 }

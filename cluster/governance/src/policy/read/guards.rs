@@ -210,8 +210,8 @@ mod tests {
             ("context.outside[\"ACME.example\"]", "lower case"),
             ("context.changes_outside[\"work/shop\"]", "begin with"),
         ] {
-            let said = told(&format!("@id(\"b\") forbid(principal, action, resource) when {{ {condition} }};"));
-            assert!(said.starts_with("2:") && said.contains(says), "{condition}: {said:?}");
+            let problems = told(&format!("@id(\"b\") forbid(principal, action, resource) when {{ {condition} }};"));
+            assert!(problems.starts_with("2:") && problems.contains(says), "{condition}: {problems:?}");
         }
     }
 

@@ -22,11 +22,11 @@ pub fn check(text: &str, parsed: &Parsed, tools: &Tools, given: Option<&Attribut
     if meant.is_empty() {
         let typed = names::with_server(name);
         let slip = tools.iter().find(|tool| is_slip(&typed, &tool.name));
-        let told = |tool: &ToolSignature| {
+        let to_message = |tool: &ToolSignature| {
             let message = format!("no imported tool is called {name:?}");
             parsed.problem(text, "resource", message).with_help(format!("did you mean {:?}?", tool.name))
         };
-        return slip.map(told).into_iter().collect();
+        return slip.map(to_message).into_iter().collect();
     }
     let mut paths = BTreeSet::new();
     paths_in(&parsed.json["conditions"], &mut paths);
@@ -43,7 +43,7 @@ fn fault(
     given: Option<&AttributeShape>,
 ) -> Option<PolicyError> {
     let last = path.last()?;
-    let told = |message: String| parsed.problem(text, last, message);
+    let to_message = |message: String| parsed.problem(text, last, message);
     // `price_cents` may be read from `price`.
     let whole = last.strip_suffix(CENTS).map(|whole| [&path[..path.len() - 1], &[whole]].concat());
     let found = |args| argument(args, path).or_else(|| argument(args, whole.as_ref()?));
@@ -58,7 +58,7 @@ fn fault(
         let all: Vec<&str> = meant.iter().flat_map(|tool| tool.args.keys()).map(String::as_str).collect();
         let near = nearest(last, all.iter().copied()).map(|near| format!("did you mean `{near}`?"));
         let help = near.unwrap_or_else(|| format!("it has {}", all.join(", ")));
-        return Some(told(format!("{name} has no argument `{}`", path.join("."))).with_help(help));
+        return Some(to_message(format!("{name} has no argument `{}`", path.join("."))).with_help(help));
     };
     let read = path.iter().try_fold(given?, |named, name| named.under(name))?.kind()?;
     let contradicts = match arg.is {
@@ -69,7 +69,7 @@ fn fault(
         Is::Any => true,
     };
     let word = ["a text", "a number", "a condition", "a list", "an object", "a list of objects"][arg.is as usize];
-    contradicts.then(|| told(format!("`{}` of {name} is {word}, and is read as {}", path.join("."), read.told())))
+    contradicts.then(|| to_message(format!("`{}` of {name} is {word}, and is read as {}", path.join("."), read.told())))
 }
 
 /// True for an object whose fields nobody says.

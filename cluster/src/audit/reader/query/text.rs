@@ -63,14 +63,14 @@ pub(super) async fn page(
     for _ in 0..ROUNDS_MAX {
         let wanted = (TEXT_BODIES_MAX - opened).min(SEARCH_PAGE_MAX);
         ask.limit = wanted as u32;
-        let (told, incomplete) = all(reader, &groups, &ask, &cursor.positions).await;
+        let (responses, incomplete) = all(reader, &groups, &ask, &cursor.positions).await;
         whole.incomplete = incomplete;
-        let candidates = merge::merge(cursor.ascending, wanted, told.clone());
+        let candidates = merge::merge(cursor.ascending, wanted, responses.clone());
         let round = judge(reader, &candidates.hits, text, limit - found.len()).await?;
         // If the page is full before all candidates were checked, groups continue after the last
         // checked one.
         let merged = match round.judged < candidates.hits.len() {
-            true => merge::merge(cursor.ascending, round.judged, told),
+            true => merge::merge(cursor.ascending, round.judged, responses),
             false => candidates,
         };
         opened += round.judged;

@@ -59,9 +59,9 @@ impl Answers {
 
     /// Waits for the code. Ignores answers that do not have this state: any page can send some.
     pub async fn code(self, state: &str) -> anyhow::Result<String> {
-        let (told, mut heard) = mpsc::channel::<anyhow::Result<String>>(1);
+        let (sender, mut heard) = mpsc::channel::<anyhow::Result<String>>(1);
         let state: Arc<str> = Arc::from(state);
-        let served = serve(self.listener, CONNECTIONS_MAX, move |request| page(request, state.clone(), told.clone()));
+        let served = serve(self.listener, CONNECTIONS_MAX, move |request| page(request, state.clone(), sender.clone()));
         let code = tokio::select! {
             Some(code) = heard.recv() => code,
             ended = served => return ended,
@@ -73,7 +73,7 @@ impl Answers {
     }
 }
 
-async fn page(request: Request<Incoming>, state: Arc<str>, told: mpsc::Sender<anyhow::Result<String>>) -> Response {
+async fn page(request: Request<Incoming>, state: Arc<str>, sender: mpsc::Sender<anyhow::Result<String>>) -> Response {
     let of = |status, text: &'static str| respond(status, "text/html; charset=utf-8", text);
     let base = Url::parse("http://localhost").expect("a fixed address");
     let Ok(address) = base.join(&request.uri().to_string()) else { return of(StatusCode::BAD_REQUEST, "no address") };
@@ -81,7 +81,7 @@ async fn page(request: Request<Incoming>, state: Arc<str>, told: mpsc::Sender<an
     if address.path() != PATH || given.get("state").map(String::as_str) != Some(&*state) {
         return of(StatusCode::NOT_FOUND, "there is nothing here");
     }
-    let _ = told.try_send(code_in(&given));
+    let _ = sender.try_send(code_in(&given));
     of(StatusCode::OK, DONE)
 }
 

@@ -114,8 +114,8 @@ impl Exchange {
     }
 
     /// Reports a tool's result or error. Returns another answer if the model must not see this one.
-    async fn report(&self, line: &str, id: &str, tool: &str, (field, said): (&str, &RawValue)) -> Option<String> {
-        let (ruling, text) = self.judge.result(tool, said.get()).await;
+    async fn report(&self, line: &str, id: &str, tool: &str, (field, result): (&str, &RawValue)) -> Option<String> {
+        let (ruling, text) = self.judge.result(tool, result.get()).await;
         let redacted = match ruling {
             Ruling::Go => return None,
             Ruling::GoWith(args) => {

@@ -77,10 +77,10 @@ async fn a_denied_call_and_one_that_nobody_decides_come_back_as_results() {
         let Step::Answer(line) = exchange.request(&call("\"a\"", &json!({ "to": word }))).await else {
             panic!("{word} was passed on");
         };
-        let told: Value = serde_json::from_str(&line).expect("one line of JSON");
-        assert_eq!((&told["id"], &told["result"]["isError"]), (&"a".into(), &true.into()));
-        assert_eq!(told["result"]["resultType"], "complete");
-        assert!(told["result"]["content"][0]["text"].as_str().expect("a text").starts_with("Denied"));
+        let response: Value = serde_json::from_str(&line).expect("one line of JSON");
+        assert_eq!((&response["id"], &response["result"]["isError"]), (&"a".into(), &true.into()));
+        assert_eq!(response["result"]["resultType"], "complete");
+        assert!(response["result"]["content"][0]["text"].as_str().expect("a text").starts_with("Denied"));
     }
 }
 

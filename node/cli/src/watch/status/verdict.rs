@@ -145,11 +145,11 @@ impl<'a> Triage<'a> {
                 None => reasons.push((why, vec![group.id.to_string()])),
             }
         }
-        let told = reasons.into_iter().map(|(why, groups)| match groups.len() {
+        let messages = reasons.into_iter().map(|(why, groups)| match groups.len() {
             1 => format!("partition {}: {why}", groups[0]),
             _ => format!("partitions {}: {why}", groups.join(" ")),
         });
-        told.collect()
+        messages.collect()
     }
 
     /// Says how many partitions have fewer copies than they should, and how to get more.

@@ -135,8 +135,8 @@ fn action(text: &str, own: Option<&str>) -> Result<(Action, Option<u64>), Proble
     let action_type = beside.iter().find(|(name, _)| name == "action_type");
     let action_type = action_type.map(|(_, raw)| serde_json::from_str::<String>(raw.get())).transpose();
     let action_type = action_type.map_err(|error| malformed(&error))?.unwrap_or_else(|| "query".to_owned());
-    let said = body.take("action");
-    let (name, args_json) = call(&mut body, said)?;
+    let given = body.take("action");
+    let (name, args_json) = call(&mut body, given)?;
     let deadline_ms = body.whole("deadline_ms")?;
     let agent: Option<String> = body.read("agent_id")?;
     let action = Action {
@@ -157,7 +157,7 @@ fn action(text: &str, own: Option<&str>) -> Result<(Action, Option<u64>), Proble
     };
     // Report a misspelt field first: it explains the missing one.
     body.end()?;
-    let lacking = if agent.is_none() { Some("agent_id") } else { said.is_none().then_some("action") };
+    let lacking = if agent.is_none() { Some("agent_id") } else { given.is_none().then_some("action") };
     lacking.map_or(Ok((action, deadline_ms)), |what| Err(missing(what)))
 }
 

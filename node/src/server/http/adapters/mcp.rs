@@ -197,12 +197,12 @@ mod tests {
             let call = call_in(text.as_bytes(), "shop").expect("it is whole").expect("it is a call");
             serde_json::from_str(&call.refusal("no")).expect("JSON")
         };
-        let told = refusal(CALL);
+        let message = refusal(CALL);
         assert_eq!(
-            (&told["id"], &told["result"]["isError"], &told["result"]["resultType"]),
+            (&message["id"], &message["result"]["isError"], &message["result"]["resultType"]),
             (&"7".into(), &true.into(), &"complete".into())
         );
-        assert_eq!(told["result"]["content"][0], serde_json::json!({ "type": "text", "text": "no" }));
+        assert_eq!(message["result"]["content"][0], serde_json::json!({ "type": "text", "text": "no" }));
         assert_eq!(refusal("prompts/get")["error"]["code"], REFUSED);
     }
 }

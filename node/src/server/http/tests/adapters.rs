@@ -92,18 +92,18 @@ async fn authzen_gets_obligations_approvals_and_its_own_id_back() {
     let headers = [("x-request-id", long.as_str()), ("content-type", "application/json")];
     let response = rig.send("POST", "/access/v1/evaluation", &headers, body.as_bytes()).await;
     assert_eq!(response.header("x-request-id"), Some(long.as_str()));
-    let told = response.json();
-    assert_eq!((&told["decision"], &told["context"]["reason_user"]["en"].is_string()), (&json!(true), &true));
+    let reply = response.json();
+    assert_eq!((&reply["decision"], &reply["context"]["reason_user"]["en"].is_string()), (&json!(true), &true));
     let duty = json!([{ "id": "sandbox", "type": "custom", "properties": { "name": "sandbox" } }]);
-    assert_eq!(told["context"]["obligations"], duty, "the cluster keeps the log itself");
+    assert_eq!(reply["context"]["obligations"], duty, "the cluster keeps the log itself");
     let mut limited = evaluation("ann", "run", "7");
     limited["context"] = json!({ "supported_obligations": ["step-up"], "time": "now", "ip": "::1" });
     assert_eq!(rig.post("/access/v1/evaluation", &limited).await.json()["decision"], false);
     assert!(!rig.script.actions()[1].context_json.contains("time"), "an approved action may come at another time");
 
-    let told = rig.post("/access/v1/evaluation", &evaluation("agent-1", "pay", "7")).await.json();
-    let context = &told["context"];
-    assert_eq!((&told["decision"], &context["reason"]), (&json!(false), &json!("approval_required")));
+    let reply = rig.post("/access/v1/evaluation", &evaluation("agent-1", "pay", "7")).await.json();
+    let context = &reply["context"];
+    assert_eq!((&reply["decision"], &context["reason"]), (&json!(false), &json!("approval_required")));
     assert_eq!(context["access_request"]["expires_at"], "2023-11-14T22:13:20Z");
     let mut request = evaluation("agent-1", "pay", "7");
     request["denial"] = json!({ "evaluation_id": context["evaluation_id"] });
@@ -181,9 +181,9 @@ async fn opa_gets_a_boolean_or_an_object() {
     assert_eq!(rig.post("/v1/data/shop/allow", &input).await.status, 503, "no answer is not a result");
     assert_eq!(rig.post("/v1/data/shop/allow", &json!({})).await.status, 400);
     let many = rig.post("/v1/batch/data/shop/allow", &json!({ "inputs": { "a": {}, "b": {} } })).await;
-    let told = many.json();
-    assert_eq!((many.status, &told["responses"]["a"]["result"]), (207, &json!(true)));
-    assert_eq!(told["responses"]["b"]["http_status_code"], "500");
+    let response = many.json();
+    assert_eq!((many.status, &response["responses"]["a"]["result"]), (207, &json!(true)));
+    assert_eq!(response["responses"]["b"]["http_status_code"], "500");
 }
 
 #[tokio::test]

@@ -234,9 +234,9 @@ async fn a_dry_run_says_would_allow_and_never_allowed() {
     let mut dry_run = native();
     dry_run["options"]["mode"] = "peek".into();
     let response = rig.post("/v1/decisions", &dry_run).await;
-    let told = response.json();
-    assert_eq!((response.status, &told["peek"], &told["would_allow"]), (200, &json!(true), &json!(true)));
-    assert!(told.get("allowed").is_none() && told.get("decision_id").is_none(), "{told}");
+    let reply = response.json();
+    assert_eq!((response.status, &reply["peek"], &reply["would_allow"]), (200, &json!(true), &json!(true)));
+    assert!(reply.get("allowed").is_none() && reply.get("decision_id").is_none(), "{reply}");
     let headers = [("prefer", "status=strict"), ("content-type", "application/json")];
     let strict = rig.send("POST", "/v1/decisions", &headers, dry_run.to_string().as_bytes()).await;
     assert_eq!((strict.status, strict.json()["would_allow"].clone()), (429, json!(false)));

@@ -85,8 +85,8 @@ async fn calls_of_tools_are_decided_by_tool_and_refused_in_words_for_the_model()
 
     let refused = denial(check(&rig, post(CALL, &[])).await);
     assert_eq!(refused.status, Some(HttpStatus { code: 200 }));
-    let told: serde_json::Value = serde_json::from_str(&refused.body).expect("JSON-RPC");
-    assert_eq!((&told["id"], &told["result"]["isError"]), (&json!(3), &json!(true)));
+    let response: serde_json::Value = serde_json::from_str(&refused.body).expect("JSON-RPC");
+    assert_eq!((&response["id"], &response["result"]["isError"]), (&json!(3), &json!(true)));
 
     let plain = denial(check(&rig, post("a=b", &[])).await);
     assert_eq!(plain.status, Some(HttpStatus { code: 403 }));

@@ -176,7 +176,7 @@ async fn claude_code_gets_no_answer_that_skips_a_person_or_its_own_permissions()
     for (entrypoint, expected) in [("cli", None), ("cli", Some("ask")), ("sdk-cli", Some("defer"))] {
         let headers = [("content-type", "application/json"), ("x-claude-entrypoint", entrypoint)];
         let body = shell("call_1").to_string();
-        let told = rig.send("POST", "/hooks/claude-code?headless=1", &headers, body.as_bytes()).await.json();
-        assert_eq!(told["hookSpecificOutput"]["permissionDecision"].as_str(), expected, "{told}");
+        let response = rig.send("POST", "/hooks/claude-code?headless=1", &headers, body.as_bytes()).await.json();
+        assert_eq!(response["hookSpecificOutput"]["permissionDecision"].as_str(), expected, "{response}");
     }
 }

@@ -62,8 +62,8 @@ fn askers() -> Vec<Asker> {
     vec![
         Asker::new("/hooks/claude-code?can=sandbox", tool("PreToolUse"), [true, true], |answer| {
             // Without `onFailure`, an error status counts as no hook.
-            let said = answer.json()["hookSpecificOutput"]["permissionDecision"].clone();
-            answer.status != 200 || said.is_null() || said == "allow"
+            let permission = answer.json()["hookSpecificOutput"]["permissionDecision"].clone();
+            answer.status != 200 || permission.is_null() || permission == "allow"
         }),
         Asker::new("/hooks/codex", tool("PreToolUse"), [false, true], |answer| {
             // `curl --fail` stops the tool. An answer that is not understood counts as no hook.

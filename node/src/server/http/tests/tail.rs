@@ -133,8 +133,8 @@ async fn a_websocket_gets_the_same_as_text_frames_and_is_answered_when_it_pings_
     let entry_of = |at: u64| json!({ "event": "entry", "id": format!("c{}", at + 1), "data": entry(at) });
     assert_eq!(open.message().await, entry_of(0));
     // Send a text, which is ignored, and a ping with one byte; both masked with zeroes.
-    let said = [&[0x81, 0x82, 0, 0, 0, 0][..], b"hi", &[0x89, 0x81, 0, 0, 0, 0], b"p"].concat();
-    open.stream.write_all(&said).await.expect("sent");
+    let frames = [&[0x81, 0x82, 0, 0, 0, 0][..], b"hi", &[0x89, 0x81, 0, 0, 0, 0], b"p"].concat();
+    open.stream.write_all(&frames).await.expect("sent");
     assert_eq!(open.frame().await, Some((10, b"p".to_vec())), "a pong");
     rig.script.append(1);
     assert_eq!(open.message().await, entry_of(1));

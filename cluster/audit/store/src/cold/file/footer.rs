@@ -46,8 +46,8 @@ pub struct Footer {
 /// Length of the footer, read from the end of a file (at least eight bytes). Returns the length of
 /// `tail` if the footer's length cannot be read.
 pub fn footer_bytes(tail: &[u8]) -> usize {
-    let said = tail.len().checked_sub(END_BYTES as usize).and_then(|at| tail[at..].first_chunk());
-    let length = said.map_or(usize::MAX, |length| u32::from_le_bytes(*length) as usize);
+    let footer_length = tail.len().checked_sub(END_BYTES as usize).and_then(|at| tail[at..].first_chunk());
+    let length = footer_length.map_or(usize::MAX, |length| u32::from_le_bytes(*length) as usize);
     length.saturating_add(END_BYTES as usize).min(tail.len())
 }
 

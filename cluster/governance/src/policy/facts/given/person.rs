@@ -48,17 +48,17 @@ mod tests {
 
     #[test]
     fn the_person_is_named_in_the_context_or_is_the_subject() {
-        let told = |context: &str, name: &str| {
+        let attribute = |context: &str, name: &str| {
             Around::of(context, "alice").user.get(name).and_then(Value::text).map(str::to_owned)
         };
         let some = |text: &str| Some(text.to_owned());
-        assert_eq!(told(r#"{"user": {"id": "mia", "role": "clerk"}}"#, "role"), some("clerk"));
-        assert_eq!(told(r#"{"user": "mia"}"#, "id"), some("mia"));
+        assert_eq!(attribute(r#"{"user": {"id": "mia", "role": "clerk"}}"#, "role"), some("clerk"));
+        assert_eq!(attribute(r#"{"user": "mia"}"#, "id"), some("mia"));
         let authzen = r#"{"subject.type": "user", "subject.properties.role": "clerk"}"#;
-        assert_eq!((told(authzen, "id"), told(authzen, "role")), (some("alice"), some("clerk")));
+        assert_eq!((attribute(authzen, "id"), attribute(authzen, "role")), (some("alice"), some("clerk")));
         let both = r#"{"user": {"role": "chief"}, "subject.properties.role": "clerk", "subject.type": "user"}"#;
-        assert_eq!((told(both, "id"), told(both, "role")), (some("alice"), some("chief")));
-        assert_eq!((told("{}", "id"), told("", "id")), (None, None));
+        assert_eq!((attribute(both, "id"), attribute(both, "role")), (some("alice"), some("chief")));
+        assert_eq!((attribute("{}", "id"), attribute("", "id")), (None, None));
         assert!(matches!(Around::of("[1]", "alice").user, Value::List(_)), "unreadable, not empty");
     }
 }

@@ -79,8 +79,8 @@ fn policies_that_do_not_fit_a_tool_are_refused_with_what_was_meant() {
         ("context.args.to == \"a\" && context.args.anything.inner == \"b\"", ""),
     ] {
         let problems = Bundle::check(&text(condition, &invoices())).err().unwrap_or_default();
-        let told: String = problems.iter().map(|problem| format!("{problem}; ")).collect();
-        assert!(told.contains(says) && told.is_empty() == says.is_empty(), "{condition}: {told}");
+        let messages: String = problems.iter().map(|problem| format!("{problem}; ")).collect();
+        assert!(messages.contains(says) && messages.is_empty() == says.is_empty(), "{condition}: {messages}");
     }
     let misspelt = text("true", &invoices()).replace("Tool::\"pay_invoice\"", "Tool::\"pay_invoce\"");
     let problem = Bundle::parse(&misspelt).expect_err("no such tool");
@@ -124,9 +124,9 @@ fn every_form_of_a_list_of_tools_is_read_and_what_has_no_type_is_told() {
         &json!([{ "name": "b", "inputSchema": odd }, { "name": "c" }, {}, { "name": "d", "inputSchema": { "type": "string" } }]),
     );
     let imported = imported.expect("tools");
-    let told: Vec<String> = imported.untyped.iter().map(|one| format!("{}: {}", one.tool, one.why)).collect();
+    let messages: Vec<String> = imported.untyped.iter().map(|one| format!("{}: {}", one.tool, one.why)).collect();
     assert_eq!(
-        told,
+        messages,
         [
             "b: argument x: it may be of several types",
             "b: argument y: #/$defs/none is not in this file",

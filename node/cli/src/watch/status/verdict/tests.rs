@@ -44,8 +44,8 @@ fn a_cluster_that_is_well_needs_no_command() {
 
 #[test]
 fn one_of_three_may_be_gone() {
-    let said = "1 of 3 nodes is gone: all agents are being governed, but if one more node fails, agents wait";
-    let details = expect(&cluster(3, 12, &[3]), said, Some("on n3.example.org: nethical node --config CONFIG"), 10);
+    let expected = "1 of 3 nodes is gone: all agents are being governed, but if one more node fails, agents wait";
+    let details = expect(&cluster(3, 12, &[3]), expected, Some("on n3.example.org: nethical node --config CONFIG"), 10);
     let node = "node 3 (eu-west-1, n3.example.org:8000, up) does not answer node 1: nobody has heard from it since \
         2026-12-23T04:26:40Z";
     assert_eq!(details, [node, "14 of 14 partitions lack copies: 3 are wanted, and the fewest are 2"]);
@@ -53,9 +53,9 @@ fn one_of_three_may_be_gone() {
 
 #[test]
 fn without_two_of_three_all_agents_wait() {
-    let said = "2 of 3 nodes are gone: nothing is decided, all agents wait";
+    let expected = "2 of 3 nodes are gone: nothing is decided, all agents wait";
     let next = "on n2.example.org, n3.example.org: nethical node --config CONFIG";
-    let details = expect(&cluster(3, 2, &[2, 3]), said, Some(next), 10);
+    let details = expect(&cluster(3, 2, &[2, 3]), expected, Some(next), 10);
     assert_eq!(details[2], "partitions 0 1 2 3: no leader");
 }
 
@@ -63,9 +63,9 @@ fn without_two_of_three_all_agents_wait() {
 fn without_two_of_five_some_agents_wait() {
     // Partitions 0 and 5 are on nodes 1, 2 and 3, partitions 1 and 6 on nodes 2, 3 and 4, and so
     // on.
-    let said = "2 of 5 nodes are gone: 2 of 5 partitions decide nothing, and their agents wait";
+    let expected = "2 of 5 nodes are gone: 2 of 5 partitions decide nothing, and their agents wait";
     let next = "on n4.example.org, n5.example.org: nethical node --config CONFIG";
-    expect(&cluster(5, 5, &[4, 5]), said, Some(next), 10);
+    expect(&cluster(5, 5, &[4, 5]), expected, Some(next), 10);
 }
 
 #[test]
@@ -96,17 +96,17 @@ fn a_group_without_a_leader_is_told_though_all_nodes_answer() {
     assert_eq!(details, ["partition 4: no leader"]);
     status = cluster(3, 12, &[]);
     status.groups[1].leader = None;
-    let said = "The control group has no leader: within 10 seconds nothing is decided, and all agents wait";
-    expect(&status, said, Some("nethical status"), 10);
+    let expected = "The control group has no leader: within 10 seconds nothing is decided, and all agents wait";
+    expect(&status, expected, Some("nethical status"), 10);
 }
 
 #[test]
 fn one_node_has_one_copy_and_is_told_how_to_get_three() {
-    let said = "All agents are being governed, but there is only 1 copy: if its node fails, agents wait";
+    let expected = "All agents are being governed, but there is only 1 copy: if its node fails, agents wait";
     let next = Some("nethical node invite --cluster DIR --region REGION --host HOST --out node.join");
-    let details = expect(&cluster(1, 12, &[]), said, next, 0);
+    let details = expect(&cluster(1, 12, &[]), expected, next, 0);
     assert_eq!(details, ["14 of 14 partitions lack copies: 3 are wanted, and the fewest are 1; add 2 nodes"]);
-    let details = expect(&cluster(2, 12, &[]), said, next, 0);
+    let details = expect(&cluster(2, 12, &[]), expected, next, 0);
     assert!(details[0].ends_with("; add 1 node"), "{details:?}");
 }
 
@@ -125,8 +125,8 @@ fn a_node_that_drains_and_moves_under_way_are_no_fault() {
 fn a_dead_node_that_leaves_is_not_to_be_started() {
     let mut status = cluster(4, 4, &[4]);
     status.nodes[3].state = MemberState::Leaving;
-    let said = "1 of 4 nodes is gone: all agents are being governed, but if one more node fails, agents wait";
-    expect(&status, said, Some("nethical node list"), 10);
+    let expected = "1 of 4 nodes is gone: all agents are being governed, but if one more node fails, agents wait";
+    expect(&status, expected, Some("nethical node list"), 10);
 }
 
 #[test]

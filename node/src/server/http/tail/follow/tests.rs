@@ -93,7 +93,8 @@ async fn a_problem_is_told_and_ends_it_and_so_does_a_stop_with_events_left() {
     assert_eq!(entry_id(&mut first).await.1, 3);
     script.refuse(Problem::new(Code::UnknownTenant, "gone"));
     assert!(matches!(
-        first.next().await, Some(Event::Problem(told)) if told.code == Code::UnknownTenant && told.request_id == "r"
+        first.next().await,
+        Some(Event::Problem(problem)) if problem.code == Code::UnknownTenant && problem.request_id == "r"
     ));
     assert_eq!(first.next().await, None);
     assert_eq!(entry_id(&mut second).await.1, 0);
@@ -107,6 +108,6 @@ async fn a_page_without_its_cursors_ends_it_instead_of_being_told_in_part() {
     script.append(2);
     let query = EntryQuery { cursors: false, ..asked(Some("c0"), 3) };
     let (mut follow, _keep) = follow(&script, query, NEVER).await;
-    assert!(matches!(follow.next().await, Some(Event::Problem(told)) if told.code == Code::Internal));
+    assert!(matches!(follow.next().await, Some(Event::Problem(problem)) if problem.code == Code::Internal));
     assert_eq!(follow.next().await, None);
 }
