@@ -80,7 +80,7 @@ pub struct Decider {
 /// Part of a batch: the actions of one group, with their positions in the batch.
 struct GroupBatch {
     group: GroupId,
-    places: Vec<usize>,
+    positions: Vec<usize>,
     actions: Vec<Action>,
 }
 
@@ -107,17 +107,17 @@ impl Decider {
         let decider = self.clone();
         async move {
             let mut answers: Vec<Option<ItemAnswer>> = vec![None; ids.len()];
-            for (place, problem) in refused {
-                answers[place] = Some(ItemAnswer { request_id: ids[place].clone(), result: Err(problem) });
+            for (position, problem) in refused {
+                answers[position] = Some(ItemAnswer { request_id: ids[position].clone(), result: Err(problem) });
             }
             let parts = started.into_iter().map(|(part, first)| decider.clone().see_through(part, first, until));
-            for (places, part_answers) in join_all(parts).await {
-                for (place, answer) in places.into_iter().zip(part_answers) {
-                    answers[place] = Some(answer);
+            for (positions, part_answers) in join_all(parts).await {
+                for (position, answer) in positions.into_iter().zip(part_answers) {
+                    answers[position] = Some(answer);
                 }
             }
             let filled = answers.into_iter().enumerate();
-            filled.map(|(place, answer)| answer.unwrap_or_else(|| lost(&ids[place]))).collect()
+            filled.map(|(position, answer)| answer.unwrap_or_else(|| lost(&ids[position]))).collect()
         }
         .instrument(span)
         .boxed()
@@ -134,28 +134,28 @@ impl Decider {
         let mut refused = Vec::new();
         let Some(bootstrap_record) = self.router.topology.bootstrap_record() else {
             let problem = Problem::new(Code::NotReady, "this node has not joined its cluster yet").retry_after_ms(500);
-            return (Vec::new(), (0..actions.len()).map(|place| (place, problem.clone())).collect());
+            return (Vec::new(), (0..actions.len()).map(|position| (position, problem.clone())).collect());
         };
         if let Err(problem) = self.router.context.check_clock() {
-            return (Vec::new(), (0..actions.len()).map(|place| (place, problem.clone())).collect());
+            return (Vec::new(), (0..actions.len()).map(|position| (position, problem.clone())).collect());
         }
         let view = self.router.rules.view();
-        for (place, action) in actions.into_iter().enumerate() {
+        for (position, action) in actions.into_iter().enumerate() {
             let placement = match view.tenant(&action.tenant) {
                 Some(tenant) => tenant.spec.placement,
                 None => match may_appear(&action.tenant) {
                     // The tenant will be created soon. New tenants are spread over partitions.
                     Ok(()) => Placement::Spread,
                     Err(problem) => {
-                        refused.push((place, problem));
+                        refused.push((position, problem));
                         continue;
                     }
                 },
             };
             let group = meta::group_of(&bootstrap_record, slot_of(&action.tenant, &action.agent, placement));
             let part =
-                parts.entry(group).or_insert_with(|| GroupBatch { group, places: Vec::new(), actions: Vec::new() });
-            part.places.push(place);
+                parts.entry(group).or_insert_with(|| GroupBatch { group, positions: Vec::new(), actions: Vec::new() });
+            part.positions.push(position);
             part.actions.push(action);
         }
         (parts.into_values().collect(), refused)
@@ -200,8 +200,8 @@ impl Decider {
         let own = self.router.options.node;
         let holders: Vec<NodeId> =
             self.router.topology.holders(group).into_iter().filter(|node| *node != own).collect();
-        let place = holders.iter().position(|node| Some(*node) == asked).map_or(0, |at| at + 1);
-        if let Some(next) = named.or_else(|| holders.get(place % holders.len().max(1)).copied()) {
+        let position = holders.iter().position(|node| Some(*node) == asked).map_or(0, |at| at + 1);
+        if let Some(next) = named.or_else(|| holders.get(position % holders.len().max(1)).copied()) {
             self.hints.lock().insert(group, next);
         }
     }
@@ -301,7 +301,7 @@ impl Decider {
         }
         let ids = part.actions.iter().map(|action| &action.request_id);
         let settled = answers.into_iter().zip(ids).zip(was_unknown);
-        (part.places, settled.map(|((answer, id), unknown)| settle(answer, id, unknown)).collect())
+        (part.positions, settled.map(|((answer, id), unknown)| settle(answer, id, unknown)).collect())
     }
 }
 

@@ -174,7 +174,7 @@ pub enum AskV1 {
 impl AskV1 {
     /// Checks the change against the current rules. Returns its event, or `None` if nothing has to
     /// change.
-    fn event(&self, state: &ControlState, place: EventPosition) -> Result<Option<EventV1>, Problem> {
+    fn event(&self, state: &ControlState, position: EventPosition) -> Result<Option<EventV1>, Problem> {
         let bundles = || policies::Bundles::of(state.events());
         match self {
             Self::PutTenant { spec, wrapped_key } => check::put_tenant(state, spec, wrapped_key),
@@ -195,7 +195,7 @@ impl AskV1 {
             Self::Erase(erasure) => check::erase(state, erasure),
             Self::SetLegalHold(hold) => legal_holds::set(state, hold),
             Self::LiftLegalHold { id, by } => legal_holds::lift(state, *id, by),
-            Self::Signing(ask) => signing_keys::event_of(state, ask, place),
+            Self::Signing(ask) => signing_keys::event_of(state, ask, position),
             Self::Topology(ask) => topology::event_of(state, ask),
             Self::PutCredential { credential, ttl_s, replaces } => {
                 credentials::put(state, credential, *ttl_s, replaces.as_ref())
@@ -608,13 +608,13 @@ impl ControlState {
     }
 
     /// Applies a change at a position of the group's log. Gives the same result on every replica.
-    pub fn apply(&mut self, entry: &ChangeV1, place: EventPosition) -> Changed {
+    pub fn apply(&mut self, entry: &ChangeV1, position: EventPosition) -> Changed {
         self.now_ns = self.now_ns.max(entry.now_ns);
         let cascade = match credentials::cascade::events(self, entry) {
             Ok(events) => events,
             Err(problem) => return Changed::Refused(problem),
         };
-        let event = match entry.change.event(self, place) {
+        let event = match entry.change.event(self, position) {
             Ok(Some(event)) => event,
             Ok(None) => return Changed::Unchanged(self.revision()),
             Err(problem) => return Changed::Refused(problem),

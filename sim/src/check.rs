@@ -193,8 +193,8 @@ impl<'a> Findings<'a> {
 
     /// Returns the decisions of a log in order, with their requests.
     pub fn decisions(&'a self, log: &'a Log) -> impl Iterator<Item = Recorded<'a>> + 'a {
-        let place = |leaf: &LeafV1| (leaf.group, leaf.leaf_index);
-        let first = log.leaves.first().map_or((0, 0), place);
+        let position = |leaf: &LeafV1| (leaf.group, leaf.leaf_index);
+        let first = log.leaves.first().map_or((0, 0), position);
         let begin = self.entries.partition_point(|entry| (entry.id.log.group.0, entry.id.leaf_index) < first);
         let requests: BTreeMap<u64, &str> = self.entries[begin..]
             .iter()

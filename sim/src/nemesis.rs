@@ -48,14 +48,14 @@ impl Nemesis {
     /// Injects all faults. Returns after the last one has ended.
     pub async fn run(self, faults: &[Entry]) {
         let mut moments: Vec<(u64, bool, usize)> = Vec::new();
-        for (place, entry) in faults.iter().enumerate() {
-            moments.extend([(entry.at_ms, true, place), (entry.at_ms + entry.for_ms, false, place)]);
+        for (position, entry) in faults.iter().enumerate() {
+            moments.extend([(entry.at_ms, true, position), (entry.at_ms + entry.for_ms, false, position)]);
         }
         // End faults before starting others at the same time.
         moments.sort_unstable();
-        for (at_ms, begins, place) in moments {
+        for (at_ms, begins, position) in moments {
             self.fleet.clock().reach(Duration::from_millis(at_ms)).await;
-            let entry = &faults[place];
+            let entry = &faults[position];
             self.note(entry, begins);
             match begins {
                 true => self.begin(entry),

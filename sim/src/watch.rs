@@ -227,9 +227,9 @@ impl Inner {
 
     /// Checks log matching: an index and a term identify one entry in all logs at all times (figure
     /// 3.2).
-    fn log_entry(&mut self, node: NodeId, place: (u64, u64, u64), checksum: u64) -> Found {
-        let (first, seen_on) = *self.log.entry(place).or_insert((checksum, node));
-        let (group, term, index) = place;
+    fn log_entry(&mut self, node: NodeId, position: (u64, u64, u64), checksum: u64) -> Found {
+        let (first, seen_on) = *self.log.entry(position).or_insert((checksum, node));
+        let (group, term, index) = position;
         (first != checksum).then(|| {
             let here =
                 format!("partition {group} entry {index} of term {term}: checksum {checksum:08x} on node {node}");

@@ -15,12 +15,12 @@ use crate::prove::on_core_ns;
 
 /// Bodies of the segment. Each needs only its agent's key.
 fn docs(records: &[Record]) -> Vec<Doc> {
-    let doc = |(place, record): (usize, &Record)| {
+    let doc = |(position, record): (usize, &Record)| {
         let Body::Clear { plaintext, .. } = &record.body else { return None };
         let leaf = LeafV1::decode(&record.leaf).ok()?;
         let (_, tenant, agent) = leaf.event.agent()?;
         let words = words_in(&BodyV1::from_bytes(plaintext).ok()?);
-        Some(Doc { place: place as u32, tenant, subjects: vec![agent.0.to_vec()], words })
+        Some(Doc { place: position as u32, tenant, subjects: vec![agent.0.to_vec()], words })
     };
     records.iter().enumerate().filter_map(doc).collect()
 }
@@ -48,7 +48,7 @@ pub fn measure(directory: &Path, log: LogId) {
     let mut found = 0;
     for word in &asked {
         let query = TextQuery::parse(word).expect("a word");
-        found += index.find(&query).expect("it reads").map_or(0, |places| places.len());
+        found += index.find(&query).expect("it reads").map_or(0, |positions| positions.len());
     }
     let answered = on_core_ns();
     let own = index.of_subjects([&agent]).expect("it reads");

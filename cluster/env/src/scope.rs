@@ -98,8 +98,8 @@ impl Scope {
             Some(runtime) => runtime.spawn(work),
             None => tokio::spawn(work),
         };
-        if let Some(place) = self.inner.tasks.lock().get_mut(&id) {
-            *place = Some(handle.abort_handle());
+        if let Some(slot) = self.inner.tasks.lock().get_mut(&id) {
+            *slot = Some(handle.abort_handle());
         }
         if self.is_dead() {
             handle.abort();

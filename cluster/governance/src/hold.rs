@@ -136,9 +136,9 @@ fn shape_of(scope: &Scope) -> [bool; 5] {
 
 fn scope_in(shape: &[bool; 5], parts: &Scope) -> Option<Scope> {
     let mut scope = [KeyedId::NONE; 5];
-    for ((place, is_named), part) in scope.iter_mut().zip(shape).zip(parts) {
+    for ((slot, is_named), part) in scope.iter_mut().zip(shape).zip(parts) {
         if *is_named {
-            *place = Some(*part).filter(|part| !part.is_none())?;
+            *slot = Some(*part).filter(|part| !part.is_none())?;
         }
     }
     Some(scope)

@@ -359,8 +359,8 @@ pub struct QuotaV1 {
 pub struct RuleNumber(pub u64);
 
 impl RuleNumber {
-    pub(crate) fn of(revision: ControlRevision, place: usize) -> Self {
-        Self(revision.0 << 8 | (place as u64 + 1) & 0xff)
+    pub(crate) fn of(revision: ControlRevision, position: usize) -> Self {
+        Self(revision.0 << 8 | (position as u64 + 1) & 0xff)
     }
 
     /// The control revision that set the rule.

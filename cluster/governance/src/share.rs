@@ -1,21 +1,21 @@
-//! Fair shares of a table: how tenants divide the bounded number of places that a group has for
+//! Fair shares of a table: how tenants divide the bounded number of permits that a group has for
 //! all.
 //!
 //! Two rules, the same for every table:
 //! - *What stays until it ends* (reservations, approvals, counters, leases): a tenant gets another
-//!   place while it holds fewer than are free ([`Shares::admits`]). One tenant alone can fill half
-//!   of the capacity, a second one half of the rest. So whoever holds little always finds a place.
+//!   permit while it holds fewer than are free ([`Shares::admits`]). One tenant alone can fill half
+//!   of the capacity, a second one half of the rest. So whoever holds little always finds a permit.
 //! - *What may be forgotten* (request ids, idle agents): a tenant may use all that is free. If the
 //!   table is full, the tenant that holds most makes space ([`Shares::giver`]).
 //!
-//! Both follow from the numbers of places held, so they need no clock and no history.
+//! Both follow from the numbers of permits held, so they need no clock and no history.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, Deref, RangeBounds};
 
 use nethical_protocol::ids::KeyedId;
 
-/// Number of places that each tenant holds in one table.
+/// Number of permits that each tenant holds in one table.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Shares {
     held: BTreeMap<KeyedId, usize>,
@@ -25,17 +25,17 @@ pub struct Shares {
 }
 
 impl Shares {
-    /// Number of places that a tenant holds.
+    /// Number of permits that a tenant holds.
     pub fn of(&self, tenant: KeyedId) -> usize {
         self.held.get(&tenant).copied().unwrap_or(0)
     }
 
-    /// Number of places held by all tenants.
+    /// Number of permits held by all tenants.
     pub fn total(&self) -> usize {
         self.total
     }
 
-    /// True if the tenant may take another place in a table of `most` places: it holds fewer than
+    /// True if the tenant may take another permit in a table of `most` permits: it holds fewer than
     /// are free.
     pub fn admits(&self, tenant: KeyedId, most: usize) -> bool {
         self.of(tenant) < most.saturating_sub(self.total)
@@ -54,7 +54,7 @@ impl Shares {
         self.of(tenant).checked_ilog2() == self.by_size.last().map(|(size, _)| *size)
     }
 
-    /// Counts one more place.
+    /// Counts one more permit.
     pub fn add(&mut self, tenant: KeyedId) {
         let held = self.held.entry(tenant).or_default();
         *held += 1;
@@ -68,7 +68,7 @@ impl Shares {
         }
     }
 
-    /// Counts one place less.
+    /// Counts one permit less.
     pub fn remove(&mut self, tenant: KeyedId) {
         let Some(held) = self.held.get_mut(&tenant) else { return };
         let size = held.ilog2();
@@ -85,13 +85,13 @@ impl Shares {
     }
 }
 
-/// Key of an item in a [`FairMap`]. Key and value name the tenant that holds the place.
+/// Key of an item in a [`FairMap`]. Key and value name the tenant that holds the permit.
 pub trait TenantOwned<V>: Ord {
     /// The tenant. It must not change while the item is in the table.
     fn tenant(&self, value: &V) -> KeyedId;
 }
 
-/// A map whose places are shared by tenants. Reads like a `BTreeMap`.
+/// A map whose permits are shared by tenants. Reads like a `BTreeMap`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FairMap<K, V> {
     items: BTreeMap<K, V>,
@@ -113,7 +113,7 @@ impl<K, V> Deref for FairMap<K, V> {
 }
 
 impl<K: TenantOwned<V>, V> FairMap<K, V> {
-    /// Number of places by tenant.
+    /// Number of permits by tenant.
     pub fn tenants(&self) -> &Shares {
         &self.shares
     }
@@ -204,7 +204,7 @@ mod tests {
         /// Whatever is asked for and given back in whatever order, the numbers are right, a table
         /// is never too full, and a tenant is refused only if it holds as much as is free.
         #[test]
-        fn who_holds_little_finds_a_place(
+        fn who_holds_little_finds_a_permit(
             most in 1..200usize,
             steps in prop::collection::vec((0..6u8, prop::bool::weighted(0.8)), 0..600),
         ) {

@@ -94,7 +94,7 @@ async fn reach_of(
         return Err(Problem { code: Code::NotFound, ..unknown("argument", name, "the action", &known) });
     }
     let mut open = [KeyedId::NONE; APPROVAL_ANY_MAX];
-    open.iter_mut().zip(any).for_each(|(place, name)| *place = argument_id(tenant, name));
+    open.iter_mut().zip(any).for_each(|(slot, name)| *slot = argument_id(tenant, name));
     let common = CommonV1 { digest: common_digest(tenant, &action, &open, &escalated.rules), any: open };
     Ok(ReachV1 { common, ..exact })
 }

@@ -127,8 +127,8 @@ impl PartitionMachine {
     ) -> Result<AppliedCommand, Fault> {
         let Applied { outcome, leaf_index } = applied;
         let Some(leaf_index) = leaf_index else { return Ok(AppliedCommand { outcome, record: None }) };
-        let place = self.place(leaf_index, term, control_before)?;
-        let leaf = leaf::leaf_of(place, &command, &outcome)
+        let position = self.place(leaf_index, term, control_before)?;
+        let leaf = leaf::leaf_of(position, &command, &outcome)
             .ok_or_else(|| Fault("an outcome that makes a leaf has none".to_owned()))?;
         let is_skipped = command.is_skipped();
         let (record, leaf) = record_of(leaf, Bytes::from(command.body));
@@ -141,8 +141,8 @@ impl PartitionMachine {
 
     /// Creates the leaf of an expiry, which no command requested.
     fn record_lapsed(&mut self, term: u64, control_before: ControlRevision, lapsed: &Lapsed) -> Result<(), Fault> {
-        let place = self.place(lapsed.leaf_index, term, control_before)?;
-        let (record, _) = record_of(leaf::lapsed(place, &lapsed.what), Bytes::new());
+        let position = self.place(lapsed.leaf_index, term, control_before)?;
+        let (record, _) = record_of(leaf::lapsed(position, &lapsed.what), Bytes::new());
         self.keep(&record);
         self.growth.check_stored()
     }

@@ -187,7 +187,7 @@ impl PartitionReplica {
     }
 
     /// Proposes one command and waits for its outcome. A command for a tenant takes one of its
-    /// places meanwhile.
+    /// permits meanwhile.
     pub async fn propose(
         &self,
         lead: &LeaderState,
@@ -195,12 +195,12 @@ impl PartitionReplica {
         body: Vec<u8>,
         wait: Duration,
     ) -> Result<(Arc<crate::decide::apply::AppliedEntry>, usize), Problem> {
-        let place = header.tenant().map(|tenant| lead.waiting.enter(tenant)).transpose()?;
+        let permit = header.tenant().map(|tenant| lead.waiting.enter(tenant)).transpose()?;
         let (tx, rx) = tokio::sync::oneshot::channel();
         let proposal = Proposal {
             command: CommandV1 { header, body },
             done: Box::new(move |result| {
-                drop(place);
+                drop(permit);
                 let _ = tx.send(result);
             }),
         };

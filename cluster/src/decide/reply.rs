@@ -200,7 +200,7 @@ fn ethics(taxonomy: &Taxonomy, recorded: &DecisionLeaf) -> Option<Ethics> {
     let meaning = taxonomy.meaning(found.chain(by_policy), automated, privileged)?;
     let score = |(name, score): (&str, u16)| EthicsScore { name: name.to_owned(), score };
     Some(Ethics {
-        primary: meaning.primary.map(|place| taxonomy::DIMENSIONS[place].to_owned()),
+        primary: meaning.primary.map(|position| taxonomy::DIMENSIONS[position].to_owned()),
         overall: meaning.overall,
         dimensions: taxonomy.involved(&meaning).into_iter().map(score).collect(),
     })
@@ -232,8 +232,9 @@ fn reason_words(view: &ControlView, recorded: &DecisionLeaf, (kind, number): (u8
             ("reservations-full", detail.to_owned())
         }
         reason::AUTOMATIC_HOLD => {
-            let (place, revision) = (number & 0xff, number >> 8);
-            let detail = format!("automatic quarantine: rule {place} of control revision {revision} holds the agent");
+            let (position, revision) = (number & 0xff, number >> 8);
+            let detail =
+                format!("automatic quarantine: rule {position} of control revision {revision} holds the agent");
             ("automatic-hold", detail)
         }
         reason::BLENDED => {

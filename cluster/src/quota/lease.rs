@@ -81,8 +81,8 @@ pub fn fetch_ahead(quota: &Arc<Quota>, lead: &Arc<LeaderState>, ahead: &[AheadV1
 }
 
 /// Sends requests until there are no more.
-async fn fetch_and_tell(quota: Arc<Quota>, lead: Arc<LeaderState>, place: (LeaseKey, bool)) {
-    while let Some(PendingLeaseRequest { mut ask, tell, is_ahead }) = lead.fetches.next(&place) {
+async fn fetch_and_tell(quota: Arc<Quota>, lead: Arc<LeaderState>, lease_key: (LeaseKey, bool)) {
+    while let Some(PendingLeaseRequest { mut ask, tell, is_ahead }) = lead.fetches.next(&lease_key) {
         if is_ahead {
             tell_ahead(&quota, &lead, AheadV1 { lease: ask.lease, is_critical: ask.is_critical }).await;
             continue;

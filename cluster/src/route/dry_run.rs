@@ -39,9 +39,9 @@ impl Decider {
         async move {
             let missing = || Err(Problem::new(Code::Internal, "the question was not answered"));
             let mut results: Vec<Result<DryRunResult, Problem>> = ids.iter().map(|_| missing()).collect();
-            refused.into_iter().for_each(|(place, problem)| results[place] = Err(problem));
-            for (places, answers) in join_all(parts.into_iter().map(|part| ask(&router, part, max_wait))).await {
-                places.into_iter().zip(answers).for_each(|(place, answer)| results[place] = answer);
+            refused.into_iter().for_each(|(position, problem)| results[position] = Err(problem));
+            for (positions, answers) in join_all(parts.into_iter().map(|part| ask(&router, part, max_wait))).await {
+                positions.into_iter().zip(answers).for_each(|(position, answer)| results[position] = answer);
             }
             ids.into_iter().zip(results).map(|(request_id, result)| DryRunAnswer { request_id, result }).collect()
         }
@@ -64,7 +64,7 @@ async fn ask(
     part: GroupBatch,
     max_wait: Duration,
 ) -> (Vec<usize>, Vec<Result<DryRunResult, Problem>>) {
-    let GroupBatch { group, places, actions } = part;
+    let GroupBatch { group, positions, actions } = part;
     let until = router.env.clock.now() + max_wait;
     let mut results: Vec<Result<DryRunResult, Problem>> = Vec::with_capacity(actions.len());
     while results.len() < actions.len() {
@@ -77,7 +77,7 @@ async fn ask(
             Err(problem) => results.resize(actions.len(), Err(problem)),
         }
     }
-    (places, results)
+    (positions, results)
 }
 
 impl DryRunRequestV1 {
@@ -96,10 +96,10 @@ async fn dry_run_here(router: &Router, lead: &LeaderState, actions: &[Action]) -
         let detail = "the partition makes no progress, so expired entries still count there";
         return Err(Problem::new(Code::NoQuorum, detail).retry_after_ms(500).into());
     }
-    let places: Vec<_> = actions.iter().map(|action| lead.dry_runs.enter(&action.tenant)).collect();
+    let permits: Vec<_> = actions.iter().map(|action| lead.dry_runs.enter(&action.tenant)).collect();
     let mut answers: Vec<DryRunAnswer> = Vec::with_capacity(actions.len());
-    for (action, place) in actions.iter().zip(&places) {
-        let result = place.as_ref().map_err(Clone::clone).and_then(|_| judge(router, lead, action, now_ns));
+    for (action, permit) in actions.iter().zip(&permits) {
+        let result = permit.as_ref().map_err(Clone::clone).and_then(|_| judge(router, lead, action, now_ns));
         answers.push(DryRunAnswer { request_id: action.request_id.clone(), result });
         // Decisions on this node need not wait for a whole batch.
         tokio::task::yield_now().await;

@@ -39,8 +39,8 @@ fn problems(spec: &QuarantineSpec) -> Vec<String> {
     if spec.rules.len() > QUARANTINE_RULES_MAX {
         wrong.push(format!("a set has at most {QUARANTINE_RULES_MAX} rules; this one has {}", spec.rules.len()));
     }
-    for (place, rule) in (1..).zip(&spec.rules) {
-        wrong.extend(problems_of(rule).into_iter().map(|what| format!("rule {place}: {what}")));
+    for (position, rule) in (1..).zip(&spec.rules) {
+        wrong.extend(problems_of(rule).into_iter().map(|what| format!("rule {position}: {what}")));
     }
     wrong
 }

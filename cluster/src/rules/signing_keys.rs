@@ -278,24 +278,24 @@ impl Signing {
 pub(super) fn event_of(
     state: &ControlState,
     ask: &SigningAskV1,
-    place: EventPosition,
+    position: EventPosition,
 ) -> Result<Option<EventV1>, Problem> {
     let (signing, at_ns) = (Signing::of(state.events()), state.now_ns());
     let event = match ask {
-        SigningAskV1::Rotate { reason, overlap_s } => rotate(&signing, reason, *overlap_s, place, at_ns)?,
+        SigningAskV1::Rotate { reason, overlap_s } => rotate(&signing, reason, *overlap_s, position, at_ns)?,
         SigningAskV1::Turn { generation, public, before, term } => {
             let is_next = signing.asked.is_some() && *generation == signing.newest() + 1;
-            if !is_next || *term != place.term {
+            if !is_next || *term != position.term {
                 return Ok(None);
             }
-            let (generation, public, before, leaf) = (*generation, *public, *before, place.leaves);
+            let (generation, public, before, leaf) = (*generation, *public, *before, position.leaves);
             Some(SigningEventV1::Turned { generation, public, before, leaf, at_ns })
         }
         SigningAskV1::Retire { generation } => {
             let is_over = |key: &&ClusterKey| {
                 key.generation.number == *generation && key.retires_ns.is_some_and(|until_ns| until_ns <= at_ns)
             };
-            signing.overlapping().filter(is_over).map(|_| retired(*generation, place, at_ns))
+            signing.overlapping().filter(is_over).map(|_| retired(*generation, position, at_ns))
         }
         SigningAskV1::Destroyed { generation } => {
             let is_it = |key: &ClusterKey| key.generation.number == *generation;
@@ -309,15 +309,15 @@ pub(super) fn event_of(
     Ok(event.map(EventV1::Signing))
 }
 
-fn retired(generation: u32, place: EventPosition, at_ns: u64) -> SigningEventV1 {
-    SigningEventV1::Retired { generation, leaf: place.leaves, at_ns }
+fn retired(generation: u32, position: EventPosition, at_ns: u64) -> SigningEventV1 {
+    SigningEventV1::Retired { generation, leaf: position.leaves, at_ns }
 }
 
 fn rotate(
     signing: &Signing,
     reason: &str,
     overlap_s: u64,
-    place: EventPosition,
+    position: EventPosition,
     at_ns: u64,
 ) -> Result<Option<SigningEventV1>, Problem> {
     check_length("the reason", reason)?;
@@ -330,7 +330,7 @@ fn rotate(
     if let Some(key) = signing.overlapping() {
         let generation = key.generation.number;
         return match overlap_s {
-            0 => Ok(Some(retired(generation, place, at_ns))),
+            0 => Ok(Some(retired(generation, position, at_ns))),
             _ => Err(invalid(format!(
                 "generation {generation} of the cluster's key still signs beside generation {}; an overlap of 0 (--now) ends that",
                 signing.newest()

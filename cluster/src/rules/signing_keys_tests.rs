@@ -5,8 +5,8 @@ use nethical_protocol::limits::NAME_BYTES_MAX;
 use super::super::{AskV1, ChangeV1, Changed};
 use super::*;
 
-fn ask(state: &mut ControlState, now_s: u64, place: EventPosition, ask: SigningAskV1) -> Changed {
-    state.apply(&ChangeV1 { now_ns: now_s * NANOS, by: String::new(), change: AskV1::Signing(ask) }, place)
+fn ask(state: &mut ControlState, now_s: u64, position: EventPosition, ask: SigningAskV1) -> Changed {
+    state.apply(&ChangeV1 { now_ns: now_s * NANOS, by: String::new(), change: AskV1::Signing(ask) }, position)
 }
 
 fn rotate(overlap_s: u64) -> SigningAskV1 {

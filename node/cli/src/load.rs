@@ -40,7 +40,7 @@ use crate::when;
 const LATE: Duration = Duration::from_millis(5);
 /// Shortest sleep of the schedule's thread. Requests that become due meanwhile leave together.
 const PAUSE_MIN: Duration = Duration::from_micros(200);
-/// Maximum number of due requests that wait for a place in flight. The schedule's thread waits
+/// Maximum number of due requests that wait for a permit in flight. The schedule's thread waits
 /// beyond that.
 const MOMENTS_MAX: usize = 1_024;
 /// Default number of requests in flight of a closed loop.
@@ -156,7 +156,7 @@ pub struct Driven {
 /// Delays in the schedule of an open loop. Each of them counts as latency.
 #[derive(Debug, Default, Clone, Copy, Serialize)]
 pub struct ScheduleDelays {
-    /// Number of requests that had to wait for a place in flight.
+    /// Number of requests that had to wait for a permit in flight.
     pub waited_for_place: u64,
     /// Number of requests that left more than 5 ms after their time, for whatever reason.
     pub sent_late: u64,
@@ -175,7 +175,7 @@ struct Run {
 /// flight.
 pub async fn drive(decider: Arc<dyn Decider>, plan: Plan, notes: Arc<Notes>) -> anyhow::Result<Driven> {
     let bar = output::bar((plan.warmup + plan.duration).as_secs(), "load (seconds)");
-    let places = Arc::new(Semaphore::new(plan.in_flight));
+    let permits = Arc::new(Semaphore::new(plan.in_flight));
     let started = Instant::now();
     let counted_from = started + plan.warmup;
     let end = counted_from + plan.duration;
@@ -189,8 +189,8 @@ pub async fn drive(decider: Arc<dyn Decider>, plan: Plan, notes: Arc<Notes>) -> 
             let Some(moment) = schedule.recv().await else { break };
             due = Some(moment);
         }
-        kept.waited_for_place += u64::from(due.is_some() && places.available_permits() == 0);
-        let place = places.clone().acquire_owned().await.context("the semaphore is never closed")?;
+        kept.waited_for_place += u64::from(due.is_some() && permits.available_permits() == 0);
+        let permit = permits.clone().acquire_owned().await.context("the semaphore is never closed")?;
         let now = Instant::now();
         let intended = due.unwrap_or(now);
         if intended >= end || now >= end + run.plan.duration {
@@ -200,7 +200,7 @@ pub async fn drive(decider: Arc<dyn Decider>, plan: Plan, notes: Arc<Notes>) -> 
         let (first, run) = (sequence, run.clone());
         sequence += run.plan.batch;
         tasks.spawn(async move {
-            let _place = place;
+            let _place = permit;
             run.send(first, intended, intended >= counted_from).await
         });
         while let Some(done) = tasks.try_join_next() {

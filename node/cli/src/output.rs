@@ -265,8 +265,8 @@ fn one_word_a_line(table: &Table) -> Table {
 fn folded(table: &Table, widths: &[u16], last_word: u16, width: usize) -> String {
     let of_row = |row: &Row| {
         let (mut line, mut lines) = (" ".to_owned(), Vec::new());
-        for (place, (cell, column)) in (1..).zip(row.cell_iter().zip(widths)) {
-            let (column, least) = (usize::from(*column), if place == widths.len() { last_word } else { *column });
+        for (position, (cell, column)) in (1..).zip(row.cell_iter().zip(widths)) {
+            let (column, least) = (usize::from(*column), if position == widths.len() { last_word } else { *column });
             if letters(&line) > INDENT && letters(&line) + usize::from(least) > width {
                 lines.push(std::mem::replace(&mut line, " ".repeat(INDENT)));
             }

@@ -83,10 +83,10 @@ pub async fn list(endpoint: EndpointArgs, format: Format) -> anyhow::Result<()> 
     let mut rows = Vec::new();
     for set in &sets {
         let tenant = if set.tenant.is_empty() { "(all)" } else { &set.tenant };
-        for (place, rule) in (1..).zip(&set.rules) {
+        for (position, rule) in (1..).zip(&set.rules) {
             let effect = rule.effect.as_str();
             let ttl = if rule.ttl_s == 0 { "never".to_owned() } else { format!("{} s", rule.ttl_s) };
-            rows.push(row![tenant, place, words(&rule.when), effect, ttl]);
+            rows.push(row![tenant, position, words(&rule.when), effect, ttl]);
         }
     }
     format.list(

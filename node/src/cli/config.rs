@@ -84,7 +84,7 @@ fn problems_of(path: &Path) -> Vec<ConfigProblem> {
     let mut problems = Layers { config: Some(path.to_owned()), ..Layers::default() }.load().problems;
     // A file that cannot be read has no other problem to report.
     let unread = problems.iter().position(|problem| problem.message.starts_with(UNREAD));
-    unread.map(|place| vec![problems.swap_remove(place)]).unwrap_or(problems)
+    unread.map(|position| vec![problems.swap_remove(position)]).unwrap_or(problems)
 }
 
 fn check(args: &CheckArgs, format: Format) -> anyhow::Result<()> {

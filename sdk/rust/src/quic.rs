@@ -90,7 +90,7 @@ pub fn certificates_from_pem(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>,
 pub struct QuicTransport {
     endpoint: Endpoint,
     link: watch::Receiver<Link>,
-    places: Semaphore,
+    permits: Semaphore,
 }
 
 impl QuicTransport {
@@ -123,7 +123,7 @@ impl QuicTransport {
         endpoint.set_default_client_config(config);
         let (server_name, key) = (server_name.to_owned(), credential.key);
         let reconnector = Reconnector { endpoint: endpoint.clone(), address, server_name, key };
-        let server = Self { endpoint, link: reconnector.start(), places: Semaphore::new(IN_FLIGHT_MAX) };
+        let server = Self { endpoint, link: reconnector.start(), permits: Semaphore::new(IN_FLIGHT_MAX) };
         server.stream_for(0).await?;
         Ok(server)
     }
@@ -170,8 +170,8 @@ impl QuicTransport {
     /// Returns a permit for a call, and a stream.
     async fn place_until(&self, until: Instant, key: u64) -> Result<(SemaphorePermit<'_>, Stream), ClientError> {
         let in_time = timeout_at(until, async {
-            let place = self.places.acquire().await.expect("the semaphore is never closed");
-            Ok((place, self.stream_for(key).await?))
+            let permit = self.permits.acquire().await.expect("the semaphore is never closed");
+            Ok((permit, self.stream_for(key).await?))
         });
         in_time.await.unwrap_or_else(|_| Err(ClientError::NotSent(NO_CONNECTION.into())))
     }

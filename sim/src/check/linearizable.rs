@@ -19,11 +19,11 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
             if let Some((answered, later)) = earliest
                 && answered < operation.invoked
             {
-                let place = recorded.leaf.leaf_index;
+                let leaf_index = recorded.leaf.leaf_index;
                 let request = recorded.request;
                 found.push(format!(
-                    "{request} at leaf {place} of partition {} was asked for at {:?}, after {later}, which stands behind it, was \
-                     answered at {answered:?}",
+                    "{request} at leaf {leaf_index} of partition {} was asked for at {:?}, after {later}, which \
+                     stands behind it, was answered at {answered:?}",
                     recorded.leaf.group, operation.invoked
                 ));
             }

@@ -121,14 +121,14 @@ fn is_explained(history: &[Asked]) -> Option<bool> {
     Some(true)
 }
 
-/// Returns the states in which the request at `place` has happened, and frees its bit. Applies
+/// Returns the states in which the request at `position` has happened, and frees its bit. Applies
 /// other open requests before it, in every order. Returns `None` if there are too many states.
-fn happened(place: usize, open: &[Option<&Asked>], from: BTreeSet<State>) -> Option<BTreeSet<State>> {
+fn happened(position: usize, open: &[Option<&Asked>], from: BTreeSet<State>) -> Option<BTreeSet<State>> {
     let mut todo: Vec<State> = from.iter().copied().collect();
     let (mut seen, mut after) = (from, BTreeSet::new());
     while let Some((done, spent)) = todo.pop() {
-        if done & (1 << place) != 0 {
-            after.insert((done & !(1 << place), spent));
+        if done & (1 << position) != 0 {
+            after.insert((done & !(1 << position), spent));
             continue;
         }
         let others = open.iter().enumerate().filter(|(other, _)| done & (1 << other) == 0);

@@ -41,22 +41,25 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
 
 /// Checks that every exhausted enforced limit is named as a reason, and no limit in shadow mode.
 fn named(recorded: &Recorded<'_>) -> Option<String> {
-    let (decision, place) = (recorded.decision, recorded.leaf.leaf_index);
+    let (decision, leaf_index) = (recorded.decision, recorded.leaf.leaf_index);
     let wrong = decision.quota.iter().find(|quota| {
         let enforced = quota.flags >> 1 == 0;
         is_named(decision, quota.limit) != (enforced && quota.flags & VIOLATED != 0)
     })?;
     let request = recorded.request;
-    Some(format!("{request} at leaf {place}: limit {} and the reasons {:?} contradict", wrong.limit, decision.reasons))
+    Some(format!(
+        "{request} at leaf {leaf_index}: limit {} and the reasons {:?} contradict",
+        wrong.limit, decision.reasons
+    ))
 }
 
 /// Checks that a limit that refuses nothing is never a reason to deny.
 fn denies(recorded: &Recorded<'_>) -> Option<String> {
-    let (decision, place) = (recorded.decision, recorded.leaf.leaf_index);
+    let (decision, leaf_index) = (recorded.decision, recorded.leaf.leaf_index);
     let mut counts = decision.quota.iter().filter(|quota| quota.flags >> 1 != 0);
     let denies = counts.find(|quota| is_named(decision, quota.limit))?;
     let request = recorded.request;
-    Some(format!("{request} at leaf {place}: limit {} refuses nobody and is a reason", denies.limit))
+    Some(format!("{request} at leaf {leaf_index}: limit {} refuses nobody and is a reason", denies.limit))
 }
 
 fn is_named(decision: &DecisionLeaf, limit: u32) -> bool {
@@ -68,7 +71,7 @@ fn is_named(decision: &DecisionLeaf, limit: u32) -> bool {
 
 /// Checks that a decision's record of its budget follows from the earlier spending.
 fn judge(recorded: &Recorded<'_>, (credits, is_critical): (u64, bool), spent: u64, keep: u64) -> Option<String> {
-    let (request, place) = (recorded.request, recorded.leaf.leaf_index);
+    let (request, leaf_index) = (recorded.request, recorded.leaf.leaf_index);
     // The tenant's first limit is the purse.
     let budget = recorded.decision.quota.first()?;
     let allowed = recorded.decision.verdict < 2;
@@ -80,13 +83,13 @@ fn judge(recorded: &Recorded<'_>, (credits, is_critical): (u64, bool), spent: u6
     if is_violated == would_fit {
         let stated = if is_violated { "refused" } else { "passed" };
         return Some(format!(
-            "{request} at leaf {place}: {credits} credits {stated}, with {spent} of {} spent before",
+            "{request} at leaf {leaf_index}: {credits} credits {stated}, with {spent} of {} spent before",
             budget.cap
         ));
     }
     let left = budget.cap.saturating_sub(kept).saturating_sub(after);
     (budget.remaining != left).then(|| {
         let stated = budget.remaining;
-        format!("{request} at leaf {place}: it says that {stated} credits are left; {left} of {} are", budget.cap)
+        format!("{request} at leaf {leaf_index}: it says that {stated} credits are left; {left} of {} are", budget.cap)
     })
 }

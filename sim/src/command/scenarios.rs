@@ -103,14 +103,14 @@ impl Arguments {
 fn run_all(arguments: &Arguments, chosen: &[&'static Scenario]) -> Vec<Row> {
     let seeds = arguments.from..arguments.from + arguments.seeds;
     let runs: Vec<(usize, u64)> =
-        (0..chosen.len()).flat_map(|place| seeds.clone().map(move |seed| (place, seed))).collect();
+        (0..chosen.len()).flat_map(|position| seeds.clone().map(move |seed| (position, seed))).collect();
     let bar = progress(runs.len() as u64, arguments.output);
     let rows = Mutex::new(chosen.iter().map(|scenario| Row::of(scenario)).collect::<Vec<_>>());
     let next = AtomicUsize::new(0);
     let work = || {
-        while let Some((place, seed)) = runs.get(next.fetch_add(1, Ordering::Relaxed)) {
-            let done = runner::execute(&chosen[*place].plan(*seed));
-            rows.lock().expect("no worker panics")[*place].add(chosen[*place], *seed, done);
+        while let Some((position, seed)) = runs.get(next.fetch_add(1, Ordering::Relaxed)) {
+            let done = runner::execute(&chosen[*position].plan(*seed));
+            rows.lock().expect("no worker panics")[*position].add(chosen[*position], *seed, done);
             bar.inc(1);
         }
     };

@@ -53,7 +53,7 @@ fn rust_verifier() -> PathBuf {
 
 /// Sends actions. Returns the number of decisions.
 fn decide(cluster: &Cluster, node: u16, actions: usize) -> u64 {
-    let line = |place: usize| json!({ "tenant": "t", "agent_id": format!("a{}", place % 40), "kind": "tool_call", "name": "find", "args": { "place": place } });
+    let line = |number: usize| json!({ "tenant": "t", "agent_id": format!("a{}", number % 40), "kind": "tool_call", "name": "find", "args": { "place": number } });
     let body = json!({ "actions": (0..actions).map(line).collect::<Vec<_>>() }).to_string();
     let (status, answer) = cluster.post(node, "/v1/decisions:batch", body.as_bytes()).expect("an answer");
     assert_eq!(status, 200, "{answer}");
@@ -121,9 +121,9 @@ fn vouched(verifier: &Path, prefix: &str, vkey: &str, cosigners: &[String], line
 /// Verifies every log on every node with each verifier. Returns the number of leaves in all logs.
 fn all_believe(cluster: &Cluster, verifiers: &[PathBuf], logs: &[String], cosigners: &[String]) -> u64 {
     let mut leaves = 0;
-    for (place, vkey) in logs.iter().enumerate() {
-        let prefix = |node| format!("{}/log/{}", cluster.http(node), place + 2);
-        let other = &logs[(place + 1) % logs.len()];
+    for (number, vkey) in logs.iter().enumerate() {
+        let prefix = |node| format!("{}/log/{}", cluster.http(node), number + 2);
+        let other = &logs[(number + 1) % logs.len()];
         for verifier in verifiers {
             let mut size = 0;
             for node in 1..=3 {

@@ -11,7 +11,7 @@ use nethical_tests::cluster::Cluster;
 use nethical_tests::{required_path, shared};
 
 fn decide(cluster: &Cluster, tenant: &str, actions: usize, text: &str) {
-    let line = |place: usize| json!({ "tenant": tenant, "agent_id": format!("a{}", place % 8), "kind": "tool_call", "name": "find", "args": { "text": text } });
+    let line = |number: usize| json!({ "tenant": tenant, "agent_id": format!("a{}", number % 8), "kind": "tool_call", "name": "find", "args": { "text": text } });
     let body = json!({ "actions": (0..actions).map(line).collect::<Vec<_>>() }).to_string();
     let (status, answer) = cluster.post(1, "/v1/decisions:batch", body.as_bytes()).expect("an answer");
     assert_eq!(status, 200, "{answer}");

@@ -20,9 +20,9 @@ fn now_ns() -> u64 {
 }
 
 fn decide(cluster: &Cluster, node: u16, count: usize) {
-    let line = |place: usize| {
-        let name = if place.is_multiple_of(3) { "shell" } else { "find" };
-        json!({ "tenant": "p", "agent_id": format!("a{}", place % 20), "kind": "tool_call", "name": name, "args": {} })
+    let line = |number: usize| {
+        let name = if number.is_multiple_of(3) { "shell" } else { "find" };
+        json!({ "tenant": "p", "agent_id": format!("a{}", number % 20), "kind": "tool_call", "name": name, "args": {} })
     };
     let body = json!({ "actions": (0..count).map(line).collect::<Vec<_>>() }).to_string();
     let (status, answer) = cluster.post(node, "/v1/decisions:batch", body.as_bytes()).expect("an answer");

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use nethical_tests::cluster::Cluster;
 
 fn lines(count: usize) -> Vec<Value> {
-    let line = |place: usize| json!({ "tenant": "t", "agent_id": format!("a{}", place % 5), "kind": "tool_call", "name": "find", "args": {} });
+    let line = |number: usize| json!({ "tenant": "t", "agent_id": format!("a{}", number % 5), "kind": "tool_call", "name": "find", "args": {} });
     (0..count).map(line).collect()
 }
 

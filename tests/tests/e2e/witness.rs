@@ -68,9 +68,9 @@ fn witnessed(cluster: &Cluster, node: u16) -> Option<u64> {
 
 /// Sends actions, so that some logs grow.
 fn decide(cluster: &Cluster, node: u16, agents: &str) {
-    for place in 0..20 {
+    for number in 0..20 {
         let line =
-            json!({ "tenant": "t", "agent_id": format!("{agents}{place}"), "kind": "tool_call", "name": "find" });
+            json!({ "tenant": "t", "agent_id": format!("{agents}{number}"), "kind": "tool_call", "name": "find" });
         let (status, answer) = cluster.post(node, "/v1/decisions", line.to_string().as_bytes()).expect("an answer");
         assert_eq!(status, 200, "{answer}");
     }

@@ -55,9 +55,15 @@ impl AuditStore {
     ///
     /// # Errors
     /// Fails if the file cannot be rewritten. The segment is then unchanged.
-    pub async fn send_away(&self, first: u64, places: &RoaringBitmap, rule: &Rule, pace: &Pace<'_>) -> io::Result<u64> {
+    pub async fn send_away(
+        &self,
+        first: u64,
+        positions: &RoaringBitmap,
+        rule: &Rule,
+        pace: &Pace<'_>,
+    ) -> io::Result<u64> {
         let Some(target) = self.target(first).filter(|target| target.seal.warm.is_some()) else { return Ok(0) };
-        let how = Rewrite { rule, away: Some(places), pace, others: None };
+        let how = Rewrite { rule, away: Some(positions), pace, others: None };
         self.rewrite(&target, how).await.map(|moved| moved.away)
     }
 }

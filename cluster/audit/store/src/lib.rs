@@ -381,9 +381,9 @@ impl AuditStore {
     /// Records of one frame from an index on. Empty if the frame is not stored here. An unreadable
     /// frame is recorded as damaged.
     async fn read_frame(&self, index: u64, end: u64) -> io::Result<Vec<Pair>> {
-        let Some((name, file, place)) = self.open_at(index).await? else { return Ok(Vec::new()) };
+        let Some((name, file, span)) = self.open_at(index).await? else { return Ok(Vec::new()) };
         let frame = match file {
-            Ok(file) => place.read(&*file, index..end).await,
+            Ok(file) => span.read(&*file, index..end).await,
             Err(error) => Err(error),
         };
         let frame = frame.inspect_err(|error| self.note_unreadable(index, &error.to_string()))?;
@@ -400,9 +400,9 @@ impl AuditStore {
     /// stored here.
     async fn open_at(&self, index: u64) -> io::Result<Option<(String, io::Result<Arc<dyn File>>, FramePlace)>> {
         let _held = self.files.read().await;
-        let Some((name, place)) = self.place_of(index)? else { return Ok(None) };
+        let Some((name, span)) = self.place_of(index)? else { return Ok(None) };
         let file = self.disk.open(&self.path(&name), false).await;
-        Ok(Some((name, file, place)))
+        Ok(Some((name, file, span)))
     }
 
     fn place_of(&self, index: u64) -> io::Result<Option<(String, FramePlace)>> {
@@ -414,9 +414,9 @@ impl AuditStore {
         }
         let Some(segment) = inner.closed_with(index) else { return Ok(None) };
         let name = segment.file_name();
-        let place = segment.places.as_ref().and_then(|places| places.frame_of(index));
-        let place = place.ok_or_else(|| damaged(&name, index))?;
-        Ok(Some((name, place)))
+        let frame_span = segment.places.as_ref().and_then(|places| places.frame_of(index));
+        let frame_span = frame_span.ok_or_else(|| damaged(&name, index))?;
+        Ok(Some((name, frame_span)))
     }
 
     /// Opens the file of a closed segment. `None` if the segment was rewritten meanwhile.

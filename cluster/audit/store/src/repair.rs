@@ -251,9 +251,9 @@ impl AuditStore {
     async fn own_records(&self, target: &Target, places: &Places, from: u64) -> Records {
         let (mut found, end) = (Records::new(), from + TILE_LEAVES);
         let Ok(Some(file)) = self.open_closed(&target.segment).await else { return found };
-        for place in places.frames_over(from..end) {
-            let Ok(frame) = place.read(&*file, from..end).await else { continue };
-            let records = frame.records(place.first_index().max(from)).take_while(|(index, ..)| *index < end);
+        for span in places.frames_over(from..end) {
+            let Ok(frame) = span.read(&*file, from..end).await else { continue };
+            let records = frame.records(span.first_index().max(from)).take_while(|(index, ..)| *index < end);
             found.extend(records.map(|(index, leaf, body)| (index, (leaf.to_vec(), body.into_owned()))));
         }
         found

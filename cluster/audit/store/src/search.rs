@@ -187,11 +187,11 @@ impl AuditStore {
         while !walk.is_over() && !walk.has_asked {
             match self.stretch(&walk) {
                 Stretch::Tail(first, hits) => walk.take_tail(first, hits),
-                Stretch::Open(name, index, places, first) => {
-                    if !places.is_empty() {
+                Stretch::Open(name, index, positions, first) => {
+                    if !positions.is_empty() {
                         let file = self.disk.open(&self.path(&name), false).await?;
                         let files = Files { name: &name, file: &*file, index: &index, at: None };
-                        look(&mut walk, &files, &places, &[]).await?;
+                        look(&mut walk, &files, &positions, &[]).await?;
                     }
                     walk.pass(first, None);
                 }
@@ -202,10 +202,11 @@ impl AuditStore {
                     if at.search.head.get().is_none_or(|head| head.admits(&search.filter)) {
                         // The segment was moved meanwhile. Look it up again.
                         let Some(file) = self.open_closed(&segment).await? else { continue };
-                        let (places, zones) = self.candidates(cache, &mut walk, &segment, &at.search, &*file).await?;
-                        let places = self.with_words(&mut walk, &segment, places).await;
+                        let (positions, zones) =
+                            self.candidates(cache, &mut walk, &segment, &at.search, &*file).await?;
+                        let positions = self.with_words(&mut walk, &segment, positions).await;
                         let files = Files { name: &name, file: &*file, index: &at.index, at: Some(&at) };
-                        look(&mut walk, &files, &places, &zones).await?;
+                        look(&mut walk, &files, &positions, &zones).await?;
                     }
                     let zone = at.search.head.get().map(|head| head.zone);
                     walk.pass(if walk.is_ascending() { segment.next } else { segment.first() }, zone);
@@ -241,8 +242,8 @@ impl AuditStore {
             }
             let Range { start, end } = walk.left();
             let stretch = start.max(first)..end.min(written);
-            let places = (stretch.start - first) as usize..(stretch.end - first) as usize;
-            let found = writer.rows().find(filter, places).into_iter().map(|place| first + u64::from(place));
+            let positions = (stretch.start - first) as usize..(stretch.end - first) as usize;
+            let found = writer.rows().find(filter, positions).into_iter().map(|position| first + u64::from(position));
             let end = if walk.is_ascending() { written } else { first };
             return Stretch::Open(writer.meta().file_name(), writer.index(), found.collect(), end);
         }
@@ -266,31 +267,31 @@ impl AuditStore {
         let loaded = self.load(cache, segment, searchable, parts.collect(), file).await?;
         let leaves = (segment.next - segment.first()) as u32;
         let left = walk.left();
-        let mut places = RoaringBitmap::new();
-        places.insert_range(left.start.max(segment.first()).saturating_sub(segment.first()) as u32..leaves);
-        places.remove_range((left.end.min(segment.next) - segment.first()) as u32..);
+        let mut positions = RoaringBitmap::new();
+        positions.insert_range(left.start.max(segment.first()).saturating_sub(segment.first()) as u32..leaves);
+        positions.remove_range((left.end.min(segment.next) - segment.first()) as u32..);
         let mut zones = Arc::default();
         for (number, part) in loaded.into_iter().enumerate() {
             match part {
                 Loaded::Postings(postings) => {
-                    places &= search::places_of(&postings, &wanted[number].1)
+                    positions &= search::places_of(&postings, &wanted[number].1)
                         .map_err(|_| damaged(&segment.file_name(), segment.first()))?;
                 }
                 Loaded::Zones(found) => zones = found,
             }
         }
-        Ok((places.iter().map(|place| segment.first() + u64::from(place)).collect(), zones))
+        Ok((positions.iter().map(|position| segment.first() + u64::from(position)).collect(), zones))
     }
 
     /// Keeps the places that may have the words. Keeps all of them if no index can tell.
-    async fn with_words(&self, walk: &mut Walk<'_>, segment: &Closed, mut places: Vec<u64>) -> Vec<u64> {
-        let Some(look) = walk.look.filter(|_| !places.is_empty()) else { return places };
+    async fn with_words(&self, walk: &mut Walk<'_>, segment: &Closed, mut positions: Vec<u64>) -> Vec<u64> {
+        let Some(look) = walk.look.filter(|_| !positions.is_empty()) else { return positions };
         let key = (self.log, segment.first());
         let covers = look.texts.covers(key);
         let fits =
             covers.as_ref().is_some_and(|covers| covers.next == segment.next && covers.tenants.contains(&look.tenant));
         if !fits {
-            return places;
+            return positions;
         }
         let found = match look.texts.load(key).await {
             // An index that was replaced meanwhile may cover other tenants.
@@ -305,14 +306,14 @@ impl AuditStore {
         match found {
             Ok(Some(found)) => {
                 sometimes!(true, "a search asked a text index");
-                places.retain(|place| found.contains((place - segment.first()) as u32));
+                positions.retain(|position| found.contains((position - segment.first()) as u32));
             }
             Ok(None) => {}
             Err(error) => {
                 tracing::warn!(partition = %self.log.group, first = segment.first(), %error, "a text index is passed over");
             }
         }
-        places
+        positions
     }
 
     /// Loads parts of a segment's index from the cache or from its file.

@@ -126,8 +126,8 @@ impl Trail {
     ) -> (u64, Vec<Arc<Record>>) {
         let inner = self.inner.lock();
         let last = inner.records.len();
-        let place = |index: u64| (index.saturating_sub(inner.first) as usize).min(last);
-        let records = inner.records.range(place(stretch.start)..place(stretch.end).max(place(stretch.start)));
+        let position = |index: u64| (index.saturating_sub(inner.first) as usize).min(last);
+        let records = inner.records.range(position(stretch.start)..position(stretch.end).max(position(stretch.start)));
         let fits = |record: &&Arc<Record>| record.leaf.as_deref().is_some_and(&matches);
         let found = match ascending {
             true => records.filter(fits).take(limit).cloned().collect(),

@@ -142,9 +142,9 @@ async fn stored_hashes(file: &dyn File, segment: &Closed, places: &Places, first
 /// Leaf hashes of a warm segment, computed from its leaves.
 async fn made_hashes(file: &dyn File, places: &Places, leaves: Range<u64>) -> io::Result<Vec<Hash>> {
     let mut hashes = Vec::with_capacity(TILE_LEAVES as usize);
-    for place in places.frames_over(leaves.clone()) {
-        let read = place.leaves(file).await?;
-        let wanted = leaves.start.max(place.first_index())..leaves.end.min(read.next_index());
+    for span in places.frames_over(leaves.clone()) {
+        let read = span.leaves(file).await?;
+        let wanted = leaves.start.max(span.first_index())..leaves.end.min(read.next_index());
         hashes.extend(wanted.filter_map(|index| read.get(index)).map(|(leaf, ..)| leaf_hash(leaf)));
     }
     Ok(hashes)

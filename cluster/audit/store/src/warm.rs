@@ -173,10 +173,10 @@ impl AuditStore {
         let (Some(places), Some(file)) = (&target.segment.places, self.open_closed(&target.segment).await?) else {
             return Ok(false);
         };
-        for place in places.frames_over(target.seal.meta.first_index..target.seal.next_index()) {
-            let leaves = place.leaves(&*file).await?;
-            pace.spend(place.bytes() / 4).await;
-            let mut all = (place.first_index()..leaves.next_index()).filter_map(|index| leaves.get(index));
+        for span in places.frames_over(target.seal.meta.first_index..target.seal.next_index()) {
+            let leaves = span.leaves(&*file).await?;
+            pace.spend(span.bytes() / 4).await;
+            let mut all = (span.first_index()..leaves.next_index()).filter_map(|index| leaves.get(index));
             if all.any(|(leaf, head, rest_bytes)| may_drop(rule, leaf, head, rest_bytes > 0).is_some()) {
                 return Ok(true);
             }
@@ -377,11 +377,11 @@ impl AuditStore {
 
 impl Rewrite<'_> {
     /// Bytes stored instead of a dropped body. `None` if the body stays.
-    fn goes(&self, place: u32, leaf: &[u8], stored: &[u8]) -> Option<Vec<u8>> {
+    fn goes(&self, position: u32, leaf: &[u8], stored: &[u8]) -> Option<Vec<u8>> {
         let (head, rest) = split(stored);
         match may_drop(self.rule, leaf, head, !rest.is_empty()) {
             Some(reason) => drop_body(stored, reason),
-            None => self.away.filter(|away| away.contains(place)).and_then(|_| drop_body(stored, Reason::Away)),
+            None => self.away.filter(|away| away.contains(position)).and_then(|_| drop_body(stored, Reason::Away)),
         }
     }
 }

@@ -73,12 +73,12 @@ const _: () = assert!(EXFILTRATION_SEVERITY >= VIOLATION_SEVERITY_MIN);
 
 /// Name of a behavioural finding. None for any other number.
 pub fn name(detector: u8) -> Option<&'static str> {
-    detector.checked_sub(NOVELTY).and_then(|place| NAMES.get(usize::from(place)).copied())
+    detector.checked_sub(NOVELTY).and_then(|position| NAMES.get(usize::from(position)).copied())
 }
 
 /// Number of a name.
 pub fn number(name: &str) -> Option<u8> {
-    NAMES.iter().position(|known| *known == name).map(|place| NOVELTY + place as u8)
+    NAMES.iter().position(|known| *known == name).map(|position| NOVELTY + position as u8)
 }
 
 /// Calls in a row from which on an agent counts as stuck, if these findings say that it is.
@@ -184,8 +184,8 @@ impl Again {
     pub fn judge(&mut self, now_ns: u64, seen: &ActionSample) -> Option<u16> {
         self.run = self.run_with(now_ns, seen.content);
         let call = fingerprint(seen.content);
-        let place = self.known.iter().position(|known| *known == call).unwrap_or(KNOWN - 1);
-        self.known.copy_within(..place, 1);
+        let position = self.known.iter().position(|known| *known == call).unwrap_or(KNOWN - 1);
+        self.known.copy_within(..position, 1);
         (self.known[0], self.at_ns) = (call, now_ns);
         let severities = RUNS.into_iter().zip([ODD, STRIKING, EXTREME]);
         severities.filter(|(least, _)| self.run >= *least).map(|(_, severity)| severity).next_back()

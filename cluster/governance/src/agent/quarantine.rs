@@ -49,11 +49,11 @@ impl QuarantineRules {
         }
         let mut chosen: Option<(RuleNumber, QuarantineRuleFact)> = None;
         for (revision, rules) in [tenant, KeyedId::NONE].iter().filter_map(|scope| self.sets.get(scope)) {
-            for (place, rule) in rules.iter().enumerate().filter(|(_, rule)| deed.sets_off(&rule.when)) {
+            for (position, rule) in rules.iter().enumerate().filter(|(_, rule)| deed.sets_off(&rule.when)) {
                 let stronger = rule.effect == HoldEffect::Block
                     && chosen.is_none_or(|(_, chosen)| chosen.effect == HoldEffect::Restrict);
                 if chosen.is_none() || stronger {
-                    chosen = Some((RuleNumber::of(*revision, place), *rule));
+                    chosen = Some((RuleNumber::of(*revision, position), *rule));
                 }
             }
         }

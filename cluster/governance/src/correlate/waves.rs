@@ -77,16 +77,16 @@ impl Waves {
     pub fn note_new(&mut self, cell: u64, seen: &DecidedAction) -> (u64, &[KeyedId]) {
         let deed = seen.deed();
         let is_known = self.deeds.knows(deed) || self.shared.knows(deed);
-        let place = &mut self.places[(deed >> 32) as usize % CORRELATE_DEEDS_MAX];
-        if let Some(other) = place.as_mut().filter(|other| other.deed != deed) {
+        let slot = &mut self.places[(deed >> 32) as usize % CORRELATE_DEEDS_MAX];
+        if let Some(other) = slot.as_mut().filter(|other| other.deed != deed) {
             other.life = other.life.saturating_sub(1);
             if other.life > 0 {
                 return (0, &[]);
             }
-            *place = None;
+            *slot = None;
         }
         let (tried, refused) = (Crowd::default(), Crowd::default());
-        let wave = place.get_or_insert(Wave { deed, first: cell, tried, refused, life: 1 });
+        let wave = slot.get_or_insert(Wave { deed, first: cell, tried, refused, life: 1 });
         let before = wave.tried.count();
         wave.tried.add(seen.agent);
         let is_first = before < wave.tried.count();
@@ -102,8 +102,8 @@ impl Waves {
     /// Removes waves that are over by the minute `cell`. Their deeds count as known from then on,
     /// if several agents tried them.
     pub fn turn(&mut self, cell: u64) {
-        for place in &mut self.places {
-            if let Some(wave) = place.take_if(|wave| cell >= wave.first + Pattern::MultiIdProbes.cells())
+        for slot in &mut self.places {
+            if let Some(wave) = slot.take_if(|wave| cell >= wave.first + Pattern::MultiIdProbes.cells())
                 && wave.tried.count() > 1
             {
                 self.shared.insert(wave.deed);

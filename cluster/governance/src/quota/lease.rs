@@ -215,15 +215,15 @@ impl Leases {
     }
 
     /// True if there is no capacity for a new account of the tenant.
-    pub fn is_full_for(&self, place: &(LeaseKey, u32)) -> bool {
-        !self.accounts.contains_key(place) && !self.accounts.tenants().admits(place.0.tenant, LEASES_MAX)
+    pub fn is_full_for(&self, account_key: &(LeaseKey, u32)) -> bool {
+        !self.accounts.contains_key(account_key) && !self.accounts.tenants().admits(account_key.0.tenant, LEASES_MAX)
     }
 
     /// Parent's side of a request for a stock. Records returned units, and grants from the rest of
     /// `cap`. `None` if this group has reached its bounds.
     pub fn grant(&mut self, ask: &LeaseAskV1, cap: u64) -> Option<Granted> {
-        let place = (ask.lease, ask.child);
-        if self.is_full_for(&place) {
+        let account_key = (ask.lease, ask.child);
+        if self.is_full_for(&account_key) {
             return None;
         }
         let others = self.held(&ask.lease, false).filter(|(child, _)| *child != ask.child);
@@ -231,7 +231,7 @@ impl Leases {
             (held.saturating_add(account.outstanding()), used.saturating_add(account.used))
         });
         let elsewhere = if probe::planted("lease-granted-twice") { 0 } else { elsewhere };
-        let account = self.accounts.get_or_insert(place, Account { until_ns: u64::MAX, ..Account::default() });
+        let account = self.accounts.get_or_insert(account_key, Account { until_ns: u64::MAX, ..Account::default() });
         let reported = ask.counters;
         always!(reported.granted <= account.granted, "lease-granted-first", "{ask:?} and the parent knows {account:?}");
         let before = account.returned;
@@ -348,7 +348,8 @@ impl Leases {
     pub fn next_after(&self, after: &LeaseKey) -> (Vec<LeaseKey>, Vec<(LeaseKey, u32)>) {
         let shares = self.shares.range(after..).chain(self.shares.range(..after)).map(|(lease, _)| *lease);
         let from = (*after, 0);
-        let accounts = self.accounts.range(from..).chain(self.accounts.range(..from)).map(|(place, _)| *place);
+        let accounts =
+            self.accounts.range(from..).chain(self.accounts.range(..from)).map(|(account_key, _)| *account_key);
         (shares.take(SWEPT_PER_CHANGE).collect(), accounts.take(SWEPT_PER_CHANGE).collect())
     }
 }

@@ -74,8 +74,8 @@ impl Quota {
         let waiting = ask.waiting.saturating_sub(news.ahead).max(need);
         let ask = &LeaseAskV1 { need, waiting, ..*ask };
         let wait_ns = if ask.need > free { wait_of(meter, bucket, held, ask.need, now_ns) } else { 0 };
-        let place = place_of(&self.leases, ask, now_ns);
-        let known = self.leases.accounts.get(&place).copied();
+        let account_key = place_of(&self.leases, ask, now_ns);
+        let known = self.leases.accounts.get(&account_key).copied();
         // If the child has not seen the last grant yet, repeat it and add nothing. Exception: the
         // child had already spent those units.
         let reported = ask.counters;
@@ -88,10 +88,10 @@ impl Quota {
         if grant == 0 && known.is_none() && (ask.need == 0 || reported.debt() == 0) {
             return Some(Granted { life_ns: (0, 0), granted: 0, freed, wait_ns, used });
         }
-        if self.leases.is_full_for(&place) {
+        if self.leases.is_full_for(&account_key) {
             return None;
         }
-        let account = self.leases.accounts.get_or_insert(place, Account::default());
+        let account = self.leases.accounts.get_or_insert(account_key, Account::default());
         account.granted = account.granted.saturating_add(grant);
         account.used = account.spent.saturating_add(ask.spends.min(account.outstanding()));
         if ask.need > 0 {
@@ -103,7 +103,7 @@ impl Quota {
             let level = used.saturating_add(meter.scaled(grant));
             self.buckets.insert(counter, Bucket::Rate { at_ns: now_ns, level, period_ns });
         }
-        Some(Granted { life_ns: (place.0.window_ns, until_ns), granted, freed, wait_ns, used })
+        Some(Granted { life_ns: (account_key.0.window_ns, until_ns), granted, freed, wait_ns, used })
     }
 
     /// Updates the parent's counter to `now_ns`: drops ended lifetimes and records the child's
@@ -130,8 +130,8 @@ impl Quota {
                 note(account, &reported, &mut news, now_ns);
             }
         }
-        for place in &over {
-            self.leases.accounts.remove(place);
+        for account_key in &over {
+            self.leases.accounts.remove(account_key);
         }
         sometimes!(news.void > 0, "a share of a flow was void unspent");
         self.bring(meter, counter_of(lease), &news, now_ns);
@@ -171,13 +171,13 @@ impl Quota {
                 self.leases.forget(&lease);
             }
         }
-        for place in accounts {
-            match self.meter_of(&place.0, now_ns) {
+        for account_key in accounts {
+            match self.meter_of(&account_key.0, now_ns) {
                 Some(meter) if meter.is_flow() => {
-                    self.advance(meter, &place.0, None, now_ns);
+                    self.advance(meter, &account_key.0, None, now_ns);
                 }
-                Some(meter) if !meter.is_past(place.0.window_ns, now_ns) => {}
-                _ => drop(self.leases.accounts.remove(&place)),
+                Some(meter) if !meter.is_past(account_key.0.window_ns, now_ns) => {}
+                _ => drop(self.leases.accounts.remove(&account_key)),
             }
         }
     }

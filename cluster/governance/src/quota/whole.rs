@@ -105,7 +105,7 @@ impl Quota {
         let (meter, mut scratch) = (limit.meter(now_ns), Self::default());
         let last = if meter.is_flow() { LeaseKey { window_ns: u64::MAX, ..*lease } } else { *lease };
         let accounts = self.leases.accounts.range((*lease, 0)..=(last, u32::MAX));
-        scratch.leases.accounts = accounts.map(|(place, account)| (*place, *account)).collect();
+        scratch.leases.accounts = accounts.map(|(account_key, account)| (*account_key, *account)).collect();
         let counter = counter_of(lease);
         self.buckets.get(&counter).map(|bucket| scratch.buckets.insert(counter, bucket.clone()));
         let mut ahead = 0u64;

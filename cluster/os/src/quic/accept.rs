@@ -58,8 +58,8 @@ impl PeerAcceptor {
     }
 
     fn admit(&self, incoming: Incoming, order: u64) {
-        let places = (self.handshakes.clone().try_acquire_owned(), self.connections.clone().try_acquire_owned());
-        let (Ok(handshake), Ok(place)) = places else {
+        let permits = (self.handshakes.clone().try_acquire_owned(), self.connections.clone().try_acquire_owned());
+        let (Ok(handshake), Ok(permit)) = permits else {
             self.local.counters.refused();
             return incoming.refuse();
         };
@@ -70,7 +70,7 @@ impl PeerAcceptor {
         }
         let server = self.clone();
         self.local.scope.spawn(async move {
-            let _place = place;
+            let _place = permit;
             server.connection(incoming, order, handshake).await;
         });
     }

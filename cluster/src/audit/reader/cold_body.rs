@@ -30,7 +30,7 @@ pub async fn body(reader: &AuditReader, replica: &PartitionReplica, leaf_index: 
     let (file, wrapped) =
         file_with(replica, leaf_index).ok_or("the body is in the cold tier, and the log names no file of it")?;
     let inside = (leaf_index - file.first) as usize;
-    let (group, place) = (inside / file::GROUP_LEAVES, inside % file::GROUP_LEAVES);
+    let (group, position) = (inside / file::GROUP_LEAVES, inside % file::GROUP_LEAVES);
     let part = match reader.cold_parts.get((file.object, group)) {
         Some(part) => part,
         None => {
@@ -42,7 +42,7 @@ pub async fn body(reader: &AuditReader, replica: &PartitionReplica, leaf_index: 
             part
         }
     };
-    let body = part.get(place).cloned().flatten();
+    let body = part.get(position).cloned().flatten();
     Ok(body.ok_or("the body is in the cold tier, and its file does not have it")?)
 }
 

@@ -63,12 +63,12 @@ pub async fn open_all(reader: &Arc<AuditReader>, found: &[StoredRecord]) -> Vec<
     let mut by_group: BTreeMap<GroupId, Vec<usize>> = BTreeMap::new();
     (0..found.len()).for_each(|at| by_group.entry(GroupId(found[at].leaf.group)).or_default().push(at));
     let mut all: BTreeMap<usize, Opened> = BTreeMap::new();
-    for (group, mut places) in by_group {
-        places.sort_by_key(|at| found[*at].leaf.leaf_index);
+    for (group, mut positions) in by_group {
+        positions.sort_by_key(|at| found[*at].leaf.leaf_index);
         let records: Vec<(u64, &[u8])> =
-            places.iter().map(|at| (found[*at].leaf.leaf_index, found[*at].stored.as_slice())).collect();
+            positions.iter().map(|at| (found[*at].leaf.leaf_index, found[*at].stored.as_slice())).collect();
         let opened = open_body::open(reader, group, &records).await;
-        all.extend(places.into_iter().zip(opened));
+        all.extend(positions.into_iter().zip(opened));
     }
     all.into_values().collect()
 }

@@ -256,9 +256,9 @@ fn verdict_of(word: &str) -> Result<u8, Problem> {
 }
 
 fn kind_of(word: &str) -> Result<u8, Problem> {
-    let place = entry::KINDS.iter().position(|kind| *kind == word);
+    let position = entry::KINDS.iter().position(|kind| *kind == word);
     let unknown = || malformed(format!("kind must be one of {}", entry::KINDS.join(", ")));
-    place.map(|place| place as u8 + 1).ok_or_else(unknown)
+    position.map(|position| position as u8 + 1).ok_or_else(unknown)
 }
 
 /// Asks this node, then the other replicas, until one has the whole range. Replicas answer only

@@ -78,7 +78,7 @@ impl Overshoot {
 
     fn decided(
         &mut self,
-        place: ReservationId,
+        reservation: ReservationId,
         now_ns: u64,
         decision: &DecisionLeaf,
         limit_of: impl Fn(LimitNumber) -> Option<Limit>,
@@ -97,7 +97,7 @@ impl Overshoot {
                 (sum.saturating_add(*amount), held || decision.reserved >> at & 1 == 1)
             });
             let cost = if limit.fact.tenant.is_none() { 1 } else { cost };
-            let part = (limit.is_leased && (counts_live || is_held)).then_some(place.0);
+            let part = (limit.is_leased && (counts_live || is_held)).then_some(reservation.0);
             let key = (limit.fact.number, limit.changed, subject_of(decision).counter(&limit).key, part);
             let slot = slot_of(&limit, now_ns);
             if counts_live && decision.reserved == 0 {
@@ -112,7 +112,7 @@ impl Overshoot {
             }
             beyond += sum.beyond(&limit.fact.kind).min(cost.max(1));
             if counts_live || is_held {
-                self.hold(place, (key, slot, cost));
+                self.hold(reservation, (key, slot, cost));
             }
         }
         beyond
@@ -130,22 +130,22 @@ impl Overshoot {
         self.held.clear();
     }
 
-    fn hold(&mut self, place: ReservationId, what: (Key, u64, u64)) {
-        if !self.held.contains_key(&place) && self.held.len() >= OVERSHOOT_HOLDS_MAX {
+    fn hold(&mut self, reservation: ReservationId, what: (Key, u64, u64)) {
+        if !self.held.contains_key(&reservation) && self.held.len() >= OVERSHOOT_HOLDS_MAX {
             return self.forget();
         }
-        self.held.entry(place).or_default().push(what);
+        self.held.entry(reservation).or_default().push(what);
     }
 
     /// Subtracts the unused part of a reservation. Usage beyond the reservation is only the
     /// client's claim and was never allowed.
     fn ended(
         &mut self,
-        place: ReservationId,
+        reservation: ReservationId,
         ended: &ReservationLeaf,
         limit_of: impl Fn(LimitNumber) -> Option<Limit>,
     ) {
-        for (key, slot, units) in self.held.remove(&place).unwrap_or_default() {
+        for (key, slot, units) in self.held.remove(&reservation).unwrap_or_default() {
             let Some(limit) = limit_of(key.0) else { continue };
             let costs = ended.costs.iter().find(|(unit, ..)| *unit == limit.fact.unit);
             let unused = costs.map_or(0, |(_, reserved, used)| reserved.saturating_sub(*used)).min(units);

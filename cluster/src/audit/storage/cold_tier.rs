@@ -423,26 +423,26 @@ impl<'a> Tier<'a> {
 
     async fn drop_own(&self, first: u64, next: u64) -> Result<(), Failure> {
         let (_, records) = self.fetch(first).await?;
-        let (pace, mut places, mut at) = (self.pace(), RoaringBitmap::new(), first);
+        let (pace, mut positions, mut at) = (self.pace(), RoaringBitmap::new(), first);
         let rule = self.rule();
         while at < next {
             for (leaf, stored) in read_batch(&self.replica.store, at, next).await? {
-                let place = (at - first) as u32;
-                let record = records.get(place as usize).filter(|record| record.leaf == leaf);
+                let position = (at - first) as u32;
+                let record = records.get(position as usize).filter(|record| record.leaf == leaf);
                 let record = record.ok_or_else(|| format!("the file has another leaf {at}"))?;
                 if self.is_there(&rule, record, &stored)? {
-                    places.insert(place);
+                    positions.insert(position);
                 }
                 at += 1;
             }
             pace.spend((READ_LEAVES * 1_024) as usize).await;
         }
-        if places.is_empty() {
+        if positions.is_empty() {
             self.replica.cold.idle.note(first, &self.rule());
             return Ok(());
         }
         nethical_env::pass(self.clock(), "cold.checked").await;
-        self.replica.store.send_away(first, &places, &rule, &pace).await?;
+        self.replica.store.send_away(first, &positions, &rule, &pace).await?;
         nethical_env::pass(self.clock(), "cold.dropped").await;
         sometimes!(true, "a replica dropped bodies that a cold file has");
         Ok(())

@@ -200,10 +200,10 @@ impl<'a> Tend<'a> {
         while at < next {
             let found = read_batch(&self.replica.store, at, next).await?;
             let mut opened = Vec::new();
-            for (place, (leaf, stored)) in ((at - first) as u32..).zip(&found) {
+            for (position, (leaf, stored)) in ((at - first) as u32..).zip(&found) {
                 opened.extend(
-                    self.open(&rule, &tenants, leaf, stored, cold.get(place as usize))?
-                        .map(|(leaf, of, plaintext)| (place, leaf, of, plaintext)),
+                    self.open(&rule, &tenants, leaf, stored, cold.get(position as usize))?
+                        .map(|(leaf, of, plaintext)| (position, leaf, of, plaintext)),
                 );
             }
             let added = heavy(&*self.storage.env.heavy, move || {
@@ -286,13 +286,15 @@ impl<'a> Tend<'a> {
     /// Places of bodies that may be dropped according to their leaves.
     async fn expired(&self, first: u64, next: u64, rule: &Rule, index: &TextIndex) -> Result<RoaringBitmap, Failure> {
         let (pace, mut dead, mut at) = (self.pace(), RoaringBitmap::new(), first);
-        let mut places = index.places().iter().peekable();
-        while at < next && places.peek().is_some() {
+        let mut positions = index.places().iter().peekable();
+        while at < next && positions.peek().is_some() {
             let found = read_batch(&self.replica.store, at, next).await?;
             for (index, (leaf, stored)) in (at..).zip(&found) {
-                let Some(place) = places.next_if(|place| first + u64::from(*place) == index) else { continue };
+                let Some(position) = positions.next_if(|position| first + u64::from(*position) == index) else {
+                    continue;
+                };
                 if !self.may_stay(rule, leaf, stored)? {
-                    dead.insert(place);
+                    dead.insert(position);
                 }
             }
             at += found.len() as u64;

@@ -43,23 +43,23 @@ pub struct Ask {
     pub stale: u32,
     /// Receives the result once.
     pub reply: oneshot::Sender<Settled>,
-    /// Its places among the waiting actions of its tenant and of its agent.
-    pub places: (QueuePermit, OfAgent),
+    /// Its permits among the waiting actions of its tenant and of its agent.
+    pub permits: (QueuePermit, OfAgent),
     /// Span of its current stage.
     pub span: StageSpan,
 }
 
 impl Ask {
-    /// Leaves the ask's places and answers the caller.
+    /// Releases the ask's permits and answers the caller.
     pub fn settle(self, settled: Settled) {
-        drop((self.places, self.span));
+        drop((self.permits, self.span));
         let _ = self.reply.send(settled);
     }
 
     /// Returns the action to the caller, who must first get larger shares.
     pub(crate) fn give_back(self, short: Vec<LeaseAskV1>) {
-        let Self { action, tenant, reply, places, .. } = self;
-        drop(places);
+        let Self { action, tenant, reply, permits, .. } = self;
+        drop(permits);
         let _ = reply.send(Settled::Short(Box::new((short, tenant, action))));
     }
 }

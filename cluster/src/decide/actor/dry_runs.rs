@@ -13,7 +13,7 @@ use nethical_protocol::limits::DRY_RUNS_PER_TENANT_MAX;
 #[derive(Debug, Default)]
 pub struct DryRuns(Arc<Mutex<BTreeMap<String, usize>>>);
 
-/// Place of one dry run. Dropping it frees the place.
+/// Permit of one dry run. Dropping it frees the permit.
 #[derive(Debug)]
 pub struct DryRunPermit {
     all: Arc<Mutex<BTreeMap<String, usize>>>,
@@ -21,10 +21,10 @@ pub struct DryRunPermit {
 }
 
 impl DryRuns {
-    /// Takes a place for a dry run.
+    /// Takes a permit for a dry run.
     ///
     /// # Errors
-    /// `overloaded` if the tenant has no place left.
+    /// `overloaded` if the tenant has no permit left.
     pub fn enter(&self, tenant: &str) -> Result<DryRunPermit, Problem> {
         let mut held = self.0.lock();
         let count = held.entry(tenant.to_owned()).or_default();
@@ -57,7 +57,7 @@ mod tests {
     fn a_tenant_takes_its_own_places_alone_and_gives_them_back() {
         let dry_runs = DryRuns::default();
         let held: Vec<DryRunPermit> =
-            (0..DRY_RUNS_PER_TENANT_MAX).map(|_| dry_runs.enter("a").expect("a place")).collect();
+            (0..DRY_RUNS_PER_TENANT_MAX).map(|_| dry_runs.enter("a").expect("a permit")).collect();
         assert_eq!(dry_runs.enter("a").expect_err("it is full").code, Code::Overloaded);
         assert!(dry_runs.enter("b").is_ok());
         drop(held);

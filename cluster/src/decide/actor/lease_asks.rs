@@ -85,11 +85,11 @@ impl Fetches {
     }
 
     /// Next request to send. If there is none, the lease counts as not under way.
-    pub(crate) fn next(&self, place: &(LeaseKey, bool)) -> Option<PendingLeaseRequest> {
+    pub(crate) fn next(&self, lease_key: &(LeaseKey, bool)) -> Option<PendingLeaseRequest> {
         let mut under_way = self.under_way.lock();
-        let next = under_way.get_mut(place).and_then(Option::take);
+        let next = under_way.get_mut(lease_key).and_then(Option::take);
         if next.is_none() {
-            under_way.remove(place);
+            under_way.remove(lease_key);
         }
         next
     }

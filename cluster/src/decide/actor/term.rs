@@ -185,10 +185,10 @@ impl LeaderState {
         }
         let active = actors.get_mut(&key).expect("inserted just now");
         active.used = now;
-        let places = (self.waiting.enter(tenant.id)?, active.pending.enter()?);
+        let permits = (self.waiting.enter(tenant.id)?, active.pending.enter()?);
         let (reply, answer) = oneshot::channel();
         let span = StageSpan::begin(&action.request_id);
-        let ask = Ask { action, tenant, deadline, has_asked, stale: 0, reply, places, span };
+        let ask = Ask { action, tenant, deadline, has_asked, stale: 0, reply, permits, span };
         Envelope::send(ask, &active.actor);
         Ok(answer)
     }

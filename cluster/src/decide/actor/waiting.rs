@@ -16,10 +16,10 @@ use nethical_protocol::limits::{AGENT_PENDING_MAX, WAITING_PER_GROUP_MAX};
 pub struct Waiting(Arc<Mutex<Shares>>);
 
 impl Waiting {
-    /// Takes a place for a tenant.
+    /// Takes a permit for a tenant.
     ///
     /// # Errors
-    /// `overloaded` if the tenant has as many places as are free.
+    /// `overloaded` if the tenant has as many permits as are free.
     pub fn enter(&self, tenant: KeyedId) -> Result<QueuePermit, Problem> {
         let mut shares = self.0.lock();
         if !shares.admits(tenant, WAITING_PER_GROUP_MAX) {
@@ -31,7 +31,7 @@ impl Waiting {
     }
 }
 
-/// A tenant's place, until it is dropped.
+/// A tenant's permit, until it is dropped.
 pub struct QueuePermit {
     tenant: KeyedId,
     waiting: Waiting,
@@ -53,22 +53,22 @@ impl Pending {
         self.0.load(Ordering::Acquire) > 0
     }
 
-    /// Takes a place for an action.
+    /// Takes a permit for an action.
     ///
     /// # Errors
     /// `overloaded` if too many actions of the agent wait.
     pub fn enter(&self) -> Result<OfAgent, Problem> {
         let before = self.0.fetch_add(1, Ordering::AcqRel);
-        let place = OfAgent(self.clone());
+        let permit = OfAgent(self.clone());
         if before < AGENT_PENDING_MAX {
-            return Ok(place);
+            return Ok(permit);
         }
         let detail = format!("{AGENT_PENDING_MAX} actions of this agent are waiting");
         Err(Problem::new(Code::Overloaded, detail).retry_after_ms(100))
     }
 }
 
-/// An action's place among those of its agent, until it is dropped.
+/// An action's permit among those of its agent, until it is dropped.
 pub struct OfAgent(Pending);
 
 impl Drop for OfAgent {
@@ -95,9 +95,9 @@ mod tests {
     #[test]
     fn an_agent_has_few_places_and_gets_them_back() {
         let pending = Pending::default();
-        let places: Vec<OfAgent> = std::iter::from_fn(|| pending.enter().ok()).collect();
-        assert!(places.len() == AGENT_PENDING_MAX && pending.is_busy());
-        drop(places);
+        let permits: Vec<OfAgent> = std::iter::from_fn(|| pending.enter().ok()).collect();
+        assert!(permits.len() == AGENT_PENDING_MAX && pending.is_busy());
+        drop(permits);
         assert!(!pending.is_busy());
     }
 }

@@ -30,13 +30,13 @@ pub struct LeafPosition {
 }
 
 /// Leaf of a command's first execution. `None` for outcomes without a leaf.
-pub fn leaf_of(place: LeafPosition, command: &CommandV1, outcome: &OutcomeV1) -> Option<LeafV1> {
+pub fn leaf_of(position: LeafPosition, command: &CommandV1, outcome: &OutcomeV1) -> Option<LeafV1> {
     let (event, body_commitment) = match (&command.header, outcome) {
         (HeaderV1::Decide(asked), OutcomeV1::Decided(decided)) => {
             (LeafEvent::Decision(Box::new(decision(asked, decided))), asked.body_commitment)
         }
         (HeaderV1::ApplyControl(_), OutcomeV1::ControlApplied { revision }) => {
-            let event = LeafEvent::Control { from_rev: place.control_before.0, to_rev: revision.0 };
+            let event = LeafEvent::Control { from_rev: position.control_before.0, to_rev: revision.0 };
             (event, plain_commitment(&command.body))
         }
         (HeaderV1::PlaceHold(order), OutcomeV1::HoldChanged { status, epoch, missing }) => {
@@ -52,13 +52,13 @@ pub fn leaf_of(place: LeafPosition, command: &CommandV1, outcome: &OutcomeV1) ->
         (HeaderV1::DecideApproval(word), OutcomeV1::Reviewed(now)) => (reviewed(now), word.body_commitment),
         _ => return None,
     };
-    let LeafPosition { log, leaf_index, now_ns, term, .. } = place;
+    let LeafPosition { log, leaf_index, now_ns, term, .. } = position;
     Some(LeafV1 { group: log.group.0, era: log.era, leaf_index, now_ns, term, body_commitment, event })
 }
 
 /// Leaf of an expired reservation or approval.
-pub fn lapsed(place: LeafPosition, what: &LapsedV1) -> LeafV1 {
-    let LeafPosition { log, leaf_index, now_ns, term, .. } = place;
+pub fn lapsed(position: LeafPosition, what: &LapsedV1) -> LeafV1 {
+    let LeafPosition { log, leaf_index, now_ns, term, .. } = position;
     let event = match what {
         LapsedV1::Reservation(settled) => ended(settled),
         LapsedV1::Approval(now) => reviewed(now),
@@ -132,7 +132,8 @@ fn detections(asked: &DecideV1, decided: &DecidedV1) -> Vec<(u8, u16)> {
     let found = asked.evaluation.detections.iter().chain(&decided.findings);
     let mut found: Vec<(u8, u16)> = found.map(|found| (found.detector, found.severity)).collect();
     while found.len() > DETECTIONS_MAX {
-        let weakest = found.iter().enumerate().min_by_key(|(_, (_, severity))| *severity).map_or(0, |(place, _)| place);
+        let weakest =
+            found.iter().enumerate().min_by_key(|(_, (_, severity))| *severity).map_or(0, |(position, _)| position);
         found.remove(weakest);
     }
     found

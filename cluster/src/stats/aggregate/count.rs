@@ -50,9 +50,9 @@ pub fn cells(by: AggregateBy, named: &[String]) -> Vec<String> {
     }
 }
 
-fn risk_cell(place: u16) -> String {
-    let (first, last) = (place * RISK_CELL, place * RISK_CELL + RISK_CELL - 1);
-    let last = if usize::from(place) + 1 == RISK_CELLS { last + 1 } else { last };
+fn risk_cell(position: u16) -> String {
+    let (first, last) = (position * RISK_CELL, position * RISK_CELL + RISK_CELL - 1);
+    let last = if usize::from(position) + 1 == RISK_CELLS { last + 1 } else { last };
     format!("{first}-{last}")
 }
 
@@ -83,9 +83,11 @@ impl Counter {
             AggregateBy::Region => tenant.keys.keyed_id("region", name).0,
             _ => wide(rule_hash(name)),
         };
-        let by_name = named.iter().enumerate().map(|(place, name)| (id_of(name), place));
+        let by_name = named.iter().enumerate().map(|(position, name)| (id_of(name), position));
         let places = match by {
-            AggregateBy::Detector => detectors().enumerate().map(|(place, number)| ([number; 16], place)).collect(),
+            AggregateBy::Detector => {
+                detectors().enumerate().map(|(position, number)| ([number; 16], position)).collect()
+            }
             _ => by_name.collect(),
         };
         Self {
@@ -105,7 +107,7 @@ impl Counter {
             return;
         }
         let named = |id: [u8; 16]| self.places.get(&id).copied().unwrap_or(self.counts.len() - 1);
-        let places: Vec<usize> = match self.by {
+        let positions: Vec<usize> = match self.by {
             AggregateBy::Verdict => vec![usize::from(found.verdict)],
             AggregateBy::Kind => vec![usize::from(found.action_kind)],
             AggregateBy::Tier => vec![usize::from(found.tier)],
@@ -124,12 +126,12 @@ impl Counter {
             Some(most) => {
                 let added = self.added.entry(found.agent).or_default();
                 let left = most.saturating_sub(*added);
-                *added += left.min(places.len() as u32);
+                *added += left.min(positions.len() as u32);
                 left as usize
             }
         };
-        for place in places.into_iter().take(left) {
-            if let Some(count) = self.counts.get_mut(place) {
+        for position in positions.into_iter().take(left) {
+            if let Some(count) = self.counts.get_mut(position) {
                 *count += 1;
             }
         }

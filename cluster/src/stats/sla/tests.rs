@@ -92,9 +92,9 @@ proptest! {
     #[test]
     fn nodes_add_up_to_what_one_node_would_have_counted(parts in prop::collection::vec((0..3usize, 0..5u64, 0..3u64, 0..900_000u64), 1..60)) {
         let (whole, nodes) = (Monitor::default(), [Monitor::default(), Monitor::default(), Monitor::default()]);
-        for (place, decided, failed, us) in parts {
+        for (number, decided, failed, us) in parts {
             note(&whole, "t", 1_000, decided, failed, us);
-            note(&nodes[place], "t", 1_000, decided, failed, us);
+            note(&nodes[number], "t", 1_000, decided, failed, us);
         }
         let (now, ask) = (Duration::from_secs(1_001), SlaRequestV1 { tenant: None, after: String::new() });
         let sent: Vec<_> = nodes.iter().map(|node| node.page(now, &ask).to_bytes()).collect();
@@ -155,8 +155,8 @@ fn counters_stop_at_their_end_instead_of_beginning_again() {
 #[test]
 fn tenants_are_bounded_and_only_a_known_one_takes_an_idle_ones_place() {
     let monitor = Monitor::default();
-    for place in 0..SLA_TENANTS_MAX as u64 {
-        assert!(note(&monitor, &format!("t{place:04}"), place, 1, 0, 100));
+    for number in 0..SLA_TENANTS_MAX as u64 {
+        assert!(note(&monitor, &format!("t{number:04}"), number, 1, 0, 100));
     }
     let busy = SLA_TENANTS_MAX as u64 - 1;
     let full = |at_s, name: &str, known| {
@@ -175,9 +175,9 @@ fn tenants_are_bounded_and_only_a_known_one_takes_an_idle_ones_place() {
 #[test]
 fn pages_follow_each_other_through_all_names_of_all_nodes() {
     let nodes = [Monitor::default(), Monitor::default()];
-    for place in 0..350u64 {
-        note(&nodes[(place % 3 == 0) as usize], &format!("t{place:03}"), 1, 1, 0, 100);
-        note(&nodes[0], &format!("t{place:03}"), 1, 0, u64::from(place % 7 == 0), 100);
+    for number in 0..350u64 {
+        note(&nodes[(number % 3 == 0) as usize], &format!("t{number:03}"), 1, 1, 0, 100);
+        note(&nodes[0], &format!("t{number:03}"), 1, 0, u64::from(number % 7 == 0), 100);
     }
     let (mut after, mut seen) = (String::new(), Vec::new());
     loop {
@@ -191,7 +191,7 @@ fn pages_follow_each_other_through_all_names_of_all_nodes() {
             None => break,
         }
     }
-    let all: Vec<_> = (0..350u64).map(|place| (format!("t{place:03}"), 1 + u64::from(place % 7 == 0))).collect();
+    let all: Vec<_> = (0..350u64).map(|number| (format!("t{number:03}"), 1 + u64::from(number % 7 == 0))).collect();
     assert_eq!(seen, all);
 }
 

@@ -66,8 +66,8 @@ impl Ring {
     /// Counts answers with one latency. Failures have none.
     pub fn note(&mut self, now: Duration, decided: u64, failed: u64, us: u64) {
         self.turn(self.tick(now));
-        let place = self.place(self.newest);
-        let slot = &mut self.slots[place];
+        let position = self.place(self.newest);
+        let slot = &mut self.slots[position];
         slot.answered = slot.answered.saturating_add(decided).saturating_add(failed);
         slot.failed = slot.failed.saturating_add(failed);
         if decided > 0 {
@@ -106,8 +106,8 @@ impl Ring {
     fn turn(&mut self, tick: u64) {
         let passed = tick.saturating_sub(self.newest).min(self.slots.len() as u64);
         for tick in (tick + 1 - passed)..=tick {
-            let place = self.place(tick);
-            self.slots[place] = Slot::default();
+            let position = self.place(tick);
+            self.slots[position] = Slot::default();
         }
         self.newest = self.newest.max(tick);
     }

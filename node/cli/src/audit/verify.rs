@@ -95,8 +95,8 @@ async fn verify_log(admin: &Admin, log: &mut Log, keys: &LogKeys) -> anyhow::Res
             let (leaves, from) = (page.leaves.len(), page.from);
             return Ok(Some(format!("asked for {count} leaves, got {leaves} from {from}")));
         }
-        for (place, leaf) in page.leaves.iter().enumerate() {
-            if let Err(reason) = log.append(leaf, page.bodies.get(place)) {
+        for (position, leaf) in page.leaves.iter().enumerate() {
+            if let Err(reason) = log.append(leaf, page.bodies.get(position)) {
                 return Ok(Some(reason));
             }
         }

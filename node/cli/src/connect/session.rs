@@ -117,8 +117,8 @@ pub fn keep(login: Login) -> anyhow::Result<PathBuf> {
 pub fn forget(server: &str) -> anyhow::Result<Option<Login>> {
     let _lock = lock()?;
     change(|logins| {
-        let place = logins.iter().position(|login| login.is_at(server))?;
-        Some(logins.remove(place))
+        let position = logins.iter().position(|login| login.is_at(server))?;
+        Some(logins.remove(position))
     })
 }
 

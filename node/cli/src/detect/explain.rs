@@ -76,7 +76,7 @@ fn report_of(text: &str) -> Report {
     let findings = Detectors::new().scan_whole(text, Form::Plain);
     let offsets = byte_offsets(text);
     // Both ends are character boundaries, so the search finds them.
-    let character = |byte: usize| offsets.binary_search(&byte).unwrap_or_else(|place| place);
+    let character = |byte: usize| offsets.binary_search(&byte).unwrap_or_else(|position| position);
     let found = |span: &Span| ExplainedSpan {
         kind: label(span.detector),
         detector: name(span.detector),

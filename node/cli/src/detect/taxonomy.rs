@@ -81,7 +81,7 @@ fn report_of(taxonomy: &Taxonomy) -> Report {
     let coverage = taxonomy.coverage();
     let rows = coverage.types.iter().map(|(violation, meaning)| {
         let [privacy, manipulation, fairness, safety] = meaning.map_or([0; 4], |meaning| meaning.scores);
-        let primary = meaning.and_then(|meaning| meaning.primary).map(|place| DIMENSIONS[place]);
+        let primary = meaning.and_then(|meaning| meaning.primary).map(|position| DIMENSIONS[position]);
         let overall = meaning.map_or(0, |meaning| meaning.overall);
         Row { violation, mapped: meaning.is_some(), primary, overall, privacy, manipulation, fairness, safety }
     });

@@ -83,8 +83,8 @@ pub async fn run(args: ReplayArgs, format: Format) -> anyhow::Result<()> {
 
 /// Counts the leaves before a cursor, which names a group and a leaf.
 fn position(leaves: &BTreeMap<u32, u64>, cursor: &str) -> u64 {
-    let place = cursor.split_once('.').and_then(|(group, at)| Some((group.parse().ok()?, at.parse().ok()?)));
-    let (group, at): (u32, u64) = place.unwrap_or_default();
+    let position = cursor.split_once('.').and_then(|(group, at)| Some((group.parse().ok()?, at.parse().ok()?)));
+    let (group, at): (u32, u64) = position.unwrap_or_default();
     leaves.range(..group).map(|(_, leaves)| leaves).sum::<u64>() + at
 }
 

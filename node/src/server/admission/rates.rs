@@ -108,7 +108,7 @@ impl Rates {
             let answers = failed(actions, mode, &self.overloaded(holder));
             self.clock.sleep(TIMEOUT_MIN.saturating_sub(deadline / 2)).map(|()| answers).boxed()
         };
-        // A task that yields before it has its place could be overtaken.
+        // A task that yields before it has its permit could be overtaken.
         let first = unconstrained(async {
             let _first_of_its_credential = own.lock().await;
             shared.lock_owned().await

@@ -1,6 +1,6 @@
 //! `GET /v1/audit/tail`: new entries of the audit trail, as server-sent events or over a WebSocket.
 //!
-//! Each tail takes one of the node's few places and a [`Follow`], which asks the service for page
+//! Each tail takes one of the node's few permits and a [`Follow`], which asks the service for page
 //! after page. Only the encoding of events differs between the two protocols. A tail holds at most
 //! one page and asks no faster than its reader reads. It does not delay the node's stop.
 

@@ -76,8 +76,8 @@ fn keep(held: &mut VecDeque<AwaitedApproval>, new: AwaitedApproval) {
         true => held.iter().position(is_own),
         false => (held.len() >= APPROVALS_MAX).then_some(0),
     };
-    if let Some(place) = oldest {
-        held.remove(place);
+    if let Some(position) = oldest {
+        held.remove(position);
     }
     held.push_back(new);
 }

@@ -205,11 +205,11 @@ pub fn tenants(postings: &Postings) -> Option<Vec<u64>> {
 
 /// Positions of the leaves that may have one of these keys.
 pub fn places_of(postings: &Postings, keys: &[u64]) -> Result<RoaringBitmap, DamagedIndex> {
-    let mut places = RoaringBitmap::new();
+    let mut positions = RoaringBitmap::new();
     for key in keys {
-        places |= postings.find(*key).ok_or(DamagedIndex)?;
+        positions |= postings.find(*key).ok_or(DamagedIndex)?;
     }
-    Ok(places)
+    Ok(positions)
 }
 
 #[cfg(test)]

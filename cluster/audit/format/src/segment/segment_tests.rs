@@ -106,8 +106,8 @@ fn a_closed_segment_gives_its_hashes_and_any_record_by_one_read() {
     assert_eq!(SegmentFooter::decode_end(&file[at..]), Ok(footer.clone()));
     let index = SegmentIndex::from_footer(&footer, 512);
     for (tile, hashes) in (0..).zip(hashes.chunks_exact(256)) {
-        let place = footer::tile_offset(at as u64, footer.frames.len(), tile) as usize;
-        assert!(file[place..].starts_with(&hashes.concat()), "tile {tile}");
+        let offset = footer::tile_offset(at as u64, footer.frames.len(), tile) as usize;
+        assert!(file[offset..].starts_with(&hashes.concat()), "tile {tile}");
     }
     for (leaf_index, leaf, body) in &records {
         let span = index.frame_of(*leaf_index).expect("in the segment");

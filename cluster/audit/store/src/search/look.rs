@@ -34,25 +34,26 @@ impl Files<'_> {
 
 /// Reads the candidates frame by frame in the requested order, and keeps the matches. Skips frames
 /// whose zone rules out a match.
-pub(super) async fn look(walk: &mut Walk<'_>, files: &Files<'_>, places: &[u64], zones: &[Zone]) -> io::Result<()> {
+pub(super) async fn look(walk: &mut Walk<'_>, files: &Files<'_>, positions: &[u64], zones: &[Zone]) -> io::Result<()> {
     let filter = &walk.search.filter;
-    let mut frames = Frames { index: files.index, zones, filter, ascending: walk.is_ascending(), rest: places };
+    let mut frames = Frames { index: files.index, zones, filter, ascending: walk.is_ascending(), rest: positions };
     while !walk.is_over() {
         // Every frame has a candidate, so few frames are read in vain. A cold disk reads many
         // frames as fast as one.
         let at_once = FRAMES_AT_ONCE.min(walk.search.limit - walk.found.hits.len());
-        let unplaced = || damaged(files.name, places.first().copied().unwrap_or_default());
+        let unplaced = || damaged(files.name, positions.first().copied().unwrap_or_default());
         let batch = frames.take(at_once).ok_or_else(unplaced)?;
         if batch.is_empty() {
             break;
         }
         let mut reads = Vec::with_capacity(batch.len());
         for (span, wanted) in &batch {
-            let (Some(place), Some(first), Some(last)) = (files.place(*span), wanted.first(), wanted.last()) else {
+            let (Some(frame_span), Some(first), Some(last)) = (files.place(*span), wanted.first(), wanted.last())
+            else {
                 return Err(unplaced());
             };
             let leaves = *first..last + 1;
-            reads.push(async move { place.read(files.file, leaves).await });
+            reads.push(async move { frame_span.read(files.file, leaves).await });
         }
         for (read, (span, wanted)) in join_all(reads).await.into_iter().zip(batch) {
             if walk.is_over() {
@@ -85,8 +86,8 @@ impl<'a> Frames<'a> {
             let Some(pivot) = (if self.ascending { self.rest.first() } else { self.rest.last() }) else { break };
             let number = self.index.frame_number_of(*pivot)?;
             let start = |number: usize| self.index.frames().get(number).map_or(u64::MAX, |frame| frame.first_index);
-            let from = self.rest.partition_point(|place| *place < start(number));
-            let to = self.rest.partition_point(|place| *place < start(number + 1));
+            let from = self.rest.partition_point(|position| *position < start(number));
+            let to = self.rest.partition_point(|position| *position < start(number + 1));
             let (span, wanted) = (self.index.frame_of(*pivot)?, &self.rest[from..to]);
             self.rest = if self.ascending { &self.rest[to..] } else { &self.rest[..from] };
             if self.zones.get(number).is_none_or(|zone| zone.admits(self.filter)) {

@@ -80,21 +80,21 @@ impl Builder {
     /// Fails if a body is not valid for a segment.
     pub fn add(&mut self, docs: Vec<Doc>) -> Result<(), IndexError> {
         for doc in docs {
-            let place = u16::try_from(doc.place).map_err(|_| IndexError("no segment has so many entries"))?;
+            let position = u16::try_from(doc.place).map_err(|_| IndexError("no segment has so many entries"))?;
             self.places.try_push(doc.place).map_err(|_| IndexError("bodies are out of order"))?;
-            self.term(TENANT, &doc.tenant.0, place)?;
-            doc.subjects.iter().try_for_each(|subject| self.term(SUBJECT, subject, place))?;
-            doc.words.iter().try_for_each(|word| self.term(WORD, word.as_bytes(), place))?;
+            self.term(TENANT, &doc.tenant.0, position)?;
+            doc.subjects.iter().try_for_each(|subject| self.term(SUBJECT, subject, position))?;
+            doc.words.iter().try_for_each(|word| self.term(WORD, word.as_bytes(), position))?;
         }
         Ok(())
     }
 
-    fn term(&mut self, kind: u8, term: &[u8], place: u16) -> Result<(), IndexError> {
+    fn term(&mut self, kind: u8, term: &[u8], position: u16) -> Result<(), IndexError> {
         let start = u32::try_from(self.bytes.len()).map_err(|_| IndexError("its words are too many"))?;
         let length = u8::try_from(term.len() + 1).map_err(|_| IndexError("a term is too long"))?;
         self.bytes.push(kind);
         self.bytes.extend_from_slice(term);
-        self.terms.push((start, length, place));
+        self.terms.push((start, length, position));
         Ok(())
     }
 
@@ -109,7 +109,7 @@ impl Builder {
         terms.sort_by(|left, right| term(left).cmp(term(right)));
         let mut writer = Writer::of(&places);
         for same in terms.chunk_by(|left, right| term(left) == term(right)) {
-            writer.put(term(&same[0]), same.iter().map(|(.., place)| u32::from(*place)).collect());
+            writer.put(term(&same[0]), same.iter().map(|(.., position)| u32::from(*position)).collect());
         }
         writer.finish()
     }
@@ -124,21 +124,21 @@ struct Writer {
 }
 
 impl Writer {
-    fn of(places: &RoaringBitmap) -> Self {
-        let mut bytes = (places.serialized_size() as u32).to_le_bytes().to_vec();
-        places.serialize_into(&mut bytes).expect("writing to memory cannot fail");
+    fn of(positions: &RoaringBitmap) -> Self {
+        let mut bytes = (positions.serialized_size() as u32).to_le_bytes().to_vec();
+        positions.serialize_into(&mut bytes).expect("writing to memory cannot fail");
         let count_at = bytes.len();
         bytes.extend([0; 4]);
         Self { bytes, count_at, count: 0, last: Vec::new() }
     }
 
-    fn put(&mut self, term: &[u8], mut places: RoaringBitmap) {
+    fn put(&mut self, term: &[u8], mut positions: RoaringBitmap) {
         let shared = match self.count % WHOLE_EVERY {
             0 => 0,
             _ => term.iter().zip(&self.last).take_while(|(left, right)| left == right).count(),
         };
-        places.optimize();
-        let (gaps, roaring) = (gaps(&places), places.serialized_size());
+        positions.optimize();
+        let (gaps, roaring) = (gaps(&positions), positions.serialized_size());
         // A bitmap of a segment's places takes little more than 8 KiB, so 15 bits are enough for
         // the smaller encoding.
         let length = if roaring < gaps.len() { roaring as u16 | IS_ROARING } else { gaps.len() as u16 };
@@ -146,7 +146,7 @@ impl Writer {
         self.bytes.extend(length.to_le_bytes());
         self.bytes.extend(&term[shared..]);
         match roaring < gaps.len() {
-            true => places.serialize_into(&mut self.bytes).expect("writing to memory cannot fail"),
+            true => positions.serialize_into(&mut self.bytes).expect("writing to memory cannot fail"),
             false => self.bytes.extend(gaps),
         }
         self.last = term.to_vec();
@@ -186,32 +186,32 @@ struct Places<'a> {
 
 impl Places<'_> {
     fn read(&self) -> Result<RoaringBitmap, IndexError> {
-        let places = match self.is_roaring {
+        let positions = match self.is_roaring {
             true => RoaringBitmap::deserialize_from(self.bytes).ok(),
             false => from_gaps(self.bytes),
         };
-        places.filter(|places| places.max() <= Some(u32::from(u16::MAX))).ok_or(DAMAGED)
+        positions.filter(|positions| positions.max() <= Some(u32::from(u16::MAX))).ok_or(DAMAGED)
     }
 }
 
 /// Encodes places as gaps, with seven bits per byte.
-fn gaps(places: &RoaringBitmap) -> Vec<u8> {
-    let (mut bytes, mut last) = (Vec::with_capacity(2 * places.len() as usize), 0);
-    for place in places {
-        let mut gap = place - last;
+fn gaps(positions: &RoaringBitmap) -> Vec<u8> {
+    let (mut bytes, mut last) = (Vec::with_capacity(2 * positions.len() as usize), 0);
+    for position in positions {
+        let mut gap = position - last;
         while gap >= 0x80 {
             bytes.push(gap as u8 | 0x80);
             gap >>= 7;
         }
         bytes.push(gap as u8);
-        last = place;
+        last = position;
     }
     bytes
 }
 
 /// Decodes the places written by [`gaps`]. `None` if the bytes are invalid.
 fn from_gaps(bytes: &[u8]) -> Option<RoaringBitmap> {
-    let (mut places, mut last, mut gap, mut shift) = (Vec::new(), 0u32, 0, 0);
+    let (mut positions, mut last, mut gap, mut shift) = (Vec::new(), 0u32, 0, 0);
     for byte in bytes {
         gap |= u32::from(byte & 0x7f).checked_shl(shift)?;
         if byte & 0x80 != 0 {
@@ -219,10 +219,10 @@ fn from_gaps(bytes: &[u8]) -> Option<RoaringBitmap> {
             continue;
         }
         last = last.checked_add(gap)?;
-        places.push(last);
+        positions.push(last);
         (gap, shift) = (0, 0);
     }
-    RoaringBitmap::from_sorted_iter(places).ok().filter(|_| shift == 0)
+    RoaringBitmap::from_sorted_iter(positions).ok().filter(|_| shift == 0)
 }
 
 impl TextIndex {
@@ -271,9 +271,9 @@ impl TextIndex {
     /// Fails if the index is damaged.
     pub fn find(&self, query: &TextQuery) -> Result<Option<RoaringBitmap>, IndexError> {
         let mut found: Option<RoaringBitmap> = None;
-        let mut narrow = |places: RoaringBitmap| match &mut found {
-            Some(found) => *found &= places,
-            none => *none = Some(places),
+        let mut narrow = |positions: RoaringBitmap| match &mut found {
+            Some(found) => *found &= positions,
+            none => *none = Some(positions),
         };
         for word in &query.words {
             narrow(self.with(WORD, word.as_bytes())?);
@@ -287,11 +287,11 @@ impl TextIndex {
     /// Places of bodies with a word that has this prefix. `None` if too many words have it.
     fn with_beginning(&self, prefix: &str) -> Result<Option<RoaringBitmap>, IndexError> {
         let mut found = RoaringBitmap::new();
-        for (count, (_, places)) in self.beginning(&term_of(WORD, prefix.as_bytes())).enumerate() {
+        for (count, (_, positions)) in self.beginning(&term_of(WORD, prefix.as_bytes())).enumerate() {
             if count == PREFIX_WORDS_MAX {
                 return Ok(None);
             }
-            found |= places.read()?;
+            found |= positions.read()?;
         }
         Ok(Some(found))
     }
@@ -323,7 +323,7 @@ impl TextIndex {
     fn with(&self, kind: u8, term: &[u8]) -> Result<RoaringBitmap, IndexError> {
         let wanted = term_of(kind, term);
         match self.beginning(&wanted).next().filter(|(term, _)| *term == wanted) {
-            Some((_, places)) => places.read(),
+            Some((_, positions)) => positions.read(),
             None => Ok(RoaringBitmap::new()),
         }
     }
@@ -348,8 +348,8 @@ impl TextIndex {
     /// Fails if the index is damaged.
     pub fn without(&self, dead: &RoaringBitmap) -> Result<Self, IndexError> {
         let mut writer = Writer::of(&(&self.places - dead));
-        for (term, places) in self.beginning(&[]) {
-            let left = places.read()? - dead;
+        for (term, positions) in self.beginning(&[]) {
+            let left = positions.read()? - dead;
             if !left.is_empty() {
                 writer.put(&term, left);
             }
@@ -367,7 +367,7 @@ fn term_of(kind: u8, term: &[u8]) -> Vec<u8> {
 fn check(bytes: &[u8]) -> Option<(RoaringBitmap, Vec<u32>)> {
     let mut rest = Reader::new(bytes);
     let length = rest.u32()? as usize;
-    let places = RoaringBitmap::deserialize_from(rest.take(length)?).ok()?;
+    let positions = RoaringBitmap::deserialize_from(rest.take(length)?).ok()?;
     let (count, mut whole, mut last) = (rest.u32()?, Vec::new(), Vec::new());
     let mut terms = Terms { rest, last: Vec::new() };
     for _ in 0..count {
@@ -378,7 +378,7 @@ fn check(bytes: &[u8]) -> Option<(RoaringBitmap, Vec<u32>)> {
         let (term, _) = terms.next().filter(|(term, _)| *term > last)?;
         last = term;
     }
-    terms.rest.is_empty().then_some((places, whole))
+    terms.rest.is_empty().then_some((positions, whole))
 }
 
 #[cfg(test)]
@@ -467,8 +467,10 @@ mod tests {
 
     #[test]
     fn words_are_found_among_many_by_halving_in_either_form_of_places() {
-        let words = |place: u32| (0..60).filter(move |n| place.is_multiple_of(n + 1)).map(|n| format!("w{n}"));
-        let docs = (0..2_000).map(|place| doc(place, 1, "ann", &words(place).collect::<Vec<_>>().join(" "))).collect();
+        let words = |position: u32| (0..60).filter(move |n| position.is_multiple_of(n + 1)).map(|n| format!("w{n}"));
+        let docs = (0..2_000)
+            .map(|position| doc(position, 1, "ann", &words(position).collect::<Vec<_>>().join(" ")))
+            .collect();
         let index = TextIndex::build(docs).expect("it indexes");
         for number in 0..60u32 {
             let expected: Vec<u32> = (0..2_000).step_by(number as usize + 1).collect();
@@ -476,7 +478,7 @@ mod tests {
         }
         assert_eq!(
             found(&index, "w5*").len(),
-            (0..2_000).filter(|place| (50..60).chain([5]).any(|n| place % (n + 1) == 0)).count()
+            (0..2_000).filter(|position| (50..60).chain([5]).any(|n| position % (n + 1) == 0)).count()
         );
         assert!(found(&index, "w").is_empty() && found(&index, "w60").is_empty() && found(&index, "a").is_empty());
     }

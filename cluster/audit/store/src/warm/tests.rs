@@ -163,7 +163,7 @@ async fn records_read_alike_from_frames_that_are_read_whole_and_from_those_whose
     }
     let longest = |first: u64| {
         let places = store.inner.lock().closed_with(first).and_then(|segment| segment.places.clone()).expect("closed");
-        places.frames_over(first..first + 256).map(|place| place.bytes()).max().expect("a frame")
+        places.frames_over(first..first + 256).map(|span| span.bytes()).max().expect("a frame")
     };
     assert!(longest(0) > frames::WHOLE_BYTES_MAX as usize && longest(256) < frames::WHOLE_BYTES_MAX as usize);
     reads_as_written(&store, 0).await;

@@ -72,8 +72,8 @@ impl Flow {
         }
         let labels = seen.facts.labels | self.labels(now_ns, seen.session);
         let id = short(seen.session);
-        let place = self.sessions.iter().position(|held| held.labels != 0 && held.id == id).unwrap_or(SESSIONS - 1);
-        self.sessions.copy_within(..place, 1);
+        let position = self.sessions.iter().position(|held| held.labels != 0 && held.id == id).unwrap_or(SESSIONS - 1);
+        self.sessions.copy_within(..position, 1);
         self.sessions[0] = Session { id, at_s: seconds(now_ns), labels };
     }
 }

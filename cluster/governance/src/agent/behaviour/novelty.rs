@@ -39,12 +39,12 @@ impl Novelty {
 
     pub fn learn(&mut self, seen: &ActionSample) {
         let pair = fingerprint(seen);
-        let place = self.pairs.iter().position(|known| *known == pair);
-        self.pairs.copy_within(..place.unwrap_or(PAIRS - 1), 1);
+        let position = self.pairs.iter().position(|known| *known == pair);
+        self.pairs.copy_within(..position.unwrap_or(PAIRS - 1), 1);
         self.pairs[0] = pair;
         self.learned = self.learned.saturating_add(1);
         let share = self.share.min(WHOLE);
-        self.share = share - share / WEIGHT + if place.is_none() { WHOLE / WEIGHT } else { 0 };
+        self.share = share - share / WEIGHT + if position.is_none() { WHOLE / WEIGHT } else { 0 };
     }
 }
 

@@ -252,7 +252,7 @@ proptest! {
                 learned += 1;
                 let known = model.iter().position(|held| *held == pair);
                 share += (f64::from(u8::from(known.is_none())) - share) / 64.0;
-                known.map(|place| model.remove(place));
+                known.map(|position| model.remove(position));
                 model.push_front(pair);
                 model.truncate(64);
             }
@@ -305,8 +305,8 @@ fn usual_of(windows: &[u64]) -> (f64, f64) {
 
 #[test]
 fn numbers_and_names_belong_together() {
-    for (place, text) in NAMES.iter().enumerate() {
-        assert_eq!((number(text), name(NOVELTY + place as u8)), (Some(NOVELTY + place as u8), Some(*text)));
+    for (position, text) in NAMES.iter().enumerate() {
+        assert_eq!((number(text), name(NOVELTY + position as u8)), (Some(NOVELTY + position as u8), Some(*text)));
     }
     assert_eq!((name(1), name(255), number("email"), EXFILTRATION), (None, None, None, 134));
     assert!(crate::detect::NAMES.len() < usize::from(NOVELTY));

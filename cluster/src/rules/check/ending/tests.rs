@@ -47,9 +47,9 @@ fn everything_of_a_tenant_ends_with_it_and_nothing_of_others() {
     let held: Vec<_> = holds(&state).into_values().map(|held| held.spec.scope.tenant()).collect();
     assert_eq!(held, [Some("shop")]);
     let events = state.events();
-    let place = |is: fn(&EventV1) -> bool| events.iter().position(|event| is(&event.event)).expect("an event");
-    let ended = place(|event| matches!(event, EventV1::TenantEnded(_)));
-    assert!(ended < place(|event| matches!(event, EventV1::HoldLifted { .. })), "no hold ends before its tenant");
+    let position_of = |is: fn(&EventV1) -> bool| events.iter().position(|event| is(&event.event)).expect("an event");
+    let ended = position_of(|event| matches!(event, EventV1::TenantEnded(_)));
+    assert!(ended < position_of(|event| matches!(event, EventV1::HoldLifted { .. })), "no hold ends before its tenant");
     assert!(matches!(end(&mut state, "bank"), Changed::Unchanged(_)), "a repeat is not a failure");
     assert!(matches!(end(&mut state, "bonk"), Changed::Refused(problem) if problem.code == Code::UnknownTenant));
 }

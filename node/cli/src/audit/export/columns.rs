@@ -166,9 +166,9 @@ impl Column {
             Cell::Text(text) => self.texts.push(text.into_bytes().into()),
             Cell::Texts(texts) if texts.is_empty() => return self.level(present - 1, 0),
             Cell::Texts(texts) => {
-                for (place, text) in texts.into_iter().enumerate() {
+                for (position, text) in texts.into_iter().enumerate() {
                     self.texts.push(text.into_bytes().into());
-                    self.level(present, i16::from(place > 0));
+                    self.level(present, i16::from(position > 0));
                 }
                 return;
             }

@@ -101,8 +101,8 @@ impl Exchange {
         };
         let awaited = {
             let mut all = self.awaited.lock();
-            let place = all.iter().position(|(awaited, _)| awaited == id.get());
-            place.and_then(|place| all.remove(place))
+            let position = all.iter().position(|(awaited, _)| awaited == id.get());
+            position.and_then(|position| all.remove(position))
         };
         let changed = match awaited {
             Some((_, Awaited::ToolList)) => self.shorten(&line, outcome.1.get()).await,

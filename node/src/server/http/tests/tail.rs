@@ -185,7 +185,7 @@ async fn a_caller_has_half_of_the_places_and_who_goes_leaves_one() {
     assert_eq!((refused.status, refused.problem().0.as_str()), (503, "overloaded"), "{refused:?}");
     for gone in [first, second] {
         drop(gone);
-        // The node notices the closed connection after a moment. Until then the place stays taken.
+        // The node notices the closed connection after a moment. Until then the permit stays taken.
         let mut next = Open::get(&rig, "/v1/audit/tail", "").await;
         while next.head().await.contains(" 503 ") {
             next = Open::get(&rig, "/v1/audit/tail", "").await;

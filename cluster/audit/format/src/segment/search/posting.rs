@@ -65,18 +65,18 @@ fn encode_keyed(pairs: &[(u64, u16)], bytes_max: usize) -> Option<Vec<u8>> {
     if places_at > bytes_max {
         return None;
     }
-    let (mut out, mut places) = (Vec::with_capacity(places_at), Vec::<u8>::new());
+    let (mut out, mut positions) = (Vec::with_capacity(places_at), Vec::<u8>::new());
     put!(&mut out, KEYED, keys as u32);
     for of_key in pairs.chunk_by(|left, right| left.0 == right.0) {
         let bitmap = bitmap_of(of_key);
         let flag = if bitmap.is_some() { IS_ROARING } else { 0 };
-        put!(&mut out, of_key[0].0, places.len() as u32 | flag);
+        put!(&mut out, of_key[0].0, positions.len() as u32 | flag);
         match bitmap {
-            Some(bitmap) => bitmap.serialize_into(&mut places).expect("writing to memory cannot fail"),
-            None => of_key.iter().for_each(|(_, place)| place.write_to(&mut places)),
+            Some(bitmap) => bitmap.serialize_into(&mut positions).expect("writing to memory cannot fail"),
+            None => of_key.iter().for_each(|(_, position)| position.write_to(&mut positions)),
         }
     }
-    out.extend(places);
+    out.extend(positions);
     (out.len() <= bytes_max).then_some(out)
 }
 
@@ -85,13 +85,13 @@ fn bitmap_of(of_key: &[(u64, u16)]) -> Option<RoaringBitmap> {
     if of_key.len() <= PLAIN_MAX {
         return None;
     }
-    let mut bitmap = RoaringBitmap::from_sorted_iter(of_key.iter().map(|(_, place)| u32::from(*place))).ok()?;
+    let mut bitmap = RoaringBitmap::from_sorted_iter(of_key.iter().map(|(_, position)| u32::from(*position))).ok()?;
     bitmap.optimize();
     (bitmap.serialized_size() < 2 * of_key.len()).then_some(bitmap)
 }
 
 fn encode_hashed(pairs: &[(u64, u16)]) -> Vec<u8> {
-    let mut hashed: Vec<(u32, u16)> = pairs.iter().map(|(key, place)| (hash_of(*key), *place)).collect();
+    let mut hashed: Vec<(u32, u16)> = pairs.iter().map(|(key, position)| (hash_of(*key), *position)).collect();
     hashed.sort_unstable();
     let mut out = Vec::with_capacity(HEAD_BYTES + DIRECTORY_BYTES + 4 * pairs.len());
     put!(&mut out, HASHED, pairs.len() as u32);
@@ -99,7 +99,7 @@ fn encode_hashed(pairs: &[(u64, u16)]) -> Vec<u8> {
         put!(&mut out, hashed.partition_point(|(hash, _)| hash >> 16 < bucket) as u32);
     }
     hashed.iter().for_each(|(hash, _)| (*hash as u16).write_to(&mut out));
-    hashed.iter().for_each(|(_, place)| place.write_to(&mut out));
+    hashed.iter().for_each(|(_, position)| position.write_to(&mut out));
     out
 }
 
@@ -151,16 +151,16 @@ impl Postings {
 
     fn find_keyed(&self, key: u64) -> Option<RoaringBitmap> {
         let number = partition_point(self.count, |at| self.entry(at).is_some_and(|(known, _)| known < key));
-        let Some((_, place)) = self.entry(number).filter(|(known, _)| *known == key) else {
+        let Some((_, position)) = self.entry(number).filter(|(known, _)| *known == key) else {
             return Some(RoaringBitmap::new());
         };
-        let places = self.bytes.get(HEAD_BYTES + self.count * KEY_BYTES..)?;
+        let positions = self.bytes.get(HEAD_BYTES + self.count * KEY_BYTES..)?;
         let end = match self.entry(number + 1) {
             Some((_, next)) => (next & !IS_ROARING) as usize,
-            None => places.len(),
+            None => positions.len(),
         };
-        let bytes = places.get((place & !IS_ROARING) as usize..end)?;
-        if place & IS_ROARING == 0 {
+        let bytes = positions.get((position & !IS_ROARING) as usize..end)?;
+        if position & IS_ROARING == 0 {
             return plain(bytes);
         }
         let bitmap = RoaringBitmap::deserialize_from(bytes).ok()?;
@@ -191,8 +191,8 @@ impl Postings {
 }
 
 fn plain(bytes: &[u8]) -> Option<RoaringBitmap> {
-    let places = bytes.chunks_exact(2).map(|pair| u32::from(u16::from_le_bytes([pair[0], pair[1]])));
-    RoaringBitmap::from_sorted_iter(places).ok()
+    let positions = bytes.chunks_exact(2).map(|pair| u32::from(u16::from_le_bytes([pair[0], pair[1]])));
+    RoaringBitmap::from_sorted_iter(positions).ok()
 }
 
 /// Returns the first of `count` numbers for which `is_before` is false.

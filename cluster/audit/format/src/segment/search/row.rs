@@ -66,8 +66,8 @@ impl Rows {
             if let LeafEvent::Decision(found) = &leaf.event {
                 (row.session, row.tool) = (key_of(found.session), key_of(found.tool));
                 (row.risk, row.verdict) = (found.risk, found.verdict);
-                let place = self.rows.len() as u32;
-                self.rules.extend(found.rules.iter().map(|rule| (place, rule_key(*rule))));
+                let position = self.rows.len() as u32;
+                self.rules.extend(found.rules.iter().map(|rule| (position, rule_key(*rule))));
             }
         }
         self.rows.push(row);
@@ -87,10 +87,10 @@ impl Rows {
     /// twice counts once.
     pub(super) fn pairs(&self, dimension: Dimension) -> Vec<(u64, u16)> {
         let mut pairs: Vec<(u64, u16)> = match dimension {
-            Dimension::Rule => self.rules.iter().map(|(place, rule)| (*rule, *place as u16)).collect(),
+            Dimension::Rule => self.rules.iter().map(|(position, rule)| (*rule, *position as u16)).collect(),
             dimension => {
                 let keyed = self.rows.iter().enumerate();
-                let key = |(place, row): (usize, &Row)| Some((row.key(dimension)?, place as u16));
+                let key = |(position, row): (usize, &Row)| Some((row.key(dimension)?, position as u16));
                 keyed.filter_map(key).collect()
             }
         };
@@ -101,17 +101,17 @@ impl Rows {
 
     /// Range of log times and risks of some leaves. Without any risk, the lowest is above the
     /// highest.
-    pub(super) fn zone(&self, places: std::ops::Range<usize>) -> Zone {
+    pub(super) fn zone(&self, positions: std::ops::Range<usize>) -> Zone {
         let mut zone = Zone::EMPTY;
-        for row in self.rows.get(places).unwrap_or_default() {
+        for row in self.rows.get(positions).unwrap_or_default() {
             zone.take(row.at_ns, (row.risk != NO_RISK).then_some(row.risk));
         }
         zone
     }
 
-    /// Positions of leaves that may match, in order, within `places`. Exact except for ids, of
+    /// Positions of leaves that may match, in order, within `positions`. Exact except for ids, of
     /// which only 8 bytes are compared, and for cohorts and regions, which are not indexed.
-    pub fn find(&self, filter: &Filter, places: std::ops::Range<usize>) -> Vec<u32> {
+    pub fn find(&self, filter: &Filter, positions: std::ops::Range<usize>) -> Vec<u32> {
         let Some((first, last)) = filter.times() else { return Vec::new() };
         let (least, most) = filter.risks();
         let keys = [filter.tenant, filter.agent, filter.session, filter.tool].map(|id| id.map(key_of));
@@ -124,15 +124,15 @@ impl Rows {
                 && (!filter.asks_risk() || (least..=most).contains(&row.risk))
                 && (!filter.is_about_decisions() || row.risk != NO_RISK)
         };
-        let begin = places.start;
-        let rows = self.rows.get(places).unwrap_or_default();
+        let begin = positions.start;
+        let rows = self.rows.get(positions).unwrap_or_default();
         let found = rows.iter().enumerate().filter(|(_, row)| fits(row)).map(|(at, _)| (begin + at) as u32);
-        found.filter(|place| filter.rule.is_none_or(|rule| self.names(*place, rule_key(rule)))).collect()
+        found.filter(|position| filter.rule.is_none_or(|rule| self.names(*position, rule_key(rule)))).collect()
     }
 
-    fn names(&self, place: u32, rule: u64) -> bool {
-        let from = self.rules.partition_point(|(at, _)| *at < place);
-        self.rules[from..].iter().take_while(|(at, _)| *at == place).any(|(_, named)| *named == rule)
+    fn names(&self, position: u32, rule: u64) -> bool {
+        let from = self.rules.partition_point(|(at, _)| *at < position);
+        self.rules[from..].iter().take_while(|(at, _)| *at == position).any(|(_, named)| *named == rule)
     }
 }
 

@@ -82,13 +82,13 @@ fn candidates(index: &[u8], filter: &Filter) -> Vec<u32> {
     let (span, zones) = bytes(IndexSection::Zones);
     let zones = span.zones(&zones).expect("own zones");
     assert_eq!(zones.len(), head.frames as usize);
-    let mut places = RoaringBitmap::new();
-    places.insert_range(0..head.leaves);
+    let mut positions = RoaringBitmap::new();
+    positions.insert_range(0..head.leaves);
     for (dimension, keys) in wanted(filter) {
         let (span, postings) = bytes(IndexSection::Postings(dimension));
-        places &= places_of(&span.postings(postings).expect("own postings"), &keys).expect("they read");
+        positions &= places_of(&span.postings(postings).expect("own postings"), &keys).expect("they read");
     }
-    places.iter().filter(|place| zones[*place as usize / FRAME].admits(filter)).collect()
+    positions.iter().filter(|position| zones[*position as usize / FRAME].admits(filter)).collect()
 }
 
 fn draws(count: std::ops::Range<usize>, sessions: u16) -> impl Strategy<Value = Vec<Draw>> {
@@ -149,12 +149,13 @@ proptest! {
         // An agent belongs to one tenant. A filter with another tenant finds nothing in either way.
         let naive = |leaf: &&(u32, &LeafV1)| filter.matches(leaf.1);
         let numbered: Vec<(u32, &LeafV1)> = (0..).zip(&leaves).collect();
-        let matching: Vec<u32> = numbered.iter().filter(naive).map(|(place, _)| *place).collect();
+        let matching: Vec<u32> = numbered.iter().filter(naive).map(|(position, _)| *position).collect();
         let rows = rows_of(&leaves);
         prop_assert_eq!(&rows.find(&filter, 0..leaves.len()), &matching);
         let index = encode(&rows, 512, &frames_of(&leaves));
         let named = candidates(&index, &filter);
-        let judged: Vec<u32> = named.into_iter().filter(|place| filter.matches(&leaves[*place as usize])).collect();
+        let judged: Vec<u32> =
+            named.into_iter().filter(|position| filter.matches(&leaves[*position as usize])).collect();
         prop_assert_eq!(judged, matching);
     }
 
@@ -185,9 +186,9 @@ fn a_dimension_with_a_key_for_every_leaf_takes_four_bytes_a_leaf_and_finds_them_
     assert!(span.length as usize <= 4 * leaves.len() + 1_100, "{} bytes", span.length);
     let bytes = index[span.offset as usize..][..span.length as usize].to_vec();
     let postings = span.postings(bytes).expect("own postings");
-    for (place, draw) in (0u32..).zip(&draws) {
+    for (position, draw) in (0u32..).zip(&draws) {
         let found = places_of(&postings, &[key_of(id(3, draw.2))]).expect("it reads");
-        assert!(found.contains(place) && found.len() < 4, "{found:?}");
+        assert!(found.contains(position) && found.len() < 4, "{found:?}");
     }
     let absent = (30_000..31_000u16).filter(|number| !postings.find(key_of(id(3, *number))).expect("reads").is_empty());
     assert!(absent.count() <= 5, "about one in eight hundred keys that are not there seems to be");
@@ -198,7 +199,7 @@ fn few_places_are_plain_runs_are_short_and_the_bytes_are_pinned() {
     let pairs = [(5, 9), (7, 1), (7, 2)];
     let plain = posting::encode(&pairs);
     assert_eq!(hex::encode(&plain), "0100000002000000050000000000000000000000070000000000000002000000090001000200");
-    let run: Vec<(u64, u16)> = (100..60_000).map(|place| (3, place)).collect();
+    let run: Vec<(u64, u16)> = (100..60_000).map(|position| (3, position)).collect();
     let roaring = posting::encode(&run);
     // RoaringFormatSpec: cookie 12347 with one container, run flag, key 0 with 59,900 values, one
     // run from 100 on.

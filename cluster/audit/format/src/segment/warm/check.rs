@@ -80,9 +80,9 @@ impl<'a> WarmCheck<'a> {
     }
 
     fn read<'b>(&self, span: &FrameSpan, bytes: &'b [u8]) -> Option<WarmFrame<&'b [u8]>> {
-        let place: &WarmSpan = self.footer.frames.iter().find(|place| place.offset == span.offset)?;
-        let (packed, rests) = bytes.split_at_checked(place.packed_bytes as usize)?;
-        let leaves = WarmLeaves::unpack(packed, place, &self.dictionary).ok()?;
+        let frame_span: &WarmSpan = self.footer.frames.iter().find(|frame_span| frame_span.offset == span.offset)?;
+        let (packed, rests) = bytes.split_at_checked(frame_span.packed_bytes as usize)?;
+        let leaves = WarmLeaves::unpack(packed, frame_span, &self.dictionary).ok()?;
         Some(WarmFrame { leaves, from: 0, rests })
     }
 }

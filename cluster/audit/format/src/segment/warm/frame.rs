@@ -129,7 +129,7 @@ impl WarmLeaves {
     /// compressed part.
     fn rest<'a>(&self, leaf_index: u64, from: u64, rests: &'a [u8]) -> Option<&'a [u8]> {
         let record = self.records.get(self.place(leaf_index)?)?;
-        let at = |place: u64| place.checked_sub(from).map(|place| place as usize);
+        let at = |position: u64| position.checked_sub(from).map(|position| position as usize);
         let rest = rests.get(at(record.rest.start)?..at(record.rest.end)?)?;
         (crc32c::crc32c(rest) == record.checksum).then_some(rest)
     }

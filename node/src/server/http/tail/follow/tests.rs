@@ -13,11 +13,11 @@ use crate::server::scripted::Scripted;
 /// Creates a tail with very short intervals, and the switch that stops it.
 async fn follow(script: &Arc<Scripted>, query: EntryQuery, beat: Duration) -> (Follow, watch::Sender<bool>) {
     let (stop, stopping) = watch::channel(false);
-    let place = FairShare::new(1).take(&"x".into(), 1).expect("a place");
+    let permit = FairShare::new(1).take(&"x".into(), 1).expect("a permit");
     let connection = ConnectionTable::new("test", 1).take([127, 0, 0, 1].into()).expect("a free slot");
     let pace = Pace { idle: Duration::from_millis(1), beat };
     let follow =
-        Follow::begin(script.as_caller("developer"), query, "r".into(), pace, stopping, (place, connection.work()))
+        Follow::begin(script.as_caller("developer"), query, "r".into(), pace, stopping, (permit, connection.work()))
             .await
             .expect("it begins");
     (follow, stop)
