@@ -13,7 +13,7 @@ use crate::control::leader_memory::Heard;
 use crate::control::messages::{
     ChangeRequestV1, ChangeResponseV1, FetchRulesRequestV1, FetchRulesResponseV1, KIND_NUDGE,
 };
-use crate::control::paces::Paces;
+use crate::control::rate_limits::RateLimits;
 use crate::replicas::LocalReplicas;
 use crate::rules::cache::Rules;
 use crate::rules::compiled::Prepared;
@@ -26,8 +26,8 @@ pub mod change;
 pub mod compact;
 pub mod leader_memory;
 pub mod messages;
-pub mod paces;
 pub mod pump;
+pub mod rate_limits;
 
 /// Maximum number of tenants waiting to be created.
 const TENANTS_ASKED_MAX: usize = 256;
@@ -47,7 +47,7 @@ pub struct ControlClient {
     /// Reports of the partitions. Used while this node leads the control group.
     pub heard: Heard,
     /// Recent changes of each tenant's rules. Used while this node leads the control group.
-    pub paces: Paces,
+    pub rate_limits: RateLimits,
     /// Notified when a new tenant is requested.
     pub tenants_wanted: Notify,
     /// Notified when the control group has new events.

@@ -250,7 +250,7 @@ impl AskV1 {
     }
 
     /// The account of a tenant on which the change counts, if its rate is limited.
-    pub(crate) fn pacing_account(&self) -> Option<&'static str> {
+    pub(crate) fn rate_limit_account(&self) -> Option<&'static str> {
         match self {
             Self::PlaceHold(_) | Self::LiftHold(_) => Some("holds"),
             Self::PutLimit(_) | Self::RemoveLimit { .. } | Self::PutQuarantine(_) | Self::PutCredential { .. } => {

@@ -11,7 +11,7 @@ use rand::RngExt;
 
 use nethical_audit::filter::Filter;
 use nethical_audit_store::drop_rule::Rule;
-use nethical_audit_store::scrub::Pace;
+use nethical_audit_store::scrub::RateLimit;
 use nethical_audit_store::search::{Order, Search};
 use nethical_audit_store::warm::Tiers;
 use nethical_audit_store::{AuditStore, IndexCache};
@@ -71,13 +71,13 @@ async fn read_some(store: &AuditStore, traffic: &mut Traffic, records: u64, what
 /// Moves all closed segments to the warm tier and prints their size.
 async fn make_warm(stores: &[Arc<AuditStore>]) {
     let clock = RealClock::new();
-    let pace = Pace { clock: &clock, bytes_per_s: u64::MAX };
+    let rate_limit = RateLimit { clock: &clock, bytes_per_s: u64::MAX };
     let (hot, started) = (Tiers::of(stores).hot, Instant::now());
     for store in stores {
         // All written records are durable. This is set here because no segment writer runs.
         store.trail.release(store.stored().0);
         for first in store.closed_segments() {
-            store.tend(first, &Rule::default(), &pace).await.expect("it moves");
+            store.tend(first, &Rule::default(), &rate_limit).await.expect("it moves");
         }
     }
     let warm = Tiers::of(stores).warm;

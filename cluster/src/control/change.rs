@@ -26,7 +26,7 @@ use nethical_protocol::topology::Topology;
 
 use crate::control::ControlClient;
 use crate::control::messages::{ChangeRequestV1, ChangeResponseV1, ChangeRulesV1, KIND_NUDGE};
-use crate::control::paces::account_of;
+use crate::control::rate_limits::account_of;
 use crate::replicas::Plain;
 use crate::replicas::leaders::{CALL_TIMEOUT, confirmed_leader, control_leader, look_for_control};
 use crate::rules::compiled::Prepared;
@@ -50,7 +50,7 @@ impl ChangeRequestV1 {
         let view = client.rules.view();
         let tenant = view.credentials().get(&self.by).map(|asking| asking.tenant.as_str());
         if let Some(account) = account_of(&self, tenant) {
-            client.paces.count(&account, client.env.clock.now())?;
+            client.rate_limits.count(&account, client.env.clock.now())?;
         }
         let change = complete(&client, &control, self.change)?;
         Ok(propose_here(&client, &control, &self.by, change).await?)

@@ -138,7 +138,7 @@ impl NodeHandles {
             replicas = LocalReplicas { uses: env, options, topology, machine, rpc, rules; owns: wal; defaults: meta,
                 control, partitions, audits, control_hint, attending, acknowledged, starting, ending; }
             control = ControlClient { uses: env, options, topology, keyring, prepared, timekeeper, rpc, rules,
-                replicas; defaults: asked_tenants, heard, paces, tenants_wanted, nudged; }
+                replicas; defaults: asked_tenants, heard, rate_limits, tenants_wanted, nudged; }
             reader = AuditReader { uses: env, options, topology, prepared, rpc, rules, keys, replicas;
                 owns: index_cache, texts, promoted; defaults: cold_parts; }
             signer = CheckpointSigner { uses: options, rules; owns: seeds; defaults: cosigner; }

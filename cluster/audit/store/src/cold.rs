@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use roaring::RoaringBitmap;
 
-use super::scrub::Pace;
+use super::scrub::RateLimit;
 use super::warm::Rewrite;
 use super::*;
 use crate::drop_rule::Rule;
@@ -60,10 +60,10 @@ impl AuditStore {
         first: u64,
         positions: &RoaringBitmap,
         rule: &Rule,
-        pace: &Pace<'_>,
+        rate_limit: &RateLimit<'_>,
     ) -> io::Result<u64> {
         let Some(target) = self.target(first).filter(|target| target.seal.warm.is_some()) else { return Ok(0) };
-        let how = Rewrite { rule, away: Some(positions), pace, others: None };
+        let how = Rewrite { rule, away: Some(positions), rate_limit, others: None };
         self.rewrite(&target, how).await.map(|moved| moved.away)
     }
 }

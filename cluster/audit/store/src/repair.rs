@@ -15,7 +15,7 @@ use nethical_protocol::ids::NodeId;
 use nethical_protocol::{always, probe, sometimes};
 
 use super::host::{Others, Replicas};
-use super::scrub::{Pace, Target, may_be_stored};
+use super::scrub::{RateLimit, Target, may_be_stored};
 use super::warm::Rewrite;
 use super::*;
 use crate::drop_rule::Rule;
@@ -34,18 +34,18 @@ impl AuditStore {
         replicas: &dyn Replicas,
         first: u64,
         rule: &Rule,
-        pace: &Pace<'_>,
+        rate_limit: &RateLimit<'_>,
     ) -> Result<u64, String> {
         let is_forged = self.inner.lock().damages.get(&first).map(|damage| damage.is_forged);
         let (Some(is_forged), Some(target)) = (is_forged, self.target(first)) else { return Ok(0) };
         let others = Others { replicas, nodes: replicas.nodes(self.log) };
         // Rebuilds the file as a warm one from all readable records, local or not.
-        let how = Rewrite { rule, away: None, pace, others: Some(&others) };
+        let how = Rewrite { rule, away: None, rate_limit, others: Some(&others) };
         let after_repair = if target.seal.warm.is_some() {
             self.rewrite(&target, how).await.map(|moved| moved.fetched)
         } else {
             let own = if is_forged { None } else { self.salvage(&target).await };
-            match self.try_peers(&others, &target, own.as_ref(), pace).await {
+            match self.try_peers(&others, &target, own.as_ref(), rate_limit).await {
                 Ok(fetched) => Ok(fetched),
                 // If other replicas have dropped bodies, the original file cannot be restored. A
                 // warm file may still be possible.
@@ -75,7 +75,7 @@ impl AuditStore {
         others: &Others<'_>,
         target: &Target,
         own: Option<&SegmentIndex>,
-        pace: &Pace<'_>,
+        rate_limit: &RateLimit<'_>,
     ) -> io::Result<u64> {
         // First uses the local records. If the result does not match the digest, uses only records
         // of other replicas.
@@ -83,7 +83,7 @@ impl AuditStore {
             for turn in 0..others.nodes.len().max(1) {
                 let mut turned = others.clone();
                 turned.nodes.rotate_left(turn);
-                let (rebuilt, fetched) = self.rebuild(&turned, target, kept, pace).await?;
+                let (rebuilt, fetched) = self.rebuild(&turned, target, kept, rate_limit).await?;
                 let fits = rebuilt.digest == target.seal.content_digest;
                 if fits || probe::planted("repair-believes-peers") {
                     always!(fits, "repaired-is-what-was-sealed", "{} of partition {}", target.path, self.log.group);
@@ -119,7 +119,7 @@ impl AuditStore {
         others: &Others<'_>,
         target: &Target,
         own: Option<&SegmentIndex>,
-        pace: &Pace<'_>,
+        rate_limit: &RateLimit<'_>,
     ) -> io::Result<(Closed, u64)> {
         let unfilled = || io::Error::other("the records do not fill the segment that was sealed");
         let (mut writer, header) = SegmentWriter::create(target.seal.meta);
@@ -138,7 +138,7 @@ impl AuditStore {
                 bytes.extend(writer.push(leaf, body).unwrap_or_default());
             }
             bytes.extend(writer.flush_frame().unwrap_or_default());
-            pace.spend(bytes.len()).await;
+            rate_limit.spend(bytes.len()).await;
             file.write_at(at, Bytes::from(bytes)).await?;
         }
         if !writer.is_full() {

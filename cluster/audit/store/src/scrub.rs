@@ -21,14 +21,14 @@ use crate::drop_rule::Rule;
 const FOOTER_READ_MAX: u64 = 16 * 1024 * 1024;
 
 /// Limits the reading rate, so that decisions are not delayed.
-pub struct Pace<'a> {
+pub struct RateLimit<'a> {
     /// Clock for the pauses.
     pub clock: &'a dyn Clock,
     /// Maximum bytes per second.
     pub bytes_per_s: u64,
 }
 
-impl Pace<'_> {
+impl RateLimit<'_> {
     /// Waits for the time that these bytes may take.
     pub async fn spend(&self, bytes: usize) {
         let nanos = (bytes as u64).saturating_mul(1_000_000_000) / self.bytes_per_s.max(1);
@@ -49,17 +49,18 @@ pub(super) async fn check_file(
     seal: &SegmentSeal,
     places: &Places,
     rule: &Rule,
-    pace: &Pace<'_>,
+    rate_limit: &RateLimit<'_>,
 ) -> (u64, Result<(), SegmentDefect>) {
     let Some(warm) = &places.warm else {
         let header = file.read_at(0, HEADER_BYTES).await.unwrap_or_default();
         let mut check = SegmentCheck::begin(seal, &header);
-        let (bytes, behind) = read_frames(file, places, pace, |span, next, frame| check.frame(span, next, frame)).await;
+        let (bytes, behind) =
+            read_frames(file, places, rate_limit, |span, next, frame| check.frame(span, next, frame)).await;
         return (header.len() as u64 + bytes, check.finish(&behind));
     };
     let header = file.read_at(0, WARM_HEADER_BYTES).await.unwrap_or_default();
     let (mut check, mut unexplained) = (WarmCheck::begin(seal, &warm.footer, &header), None);
-    let read = read_frames(file, places, pace, |span, next, frame| {
+    let read = read_frames(file, places, rate_limit, |span, next, frame| {
         check.frame(span, next, frame, |index, leaf, stored| {
             if rule.is_current() && !may_be_stored(rule, leaf, stored) {
                 unexplained.get_or_insert(SegmentDefect { first: index, last: index, flaw: Flaw::Dropped });
@@ -75,7 +76,7 @@ pub(super) async fn check_file(
 async fn read_frames(
     file: &dyn File,
     places: &Places,
-    pace: &Pace<'_>,
+    rate_limit: &RateLimit<'_>,
     mut each: impl FnMut(&FrameSpan, u64, &[u8]),
 ) -> (u64, Bytes) {
     let mut bytes = 0;
@@ -83,12 +84,12 @@ async fn read_frames(
         let frame = file.read_at(span.offset, span.length as usize).await.unwrap_or_default();
         each(&span, next, &frame);
         bytes += frame.len() as u64;
-        pace.spend(frame.len()).await;
+        rate_limit.spend(frame.len()).await;
     }
     let frames_end = places.index.frames_end();
     let rest = file.len().await.unwrap_or_default().saturating_sub(frames_end);
     let behind = file.read_at(frames_end, rest.min(FOOTER_READ_MAX) as usize).await.unwrap_or_default();
-    pace.spend(behind.len()).await;
+    rate_limit.spend(behind.len()).await;
     (bytes + behind.len() as u64, behind)
 }
 
@@ -110,7 +111,7 @@ impl AuditStore {
     /// Reads one closed segment and records any damage. Returns the bytes read, and true if the
     /// segment is intact. `None` if there is no such segment or it was moved meanwhile. `rule`
     /// decides whether missing bodies are permitted.
-    pub async fn scrub(&self, first: u64, rule: &Rule, pace: &Pace<'_>) -> Option<(u64, bool)> {
+    pub async fn scrub(&self, first: u64, rule: &Rule, rate_limit: &RateLimit<'_>) -> Option<(u64, bool)> {
         let target = self.target(first)?;
         let explained = |defect: SegmentDefect| (defect, defect.flaw.to_string());
         // Any read error counts as damage, because the data is lost.
@@ -118,7 +119,7 @@ impl AuditStore {
             (Err(error), _) => (0, Err((target.seal.defect(Flaw::Header), format!("the file does not open: {error}")))),
             (Ok(_), None) => (0, Err(explained(target.seal.defect(Flaw::Bytes(Bad::Footer))))),
             (Ok(file), Some(places)) => {
-                let (bytes, found) = check_file(&*file, &target.seal, places, rule, pace).await;
+                let (bytes, found) = check_file(&*file, &target.seal, places, rule, rate_limit).await;
                 (bytes, found.map_err(explained))
             }
         };

@@ -26,7 +26,7 @@ use nethical_protocol::{probe, sometimes};
 
 use super::host::Others;
 use super::open::{BODIES_UNKNOWN, scanned};
-use super::scrub::{Pace, Target};
+use super::scrub::{RateLimit, Target};
 use super::*;
 use crate::drop_rule::Rule;
 
@@ -63,7 +63,7 @@ pub(super) struct Rewrite<'a> {
     /// removed here.
     pub(super) away: Option<&'a RoaringBitmap>,
     /// Limits the rate.
-    pub(super) pace: &'a Pace<'a>,
+    pub(super) rate_limit: &'a RateLimit<'a>,
     /// Replicas that can replace unreadable records.
     pub(super) others: Option<&'a Others<'a>>,
 }
@@ -134,13 +134,13 @@ impl AuditStore {
     ///
     /// # Errors
     /// Returns the reason as text. The segment is then unchanged.
-    pub async fn tend(&self, first: u64, rule: &Rule, pace: &Pace<'_>) -> Result<Option<Moved>, String> {
+    pub async fn tend(&self, first: u64, rule: &Rule, rate_limit: &RateLimit<'_>) -> Result<Option<Moved>, String> {
         let to_message = |error: io::Error| error.to_string();
         if self.moves.lock().unfinished.contains(&first) {
-            self.finish_move(first, pace.clock).await.map_err(to_message)?;
+            self.finish_move(first, rate_limit.clock).await.map_err(to_message)?;
         }
         let Some(target) = self.target(first) else { return Ok(None) };
-        if target.seal.warm.is_some() && !self.has_droppable(&target, rule, pace).await.map_err(to_message)? {
+        if target.seal.warm.is_some() && !self.has_droppable(&target, rule, rate_limit).await.map_err(to_message)? {
             self.moves.lock().swept.insert(first, rule.stamp());
             return Ok(None);
         }
@@ -149,10 +149,11 @@ impl AuditStore {
             return Ok(None);
         }
         // The entries that permit dropping bodies must be durable first.
-        let durable = nethical_env::timeout(pace.clock, BARRIER_TIMEOUT, self.barrier(self.trail.end())).await;
+        let durable = nethical_env::timeout(rate_limit.clock, BARRIER_TIMEOUT, self.barrier(self.trail.end())).await;
         durable.ok_or("the newest leaves are not in segments yet")?.map_err(to_message)?;
         self.moves.lock().under_way = Some(first);
-        let moved = self.rewrite(&target, Rewrite { rule, away: None, pace, others: None }).await.map_err(to_message);
+        let moved =
+            self.rewrite(&target, Rewrite { rule, away: None, rate_limit, others: None }).await.map_err(to_message);
         let mut moves = self.moves.lock();
         moves.under_way = None;
         match &moved {
@@ -169,13 +170,13 @@ impl AuditStore {
 
     /// True if a warm segment has a body that may be dropped. Reads only its leaves and the heads
     /// of their bodies.
-    async fn has_droppable(&self, target: &Target, rule: &Rule, pace: &Pace<'_>) -> io::Result<bool> {
+    async fn has_droppable(&self, target: &Target, rule: &Rule, rate_limit: &RateLimit<'_>) -> io::Result<bool> {
         let (Some(places), Some(file)) = (&target.segment.places, self.open_closed(&target.segment).await?) else {
             return Ok(false);
         };
         for span in places.frames_over(target.seal.meta.first_index..target.seal.next_index()) {
             let leaves = span.leaves(&*file).await?;
-            pace.spend(span.bytes() / 4).await;
+            rate_limit.spend(span.bytes() / 4).await;
             let mut all = (span.first_index()..leaves.next_index()).filter_map(|index| leaves.get(index));
             if all.any(|(leaf, head, rest_bytes)| may_drop(rule, leaf, head, rest_bytes > 0).is_some()) {
                 return Ok(true);
@@ -203,7 +204,7 @@ impl AuditStore {
         if target.seal.warm.is_none() && how.others.is_some() && !has_dropped(&closed) {
             return Err(io::Error::other("no replica has what was sealed"));
         }
-        self.switch(target, closed, how.pace).await?;
+        self.switch(target, closed, how.rate_limit).await?;
         metrics::counter!(MOVES_TOTAL).increment(1);
         metrics::counter!(DROPPED_TOTAL).increment(moved.dropped);
         sometimes!(true, "an audit segment was moved to the warm tier");
@@ -215,7 +216,7 @@ impl AuditStore {
     /// Writes the new file durably beside the old one, reads it again and checks it against the
     /// seal.
     async fn write_aside(&self, target: &Target, how: Rewrite<'_>) -> io::Result<(Closed, Moved)> {
-        let pace = how.pace;
+        let rate_limit = how.rate_limit;
         let path = format!("{}.tmp", self.warm_path(target));
         let file = self.disk.open(&path, true).await?;
         file.set_len(0).await?;
@@ -233,19 +234,19 @@ impl AuditStore {
                 moved.dropped += u64::from(gone.is_some() && !is_away);
                 bytes.extend(writer.push(leaf, gone.as_deref().unwrap_or(stored)).unwrap_or_default());
             }
-            pace.spend(records.values().map(|(leaf, stored)| leaf.len() + stored.len()).sum()).await;
+            rate_limit.spend(records.values().map(|(leaf, stored)| leaf.len() + stored.len()).sum()).await;
             file.write_at(at, Bytes::from(bytes)).await?;
         }
         let at = writer.bytes_given();
         let (ending, footer) = writer.close();
         let file_bytes = at + ending.len() as u64;
         file.write_at(at, Bytes::from(ending)).await?;
-        nethical_env::pass(pace.clock, "warm.written").await;
+        nethical_env::pass(rate_limit.clock, "warm.written").await;
         if !probe::planted("source-goes-before-its-copy-is-durable") {
             file.sync().await?;
-            self.verify_aside(target, &*file, &footer, pace).await?;
+            self.verify_aside(target, &*file, &footer, rate_limit).await?;
         }
-        nethical_env::pass(pace.clock, "warm.verified").await;
+        nethical_env::pass(rate_limit.clock, "warm.verified").await;
         let search = Searchable::read(&*self.disk, &path, footer.index).await?;
         let header = WarmHeader::new(target.seal.meta, target.seal.content_digest);
         let warm = Some(WarmSeal::of(&footer));
@@ -259,7 +260,7 @@ impl AuditStore {
         target: &Target,
         file: &dyn File,
         footer: &WarmFooter,
-        pace: &Pace<'_>,
+        rate_limit: &RateLimit<'_>,
     ) -> io::Result<()> {
         file.settle().await?;
         let header = file.read_at(0, WARM_HEADER_BYTES).await?;
@@ -268,7 +269,7 @@ impl AuditStore {
         for (span, next) in index.spans() {
             let frame = file.read_at(span.offset, span.length as usize).await?;
             check.frame(&span, next, &frame, |_, _, _| {});
-            pace.spend(frame.len()).await;
+            rate_limit.spend(frame.len()).await;
         }
         let rest = file.len().await?.saturating_sub(index.frames_end());
         let behind = file.read_at(index.frames_end(), rest as usize).await?;
@@ -278,8 +279,8 @@ impl AuditStore {
     }
 
     /// Replaces the old file by the new one.
-    async fn switch(&self, target: &Target, closed: Closed, pace: &Pace<'_>) -> io::Result<()> {
-        let (clock, first) = (pace.clock, closed.first());
+    async fn switch(&self, target: &Target, closed: Closed, rate_limit: &RateLimit<'_>) -> io::Result<()> {
+        let (clock, first) = (rate_limit.clock, closed.first());
         let path = self.warm_path(target);
         {
             // The lock keeps readers from opening a file in between and using the other file's

@@ -26,7 +26,7 @@ use nethical_audit_store::Aged;
 use nethical_audit_store::cold::file::{self, Body, Record};
 use nethical_audit_store::cold::state::Try;
 use nethical_audit_store::drop_rule::Rule;
-use nethical_audit_store::scrub::Pace;
+use nethical_audit_store::scrub::RateLimit;
 use nethical_env::{self, Clock, Objects, heavy};
 use nethical_governance::command::HeaderV1;
 use nethical_governance::outcome::OutcomeV1;
@@ -170,8 +170,8 @@ impl<'a> Tier<'a> {
         &*self.storage.env.clock
     }
 
-    fn pace(&self) -> Pace<'_> {
-        Pace { clock: self.clock(), bytes_per_s: probe::knob("cold.bytes-per-s", BYTES_PER_S) }
+    fn rate_limit(&self) -> RateLimit<'_> {
+        RateLimit { clock: self.clock(), bytes_per_s: probe::knob("cold.bytes-per-s", BYTES_PER_S) }
     }
 
     fn name(&self, first: u64, object: &[u8; 32]) -> String {
@@ -345,7 +345,7 @@ impl<'a> Tier<'a> {
 
     /// True if a file contains bodies that nobody may read any more.
     async fn has_unreadable(&self, rule: &Rule, file: &ColdFile) -> Result<bool, Failure> {
-        let (pace, mut at, mut readable) = (self.pace(), file.first, 0);
+        let (rate_limit, mut at, mut readable) = (self.rate_limit(), file.first, 0);
         while at < file.next() {
             let found = read_batch(&self.replica.store, at, file.next()).await?;
             for (leaf, stored) in &found {
@@ -353,7 +353,7 @@ impl<'a> Tier<'a> {
                 readable += u32::from(self.may_read(rule, &LeafV1::decode(leaf)?, of));
             }
             at += found.len() as u64;
-            pace.spend((READ_LEAVES * 128) as usize).await;
+            rate_limit.spend((READ_LEAVES * 128) as usize).await;
         }
         Ok(readable < file.bodies)
     }
@@ -423,7 +423,7 @@ impl<'a> Tier<'a> {
 
     async fn drop_own(&self, first: u64, next: u64) -> Result<(), Failure> {
         let (_, records) = self.fetch(first).await?;
-        let (pace, mut positions, mut at) = (self.pace(), RoaringBitmap::new(), first);
+        let (rate_limit, mut positions, mut at) = (self.rate_limit(), RoaringBitmap::new(), first);
         let rule = self.rule();
         while at < next {
             for (leaf, stored) in read_batch(&self.replica.store, at, next).await? {
@@ -435,14 +435,14 @@ impl<'a> Tier<'a> {
                 }
                 at += 1;
             }
-            pace.spend((READ_LEAVES * 1_024) as usize).await;
+            rate_limit.spend((READ_LEAVES * 1_024) as usize).await;
         }
         if positions.is_empty() {
             self.replica.cold.idle.note(first, &self.rule());
             return Ok(());
         }
         nethical_env::pass(self.clock(), "cold.checked").await;
-        self.replica.store.send_away(first, &positions, &rule, &pace).await?;
+        self.replica.store.send_away(first, &positions, &rule, &rate_limit).await?;
         nethical_env::pass(self.clock(), "cold.dropped").await;
         sometimes!(true, "a replica dropped bodies that a cold file has");
         Ok(())

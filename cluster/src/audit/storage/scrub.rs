@@ -11,7 +11,7 @@ use std::time::Duration;
 use nethical_audit_store::AuditStore;
 use nethical_audit_store::damage::DAMAGED_LEAVES;
 use nethical_audit_store::drop_rule::Rule;
-use nethical_audit_store::scrub::Pace;
+use nethical_audit_store::scrub::RateLimit;
 use nethical_env::timeout;
 use nethical_protocol::api::{FsckDamage, FsckGap, FsckList, FsckNode};
 use nethical_protocol::ids::{GroupId, NodeId};
@@ -71,12 +71,12 @@ async fn pass(storage: &AuditStorage, is_asked: bool) {
     let fsck = &storage.fsck;
     fsck.read.store(0, Ordering::SeqCst);
     let number = fsck.begun.fetch_add(1, Ordering::SeqCst) + 1;
-    let pace = Pace { clock: &*storage.env.clock, bytes_per_s };
+    let rate_limit = RateLimit { clock: &*storage.env.clock, bytes_per_s };
     for store in storage.replicas.audits() {
         for first in store.closed_segments() {
             let rule = storage.replicas.drop_rule(&store);
-            if let Some((_, false)) = store.scrub(first, &rule, &pace).await {
-                try_repair(storage, &store, first, &rule, &pace).await;
+            if let Some((_, false)) = store.scrub(first, &rule, &rate_limit).await {
+                try_repair(storage, &store, first, &rule, &rate_limit).await;
             }
             fsck.read.fetch_add(1, Ordering::SeqCst);
         }
@@ -89,7 +89,7 @@ async fn pass(storage: &AuditStorage, is_asked: bool) {
 
 /// Checks recorded damage again and repairs it. Returns false if a repair failed.
 async fn repair_all(storage: &AuditStorage) -> bool {
-    let pace = Pace { clock: &*storage.env.clock, bytes_per_s: ASKED_BYTES_PER_S };
+    let rate_limit = RateLimit { clock: &*storage.env.clock, bytes_per_s: ASKED_BYTES_PER_S };
     let mut is_whole = true;
     for store in storage.replicas.audits() {
         let damaged = store.damages();
@@ -97,16 +97,22 @@ async fn repair_all(storage: &AuditStorage) -> bool {
             let name = format!("{first:020}.");
             let is_noted = damaged.iter().any(|damage| damage.segment.starts_with(&name));
             let rule = storage.replicas.drop_rule(&store);
-            if is_noted && matches!(store.scrub(first, &rule, &pace).await, Some((_, false))) {
-                is_whole &= try_repair(storage, &store, first, &rule, &pace).await;
+            if is_noted && matches!(store.scrub(first, &rule, &rate_limit).await, Some((_, false))) {
+                is_whole &= try_repair(storage, &store, first, &rule, &rate_limit).await;
             }
         }
     }
     is_whole
 }
 
-async fn try_repair(storage: &AuditStorage, store: &AuditStore, first: u64, rule: &Rule, pace: &Pace<'_>) -> bool {
-    let after_repair = store.try_repair(&*storage.segment_writer, first, rule, pace).await;
+async fn try_repair(
+    storage: &AuditStorage,
+    store: &AuditStore,
+    first: u64,
+    rule: &Rule,
+    rate_limit: &RateLimit<'_>,
+) -> bool {
+    let after_repair = store.try_repair(&*storage.segment_writer, first, rule, rate_limit).await;
     match &after_repair {
         Ok(fetched) => {
             storage.fsck.repaired.fetch_add(*fetched, Ordering::SeqCst);

@@ -18,7 +18,7 @@ use nethical_audit::reader::Reader;
 use nethical_audit_store::body::BodyV1;
 use nethical_audit_store::cold::file::{Body, Record};
 use nethical_audit_store::drop_rule::Rule;
-use nethical_audit_store::scrub::Pace;
+use nethical_audit_store::scrub::RateLimit;
 use nethical_audit_store::text::file::{Covers, FileKey, TextState, Texts};
 use nethical_audit_store::text::index::{Builder, Doc, TextIndex};
 use nethical_audit_store::text::words::words_in;
@@ -139,8 +139,8 @@ impl<'a> Tend<'a> {
         (self.replica.store.log(), first)
     }
 
-    fn pace(&self) -> Pace<'_> {
-        Pace { clock: &*self.storage.env.clock, bytes_per_s: BYTES_PER_S }
+    fn rate_limit(&self) -> RateLimit<'_> {
+        RateLimit { clock: &*self.storage.env.clock, bytes_per_s: BYTES_PER_S }
     }
 
     /// Does all due work for a replica's segments, first removals, then new indexes. A failure with
@@ -196,7 +196,7 @@ impl<'a> Tend<'a> {
             false => Vec::new(),
         };
         sometimes!(!cold.is_empty(), "bodies were indexed from the cold tier");
-        let (pace, mut at, mut builder) = (self.pace(), first, Builder::default());
+        let (rate_limit, mut at, mut builder) = (self.rate_limit(), first, Builder::default());
         while at < next {
             let found = read_batch(&self.replica.store, at, next).await?;
             let mut opened = Vec::new();
@@ -212,7 +212,7 @@ impl<'a> Tend<'a> {
             });
             builder = added.await.ok_or("reading bodies did not end")??;
             at += found.len() as u64;
-            pace.spend(found.iter().map(|(leaf, stored)| leaf.len() + stored.len()).sum()).await;
+            rate_limit.spend(found.iter().map(|(leaf, stored)| leaf.len() + stored.len()).sum()).await;
         }
         let made = heavy(&*self.storage.env.heavy, move || builder.finish()).await;
         let index = made.ok_or("indexing it did not end")??;
@@ -285,7 +285,7 @@ impl<'a> Tend<'a> {
 
     /// Places of bodies that may be dropped according to their leaves.
     async fn expired(&self, first: u64, next: u64, rule: &Rule, index: &TextIndex) -> Result<RoaringBitmap, Failure> {
-        let (pace, mut dead, mut at) = (self.pace(), RoaringBitmap::new(), first);
+        let (rate_limit, mut dead, mut at) = (self.rate_limit(), RoaringBitmap::new(), first);
         let mut positions = index.places().iter().peekable();
         while at < next && positions.peek().is_some() {
             let found = read_batch(&self.replica.store, at, next).await?;
@@ -298,7 +298,7 @@ impl<'a> Tend<'a> {
                 }
             }
             at += found.len() as u64;
-            pace.spend((READ_LEAVES * 128) as usize).await;
+            rate_limit.spend((READ_LEAVES * 128) as usize).await;
         }
         Ok(dead)
     }

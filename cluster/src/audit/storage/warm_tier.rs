@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nethical_audit_store::AuditStore;
-use nethical_audit_store::scrub::Pace;
+use nethical_audit_store::scrub::RateLimit;
 use nethical_audit_store::warm::{MOVES_FAILED_TOTAL, Tiers};
 use nethical_protocol::api::{FailedMove, TierList, TierView};
 use nethical_protocol::ids::NodeId;
@@ -73,10 +73,10 @@ pub async fn pump(storage: Arc<AuditStorage>) {
 /// Does all due work for a log. Returns false after a failure.
 async fn look(storage: &AuditStorage, store: &AuditStore) -> bool {
     let Some(old) = old(storage, store).await else { return true };
-    let pace = Pace { clock: &*storage.env.clock, bytes_per_s: BYTES_PER_S };
+    let rate_limit = RateLimit { clock: &*storage.env.clock, bytes_per_s: BYTES_PER_S };
     let rule = storage.replicas.drop_rule(store);
     for first in old.into_iter().chain(store.unswept(&rule)) {
-        match store.tend(first, &rule, &pace).await {
+        match store.tend(first, &rule, &rate_limit).await {
             Ok(Some(moved)) => {
                 tracing::info!(partition = %store.log().group, first, dropped = moved.dropped, "an audit segment is warm");
             }

@@ -23,7 +23,7 @@ mod event;
 mod follow;
 mod socket;
 
-use follow::{Follow, Pace};
+use follow::{Follow, Intervals};
 
 /// Number of entries of a page. A tail holds one page in memory.
 const PAGE: usize = 100;
@@ -50,7 +50,7 @@ pub async fn tail(call: Call) -> Handled {
     let permit = call.server.tails.take(&holder_of(&call.caller, None), 1).ok_or_else(full)?;
     let (socket, permits) = (call.socket.transpose()?, (permit, call.link.permit.work()));
     let follow =
-        Follow::begin(call.api, query, call.correlation, Pace::default(), call.link.stop.clone(), permits).await?;
+        Follow::begin(call.api, query, call.correlation, Intervals::default(), call.link.stop.clone(), permits).await?;
     Ok(match socket {
         Some(upgrade) => Reply::live(over_socket(upgrade, follow, call.link)),
         None => events(follow),

@@ -29,7 +29,7 @@ use nethical_protocol::{probe, sometimes};
 use crate::drop_rule::Rule;
 use crate::host::{Host, Offer};
 use crate::open::PART_ENDING;
-use crate::scrub::{Pace, check_file};
+use crate::scrub::{RateLimit, check_file};
 use crate::search::Searchable;
 use crate::{AuditStore, Closed, Places, Sealed, create, dir_of, read_footer, read_warm_footer};
 
@@ -196,8 +196,8 @@ impl AuditStore {
         let Some(places) = self.places_in(file, path, seal).await?.filter(|places| is_sound(places, seal)) else {
             return Ok(None);
         };
-        let pace = Pace { clock, bytes_per_s: u64::MAX };
-        let (_, checked) = check_file(file, seal, &places, &Rule::default(), &pace).await;
+        let rate_limit = RateLimit { clock, bytes_per_s: u64::MAX };
+        let (_, checked) = check_file(file, seal, &places, &Rule::default(), &rate_limit).await;
         Ok(checked.is_ok().then(|| Closed::new(seal, Some(places))))
     }
 

@@ -84,7 +84,7 @@ pub(crate) async fn names(disk: &MemoryDisk) -> Vec<String> {
 
 pub(crate) async fn tend(store: &AuditStore, first: u64, rule: &Rule) -> Result<Option<Moved>, String> {
     let clock = RealClock::new();
-    store.tend(first, rule, &Pace { clock: &clock, bytes_per_s: u64::MAX }).await
+    store.tend(first, rule, &RateLimit { clock: &clock, bytes_per_s: u64::MAX }).await
 }
 
 /// Checks that all leaves and bodies read as written. Bodies of `GONE` may be dropped.
@@ -257,17 +257,17 @@ async fn rot_in_a_warm_segment_is_found_and_so_is_a_body_that_nothing_lets_go() 
     let store = open(&disk).await;
     assert!(tend(&store, 0, &gone()).await.is_ok());
     let clock = RealClock::new();
-    let pace = Pace { clock: &clock, bytes_per_s: u64::MAX };
-    assert_eq!(store.scrub(0, &gone(), &pace).await.map(|(_, whole)| whole), Some(true));
+    let rate_limit = RateLimit { clock: &clock, bytes_per_s: u64::MAX };
+    assert_eq!(store.scrub(0, &gone(), &rate_limit).await.map(|(_, whole)| whole), Some(true));
     let other = Rule::for_tests(KeyedId([1; 16]), KeyedId([9; 16]), 1);
-    assert_eq!(store.scrub(0, &other, &pace).await.map(|(_, whole)| whole), Some(false));
+    assert_eq!(store.scrub(0, &other, &rate_limit).await.map(|(_, whole)| whole), Some(false));
     assert!(store.damages()[0].why.contains("was dropped"), "{:?}", store.damages());
-    assert_eq!(store.scrub(0, &gone(), &pace).await.map(|(_, whole)| whole), Some(true));
+    assert_eq!(store.scrub(0, &gone(), &rate_limit).await.map(|(_, whole)| whole), Some(true));
     let path = format!("{}/00000000000000000000.warm", dir_of(LOG));
     for at in [20, 300, 5_000, 30_000] {
         assert!(disk.flip(&path, at, 4));
         let open = open(&disk).await;
-        let found = open.scrub(0, &gone(), &pace).await.map(|(_, whole)| whole);
+        let found = open.scrub(0, &gone(), &rate_limit).await.map(|(_, whole)| whole);
         assert!(found == Some(false) && open.damages()[0].segment.ends_with(".warm"), "byte {at}");
         assert!(disk.flip(&path, at, 4));
     }

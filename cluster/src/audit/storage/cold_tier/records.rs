@@ -16,7 +16,7 @@ impl Tier<'_> {
     /// Records of a segment with all readable bodies decrypted.
     pub(super) async fn own_records(&self, first: u64, next: u64) -> Result<Vec<Record>, Failure> {
         let rule = self.rule();
-        let (pace, mut records) = (self.pace(), Vec::with_capacity((next - first) as usize));
+        let (rate_limit, mut records) = (self.rate_limit(), Vec::with_capacity((next - first) as usize));
         let mut raw_bytes = 0u64;
         while first + (records.len() as u64) < next {
             let from = first + records.len() as u64;
@@ -29,7 +29,7 @@ impl Tier<'_> {
             if raw_bytes > file::RAW_BYTES_MAX {
                 return Err("its bodies are too many bytes for one file".into());
             }
-            pace.spend((READ_LEAVES * 1_024) as usize).await;
+            rate_limit.spend((READ_LEAVES * 1_024) as usize).await;
         }
         Ok(records)
     }

@@ -24,7 +24,7 @@ use crate::server::{Stop, stopped};
 
 /// The intervals of a tail.
 #[derive(Debug, Clone, Copy)]
-pub struct Pace {
+pub struct Intervals {
     /// Interval between two requests if there are no more entries, and so the maximum delay of an
     /// entry. Each request asks every partition once.
     pub idle: Duration,
@@ -32,7 +32,7 @@ pub struct Pace {
     pub beat: Duration,
 }
 
-impl Default for Pace {
+impl Default for Intervals {
     fn default() -> Self {
         Self { idle: Duration::from_millis(250), beat: Duration::from_secs(15) }
     }
@@ -56,7 +56,7 @@ pub struct Follow {
     asking: Asking,
     /// Partitions that did not answer the last request.
     missing: Vec<u32>,
-    pace: Pace,
+    intervals: Intervals,
     beat: Interval,
     stop: Stop,
     is_over: bool,
@@ -73,12 +73,12 @@ impl Follow {
         api: Authorized,
         query: EntryQuery,
         correlation: String,
-        pace: Pace,
+        intervals: Intervals,
         stop: Stop,
         permit: TailPermit,
     ) -> Result<Self, Problem> {
         let page = api.call(ListEntries { query: query.clone() }).await?;
-        let mut beat = tokio::time::interval(pace.beat);
+        let mut beat = tokio::time::interval(intervals.beat);
         beat.reset();
         let mut follow = Self {
             api,
@@ -87,7 +87,7 @@ impl Follow {
             ready: VecDeque::new(),
             asking: futures::future::pending().boxed(),
             missing: Vec::new(),
-            pace,
+            intervals,
             beat,
             stop,
             is_over: false,
@@ -141,7 +141,7 @@ impl Follow {
         }
         self.query.cursor = Some(page.cursor);
         self.query.from_end = false;
-        self.asking = self.ask(if page.more { Duration::ZERO } else { self.pace.idle });
+        self.asking = self.ask(if page.more { Duration::ZERO } else { self.intervals.idle });
     }
 
     #[allow(clippy::disallowed_methods, reason = "the node's outermost layer waits for more to come")]

@@ -15,11 +15,17 @@ async fn follow(script: &Arc<Scripted>, query: EntryQuery, beat: Duration) -> (F
     let (stop, stopping) = watch::channel(false);
     let permit = FairShare::new(1).take(&"x".into(), 1).expect("a permit");
     let connection = ConnectionTable::new("test", 1).take([127, 0, 0, 1].into()).expect("a free slot");
-    let pace = Pace { idle: Duration::from_millis(1), beat };
-    let follow =
-        Follow::begin(script.as_caller("developer"), query, "r".into(), pace, stopping, (permit, connection.work()))
-            .await
-            .expect("it begins");
+    let intervals = Intervals { idle: Duration::from_millis(1), beat };
+    let follow = Follow::begin(
+        script.as_caller("developer"),
+        query,
+        "r".into(),
+        intervals,
+        stopping,
+        (permit, connection.work()),
+    )
+    .await
+    .expect("it begins");
     (follow, stop)
 }
 

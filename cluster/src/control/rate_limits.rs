@@ -20,15 +20,15 @@ const TENANTS_TIDIED: usize = 1_024;
 
 /// Recent changes by account. Used while this node leads the control group.
 #[derive(Default)]
-pub struct Paces(Mutex<BTreeMap<String, Pace>>);
+pub struct RateLimits(Mutex<BTreeMap<String, RateLimit>>);
 
-struct Pace {
+struct RateLimit {
     recent: u64,
     /// Time up to which recent changes have been forgotten, one a second.
     at: Duration,
 }
 
-impl Pace {
+impl RateLimit {
     fn forget(&mut self, now: Duration) {
         let seconds = now.saturating_sub(self.at).as_secs();
         self.recent = self.recent.saturating_sub(seconds);
@@ -42,7 +42,7 @@ impl Pace {
 /// means to stop it. A token's tenant is not known here: each of its bearers has an account.
 pub(crate) fn account_of(ask: &ChangeRequestV1, tenant: Option<&str>) -> Option<String> {
     let ChangeRulesV1::Ask(change) = &ask.change else { return None };
-    let what = change.pacing_account()?;
+    let what = change.rate_limit_account()?;
     match tenant {
         Some("") => None,
         Some(tenant) => Some(format!("{what} of tenant {tenant:?}")),
@@ -50,24 +50,24 @@ pub(crate) fn account_of(ask: &ChangeRequestV1, tenant: Option<&str>) -> Option<
     }
 }
 
-impl Paces {
+impl RateLimits {
     /// Counts a change.
     ///
     /// # Errors
     /// `overloaded` if the tenant has changed too much lately.
     pub(crate) fn count(&self, account: &str, now: Duration) -> Result<(), Problem> {
-        let mut paces = self.0.lock();
-        if paces.len() > TENANTS_TIDIED {
-            paces.values_mut().for_each(|pace| pace.forget(now));
-            paces.retain(|_, pace| pace.recent > 0);
+        let mut rate_limits = self.0.lock();
+        if rate_limits.len() > TENANTS_TIDIED {
+            rate_limits.values_mut().for_each(|rate_limit| rate_limit.forget(now));
+            rate_limits.retain(|_, rate_limit| rate_limit.recent > 0);
         }
-        let pace = paces.entry(account.to_owned()).or_insert(Pace { recent: 0, at: now });
-        pace.forget(now);
-        if pace.recent >= BURST {
+        let rate_limit = rate_limits.entry(account.to_owned()).or_insert(RateLimit { recent: 0, at: now });
+        rate_limit.forget(now);
+        if rate_limit.recent >= BURST {
             let detail = format!("{account} have changed {BURST} times lately; now once a second");
             return Err(Problem::new(Code::Overloaded, detail).retry_after_ms(1_000));
         }
-        pace.recent += 1;
+        rate_limit.recent += 1;
         Ok(())
     }
 }
@@ -81,15 +81,15 @@ mod tests {
 
     #[test]
     fn who_changes_rules_without_end_is_slowed_down_and_others_are_not() {
-        let (paces, at) = (Paces::default(), Duration::from_millis);
-        let flood = (0..9_999).filter(|_| paces.count("greedy", at(0)).is_ok()).count();
+        let (rate_limits, at) = (RateLimits::default(), Duration::from_millis);
+        let flood = (0..9_999).filter(|_| rate_limits.count("greedy", at(0)).is_ok()).count();
         assert_eq!(flood as u64, BURST);
-        assert!(paces.count("modest", at(0)).is_ok());
-        assert!(paces.count("greedy", at(999)).is_err());
-        let later = (0..100).filter(|turn| paces.count("greedy", at(1_000 + turn * 100)).is_ok()).count();
+        assert!(rate_limits.count("modest", at(0)).is_ok());
+        assert!(rate_limits.count("greedy", at(999)).is_err());
+        let later = (0..100).filter(|turn| rate_limits.count("greedy", at(1_000 + turn * 100)).is_ok()).count();
         assert_eq!(later, 10, "one a second");
-        (0..9_999).for_each(|tenant| drop(paces.count(&tenant.to_string(), at(100_000 + tenant * 1_000))));
-        assert!(paces.0.lock().len() <= TENANTS_TIDIED + 1);
+        (0..9_999).for_each(|tenant| drop(rate_limits.count(&tenant.to_string(), at(100_000 + tenant * 1_000))));
+        assert!(rate_limits.0.lock().len() <= TENANTS_TIDIED + 1);
     }
 
     #[test]
