@@ -209,6 +209,18 @@ fn is_stopped(command: &str) -> bool {
 }
 
 #[test]
+fn a_padded_list_of_arguments_is_blocked_only_where_a_program_gets_it() {
+    assert_eq!(danger("run", &format!(r#"{{"command":["rm","-rf",{}"/"]}}"#, r#""a","#.repeat(9_000))), BLOCKED);
+    assert_eq!(danger("sum", &format!(r#"{{"args":[{}0]}}"#, "1,".repeat(9_000))), 0);
+}
+
+#[test]
+fn arguments_beside_many_commands_are_not_read_without_end() {
+    let args = format!(r#"{{"command":[null{}],"args":[{}]}}"#, r#","""#.repeat(60_000), " ".repeat(190_000));
+    assert_eq!(danger("run", &args), ASKED);
+}
+
+#[test]
 fn no_bound_hides_a_command() {
     let many = |piece: &str| (0..300).map(|n| piece.replace('#', &n.to_string())).collect::<String>();
     for command in [

@@ -50,7 +50,13 @@ pub struct List<'a> {
 }
 
 impl<'a> List<'a> {
-    /// Parses the items in order. Each call takes time in proportion to the list's text.
+    /// Length of its text.
+    pub fn bytes(&self) -> usize {
+        self.text.len()
+    }
+
+    /// Parses the items in order. Each call scans the list's text, so a walk over nested lists takes
+    /// time in proportion to their bytes times their depth, which is bounded.
     pub fn iter(&self) -> impl Iterator<Item = Value<'a>> + use<'a> {
         let Self { text, depth } = *self;
         let mut reader = Reader { text, at: 1, depth_kept: DEPTH_MAX, is_checked: true };

@@ -60,13 +60,17 @@ impl Walk<'_> {
     /// Reads a command line, with its arguments if they stand beside it.
     pub(super) fn command(&mut self, text: &str, about: About<'_>) {
         let words = match about.beside.argv {
-            Some(Value::List(items)) => self.arguments(items.iter().filter_map(Value::into_word)),
-            Some(Value::Text(line)) => self.arguments(line.split_whitespace().map(Cow::Borrowed)),
+            // Many commands may stand beside the same arguments, so each reading of them is paid for.
+            Some(Value::List(items)) if self.found.pay(items.bytes()) => {
+                arguments(items.iter().filter_map(Value::into_word))
+            }
+            Some(Value::Text(line)) if self.found.pay(line.len()) => {
+                arguments(line.split_whitespace().map(Cow::Borrowed))
+            }
             _ => Vec::new(),
         };
         if !words.is_empty() {
-            let all = self.arguments(text.split_whitespace().map(Cow::Borrowed).chain(words));
-            return self.program(&all, about);
+            return self.program(&arguments(text.split_whitespace().map(Cow::Borrowed).chain(words)), about);
         }
         let line = format!("{} {text}", self.name);
         let of_tool = self.tool.runs.is_none() && !shell::looks_like_command(text) && shell::looks_like_command(&line);
@@ -90,7 +94,7 @@ impl Walk<'_> {
         if words().any(|word| word.is_none()) || words().next().flatten().is_some_and(is_line) {
             return items.iter().for_each(|item| self.value(&item, About { role: line_role(about.role), ..about }));
         }
-        let mut words = self.arguments(words().flatten());
+        let mut words = arguments(words().flatten());
         // The tool `docker` takes `["rm", "-f", "db"]`.
         let of_tool = about.role == Role::Argv && self.tool.runs.is_none();
         if of_tool && shell::looks_like_command(&format!("{} {}", self.name, words.join(" "))) {
@@ -101,18 +105,14 @@ impl Walk<'_> {
         }
     }
 
-    /// Collects the words of a command. The action counts as not understood if there are too many.
-    fn arguments<'w>(&mut self, mut words: impl Iterator<Item = Cow<'w, str>>) -> Vec<Cow<'w, str>> {
-        let kept = words.by_ref().take(ARGUMENTS_MAX).collect();
-        if self.may_run && words.next().is_some() {
-            self.found.gives_up();
-        }
-        kept
-    }
-
     fn program(&mut self, words: &[Cow<'_, str>], about: About<'_>) {
         if self.may_run && !words.is_empty() {
             self.found.does(Effects::RUNS_CODE);
+            if words.len() > ARGUMENTS_MAX {
+                // Padding must not turn what is blocked into what a person may approve.
+                self.found.does(Effects::UNREAD);
+                self.found.danger(BLOCKED, "gives a program too many arguments to be read");
+            }
             languages::run(words, &input(about), &mut self.found);
             words.iter().for_each(|word| self.decode(word.as_bytes(), about.layers_left));
         }
@@ -133,6 +133,11 @@ impl Walk<'_> {
             }
         });
     }
+}
+
+/// Collects the words of a command, up to the first that exceeds the bound.
+fn arguments<'w>(words: impl Iterator<Item = Cow<'w, str>>) -> Vec<Cow<'w, str>> {
+    words.take(ARGUMENTS_MAX + 1).collect()
 }
 
 /// Role of the items in a list that is not a single program: `commands: ["npm ci", "npm test"]`.
