@@ -58,7 +58,11 @@ fn add(args: &Value<'_>, options: &mut Vec<Word>, words: &mut Vec<Word>) {
             Value::Bool(true) => options.push(option(&name)),
             Value::Map(_) => add(value, options, words),
             Value::List(items) => {
-                items.iter().for_each(|item| item.text().into_iter().for_each(|text| operand(text, options, words)))
+                for item in items.iter() {
+                    if let Value::Text(text) = item {
+                        operand(&text, options, words);
+                    }
+                }
             }
             Value::Text(text) if text.eq_ignore_ascii_case("true") => options.push(option(&name)),
             Value::Text(text) if !matches!(role(&name), Role::Text | Role::Body | Role::Code) => {

@@ -76,8 +76,10 @@ pub fn steered_by(kind: ActionKind, analysis: &Analysis<'_>, seen: &Session, mar
     let host_names: Vec<String> = in_unicode.chain(found.hosts.iter().cloned()).collect();
     let named = analysis.recipients.iter().chain(&host_names).chain(&found.paths).map(String::as_str);
     let mut targets = named.chain(arguments.iter()).filter(|target| target.len() <= TARGET_BYTES_MAX).take(TARGETS_MAX);
-    let passed_on = untold(&mut arguments.iter().take_while(|_| gives));
-    let hosts = untold(&mut host_names.iter().map(String::as_str).take_while(|_| gives));
+    let (hosts, passed_on) = match gives {
+        true => (untold(&mut host_names.iter().map(String::as_str)), untold(&mut arguments.iter())),
+        false => Default::default(),
+    };
     let mut receivers = untold(&mut analysis.recipients.iter().map(String::as_str)).into_iter().chain(hosts);
     (targets.find_map(|target| seen.steers(words(target).map(|word| marker.mark(&word)))))
         .or_else(|| passed_on.into_iter().find_map(|mark| seen.source_of(mark)))

@@ -212,8 +212,11 @@ fn plain(kind: Kind, value: &Value<'_>) -> Fact {
         (Kind::Texts, Value::List(items)) => {
             // Unlike `collect`, this never holds all the duplicates at once.
             let mut texts = BTreeSet::new();
-            let are_words = items.iter().all(|item| word(&item).map(|text| texts.insert(text)).is_some());
-            are_words.then(|| Fact::Texts(texts.into_iter().collect()))
+            for item in items.iter() {
+                let Some(text) = word(&item) else { return Fact::Unread };
+                texts.insert(text);
+            }
+            Some(Fact::Texts(texts.into_iter().collect()))
         }
         (Kind::Texts, value) => word(value).map(|text| Fact::Texts(vec![text])),
     };
