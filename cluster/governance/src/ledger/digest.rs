@@ -15,12 +15,8 @@ use sha2::{Digest, Sha256};
 
 use nethical_protocol::ids::KeyedId;
 
-use super::{Ledger, PolicyInForce};
-use crate::agent::risk::RiskProfile;
-use crate::agent::{AgentEntry, AgentKey};
+use super::Ledger;
 use crate::dedup::Memory;
-use crate::retention::Retention;
-use crate::subject::Ring;
 
 impl Ledger {
     /// Digest of the ledger. Equal on all replicas that have applied the same entries, with or
@@ -33,7 +29,7 @@ impl Ledger {
             table(self.tenants.iter()),
             section(quota.limits.iter(), |out, limit| out.put(&limit.fact).put(&limit.born).put(&limit.changed)),
             section(self.holds.iter(), |out, fact| out.put(fact)),
-            section(self.agents.iter(), Encoder::agent),
+            table(self.agents.iter()),
             table(quota.buckets.iter()),
             section(self.dedup.tenants.iter(), Encoder::memory),
             section(self.orders.tenants.iter(), Encoder::memory),
@@ -46,17 +42,12 @@ impl Ledger {
             table(subjects.entries.iter()),
             table(subjects.seen.0.iter()),
             section(subjects.erasing.iter(), |out, erased| out.put(erased)),
+            table(subjects.cold.iter()),
+            table(self.retention.tenants.iter()),
+            table(self.retention.holds.iter()),
+            table(self.origins.iter()),
         ] {
             whole.update(section);
-        }
-        // Ledgers without retention settings keep the digest of earlier releases.
-        if self.retention != Retention::default() {
-            whole.update(table(self.retention.tenants.iter()));
-            whole.update(table(self.retention.holds.iter()));
-        }
-        whole.update(table(self.origins.iter()));
-        if !subjects.cold.is_empty() {
-            whole.update(table(subjects.cold.iter()));
         }
         whole.finalize().into()
     }
@@ -65,18 +56,8 @@ impl Ledger {
 /// Digest of the state that is in no table.
 fn head(ledger: &Ledger) -> [u8; 32] {
     let mut out = Encoder::default();
-    out.put(&(u64::from(ledger.group), ledger.now_ns, ledger.next_leaf, ledger.control_rev, ledger.patterns_rev));
-    match ledger.policy {
-        None => out.put(&0u8),
-        Some(PolicyInForce { revision, digest, canary: None }) => out.put(&(1u8, revision, digest)),
-        Some(policy) => out.put(&(2u8, policy)),
-    };
-    let Ring { current, past, turned_rev, done_rev, erased_rev } = &ledger.subjects.ring;
-    out.put(&ledger.quota.leases.forgotten_ns).put(current).put(&(past.len() as u64));
-    for number in past {
-        out.put(number);
-    }
-    out.put(turned_rev).put(done_rev).put(erased_rev).option(ledger.swept_to).option(ledger.quota.swept_to);
+    out.put(&(ledger.group, ledger.now_ns, ledger.next_leaf, ledger.control_rev, ledger.patterns_rev, ledger.policy));
+    out.put(&ledger.subjects.ring).put(&(ledger.quota.leases.forgotten_ns, ledger.swept_to, ledger.quota.swept_to));
     for dedup in [&ledger.dedup, &ledger.orders] {
         out.put(&(dedup.bounds.entries_max as u64, dedup.bounds.window_ms, dedup.low_water_ms));
     }
@@ -113,23 +94,6 @@ impl Encoder {
         let bytes = rkyv::to_bytes::<Error>(value).expect("an item of the ledger is far below rkyv's bounds");
         self.0.update(bytes.as_slice());
         self
-    }
-
-    /// Unlike rkyv's own encoding, takes only one byte for `None`.
-    fn option(&mut self, value: Option<impl Encodable>) -> &mut Self {
-        match value {
-            None => self.put(&0u8),
-            Some(value) => self.put(&1u8).put(&value),
-        }
-    }
-
-    fn agent(&mut self, (key, entry): (&AgentKey, &AgentEntry)) -> &mut Self {
-        let AgentEntry { status, epoch, hold, risk, behaviour, watch, actions, denied, first_ns, last_ns, shown } =
-            *entry;
-        let RiskProfile { score, at_ns, judged, violations, recent_ns } = risk;
-        self.put(&(*key, status, epoch)).option(hold);
-        self.put(&(u64::from(score), at_ns, judged, violations, recent_ns));
-        self.put(&(actions, denied, first_ns, last_ns, u64::from(shown), behaviour, watch.severities, watch.elevated))
     }
 
     fn memory(&mut self, (tenant, memory): (&KeyedId, &Memory)) -> &mut Self {

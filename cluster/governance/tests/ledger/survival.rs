@@ -327,4 +327,4 @@ fn the_digest_of_a_known_history_is_pinned() {
     assert_eq!(hex::encode(bench.ledger.digest()), PINNED_DIGEST);
 }
 
-const PINNED_DIGEST: &str = "c8133f98b2e0a88bc6453f43ea8b22a06f55cff4145c5cea4f656ae0f4ac951f";
+const PINNED_DIGEST: &str = "d75368cf555210c173e4a1308a7bba17be67bd0f171941cf37dbe2700c79516b";
