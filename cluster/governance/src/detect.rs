@@ -45,7 +45,7 @@ use crate::text::encoded;
 use crate::text::normalise::{Form, Normalised, boundary_after, boundary_before};
 
 /// Version of the detectors. Raised whenever the same text may give other findings.
-pub const DETECTORS_VERSION: u16 = 6;
+pub const DETECTORS_VERSION: u16 = 7;
 
 /// Declares the text detectors, and derives their constants and tables from the declarations.
 macro_rules! detectors {
