@@ -108,18 +108,24 @@ fn hold_claims(logs: &mut BTreeMap<LogId, Longest>, report: &mut VerifyReport) {
     }
 }
 
-/// Finds the directories below `top` that have a wanted file. Fails if there is none.
+/// Finds the directories below `top` that have a wanted file. Fails if there is none, or if an entry
+/// cannot be examined. Does not follow symbolic links.
 pub(crate) fn log_directories(top: &Path, is_wanted: fn(&Path) -> bool) -> anyhow::Result<BTreeSet<PathBuf>> {
     let (mut found, mut open) = (BTreeSet::new(), vec![(top.to_owned(), 0)]);
     while let Some((dir, depth)) = open.pop() {
         for path in paths_in(&dir).with_context(|| format!("reading {}", dir.display()))? {
             // Skip the segments of the write-ahead log: they are no audit copy.
-            if path.is_symlink() || path.ends_with("wal") {
+            if path.ends_with("wal") {
                 continue;
             }
-            if path.is_dir() && depth < DEPTH_MAX {
+            let metadata = match std::fs::symlink_metadata(&path) {
+                // A running node renames and removes files.
+                Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
+                read => read.with_context(|| format!("reading {}", path.display()))?,
+            };
+            if metadata.is_dir() && depth < DEPTH_MAX {
                 open.push((path, depth + 1));
-            } else if path.is_file() && is_wanted(&path) {
+            } else if metadata.is_file() && is_wanted(&path) {
                 found.insert(dir.clone());
             }
         }

@@ -191,3 +191,21 @@ fn decision_ids_name_their_log() {
     let id: DecisionId = "3.1.42".parse().expect("well formed");
     assert_eq!(id.log, LOG);
 }
+
+#[test]
+fn an_entry_that_cannot_be_examined_fails_the_search_for_logs() {
+    // Permissions do not stop root, but a path beyond `PATH_MAX` does.
+    const PATH_MAX: usize = if cfg!(target_os = "linux") { 4_096 } else { 1_024 };
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let (near, name) = (dir.path().join("near"), "x".repeat(250));
+    std::fs::create_dir_all(near.join(&name)).expect("made");
+    std::fs::write(near.join("0.seg"), b"").expect("written");
+    let mut far = dir.path().to_owned();
+    while far.as_os_str().len() + name.len() < PATH_MAX {
+        far.push("d".repeat(100));
+    }
+    std::fs::create_dir_all(far.parent().expect("a parent")).expect("made");
+    std::fs::rename(&near, &far).expect("moved");
+    let error = log_directories(&far, is_segment).expect_err("a log may be hidden");
+    assert!(error.to_string().ends_with(&name), "{error}");
+}
