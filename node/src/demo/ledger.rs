@@ -87,7 +87,7 @@ impl Decider for Noting {
             let mut notes = self.ledger.notes.lock();
             for answer in &answers {
                 let (Ok(decision), Some(note)) = (&answer.result, notes.get_mut(&answer.request_id)) else { continue };
-                note.told = Some(DecisionRecord::of(decision));
+                note.told = Some(DecisionRecord::of(&answer.request_id, decision));
             }
             answers
         })
@@ -146,5 +146,25 @@ mod tests {
         let verdict = |id: &str| attempts.iter().find(|attempt| attempt.request_id == id).expect("noted").verdict;
         assert_eq!(verdict(&silent), Some(Verdict::Block));
         assert_eq!(attempts.iter().filter(|attempt| attempt.verdict.is_none()).count(), 1);
+    }
+
+    struct Swapping;
+
+    impl Decider for Swapping {
+        fn decide(&self, actions: Vec<Action>) -> BoxFuture<'_, Vec<ItemAnswer>> {
+            let answer =
+                |action: Action| ItemAnswer { request_id: action.request_id, ..decided("other", 0, Verdict::Allow) };
+            let answers = actions.into_iter().map(answer).collect();
+            Box::pin(async move { answers })
+        }
+    }
+
+    #[tokio::test]
+    async fn a_swapped_answer_is_noted_under_the_clients_own_request_id() {
+        let ledger = Arc::new(Ledger::new());
+        let noting = Noting { ledger: ledger.clone(), inner: Arc::new(Swapping) };
+        let action = Action { request_id: "mine".to_owned(), ..Generator::new(1, 1).action("t", 0) };
+        noting.decide(vec![action]).await;
+        assert_eq!(ledger.told()[0].request_id, "mine");
     }
 }

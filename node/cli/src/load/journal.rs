@@ -33,10 +33,11 @@ pub struct DecisionRecord {
 }
 
 impl DecisionRecord {
-    /// Returns the record of a decision that a client received.
-    pub fn of(decision: &Decision) -> Self {
+    /// Returns the record of a decision that a client received for `request_id`. The id that the
+    /// decision states is not trusted: it would hide an answer to another request.
+    pub fn of(request_id: &str, decision: &Decision) -> Self {
         Self {
-            request_id: decision.request_id.clone(),
+            request_id: request_id.to_owned(),
             decision_id: decision.decision_id.to_string(),
             verdict: decision.verdict,
             leaf_hash: decision.audit.leaf_hash.clone(),
@@ -115,9 +116,10 @@ impl Journal {
 
 fn record_of(answer: &ItemAnswer) -> Record {
     match &answer.result {
-        Ok(decision) => {
-            Record::Answered { record: DecisionRecord::of(decision), decided_at_ns: decision.decided_at_ns }
-        }
+        Ok(decision) => Record::Answered {
+            record: DecisionRecord::of(&answer.request_id, decision),
+            decided_at_ns: decision.decided_at_ns,
+        },
         Err(problem) => {
             Record::Failed { request_id: answer.request_id.clone(), code: problem.code, class: problem.code.class() }
         }
@@ -163,5 +165,12 @@ mod tests {
         let Record::Answered { record, .. } = &records[1] else { panic!("an answer") };
         assert_eq!((record.decision_id.as_str(), record.verdict), ("2.1.4", Verdict::Block));
         assert!(matches!(&records[2], Record::Failed { class: Class::Unknown, .. }));
+    }
+
+    #[test]
+    fn a_swapped_answer_is_recorded_under_the_clients_own_request_id() {
+        let swapped = ItemAnswer { request_id: "mine".to_owned(), ..decided("other", 4, Verdict::Allow) };
+        let Record::Answered { record, .. } = record_of(&swapped) else { panic!("an answer") };
+        assert_eq!(record.request_id, "mine");
     }
 }

@@ -111,7 +111,7 @@ impl Tally {
     /// Keeps the receipt of a decided line.
     pub fn receipt(&mut self, line: u64, answer: &ItemAnswer) {
         if let Ok(decision) = &answer.result {
-            self.summary.receipts.push(Receipt { line, record: DecisionRecord::of(decision) });
+            self.summary.receipts.push(Receipt { line, record: DecisionRecord::of(&answer.request_id, decision) });
         }
     }
 
