@@ -62,7 +62,7 @@ impl Authorized {
         let mut answers: Vec<Option<Answer>> = Vec::with_capacity(items.len());
         let mut split: BTreeMap<(String, Mode), SubBatch> = BTreeMap::new();
         for (position, (item, mode)) in items.into_iter().enumerate() {
-            answers.push(match item.and_then(|action| self.admissible(action, permit.as_ref().err())) {
+            answers.push(match item.and_then(|action| self.admissible(action)) {
                 Ok(action) => {
                     self.weight.fetch_add(weight(&action) as u32, Ordering::Relaxed);
                     let own = split.entry((action.tenant.clone(), mode)).or_default();
@@ -76,8 +76,12 @@ impl Authorized {
                 }
             });
         }
-        let passed = split.iter_mut().map(|((tenant, mode), own)| self.pass(tenant, *mode, own, deadline));
-        let passed = join_all(passed.collect::<Vec<_>>()).await;
+        let passed: Vec<Vec<Answer>> = if let Some(shed) = permit.as_ref().err() {
+            split.iter_mut().map(|((_, mode), own)| failed(std::mem::take(&mut own.actions), *mode, shed)).collect()
+        } else {
+            let passed = split.iter_mut().map(|((tenant, mode), own)| self.pass(tenant, *mode, own, deadline));
+            join_all(passed.collect::<Vec<_>>()).await
+        };
         for (((tenant, mode), own), passed) in split.into_iter().zip(passed) {
             let mut count = Answered { tenant, decided: 0, failed: 0, took: batch.elapsed() };
             for ((position, _, agent), answer) in own.slots.into_iter().zip(passed) {
@@ -101,9 +105,9 @@ impl Authorized {
     }
 
     /// Returns an action that is within its bounds and that the caller may ask for, without facts
-    /// that the caller may not state. `shed` is the problem of a batch that was not admitted.
-    fn admissible(&self, mut action: Action, shed: Option<&Problem>) -> Item {
-        match self.check_action(&mut action).and(shed.cloned().map_or(Ok(()), Err)) {
+    /// that the caller may not state.
+    fn admissible(&self, mut action: Action) -> Item {
+        match self.check_action(&mut action) {
             Ok(()) => Ok(action),
             Err(problem) => {
                 let Action { request_id, tenant, agent, .. } = action;

@@ -209,7 +209,20 @@ async fn each_tenant_is_counted_once_with_what_it_was_answered() {
 }
 
 #[tokio::test]
-async fn what_never_reaches_the_service_counts_for_nobody() {
+async fn a_shed_batch_counts_as_failed() {
+    let (admission, script) = (Admission::standalone(Settings::default()), Scripted::deciding(vec![]));
+    let api = script.as_caller_under(&admission, "gateway.airline");
+    let _held: Vec<_> = std::iter::from_fn(|| admission.admit_batch(&api.caller, 2).ok()).take(100_000).collect();
+    let answers = api.decide(vec![Ok(action("a")), Ok(action("b"))], deadline(None)).await;
+    let codes: Vec<_> = answers.into_iter().map(|answer| code(answer.result)).collect();
+    assert_eq!(codes, [Some(Code::Overloaded); 2]);
+    assert_eq!(script.actions(), []);
+    let told: Vec<_> = script.answered_lines().iter().map(|line| (line.decided, line.failed)).collect();
+    assert_eq!(told, [(0, 2)]);
+}
+
+#[tokio::test]
+async fn refused_items_count_for_nobody() {
     let script = Scripted::deciding(vec![]);
     let api = script.as_caller("developer");
     let long = Action { name: "x".repeat(300), ..action("c") };
