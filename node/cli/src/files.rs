@@ -25,7 +25,12 @@ pub fn read_text_if_exists(path: &Path) -> anyhow::Result<Option<String>> {
 /// Replaces a file atomically and durably. It gets the permissions `mode`, less the umask.
 pub fn replace_durably(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     let temporary = with_suffix(path, ".tmp");
-    let mut file = OpenOptions::new().create(true).truncate(true).write(true).mode(mode).open(&temporary)?;
+    // A leftover would keep its own permissions, and may be a symbolic link.
+    match fs::remove_file(&temporary) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+        removed => removed?,
+    }
+    let mut file = OpenOptions::new().create_new(true).write(true).mode(mode).open(&temporary)?;
     file.write_all(bytes)?;
     file.sync_all()?;
     fs::rename(&temporary, path)?;
@@ -50,4 +55,32 @@ pub fn read_within(path: &Path, bytes_max: usize) -> anyhow::Result<String> {
         ));
     }
     fs::read_to_string(path).map_err(|error| unreadable(path, &error))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::{PermissionsExt, symlink};
+
+    use super::*;
+
+    #[test]
+    fn a_leftover_temporary_file_does_not_pass_on_its_permissions() {
+        let dir = tempfile::tempdir().expect("temporary directory");
+        let (path, leftover) = (dir.path().join("key"), dir.path().join("key.tmp"));
+        fs::write(&leftover, "old").expect("written");
+        fs::set_permissions(&leftover, fs::Permissions::from_mode(0o644)).expect("set");
+        replace_durably(&path, b"secret", 0o600).expect("replaced");
+        assert_eq!(fs::metadata(&path).expect("there").permissions().mode() & 0o077, 0);
+    }
+
+    #[test]
+    fn a_link_in_place_of_the_temporary_file_is_not_followed() {
+        let dir = tempfile::tempdir().expect("temporary directory");
+        let (path, other) = (dir.path().join("key"), dir.path().join("other"));
+        fs::write(&other, "untouched").expect("written");
+        symlink(&other, with_suffix(&path, ".tmp")).expect("linked");
+        replace_durably(&path, b"secret", 0o600).expect("replaced");
+        assert_eq!(read_text(&other).expect("there"), "untouched");
+        assert_eq!(read_text(&path).expect("there"), "secret");
+    }
 }
