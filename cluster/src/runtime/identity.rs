@@ -138,8 +138,12 @@ mod tests {
         let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new());
         let mut identity = Identity::load(&disk, NodeId(2), &keyring(1)).await.expect("a new directory");
         identity.begin(GroupId::META, 0);
+        identity.begin(GroupId::CONTROL, 0);
+        identity.lose(GroupId::CONTROL);
         identity.save(&disk).await.expect("saved");
-        assert_eq!(Identity::load(&disk, NodeId(2), &keyring(1)).await.expect("its own"), identity);
+        let read = Identity::load(&disk, NodeId(2), &keyring(1)).await.expect("its own");
+        assert_eq!(read, identity);
+        assert!(read.is_lost(GroupId::CONTROL) && !read.is_lost(GroupId::META));
         let why = Identity::load(&disk, NodeId(2), &keyring(9)).await.expect_err("another's").to_string();
         assert!(why.contains("belongs to cluster 01010101…, but the keyring is of cluster 09090909…"), "{why}");
         assert!(why.contains(r#"both are called "bank""#), "{why}");
