@@ -80,22 +80,24 @@ pub async fn pass(clock: &dyn Clock, place: &'static str) {
 
 /// Classes of traffic between two nodes. Each has its own stream, so a snapshot never delays a
 /// heartbeat.
+///
+/// The discriminants are numbers on the wire, and never change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Lane {
     /// Votes, heartbeats, clock probes.
-    Pulse,
+    Pulse = 0,
     /// Log replication.
-    Log,
+    Log = 1,
     /// Control facts, holds, administration.
-    Control,
+    Control = 2,
     /// Forwarded decisions.
-    Decide,
+    Decide = 3,
     /// Snapshots and segment copies.
-    Bulk,
+    Bulk = 4,
 }
 
 impl Lane {
-    /// All lanes.
+    /// All lanes, indexed by their numbers.
     pub const ALL: [Lane; 5] = [Lane::Pulse, Lane::Log, Lane::Control, Lane::Decide, Lane::Bulk];
 }
 
