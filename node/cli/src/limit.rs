@@ -229,7 +229,16 @@ impl SetArgs {
 impl KeyArg {
     /// Returns the part of the same name. The cluster is no part of a key.
     fn part(self) -> Option<KeyPart> {
-        KeyPart::from_word(self.to_possible_value()?.get_name())
+        Some(match self {
+            KeyArg::Cluster => return None,
+            KeyArg::Tenant => KeyPart::Tenant,
+            KeyArg::Cohort => KeyPart::Cohort,
+            KeyArg::Agent => KeyPart::Agent,
+            KeyArg::Session => KeyPart::Session,
+            KeyArg::Tool => KeyPart::Tool,
+            KeyArg::Region => KeyPart::Region,
+            KeyArg::User => KeyPart::User,
+        })
     }
 }
 
