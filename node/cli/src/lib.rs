@@ -180,5 +180,8 @@ fn one_of<T: Copy + Send + Sync + 'static, const N: usize>(
 fn fixed_point<T: FromStr>(text: &str, places: usize) -> Option<T> {
     let (whole, fraction) = text.split_once('.').unwrap_or((text, "0"));
     let is_digits = |part: &str| (1..=places).contains(&part.len()) && part.bytes().all(|byte| byte.is_ascii_digit());
-    format!("{whole}{fraction:0<places$}").parse().ok().filter(|_| is_digits(whole) && is_digits(fraction))
+    if !is_digits(whole) || !is_digits(fraction) {
+        return None;
+    }
+    format!("{whole}{fraction:0<places$}").parse().ok()
 }
