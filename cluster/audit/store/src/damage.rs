@@ -5,9 +5,10 @@
 //! log is unaffected.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::atomic::Ordering;
 
-use nethical_audit::segment::{Damage as Bad, Flaw, SegmentDefect};
+use nethical_audit::segment::{Flaw, SegmentDefect};
 use nethical_protocol::ids::LogId;
 
 use super::{AuditStore, Inner};
@@ -70,7 +71,8 @@ impl AuditStore {
     pub(super) fn note_fault(&self, segment_first: u64, fault: &SegmentDefect, why: &str) {
         let mut inner = self.inner.lock();
         let tried = inner.damages.remove(&segment_first).map(|old| old.tried).unwrap_or_default();
-        inner.note_damage(self.log, segment_first, fault, why).tried = tried;
+        let is_forged = fault.flaw == Flaw::Content;
+        inner.note_damage(self.log, segment_first, fault.first..=fault.last, is_forged, why).tried = tried;
     }
 
     /// Records that a leaf could not be read although it should be on disk.
@@ -84,8 +86,7 @@ impl AuditStore {
             }
         };
         if let Some(segment) = segment {
-            let defect = SegmentDefect { first: index, last: index, flaw: Flaw::Bytes(Bad::Checksum) };
-            self.inner.lock().note_damage(self.log, segment, &defect, why);
+            self.inner.lock().note_damage(self.log, segment, index..=index, false, why);
         }
     }
 
@@ -103,15 +104,16 @@ impl AuditStore {
 }
 
 impl Inner {
-    /// Records a defect of a segment, or widens its entry by it. Returns the entry.
+    /// Records damaged leaves of a segment, or widens its entry by them. Returns the entry.
     pub(super) fn note_damage(
         &mut self,
         log: LogId,
         segment_first: u64,
-        defect: &SegmentDefect,
+        leaves: RangeInclusive<u64>,
+        is_forged: bool,
         why: &str,
     ) -> &mut Damage {
-        let SegmentDefect { first, last, flaw } = *defect;
+        let (first, last) = leaves.into_inner();
         let closed = self.closed_at(segment_first);
         let segment = closed.map_or_else(|| format!("{segment_first:020}.seg"), |segment| segment.file_name());
         let held = self.damages.entry(segment_first).or_insert_with(|| {
@@ -119,7 +121,7 @@ impl Inner {
             Damage { segment, first, last, why: why.to_owned(), is_forged: false, tried: String::new() }
         });
         (held.first, held.last) = (held.first.min(first), held.last.max(last));
-        held.is_forged |= flaw == Flaw::Content;
+        held.is_forged |= is_forged;
         held
     }
 }

@@ -146,7 +146,7 @@ impl Start<'_> {
         self.push(seal, places);
         let defect = seal.defect(Flaw::Bytes(Bad::Footer));
         let why = if has_file { defect.flaw.to_string() } else { "the file is missing".to_owned() };
-        self.inner.note_damage(self.log, defect.first, &defect, &why);
+        self.inner.note_damage(self.log, defect.first, defect.first..=defect.last, false, &why);
     }
 
     /// Header of this log's segment that begins with a leaf.
