@@ -117,10 +117,14 @@ impl Texts {
     }
 
     async fn take_in(&self, name: &str) -> io::Result<()> {
-        let (path, whole) = (format!("{DIR}/{name}"), name.strip_suffix(".tmp").unwrap_or(name));
-        let Some(key) = key_of(whole) else { return self.disk.remove(&path).await };
-        // A file that was never renamed to its final name is destroyed like a damaged one.
-        let Some(head) = self.head(&path).await?.filter(|_| name == whole) else { return self.destroy(&path).await };
+        let path = format!("{DIR}/{name}");
+        let Some(key) = key_of(name.strip_suffix(".tmp").unwrap_or(name)) else { return self.disk.remove(&path).await };
+        let is_temporary = name.ends_with(".tmp");
+        if is_temporary {
+            // It was never renamed to its final name, but it may hold a key.
+            return self.destroy(&path).await;
+        }
+        let Some(head) = self.head(&path).await? else { return self.destroy(&path).await };
         let bytes = self.disk.open(&path, false).await?.len().await?;
         self.known.lock().insert(key, (head.covers, bytes));
         Ok(())
