@@ -64,11 +64,7 @@ impl Opener {
         while !rest.is_empty() {
             let kinds =
                 if is_dictionary { (DICTIONARY_PAGE_HEADER, DICTIONARY_PAGE) } else { (DATA_PAGE_HEADER, DATA_PAGE) };
-            // A module's associated data names its type and position.
-            let place = |kind: u8| {
-                let numbers = [group as i16, column as i16].into_iter().chain((!is_dictionary).then_some(page));
-                [kind].into_iter().chain(numbers.flat_map(i16::to_le_bytes)).collect::<Vec<u8>>()
-            };
+            let place = |kind: u8| module_place(kind, group as i16, column as i16, (!is_dictionary).then_some(page));
             let (header, after) = cut(rest)?;
             let header = self.open(header, &place(kinds.0)).ok_or_else(|| damaged("a page's header does not open"))?;
             let (sealed_page, after) = cut(after)?;
@@ -94,6 +90,18 @@ impl Opener {
         bytes.truncate(length);
         Some(bytes)
     }
+}
+
+/// Returns a module's associated data after the file's number: its type and position. A dictionary
+/// has no page number.
+fn module_place(kind: u8, group: i16, column: i16, page: Option<i16>) -> Vec<u8> {
+    let mut place = vec![kind];
+    place.extend_from_slice(&group.to_le_bytes());
+    place.extend_from_slice(&column.to_le_bytes());
+    if let Some(page) = page {
+        place.extend_from_slice(&page.to_le_bytes());
+    }
+    place
 }
 
 /// Splits off the next module. Returns it without its length, and the remaining bytes.
