@@ -6,7 +6,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
-use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -95,21 +94,13 @@ const MAINTENANCE: [(&str, Kind, Start); 18] = [
     ("ended-tenants", Kind::Talks, |handles| deletion::attend(handles.tenants.clone()).boxed()),
 ];
 
-/// Starts and ends the replicas of a node. Dereferences to the node's handles.
+/// Starts and ends the replicas of a node.
 pub struct Starter {
     handles: Arc<NodeHandles>,
     identity: tokio::sync::Mutex<Identity>,
     recovered: Recovered,
     /// Groups whose recovered log was dropped after the start.
     forgotten: Mutex<BTreeSet<GroupId>>,
-}
-
-impl Deref for Starter {
-    type Target = NodeHandles;
-
-    fn deref(&self) -> &NodeHandles {
-        &self.handles
-    }
 }
 
 /// Starts a node and returns its handles. Groups start in the background; `/readyz` reports when
@@ -232,7 +223,7 @@ impl Starter {
         // A node with data belongs to an existing cluster. Until it knows the bootstrap record, it
         // only runs the meta group, which contains that record.
         if group != GroupId::META && !self.recovered.groups.is_empty() {
-            self.topology.bootstrapped().await;
+            self.handles.topology.bootstrapped().await;
         }
         let (replica, log) = loop {
             match self.recovered_replica(group).await {
@@ -247,28 +238,28 @@ impl Starter {
     async fn recovered_replica(&self, group: GroupId) -> std::io::Result<(ReplicaId, LogStore)> {
         let (replica, found) = self.settle_incarnation(group).await?;
         let recovered = if found { self.recovered.groups.get(&group) } else { None };
-        Ok((replica, LogStore::new(self.replicas.wal.clone(), group, recovered)?))
+        Ok((replica, LogStore::new(self.handles.replicas.wal.clone(), group, recovered)?))
     }
 
     /// Starts a replica, also after its Raft core has stopped. Repeats this until it succeeds,
     /// because the disk may be full for a while.
     pub async fn run(self: Arc<Self>, group: GroupId, replica: ReplicaId, log: LogStore) {
-        let own = self.options.node;
-        let runs_here = || self.topology.now().placement(group).is_some_and(|one| one.runs_on(own));
+        let own = self.handles.options.node;
+        let runs_here = || self.handles.topology.now().placement(group).is_some_and(|one| one.runs_on(own));
         while runs_here()
             && let Err(fault) = self.run_group(group, replica, log.clone()).await
         {
             // No other core may write to the same log.
-            self.replicas.end_replica(group).await;
+            self.handles.replicas.end_replica(group).await;
             self.pause_after(group, fault.0).await;
         }
-        self.replicas.starting.lock().remove(&group);
+        self.handles.replicas.starting.lock().remove(&group);
     }
 
     async fn pause_after(&self, group: GroupId, fault: String) {
         tracing::error!(partition = %group, %fault, "a partition does not start");
-        self.replicas.starting.lock().insert(group, format!("does not start: {fault}"));
-        self.env.clock.sleep(Duration::from_secs(2)).await;
+        self.handles.replicas.starting.lock().insert(group, format!("does not start: {fault}"));
+        self.handles.env.clock.sleep(Duration::from_secs(2)).await;
     }
 
     /// Starts a group's replica from its log and snapshot. Bootstraps the group if that has not
@@ -278,14 +269,14 @@ impl Starter {
         match group {
             GroupId::META => {
                 let plain = self.plain(group, replica, log, MetaMachine::default(), no_barrier()).await?;
-                *self.replicas.meta.write() = Some(plain.clone());
+                *self.handles.replicas.meta.write() = Some(plain.clone());
                 self.join_in(&plain.group).await
             }
             GroupId::CONTROL => {
                 let (store, barrier) = self.audit_store(group).await?;
-                let cluster_log = ClusterLog::new(&self.options.cluster, store);
+                let cluster_log = ClusterLog::new(&self.handles.options.cluster, store);
                 let plain = self.plain(group, replica, log, ControlMachine::new(cluster_log), barrier).await?;
-                *self.replicas.control.write() = Some(plain.clone());
+                *self.handles.replicas.control.write() = Some(plain.clone());
                 self.join_in(&plain.group).await
             }
             _ => self.partition(group, replica, log).await,
@@ -311,8 +302,8 @@ impl Starter {
         // A replica begins its incarnation only if the configuration matches the cluster, and after
         // the node has heard of all moves: otherwise it could use a number again.
         if known.is_none() && word.bootstrapped {
-            self.topology.bootstrapped().await;
-            self.topology.current().await;
+            self.handles.topology.bootstrapped().await;
+            self.handles.topology.current().await;
         }
         // A damaged snapshot is a loss too, because the log no longer has the entries that it
         // covered.
@@ -337,28 +328,28 @@ impl Starter {
                 // begins the next one. After any crash, no incarnation begins with the log of
                 // another.
                 identity.lose(group);
-                identity.save(&self.env.disk).await?;
+                identity.save(&self.handles.env.disk).await?;
                 // A group that has moved away and returns has lost nothing.
-                if !was_lost || self.topology.is_settled_here(group) {
+                if !was_lost || self.handles.topology.is_settled_here(group) {
                     tracing::error!(partition = %group, acknowledged = word.acknowledged, found = ?last, "the replica has lost acknowledged log");
                 }
             }
             None => {}
         }
-        self.replicas.wal.forget_group(group);
-        self.replicas.wal.flush().await?;
+        self.handles.replicas.wal.forget_group(group);
+        self.handles.replicas.wal.flush().await?;
         self.snapshot_store(group, no_barrier()).forget().await?;
         self.forgotten.lock().insert(group);
-        let topology = self.topology.now();
+        let topology = self.handles.topology.now();
         let before = topology.placement(group).map_or(0, Placement::incarnations_before);
         let heard_of = word.replica.map_or(0, incarnation_of).max(before);
         let replica = identity.begin(group, heard_of);
-        identity.save(&self.env.disk).await?;
+        identity.save(&self.handles.env.disk).await?;
         Ok((replica, false))
     }
 
     fn snapshot_store(&self, group: GroupId, barrier: SealBarrier) -> SnapshotStore {
-        let env = &self.env;
+        let env = &self.handles.env;
         SnapshotStore::new(env.disk.clone(), env.clock.clone(), group, barrier)
     }
 
@@ -370,7 +361,8 @@ impl Starter {
         machine: Arc<Mutex<dyn Machine>>,
         barrier: SealBarrier,
     ) -> Result<Group, Fault> {
-        let (timing, env, snapshot_store) = (self.options.timing, self.env.clone(), self.snapshot_store(id, barrier));
+        let (timing, env, snapshot_store) =
+            (self.handles.options.timing, self.handles.env.clone(), self.snapshot_store(id, barrier));
         Group::start(GroupParts { id, replica, timing, env, log, snapshot_store, machine }).await
     }
 
@@ -388,35 +380,35 @@ impl Starter {
     }
 
     async fn partition(self: &Arc<Self>, id: GroupId, replica: ReplicaId, log: LogStore) -> Result<(), Fault> {
-        self.keys.ring_keys.reopen(id);
+        self.handles.keys.ring_keys.reopen(id);
         let (store, barrier) = self.audit_store(id).await?;
         let machine = Arc::new(Mutex::new(PartitionMachine::new(store.clone())?));
         let group = self.group_of(id, replica, log, machine.clone(), barrier).await?;
-        let replica = PartitionReplica::new(self.context.clone(), group.clone(), machine, store);
-        self.replicas.put_partition(replica.clone());
-        self.env.scope.spawn(replica.clone().follow());
-        self.env.scope.spawn(erase::tend(self.erasure.clone(), replica.clone()));
-        self.env.scope.spawn(names::tend(self.agents.clone(), replica.clone()));
-        self.env.scope.spawn(replica.keep_house());
+        let replica = PartitionReplica::new(self.handles.context.clone(), group.clone(), machine, store);
+        self.handles.replicas.put_partition(replica.clone());
+        self.handles.env.scope.spawn(replica.clone().follow());
+        self.handles.env.scope.spawn(erase::tend(self.handles.erasure.clone(), replica.clone()));
+        self.handles.env.scope.spawn(names::tend(self.handles.agents.clone(), replica.clone()));
+        self.handles.env.scope.spawn(replica.keep_house());
         self.join_in(&group).await
     }
 
     /// Opens a group's audit segments and starts their segment writer. Ends the segment writer of
     /// an earlier start.
     async fn audit_store(&self, group: GroupId) -> Result<(Arc<AuditStore>, SealBarrier), Fault> {
-        if let Some(former) = self.replicas.audit(group) {
+        if let Some(former) = self.handles.replicas.audit(group) {
             former.retire();
         }
         let log = LogId { group, era: FIRST_ERA };
-        let store = AuditStore::open(self.env.disk.clone(), &self.options.cluster, log).await;
+        let store = AuditStore::open(self.handles.env.disk.clone(), &self.handles.options.cluster, log).await;
         let store = store.map_err(|error| Fault(format!("audit segments of partition {group}: {error}")))?;
-        self.replicas.put_audit(store.clone());
+        self.handles.replicas.put_audit(store.clone());
         let sealing = store.clone();
         let barrier: SealBarrier = Arc::new(move |leaves| {
             let store = sealing.clone();
             async move { store.barrier(leaves).await }.boxed()
         });
-        self.env.scope.spawn(store.clone().seal(self.segment_writer.clone()));
+        self.handles.env.scope.spawn(store.clone().seal(self.handles.segment_writer.clone()));
         Ok((store, barrier))
     }
 }
@@ -430,11 +422,17 @@ async fn supervise_replicas(starter: Arc<Starter>) {
     let mut memories: BTreeMap<GroupId, Memory> = BTreeMap::new();
     let changing = Changing::default();
     loop {
-        starter.env.clock.sleep(ROUND).await;
+        starter.handles.env.clock.sleep(ROUND).await;
         let mut handed_over = false;
-        for group in starter.replicas.replicas() {
-            round(&starter.membership, &group, &changing, memories.entry(group.id()).or_default(), &mut handed_over)
-                .await;
+        for group in starter.handles.replicas.replicas() {
+            round(
+                &starter.handles.membership,
+                &group,
+                &changing,
+                memories.entry(group.id()).or_default(),
+                &mut handed_over,
+            )
+            .await;
         }
         restart_stopped(&starter).await;
     }
@@ -443,19 +441,19 @@ async fn supervise_replicas(starter: Arc<Starter>) {
 /// Restarts replicas whose Raft core has stopped. openraft ends a core after an internal error; the
 /// replica then continues from its log.
 async fn restart_stopped(starter: &Arc<Starter>) {
-    for group in starter.replicas.replicas() {
+    for group in starter.handles.replicas.replicas() {
         let id = group.id();
         if group.is_running()
-            || starter.replicas.starting.lock().contains_key(&id)
-            || starter.replicas.ending.lock().contains(&id)
+            || starter.handles.replicas.starting.lock().contains_key(&id)
+            || starter.handles.replicas.ending.lock().contains(&id)
         {
             continue;
         }
         sometimes!(true, "a replica whose core had stopped was started again");
         tracing::error!(partition = %id, "the replica's core has stopped; it is started again from its log");
-        starter.replicas.starting.lock().insert(id, "is starting again".to_owned());
-        starter.replicas.end_replica(id).await;
-        let (log, incarnation) = (group.log().clone(), group.replica());
-        starter.env.scope.spawn(starter.clone().run(id, incarnation, log));
+        starter.handles.replicas.starting.lock().insert(id, "is starting again".to_owned());
+        starter.handles.replicas.end_replica(id).await;
+        let (log, life) = (group.log().clone(), group.replica());
+        starter.handles.env.scope.spawn(starter.clone().run(id, life, log));
     }
 }

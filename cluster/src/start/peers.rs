@@ -47,19 +47,20 @@ impl Starter {
         enough: impl Fn(&PeerSurvey, usize) -> bool,
         timeout: Option<Duration>,
     ) -> PeerSurvey {
-        let clock = &self.env.clock;
-        let own = self.options.node;
+        let clock = &self.handles.env.clock;
+        let own = self.handles.options.node;
         let (begun, mut word) = (clock.now(), PeerSurvey::default());
         loop {
             // The group may have moved since the last round.
-            let peers: Vec<NodeId> = self.topology.holders(group).into_iter().filter(|node| *node != own).collect();
+            let peers: Vec<NodeId> =
+                self.handles.topology.holders(group).into_iter().filter(|node| *node != own).collect();
             word = self.ask_once(group, &peers, word).await;
             let is_late = timeout.is_some_and(|timeout| clock.now().saturating_sub(begun) >= timeout);
             if enough(&word, peers.len()) || is_late {
                 return word;
             }
             if timeout.is_none() {
-                self.replicas.starting.lock().insert(group, self.awaited(&word));
+                self.handles.replicas.starting.lock().insert(group, self.awaited(&word));
             }
             clock.sleep(ASK_EVERY).await;
         }
@@ -71,7 +72,7 @@ impl Starter {
         match silent.as_slice() {
             [] if word.bootstrapped => "waits for its leader".to_owned(),
             [] if self.may_bootstrap() => "waits for all its nodes before it is bootstrapped".to_owned(),
-            [] if self.keyring.bootstrapped => "has lost its data, and must join its cluster again: set \
+            [] if self.handles.keyring.bootstrapped => "has lost its data, and must join its cluster again: set \
                 cluster.joined, and list the present members in [[peers]]"
                 .to_owned(),
             [] => "was never bootstrapped, and cluster.bootstrap is not set here".to_owned(),
@@ -81,8 +82,8 @@ impl Starter {
 
     /// Asks all peers. What one of them said `before` still holds if it is silent now.
     async fn ask_once(&self, group: GroupId, peers: &[NodeId], before: PeerSurvey) -> PeerSurvey {
-        let ask = HelloRequestV1 { group, node: self.options.node };
-        let calls = peers.iter().map(|peer| self.rpc.call(*peer, &ask, ASK_TIMEOUT));
+        let ask = HelloRequestV1 { group, node: self.handles.options.node };
+        let calls = peers.iter().map(|peer| self.handles.rpc.call(*peer, &ask, ASK_TIMEOUT));
         let mut word = PeerSurvey { answered: 0, silent: Vec::new(), attending: 0, ..before };
         for (peer, answer) in peers.iter().zip(join_all(calls).await) {
             let Ok(Some(answer)) = answer else {
@@ -103,14 +104,14 @@ impl Starter {
     /// True if this node may bootstrap groups. It may not if its keyring remembers a bootstrap: the
     /// cluster exists, and this node has lost its data.
     fn may_bootstrap(&self) -> bool {
-        self.options.bootstrap && !self.keyring.bootstrapped
+        self.handles.options.bootstrap && !self.handles.keyring.bootstrapped
     }
 
     /// Bootstraps the group if this is still to be done and all initial nodes are ready. A new
     /// replica asks to be added to an existing group.
     pub(super) async fn join_in(&self, group: &Group) -> Result<(), Fault> {
         let id = group.id();
-        self.replicas.attend(id);
+        self.handles.replicas.attend(id);
         // After a crash, a replica may know a membership in which it has no vote.
         if group.progress().voting.contains_key(&group.replica().0) {
             return Ok(());
@@ -119,7 +120,7 @@ impl Starter {
         let enough = |word: &PeerSurvey, peers: usize| word.bootstrapped || (may_bootstrap && word.attending == peers);
         let word = self.hear(id, enough, None).await;
         if !word.bootstrapped {
-            let members = self.topology.placed(id).into_iter().map(|node| (replica_id(node, 1).0, node));
+            let members = self.handles.topology.placed(id).into_iter().map(|node| (replica_id(node, 1).0, node));
             return group.found(members.collect()).await;
         }
         // Peers answer from their own state, which may already have dropped this replica again.
@@ -127,13 +128,13 @@ impl Starter {
             if !group.is_running() {
                 return Err(Fault(format!("the core of partition {id} has stopped")));
             }
-            if !self.topology.placed(id).contains(&self.options.node) {
+            if !self.handles.topology.placed(id).contains(&self.handles.options.node) {
                 return Ok(());
             }
             let wait = if self.is_ready_to_vote(group) { "waits for a vote" } else { "fetches its data" };
-            self.replicas.starting.lock().insert(id, wait.to_owned());
+            self.handles.replicas.starting.lock().insert(id, wait.to_owned());
             self.ask_to_join(group).await;
-            self.env.clock.sleep(ASK_EVERY * 5).await;
+            self.handles.env.clock.sleep(ASK_EVERY * 5).await;
         }
         Ok(())
     }
@@ -142,25 +143,27 @@ impl Starter {
     /// new leader does not know what the last one heard, and a replica that was removed and is
     /// wanted again does not notice by itself that it has no vote.
     pub(super) async fn remind_leaders(self: Arc<Self>) {
-        let own = self.options.node;
+        let own = self.handles.options.node;
         loop {
-            self.env.clock.sleep(REMIND_EVERY).await;
-            let topology = self.topology.now();
+            self.handles.env.clock.sleep(REMIND_EVERY).await;
+            let topology = self.handles.topology.now();
             let moving = topology.groups.iter().filter(|one| !one.is_settled && one.wanted.contains(&own));
-            let is_up = |group: &Group| group.is_running() && !self.replicas.starting.lock().contains_key(&group.id());
-            let groups: Vec<Group> = moving.filter_map(|one| self.replicas.replica(one.group)).filter(is_up).collect();
+            let is_up =
+                |group: &Group| group.is_running() && !self.handles.replicas.starting.lock().contains_key(&group.id());
+            let groups: Vec<Group> =
+                moving.filter_map(|one| self.handles.replicas.replica(one.group)).filter(is_up).collect();
             join_all(groups.iter().map(|group| self.ask_to_join(group))).await;
         }
     }
 
     async fn ask_to_join(&self, group: &Group) {
-        let (id, own) = (group.id(), self.options.node);
+        let (id, own) = (group.id(), self.handles.options.node);
         // The position is read first: it must not include a snapshot that the report does not.
         let Progress { applied, applied_term, .. } = group.progress();
         let is_ready = self.is_ready_to_vote(group);
         let ask = JoinRequestV2 { group: id, replica: group.replica().0, is_ready, applied, applied_term };
-        for peer in self.topology.holders(id).into_iter().filter(|node| *node != own) {
-            match self.rpc.call(peer, &ask, JOIN_TIMEOUT).await {
+        for peer in self.handles.topology.holders(id).into_iter().filter(|node| *node != own) {
+            match self.handles.rpc.call(peer, &ask, JOIN_TIMEOUT).await {
                 Ok(Some(JoinResponseV2::Noted)) => {
                     sometimes!(is_ready, "a new replica was ready for a vote");
                     return;
@@ -175,8 +178,8 @@ impl Starter {
     /// One that replaces a lost replica of this node votes at once, because its group lacks that
     /// vote.
     fn is_ready_to_vote(&self, group: &Group) -> bool {
-        replaces_voter(&group.progress(), group.replica().0, self.options.node)
-            || self.membership.lacks(group.id()).is_none()
+        replaces_voter(&group.progress(), group.replica().0, self.handles.options.node)
+            || self.handles.membership.lacks(group.id()).is_none()
             || probe::planted("vote-without-audit-trail")
     }
 }

@@ -27,49 +27,51 @@ const AGAIN: Duration = Duration::from_secs(1);
 impl Starter {
     /// Starts replicas of all groups that this node should have and does not have yet.
     pub(super) fn start_placed(self: &Arc<Self>) {
-        let own = self.options.node;
-        let topology = self.topology.now();
+        let own = self.handles.options.node;
+        let topology = self.handles.topology.now();
         for placement in &topology.groups {
             let group = placement.group;
             // A former node only goes on with what it has. If it has deleted that, it has no vote.
             let has_data = self.recovered.groups.contains_key(&group) && !self.forgotten.lock().contains(&group);
             let is_here = placement.wanted.contains(&own) || (placement.runs_on(own) && has_data);
-            if !is_here || self.replicas.replica(group).is_some() || self.replicas.starting.lock().contains_key(&group)
+            if !is_here
+                || self.handles.replicas.replica(group).is_some()
+                || self.handles.replicas.starting.lock().contains_key(&group)
             {
                 continue;
             }
-            self.replicas.starting.lock().insert(group, "is starting".to_owned());
-            self.env.scope.spawn(self.clone().launch(group));
+            self.handles.replicas.starting.lock().insert(group, "is starting".to_owned());
+            self.handles.env.scope.spawn(self.clone().launch(group));
         }
     }
 
     /// Follows the topology until the node stops: keeps a copy on disk, tells the transport who is
     /// a member, and starts and ends replicas.
     pub(super) async fn follow_topology(self: Arc<Self>) {
-        let mut changes = self.topology.subscribe();
+        let mut changes = self.handles.topology.subscribe();
         let mut saved = changes.borrow().epoch;
         loop {
             let now = changes.borrow_and_update().clone();
             if now.epoch != saved {
-                match topology::save(&self.env.disk, &now).await {
+                match topology::save(&self.handles.env.disk, &now).await {
                     Ok(()) => saved = now.epoch,
                     Err(error) => tracing::warn!(%error, "the topology is not kept on disk yet"),
                 }
             }
-            let (env, is_current) = (&self.env, self.topology.is_current());
+            let (env, is_current) = (&self.handles.env, self.handles.topology.is_current());
             // All addresses may have changed while this node was down. Tries those in its
             // configuration in turn with those that it knew.
             let turn = env.clock.now().as_secs() / TURN_S % 2 == 1;
             let configured = now.epoch == 0 || (!is_current && turn);
-            let configured = if configured { &self.options.addresses[..] } else { &[] };
+            let configured = if configured { &self.handles.options.addresses[..] } else { &[] };
             env.transport.set_members(&callers(&now, configured));
-            if now.has_left(self.options.node) {
+            if now.has_left(self.handles.options.node) {
                 return self.end_membership().await;
             }
-            let (told, known) = (self.options.region(), now.region(self.options.node));
+            let (told, known) = (self.handles.options.region(), now.region(self.handles.options.node));
             if !known.is_empty() && !told.is_empty() && told != known {
                 let why = format!("node.region is {told} in the configuration, but this node joined in {known}");
-                return drop(self.membership.refusal.send_replace(Some(Refusal::Differs(why))));
+                return drop(self.handles.membership.refusal.send_replace(Some(Refusal::Differs(why))));
             }
             self.start_placed();
             let is_done = self.leave_settled(&now).await;
@@ -78,43 +80,43 @@ impl Starter {
             if is_done && saved == now.epoch && is_current {
                 let _ = changed.await;
             } else {
-                let _ = timeout(&*self.env.clock, AGAIN, changed).await;
+                let _ = timeout(&*self.handles.env.clock, AGAIN, changed).await;
             }
         }
     }
 
     /// Ends this node, because it is not a member any more.
     async fn end_membership(&self) {
-        if let Err(error) = self.signer.seeds.destroy(|_, _| true, |_, _| true).await {
+        if let Err(error) = self.handles.signer.seeds.destroy(|_, _| true, |_, _| true).await {
             tracing::error!(%error, "signing seeds are still on this node's disk: destroy it");
         }
         let forgotten = self.forgotten.lock().clone();
         let has_data = self.recovered.groups.keys().any(|group| !forgotten.contains(group));
-        let has_data = has_data || !self.replicas.replicas().is_empty();
+        let has_data = has_data || !self.handles.replicas.replicas().is_empty();
         let refusal = if has_data { Refusal::Removed } else { Refusal::Left };
-        self.membership.refusal.send_replace(Some(refusal));
+        self.handles.membership.refusal.send_replace(Some(refusal));
     }
 
     /// Deletes the groups that have settled on other nodes. Returns false if one must be tried
     /// again.
     async fn leave_settled(&self, topology: &Topology) -> bool {
-        let own = self.options.node;
+        let own = self.handles.options.node;
         let mut is_done = true;
         let is_early = probe::planted("moved-away-too-early");
         // A replica that began on an old topology may belong nowhere.
         let is_stray = |one: &Placement| {
             let is_holder = one.holders().any(|holder| holder == own);
-            !is_holder && self.topology.is_current() && self.replicas.replica(one.group).is_some()
+            !is_holder && self.handles.topology.is_current() && self.handles.replicas.replica(one.group).is_some()
         };
         let moved = |one: &&Placement| ((one.is_settled || is_early) && one.former.contains(&own)) || is_stray(one);
         for placement in topology.groups.iter().filter(moved) {
             // A replica that is just starting would run on without its data. Its start ends soon.
-            if self.replicas.starting.lock().contains_key(&placement.group) {
+            if self.handles.replicas.starting.lock().contains_key(&placement.group) {
                 is_done = false;
                 continue;
             }
             let left = self.leave(placement.group).await;
-            self.replicas.ending.lock().remove(&placement.group);
+            self.handles.replicas.ending.lock().remove(&placement.group);
             if let Err(fault) = left {
                 tracing::warn!(partition = %placement.group, %fault, "a partition that has moved away is deleted later");
                 is_done = false;
@@ -128,30 +130,30 @@ impl Starter {
         let log = LogId { group, era: FIRST_ERA };
         tracing::info!(partition = %group, "the partition has moved to other nodes: its data here is deleted");
         // Nobody may start the replica again meanwhile.
-        self.replicas.starting.lock().remove(&group);
-        self.replicas.ending.lock().insert(group);
-        self.replicas.end_replica(group).await;
-        let store = self.replicas.audit(group);
-        self.replicas.drop_replica(group);
+        self.handles.replicas.starting.lock().remove(&group);
+        self.handles.replicas.ending.lock().insert(group);
+        self.handles.replicas.end_replica(group).await;
+        let store = self.handles.replicas.audit(group);
+        self.handles.replicas.drop_replica(group);
         let mut identity = self.identity.lock().await;
         // If the group returns, it begins a new incarnation here, also after a crash halfway.
         identity.lose(group);
-        identity.save(&self.env.disk).await?;
+        identity.save(&self.handles.env.disk).await?;
         drop(identity);
-        nethical_env::pass(&*self.env.clock, "leave.lost").await;
-        self.replicas.wal.forget_group(group);
-        self.replicas.wal.flush().await?;
+        nethical_env::pass(&*self.handles.env.clock, "leave.lost").await;
+        self.handles.replicas.wal.forget_group(group);
+        self.handles.replicas.wal.flush().await?;
         self.forgotten.lock().insert(group);
         self.snapshot_store(group, no_barrier()).forget().await?;
         match store {
             Some(store) => store.delete().await?,
-            None => nethical_audit_store::remove(&*self.env.disk, log).await?,
+            None => nethical_audit_store::remove(&*self.handles.env.disk, log).await?,
         }
-        self.reader.texts.remove_log(log).await?;
-        self.keys.ring_keys.forget(group).await?;
-        nethical_env::pass(&*self.env.clock, "leave.deleted").await;
-        let wiped = Change::Wiped { group, node: self.options.node };
-        change(&self.control, ChangeRulesV1::Topology(wiped))
+        self.handles.reader.texts.remove_log(log).await?;
+        self.handles.keys.ring_keys.forget(group).await?;
+        nethical_env::pass(&*self.handles.env.clock, "leave.deleted").await;
+        let wiped = Change::Wiped { group, node: self.handles.options.node };
+        change(&self.handles.control, ChangeRulesV1::Topology(wiped))
             .await
             .map_err(|problem| std::io::Error::other(problem.detail))?;
         sometimes!(true, "a node deleted a partition that had moved away");
