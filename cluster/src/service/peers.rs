@@ -47,8 +47,10 @@ impl PeerService {
     fn raft(&self, from: NodeId, lane: Lane, kind: u16, body: Bytes) -> Option<BoxFuture<'static, Bytes>> {
         let group = GroupId(codec::group_of(kind, &body)?);
         let adds = lane != Lane::Pulse && matches!(kind, codec::KIND_APPEND | codec::KIND_SNAPSHOT);
-        let is_refused = adds && self.replicas.rests(group);
-        Some(match self.replicas.replica(group).filter(|_| !is_refused) {
+        if adds && self.replicas.rests(group) {
+            return Some(async move { codec::absent(kind) }.boxed());
+        }
+        Some(match self.replicas.replica(group) {
             Some(replica) => replica.handle(from, lane, kind, body),
             None => async move { codec::absent(kind) }.boxed(),
         })
