@@ -48,6 +48,7 @@ use crate::runtime::log_time::Timekeeper;
 use crate::runtime::options::Options;
 use crate::runtime::report::reports;
 use crate::runtime::rpc::{Rpc, rpcs};
+use crate::runtime::tasks::Look;
 use crate::runtime::topology::TopologyWatch;
 
 pub mod messages;
@@ -74,15 +75,6 @@ pub struct KeyRotation {
     /// Nodes that must confirm before a signing key is rotated or reported as destroyed. Used while
     /// this node leads the control group.
     pub signing_awaits: Mutex<Vec<NodeId>>,
-}
-
-/// Result of a check.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Look {
-    /// Nothing needs to be done.
-    Rest,
-    /// Something was done or is awaited.
-    Again,
 }
 
 /// Provides this node with seeds and destroys retired ones. While the node leads the control group,

@@ -28,7 +28,6 @@ use nethical_protocol::{probe, sometimes};
 
 use crate::agents::names;
 use crate::audit::Failure;
-use crate::audit::rotation::Look;
 use crate::audit::storage::{cold_tier, text_index};
 use crate::decide::actor::seal;
 use crate::decide::actor::term::LeaderState;
@@ -39,6 +38,7 @@ use crate::erasure::messages::{
 };
 use crate::rules::ErasureV1;
 use crate::rules::ended::Ending;
+use crate::runtime::tasks::Look;
 
 /// Interval between checks of a group that needs nothing.
 const LOOK_EVERY: Duration = Duration::from_millis(500);

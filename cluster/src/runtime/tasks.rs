@@ -53,6 +53,15 @@ pub enum Kind {
     Writes,
 }
 
+/// Result of a task's periodic check.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Look {
+    /// Nothing needs to be done.
+    Rest,
+    /// Something was done or is awaited.
+    Again,
+}
+
 struct Task {
     kind: Kind,
     view: TaskView,
