@@ -12,7 +12,7 @@ use nethical_protocol::time;
 
 use crate::agents::Agents;
 use crate::api::Handlers;
-use crate::audit::reader::{AuditReader, not_found};
+use crate::audit::reader::AuditReader;
 use crate::audit::storage::AuditStorage;
 use crate::control::ControlClient;
 use crate::control::change::commit;
@@ -22,6 +22,7 @@ use crate::erasure::messages::{ErasuresRequestV1, ErasuresResponseV1, RingKeyReq
 use crate::replicas::LocalReplicas;
 use crate::rules::cache::Rules;
 use crate::runtime::options::Options;
+use crate::runtime::problem::not_found;
 use crate::runtime::rpc::{Rpc, rpcs};
 use crate::runtime::topology::TopologyWatch;
 

@@ -7,6 +7,7 @@ pub mod log_time;
 pub mod machine;
 pub mod message;
 pub mod options;
+pub mod problem;
 pub mod report;
 pub mod rpc;
 pub mod spans;

@@ -26,6 +26,7 @@ use crate::replicas::LocalReplicas;
 use crate::rules::cache::Rules;
 use crate::rules::compiled::Prepared;
 use crate::runtime::options::Options;
+use crate::runtime::problem::not_found;
 use crate::runtime::rpc::{Rpc, rpcs};
 use crate::runtime::topology::TopologyWatch;
 
@@ -66,10 +67,6 @@ pub struct AuditReader {
     pub cold_parts: ColdParts,
     /// Cold-file parts cached on disk.
     pub promoted: Promoted,
-}
-
-pub(crate) fn not_found(what: &str, id: impl std::fmt::Display) -> Problem {
-    Problem::new(Code::NotFound, format!("there is no {what} {id}"))
 }
 
 /// Returns the action of a decision. `None` for other records, and if its body is gone.

@@ -11,13 +11,13 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::settings::retention::{LegalHoldSpec, LegalScope};
 
-use crate::audit::reader::not_found;
 use crate::control::change::{self, hold_of};
 use crate::control::messages::ChangeRulesV1;
 use crate::erasure::{Erasure, erase};
 use crate::rules::AskV1;
 use crate::rules::legal_holds::{LegalHoldLiftedV1, LegalHoldV1};
 use crate::rules::view::ControlView;
+use crate::runtime::problem::not_found;
 
 /// Maximum time until this node must have received the change.
 const HEARD_TIMEOUT: Duration = Duration::from_secs(2);

@@ -25,9 +25,9 @@ use crate::audit::proofs::checkpoint::{announced, late, prove, shown};
 use crate::audit::proofs::messages::{PublishedRequestV1, PublishedResponseV1};
 use crate::audit::proofs::{Proofs, cover};
 use crate::audit::reader::entry::internal;
-use crate::audit::reader::not_found;
 use crate::audit::signing;
 use crate::replicas::leaders::control_leader;
+use crate::runtime::problem::not_found;
 
 /// Maximum wait of a proof or checkpoint for the segment writer.
 const SEAL_TIMEOUT: Duration = Duration::from_secs(5);
