@@ -13,7 +13,8 @@ use crate::runtime::message::message;
 /// Time limit for a node's report. The farthest regions are 300 ms apart.
 const TIMEOUT: Duration = Duration::from_millis(400);
 /// Percentage of a round for which the threads of a saturated node work or wait for a processor.
-const SATURATED_PERCENT: u32 = 60;
+/// It is below half, because one agent's flood keeps only one of a small node's two threads busy.
+const SATURATED_PERCENT: u32 = 40;
 
 message! {
     /// Asks which tenants are at a node's listeners.

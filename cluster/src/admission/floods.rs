@@ -38,7 +38,7 @@ message! {
     /// The tenants at a node's listeners.
     #[derive(Default)]
     struct CrowdV1 {
-        /// True if the node's threads had hardly a pause in the last round.
+        /// True if the node's threads were busy for much of the last round.
         pub is_saturated: bool,
         /// Mean weight of the open actions of the heaviest tenant that is not slowed.
         pub heaviest: u64,
