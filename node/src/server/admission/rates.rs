@@ -28,7 +28,7 @@ const SLACK: Duration = Duration::from_millis(2);
 /// Shortest wait before a refusal. Quick refusals would let a flood go on at full speed.
 const TIMEOUT_MIN: Duration = Duration::from_millis(500);
 /// Number of small actions that a question about records counts as.
-const READ_WEIGHT: u64 = 8;
+const READ_WEIGHT: u64 = 32;
 /// Number of holders above which idle ones are forgotten.
 const HOLDERS_TIDIED: usize = 1_024;
 
