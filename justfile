@@ -52,6 +52,12 @@ hostile inputs='1000000':
     cargo build --release --locked
     python3 tests/hostile/run.py target/release/nethical --inputs {{inputs}}
 
+# Measure what one tenant can do to a node and to its neighbours. Needs the same, and a quiet machine.
+isolation:
+    cargo build --release --locked
+    python3 tests/hostile/memory.py target/release/nethical
+    python3 tests/hostile/floods.py target/release/nethical
+
 # A three-region cluster on this machine, until Ctrl-C.
 dev *args:
     cargo run --release -- dev {{args}}

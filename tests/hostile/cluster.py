@@ -13,6 +13,7 @@ from pathlib import Path
 import certificates
 from rng import POLICY
 from routes import Routes
+from shapes import BATCH, PROSE, batch
 from victim import Victim
 
 HOST = "127.0.0.1"
@@ -27,14 +28,15 @@ ATTACKERS = {
 
 
 class Cluster:
-    def __init__(self, binary, directory, port):
+    def __init__(self, binary, directory, port, is_defended=False):
+        """Bans and load shedding keep inputs from the parsers, so they are off by default."""
         self.directory, self.token = directory, secrets.token_hex(16)
         self.http_ports = [port + node for node in NODES]
         self.quic_ports = [port + 10 + node for node in NODES]
         self.peer_ports = [port + 110 + node for node in NODES]
         self.seats, self.let_in = asyncio.Queue(), set()
-        # Bans and slowing would keep inputs from the parsers.
-        settings = [f"admin_token={self.token}", f"proxies={HOST}", "flood_percent=100"]
+        settings = [f"admin_token={self.token}"]
+        settings += [] if is_defended else [f"proxies={HOST}", "flood_percent=100"]
         command = [binary, "dev", f"--data={directory}"]
         command += [f"--http-base={port}", f"--quic-base={port + 10}"]
         command += [f"--set=listener.{setting}" for setting in settings]
@@ -62,11 +64,21 @@ class Cluster:
         agents = ["clerk"] if role == "agent" else []
         return self.ask("POST", "/v1/keys", spec | {"agents": agents})["key"]
 
-    def prepare(self):
-        """Waits until the nodes are ready, and creates victim and attackers."""
+    def create_tenant(self, tenant, role):
+        """Returns a key of a new tenant. An auditor's tenant has records to read."""
+        self.ask("PUT", f"/v1/tenants/{tenant}", {})
+        if role == "auditor":
+            self.ask("POST", BATCH, {"actions": batch(1_000, tenant=tenant, args={"note": PROSE})})
+        return self.create_key(tenant, role, role)
+
+    def wait_until_ready(self):
         if not self.process.stdout.readline():
             raise RuntimeError("the cluster did not start")
         self.pids = [int((self.directory / f"node-{node}/pid").read_text()) for node in NODES]
+
+    def prepare(self):
+        """Waits until the nodes are ready, and creates victim and attackers."""
+        self.wait_until_ready()
         self.id = bytes.fromhex(self.ask("GET", "/v1/members")["cluster_id"])
         self.routes = Routes(self.ask("GET", "/openapi.json"))
         self.strangers = certificates.strangers(self.directory)
