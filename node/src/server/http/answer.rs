@@ -88,11 +88,11 @@ pub fn status_of<'a>(answer: impl Into<AnswerBody<'a>>, strict: bool) -> StatusC
 }
 
 /// Replies to one item. `body` makes the JSON of a decision.
-pub fn single<T: Serialize>(
-    answer: &ItemAnswer,
+pub fn single<'a, T: Serialize>(
+    answer: &'a ItemAnswer,
     strict: bool,
     echo: &str,
-    body: impl FnOnce(&Decision) -> T,
+    body: impl FnOnce(&'a Decision) -> T,
 ) -> Handled {
     let reply = match &answer.result {
         Ok(decision) => decided(decision, strict, &body(decision))?,

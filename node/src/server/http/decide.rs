@@ -70,7 +70,7 @@ pub async fn one(call: Call) -> Handled {
         return answer::of_dry_run(&answer, call.wants_strict_status(), &echo);
     }
     let answer = submit_one(&call, decoded).await;
-    answer::single(&answer, call.wants_strict_status(), &echo, Clone::clone)
+    answer::single(&answer, call.wants_strict_status(), &echo, |decision| decision)
 }
 
 /// Decides or judges up to a thousand actions. Each item can fail on its own.
@@ -98,7 +98,7 @@ async fn observe(call: &Call, body: &str) -> Handled {
     };
     let echo = echo_of(call, &decoded);
     let answer = submit_one(call, decoded).await;
-    answer::single(&answer, call.wants_strict_status(), &echo, Clone::clone)
+    answer::single(&answer, call.wants_strict_status(), &echo, |decision| decision)
 }
 
 /// Observes the result of a decided action, in that action's session.

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use axum::extract::{Request, State};
-use axum::http::header::{AUTHORIZATION, CONTENT_ENCODING, CONTENT_LENGTH, HeaderValue};
+use axum::http::header::{AUTHORIZATION, CONTENT_ENCODING, CONTENT_LENGTH, HeaderName, HeaderValue};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::MethodRouter;
@@ -41,14 +41,18 @@ const COMPRESSED_BYTES_MIN: u16 = 2_048;
 
 /// Headers of every response that has no other value for them. Nothing here is meant for a page of
 /// others, a frame or a cache.
-const SECURITY_HEADERS: [(&str, &str); 6] = [
-    ("cache-control", "no-store"),
-    ("content-security-policy", "default-src 'none'; frame-ancestors 'none'"),
-    ("cross-origin-resource-policy", "same-origin"),
-    ("referrer-policy", "no-referrer"),
-    ("x-content-type-options", "nosniff"),
-    ("x-frame-options", "DENY"),
+static SECURITY_HEADERS: [(HeaderName, HeaderValue); 6] = [
+    header("cache-control", "no-store"),
+    header("content-security-policy", "default-src 'none'; frame-ancestors 'none'"),
+    header("cross-origin-resource-policy", "same-origin"),
+    header("referrer-policy", "no-referrer"),
+    header("x-content-type-options", "nosniff"),
+    header("x-frame-options", "DENY"),
 ];
+
+const fn header(name: &'static str, value: &'static str) -> (HeaderName, HeaderValue) {
+    (HeaderName::from_static(name), HeaderValue::from_static(value))
+}
 
 /// Wraps a route's handler in all layers.
 pub fn around(handler: MethodRouter, server: &Arc<HttpServer>, route: &'static Route) -> MethodRouter {
@@ -119,11 +123,13 @@ async fn admit(State(routed): State<Arc<Routed>>, request: Request, next: Next) 
         reply.unwrap_or_else(|| problem::reply(&refusal, &correlation)).into_response()
     });
     let headers = response.headers_mut();
-    if let (false, Ok(value)) = (headers.contains_key("x-request-id"), correlation.parse()) {
+    if !headers.contains_key("x-request-id")
+        && let Ok(value) = correlation.parse()
+    {
         headers.insert("x-request-id", value);
     }
-    for (name, value) in SECURITY_HEADERS {
-        headers.entry(name).or_insert(HeaderValue::from_static(value));
+    for (name, value) in &SECURITY_HEADERS {
+        headers.entry(name).or_insert_with(|| value.clone());
     }
     response
 }
