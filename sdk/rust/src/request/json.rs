@@ -28,6 +28,11 @@ pub fn depth(text: &str) -> usize {
 
 /// Refuses text with a nesting above `depth_max`. `what` names the text in the answer.
 pub fn check_depth(what: &str, text: &str, depth_max: usize) -> Result<(), Problem> {
+    // Text cannot nest deeper than it has opening brackets, and a search for those is much faster.
+    let count = |bracket: char| text.matches(bracket).take(depth_max + 1).count();
+    if count('{') + count('[') <= depth_max {
+        return Ok(());
+    }
     let found = depth(text);
     if found <= depth_max {
         return Ok(());
