@@ -186,11 +186,23 @@ impl Sum {
                 self.slots.iter().map(|(_, sum)| over(*sum, cap)).max().unwrap_or(0)
             }
             LimitKind::Rolling { cap, .. } => self.worst(|slots| (slots <= SLOTS as u64).then_some(cap)),
-            LimitKind::Rate { amount, period_s, burst } => self.worst(|slots| {
-                let earned = (u128::from(amount) * u128::from(slots)).div_ceil(u128::from(period_s.max(1)));
-                Some(burst.saturating_add(u64::try_from(earned).unwrap_or(u64::MAX)))
-            }),
+            LimitKind::Rate { amount, period_s, burst } => over(self.burst_needed(amount, period_s), burst),
         }
+    }
+
+    /// Most units by which any range of slots exceeds what a rate earns in that range.
+    ///
+    /// This is a maximum subarray problem, which Kadane's algorithm solves in one pass. Units are
+    /// multiplied by the period, so that a slot earns exactly `amount`.
+    fn burst_needed(&self, amount: u64, period_s: u64) -> u64 {
+        let (amount, period_s) = (u128::from(amount), u128::from(period_s.max(1)));
+        let (mut previous, mut level, mut highest) = (0u64, 0u128, 0u128);
+        for &(slot, units) in &self.slots {
+            let carried = level.saturating_sub(amount * u128::from(slot - previous));
+            level = carried.saturating_add(u128::from(units) * period_s);
+            (previous, highest) = (slot, highest.max(level));
+        }
+        u64::try_from(highest.saturating_sub(amount) / period_s).unwrap_or(u64::MAX)
     }
 
     /// Largest excess in any range of slots. `allowed` gives the limit for a number of slots.
@@ -247,6 +259,16 @@ mod tests {
         assert_eq!(sum(&[(1, 5), (2, 2), (3, 2), (4, 2)]).beyond(&kind), 0);
         assert_eq!(sum(&[(1, 8), (9, 9)]).beyond(&kind), 2, "eight in one second, nine in another: 5 + 2 may");
         assert_eq!(sum(&[(9, 4), (1, 2), (8, 9)]).beyond(&kind), 4, "out of order: thirteen within two seconds");
+    }
+
+    #[test]
+    fn one_pass_finds_the_same_excess_over_a_rate_as_a_search_of_all_ranges() {
+        for seed in 0..500u64 {
+            let adds: Vec<(u64, u64)> = (1..=seed % 40).map(|at| (at * seed % 47, (at * at + seed) % 11)).collect();
+            let (all, amount, period_s, burst) = (sum(&adds), seed % 13, 1 + seed % 7, seed % 5);
+            let expected = all.worst(|slots| Some(burst + (amount * slots).div_ceil(period_s)));
+            assert_eq!(all.beyond(&LimitKind::Rate { amount, period_s, burst }), expected, "seed {seed}");
+        }
     }
 
     #[test]
