@@ -106,12 +106,13 @@ impl Decider {
             .collect();
         let decider = self.clone();
         async move {
+            let parts = started.into_iter().map(|(part, first)| decider.clone().see_through(part, first, until));
+            let answered = join_all(parts).await;
             let mut answers: Vec<Option<ItemAnswer>> = vec![None; ids.len()];
             for (position, problem) in refused {
                 answers[position] = Some(ItemAnswer { request_id: ids[position].clone(), result: Err(problem) });
             }
-            let parts = started.into_iter().map(|(part, first)| decider.clone().see_through(part, first, until));
-            for (positions, part_answers) in join_all(parts).await {
+            for (positions, part_answers) in answered {
                 for (position, answer) in positions.into_iter().zip(part_answers) {
                     answers[position] = Some(answer);
                 }
@@ -268,12 +269,14 @@ impl Decider {
         first: AttemptFuture,
         until: Duration,
     ) -> (Vec<usize>, Vec<ItemAnswer>) {
-        let mut answers: Vec<Option<ItemAnswer>> = vec![None; part.actions.len()];
+        let mut answers: Vec<Option<ItemAnswer>> = Vec::new();
         let mut open: Vec<usize> = (0..part.actions.len()).collect();
         let mut was_unknown = vec![false; part.actions.len()];
         let mut attempt = first;
         for round in 0usize.. {
             let done = attempt.await;
+            // Answers are large, so they take no memory while the first attempt is under way.
+            answers.resize(part.actions.len(), None);
             if done.leader.is_some() || done.answers.iter().any(is_unreached) {
                 self.note_leader(part.group, done.leader);
             }

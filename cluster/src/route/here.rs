@@ -162,15 +162,17 @@ async fn see_through(
     loop {
         let left = until.saturating_sub(lead.now());
         let settled = timeout(&*router.env.clock, left, waiting).await;
-        let Some(Ok(Settled::Short(short))) = settled else { return Ok(settled) };
+        let Some(Ok(Settled::Short(mut short))) = settled else { return Ok(settled) };
         if rounds == LEASES_ASKED_MAX {
             return Ok(Some(Ok(Settled::Short(short))));
         }
         rounds += 1;
-        let (asks, tenant, action) = *short;
+        // The action stays in its box across the await, which keeps this future small.
+        let asks = std::mem::take(&mut short.0);
         let left = until.saturating_sub(lead.now());
         let fetched = timeout(&*router.env.clock, left, lease::fetch_all(&router.quota, lead, asks).boxed()).await;
         fetched.unwrap_or_else(|| Err(lease::unavailable("the deadline ran out")))?;
+        let (_, tenant, action) = *short;
         waiting = lead.submit(tenant, action, until, true)?;
     }
 }
@@ -199,17 +201,7 @@ async fn applied(
             }
             Ok(decision)
         }
-        OutcomeV1::Duplicate { leaf_index } => {
-            let (leaf, hash) = router.reader.leaf(lead.group(), *leaf_index).boxed().await?;
-            let mut decision = decision(router, asked, &leaf, &hash, true)?;
-            if asked.wants_receipt {
-                let left = until.saturating_sub(lead.now());
-                let found = publish::receipt(router.proofs.clone(), decision.decision_id).boxed();
-                let found = timeout(&*router.env.clock, left, found).await;
-                decision.audit.receipt = found.and_then(Result::ok).map(|view| view.receipt);
-            }
-            Ok(decision)
-        }
+        OutcomeV1::Duplicate { leaf_index } => repeated(router, lead, asked, *leaf_index, until).boxed().await,
         OutcomeV1::Conflict { leaf_index } => {
             let detail = format!(
                 "this request id was used for another action, which is leaf {leaf_index} of partition {}",
@@ -227,6 +219,25 @@ async fn applied(
         }
         other => Err(Problem::new(Code::Internal, format!("a decision ended as {other:?}"))),
     }
+}
+
+/// Rebuilds the decision of a repeated request from its leaf.
+async fn repeated(
+    router: &Arc<Router>,
+    lead: &Arc<LeaderState>,
+    asked: &ReplyContext,
+    leaf_index: u64,
+    until: Duration,
+) -> Result<Decision, Problem> {
+    let (leaf, hash) = router.reader.leaf(lead.group(), leaf_index).boxed().await?;
+    let mut decision = decision(router, asked, &leaf, &hash, true)?;
+    if asked.wants_receipt {
+        let left = until.saturating_sub(lead.now());
+        let found = publish::receipt(router.proofs.clone(), decision.decision_id).boxed();
+        let found = timeout(&*router.env.clock, left, found).await;
+        decision.audit.receipt = found.and_then(Result::ok).map(|view| view.receipt);
+    }
+    Ok(decision)
 }
 
 /// Proof that a leaf is in a checkpoint of the tree that ends with its entry. `None` if this node
