@@ -298,8 +298,11 @@ impl QuotaHeadroom<'_> {
 }
 
 fn count_memo(remembered: bool) {
-    let result = if remembered { "hit" } else { "miss" };
-    metrics::counter!("nethical_policy_memo_total", "result" => result).increment(1);
+    // With literal labels, a metric's key is static: it is neither allocated nor hashed again.
+    match remembered {
+        true => metrics::counter!("nethical_policy_memo_total", "result" => "hit").increment(1),
+        false => metrics::counter!("nethical_policy_memo_total", "result" => "miss").increment(1),
+    }
 }
 
 /// Plaintext of a decision's body. Contains everything needed to evaluate the action again.
