@@ -73,7 +73,7 @@ pub struct EntryV1 {
     /// Kind of `data`.
     pub kind: u8,
     /// Payload.
-    pub data: Vec<u8>,
+    pub data: Bytes,
 }
 
 /// Membership: joint configurations and the nodes of all replicas.
@@ -328,7 +328,7 @@ pub fn encode_append(group: u32, target: u64, request: &AppendEntriesRequest<Typ
         .iter()
         .map(|entry| {
             let (kind, data) = encode_payload(&entry.payload);
-            EntryV1 { id: entry.log_id.into(), kind, data: data.to_vec() }
+            EntryV1 { id: entry.log_id.into(), kind, data }
         })
         .collect();
     let (prev, commit) = (request.prev_log_id.map(Into::into), request.leader_commit.map(Into::into));
