@@ -93,7 +93,9 @@ impl Authorized {
     /// that under `request_id`.
     pub async fn run<T>(&self, request_id: &str, work: impl Future<Output = Result<T, Problem>>) -> Result<T, Problem> {
         let mut meter = CpuMeter { request: self, used: Duration::ZERO, is_refused: false };
-        let outcome = cpu::measure(&mut meter.used, work).await;
+        // The frames of a QUIC stream have an order. Concurrent HTTP requests have none.
+        let is_ordered = self.origin.listener == "quic";
+        let outcome = self.admission.cpu.measure(&self.account, &mut meter.used, is_ordered, work).await;
         if let Err(problem) = &outcome {
             meter.is_refused = problem.code.class() == Class::Refused && problem.code != Code::DenialRepeated;
             self.trace(problem, request_id, ("", ""));

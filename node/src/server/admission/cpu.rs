@@ -13,13 +13,20 @@
 //! The limits bind only while another tenant uses the cluster. A tenant's agents and its people
 //! have separate accounts, so that a flood cannot delay the operator who comes to stop it. Clients
 //! without a credential count by address, and all of them as one tenant.
+//!
+//! A share bounds the sum of a caller's time, but not the length of one poll. Parsing a large body
+//! blocks a worker thread for tens of milliseconds, and with it the I/O driver that it may have
+//! been running. A credential with such polls is therefore *isolated* while it is slowed or short
+//! of CPU time: its requests are polled outside the worker threads, on at most half of the cores.
 
 use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
+use tokio::runtime::{Handle, RuntimeFlavor};
 
 use nethical_cluster::admission::floods::Floods;
 use nethical_env::Clock;
@@ -28,7 +35,7 @@ use nethical_protocol::error::{Code, Problem};
 
 use super::gcra::Gcra;
 use crate::config::networks::client_of;
-use crate::server::admission::fair_share::holder_of;
+use crate::server::admission::fair_share::{FairShare, holder_of};
 use crate::telemetry::metrics::THROTTLED_TOTAL;
 
 /// CPU time that comes with each small action. An optimised build needs a tenth of it.
@@ -43,10 +50,18 @@ const TOLERANCE: Duration = Duration::from_secs(10);
 const WAIT_MAX: Duration = Duration::from_secs(4);
 /// Longest sleep between two looks at the accounts.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// CPU time of one poll from which other tasks notice it.
+const LONG_POLL: Duration = Duration::from_millis(1);
+/// Time for which a long poll is remembered. It exceeds the pauses of a caller that is slowed.
+const LONG_POLL_KEPT: Duration = Duration::from_secs(30);
 
 /// The CPU accounts of all callers of a node.
 pub struct CpuLimiter {
     accounts: Gcra<Arc<str>>,
+    /// A credential has a delay here while its last long poll is remembered.
+    long_polls: Gcra<Arc<str>>,
+    /// Cores for the polls of isolated credentials.
+    cores: Arc<FairShare>,
     floods: Arc<Floods>,
     clock: Arc<dyn Clock>,
 }
@@ -79,7 +94,8 @@ impl Account {
 impl CpuLimiter {
     /// Creates accounts that ask `floods` whether other tenants use the cluster.
     pub fn new(floods: Arc<Floods>, clock: Arc<dyn Clock>) -> Self {
-        Self { accounts: Gcra::new(TOLERANCE), floods, clock }
+        let cores = FairShare::new(std::thread::available_parallelism().map_or(1, |cores| (cores.get() / 2).max(1)));
+        Self { accounts: Gcra::new(TOLERANCE), long_polls: Gcra::new(Duration::ZERO), cores, floods, clock }
     }
 
     /// Waits until a caller has CPU time left.
@@ -105,6 +121,53 @@ impl CpuLimiter {
         delay.filter(|_| self.floods.has_neighbours(&account.holder, now))
     }
 
+    /// Runs a request, and adds the CPU time of each of its polls to `used`. If it `is_ordered`,
+    /// its first poll fixes its place among other requests, and so never waits for a core.
+    pub async fn measure<T>(
+        &self,
+        account: &Account,
+        used: &mut Duration,
+        mut is_ordered: bool,
+        work: impl Future<Output = T>,
+    ) -> T {
+        let mut work = pin!(work);
+        loop {
+            // A permit never outlasts a poll, so a request that nobody polls delays no other.
+            let core = match (self.is_isolated(account), std::mem::take(&mut is_ordered)) {
+                (false, _) => None,
+                (true, true) => self.cores.take(&account.holder, 1),
+                (true, false) => Some(self.cores.wait(&account.holder, 1).await),
+            };
+            let (before, has_core) = (thread_time(), core.is_some());
+            let polled = std::future::poll_fn(|context| match has_core {
+                true => Poll::Ready(tokio::task::block_in_place(|| work.as_mut().poll(context))),
+                false => Poll::Ready(work.as_mut().poll(context)),
+            })
+            .await;
+            let took = thread_time().saturating_sub(before);
+            drop(core);
+            *used += took;
+            if let Some([credential, _]) = account.keys.as_ref().filter(|_| took > LONG_POLL) {
+                self.long_polls.charge(credential.clone(), LONG_POLL_KEPT, self.clock.now());
+            }
+            match polled {
+                Poll::Ready(output) => return output,
+                Poll::Pending => futures::pending!(),
+            }
+        }
+    }
+
+    /// True if a credential has had long polls, and its tenant is slowed or it has used up half of
+    /// a burst beside a neighbour.
+    fn is_isolated(&self, account: &Account) -> bool {
+        let (Some(keys), now) = (&account.keys, self.clock.now()) else { return false };
+        let is_short = |key: &Arc<str>| self.accounts.delay(key, now.saturating_sub(TOLERANCE / 2)).is_some();
+        self.long_polls.delay(&keys[0], now).is_some()
+            && (self.floods.rate(&account.holder).is_some()
+                || (keys.iter().any(is_short) && self.floods.has_neighbours(&account.holder, now)))
+            && Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread
+    }
+
     /// Charges a request. `weight` is that of its actions, in small actions.
     pub fn charge(&self, account: &Account, used: Duration, weight: u32, is_waste: impl FnOnce(Duration) -> bool) {
         let excess = used.saturating_sub(ALLOWANCE * weight);
@@ -122,21 +185,14 @@ pub fn is_padded(excess: Duration) -> bool {
     excess > ALLOWANCE
 }
 
-/// Runs a future, and adds the CPU time of each of its polls to `used`.
-pub async fn measure<T>(used: &mut Duration, work: impl Future<Output = T>) -> T {
-    let thread_time = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default();
-    let mut work = pin!(work);
-    std::future::poll_fn(|context| {
-        let before = thread_time();
-        let poll = work.as_mut().poll(context);
-        *used += thread_time().saturating_sub(before);
-        poll
-    })
-    .await
+fn thread_time() -> Duration {
+    Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()
 }
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt;
+
     use nethical_env::clock::RealClock;
 
     use super::*;
@@ -176,6 +232,50 @@ mod tests {
         assert_eq!(limiter.delay(&account), None);
         limiter.charge(&account, 2_000 * MS, 0, |_| false);
         assert!(limiter.delay(&account).is_some());
+    }
+
+    async fn long_poll(limiter: &CpuLimiter, account: &Account) {
+        let (mut used, begun) = (Duration::ZERO, thread_time());
+        let work = async {
+            while thread_time() < begun + 10 * LONG_POLL {
+                std::hint::spin_loop();
+            }
+        };
+        limiter.measure(account, &mut used, false, work).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn other_tasks_run_during_the_poll_of_an_isolated_credential() {
+        let request = async {
+            let (limiter, account) = (limiter_beside("quiet"), account("a", Role::Agent, "noisy"));
+            long_poll(&limiter, &account).await;
+            assert!(!limiter.is_isolated(&account), "long polls within its share are honest work");
+            limiter.charge(&account, 900 * MS, 0, |_| true);
+            let blocking = async {
+                let (sender, receiver) = std::sync::mpsc::sync_channel(1);
+                Handle::current().spawn(async move { sender.send(()) });
+                receiver.recv_timeout(Duration::from_secs(5))
+            };
+            let mut used = Duration::ZERO;
+            limiter.measure(&account, &mut used, false, blocking).await
+        };
+        assert_eq!(Handle::current().spawn(request).await.expect("it does not panic"), Ok(()));
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn an_isolated_request_waits_for_a_core_unless_it_could_be_overtaken() {
+        let (limiter, account) = (limiter_beside("quiet"), account("a", Role::Agent, "noisy"));
+        long_poll(&limiter, &account).await;
+        limiter.charge(&account, 900 * MS, 0, |_| true);
+        let held: Vec<_> = std::iter::from_fn(|| limiter.cores.take(&account.holder, 1)).collect();
+        let runs = |is_ordered| {
+            let mut used = Duration::ZERO;
+            let polled = limiter.measure(&account, &mut used, is_ordered, async {}).now_or_never();
+            polled.is_some()
+        };
+        assert!(runs(true) && !runs(false));
+        drop(held);
+        assert!(runs(false));
     }
 
     #[test]
