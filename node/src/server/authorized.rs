@@ -103,6 +103,12 @@ impl Authorized {
         outcome
     }
 
+    /// Charges the caller for sending a response, which happens after [`Authorized::run`].
+    pub fn charge_response(&self, bytes: u64) {
+        let weight = self.weight.load(Ordering::Relaxed);
+        self.admission.cpu.charge(&self.account, cpu::transfer_time(bytes), weight, |_| false);
+    }
+
     /// Leaves a trace of a refusal, with the tenant and agent that the request names.
     pub fn trace(&self, problem: &Problem, request_id: &str, (tenant, agent): (&str, &str)) {
         let Some(call) = RefusedCall::of(problem, request_id) else { return };

@@ -50,6 +50,10 @@ const TOLERANCE: Duration = Duration::from_secs(10);
 const WAIT_MAX: Duration = Duration::from_secs(4);
 /// Longest sleep between two looks at the accounts.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// CPU time that a request takes outside its polls, in the kernel and in the HTTP library.
+const TRANSFER: Duration = Duration::from_micros(50);
+/// Further nanoseconds for each byte of its response. A stream of 2 Gbit/s counts as one core.
+const TRANSFER_BYTE_NS: u64 = 4;
 /// CPU time of one poll from which other tasks notice it.
 const LONG_POLL: Duration = Duration::from_millis(1);
 /// Time for which a long poll is remembered. It exceeds the pauses of a caller that is slowed.
@@ -183,6 +187,11 @@ impl CpuLimiter {
 /// or mostly items that were refused.
 pub fn is_padded(excess: Duration) -> bool {
     excess > ALLOWANCE
+}
+
+/// Estimates the CPU time in which a request is received and a response of this size is sent.
+pub fn transfer_time(bytes: u64) -> Duration {
+    TRANSFER + Duration::from_nanos(bytes.saturating_mul(TRANSFER_BYTE_NS))
 }
 
 fn thread_time() -> Duration {

@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+use nethical_cluster::admission::floods::Floods;
+use nethical_env::Clock;
+use nethical_env::clock::RealClock;
 use nethical_protocol::action::Cost;
 use nethical_protocol::api::{EntryQuery, GetPolicy, GetReceipt, ListEntries, PlaceHold, PutTenant};
 use nethical_protocol::control::{HoldScope, HoldSpec, TenantSpec};
@@ -11,6 +14,7 @@ use nethical_protocol::settings::privacy::{EPSILON_UNIT, EXPORT_SUBJECT};
 
 use super::*;
 use crate::server::admission::Settings;
+use crate::server::admission::fair_share::holder_for;
 use crate::server::scripted::{Scripted, action, decision};
 use crate::server::submit::{deadline, refuse};
 
@@ -241,4 +245,22 @@ async fn what_is_kept_for_exports_is_refused_to_agents() {
         assert_eq!(answer.result.map_err(|p| p.code), Err(Code::MalformedRequest));
     }
     assert_eq!(script.actions(), []);
+}
+
+/// Returns a caller of the tenant `airline`, while another tenant uses the cluster for ten seconds.
+fn beside_a_neighbour() -> (Authorized, Arc<Floods>, Arc<RealClock>) {
+    let (floods, clock, neighbour) = (Arc::<Floods>::default(), Arc::new(RealClock::new()), holder_for("bank"));
+    floods.open(&neighbour, 1, clock.now());
+    (0..5).for_each(|_| floods.stay(&neighbour, clock.now()));
+    let admission = Admission::new(Settings::default(), Arc::default(), floods.clone(), clock.clone());
+    (Scripted::deciding(vec![]).as_caller_under(&admission, "gateway.airline"), floods, clock)
+}
+
+#[tokio::test(start_paused = true)]
+async fn large_responses_use_up_cpu_time_however_cheap_they_are_to_make() {
+    let (api, ..) = beside_a_neighbour();
+    (0..1_000).for_each(|_| api.charge_response(200_000));
+    assert_eq!(code(api.throttle().await), None);
+    (0..4_000).for_each(|_| api.charge_response(200_000));
+    assert_eq!(code(api.throttle().await), Some(Code::Overloaded));
 }

@@ -122,6 +122,7 @@ async fn admit(State(routed): State<Arc<Routed>>, request: Request, next: Next) 
         let reply = adapters::refusal(route, &refusal, &correlation);
         reply.unwrap_or_else(|| problem::reply(&refusal, &correlation)).into_response()
     });
+    api.charge_response(axum::body::HttpBody::size_hint(response.body()).lower());
     let headers = response.headers_mut();
     if !headers.contains_key("x-request-id")
         && let Ok(value) = correlation.parse()
