@@ -78,6 +78,10 @@ impl Authorized {
     /// # Errors
     /// `overloaded`.
     pub async fn throttle(&self) -> Result<(), Problem> {
+        if self.admission.cpu.delay(&self.account).is_none() {
+            return Ok(());
+        }
+        let _open = self.admission.rates.keep_slowed(&self.account.holder);
         self.admission.cpu.admit(&self.account).await
     }
 

@@ -74,7 +74,7 @@ pub struct CpuLimiter {
 #[derive(Debug, Clone)]
 pub struct Account {
     /// Name of the caller's tenant among those that [`Floods`] watches.
-    holder: Arc<str>,
+    pub holder: Arc<str>,
     /// Keys of the credential and of its tenant. `None` for root, who is never throttled.
     keys: Option<[Arc<str>; 2]>,
 }
@@ -119,7 +119,8 @@ impl CpuLimiter {
         Ok(())
     }
 
-    fn delay(&self, account: &Account) -> Option<Duration> {
+    /// Returns the time until a caller has CPU time again; `None` if it need not wait.
+    pub fn delay(&self, account: &Account) -> Option<Duration> {
         let now = self.clock.now();
         let delay = account.keys.iter().flatten().filter_map(|key| self.accounts.delay(key, now)).max();
         delay.filter(|_| self.floods.has_neighbours(&account.holder, now))

@@ -29,6 +29,8 @@ const SLACK: Duration = Duration::from_millis(2);
 const TIMEOUT_MIN: Duration = Duration::from_millis(500);
 /// Number of small actions that a question about records counts as.
 const READ_WEIGHT: u64 = 32;
+/// Number of small actions that a request counts as while it waits for CPU time.
+const THROTTLED_WEIGHT: u64 = 8;
 /// Number of holders above which idle ones are forgotten.
 const HOLDERS_TIDIED: usize = 1_024;
 
@@ -89,6 +91,12 @@ impl Rates {
         }
         open.decided = open.weight;
         open
+    }
+
+    /// Counts a request of a slowed holder that waits for CPU time, until the result is dropped.
+    /// Otherwise its flood would seem to have ended, and would return at full speed.
+    pub fn keep_slowed(&self, holder: &Arc<str>) -> impl Sized + use<'_> {
+        self.floods.rate(holder).map(|_| self.open(holder.clone(), THROTTLED_WEIGHT, self.clock.now()))
     }
 
     fn open(&self, holder: Arc<str>, weight: u64, now: Duration) -> Open<'_> {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use nethical_cluster::admission::floods::Floods;
+use nethical_cluster::admission::floods::{Floods, ROUND};
 use nethical_env::Clock;
 use nethical_env::clock::RealClock;
 use nethical_protocol::action::Cost;
@@ -263,4 +263,25 @@ async fn large_responses_use_up_cpu_time_however_cheap_they_are_to_make() {
     assert_eq!(code(api.throttle().await), None);
     (0..4_000).for_each(|_| api.charge_response(200_000));
     assert_eq!(code(api.throttle().await), Some(Code::Overloaded));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_flood_stays_slowed_while_its_requests_wait_for_cpu_time() {
+    let ((api, floods, clock), holder) = (beside_a_neighbour(), holder_for("airline"));
+    let rounds = async |count: u32| {
+        for _ in 0..count {
+            let since = clock.now();
+            clock.sleep(ROUND).await;
+            floods.measure(since, clock.now(), true);
+            floods.judge(&[floods.crowd(clock.now())], 5, clock.now());
+        }
+    };
+    floods.open(&holder, 50, clock.now());
+    rounds(5).await;
+    floods.close(&holder, 50, 0, clock.now());
+    api.charge_response(1 << 32);
+    let (waited, ()) = tokio::join!(api.throttle(), rounds(16));
+    assert!(waited.is_err() && floods.rate(&holder).is_some());
+    rounds(8).await;
+    assert_eq!(floods.rate(&holder), None);
 }
