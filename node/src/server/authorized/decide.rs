@@ -64,7 +64,6 @@ impl Authorized {
         for (position, (item, mode)) in items.into_iter().enumerate() {
             answers.push(match item.and_then(|action| self.admissible(action)) {
                 Ok(action) => {
-                    self.weight.fetch_add(weight(&action) as u32, Ordering::Relaxed);
                     let own = split.entry((action.tenant.clone(), mode)).or_default();
                     own.slots.push((position, action.request_id.clone(), action.agent.clone()));
                     own.actions.push(action);
@@ -145,6 +144,8 @@ impl Authorized {
 
     /// Asks the cluster, unless the credential was revoked while the actions waited.
     fn ask(&self, mode: Mode, actions: Vec<Action>, deadline: Duration) -> BoxFuture<'_, Vec<Answer>> {
+        // Actions that are shed before this point earn no allowance of CPU time.
+        self.weight.fetch_add(actions.iter().map(weight).sum::<u64>() as u32, Ordering::Relaxed);
         match (self.service.check_admitted(&self.caller), mode) {
             (Err(problem), _) => ready(failed(actions, mode, &problem)).boxed(),
             (Ok(()), Mode::Enforce) => {

@@ -285,3 +285,11 @@ async fn a_flood_stays_slowed_while_its_requests_wait_for_cpu_time() {
     rounds(8).await;
     assert_eq!(floods.rate(&holder), None);
 }
+
+#[tokio::test(start_paused = true)]
+async fn only_actions_that_reach_the_cluster_earn_cpu_time() {
+    let (admission, script) = ten_actions_a_second();
+    let api = script.as_caller_under(&admission, "gateway.airline");
+    api.decide(vec![Ok(action("a")); 100], Duration::from_millis(700)).await;
+    assert_eq!((api.weight.load(Ordering::Relaxed), script.actions().len()), (4, 4));
+}
