@@ -1,9 +1,9 @@
 //! Passes a caller's actions to the cluster, and returns one answer for each, in order.
 //!
-//! A batch has one result slot for each item, which is filled in place. One pass checks bounds and
-//! permissions, and splits the batch by tenant and mode. Refused items never reach the cluster. If
-//! the cluster exceeds its own deadline, the answer is `outcome-unknown`, because the actions may
-//! have been proposed.
+//! One pass checks bounds and permissions, and splits the batch by tenant and mode. Refused items
+//! never reach the cluster. If the cluster exceeds its own deadline, the answer is
+//! `outcome-unknown`, because the actions may have been proposed. Answers are large, so they are
+//! put in order in place.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -32,7 +32,6 @@ use crate::telemetry::traces::Spans;
 const DEADLINE_GRACE: Duration = Duration::from_secs(1);
 
 /// The items of a batch that have one tenant and one mode.
-#[derive(Default)]
 struct SubBatch {
     actions: Vec<Action>,
     /// Each action's position in the batch, its request id and its agent.
@@ -59,21 +58,25 @@ impl Authorized {
     pub async fn submit(&self, items: Vec<(Item, Mode)>, deadline: Duration) -> Vec<Answer> {
         let batch = Batch::start(self.origin.listener);
         let permit = self.admission.admit_batch(&self.caller, items.len());
-        let mut answers: Vec<Option<Answer>> = Vec::with_capacity(items.len());
+        let (total, mut answers, mut positions) = (items.len(), Vec::<Answer>::new(), Vec::<usize>::new());
         let mut split: BTreeMap<(String, Mode), SubBatch> = BTreeMap::new();
         for (position, (item, mode)) in items.into_iter().enumerate() {
-            answers.push(match item.and_then(|action| self.admissible(action)) {
+            match item.and_then(|action| self.admissible(action)) {
                 Ok(action) => {
-                    let own = split.entry((action.tenant.clone(), mode)).or_default();
+                    // Most batches have one tenant and one mode.
+                    let size = if split.is_empty() { total - position } else { 0 };
+                    let empty = || SubBatch { actions: Vec::with_capacity(size), slots: Vec::with_capacity(size) };
+                    let own = split.entry((action.tenant.clone(), mode)).or_insert_with(empty);
                     own.slots.push((position, action.request_id.clone(), action.agent.clone()));
                     own.actions.push(action);
-                    None
                 }
                 Err(Refusal { request_id, problem, tenant, agent }) => {
                     self.trace(&problem, &request_id, (&tenant, &agent));
-                    Some(Answer::failed(mode, request_id, problem))
+                    answers.reserve_exact(total - answers.len());
+                    answers.push(Answer::failed(mode, request_id, problem));
+                    positions.push(position);
                 }
-            });
+            }
         }
         let passed: Vec<Vec<Answer>> = if let Some(shed) = permit.as_ref().err() {
             split.iter_mut().map(|((_, mode), own)| failed(std::mem::take(&mut own.actions), *mode, shed)).collect()
@@ -83,7 +86,7 @@ impl Authorized {
         };
         for (((tenant, mode), own), passed) in split.into_iter().zip(passed) {
             let mut count = Answered { tenant, decided: 0, failed: 0, took: batch.elapsed() };
-            for ((position, _, agent), answer) in own.slots.into_iter().zip(passed) {
+            for ((position, _, agent), answer) in own.slots.into_iter().zip(&passed) {
                 match answer.outcome() {
                     (_, None) => count.decided += 1,
                     (request_id, Some(problem)) => {
@@ -92,13 +95,18 @@ impl Authorized {
                         self.trace(problem, request_id, (&count.tenant, &agent));
                     }
                 }
-                answers[position] = Some(answer);
+                positions.push(position);
+            }
+            if answers.is_empty() {
+                answers = passed;
+            } else {
+                answers.extend(passed);
             }
             if mode == Mode::Enforce && count.decided + count.failed > 0 {
                 self.service.answered(&count);
             }
         }
-        let answers: Vec<Answer> = answers.into_iter().flatten().collect();
+        permute(&mut answers, positions);
         batch.finish(answers.iter().map(Answer::verdict));
         answers
     }
@@ -158,6 +166,17 @@ impl Authorized {
                 .dry_run(actions, deadline)
                 .map(|answers| answers.into_iter().map(Answer::DryRun).collect())
                 .boxed(),
+        }
+    }
+}
+
+/// Moves each answer to its position, by following the cycles of the permutation.
+fn permute(answers: &mut [Answer], mut positions: Vec<usize>) {
+    for at in 0..answers.len() {
+        while positions[at] != at {
+            let to = positions[at];
+            answers.swap(at, to);
+            positions.swap(at, to);
         }
     }
 }
