@@ -52,7 +52,20 @@ impl<'a> From<&'a DryRunResult> for AnswerBody<'a> {
 #[schema(as = BatchAnswer)]
 pub struct Batch<'a> {
     /// One for each action, in the order of the request.
-    answers: Vec<BatchItem<'a>>,
+    #[schema(value_type = Vec<BatchItem<'a>>)]
+    answers: BatchItems<'a>,
+}
+
+/// Makes each item of a batch's reply only while it is written.
+struct BatchItems<'a> {
+    answers: &'a [Answer],
+    strict: bool,
+}
+
+impl Serialize for BatchItems<'_> {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(self.answers.iter().map(|answer| item(answer, self.strict)))
+    }
 }
 
 /// One item of a batch's reply.
@@ -147,7 +160,7 @@ fn abnormal(answer: AnswerBody<'_>) -> Option<&str> {
 
 /// Replies to a batch, in the order of the request.
 pub fn batch(answers: &[Answer], strict: bool) -> Handled {
-    let reply = Reply::json(&Batch { answers: answers.iter().map(|answer| item(answer, strict)).collect() })?;
+    let reply = Reply::json_of_batch(&Batch { answers: BatchItems { answers, strict } }, answers.len())?;
     Ok(with_preference(reply, strict))
 }
 

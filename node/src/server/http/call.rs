@@ -29,6 +29,8 @@ const ENVELOPE_DEPTH_MAX: usize = 8;
 /// Number of values that a small body may have if it is parsed into a tree: 1 MB at 80 bytes each.
 /// An object counts as eight, for the node of its map.
 const VALUES_MAX: usize = 12_288;
+/// Size of a usual answer in JSON, rounded up.
+const ANSWER_BYTES: usize = 1_024;
 
 /// A route of a server.
 pub struct Routed {
@@ -108,6 +110,14 @@ impl Reply {
     /// Creates a JSON reply with status 200.
     pub fn json<T: Serialize>(value: &T) -> Handled {
         let body = serde_json::to_vec(value).map_err(|error| Problem::new(Code::Internal, error.to_string()))?;
+        Ok(Self::text("application/json", body))
+    }
+
+    /// Like [`Reply::json`], for the answers to `count` actions. The buffer rarely has to grow,
+    /// which would copy it.
+    pub fn json_of_batch<T: Serialize>(value: &T, count: usize) -> Handled {
+        let mut body: Vec<u8> = Vec::with_capacity(count * ANSWER_BYTES);
+        serde_json::to_writer(&mut body, value).map_err(|error| Problem::new(Code::Internal, error.to_string()))?;
         Ok(Self::text("application/json", body))
     }
 

@@ -77,11 +77,14 @@ pub async fn one(call: Call) -> Handled {
 pub async fn batch(call: Call) -> Handled {
     let (texts, own_deadline_ms) = split_batch(&call.body)?;
     let own = call.own_tenant();
-    let decoded: Vec<(Decoded, Mode)> = texts.iter().map(|text| decode_any(text.get(), Dialect::Native, own)).collect();
+    let (mut items, mut shortest_ms) = (Vec::with_capacity(texts.len()), None::<u64>);
+    for text in texts {
+        let (decoded, mode) = decode_any(text.get(), Dialect::Native, own);
+        shortest_ms = shortest_ms.into_iter().chain(decoded.deadline_ms).min();
+        items.push((decoded.item, mode));
+    }
     // A batch without its own deadline uses the shortest one of its items.
-    let deadline_ms = own_deadline_ms.or_else(|| decoded.iter().filter_map(|(item, _)| item.deadline_ms).min());
-    let items = decoded.into_iter().map(|(decoded, mode)| (decoded.item, mode)).collect();
-    let answers = call.api.submit(items, submit::deadline(deadline_ms)).await;
+    let answers = call.api.submit(items, submit::deadline(own_deadline_ms.or(shortest_ms))).await;
     answer::batch(&answers, call.wants_strict_status())
 }
 

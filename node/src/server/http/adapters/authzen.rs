@@ -119,13 +119,14 @@ pub async fn evaluations(call: Call) -> Handled {
     if !request.is_many {
         return one(&call, request.mode, &request.texts[0]).await;
     }
-    let read = request.texts.iter().map(|text| Question::read(text, call.own_tenant()));
+    let read = request.texts.into_iter().map(|text| Question::read(&text, call.own_tenant()));
     let evaluations = match request.semantic {
         Semantic::ExecuteAll => judge(&call, request.mode, &read.collect::<Vec<Read>>()).await,
         Semantic::DenyOnFirstDeny => until(&call, request.mode, read, false).await,
         Semantic::PermitOnFirstPermit => until(&call, request.mode, read, true).await,
     };
-    Ok(Reply::json(&Many { evaluations })?.header("x-request-id", echo(&call)))
+    let count = evaluations.len();
+    Ok(Reply::json_of_batch(&Many { evaluations }, count)?.header("x-request-id", echo(&call)))
 }
 
 /// Judges evaluations one after another, up to the first with this decision.
