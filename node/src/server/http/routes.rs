@@ -75,9 +75,12 @@ pub fn router(server: &Arc<HttpServer>, is_wanted: fn(&Route) -> bool) -> Router
     let fallback = any(async move |call: Call| layers::lift(Err(lost::problem(call.uri.path(), &known))));
     let fallback = layers::around(fallback, server, &lost::ROUTE);
     let wrong_method = fallback.clone();
-    router.fallback_service(fallback).method_not_allowed_fallback(async move |request: axum::extract::Request| {
-        tower::ServiceExt::oneshot(wrong_method, request).await
-    })
+    let router =
+        router.fallback_service(fallback).method_not_allowed_fallback(async move |request: axum::extract::Request| {
+            tower::ServiceExt::oneshot(wrong_method, request).await
+        });
+    // Until a router has its state, axum builds a route's stack of layers again for every request.
+    router.with_state(())
 }
 
 /// True for the routes of the port for probes and metrics.
