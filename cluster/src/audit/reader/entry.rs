@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use futures::future::join_all;
 use serde_json::json;
 
 use nethical_audit::leaf::{LeafEvent, LeafV1};
@@ -62,14 +63,15 @@ pub async fn entry_views(reader: &Arc<AuditReader>, view: &ControlView, found: V
 pub async fn open_all(reader: &Arc<AuditReader>, found: &[StoredRecord]) -> Vec<Opened> {
     let mut by_group: BTreeMap<GroupId, Vec<usize>> = BTreeMap::new();
     (0..found.len()).for_each(|at| by_group.entry(GroupId(found[at].leaf.group)).or_default().push(at));
-    let mut all: BTreeMap<usize, Opened> = BTreeMap::new();
-    for (group, mut positions) in by_group {
+    // All groups are asked at once, so that those without a leader share one time limit.
+    let asked = by_group.into_iter().map(|(group, mut positions)| async move {
         positions.sort_by_key(|at| found[*at].leaf.leaf_index);
         let records: Vec<(u64, &[u8])> =
             positions.iter().map(|at| (found[*at].leaf.leaf_index, found[*at].stored.as_slice())).collect();
         let opened = open_body::open(reader, group, &records).await;
-        all.extend(positions.into_iter().zip(opened));
-    }
+        positions.into_iter().zip(opened)
+    });
+    let all: BTreeMap<usize, Opened> = join_all(asked).await.into_iter().flatten().collect();
     all.into_values().collect()
 }
 

@@ -22,8 +22,7 @@ use crate::audit::reader::messages::{OpenBodiesRequestV1, OpenBodiesResponseV1, 
 use crate::audit::reader::subject_keys::{has_keys, keys_for};
 use crate::audit::reader::{AuditReader, cold_body};
 use crate::decide::replica::PartitionReplica;
-use crate::replicas::leaders::confirmed_lead;
-use crate::runtime::rpc::LeaderError;
+use crate::replicas::leaders::{ask_leader, confirmed_lead};
 
 /// Maximum number of bodies in one request.
 const ASKED_MAX: usize = 256;
@@ -31,12 +30,8 @@ const ASKED_MAX: usize = 256;
 const ANSWER_BYTES_MAX: usize = 1024 * 1024;
 /// Time limit for a quorum to confirm the leader.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
-/// Time limit for one request.
+/// Time limit for one request, including the wait for an election.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// Number of attempts to find the leader before the reader gets an error.
-const LEADERS_ASKED_MAX: usize = 4;
-/// Pause between two attempts.
-const ASK_AGAIN: Duration = Duration::from_millis(200);
 
 /// Result of opening a body.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -81,14 +76,15 @@ pub async fn open(reader: &Arc<AuditReader>, group: GroupId, records: &[(u64, &[
     let mut left = sealed.as_slice();
     while let Some(asked) = left.get(..left.len().min(ASKED_MAX)).filter(|asked| !asked.is_empty()) {
         let indexes: Vec<u64> = asked.iter().map(|at| records[*at].0).collect();
-        match ask(reader, OpenBodiesRequestV1 { group: group.0, indexes }).await {
+        match ask_leader(&reader.replicas, group, &OpenBodiesRequestV1 { group: group.0, indexes }, TIMEOUT).await {
             Ok(bodies) if !bodies.is_empty() => {
                 let answered = bodies.len().min(asked.len());
                 asked.iter().zip(bodies).for_each(|(at, answered)| opened[*at] = Opened::of(answered));
                 left = &left[answered..];
             }
             answer => {
-                let why = answer.err().unwrap_or_else(|| "the partition's leader opened nothing".to_owned());
+                let why =
+                    answer.err().map_or_else(|| "the partition's leader opened nothing".to_owned(), |it| it.detail);
                 left.iter().for_each(|at| opened[*at] = Opened::Unavailable(why.clone()));
                 break;
             }
@@ -104,23 +100,6 @@ fn without_body(stored: &[u8]) -> Opened {
         Some(body::Reason::Expired) => Opened::Expired,
         Some(body::Reason::Away) | None => Opened::None,
     }
-}
-
-/// Asks the group's leader on any node.
-async fn ask(reader: &Arc<AuditReader>, ask: OpenBodiesRequestV1) -> Result<Vec<OpenedBodyV1>, String> {
-    let group = GroupId(ask.group);
-    let placed = reader.topology.holders(group);
-    let mut next = reader.replicas.partition(group).and_then(|replica| replica.group.leadership().borrow().leader);
-    for attempt in 0..LEADERS_ASKED_MAX {
-        let node = next.take().or_else(|| placed.get(attempt % placed.len().max(1)).copied());
-        let Some(node) = node else { break };
-        match reader.rpc.ask(node, &ask, TIMEOUT).await {
-            Some(Ok(bodies)) => return Ok(bodies),
-            Some(Err(LeaderError::NotLeader(Some(hint)))) if NodeId(hint) != node => next = Some(NodeId(hint)),
-            Some(Err(_)) | None => reader.env.clock.sleep(ASK_AGAIN).await,
-        }
-    }
-    Err("the partition's leader does not answer".to_owned())
 }
 
 impl OpenBodiesRequestV1 {
