@@ -148,4 +148,26 @@ mod tests {
         assert!(why.contains("belongs to cluster 01010101…, but the keyring is of cluster 09090909…"), "{why}");
         assert!(why.contains(r#"both are called "bank""#), "{why}");
     }
+
+    #[tokio::test]
+    async fn the_bytes_of_the_file_are_pinned() {
+        let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new());
+        let mut identity = Identity::load(&disk, NodeId(2), &keyring(7)).await.expect("a new directory");
+        identity.begin(GroupId::META, 0);
+        identity.begin(GroupId::CONTROL, 2);
+        identity.lose(GroupId::CONTROL);
+        identity.save(&disk).await.expect("saved");
+        let bytes = nethical_env::read_all(&*disk, "state/identity").await.expect("the file");
+        let pinned = concat!(
+            "4e54484c01006b005000000000000000a79778a2", // frame header
+            "000000000100010000000300",                 // items of `incarnations`
+            "01000000",                                 // items of `lost`
+            "0200000000000000",                         // `node`
+            "62616e6bffffffff",                         // `cluster`, inline
+            "e0ffffff02000000",                         // `incarnations`: offset and length
+            "e4ffffff01000000",                         // `lost`: offset and length
+            "0707070707070707070707070707070707070707070707070707070707070707", // `cluster_id`
+        );
+        assert_eq!(hex::encode(bytes), pinned);
+    }
 }
