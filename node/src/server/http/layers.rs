@@ -72,7 +72,9 @@ pub fn lift(handled: Handled) -> Response {
 async fn admit(State(routed): State<Arc<Routed>>, request: Request, next: Next) -> Response {
     let Routed { server, route, .. } = &*routed;
     let (mut request, mut body) = request.into_parts();
-    if request.headers.contains_key(CONTENT_ENCODING) {
+    if let Some(coding) = request.headers.get_mut(CONTENT_ENCODING) {
+        // Codings are case-insensitive (RFC 9110 §8.4.1), but tower-http knows only lower case.
+        *coding = HeaderValue::from_bytes(&coding.as_bytes().to_ascii_lowercase()).unwrap_or_else(|_| coding.clone());
         // Empty blocks decompress to nothing, so the bound on the body would never stop them.
         body = Body::new(Limited::new(body, BODY_BYTES_MAX));
     }

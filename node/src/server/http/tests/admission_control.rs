@@ -22,6 +22,16 @@ async fn gzip_is_read_and_written() {
 }
 
 #[tokio::test]
+async fn content_codings_are_case_insensitive() {
+    let plain = line(None).to_string().into_bytes();
+    for (encoding, body) in [("GZIP", gzip(&plain)), ("Identity", plain)] {
+        let rig = rig(Scripted::deciding(vec![Ok(decision(""))])).await;
+        let response = rig.send("POST", "/v1/decisions", &[("content-encoding", encoding)], &body).await;
+        assert_eq!(response.status, 200, "{encoding}: {response:?}");
+    }
+}
+
+#[tokio::test]
 async fn bombs_broken_gzip_and_other_encodings_are_refused() {
     let rig = rig_with(Scripted::deciding(vec![]), Options { body_bytes_max: 10_000, ..Options::default() }).await;
     let bomb = gzip(&vec![b' '; 200_000]);
