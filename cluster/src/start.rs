@@ -25,7 +25,7 @@ use nethical_raft::group::{Group, GroupParts};
 use nethical_raft::log_store::LogStore;
 use nethical_raft::machine::Machine;
 use nethical_raft::snapshot::{SealBarrier, SnapshotStore};
-use nethical_raft::wal::{OnFatal, Recovered, RecoveredGroup, Wal, WalOptions};
+use nethical_raft::wal::{OnFatal, Recovered, Wal, WalOptions};
 
 use crate::admission::gossip;
 use crate::agents::names;
@@ -305,8 +305,8 @@ impl Starter {
             self.handles.topology.bootstrapped().await;
             self.handles.topology.current().await;
         }
-        let last = self.last_index(group, local).await?;
-        let is_lost = was_lost || last.is_none_or(|last| word.acknowledged > last);
+        let last = if was_lost { None } else { self.snapshot_store(group, no_barrier()).last_index(local).await? };
+        let is_lost = last.is_none_or(|last| word.acknowledged > last);
         let begins = known.is_none() || is_lost;
         if begins && word.bootstrapped && !word.is_confirmed {
             // Only a leader with a quorum knows all replicas that this node ever had.
@@ -339,20 +339,6 @@ impl Starter {
         let replica = identity.begin(group, heard_of);
         identity.save(&self.handles.env.disk).await?;
         Ok((replica, false))
-    }
-
-    /// Last index that a replica still has, in its log or in its snapshot: a leader's snapshot is
-    /// acknowledged before the log records it. `None` if the snapshot is damaged, because the log
-    /// no longer has the entries that it covered.
-    async fn last_index(&self, group: GroupId, log: Option<&RecoveredGroup>) -> std::io::Result<Option<u64>> {
-        let covered = match self.snapshot_store(group, no_barrier()).load().await {
-            Ok(snapshot) => snapshot.and_then(|snapshot| snapshot.meta.last_log_id).map(|id| id.index),
-            Err(error) if error.kind() == std::io::ErrorKind::InvalidData => return Ok(None),
-            Err(error) => return Err(error),
-        };
-        // Without its log, a replica has lost its vote, whatever the snapshot covers.
-        let last = log.and_then(|log| log.last_index.or(log.purged.as_ref().map(|(index, _)| *index)).max(covered));
-        Ok(Some(last.unwrap_or(0)))
     }
 
     fn snapshot_store(&self, group: GroupId, barrier: SealBarrier) -> SnapshotStore {

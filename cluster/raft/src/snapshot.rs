@@ -16,8 +16,9 @@ use nethical_protocol::ids::GroupId;
 use nethical_protocol::limits::SNAPSHOT_BYTES_MAX;
 use nethical_protocol::{frame, probe, sometimes};
 
-use super::codec::SnapshotMetaV1;
-use super::types::{LogId, Snapshot, SnapshotData, SnapshotMeta};
+use super::codec::{SnapshotMetaV1, VoteV1};
+use super::types::{LogId, Snapshot, SnapshotData, SnapshotMeta, term_of};
+use super::wal::RecoveredGroup;
 
 const KIND_META: u16 = 40;
 
@@ -88,6 +89,23 @@ impl SnapshotStore {
         *newest = found.meta.last_log_id;
         nethical_env::pass(&*self.clock, "snapshot.written").await;
         Ok(())
+    }
+
+    /// Last index that a restarted replica still has, in its `log` or in its snapshot: a leader's
+    /// snapshot is acknowledged before the log records it. `None` if the snapshot is damaged,
+    /// because the log no longer has the entries that it covered.
+    pub async fn last_index(&self, log: Option<&RecoveredGroup>) -> io::Result<Option<u64>> {
+        let covered = match self.load().await {
+            Ok(snapshot) => snapshot.and_then(|snapshot| snapshot.meta.last_log_id),
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => return Ok(None),
+            Err(error) => return Err(error),
+        };
+        let Some(log) = log else { return Ok(Some(0)) };
+        // A vote is durable before a snapshot of its term. If it is older, the log has lost it.
+        let term = log.vote.as_deref().map(VoteV1::from_bytes).transpose()?.map(|vote| vote.term);
+        let covered = covered.filter(|id| term >= Some(term_of(id))).map(|id| id.index);
+        let logged = log.last_index.or(log.purged.as_ref().map(|(index, _)| *index));
+        Ok(Some(logged.max(covered).unwrap_or(0)))
     }
 
     /// Loads the newest snapshot, if there is one. A damaged file is an error: the replica is lost,
@@ -165,6 +183,19 @@ mod tests {
     fn of(index: u64) -> Snapshot {
         let meta = SnapshotMeta { last_log_id: Some(log_id(1, index)), last_membership: StoredMembership::default() };
         Snapshot { meta, snapshot: Arc::new(index.to_le_bytes().to_vec()) }
+    }
+
+    #[tokio::test]
+    async fn a_snapshot_counts_as_log_only_beside_a_vote_of_its_term() {
+        let barrier: SealBarrier = Arc::new(|_| Box::pin(async { Ok(()) }));
+        let snapshot_store = SnapshotStore::new(Arc::new(MemoryDisk::new()), Arc::new(NoClock), GroupId(3), barrier);
+        snapshot_store.installed(&of(20).meta, of(20).snapshot).await.expect("it is written");
+        for (term, logged, last) in [(1, 15, 20), (2, 15, 20), (1, 25, 25), (0, 15, 15)] {
+            let vote = Some(VoteV1 { term, voted_for: 7, committed: true }.to_bytes());
+            let log = RecoveredGroup { vote, last_index: Some(logged), ..RecoveredGroup::default() };
+            assert_eq!(snapshot_store.last_index(Some(&log)).await.expect("it reads"), Some(last));
+        }
+        assert_eq!(snapshot_store.last_index(None).await.expect("it reads"), Some(0));
     }
 
     #[tokio::test]
