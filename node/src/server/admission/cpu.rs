@@ -17,7 +17,8 @@
 //! A share bounds the sum of a caller's time, but not the length of one poll. Parsing a large body
 //! blocks a worker thread for tens of milliseconds, and with it the I/O driver that it may have
 //! been running. A credential with such polls is therefore *isolated* while it is slowed or short
-//! of CPU time: its requests are polled outside the worker threads, on at most half of the cores.
+//! of CPU time: its requests are polled outside the worker threads, and those over HTTP take turns
+//! on half of the cores.
 
 use std::net::IpAddr;
 use std::pin::pin;
@@ -27,6 +28,7 @@ use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
 use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::sync::Semaphore;
 
 use nethical_cluster::admission::floods::Floods;
 use nethical_env::Clock;
@@ -35,7 +37,7 @@ use nethical_protocol::error::{Code, Problem};
 
 use super::gcra::Gcra;
 use crate::config::networks::client_of;
-use crate::server::admission::fair_share::{FairShare, holder_of};
+use crate::server::admission::fair_share::holder_of;
 use crate::telemetry::metrics::THROTTLED_TOTAL;
 
 /// CPU time that comes with each small action. An optimised build needs a tenth of it.
@@ -65,7 +67,7 @@ pub struct CpuLimiter {
     /// A credential has a delay here while its last long poll is remembered.
     long_polls: Gcra<Arc<str>>,
     /// Cores for the polls of isolated credentials.
-    cores: Arc<FairShare>,
+    cores: Semaphore,
     floods: Arc<Floods>,
     clock: Arc<dyn Clock>,
 }
@@ -77,6 +79,8 @@ pub struct Account {
     pub holder: Arc<str>,
     /// Keys of the credential and of its tenant. `None` for root, who is never throttled.
     keys: Option<[Arc<str>; 2]>,
+    /// True if the caller may ask for decisions, and so be part of its tenant's flood.
+    is_agent: bool,
 }
 
 impl Account {
@@ -91,14 +95,14 @@ impl Account {
                 Some([format!("key {}", caller.credential).into(), format!("{class} of {holder}").into()])
             }
         };
-        Self { holder, keys }
+        Self { holder, keys, is_agent: caller.role.may(Verb::Decide) }
     }
 }
 
 impl CpuLimiter {
     /// Creates accounts that ask `floods` whether other tenants use the cluster.
     pub fn new(floods: Arc<Floods>, clock: Arc<dyn Clock>) -> Self {
-        let cores = FairShare::new(std::thread::available_parallelism().map_or(1, |cores| (cores.get() / 2).max(1)));
+        let cores = Semaphore::new(std::thread::available_parallelism().map_or(1, |cores| (cores.get() / 2).max(1)));
         Self { accounts: Gcra::new(TOLERANCE), long_polls: Gcra::new(Duration::ZERO), cores, floods, clock }
     }
 
@@ -127,26 +131,22 @@ impl CpuLimiter {
     }
 
     /// Runs a request, and adds the CPU time of each of its polls to `used`. If it `is_ordered`,
-    /// its first poll fixes its place among other requests, and so never waits for a core.
+    /// it never waits for a core: it could be overtaken, or get a permit while nobody polls it.
     pub async fn measure<T>(
         &self,
         account: &Account,
         used: &mut Duration,
-        mut is_ordered: bool,
+        is_ordered: bool,
         work: impl Future<Output = T>,
     ) -> T {
         let mut work = pin!(work);
         // Each reading of a thread's clock is a system call, and root is never charged.
         let Some([credential, _]) = &account.keys else { return work.await };
         loop {
-            // A permit never outlasts a poll, so a request that nobody polls delays no other.
-            let core = match (self.is_isolated(account), std::mem::take(&mut is_ordered)) {
-                (false, _) => None,
-                (true, true) => self.cores.take(&account.holder, 1),
-                (true, false) => Some(self.cores.wait(&account.holder, 1).await),
-            };
-            let (before, has_core) = (thread_time(), core.is_some());
-            let polled = std::future::poll_fn(|context| match has_core {
+            let is_isolated = self.is_isolated(account);
+            let core = if is_isolated && !is_ordered { self.cores.acquire().await.ok() } else { None };
+            let before = thread_time();
+            let polled = std::future::poll_fn(|context| match is_isolated {
                 true => Poll::Ready(tokio::task::block_in_place(|| work.as_mut().poll(context))),
                 false => Poll::Ready(work.as_mut().poll(context)),
             })
@@ -164,13 +164,13 @@ impl CpuLimiter {
         }
     }
 
-    /// True if a credential has had long polls, and its tenant is slowed or it has used up half of
-    /// a burst beside a neighbour.
+    /// True if a credential has had long polls, and is an agent of a slowed tenant or has used up
+    /// half of a burst beside a neighbour.
     fn is_isolated(&self, account: &Account) -> bool {
         let (Some(keys), now) = (&account.keys, self.clock.now()) else { return false };
         let is_short = |key: &Arc<str>| self.accounts.delay(key, now.saturating_sub(TOLERANCE / 2)).is_some();
         self.long_polls.delay(&keys[0], now).is_some()
-            && (self.floods.rate(&account.holder).is_some()
+            && ((account.is_agent && self.floods.rate(&account.holder).is_some())
                 || (keys.iter().any(is_short) && self.floods.has_neighbours(&account.holder, now)))
             && Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread
     }
@@ -279,7 +279,7 @@ mod tests {
         let (limiter, account) = (limiter_beside("quiet"), account("a", Role::Agent, "noisy"));
         long_poll(&limiter, &account).await;
         limiter.charge(&account, 900 * MS, 0, |_| true);
-        let held: Vec<_> = std::iter::from_fn(|| limiter.cores.take(&account.holder, 1)).collect();
+        let held: Vec<_> = std::iter::from_fn(|| limiter.cores.try_acquire().ok()).collect();
         let runs = |is_ordered| {
             let mut used = Duration::ZERO;
             let polled = limiter.measure(&account, &mut used, is_ordered, async {}).now_or_never();
