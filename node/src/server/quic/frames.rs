@@ -81,8 +81,11 @@ async fn read(receive: &mut RecvStream, user: &Mutex<User>) -> Result<Option<Fra
         Ok(Err(ReadExactError::FinishedEarly(_))) => return Err(problem_of(FrameError::Truncated)),
         Err(_) => return Err(Problem::new(Code::MalformedFrame, "the rest of the frame did not arrive in time")),
     }
-    // Frames of several streams that were admitted together must not all be decoded together.
-    while !is_exempt && api.throttle().await.is_err() {}
+    // Frames of several streams that were admitted together must not all be decoded together. This
+    // wait is bounded, because the frame holds memory of its tenant.
+    if !is_exempt {
+        api.throttle().await.ok();
+    }
     check_body(&header, &body).map_err(problem_of)?;
     Ok(Some(Frame { kind: header.kind, number: header.number, body, _bytes: bytes }))
 }
