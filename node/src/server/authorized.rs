@@ -42,8 +42,16 @@ pub struct Authorized {
     admission: Arc<Admission>,
     origin: Origin,
     account: Account,
-    /// Weight of the actions that this request has passed to the cluster.
-    weight: Arc<AtomicU32>,
+    weight: Arc<Weights>,
+}
+
+/// Weights of a request's actions, in small actions.
+#[derive(Default)]
+struct Weights {
+    /// Those that were valid and permitted.
+    admissible: AtomicU32,
+    /// Those of them that were not shed.
+    passed: AtomicU32,
 }
 
 /// Charges a request's CPU time when it is dropped, so that a client gains nothing by leaving early.
@@ -56,8 +64,9 @@ struct CpuMeter<'a> {
 impl Drop for CpuMeter<'_> {
     fn drop(&mut self) {
         let Authorized { admission, account, weight, caller, .. } = self.request;
-        let is_waste = |excess| self.is_refused || (caller.role.may(Verb::Decide) && cpu::is_padded(excess));
-        admission.cpu.charge(account, self.used, weight.load(Ordering::Relaxed), is_waste);
+        let [admissible, passed] = [&weight.admissible, &weight.passed].map(|it| it.load(Ordering::Relaxed));
+        let is_padded = caller.role.may(Verb::Decide) && cpu::is_padded(self.used, admissible.max(passed));
+        admission.cpu.charge(account, self.used, passed, self.is_refused || is_padded);
     }
 }
 
@@ -109,8 +118,8 @@ impl Authorized {
 
     /// Charges the caller for sending a response, which happens after [`Authorized::run`].
     pub fn charge_response(&self, bytes: u64) {
-        let weight = self.weight.load(Ordering::Relaxed);
-        self.admission.cpu.charge(&self.account, cpu::transfer_time(bytes), weight, |_| false);
+        let weight = self.weight.passed.load(Ordering::Relaxed);
+        self.admission.cpu.charge(&self.account, cpu::transfer_time(bytes), weight, false);
     }
 
     /// Leaves a trace of a refusal, with the tenant and agent that the request names.
@@ -187,7 +196,7 @@ impl Authorized {
             true => self.check_record(Verb::Vouch, id).await?,
             false => drop(self.action_of(id).await?),
         }
-        self.weight.fetch_add(1, Ordering::Relaxed);
+        self.weight.passed.fetch_add(1, Ordering::Relaxed);
         self.service.settle(id, outcome).await
     }
 }

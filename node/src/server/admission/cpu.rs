@@ -176,10 +176,10 @@ impl CpuLimiter {
     }
 
     /// Charges a request. `weight` is that of its actions, in small actions.
-    pub fn charge(&self, account: &Account, used: Duration, weight: u32, is_waste: impl FnOnce(Duration) -> bool) {
+    pub fn charge(&self, account: &Account, used: Duration, weight: u32, is_waste: bool) {
         let excess = used.saturating_sub(ALLOWANCE * weight);
         let Some(keys) = account.keys.as_ref().filter(|_| !excess.is_zero()) else { return };
-        let excess = if is_waste(excess) { excess } else { excess / USEFUL_DISCOUNT };
+        let excess = if is_waste { excess } else { excess / USEFUL_DISCOUNT };
         for (key, cost) in keys.iter().zip(WASTE_COST) {
             self.accounts.charge(key.clone(), excess * cost, self.clock.now());
         }
@@ -188,8 +188,8 @@ impl CpuLimiter {
 
 /// True if a request for decisions took so much time beside its actions that it is mostly padding,
 /// or mostly items that were refused.
-pub fn is_padded(excess: Duration) -> bool {
-    excess > ALLOWANCE
+pub fn is_padded(used: Duration, weight: u32) -> bool {
+    used.saturating_sub(ALLOWANCE * weight) > ALLOWANCE
 }
 
 /// Estimates the CPU time in which a request is received and a response of this size is sent.
@@ -227,7 +227,7 @@ mod tests {
     #[test]
     fn waste_delays_the_credential_and_many_credentials_delay_their_tenants_agents() {
         let limiter = limiter_beside("quiet");
-        let waste = |credential| limiter.charge(&account(credential, Role::Agent, "noisy"), 200 * MS, 0, |_| true);
+        let waste = |credential| limiter.charge(&account(credential, Role::Agent, "noisy"), 200 * MS, 0, true);
         let waits = |credential, role, tenant| limiter.delay(&account(credential, role, tenant)).is_some();
         waste("a");
         assert!(waits("a", Role::Agent, "noisy") && !waits("z", Role::Agent, "noisy"));
@@ -239,10 +239,10 @@ mod tests {
     #[test]
     fn actions_and_useful_work_are_cheaper_than_waste() {
         let (limiter, account) = (limiter_beside("quiet"), account("a", Role::Gateway, "busy"));
-        limiter.charge(&account, 900 * MS, 1_000, |_| true);
-        limiter.charge(&account, 2_000 * MS, 0, |_| false);
+        limiter.charge(&account, 900 * MS, 1_000, true);
+        limiter.charge(&account, 2_000 * MS, 0, false);
         assert_eq!(limiter.delay(&account), None);
-        limiter.charge(&account, 2_000 * MS, 0, |_| false);
+        limiter.charge(&account, 2_000 * MS, 0, false);
         assert!(limiter.delay(&account).is_some());
     }
 
@@ -262,7 +262,7 @@ mod tests {
             let (limiter, account) = (limiter_beside("quiet"), account("a", Role::Agent, "noisy"));
             long_poll(&limiter, &account).await;
             assert!(!limiter.is_isolated(&account), "long polls within its share are honest work");
-            limiter.charge(&account, 900 * MS, 0, |_| true);
+            limiter.charge(&account, 900 * MS, 0, true);
             let blocking = async {
                 let (sender, receiver) = std::sync::mpsc::sync_channel(1);
                 Handle::current().spawn(async move { sender.send(()) });
@@ -278,7 +278,7 @@ mod tests {
     async fn an_isolated_request_waits_for_a_core_unless_it_could_be_overtaken() {
         let (limiter, account) = (limiter_beside("quiet"), account("a", Role::Agent, "noisy"));
         long_poll(&limiter, &account).await;
-        limiter.charge(&account, 900 * MS, 0, |_| true);
+        limiter.charge(&account, 900 * MS, 0, true);
         let held: Vec<_> = std::iter::from_fn(|| limiter.cores.try_acquire().ok()).collect();
         let runs = |is_ordered| {
             let mut used = Duration::ZERO;
@@ -293,7 +293,7 @@ mod tests {
     #[test]
     fn a_tenant_that_is_alone_is_not_throttled() {
         let (limiter, account) = (limiter_beside("noisy"), account("a", Role::Agent, "noisy"));
-        limiter.charge(&account, 900 * MS, 0, |_| true);
+        limiter.charge(&account, 900 * MS, 0, true);
         assert_eq!(limiter.delay(&account), None);
     }
 }

@@ -63,6 +63,7 @@ impl Authorized {
         for (position, (item, mode)) in items.into_iter().enumerate() {
             match item.and_then(|action| self.admissible(action)) {
                 Ok(action) => {
+                    self.weight.admissible.fetch_add(weight(&action) as u32, Ordering::Relaxed);
                     // Most batches have one tenant and one mode.
                     let size = if split.is_empty() { total - position } else { 0 };
                     let empty = || SubBatch { actions: Vec::with_capacity(size), slots: Vec::with_capacity(size) };
@@ -153,7 +154,7 @@ impl Authorized {
     /// Asks the cluster, unless the credential was revoked while the actions waited.
     fn ask(&self, mode: Mode, actions: Vec<Action>, deadline: Duration) -> BoxFuture<'_, Vec<Answer>> {
         // Actions that are shed before this point earn no allowance of CPU time.
-        self.weight.fetch_add(actions.iter().map(weight).sum::<u64>() as u32, Ordering::Relaxed);
+        self.weight.passed.fetch_add(actions.iter().map(weight).sum::<u64>() as u32, Ordering::Relaxed);
         match (self.service.check_admitted(&self.caller), mode) {
             (Err(problem), _) => ready(failed(actions, mode, &problem)).boxed(),
             (Ok(()), Mode::Enforce) => {

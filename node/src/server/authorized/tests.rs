@@ -291,5 +291,6 @@ async fn only_actions_that_reach_the_cluster_earn_cpu_time() {
     let (admission, script) = ten_actions_a_second();
     let api = script.as_caller_under(&admission, "gateway.airline");
     api.decide(vec![Ok(action("a")); 100], Duration::from_millis(700)).await;
-    assert_eq!((api.weight.load(Ordering::Relaxed), script.actions().len()), (4, 4));
+    assert_eq!((api.weight.passed.load(Ordering::Relaxed), script.actions().len()), (4, 4));
+    assert_eq!(api.weight.admissible.load(Ordering::Relaxed), 100, "shed actions are no padding");
 }
